@@ -30,7 +30,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("server/front", "dial grpc http2 spans text tls"),
     ("server/front/http2", ""),
     // The server only with the feature `server`.
-    ("server/library", "api engine files server snapshot state"),
+    ("server/library", "api engine files mutants server snapshot state"),
     ("server/limiter", "admin-api engine grpc kubernetes state text"),
     ("server/peers", "dial front replication tls wal"),
     ("server/proxy", "api dial discovery front listen pflag text tls"),

@@ -21,6 +21,7 @@ const CATCHING_PANICS: &[(&str, &[&str])] = &[
             "replication/src/driver/tests/scheduler.rs",
             "replication/src/simulation/canaries.rs",
             "replication/src/startup/replay/tests.rs",
+            "server/library/tests/library/model/transactions.rs",
             "server/library/tests/library/workload.rs",
             "server/src/simulation/live_corruption.rs",
             "server/src/simulation/tests/failover.rs",

@@ -26,6 +26,10 @@ pub enum Row {
     Commit64,
     #[value(name = "threads-64")]
     Threads64,
+    #[value(name = "transactions-32")]
+    Transactions32,
+    #[value(name = "hot-transactions-32")]
+    HotTransactions32,
 }
 
 pub struct Measurement {
@@ -46,6 +50,8 @@ impl Row {
             Row::Commit1 => "commits of one put",
             Row::Commit64 => "commits of 64 random puts",
             Row::Threads64 => "64 threads, one put each",
+            Row::Transactions32 => "32 threads, read-modify-write of a random key",
+            Row::HotTransactions32 => "32 threads, read-modify-write of one key",
         }
     }
 
@@ -53,18 +59,24 @@ impl Row {
         match self {
             Row::Get | Row::Scan100 | Row::Scan10000 => Stage::Loaded,
             Row::MaintainedGet | Row::MaintainedScan100 | Row::MaintainedScan10000 => Stage::Maintained,
-            Row::Commit1 | Row::Commit64 | Row::Threads64 => Stage::Overwritten,
+            Row::Commit1 | Row::Commit64 | Row::Threads64 | Row::Transactions32 | Row::HotTransactions32 => {
+                Stage::Overwritten
+            }
         }
     }
 
     pub fn measure(self, store: &dyn Store, load: Load) -> Result<Measurement> {
+        let commit = |pairs: &[(data::Key, data::Value)]| store.commit(pairs);
+        let update = |pairs: &[(data::Key, data::Value)]| store.update(&pairs[0].0);
         match self {
             Row::Get | Row::MaintainedGet => load.read(1000, |keys| store.get(keys)),
             Row::Scan100 | Row::MaintainedScan100 => load.read(100, |starts| store.scan(starts, 100)),
             Row::Scan10000 | Row::MaintainedScan10000 => load.read(1, |starts| store.scan(starts, 10_000)),
-            Row::Commit1 => load.write(store, 1, 1),
-            Row::Commit64 => load.write(store, 1, 64),
-            Row::Threads64 => load.write(store, 64, 1),
+            Row::Commit1 => load.write(1, 1, commit),
+            Row::Commit64 => load.write(1, 64, commit),
+            Row::Threads64 => load.write(64, 1, commit),
+            Row::Transactions32 => load.write(32, 1, update),
+            Row::HotTransactions32 => Load { keys: 1, ..load }.write(32, 1, update),
         }
     }
 }
@@ -93,13 +105,18 @@ impl Load {
     }
 
     /// Overwrites random keys with the values that they have, so that all stores keep the same contents.
-    fn write(self, store: &dyn Store, threads: u64, puts: usize) -> Result<Measurement> {
-        let start = Instant::now();
+    fn write(
+        self,
+        threads: u64,
+        puts: usize,
+        write: impl Fn(&[(data::Key, data::Value)]) -> Result<()> + Sync,
+    ) -> Result<Measurement> {
+        let (start, write) = (Instant::now(), &write);
         let writer = move |thread: u64| -> Result<usize> {
             let mut numbers = data::random_numbers(self.seed * threads + thread, self.keys);
             let mut written = 0;
             while start.elapsed() < self.duration {
-                store.commit(&numbers.by_ref().take(puts).map(data::pair).collect::<Vec<_>>())?;
+                write(&numbers.by_ref().take(puts).map(data::pair).collect::<Vec<_>>())?;
                 written += puts;
             }
             Ok(written)

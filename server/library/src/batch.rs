@@ -38,6 +38,7 @@ pub struct Batch {
     bytes: usize,
     operations: usize,
     pub(crate) has_put: bool,
+    pub(crate) has_delete: bool,
     /// Whether a deleted range has no end.
     pub(crate) has_unbounded_delete: bool,
 }
@@ -95,10 +96,13 @@ impl Batch {
         *self = Batch { encoded: std::mem::take(&mut self.encoded), ..Batch::default() };
     }
 
-    fn push(&mut self, operation: Operation<'_>) -> &mut Batch {
+    pub(crate) fn push(&mut self, operation: Operation<'_>) -> &mut Batch {
         match operation {
             Operation::Put { .. } => self.has_put = true,
-            Operation::Delete { range_end, .. } => self.has_unbounded_delete |= range_end == b"\0",
+            Operation::Delete { range_end, .. } => {
+                self.has_delete = true;
+                self.has_unbounded_delete |= range_end == b"\0";
+            }
         }
         let bytes = operation.txn_len();
         self.bytes = self.bytes.saturating_add(bytes);

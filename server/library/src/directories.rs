@@ -1,9 +1,14 @@
-//! Rejects paths at which a new store would hide or take over an existing one.
+//! Rejects paths at which a store would hide another one, or take over its log.
 
-use std::io;
+use std::hash::{BuildHasher as _, RandomState};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+use std::{fs, io};
 
 use crate::{Error, Result};
+
+/// In `member/` and in a separate log directory. With its dot, it does not count as a part of a member's state.
+const ID_FILE: &str = ".store-id";
 
 /// The working directory may change while the store is open.
 pub(crate) fn absolute(path: &Path) -> Result<PathBuf> {
@@ -32,4 +37,54 @@ pub(crate) fn check_new(dir: &Path, wal_dir: Option<&Path>) -> Result<()> {
         )),
         None => Ok(()),
     }
+}
+
+/// Rejects a log directory that belongs to another store. The logs of all stores have the same member id, so replaying
+/// the wrong one would mix their data.
+pub(crate) fn check_log_owner(dir: &Path, wal_dir: &Path) -> Result<()> {
+    let unusable = |reason| Err(Error::Unusable { path: dir.to_owned(), reason });
+    if let Ok(log) = wal_dir.canonicalize()
+        && let Some(owner) = log.ancestors().nth(2).filter(|owner| files::wal(owner) == log)
+        && files::database(owner).exists()
+        && files::member(owner).canonicalize().ok() != files::member(dir).canonicalize().ok()
+    {
+        return unusable(format!("{} is the log of the store in {}", wal_dir.display(), owner.display()));
+    }
+    forget_log_owner(wal_dir);
+    let [own, of_log] = id_files(dir, wal_dir);
+    match fs::read(&of_log) {
+        Ok(id) if fs::read(own).ok().as_ref() != Some(&id) => unusable(format!(
+            "{} holds the log of another store; name this store's log directory, or remove {} if the log was \
+                 restored together with this store",
+            wal_dir.display(),
+            of_log.display()
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Gives an open store and its log the same random id, the store first. After an error, such as on a full disk, the
+/// store works without the check, and the next open tries again.
+pub(crate) fn record_log_owner(dir: &Path, wal_dir: &Path) {
+    let [own, of_log] = id_files(dir, wal_dir);
+    let id = fs::read(&own).or_else(|_| {
+        let id = format!("{:016x}\n", RandomState::new().hash_one(SystemTime::now())).into_bytes();
+        files::write_atomic(&own, 0o600, &id).map(|()| id)
+    });
+    if let Ok(id) = id
+        && fs::read(&of_log).ok().as_ref() != Some(&id)
+    {
+        let _ = files::write_atomic(&of_log, 0o600, &id);
+    }
+}
+
+/// Removes the id of an earlier store from a directory that has no log any more, before a new log is created there.
+pub(crate) fn forget_log_owner(wal_dir: &Path) {
+    if files::log_files(wal_dir).is_empty() {
+        let _ = fs::remove_file(wal_dir.join(ID_FILE));
+    }
+}
+
+fn id_files(dir: &Path, wal_dir: &Path) -> [PathBuf; 2] {
+    [files::member(dir).join(ID_FILE), wal_dir.join(ID_FILE)]
 }

@@ -103,6 +103,9 @@ pub enum Error {
         /// Which one, and its valid range.
         reason: String,
     },
+    /// Another write has changed what a [`Transaction`](crate::Transaction) has read. Run it again from its beginning.
+    #[error("the transaction conflicts with another write")]
+    Conflict,
     /// The lease has expired, was revoked, or never existed.
     #[error("the lease does not exist")]
     LeaseNotFound,

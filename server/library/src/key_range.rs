@@ -83,6 +83,16 @@ pub(crate) fn successor(key: &[u8]) -> Bytes {
     [key, b"\0"].concat().into()
 }
 
+/// For `BTreeMap::range`, which panics if the range is empty.
+pub(crate) fn bounds(range: &engine::KeyRange) -> (Bound<&[u8]>, Bound<&[u8]>) {
+    let end = match &range.end {
+        End::Single => Bound::Included(&range.start[..]),
+        End::Before(end) => Bound::Excluded(&end[..]),
+        End::Unbounded => Bound::Unbounded,
+    };
+    (Bound::Included(&range.start), end)
+}
+
 impl From<ops::RangeFull> for KeyRange {
     fn from(_: ops::RangeFull) -> KeyRange {
         KeyRange(engine::KeyRange { start: LOWEST_KEY, end: End::Unbounded })

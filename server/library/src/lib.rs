@@ -15,11 +15,15 @@
 //! |---|---|
 //! | get, put or delete one key | [`Store`] |
 //! | scan, count, read without copying, or read the past | [`View`] |
+//! | read and write in one serializable step | [`Store::transaction`], [`Store::begin`] |
+//! | keep several tables in one store | [`Keyspace`] |
 //! | change several keys at once, or compare and swap | [`Batch`], [`Condition`] |
 //! | follow changes, from a thread or an async task | [`Watcher`] |
 //! | let keys expire | [`Store::grant_lease`] |
 //! | choose how much history is kept | [`Retention`], [`Store::compact`] |
-//! | make a backup | [`Store::snapshot`] |
+//! | load much data | [`Loader`] |
+//! | test with a store that leaves nothing behind | [`Store::temporary`] |
+//! | make a backup, and restore it | [`Store::snapshot`], [`Store::restore`] |
 //!
 //! The directory is the data directory of a Graven cluster with one member. `graven --data-dir` serves it to etcd's
 //! clients, and can add members to it.
@@ -47,6 +51,7 @@ mod lease;
 mod limits;
 mod operation;
 mod options;
+mod owned_iter;
 mod request;
 mod retention;
 #[cfg(feature = "server")]
@@ -67,8 +72,9 @@ pub use key_range::KeyRange;
 pub use lease::LeaseId;
 pub use limits::{MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES};
 pub use options::Options;
+pub use owned_iter::{OwnedEntry, OwnedIter};
 pub use retention::Retention;
-pub use store::Store;
+pub use store::{Keyspace, Loader, Store, Transaction, TransactionIter, TransactionKeyspace};
 pub use view::View;
 pub use watch::{Event, Watcher};
 

@@ -38,7 +38,7 @@ impl Options {
     }
 
     /// Keeps the log in a directory of its own, such as on a faster disk, like the server's `--wal-dir`. It must be
-    /// given each time the store is opened.
+    /// given each time the store is opened. The log of another store is rejected with [`Error::Unusable`].
     pub fn wal_dir(mut self, dir: impl Into<PathBuf>) -> Options {
         self.member.wal_dir = Some(dir.into());
         self

@@ -85,7 +85,7 @@ impl ValidRequest {
     }
 }
 
-fn check_size(bytes: usize, operations: usize) -> Result<()> {
+pub(crate) fn check_size(bytes: usize, operations: usize) -> Result<()> {
     if bytes > MAX_WRITE_BYTES {
         return Err(Error::TooLarge { bytes, limit: MAX_WRITE_BYTES });
     }

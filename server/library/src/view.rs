@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use state::local::LocalMember;
 
-use crate::{Entry, Error, Iter, KeyRange, Result, Revision};
+use crate::{Entry, Error, Iter, KeyRange, OwnedIter, Result, Revision};
 
 /// The contents of the store at one revision. Keys and values are borrowed from it, without copying.
 ///
@@ -43,6 +43,10 @@ impl View {
         View { view, member, revision }
     }
 
+    pub(crate) fn stored(&self) -> &engine::View {
+        &self.view
+    }
+
     /// The revision that this view shows.
     pub fn revision(&self) -> Revision {
         self.revision
@@ -67,6 +71,11 @@ impl View {
     /// The entries of a range, such as `..` or `"a".."c"`.
     pub fn range(&self, range: impl Into<KeyRange>) -> Iter<'_> {
         Iter::new(&self.view, &self.member, range.into().0, self.revision)
+    }
+
+    /// Like [`View::range`], but the iterator owns the view and returns copies.
+    pub fn into_range(self, range: impl Into<KeyRange>) -> OwnedIter {
+        OwnedIter::new(self.view, self.member, range.into().0, self.revision)
     }
 
     /// Calls `each` with the entries of a range in ascending order, until it breaks. Unlike with [`View::range`], an

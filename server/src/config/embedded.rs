@@ -32,7 +32,6 @@ impl EmbeddedFlags {
         let segment_bytes = SEGMENT_BYTES.max(min_segment_bytes(max_request_bytes as usize));
         let mut flags = EmbeddedFlags(flags);
         flags.set_default("listen-client-urls", ANY_PORT);
-        flags.set_default("listen-peer-urls", ANY_PORT);
         flags.set_default("wal-segment-bytes", &segment_bytes.to_string());
         // `auto` measures the disk for a quarter of a second. It also uses io_uring, whose failure aborts the process.
         flags.set_default("wal-sync-method", "direct-dsync");
@@ -51,14 +50,23 @@ impl EmbeddedFlags {
         }
     }
 
+    /// Listens at the URL of an earlier start, unless the flags have peer URLs of their own.
+    pub(crate) fn keep_peer_url(&mut self, url: &str) {
+        if !self.has("initial-advertise-peer-urls") {
+            self.set_default("listen-peer-urls", url);
+        }
+    }
+
     /// The configuration for binding the sockets, from which the advertised URLs then follow.
     pub(crate) fn config_before_bind(&self) -> Result<Config, ConfigError> {
         let mut flags = EmbeddedFlags(self.0.clone());
         flags.set_default("advertise-client-urls", ANY_PORT);
+        flags.set_default("listen-peer-urls", ANY_PORT);
         Config::from_flags(&flags.0)
     }
 
-    pub(crate) fn into_flags(self) -> Flags {
+    pub(crate) fn into_flags(mut self) -> Flags {
+        self.set_default("listen-peer-urls", ANY_PORT);
         self.0
     }
 }

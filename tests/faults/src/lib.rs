@@ -10,6 +10,7 @@ mod failover;
 mod historical;
 mod operator;
 mod replay;
+mod transaction;
 mod wal;
 
 pub use backup::BackupFault;
@@ -21,6 +22,7 @@ pub use operator::OperatorFault;
 #[cfg(feature = "planting")]
 pub use planting::{plant, plant_fault, planted_fault};
 pub use replay::ReplayFault;
+pub use transaction::TransactionFault;
 pub use wal::WalFault;
 
 /// Runs a wrong statement if the fault is planted in this thread. The second form replaces a variable's value.
@@ -65,7 +67,8 @@ fault_sets!(
     Replay(ReplayFault),
     Wal(WalFault),
     Backup(BackupFault),
-    Driver(DriverFault)
+    Driver(DriverFault),
+    Transaction(TransactionFault)
 );
 
 /// Whether the fault is planted in this thread. Production code uses [`fault!`] instead.

@@ -253,3 +253,23 @@ fn measure_the_start() {
         }
     }
 }
+
+#[test]
+fn a_start_removes_the_directory_of_a_server_that_was_never_dropped() {
+    if test_support::child_argument().is_some() {
+        static SERVER: std::sync::OnceLock<Server> = std::sync::OnceLock::new();
+        SERVER.get_or_init(|| Server::start().unwrap());
+        return;
+    }
+    let (parent, test) =
+        (memory_dir(), "library::embedded::a_start_removes_the_directory_of_a_server_that_was_never_dropped");
+    let left_by_run = || {
+        let child =
+            test_support::Process::spawn(test_support::child_command(test, "").env("TMPDIR", parent.path()))
+                .unwrap();
+        assert!(child.wait().unwrap().success(), "{}", child.log());
+        fs::read_dir(&parent).unwrap().map(|entry| entry.unwrap().path()).collect::<Vec<_>>()
+    };
+    let (first, second) = (left_by_run(), left_by_run());
+    assert!(first.len() == 1 && second.len() == 1 && first != second, "{first:?} {second:?}");
+}

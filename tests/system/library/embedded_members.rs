@@ -110,3 +110,38 @@ fn an_added_member_takes_a_snapshot_and_stops_when_it_is_removed() {
         put(&first, "key", "alone again");
     });
 }
+
+#[test]
+fn a_cluster_that_grew_from_a_store_restarts_without_flags_for_its_peer_ports() {
+    let test = "library::embedded_members::a_cluster_that_grew_from_a_store_restarts_without_flags_for_its_peer_ports";
+    in_own_process(test, &[], || {
+        // Reserved, so that no other test takes a port between the starts.
+        let (dir, ports) = (memory_dir(), [(); 2].map(|()| Port::reserve().unwrap()));
+        let flags = |n: usize| vec![format!("--name=m{n}"), data_dir(&dir.path().join(n.to_string()))];
+        let with_port = |n: usize| {
+            [
+                flags(n),
+                vec![format!("--listen-peer-urls=http://{}", ports[n].address()), LONG_ELECTION.into()],
+            ]
+            .concat()
+        };
+        let store = graven::Store::open(dir.path().join("0")).unwrap();
+        store.keyspace("users").unwrap().put("ada", "Ada").unwrap();
+        drop(store);
+        let first = Server::start_with(with_port(0)).unwrap();
+        first.add_member(with_port(1)).unwrap().stop().unwrap();
+        first.stop().unwrap();
+
+        let listener = std::net::TcpListener::bind(ports[0].address()).unwrap();
+        let error = Server::spawn(flags(0)).unwrap_err();
+        assert!(
+            matches!(&error, ServerError::Start(reason) if reason.contains(&ports[0].address().to_string())),
+            "{error}"
+        );
+        drop(listener);
+        for server in &[0, 1].map(|n| Server::spawn(flags(n)).unwrap()) {
+            server.wait_until_ready(TIMEOUT).unwrap();
+            assert_value(server, "users/ada", "Ada");
+        }
+    });
+}

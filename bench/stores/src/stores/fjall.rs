@@ -3,30 +3,42 @@
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode};
+use fjall::{Keyspace, KeyspaceCreateOptions, OptimisticTxDatabase, PersistMode, Readable};
 
 use super::{CACHE_BYTES, Store};
 use crate::data::{Checksum, Key, Value};
 
 pub struct Fjall {
     keyspace: Keyspace,
-    database: Database,
+    /// Only `update` uses its transactions.
+    database: OptimisticTxDatabase,
 }
 
 impl Fjall {
     pub fn open(dir: &Path) -> Result<Fjall> {
-        let database = Database::builder(dir).cache_size(CACHE_BYTES as u64).open()?;
-        Ok(Fjall { keyspace: database.keyspace("keys", KeyspaceCreateOptions::default)?, database })
+        let database = OptimisticTxDatabase::builder(dir).cache_size(CACHE_BYTES as u64).open()?;
+        Ok(Fjall { keyspace: database.inner().keyspace("keys", KeyspaceCreateOptions::default)?, database })
     }
 }
 
 impl Store for Fjall {
     fn commit(&self, pairs: &[(Key, Value)]) -> Result<()> {
-        let mut batch = self.database.batch().durability(Some(PersistMode::SyncData));
+        let mut batch = self.database.inner().batch().durability(Some(PersistMode::SyncData));
         for (key, value) in pairs {
             batch.insert(&self.keyspace, &key[..], &value[..]);
         }
         Ok(batch.commit()?)
+    }
+
+    fn update(&self, key: &Key) -> Result<()> {
+        loop {
+            let mut txn = self.database.write_tx()?.durability(Some(PersistMode::SyncData));
+            let value = txn.get(&self.keyspace, key)?.context("a key is missing")?;
+            txn.insert(&self.keyspace, &key[..], value);
+            if txn.commit()?.is_ok() {
+                return Ok(());
+            }
+        }
     }
 
     fn get(&self, keys: &[Key]) -> Result<Checksum> {
@@ -54,6 +66,7 @@ impl Store for Fjall {
     }
 
     fn is_busy(&self) -> Result<bool> {
-        Ok(self.database.outstanding_flushes() + self.database.active_compactions() > 0)
+        let database = self.database.inner();
+        Ok(database.outstanding_flushes() + database.active_compactions() > 0)
     }
 }

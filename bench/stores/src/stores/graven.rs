@@ -30,6 +30,10 @@ impl Store for Graven {
         Ok(())
     }
 
+    fn update(&self, key: &Key) -> Result<()> {
+        self.0.transaction(|txn| Ok(txn.put(key, txn.get(key)?.context("a key is missing")?)?))
+    }
+
     fn get(&self, keys: &[Key]) -> Result<Checksum> {
         let (view, mut checksum) = (self.0.view()?, Checksum::default());
         for key in keys {

@@ -54,6 +54,13 @@ impl Store for Lmdb {
         self.write(pairs.iter().copied())
     }
 
+    fn update(&self, key: &Key) -> Result<()> {
+        let mut txn = self.env.write_txn()?;
+        let value = self.table.get(&txn, key)?.context("a key is missing")?.to_vec();
+        self.table.put(&mut txn, key, &value)?;
+        Ok(txn.commit()?)
+    }
+
     fn get(&self, keys: &[Key]) -> Result<Checksum> {
         let (txn, mut checksum) = (self.env.read_txn()?, Checksum::default());
         for key in keys {

@@ -21,6 +21,9 @@ pub trait Store: Sync {
     /// Writes the pairs atomically. They are durable when this returns.
     fn commit(&self, pairs: &[(Key, Value)]) -> Result<()>;
 
+    /// Reads a key and writes its value back, in one serializable transaction. That is durable when this returns.
+    fn update(&self, key: &Key) -> Result<()>;
+
     /// Reads the value of each key, in one read transaction if the store has those.
     fn get(&self, keys: &[Key]) -> Result<Checksum>;
 

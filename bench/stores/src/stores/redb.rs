@@ -37,6 +37,15 @@ impl Store for Redb {
         self.write((0..keys).map(data::pair))
     }
 
+    fn update(&self, key: &Key) -> Result<()> {
+        let txn = self.0.begin_write()?;
+        let mut table = txn.open_table(TABLE)?;
+        let value = table.get(&key[..])?.context("a key is missing")?.value().to_vec();
+        table.insert(&key[..], &value[..])?;
+        drop(table);
+        Ok(txn.commit()?)
+    }
+
     fn get(&self, keys: &[Key]) -> Result<Checksum> {
         let (table, mut checksum) = (self.0.begin_read()?.open_table(TABLE)?, Checksum::default());
         for key in keys {

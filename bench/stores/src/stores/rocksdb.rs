@@ -1,6 +1,8 @@
 //! RocksDB, with a cache that holds all data, Bloom filters, and without compression.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::path::Path;
+use std::sync::Mutex;
 
 use anyhow::{Context, Result};
 use rocksdb::{BlockBasedOptions, Cache, DB, DBCompressionType, Options, WriteBatch, WriteOptions};
@@ -8,7 +10,9 @@ use rocksdb::{BlockBasedOptions, Cache, DB, DBCompressionType, Options, WriteBat
 use super::{CACHE_BYTES, Store};
 use crate::data::{Checksum, Key, Value};
 
-pub struct Rocksdb(DB);
+const KEY_LOCKS: usize = 4096;
+
+pub struct Rocksdb(DB, Vec<Mutex<()>>);
 
 impl Rocksdb {
     pub fn open(dir: &Path) -> Result<Rocksdb> {
@@ -20,7 +24,7 @@ impl Rocksdb {
         options.set_block_based_table_factory(&table);
         options.set_compression_type(DBCompressionType::None);
         options.set_level_compaction_dynamic_level_bytes(true);
-        Ok(Rocksdb(DB::open(&options, dir)?))
+        Ok(Rocksdb(DB::open(&options, dir)?, (0..KEY_LOCKS).map(|_| Mutex::new(())).collect()))
     }
 }
 
@@ -32,6 +36,15 @@ impl Store for Rocksdb {
         }
         options.set_sync(true);
         Ok(self.0.write_opt(batch, &options)?)
+    }
+
+    /// Holds a lock on the key until the write is durable, as a `TransactionDB` does. That type would change the other
+    /// rows too.
+    fn update(&self, key: &Key) -> Result<()> {
+        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(key);
+        let _lock = self.1[hash as usize % KEY_LOCKS].lock().expect("a panic aborts");
+        let value = self.0.get_pinned(key)?.context("a key is missing")?;
+        self.commit(&[(*key, Value::try_from(&value[..])?)])
     }
 
     fn get(&self, keys: &[Key]) -> Result<Checksum> {

@@ -6,6 +6,7 @@ mod disk;
 mod durable;
 mod lock;
 mod optional_calls;
+mod temporary;
 
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -20,6 +21,8 @@ pub use lock::{
     LockError, create_marker, create_marker_on, create_marker_with_format, lock_existing, lock_or_create,
 };
 pub use optional_calls::OptionalCall;
+#[doc(hidden)]
+pub use temporary::TemporaryDir;
 
 /// For messages: replaces a directory's descriptor in `/proc` at the start of `path` by the path of that directory.
 #[doc(hidden)]

@@ -29,6 +29,7 @@ mod new_member;
 mod restore;
 mod save;
 mod secrets;
+mod sole_member;
 mod spill;
 
 pub use deprecated::*;
@@ -44,6 +45,8 @@ pub use restore::{Compacted, compact, restore};
 pub use save::SnapshotWriter;
 #[doc(hidden)]
 pub use secrets::is_secret_record;
+#[doc(hidden)]
+pub use sole_member::restore_sole_member;
 pub use spill::checkpoint_if_needed;
 pub use stream::restore_stream;
 

@@ -56,7 +56,10 @@ impl Store {
 
     /// Ends a lease now, and deletes its keys. Returns the revision after that.
     pub fn revoke_lease(&self, lease: LeaseId) -> Result<Revision> {
-        self.shared.member.revoke_lease(lease.get()).map_err(Error::from_member)
+        let revision = self.shared.member.revoke_lease(lease.get()).map_err(Error::from_member)?;
+        self.shared.compactor.after_deletion(&self.shared.member, revision);
+        self.after_write(revision, 0);
+        Ok(revision)
     }
 
     /// The time until a lease expires, rounded down to whole seconds.

@@ -48,7 +48,7 @@ impl Store {
     /// Saves the keys, their history and the leases to a file, and returns the file's revision. Reads and writes
     /// continue meanwhile.
     ///
-    /// The file has etcd's snapshot format, and `gravenutl snapshot restore` makes a directory from it. It is written
+    /// The file has etcd's snapshot format, and [`Store::restore`] makes a store from it. It is written
     /// under a name that ends in `.part`, synced, and renamed. So `path` has either its old contents or the whole
     /// snapshot.
     pub fn snapshot(&self, path: impl AsRef<Path>) -> Result<Revision> {

@@ -1,11 +1,16 @@
 //! The handle of an open store: opening and closing, reads, writes and watches.
 
+mod keyspace;
 mod leases;
+mod loader;
 mod maintenance;
+mod restore;
+mod temporary;
+mod transaction;
 
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use api::etcdserverpb::DeleteRangeResponse;
 use prost::Message as _;
@@ -16,7 +21,13 @@ use crate::request::ValidRequest;
 use crate::retention::Compactor;
 use crate::view::{check_revision, oldest_revision};
 use crate::watch::Hub;
-use crate::{Batch, Condition, Error, KeyRange, Options, Result, Revision, View, Watcher, directories};
+use crate::{
+    Batch, Condition, Error, KeyRange, Options, OwnedIter, Result, Revision, View, Watcher, directories,
+};
+pub use keyspace::{Keyspace, TransactionKeyspace};
+pub use loader::Loader;
+use transaction::{Phase, Sequencer};
+pub use transaction::{Transaction, TransactionIter};
 
 /// An open store. Clones share it, and any thread may use it.
 ///
@@ -36,12 +47,22 @@ struct Shared {
     compactor: Compactor,
     /// Absolute, because the working directory may change.
     dir: PathBuf,
+    sequencer: Sequencer,
+    /// Removes the directory after the store is closed.
+    temporary: OnceLock<files::TemporaryDir>,
+}
+
+impl Shared {
+    fn close(&self) -> Result<()> {
+        self.compactor.before_close(&self.member);
+        self.member.close().map_err(Error::from_member)
+    }
 }
 
 impl Drop for Shared {
     fn drop(&mut self) {
         // Every write that returned is in the log. `Store::close` reports this error.
-        let _ = self.member.close();
+        let _ = self.close();
     }
 }
 
@@ -51,11 +72,21 @@ impl Options {
         let (mut options, dir) = (self.for_member()?, directories::absolute(dir.as_ref())?);
         options.wal_dir = options.wal_dir.as_deref().map(directories::absolute).transpose()?;
         directories::check_new(&dir, options.wal_dir.as_deref())?;
+        let wal_dir = options.wal_dir.clone();
+        wal_dir.iter().try_for_each(|wal_dir| directories::check_log_owner(&dir, wal_dir))?;
         let hub = Arc::new(Hub::default());
         let member = LocalMember::open(&dir, options, hub.clone()).map_err(Error::from_member)?;
+        wal_dir.iter().for_each(|wal_dir| directories::record_log_owner(&dir, wal_dir));
         let compactor = Compactor::new(self.retention, &member);
         hub.opened_at(member.reader().view().revision());
-        let shared = Shared { member: Arc::new(member), hub, compactor, dir };
+        let shared = Shared {
+            member: Arc::new(member),
+            hub,
+            compactor,
+            dir,
+            sequencer: Sequencer::default(),
+            temporary: OnceLock::new(),
+        };
         Ok(Store { shared: Arc::new(shared) })
     }
 }
@@ -77,7 +108,7 @@ impl Store {
     /// Dropping the last clone does the same, but cannot return the error of a poisoned store. Neither is needed for
     /// durability.
     pub fn close(self) -> Result<()> {
-        self.shared.member.close().map_err(Error::from_member)
+        self.shared.close()
     }
 
     /// For Graven's own tests and benchmarks. This is not part of the stable API.
@@ -96,6 +127,16 @@ impl Store {
         let copy = |item: engine::Item<'_, '_>| Ok(item.read_key_value(&mut Vec::new())?.value.to_vec());
         let value = view.get(key.as_ref(), 0).and_then(|item| item.map(copy).transpose());
         value.map_err(|error| Error::from_read(&self.shared.member, error))
+    }
+
+    /// Copies of the entries of a range at the current revision. [`View::range`] borrows them instead.
+    pub fn range(&self, range: impl Into<KeyRange>) -> Result<OwnedIter> {
+        Ok(self.view()?.into_range(range))
+    }
+
+    /// Copies of the entries whose keys begin with `prefix`.
+    pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> Result<OwnedIter> {
+        self.range(KeyRange::prefix(prefix))
     }
 
     /// A view of the current revision, for ranges, counts and several reads that must be consistent.
@@ -154,7 +195,9 @@ impl Store {
         if batch.is_empty() {
             return self.revision();
         }
-        Ok(self.propose(&ValidRequest::txn(&[], batch)?)?.revision())
+        let revision = self.propose(&ValidRequest::txn(&[], batch)?)?.revision();
+        self.after_batch(revision, batch);
+        Ok(revision)
     }
 
     /// Compare and swap: applies a batch if all conditions are true, with no other write in between. Returns the
@@ -181,11 +224,9 @@ impl Store {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn write_if(&self, conditions: impl AsRef<[Condition]>, batch: &Batch) -> Result<Option<Revision>> {
-        let Shared { member, compactor, .. } = &*self.shared;
-        let request = ValidRequest::txn(conditions.as_ref(), batch)?;
-        let response = member.propose(request.as_request()).map_err(Error::from_member)?;
+        let response = self.propose(&ValidRequest::txn(conditions.as_ref(), batch)?)?;
         let revision = response.succeeded().then(|| response.revision());
-        Ok(revision.inspect(|revision| compactor.after_write(member, *revision, batch.size_bytes())))
+        Ok(revision.inspect(|revision| self.after_batch(*revision, batch)))
     }
 
     fn apply_delete(&self, key: &[u8], range_end: &[u8]) -> Result<u64> {
@@ -195,14 +236,30 @@ impl Store {
     }
 
     fn apply(&self, operation: Operation<'_>) -> Result<Response> {
-        self.propose(&ValidRequest::single(operation)?)
+        let request = ValidRequest::single(operation)?;
+        let response = self.propose(&request)?;
+        if matches!(operation, Operation::Delete { .. }) {
+            self.shared.compactor.after_deletion(&self.shared.member, response.revision());
+        }
+        self.after_write(response.revision(), request.size_bytes());
+        Ok(response)
     }
 
     fn propose(&self, request: &ValidRequest) -> Result<Response> {
-        let Shared { member, compactor, .. } = &*self.shared;
-        let response = member.propose(request.as_request()).map_err(Error::from_member)?;
-        compactor.after_write(member, response.revision(), request.size_bytes());
-        Ok(response)
+        let _in_flight = self.begin_write(Phase::Direct)?;
+        self.shared.member.propose(request.as_request()).map_err(Error::from_member)
+    }
+
+    fn after_batch(&self, revision: Revision, batch: &Batch) {
+        if batch.has_delete {
+            self.shared.compactor.after_deletion(&self.shared.member, revision);
+        }
+        self.after_write(revision, batch.size_bytes());
+    }
+
+    fn after_write(&self, revision: Revision, bytes: usize) {
+        let Shared { member, compactor, hub, .. } = &*self.shared;
+        compactor.after_write(member, revision, bytes, || hub.has_watchers());
     }
 }
 

@@ -49,6 +49,12 @@ impl Event {
         Ok(Event { kind, record: decode_record(record)?, previous: None })
     }
 
+    pub(super) fn remove_prefix(&mut self, bytes: usize) {
+        for record in [&mut self.record].into_iter().chain(&mut self.previous) {
+            record.key = record.key.slice(bytes.min(record.key.len())..);
+        }
+    }
+
     pub(super) fn creates_key(&self) -> bool {
         self.kind == ChangeKind::Put && self.record.version == 1
     }

@@ -72,6 +72,10 @@ impl Hub {
         state.revision = state.revision.max(revision);
     }
 
+    pub(crate) fn has_watchers(&self) -> bool {
+        !self.lock().index.is_empty()
+    }
+
     /// Without `after`, the watch starts after all that is published or `visible` to readers. Also returns the
     /// revisions that the watcher must read from the history.
     pub(super) fn register(

@@ -53,6 +53,8 @@ pub struct Watcher {
     id: WatchId,
     range: engine::KeyRange,
     wants_previous: bool,
+    /// The length of a keyspace's prefix, which the keys of the events do not have.
+    hidden_bytes: usize,
     /// Whole revisions, in order.
     buffer: VecDeque<QueuedChange>,
     /// The final error, and the revision that was reached before it.
@@ -76,13 +78,26 @@ impl Watcher {
     ) -> Result<Watcher> {
         let (id, unread) = hub.register(&range, after, member.reader().view().revision());
         let (member, hub) = (Arc::clone(member), Arc::clone(hub));
-        let mut watcher =
-            Watcher { member, hub, id, range, wants_previous: false, buffer: VecDeque::new(), end: None };
+        let mut watcher = Watcher {
+            member,
+            hub,
+            id,
+            range,
+            wants_previous: false,
+            hidden_bytes: 0,
+            buffer: VecDeque::new(),
+            end: None,
+        };
         // A few writes to other keys since `after` must not leave an idle watcher behind.
         if let Some(unread) = unread {
             watcher.read_history(unread)?;
         }
         Ok(watcher)
+    }
+
+    pub(crate) fn without_prefix(mut self, hidden_bytes: usize) -> Watcher {
+        self.hidden_bytes = hidden_bytes;
+        self
     }
 
     /// Adds [`Event::previous`] to the events. It is read from the history when an event is received, so the watcher
@@ -180,6 +195,9 @@ impl Watcher {
         let mut events = events.collect::<Result<Vec<_>, _>>().map_err(|error| self.read_failed(error))?;
         if self.wants_previous {
             self.read_previous(&mut events)?;
+        }
+        if self.hidden_bytes > 0 {
+            events.iter_mut().for_each(|event| event.remove_prefix(self.hidden_bytes));
         }
         self.buffer.drain(..events.len());
         if self.buffer.is_empty() {

@@ -23,6 +23,11 @@ fn assert_every_call_fails(store: &Store, expected: &Error) {
         store.delete("k").err(),
         store.write(&Batch::new()).err(),
         store.write_if([], Batch::new().put("k", "v")).err(),
+        store.range(..).err(),
+        store.begin().err(),
+        store.transaction(|txn| txn.put("k", "v")).err(),
+        store.keyspace("k").err(),
+        store.loader().finish().err(),
         store.watch(..).err(),
         store.watch_after(.., 1).err(),
         store.grant_lease(Duration::from_secs(60)).err(),
@@ -134,11 +139,13 @@ fn corruption_that_any_read_finds_poisons_the_store() {
     fs::write(&database, bytes).unwrap();
 
     let target = test_support::memory_dir();
-    let reads: [Read<'_>; 6] = [
+    let reads: [Read<'_>; 8] = [
         &|store| store.get("corrupt").err(),
         &|store| store.view().unwrap().get("corrupt").err(),
         &|store| store.view().unwrap().range(..).find_map(Result::err),
         &|store| store.view().unwrap().range(..).rev().find_map(Result::err),
+        &|store| store.range(..).unwrap().find_map(Result::err),
+        &|store| store.transaction(|txn| txn.range(..).try_for_each(|pair| pair.map(drop))).err(),
         &|store| store.watch_after(.., 1).err(),
         &|store| store.snapshot(target.path().join("snapshot")).err(),
     ];
@@ -175,4 +182,26 @@ fn a_new_store_neither_takes_the_log_of_another_nor_hides_in_it() {
     assert!(message.contains(&format!("a part of the store in {};", first.display())), "{message}");
     assert!(!second.exists() && !first.join("member/member").exists());
     assert!(small().open("").unwrap_err().to_string().contains("the path is empty"));
+}
+
+#[test]
+fn an_existing_store_does_not_open_with_the_log_of_another() {
+    let root = test_support::memory_dir();
+    let [first, second, third, first_log, second_log] =
+        ["1", "2", "3", "1.log", "2.log"].map(|name| root.path().join(name));
+    let stores =
+        [(small().wal_dir(&first_log), &first), (small().wal_dir(&second_log), &second), (small(), &third)];
+    for (options, dir) in &stores {
+        options.open(dir).unwrap().put("k", dir.to_str().unwrap()).unwrap();
+    }
+    for (dir, log) in [(&first, &second_log), (&third, &first_log), (&first, &files::wal(&third))] {
+        let error = small().wal_dir(log).open(dir).unwrap_err();
+        assert!(
+            matches!(&error, Error::Unusable { reason, .. } if reason.contains(log.to_str().unwrap())),
+            "{error}"
+        );
+    }
+    for (options, dir) in &stores {
+        assert_eq!(options.open(dir).unwrap().get("k").unwrap().unwrap(), dir.to_str().unwrap().as_bytes());
+    }
 }

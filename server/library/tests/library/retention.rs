@@ -82,3 +82,75 @@ fn history_is_limited_by_default_including_that_of_earlier_runs() {
     (0..2).for_each(|_| _ = store.put("k", &value).unwrap());
     assert!((16..=17).contains(&kept_revisions(&store)), "{}", kept_revisions(&store));
 }
+
+/// Puts 30 values of 200 KB in earlier runs, and opens the store with this retention.
+fn with_large_values(retention: Retention) -> (tempfile::TempDir, Store) {
+    let (dir, store) = new_store(&small());
+    let value = test_support::incompressible(200_000);
+    (0..30).for_each(|key| _ = store.put([b'c', key], &value).unwrap());
+    drop(store);
+    let store = small().retention(retention).open(&dir).unwrap();
+    assert!(store.database_bytes().unwrap() > 6_000_000);
+    (dir, store)
+}
+
+#[test]
+fn deleted_values_count_as_history_and_closing_gives_their_space_back() {
+    let deletions: [fn(&Store); 4] = [
+        |store| _ = store.delete_range(..).unwrap(),
+        |store| (0..30).for_each(|key| _ = store.delete([b'c', key]).unwrap()),
+        |store| _ = store.write(Batch::new().delete_range(..).put("k", "v")).unwrap(),
+        |store| store.transaction(|txn| (0..30).try_for_each(|key| txn.delete([b'c', key]))).unwrap(),
+    ];
+    for retention in [Retention::Bytes(500_000), Retention::None] {
+        for delete in deletions {
+            let (dir, store) = with_large_values(retention);
+            delete(&store);
+            let readable = store.view_at(store.oldest_revision().unwrap()).unwrap().count("c".."d").unwrap();
+            assert!(
+                readable <= if retention == Retention::None { 5 } else { 2 },
+                "{retention:?}: {readable} values"
+            );
+            drop(store);
+            let bytes = std::fs::metadata(files::database(dir.path())).unwrap().len();
+            assert!(bytes < 2_500_000, "{retention:?}: {bytes} bytes");
+        }
+    }
+}
+
+#[test]
+fn deletions_within_the_retention_stay_readable_and_count_in_the_next_run() {
+    let retention = Retention::Bytes(5_000_000);
+    let (dir, store) = with_large_values(retention);
+    let before = store.revision().unwrap();
+    store.delete_range(..[b'c', 20]).unwrap();
+    assert_eq!(store.view_at(before).unwrap().count(..), Ok(30));
+    drop(store);
+    let store = small().retention(retention).open(&dir).unwrap();
+    store.delete_range(..).unwrap();
+    assert_eq!(store.oldest_revision(), Ok(before + 1));
+}
+
+#[test]
+fn a_watcher_can_read_a_large_deletion_before_it_is_compacted() {
+    let (_dir, store) = with_large_values(Retention::Bytes(500_000));
+    let mut watcher = store.watch(..).unwrap().with_previous();
+    store.delete_range(..).unwrap();
+    assert_eq!(watcher.recv().unwrap().iter().filter_map(|event| event.previous()).count(), 30);
+    drop(watcher);
+    let revision = store.put("k", "v").unwrap();
+    assert_eq!(store.oldest_revision(), Ok(revision - 1));
+}
+
+#[test]
+fn keeps_no_history_beyond_a_step_and_none_after_closing() {
+    let (dir, store) = new_store(&small().retention(Retention::None));
+    for _ in 0..50 {
+        store.put("k", vec![b'v'; 100_000]).unwrap();
+        assert!(kept_revisions(&store) <= 11, "{}", kept_revisions(&store));
+    }
+    store.put("k", "last").unwrap();
+    drop(store);
+    let store = small().open(&dir).unwrap();
+    assert_eq!((kept_revisions(&store), store.get("k")), (0, Ok(Some(b"last".to_vec()))));
+}

@@ -9,7 +9,7 @@ use std::time::Duration;
 use graven::Error;
 use sha2::{Digest as _, Sha256};
 
-use crate::setup::{new_store, small};
+use crate::setup::{contents, new_store, small};
 
 #[test]
 fn a_snapshot_replaces_its_target_and_has_keys_history_and_leases() {
@@ -54,4 +54,49 @@ fn a_failed_snapshot_names_its_file_and_does_not_poison_the_store() {
     let own_file = store.snapshot(files::database(dir.path()));
     assert!(matches!(own_file, Err(Error::InvalidArgument { .. })), "{own_file:?}");
     assert_eq!(store.put("k", "v"), Ok(2));
+}
+
+#[test]
+fn a_restored_store_has_keys_history_and_leases_and_takes_writes() {
+    let (_dir, store) = new_store(&small());
+    let lease = store.grant_lease(Duration::from_secs(3600)).unwrap();
+    store.put("k", "old").unwrap();
+    store.put_with_lease("k", "new", lease).unwrap();
+    let target = test_support::memory_dir();
+    let [path, dir, log] = ["backup.db", "restored", "log"].map(|name| target.path().join(name));
+    store.snapshot(&path).unwrap();
+    for options in [small(), small().wal_dir(&log), small().wal_dir(&log)] {
+        let restored = options.restore(&path, &dir).unwrap();
+        assert_eq!(restored.view_at(2).unwrap().get("k"), Ok(Some(&b"old"[..])));
+        assert_eq!(restored.lease_keys(lease).unwrap(), [b"k"]);
+        assert_eq!(restored.put("later", "v"), Ok(4));
+        drop(restored);
+        assert!(matches!(options.restore(&path, &dir), Err(Error::Unusable { path, .. }) if path == dir));
+        assert_eq!(
+            contents(&options.open(&dir).unwrap()),
+            [("k".into(), "new".into()), ("later".into(), "v".into())]
+        );
+        fs::remove_dir_all(&dir).unwrap();
+        files::log_files(&log).into_iter().for_each(|file| fs::remove_file(file).unwrap());
+    }
+}
+
+#[test]
+fn a_restore_rejects_a_corrupt_snapshot_and_creates_nothing() {
+    let (_dir, store) = new_store(&small());
+    store.put("k", "a value").unwrap();
+    let target = test_support::memory_dir();
+    let [path, dir] = ["backup.db", "restored"].map(|name| target.path().join(name));
+    assert!(matches!(small().restore(&path, &dir), Err(Error::Io { kind: ErrorKind::NotFound, .. })));
+    store.snapshot(&path).unwrap();
+    let intact = fs::read(&path).unwrap();
+    let mut changed = intact.clone();
+    changed[intact.windows(7).position(|window| window == b"a value").unwrap()] ^= 1;
+    let foreign = [&[7; 8192][..], &Sha256::digest([7; 8192])].concat();
+    for bytes in [&changed[..], &intact[..intact.len() - 32], &intact[..4096 + 32], b"", &foreign] {
+        fs::write(&path, bytes).unwrap();
+        let error = small().restore(&path, &dir).unwrap_err();
+        assert!(matches!(&error, Error::Unusable { path: named, .. } if *named == path), "{error:?}");
+        assert!(!dir.exists());
+    }
 }

@@ -1,39 +1,26 @@
 //! Several threads on one store.
 
-use std::sync::{Arc, Mutex};
 use std::thread;
-use std::time::Duration;
 
-use fake_disk::{Hooked, Operation};
 use graven::{
     Batch, Condition, Entry, Error, Event, Iter, KeyRange, Options, Retention, Store, View, Watcher,
 };
 
-use crate::setup::{contents, new_store, small};
+use crate::setup::{contents, new_store, small, with_slow_log};
 
 const _: () = {
     const fn is_send_and_sync<T: Send + Sync>() {}
     is_send_and_sync::<(Store, Options, View, Iter<'_>, Entry<'_>, Watcher, Event)>();
     is_send_and_sync::<(Batch, Condition, KeyRange, Error)>();
+    is_send_and_sync::<(graven::Keyspace, graven::Loader, graven::OwnedEntry)>();
+    const fn is_send<T: Send + 'static>() {}
+    is_send::<(graven::OwnedIter, graven::Transaction)>();
 };
 
 #[test]
 fn threads_that_write_at_once_share_syncs() {
-    let syncs = Arc::new(Mutex::new(0));
-    let io = Hooked::new({
-        let syncs = Arc::clone(&syncs);
-        move |operation| {
-            if operation == Operation::WriteDurable {
-                // A disk that serves one write at a time, in 20 ms.
-                let mut syncs = syncs.lock().unwrap();
-                *syncs += 1;
-                thread::sleep(Duration::from_millis(20));
-            }
-            Ok(())
-        }
-    });
-    let (_dir, store) = new_store(&small().member_options(|options| options.wal_io = Arc::new(io)));
-    let take_count = || std::mem::take(&mut *syncs.lock().unwrap());
+    let (options, take_count) = with_slow_log(small());
+    let (_dir, store) = new_store(&options);
     take_count();
     (0..3).for_each(|_| _ = store.put("alone", "").unwrap());
     assert!(take_count() >= 3, "a write returned without its sync");

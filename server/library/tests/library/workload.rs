@@ -93,8 +93,9 @@ fn write(store: &Store, writer: u64, steps: u64, record: &dyn Fn(Record)) -> Res
                 None => batch.delete(key),
             };
         }
-        let revision = match step % 2 {
+        let revision = match step % 4 {
             0 => store.write(&batch)?,
+            2 => write_in_transaction(store, writer, step)?,
             _ => {
                 store.write_if([Condition::absent(step_key(writer, step))], &batch)?.expect("the step is new")
             }
@@ -111,6 +112,18 @@ fn write(store: &Store, writer: u64, steps: u64, record: &dyn Fn(Record)) -> Res
         }
     }
     Ok(())
+}
+
+/// It reads the keys of all writers, so it often has a conflict, and then reads writes that are not durable yet.
+fn write_in_transaction(store: &Store, writer: u64, step: u64) -> Result<Revision, Error> {
+    store.transaction(|txn| {
+        (0..WRITERS).try_for_each(|other| txn.get(format!("{other}/slot/0")).map(drop))?;
+        changes(writer, step).into_iter().try_for_each(|(key, value)| match value {
+            Some(value) => txn.put(key, value),
+            None => txn.delete(key),
+        })
+    })?;
+    Ok(store.view()?.entry(step_key(writer, step))?.expect("it is committed").mod_revision)
 }
 
 fn use_lease(store: &Store, revokes: bool, record: &dyn Fn(Record)) -> Result<(), Error> {

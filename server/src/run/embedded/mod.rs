@@ -29,6 +29,9 @@ use supervisor::{Phase, Supervisor};
 /// | `--wal-segment-bytes` | 4 MiB, unless `--max-request-bytes` needs more |
 /// | `--wal-sync-method` | `direct-dsync`, so that no start measures the disk |
 ///
+/// A member that has peers listens on the peer port of its last start. If the program ends without stopping the member,
+/// its temporary directory stays until the same user starts the next member in one.
+///
 /// It does not end or re-execute the process, print, handle signals, or change resource limits. It logs through
 /// `tracing` to the program's global subscriber, if there is one, so the `--log-*` flags are rejected. After a storage
 /// failure it acknowledges nothing more and stops, and [`check`](Self::check), [`wait`](Self::wait) and

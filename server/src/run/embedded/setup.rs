@@ -1,11 +1,10 @@
 //! Turns flags into a configuration with bound sockets and a data directory.
 
 use std::ffi::OsStr;
-use std::fs::Permissions;
-use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 
 use anyhow::Context as _;
-use tempfile::TempDir;
+use files::TemporaryDir;
 
 use super::EmbeddedError;
 use crate::config::{Config, EmbeddedFlags, Flags};
@@ -18,7 +17,7 @@ pub(super) struct Setup {
     pub(super) config: Config,
     pub(super) sockets: Sockets,
     /// The data directory, unless the flags name one.
-    pub(super) temporary: Option<TempDir>,
+    pub(super) temporary: Option<TemporaryDir>,
     /// Set if a member of the same program has added this one to its cluster.
     pub(super) admitted: Option<InitialPeers>,
 }
@@ -37,7 +36,11 @@ impl Setup {
         if let Some(dir) = &temporary {
             flags.set_default("data-dir", utf8(dir.path().as_os_str())?);
         }
-        let config = flags.config_before_bind().map_err(EmbeddedError::flags)?;
+        let mut config = flags.config_before_bind().map_err(EmbeddedError::flags)?;
+        if let Some(url) = known_peer_url(&config.storage.data_dir) {
+            flags.keep_peer_url(&url);
+            config = flags.config_before_bind().map_err(EmbeddedError::flags)?;
+        }
         let sockets = Sockets::bind(&config).map_err(EmbeddedError::start)?;
         flags.set_default("advertise-client-urls", &sockets.urls(Audience::Clients).join(","));
         flags.set_default("initial-advertise-peer-urls", &sockets.urls(Audience::Peers).join(","));
@@ -51,8 +54,15 @@ fn utf8(word: &OsStr) -> Result<&str, EmbeddedError> {
     word.to_str().ok_or_else(|| EmbeddedError::Flags(format!("{word:?} is not valid UTF-8")))
 }
 
-fn private_dir() -> anyhow::Result<TempDir> {
-    let created =
-        tempfile::Builder::new().prefix("graven-").permissions(Permissions::from_mode(0o700)).tempdir();
-    created.context("cannot create a temporary directory")
+fn private_dir() -> anyhow::Result<TemporaryDir> {
+    TemporaryDir::new_in(&std::env::temp_dir()).context("cannot create a temporary directory")
+}
+
+/// The URL at which the peers of a restarted member expect it, if it is one that the default could have given.
+fn known_peer_url(data_dir: &Path) -> Option<String> {
+    let files = [files::member(data_dir).join("peers"), files::first_peers(data_dir)];
+    // The start reports or replaces a corrupt file.
+    let known = files.iter().find_map(|file| InitialPeers::read(file).ok()?)?;
+    let own = known.members.into_iter().find(|member| member.id == known.identity.member_id)?;
+    own.peer_urls.into_iter().find(|url| url.starts_with("http://127.0.0.1:"))
 }

@@ -4,6 +4,7 @@
 
 mod inputs;
 mod naive;
+mod transactions;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::path::Path;
@@ -16,33 +17,41 @@ use rand_chacha::ChaCha8Rng;
 use inputs::Inputs;
 use naive::{Model, Range, Record, Write};
 
+const DEFAULT_SEEDS: std::ops::Range<u64> = 1..9;
 const RUNS_PER_SEED: usize = 4;
-const STEPS_PER_RUN: usize = 500;
+const STEPS_PER_RUN: usize = 650;
 const TTL: Duration = Duration::from_secs(1_000_000);
 
 #[test]
 fn the_store_agrees_with_the_model() {
     let number = |name, default| std::env::var(name).map_or(default, |text: String| text.parse().unwrap());
-    let first: u64 = number("GRAVEN_LIBRARY_SEED", 1);
+    let first: u64 = number("GRAVEN_LIBRARY_SEED", DEFAULT_SEEDS.start);
     let mut outcomes = BTreeSet::new();
-    for seed in first..first + number("GRAVEN_LIBRARY_SEEDS", 8) {
-        println!("seed {seed}");
-        let dir = test_support::memory_dir();
-        let mut test = Test {
-            inputs: Inputs(ChaCha8Rng::seed_from_u64(seed)),
-            model: Model::new(),
-            views: Vec::new(),
-            watches: Vec::new(),
-            outcomes: &mut outcomes,
-        };
-        let mut resumed = Vec::new();
-        for _ in 0..RUNS_PER_SEED {
-            resumed = test.run(dir.path(), resumed);
-        }
+    for seed in first..first + number("GRAVEN_LIBRARY_SEEDS", DEFAULT_SEEDS.end - DEFAULT_SEEDS.start) {
+        run_seed(seed, &mut outcomes);
     }
-    let expected =
-        ["condition false", "condition true", "events", "previous value", "unknown lease", "watch compacted"];
-    assert_eq!(outcomes, expected.into(), "the seeds do not reach every outcome");
+    let of_writes = ["condition false", "condition true", "unknown lease"];
+    let of_watches = ["events", "previous value", "watch compacted"];
+    let of_transactions = ["commit", "commit after a compaction", "conflict", "conflict after a compaction"];
+    let expected = BTreeSet::from_iter(of_writes.into_iter().chain(of_watches).chain(of_transactions));
+    assert_eq!(outcomes, expected, "the seeds do not reach every outcome");
+}
+
+fn run_seed(seed: u64, outcomes: &mut BTreeSet<&'static str>) {
+    println!("seed {seed}");
+    let dir = test_support::memory_dir();
+    let mut test = Test {
+        inputs: Inputs(ChaCha8Rng::seed_from_u64(seed)),
+        model: Model::new(),
+        views: Vec::new(),
+        watches: Vec::new(),
+        transactions: Vec::new(),
+        outcomes,
+    };
+    let mut resumed = Vec::new();
+    for _ in 0..RUNS_PER_SEED {
+        resumed = test.run(dir.path(), resumed);
+    }
 }
 
 struct Test<'o> {
@@ -50,6 +59,7 @@ struct Test<'o> {
     model: Model,
     views: Vec<View>,
     watches: Vec<Watch>,
+    transactions: Vec<transactions::Open>,
     outcomes: &'o mut BTreeSet<&'static str>,
 }
 
@@ -74,6 +84,7 @@ impl Test<'_> {
         for _ in 0..STEPS_PER_RUN {
             self.step(&store);
         }
+        self.transactions.clear();
         store.close().unwrap();
         for view in std::mem::take(&mut self.views) {
             self.check_view(&view);
@@ -82,7 +93,7 @@ impl Test<'_> {
     }
 
     fn step(&mut self, store: &Store) {
-        match self.inputs.0.random_range(0..100) {
+        match self.inputs.0.random_range(0..130) {
             0..25 => self.write_one(store),
             25..50 => self.write_batch(store),
             50..60 => self.open_view(store),
@@ -100,6 +111,7 @@ impl Test<'_> {
             93..95 => self.compact(store),
             95 if self.inputs.0.random_ratio(1, 4) => store.defragment().unwrap(),
             96 => store.member().checkpoint().unwrap(),
+            100.. => self.use_transaction(store),
             _ => self.check_state(store),
         }
     }
@@ -211,12 +223,14 @@ impl Test<'_> {
             Range::Prefix(prefix) => view.prefix(prefix),
             _ => view.range(range.real()),
         };
+        let mut copies = view.clone().into_range(range.real());
         let backward = [0.0, 0.5, 1.0][self.inputs.0.random_range(0..3)];
         for _ in 0..expected.len() + 2 {
-            let (found, wanted) = match self.inputs.0.random_bool(backward) {
-                true => (entries.next_back(), expected.pop_back()),
-                false => (entries.next(), expected.pop_front()),
+            let (found, copy, wanted) = match self.inputs.0.random_bool(backward) {
+                true => (entries.next_back(), copies.next_back(), expected.pop_back()),
+                false => (entries.next(), copies.next(), expected.pop_front()),
             };
+            assert_eq!(copy, found.clone().map(|entry| entry.map(Into::into)));
             let found = found.map(Result::unwrap).map(|entry| (entry.key.to_vec(), Record::of(entry)));
             assert_eq!(found, wanted, "{range:?}");
         }

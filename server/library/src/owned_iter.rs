@@ -1,0 +1,188 @@
+//! The iterator that owns its view, and its entries.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::iter::FusedIterator;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use engine::End;
+use state::local::LocalMember;
+
+use crate::key_range::successor;
+use crate::{Entry, Error, LeaseId, Result, Revision};
+
+/// The iterator copies entries in groups. The first has one entry, and each is four times as large as the last, up to
+/// these limits.
+const MAX_GROUP_ENTRIES: usize = 256;
+const MAX_GROUP_BYTES: usize = 256 << 10;
+
+/// A copy of an [`Entry`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct OwnedEntry {
+    /// The key.
+    pub key: Vec<u8>,
+    /// The value.
+    pub value: Vec<u8>,
+    /// See [`Entry::create_revision`].
+    pub create_revision: Revision,
+    /// See [`Entry::mod_revision`].
+    pub mod_revision: Revision,
+    /// See [`Entry::version`].
+    pub version: i64,
+    /// See [`Entry::lease`].
+    pub lease: Option<LeaseId>,
+}
+
+impl From<Entry<'_>> for OwnedEntry {
+    fn from(entry: Entry<'_>) -> OwnedEntry {
+        let Entry { key, value, create_revision, mod_revision, version, lease } = entry;
+        OwnedEntry { key: key.to_vec(), value: value.to_vec(), create_revision, mod_revision, version, lease }
+    }
+}
+
+/// Copies of the entries of a range in ascending order, or in descending order after `rev()`. It ends after an error.
+///
+/// It owns its [`View`](crate::View), so a function can return it, and another thread can use it. It reads any amount
+/// with bounded memory.
+///
+/// ```
+/// fn newest_orders(store: &graven::Store) -> graven::Result<impl Iterator<Item = graven::Result<Vec<u8>>> + use<>> {
+///     Ok(store.prefix("orders/")?.rev().map(|entry| entry.map(|entry| entry.value)))
+/// }
+/// ```
+#[must_use = "iterators are lazy"]
+pub struct OwnedIter {
+    view: engine::View,
+    member: Arc<LocalMember>,
+    revision: Revision,
+    /// The keys that are not copied yet, if there may be any.
+    unread: Option<engine::KeyRange>,
+    /// The copies for each [`Side`], with its next entry first.
+    copies: [VecDeque<OwnedEntry>; 2],
+    group_entries: usize,
+    /// The length of a keyspace's prefix, which the returned keys do not have.
+    hidden_bytes: usize,
+}
+
+/// An end of an iterator.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Side {
+    Front,
+    Back,
+}
+
+impl OwnedIter {
+    pub(crate) fn new(
+        view: engine::View,
+        member: Arc<LocalMember>,
+        range: engine::KeyRange,
+        revision: Revision,
+    ) -> OwnedIter {
+        let copies = Default::default();
+        OwnedIter { view, member, revision, unread: Some(range), copies, group_entries: 1, hidden_bytes: 0 }
+    }
+
+    pub(crate) fn without_prefix(self, hidden_bytes: usize) -> OwnedIter {
+        OwnedIter { hidden_bytes, ..self }
+    }
+
+    /// The revision that this iterator shows.
+    pub fn revision(&self) -> Revision {
+        self.revision
+    }
+
+    /// The entry that [`OwnedIter::pop`] returns next.
+    pub(crate) fn peek(&mut self, side: Side) -> Result<Option<&OwnedEntry>> {
+        if let Err(error) = self.fill(side) {
+            (self.unread, self.copies) = (None, Default::default());
+            return Err(error);
+        }
+        Ok(self.copies[side as usize].front().or(self.copies[1 - side as usize].back()))
+    }
+
+    /// Call [`OwnedIter::peek`] first.
+    pub(crate) fn pop(&mut self, side: Side) -> Option<OwnedEntry> {
+        self.copies[side as usize].pop_front().or_else(|| self.copies[1 - side as usize].pop_back())
+    }
+
+    fn fill(&mut self, side: Side) -> Result<()> {
+        if self.unread.is_some() || self.copies.iter().any(|copies| !copies.is_empty()) {
+            self.member.check_process().map_err(Error::from_member)?;
+        }
+        if self.copies[side as usize].is_empty()
+            && let Some(unread) = self.unread.take()
+        {
+            self.unread =
+                self.copy_group(unread, side).map_err(|error| Error::from_read(&self.member, error))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the rest of the range.
+    fn copy_group(
+        &mut self,
+        range: engine::KeyRange,
+        side: Side,
+    ) -> Result<Option<engine::KeyRange>, engine::Error> {
+        let keys = self.view.range(&range, self.revision);
+        let mut keys = if side == Side::Back { keys.descending() } else { keys };
+        let (copies, mut buffer, mut bytes) = (&mut self.copies[side as usize], Vec::new(), 0);
+        while let Some(item) = keys.try_next()? {
+            let entry = Entry::from_stored(item.read_key_value(&mut buffer)?);
+            bytes += entry.key.len() + entry.value.len();
+            copies.push_back(entry.into());
+            if copies.len() >= self.group_entries || bytes >= MAX_GROUP_BYTES {
+                self.group_entries = (4 * self.group_entries).min(MAX_GROUP_ENTRIES);
+                return Ok(beyond(range, entry.key, side));
+            }
+        }
+        Ok(None)
+    }
+
+    fn step(&mut self, side: Side) -> Option<Result<OwnedEntry>> {
+        if let Err(error) = self.peek(side) {
+            return Some(Err(error));
+        }
+        let mut entry = self.pop(side)?;
+        entry.key.drain(..self.hidden_bytes);
+        Some(Ok(entry))
+    }
+}
+
+/// What is left of a range after one side has reached `key`, unless that is nothing.
+pub(crate) fn beyond(range: engine::KeyRange, key: &[u8], side: Side) -> Option<engine::KeyRange> {
+    let rest = match side {
+        _ if range.end == End::Single => return None,
+        Side::Front => engine::KeyRange { start: successor(key), ..range },
+        Side::Back => engine::KeyRange { end: End::Before(Bytes::copy_from_slice(key)), ..range },
+    };
+    (!rest.is_empty()).then_some(rest)
+}
+
+impl Iterator for OwnedIter {
+    type Item = Result<OwnedEntry>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.step(Side::Front)
+    }
+
+    fn last(mut self) -> Option<Self::Item> {
+        self.next_back()
+    }
+}
+
+impl DoubleEndedIterator for OwnedIter {
+    fn next_back(&mut self) -> Option<Self::Item> {
+        self.step(Side::Back)
+    }
+}
+
+impl FusedIterator for OwnedIter {}
+
+impl fmt::Debug for OwnedIter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("OwnedIter").field("revision", &self.revision).finish_non_exhaustive()
+    }
+}

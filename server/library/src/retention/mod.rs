@@ -1,0 +1,181 @@
+//! How much history is kept, and the compactions that follow from it.
+//!
+//! The server's rules count time from the start of the process, so they never compact in a program that runs for
+//! seconds, and they let a fast writer fill the disk between two checks. The rules by size and by revisions are
+//! therefore driven by writes: the write that passes a threshold also compacts.
+
+mod deletions;
+
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::time::Duration;
+
+use state::local::LocalMember;
+
+use crate::Revision;
+use crate::view::oldest_revision;
+use deletions::Deletions;
+
+/// The history may exceed its limit by this fraction before it is compacted.
+const STEPS: u64 = 8;
+/// The smallest steps. Each compaction costs a sync.
+const MIN_STEP_BYTES: u64 = 16 << 10;
+const MIN_STEP_REVISIONS: i64 = 64;
+const NO_HISTORY_STEP_BYTES: u64 = 1 << 20;
+/// Less free space in the database is not worth a defragmentation before the store is closed.
+const MIN_FREE_BYTES: u64 = 1 << 20;
+/// About what a stored record has beyond its key and value.
+const RECORD_OVERHEAD_BYTES: u64 = 16;
+
+/// How much history the store keeps without a call to [`Store::compact`](crate::Store::compact).
+///
+/// History is what [`Store::view_at`](crate::Store::view_at) and slow watchers read. The current value of a key is
+/// never removed. The default is `Bytes(256 << 20)`.
+///
+/// The policy also applies to history that a server or an earlier run has left. To keep that, open with
+/// [`Retention::All`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Retention {
+    /// All history. The database grows with every write, until the program compacts it.
+    All,
+    /// The newest writes, up to about this total size. The history also ends where the values that were deleted since
+    /// have this size.
+    Bytes(u64),
+    /// At least this many revisions before the current one.
+    Revisions(u64),
+    /// At least the history of this period, like the server's `--auto-compaction-retention`. The store must stay open
+    /// for a whole period before anything is compacted.
+    Period(Duration),
+    /// No history: it is discarded after every MiB that is written or deleted, and when the store is closed. Views and
+    /// transactions are not affected. A watcher fails with [`Error::Compacted`](crate::Error::Compacted) if it needs the
+    /// history then: because it has fallen behind, or for [`Event::previous`](crate::Event::previous).
+    None,
+}
+
+impl Default for Retention {
+    fn default() -> Retention {
+        Retention::Bytes(256 << 20)
+    }
+}
+
+/// Applies the rules that writes drive.
+pub(crate) struct Compactor {
+    rule: Rule,
+    deletions: Option<Deletions>,
+    opened_at: Revision,
+}
+
+enum Rule {
+    Off,
+    NoHistory { written: StepCounter },
+    BySize { keep: u64, written: StepCounter },
+    ByRevisions { keep: i64, due_at: AtomicI64 },
+}
+
+impl Compactor {
+    pub(crate) fn new(retention: Retention, member: &LocalMember) -> Compactor {
+        let view = member.reader().view();
+        let opened_at = view.revision();
+        let (rule, deletions) = match retention {
+            Retention::All | Retention::Period(_) => (Rule::Off, None),
+            Retention::None => {
+                let written = StepCounter::new(NO_HISTORY_STEP_BYTES, opened_at);
+                (Rule::NoHistory { written }, Some(Deletions::new(0, NO_HISTORY_STEP_BYTES, opened_at)))
+            }
+            Retention::Bytes(keep) => {
+                let step = (keep / STEPS).max(MIN_STEP_BYTES);
+                let written = StepCounter::new(step, opened_at);
+                (Rule::BySize { keep, written }, Some(Deletions::new(keep, step, opened_at)))
+            }
+            Retention::Revisions(keep) => {
+                let keep = i64::try_from(keep).unwrap_or(i64::MAX);
+                let due_at = oldest_revision(&view).saturating_add(keep).saturating_add(revision_step(keep));
+                (Rule::ByRevisions { keep, due_at: AtomicI64::new(due_at) }, None)
+            }
+        };
+        Compactor { rule, deletions, opened_at }
+    }
+
+    /// Call it before [`Compactor::after_write`] if the write may have deleted keys.
+    pub(crate) fn after_deletion(&self, member: &LocalMember, revision: Revision) {
+        if let Some(deletions) = &self.deletions
+            && let Err(error) = deletions.count(&member.reader().view(), revision)
+        {
+            member.read_failed(error);
+        }
+    }
+
+    /// Compacts if that is due. The write has succeeded, so an error here is not its error: a storage failure poisons
+    /// the store, and any other compaction is repeated after the next step.
+    pub(crate) fn after_write(
+        &self,
+        member: &LocalMember,
+        revision: Revision,
+        bytes: usize,
+        has_watchers: impl FnOnce() -> bool,
+    ) {
+        let bytes = bytes as u64 + RECORD_OVERHEAD_BYTES;
+        let by_rule = match &self.rule {
+            Rule::NoHistory { written } if written.passes_step(bytes) => Some(revision),
+            Rule::BySize { keep, written } if written.passes_step(bytes) => {
+                let found = member.reader().view().contents().revision_before_last_bytes(*keep);
+                found.map_err(|error| member.read_failed(error)).ok().flatten()
+            }
+            Rule::ByRevisions { keep, due_at } => {
+                let advance = |due| (revision >= due).then(|| revision.saturating_add(revision_step(*keep)));
+                let is_due = due_at.fetch_update(Ordering::Relaxed, Ordering::Relaxed, advance).is_ok();
+                is_due.then(|| revision - keep)
+            }
+            _ => None,
+        };
+        let by_deletions = self.deletions.as_ref().and_then(|deletions| deletions.take_due(has_watchers));
+        compact(member, by_rule.max(by_deletions));
+    }
+
+    /// Gives back the space that background work would, if the store stayed open. Errors are ignored as after a write.
+    pub(crate) fn before_close(&self, member: &LocalMember) {
+        let Some(deletions) = self.deletions.as_ref().filter(|_| member.check().is_ok()) else { return };
+        let revision = member.reader().view().revision();
+        match self.rule {
+            Rule::NoHistory { .. } if revision > self.opened_at => compact(member, Some(revision)),
+            _ if deletions.has_freed.load(Ordering::Relaxed) => compact(member, deletions.take_due(|| false)),
+            _ => return,
+        }
+        if member.wait_for_compaction().and_then(|()| member.checkpoint()).is_ok() {
+            let sizes = member.sizes();
+            if sizes.file_bytes > 2 * sizes.live_bytes + MIN_FREE_BYTES {
+                let _ = member.defragment();
+            }
+        }
+    }
+}
+
+fn compact(member: &LocalMember, target: Option<Revision>) {
+    if let Some(target) = target.filter(|target| *target > oldest_revision(&member.reader().view())) {
+        let _ = member.compact(target);
+    }
+}
+
+fn revision_step(keep: i64) -> i64 {
+    (keep / STEPS as i64).max(MIN_STEP_REVISIONS)
+}
+
+/// Counts bytes. Each multiple of `step` causes a check.
+struct StepCounter {
+    step: u64,
+    bytes: AtomicU64,
+}
+
+impl StepCounter {
+    /// The count starts at a pseudorandom number, so that many short runs of a program check as often as one long run.
+    fn new(step: u64, opened_at: Revision) -> StepCounter {
+        let mut hasher = DefaultHasher::new();
+        opened_at.hash(&mut hasher);
+        StepCounter { step, bytes: AtomicU64::new(hasher.finish() % step) }
+    }
+
+    fn passes_step(&self, bytes: u64) -> bool {
+        self.bytes.fetch_add(bytes, Ordering::Relaxed) % self.step + bytes >= self.step
+    }
+}

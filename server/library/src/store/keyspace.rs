@@ -1,0 +1,199 @@
+//! Named keyspaces: the keys below a prefix, without that prefix.
+
+use std::fmt;
+
+use bytes::Bytes;
+use engine::End;
+
+use super::{Store, Transaction, TransactionIter};
+use crate::{Error, KeyRange, LeaseId, OwnedIter, Result, Revision, Watcher};
+
+const SEPARATOR: char = '/';
+
+/// A named part of a store with keys of its own, like a table.
+///
+/// The key `ada` of the keyspace `users` is the ordinary key `users/ada`, for the store and for the clients of a server
+/// on its directory. So a keyspace needs no creation and takes no space, and one write can change several.
+///
+/// ```
+/// # let store = graven::Store::temporary()?;
+/// let (users, emails) = (store.keyspace("users")?, store.keyspace("emails")?);
+/// store.write(graven::Batch::new().put(users.key("ada"), "Ada").put(emails.key("a@example.org"), "ada"))?;
+///
+/// store.transaction(|txn| {
+///     txn.keyspace(&emails).delete("a@example.org")?;
+///     txn.keyspace(&emails).put("ada@example.org", "ada")
+/// })?;
+/// assert_eq!(emails.range(..)?.next().unwrap()?.key, b"ada@example.org");
+/// assert_eq!(store.get("users/ada")?, users.get("ada")?);
+/// # Ok::<(), graven::Error>(())
+/// ```
+#[derive(Clone)]
+pub struct Keyspace {
+    store: Store,
+    /// The name and the separator.
+    prefix: String,
+}
+
+/// A [`Keyspace`] within a [`Transaction`]. Its methods are those of the transaction, with the keyspace's keys.
+#[derive(Debug)]
+pub struct TransactionKeyspace<'t> {
+    txn: &'t mut Transaction,
+    keyspace: &'t Keyspace,
+}
+
+/// # Keyspaces
+impl Store {
+    /// The keyspace with this name, which must not be empty or contain `/`. Like a clone, it keeps the store open.
+    pub fn keyspace(&self, name: &str) -> Result<Keyspace> {
+        if name.is_empty() || name.contains(SEPARATOR) {
+            let reason =
+                format!("the name of a keyspace must not be empty or contain {SEPARATOR}, but is {name:?}");
+            return Err(Error::InvalidArgument { reason });
+        }
+        self.shared.member.check().map_err(Error::from_member)?;
+        Ok(Keyspace { store: self.clone(), prefix: format!("{name}{SEPARATOR}") })
+    }
+}
+
+impl Keyspace {
+    /// The name.
+    pub fn name(&self) -> &str {
+        self.prefix.trim_end_matches(SEPARATOR)
+    }
+
+    /// The store's key for a key of this keyspace, for a [`Batch`](crate::Batch), a [`Condition`](crate::Condition), a
+    /// [`View`](crate::View) or a [`Loader`](crate::Loader). An empty key stays empty, so a write rejects it.
+    pub fn key(&self, key: impl AsRef<[u8]>) -> Vec<u8> {
+        match key.as_ref() {
+            [] => Vec::new(),
+            key => [self.prefix.as_bytes(), key].concat(),
+        }
+    }
+
+    /// Like [`Keyspace::key`], for a range.
+    pub fn key_range(&self, range: impl Into<KeyRange>) -> KeyRange {
+        let engine::KeyRange { start, end } = range.into().0;
+        let end = match end {
+            End::Single => End::Single,
+            End::Before(end) => End::Before(self.key(end).into()),
+            End::Unbounded => engine::KeyRange::prefix(self.prefix.as_bytes()).end,
+        };
+        KeyRange(engine::KeyRange { start: Bytes::from(self.key(start)), end })
+    }
+
+    /// The reverse of [`Keyspace::key`]. `None` if the store's key is not in this keyspace.
+    pub fn strip<'k>(&self, key: &'k [u8]) -> Option<&'k [u8]> {
+        key.strip_prefix(self.prefix.as_bytes()).filter(|key| !key.is_empty())
+    }
+
+    /// See [`Store::get`].
+    pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>> {
+        self.store.get(self.key(key))
+    }
+
+    /// See [`Store::range`].
+    pub fn range(&self, range: impl Into<KeyRange>) -> Result<OwnedIter> {
+        Ok(self.store.range(self.key_range(range))?.without_prefix(self.prefix.len()))
+    }
+
+    /// See [`Store::prefix`].
+    pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> Result<OwnedIter> {
+        self.range(KeyRange::prefix(prefix))
+    }
+
+    /// The number of keys in a range, in logarithmic time.
+    pub fn count(&self, range: impl Into<KeyRange>) -> Result<u64> {
+        self.store.view()?.count(self.key_range(range))
+    }
+
+    /// See [`Store::put`].
+    pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<Revision> {
+        self.store.put(self.key(key), value)
+    }
+
+    /// See [`Store::put_with_lease`].
+    pub fn put_with_lease(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        lease: LeaseId,
+    ) -> Result<Revision> {
+        self.store.put_with_lease(self.key(key), value, lease)
+    }
+
+    /// See [`Store::delete`].
+    pub fn delete(&self, key: impl AsRef<[u8]>) -> Result<bool> {
+        self.store.delete(self.key(key))
+    }
+
+    /// See [`Store::delete_range`]. With `..` it empties the keyspace.
+    pub fn delete_range(&self, range: impl Into<KeyRange>) -> Result<u64> {
+        self.store.delete_range(self.key_range(range))
+    }
+
+    /// See [`Store::watch`]. The events have the keyspace's keys.
+    pub fn watch(&self, range: impl Into<KeyRange>) -> Result<Watcher> {
+        Ok(self.store.watch(self.key_range(range))?.without_prefix(self.prefix.len()))
+    }
+
+    /// See [`Store::watch_after`].
+    pub fn watch_after(&self, range: impl Into<KeyRange>, revision: Revision) -> Result<Watcher> {
+        Ok(self.store.watch_after(self.key_range(range), revision)?.without_prefix(self.prefix.len()))
+    }
+}
+
+impl fmt::Debug for Keyspace {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Keyspace").field("name", &self.name()).finish_non_exhaustive()
+    }
+}
+
+impl Transaction {
+    /// Reads and writes a keyspace as a part of this transaction. Only the keyspace's name matters, not its store.
+    pub fn keyspace<'t>(&'t mut self, keyspace: &'t Keyspace) -> TransactionKeyspace<'t> {
+        TransactionKeyspace { txn: self, keyspace }
+    }
+}
+
+impl TransactionKeyspace<'_> {
+    /// See [`Transaction::get`].
+    pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>> {
+        self.txn.get(self.keyspace.key(key))
+    }
+
+    /// See [`Transaction::range`].
+    pub fn range(&self, range: impl Into<KeyRange>) -> TransactionIter<'_> {
+        self.txn.range(self.keyspace.key_range(range)).without_prefix(self.keyspace.prefix.len())
+    }
+
+    /// See [`Transaction::prefix`].
+    pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> TransactionIter<'_> {
+        self.range(KeyRange::prefix(prefix))
+    }
+
+    /// See [`Transaction::put`].
+    pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<()> {
+        self.txn.put(self.keyspace.key(key), value)
+    }
+
+    /// See [`Transaction::put_with_lease`].
+    pub fn put_with_lease(
+        &mut self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        lease: LeaseId,
+    ) -> Result<()> {
+        self.txn.put_with_lease(self.keyspace.key(key), value, lease)
+    }
+
+    /// See [`Transaction::delete`].
+    pub fn delete(&mut self, key: impl AsRef<[u8]>) -> Result<()> {
+        self.txn.delete(self.keyspace.key(key))
+    }
+
+    /// See [`Transaction::delete_range`].
+    pub fn delete_range(&mut self, range: impl Into<KeyRange>) -> Result<()> {
+        self.txn.delete_range(self.keyspace.key_range(range))
+    }
+}

@@ -1,0 +1,59 @@
+//! Creates a store from a snapshot file.
+
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
+use super::Store;
+use crate::{Error, Options, Result, directories};
+
+impl Options {
+    /// Like [`Store::restore`], with these options.
+    pub fn restore(&self, snapshot: impl AsRef<Path>, dir: impl AsRef<Path>) -> Result<Store> {
+        let (snapshot, dir) = (snapshot.as_ref(), directories::absolute(dir.as_ref())?);
+        let wal_dir = self.for_member()?.wal_dir.as_deref().map(directories::absolute).transpose()?;
+        directories::check_new(&dir, wal_dir.as_deref())?;
+        let file = File::open(snapshot).map_err(|error| Error::io(snapshot.to_owned(), &error))?;
+        wal_dir.iter().for_each(|wal_dir| directories::forget_log_owner(wal_dir));
+        match snapshot::restore_sole_member(file, &dir, wal_dir.as_deref()) {
+            Ok(_) => self.open(dir),
+            Err(error) => Err(failure(error, snapshot, &dir)),
+        }
+    }
+}
+
+/// # Restoring
+impl Store {
+    /// Creates a store in `dir` with the keys, the history and the leases of a snapshot file, and opens it. The file is
+    /// from [`Store::snapshot`], or from `snapshot save` of `gravenctl` or `etcdctl`. The leases start with their full
+    /// TTL.
+    ///
+    /// Fails with [`Error::Unusable`] if `dir` holds a store, or if the file is not a complete and intact snapshot.
+    /// Nothing is overwritten, and a failed restore leaves no store behind.
+    ///
+    /// ```
+    /// # let dir = tempfile::tempdir()?;
+    /// # let (store, backup) = (graven::Store::temporary()?, dir.path().join("backup.db"));
+    /// store.put("greeting", "hello")?;
+    /// store.snapshot(&backup)?;
+    /// let restored = graven::Store::restore(&backup, dir.path().join("restored"))?;
+    /// assert_eq!(restored.get("greeting")?.unwrap(), b"hello");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn restore(snapshot: impl AsRef<Path>, dir: impl AsRef<Path>) -> Result<Store> {
+        Options::new().restore(snapshot, dir)
+    }
+}
+
+fn failure(error: snapshot::Error, snapshot: &Path, dir: &Path) -> Error {
+    let first: &dyn std::error::Error = &error;
+    let is_io =
+        std::iter::successors(Some(first), |cause| cause.source()).any(|cause| cause.is::<io::Error>());
+    match error {
+        snapshot::Error::File(_) if is_io => Error::io(snapshot.to_owned(), &error),
+        snapshot::Error::Write(error) => Error::io(dir.to_owned(), &error),
+        _ if is_io => Error::io(dir.to_owned(), &error),
+        snapshot::Error::Target(reason) => Error::Unusable { path: dir.to_owned(), reason },
+        _ => Error::Unusable { path: snapshot.to_owned(), reason: error.to_string() },
+    }
+}

@@ -1,0 +1,209 @@
+//! Validates transactions one at a time, submits them in that order, and repeats closures.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use mutants::fault;
+
+use super::Transaction;
+use super::pending::{Outcome, Pending};
+use super::phases::{InFlight, Phase, Phases};
+use super::turns::Turns;
+use crate::request::ValidRequest;
+use crate::store::Store;
+use crate::{Batch, Condition, Error, Result, Revision};
+
+/// A larger transaction keeps its turn until it is durable. Otherwise its values would stay in memory until the next.
+const MAX_PENDING_BYTES: usize = 1 << 20;
+
+thread_local! {
+    /// The sequencers for which this thread is running a closure. They are only compared.
+    static IN_CLOSURE: RefCell<Vec<*const Sequencer>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Orders the writes of a store.
+#[derive(Default)]
+pub(in crate::store) struct Sequencer {
+    phases: Phases,
+    turns: Turns<Pending>,
+}
+
+/// An entry of [`IN_CLOSURE`].
+struct InClosure;
+
+struct Submitted {
+    outcome: Outcome,
+    batch: Batch,
+}
+
+impl Store {
+    /// Every write of keys holds the result until it is visible, except for the end of a lease.
+    pub(in crate::store) fn begin_write(&self, phase: Phase) -> Result<InFlight<'_>> {
+        // In the child of a `fork`, the locks may be held forever.
+        self.shared.member.check().map_err(Error::from_member)?;
+        let sequencer = &self.shared.sequencer;
+        // In a second run this write would wait for itself. It fails in the first too, so that a test finds it. The
+        // variable is gone if the destructor of another one writes.
+        if IN_CLOSURE.try_with(|running| running.borrow().contains(&&raw const *sequencer)) == Ok(true) {
+            let reason =
+                "the closure of a transaction must write through its argument, not through the store";
+            return Err(Error::InvalidArgument { reason: reason.into() });
+        }
+        Ok(sequencer.phases.enter(phase))
+    }
+
+    /// Batches are applied in the order of these calls.
+    fn submit(&self, request: &ValidRequest) -> Result<Outcome> {
+        let outcome = Outcome::default();
+        let shared = Arc::clone(&outcome);
+        let queued = self.shared.member.propose_then(request.as_request(), move |result| {
+            let result = result.map(|response| response.succeeded().then(|| response.revision()));
+            shared.get_or_init(|| result.map_err(Error::from_member));
+        });
+        queued.map(|()| outcome).map_err(Error::from_member)
+    }
+}
+
+pub(super) fn commit(txn: Transaction) -> Result<Revision> {
+    txn.check()?;
+    if txn.pending.is_some() {
+        // A closure has swapped it for another, so its turn is over.
+        return Err(Error::Conflict);
+    }
+    if txn.writes.is_empty() {
+        return Ok(txn.view.revision());
+    }
+    let store = txn.store.clone();
+    let in_flight = store.begin_write(Phase::Transactions)?;
+    let submitted = try_submit(txn, &mut store.shared.sequencer.turns.take())?;
+    submitted.ok_or(Error::Conflict)?.wait(&store, in_flight)?.ok_or(Error::Conflict)
+}
+
+pub(super) fn run<T, E: From<Error>>(
+    store: &Store,
+    body: &mut impl FnMut(&mut Transaction) -> Result<T, E>,
+) -> Result<T, E> {
+    let mut txn = store.begin()?;
+    let value = call(&mut txn, body)?;
+    if txn.writes.is_empty() {
+        return Ok(value);
+    }
+    let (mut first, mut is_repeated) = (Some((txn, value)), false);
+    loop {
+        let in_flight = store.begin_write(Phase::Transactions)?;
+        let mut turn = store.shared.sequencer.turns.take();
+        let mut attempt = None;
+        if let Some((txn, value)) = first.take() {
+            attempt = try_submit(txn, &mut turn)?.map(|submitted| (submitted, value));
+        }
+        if attempt.is_none() {
+            // Reading pending writes has failed once. Without them, only the end of a lease can cause a conflict.
+            if is_repeated {
+                turn.wait_for_all();
+            }
+            turn.remove_finished();
+            let mut txn = Transaction { pending: Some(Arc::clone(&turn.values)), ..store.begin()? };
+            match call(&mut txn, body) {
+                Ok(value) if !txn.writes.is_empty() => {
+                    attempt = try_submit(txn, &mut turn)?.map(|submitted| (submitted, value));
+                }
+                result => {
+                    let seen = turn.outcomes();
+                    drop((txn, turn));
+                    fault!(TransactionFault::ReturnsPendingRead, return result);
+                    if seen.iter().all(|outcome| matches!(outcome.wait(), Ok(Some(_)))) {
+                        return result;
+                    }
+                    is_repeated = true;
+                    continue;
+                }
+            }
+        }
+        drop(turn);
+        if let Some((submitted, value)) = attempt
+            && submitted.wait(store, in_flight)?.is_some()
+        {
+            return Ok(value);
+        }
+        is_repeated = true;
+    }
+}
+
+/// Fails also if the closure has ignored the error of a write.
+fn call<T, E: From<Error>>(
+    txn: &mut Transaction,
+    body: &mut impl FnMut(&mut Transaction) -> Result<T, E>,
+) -> Result<T, E> {
+    let _ = IN_CLOSURE.try_with(|running| running.borrow_mut().push(&raw const txn.store.shared.sequencer));
+    let _running = InClosure;
+    let value = body(txn)?;
+    txn.check()?;
+    Ok(value)
+}
+
+impl Drop for InClosure {
+    fn drop(&mut self) {
+        let _ = IN_CLOSURE.try_with(|running| running.borrow_mut().pop());
+    }
+}
+
+/// Call it during a turn. Returns `None` for a conflict, which writes nothing.
+fn try_submit(txn: Transaction, pending: &mut Pending) -> Result<Option<Submitted>> {
+    let is_of_this_turn = txn.pending.is_some();
+    if !is_of_this_turn {
+        pending.remove_finished();
+        if !is_current(&txn, pending)? {
+            return Ok(None);
+        }
+    }
+    let Transaction { store, writes, reads, pending: seen, .. } = txn;
+    // Otherwise `Pending::add` would copy all values.
+    drop(seen);
+    let (reads, batch) = (reads.into_inner(), writes.to_batch());
+    let read_values = reads.among(&pending.values);
+    fault!(TransactionFault::TrustsPendingWrite, let read_values = BTreeMap::new());
+    let has_read_values = !read_values.is_empty();
+    let on_values = read_values.into_iter().map(|(key, value)| match value {
+        Some(value) => Condition::value(key, value),
+        None => Condition::absent(key),
+    });
+    let on_leases: Vec<_> = reads.lease_conditions().collect();
+    fault!(TransactionFault::IgnoresEndOfLease, let on_leases = Vec::new());
+    let request = match ValidRequest::txn(&on_values.chain(on_leases).collect::<Vec<_>>(), &batch) {
+        // The next run needs no conditions on pending values.
+        Err(Error::TooLarge { .. } | Error::TooManyOperations { .. }) if has_read_values => return Ok(None),
+        request => request?,
+    };
+    let outcome = store.submit(&request)?;
+    if writes.has_deleted_range() || writes.bytes > MAX_PENDING_BYTES {
+        // The next turn reads these writes from its view, where no earlier pending value may hide them.
+        outcome.wait();
+        pending.wait_for_all();
+    } else {
+        pending.add(writes, &outcome);
+    }
+    Ok(Some(Submitted { outcome, batch }))
+}
+
+/// Whether all that a transaction has read is unchanged in the newest view and by the pending writes.
+fn is_current(txn: &Transaction, pending: &Pending) -> Result<bool> {
+    let (reads, newest) = (txn.reads.borrow(), txn.store.newest()?);
+    // A batch is visible shortly before it is finished, so the transaction may have read it from its view.
+    for (key, value) in reads.among(&pending.values) {
+        if txn.view.get(key)? != value {
+            return Ok(false);
+        }
+    }
+    let unchanged = reads.are_unchanged(txn.view.stored(), &newest);
+    unchanged.map_err(|error| Error::from_read(&txn.store.shared.member, error))
+}
+
+impl Submitted {
+    /// `None` if a condition was false.
+    fn wait(self, store: &Store, in_flight: InFlight<'_>) -> Result<Option<Revision>> {
+        let revision = self.outcome.wait().clone()?;
+        drop(in_flight);
+        Ok(revision.inspect(|revision| store.after_batch(*revision, &self.batch)))
+    }
+}

@@ -1,0 +1,97 @@
+//! Keeps the commits of transactions and the other writes from being in flight at the same time.
+//!
+//! Any number of writes of one kind run together. When the other kind waits, no further ones start. All that wait then
+//! start together, so they share a sync, and no write waits for more than two phases.
+
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+
+/// The kind of a write.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::store) enum Phase {
+    /// Puts, deletes and batches.
+    #[default]
+    Direct,
+    Transactions,
+}
+
+#[derive(Default)]
+pub(super) struct Phases {
+    state: Mutex<State>,
+    began: [Condvar; 2],
+}
+
+#[derive(Default)]
+struct State {
+    current: Phase,
+    running: usize,
+    /// By phase: the writes that wait for it, and how often it has begun after a wait.
+    waiting: [usize; 2],
+    beginnings: [u64; 2],
+}
+
+/// A write is in flight until this is dropped.
+pub(in crate::store) struct InFlight<'a>(&'a Phases);
+
+impl Phase {
+    fn other(self) -> Phase {
+        if self == Phase::Direct { Phase::Transactions } else { Phase::Direct }
+    }
+}
+
+impl Phases {
+    pub(super) fn enter(&self, phase: Phase) -> InFlight<'_> {
+        let (mut state, index) = (self.lock(), phase as usize);
+        if state.running == 0 || (state.current == phase && state.waiting[phase.other() as usize] == 0) {
+            (state.current, state.running) = (phase, state.running + 1);
+        } else {
+            state.waiting[index] += 1;
+            let seen = state.beginnings[index];
+            drop(self.began[index].wait_while(state, |state| state.beginnings[index] == seen));
+        }
+        InFlight(self)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for InFlight<'_> {
+    fn drop(&mut self) {
+        let mut state = self.0.lock();
+        state.running -= 1;
+        let next = state.current.other();
+        if state.running == 0 && state.waiting[next as usize] > 0 {
+            (state.current, state.running) = (next, std::mem::take(&mut state.waiting[next as usize]));
+            state.beginnings[next as usize] += 1;
+            drop(state);
+            self.0.began[next as usize].notify_all();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_does_not_overtake_the_other_kind() {
+        let (phases, order) = (&Phases::default(), &Mutex::new(Vec::new()));
+        std::thread::scope(|scope| {
+            let running = [phases.enter(Phase::Direct), phases.enter(Phase::Direct)];
+            for (earlier, phase) in
+                [Phase::Transactions, Phase::Direct, Phase::Transactions].into_iter().enumerate()
+            {
+                scope.spawn(move || {
+                    let _write = phases.enter(phase);
+                    order.lock().unwrap().push(phase);
+                });
+                test_support::wait_until("it waits", || {
+                    phases.lock().waiting.iter().sum::<usize>() > earlier
+                });
+            }
+            drop(running);
+        });
+        assert_eq!(*order.lock().unwrap(), [Phase::Transactions, Phase::Transactions, Phase::Direct]);
+    }
+}

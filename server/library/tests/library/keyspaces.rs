@@ -1,0 +1,61 @@
+//! Keyspaces in reads, writes, batches, transactions and watches.
+
+use graven::{Batch, Condition, Error, KeyRange, Keyspace};
+
+use crate::setup::{contents, new_store, small, text};
+
+fn keys(keyspace: &Keyspace, range: impl Into<KeyRange>) -> Vec<String> {
+    keyspace.range(range).unwrap().map(|entry| text(&entry.unwrap().key)).collect()
+}
+
+#[test]
+fn a_keyspace_has_the_ordinary_keys_below_its_name_and_no_others() {
+    let (_dir, store) = new_store(&small());
+    let users = store.keyspace("users").unwrap();
+    let neighbors = ["user/a", "users", "users.x/a", "users/", "users0", "users0/a"];
+    neighbors.iter().for_each(|key| _ = store.put(key, "").unwrap());
+    [&b"\0"[..], b"a", b"a/b", b"\xff"].iter().for_each(|key| _ = users.put(key, "v").unwrap());
+
+    assert_eq!((users.name(), store.get("users/a/b")), ("users", Ok(Some(b"v".to_vec()))));
+    assert_eq!(keys(&users, ..), ["\\x00", "a", "a/b", "\\xff"]);
+    assert_eq!(keys(&users, .."a/b"), ["\\x00", "a"]);
+    assert_eq!(keys(&users, KeyRange::prefix([0xff])), ["\\xff"]);
+    assert_eq!(keys(&users, KeyRange::key("a")), ["a"]);
+    assert!(keys(&users, "b".."a").is_empty() && keys(&users, KeyRange::key("")).is_empty());
+    assert_eq!(users.prefix("a").unwrap().next_back().unwrap().unwrap().key, b"a/b");
+    assert_eq!(
+        [&b"users/a"[..], b"users/", b"user/a"].map(|key| users.strip(key)),
+        [Some(&b"a"[..]), None, None]
+    );
+    assert_eq!((users.get(""), users.put("", "v")), (Ok(None), Err(Error::EmptyKey)));
+    assert_eq!((users.count(..), users.delete("a"), users.delete_range(..)), (Ok(4), Ok(true), Ok(3)));
+    assert!(contents(&store).iter().map(|(key, _)| key).eq(neighbors));
+    for name in ["", "a/b", "a/"] {
+        assert!(matches!(store.keyspace(name), Err(Error::InvalidArgument { .. })), "{name}");
+    }
+}
+
+#[test]
+fn batches_and_transactions_change_several_keyspaces_and_each_watcher_sees_its_own() {
+    let (_dir, store) = new_store(&small());
+    let [waiting, done] = ["waiting", "done"].map(|name| store.keyspace(name).unwrap());
+    let live = waiting.watch(..).unwrap().with_previous();
+    let mut batch = Batch::new();
+    batch.put(waiting.key("1"), "one").put(waiting.key("2"), "two").put(done.key("0"), "zero");
+    assert_eq!(store.write_if([Condition::empty(waiting.key_range(..))], &batch), Ok(Some(2)));
+    let moved = store.transaction(|txn| {
+        let (key, value) = txn.keyspace(&waiting).range(..).next_back().unwrap()?;
+        txn.keyspace(&waiting).delete(&key)?;
+        txn.keyspace(&done).delete_range(..)?;
+        txn.keyspace(&done).put(&key, value)?;
+        txn.keyspace(&done).get(key)
+    });
+    assert_eq!(moved, Ok(Some(b"two".to_vec())));
+    assert_eq!((keys(&waiting, ..), keys(&done, ..)), (vec!["1".into()], vec!["2".into()]));
+    for mut watcher in [live, waiting.watch_after(.., 1).unwrap().with_previous()] {
+        let created = watcher.recv().unwrap();
+        assert!(created.iter().map(|event| event.entry().unwrap().key).eq([b"1", b"2"]));
+        let [deleted] = &watcher.recv().unwrap()[..] else { panic!("another keyspace's event") };
+        assert_eq!((deleted.key(), deleted.previous().unwrap().key), (&b"2"[..], &b"2"[..]));
+    }
+}

@@ -1,0 +1,40 @@
+//! Bulk loads and temporary stores.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+
+use graven::{Error, MAX_WRITE_BYTES, Store};
+
+use crate::setup::{new_store, small};
+
+#[test]
+fn a_load_exceeds_the_limit_of_a_write_and_continues_after_invalid_puts() {
+    let (dir, store) = new_store(&small());
+    let (mut loader, keys) = (store.loader(), 3000_u32);
+    let value = |key: u32| key.to_be_bytes().repeat(2000);
+    assert!(value(0).len() * keys as usize > MAX_WRITE_BYTES);
+    for key in (0..keys).rev() {
+        loader.put(key.to_be_bytes(), "overwritten").unwrap();
+        loader.put(key.to_be_bytes(), value(key)).unwrap();
+    }
+    assert_eq!(loader.put("", "v"), Err(Error::EmptyKey));
+    assert!(matches!(loader.put("k", vec![0; MAX_WRITE_BYTES]), Err(Error::TooLarge { .. })));
+    assert!((10..20).contains(&loader.finish().unwrap()), "{:?} batches", store.revision());
+    drop(store);
+    let values = small().open(&dir).unwrap().range(..).unwrap().map(|entry| entry.unwrap().value);
+    assert!(values.eq((0..keys).map(value)));
+}
+
+#[test]
+fn a_temporary_store_is_private_and_removed_with_its_last_clone() {
+    let (store, other) = (Store::temporary().unwrap(), Store::temporary().unwrap());
+    store.put("k", "v").unwrap();
+    assert_eq!(other.get("k"), Ok(None));
+    let (dir, clone, view) = (store.path().to_owned(), store.clone(), store.view().unwrap());
+    drop(store);
+    assert_eq!(fs::metadata(&dir).unwrap().permissions().mode() & 0o777, 0o700);
+    drop(clone);
+    assert!(!dir.exists());
+    assert_eq!(view.get("k"), Ok(Some(&b"v"[..])));
+    assert!(matches!(small().wal_dir(dir).open_temporary(), Err(Error::InvalidArgument { .. })));
+}

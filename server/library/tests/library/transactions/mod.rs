@@ -1,0 +1,103 @@
+//! Transactions: their results and limits. `model/transactions.rs` checks their reads and conflicts.
+
+mod contention;
+mod pending;
+
+use std::thread;
+
+use graven::{Batch, Error, MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES, Result, Store, Transaction};
+
+use crate::setup::{contents, new_store, small};
+
+fn number(value: Option<Vec<u8>>) -> u64 {
+    value.map_or(0, |bytes| u64::from_be_bytes(bytes.try_into().unwrap()))
+}
+
+/// Returns the new number.
+fn increment(txn: &mut Transaction, key: impl AsRef<[u8]>) -> Result<u64> {
+    let next = number(txn.get(&key)?) + 1;
+    txn.put(key, next.to_be_bytes()).map(|()| next)
+}
+
+/// Runs `body` in the second run of a closure, which has the turn.
+fn in_second_run<T>(store: &Store, mut body: impl FnMut(&mut Transaction) -> Result<T>) -> Result<T> {
+    let mut is_first = true;
+    let result = store.transaction(|txn| {
+        if !std::mem::take(&mut is_first) {
+            return body(txn).map(Some);
+        }
+        increment(txn, "runs")?;
+        thread::scope(|scope| scope.spawn(|| store.put("runs", [0; 8])).join().unwrap()).map(|_| None)
+    });
+    result.map(|value| value.expect("the first run has a conflict"))
+}
+
+#[test]
+fn a_closure_that_fails_or_panics_writes_nothing_and_blocks_nobody() {
+    let (_dir, store) = new_store(&small());
+    let failing = |txn: &mut Transaction| txn.put("k", "v").and(Err::<(), _>(Error::LeaseNotFound));
+    assert_eq!(store.transaction(failing), Err(Error::LeaseNotFound));
+    assert_eq!(in_second_run(&store, failing), Err(Error::LeaseNotFound));
+    let panicking = || in_second_run(&store, |txn| txn.put("k", "v").map(|()| panic!("on purpose")));
+    assert!(thread::scope(|scope| scope.spawn(panicking).join()).is_err());
+    assert_eq!(store.get("k"), Ok(None));
+    assert_eq!(store.transaction(|txn| increment(txn, "k")), Ok(1));
+    store.put("k", "v").unwrap();
+}
+
+#[test]
+fn a_write_to_the_store_within_a_closure_is_an_error() {
+    let ((_dir, store), (_other_dir, other)) = (new_store(&small()), new_store(&small()));
+    let body = |_: &mut Transaction| {
+        let nested = store.transaction(|txn| txn.put("k", "v"));
+        for error in [store.put("k", "v").err(), store.write(Batch::new().delete("k")).err(), nested.err()] {
+            assert!(matches!(error, Some(Error::InvalidArgument { .. })), "{error:?}");
+        }
+        other.put("k", "v")
+    };
+    assert_eq!((store.transaction(body), in_second_run(&store, body)), (Ok(2), Ok(3)));
+    assert_eq!(store.get("k"), Ok(None));
+}
+
+#[test]
+fn a_transaction_past_a_limit_changes_nothing_even_if_the_error_is_ignored() {
+    type Case<'a> = (&'a dyn Fn(&mut Transaction) -> Result<()>, fn(&Error) -> bool);
+    let (_dir, store) = new_store(&small());
+    let half = vec![0; MAX_WRITE_BYTES / 2];
+    let is_too_large = |error: &Error| matches!(error, Error::TooLarge { limit: MAX_WRITE_BYTES, .. });
+    let cases: [Case<'_>; 4] = [
+        (&|txn| txn.put("a", &half).and_then(|()| txn.put("b", &half)), is_too_large),
+        (&|txn| txn.put("a", &half).and_then(|()| txn.delete_range(&half[..]..&[0, 1][..])), is_too_large),
+        (&|txn| txn.put("", "v"), |error| *error == Error::EmptyKey),
+        (&|txn| txn.delete(""), |error| *error == Error::EmptyKey),
+    ];
+    for (write, is_expected) in cases {
+        let mut txn = store.begin().unwrap();
+        txn.put("first", "v").unwrap();
+        let error = write(&mut txn).unwrap_err();
+        assert!(is_expected(&error), "{error:?}");
+        assert_eq!((txn.get("first"), txn.commit()), (Err(error.clone()), Err(error.clone())));
+        assert_eq!(store.transaction(|txn| txn.put("first", "v").map(|()| _ = write(txn))), Err(error));
+    }
+    let many = |txn: &mut Transaction| {
+        (0..=MAX_BATCH_OPERATIONS as u32).try_for_each(|key| txn.delete(key.to_be_bytes()))
+    };
+    assert!(matches!(store.transaction(many), Err(Error::TooManyOperations { .. })));
+    assert_eq!((store.revision(), contents(&store)), (Ok(1), vec![]));
+
+    // Only the last write of a key counts.
+    store.transaction(|txn| (0..3).try_for_each(|_| txn.put("a", &half))).unwrap();
+}
+
+#[test]
+fn an_open_transaction_blocks_no_write_and_fails_after_closing() {
+    let (dir, store) = new_store(&small());
+    store.transaction(|txn| txn.put("committed", "v")).unwrap();
+    let mut txn = store.begin().unwrap();
+    txn.put("open", "v").unwrap();
+    store.put("direct", "v").unwrap();
+    store.close().unwrap();
+    assert_eq!((txn.range(..).next(), txn.commit()), (Some(Err(Error::Closed)), Err(Error::Closed)));
+    let keys: Vec<_> = contents(&small().open(&dir).unwrap()).into_iter().map(|(key, _)| key).collect();
+    assert_eq!(keys, ["committed", "direct"]);
+}

@@ -1,0 +1,164 @@
+//! Transactions that meet writes which are not durable yet.
+
+use std::sync::{Arc, Condvar, Mutex, mpsc};
+use std::thread;
+use std::time::Duration;
+
+use fake_disk::{Hooked, Operation};
+use graven::{Error, LeaseId, Result, Store, Transaction};
+use mutants::TransactionFault;
+use tempfile::TempDir;
+
+use super::{in_second_run, increment, number};
+use crate::setup::{new_store, small};
+
+/// Counts the durable writes of the log, and can make them wait.
+#[derive(Default)]
+struct Log {
+    /// Whether writes wait, and how many have begun.
+    state: Mutex<(bool, usize)>,
+    released: Condvar,
+}
+
+impl Log {
+    fn with_store() -> (TempDir, Store, Arc<Log>) {
+        let log = Arc::new(Log::default());
+        let hooked = Arc::clone(&log);
+        let io = Hooked::new(move |operation| {
+            if operation == Operation::WriteDurable {
+                let mut state = hooked.state.lock().unwrap();
+                state.1 += 1;
+                drop(hooked.released.wait_timeout_while(state, test_support::TIMEOUT, |state| state.0));
+            }
+            Ok(())
+        });
+        let (dir, store) = new_store(&small().member_options(|options| options.wal_io = Arc::new(io)));
+        store.put("first", "").unwrap();
+        (dir, store, log)
+    }
+
+    fn writes(&self) -> usize {
+        self.state.lock().unwrap().1
+    }
+
+    fn hold(&self, is_held: bool) {
+        self.state.lock().unwrap().0 = is_held;
+        self.released.notify_all();
+    }
+
+    /// Calls `body` while a transaction that sets `n` to 1 waits for the log. `body` may release it.
+    fn while_pending<T>(&self, store: &Store, body: impl FnOnce() -> T) -> T {
+        let before = self.writes();
+        self.hold(true);
+        thread::scope(|scope| {
+            scope.spawn(|| assert_eq!(store.transaction(|txn| increment(txn, "n")), Ok(1)));
+            test_support::wait_until("the log is written", || self.writes() > before);
+            let result = body();
+            self.hold(false);
+            result
+        })
+    }
+}
+
+#[test]
+fn a_conflict_writes_nothing() {
+    let (_dir, store, log) = Log::with_store();
+    let begin = || {
+        let mut txn = store.begin().unwrap();
+        txn.range(..).for_each(drop);
+        txn.put("other", "").map(|()| txn).unwrap()
+    };
+    let (early, late): (Vec<_>, Vec<_>) = (0..100).map(|_| (begin(), begin())).unzip();
+    let before = log.writes();
+    // These do not wait for the write that they conflict with.
+    log.while_pending(&store, || {
+        early.into_iter().for_each(|txn| assert_eq!(txn.commit(), Err(Error::Conflict)))
+    });
+    late.into_iter().for_each(|txn| assert_eq!(txn.commit(), Err(Error::Conflict)));
+    // The log may also write a commit index of its own.
+    assert!(log.writes() - before <= 2, "{} writes", log.writes() - before);
+    assert_eq!(store.revision(), Ok(3));
+}
+
+#[test]
+fn closures_on_one_key_are_all_submitted_before_the_first_is_durable() {
+    let (_dir, store, log) = Log::with_store();
+    let (sender, seen) = mpsc::channel();
+    let mut watcher = store.watch(..).unwrap();
+    thread::scope(|scope| {
+        log.while_pending(&store, || {
+            for expected in 2..=32 {
+                scope.spawn(|| {
+                    store.transaction(|txn| increment(txn, "n").map(|n| sender.send(n).unwrap())).unwrap()
+                });
+                assert_eq!([(); 2].map(|()| seen.recv_timeout(test_support::TIMEOUT)), [Ok(1), Ok(expected)]);
+            }
+            assert_eq!(store.get("n"), Ok(None), "a reader sees a pending write");
+        });
+    });
+    assert!(seen.try_recv().is_err(), "a closure has run a third time");
+    for expected in 1..=32 {
+        assert_eq!(number(watcher.recv().unwrap()[0].value().map(<[u8]>::to_vec)), expected);
+    }
+}
+
+/// Runs `last` after a pending write of `n` = 2 that will be rejected. Returns its result, and the stored `n`.
+fn after_rejected_write(last: impl Fn(&mut Transaction) -> Result<u64>) -> (u64, u64) {
+    let (_dir, store, log) = Log::with_store();
+    let (sender, seen) = mpsc::channel();
+    let rejected = |txn: &mut Transaction| {
+        let next = increment(txn, "n")?;
+        sender.send(next).unwrap();
+        txn.put_with_lease("leased", "", LeaseId::new(-7).unwrap())
+    };
+    let result = thread::scope(|scope| {
+        log.while_pending(&store, || {
+            scope.spawn(|| assert_eq!(store.transaction(rejected), Err(Error::LeaseNotFound)));
+            assert_eq!([(); 2].map(|()| seen.recv_timeout(test_support::TIMEOUT)), [Ok(1), Ok(2)]);
+            store.transaction(|txn| match txn.range("n"..="n").next().transpose()? {
+                None => txn.put("n", [0; 8]).map(|()| 0),
+                Some(_) => last(txn).inspect(|_| log.hold(false)),
+            })
+        })
+    });
+    (result.unwrap(), number(store.get("n").unwrap()))
+}
+
+/// The second run reads a key, and then its lease ends. Returns whether the transaction has acted on the key.
+fn commits_after_end_of_lease() -> bool {
+    let (_dir, store) = new_store(&small());
+    let lease = store.grant_lease(Duration::from_secs(3600)).unwrap();
+    store.put_with_lease("lock", "", lease).unwrap();
+    let body = |txn: &mut Transaction| {
+        if txn.get("lock")?.is_some() {
+            store.revoke_lease(lease)?;
+            txn.put("protected", "")?;
+        }
+        Ok(())
+    };
+    in_second_run(&store, body).unwrap();
+    store.get("protected").unwrap().is_some()
+}
+
+/// Asserts that `is_correct` holds, unless the fault is planted.
+fn assert_unless_planted(fault: TransactionFault, is_correct: impl Fn() -> bool) {
+    assert!(is_correct());
+    mutants::plant_fault(Some(fault.into()));
+    assert!(!is_correct(), "{fault:?} was not found");
+    mutants::plant_fault(None);
+}
+
+#[test]
+fn a_closure_that_has_read_a_rejected_write_runs_again() {
+    assert_unless_planted(TransactionFault::TrustsPendingWrite, || {
+        after_rejected_write(|txn| increment(txn, "n")) == (2, 2)
+    });
+    assert_unless_planted(TransactionFault::ReturnsPendingRead, || {
+        after_rejected_write(|txn| txn.get("n").map(number)) == (1, 1)
+    });
+}
+
+#[test]
+fn a_closure_runs_again_if_a_lease_ends_during_its_turn() {
+    assert_unless_planted(TransactionFault::IgnoresEndOfLease, || !commits_after_end_of_lease());
+}
