@@ -9,7 +9,7 @@ use front::grpc::{self, Status};
 use replication::Identity;
 use state::data_dir::has_wal;
 
-use super::setup::Setup;
+use super::setup::{PeerPort, Setup};
 use super::{EmbeddedError, EmbeddedServer};
 use crate::Member;
 use crate::run::bootstrap::{InitialPeers, Origin};
@@ -22,7 +22,7 @@ pub(super) fn add(
     existing: &EmbeddedServer,
     flags: impl IntoIterator<Item = impl AsRef<OsStr>>,
 ) -> Result<EmbeddedServer, EmbeddedError> {
-    let mut setup = Setup::new(flags, &unused_name(existing)?)?;
+    let mut setup = Setup::new(flags, &unused_name(existing)?, PeerPort::Free)?;
     let (storage, peer_urls) = (&setup.config.storage, setup.config.cluster.peer_urls.clone());
     if has_wal(&storage.data_dir, storage.wal_dir.as_deref()) {
         return Err(EmbeddedError::Flags(format!("{} has a member's data", storage.data_dir.display())));

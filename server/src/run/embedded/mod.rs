@@ -14,7 +14,7 @@ use std::time::Duration;
 use super::sockets::Audience;
 use crate::Member;
 pub use error::EmbeddedError;
-use setup::Setup;
+use setup::{PeerPort, Setup};
 use supervisor::{Phase, Supervisor};
 
 /// A member that runs on threads of this process, and serves etcd's API. Dropping it stops it.
@@ -61,7 +61,7 @@ impl EmbeddedServer {
     /// Validates the flags and binds the ports, and continues the start in the background. So one thread can start
     /// several members that need each other for a quorum.
     pub fn spawn(flags: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Result<Self, EmbeddedError> {
-        Self::run(Setup::new(flags, "default")?)
+        Self::run(Setup::new(flags, "default", PeerPort::AsBefore)?)
     }
 
     fn run(setup: Setup) -> Result<Self, EmbeddedError> {

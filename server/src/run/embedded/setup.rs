@@ -22,10 +22,19 @@ pub(super) struct Setup {
     pub(super) admitted: Option<InitialPeers>,
 }
 
+/// The default port for peers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum PeerPort {
+    /// That of the last start if the member has peers, and otherwise a free one.
+    AsBefore,
+    Free,
+}
+
 impl Setup {
     pub(super) fn new(
         words: impl IntoIterator<Item = impl AsRef<OsStr>>,
         default_name: &str,
+        peer_port: PeerPort,
     ) -> Result<Setup, EmbeddedError> {
         let words = words.into_iter().map(|word| utf8(word.as_ref()).map(str::to_owned));
         let mut flags =
@@ -37,7 +46,9 @@ impl Setup {
             flags.set_default("data-dir", utf8(dir.path().as_os_str())?);
         }
         let mut config = flags.config_before_bind().map_err(EmbeddedError::flags)?;
-        if let Some(url) = known_peer_url(&config.storage.data_dir) {
+        if peer_port == PeerPort::AsBefore
+            && let Some(url) = known_peer_url(&config.storage.data_dir)
+        {
             flags.keep_peer_url(&url);
             config = flags.config_before_bind().map_err(EmbeddedError::flags)?;
         }
