@@ -118,12 +118,10 @@ fn a_cluster_that_grew_from_a_store_restarts_without_flags_for_its_peer_ports() 
         // Reserved, so that no other test takes a port between the starts.
         let (dir, ports) = (memory_dir(), [(); 2].map(|()| Port::reserve().unwrap()));
         let flags = |n: usize| vec![format!("--name=m{n}"), data_dir(&dir.path().join(n.to_string()))];
+        // A stall must not cause an election, but a stop may wait for two of these timeouts.
         let with_port = |n: usize| {
-            [
-                flags(n),
-                vec![format!("--listen-peer-urls=http://{}", ports[n].address()), LONG_ELECTION.into()],
-            ]
-            .concat()
+            let listen = format!("--listen-peer-urls=http://{}", ports[n].address());
+            [flags(n), vec![listen, "--election-timeout=5000".to_owned()]].concat()
         };
         let store = graven::Store::open(dir.path().join("0")).unwrap();
         store.keyspace("users").unwrap().put("ada", "Ada").unwrap();
