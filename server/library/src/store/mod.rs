@@ -74,7 +74,9 @@ impl Options {
         directories::check_new(&dir, options.wal_dir.as_deref())?;
         let wal_dir = options.wal_dir.clone();
         let may_write = options.mode != OpenMode::ReadOnly;
-        wal_dir.iter().try_for_each(|wal_dir| directories::check_log_owner(&dir, wal_dir))?;
+        // The check removes a stale id from a directory without a log.
+        let mut checked = wal_dir.iter().filter(|wal_dir| may_write || !files::log_files(wal_dir).is_empty());
+        checked.try_for_each(|wal_dir| directories::check_log_owner(&dir, wal_dir))?;
         let hub = Arc::new(Hub::default());
         let member = LocalMember::open(&dir, options, hub.clone()).map_err(Error::from_member)?;
         wal_dir.iter().filter(|_| may_write).for_each(|wal_dir| directories::record_log_owner(&dir, wal_dir));

@@ -3,6 +3,7 @@
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use api::graven::MemberRecord;
@@ -30,6 +31,8 @@ use crate::lease::Lessor;
 use crate::storage::{self, DatabaseFile, StorageError, Stored};
 use crate::wal_method;
 
+const STACK_BYTES: usize = 2 << 20;
+
 // The defaults of the server's flags.
 const NAME: &str = "default";
 const PEER_URL: &str = "http://localhost:2380";
@@ -45,7 +48,16 @@ pub struct Recovery {
     pub entries: u64,
 }
 
+/// Opening moves the store and the log through several frames, so it has a thread with a stack of its own.
 pub(super) fn open(dir: &Path, options: &Options, sink: Arc<dyn ChangeSink>) -> Result<LocalMember, Error> {
+    let builder = thread::Builder::new().name("graven-open".into()).stack_size(STACK_BYTES);
+    thread::scope(|scope| {
+        let thread = builder.spawn_scoped(scope, || open_here(dir, options, sink)).map_err(io_error(dir))?;
+        thread.join().unwrap_or_else(|panicked| std::panic::resume_unwind(panicked))
+    })
+}
+
+fn open_here(dir: &Path, options: &Options, sink: Arc<dyn ChangeSink>) -> Result<LocalMember, Error> {
     let started = Instant::now();
     options.check()?;
     let paths = Paths::new(dir, options.wal_dir.as_deref());
