@@ -56,6 +56,8 @@ const MAX_ROUNDS: u32 = 8;
 /// A round must be able to shrink the file by this fraction and by `MIN_GAIN_PAGES`.
 const MIN_GAIN_DIVISOR: u64 = 32;
 const MIN_GAIN_PAGES: u64 = 16;
+/// Before closing, pages are moved only in a tree with at most this many in use (16 MiB).
+const MAX_QUICK_PAGES: u64 = 4096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
@@ -208,6 +210,29 @@ impl Tree {
         });
     }
 
+    /// Starts a defragmentation that takes little time, and returns whether it would gain enough. It moves pages only if
+    /// they are few and fill less than half of the file. Otherwise it only cuts off the free pages at the end.
+    pub(crate) fn defragment_begin_quick(&mut self) -> bool {
+        while self.pages.sweep() {}
+        let Some(space) = self.pages.space() else { return false };
+        let (in_use, file_pages) = (self.pages.pages_in_use(), self.shared.file_pages());
+        let ((min_pages, free_end), mapped_pages) = (self.kept_pages(in_use), space.pages());
+        let moves = in_use <= MAX_QUICK_PAGES && gains_enough(2 * min_pages + MIN_GAIN_PAGES, file_pages);
+        let end = min_pages.max(space.used_end() + free_end);
+        if !moves && !gains_enough(end.min(mapped_pages), file_pages) {
+            return false;
+        }
+        self.requires_read_ahead = false;
+        self.defragment_begin();
+        if let Some(job) = self.defragmenter.as_mut().filter(|_| !moves) {
+            // The plan cuts off what lies beyond the free map.
+            job.phase = if end < mapped_pages { Phase::Drain } else { Phase::Plan };
+            job.target = in_use;
+            (job.drain_waits, job.rounds) = (MAX_DRAIN_WAITS, MAX_ROUNDS);
+        }
+        true
+    }
+
     /// From now on, slices only visit pages that were read ahead: see `read_ahead`.
     pub(crate) fn defragment_require_read_ahead(&mut self) {
         self.requires_read_ahead = true;
@@ -273,8 +298,6 @@ impl Tree {
         let dirty = self.pages.dirty() as u64;
         let Some(space) = self.pages.space() else { return self.wait_for_free_pages(job) };
         let pages = space.pages();
-        let gains_enough =
-            |shorter: u64, longer: u64| shorter + (longer / MIN_GAIN_DIVISOR).max(MIN_GAIN_PAGES) <= longer;
         // A crash or a restart of the job came between the shortening of the free map and the truncation.
         if gains_enough(pages, self.shared.file_pages()) {
             job.phase = Phase::Truncate(self.durable.generation);
@@ -451,6 +474,10 @@ impl Tree {
         job.resume_at(next);
         Ok(())
     }
+}
+
+fn gains_enough(shorter: u64, longer: u64) -> bool {
+    shorter + (longer / MIN_GAIN_DIVISOR).max(MIN_GAIN_PAGES) <= longer
 }
 
 /// Finds the next page or run to move in a subtree, starting at the key `from`. If `inside`, the subtree covers `from`;

@@ -20,7 +20,57 @@ pub enum Defragment {
     },
 }
 
+/// Views that are still open can make a defragmentation wait for many checkpoints.
+const MAX_SHRINK_CHECKPOINTS: u32 = 16;
+/// The records or pages of a slice before closing.
+const SHRINK_SLICE: usize = 1024;
+/// The rest of a longer compaction is left to the next opening.
+const MAX_SHRINK_SLICES: u32 = 256;
+
 impl Store {
+    /// Before closing: continues a compaction and gives free pages back to the file system, as far as that is quick. The
+    /// reserve stays. Writes checkpoints on this thread, and nothing if there is little to gain or the last checkpoint
+    /// lacks a change. A full disk is no error.
+    #[doc(hidden)]
+    pub fn shrink_file(&mut self) -> Result<(), Error> {
+        self.publish();
+        if !self.is_checkpointed() {
+            return Ok(());
+        }
+        match self.compact_quickly().and_then(|()| self.defragment_quickly()) {
+            Err(error) if error.is_lack_of_space() => Ok(()),
+            result => result,
+        }
+    }
+
+    fn compact_quickly(&mut self) -> Result<(), Error> {
+        self.compact_without_read_ahead();
+        for _ in 0..MAX_SHRINK_SLICES {
+            if self.compaction_pending() {
+                self.compact_slice(SHRINK_SLICE)?;
+            }
+        }
+        self.checkpoint_now()
+    }
+
+    fn defragment_quickly(&mut self) -> Result<(), Error> {
+        if !self.tree.defragment_begin_quick() {
+            return Ok(());
+        }
+        let mut checkpoints = 0;
+        while checkpoints < MAX_SHRINK_CHECKPOINTS {
+            match self.defragment_slice(SHRINK_SLICE)? {
+                Defragment::More => _ = self.publish(),
+                Defragment::NeedsCheckpoint => {
+                    self.checkpoint_now()?;
+                    checkpoints += 1;
+                }
+                Defragment::Done { .. } => break,
+            }
+        }
+        Ok(())
+    }
+
     /// Starts a defragmentation, or restarts the one in progress.
     pub fn defragment_begin(&mut self) -> Result<(), Error> {
         self.assert_no_partial_write();

@@ -86,6 +86,11 @@ impl Store {
         self.tree.defragment_require_read_ahead();
     }
 
+    /// Lets compaction wait for the device again.
+    pub(super) fn compact_without_read_ahead(&mut self) {
+        (self.read_ahead.scan.bounded, self.read_ahead.sweep.bounded) = (false, false);
+    }
+
     /// The next read-ahead for [`Store::compact_slice`], if one is due.
     pub fn compaction_read_ahead(&self) -> Option<ReadAhead> {
         let state = &self.state;

@@ -98,6 +98,7 @@ pub struct Stored<'d> {
     /// The data up to this revision came from a restore, and is not in the log.
     restored: Option<i64>,
     compression: Compression,
+    options: engine::Options,
 }
 
 impl<'d> Stored<'d> {
@@ -135,7 +136,8 @@ impl<'d> Stored<'d> {
         };
         let engine::Applied { index, term } = applied.map_err(unreadable(&path))?;
         let compression = Compression::default().enabled(false);
-        Ok(Stored { data_dir, io, file, has_log, applied: Position { index, term }, restored, compression })
+        let (applied, options) = (Position { index, term }, engine::Options::default());
+        Ok(Stored { data_dir, io, file, has_log, applied, restored, compression, options })
     }
 
     /// Sets what the log and the database compress; by default nothing. The caller must call
@@ -143,6 +145,13 @@ impl<'d> Stored<'d> {
     #[must_use]
     pub fn with_compression(self, compression: &Compression) -> Stored<'d> {
         Stored { compression: compression.clone(), ..self }
+    }
+
+    /// Lets a small database grow by 16 KiB at a time, instead of 1 MiB.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_small_growth(self) -> Stored<'d> {
+        Stored { options: engine::Options { grow_bytes: 16 << 10, ..self.options }, ..self }
     }
 
     /// Reads the headers of the log, or creates it.
@@ -165,7 +174,7 @@ impl<'d> Stored<'d> {
                 Arc::new(file)
             }
         };
-        let mut store = Store::open(file, engine::Options::default()).map_err(unreadable(&path))?;
+        let mut store = Store::open(file, self.options).map_err(unreadable(&path))?;
         store.set_compression(self.compression.of_database());
         check_restored(&path, store.revision(), self.restored)?;
         if files::is_of_another_restore(self.applied.index, store.revision(), self.restored) {

@@ -5,6 +5,7 @@ mod batches;
 mod disk_faults;
 mod errors;
 mod examples;
+mod files;
 mod fork;
 mod host_process;
 mod kills;

@@ -282,6 +282,11 @@ impl StateMachine {
         self.maintainer.checkpoint_before_stop(&mut self.store)
     }
 
+    /// Gives free pages back to the file system after the last checkpoint.
+    pub(crate) fn shrink_database(&mut self) -> Result<(), engine::Error> {
+        self.store.shrink_file()
+    }
+
     /// Ends the threads of maintenance and waits for them.
     pub fn join(self) {
         self.maintainer.join();
