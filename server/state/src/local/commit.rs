@@ -327,6 +327,7 @@ impl Committer {
         let stored = self.machine.state().store().durable_applied().index;
         if self.is_log_obsolete() {
             self.with_log(Log::shrink)?;
+            self.machine.state_mut().shrink_database().map_err(|error| self.shared.paths.of_engine(error))?;
         } else if stored > self.opened_at {
             self.with_log(|log| log.release_before(stored + 1))?;
         }
