@@ -56,7 +56,10 @@
 //! Without the feature `raft`, which is on by default, the crate has only the log's contents and their replay. That is
 //! enough for a member without peers (`startup/sole_member.rs`).
 
-#![cfg_attr(not(feature = "raft"), allow(dead_code, reason = "the driver uses the rest of the shared modules"))]
+#![cfg_attr(
+    not(feature = "raft"),
+    allow(dead_code, reason = "the driver uses the rest of the shared modules")
+)]
 
 #[cfg(feature = "raft")]
 mod apply_stage;

@@ -17,11 +17,11 @@ use crate::consistency::LogRange;
 use crate::entry::{Entry, EntryKind, HardState, Position, from_wal, hard_state_to_wal, to_wal};
 use crate::error::Error;
 use crate::membership::{MembershipChange, MembershipKind};
-#[cfg(feature = "raft")]
-use crate::{membership::Membership, node::InitialState, storage::Storage};
 use crate::startup::replay::Replay;
 use crate::state_machine::ReplicatedState;
 use crate::storage::markers::{Marker, Markers};
+#[cfg(feature = "raft")]
+use crate::{membership::Membership, node::InitialState, storage::Storage};
 
 const MAX_BOOTSTRAP_BATCH_BYTES: usize = 1 << 20;
 

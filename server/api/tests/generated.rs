@@ -82,7 +82,9 @@ fn generate(out: &Path) -> Result<(), Box<dyn Error>> {
     let mut config = prost_build::Config::new();
     config.bytes(["."]).out_dir(out);
     let clients = tonic_prost_build::configure().build_server(false);
-    config.service_generator(clients.client_mod_attribute(".", "#[cfg(feature = \"client\")]").service_generator());
+    config.service_generator(
+        clients.client_mod_attribute(".", "#[cfg(feature = \"client\")]").service_generator(),
+    );
     config.compile_fds(set)?;
     Ok(())
 }

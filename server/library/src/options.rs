@@ -35,7 +35,13 @@ impl Options {
         let mut member = local::Options::default();
         member.max_request_bytes = state::limits::MAX_REQUEST_BYTES;
         member.polls = false;
-        Options { retention: Retention::default(), is_read_only: false, creates: true, memory_bytes: None, member }
+        Options {
+            retention: Retention::default(),
+            is_read_only: false,
+            creates: true,
+            memory_bytes: None,
+            member,
+        }
     }
 
     /// Sets how much history is kept.

@@ -78,9 +78,13 @@ fn a_read_only_store_rejects_writes_and_changes_no_file() {
 fn a_read_only_store_has_the_writes_that_a_crash_left_in_the_log() {
     for seed in 0..4 * workload::scale() {
         println!("seed {seed}");
-        let (disk, dir, records) = (Disk::new(Image::default()), memory_dir(), std::sync::Mutex::new(Vec::new()));
+        let (disk, dir, records) =
+            (Disk::new(Image::default()), memory_dir(), std::sync::Mutex::new(Vec::new()));
         let store = workload::options_on(&disk).open(&dir).unwrap();
-        assert_eq!(workload::run(&store, 3 + seed % 4 * 8, &|record| records.lock().unwrap().push(record)), []);
+        assert_eq!(
+            workload::run(&store, 3 + seed % 4 * 8, &|record| records.lock().unwrap().push(record)),
+            []
+        );
         let revision = store.put("last", "").unwrap();
         let cut = Disk::recording(disk.power_cut(seed).image());
         drop(store);

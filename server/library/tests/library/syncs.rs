@@ -73,7 +73,8 @@ fn a_crash_loses_only_the_last_writes_after_a_sync() {
     const WRITES: u32 = 120;
     let value = |number: u32| vec![number as u8; number as usize * 97 % 6000];
     let (disk, dir) = (Disk::recording(Image::default()), memory_dir());
-    let without_timer = workload::options_on(&disk).member_options(|member| member.tick = Duration::from_secs(3600));
+    let without_timer =
+        workload::options_on(&disk).member_options(|member| member.tick = Duration::from_secs(3600));
     let store = without_timer.sync_writes(false).open(&dir).unwrap();
     for number in 0..WRITES {
         store.put(number.to_be_bytes(), value(number)).unwrap();
@@ -100,7 +101,11 @@ fn a_crash_loses_only_the_last_writes_after_a_sync() {
             assert!(kept >= synced.min(WRITES.into()), "crash point {}: {kept} writes", point.number);
             for number in 0..WRITES {
                 let expected = (i64::from(number) < kept).then(|| value(number));
-                assert!(view.get(number.to_be_bytes())? == expected.as_deref(), "crash point {}", point.number);
+                assert!(
+                    view.get(number.to_be_bytes())? == expected.as_deref(),
+                    "crash point {}",
+                    point.number
+                );
             }
             Ok::<(), Error>(())
         })?;

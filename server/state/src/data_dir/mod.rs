@@ -356,29 +356,32 @@ fn warn_of_other_entries(path: &Path, wal: &Path) {
 }
 
 /// Rejects a directory that is not Graven's, or too new. Returns whether it has a marker.
-fn check_contents(path: &Path, wal_dir: Option<&Path>, markers: &[(PathBuf, File)]) -> Result<bool, DataDirError> {
+fn check_contents(
+    path: &Path,
+    wal_dir: Option<&Path>,
+    markers: &[(PathBuf, File)],
+) -> Result<bool, DataDirError> {
     let (member, wal) = (files::member(path), wal_dir.map_or_else(|| files::wal(path), Path::to_owned));
-        let has_own_marker = markers.iter().any(|(file, _)| *file == files::marker(path));
-        let is_marked = match Contents::of(path, wal_dir).map_err(failed("list", &member))? {
-            Contents::Member { .. } => true,
-            Contents::Vacant | Contents::Unmarked { .. } => has_own_marker,
-            Contents::Etcd { found } => {
-                let found = found.strip_prefix(path).unwrap_or(&found).display().to_string();
-                return Err(DataDirError::Foreign { path: path.to_owned(), found, owner: "etcd" });
-            }
-            Contents::Unusable(reason) => {
-                let why =
-                    io::Error::new(io::ErrorKind::InvalidData, format!("it {reason}: {}", reason.remedy()));
-                return Err(failed("use data directory", path)(why));
-            }
-        };
-        let stated = markers.last().filter(|_| is_marked);
-        if let Some((file, marker)) = stated {
-            check_format(path, file, marker)?;
+    let has_own_marker = markers.iter().any(|(file, _)| *file == files::marker(path));
+    let is_marked = match Contents::of(path, wal_dir).map_err(failed("list", &member))? {
+        Contents::Member { .. } => true,
+        Contents::Vacant | Contents::Unmarked { .. } => has_own_marker,
+        Contents::Etcd { found } => {
+            let found = found.strip_prefix(path).unwrap_or(&found).display().to_string();
+            return Err(DataDirError::Foreign { path: path.to_owned(), found, owner: "etcd" });
         }
-        if files::database(path).exists() && !wal.is_dir() {
-            return Err(DataDirError::NoLog { engine: files::database(path), wal });
+        Contents::Unusable(reason) => {
+            let why = io::Error::new(io::ErrorKind::InvalidData, format!("it {reason}: {}", reason.remedy()));
+            return Err(failed("use data directory", path)(why));
         }
+    };
+    let stated = markers.last().filter(|_| is_marked);
+    if let Some((file, marker)) = stated {
+        check_format(path, file, marker)?;
+    }
+    if files::database(path).exists() && !wal.is_dir() {
+        return Err(DataDirError::NoLog { engine: files::database(path), wal });
+    }
     Ok(stated.is_some())
 }
 

@@ -184,7 +184,8 @@ impl Deadlines {
     pub(super) fn begin_last_checkpoints(&mut self, now: Instant) -> Vec<LeaseCheckpoint> {
         let begin = |(&id, lease): (&i64, &mut Lease)| {
             let left = lease.expiry?.saturating_duration_since(now);
-            let left = (left.as_secs().cast_signed() + i64::from(left.subsec_nanos() > 0)).clamp(1, lease.ttl.max(1));
+            let left = (left.as_secs().cast_signed() + i64::from(left.subsec_nanos() > 0))
+                .clamp(1, lease.ttl.max(1));
             (left != lease.checkpoint.remaining_ttl(lease.ttl)).then(|| {
                 lease.checkpoint.proposed = true;
                 LeaseCheckpoint { id, remaining_ttl: if left < lease.ttl { left } else { 0 } }

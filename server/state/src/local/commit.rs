@@ -126,7 +126,9 @@ impl Committer {
             last_stats: now,
             is_log_corrupt: false,
         });
-        if committer.log.durable_index() > committer.opened_at && committer.has_space(0, SpaceEffect::Frees)? {
+        if committer.log.durable_index() > committer.opened_at
+            && committer.has_space(0, SpaceEffect::Frees)?
+        {
             let at = committer.log.push(Bytes::new(), now);
             committer.log.write(&committer.shared, None)?;
             committer.machine.state_mut().advance(at);

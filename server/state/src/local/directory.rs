@@ -39,7 +39,9 @@ pub(super) fn lock(paths: &Paths, options: &Options) -> Result<DataDir, Error> {
     }
     let locked = match options.mode {
         OpenMode::ReadOnly => DataDir::open_read_only(&paths.dir, wal_dir),
-        OpenMode::Create | OpenMode::Existing => DataDir::open_on(Arc::clone(&options.disk), &paths.dir, wal_dir),
+        OpenMode::Create | OpenMode::Existing => {
+            DataDir::open_on(Arc::clone(&options.disk), &paths.dir, wal_dir)
+        }
     };
     let data_dir = locked.map_err(|cause| error(paths, cause))?;
     let recovering = Marker::Recovering.name();
@@ -53,7 +55,10 @@ pub(super) fn lock(paths: &Paths, options: &Options) -> Result<DataDir, Error> {
 fn has_member(paths: &Paths, options: &Options) -> bool {
     use files::Contents::{Etcd, Unusable};
     wal::exists(&paths.log, &*options.wal_io).unwrap_or(true)
-        || matches!(files::Contents::of(&paths.dir, options.wal_dir.as_deref()), Ok(Etcd { .. } | Unusable(_)))
+        || matches!(
+            files::Contents::of(&paths.dir, options.wal_dir.as_deref()),
+            Ok(Etcd { .. } | Unusable(_))
+        )
 }
 
 pub(super) fn error(paths: &Paths, error: DataDirError) -> Error {

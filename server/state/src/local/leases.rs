@@ -100,7 +100,9 @@ impl Leases {
     pub(super) fn revoke_expired(&self, pacer: &mut RevocationPacer) -> bool {
         // The pace is in real time, whatever the lessor's clock says.
         let now = Instant::now();
-        while self.proposals.shared.has_memory(SpaceEffect::Frees) && pacer.admits(now, self.lessor.revocations_in_flight()) {
+        while self.proposals.shared.has_memory(SpaceEffect::Frees)
+            && pacer.admits(now, self.lessor.revocations_in_flight())
+        {
             let Some(expired) = self.lessor.next_expired() else {
                 pacer.idle();
                 return false;
@@ -128,7 +130,8 @@ impl Leases {
         outdated.sort_unstable();
         for ids in outdated.chunks(self.checkpoints_per_entry) {
             let _checkpointing = self.checkpointing();
-            let proposed = self.propose_checkpoints(self.lessor.begin_checkpoints(ids, CheckpointMode::Kept), Origin::Task);
+            let proposed = self
+                .propose_checkpoints(self.lessor.begin_checkpoints(ids, CheckpointMode::Kept), Origin::Task);
             self.lessor.end_checkpoints(ids);
             proposed?;
         }

@@ -86,7 +86,12 @@ impl Log {
         let at = Position { index: self.wal.last_index() + self.unwritten.len() as u64 + 1, term: self.term };
         self.unwritten_bytes += data.len() as u64 + ENTRY_OVERHEAD_BYTES;
         self.unwritten_since.get_or_insert(now);
-        self.unwritten.push(wal::Entry { index: at.index, term: at.term, kind: EntryKind::Proposal as u8, data });
+        self.unwritten.push(wal::Entry {
+            index: at.index,
+            term: at.term,
+            kind: EntryKind::Proposal as u8,
+            data,
+        });
         at
     }
 
@@ -94,7 +99,11 @@ impl Log {
     ///
     /// A write to reserved space can still find the disk full, such as on a copy-on-write file system. It is then
     /// repeated until there is space, or the member is closed.
-    pub(super) fn write(&mut self, shared: &Shared, meanwhile: Option<&mut dyn FnMut()>) -> Result<(), Error> {
+    pub(super) fn write(
+        &mut self,
+        shared: &Shared,
+        meanwhile: Option<&mut dyn FnMut()>,
+    ) -> Result<(), Error> {
         let Some(last) = self.unwritten.last() else { return Ok(()) };
         // The frame is atomic, so it may commit its own entries.
         let hard_state = Some(wal::HardState { term: self.term, vote: self.member_id, commit: last.index });

@@ -54,8 +54,10 @@ impl Machine {
         };
         let timer = Arc::clone(&shared.timer);
         let (mut maintainer, worker) =
-            Maintainer::with_worker(maintenance, Arc::clone(&options.clock), last_step.clone(), move || timer.set_now())
-                .map_err(io_error(&paths.dir))?;
+            Maintainer::with_worker(maintenance, Arc::clone(&options.clock), last_step.clone(), move || {
+                timer.set_now()
+            })
+            .map_err(io_error(&paths.dir))?;
         maintainer.full_bytes = maintainer.full_bytes.min(options.max_changed_bytes.unwrap_or(usize::MAX));
         let parts = apply::Parts {
             cluster_id: identity.cluster_id,
@@ -96,7 +98,10 @@ impl Machine {
         caller: Caller,
     ) -> Result<Result<Response, Status>, Error> {
         let paths = &self.shared.paths;
-        let unusable = |unknown: apply::ApplyError| Error::Unusable { path: paths.log.clone(), reason: unknown.to_string() };
+        let unusable = |unknown: apply::ApplyError| Error::Unusable {
+            path: paths.log.clone(),
+            reason: unknown.to_string(),
+        };
         let encoded = match self.state.apply(at, entry, caller).map_err(unusable)?.1 {
             Ok(ApplyResult::Done(Some(framed))) => framed.slice(PREFIX_BYTES..),
             Ok(ApplyResult::Done(None) | ApplyResult::AfterCompaction) => Bytes::new(),
@@ -118,7 +123,9 @@ impl Machine {
     }
 
     pub(super) fn step(&mut self) -> Result<Stepped, Error> {
-        self.progress.step(&mut self.state, &self.shared).map_err(|error| self.shared.paths.of_maintenance(error))
+        self.progress
+            .step(&mut self.state, &self.shared)
+            .map_err(|error| self.shared.paths.of_maintenance(error))
     }
 
     pub(super) fn holds_checkpoint(&self) -> bool {
@@ -167,7 +174,9 @@ impl Apply for Machine {
     }
 
     fn stored_conf_state(&self) -> Vec<u8> {
-        cluster::conf_state(self.state.store().contents()).map_err(|error| self.fail(error)).unwrap_or_default()
+        cluster::conf_state(self.state.store().contents())
+            .map_err(|error| self.fail(error))
+            .unwrap_or_default()
     }
 
     fn apply_proposal(&mut self, at: Position, proposal: Bytes, _: Option<Infallible>) {

@@ -15,8 +15,8 @@ use super::propose::Proposals;
 use super::request::Origin;
 use super::shared::Shared;
 use super::{
-    ChangeSink, Check, Error, Forked, LeaseTime, MaintenanceStatus, Options, Pending, Recovery, Request, Response, open,
-    tasks,
+    ChangeSink, Check, Error, Forked, LeaseTime, MaintenanceStatus, Options, Pending, Recovery, Request,
+    Response, open, tasks,
 };
 use crate::apply::Caller;
 use crate::data_dir::DataDir;

@@ -13,12 +13,14 @@ use text::since_epoch;
 use super::commit::Committer;
 use super::failures::{Paths, io_error};
 use super::leases::Leases;
-use super::machine::Machine;
 use super::log::Log;
+use super::machine::Machine;
 use super::propose::Proposals;
 use super::queue::Queue;
 use super::shared::Shared;
-use super::{ChangeSink, Error, LocalMember, OpenMode, Options, alarms, directory, membership, read_only, tasks};
+use super::{
+    ChangeSink, Error, LocalMember, OpenMode, Options, alarms, directory, membership, read_only, tasks,
+};
 use crate::auth::{AuthPolicy, ROOT};
 use crate::cluster::{self, ClusterOptions, Membership};
 use crate::compression::Compression;
@@ -187,7 +189,8 @@ fn replication_config(
         config.wal.method = wal_method::automatic(picked);
     }
     // A longer log is replayed in parts.
-    let memory = options.max_changed_bytes.map_or_else(crate::memory::bytes, |bytes| (bytes as u64).saturating_mul(8));
+    let memory =
+        options.max_changed_bytes.map_or_else(crate::memory::bytes, |bytes| (bytes as u64).saturating_mul(8));
     // No follower needs applied entries, and `Log` makes the batches.
     config.limits = Limits { batch_bytes: 1, catch_up_entries: 0, ..Limits::for_memory(memory) };
     Ok(config)

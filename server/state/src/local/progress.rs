@@ -105,7 +105,8 @@ impl Progress {
             state.maintainer_mut().defragment();
         }
         let maintenance = state.run_maintenance(|store| {
-            checkpoints > self.started_checkpoints || store.checkpoint_backlog().dirty_bytes >= self.urgent_bytes
+            checkpoints > self.started_checkpoints
+                || store.checkpoint_backlog().dirty_bytes >= self.urgent_bytes
         })?;
         let step = mem::take(&mut *self.last_step.get());
         self.count_checkpoints(&step, checkpoints, state.store().is_checkpointed());
@@ -129,7 +130,8 @@ impl Progress {
         }
         shared.set_memory(state);
         shared.set_status(self.status);
-        let MaintenanceStatus { sizes, is_out_of_space, is_defragmenting, served_checkpoints, .. } = self.status;
+        let MaintenanceStatus { sizes, is_out_of_space, is_defragmenting, served_checkpoints, .. } =
+            self.status;
         Ok(Stepped {
             maintenance,
             needs_worker: step.began_read,

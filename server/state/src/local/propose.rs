@@ -72,8 +72,9 @@ impl Proposals {
         let queue = self.queue()?;
         let entry = Some(self.entry(request, Caller::Request, None)?);
         let shared = Arc::clone(&self.shared);
-        let ticket =
-            Ticket::with_callback(move |outcome| done(result(&shared, outcome).map(Option::unwrap_or_default)));
+        let ticket = Ticket::with_callback(move |outcome| {
+            done(result(&shared, outcome).map(Option::unwrap_or_default))
+        });
         queue.push(Queued { entry, ticket, is_detached: true }, request.origin)?;
         self.shared.timer.set_now();
         Ok(())
@@ -96,7 +97,12 @@ impl Proposals {
     }
 
     /// Waits while memory or the queue is full.
-    fn entry(&self, request: EncodedRequest<'_>, caller: Caller, check: Option<Check>) -> Result<NewEntry, Error> {
+    fn entry(
+        &self,
+        request: EncodedRequest<'_>,
+        caller: Caller,
+        check: Option<Check>,
+    ) -> Result<NewEntry, Error> {
         let EncodedRequest { operation, body, space_effect, origin } = request;
         self.check_room(request)?;
         let parts = Proposal::wrap(Header { id: self.ids.next(), ..self.user }, operation, body);

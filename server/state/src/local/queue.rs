@@ -100,7 +100,12 @@ impl Queue {
         }
     }
 
-    fn run_round(&self, mut state: MutexGuard<'_, State>, mut committer: Box<Committer>, min_delay: Duration) {
+    fn run_round(
+        &self,
+        mut state: MutexGuard<'_, State>,
+        mut committer: Box<Committer>,
+        min_delay: Duration,
+    ) {
         state.wants_step = false;
         let mut requests = mem::replace(&mut state.requests, mem::take(&mut committer.spare_queue));
         drop(state);

@@ -25,7 +25,9 @@ impl File for ReadOnlyFile {
     /// Opening syncs the state that it reads. A file system that is never written may not know the call.
     fn sync(&self) -> io::Result<()> {
         use io::ErrorKind::{InvalidInput, ReadOnlyFilesystem};
-        self.0.sync().or_else(|error| matches!(error.kind(), InvalidInput | ReadOnlyFilesystem).then_some(()).ok_or(error))
+        self.0.sync().or_else(|error| {
+            matches!(error.kind(), InvalidInput | ReadOnlyFilesystem).then_some(()).ok_or(error)
+        })
     }
 
     fn len(&self) -> io::Result<u64> {
@@ -62,7 +64,9 @@ pub(super) fn database(paths: &Paths, data_dir: &DataDir, options: &Options) -> 
     }
     let locked = data_dir.locked(&paths.database).map_err(|error| directory::error(paths, error))?;
     let file = OsFile::open_read_only(&locked).map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound => Error::Unusable { path: paths.database.clone(), reason: UNFINISHED.to_owned() },
+        io::ErrorKind::NotFound => {
+            Error::Unusable { path: paths.database.clone(), reason: UNFINISHED.to_owned() }
+        }
         _ => io_error(&paths.database)(error),
     })?;
     Ok(Arc::new(ReadOnlyFile(Arc::new(file.without_signal_handler().named(&paths.database)))))

@@ -59,9 +59,10 @@ impl<'a> From<Request<'a>> for EncodedRequest<'a> {
             Request::Put(body) => EncodedRequest::new(Operation::Put, body),
             Request::DeleteRange(body) => EncodedRequest::new(Operation::DeleteRange, body),
             Request::Txn(body) => EncodedRequest::new(Operation::Txn, body),
-            Request::TxnWithoutPuts(body) => {
-                EncodedRequest { space_effect: SpaceEffect::Frees, ..EncodedRequest::new(Operation::Txn, body) }
-            }
+            Request::TxnWithoutPuts(body) => EncodedRequest {
+                space_effect: SpaceEffect::Frees,
+                ..EncodedRequest::new(Operation::Txn, body)
+            },
         }
     }
 }

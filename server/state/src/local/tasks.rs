@@ -91,10 +91,16 @@ impl Tasks {
     fn time_to_next_task(&self, has_more_revocations: bool) -> Option<Duration> {
         let lessor = &self.leases.lessor;
         let now = lessor.now();
-        let expiry = lessor.time_to_next_expiry().map(|left| if has_more_revocations { left.max(PACE_INTERVAL) } else { left });
-        let checkpoint = (self.last_checkpoint + checkpoint_interval(lessor.count())).saturating_duration_since(now);
+        let expiry = lessor
+            .time_to_next_expiry()
+            .map(|left| if has_more_revocations { left.max(PACE_INTERVAL) } else { left });
+        let checkpoint =
+            (self.last_checkpoint + checkpoint_interval(lessor.count())).saturating_duration_since(now);
         let compaction = self.compactor.as_ref().and_then(|compactor| compactor.time_to_next_check(now));
-        [expiry, expiry.and(Some(checkpoint)), compaction, self.worker.wait(), self.tick].into_iter().flatten().min()
+        [expiry, expiry.and(Some(checkpoint)), compaction, self.worker.wait(), self.tick]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     fn checkpoint_leases(&mut self, now: Instant) {

@@ -39,7 +39,8 @@ impl Timer {
                 return true;
             }
             #[cfg(test)]
-            self.has_sleeper.store(limit.is_none_or(|limit| limit.as_secs() > 3600), std::sync::atomic::Ordering::SeqCst);
+            self.has_sleeper
+                .store(limit.is_none_or(|limit| limit.as_secs() > 3600), std::sync::atomic::Ordering::SeqCst);
             due = match due.iter().chain(&end).min().map(|at| at.saturating_duration_since(now)) {
                 Some(Duration::ZERO) => return false,
                 Some(left) => self.changed.wait_timeout(due, left).unwrap_or_else(PoisonError::into_inner).0,

@@ -182,7 +182,8 @@ fn a_check_sees_its_group_and_a_failed_one_has_no_entry() {
     let member = open(dir.path());
     let before = member.reader().view().applied().index;
     let put_if_absent = |key: &'static str| {
-        let check = Box::new(move |contents: engine::Contents<'_>| Ok(contents.get(key.as_bytes(), 0)?.is_none()));
+        let check =
+            Box::new(move |contents: engine::Contents<'_>| Ok(contents.get(key.as_bytes(), 0)?.is_none()));
         member.submit(Request::Put(&put_request(key, b"", 0).encode_to_vec()), Some(check)).unwrap()
     };
     let [first, second, third] = ["a", "a", "b"].map(put_if_absent);
