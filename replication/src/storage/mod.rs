@@ -18,7 +18,7 @@ use self::batches::{Batch, Batches};
 use self::job::{Job, LogWrite, NewLog, Task};
 use crate::entry::hard_state_to_wal;
 use crate::error::Error;
-use crate::node::ready::{HardState, Persist};
+use crate::node::ready::Persist;
 
 pub(crate) struct Storage {
     /// `None` while a job has it.

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use fake_disk::{Hooked, Operation};
 
 use super::*;
-use crate::entry::{Entry, EntryKind};
+use crate::entry::{Entry, EntryKind, HardState};
 
 fn small_segments() -> wal::Options {
     wal::Options {
