@@ -173,8 +173,8 @@ impl Transaction {
 
     /// Applies the writes atomically and durably, and returns the revision after them.
     ///
-    /// Fails with [`Error::Conflict`] if a key that it has read, or any key in a range that it has read, was put or
-    /// deleted since it began. A transaction without writes has no conflict, and returns the revision that it has read.
+    /// Fails with [`Error::Conflict`] if a key that it has read, or any key in a range that it has read, is not as
+    /// it was at the beginning. A transaction without writes has no conflict, and returns the revision that it has read.
     pub fn commit(self) -> Result<Revision> {
         commit::commit(self)
     }
