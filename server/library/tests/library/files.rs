@@ -55,7 +55,6 @@ fn a_closed_store_is_about_as_large_as_its_data() {
     let store = Store::open(&dir).unwrap();
     load(&store, 400, 100 * KIB);
     store.close().unwrap();
-    drop(store);
     assert!(space(&dir.path().join("member/wal")) <= 140 * KIB);
     // An eighth is the reserve for a full disk.
     let (data, found) = (400 * 100 * KIB, space(dir.path()));
@@ -77,7 +76,6 @@ fn a_power_cut_while_the_files_shrink_loses_nothing() {
     let revision = store.write(Batch::new().put("k", "v")).unwrap();
     let acknowledged = disk.journal().iter().filter(|op| op.is_sync()).count();
     store.close().unwrap();
-    drop(store);
     let journal = disk.journal();
     let lengths = journal.iter().filter_map(|op| match op {
         Op::SetLen { file: fake_disk::DATABASE, len } => Some(*len),
