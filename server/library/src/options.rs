@@ -97,7 +97,7 @@ impl Options {
     }
 
     /// Keeps the log in a directory of its own, such as on a faster disk, like the server's `--wal-dir`. It must be
-    /// given each time the store is opened.
+    /// given each time the store is opened. The log of another store is rejected with [`Error::Unusable`].
     pub fn wal_dir(mut self, dir: impl Into<PathBuf>) -> Options {
         self.member.wal_dir = Some(dir.into());
         self
@@ -122,6 +122,14 @@ impl Options {
     pub fn member_options(mut self, change: impl FnOnce(&mut local::Options)) -> Options {
         change(&mut self.member);
         self
+    }
+
+    /// For the calls that always create a store.
+    pub(crate) fn check_creates(&self) -> Result<()> {
+        if self.is_read_only || !self.creates {
+            return Err(Error::InvalidArgument { reason: "the options forbid creating a store".into() });
+        }
+        Ok(())
     }
 
     /// Validates the options, and converts them.
