@@ -141,7 +141,11 @@ impl Drop for InClosure {
 }
 
 /// Call it during a turn. Returns `None` for a conflict, which writes nothing.
-fn try_submit<'s>(store: &'s Store, txn: Transaction, pending: &mut Pending) -> Result<Option<Submitted<'s>>> {
+fn try_submit<'s>(
+    store: &'s Store,
+    txn: Transaction,
+    pending: &mut Pending,
+) -> Result<Option<Submitted<'s>>> {
     let is_of_this_turn = txn.pending.is_some();
     if !is_of_this_turn {
         pending.remove_finished();
