@@ -8,14 +8,13 @@ use std::path::PathBuf;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{AlarmRequest, AlarmType};
 use api::graven::MemberRecord;
-use replication::MembershipKind::{self, AddLearner, AddVoter, Remove};
-use replication::{Identity, MembershipChange};
+use replication::MembershipKind::{self, AddLearner, AddVoter, Remove, Update};
+use replication::{EntryKind, Identity};
 
 use super::*;
 use crate::cluster::Membership;
 use crate::kv::Operation;
 use crate::local::request::EncodedRequest;
-use crate::local::ticket::Ticket;
 
 fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
@@ -51,14 +50,41 @@ fn create(dir: &Path, file: &str, text: &str) {
     fs::write(dir.join(file), text).unwrap();
 }
 
-fn change_members(member: &LocalMember, kind: MembershipKind, id: u64) {
-    let record = MemberRecord { id, peer_urls: vec![format!("http://peer-{id}")], ..MemberRecord::default() };
-    let change = MembershipChange { id, kind, member_id: id, context: snapshot::encode_member(&record) };
-    let threads = member.threads.lock().unwrap();
-    let proposer = threads.as_ref().unwrap().driver.proposer();
-    assert!(proposer.propose_membership(change, Ticket::with_callback(drop)).is_ok());
-    let is_listed = || Membership::load(member.reader().view().contents()).unwrap().member(id).is_some();
-    wait_until("the change is applied", || is_listed() == (kind != Remove));
+fn peer(kind: MembershipKind, id: u64) -> MemberRecord {
+    let peer_urls = vec![format!("http://peer-{id}")];
+    MemberRecord { id, peer_urls, is_learner: kind == AddLearner, ..MemberRecord::default() }
+}
+
+/// Adds a member to the database of a stopped member, as a server's checkpoint does.
+fn store_member(dir: &Path, kind: MembershipKind, id: u64) {
+    let file = Arc::new(engine::OsFile::open(&files::database(dir)).unwrap());
+    let mut store = engine::Store::open(file, engine::Options::default()).unwrap();
+    let record = peer(kind, id).encode_to_vec();
+    store.system_put(engine::SystemBucket::Members, &id.to_be_bytes(), &record).unwrap();
+    store.publish();
+    store.checkpoint_now().unwrap();
+}
+
+/// Appends a change to the log of a stopped member, without its commit index, as a server does.
+fn log_change(dir: &Path, kind: MembershipKind, id: u64) {
+    use prost::encoding::{bytes, uint64};
+    // etcd's `ConfChange`.
+    let number = [AddVoter, Remove, Update, AddLearner].iter().position(|known| *known == kind).unwrap();
+    let mut data = Vec::new();
+    for (field, value) in [(1, id), (2, number as u64), (3, id)] {
+        uint64::encode(field, &value, &mut data);
+    }
+    bytes::encode(4, &snapshot::encode_member(&peer(kind, id)), &mut data);
+    let options = wal::Options {
+        segment_bytes: wal::SMALL_SEGMENT_BYTES,
+        upkeep: wal::Maintenance::Inline,
+        ..options().wal
+    };
+    let (mut log, _) = wal::Wal::open(&files::wal(dir), Arc::new(wal::OsIo::new()), options).unwrap();
+    let (index, term) = (log.last_index() + 1, log.hard_state().unwrap().term);
+    let entries = [wal::Entry { index, term, kind: EntryKind::Membership as u8, data: data.into() }];
+    log.append(&wal::Batch { entries: &entries, hard_state: None }).unwrap();
+    log.close().unwrap();
 }
 
 #[test]
@@ -102,7 +128,7 @@ fn a_directory_is_locked_until_the_member_is_dropped() {
 #[test]
 fn a_killed_member_replays_its_log() {
     let dir = tempfile::tempdir().unwrap();
-    // Without a checkpoint, the driver applies the whole log.
+    // Without a checkpoint, the whole log is verified before it is applied.
     for (round, has_checkpoint) in [false, true].into_iter().enumerate() {
         let member = open(dir.path());
         if has_checkpoint {
@@ -129,13 +155,11 @@ fn a_member_with_peers_is_rejected_wherever_they_are_stored() {
             if place != "log before the first checkpoint" {
                 member.checkpoint().unwrap();
             }
-            change_members(&member, kind, 7);
-            if place == "database" {
-                member.close().unwrap()
-            } else {
-                _ = member.read_failed(engine::Error::Poisoned)
+            kill(member);
+            match place {
+                "database" => store_member(dir.path(), kind, 7),
+                _ => log_change(dir.path(), kind, 7),
             }
-            drop(member);
             let error = match place {
                 // Only opening the log finds the change, and that may preallocate a segment.
                 "log" => try_open(dir.path(), options()).unwrap_err(),
@@ -152,11 +176,9 @@ fn a_member_with_peers_is_rejected_wherever_they_are_stored() {
 #[test]
 fn a_removal_that_is_only_in_the_log_makes_a_sole_member() {
     let dir = tempfile::tempdir().unwrap();
-    let member = open(dir.path());
-    change_members(&member, AddLearner, 7);
-    member.checkpoint().unwrap();
-    change_members(&member, Remove, 7);
-    kill(member);
+    drop(open(dir.path()));
+    store_member(dir.path(), AddLearner, 7);
+    log_change(dir.path(), Remove, 7);
     create(dir.path(), "member/peers", "");
     put(&open(dir.path()), "key", b"value").unwrap();
 }
@@ -164,17 +186,9 @@ fn a_removal_that_is_only_in_the_log_makes_a_sole_member() {
 #[test]
 fn a_removal_that_needs_the_removed_voter_does_not_count() {
     let dir = tempfile::tempdir().unwrap();
-    let member = open(dir.path());
-    change_members(&member, AddVoter, 7);
-    let last_index = member.status.last_index();
-    let change = MembershipChange { id: 1, kind: Remove, member_id: 7, context: bytes::Bytes::new() };
-    let proposer = member.threads.lock().unwrap().as_ref().unwrap().driver.proposer().clone();
-    assert!(proposer.propose_membership(change, Ticket::with_callback(drop)).is_ok());
-    // On a busy machine the member may step down first, which leaves the same membership.
-    wait_until("the removal is in the log", || {
-        member.status.last_index() > last_index || !member.status.is_leader()
-    });
-    drop(member);
+    drop(open(dir.path()));
+    store_member(dir.path(), AddVoter, 7);
+    log_change(dir.path(), Remove, 7);
     assert!(
         matches!(rejected(dir.path(), options()), Error::InCluster { members, .. } if members.len() == 2)
     );
