@@ -21,6 +21,7 @@ const CATCHING_PANICS: &[(&str, &[&str])] = &[
             "replication/src/driver/tests/scheduler.rs",
             "replication/src/simulation/canaries.rs",
             "replication/src/startup/replay/tests.rs",
+            "server/library/tests/library/model/transactions.rs",
             "server/library/tests/library/workload.rs",
             "server/src/simulation/live_corruption.rs",
             "server/src/simulation/tests/failover.rs",
@@ -38,6 +39,10 @@ const CATCHING_PANICS: &[(&str, &[&str])] = &[
             "server/src/simulation/mod.rs",
             "tests/system/parsers.rs",
         ],
+    ),
+    (
+        "the panic poisons the library's store, so that no other thread waits forever",
+        &["server/state/src/local/queue.rs", "server/state/src/local/tasks.rs"],
     ),
     (
         "the panic is the behavior under test",

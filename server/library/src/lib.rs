@@ -15,19 +15,24 @@
 //! |---|---|
 //! | get, put or delete one key | [`Store`] |
 //! | scan, count, read without copying, or read the past | [`View`] |
+//! | read and write in one serializable step | [`Store::transaction`], [`Store::begin`] |
+//! | keep several tables in one store | [`Keyspace`] |
 //! | change several keys at once, or compare and swap | [`Batch`], [`Condition`] |
 //! | follow changes, from a thread or an async task | [`Watcher`] |
 //! | let keys expire | [`Store::grant_lease`] |
 //! | choose how much history is kept | [`Retention`], [`Store::compact`] |
-//! | make a backup | [`Store::snapshot`] |
+//! | load much data | [`Loader`] |
+//! | test with a store that leaves nothing behind | [`Store::temporary`] |
+//! | make a backup, and restore it | [`Store::snapshot`], [`Store::restore`] |
 //!
 //! The directory is the data directory of a Graven cluster with one member. `graven --data-dir` serves it to etcd's
 //! clients, and can add members to it.
 //!
 //! # Threads and failures
 //!
-//! An open store has background threads for its log, checkpoints, compaction, defragmentation, scrubbing and the expiry
-//! of leases. It never ends the process, prints, or installs a signal handler. An I/O error or corruption in its own
+//! A write runs on the thread that calls it. An open store has two background threads, for checkpoints, compaction,
+//! defragmentation, scrubbing and the expiry of leases, which sleep while it is idle.
+//! It never ends the process, prints, or installs a signal handler. An I/O error or corruption in its own
 //! files *poisons* the store: that call and all later ones return the [`Error`], until the directory is opened again.
 //!
 //! The database file is memory-mapped. As with any mapped file, the kernel sends `SIGBUS` if the device cannot read a
@@ -47,6 +52,7 @@ mod lease;
 mod limits;
 mod operation;
 mod options;
+mod owned_iter;
 mod request;
 mod retention;
 #[cfg(feature = "server")]
@@ -67,8 +73,9 @@ pub use key_range::KeyRange;
 pub use lease::LeaseId;
 pub use limits::{MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES};
 pub use options::Options;
+pub use owned_iter::{OwnedEntry, OwnedIter};
 pub use retention::Retention;
-pub use store::Store;
+pub use store::{Keyspace, Loader, Store, Transaction, TransactionIter, TransactionKeyspace};
 pub use view::View;
 pub use watch::{Event, Watcher};
 
@@ -76,7 +83,7 @@ pub use watch::{Event, Watcher};
 /// the numbers that etcd's clients see when a server runs on the directory.
 pub type Revision = i64;
 
-/// Compiles the examples of the manual.
+/// Compiles the examples of the manual. The file is a link to `docs/LIBRARY.md`, which a package has as a copy.
 #[cfg(all(doctest, feature = "server"))]
-#[doc = include_str!("../../../docs/LIBRARY.md")]
+#[doc = include_str!("../manual.txt")]
 struct Manual;

@@ -98,6 +98,7 @@ pub struct Stored<'d> {
     /// The data up to this revision came from a restore, and is not in the log.
     restored: Option<i64>,
     compression: Compression,
+    options: engine::Options,
 }
 
 impl<'d> Stored<'d> {
@@ -135,7 +136,8 @@ impl<'d> Stored<'d> {
         };
         let engine::Applied { index, term } = applied.map_err(unreadable(&path))?;
         let compression = Compression::default().enabled(false);
-        Ok(Stored { data_dir, io, file, has_log, applied: Position { index, term }, restored, compression })
+        let (applied, options) = (Position { index, term }, engine::Options::default());
+        Ok(Stored { data_dir, io, file, has_log, applied, restored, compression, options })
     }
 
     /// Sets what the log and the database compress; by default nothing. The caller must call
@@ -145,6 +147,13 @@ impl<'d> Stored<'d> {
         Stored { compression: compression.clone(), ..self }
     }
 
+    /// Lets a small database grow by 16 KiB at a time, instead of 1 MiB.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_small_growth(self) -> Stored<'d> {
+        Stored { options: engine::Options { grow_bytes: 16 << 10, ..self.options }, ..self }
+    }
+
     /// Reads the headers of the log, or creates it.
     pub fn begin_log(&self, config: &replication::Config) -> Result<LogOpener, StorageError> {
         LogOpener::begin(config, Arc::clone(&self.io), self.applied).map_err(StorageError::Log)
@@ -152,10 +161,15 @@ impl<'d> Stored<'d> {
 
     /// Opens the database, or creates it.
     pub fn open_database(self, mut opener: LogOpener) -> Result<(Store, LogOpener), StorageError> {
-        let (data_dir, path) = (self.data_dir, self.data_dir.engine_file());
         if self.applied.index == 0 {
-            opener = opener.verify().map_err(|error| StorageError::of_log(error, data_dir))?;
+            opener = opener.verify().map_err(|error| StorageError::of_log(error, self.data_dir))?;
         }
+        Ok((self.open_database_unverified()?, opener))
+    }
+
+    /// Does not open the log first, so the database must have a state or be read-only.
+    pub(crate) fn open_database_unverified(self) -> Result<Store, StorageError> {
+        let (data_dir, path) = (self.data_dir, self.data_dir.engine_file());
         let file = match self.file {
             DatabaseFile::Given(file) => file,
             DatabaseFile::InDirectory(configure) => {
@@ -165,7 +179,7 @@ impl<'d> Stored<'d> {
                 Arc::new(file)
             }
         };
-        let mut store = Store::open(file, engine::Options::default()).map_err(unreadable(&path))?;
+        let mut store = Store::open(file, self.options).map_err(unreadable(&path))?;
         store.set_compression(self.compression.of_database());
         check_restored(&path, store.revision(), self.restored)?;
         if files::is_of_another_restore(self.applied.index, store.revision(), self.restored) {
@@ -178,7 +192,7 @@ impl<'d> Stored<'d> {
             let generation = store.open_info().generation;
             warn!(path = %path.display(), generation, reason, "one of the two states in the database can't be read; opened the other");
         }
-        Ok((store, opener))
+        Ok(store)
     }
 }
 

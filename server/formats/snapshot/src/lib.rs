@@ -29,6 +29,7 @@ mod new_member;
 mod restore;
 mod save;
 mod secrets;
+mod sole_member;
 mod spill;
 mod stored;
 
@@ -45,6 +46,8 @@ pub use restore::{Compacted, compact, restore};
 pub use save::SnapshotWriter;
 #[doc(hidden)]
 pub use secrets::is_secret_record;
+#[doc(hidden)]
+pub use sole_member::restore_sole_member;
 pub use spill::checkpoint_if_needed;
 #[doc(hidden)]
 pub use stored::restore_stored;

@@ -14,7 +14,7 @@ use std::time::Duration;
 use super::sockets::Audience;
 use crate::Member;
 pub use error::EmbeddedError;
-use setup::Setup;
+use setup::{PeerPort, Setup};
 use supervisor::{Phase, Supervisor};
 
 /// A member that runs on threads of this process, and serves etcd's API. Dropping it stops it.
@@ -28,6 +28,9 @@ use supervisor::{Phase, Supervisor};
 /// | `--advertise-client-urls`, `--initial-advertise-peer-urls` | the addresses that it listens on |
 /// | `--wal-segment-bytes` | 4 MiB, unless `--max-request-bytes` needs more |
 /// | `--wal-sync-method` | `direct-dsync`, so that no start measures the disk |
+///
+/// A member that has peers listens on the peer port of its last start. If the program ends without stopping the member,
+/// its temporary directory stays until the same user starts the next member in one.
 ///
 /// It does not end or re-execute the process, print, handle signals, or change resource limits. It logs through
 /// `tracing` to the program's global subscriber, if there is one, so the `--log-*` flags are rejected. After a storage
@@ -58,7 +61,7 @@ impl EmbeddedServer {
     /// Validates the flags and binds the ports, and continues the start in the background. So one thread can start
     /// several members that need each other for a quorum.
     pub fn spawn(flags: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Result<Self, EmbeddedError> {
-        Self::run(Setup::new(flags, "default")?)
+        Self::run(Setup::new(flags, "default", PeerPort::AsBefore)?)
     }
 
     fn run(setup: Setup) -> Result<Self, EmbeddedError> {
