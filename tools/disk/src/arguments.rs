@@ -2,7 +2,7 @@
 
 use clap::{Parser, Subcommand};
 
-use super::{cluster, compare, predict, qualify, recipes, report, watch};
+use super::{cluster, compare, predict, qualify, recipes, report, size, watch};
 
 /// Measures whether a disk is fast enough for a control plane.
 #[derive(Parser)]
@@ -25,6 +25,8 @@ pub(crate) enum Command {
     /// Measures the disk for a few minutes and reports which size of control plane it supports.
     #[command(after_help = qualify::phases_help() + "\n" + EXIT_CODES)]
     Qualify(Box<qualify::QualifyArguments>),
+    /// Reports whether the byte rates and random reads of the disk suit a store of a given size.
+    Size(size::Arguments),
     /// Tests whether a sync really makes data durable.
     Honesty(honesty::Arguments),
     /// Measures continuously with a light load and exports a histogram to Prometheus.

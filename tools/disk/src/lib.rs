@@ -3,7 +3,7 @@
 //! `qualify` runs the phases listed in `qualify/phases.rs` and stores their results in one `document`, from which
 //! `report` and `compare` derive tables and HTML pages. `cluster` predicts a cluster's latencies from several
 //! of them. `honesty` tests whether syncs are really durable. `watch` measures
-//! continuously with a light load, next to a live member.
+//! continuously with a light load, next to a live member. `size` tests whether the disk suits a large store.
 //!
 //! All test files go to a private directory (`measure::WorkDir`), which is removed at the end, also after Ctrl-C or an
 //! error. Invalid requests are rejected before anything is written (`measure::guard`).
@@ -25,6 +25,7 @@ mod predict;
 mod qualify;
 mod recipes;
 mod report;
+mod size;
 mod terminal;
 mod verdict;
 mod watch;
@@ -48,6 +49,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     };
     let result = match cli.command {
         Command::Qualify(arguments) => qualify::run(&arguments),
+        Command::Size(arguments) => size::run(&arguments),
         Command::Honesty(arguments) => honesty::run(&arguments, document::FORMAT).map(Outcome::from),
         Command::Watch(arguments) => watch::run(&arguments),
         Command::Compare(arguments) => compare::run(&arguments),

@@ -8,6 +8,7 @@ mod honesty;
 mod matrix;
 mod prediction;
 mod qualify;
+mod size;
 mod watch;
 
 use std::fs;

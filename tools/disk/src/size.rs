@@ -1,0 +1,150 @@
+//! `graven-disk size`: whether a disk's byte rates and random reads suit a store of a given size.
+
+use std::fs::File;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use clap::{Args, value_parser};
+use measure::{
+    Align, AlignedBuffer, DirOwner, Error, Result, Stop, Table, WorkDir, free_bytes, guard, note,
+    parse_duration, print_line, units,
+};
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+use rustix::fs::OFlags;
+
+use crate::outcome::Outcome;
+
+const OWNER: DirOwner = DirOwner { program: "graven-disk", option: "another DIR" };
+const GIB: f64 = (1 << 30) as f64;
+/// The size of a sequential read or write.
+const CHUNK_BYTES: usize = 1 << 20;
+/// A typical extent, and half of the reads that a member has in flight.
+const READ_BYTES: usize = 32 << 10;
+const READERS: u64 = 32;
+/// The part of the memory that is left for the page cache.
+const CACHE_SHARE: f64 = 0.75;
+
+#[derive(Args, Clone, Debug)]
+pub(crate) struct Arguments {
+    /// Directory on the disk to measure. Only a temporary subdirectory is written to, and it is removed at the end.
+    #[arg(value_name = "DIR")]
+    dir: PathBuf,
+    /// The size of the database file, after compression.
+    #[arg(long, value_name = "GIB", value_parser = value_parser!(u16).range(1..=256))]
+    store_gib: u16,
+    /// The memory of the member.
+    #[arg(long, value_name = "GIB", value_parser = value_parser!(u16).range(1..))]
+    memory_gib: u16,
+    /// Keys that clients read or replace each second, all equally often.
+    #[arg(long, value_name = "COUNT", default_value_t = 5000)]
+    keys_per_second: u32,
+    /// The longest acceptable time to read or write the whole store: a backup, a restore, a new member.
+    #[arg(long, value_name = "TIME", default_value = "10m", value_parser = parse_duration)]
+    copy_time: Duration,
+    /// The size of the test file. It should exceed the caches of the device and of its host.
+    #[arg(long, value_name = "MIB", default_value_t = 2048, value_parser = value_parser!(u32).range(1..))]
+    file_mib: u32,
+    /// How long the random reads last.
+    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = parse_duration)]
+    duration: Duration,
+}
+
+/// Bytes, and random reads, per second.
+struct Rates {
+    written_bytes: f64,
+    read_bytes: f64,
+    random_reads: f64,
+}
+
+impl Arguments {
+    fn needed_rates(&self) -> Rates {
+        let bytes = f64::from(self.store_gib) * GIB / self.copy_time.as_secs_f64();
+        let uncached = (1.0 - CACHE_SHARE * f64::from(self.memory_gib) / f64::from(self.store_gib)).max(0.0);
+        Rates {
+            written_bytes: bytes,
+            read_bytes: bytes,
+            random_reads: f64::from(self.keys_per_second) * uncached,
+        }
+    }
+}
+
+pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
+    let file_bytes = u64::from(arguments.file_mib) << 20;
+    guard::check_dir(&arguments.dir, false)?;
+    guard::check_space(&arguments.dir, file_bytes, "free some space, or lower --file-mib")?;
+    let (stop, free) = (Stop::listen()?, free_bytes(&arguments.dir)?);
+    let dir = WorkDir::create(&arguments.dir, OWNER)?;
+    note(format_args!("measuring {}: writes {}", arguments.dir.display(), units::bytes(file_bytes)));
+    let found = measure_rates(&dir.path().join("reads"), file_bytes, arguments.duration, &stop)?;
+    let needed = arguments.needed_rates();
+    // A member keeps its old database while it receives a snapshot, and the log takes up to 1.5 GiB.
+    let space = (2.0 * f64::from(arguments.store_gib) + 1.5) * GIB;
+    let size: fn(f64) -> String = |bytes| units::bytes(bytes as u64);
+    let rows = [
+        ("sequential writes a second", needed.written_bytes, found.written_bytes, size),
+        ("sequential reads a second", needed.read_bytes, found.read_bytes, size),
+        ("random reads of 32 KiB a second", needed.random_reads, found.random_reads, units::rounded),
+        ("free space", space, free as f64, size),
+    ];
+    let columns = [
+        ("requirement", Align::Left),
+        ("needed", Align::Right),
+        ("measured", Align::Right),
+        ("", Align::Left),
+    ];
+    let mut table = Table::new(columns);
+    for (name, needed, found, show) in rows {
+        let verdict = if found >= needed { "fit" } else { "unfit" };
+        table.row([name.to_owned(), show(needed), show(found), verdict.to_owned()]);
+    }
+    print_line(table);
+    Ok(if rows.iter().all(|(_, needed, found, _)| found >= needed) { Outcome::Fit } else { Outcome::Unfit })
+}
+
+/// All I/O bypasses the page cache.
+fn measure_rates(path: &Path, file_bytes: u64, duration: Duration, stop: &Stop) -> Result<Rates> {
+    let mut options = File::options();
+    options.read(true).write(true).create_new(true).custom_flags(OFlags::DIRECT.bits().cast_signed());
+    let file = options.open(path).map_err(Error::io("open for direct I/O", path))?;
+    let mut chunk = AlignedBuffer::new(CHUNK_BYTES);
+    ChaCha8Rng::seed_from_u64(0).fill(chunk.as_mut_slice());
+
+    let started = Instant::now();
+    for offset in (0..file_bytes).step_by(CHUNK_BYTES) {
+        stop.check()?;
+        // No two blocks are equal, in case the device deduplicates.
+        for block in chunk.as_mut_slice().chunks_mut(measure::BLOCK) {
+            block[..8].copy_from_slice(&offset.to_le_bytes());
+        }
+        file.write_all_at(chunk.as_slice(), offset).map_err(Error::io("write", path))?;
+    }
+    file.sync_all().map_err(Error::io("sync", path))?;
+    let written_bytes = file_bytes as f64 / started.elapsed().as_secs_f64();
+
+    let started = Instant::now();
+    for offset in (0..file_bytes).step_by(CHUNK_BYTES) {
+        stop.check()?;
+        file.read_exact_at(chunk.as_mut_slice(), offset).map_err(Error::io("read", path))?;
+    }
+    let read_bytes = file_bytes as f64 / started.elapsed().as_secs_f64();
+
+    let started = Instant::now();
+    let read_randomly = |seed| -> Result<u64> {
+        let (mut random, mut buffer, mut reads) =
+            (ChaCha8Rng::seed_from_u64(seed), AlignedBuffer::new(READ_BYTES), 0);
+        while started.elapsed() < duration {
+            stop.check()?;
+            let offset = random.random_range(0..file_bytes / READ_BYTES as u64) * READ_BYTES as u64;
+            file.read_exact_at(buffer.as_mut_slice(), offset).map_err(Error::io("read", path))?;
+            reads += 1;
+        }
+        Ok(reads)
+    };
+    let reads = std::thread::scope(|scope| {
+        let readers: Vec<_> = (0..READERS).map(|seed| scope.spawn(move || read_randomly(seed))).collect();
+        readers.into_iter().map(|reader| reader.join().expect("a reader does not panic")).sum::<Result<u64>>()
+    })?;
+    Ok(Rates { written_bytes, read_bytes, random_reads: reads as f64 / started.elapsed().as_secs_f64() })
+}
