@@ -2,9 +2,15 @@
 //! The temporary directory must be on a disk.
 
 use std::fs;
+use std::process::Command;
 
+use api::etcdserverpb::auth_client::AuthClient;
 use api::etcdserverpb::watch_request::RequestUnion;
-use api::etcdserverpb::{PutRequest, RangeRequest, WatchCreateRequest, WatchRequest};
+use api::etcdserverpb::{
+    AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, AuthenticateRequest, DeleteRangeRequest,
+    LeaseGrantRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
+    WatchCreateRequest, WatchRequest, request_op,
+};
 use bytes::Bytes;
 use rustix::fs::{Advice, fadvise};
 use test_support::{MetricsPage, Server, incompressible, server_binary, wait_until};
@@ -45,6 +51,60 @@ fn assert_read_by(server: &Server, name: &str, values: usize) {
     let bytes = read_by(server, name);
     println!("{name} has read {bytes} bytes for {values} values");
     assert!(bytes >= values * VALUE_BYTES / 4);
+}
+
+/// Removes all of the database from the page cache, also the mapped pages: a direct write of the same bytes does that.
+fn evict_all(server: &Server) {
+    let run = |command: &mut Command| assert!(command.status().unwrap().success());
+    let (pid, file) = (server.pid().to_string(), server.data_dir().join("member/db").display().to_string());
+    run(Command::new("kill").args(["-STOP", &pid]));
+    wait_until("all threads have stopped", || {
+        let mut threads = fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
+        threads.all(|thread| {
+            fs::read_to_string(thread.path().join("stat")).is_ok_and(|stat| stat.contains(") T "))
+        })
+    });
+    let options = ["bs=64K", "iflag=direct", "oflag=direct", "conv=notrunc", "status=none"];
+    run(Command::new("dd").arg(format!("if={file}")).arg(format!("of={file}")).args(options));
+    run(Command::new("kill").args(["-CONT", &pid]));
+}
+
+/// Neither request is applied to the keys, so only its admission reads them.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn admission_reads_the_index_on_a_fetch_thread() {
+    let mut server = Server::builder(server_binary()).on_disk().start(&["--bcrypt-cost=4"]).unwrap();
+    let mut clients = Clients::connect(&server.endpoint()).await.unwrap();
+    clients.lease.lease_grant(LeaseGrantRequest { id: 7, ttl: 100_000 }).await.unwrap();
+    for number in 0..KEYS {
+        let key = [&key(number)[..], &[b'.'; 200]].concat().into();
+        clients.kv.put(PutRequest { key, lease: 7, ..Default::default() }).await.unwrap();
+    }
+    let mut clients = restart_uncached(&mut server).await;
+    evict_all(&server);
+    let before = read_by(&server, "graven-fetch");
+    let delete = DeleteRangeRequest { key: key(50), range_end: key(150), ..Default::default() };
+    let failure = vec![RequestOp { request: Some(request_op::Request::RequestDeleteRange(delete)) }];
+    let response = clients.kv.txn(TxnRequest { failure, ..Default::default() }).await.unwrap();
+    assert!(response.get_ref().succeeded);
+    assert!(read_by(&server, "graven-fetch") > before, "the count of a deletion");
+
+    let mut auth = AuthClient::new(tests::connect(&server.endpoint()).await.unwrap());
+    for name in ["root", "guest"] {
+        let user = AuthUserAddRequest { name: name.into(), password: "secret".into(), ..Default::default() };
+        auth.user_add(user).await.unwrap();
+    }
+    auth.user_grant_role(AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() })
+        .await
+        .unwrap();
+    auth.auth_enable(AuthEnableRequest {}).await.unwrap();
+    let login = AuthenticateRequest { name: "guest".into(), password: "secret".into() };
+    let token = auth.authenticate(login).await.unwrap().into_inner().token;
+    let before = read_by(&server, "graven-fetch");
+    let mut request = tonic::Request::new(LeaseTimeToLiveRequest { id: 7, keys: true });
+    request.metadata_mut().insert("token", token.parse().unwrap());
+    let status = clients.lease.lease_time_to_live(request).await.unwrap_err();
+    assert_eq!(status.code(), tonic::Code::PermissionDenied, "{status}");
+    assert!(read_by(&server, "graven-fetch") > before, "the keys of a lease");
 }
 
 mod timed {

@@ -9,13 +9,16 @@ use bytes::Bytes;
 use front::grpc::{Call, CallId, Frame, Metadata, Outcome, Status, Stream, StreamOut};
 use prost::Message;
 use state::auth::Access;
-use state::kv::{QuotaCost, Txn};
+use state::kv::{Deletions, QuotaCost, Txn};
 
-use super::auth_retry::{lags_behind_token, may_lag, retry_after, retry_after_catch_up};
+use super::auth_retry::{lags_behind_token, may_lag, retry_after, retry_after_catch_up, retry_after_fetch};
 use super::error_precedence::alarm_error_or;
 use crate::Member;
 use crate::auth::{Caller, Credentials};
 use crate::member::Puts;
+
+/// Each fetch loads one page, and admission starts again after it.
+const MAX_FETCHES: u8 = 64;
 
 /// `Kind` is inferred. It only keeps the two implementations apart, because [`Txn`] is a type of another crate.
 pub(super) trait Decode<Kind = Generated>: Sized {
@@ -61,8 +64,31 @@ pub(super) struct Admission<'a> {
 pub(super) enum Attempt {
     /// Retry if the member may be lagging.
     First,
+    /// Like `First`, after this many waits for pages from the device.
+    AfterFetch(u8),
     /// The member has caught up.
     Last,
+}
+
+impl Attempt {
+    /// `None` if the request must not wait for another fetch. Its loop then waits for the device.
+    fn after_fetch(self) -> Option<Attempt> {
+        match self {
+            Attempt::First => Some(Attempt::AfterFetch(1)),
+            Attempt::AfterFetch(fetches) if fetches < MAX_FETCHES => Some(Attempt::AfterFetch(fetches + 1)),
+            Attempt::AfterFetch(_) | Attempt::Last => None,
+        }
+    }
+}
+
+/// Reads the pages that the handler needs to check a range deletion. The handler also reports any error.
+fn count_deleted_keys(member: &Member, access: Access<'_>) {
+    let view = || member.reader.view();
+    let _ = match access {
+        Access::DeleteRange(delete) => delete.check_room(view),
+        Access::Txn(txn) => txn.check_room(view),
+        _ => Ok(()),
+    };
 }
 
 impl Admission<'_> {
@@ -132,14 +158,22 @@ impl Admission<'_> {
         if let Err(status) = check(&request) {
             return status.into();
         }
-        let admitted = member.authorizer.admit(Credentials::of(&call), access(&request), &member.reader);
+        let access = access(&request);
+        let authorize = || member.authorizer.admit(Credentials::of(&call), access, &member.reader);
+        let cached =
+            engine::cached_or_missing(|| authorize().inspect(|_| count_deleted_keys(member, access)));
+        let admitted = match (cached, attempt.after_fetch()) {
+            (Ok(admitted), _) => admitted,
+            (Err(pages), Some(next)) => return retry_after_fetch(member, &call, bytes, next, pages),
+            (Err(_), None) => authorize(),
+        };
         let admitted = admitted.map_err(|failure| member.status_of(failure));
         let may_be_stale = match &admitted {
             // A token that was ignored may date from after authentication was enabled.
             Ok(caller) => !caller.is_authenticated() && lags_behind_token(member, call.metadata),
             Err(_) => may_lag(member) || lags_behind_token(member, call.metadata),
         };
-        if may_be_stale && attempt == Attempt::First {
+        if may_be_stale && attempt != Attempt::Last {
             return retry_after_catch_up(member, &call, bytes);
         }
         match admitted {

@@ -1,5 +1,5 @@
 //! A member may lag behind the one on which a client just logged in or was granted a permission. So it catches up
-//! before it rejects the client.
+//! before it rejects the client. Admission also starts again after a wait for the quota or for the device.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -42,18 +42,7 @@ pub(super) fn retry_after<F: Future<Output = Result<(), Status>> + Send + 'stati
     attempt: Attempt,
     wait: impl FnOnce(Arc<Member>) -> F,
 ) -> Outcome {
-    let Call { method, id, address, .. } = *call;
-    let (metadata, common_name) = (call.metadata.clone(), call.common_name.map(str::to_owned));
-    let retry = move |member: &Arc<Member>| {
-        let metadata = &metadata;
-        let common_name = common_name.as_deref();
-        let now = member.now();
-        let (laps, buffer) = (&CallTimer::default(), &mut BytesMut::new());
-        let call = Call { method, id, metadata, common_name, address, now, alone: false, laps, buffer };
-        if let Outcome::Ready(response) = dispatch(Admission { member, call, request, attempt }) {
-            member.completions.complete(id, response);
-        }
-    };
+    let (id, retry) = (call.id, retry_of(call, request, attempt));
     let wait = wait(Arc::clone(member));
     let owned = Arc::clone(member);
     member.tasks.spawn_for_call(id, async move {
@@ -62,6 +51,42 @@ pub(super) fn retry_after<F: Future<Output = Result<(), Status>> + Send + 'stati
             Err(status) => owned.completions.complete(id, Err(status)),
         }
     });
+    pending(member, call.method)
+}
+
+/// Admits the call again once a fetch thread has loaded `pages`.
+#[cold]
+pub(super) fn retry_after_fetch(
+    member: &Arc<Member>,
+    call: &Call<'_>,
+    request: Bytes,
+    attempt: Attempt,
+    mut pages: engine::WarmUp,
+) -> Outcome {
+    let (owned, id, retry) = (Arc::clone(member), call.id, retry_of(call, request, attempt));
+    member.fetch.run(Some(id), move || {
+        while owned.reader.view().warm_up(&mut pages) {}
+        owned.resume_on_loop(id, retry);
+    });
+    pending(member, call.method)
+}
+
+fn retry_of(call: &Call<'_>, request: Bytes, attempt: Attempt) -> impl FnOnce(&Arc<Member>) + Send + use<> {
+    let Call { method, id, address, .. } = *call;
+    let (metadata, common_name) = (call.metadata.clone(), call.common_name.map(str::to_owned));
+    move |member: &Arc<Member>| {
+        let metadata = &metadata;
+        let common_name = common_name.as_deref();
+        let now = member.now();
+        let (laps, buffer) = (&CallTimer::default(), &mut BytesMut::new());
+        let call = Call { method, id, metadata, common_name, address, now, alone: false, laps, buffer };
+        if let Outcome::Ready(response) = dispatch(Admission { member, call, request, attempt }) {
+            member.completions.complete(id, response);
+        }
+    }
+}
+
+fn pending(member: &Member, method: Method) -> Outcome {
     Outcome::Pending(match method {
         Method::Compact | Method::Defragment | Method::Hash | Method::HashKv => {
             Timeout { limit: MAINTENANCE_TIMEOUT, ..member.request_timeout() }

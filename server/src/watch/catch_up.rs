@@ -198,10 +198,12 @@ fn select<'v>(
             }
             let found = &mut found[usize::from(watcher.previous)];
             if found.is_none() {
-                selection.events.push(match watcher.previous {
+                let event = match watcher.previous {
                     false => StoredEvent::new(&change, None)?,
                     true => StoredEvent::with_previous(&change, view)?,
-                });
+                };
+                event.read_dictionaries(view)?;
+                selection.events.push(event);
             }
             let at = *found.get_or_insert(selection.events.len() - 1);
             let bytes = selection.events[at].encoded_len();

@@ -169,6 +169,12 @@ impl<'v> StoredEvent<'v> {
         self.encoded_len
     }
 
+    /// Reads all that [`StoredEvent::encode`] needs besides the records.
+    pub(super) fn read_dictionaries(&self, view: &View) -> Result<(), engine::Error> {
+        let mut records = self.previous.into_iter().chain([self.record]);
+        records.try_for_each(|record| view.contents().read_dictionary_of(record))
+    }
+
     /// `buffers` are for decompressing.
     pub(super) fn encode(&self, view: &View, buffers: &mut [Vec<u8>; 2]) -> Result<Bytes, engine::Error> {
         let (contents, [one, other]) = (view.contents(), buffers);

@@ -57,13 +57,15 @@ fn load(view: &View, from: i64, with_previous: &[KeyRange]) -> Result<i64, engin
         until = change.revision.main;
         records += 1;
         bytes += change.record.plain_len()?;
+        view.contents().read_dictionary_of(change.record)?;
         if with_previous.iter().any(|range| range.contains(change.key)) {
             replacing.push(change);
         }
     }
     for changes in replacing.chunks(MAX_PREVIOUS_VALUES) {
-        view.contents()
-            .fetch_each(changes.to_vec(), |change| StoredEvent::with_previous(change, view).map(drop));
+        view.contents().fetch_each(changes.to_vec(), |change| {
+            StoredEvent::with_previous(change, view)?.read_dictionaries(view)
+        });
     }
     Ok(until)
 }
