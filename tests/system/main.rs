@@ -21,6 +21,7 @@ mod gateway;
 mod import_export;
 mod kill9;
 mod library;
+mod max_size;
 mod member;
 mod page_cache;
 mod parsers;
