@@ -418,6 +418,11 @@ impl<'a> PageWriter<'a> {
             let (now, later) = rest.split_at(count);
             let last = now[count - 1];
             let pages = last.page + last.pages - first.page;
+            if self.shared.exceeds_memory() {
+                // The kernel's read-ahead would load other pages too, in folios that cannot be evicted in part.
+                let offset = u64::from(first.page) * PAGE_BYTES as u64;
+                self.shared.map.prefetch_all(offset, pages as usize * PAGE_BYTES);
+            }
             self.shared.populate(first.page, pages);
             for placed in now {
                 self.shared.read_back(placed.page, placed.pages, placed.checksum)?;

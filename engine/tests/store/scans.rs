@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use engine::{KeyRange, Options, OsFile, ScrubCursor, Store, View, if_cached};
+use engine::{Defragment, KeyRange, Options, OsFile, ScrubCursor, Store, View, if_cached};
 use rustix::fs::{Advice, fadvise};
 
 const KEYS: usize = 1000;
@@ -111,7 +111,7 @@ fn a_full_scan_keeps_the_hot_keys_and_adds_little_to_the_page_cache() {
 }
 
 #[test]
-fn compaction_adds_little_to_the_page_cache() {
+fn compaction_and_defragmentation_add_little_to_the_page_cache() {
     let database = Database::new();
     let mut store = database.open_uncached(MEMORY_BYTES);
     store.require_read_ahead();
@@ -129,4 +129,20 @@ fn compaction_adds_little_to_the_page_cache() {
     store.checkpoint_now().unwrap();
     let cached = cached_keys(&store).len();
     assert!(cached <= MAX_ADDED_KEYS, "{cached} keys are cached after compaction");
+
+    let before = store.sizes().file_bytes;
+    store.defragment_begin().unwrap();
+    let after = loop {
+        let ahead = store.defragment_read_ahead();
+        read_ahead(&mut store, ahead);
+        match store.defragment_slice(500).unwrap() {
+            Defragment::More => {}
+            Defragment::NeedsCheckpoint => store.checkpoint_now().unwrap(),
+            Defragment::Done { file_bytes } => break file_bytes,
+        }
+    };
+    store.publish();
+    assert!(after < before / 3 * 2, "{before} bytes became {after}");
+    let cached = cached_keys(&store).len();
+    assert!(cached <= MAX_ADDED_KEYS, "{cached} keys are cached after defragmentation");
 }
