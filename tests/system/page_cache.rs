@@ -79,7 +79,13 @@ async fn admission_reads_the_index_on_a_fetch_thread() {
         let key = [&key(number)[..], &[b'.'; 200]].concat().into();
         clients.kv.put(PutRequest { key, lease: 7, ..Default::default() }).await.unwrap();
     }
-    let mut clients = restart_uncached(&mut server).await;
+    server.terminate().unwrap();
+    server.restart().unwrap();
+    let mut clients = Clients::connect(&server.endpoint()).await.unwrap();
+    wait_until("the end of the warm-up", || {
+        let mut threads = fs::read_dir(format!("/proc/{}/task", server.pid())).unwrap().flatten();
+        threads.all(|thread| fs::read(thread.path().join("comm")).is_ok_and(|name| name != b"graven-warm\n"))
+    });
     evict_all(&server);
     let before = read_by(&server, "graven-fetch");
     let delete = DeleteRangeRequest { key: key(50), range_end: key(150), ..Default::default() };
