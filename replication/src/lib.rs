@@ -21,6 +21,7 @@
 //! | applying entries | `raft_core/apply.rs`, `apply_stage.rs` |
 //! | linearizable reads (ReadIndex) | `read_index/` |
 //! | replacing a lost leader | `node/election.rs` |
+//! | serving followers from the log on disk | `raft_core/catch_up.rs`, `node/stored.rs`, `storage/reads.rs` |
 //! | snapshots, leader transfer | `raft_core/snapshots.rs`, `raft_core/leader_transfer.rs` |
 //! | full disks, members that cannot keep up | `storage/space.rs`, `raft_core/quorum_space.rs`, `raft_core/lag.rs` |
 //! | bootstrap and replay | `startup/` |
@@ -110,4 +111,6 @@ pub use storage::job::LogWrite;
 #[doc(hidden)]
 pub use storage::markers::DIVERGED_MARKER;
 pub use storage::markers::Marker;
+#[doc(hidden)]
+pub use transport::DiskCatchUp;
 pub use transport::{Message, MessageKind, NoPeers, SnapshotDelivery, Transport};

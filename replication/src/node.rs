@@ -20,6 +20,7 @@ mod outbound;
 mod outbox;
 pub(crate) mod ready;
 mod recovery;
+pub(crate) mod stored;
 pub(crate) mod validate;
 
 use std::collections::BTreeMap;

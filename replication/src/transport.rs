@@ -1,5 +1,7 @@
 //! Messages between members, and the trait that sends them.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use crate::entry::Entry;
@@ -146,7 +148,30 @@ pub trait Transport<V>: Send + 'static {
 
     /// Reports the IDs of all members, including learners and this one, after a membership change is published.
     fn members(&mut self, ids: &[u64]);
+
+    /// Whether and how far followers are served from the log on disk. Called once, at the start.
+    #[doc(hidden)]
+    fn disk_catch_up(&self) -> Option<DiskCatchUp> {
+        None
+    }
 }
+
+/// Limits the log that a leader keeps on disk for a follower, beyond what its own state needs.
+#[derive(Clone)]
+pub struct DiskCatchUp {
+    /// For a follower that receives a snapshot or accepts entries.
+    pub max_bytes: u64,
+    /// For a follower that is silent or stuck.
+    pub max_bytes_if_down: u64,
+    /// The disk must have this much free space, and as much again as is kept.
+    pub min_free_bytes: u64,
+    /// If false, a follower that was silent gets entries only from memory, or else a snapshot.
+    pub serves_returning_followers: bool,
+    /// Measures the free space of the log's disk. It may block. `None` counts as a full disk.
+    pub free_bytes: FreeBytes,
+}
+
+pub(crate) type FreeBytes = Arc<dyn Fn() -> Option<u64> + Send + Sync>;
 
 /// The transport of a single-member cluster. It drops all messages.
 #[derive(Clone, Copy, Debug, Default)]

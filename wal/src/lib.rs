@@ -162,6 +162,7 @@ mod monitor;
 mod options;
 mod poison;
 mod probe;
+mod reader;
 mod recovered;
 mod recovery;
 mod scan;
@@ -191,6 +192,8 @@ pub use log::{Wal, exists, metadata};
 pub use monitor::SyncMonitor;
 pub use options::{Fill, Maintenance, Options};
 pub use probe::{Probe, ProbeRow, Timing, probe};
+#[doc(hidden)]
+pub use reader::EntryReader;
 pub use recovered::{Recovered, TornTail};
 pub use recovery::read_ahead::RecoveredBatch;
 pub use scrub::{Scrub, ScrubProgress};

@@ -94,8 +94,10 @@ impl<S: ReplicatedState> Slot<S> {
     fn request(&self, postpones_apply: bool) -> Request<Hold> {
         let Some(core) = self.core.as_ref().filter(|_| !self.is_halted) else { return Request::default() };
         let request = core.request();
-        let has_job =
-            core.storage.has_job() || core.can_install() || (!postpones_apply && core.has_apply_job());
+        let has_job = core.storage.has_job()
+            || core.has_read()
+            || core.can_install()
+            || (!postpones_apply && core.has_apply_job());
         fault!(DriverFault::OverlooksJob, let has_job = false);
         if has_job { Request { due: Due::Now, ..request } } else { request }
     }
@@ -254,7 +256,7 @@ fn take_jobs<S: ReplicatedState>(core: &mut RaftCore<S>, is_postponed: &mut bool
         *is_postponed = false;
         return Ok(Jobs::new(None, core.take_apply(None)?));
     };
-    let Some(demand) = core.apply_demand().filter(|demand| demand.is_short) else {
+    let Some(demand) = core.apply_demand().filter(|demand| demand.is_short && !write.is_read()) else {
         return Ok(Jobs::new(Some(write), None));
     };
     if core.shares_thread && core.is_only_member() && write.start() {

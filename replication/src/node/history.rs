@@ -14,11 +14,12 @@ impl Node {
             .is_ok_and(|own| (at.index <= nearest && at.term > own) || (at.index >= nearest && at.term < own))
     }
 
-    /// The proposal at exactly this position, if it is in memory.
+    /// The proposal at exactly this position, if it is in memory or has been read for a follower.
     pub(crate) fn proposal_at(&self, at: Position) -> Option<&[u8]> {
         let log = self.raw.store();
         let is_kept = (log.first_kept()..=log.last()).contains(&at.index);
-        let entry = is_kept.then(|| log.range(at.index, 1))?.next()?;
+        let entry =
+            if is_kept { log.range(at.index, 1).next() } else { log.stored.read_from(at.index)?.next() }?;
         (entry.term == at.term && entry.entry_type == EntryType::EntryNormal && !entry.sync_log)
             .then_some(&entry.data[..])
     }

@@ -43,12 +43,26 @@ pub(super) struct Retention {
     last_index: u64,
     /// The tick at which that index was first seen.
     since: u64,
-    inflight_bytes: u64,
+    pub(super) inflight_bytes: u64,
+    /// The log on disk keeps the entries from this index on.
+    kept_on_disk: u64,
+}
+
+/// The entries that a follower lacks.
+pub(crate) struct NeededEntries {
+    pub(crate) first: u64,
+    /// It receives a snapshot, or has made progress recently.
+    pub(crate) is_live: bool,
 }
 
 impl Default for Retention {
     fn default() -> Retention {
-        Retention { last_index: 0, since: 0, inflight_bytes: Limits::default().inflight_bytes() }
+        Retention {
+            last_index: 0,
+            since: 0,
+            inflight_bytes: Limits::default().inflight_bytes(),
+            kept_on_disk: u64::MAX,
+        }
     }
 }
 
@@ -142,7 +156,9 @@ impl Node {
         for &member in self.followers.keys() {
             let Some(progress) = self.raw.raft.prs().get(member) else { continue };
             let lag = self.raw.store().bytes_after(progress.matched);
-            let are_full = lag > (full_messages * MAX_MESSAGE_BYTES) as u64;
+            let is_on_disk =
+                (self.first_available()..self.raw.store().first_kept()).contains(&(progress.matched + 1));
+            let are_full = is_on_disk || lag > (full_messages * MAX_MESSAGE_BYTES) as u64;
             let messages = if are_full { full_messages } else { MAX_INFLIGHT_MESSAGES };
             self.raw.raft.adjust_max_inflight_msgs(member, messages);
         }
@@ -165,6 +181,7 @@ impl Node {
         }
         self.raw.mut_store().keep_applied(applied, u64::MAX, limits.lag_bytes);
         self.raw.mut_store().pack(applied, if is_idle { 0 } else { limits.catch_up_bytes });
+        self.trim_windows();
     }
 
     fn check_idle(&mut self) -> bool {
@@ -187,21 +204,63 @@ impl Node {
             && self.peers().any(|peer| !self.followers.contains_key(&peer.id))
     }
 
-    /// The index after which entries are retained for this follower, if any are.
+    /// The index after which entries are retained in memory for this follower, if any are. The entries that follow a
+    /// snapshot wait for long, so the disk keeps them if it can.
     fn retention_index(&self, id: u64, follower: &Follower) -> Option<u64> {
+        let index = self.live_index(id, follower)?;
+        let progress = self.raw.raft.prs().get(id)?;
+        let awaits_snapshot =
+            progress.state == ProgressState::Snapshot || follower.snapshot > progress.matched;
+        let is_on_disk = awaits_snapshot && index + 1 >= self.retention.kept_on_disk;
+        (!is_on_disk && index + 1 >= self.raw.store().first_kept()).then_some(index)
+    }
+
+    pub(crate) fn set_kept_on_disk(&mut self, first: u64) {
+        self.retention.kept_on_disk = first;
+    }
+
+    /// What the followers lack, for those that the log can spare a snapshot, or a second one.
+    pub(crate) fn needed_entries(&self) -> impl Iterator<Item = NeededEntries> {
+        self.peers().filter_map(|peer| {
+            let follower = self.followers.get(&peer.id);
+            let live = follower.and_then(|follower| self.live_index(peer.id, follower));
+            // A follower that has not responded to this leader may have had all entries until the election.
+            let last_known =
+                follower.map_or(self.first_of_term - 1, |known| peer.matched.max(known.snapshot));
+            let first = live.unwrap_or(last_known) + 1;
+            (first >= self.first_available().max(2))
+                .then_some(NeededEntries { first, is_live: live.is_some() })
+        })
+    }
+
+    /// Whether a follower that responds lacks entries that have left memory.
+    pub(crate) fn is_far_behind(&self, member: u64) -> bool {
+        let progress = self.raw.raft.prs().get(member).filter(|_| self.is_responding(member));
+        progress.is_some_and(|progress| progress.matched + 1 < self.raw.store().first_kept())
+    }
+
+    /// Whether a follower has responded within an election timeout, and has not been reported unreachable since.
+    pub(super) fn is_responding(&self, member: u64) -> bool {
+        self.followers.get(&member).is_some_and(|follower| {
+            !follower.unreachable
+                && self.ticks - follower.last_response < self.raw.raft.election_timeout() as u64
+        })
+    }
+
+    /// The index after which a follower needs entries, unless it is silent or stuck.
+    fn live_index(&self, id: u64, follower: &Follower) -> Option<u64> {
         let progress = self.raw.raft.prs().get(id)?;
         let election = self.raw.raft.election_timeout() as u64;
         let timeout = if follower.unreachable { RESPONSE_TICKS } else { SILENT_ELECTION_TIMEOUTS * election };
         let is_alive = self.ticks - follower.last_response <= timeout || follower.snapshot > progress.matched;
-        let index = match progress.state {
+        Some(match progress.state {
             ProgressState::Snapshot => progress.pending_snapshot,
             _ if !is_alive || self.ticks - follower.last_progress > STUCK_ELECTION_TIMEOUTS * election => {
                 return None;
             }
             ProgressState::Replicate => progress.matched,
             ProgressState::Probe => progress.next_idx.saturating_sub(1).max(follower.snapshot),
-        };
-        (index + 1 >= self.raw.store().first_kept()).then_some(index)
+        })
     }
 
     /// The progress of all other members. Empty unless this member leads.
@@ -210,14 +269,11 @@ impl Node {
         let ids = self.membership.voters.iter().chain(&self.membership.learners);
         ids.filter(|id| self.is_leader() && **id != self.id).filter_map(move |id| {
             let progress = raft.prs().get(*id)?;
-            let responds = |follower: &Follower| {
-                !follower.unreachable && self.ticks - follower.last_response < raft.election_timeout() as u64
-            };
             Some(PeerProgress {
                 id: *id,
                 matched: progress.matched,
                 is_learner: self.membership.learners.contains(id),
-                is_active: self.followers.get(id).is_some_and(responds),
+                is_active: self.is_responding(*id),
                 gets_snapshot: progress.state == ProgressState::Snapshot,
             })
         })

@@ -17,6 +17,7 @@ use prost::Message as _;
 use raft::eraftpb::{ConfState, Entry as RaftEntry, EntryType, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
+use super::stored::StoredLog;
 use crate::entry::{Entry, EntryKind, Position};
 use crate::membership::ConfChange;
 
@@ -41,6 +42,7 @@ pub(crate) struct MemoryLog {
     /// A snapshot taken now includes at least this index.
     pub(crate) applied: u64,
     pub(crate) snapshots_paused: Vec<u64>,
+    pub(super) stored: StoredLog,
     /// The state at startup. Raft reads it once.
     initial: RaftState,
 }
@@ -55,6 +57,7 @@ impl MemoryLog {
             packed: 0,
             applied: 0,
             snapshots_paused: Vec::new(),
+            stored: StoredLog::new(before),
             initial,
         }
     }
@@ -62,10 +65,16 @@ impl MemoryLog {
     /// Drops all entries, because a snapshot replaces them.
     pub(crate) fn reset_to(&mut self, before: Position) {
         (self.entries, self.totals, self.before) = (VecDeque::new(), [0].into(), before);
+        self.stored = StoredLog::new(before);
     }
 
     pub(crate) fn first_kept(&self) -> u64 {
         self.before.index + 1
+    }
+
+    /// The first entry that is in memory, or may be read from disk.
+    pub(crate) fn first_available(&self) -> u64 {
+        self.first_kept().min(self.stored.first())
     }
 
     pub(crate) fn last(&self) -> u64 {
@@ -123,6 +132,7 @@ impl MemoryLog {
             let Some(entry) = self.entries.pop_front() else { break };
             self.totals.pop_front();
             self.before = Position { index: entry.index, term: entry.term };
+            self.stored.on_released(self.before);
         }
     }
 
@@ -176,7 +186,7 @@ impl MemoryLog {
     }
 }
 
-fn size_of_entry(entry: &RaftEntry) -> u64 {
+pub(super) fn size_of_entry(entry: &RaftEntry) -> u64 {
     entry.data.len() as u64 + ENTRY_MEMORY_BYTES
 }
 
@@ -195,20 +205,24 @@ impl Storage for MemoryLog {
         // Raft allows async reads only for entries that it sends. A peer with an empty log gets a snapshot; see
         // `lib.rs`.
         let for_peer = context.can_async();
-        if low < self.first_kept() || (for_peer && low == 1) {
+        let first = if for_peer { self.first_available().max(2) } else { self.first_kept() };
+        if low < first {
             return Err(StorageError::Compacted.into());
         }
         assert!(low <= high && high <= self.last() + 1, "raft reads {low}..{high} of ..={}", self.last());
         let limit = max_size.into().unwrap_or(u64::MAX);
-        let from = (low - self.first_kept()) as usize;
-        let to = (high - self.first_kept()) as usize;
-        let mut size = 0;
-        let within = self.entries.range(from..to).take_while(|entry| {
+        let (count, mut size) = ((high - low) as usize, 0);
+        let is_within = |entry: &&RaftEntry| {
             let first = size == 0;
             size += size_of_entry(entry);
             first || size <= limit
-        });
-        let read: Vec<RaftEntry> = within.cloned().collect();
+        };
+        let read: Vec<RaftEntry> = if low < self.first_kept() {
+            let stored = self.stored.read_from(low).ok_or(StorageError::LogTemporarilyUnavailable)?;
+            stored.take(count).take_while(is_within).cloned().collect()
+        } else {
+            self.range(low, count).take_while(is_within).cloned().collect()
+        };
         // Entries of format 1 are never sent.
         if for_peer && read.iter().any(|entry| entry.sync_log) {
             return Err(StorageError::Compacted.into());
@@ -219,13 +233,15 @@ impl Storage for MemoryLog {
     fn term(&self, index: u64) -> raft::Result<u64> {
         match self.term_at(index) {
             Some(term) => Ok(term),
-            None if index < self.before.index => Err(StorageError::Compacted.into()),
+            None if index < self.before.index => {
+                Ok(self.stored.term_at(index).ok_or(StorageError::Compacted)?)
+            }
             None => Err(StorageError::Unavailable.into()),
         }
     }
 
     fn first_index(&self) -> raft::Result<u64> {
-        Ok(self.first_kept())
+        Ok(self.first_available())
     }
 
     fn last_index(&self) -> raft::Result<u64> {

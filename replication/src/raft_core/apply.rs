@@ -310,8 +310,9 @@ impl<S: ReplicatedState> RaftCore<S> {
             self.storage.release_spares();
         }
         fault!(Mutant::LogReleasedEarly, self.storage.release_before(self.applied.index + 1)?);
+        let stored = maintenance.release_before.map(|index| index.min(self.applied.index + 1));
+        self.release_log(stored, maintenance.short_of_space)?;
         let Some(index) = maintenance.release_before else { return Ok(()) };
-        self.storage.release_before(index.min(self.applied.index + 1))?;
         if self.log_corrupt
             && index > self.apply.started.index
             && self.storage.is_idle()

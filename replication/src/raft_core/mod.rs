@@ -5,11 +5,13 @@
 //! state machine (`apply`, `snapshots`), whose results come back before a later step. `resend` carries requests across
 //! a change of leader. `reject` fails requests that cannot complete, `lag` all requests of a member that cannot keep
 //! up, and `cancel` those whose callers have left. `divergence` stops a member whose history is not the leader's.
+//! `catch_up` serves followers from the log on disk.
 //! Every step ends with the assertions in `invariants`.
 
 mod apply;
 mod batching;
 mod cancel;
+mod catch_up;
 mod deferred;
 mod distance;
 mod divergence;
@@ -33,6 +35,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use self::apply::ApplyQueue;
+use self::catch_up::CatchUp;
 use self::deferred::DeferredMessages;
 use self::distance::Distances;
 use self::lag::LagTracker;
@@ -76,6 +79,8 @@ pub(crate) struct RaftCore<S: ReplicatedState> {
     space: SpaceBudget,
     quorum_space: QuorumSpace,
     lag: LagTracker,
+    /// `None` if followers are served only from memory.
+    catch_up: Option<CatchUp>,
     transfers: TransferTimers,
     node: Node,
     pub(crate) storage: Storage,
@@ -193,6 +198,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             space: SpaceBudget::new(config.wal.segment_bytes, election_ticks),
             quorum_space: QuorumSpace::default(),
             lag: LagTracker::default(),
+            catch_up: transport.disk_catch_up().map(|limits| CatchUp::new(limits, config)),
             transfers: TransferTimers::default(),
             node,
             storage,
@@ -246,6 +252,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             failed: 0,
             limits,
         };
+        core.release_log(None, false)?;
         core.node.trim(&core.limits);
         core.transport.members(&core.node.membership().members());
         let cells = core.status.cells();
@@ -377,6 +384,7 @@ impl<S: ReplicatedState> RaftCore<S> {
     /// Whether only an input, a deadline or maintenance can bring more work.
     pub(crate) fn is_idle(&self) -> bool {
         let is_log_idle = !self.storage.has_job() && !self.storage.has_jobs_in_flight();
+        let is_log_idle = is_log_idle && !self.has_read() && !self.storage.is_reading();
         let is_apply_idle = !self.state.is_borrowed() && !self.has_apply_work();
         is_log_idle && is_apply_idle && !self.can_install() && self.request().due != Due::Now
     }

@@ -70,11 +70,15 @@ impl<S: ReplicatedState> RaftCore<S> {
         if let Some(index) = write.as_ref().and_then(|write| write.last_index) {
             self.state.log_write_started(index);
         }
-        Ok(write)
+        Ok(write.or_else(|| self.take_read()))
     }
 
     /// Takes back a job that has run. The next step sends the messages that waited for it.
     pub(crate) fn complete_write(&mut self, write: LogWrite) -> Result<(), Error> {
+        if write.is_read() {
+            self.complete_read(write);
+            return Ok(());
+        }
         let had_entries = write.last_index.is_some();
         self.storage.complete(write)?;
         if self.storage.take_restarted() {

@@ -4,6 +4,7 @@ use std::fmt;
 
 use super::batches::Batch;
 use super::hard_state_to_wal;
+use super::reads::LogRead;
 use crate::entry::{Entry, Position, to_wal};
 use crate::node::ready::HardState;
 
@@ -17,6 +18,8 @@ pub struct LogWrite {
 pub(super) enum Job {
     /// Others may be in flight beside it.
     Write(wal::Write),
+    /// It runs beside the writes.
+    Read(LogRead),
     /// It needs the whole log.
     Exclusive { wal: Box<wal::Wal>, task: Task, result: Option<Result<(), wal::Error>> },
 }
@@ -51,6 +54,7 @@ impl LogWrite {
     pub fn run(&mut self) {
         match &mut self.job {
             Job::Write(write) => write.wait(),
+            Job::Read(read) => read.run(),
             Job::Exclusive { wal, task, result } => *result = Some(task.run(wal)),
         }
     }
@@ -59,8 +63,12 @@ impl LogWrite {
     pub fn start(&mut self) -> bool {
         match &mut self.job {
             Job::Write(write) => write.start(),
-            Job::Exclusive { .. } => false,
+            Job::Read(_) | Job::Exclusive { .. } => false,
         }
+    }
+
+    pub(crate) fn is_read(&self) -> bool {
+        matches!(self.job, Job::Read(_))
     }
 
     /// Notes the time if a started write has ended, so that other work does not count as its latency.

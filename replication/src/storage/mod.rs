@@ -7,6 +7,7 @@
 pub(crate) mod batches;
 pub(crate) mod job;
 pub(crate) mod markers;
+pub(crate) mod reads;
 pub(crate) mod space;
 #[cfg(test)]
 mod tests;
@@ -37,6 +38,7 @@ pub(crate) struct Storage {
     reservations: Vec<(u64, bool)>,
     /// The log takes no further write until one in flight completes.
     is_saturated: bool,
+    is_reading: bool,
     /// A write in flight found no space. The next one tries other segments.
     must_retry: bool,
     /// That failed too. The next batch waits for `retry`.
@@ -67,6 +69,7 @@ impl Storage {
             task: None,
             reservations: Vec::new(),
             is_saturated: false,
+            is_reading: false,
             must_retry: false,
             no_space: None,
             has_restarted: false,
@@ -120,7 +123,8 @@ impl Storage {
                 self.task.is_none()
                     && self.batches.has_queued()
                     && !self.is_saturated
-                    && started < wal.write_depth()
+                    && started
+                        < wal.write_depth().min(wal::MAX_WRITES_IN_FLIGHT - usize::from(self.is_reading))
             }
         }
     }
@@ -177,6 +181,7 @@ impl Storage {
                 }
                 Err(error) => return Err(error.into()),
             },
+            Job::Read(_) => unreachable!("`end_read` takes back a read"),
             Job::Exclusive { wal, task, result } => {
                 self.wal = Some(wal);
                 self.complete_task(task, result.expect("the job has run"))?;

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod availability;
+mod catch_up;
 mod corruption;
 mod divergence;
 mod driver;

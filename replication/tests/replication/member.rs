@@ -4,40 +4,58 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use replication::{
-    Config, Error, LogOpener, Message, ReadGate, RejectReason, Snapshot, SpaceEffect, Stepper, Transport,
+    Config, DiskCatchUp, Error, LogOpener, Message, ReadGate, RejectReason, Snapshot, SpaceEffect, Stepper,
+    Transport,
 };
 
 use crate::support::{self, Callers, Recorder, Response, State};
 
-struct ChannelTransport(Sender<Message>);
+struct ChannelTransport {
+    messages: Sender<Message>,
+    snapshots: Sender<u64>,
+    disk_catch_up: Option<DiskCatchUp>,
+}
 
 impl Transport<State> for ChannelTransport {
     fn send(&mut self, messages: Vec<Message>) {
-        messages.into_iter().for_each(|message| self.0.send(message).unwrap());
+        messages.into_iter().for_each(|message| self.messages.send(message).unwrap());
     }
 
-    fn send_snapshot(&mut self, to: u64, _: u64, _: Snapshot<State>) {
-        panic!("the entries that {to} lacks are kept");
+    fn send_snapshot(&mut self, to: u64, _: u64, snapshot: Snapshot<State>) {
+        assert!(self.disk_catch_up.is_some(), "the entries that {to} lacks are kept");
+        self.snapshots.send(snapshot.at.index).unwrap();
     }
 
     fn members(&mut self, _: &[u64]) {}
+
+    fn disk_catch_up(&self) -> Option<DiskCatchUp> {
+        self.disk_catch_up.clone()
+    }
 }
 
 pub(crate) struct Member {
     pub(crate) stepper: Stepper<Recorder>,
     pub(crate) sent: Receiver<Message>,
+    /// The indexes of the snapshots that it sends.
+    pub(crate) snapshots: Receiver<u64>,
 }
 
 impl Member {
-    pub(crate) fn try_open(
+    pub(crate) fn try_open(config: &Config, io: Arc<dyn wal::Io>, state: Recorder) -> Result<Member, Error> {
+        Member::try_open_with(config, io, state, None)
+    }
+
+    pub(crate) fn try_open_with(
         config: &Config,
         io: Arc<dyn wal::Io>,
         mut state: Recorder,
+        disk_catch_up: Option<DiskCatchUp>,
     ) -> Result<Member, Error> {
         let log = LogOpener::begin(config, io, state.at)?.replay(&mut state)?;
-        let (sender, sent) = channel();
-        let stepper = Stepper::new(config, log, state, Box::new(ChannelTransport(sender)))?;
-        let mut member = Member { stepper, sent };
+        let ((messages, sent), (snapshots, sent_snapshots)) = (channel(), channel());
+        let transport = ChannelTransport { messages, snapshots, disk_catch_up };
+        let stepper = Stepper::new(config, log, state, Box::new(transport))?;
+        let mut member = Member { stepper, sent, snapshots: sent_snapshots };
         member.run_until_idle()?;
         member.sent.try_iter().for_each(drop);
         Ok(member)

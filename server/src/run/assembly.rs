@@ -144,6 +144,7 @@ pub(super) fn assemble(
             config.storage.compression.uncompressed_prefixes().to_vec(),
             Arc::clone(data_dir.member()),
             hosting.file_setup(config),
+            crate::transport::disk_catch_up(data_dir.wal_dir().into(), config.cluster.catch_up_entries),
             Arc::clone(&handles.metrics),
             Arc::clone(&handles.fail_stop),
         );

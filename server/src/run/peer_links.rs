@@ -180,4 +180,8 @@ impl<V, T: Transport<V>> Transport<V> for GatedTransport<T> {
     fn members(&mut self, ids: &[u64]) {
         self.transport.members(ids);
     }
+
+    fn disk_catch_up(&self) -> Option<replication::DiskCatchUp> {
+        self.transport.disk_catch_up()
+    }
 }

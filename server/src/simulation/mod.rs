@@ -163,6 +163,14 @@ fn clusters_keep_their_promises() {
 }
 
 #[test]
+fn clusters_keep_their_promises_while_followers_are_served_from_disk() {
+    for case in (plan::FIRST_DISK_CATCH_UP_SEED + 1..).take(2).map(|seed| Case::of(seed, None)) {
+        let world = run(case).unwrap_or_else(|why| panic!("{} fails {why}", command(case)));
+        assert!(world.settings.catches_up_from_disk);
+    }
+}
+
+#[test]
 fn runs_are_deterministic() {
     let trace = |seed| run(Case::of(seed, None)).unwrap().trace;
     assert_eq!(trace(0), trace(0));

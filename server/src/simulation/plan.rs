@@ -16,6 +16,8 @@ pub(super) const FAULTS_START: Millis = 5_000;
 pub(super) const FAULTS_END: Millis = 110_000;
 /// From this seed to the next constant, every other run has [`Settings::shares_text`].
 pub(super) const FIRST_SHARED_TEXT_SEED: u64 = 100;
+/// From this seed on, the leaders of most runs serve followers from the log on disk.
+pub(super) const FIRST_DISK_CATCH_UP_SEED: u64 = 201;
 /// From this seed on, most faults are [`Kind::LiveBitFlip`]. It needs a stable cluster, which other faults make rare.
 pub(super) const FIRST_LIVE_CORRUPTION_SEED: u64 = 1_000_000;
 
@@ -156,6 +158,8 @@ pub(super) struct Settings {
     pub(super) outdated_member: u64,
     /// Many values share a text that only a dictionary of the database compresses.
     pub(super) shares_text: bool,
+    /// Leaders serve followers from the log on disk.
+    pub(super) catches_up_from_disk: bool,
     /// Selects the scenarios after convergence.
     pub(super) scenario: u64,
 }
@@ -184,6 +188,8 @@ pub(super) fn plan(case: Case) -> (Settings, Vec<Fault>) {
         hash_check_interval: if case.seed % 3 == 2 { 7000 } else { 0 },
         shares_text: (FIRST_SHARED_TEXT_SEED..FIRST_LIVE_CORRUPTION_SEED).contains(&case.seed)
             && case.seed.is_multiple_of(2),
+        catches_up_from_disk: (FIRST_DISK_CATCH_UP_SEED..FIRST_LIVE_CORRUPTION_SEED).contains(&case.seed)
+ && case.seed % 4 > 0,
         scenario: case.seed,
         outdated_member: one_of(&[0, 1]),
     };

@@ -10,7 +10,7 @@ use anyhow::Result;
 use engine::View;
 use front::loops::PreparedLoops;
 use replication::{
-    Apply as _, Config, Identity, LogOpener, Message, RejectReason, Snapshot, Stepper, Transport,
+    Apply as _, Config, DiskCatchUp, Identity, LogOpener, Message, RejectReason, Snapshot, Stepper, Transport,
 };
 use state::cluster::{self, ClusterOptions};
 use state::kv::{Quota, StoreSizes};
@@ -50,6 +50,7 @@ pub(super) struct Outbox {
     pub(super) renewals: Vec<(i64, i64, Millis)>,
     /// The reason, if the state machine has stopped the process.
     pub(super) stopped: Option<String>,
+    disk_catch_up: Option<DiskCatchUp>,
 }
 
 impl Port {
@@ -79,6 +80,10 @@ impl Transport<View> for Port {
     }
 
     fn members(&mut self, _: &[u64]) {}
+
+    fn disk_catch_up(&self) -> Option<DiskCatchUp> {
+        self.outbox().disk_catch_up.clone()
+    }
 }
 
 pub(super) struct Process {
@@ -117,6 +122,14 @@ impl Process {
     pub(super) fn start(host: &Host, settings: &Settings, seed: u64, now: Millis) -> Result<Process> {
         let (store, staging) = database::open(&host.disk)?;
         let port = Port::default();
+        port.outbox().disk_catch_up = settings.catches_up_from_disk.then(|| DiskCatchUp {
+            max_bytes: 16 * settings.segment_bytes,
+            max_bytes_if_down: 4 * settings.segment_bytes,
+            min_free_bytes: 0,
+            serves_returning_followers: true,
+            // So a leader learns of a full disk only from its writes.
+            free_bytes: Arc::new(|| Some(u64::MAX)),
+        });
         let epoch = host.clock()() - Duration::from_millis(now);
         let environment = Box::new(SimulatedEnvironment { clock: host.clock(), epoch, port: port.clone() });
         let start_raft = |mut applier: Applier, handles: &Handles| {

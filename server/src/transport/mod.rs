@@ -10,6 +10,7 @@
 //! Until the rename the old state serves, and a restart finds it and removes `member/incoming`. After the rename a
 //! restart finds the new state, with its applied index and membership. `replication` reconciles the log with either.
 
+mod catch_up;
 mod meters;
 mod raft_messages;
 mod snapshot_history;
@@ -19,6 +20,7 @@ mod snapshot_staging;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use catch_up::disk_catch_up;
 pub(crate) use meters::meters;
 pub(crate) use raft_messages::RaftTransport;
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use engine::{OsFile, Reader, View};
 use peers::{Peers, SnapshotHeader};
-use replication::{Message, Snapshot, SnapshotDelivery, Transport};
+use replication::{DiskCatchUp, Message, Snapshot, SnapshotDelivery, Transport};
 use state::apply::Received;
 use tracing::warn;
 
@@ -27,6 +27,7 @@ struct Inner {
     /// Snapshots do not compress the keys with these prefixes.
     secret_prefixes: Vec<Vec<u8>>,
     staging: StagingDir,
+    disk_catch_up: DiskCatchUp,
     metrics: Arc<Metrics>,
     fail_stop: FailStop,
     /// Set later, because the driver needs its transport to start.
@@ -40,6 +41,7 @@ impl RaftTransport {
         secret_prefixes: Vec<Vec<u8>>,
         directory: Arc<wal::Directory>,
         file_setup: fn(OsFile) -> OsFile,
+        disk_catch_up: DiskCatchUp,
         metrics: Arc<Metrics>,
         fail_stop: FailStop,
     ) -> RaftTransport {
@@ -48,6 +50,7 @@ impl RaftTransport {
             peers,
             secret_prefixes,
             staging,
+            disk_catch_up,
             metrics,
             fail_stop,
             member: OnceLock::new(),
@@ -96,6 +99,10 @@ impl Transport<View> for RaftTransport {
 
     /// The transport gets the members and their URLs from the applied membership instead.
     fn members(&mut self, _ids: &[u64]) {}
+
+fn disk_catch_up(&self) -> Option<DiskCatchUp> {
+Some(self.0.disk_catch_up.clone())
+}
 }
 
 impl peers::Raft for RaftTransport {

@@ -13,6 +13,7 @@
 mod append;
 mod extend;
 mod in_flight;
+mod older_entries;
 mod open;
 mod reset;
 mod two_passes;

@@ -17,6 +17,7 @@ mod long_segments;
 mod model;
 mod moved_directory;
 mod probe;
+mod reader;
 mod reading;
 mod scrub;
 mod space;

@@ -205,3 +205,19 @@ fn an_idle_leader_keeps_the_window_that_spares_a_follower_a_snapshot() {
     leader.tick(2 * IDLE_TICKS);
     assert_eq!(leader.kept(), 6);
 }
+
+#[test]
+fn the_entries_after_a_snapshot_stay_in_memory_only_if_the_disk_does_not_keep_them() {
+    for (kept_on_disk, expected) in [(1, 8), (u64::MAX, 21)] {
+        let mut leader = Leader::new(3);
+        leader.third = Third::Down;
+        leader.node.unreachable(3);
+        leader.write(40);
+        leader.third = Third::OnlyHeartbeats;
+        leader.tick(1);
+        assert!(leader.node.peers().any(|peer| peer.gets_snapshot));
+        leader.node.set_kept_on_disk(kept_on_disk);
+        leader.write(20);
+        assert_eq!(leader.kept(), expected);
+    }
+}

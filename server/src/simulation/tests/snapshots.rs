@@ -1,7 +1,8 @@
 //! A member that cannot catch up from the log receives a snapshot.
 
 use super::Result;
-use crate::simulation::scenario::{Scenario, cluster};
+use crate::simulation::plan::ELECTION;
+use crate::simulation::scenario::{Scenario, cluster, cluster_with};
 
 /// Writes more entries than a log retains, over several segments.
 fn fill(cluster: &mut Scenario) -> Result {
@@ -46,6 +47,26 @@ fn a_learner_that_crashes_while_a_snapshot_arrives_catches_up() -> Result {
         cluster.promote(learner);
         cluster.run_until_idle();
         assert!(cluster.get(learner, "fill/119")?.is_some(), "after {moment}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_follower_needs_no_snapshot_while_the_leader_has_its_entries_on_disk() -> Result {
+    for catches_up_from_disk in [true, false] {
+        let mut cluster = cluster_with(3, |settings| {
+            (settings.catches_up_from_disk, settings.segment_bytes) = (catches_up_from_disk, 64 << 10);
+        });
+        let [leader, _, lagging] = cluster.leader_first();
+        cluster.kill(lagging);
+        // Until then the leader keeps its entries in memory.
+        cluster.run_for(4 * ELECTION);
+        let value = "v".repeat(2000);
+        (0..80).try_for_each(|n| cluster.put(leader, &format!("key/{n}"), &value).map(drop))?;
+        cluster.start(lagging);
+        cluster.run_until_idle();
+        assert_eq!(cluster.get_local(lagging, "key/79")?, Some(value));
+        assert_eq!(cluster.count("snapshots sent") == 0, catches_up_from_disk);
     }
     Ok(())
 }

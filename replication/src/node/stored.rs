@@ -1,0 +1,172 @@
+//! The entries that have left memory but are still in the log on disk, from which a leader serves followers.
+//!
+//! Raft counts them as part of its log, and knows their terms. If it asks for one that is not in a follower's window, it
+//! is told to wait. [`Node::next_read`] then names the entries to read, and [`Node::on_entries_read`] sends them. They are
+//! all applied, so a read cannot become outdated.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+
+use super::log::{size_of_entry, to_raft};
+use super::{Node, ProgressState, RaftEntry};
+use crate::entry::{Entry, Position};
+
+/// The term of each index: the first position of each run of equal terms, oldest first.
+#[derive(Clone)]
+pub(crate) struct Terms(Vec<Position>);
+
+impl Terms {
+    pub(crate) fn at(&self, index: u64) -> u64 {
+        self.0[self.run_of(index)].term
+    }
+
+    fn run_of(&self, index: u64) -> usize {
+        self.0.partition_point(|run| run.index <= index).saturating_sub(1)
+    }
+}
+
+pub(super) struct StoredLog {
+    /// The first entry that may be read from disk.
+    first: u64,
+    terms: Terms,
+    /// For each follower that is served from disk, the entries around its next index.
+    windows: BTreeMap<u64, Window>,
+}
+
+#[derive(Default)]
+struct Window {
+    /// Consecutive entries, each with the bytes of all that the window has had before it.
+    entries: VecDeque<(u64, RaftEntry)>,
+    total_bytes: u64,
+}
+
+impl Window {
+    fn indexes(&self) -> Range<u64> {
+        let first = self.entries.front().map_or(0, |(_, entry)| entry.index);
+        first..first + self.entries.len() as u64
+    }
+
+    fn bytes_from(&self, index: u64) -> u64 {
+        let at = index.saturating_sub(self.indexes().start) as usize;
+        self.entries.get(at).map_or(0, |(before, _)| self.total_bytes - before)
+    }
+}
+
+impl StoredLog {
+    /// Nothing is read from disk until [`Node::set_first_stored`] allows it.
+    pub(super) fn new(before: Position) -> StoredLog {
+        StoredLog { first: u64::MAX, terms: Terms(vec![before]), windows: BTreeMap::new() }
+    }
+
+    pub(super) fn first(&self) -> u64 {
+        self.first.max(self.terms.0[0].index + 1)
+    }
+
+    /// Records that the entry at this position has left memory.
+    pub(super) fn on_released(&mut self, at: Position) {
+        if self.terms.0.last().is_some_and(|run| run.term != at.term) {
+            self.terms.0.drain(..self.terms.run_of(self.first - 1));
+            self.terms.0.push(at);
+        }
+    }
+
+    /// The term of an entry that has left memory, or of the position before the first one.
+    pub(super) fn term_at(&self, index: u64) -> Option<u64> {
+        (index >= self.first() - 1).then(|| self.terms.at(index))
+    }
+
+    /// The entries from `index` on, as far as they have been read.
+    pub(super) fn read_from(&self, index: u64) -> Option<impl Iterator<Item = &RaftEntry>> {
+        let window = self.windows.values().find(|window| window.indexes().contains(&index))?;
+        Some(window.entries.range((index - window.indexes().start) as usize..).map(|(_, entry)| entry))
+    }
+}
+
+impl Node {
+    /// Lets raft send the entries from `first` on, although they are not in memory. The index never decreases.
+    pub(crate) fn set_first_stored(&mut self, first: u64) {
+        let stored = &mut self.raw.mut_store().stored;
+        stored.first = if stored.first == u64::MAX { first } else { first.max(stored.first) };
+    }
+
+    /// The first entry that can be sent, from disk or from memory.
+    pub(crate) fn first_available(&self) -> u64 {
+        self.raw.store().first_available()
+    }
+
+    pub(crate) fn stored_terms(&self) -> Terms {
+        self.raw.store().stored.terms.clone()
+    }
+
+    /// The next index of a responding follower, if that entry is only on disk.
+    fn next_on_disk(&self, member: u64) -> Option<u64> {
+        let progress = self.raw.raft.prs().get(member)?;
+        // A follower with an empty log gets a snapshot.
+        let on_disk = self.first_available().max(2)..self.raw.store().first_kept();
+        let is_served = on_disk.contains(&progress.next_idx)
+            && progress.state != ProgressState::Snapshot
+            && self.is_responding(member);
+        is_served.then_some(progress.next_idx)
+    }
+
+    /// A follower for which too few entries have been read, and the indexes that it lacks.
+    pub(crate) fn next_read(&self) -> Option<(u64, Range<u64>)> {
+        let log = self.raw.store();
+        self.followers.keys().find_map(|&member| {
+            let next = self.next_on_disk(member)?;
+            let from = match log.stored.windows.get(&member) {
+                Some(window) if (window.indexes().start..=window.indexes().end).contains(&next) => {
+                    (window.bytes_from(next) < self.read_bytes()).then_some(window.indexes().end)?
+                }
+                // A probe has the fingerprint of the previous entry: see `raft_core/divergence.rs`.
+                _ => self.first_available().max(next - 1),
+            };
+            (from < log.first_kept()).then(|| (member, from..log.first_kept()))
+        })
+    }
+
+    /// The size of one read.
+    pub(crate) fn read_bytes(&self) -> u64 {
+        self.retention.inflight_bytes / 4 + 1
+    }
+
+    /// Takes the result of a read for `member`, and sends it as far as flow control allows.
+    pub(crate) fn on_entries_read(&mut self, member: u64, entries: Vec<Entry>) {
+        if self.next_on_disk(member).is_none() {
+            return;
+        }
+        let window = self.raw.mut_store().stored.windows.entry(member).or_default();
+        if entries.first().is_some_and(|first| first.index != window.indexes().end) {
+            window.entries.clear();
+        }
+        for entry in entries.into_iter().map(to_raft) {
+            let before = window.total_bytes;
+            window.total_bytes += size_of_entry(&entry);
+            window.entries.push_back((before, entry));
+        }
+        self.limit_inflight();
+        let mut previous = None;
+        while let Some(next) = self.next_on_disk(member).filter(|next| Some(*next) != previous) {
+            previous = Some(next);
+            self.raw.raft.send_append(member);
+        }
+        self.trim_windows();
+    }
+
+    /// Drops the entries that followers have acknowledged. Those in flight stay, because they may have to be sent again.
+    pub(super) fn trim_windows(&mut self) {
+        let mut windows = std::mem::take(&mut self.raw.mut_store().stored.windows);
+        let max_bytes = 2 * self.retention.inflight_bytes;
+        windows.retain(|&member, window| {
+            let Some(next) = self.next_on_disk(member) else { return false };
+            let matched = self.raw.raft.prs().get(member).map_or(0, |progress| progress.matched);
+            let total_bytes = window.total_bytes;
+            let is_dropped = |(before, entry): &mut (u64, RaftEntry)| {
+                entry.index + 1 < next && (entry.index < matched || total_bytes - *before > max_bytes)
+            };
+            while window.entries.pop_front_if(is_dropped).is_some() {}
+            true
+        });
+        self.raw.mut_store().stored.windows = windows;
+    }
+}

@@ -1,0 +1,138 @@
+//! Keeps the leader's log on disk for followers that lag, and reads it for them outside raft's lock.
+//!
+//! A checkpoint normally releases the log. A leader delays that for each follower whose next entry it still has, or
+//! which receives a snapshot, within the limits of [`DiskCatchUp`]. A follower that exceeds them is given up at once: a
+//! part of its entries would not spare it the snapshot.
+
+use super::RaftCore;
+use crate::error::Error;
+use crate::state_machine::ReplicatedState;
+use crate::storage::job::LogWrite;
+use crate::storage::reads::{LogRead, Readers};
+use crate::transport::DiskCatchUp;
+
+pub(super) struct CatchUp {
+    limits: DiskCatchUp,
+    readers: Readers,
+    /// The entries before this index are in the stored state.
+    stored: u64,
+    /// The bytes of the segments that are kept only for followers.
+    kept_bytes: u64,
+    /// The free space of the log's disk; `None` before the first measurement.
+    free_bytes: Option<u64>,
+    /// The tick of the next measurement: the next one while segments are kept, and otherwise within an election timeout.
+    measure_at: u64,
+    /// Nothing is kept before this tick, because a disk of this member was full.
+    full_until: u64,
+    segment_bytes: u64,
+}
+
+/// Election timeouts for which nothing is kept after a write has found no space.
+const FULL_ELECTIONS: u64 = 10;
+
+impl CatchUp {
+    pub(super) fn new(limits: DiskCatchUp, config: &crate::Config) -> CatchUp {
+        CatchUp {
+            limits,
+            readers: Readers::new(config.wal_dir.clone()),
+            stored: 0,
+            kept_bytes: 0,
+            free_bytes: None,
+            measure_at: 0,
+            full_until: 0,
+            segment_bytes: config.wal.segment_bytes,
+        }
+    }
+}
+
+impl<S: ReplicatedState> RaftCore<S> {
+    /// Releases the entries before `stored`, or before an earlier such index, unless a follower needs them.
+    pub(super) fn release_log(&mut self, stored: Option<u64>, is_disk_full: bool) -> Result<(), Error> {
+        let Some(catch_up) = &mut self.catch_up else {
+            return stored.map_or(Ok(()), |index| self.storage.release_before(index));
+        };
+        catch_up.stored = catch_up.stored.max(stored.unwrap_or(0));
+        if is_disk_full || self.log_corrupt || self.storage.is_out_of_space() || self.storage.is_blocked() {
+            catch_up.full_until = self.tick + FULL_ELECTIONS * self.election_ticks;
+        }
+        if self.storage.first_index().is_none() {
+            // A job has the log. Maintenance runs again within a tick.
+            return Ok(());
+        }
+        let limits = &catch_up.limits;
+        let room = catch_up.free_bytes.unwrap_or(u64::MAX).checked_sub(limits.min_free_bytes);
+        let room = room.filter(|_| self.tick >= catch_up.full_until);
+        let mut needed = u64::MAX;
+        for follower in self.node.needed_entries() {
+            let max_bytes = if follower.is_live { limits.max_bytes } else { limits.max_bytes_if_down };
+            let bytes = self.storage.bytes_kept_for(follower.first, catch_up.stored);
+            let is_wanted = follower.is_live || limits.serves_returning_followers;
+            if is_wanted && room.is_some_and(|room| bytes <= room.min(max_bytes)) {
+                needed = needed.min(follower.first);
+            }
+        }
+        self.storage.release_before(needed.min(catch_up.stored))?;
+        // The log would keep as many spare segments as it has just had.
+        if catch_up.kept_bytes > catch_up.segment_bytes {
+            self.storage.release_spares();
+        }
+        catch_up.kept_bytes = self.storage.bytes_kept_for(needed, catch_up.stored);
+        if catch_up.kept_bytes > 0 {
+            catch_up.measure_at = catch_up.measure_at.min(self.tick + 1);
+        }
+        let (in_memory, _) = self.node.log_in_memory();
+        let in_log = self.storage.first_index().expect("no job has the log");
+        let first =
+            if limits.serves_returning_followers { in_log } else { in_log.max(needed.min(in_memory)) };
+        self.node.set_first_stored(first);
+        self.node.set_kept_on_disk(needed);
+        catch_up.readers.retain(|member| self.node.is_far_behind(member));
+        Ok(())
+    }
+
+    fn must_measure(&self, catch_up: &CatchUp) -> bool {
+        self.tick >= catch_up.measure_at && self.node.is_leader() && !self.node.is_only_member()
+    }
+
+    /// Whether `take_read` would return a job.
+    pub(crate) fn has_read(&self) -> bool {
+        self.catch_up.as_ref().is_some_and(|catch_up| {
+            (self.must_measure(catch_up) || self.node.next_read().is_some())
+                && self.storage.can_read()
+                && !self.is_stopping
+        })
+    }
+
+    pub(super) fn take_read(&mut self) -> Option<LogWrite> {
+        if !self.has_read() {
+            return None;
+        }
+        let must_measure = self.must_measure(self.catch_up.as_ref()?);
+        let catch_up = self.catch_up.as_mut()?;
+        if must_measure {
+            catch_up.measure_at = self.tick + self.election_ticks;
+            return Some(self.storage.start_measuring(&catch_up.limits.free_bytes));
+        }
+        let (max_bytes, terms) = (self.node.read_bytes(), self.node.stored_terms());
+        Some(self.storage.start_read(&mut catch_up.readers, self.node.next_read()?, max_bytes, terms))
+    }
+
+    /// A failed read is not fatal: the follower gets a snapshot, and scrubbing deals with a corrupt log.
+    pub(super) fn complete_read(&mut self, job: LogWrite) {
+        let catch_up = self.catch_up.as_mut().expect("it has started the read");
+        let (member, first, result) = match self.storage.end_read(job) {
+            LogRead::Entries(read) => catch_up.readers.put_back(*read),
+            LogRead::FreeBytes(_, bytes) => return catch_up.free_bytes = Some(bytes.unwrap_or(0)),
+        };
+        match result {
+            Ok(entries) => self.node.on_entries_read(member, entries),
+            // The segment was released during the read.
+            Err(_) if first < self.node.first_available() => {}
+            Err(error) => {
+                let member = format_args!("{member:x}");
+                tracing::warn!(%member, %error, "cannot read the log for a follower; it gets a snapshot");
+                self.node.set_first_stored(self.node.log_in_memory().0);
+            }
+        }
+    }
+}
