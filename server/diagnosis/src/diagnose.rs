@@ -1,10 +1,23 @@
 //! Applies all rules to a cluster.
 
 use admin_api::gravenpb::Finding;
+use admin_api::gravenpb::finding::Severity;
 
 use crate::cluster::{Cluster, Findings};
 use crate::migration::{self, EtcdSettings};
 use crate::rules;
+
+/// The code of the finding that a member states about a snapshot that it sends or receives.
+pub const SNAPSHOT_TRANSFER: &str = "snapshot-transfer";
+
+/// Appends one note for each receiver that the findings of members name. Ignores their other findings.
+pub fn add_transfers(findings: &mut Vec<Finding>, stated: impl IntoIterator<Item = Finding>) {
+    for transfer in stated.into_iter().filter(|finding| finding.code == SNAPSHOT_TRANSFER) {
+        if !findings.iter().any(|known| known.code == transfer.code && known.members == transfer.members) {
+            findings.push(Finding { severity: Severity::Note.into(), ..transfer });
+        }
+    }
+}
 
 impl Cluster {
     /// The findings, worst first.

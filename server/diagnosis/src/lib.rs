@@ -19,6 +19,8 @@ mod words;
 
 pub use cluster::{Cluster, Endpoint};
 pub use counters::Counters;
+#[doc(hidden)]
+pub use diagnose::{SNAPSHOT_TRANSFER, add_transfers};
 pub use loads::{FIELD_MANAGER, summarize_loads};
 pub use migration::{EtcdSettings, FIRST_MATCHING_ETCD};
 #[doc(hidden)]

@@ -19,6 +19,7 @@ mod process;
 mod registry;
 mod requests;
 mod traced;
+mod transfers;
 mod wal_sync;
 
 pub use definitions::Families;
@@ -28,6 +29,7 @@ pub(crate) use limit_series::render_limits;
 pub(crate) use operations::Operations;
 pub use requests::Request;
 pub(crate) use requests::{ReadTimes, Times};
+pub(crate) use transfers::Transfers;
 pub(crate) use wal_sync::render as render_wal_sync;
 
 /// Default of `--warning-apply-duration`.
@@ -52,6 +54,7 @@ pub struct Metrics {
     /// The spans of traced calls that wait for their proposals.
     pub(crate) traced: Traced,
     pub(crate) accounts: Arc<usage::Accounts>,
+    pub(crate) transfers: Transfers,
     slow_apply: Duration,
     slow_request: Duration,
     refresh: Mutex<Vec<Refresh>>,
@@ -85,6 +88,7 @@ impl Metrics {
             accounts: Arc::default(),
             slow_apply: SLOW_APPLY,
             slow_request: SLOW_REQUEST,
+            transfers: Transfers::default(),
             refresh: Mutex::default(),
             texts: Mutex::default(),
         }

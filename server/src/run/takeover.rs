@@ -4,7 +4,7 @@
 //! leaves, and the old etcd could no longer start.
 
 use std::borrow::Cow;
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,6 +16,7 @@ use files::{Contents, OsDisk};
 use front::loops::Loops;
 use replication::Identity;
 use state::data_dir::DataDir;
+use text::Progress;
 use tracing::{info, warn};
 
 use super::bootstrap::{self, InitialPeers, Origin, peer_queries};
@@ -115,11 +116,10 @@ fn adopt(config: &Config, client: &peers::Client, dirs: &Directories, hosting: &
         total_bytes,
         "taking over etcd's data"
     );
-    let logged = Cell::new(None::<Instant>);
+    let progress = RefCell::new(Progress::new(total_bytes, Instant::now()).from_the_start(PROGRESS_INTERVAL));
     let replaced = takeover.run(config.storage.segment_bytes, &|read_bytes| {
-        if logged.get().is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
-            logged.set(Some(Instant::now()));
-            info!(read_bytes, total_bytes, "converting etcd's database");
+        if let Some(report) = progress.borrow_mut().poll(read_bytes, Instant::now()) {
+            info!(read_bytes, total_bytes, time_left = report.time_left(), "converting etcd's database");
         }
     })?;
     info!(took = ?started.elapsed(), etcd_files = list(&replaced), "took over etcd's data");

@@ -9,10 +9,11 @@ use engine::{OsFile, Reader, View};
 use peers::{Peers, SnapshotHeader};
 use replication::{DiskCatchUp, Message, Snapshot, SnapshotDelivery, Transport};
 use state::apply::Received;
+use text::Counted;
 use tracing::warn;
 
 use super::snapshot_history::deliver;
-use super::snapshot_receive::receive;
+use super::snapshot_receive::{declared_bytes, read_start, receive};
 use super::snapshot_send::{SendError, send};
 use super::snapshot_staging::StagingDir;
 use crate::apply::FailStop;
@@ -69,7 +70,7 @@ impl RaftTransport {
     fn transfer_snapshot(&self, to: u64, term: u64, snapshot: Snapshot<View>) -> SnapshotDelivery {
         let (index, began) = (snapshot.at.index, Instant::now());
         events::snapshot::sending(to, index);
-        match send(&self.0.peers, to, term, snapshot, &self.0.secret_prefixes) {
+        match send(&self.0.peers, to, term, snapshot, &self.0.secret_prefixes, &self.0.metrics.transfers) {
             Ok(bytes) => {
                 events::snapshot::sent(to, index, bytes, began.elapsed());
                 return SnapshotDelivery::Arrived;
@@ -78,6 +79,23 @@ impl RaftTransport {
             Err(error) => events::snapshot::sending_failed(to, index, error),
         }
         SnapshotDelivery::Failed
+    }
+
+    /// Also returns the number of bytes received.
+    fn store_snapshot(
+        &self,
+        head: &SnapshotHeader,
+        database: &mut dyn Read,
+        began: Instant,
+    ) -> Result<(Snapshot<Received>, u64), snapshot::Error> {
+        let start = read_start(database)?;
+        let transfer = self.0.metrics.transfers.begin((head.from, head.to), declared_bytes(&start), began);
+        let mut database = Counted::new(start.as_slice().chain(database), |done| {
+            if let Some(report) = transfer.advance(done, Instant::now()) {
+                events::snapshot::progress("receiving", head.from, head.at.index, report);
+            }
+        });
+        Ok((receive(&self.0.staging, head, &mut database)?, database.total()))
     }
 }
 
@@ -121,14 +139,14 @@ impl peers::Raft for RaftTransport {
     fn receive(&self, head: SnapshotHeader, database: &mut dyn Read) -> io::Result<()> {
         let (driver, own) = self.0.member.wait();
         events::snapshot::receiving(head.from, head.at.index);
-        // The limit is never reached; it counts the bytes.
-        let (began, mut database) = (Instant::now(), database.take(u64::MAX));
-        let snapshot = receive(&self.0.staging, &head, &mut database)
+        let began = Instant::now();
+        let (snapshot, bytes) = self
+            .store_snapshot(&head, database, began)
             .inspect_err(|error| events::snapshot::receiving_failed(head.from, head.at.index, error))
             .map_err(io::Error::other)?;
         let took = began.elapsed();
         self.0.metrics.snap_db_save_total_duration_seconds.observe(took.as_secs_f64());
-        events::snapshot::received(head.from, head.at.index, u64::MAX - database.limit(), took);
+        events::snapshot::received(head.from, head.at.index, bytes, took);
         deliver(driver, (head.from, head.term), snapshot, own);
         Ok(())
     }

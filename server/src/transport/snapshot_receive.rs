@@ -1,6 +1,6 @@
 //! Receives a leader's snapshot into a new store. All validation happens here, where a failure only loses the snapshot.
 
-use std::io::Read;
+use std::io::{self, Read};
 use std::sync::atomic::Ordering;
 
 use api::graven::MemberRecord;
@@ -12,6 +12,20 @@ use state::apply::Received;
 use state::cluster;
 
 use super::snapshot_staging::StagingDir;
+
+/// Reads the first bytes of a database, which state its length. Fewer if it is shorter.
+pub(super) fn read_start(database: &mut dyn Read) -> io::Result<Vec<u8>> {
+    let mut start = Vec::new();
+    database.take(64).read_to_end(&mut start).map(|_| start)
+}
+
+/// The length of a database according to its start, for reports of progress. It is not verified.
+pub(super) fn declared_bytes(start: &[u8]) -> u64 {
+    // The page size and the number of pages, in bbolt's first meta page.
+    let page_bytes = start.get(24..).and_then(<[u8]>::first_chunk).map_or(0, |it| u32::from_le_bytes(*it));
+    let pages = start.get(56..).and_then(<[u8]>::first_chunk).map_or(0, |it| u64::from_le_bytes(*it));
+    pages.saturating_mul(page_bytes.into())
+}
 
 pub(crate) fn receive(
     staging: &StagingDir,

@@ -5,6 +5,7 @@
 //! them with `snapshot_staging.rs`.
 
 use std::io;
+use std::time::Instant;
 
 use api::graven::MemberRecord;
 use engine::View;
@@ -12,6 +13,10 @@ use peers::{Peers, SnapshotHeader};
 use replication::Snapshot;
 use snapshot::SnapshotWriter;
 use state::cluster::Membership;
+use text::Counted;
+
+use crate::logging::events;
+use crate::metrics::Transfers;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SendError {
@@ -29,15 +34,22 @@ pub(super) fn send(
     term: u64,
     snapshot: Snapshot<View>,
     secret_prefixes: &[Vec<u8>],
+    transfers: &Transfers,
 ) -> Result<u64, SendError> {
     // Prepare before connecting, because it can take longer than the receiver's timeout.
     let (head, writer) = prepare(snapshot)?;
     let head = SnapshotHeader { from: peers.member_id(), to, term, ..head };
     let (bytes, mut corruption) = (writer.file_bytes(), None);
     let found = &mut corruption;
+    let transfer = transfers.begin((head.from, to), bytes, Instant::now());
+    let mut counted = Counted::new((), |done| {
+        if let Some(report) = transfer.advance(done, Instant::now()) {
+            events::snapshot::progress("sending", to, head.at.index, report);
+        }
+    });
     let sent = peers.send_snapshot_with_secrets(&head, move |out| {
         let written =
-            writer.write_marking_secrets(secret_prefixes, |bytes, is_secret| out.append(bytes, is_secret));
+            writer.write_marking_secrets(secret_prefixes, |bytes, is_secret| out.append(bytes, is_secret).map(|()| counted.add(bytes.len())));
         written.map_err(|error| {
             let reported = io::Error::other(error.to_string());
             *found = matches!(error, snapshot::Error::Store(_)).then_some(error);

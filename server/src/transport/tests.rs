@@ -15,7 +15,7 @@ use replication::{Position, Snapshot};
 use snapshot::{DOWNGRADE_KEY, VERSION_KEY};
 use state::cluster::Membership;
 
-use super::snapshot_receive::receive;
+use super::snapshot_receive::{declared_bytes, read_start, receive};
 use super::snapshot_send::prepare;
 use super::snapshot_staging::{FAKE_DISK_OPTIONS, StagingDir};
 
@@ -227,4 +227,12 @@ fn rejects_truncated_or_misplaced_history() {
     }
     // After an interrupted transfer the next one is spooled, regardless of its history range.
     receive(&staging, &SnapshotHeader { history: 0..end, ..head }, &mut &file[..]).unwrap();
+}
+
+#[test]
+fn the_start_of_a_database_states_its_length() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_, file) = sent(&store(&dir.path().join("leader"), 300));
+    let declared = |mut file: &[u8]| declared_bytes(&read_start(&mut file).unwrap());
+    assert_eq!([declared(&file), declared(&file[..60])], [file.len() as u64, 0]);
 }

@@ -27,5 +27,7 @@ pub use error::Error;
 pub use export::{Export, Exported, record_quota};
 pub use import::import;
 pub use release::Release;
+#[doc(hidden)]
+pub use source::CountedFile;
 pub use swap::{Directories, Swap};
 pub use takeover::{Takeover, reported_version_file};

@@ -55,13 +55,14 @@ impl Database {
     /// Durably stores everything but the membership. `progress` gets the number of bytes read so far.
     pub(crate) fn restore_into(&self, store: &mut Store, progress: &dyn Fn(u64)) -> Result<(), Error> {
         let file = File::open(&self.path).map_err(Error::io("open", &self.path))?;
-        let counted = Counted { file, last: Cell::new((0, 0)), bytes: Cell::new(0), progress };
+        let counted = CountedFile::new(file, progress);
         let reader = Reader::open(counted).map_err(Error::at(&self.path))?;
         snapshot::restore(&reader, store, Compacted::AsSaved).map_err(Error::at(&self.path))
     }
 }
 
-struct Counted<'p> {
+/// A bbolt file that reports how many of its bytes have been read.
+pub struct CountedFile<'p> {
     file: File,
     /// The offset and length of the last read. The reader often reads a page, and then the run that begins with it.
     last: Cell<(u64, u64)>,
@@ -69,7 +70,14 @@ struct Counted<'p> {
     progress: &'p dyn Fn(u64),
 }
 
-impl Source for Counted<'_> {
+impl<'p> CountedFile<'p> {
+    /// `progress` gets the running total.
+    pub fn new(file: File, progress: &'p dyn Fn(u64)) -> CountedFile<'p> {
+        CountedFile { file, last: Cell::new((0, 0)), bytes: Cell::new(0), progress }
+    }
+}
+
+impl Source for CountedFile<'_> {
     fn length(&self) -> io::Result<u64> {
         self.file.length()
     }

@@ -6,13 +6,14 @@
 mod details;
 mod facts;
 mod field_manager;
+mod transfers;
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use admin_api::gravenpb::{
-    DiagnoseRequest, DiagnoseResponse, ExamineResponse, MemberDetails, MemberFacts, MemberReport,
+    DiagnoseRequest, DiagnoseResponse, ExamineResponse, Finding, MemberDetails, MemberFacts, MemberReport,
 };
 use api::graven::MemberRecord;
 use diagnosis::{Cluster, Observations};
@@ -28,6 +29,7 @@ use crate::Member;
 use crate::auth::Credentials;
 use details::{hide_rejected_clients, own_details};
 use facts::own_facts;
+use transfers::{TransferFindings, own_transfers};
 
 /// The path of a member's facts on its peer URLs.
 pub(super) const FACTS_PATH: &str = "/graven/facts";
@@ -57,14 +59,15 @@ async fn collect(
     admitted: Admitted<DiagnoseRequest>,
 ) -> (DiagnoseResponse, Vec<MemberDetails>) {
     let is_root = || member.authorizer.recheck(&admitted.caller, Access::Admin, &member.reader).is_ok();
-    let (mut members, mut details) = reports(member, token.as_deref().filter(|_| is_root())).await;
+    let (mut members, mut details, transfers) = reports(member, token.as_deref().filter(|_| is_root())).await;
     if !is_root() {
         members.iter_mut().filter_map(|report| report.facts.as_mut()).for_each(hide_names);
         details.iter_mut().for_each(hide_rejected_clients);
     }
     let observations = Observations { details: details.clone(), ..Observations::default() };
     let cluster = Cluster::new(members, Vec::new()).with_observations(observations);
-    let (members, findings) = (cluster.members().to_vec(), cluster.diagnose());
+    let (members, mut findings) = (cluster.members().to_vec(), cluster.diagnose());
+    diagnosis::add_transfers(&mut findings, transfers);
     (DiagnoseResponse { header: Some(member.header_now()), members, findings }, details)
 }
 
@@ -80,10 +83,14 @@ pub(super) async fn facts_for_peer(member: &Member, request: &HttpRequest) -> Ve
         hide_names(&mut facts);
         hide_rejected_clients(&mut details);
     }
-    [facts.encode_to_vec(), details.encode_to_vec()].concat()
+    let transfers = own_transfers(&member.metrics.transfers, member.now());
+    [facts.encode_to_vec(), details.encode_to_vec(), transfers.encode_to_vec()].concat()
 }
 
-async fn reports(member: &Arc<Member>, root_token: Option<&str>) -> (Vec<MemberReport>, Vec<MemberDetails>) {
+async fn reports(
+    member: &Arc<Member>,
+    root_token: Option<&str>,
+) -> (Vec<MemberReport>, Vec<MemberDetails>, Vec<Finding>) {
     let (membership, mut requests) = (member.members.get(), JoinSet::new());
     for id in membership.others(member.member_id).map(|peer| peer.id) {
         let member = Arc::clone(member);
@@ -103,12 +110,14 @@ async fn reports(member: &Arc<Member>, root_token: Option<&str>) -> (Vec<MemberR
             peer.url_error.clone_from(error);
         }
     }
-    responses.insert(member.member_id, Ok(Some((own, own_details(member)))));
-    let mut all_details = Vec::new();
+    let transfers = own_transfers(&member.metrics.transfers, member.now());
+    responses.insert(member.member_id, Ok(Some((own, own_details(member), transfers))));
+    let (mut all_details, mut all_transfers) = (Vec::new(), Vec::new());
     let reports = membership.members.iter().cloned().map(|record| {
         let MemberRecord { id, name, peer_urls, client_urls, is_learner } = record;
         let (facts, error) = match responses.remove(&id).unwrap_or(Ok(None)) {
-            Ok(Some((facts, details))) => {
+            Ok(Some((facts, details, transfers))) => {
+                all_transfers.extend(transfers.findings);
                 // An earlier release sends none.
                 all_details.extend((details.member_id == id).then_some(details));
                 (Some(facts), String::new())
@@ -118,7 +127,7 @@ async fn reports(member: &Arc<Member>, root_token: Option<&str>) -> (Vec<MemberR
         };
         MemberReport { id, name, peer_urls, client_urls, is_learner, facts, error, ..MemberReport::default() }
     });
-    (reports.collect(), all_details)
+    (reports.collect(), all_details, all_transfers)
 }
 
 /// `None` for etcd and for earlier releases of Graven.
@@ -126,7 +135,7 @@ async fn facts_of(
     member: &Member,
     id: u64,
     request: Request,
-) -> Result<Option<(MemberFacts, MemberDetails)>, Failure> {
+) -> Result<Option<(MemberFacts, MemberDetails, TransferFindings)>, Failure> {
     let response = match member.request_peer_or_error(id, request, PEER_TIMEOUT).await {
         Ok(response) => response,
         Err(error @ peers::Error::Dial { .. }) => return Err(Failure::WrongUrl(error.to_string())),
@@ -134,7 +143,8 @@ async fn facts_of(
     };
     match (response.status, MemberFacts::decode(&response.body[..])) {
         (200, Ok(facts)) if facts.member_id == id => {
-            Ok(Some((facts, MemberDetails::decode(response.body).unwrap_or_default())))
+            let transfers = TransferFindings::decode(&response.body[..]).unwrap_or_default();
+            Ok(Some((facts, MemberDetails::decode(response.body).unwrap_or_default(), transfers)))
         }
         (200, Ok(facts)) => {
             Err(Failure::WrongUrl(format!("the member {:x} responds at that URL", facts.member_id)))

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use replication::Position;
-use text::byte_size;
+use text::{ProgressReport, byte_size};
 use tracing::{info, warn};
 
 use super::{hex, local_member_id};
@@ -16,6 +16,21 @@ const CHECKSUM_BYTES: u64 = 32;
 pub fn sending(to: u64, index: u64) {
     info!(from = local_member_id(), to = hex(to), "sending merged snapshot");
     info!(snapshot_index = index, remote_peer_id = hex(to), "sending database snapshot");
+}
+
+/// A long transfer goes on. `action` is `sending` or `receiving`.
+#[doc(hidden)]
+pub fn progress(action: &str, peer: u64, index: u64, report: ProgressReport) {
+    info!(
+        snapshot_index = index,
+        remote_peer_id = hex(peer),
+        bytes = report.done_bytes,
+        total_bytes = report.total_bytes,
+        percent = report.percent(),
+        bytes_per_second = report.bytes_per_second,
+        time_left = report.time_left(),
+        "still {action} database snapshot"
+    );
 }
 
 /// A peer has received the snapshot.

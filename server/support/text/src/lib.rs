@@ -8,6 +8,7 @@ mod duration;
 mod encoding;
 mod metrics;
 mod number;
+mod progress;
 mod quote;
 mod redact;
 
@@ -16,5 +17,7 @@ pub use encoding::Encoding;
 pub use log_limit::LogRateLimiter;
 pub use metrics::{Series, metric_value};
 pub use number::{byte_size, parse_bool, parse_int, parse_uint};
+#[doc(hidden)]
+pub use progress::{Counted, Progress, ProgressReport};
 pub use quote::{quote, unquote};
 pub use redact::redact_passwords;

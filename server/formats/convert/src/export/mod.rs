@@ -14,11 +14,13 @@ use std::io::BufWriter;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Instant;
 
 use engine::{Options, OsFile, Store, SystemBucket, View};
 use etcd::{Cluster, LogStart, LogWriter, Position};
 use files::OsDisk;
 use snapshot::{LeaseTimes, SnapshotMeta, SnapshotWriter};
+use text::{Counted, Progress, ProgressReport};
 
 use self::log::Log;
 use self::members::{DEFAULT_MAX_LEARNERS, ExportedMembership};
@@ -38,6 +40,7 @@ pub struct Export {
     database: PathBuf,
     quota: Option<i64>,
     max_learners: usize,
+    on_progress: fn(ProgressReport),
 }
 
 /// The result of an export.
@@ -60,7 +63,13 @@ impl Export {
     /// Reads nothing yet.
     pub fn of(dirs: &Directories) -> Export {
         let database = files::database(dirs.data_dir());
-        Export { dirs: dirs.clone(), database, quota: None, max_learners: DEFAULT_MAX_LEARNERS }
+        Export {
+            dirs: dirs.clone(),
+            database,
+            quota: None,
+            max_learners: DEFAULT_MAX_LEARNERS,
+            on_progress: |_| (),
+        }
     }
 
     /// Sets the `--quota-backend-bytes` that etcd will have. By default it is that of the member's last start.
@@ -73,6 +82,13 @@ impl Export {
     #[must_use]
     pub fn with_max_learners(self, max_learners: usize) -> Export {
         Export { max_learners, ..self }
+    }
+
+    /// Sets the function that gets the reports while a large database is written.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_progress(self, on_progress: fn(ProgressReport)) -> Export {
+        Export { on_progress, ..self }
     }
 
     /// Creates the directory of a single-member cluster of version `release`. Fails if the data exceeds etcd's quota.
@@ -96,7 +112,7 @@ impl Export {
         }
         let start = log_start(&log, &meta);
         let (writer, exported) = self.measure(&view, meta, &log)?;
-        write_database(&writer, &target.snap())?;
+        write_database(&writer, &target.snap(), self.on_progress)?;
         let mut new = LogWriter::begin(&target.snap(), &target.wal(), &start)?;
         log.copy_requests(start.at.index, &mut new)?;
         new.finish()?;
@@ -140,7 +156,7 @@ impl Export {
 
         let swap = Swap::begin(Arc::new(OsDisk), &self.dirs)?;
         let snap_dir = swap.create_dir("snap")?;
-        write_database(&writer, &snap_dir)?;
+        write_database(&writer, &snap_dir, self.on_progress)?;
         let mut new = LogWriter::begin_with_removed(&snap_dir, &swap.new_wal_dir(), &start, &removed)?;
         log.copy_entries(start.at.index, &mut new)?;
         new.finish_with(log.hard_state.covering(start.at.index, start.at.term))?;
@@ -225,13 +241,21 @@ fn log_start(log: &Log, meta: &SnapshotMeta) -> LogStart {
     }
 }
 
-fn write_database(writer: &SnapshotWriter, snap_dir: &Path) -> Result<(), Error> {
+fn write_database(
+    writer: &SnapshotWriter,
+    snap_dir: &Path,
+    on_progress: fn(ProgressReport),
+) -> Result<(), Error> {
     let path = snap_dir.join("db");
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
-    let file = BufWriter::with_capacity(1 << 20, file.map_err(Error::io("create", &path))?);
-    let written = writer.write(file).map_err(Error::at(&path))?.into_inner();
+    let file: File = file.map_err(Error::io("create", &path))?;
+    let mut progress = Progress::new(writer.file_bytes(), Instant::now());
+    let counted =
+        Counted::new(&file, |done| progress.poll(done, Instant::now()).into_iter().for_each(on_progress));
+    let written =
+        writer.write(BufWriter::with_capacity(1 << 20, counted)).map_err(Error::at(&path))?.into_inner();
     written
         .map_err(|error| error.into_error())
-        .and_then(|file: File| file.sync_all())
+        .and_then(|_| file.sync_all())
         .map_err(Error::io("write", &path))
 }

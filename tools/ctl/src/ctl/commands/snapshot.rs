@@ -14,7 +14,7 @@ use std::io::IsTerminal as _;
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
-use text::byte_size;
+use text::{Progress, byte_size};
 use tokio::signal::unix::{SignalKind, signal};
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
@@ -127,15 +127,15 @@ async fn stopped() -> &'static str {
 async fn receive(session: &Session, path: &Path, connect_timeout: Duration) -> Result<String, String> {
     let mut file = SnapshotFile::create(path)?;
     let (mut next, mut snapshot) = open(session, connect_timeout).await?;
-    let mut progress = Progress::begin();
+    let mut display = Display { progress: None, drawn: None, is_terminal: std::io::stderr().is_terminal() };
     let mut version = String::new();
     while let Some(message) = next {
         file.take(&message.blob, message.remaining_bytes)?;
-        progress.show(file.received(), file.total());
+        display.update(file.received(), file.total(), Instant::now()).iter().for_each(|text| write_err(text));
         version = message.version;
         next = snapshot.message().await.map_err(|status| CallError::from(status).to_string())?;
     }
-    progress.clear();
+    display.clear();
     file.complete()?;
     Ok(version)
 }
@@ -165,24 +165,30 @@ async fn request(session: &Session, channel: Channel) -> Result<Opened, Status> 
     Ok((messages.message().await?, messages))
 }
 
-/// A progress bar, shown only if stderr is a terminal.
-struct Progress {
-    started: Instant,
+/// A bar if stderr is a terminal. Otherwise a line from time to time, if the transfer is long.
+struct Display {
+    /// `None` before the first message, which states the total.
+    progress: Option<Progress>,
     drawn: Option<Instant>,
-    is_shown: bool,
+    is_terminal: bool,
 }
 
-impl Progress {
-    fn begin() -> Progress {
-        Progress { started: Instant::now(), drawn: None, is_shown: std::io::stderr().is_terminal() }
-    }
-
-    fn show(&mut self, received: u64, total: u64) {
-        let now = Instant::now();
-        if self.is_shown && self.drawn.is_none_or(|drawn| now - drawn >= REDRAW_INTERVAL) {
-            self.drawn = Some(now);
-            write_err(&line(received, total, now - self.started));
+impl Display {
+    /// What to write to stderr now.
+    fn update(&mut self, received: u64, total: u64, now: Instant) -> Option<String> {
+        let progress = self.progress.get_or_insert_with(|| Progress::new(total, now));
+        if !self.is_terminal {
+            return progress.poll(received, now).map(|report| format!("saving: {report}\n"));
         }
+        self.drawn.is_none_or(|drawn| now - drawn >= REDRAW_INTERVAL).then(|| {
+            self.drawn = Some(now);
+            let report = progress.report(received, now);
+            let full = (report.percent() * BAR_WIDTH / 100) as usize;
+            let bar = "#".repeat(full) + &"-".repeat(BAR_WIDTH as usize - full);
+            let [received, total, rate] = [received, total, report.bytes_per_second].map(byte_size);
+            let left = report.seconds_left.map(|_| format!(", {} left", report.time_left()));
+            format!("\r[{bar}] {received} of {total}, {rate}/s{}\x1b[K", left.unwrap_or_default())
+        })
     }
 
     fn clear(&self) {
@@ -192,23 +198,30 @@ impl Progress {
     }
 }
 
-fn line(received: u64, total: u64, took: Duration) -> String {
-    let full = (received * BAR_WIDTH).checked_div(total).unwrap_or(BAR_WIDTH).min(BAR_WIDTH);
-    let bar = "#".repeat(full as usize) + &"-".repeat((BAR_WIDTH - full) as usize);
-    let rate = received as f64 / took.as_secs_f64().max(0.001);
-    format!("\r[{bar}] {} of {}, {}/s\x1b[K", byte_size(received), byte_size(total), byte_size(rate as u64))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// The output for 300 MB, of which 30 MB arrive each second.
+    fn shown(is_terminal: bool) -> Vec<String> {
+        let (mut display, began) = (Display { progress: None, drawn: None, is_terminal }, Instant::now());
+        let update =
+            |second| display.update(second * 30_000_000, 300_000_000, began + Duration::from_secs(second));
+        (0..=10).filter_map(update).collect()
+    }
+
     #[test]
     fn the_bar_fills_up() {
-        let shown = |received| line(received, 300_000_000, Duration::from_secs(2));
-        assert_eq!(shown(0), format!("\r[{}] 0 B of 300 MB, 0 B/s\x1b[K", "-".repeat(30)));
-        let half = format!("\r[{}{}] 150 MB of 300 MB, 75 MB/s\x1b[K", "#".repeat(15), "-".repeat(15));
-        assert_eq!(shown(150_000_000), half);
-        assert!(shown(300_000_000).starts_with(&format!("\r[{}] 300 MB", "#".repeat(30))));
+        let shown = shown(true);
+        assert_eq!(shown[0], format!("\r[{}] 0 B of 300 MB, 0 B/s\x1b[K", "-".repeat(30)));
+        let bar = "#".repeat(15) + &"-".repeat(15);
+        assert_eq!(shown[5], format!("\r[{bar}] 150 MB of 300 MB, 30 MB/s, 5s left\x1b[K"));
+        assert!(shown[10].starts_with(&format!("\r[{}] 300 MB", "#".repeat(30))));
+    }
+
+    #[test]
+    fn without_a_terminal_only_a_long_transfer_shows_lines() {
+        let lines = shown(false);
+        assert_eq!((lines.len(), &*lines[0]), (2, "saving: 150 MB of 300 MB (50%), 30 MB/s, 5s left\n"));
     }
 }

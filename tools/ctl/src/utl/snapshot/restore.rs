@@ -1,5 +1,6 @@
 //! The `snapshot restore` command.
 
+use std::cell::RefCell;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::BufWriter;
@@ -7,12 +8,15 @@ use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread;
+use std::time::Instant;
 
 use bolt::Reader;
+use convert::CountedFile;
 use engine::{OsFile, Store};
 use replication::InitialMember;
 use serde_json::Value;
 use snapshot::{Compacted, InitialLog, NewMember, SnapshotWriter};
+use text::Progress;
 
 use super::destination::{self, Destination};
 use super::{HASH_BYTES, MIN_PAGE_BYTES, hash_mismatch, hash_offset};
@@ -127,7 +131,15 @@ fn restore(
     thread::scope(|scope| {
         let check = || if skip_hash_check { Ok(()) } else { check_hash(snapshot, &file) };
         let checked = thread::Builder::new().spawn_scoped(scope, check).map_err(|error| failed(&error))?;
-        let reader = Reader::open(file.try_clone().map_err(|error| failed(&error))?);
+        let progress =
+            RefCell::new(Progress::new(file.metadata().map_or(0, |file| file.len()), Instant::now()));
+        let on_progress = |done| {
+            if let Some(report) = progress.borrow_mut().poll(done, Instant::now()) {
+                write_err(&format!("restoring: {report}\n"));
+            }
+        };
+        let reader =
+            Reader::open(CountedFile::new(file.try_clone().map_err(|error| failed(&error))?, &on_progress));
         let loaded =
             reader.map_err(Into::into).and_then(|reader| snapshot::restore(&reader, new.store(), compacted));
         // Report a hash mismatch first, because it explains any other error.

@@ -96,10 +96,11 @@ fn examine(invocation: &mut Invocation<'_>) -> Result<Vec<Finding>, Exit> {
         };
         drop(ports);
         let cluster = cluster.with_observations(observations);
-        let findings = match is_before_migration {
+        let mut findings = match is_before_migration {
             true => cluster.diagnose_before_migration(&settings),
             false => cluster.diagnose(),
         };
+        diagnosis::add_transfers(&mut findings, survey.findings_of_members());
         Ok::<_, Exit>((cluster, findings))
     }))?;
     findings.retain(|finding| !ignored.contains(&finding.code));

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use admin_api::gravenpb::doctor_client::DoctorClient;
 use admin_api::gravenpb::{
-    AlarmFacts, DiagnoseRequest, ExamineResponse, MemberDetails, MemberFacts, MemberReport,
+    AlarmFacts, DiagnoseRequest, ExamineResponse, Finding, MemberDetails, MemberFacts, MemberReport,
 };
 use api::etcdserverpb::cluster_client::ClusterClient;
 use api::etcdserverpb::kv_client::KvClient;
@@ -42,6 +42,8 @@ pub(super) struct View {
     pub(super) cluster_id: u64,
     pub(super) members: Vec<MemberReport>,
     pub(super) details: Vec<MemberDetails>,
+    /// The member's own diagnosis.
+    pub(super) findings: Vec<Finding>,
     /// The bounds of the member's clock minus this machine's, in milliseconds.
     pub(super) clock_offset: Option<RangeInclusive<i64>>,
     /// Why the facts are incomplete.
@@ -158,6 +160,7 @@ impl Probe {
                 cluster_id,
                 members,
                 details,
+                findings: response.findings,
                 clock_offset: None,
                 limit: None,
             }
@@ -204,6 +207,7 @@ impl Probe {
             cluster_id: 0,
             members,
             details: vec![details],
+            findings: Vec::new(),
             clock_offset,
             limit: None,
         })
@@ -254,7 +258,16 @@ impl Probe {
         if let Some(own) = members.iter_mut().find(|member| member.id == member_id) {
             own.facts = Some(facts);
         }
-        View { source: Source::Status, member_id, cluster_id, members, details, clock_offset, limit }
+        View {
+            source: Source::Status,
+            member_id,
+            cluster_id,
+            members,
+            details,
+            findings: Vec::new(),
+            clock_offset,
+            limit,
+        }
     }
 
     /// Whether the metrics show that there have never been users.

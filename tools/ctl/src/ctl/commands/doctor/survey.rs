@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use admin_api::gravenpb::{MemberDetails, MemberFacts, MemberReport};
+use admin_api::gravenpb::{Finding, MemberDetails, MemberFacts, MemberReport};
 use diagnosis::{Cluster, Endpoint, EtcdSettings};
 
 use super::super::super::client::Client;
@@ -99,6 +99,10 @@ impl Survey {
 
     pub(super) fn responding_addresses(&self) -> Vec<&str> {
         self.responding().map(Probe::address).collect()
+    }
+
+    pub(super) fn findings_of_members(&self) -> impl Iterator<Item = Finding> {
+        self.views().flat_map(|view| view.findings.iter().cloned())
     }
 
     /// The best details of each member come first.

@@ -1,0 +1,58 @@
+//! The snapshots that this member is sending or receiving, for its log and for `gravenctl doctor`.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use text::{Progress, ProgressReport};
+
+#[derive(Default)]
+pub(crate) struct Transfers(Mutex<Vec<Running>>);
+
+struct Running {
+    /// Sender and receiver.
+    members: (u64, u64),
+    /// Tells two transfers between the same members apart.
+    number: u64,
+    progress: Progress,
+    done_bytes: u64,
+}
+
+/// A transfer is listed until this is dropped.
+pub(crate) struct Transfer<'t> {
+    transfers: &'t Transfers,
+    number: u64,
+}
+
+impl Transfers {
+    fn lock(&self) -> MutexGuard<'_, Vec<Running>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn begin(&self, members: (u64, u64), total_bytes: u64, now: Instant) -> Transfer<'_> {
+        let mut running = self.lock();
+        let number = running.last().map_or(0, |last| last.number + 1);
+        running.push(Running { members, number, progress: Progress::new(total_bytes, now), done_bytes: 0 });
+        Transfer { transfers: self, number }
+    }
+
+    /// Each with its sender and receiver.
+    pub(crate) fn reports(&self, now: Instant) -> Vec<((u64, u64), ProgressReport)> {
+        self.lock().iter().map(|one| (one.members, one.progress.report(one.done_bytes, now))).collect()
+    }
+}
+
+impl Transfer<'_> {
+    /// Returns a report if one is due in the log.
+    pub(crate) fn advance(&self, done_bytes: u64, now: Instant) -> Option<ProgressReport> {
+        let mut running = self.transfers.lock();
+        let own = running.iter_mut().find(|one| one.number == self.number)?;
+        own.done_bytes = done_bytes;
+        own.progress.poll(done_bytes, now)
+    }
+}
+
+impl Drop for Transfer<'_> {
+    fn drop(&mut self) {
+        self.transfers.lock().retain(|one| one.number != self.number);
+    }
+}
