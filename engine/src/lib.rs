@@ -39,3 +39,5 @@ pub use mvcc::{
     Observer, OpenInfo, Options, Range, ReadAhead, Reader, Revision, RevisionError, Sizes, Slice, Store,
     StoreEvent, StoredChange, StoredRecord, SystemBucket, View, Write, applied, audit, check, inspect,
 };
+#[doc(hidden)]
+pub use mvcc::{ImportError, StoredForm, StoredImport};

@@ -7,6 +7,7 @@ use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 use crate::mmap::PageBytes;
 
+use super::Weight;
 use super::cursor::Direction;
 use super::meta::Root;
 use super::page::{Page, RUN_HEADER_BYTES, Value};
@@ -64,6 +65,11 @@ impl<'t> CopyingCursor<'t> {
     /// The current key; empty if unpositioned.
     pub(crate) fn key(&self) -> &[u8] {
         &self.key
+    }
+
+    /// The weight of the current entry; dead if unpositioned.
+    pub(crate) fn weight(&self) -> Weight {
+        self.frames.last().map_or(Weight::Dead, |leaf| leaf.page().weight(leaf.index))
     }
 
     /// The length of the current value, without reading the value; 0 if unpositioned.

@@ -111,7 +111,7 @@ impl Contents<'_> {
     }
 
     /// Checks that every entry of `dropped` matches an extent that still has records, and that the totals agree.
-    fn audit_dropped(&self, findings: &mut Vec<String>) -> Result<(), Error> {
+    pub(super) fn audit_dropped(&self, findings: &mut Vec<String>) -> Result<(), Error> {
         let mut bytes = 0;
         let mut cursor = self.cursor(schema::DROPPED);
         let mut found = cursor.first()?;
@@ -140,7 +140,7 @@ impl Contents<'_> {
     }
 
     /// Checks that the number of lease entries equals the number of keys with a lease.
-    fn audit_leases(&self, leased: usize, findings: &mut Vec<String>) -> Result<(), Error> {
+    pub(super) fn audit_leases(&self, leased: usize, findings: &mut Vec<String>) -> Result<(), Error> {
         let mut entries = 0;
         for bucket in [schema::LEASE_KEYS, schema::LONG_LEASE_KEYS] {
             let mut cursor = self.cursor(bucket);

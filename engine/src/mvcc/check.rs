@@ -36,7 +36,7 @@ pub(super) fn walk(file: &dyn File, history: &Cell<History>) -> Result<Report, E
     })
 }
 
-fn entry(bucket: Bucket, key: &[u8], value: &[u8], history: &mut History) -> Result<(), String> {
+pub(super) fn entry(bucket: Bucket, key: &[u8], value: &[u8], history: &mut History) -> Result<(), String> {
     let revision =
         || Revision::from_key(key).ok_or_else(|| format!("\"{}\" is not a revision", key.escape_ascii()));
     match bucket {

@@ -18,7 +18,7 @@ impl<'v> Contents<'v> {
     }
 
     /// The open extent and the weight that it will have.
-    fn open_extent_with_weight(&self) -> Option<(Extent<'v>, Weight)> {
+    pub(super) fn open_extent_with_weight(&self) -> Option<(Extent<'v>, Weight)> {
         let open = self.open_value().filter(|open| !open.back.is_empty())?;
         let first = Revision::from_key(&open.key)?;
         Some((Extent::open(first, open.front, open.back), open.weight))

@@ -45,6 +45,10 @@ impl View {
         &self.published.txn
     }
 
+    pub(super) fn state(&self) -> &State {
+        &self.published.state
+    }
+
     /// The contents of this view, in the same form as a running write offers them.
     pub fn contents(&self) -> Contents<'_> {
         let Published { txn, state } = &*self.published;

@@ -40,6 +40,7 @@ impl Peers {
             max_unsent_entry_bytes: AtomicUsize::new(MAX_UNSENT_BYTES),
             metrics,
             compression: Default::default(),
+            stored_form: Default::default(),
             clock_drift: OnceLock::new(),
             membership: Mutex::default(),
             log_limiter: LogLimiter::default(),
@@ -151,6 +152,25 @@ impl Peers {
     /// The client, for requests to URLs that are not known members.
     pub fn client(&self) -> &Client {
         &self.0.client
+    }
+
+    /// Tells peers that this member accepts snapshots in the stored form of this name. Call it before any is dialed.
+    #[doc(hidden)]
+    pub fn set_stored_form(&self, name: String) {
+        assert!(self.0.stored_form.set(name).is_ok(), "the stored form is set once");
+    }
+
+    /// Whether a connected peer has named the same stored form as this member.
+    #[doc(hidden)]
+    pub fn accepts_stored_form(&self, id: u64) -> bool {
+        let peer = lock(&self.0.membership).member(id);
+        peer.and_then(|peer| peer.writer()).is_some_and(|writer| writer.accepts_stored_form)
+    }
+
+    /// Whether [`Peers::set_stored_form`] was called.
+    #[doc(hidden)]
+    pub fn has_stored_form(&self) -> bool {
+        self.0.stored_form.get().is_some()
     }
 
     /// Sends a snapshot, and blocks until the peer has stored it. `database` must not pause for seconds between writes.

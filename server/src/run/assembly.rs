@@ -117,6 +117,9 @@ pub(super) fn assemble(
     let dependencies = Dependencies { identity, authorizer, sizes, quota, metrics, clock, fail_stop };
     let environment = Box::new(ServerEnvironment::default());
     environment.connect(links.peers.clone());
+    if let Some(name) = crate::transport::stored_form_name(&config.storage.compression) {
+        links.peers.set_stored_form(name);
+    }
     let start_raft = |mut machine: Applier, handles: &Handles| {
         if config.cluster.allow_outdated_etcd {
             handles.members.allow_outdated_etcd();

@@ -1,4 +1,4 @@
-//! The database on a fake disk. It is opened and checked at each start, and replaced by snapshots in etcd's format.
+//! The database on a fake disk. It is opened and checked at each start, and replaced by snapshots.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -40,6 +40,14 @@ pub(super) fn save(snapshot: Snapshot<View>, as_etcd: bool) -> Result<Sent> {
     Ok(Sent { head, database: saving.write(Vec::new())? })
 }
 
+pub(super) fn save_stored(snapshot: Snapshot<View>) -> Result<Sent> {
+    let ((head, form), mut database) = (transport::prepare_stored(snapshot)?, Vec::new());
+    form.write::<snapshot::Error>(&[], |bytes, _| std::io::Write::write_all(&mut database, bytes))?;
+    Ok(Sent { head, database })
+}
+
 pub(super) fn receive(staging: &StagingDir, sent: &Sent) -> Result<Snapshot<Received>> {
-    Ok(transport::receive(staging, &sent.head, &mut &sent.database[..])?)
+    let is_stored = engine::StoredForm::declared_bytes(&sent.database).is_some();
+    let receive = if is_stored { transport::receive_stored } else { transport::receive };
+    Ok(receive(staging, &sent.head, &mut &sent.database[..])?)
 }

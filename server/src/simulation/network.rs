@@ -98,7 +98,14 @@ impl World {
     pub(super) fn send_snapshot(&mut self, from: u64, to: u64, term: u64, snapshot: Snapshot<View>) {
         let delay = self.rng.random_range(0..2 * ELECTION);
         self.count("snapshots sent");
-        match database::save(snapshot, delay % 4 == 0) {
+        let saved = match delay % 4 {
+            2.. if self.settings.catches_up_from_disk => {
+                self.count("snapshots in the stored form");
+                database::save_stored(snapshot)
+            }
+            kind => database::save(snapshot, kind == 0),
+        };
+        match saved {
             Ok(snapshot) => self.after(delay, Event::Snapshot { from, to, term, snapshot }),
             // The member stops in its next step.
             Err(error) => {

@@ -158,7 +158,7 @@ pub(super) struct Settings {
     pub(super) outdated_member: u64,
     /// Many values share a text that only a dictionary of the database compresses.
     pub(super) shares_text: bool,
-    /// Leaders serve followers from the log on disk.
+    /// Leaders serve followers from the log on disk, and send half of their snapshots in the stored form.
     pub(super) catches_up_from_disk: bool,
     /// Selects the scenarios after convergence.
     pub(super) scenario: u64,
@@ -189,7 +189,7 @@ pub(super) fn plan(case: Case) -> (Settings, Vec<Fault>) {
         shares_text: (FIRST_SHARED_TEXT_SEED..FIRST_LIVE_CORRUPTION_SEED).contains(&case.seed)
             && case.seed.is_multiple_of(2),
         catches_up_from_disk: (FIRST_DISK_CATCH_UP_SEED..FIRST_LIVE_CORRUPTION_SEED).contains(&case.seed)
- && case.seed % 4 > 0,
+            && case.seed % 4 > 0,
         scenario: case.seed,
         outdated_member: one_of(&[0, 1]),
     };

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Instant;
 
-use engine::{OsFile, Reader, View};
+use engine::{OsFile, Reader, StoredForm, View};
 use peers::{Peers, SnapshotHeader};
 use replication::{DiskCatchUp, Message, Snapshot, SnapshotDelivery, Transport};
 use state::apply::Received;
@@ -16,6 +16,7 @@ use super::snapshot_history::deliver;
 use super::snapshot_receive::{declared_bytes, read_start, receive};
 use super::snapshot_send::{SendError, send};
 use super::snapshot_staging::StagingDir;
+use super::snapshot_stored::receive_stored;
 use crate::apply::FailStop;
 use crate::logging::events;
 use crate::metrics::Metrics;
@@ -89,12 +90,15 @@ impl RaftTransport {
         began: Instant,
     ) -> Result<(Snapshot<Received>, u64), snapshot::Error> {
         let start = read_start(database)?;
-        let transfer = self.0.metrics.transfers.begin((head.from, head.to), declared_bytes(&start), began);
+        let stored_bytes = StoredForm::declared_bytes(&start).filter(|_| self.0.peers.has_stored_form());
+        let total_bytes = stored_bytes.unwrap_or_else(|| declared_bytes(&start));
+        let transfer = self.0.metrics.transfers.begin((head.from, head.to), total_bytes, began);
         let mut database = Counted::new(start.as_slice().chain(database), |done| {
             if let Some(report) = transfer.advance(done, Instant::now()) {
                 events::snapshot::progress("receiving", head.from, head.at.index, report);
             }
         });
+        let receive = if stored_bytes.is_some() { receive_stored } else { receive };
         Ok((receive(&self.0.staging, head, &mut database)?, database.total()))
     }
 }
@@ -118,9 +122,9 @@ impl Transport<View> for RaftTransport {
     /// The transport gets the members and their URLs from the applied membership instead.
     fn members(&mut self, _ids: &[u64]) {}
 
-fn disk_catch_up(&self) -> Option<DiskCatchUp> {
-Some(self.0.disk_catch_up.clone())
-}
+    fn disk_catch_up(&self) -> Option<DiskCatchUp> {
+        Some(self.0.disk_catch_up.clone())
+    }
 }
 
 impl peers::Raft for RaftTransport {

@@ -1,4 +1,4 @@
-//! Sends a snapshot to a peer, in etcd's format.
+//! Sends a snapshot to a peer, in the stored form if the peer accepts that, and otherwise in etcd's format.
 //!
 //! The driver takes the view (`replication/src/raft_core/snapshots.rs`), and `raft_messages.rs` starts a thread for the
 //! transfer. `server/peers/src/snapshot/` carries the bytes. The peer stores them in `snapshot_receive.rs`, and installs
@@ -8,13 +8,14 @@ use std::io;
 use std::time::Instant;
 
 use api::graven::MemberRecord;
-use engine::View;
+use engine::{StoredForm, View};
 use peers::{Peers, SnapshotHeader};
 use replication::Snapshot;
 use snapshot::SnapshotWriter;
 use state::cluster::Membership;
 use text::Counted;
 
+use super::snapshot_stored::prepare_stored;
 use crate::logging::events;
 use crate::metrics::Transfers;
 
@@ -24,6 +25,11 @@ pub(super) enum SendError {
     State(#[from] snapshot::Error),
     #[error(transparent)]
     Peer(#[from] peers::Error),
+}
+
+enum Database {
+    Etcd(Box<SnapshotWriter>),
+    Stored(StoredForm),
 }
 
 /// Blocks until the peer has stored the snapshot, and returns the database's size. The view is released once it is
@@ -37,9 +43,17 @@ pub(super) fn send(
     transfers: &Transfers,
 ) -> Result<u64, SendError> {
     // Prepare before connecting, because it can take longer than the receiver's timeout.
-    let (head, writer) = prepare(snapshot)?;
+    let (head, bytes, database) = if peers.accepts_stored_form(to) {
+        let (head, form) = prepare_stored(snapshot)?;
+        (head, form.bytes(), Database::Stored(form))
+    } else {
+        let (head, writer) = prepare(snapshot)?;
+        (head, writer.file_bytes(), Database::Etcd(Box::new(writer)))
+    };
     let head = SnapshotHeader { from: peers.member_id(), to, term, ..head };
-    let (bytes, mut corruption) = (writer.file_bytes(), None);
+    let form = if matches!(database, Database::Stored(_)) { "stored" } else { "bbolt" };
+    tracing::info!(remote_peer_id = %format_args!("{to:x}"), form, total_bytes = bytes, "prepared database snapshot");
+    let mut corruption = None;
     let found = &mut corruption;
     let transfer = transfers.begin((head.from, to), bytes, Instant::now());
     let mut counted = Counted::new((), |done| {
@@ -48,8 +62,11 @@ pub(super) fn send(
         }
     });
     let sent = peers.send_snapshot_with_secrets(&head, move |out| {
-        let written =
-            writer.write_marking_secrets(secret_prefixes, |bytes, is_secret| out.append(bytes, is_secret).map(|()| counted.add(bytes.len())));
+        let sink = |bytes: &[u8], is_secret| out.append(bytes, is_secret).map(|()| counted.add(bytes.len()));
+        let written = match database {
+            Database::Etcd(writer) => writer.write_marking_secrets(secret_prefixes, sink),
+            Database::Stored(form) => form.write(secret_prefixes, sink),
+        };
         written.map_err(|error| {
             let reported = io::Error::other(error.to_string());
             *found = matches!(error, snapshot::Error::Store(_)).then_some(error);

@@ -14,10 +14,12 @@ use rand_chacha::ChaCha8Rng;
 use replication::{Position, Snapshot};
 use snapshot::{DOWNGRADE_KEY, VERSION_KEY};
 use state::cluster::Membership;
+use state::compression::Compression;
 
 use super::snapshot_receive::{declared_bytes, read_start, receive};
 use super::snapshot_send::prepare;
 use super::snapshot_staging::{FAKE_DISK_OPTIONS, StagingDir};
+use super::snapshot_stored::{prepare_stored, receive_stored, stored_form_name};
 
 fn open(path: &Path) -> Store {
     Store::open(Arc::new(OsFile::open(path).unwrap()), engine::Options::default()).unwrap()
@@ -235,4 +237,50 @@ fn the_start_of_a_database_states_its_length() {
     let (_, file) = sent(&store(&dir.path().join("leader"), 300));
     let declared = |mut file: &[u8]| declared_bytes(&read_start(&mut file).unwrap());
     assert_eq!([declared(&file), declared(&file[..60])], [file.len() as u64, 0]);
+}
+
+#[test]
+fn the_stored_form_is_verified_and_installed() {
+    let dir = tempfile::tempdir().unwrap();
+    let (staging, leader) = (staging_in(dir.path()), store(&dir.path().join("leader"), 900));
+    let conf_state = replication::Membership { voters: vec![1], learners: vec![2] }.encode();
+    let saved = Snapshot { at: Position { index: 900, term: 2 }, conf_state, state: leader.reader().view() };
+    let ((head, form), mut file) = (prepare_stored(saved).unwrap(), Vec::new());
+    form.write::<snapshot::Error>(&[], |bytes, _| std::io::Write::write_all(&mut file, bytes)).unwrap();
+    let unknown_members = replication::Membership { voters: vec![1, 3], learners: Vec::new() };
+    let mut flipped = file.clone();
+    flipped[1000] ^= 1;
+    for (head, mut file, why) in [
+        (head.clone(), &flipped[..], "checksum"),
+        (SnapshotHeader { at: Position { index: 8, term: 2 }, ..head.clone() }, &file, "was sent for"),
+        (SnapshotHeader { membership: unknown_members, ..head.clone() }, &file, "does not describe member 3"),
+        (head.clone(), &file[..file.len() - 1], "failed to fill"),
+    ] {
+        let message = receive_stored(&staging, &head, &mut file).map(drop).unwrap_err().to_string();
+        assert!(message.contains(why), "{message}");
+        assert_eq!(fs::read_dir(dir.path().join("incoming")).unwrap().count(), 0);
+    }
+    // The first follows an interrupted transfer, and goes through a file.
+    for _ in 0..2 {
+        (receive_stored(&staging, &head, &mut &file[..]).unwrap().state.keep)().unwrap();
+        let state = |store: &Store| {
+            (
+                store.applied(),
+                store.contents().hash_kv(0).unwrap().hash,
+                Membership::load(store.contents()).unwrap(),
+            )
+        };
+        assert_eq!(state(&open(&dir.path().join("db"))), state(&leader));
+    }
+}
+
+#[test]
+fn members_that_compress_other_values_do_not_share_a_stored_form() {
+    let with = |prefixes: &[&str]| {
+        let add = |all: Compression, prefix: &&str| all.with_uncompressed_prefix(*prefix);
+        stored_form_name(&prefixes.iter().fold(Compression::default(), add)).unwrap()
+    };
+    assert_eq!(with(&["a", "b"]), with(&["b", "a", "b"]));
+    assert!(with(&["a", "b"]) != with(&["ab"]) && with(&["a"]) != with(&[]));
+    assert_eq!(stored_form_name(&Compression::default().enabled(false)), None);
 }

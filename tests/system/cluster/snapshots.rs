@@ -93,6 +93,21 @@ async fn a_lagging_follower_deletes_a_partial_snapshot_and_catches_up_by_another
     fs::create_dir_all(&partial)?;
     catch_up(&mut cluster).await?;
     assert!(!partial.exists());
+    assert!(has_sent(&cluster, "stored") && !has_sent(&cluster, "bbolt"));
+    Ok(())
+}
+
+fn has_sent(cluster: &Cluster, form: &str) -> bool {
+    cluster.iter().any(|member| member.log().contains(&format!("\"form\":\"{form}\"")))
+}
+
+#[tokio::test]
+async fn a_follower_without_compression_gets_a_snapshot_in_etcds_format() -> Result<()> {
+    let mut cluster = Plan::of(3).flags(SHORT_LOG).prepare()?;
+    cluster[2].set_flag("--compression=false");
+    cluster.start().await?;
+    catch_up(&mut cluster).await?;
+    assert!(has_sent(&cluster, "bbolt") && !has_sent(&cluster, "stored"));
     Ok(())
 }
 

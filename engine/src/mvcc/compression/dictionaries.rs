@@ -109,6 +109,18 @@ impl<'v> Contents<'v> {
             findings
                 .push(format!("the state stores {recent:?}, but these records have {recent_bytes} bytes"));
         }
+        self.audit_references(&usage, findings)?;
+        if saved != self.saved_bytes() {
+            findings.push(format!(
+                "compression saves {saved} bytes, but the state stores {}",
+                self.saved_bytes()
+            ));
+        }
+        Ok(())
+    }
+
+    /// Checks the dictionaries against `usage`, which counts the references in all extents.
+    pub(crate) fn audit_references(&self, usage: &Usage, findings: &mut Vec<String>) -> Result<(), Error> {
         for (&id, &records) in &usage.0 {
             let stored = self.references(id)?;
             if stored != records || self.dictionary(id)?.is_none() {
@@ -118,12 +130,6 @@ impl<'v> Contents<'v> {
         let entries = self.bucket(schema::DICTIONARIES).root.count;
         if entries != 2 * usage.0.len() as u64 {
             findings.push(format!("{} dictionaries are in use, but have {entries} entries", usage.0.len()));
-        }
-        if saved != self.saved_bytes() {
-            findings.push(format!(
-                "compression saves {saved} bytes, but the state stores {}",
-                self.saved_bytes()
-            ));
         }
         Ok(())
     }

@@ -30,6 +30,7 @@ mod restore;
 mod save;
 mod secrets;
 mod spill;
+mod stored;
 
 pub use deprecated::*;
 pub use error::Error;
@@ -45,6 +46,8 @@ pub use save::SnapshotWriter;
 #[doc(hidden)]
 pub use secrets::is_secret_record;
 pub use spill::checkpoint_if_needed;
+#[doc(hidden)]
+pub use stored::restore_stored;
 pub use stream::restore_stream;
 
 /// The key of the cluster version in the bucket `cluster`, in snapshots and in the store.

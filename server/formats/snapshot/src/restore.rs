@@ -181,7 +181,7 @@ fn revision_of(key: &[u8]) -> Option<(Revision, bool)> {
     valid.then_some((Revision::new(main, sub), mark == b"t"))
 }
 
-fn is_lease(id: &[u8], lease: &[u8]) -> bool {
+pub(crate) fn is_lease(id: &[u8], lease: &[u8]) -> bool {
     leasepb::Lease::decode(lease).is_ok_and(|lease| lease.id.to_be_bytes() == id)
 }
 

@@ -88,7 +88,7 @@ impl Server {
         {
             return;
         }
-        if let Some((wire, Stream { peer, kind, compression, accepts_blocks })) =
+        if let Some((wire, Stream { peer, kind, compression, accepts_blocks, accepts_stored_form })) =
             Box::pin(Arc::clone(&self).serve_requests(wire)).await
         {
             let max_unsent_bytes = match kind {
@@ -97,7 +97,7 @@ impl Server {
                 StreamKind::Messages => MAX_UNSENT_BYTES,
             };
             let blocks = self.shared.stream_compression().filter(|_| accepts_blocks).cloned();
-            let writer = StreamWriter::new(
+            let mut writer = StreamWriter::new(
                 wire,
                 kind,
                 compression,
@@ -106,6 +106,7 @@ impl Server {
                 options,
                 &self.shared.process,
             );
+            writer.accepts_stored_form = accepts_stored_form;
             peer.serve(kind, writer, options.write_timeout).await;
             self.shared.unreachable(peer.id);
         }

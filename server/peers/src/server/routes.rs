@@ -35,6 +35,7 @@ pub(crate) struct Stream {
     pub(crate) compression: Compression,
     /// The peer can read a compressed stream.
     pub(crate) accepts_blocks: bool,
+    pub(crate) accepts_stored_form: bool,
 }
 
 pub(crate) enum Outcome {
@@ -97,7 +98,11 @@ impl Server {
             true => compression(head, headers::ACCEPT_COMPRESSION),
             false => Compression::None,
         };
-        Ok(Stream { peer, kind, compression, accepts_blocks: headers::has_stream_compression(&head.headers) })
+        let own_form = self.shared.stored_form.get().map(String::as_str);
+        let accepts_stored_form =
+            own_form.is_some() && headers::text(&head.headers, headers::STORED_FORM) == own_form;
+        let accepts_blocks = headers::has_stream_compression(&head.headers);
+        Ok(Stream { peer, kind, compression, accepts_blocks, accepts_stored_form })
     }
 
     async fn receive(&self, caller: &Caller, head: &Parts, body: Incoming) -> Result<(), Rejection> {

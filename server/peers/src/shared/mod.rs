@@ -33,6 +33,8 @@ pub(crate) struct Shared {
     pub(crate) clock_drift: OnceLock<GaugeVec>,
     /// `Some(None)` turns off the compression of snapshots too.
     pub(crate) compression: OnceLock<Option<StreamCompression>>,
+    /// The name of the form, besides etcd's, in which this member sends and accepts snapshots.
+    pub(crate) stored_form: OnceLock<String>,
     pub(crate) membership: Mutex<Membership>,
     pub(crate) log_limiter: LogLimiter,
     /// Present from `serve` until `stop`.

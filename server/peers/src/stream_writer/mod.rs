@@ -58,6 +58,8 @@ pub(crate) struct StreamCompression {
 
 pub(crate) struct StreamWriter {
     pub(crate) compression: Compression,
+    /// The peer has named the same stored form as this member.
+    pub(crate) accepts_stored_form: bool,
     max_unsent_bytes: usize,
     state: Mutex<State>,
 }
@@ -96,6 +98,7 @@ impl StreamWriter {
         unsent.buffer().extend_from_slice(head.as_bytes());
         StreamWriter {
             compression,
+            accepts_stored_form: false,
             max_unsent_bytes,
             state: Mutex::new(State {
                 wire,

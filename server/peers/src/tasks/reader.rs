@@ -89,6 +89,10 @@ impl Reader<'_> {
             Some(_) => request.header(headers::STREAM_COMPRESSION, headers::ZSTD),
             None => request,
         };
+        let request = match shared.stored_form.get() {
+            Some(form) => request.header(headers::STORED_FORM, form),
+            None => request,
+        };
         let wire = shared.client.connect(&url).await?;
         let mut stream =
             StreamReader::open(wire, &url, request.with_identity(options), options.read_timeout).await?;

@@ -37,3 +37,18 @@ fn a_stream_is_compressed_only_if_both_ends_agree() {
         }
     }
 }
+
+#[test]
+fn the_stored_form_is_used_only_if_both_ends_name_the_same() {
+    for names in
+        [[Some("a"), Some("a")], [Some("a"), Some("b")], [Some("a"), None], [None, Some("a")], [None, None]]
+    {
+        let (one, two) = (Member::start(1), Member::start(2));
+        for (member, name) in [&one, &two].into_iter().zip(names) {
+            name.into_iter().for_each(|name| member.peers.set_stored_form(name.to_owned()));
+        }
+        one.connect_to(&two);
+        wait_until("both streams are open", || one.peers.has_both_streams_to(2));
+        assert_eq!(one.peers.accepts_stored_form(2), names == [Some("a"); 2], "{names:?}");
+    }
+}
