@@ -10,7 +10,6 @@ const ALLOWED: &[(&str, &str)] = &[
     ("bench", "api dial engine http2 measure resolver state text tls wal"),
     ("bench/measure", "files text wal"),
     ("engine", "mutants"),
-    ("mutants", ""),
     ("replication", "mutants wal"),
     ("replication/protobuf-build", ""),
     (
@@ -58,6 +57,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("tools/disk/honesty", "files measure wal"),
     ("tools/package", "bench ctl disk pflag proxy server"),
     ("wal", "mutants"),
+    ("wal/mutants", ""),
 ];
 
 /// The names in the `[dependencies]` section of a member's manifest.

@@ -66,7 +66,7 @@ fn unsafe_code_is_in_three_files() {
 #[test]
 fn faults_are_planted_only_by_the_macro() {
     let is_woven = |line: &str| line.contains("mutated(") || line.find("fault!(").is_some_and(|at| at > 0);
-    assert_eq!(files_with(&product(), is_woven), ["mutants/src/lib.rs"]);
+    assert_eq!(files_with(&product(), is_woven), ["wal/mutants/src/lib.rs"]);
 }
 
 #[test]
