@@ -28,7 +28,7 @@ pub(super) struct Follower {
     /// When it last accepted entries, was up to date, or was receiving a snapshot.
     last_progress: u64,
     /// Index of the last snapshot delivered to it.
-    snapshot: u64,
+    pub(super) snapshot: u64,
     /// Snapshots sent since it last accepted entries.
     attempts: u32,
     next_snapshot: u64,
@@ -112,6 +112,7 @@ impl Node {
             follower.last_progress = now;
         }
         (follower.last_response, follower.unreachable) = (now, false);
+        self.require_snapshot_if_unknown(member);
     }
 
     /// Raft repeats an unanswered probe, which is a full append, at every heartbeat response. A follower that was paused
@@ -224,9 +225,7 @@ impl Node {
         self.peers().filter_map(|peer| {
             let follower = self.followers.get(&peer.id);
             let live = follower.and_then(|follower| self.live_index(peer.id, follower));
-            // A follower that has not responded to this leader may have had all entries until the election.
-            let last_known =
-                follower.map_or(self.first_of_term - 1, |known| peer.matched.max(known.snapshot));
+            let last_known = peer.matched.max(follower.map_or(0, |known| known.snapshot));
             let first = live.unwrap_or(last_known) + 1;
             (first >= self.first_available().max(2))
                 .then_some(NeededEntries { first, is_live: live.is_some() })

@@ -100,6 +100,25 @@ impl Node {
 
     /// The next index of a responding follower, if that entry is only on disk.
     fn next_on_disk(&self, member: u64) -> Option<u64> {
+        self.lacks_on_disk(member).filter(|_| self.has_same_history(member))
+    }
+
+    /// Whether the follower has acknowledged an entry of this leader, or received its snapshot.
+    fn has_same_history(&self, member: u64) -> bool {
+        self.raw.raft.prs().get(member).is_some_and(|progress| progress.matched > 0)
+            || self.followers.get(&member).is_some_and(|follower| follower.snapshot > 0)
+    }
+
+    /// A follower acknowledges all up to its commit index, and can compare only the entries in its memory. So one that
+    /// may have another history (`raft_core/divergence.rs`) gets a snapshot, whose keys it compares. Raft sends one only
+    /// for entries that are unavailable to all followers.
+    pub(super) fn require_snapshot_if_unknown(&mut self, member: u64) {
+        if !self.has_same_history(member) && self.lacks_on_disk(member).is_some() {
+            self.set_first_stored(self.raw.store().first_kept());
+        }
+    }
+
+    fn lacks_on_disk(&self, member: u64) -> Option<u64> {
         let progress = self.raw.raft.prs().get(member)?;
         // A follower with an empty log gets a snapshot.
         let on_disk = self.first_available().max(2)..self.raw.store().first_kept();

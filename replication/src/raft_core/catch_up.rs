@@ -85,7 +85,10 @@ impl<S: ReplicatedState> RaftCore<S> {
         let first =
             if limits.serves_returning_followers { in_log } else { in_log.max(needed.min(in_memory)) };
         self.node.set_first_stored(first);
-        self.node.set_kept_on_disk(needed);
+        // Memory goes on keeping the entries if it has more room for them than the disk.
+        let has_more_room =
+            room.is_some_and(|room| room.saturating_add(catch_up.kept_bytes) / 2 >= self.limits.lag_bytes);
+        self.node.set_kept_on_disk(if has_more_room { needed } else { u64::MAX });
         catch_up.readers.retain(|member| self.node.is_far_behind(member));
         Ok(())
     }

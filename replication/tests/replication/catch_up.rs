@@ -86,7 +86,9 @@ impl Leader {
         }
     }
 
+    /// Member 3 acknowledges the log, and stops.
     fn stop_third(&mut self) {
+        self.member.step_with([from_third(Message { index: self.last(), ..message(AppendResponse) })]);
         self.member.stepper.peers.unreachable(3);
         self.wait(3);
     }
@@ -152,6 +154,17 @@ fn a_follower_that_returns_gets_entries_from_disk() {
     assert!(leader.segments() >= 4);
     assert_eq!((leader.serve_third(4), leader.snapshots()), (5..205, vec![]));
     assert!(leader.segments() <= 2, "the log is released once the follower has caught up");
+}
+
+/// It may have committed other entries in the same term, and would not compare those that the leader reads from disk.
+#[test]
+fn a_follower_that_has_acknowledged_nothing_to_this_leader_gets_a_snapshot() {
+    let mut leader = Leader::new(true);
+    leader.member.stepper.state().releases = false;
+    leader.wait(3);
+    leader.write(100);
+    assert!(leader.serve_third(4).is_empty() && leader.serve_third(4).is_empty());
+    assert_eq!(leader.snapshots(), [104]);
 }
 
 #[test]
