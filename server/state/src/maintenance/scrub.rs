@@ -77,7 +77,10 @@ impl std::fmt::Display for ScrubError {
 /// The errors for an unreadable device or a corrupt file system.
 fn is_media_error(error: &io::Error) -> bool {
     use rustix::io::Errno;
+    #[cfg(target_os = "linux")]
     let medium = [Errno::IO, Errno::NODATA, Errno::ILSEQ, Errno::UCLEAN, Errno::BADMSG];
+    #[cfg(not(target_os = "linux"))]
+    let medium = [Errno::IO, Errno::ILSEQ, Errno::BADMSG];
     Errno::from_io_error(error).is_some_and(|errno| medium.contains(&errno))
 }
 
