@@ -115,9 +115,10 @@ impl Shared {
             queue.bytes -= oldest.bytes() as u64;
             drop(queue);
             if !matches!(age, Age::Older(since) if self.verified.accepts(oldest.first, since)) {
-                // Otherwise an event loop would take the pages for cached.
+                // Otherwise an event loop would take the pages for cached. A reader may verify them between the calls.
                 self.verified.expire_page(oldest.first);
                 self.map.evict(oldest.offset(), oldest.bytes());
+                self.verified.expire_page(oldest.first);
             }
             queue = self.scan_pages.queue();
         }

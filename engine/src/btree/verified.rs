@@ -109,18 +109,18 @@ impl Verified {
     /// Forgets all verifications of a page, because it is corrupt or about to be overwritten.
     pub(super) fn forget(&self, page: u32) {
         let Some(chunk) = self.chunk(page) else { return };
-        let ((word, bit), (block, index)) = (bit_of(page), block_of(page));
-        chunk.unexpired[word].fetch_and(!bit, Ordering::Release);
+        let (word, bit) = bit_of(page);
+        self.expire_page(page);
         chunk.ever[word].fetch_and(!bit, Ordering::Release);
-        if let Some(block) = self.last[block].get() {
-            block[index].store(0, Ordering::Release);
-        }
     }
 
+    /// No [`Trust`] accepts the page until it is verified again.
     pub(super) fn expire_page(&self, page: u32) {
-        if let Some(chunk) = self.chunk(page) {
-            let (word, bit) = bit_of(page);
-            chunk.unexpired[word].fetch_and(!bit, Ordering::Release);
+        let Some(chunk) = self.chunk(page) else { return };
+        let ((word, bit), (block, index)) = (bit_of(page), block_of(page));
+        chunk.unexpired[word].fetch_and(!bit, Ordering::Release);
+        if let Some(block) = self.last[block].get() {
+            block[index].store(0, Ordering::Release);
         }
     }
 
@@ -180,6 +180,16 @@ mod tests {
         assert!(verified.was_verified(0) && verified.accepts(0, Trust::Unexpired));
         let bytes = verified.chunks.len() * size_of::<Chunk>() + verified.last.len() * PAGES_PER_BLOCK * 8;
         assert!(bytes <= 32 << 20, "{bytes}");
+    }
+
+    #[test]
+    fn an_evicted_page_is_verified_again_also_within_an_operation() {
+        let verified = Verified::new(1 << 20);
+        let since = verified.fresh();
+        verified.passed(7, verified.begin());
+        verified.expire_page(7);
+        assert!(!verified.accepts(7, since) && !verified.accepts(7, Trust::Unexpired));
+        assert!(verified.was_verified(7));
     }
 
     #[test]

@@ -196,13 +196,18 @@ impl<'v> Range<'v> {
         if self.ahead.remaining() == 0 {
             return self.failed.take().map_or(Ok(()), Err);
         }
+        let shared = self.contents.bucket(schema::KEYS).shared;
+        let (_, read_before) = shared.device_reads();
         self.ahead.find_records(&self.contents, old);
+        // The records of a batch must not be evicted before they are returned, also beside other scans.
+        let bytes_per_key = (shared.device_reads().1 - read_before) / self.batch as u64 + 1;
+        let fitting = shared.max_scan_bytes().map_or(usize::MAX, |max| (max / 4 / bytes_per_key) as usize);
         let continues = self.ahead.remaining() == target && self.batch > FIRST_BATCH;
         self.refill_at = if continues { DISTANCE } else { 0 };
         self.found += self.ahead.remaining() - old;
         // The device is idle between two batches, so they grow faster if it is needed.
         let wanted = if self.contents.is_cold() { self.found } else { self.found / 4 };
-        self.batch = (self.batch * 4).min(wanted.clamp(BATCH, MAX_BATCH));
+        self.batch = (self.batch * 4).min(wanted.clamp(BATCH, MAX_BATCH)).min(fitting.max(FIRST_BATCH));
         Ok(())
     }
 

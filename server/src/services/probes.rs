@@ -214,10 +214,9 @@ fn health(member: &Member, result: Result<(), String>) -> HttpResponse {
 fn check_read(member: &Member, id: CallId) -> Result<(), String> {
     member.metrics.report_operations(Operations { ranges: 1, ..Operations::default() });
     let caller = ReadCaller { id, kind: Some(Request::Range), received_at: member.now() };
-    // A page that is not cached is no failure, and the loop must not wait for it.
-    let read = || match engine::if_cached(|| member.reader.view().get(b"health", 0).map(drop)) {
-        Some(Ok(())) | None => Ok(Frame::encode(&(), &mut bytes::BytesMut::new())),
-        Some(Err(error)) => Err(member.status_of(error.into())),
+    let read = || match member.reader.view().get(b"health", 0) {
+        Ok(_) => Ok(Frame::encode(&(), &mut bytes::BytesMut::new())),
+        Err(error) => Err(member.status_of(error.into())),
     };
     member.read(caller, &CallTimer::default(), &(), read).map(drop).map_err(reason_of)
 }
