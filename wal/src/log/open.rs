@@ -13,7 +13,7 @@ use crate::depth::{DepthPolicy, WriteDepth};
 use crate::error::Error;
 use crate::io::{Access, Io, Overwriting};
 use crate::maintenance::{Maintainer, SegmentAllocator};
-use crate::options::Options;
+use crate::options::{Options, SMALL_SEGMENT_BYTES};
 use crate::recovered::Recovered;
 use crate::recovery::read_ahead::{BatchConsumer, RecoveredBatch};
 use crate::recovery::{Keep, RecoveredState, Recovery, SegmentInfo, is_open, restore_block};
@@ -172,6 +172,13 @@ impl Wal {
         let adopted = match blank {
             Some(blank) if blank.usable && newest.header.file_bytes == options.segment_bytes => {
                 allocator.adopt(blank.id, blank.recycled).map_err(fatal)?
+            }
+            // Segments that grow differ in length. On a full disk, a new file might not get the space of this one.
+            Some(blank)
+                if options.segment_bytes == SMALL_SEGMENT_BYTES
+                    && blank.unwritten_bytes >= Some(SMALL_SEGMENT_BYTES) =>
+            {
+                allocator.adopt_truncated(blank.id, blank.recycled).map_err(fatal)?
             }
             _ => {
                 allocator.sync_dir().map_err(fatal)?;

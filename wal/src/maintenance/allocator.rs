@@ -192,6 +192,20 @@ impl SegmentAllocator {
         Ok(keeps.then_some(Preallocated { id, path, file, file_bytes: self.segment_bytes, recycled }))
     }
 
+    /// Like `adopt`, for a file that may be longer. Its end may have no reserved space, if an extension was interrupted.
+    pub(crate) fn adopt_truncated(
+        &mut self,
+        id: u64,
+        recycled: bool,
+    ) -> Result<Option<Preallocated>, Failure> {
+        let Some(mut next) = self.adopt(id, recycled)? else { return Ok(None) };
+        let truncated = step("truncate", &next.path, next.file.allocate(next.file_bytes));
+        match truncated.and_then(|()| step(SYNC, &next.path, next.file.sync())) {
+            Err(failure) if failure.is_transient() => Ok(None),
+            result => result.map(|()| Some(next)),
+        }
+    }
+
     fn republish(&self, id: u64) -> Result<PathBuf, Failure> {
         let (path, temporary) = (Name::Segment(id).in_dir(&self.dir), Name::New(id).in_dir(&self.dir));
         fault!(WalFault::TrustsNames, return Ok(path));
@@ -277,10 +291,10 @@ impl SegmentAllocator {
     /// could take its space between a removal and an allocation.
     fn is_reusable(&self, length: u64, wanted_bytes: u64) -> bool {
         let is_valid = length >= self.segment_bytes && length.is_multiple_of(BLOCK as u64);
+        // Opening asks for a segment before the caller can allow growth.
+        let may_grow = self.shared.max_bytes() > 0 || self.segment_bytes == SMALL_SEGMENT_BYTES;
         length == wanted_bytes
-            || (self.shared.max_bytes() > 0
-                && is_valid
-                && (length > wanted_bytes || self.shared.is_out_of_space()))
+            || (may_grow && is_valid && (length > wanted_bytes || self.shared.is_out_of_space()))
     }
 
     /// Fills the file with zeros. While it is well ahead of the appends it goes slowly, to leave the device to the

@@ -50,6 +50,8 @@ pub(crate) struct Blank {
     pub(crate) id: u64,
     /// It has the full length and contains no torn first write.
     pub(crate) usable: bool,
+    /// Its length, if it contains no torn first write.
+    pub(crate) unwritten_bytes: Option<u64>,
     /// It contains data other than zeros.
     pub(crate) recycled: bool,
 }
@@ -212,7 +214,7 @@ impl Recovery<'_> {
             // frame.
             let id = newest.header.id;
             headers = &headers[..headers.len() - 1];
-            blank = Some(Blank { id, usable: false, recycled: true });
+            blank = Some(Blank { id, usable: false, unwritten_bytes: None, recycled: true });
             newest = self.unstarted(id, headers.last(), keep)?;
         } else {
             blank = all_headers.blank.map(|id| self.blank(&mut ahead, id, &newest)).transpose()?;
@@ -366,7 +368,8 @@ impl Recovery<'_> {
                 read(self, ReadRequest { file_bytes: MAX_EXTENDED_BYTES.max(expected_bytes), ..request })?;
         }
         let ReadSegment { path, file_bytes: bytes, lanes } = segment;
-        let usable = bytes == expected_bytes && lanes.written() == 0;
+        let unwritten_bytes = (lanes.written() == 0).then_some(bytes);
+        let usable = unwritten_bytes == Some(expected_bytes);
         let recycled = !lanes.is_blank();
         if !usable {
             let header = SegmentHeader {
@@ -384,7 +387,7 @@ impl Recovery<'_> {
             };
             check_never_started(&path, header, lanes)?;
         }
-        Ok(Blank { id, usable, recycled })
+        Ok(Blank { id, usable, unwritten_bytes, recycled })
     }
 
     /// Checks that the segments from the oldest needed to the newest exist, and that the preallocated one follows them.

@@ -128,6 +128,28 @@ fn on_a_full_disk_the_reserve_is_left_and_released_segments_serve_again() {
 }
 
 #[test]
+fn opening_on_a_full_disk_keeps_the_next_segment() {
+    // The next segment is longer than the tail, or as long.
+    for entries in [20, 256] {
+        let (disk, options) = (Disk::default(), small(Maintenance::Inline));
+        let (mut wal, mut model) = (create(&disk, &options).unwrap(), Model::default());
+        wal.grow_segments(LARGE);
+        (0..entries).for_each(|_| put(&mut wal, &mut model, 8 << 10, 0).unwrap());
+        drop(wal);
+        disk.configure(|disk| disk.full = true);
+        // The second opening finds one that is shorter than the tail.
+        drop(open(&disk, &options).unwrap());
+        let (mut wal, _) = open(&disk, &options).unwrap();
+        wal.grow_segments(LARGE);
+        while wal.stats().rotations == 0 {
+            put(&mut wal, &mut model, 8 << 10, 0).unwrap();
+        }
+        drop(wal);
+        model.check(&open(&disk, &options).unwrap().1, 0).unwrap();
+    }
+}
+
+#[test]
 fn the_maintenance_thread_exists_only_while_it_has_work() {
     struct ReportsExit(Sender<()>);
     impl Drop for ReportsExit {
