@@ -72,6 +72,11 @@ impl ReadTxn {
         Arc::ptr_eq(&self.view.shared, &other.view.shared)
     }
 
+    /// Makes the reads of all views verify each page again before they use it.
+    pub(crate) fn expire_verifications(&self) {
+        self.view.shared.expire_verifications();
+    }
+
     /// A bucket for reads, which accept any verification that has not expired.
     #[inline]
     pub(crate) fn bucket(&self, bucket: Bucket) -> BucketView<'_> {

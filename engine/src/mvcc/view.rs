@@ -209,6 +209,12 @@ impl Reader {
         View { published: self.newest.load_full(), retained: Retained::default() }
     }
 
+    /// [`Store::expire_verifications`](crate::Store::expire_verifications), for a store without regular maintenance steps.
+    #[doc(hidden)]
+    pub fn expire_verifications(&self) {
+        self.view().txn().expire_verifications();
+    }
+
     /// The newest view of the same store as `view`; `None` if that store was replaced. Work that started in `view` may
     /// only continue in such a view.
     pub fn view_after(&self, view: &View) -> Option<View> {
