@@ -183,6 +183,12 @@ impl Committer {
             log.write(shared, applies_early.then_some(&mut apply))?;
             applied?;
         }
+        self.publish_group(now)
+    }
+
+    /// Applies the rest of the group, publishes it and responds.
+    fn publish_group(&mut self, now: Instant) -> Result<(), Error> {
+        let Committer { machine, group, .. } = self;
         group.apply(machine)?;
         if std::mem::take(&mut group.bytes) > 0 {
             machine.publish()?;
@@ -235,8 +241,24 @@ impl Committer {
         {
             return Ok(Some(Outcome::Rejected(error)));
         }
-        let has_space = !self.is_log_corrupt && self.has_space(bytes, entry.space_effect)?;
+        let mut has_space = !self.is_log_corrupt && self.has_space(bytes, entry.space_effect)?;
+        if !has_space && !self.is_log_corrupt && entry.space_effect == SpaceEffect::Frees {
+            self.recycle_log()?;
+            has_space = self.has_space(bytes, entry.space_effect)?;
+        }
         Ok((!has_space).then(|| Outcome::Rejected(Error::NoSpace { path: self.shared.paths.log.clone() })))
+    }
+
+    /// Commits the group so far and writes a checkpoint, so that the log can reuse its older segments.
+    fn recycle_log(&mut self) -> Result<(), Error> {
+        self.log.write(&self.shared, None)?;
+        self.publish_group(Instant::now())?;
+        self.store_everything()?;
+        let stored = self.machine.state().store().durable_applied().index;
+        if stored > self.opened_at {
+            self.with_log(|log| log.recycle_before(stored + 1))?;
+        }
+        Ok(())
     }
 
     fn has_space(&mut self, bytes: usize, effect: SpaceEffect) -> Result<bool, Error> {

@@ -98,7 +98,8 @@ impl Log {
     /// Makes the unwritten entries durable with one write, and calls `meanwhile` while the device works, if it is given.
     ///
     /// A write to reserved space can still find the disk full, such as on a copy-on-write file system. It is then
-    /// repeated until there is space, or the member is closed.
+    /// repeated until there is space, or the member is closed. No checkpoint or deletion can run meanwhile, so only the
+    /// log's own unneeded files are given back.
     pub(super) fn write(
         &mut self,
         shared: &Shared,
@@ -116,6 +117,7 @@ impl Log {
             None => self.wal.append(&batch),
         };
         while !unless_full(written).map_err(|error| shared.paths.of_log(error.into()))? {
+            free_space(&mut self.wal).map_err(|error| shared.paths.of_log(error.into()))?;
             if shared.sleep(RETRY_INTERVAL).is_err() {
                 let cause = std::io::ErrorKind::StorageFull.into();
                 return Err(super::failures::io_error(&shared.paths.log)(cause));
@@ -148,6 +150,12 @@ impl Log {
         if self.wal.is_out_of_space() { self.seal() } else { Ok(()) }
     }
 
+    /// Like `release_before`, but waits until the released segments can be reused.
+    pub(super) fn recycle_before(&mut self, index: u64) -> Result<(), wal::Error> {
+        self.wal.release_before(index)?;
+        unless_full(self.wal.await_idle()).map(drop)
+    }
+
     pub(super) fn release_spares(&mut self) {
         self.wal.trim_spares();
     }
@@ -178,6 +186,14 @@ impl Log {
     pub(super) fn close(self) -> Result<(), wal::Error> {
         unless_full(self.wal.close()).map(drop)
     }
+}
+
+/// Records the pending releases, lets the next segment reuse one of them, and removes the other spares.
+fn free_space(wal: &mut wal::Wal) -> Result<(), wal::Error> {
+    unless_full(wal.seal())?;
+    unless_full(wal.await_segment())?;
+    wal.trim_spares();
+    Ok(())
 }
 
 /// False if the disk is full, which leaves the log usable.

@@ -45,8 +45,19 @@ impl LocalMember {
 
     /// Every new view has all acknowledged writes. A view may be read after `close`, but not after this member is
     /// dropped: another process may then change the file.
+    #[inline]
     pub fn reader(&self) -> &engine::Reader {
+        self.expire_verifications();
         &self.shared.reader
+    }
+
+    /// Lets the verifications of pages expire if that is due. Call it before a read of a view that may be old.
+    #[doc(hidden)]
+    #[inline]
+    pub fn expire_verifications(&self) {
+        if self.shared.expiry.is_due() && !self.fork.is_child() {
+            self.shared.expiry.expire(&self.shared.reader);
+        }
     }
 
     /// Fails if the member is poisoned or closed, and in the child of a `fork`. Takes no lock.

@@ -27,6 +27,7 @@ mod alarms;
 mod commit;
 mod directory;
 mod error;
+mod expiry;
 mod failures;
 mod leases;
 mod log;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use replication::SpaceEffect;
 
+use super::expiry::Expiry;
 use super::failures::Paths;
 use super::timer::Timer;
 use super::{ChangeSink, Error};
@@ -52,6 +53,7 @@ struct Published {
 pub(super) struct Shared {
     pub(super) paths: Paths,
     pub(super) reader: engine::Reader,
+    pub(super) expiry: Expiry,
     pub(super) sink: Arc<dyn ChangeSink>,
     failure: OnceLock<Error>,
     is_closing: AtomicBool,
@@ -84,6 +86,7 @@ impl Shared {
         Shared {
             paths,
             reader: store.reader(),
+            expiry: Expiry::new(),
             sink,
             failure: OnceLock::new(),
             is_closing: AtomicBool::new(false),

@@ -77,6 +77,90 @@ fn a_full_log_disk_is_an_error_until_there_is_space() {
 }
 
 #[test]
+fn deletions_continue_while_the_log_cannot_grow() {
+    const KEYS: usize = 200;
+    let (dir, is_full) = (tempfile::tempdir().unwrap(), Arc::new(AtomicBool::new(false)));
+    let hook = Arc::clone(&is_full);
+    let io = Hooked::new(move |operation| match operation {
+        Operation::Grow if hook.load(Ordering::SeqCst) => Err(io::ErrorKind::StorageFull.into()),
+        _ => Ok(()),
+    });
+    let name = |key: usize| format!("{key:03}/{}", "n".repeat(2000));
+    let member = open(dir.path());
+    (0..KEYS).for_each(|key| _ = put(&member, &name(key), b"v").unwrap());
+    member.close().unwrap();
+    drop(member);
+    let mut options = Options { wal_io: Arc::new(io), ..options() };
+    // No checkpoint becomes due.
+    drop(manual_clock(&mut options));
+    is_full.store(true, Ordering::SeqCst);
+    let member = try_open(dir.path(), options).unwrap();
+    for key in 0..KEYS {
+        let request = api::etcdserverpb::DeleteRangeRequest { key: name(key).into(), ..Default::default() };
+        member.propose(Request::DeleteRange(&request.encode_to_vec())).unwrap();
+    }
+    kill(member);
+    let member = open(dir.path());
+    assert!((0..KEYS).all(|key| get(&member, &name(key)).is_none()));
+}
+
+#[test]
+fn a_log_write_that_finds_the_disk_full_removes_the_spares() {
+    let (dir, is_full) = (tempfile::tempdir().unwrap(), Arc::new(AtomicBool::new(false)));
+    let (hook, log) = (Arc::clone(&is_full), files::wal(dir.path()));
+    let has_spares = move || {
+        let mut files = std::fs::read_dir(&log).unwrap().flatten();
+        files.any(|file| file.file_name().to_string_lossy().contains("spare"))
+    };
+    let takes_space = has_spares.clone();
+    let io = Hooked::new(move |operation| {
+        if operation == Operation::WriteDurable && hook.load(Ordering::SeqCst) {
+            if takes_space() {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
+            hook.store(false, Ordering::SeqCst);
+        }
+        Ok(())
+    });
+    let mut options = Options { wal_io: Arc::new(io), ..options() };
+    drop(manual_clock(&mut options));
+    let member = try_open(dir.path(), options).unwrap();
+    (0..20).for_each(|_| _ = put(&member, "key", &incompressible(100_000)).unwrap());
+    member.checkpoint().unwrap();
+    wait_until("there are spares", || put(&member, "key", b"").is_ok() && has_spares());
+    is_full.store(true, Ordering::SeqCst);
+    let (done, result) = channel();
+    let request = put_request("key", b"last", 0).encode_to_vec();
+    member.propose_then(Request::Put(&request), move |result| _ = done.send(result.map(drop))).unwrap();
+    result.recv_timeout(TIMEOUT).unwrap().unwrap();
+    kill(member);
+    assert_eq!(get(&open(dir.path()), "key").unwrap(), b"last");
+}
+
+#[test]
+fn verifications_expire_in_a_member_that_is_only_read() {
+    use std::os::unix::fs::FileExt as _;
+    const VALUE: &[u8] = b"a value that is easy to find";
+    let (dir, mut options) = (tempfile::tempdir().unwrap(), options());
+    options.compression = options.compression.enabled(false);
+    let member = try_open(dir.path(), options.clone()).unwrap();
+    put(&member, "key", VALUE).unwrap();
+    member.close().unwrap();
+    drop(member);
+    let member = try_open(dir.path(), Options { mode: crate::local::OpenMode::ReadOnly, ..options }).unwrap();
+    assert_eq!(get(&member, "key").unwrap(), VALUE);
+    let path = &member.shared.paths.database;
+    let (bytes, file) =
+        (std::fs::read(path).unwrap(), std::fs::File::options().write(true).open(path).unwrap());
+    for (offset, _) in bytes.windows(VALUE.len()).enumerate().filter(|(_, window)| *window == VALUE) {
+        file.write_all_at(b"A", offset as u64).unwrap();
+    }
+    member.shared.expiry.skip_lifetime();
+    let view = member.reader().view();
+    assert!(view.get(b"key", 0).and_then(|item| item.unwrap().copy_value().map(drop)).is_err());
+}
+
+#[test]
 fn a_failed_write_reaches_every_waiting_and_later_call() {
     let (dir, gate, sink) =
         (tempfile::tempdir().unwrap(), Arc::<Gate>::default(), Arc::<RecordingSink>::default());
