@@ -62,6 +62,7 @@ impl View {
     #[inline]
     pub fn entry(&self, key: impl AsRef<[u8]>) -> Result<Option<Entry<'_>>> {
         self.member.check_process().map_err(Error::from_member)?;
+        self.member.expire_verifications();
         match self.view.get_key_value(key.as_ref(), self.revision) {
             Ok(stored) => Ok(stored.map(Entry::from_stored)),
             Err(error) => Err(Error::from_read(&self.member, error)),
@@ -70,11 +71,13 @@ impl View {
 
     /// The entries of a range, such as `..` or `"a".."c"`.
     pub fn range(&self, range: impl Into<KeyRange>) -> Iter<'_> {
+        self.member.expire_verifications();
         Iter::new(&self.view, &self.member, range.into().0, self.revision)
     }
 
     /// Like [`View::range`], but the iterator owns the view and returns copies.
     pub fn into_range(self, range: impl Into<KeyRange>) -> OwnedIter {
+        self.member.expire_verifications();
         OwnedIter::new(self.view, self.member, range.into().0, self.revision)
     }
 
@@ -85,6 +88,7 @@ impl View {
         range: impl Into<KeyRange>,
         mut each: impl FnMut(Entry<'_>) -> ControlFlow<B>,
     ) -> Result<ControlFlow<B>> {
+        self.member.expire_verifications();
         let failed = |error| Error::from_read(&self.member, error);
         let (mut keys, mut buffer) = (self.view.range(&range.into().0, self.revision), Vec::new());
         loop {
@@ -106,6 +110,7 @@ impl View {
     /// older revision it scans the later changes or the keys of the range, whichever are fewer.
     pub fn count(&self, range: impl Into<KeyRange>) -> Result<u64> {
         self.member.check_process().map_err(Error::from_member)?;
+        self.member.expire_verifications();
         self.view.count(&range.into().0, self.revision).map_err(|error| Error::from_read(&self.member, error))
     }
 }

@@ -101,10 +101,11 @@ pub(super) fn run<T, E: From<Error>>(
                     attempt = try_submit(store, txn, &mut turn)?.map(|submitted| (submitted, value));
                 }
                 result => {
-                    let seen = turn.outcomes();
+                    // The view may already show the end of a lease, whose pending keys would then outlive the others.
+                    let (seen, has_lease) = (turn.outcomes(), turn.has_lease());
                     drop((txn, turn));
                     fault!(TransactionFault::ReturnsPendingRead, return result);
-                    if seen.iter().all(|outcome| matches!(outcome.wait(), Ok(Some(_)))) {
+                    if seen.iter().all(|outcome| matches!(outcome.wait(), Ok(Some(_)))) && !has_lease {
                         return result;
                     }
                     is_repeated = true;

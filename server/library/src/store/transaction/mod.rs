@@ -17,7 +17,8 @@
 //!
 //! Two things can still change what a turn has seen: a pending write may be rejected, and a lease may end. So the batch
 //! has a [`Condition`](crate::Condition) for each pending value and each lease that the transaction has read. B submits
-//! "if n = 6, put 7". A result without writes is returned only after the pending writes have succeeded.
+//! "if n = 6, put 7". A result without writes is returned only after the pending writes have succeeded. If
+//! one of them has a lease, the closure runs again without them.
 
 mod commit;
 mod iter;
@@ -64,10 +65,12 @@ impl Store {
     /// returns. If the closure returns `Err` or panics, nothing is written.
     ///
     /// If another write changes what the closure has read, it runs again, so it should have no other effects. Other
-    /// writes wait during that second run. A further run is rare: a lease has ended, or an earlier write was rejected.
+    /// writes wait during that second run. A further run is rare: a lease is involved, or an earlier write was
+    /// rejected.
     ///
-    /// The closure must not wait for a write of another thread, which may be waiting for the closure. A write to this
-    /// store from within the closure, other than through its argument, fails with [`Error::InvalidArgument`].
+    /// The closure must not wait for a write of another thread, which may be waiting for the closure. A put, delete or
+    /// batch on this store from within the closure, other than through its argument, fails with
+    /// [`Error::InvalidArgument`].
     ///
     /// ```
     /// # let store = graven::Store::temporary()?;

@@ -19,6 +19,7 @@ pub(super) type PendingValues = BTreeMap<Bytes, PendingValue>;
 pub(super) struct PendingValue {
     /// `None` for a deletion.
     pub(super) value: Option<Bytes>,
+    has_lease: bool,
     writer: Outcome,
 }
 
@@ -35,7 +36,8 @@ impl Pending {
         self.batches.push_back((Arc::clone(outcome), writes.keys.keys().cloned().collect()));
         let values = Arc::make_mut(&mut self.values);
         for (key, write) in writes.keys {
-            values.insert(key, PendingValue { value: write.value, writer: Arc::clone(outcome) });
+            let has_lease = write.lease.is_some();
+            values.insert(key, PendingValue { value: write.value, has_lease, writer: Arc::clone(outcome) });
         }
     }
 
@@ -56,6 +58,10 @@ impl Pending {
     pub(super) fn wait_for_all(&mut self) {
         self.batches.iter().for_each(|(outcome, _)| _ = outcome.wait());
         self.remove_finished();
+    }
+
+    pub(super) fn has_lease(&self) -> bool {
+        self.values.values().any(|value| value.has_lease)
     }
 
     pub(super) fn outcomes(&self) -> Vec<Outcome> {

@@ -25,7 +25,7 @@ pub(super) struct Writes {
 pub(super) struct Write {
     /// `None` for a deletion.
     pub(super) value: Option<Bytes>,
-    lease: Option<LeaseId>,
+    pub(super) lease: Option<LeaseId>,
 }
 
 impl Writes {

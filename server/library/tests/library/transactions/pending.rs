@@ -158,6 +158,35 @@ fn a_closure_that_has_read_a_rejected_write_runs_again() {
     });
 }
 
+/// Its view could have shown the end of the lease, and so only a part of its keys.
+#[test]
+fn a_closure_without_writes_runs_again_after_a_pending_key_with_a_lease() {
+    let (_dir, store, log) = Log::with_store();
+    let lease = store.grant_lease(Duration::from_secs(3600)).unwrap();
+    let (sender, seen) = mpsc::channel();
+    let leased = |txn: &mut Transaction| {
+        sender.send(increment(txn, "n")?).unwrap();
+        txn.put_with_lease("leased", "", lease)
+    };
+    let mut runs = 0;
+    thread::scope(|scope| {
+        log.while_pending(&store, || {
+            scope.spawn(|| store.transaction(leased).unwrap());
+            assert_eq!([(); 2].map(|()| seen.recv_timeout(test_support::TIMEOUT)), [Ok(1), Ok(2)]);
+            let read = |txn: &mut Transaction| {
+                runs += 1;
+                if txn.get("leased")?.is_none() {
+                    return txn.put("conflict", "");
+                }
+                log.hold(false);
+                Ok(())
+            };
+            store.transaction(read).unwrap();
+        })
+    });
+    assert_eq!(runs, 3);
+}
+
 #[test]
 fn a_closure_runs_again_if_a_lease_ends_during_its_turn() {
     assert_unless_planted(TransactionFault::IgnoresEndOfLease, || !commits_after_end_of_lease());
