@@ -148,7 +148,9 @@ fn verifications_expire_in_a_member_that_is_only_read() {
     member.close().unwrap();
     drop(member);
     let member = try_open(dir.path(), Options { mode: crate::local::OpenMode::ReadOnly, ..options }).unwrap();
-    assert_eq!(get(&member, "key").unwrap(), VALUE);
+    // Unlike `get`, this relies on earlier verifications.
+    let read = || member.reader().view().get_key_value(b"key", 0).map(|found| found.unwrap().value.to_vec());
+    assert_eq!(read().unwrap(), VALUE);
     let path = &member.shared.paths.database;
     let (bytes, file) =
         (std::fs::read(path).unwrap(), std::fs::File::options().write(true).open(path).unwrap());
@@ -156,8 +158,7 @@ fn verifications_expire_in_a_member_that_is_only_read() {
         file.write_all_at(b"A", offset as u64).unwrap();
     }
     member.shared.expiry.skip_lifetime();
-    let view = member.reader().view();
-    assert!(view.get(b"key", 0).and_then(|item| item.unwrap().copy_value().map(drop)).is_err());
+    read().unwrap_err();
 }
 
 #[test]
