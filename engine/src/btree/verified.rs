@@ -169,7 +169,8 @@ mod tests {
 
     #[test]
     fn a_large_file_takes_little_memory_and_no_page_inherits_a_verification() {
-        let pages = (256 << 30) / 4096;
+        // 256 GiB.
+        let pages: u32 = 1 << 26;
         let verified = Verified::new(pages.into());
         let since = verified.fresh();
         for page in (0..pages).step_by(PAGES_PER_BLOCK) {

@@ -56,9 +56,9 @@ fn a_closed_store_is_about_as_large_as_its_data() {
     load(&store, 400, 100 * KIB);
     store.close().unwrap();
     assert!(space(&dir.path().join("member/wal")) <= 140 * KIB);
-    // An eighth is the reserve for a full disk.
+    // A value fills whole pages (4 %), an eighth is the reserve for a full disk, and the file grows in steps of a 16th.
     let (data, found) = (400 * 100 * KIB, space(dir.path()));
-    assert!(found <= data + data / 5, "{found} bytes for {data}");
+    assert!(found <= data + data * 3 / 10, "{found} bytes for {data}");
 
     let store = Store::open(&dir).unwrap();
     assert_eq!(store.get("k399").unwrap().unwrap(), value(399, 100 * KIB));
