@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use fake_disk::{Hooked, Operation};
-use replication::MessageKind::{Append, AppendResponse, HeartbeatResponse};
+use replication::MessageKind::{Append, AppendResponse, HeartbeatResponse, TimeoutNow, VoteResponse};
 use replication::{DiskCatchUp, Message, SnapshotDelivery};
 
 use crate::member::Member;
@@ -36,6 +36,12 @@ impl Leader {
     /// Memory holds 16 entries at most, a segment about 60, and the disk 20 segments, or 5 for a member that is down.
     /// Each maintenance stores the state.
     fn new(serves_returning_followers: bool) -> Leader {
+        let mut leader = Leader::before_election(serves_returning_followers);
+        leader.member.win_election();
+        leader
+    }
+
+    fn before_election(serves_returning_followers: bool) -> Leader {
         let dir = tempfile::tempdir().unwrap();
         let mut config = config(dir.path());
         config.wal.segment_bytes = SEGMENT_BYTES;
@@ -61,7 +67,6 @@ impl Leader {
         let mut member =
             Member::try_open_with(&config, Arc::new(io), Recorder::default(), Some(limits)).unwrap();
         member.stepper.state().releases = true;
-        member.win_election();
         Leader { member, free_bytes, reads, _dir: dir }
     }
 
@@ -86,9 +91,7 @@ impl Leader {
         }
     }
 
-    /// Member 3 acknowledges the log, and stops.
     fn stop_third(&mut self) {
-        self.member.step_with([from_third(Message { index: self.last(), ..message(AppendResponse) })]);
         self.member.stepper.peers.unreachable(3);
         self.wait(3);
     }
@@ -159,8 +162,11 @@ fn a_follower_that_returns_gets_entries_from_disk() {
 /// It may have committed other entries in the same term, and would not compare those that the leader reads from disk.
 #[test]
 fn a_follower_that_has_acknowledged_nothing_to_this_leader_gets_a_snapshot() {
-    let mut leader = Leader::new(true);
+    let mut leader = Leader::before_election(true);
     leader.member.stepper.state().releases = false;
+    leader.member.step_with([Message { term: 1, ..message(TimeoutNow) }]);
+    leader.member.step_with([message(VoteResponse)]);
+    leader.member.step_with([Message { index: 4, ..message(AppendResponse) }]);
     leader.wait(3);
     leader.write(100);
     assert!(leader.serve_third(4).is_empty() && leader.serve_third(4).is_empty());
