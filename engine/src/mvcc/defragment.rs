@@ -60,7 +60,7 @@ impl Store {
         let mut checkpoints = 0;
         while checkpoints < MAX_SHRINK_CHECKPOINTS {
             match self.defragment_slice(SHRINK_SLICE)? {
-                Defragment::More => _ = self.publish(),
+                Defragment::More => self.publish(),
                 Defragment::NeedsCheckpoint => {
                     self.checkpoint_now()?;
                     checkpoints += 1;
