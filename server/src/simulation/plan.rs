@@ -189,7 +189,7 @@ pub(super) fn plan(case: Case) -> (Settings, Vec<Fault>) {
         shares_text: (FIRST_SHARED_TEXT_SEED..FIRST_LIVE_CORRUPTION_SEED).contains(&case.seed)
             && case.seed.is_multiple_of(2),
         catches_up_from_disk: (FIRST_DISK_CATCH_UP_SEED..FIRST_LIVE_CORRUPTION_SEED).contains(&case.seed)
-            && case.seed % 4 > 0,
+            && !case.seed.is_multiple_of(4),
         scenario: case.seed,
         outdated_member: one_of(&[0, 1]),
     };

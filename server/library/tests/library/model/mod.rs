@@ -37,6 +37,7 @@ fn the_store_agrees_with_the_model() {
     assert_eq!(outcomes, expected, "the seeds do not reach every outcome");
 }
 
+#[expect(clippy::print_stdout, reason = "a failed test shows its seed")]
 fn run_seed(seed: u64, outcomes: &mut BTreeSet<&'static str>) {
     println!("seed {seed}");
     let dir = test_support::memory_dir();
