@@ -16,10 +16,12 @@ use crate::file::File;
 use crate::limits::{PAGE_BYTES, TRUNCATE_BYTES, WRITE_BYTES};
 use crate::mmap::{PageBuffer, PageBytes};
 
+use super::allocator::{Allocator, LONG_RUN_PAGES, Preference};
 use super::edit::{put_u32, put_u64, seal, set_child, set_run};
 use super::locked_file::LockedFile;
 use super::meta::{Meta, Root, Roots};
 use super::page::{Child, Page, RUN_HEADER_BYTES, Ref, RunRef, checksum};
+use super::page_cache::PageRange;
 use super::read::ReadTxn;
 use super::reserve::{Shortage, missing_in_holes};
 use super::shared::Shared;
@@ -32,6 +34,8 @@ const LIGHT_CHUNK_BYTES: usize = 32 << 10;
 
 /// Read-back joins two pages into one read if at most this many pages (16 KiB) lie between them.
 const READ_GAP_PAGES: u32 = 4;
+/// The reads that the read-back has in flight.
+const MAX_READS: usize = 16;
 
 /// Called after each chunk with its size in bytes. It sleeps to limit the write rate.
 pub(crate) type PaceFn<'p> = &'p mut dyn FnMut(u64);
@@ -50,6 +54,7 @@ pub(crate) struct Checkpoint {
     pub(crate) old_map: Vec<u32>,
     pub(crate) generation: u64,
     pub(crate) grow_pages: u64,
+    pub(crate) preference: Preference,
     /// If set, the page count of the previous state. The file is then truncated to the larger of the two states.
     pub(crate) truncate_to_previous: Option<u64>,
 }
@@ -117,8 +122,15 @@ impl Checkpoint {
     fn write(mut self, pace: PaceFn<'_>) -> Result<CheckpointDone, Error> {
         let view = Arc::clone(&self.txn.view);
         let (generation, grow_pages) = (self.generation, self.grow_pages);
-        let mut writer =
-            PageWriter::new(&*self.file, &view.shared, self.borrowed.space(), generation, grow_pages, pace)?;
+        let mut writer = PageWriter::new(
+            &*self.file,
+            &view.shared,
+            self.borrowed.space(),
+            generation,
+            grow_pages,
+            self.preference,
+            pace,
+        )?;
         let (roots, map) = match writer.write_dirty_pages(&view) {
             Ok(placed) => placed,
             Err(e) => {
@@ -191,11 +203,27 @@ pub(super) fn run_poisoning<T>(
     done.map_err(|e| e.with_file_name(shared.name()))
 }
 
+/// The reads of one step of the read-back, and the number of the sorted placements that they cover.
+fn next_reads(by_page: &[Placement]) -> (usize, Vec<PageRange>) {
+    let mut reads: Vec<PageRange> = Vec::new();
+    for (count, placed) in by_page.iter().enumerate() {
+        if reads.len() == MAX_READS || reads.iter().map(|read| read.bytes()).sum::<usize>() >= WRITE_BYTES {
+            return (count, reads);
+        }
+        match reads.last_mut().filter(|last| placed.page - last.first - last.pages <= READ_GAP_PAGES) {
+            Some(last) => last.pages = placed.page + placed.pages - last.first,
+            None => reads.push(PageRange { first: placed.page, pages: placed.pages }),
+        }
+    }
+    (by_page.len(), reads)
+}
+
 /// Allocates file pages and writes them through a buffer.
 pub(super) struct PageWriter<'a> {
     file: &'a dyn File,
     shared: &'a Shared,
     space: &'a mut Space,
+    allocator: Allocator,
     generation: u64,
     grow_pages: u64,
     /// Consecutive pages that are not yet written, and the number of the first one.
@@ -218,14 +246,17 @@ impl<'a> PageWriter<'a> {
         space: &'a mut Space,
         generation: u64,
         grow_pages: u64,
+        preference: Preference,
         pace: PaceFn<'a>,
     ) -> Result<PageWriter<'a>, Error> {
         let buffer = PageBuffer::new(WRITE_BYTES).map_err(|e| Error::io("reserve memory", 0, e))?;
         let (allocated, placed) = (Vec::new(), Vec::new());
-        shared.growth.set_disk_bytes(shared.available_bytes());
+        let available_bytes = shared.available_bytes();
+        shared.growth.set_disk_bytes(available_bytes);
         Ok(PageWriter {
             file,
             shared,
+            allocator: Allocator::new(preference, space, available_bytes),
             space,
             generation,
             grow_pages,
@@ -254,7 +285,8 @@ impl<'a> PageWriter<'a> {
     /// Writes large values from the arena and reads them back. Returns their placements in the order of `runs`. A
     /// failed write frees their pages again. Set `sync_first` for buffered I/O, where a write can fail silently later.
     pub(super) fn write_runs(mut self, runs: &[RunRef], sync_first: bool) -> Result<Vec<Placement>, Error> {
-        if LIGHT_WRITE_BYTES.contains(&runs.iter().map(|run| run.pages() as usize * PAGE_BYTES).sum()) {
+        let bytes = runs.iter().map(|run| run.pages() as usize * PAGE_BYTES).sum();
+        if LIGHT_WRITE_BYTES.contains(&bytes) && !self.overlap_read_back {
             self.buffer =
                 PageBuffer::new(LIGHT_CHUNK_BYTES).map_err(|e| Error::io("reserve memory", 0, e))?;
             self.syncs_each_chunk = sync_first;
@@ -354,19 +386,21 @@ impl<'a> PageWriter<'a> {
     }
 
     fn alloc(&mut self, pages: u32) -> Result<u32, Error> {
-        let page = match self.take(pages) {
+        if self.allocator.wants_growth(self.space, pages) {
+            match self.grow(pages.max(LONG_RUN_PAGES)) {
+                Err(error) if error.is_lack_of_space() => {}
+                result => result?,
+            }
+        }
+        let page = match self.allocator.allocate(self.space, pages) {
             Some(page) => page,
             None => {
                 self.grow(pages).inspect_err(|_| self.shared.growth.set_shortage(Shortage::Reserve))?;
-                self.take(pages).expect("the file has just grown by enough")
+                self.allocator.allocate(self.space, pages).expect("the file has just grown by enough")
             }
         };
         self.allocated.push((page, pages));
         Ok(page)
-    }
-
-    fn take(&mut self, pages: u32) -> Option<u32> {
-        if pages == 1 { self.space.alloc() } else { self.space.alloc_run(pages) }
     }
 
     /// Adds at least `pages` free pages at the end.
@@ -404,34 +438,21 @@ impl<'a> PageWriter<'a> {
         let mut by_page: Vec<Placement> = placed.to_vec();
         by_page.sort_unstable_by_key(|placed| placed.page);
         let mut rest = &by_page[..];
-        while let Some(first) = rest.first() {
-            let mut end = first.page;
-            let count = rest
-                .iter()
-                .take_while(|placed| {
-                    let near = placed.page - end <= READ_GAP_PAGES
-                        && (placed.page - first.page) as usize * PAGE_BYTES < WRITE_BYTES;
-                    end = placed.page + placed.pages;
-                    near
-                })
-                .count();
-            let (now, later) = rest.split_at(count);
-            let last = now[count - 1];
-            let pages = last.page + last.pages - first.page;
+        while !rest.is_empty() {
+            let (count, reads) = next_reads(rest);
             if self.shared.exceeds_memory() {
                 // The kernel's read-ahead would load other pages too, in folios that cannot be evicted in part.
-                let offset = u64::from(first.page) * PAGE_BYTES as u64;
-                self.shared.map.prefetch_all(offset, pages as usize * PAGE_BYTES);
+                reads.iter().for_each(|read| self.shared.map.prefetch_all(read.offset(), read.bytes()));
             }
-            self.shared.populate(first.page, pages);
-            for placed in now {
+            reads.iter().for_each(|read| self.shared.populate(read.first, read.pages));
+            for placed in &rest[..count] {
                 self.shared.read_back(placed.page, placed.pages, placed.checksum)?;
             }
             // Read at the write rate. At four times that rate, commits at half the peak load stalled for 10 ms in every
             // 20.
-            (self.pace)(u64::from(pages) * PAGE_BYTES as u64);
+            (self.pace)(reads.iter().map(|read| read.bytes() as u64).sum());
             self.grow_for_later_changes()?;
-            rest = later;
+            rest = &rest[count..];
         }
         Ok(())
     }

@@ -26,6 +26,7 @@ use crate::limits::PAGE_BYTES;
 use crate::schema::Bucket;
 
 use super::Tree;
+use super::allocator::Preference;
 use super::checkpoint::{BorrowedSpace, PaceFn, PageWriter, Placement, run_poisoning};
 use super::edit::set_run;
 use super::page::{Ref, RunRef};
@@ -82,6 +83,7 @@ pub(crate) struct EarlyWrite {
     needed: NeededPages,
     generation: u64,
     grow_pages: u64,
+    preference: Preference,
     pub(crate) overlap_read_back: bool,
 }
 
@@ -109,9 +111,11 @@ impl EarlyWrite {
             needed,
             generation,
             grow_pages,
+            preference,
             overlap_read_back,
         } = self;
-        let mut writer = PageWriter::new(&*file, &shared, borrowed.space(), generation, grow_pages, pace)?;
+        let mut writer =
+            PageWriter::new(&*file, &shared, borrowed.space(), generation, grow_pages, preference, pace)?;
         writer.overlap_read_back = overlap_read_back;
         // On a full disk, only a checkpoint can free pages, and it needs free pages to do so.
         needed.provide(&mut writer, &shared.growth)?;
@@ -222,6 +226,7 @@ impl Tree {
             // The last checkpoint's generation suffices: no older view refers to these pages.
             generation: self.durable.generation,
             grow_pages: self.grow_pages(),
+            preference: self.preference(),
             overlap_read_back: false,
         })
     }

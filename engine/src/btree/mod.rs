@@ -157,6 +157,7 @@
 //! So only a read can use a corrupt page, until the next expiry. It may then return wrong bytes or an error, but it does
 //! not panic. The first corrupt page that any thread finds is recorded for the writer. Arena pages have no checksums.
 
+mod allocator;
 mod balance;
 mod check;
 mod checkpoint;

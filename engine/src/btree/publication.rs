@@ -8,10 +8,12 @@ use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 
 use super::UserMeta;
+use super::allocator::Preference;
 use super::checkpoint::{BorrowedSpace, Checkpoint, CheckpointDone};
 use super::defragment::Defragmenter;
 use super::epochs::{RELEASE_SLOTS, RELEASE_SLOTS_AT_PUBLISH};
 use super::read::{ReadTxn, View};
+use super::reserve::Shortage;
 use super::run_table::RunTables;
 use super::tail::OpenValue;
 use super::tree::Tree;
@@ -124,8 +126,16 @@ impl Tree {
             old_map: self.durable_map.clone(),
             generation: self.durable.generation + 1,
             grow_pages: self.grow_pages(),
+            preference: self.preference(),
             truncate_to_previous: is_truncating.then_some(self.durable.pages),
         })
+    }
+
+    pub(super) fn preference(&self) -> Preference {
+        match (&self.defragmenter, self.shortage()) {
+            (None, Shortage::None) => Preference::FewWrites,
+            _ => Preference::ShortFile,
+        }
     }
 
     /// The minimum growth step of the file, in pages.

@@ -162,6 +162,13 @@ impl Space {
 
     /// Allocates the lowest free run that is long enough.
     pub(crate) fn alloc_run(&mut self, pages: u32) -> Option<u32> {
+        let first = self.next_run(pages)?;
+        self.take(first, pages);
+        Some(first)
+    }
+
+    /// The first page that [`Space::alloc_run`] would allocate.
+    pub(super) fn next_run(&mut self, pages: u32) -> Option<u32> {
         let wanted = pages as usize;
         let start = self.find_run(self.runs_from[wanted.min(MAX_INDEXED_RUN)], wanted);
         // The next search for this length or more resumes here.
@@ -171,9 +178,7 @@ impl Space {
                 *from = seen.max(*from);
             }
         }
-        let first = u32::try_from(start?).expect("pages have 31 bits");
-        self.take(first, pages);
-        Some(first)
+        Some(u32::try_from(start?).expect("pages have 31 bits"))
     }
 
     /// Finds the lowest free run that is long enough, given that none starts below `from`. Each run examined decrements
