@@ -76,7 +76,7 @@ impl ScanPages {
 
 impl Shared {
     /// Whether the file is too large for the page cache, which gets about three quarters of the memory.
-    pub(super) fn exceeds_memory(&self) -> bool {
+    pub(crate) fn exceeds_memory(&self) -> bool {
         self.map.memory_bytes().is_some_and(|memory| self.file_pages() * PAGE_BYTES as u64 > memory / 4 * 3)
     }
 

@@ -26,6 +26,12 @@ impl Contents<'_> {
         Ok(())
     }
 
+    /// Whether the file is too large for the page cache.
+    #[doc(hidden)]
+    pub fn exceeds_memory(&self) -> bool {
+        self.bucket(schema::KEYS).shared.exceeds_memory()
+    }
+
     /// Whether a page was missing from the page cache in the last few seconds.
     #[doc(hidden)]
     pub fn is_cold(&self) -> bool {

@@ -12,7 +12,7 @@ use crate::kv::{Failure, Operation};
 
 /// Changes the membership in the store, and publishes it at the end of a batch.
 pub(super) struct MembershipApplier {
-    shared: Members,
+    pub(super) shared: Members,
     pub(super) learner_limits: LearnerLimits,
     changed: bool,
 }
