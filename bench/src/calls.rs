@@ -13,6 +13,7 @@ use crate::login::Login;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The server counts as failed if no call completes for this long.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const BACKOFF: Duration = Duration::from_millis(20);
 
 /// The next action of an idle client.
 pub(crate) enum NextCall {
@@ -31,6 +32,13 @@ pub(crate) struct CallResult<'a> {
     /// When its response was read.
     pub(crate) at: Instant,
     pub(crate) response: std::result::Result<&'a [u8], &'a Failure>,
+}
+
+impl CallResult<'_> {
+    /// Whether the server has rejected the call for now. Repeat it after [`BACKOFF`].
+    pub(crate) fn is_backpressure(&self) -> bool {
+        self.response.is_err_and(|failure| failure.to_string().contains("too many requests"))
+    }
 }
 
 /// Produces calls and consumes their results.

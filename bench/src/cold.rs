@@ -11,7 +11,7 @@ use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use crate::calls::{CallResult, CallSource, NextCall, drive};
+use crate::calls::{BACKOFF, CallResult, CallSource, NextCall, drive};
 use crate::client::{Client, Method, Servers, Target, call_unary, log_in};
 use crate::error::{Error, Result};
 use crate::load::response;
@@ -21,7 +21,6 @@ const PREFIX: &str = "graven-bench/cold/";
 const HOT_KEY: &str = "graven-bench/hot";
 const PAGE_KEYS: u64 = 500;
 const HOT_PAUSE: Duration = Duration::from_millis(2);
-const BACKOFF: Duration = Duration::from_millis(20);
 /// Values are cut from this many random bytes, too many for a server's dictionary.
 const NOISE_BYTES: usize = 32 << 20;
 
@@ -90,7 +89,7 @@ fn key(number: u64) -> bytes::Bytes {
 fn accepted<'a>(done: &CallResult<'a>) -> Result<Option<&'a [u8]>> {
     match done.response {
         Ok(response) => Ok(Some(response)),
-        Err(failure) if failure.to_string().contains("too many requests") => Ok(None),
+        Err(_) if done.is_backpressure() => Ok(None),
         Err(failure) => Err(Error::Runtime(format!("a request failed: {failure}"))),
     }
 }

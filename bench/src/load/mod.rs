@@ -14,6 +14,7 @@
 mod arguments;
 mod document;
 mod driver;
+mod fill;
 mod keys;
 mod kubernetes;
 mod lease;

@@ -9,13 +9,13 @@ use measure::{Latencies, PauseMonitor, Progress, Stop};
 
 use super::document::{Document, Ending, ProcessResults};
 use super::driver::{self, Driver, ThreadResult, ThreadShare};
-use super::keys::Distribution;
+use super::fill::fill;
 use super::kubernetes::{ControlPlane, Listing};
 use super::lease::Leases;
 use super::live::LiveLatencies;
 use super::login::Logins;
 use super::other_keys;
-use super::plan::{End, Files, Kind, Pace, Plan};
+use super::plan::{End, Files, Kind, Plan};
 use super::process::ProcessMonitor;
 use super::replay::Replay;
 use super::scenario::{Scenario, SingleCalls};
@@ -31,8 +31,6 @@ use crate::error::{Error, Result};
 
 /// How often the server's process is sampled.
 const MONITOR_INTERVAL: Duration = Duration::from_millis(500);
-/// The number of requests in flight during `--fill`.
-const FILL_CLIENTS: usize = 256;
 
 /// Runs the load, prints the results, and writes the requested files.
 ///
@@ -106,33 +104,6 @@ fn measure_as(stage: Option<&str>, plan: &Plan, stop: &Stop, progress: &mut Prog
     document.results.verified = verified;
     document.pauses = pauses;
     Ok(document)
-}
-
-/// Puts every key of the key space once.
-fn fill(plan: &Plan, stop: &Stop) -> Result<()> {
-    let fill = Plan {
-        kind: Kind::Put,
-        threads: 1,
-        connections: plan.connections.min(FILL_CLIENTS),
-        clients: FILL_CLIENTS,
-        pace: Pace::Closed,
-        end: End::Total(plan.key_space),
-        warm_up: Duration::ZERO,
-        distribution: Distribution::Sequential,
-        // The load must not repeat these values, because a server that compresses would gain from it.
-        seed: !plan.seed,
-        process: None,
-        ..plan.clone()
-    };
-    let loaded = load(&fill, stop, &mut Progress::silent())?;
-    stop.check()?;
-    match loaded.stats.failures().keys().next() {
-        None if loaded.ending == driver::Ending::Done => Ok(()),
-        why => Err(Error::Runtime(format!(
-            "--fill: cannot write the keys: {}",
-            why.map_or("the server was lost", String::as_str)
-        ))),
-    }
 }
 
 struct LoadResult {

@@ -1,0 +1,77 @@
+//! `--fill`: puts each key once, as fast as the server accepts them.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use measure::Stop;
+
+use super::keys::Distribution;
+use super::plan::Plan;
+use super::workload::{Put, RequestSource, Workload as _};
+use crate::calls::{BACKOFF, CallResult, CallSource, NextCall, drive};
+use crate::client::{Client, Method};
+use crate::error::{Error, Result};
+
+const CLIENTS: usize = 256;
+/// The fill fails if the server rejects all puts for this long.
+const MAX_BACKPRESSURE: Duration = Duration::from_secs(120);
+
+pub(super) fn fill(plan: &Plan, stop: &Stop) -> Result<()> {
+    // The load must not repeat these values, because a server that compresses would gain from it.
+    let plan = Plan { distribution: Distribution::Sequential, seed: !plan.seed, ..plan.clone() };
+    let mut puts = Put::new(RequestSource::new(&plan, 0, &Arc::default()));
+    let next_put = |message: &mut Vec<u8>| _ = puts.next(message, &mut Vec::new());
+    let mut calls = FillCalls::new(plan.key_space, next_put, Instant::now());
+    let mut client = Client::connect(&plan.target, plan.connections.min(CLIENTS))?;
+    while calls.unsent > 0 || !calls.rejected.is_empty() {
+        drive(&mut client, CLIENTS, stop, &mut calls)?;
+    }
+    Ok(())
+}
+
+struct FillCalls<F> {
+    next_put: F,
+    unsent: u64,
+    /// By client: the request of its call.
+    sent: Vec<Vec<u8>>,
+    rejected: Vec<Vec<u8>>,
+    accepted_at: Instant,
+    resume_at: Instant,
+}
+
+impl<F> FillCalls<F> {
+    fn new(unsent: u64, next_put: F, now: Instant) -> FillCalls<F> {
+        let sent = vec![Vec::new(); CLIENTS];
+        FillCalls { next_put, unsent, sent, rejected: Vec::new(), accepted_at: now, resume_at: now }
+    }
+}
+
+impl<F: FnMut(&mut Vec<u8>)> CallSource for FillCalls<F> {
+    fn next(&mut self, client: usize, now: Instant, message: &mut Vec<u8>) -> Result<NextCall> {
+        if now < self.resume_at {
+            return Ok(NextCall::At(self.resume_at));
+        }
+        match self.rejected.pop() {
+            Some(rejected) => *message = rejected,
+            None if self.unsent == 0 => return Ok(NextCall::End),
+            None => {
+                self.unsent -= 1;
+                (self.next_put)(message);
+            }
+        }
+        self.sent[client].clone_from(message);
+        Ok(NextCall::Call(Method::Put))
+    }
+
+    fn done(&mut self, done: CallResult<'_>) -> Result<()> {
+        match done.response {
+            Ok(_) => self.accepted_at = done.at,
+            Err(_) if done.is_backpressure() && done.at < self.accepted_at + MAX_BACKPRESSURE => {
+                self.rejected.push(std::mem::take(&mut self.sent[done.client]));
+                self.resume_at = done.at + BACKOFF;
+            }
+            Err(failure) => return Err(Error::Runtime(format!("--fill: cannot write the keys: {failure}"))),
+        }
+        Ok(())
+    }
+}
