@@ -7,6 +7,7 @@ mod error;
 mod file;
 mod limits;
 mod maintenance;
+mod memory;
 mod mmap;
 mod mvcc;
 mod schema;
@@ -27,7 +28,8 @@ pub use maintenance::{
     DefragmentStarted, Maintainer, MaintenanceInput, MaintenanceOutput, MemoryPressure, Pacer,
     READ_AHEAD_BYTES, SliceKind, TimedSlice, VERIFICATION_LIFETIME, WriterEvent,
 };
-pub use mmap::{ForkDetector, Map, machine_memory, try_mincore};
+pub use memory::process_memory;
+pub use mmap::{ForkDetector, Map, try_mincore};
 #[cfg(feature = "testing")]
 #[doc(hidden)]
 pub use mvcc::testing;

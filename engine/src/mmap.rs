@@ -355,8 +355,7 @@ pub(crate) fn within_limit(requested: u64, share: u64) -> u64 {
 }
 
 /// The memory of the machine in bytes, if it is known.
-#[doc(hidden)]
-pub fn machine_memory() -> Option<u64> {
+pub(crate) fn machine_memory() -> Option<u64> {
     // SAFETY: the call takes no pointer.
     let pages = unsafe { libc::sysconf(libc::_SC_PHYS_PAGES) };
     u64::try_from(pages).ok()?.checked_mul(rustix::param::page_size() as u64)

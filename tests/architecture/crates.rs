@@ -50,7 +50,7 @@ const ALLOWED: &[(&str, &str)] = &[
     // The clients do not depend on the server.
     (
         "tools/ctl",
-        "admin-api api backup bench bolt console convert diagnosis dial discovery engine etcd files front kubernetes pflag protojson replication snapshot text tls wal",
+        "admin-api api backup bench bolt console convert diagnosis dial discovery engine etcd files front kubernetes pflag protojson replication snapshot state text tls wal",
     ),
     // graven-disk measures a real server under graven-bench's load.
     ("tools/disk", "bench front honesty measure peers server text wal"),

@@ -159,10 +159,32 @@ impl Plan<'_> {
 
     /// Restores the target into an empty store, durably. Discard the store after an error.
     pub fn restore(&self, store: &mut Store, compacted: Compacted) -> Result<Restored> {
-        let mut replay = Replay::new(store, self.target, &self.history.timeline);
-        fetch_each(self.remote, self.history(), &self.objects, |name, contents| {
-            replay.apply_object(self.history(), name, &contents?)
-        })?;
+        self.restore_with_progress(store, compacted, &mut |_| ())
+    }
+
+    /// The stored bytes of the objects that a restore reads.
+    #[doc(hidden)]
+    pub fn bytes(&self) -> u64 {
+        self.objects.iter().map(|(_, bytes)| *bytes).fold(0, u64::saturating_add)
+    }
+
+    /// Like [`Plan::restore`]. After each object, `progress` gets the part of [`Plan::bytes`] that is restored.
+    #[doc(hidden)]
+    pub fn restore_with_progress(
+        &self,
+        store: &mut Store,
+        compacted: Compacted,
+        progress: &mut dyn FnMut(u64),
+    ) -> Result<Restored> {
+        let mut replay = Replay::new(store, self.target, &self.history.timeline)?;
+        let (mut sizes, mut done) = (self.objects.iter().map(|(_, bytes)| *bytes), 0_u64);
+        let applied = fetch_each(self.remote, self.history(), &self.objects, |name, contents| {
+            replay.apply_object(self.history(), name, &contents?)?;
+            done = done.saturating_add(sizes.next().unwrap_or(0));
+            progress(done);
+            Ok(())
+        });
+        replay.wait_for_writes().and(applied)?;
         replay.finish(compacted)
     }
 }

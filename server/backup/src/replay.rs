@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use api::{leasepb, mvccpb};
 use engine::{Revision, Store, SystemBucket};
 use prost::Message as _;
-use snapshot::Compacted;
+use snapshot::{Compacted, Spill};
 
 use crate::catalog::Name;
 use crate::effects::{BUCKETS, Effect, Entry, Source};
@@ -28,6 +28,7 @@ pub struct Restored {
 
 pub(crate) struct Replay<'s> {
     store: &'s mut Store,
+    spill: Spill,
     /// In history time.
     target: Target,
     timeline: &'s Timeline,
@@ -40,16 +41,17 @@ pub(crate) struct Replay<'s> {
 }
 
 impl<'s> Replay<'s> {
-    pub(crate) fn new(store: &'s mut Store, target: Target, timeline: &'s Timeline) -> Self {
-        Replay {
+    pub(crate) fn new(store: &'s mut Store, target: Target, timeline: &'s Timeline) -> Result<Self> {
+        Ok(Replay {
             store,
+            spill: Spill::start()?,
             target,
             timeline,
             at: Point::default(),
             last_record: None,
             is_done: false,
             name: String::new(),
-        }
+        })
     }
 
     pub(crate) fn apply_object(&mut self, history: &str, name: Name, mut contents: &[u8]) -> Result<()> {
@@ -74,10 +76,16 @@ impl<'s> Replay<'s> {
                 }
             }
         }
-        Ok(snapshot::checkpoint_if_needed(self.store)?)
+        Ok(())
     }
 
-    pub(crate) fn finish(self, compacted: Compacted) -> Result<Restored> {
+    /// Reports a failed write, which is the cause of the store's later errors.
+    pub(crate) fn wait_for_writes(&mut self) -> Result<()> {
+        Ok(self.spill.wait(self.store)?)
+    }
+
+    pub(crate) fn finish(mut self, compacted: Compacted) -> Result<Restored> {
+        self.spill.finish(self.store)?;
         let revision = self.store.revision();
         snapshot::compact(self.store, self.store.compact_revision(), compacted)?;
         self.store.checkpoint_now()?;
@@ -191,9 +199,12 @@ impl<'s> Replay<'s> {
                 }
             }
             Effect::Compact(revision) if revision > newest => return Err(self.malformed()),
-            Effect::Compact(revision) => snapshot::compact(self.store, revision, Compacted::AsSaved)?,
+            Effect::Compact(revision) => {
+                self.spill.finish(self.store)?;
+                snapshot::compact(self.store, revision, Compacted::AsSaved)?;
+            }
         }
-        Ok(())
+        Ok(self.spill.after_change(self.store)?)
     }
 
     fn malformed(&self) -> Error {

@@ -54,7 +54,6 @@ pub(crate) use membership::reported_version;
 pub use notes::ConfigNote;
 pub use slow::SlowThresholds;
 pub use storage::Storage;
-pub(crate) use storage::compression;
 pub use tls::{SelfSigned, Tls};
 pub use urls::{Address, Listener, Security};
 

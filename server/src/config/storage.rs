@@ -91,15 +91,12 @@ impl Storage {
             scrub_interval: nonzero(flags.duration("scrub-interval")),
             disk_stall_warning: nonzero(flags.duration("disk-stall-warning")),
             adopt_etcd_data,
-            compression: compression(flags.bool("compression"), flags.text("uncompressed-prefixes")),
+            compression: Compression::of_flags(
+                flags.bool("compression"),
+                flags.text("uncompressed-prefixes"),
+            ),
         })
     }
-}
-
-/// `prefixes` are separated by commas. Spaces around each are dropped: with them it would silently match no key.
-pub(crate) fn compression(is_enabled: bool, prefixes: &str) -> Compression {
-    let prefixes = prefixes.split(',').map(str::trim).filter(|prefix| !prefix.is_empty());
-    prefixes.fold(Compression::default().enabled(is_enabled), Compression::with_uncompressed_prefix)
 }
 
 /// A segment must fit two entries of the maximum size, and is written in whole blocks.

@@ -67,7 +67,7 @@ area! {
     renamed {}
     from options {
         adopt_etcd_data: options.adopt_etcd_data,
-        compression: config::compression(!options.skip_compression, options.uncompressed_prefixes.unwrap_or("")),
+        compression: state::compression::Compression::of_flags(!options.skip_compression, options.uncompressed_prefixes.unwrap_or("")),
     }
 }
 

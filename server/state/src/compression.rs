@@ -23,6 +23,13 @@ impl Default for Compression {
 }
 
 impl Compression {
+    /// `prefixes` are separated by commas. Spaces around each are dropped: with them it would silently match no key.
+    #[doc(hidden)]
+    pub fn of_flags(is_enabled: bool, prefixes: &str) -> Compression {
+        let prefixes = prefixes.split(',').map(str::trim).filter(|prefix| !prefix.is_empty());
+        prefixes.fold(Compression::default().enabled(is_enabled), Compression::with_uncompressed_prefix)
+    }
+
     /// Turns all compression on or off.
     #[must_use]
     pub fn enabled(self, is_enabled: bool) -> Compression {

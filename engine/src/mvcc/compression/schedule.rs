@@ -237,7 +237,8 @@ impl Store {
     }
 
     /// Whether a job would probably shrink what the next checkpoint writes.
-    pub(crate) fn has_values_to_compress(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_values_to_compress(&self) -> bool {
         !self.compressor.was_useless && self.new_extents(0).is_some()
     }
 

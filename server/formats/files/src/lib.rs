@@ -19,6 +19,7 @@ pub use durable::{
 };
 pub use lock::{
     LockError, create_marker, create_marker_on, create_marker_with_format, lock_existing, lock_or_create,
+    raise_marker,
 };
 pub use optional_calls::OptionalCall;
 #[doc(hidden)]

@@ -1,13 +1,13 @@
 //! The exclusive locks of a process that writes to a data directory, and the creation of the marker that has one.
 
 use std::fs::{File, OpenOptions, TryLockError};
-use std::io;
+use std::io::{self, Read as _, Seek as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use crate::contents::{NEW_MARKER, exists};
 use crate::durable::rename_synced_on;
-use crate::{Disk, OsDisk};
+use crate::{Disk, FORMAT_AT, OsDisk};
 
 /// A file could not be locked.
 #[derive(Debug, thiserror::Error)]
@@ -83,6 +83,25 @@ pub fn create_marker_with_format(disk: &dyn Disk, data_dir: &Path, format: u32) 
         let _ = disk.remove(&temporary);
     }
     created.map(|()| file)
+}
+
+/// Only one byte changes, so a crash leaves the old or the new number. A file that is not a valid marker is unchanged.
+#[doc(hidden)]
+pub fn raise_marker(disk: &dyn Disk, mut marker: &File, format: u32) -> io::Result<()> {
+    let mut text = Vec::new();
+    marker.rewind()?;
+    marker.take(2 * FORMAT_AT).read_to_end(&mut text)?;
+    // An editor may have put a carriage return at the end of the first line.
+    let at = FORMAT_AT + u64::from(text.iter().take(FORMAT_AT as usize).any(|byte| *byte == b'\r'));
+    let digit = b'0' + format as u8;
+    if crate::check_marker(&text[..]).is_err() {
+        return Ok(());
+    }
+    if text.get(at as usize).is_some_and(|old| (b'1'..digit).contains(old)) {
+        disk.write_at(marker, at, &[digit])?;
+    }
+    // Also if the number is current: a killed process may have written it without a sync.
+    disk.sync(marker)
 }
 
 #[cfg(test)]

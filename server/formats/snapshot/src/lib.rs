@@ -48,6 +48,8 @@ pub use save::SnapshotWriter;
 pub use secrets::is_secret_record;
 #[doc(hidden)]
 pub use sole_member::restore_sole_member;
+#[doc(hidden)]
+pub use spill::Spill;
 pub use spill::checkpoint_if_needed;
 #[doc(hidden)]
 pub use stored::restore_stored;

@@ -55,6 +55,13 @@ impl NewDirectory {
         &self.wal_dir
     }
 
+    /// Keeps releases without compression from opening the directory.
+    pub(crate) fn allow_compression(&self) -> Result<(), Error> {
+        let raise = |marker| files::raise_marker(&files::OsDisk, marker, files::COMPRESSED_FORMAT);
+        // A lock file that is no marker stays as it is.
+        self.locks.iter().try_for_each(raise).map_err(|error| at(&files::marker(&self.data_dir), error))
+    }
+
     /// Makes the names of all files durable, and then lets a member start.
     pub(crate) fn complete(mut self, revision: i64) -> Result<(), Error> {
         let (restored, unfinished) = (self.wal_dir.join(RESTORED), self.unfinished());

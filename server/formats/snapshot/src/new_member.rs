@@ -44,6 +44,14 @@ impl NewMember {
         Ok(Self { store: Store::open(Arc::new(file), Options::default())?, directory })
     }
 
+    /// Compresses values while they are restored. Otherwise the member does that after its start.
+    #[doc(hidden)]
+    pub fn compress(&mut self, settings: engine::Compression) -> Result<(), Error> {
+        self.directory.allow_compression()?;
+        self.store.set_compression(Some(settings));
+        Ok(())
+    }
+
     /// The member's store. The caller must make its changes durable.
     pub fn store(&mut self) -> &mut Store {
         &mut self.store

@@ -134,7 +134,7 @@ pub(crate) fn restore_history<T>(
     });
     // Reports a failed write first, because it is the cause of the store's later errors.
     spill.wait(store)?;
-    found
+    found.and_then(|found| spill.finish(store).map(|()| found))
 }
 
 fn restore_bucket<S: Source>(

@@ -12,35 +12,70 @@ use crate::Error;
 
 /// The size of a history batch. After each batch, index pages are copied again when they change.
 const BATCH_BYTES: usize = 16 << 20;
-/// A full checkpoint is written at this many dirty bytes.
+/// [`checkpoint_if_needed`] writes a checkpoint at this many dirty bytes.
 const MAX_DIRTY_BYTES: usize = 256 << 20;
+/// Keys that arrive in any order change most leaves between two checkpoints, so they get this fraction of the memory.
+const MEMORY_DIVISOR: u64 = 4;
+/// The limit for keys that arrive in order, whose leaves are written once.
+const SORTED_DIRTY_BYTES: usize = 64 << 20;
 
-/// Dropping it waits for the write in progress.
-pub(crate) struct Spill(BackgroundWriter);
+/// Writes and compresses a store in the background. Dropping it waits for the write in progress.
+pub struct Spill {
+    writer: BackgroundWriter,
+    max_dirty_bytes: usize,
+}
 
 impl Spill {
-    pub(crate) fn start() -> Result<Spill, Error> {
+    /// For records in the order of their revisions.
+    pub fn start() -> Result<Spill, Error> {
         let unpaced = Arc::new(AtomicU64::new(u64::MAX));
-        Ok(Spill(BackgroundWriter::start("graven-restore", unpaced, || (), |_| ())?))
+        Ok(Spill {
+            writer: BackgroundWriter::start("graven-restore", unpaced, || (), |_| ())?,
+            max_dirty_bytes: usize::try_from(engine::process_memory() / MEMORY_DIVISOR).unwrap_or(usize::MAX),
+        })
     }
 
-    pub(crate) fn after_change(&mut self, store: &mut Store) -> Result<(), Error> {
-        let due = store.checkpoint_backlog();
-        if due.whole_bytes < BATCH_BYTES && due.dirty_bytes < MAX_DIRTY_BYTES {
+    pub(crate) fn for_sorted_keys() -> Result<Spill, Error> {
+        let spill = Spill::start()?;
+        Ok(Spill { max_dirty_bytes: spill.max_dirty_bytes.min(SORTED_DIRTY_BYTES), ..spill })
+    }
+
+    /// Starts the next write if one is due.
+    pub fn after_change(&mut self, store: &mut Store) -> Result<(), Error> {
+        let (due, max_dirty_bytes) =
+            (store.checkpoint_backlog(), self.max_dirty_bytes.min(store.max_dirty_bytes()));
+        if due.whole_bytes < BATCH_BYTES && due.dirty_bytes < max_dirty_bytes {
             return Ok(());
         }
         self.wait(store)?;
-        checkpoint_if_needed(store)?;
+        if store.checkpoint_backlog().dirty_bytes >= max_dirty_bytes {
+            store.checkpoint_now()?;
+        }
+        self.begin(store);
+        Ok(())
+    }
+
+    /// Returns whether there was something to write or to compress.
+    fn begin(&mut self, store: &mut Store) -> bool {
         store.publish();
-        if let Some(extents) = store.begin_extents(due.whole_bytes) {
-            self.0.begin(BackgroundWrite::Extents(extents.with_overlapped_read_back()));
+        let bytes = store.checkpoint_backlog().whole_bytes.max(BATCH_BYTES);
+        let Some(extents) = store.begin_extents(bytes) else { return false };
+        self.writer.begin(BackgroundWrite::Extents(extents.with_overlapped_read_back()));
+        true
+    }
+
+    /// Like [`Spill::wait`], and compresses the last values.
+    pub fn finish(&mut self, store: &mut Store) -> Result<(), Error> {
+        self.wait(store)?;
+        while store.has_values_to_compress() && self.begin(store) {
+            self.wait(store)?;
         }
         Ok(())
     }
 
     /// Waits for the write in progress. A checkpoint can begin only after that.
-    pub(crate) fn wait(&mut self, store: &mut Store) -> Result<(), Error> {
-        match self.0.wait().transpose()? {
+    pub fn wait(&mut self, store: &mut Store) -> Result<(), Error> {
+        match self.writer.wait().transpose()? {
             None => {}
             Some(BackgroundWriteDone::Extents(done)) => store.end_extents(done)?,
             Some(BackgroundWriteDone::Checkpoint(done)) => store.end_checkpoint(*done)?,

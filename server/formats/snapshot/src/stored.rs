@@ -18,7 +18,7 @@ const READ_BYTES: usize = 128 << 10;
 #[doc(hidden)]
 pub fn restore_stored(stream: impl Read, store: &mut Store) -> Result<(), Error> {
     let mut import = StoredImport::begin(BufReader::with_capacity(READ_BYTES, stream)).map_err(convert)?;
-    let mut spill = Spill::start()?;
+    let mut spill = Spill::for_sorted_keys()?;
     let mut import_all = || {
         while import.import_next(store).map_err(convert)? {
             spill.after_change(store)?;

@@ -35,13 +35,15 @@
 //! import and a takeover write nothing compressed, and create format 2.
 
 use std::fs::{self, File, TryLockError};
-use std::io::{self, Read as _, Seek as _};
+use std::io::{self, Seek as _};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use files::{COMPRESSED_FORMAT, Contents, Disk, FORMAT, FORMAT_AT, LockError, MARKER, MarkerError, OsDisk};
+use files::{
+    COMPRESSED_FORMAT, Contents, Disk, FORMAT, LockError, MARKER, MarkerError, OsDisk, raise_marker,
+};
 use tracing::{info, warn};
 use wal::Directory;
 
@@ -422,24 +424,6 @@ fn stated_format(mut marker: &File) -> io::Result<u32> {
         Err(MarkerError::Io(error)) => Err(error),
         format => Ok(format.unwrap_or(0)),
     }
-}
-
-/// Only one byte changes, so a crash leaves the old or the new number. A file that is not a valid marker is unchanged.
-fn raise_marker(disk: &dyn Disk, mut marker: &File, format: u32) -> io::Result<()> {
-    let mut text = Vec::new();
-    marker.rewind()?;
-    marker.take(2 * FORMAT_AT).read_to_end(&mut text)?;
-    // An editor may have put a carriage return at the end of the first line.
-    let at = FORMAT_AT + u64::from(text.iter().take(FORMAT_AT as usize).any(|byte| *byte == b'\r'));
-    let digit = b'0' + format as u8;
-    if files::check_marker(&text[..]).is_err() {
-        return Ok(());
-    }
-    if text.get(at as usize).is_some_and(|old| (b'1'..digit).contains(old)) {
-        disk.write_at(marker, at, &[digit])?;
-    }
-    // Also if the number is current: a killed process may have written it without a sync.
-    disk.sync(marker)
 }
 
 #[cfg(test)]

@@ -1,8 +1,10 @@
 //! The `restore` command: point-in-time restore from a continuous backup into a new data directory.
 
+use std::time::Instant;
+
 use backup::{Archive, HistoryRange, Point, Restored, Target};
 use serde_json::json;
-use snapshot::NewMember;
+use text::Progress;
 
 use crate::cli::backup_flags::{self, bad_flag, open_for_times};
 use crate::cli::exit::Exit;
@@ -34,6 +36,8 @@ pub(super) static RESTORE: Command = Command {
         destination::NAME,
         destination::BUMP,
         destination::MARK_COMPACTED,
+        destination::COMPRESSION,
+        destination::UNCOMPRESSED_PREFIXES,
     ],
     arguments: Arguments::Rejected,
     action: Action::Run(run),
@@ -45,16 +49,23 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     if invocation.flags.bool("list") {
         return list(&open_for_times(&invocation)?, invocation.flags.text("write-out"));
     }
-    let Destination { data_dir, wal_dir, beginning, compacted } = Destination::of(&invocation)?;
+    let destination = Destination::of(&invocation)?;
     let archive = open_for_times(&invocation)?;
     let plan = archive.plan(target).map_err(Exit::error)?;
-    if let Some(time) = plan.open_end().filter(|_| beginning.members.len() > 1) {
+    if let Some(time) = plan.open_end().filter(|_| destination.beginning.members.len() > 1) {
         return Err(Exit::bad_args(format_args!(
             "all members must be restored to the same moment, and {target} may still change: give each --to-time {time}"
         )));
     }
-    let mut new = NewMember::begin(&data_dir, wal_dir.as_deref()).map_err(Exit::error)?;
-    let Restored { revision, only_keys_after } = plan.restore(new.store(), compacted).map_err(Exit::error)?;
+    let mut new = destination.begin().map_err(Exit::error)?;
+    let Destination { data_dir, beginning, compacted, .. } = destination;
+    let mut progress = Progress::new(plan.bytes(), Instant::now());
+    let restored = plan.restore_with_progress(new.store(), compacted, &mut |done| {
+        if let Some(report) = progress.poll(done, Instant::now()) {
+            write_err(&format!("restoring: {report}\n"));
+        }
+    });
+    let Restored { revision, only_keys_after } = restored.map_err(Exit::error)?;
     let raised = new.complete(beginning).map_err(Exit::error)?;
     if let Some(after) = only_keys_after {
         write_err(&format!(

@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-use snapshot::{Compacted, InitialLog};
+use snapshot::{Compacted, InitialLog, NewMember};
+use state::compression::Compression;
 
 use super::cluster::cluster;
 use crate::cli::exit::Exit;
@@ -35,12 +36,23 @@ pub(crate) const MARK_COMPACTED: Flag = Flag::new(
     Kind::Bool(false),
     "Mark the latest revision after restore as the point of scheduled compaction (required if --bump-revision > 0, disallowed otherwise)",
 );
+pub(crate) const COMPRESSION: Flag = Flag::new(
+    "compression",
+    Kind::Bool(false),
+    "Compress values while restoring, so that the disk needs no room for all of them uncompressed",
+);
+pub(crate) const UNCOMPRESSED_PREFIXES: Flag = Flag::new(
+    "uncompressed-prefixes",
+    Kind::List(&[]),
+    "With --compression: the member's prefixes of keys that are never compressed, besides /registry/secrets/",
+);
 
 pub(crate) struct Destination {
     pub(crate) data_dir: PathBuf,
     pub(crate) wal_dir: Option<PathBuf>,
     pub(crate) beginning: InitialLog,
     pub(crate) compacted: Compacted,
+    compression: Compression,
 }
 
 impl Destination {
@@ -60,6 +72,7 @@ impl Destination {
                 "--name {name} leads out of this directory: give --data-dir"
             )));
         }
+        let prefixes = flags.list(UNCOMPRESSED_PREFIXES.name).join(",");
         // The default data directory of a member with that name.
         let ending = if invocation.mode() == Mode::Native { "graven" } else { "etcd" };
         Ok(Destination {
@@ -67,6 +80,16 @@ impl Destination {
             wal_dir: Some(wal_dir).filter(|dir| !dir.is_empty()).map(PathBuf::from),
             beginning: cluster(name, initial, token, urls).map_err(Exit::error)?,
             compacted,
+            compression: Compression::of_flags(flags.bool(COMPRESSION.name), &prefixes),
         })
+    }
+
+    /// Creates the directories and an empty store.
+    pub(crate) fn begin(&self) -> Result<NewMember, snapshot::Error> {
+        let mut new = NewMember::begin(&self.data_dir, self.wal_dir.as_deref())?;
+        if let Some(settings) = self.compression.of_database() {
+            new.compress(settings)?;
+        }
+        Ok(new)
     }
 }

@@ -15,7 +15,7 @@ use convert::CountedFile;
 use engine::{OsFile, Store};
 use replication::InitialMember;
 use serde_json::Value;
-use snapshot::{Compacted, InitialLog, NewMember, SnapshotWriter};
+use snapshot::{Compacted, SnapshotWriter};
 use text::Progress;
 
 use super::destination::{self, Destination};
@@ -49,6 +49,8 @@ pub(super) static RESTORE: Command = Command {
         Flag::new("initial-memory-map-size", Kind::Uint(10 << 30), ETCD_MAP_SIZE),
         destination::BUMP,
         destination::MARK_COMPACTED,
+        destination::COMPRESSION,
+        destination::UNCOMPRESSED_PREFIXES,
     ],
     action: Action::Run(run),
     ..Command::EMPTY
@@ -59,7 +61,9 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     let [snapshot] = invocation.args.as_slice() else {
         return Err(Exit::bad_args("snapshot restore requires exactly one argument"));
     };
-    let Destination { data_dir, wal_dir, beginning, compacted } = Destination::of(&invocation)?;
+    let destination = Destination::of(&invocation)?;
+    let (data_dir, compacted) = (destination.data_dir.clone(), destination.compacted);
+    let Destination { wal_dir, beginning, .. } = &destination;
     let snapshot = PathBuf::from(OsString::from_vec(snapshot.clone()));
     // A running member overwrites the pages of its older checkpoints.
     let _locks = lock_database(&snapshot, LockTimeout::of(&invocation)).map_err(Exit::error)?;
@@ -73,9 +77,7 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     ];
     log::info("restoring snapshot", &fields);
     let (cluster_id, members) = (beginning.identity.cluster_id, beginning.members.clone());
-    let skip_hash_check = flags.bool("skip-hash-check");
-    let restored = restore(&snapshot, skip_hash_check, &data_dir, wal_dir.as_deref(), beginning, compacted);
-    let revision = restored.map_err(Exit::error)?;
+    let revision = restore(&snapshot, flags.bool("skip-hash-check"), destination).map_err(Exit::error)?;
     log_changes(revision, compacted, cluster_id, &members);
     log::info("restored snapshot", &fields);
     write_err(&format!(
@@ -109,22 +111,16 @@ fn log_changes(revision: i64, compacted: Compacted, cluster_id: u64, members: &[
 }
 
 /// Returns the newest revision.
-fn restore(
-    snapshot: &Path,
-    skip_hash_check: bool,
-    data_dir: &Path,
-    wal_dir: Option<&Path>,
-    beginning: InitialLog,
-    compacted: Compacted,
-) -> Result<i64, String> {
+fn restore(snapshot: &Path, skip_hash_check: bool, destination: Destination) -> Result<i64, String> {
     let failed = |error: &dyn std::fmt::Display| format!("{}: {error}", snapshot.display());
-    let mut new = NewMember::begin(data_dir, wal_dir).map_err(|error| error.to_string())?;
+    let mut new = destination.begin().map_err(|error| error.to_string())?;
+    let Destination { data_dir, beginning, compacted, .. } = destination;
     let file = opened("open", snapshot)?;
     check_whole_snapshot(snapshot, &file)?;
     if !skip_hash_check && hash_offset(&file).map_err(|error| failed(&error))?.is_none() {
         return Err(missing_hash(snapshot, file));
     }
-    let scratch = files::member(data_dir);
+    let scratch = files::member(&data_dir);
     let converted = if skip_hash_check { snapshot_of_database(snapshot, &scratch) } else { Ok(None) };
     let file = converted.map_err(|error| failed(&error))?.unwrap_or(file);
     // Hash and load in parallel. The reader validates its input anyway, and an incomplete directory is unusable.

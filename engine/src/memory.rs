@@ -1,0 +1,109 @@
+//! The memory available to this process.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// For a system that does not report its memory.
+const ASSUMED_BYTES: u64 = 1 << 30;
+
+/// The memory of the machine in bytes, or the cgroup limit if that is lower.
+#[doc(hidden)]
+pub fn process_memory() -> u64 {
+    let machine = crate::mmap::machine_memory().unwrap_or(ASSUMED_BYTES);
+    limit(Path::new("/")).map_or(machine, |limit| limit.min(machine))
+}
+
+/// The lowest memory limit of this process's cgroups; `None` if there is none or it is unreadable.
+fn limit(root: &Path) -> Option<u64> {
+    let groups = fs::read_to_string(root.join("proc/self/cgroup")).ok()?;
+    let mounted = root.join("sys/fs/cgroup");
+    groups
+        .lines()
+        .filter_map(|line| {
+            let (_, group) = line.split_once(':')?;
+            let (controllers, path) = group.split_once(':')?;
+            let path = path.trim_start_matches('/');
+            if controllers.is_empty() {
+                // Above `memory.high` the kernel throttles the process, and the member misses its timeouts.
+                let limits = ["memory.max", "memory.high"].map(|file| min_limit(&mounted, path, file));
+                return limits.into_iter().flatten().min();
+            }
+            let memory = controllers.split(',').any(|controller| controller == "memory");
+            memory.then(|| min_limit(&mounted.join("memory"), path, "memory.limit_in_bytes")).flatten()
+        })
+        .min()
+}
+
+/// The lowest value of `file` in the cgroup `path` and its ancestors. In a container the path may be the host's while
+/// only the container's cgroup is mounted. The innermost directory that exists is then the container's.
+fn min_limit(mounted: &Path, path: &str, file: &str) -> Option<u64> {
+    let group: PathBuf = mounted.join(path);
+    group
+        .ancestors()
+        .take_while(|dir| dir.starts_with(mounted))
+        .filter_map(|dir| fs::read_to_string(dir.join(file)).ok()?.trim().parse().ok())
+        .min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn machine(files: &[(&str, &str)]) -> tempfile::TempDir {
+        let root = tempfile::tempdir().unwrap();
+        for (path, text) in files {
+            let path = root.path().join(path);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        }
+        root
+    }
+
+    #[test]
+    fn uses_the_lowest_cgroup_limit() {
+        type Files = &'static [(&'static str, &'static str)];
+        let cases: &[(Files, Option<u64>)] = &[
+            (&[], None),
+            (&[("proc/self/cgroup", "0::/\n")], None),
+            (
+                &[
+                    ("proc/self/cgroup", "0::/pods/one\n"),
+                    ("sys/fs/cgroup/pods/memory.max", "1073741824\n"),
+                    ("sys/fs/cgroup/pods/one/memory.max", "max\n"),
+                ],
+                Some(1 << 30),
+            ),
+            (
+                &[
+                    ("proc/self/cgroup", "0::/system.slice/graven.service\n"),
+                    ("sys/fs/cgroup/system.slice/memory.high", "536870912\n"),
+                    ("sys/fs/cgroup/system.slice/graven.service/memory.high", "max\n"),
+                    ("sys/fs/cgroup/system.slice/graven.service/memory.max", "1073741824\n"),
+                ],
+                Some(512 << 20),
+            ),
+            // A container that sees its own cgroup at the root, under the host's path.
+            (
+                &[("proc/self/cgroup", "0::/kubepods/pod7\n"), ("sys/fs/cgroup/memory.max", "268435456\n")],
+                Some(256 << 20),
+            ),
+            (
+                &[
+                    ("proc/self/cgroup", "9:cpu,cpuacct:/a\n4:memory:/a/b\n"),
+                    ("sys/fs/cgroup/memory/a/memory.limit_in_bytes", "536870912\n"),
+                    ("sys/fs/cgroup/memory/a/b/memory.limit_in_bytes", "9223372036854771712\n"),
+                ],
+                Some(512 << 20),
+            ),
+            (&[("proc/self/cgroup", "nonsense"), ("sys/fs/cgroup/memory.max", "1")], None),
+        ];
+        for (files, expected) in cases {
+            assert_eq!(limit(machine(files).path()), *expected, "{files:?}");
+        }
+    }
+
+    #[test]
+    fn reads_the_memory_of_this_machine() {
+        assert!(process_memory() > 16 << 20);
+    }
+}
