@@ -21,6 +21,9 @@ const LATER_SAMPLES: u32 = 100;
 pub(super) struct Distances {
     followers: BTreeMap<u64, Follower>,
     is_tick: bool,
+    /// The context of the last heartbeat, and when it was first sent. A tick repeats the context of a ReadIndex request
+    /// in flight, and the responses to the two heartbeats are equal.
+    last_heartbeat: (Bytes, Duration),
 }
 
 struct Follower {
@@ -38,12 +41,15 @@ impl Distances {
 
     /// For all messages of a step.
     pub(super) fn on_sent(&mut self, messages: &[Message], now: Duration) {
-        if !mem::take(&mut self.is_tick) {
-            return;
-        }
+        let is_tick = mem::take(&mut self.is_tick);
         for message in messages.iter().filter(|message| message.kind == MessageKind::Heartbeat) {
-            let new = Follower { heartbeat: None, missing_samples: FIRST_SAMPLES };
-            self.followers.entry(message.to).or_insert(new).heartbeat = Some((message.context.clone(), now));
+            if message.context.is_empty() || message.context != self.last_heartbeat.0 {
+                self.last_heartbeat = (message.context.clone(), now);
+            }
+            if is_tick {
+                let new = Follower { heartbeat: None, missing_samples: FIRST_SAMPLES };
+                self.followers.entry(message.to).or_insert(new).heartbeat = Some(self.last_heartbeat.clone());
+            }
         }
     }
 
@@ -66,6 +72,21 @@ impl Distances {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_response_to_a_read_just_after_a_tick_is_no_short_round_trip() {
+        let mut distances = Distances::default();
+        for tick in 0..FIRST_SAMPLES {
+            let at = |micros| Duration::from_millis(100) * tick + Duration::from_micros(micros);
+            let message =
+                |kind| Message { from: 2, to: 2, context: tick.to_string().into(), ..Message::empty(kind) };
+            distances.on_sent(&[message(MessageKind::Heartbeat)], at(0));
+            distances.tick(|_| true);
+            distances.on_sent(&[message(MessageKind::Heartbeat)], at(9_500));
+            distances.on_received(&message(MessageKind::HeartbeatResponse), at(10_000));
+        }
+        assert!(distances.is_distant(2));
+    }
 
     #[test]
     fn one_short_round_trip_outweighs_many_long_ones() {
