@@ -44,12 +44,12 @@ pub(crate) struct Inputs<T> {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Hold {
     pub(crate) proposals: Due,
-    pub(crate) reads: bool,
+    pub(crate) reads: Due,
 }
 
 impl Default for Hold {
     fn default() -> Hold {
-        Hold { proposals: Due::Now, reads: false }
+        Hold { proposals: Due::Now, reads: Due::Now }
     }
 }
 
@@ -73,13 +73,11 @@ impl<T> Input for Inputs<T> {
     type Hold = Hold;
 
     fn due(&self, hold: Hold) -> Due {
-        if self.has_events() || (!hold.reads && !self.reads.is_empty()) {
-            Due::Now
-        } else if self.proposals.is_empty() {
-            Due::Never
-        } else {
-            hold.proposals
+        if self.has_events() {
+            return Due::Now;
         }
+        let proposals = if self.proposals.is_empty() { Due::Never } else { hold.proposals };
+        if self.reads.is_empty() { proposals } else { proposals.min(hold.reads) }
     }
 }
 

@@ -51,14 +51,20 @@ impl<S: ReplicatedState> RaftCore<S> {
         } else {
             self.deferred.due(self.now)
         };
-        Request { hold: Hold { proposals, reads: self.reads.is_in_flight() }, due }
+        let hold = Hold { proposals, reads: self.reads.due(self.now) };
+        Request { hold, due: due.min(self.read_index_due()) }
     }
 
-    /// Whether work other than proposals, which was blocked in this step, can start now.
+    /// When the queued reads get their ReadIndex request.
+    pub(super) fn read_index_due(&self) -> Due {
+        let is_needed = self.reads.has_queued() && self.node.leadership().leader != 0;
+        if is_needed { self.reads.due(self.now) } else { Due::Never }
+    }
+
+    /// Whether work other than proposals and reads, which was blocked in this step, can start now.
     fn can_make_progress(&self) -> bool {
         self.node.has_ready()
             || !self.outgoing.is_empty()
-            || (self.reads.needs_request() && self.leadership.leader != 0)
             || (self.can_propose_conf_change() && !self.awaits_log)
             || self.node.can_campaign_as_sole_voter()
             || self.can_release_held_message()

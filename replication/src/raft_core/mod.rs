@@ -296,8 +296,8 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
         self.handle_ready();
         self.repeat_reads();
-        if self.reads.needs_request() && self.node.leadership().leader != 0 {
-            self.node.read_index(self.reads.start_request());
+        if self.read_index_due() == Due::Now {
+            self.node.read_index(self.reads.start_request(now));
             self.handle_ready();
         }
         self.flush_messages();

@@ -35,7 +35,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.send(mem::take(&mut output.send));
         self.snapshots.append(&mut output.snapshots);
         for result in output.reads.drain(..) {
-            self.reads.complete(result);
+            self.reads.complete(result, self.now);
         }
         if output.changes_membership() {
             self.apply.change_barrier = output.number;

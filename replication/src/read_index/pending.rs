@@ -1,20 +1,33 @@
-//! Linearizable reads that wait in the driver. One ReadIndex request at a time serves all reads queued before it.
+//! Linearizable reads that wait in the driver. A ReadIndex request serves only reads queued before it.
 
 use std::collections::VecDeque;
 use std::mem;
+use std::time::Duration;
 
+use crate::queue::handoff::Due;
 use crate::read_index::ReadIndexResult;
 use crate::read_index::gate::ReadCallback;
+use crate::read_index::pacing::Pacing;
 use crate::state_machine::RejectReason;
+
+/// A ReadIndex request in flight.
+struct Request {
+    round: u64,
+    started: Duration,
+    /// The number of its reads.
+    count: usize,
+}
 
 #[derive(Default)]
 pub(crate) struct PendingReads {
     /// Reads for the next request, each with its arrival tick.
     queued: Vec<(ReadCallback, u64)>,
-    in_flight: Vec<(ReadCallback, u64)>,
+    /// The reads of all `requests`, in the same order.
+    in_flight: VecDeque<(ReadCallback, u64)>,
+    requests: Vec<Request>,
+    pacing: Pacing,
     /// Reads whose request has ended with a change of leader.
     interrupted: Vec<(ReadCallback, u64)>,
-    is_in_flight: bool,
     last_request: u64,
     /// Reads that wait for their read index to be applied.
     confirmed: VecDeque<(u64, (ReadCallback, u64))>,
@@ -37,29 +50,33 @@ impl PendingReads {
         }
     }
 
-    pub(crate) fn start_request(&mut self) -> u64 {
-        mem::swap(&mut self.queued, &mut self.in_flight);
-        self.is_in_flight = true;
+    pub(crate) fn start_request(&mut self, now: Duration) -> u64 {
         self.last_request += 1;
+        self.requests.push(Request { round: self.last_request, started: now, count: self.queued.len() });
+        self.in_flight.extend(self.queued.drain(..));
         self.last_request
     }
 
-    pub(crate) fn complete(&mut self, result: ReadIndexResult) {
-        if !self.is_in_flight || result.round != self.last_request {
-            return;
-        }
-        self.is_in_flight = false;
+    pub(crate) fn complete(&mut self, result: ReadIndexResult, now: Duration) {
+        let Some(at) = self.requests.iter().position(|request| request.round == result.round) else { return };
+        let first: usize = self.requests[..at].iter().map(|request| request.count).sum();
+        let request = self.requests.remove(at);
+        let reads = self.in_flight.drain(first..first + request.count);
         match result.index {
-            Ok(index) => self.confirmed.extend(self.in_flight.drain(..).map(|read| (index, read))),
+            Ok(index) => {
+                self.pacing.on_confirmed(request.started, now);
+                self.confirmed.extend(reads.map(|read| (index, read)));
+            }
             // A leader may be elected soon.
-            Err(RejectReason::NoLeader) => self.queued.append(&mut self.in_flight),
-            Err(RejectReason::LeaderChanged) => self.interrupted.append(&mut self.in_flight),
-            Err(why) => self.in_flight.drain(..).for_each(|(callback, _)| callback(Err(why))),
+            Err(RejectReason::NoLeader) => self.queued.extend(reads),
+            Err(RejectReason::LeaderChanged) => self.interrupted.extend(reads),
+            Err(why) => reads.for_each(|(callback, _)| callback(Err(why))),
         }
     }
 
     pub(crate) fn leadership_changed(&mut self) {
         self.has_new_leader = true;
+        self.pacing = Pacing::default();
     }
 
     /// An index that the last leader had only announced may never be reached.
@@ -82,8 +99,9 @@ impl PendingReads {
         self.interrupted.drain(..).for_each(|(callback, _)| callback(Err(RejectReason::LeaderChanged)));
     }
 
-    pub(crate) fn is_in_flight(&self) -> bool {
-        self.is_in_flight
+    /// When the next request may start.
+    pub(crate) fn due(&self, now: Duration) -> Due {
+        self.requests.last().map_or(Due::Now, |last| self.pacing.due(self.requests.len(), last.started, now))
     }
 
     /// Whether reads wait for entries to be applied.
@@ -91,9 +109,8 @@ impl PendingReads {
         !self.confirmed.is_empty()
     }
 
-    /// Whether reads are queued and no request is in flight.
-    pub(crate) fn needs_request(&self) -> bool {
-        !self.is_in_flight && !self.queued.is_empty()
+    pub(crate) fn has_queued(&self) -> bool {
+        !self.queued.is_empty()
     }
 
     /// Completes the reads whose index is now applied and published.
@@ -111,6 +128,7 @@ impl PendingReads {
 
     pub(crate) fn reject_all(&mut self, why: RejectReason) {
         self.repeat_interrupted();
+        self.requests.iter_mut().for_each(|request| request.count = 0);
         let waiting = self.queued.drain(..).chain(self.in_flight.drain(..)).map(|(callback, _)| callback);
         waiting.chain(self.confirmed.drain(..).map(|(_, (read, _))| read)).for_each(|read| read(Err(why)));
     }

@@ -11,6 +11,7 @@ mod early_apply;
 mod long_log;
 mod member;
 mod peers;
+mod reads;
 mod replay;
 mod space;
 mod stages;

@@ -15,7 +15,7 @@ use crate::support::{self, Callers, Response};
 const ELECTION_TICKS: usize = 10;
 
 /// Runs `test` on the leader of term 2, whose log ends at index 4, or on a follower of member 2, whose log ends at 3.
-fn with_member(leads: bool, test: impl FnOnce(&mut Member)) {
+pub(crate) fn with_member(leads: bool, test: impl FnOnce(&mut Member)) {
     let dir = tempfile::tempdir().unwrap();
     let mut member = Member::start(&config(dir.path()));
     member.stepper.set_write_depth(4);
@@ -54,7 +54,7 @@ impl Member {
         self.raft([])
     }
 
-    fn read(&mut self) -> Receiver<Result<u64, RejectReason>> {
+    pub(crate) fn read(&mut self) -> Receiver<Result<u64, RejectReason>> {
         let (done, result) = channel();
         let ReadGate::Wait(waiter) = self.stepper.reads.read_index() else { panic!("there are peers") };
         waiter.then(move |index| done.send(index).unwrap());
