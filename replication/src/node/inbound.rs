@@ -39,6 +39,7 @@ impl Node {
         let is_response = matches!(kind, MessageKind::AppendResponse | MessageKind::HeartbeatResponse);
         if is_response && self.is_leader() && term == own_term {
             self.on_follower_response(from);
+            self.require_snapshot_if_unknown(&message);
             self.on_notice_state(&message);
             self.limit_inflight();
         }

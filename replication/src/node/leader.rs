@@ -112,7 +112,6 @@ impl Node {
             follower.last_progress = now;
         }
         (follower.last_response, follower.unreachable) = (now, false);
-        self.require_snapshot_if_unknown(member);
     }
 
     /// Raft repeats an unanswered probe, which is a full append, at every heartbeat response. A follower that was paused

@@ -10,6 +10,7 @@ use std::ops::Range;
 use super::log::{size_of_entry, to_raft};
 use super::{Node, ProgressState, RaftEntry};
 use crate::entry::{Entry, Position};
+use crate::transport::{Message, MessageKind};
 
 /// The term of each index: the first position of each run of equal terms, oldest first.
 #[derive(Clone)]
@@ -110,11 +111,16 @@ impl Node {
     }
 
     /// A follower acknowledges all up to its commit index, and can compare only the entries in its memory. So one that
-    /// may have another history (`raft_core/divergence.rs`) gets a snapshot, whose keys it compares. Raft sends one only
-    /// for entries that are unavailable to all followers.
-    pub(super) fn require_snapshot_if_unknown(&mut self, member: u64) {
-        if !self.has_same_history(member) && self.lacks_on_disk(member).is_some() {
-            self.set_first_stored(self.raw.store().first_kept());
+    /// may have another history (`raft_core/divergence.rs`) gets a snapshot, whose keys it compares.
+    /// Call it before raft steps the response.
+    pub(super) fn require_snapshot_if_unknown(&mut self, response: &Message) {
+        let member = response.from;
+        let acknowledges = response.kind == MessageKind::AppendResponse && !response.reject;
+        let is_unknown = !acknowledges && !self.has_same_history(member);
+        let lacked = if is_unknown { self.lacks_on_disk(member) } else { None };
+        if let Some(progress) = self.raw.raft.mut_prs().get_mut(member) {
+            // Unless this is 0, raft sends a snapshot in place of entries.
+            progress.pending_request_snapshot = lacked.unwrap_or(0);
         }
     }
 

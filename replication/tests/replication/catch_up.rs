@@ -171,6 +171,15 @@ fn a_follower_that_has_acknowledged_nothing_to_this_leader_gets_a_snapshot() {
     leader.write(100);
     assert!(leader.serve_third(4).is_empty() && leader.serve_third(4).is_empty());
     assert_eq!(leader.snapshots(), [104]);
+    leader.member.stepper.peers.snapshot_ended(3, 2, SnapshotDelivery::Failed);
+    leader.wait(3);
+    assert_eq!((leader.serve_third(4), leader.snapshots()), (5..5, vec![104]));
+
+    // The entries on disk are still available to a follower that has acknowledged one.
+    leader.member.stepper.peers.snapshot_ended(3, 2, SnapshotDelivery::Failed);
+    assert!(leader.serve_third(4).is_empty());
+    leader.member.step_with([from_third(Message { index: 4, ..message(AppendResponse) })]);
+    assert_eq!((leader.serve_third(4), leader.snapshots()), (5..105, vec![]));
 }
 
 #[test]
