@@ -29,7 +29,7 @@ use crate::Member;
 use crate::auth::Credentials;
 use details::{hide_rejected_clients, own_details};
 use facts::own_facts;
-use transfers::{TransferFindings, own_transfers};
+use transfers::{TransferFindings, own_transfers, transfer_notes};
 
 /// The path of a member's facts on its peer URLs.
 pub(super) const FACTS_PATH: &str = "/graven/facts";
@@ -67,7 +67,7 @@ async fn collect(
     let observations = Observations { details: details.clone(), ..Observations::default() };
     let cluster = Cluster::new(members, Vec::new()).with_observations(observations);
     let (members, mut findings) = (cluster.members().to_vec(), cluster.diagnose());
-    diagnosis::add_transfers(&mut findings, transfers);
+    diagnosis::add_transfers(&mut findings, transfer_notes(transfers, &members));
     (DiagnoseResponse { header: Some(member.header_now()), members, findings }, details)
 }
 
@@ -90,7 +90,7 @@ pub(super) async fn facts_for_peer(member: &Member, request: &HttpRequest) -> Ve
 async fn reports(
     member: &Arc<Member>,
     root_token: Option<&str>,
-) -> (Vec<MemberReport>, Vec<MemberDetails>, Vec<Finding>) {
+) -> (Vec<MemberReport>, Vec<MemberDetails>, Vec<(u64, Finding)>) {
     let (membership, mut requests) = (member.members.get(), JoinSet::new());
     for id in membership.others(member.member_id).map(|peer| peer.id) {
         let member = Arc::clone(member);
@@ -117,7 +117,7 @@ async fn reports(
         let MemberRecord { id, name, peer_urls, client_urls, is_learner } = record;
         let (facts, error) = match responses.remove(&id).unwrap_or(Ok(None)) {
             Ok(Some((facts, details, transfers))) => {
-                all_transfers.extend(transfers.findings);
+                all_transfers.extend(transfers.findings.into_iter().map(|finding| (id, finding)));
                 // An earlier release sends none.
                 all_details.extend((details.member_id == id).then_some(details));
                 (Some(facts), String::new())

@@ -2,9 +2,9 @@
 
 use std::time::Instant;
 
-use admin_api::gravenpb::Finding;
 use admin_api::gravenpb::finding::Severity;
-use diagnosis::SNAPSHOT_TRANSFER;
+use admin_api::gravenpb::{Finding, MemberReport};
+use diagnosis::{SNAPSHOT_TRANSFER, display_name};
 
 use crate::metrics::Transfers;
 
@@ -27,11 +27,38 @@ pub(super) fn own_transfers(transfers: &Transfers, now: Instant) -> TransferFind
     TransferFindings { findings: transfers.reports(now).into_iter().map(finding).collect() }
 }
 
+/// Takes each finding with the member that has stated it, and adds the receiver's name. The findings of receivers come
+/// first, because a sender also counts the bytes that wait in buffers on the way.
+pub(super) fn transfer_notes(mut stated: Vec<(u64, Finding)>, members: &[MemberReport]) -> Vec<Finding> {
+    stated.sort_by_key(|(id, finding)| !finding.members.contains(id));
+    let with_name = |(_, finding): (u64, Finding)| {
+        let receiver = members.iter().find(|member| finding.members.contains(&member.id))?;
+        Some(Finding { cause: format!("{}: {}.", display_name(receiver), finding.cause), ..finding })
+    };
+    stated.into_iter().filter_map(with_name).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
     use super::*;
+
+    #[test]
+    fn the_note_has_the_name_and_the_figures_of_the_receiver() {
+        let finding = |cause: &str| Finding {
+            code: SNAPSHOT_TRANSFER.to_owned(),
+            members: vec![2],
+            cause: cause.to_owned(),
+            ..Finding::default()
+        };
+        let stated = vec![(1, finding("9 MB")), (2, finding("4 MB"))];
+        let members = [MemberReport { id: 2, name: "m2".to_owned(), ..MemberReport::default() }];
+        let mut findings = Vec::new();
+        diagnosis::add_transfers(&mut findings, transfer_notes(stated, &members));
+        let [note] = &findings[..] else { panic!("not one note") };
+        assert_eq!(note.cause, "m2: 4 MB.");
+    }
 
     #[test]
     fn a_transfer_is_a_finding_while_it_runs() {
