@@ -78,7 +78,11 @@ impl Storage {
         terms: Terms,
     ) -> LogWrite {
         let wal = self.wal();
-        let reader = readers.idle.remove(&member).unwrap_or_else(|| wal.entry_reader(&readers.dir));
+        let reader = readers.idle.remove(&member).unwrap_or_else(|| {
+            let member = format_args!("{member:x}");
+            tracing::info!(%member, index = indexes.start, "sending a follower entries from the log on disk");
+            wal.entry_reader(&readers.dir)
+        });
         let segment = wal.segment_of(indexes.start);
         let read = EntriesRead { member, indexes, result: Ok(Vec::new()), reader, segment, max_bytes, terms };
         self.start(LogRead::Entries(Box::new(read)))

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use api::authpb::UserAddOptions;
 use api::etcdserverpb::*;
 use cluster_tests::{Cluster, Plan, Role, eventually};
@@ -95,6 +95,28 @@ async fn a_lagging_follower_deletes_a_partial_snapshot_and_catches_up_by_another
     assert!(!partial.exists());
     assert!(has_sent(&cluster, "stored") && !has_sent(&cluster, "bbolt"));
     Ok(())
+}
+
+#[tokio::test]
+async fn with_default_flags_a_follower_that_returns_catches_up_from_the_log_on_disk() -> Result<()> {
+    let mut cluster = Plan::of(3).on_disk().start().await?;
+    let (leader, follower) = (cluster.leader().await?, cluster.follower().await?);
+    cluster.put("before", "the stop").await?;
+    cluster.converged().await?;
+    // Memory keeps 64 MiB of entries, and more until the follower has missed three heartbeats. A fast machine may
+    // finish the first attempt before then.
+    for mebibytes in [70, 400] {
+        cluster[follower].terminate().await?;
+        fill(&cluster, mebibytes, 1 << 20).await?;
+        cluster[follower].start()?;
+        cluster[follower].ready().await?;
+        cluster.converged().await?;
+        assert!(!cluster[follower].log().contains(RECEIVED));
+        if cluster[leader].log().contains("sending a follower entries from the log on disk") {
+            return Ok(());
+        }
+    }
+    bail!("the leader has not read its log");
 }
 
 fn has_sent(cluster: &Cluster, form: &str) -> bool {
