@@ -26,7 +26,7 @@ sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "programs"))
 sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "compat", "ctl"))
 
 import certificates
-from programs import ProcessGroup, free_ports, metric_values
+from programs import Process, ProcessGroup, free_ports, metric_values
 
 TOKEN = "letmein"
 WRITERS = 8
@@ -37,7 +37,7 @@ MAPS = "/api/v1/namespaces/default/configmaps"
 class Cluster:
     """The members and the API server that uses them."""
 
-    def __init__(self, programs: ProcessGroup, directory: str, apiserver: str, member: str, size: int) -> None:
+    def __init__(self, programs: ProcessGroup, directory: str, member: str, size: int, *flags: str) -> None:
         pki = certificates.make(f"{directory}/pki")
         self.directory, self.pki, self.programs = directory, pki, programs
         self.ports, (self.api,) = free_ports(size), free_ports(1)
@@ -49,19 +49,23 @@ class Cluster:
             member, "--name", f"m{n}", "--data-dir", f"{directory}/m{n}", "--listen-client-urls", url, "--advertise-client-urls", url,
             "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", initial,
             "--snapshot-count=10000", "--watch-progress-notify-interval=5s", "--feature-gates=InitialCorruptCheck=true",
-            *self.tls_flags(""), *self.tls_flags("peer-")], env={**os.environ, "ETCD_ADOPT_ETCD_DATA": "true"})
+            *self.tls_flags(""), *self.tls_flags("peer-"), *flags], env={**os.environ, "ETCD_ADOPT_ETCD_DATA": "true"})
             for n, (url, peer) in enumerate(zip(urls, peers, strict=True))]
+        self.urls = urls
+
+    def start_apiserver(self, apiserver: str, *flags: str) -> Process:
+        directory, pki, urls = self.directory, self.pki, self.urls
         with open(f"{directory}/tokens.csv", "w", encoding="ascii") as file:
             file.write(f"{TOKEN},admin,admin,system:masters\n")
         accounts = f"{pki}/rsa.key"
-        programs.start("the API server", [
+        return self.programs.start("the API server", [
             apiserver, "--etcd-servers", ",".join(urls), "--etcd-cafile", f"{pki}/ours.pem", "--etcd-certfile", f"{pki}/client.pem",
-            "--etcd-keyfile", f"{pki}/client.key", "--etcd-compaction-interval=3s", "--bind-address=127.0.0.1",
+            "--etcd-keyfile", f"{pki}/client.key", "--bind-address=127.0.0.1",
             "--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none", f"--secure-port={self.api}",
             f"--cert-dir={directory}/api", f"--token-auth-file={directory}/tokens.csv", "--authorization-mode=RBAC",
             "--service-account-issuer=https://localhost", f"--service-account-key-file={accounts}",
             f"--service-account-signing-key-file={accounts}", "--service-cluster-ip-range=10.0.0.0/24",
-            "--disable-admission-plugins=ServiceAccount"])
+            "--disable-admission-plugins=ServiceAccount", *flags])
 
     def tls_flags(self, kind: str) -> list[str]:
         return [f"--{kind}cert-file={self.pki}/server.pem", f"--{kind}key-file={self.pki}/server.key",
@@ -86,11 +90,14 @@ class Cluster:
         except (OSError, http.client.HTTPException) as error:
             return 0, str(error)
 
-    def member_page(self, n: int, path: str) -> str:
-        """Returns the body of a member's response to a GET."""
+    def connect_to_member(self, n: int, timeout: float = 30) -> http.client.HTTPSConnection:
         context = ssl.create_default_context(cafile=f"{self.pki}/ours.pem")
         context.load_cert_chain(f"{self.pki}/client.pem", f"{self.pki}/client.key")
-        connection = http.client.HTTPSConnection("127.0.0.1", self.ports[n], timeout=30, context=context)
+        return http.client.HTTPSConnection("127.0.0.1", self.ports[n], timeout=timeout, context=context)
+
+    def member_page(self, n: int, path: str) -> str:
+        """Returns the body of a member's response to a GET."""
+        connection = self.connect_to_member(n)
         connection.request("GET", path)
         return connection.getresponse().read().decode()
 
@@ -249,13 +256,14 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as directory, ProcessGroup() as programs:
         try:
             if flags.takeover:
-                cluster = Cluster(programs, directory, flags.apiserver, flags.takeover, 3)
+                cluster = Cluster(programs, directory, flags.takeover, 3)
                 gravenutl = os.path.join(os.path.dirname(flags.member), "gravenutl")
                 outages = [partial(cluster.replace, n, flags.member) for n in range(3)]
                 outages += [partial(cluster.replace, n, flags.takeover, gravenutl) for n in range(3)]
             else:
-                cluster = Cluster(programs, directory, flags.apiserver, flags.member, 1)
+                cluster = Cluster(programs, directory, flags.member, 1)
                 outages = [cluster.kill_and_restart] * flags.kills
+            cluster.start_apiserver(flags.apiserver, "--etcd-compaction-interval=3s")
             found = check(cluster, outages)
         except AssertionError as error:
             sys.exit(f"{programs.tails()}\nkube-apiserver on {name}: FAILED: {error}")

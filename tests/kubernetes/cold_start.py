@@ -1,0 +1,195 @@
+#!/usr/bin/env python3
+"""Times the start of a kube-apiserver on a cold member that holds many pods of 10 KB, for several servers in turns.
+
+A round evicts the member's files from the page cache and starts it, with kubeadm's flags and mutual TLS. Once it is
+healthy, the API server starts. The round ends when that is ready and its watch cache has all pods.
+"""
+
+import argparse
+import base64
+import json
+import os
+import re
+import shutil
+import signal
+import statistics
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import Any
+
+sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "programs"))
+
+import pods
+from cluster import Cluster
+from programs import Process, ProcessGroup, metric_values, wait_until
+
+PODS_PER_TXN = 100
+TIMEOUT = 900
+
+
+@contextmanager
+def started_member(program: str, directory: Path) -> Iterator[Cluster]:
+    shutil.rmtree(directory / "pki", ignore_errors=True)
+    with ProcessGroup() as programs:
+        try:
+            yield Cluster(programs, str(directory), program, 1, f"--quota-backend-bytes={8 << 30}")
+        except AssertionError as error:
+            sys.exit(f"{programs.tails()}\nkube-apiserver on {program}: FAILED: {error}")
+
+
+def assert_running(cluster: Cluster) -> None:
+    for process in cluster.programs.processes:
+        assert process.child.poll() is None, f"{process.name} has exited"
+
+
+def wait_for_member(cluster: Cluster) -> None:
+    wait_until("the member is healthy", lambda: cluster.is_healthy(0) or assert_running(cluster),
+               interval=0.05, timeout=TIMEOUT)
+
+
+def wait_for_page(cluster: Cluster, path: str) -> None:
+    wait_until(f"GET {path}", lambda: cluster.request("GET", path)[0] == 200 or assert_running(cluster),
+               interval=0.2, timeout=TIMEOUT)
+
+
+def call(cluster: Cluster, method: str, path: str, body: object = None) -> Any:
+    status, response = cluster.request(method, path, body)
+    assert status in (200, 201), f"{method} {path}: {response}"
+    return response
+
+
+def call_member(cluster: Cluster, method: str, body: object) -> Any:
+    with closing(cluster.connect_to_member(0, TIMEOUT)) as connection:
+        connection.request("POST", f"/v3/kv/{method}", json.dumps(body))
+        response = connection.getresponse()
+        assert response.status == 200, response.read()
+        return json.load(response)
+
+
+def b64(data: bytes) -> str:
+    return base64.b64encode(data).decode()
+
+
+def pods_path(text: dict[str, str]) -> str:
+    return f"/api/v1/namespaces/{text['namespace']}/pods"
+
+
+def load(apiserver: str, program: str, directory: Path, count: int) -> None:
+    """Creates the first pod through the API server, and writes the others directly to the member."""
+    with started_member(program, directory) as cluster:
+        wait_for_member(cluster)
+        server = cluster.start_apiserver(apiserver)
+        wait_for_page(cluster, "/readyz")
+        for number in range(pods.NAMESPACES):
+            call(cluster, "POST", "/api/v1/namespaces", {"metadata": {"name": pods.namespace(number)}})
+        text = pods.texts(0)
+        pod = call(cluster, "POST", f"{pods_path(text)}?fieldManager=kube-controller-manager", pods.manifest(text))
+        pod["status"].update(pods.status(text))
+        call(cluster, "PUT", f"{pods_path(text)}/{pods.name_of(text)}/status?fieldManager=kubelet", pod)
+        server.stop(signal.SIGKILL)
+        text["uid"] = pod["metadata"]["uid"]
+        stored = base64.b64decode(call_member(cluster, "range", {"key": b64(pods.key_of(text))})["kvs"][0]["value"])
+        for first in range(1, count, PODS_PER_TXN):
+            copies = (pods.copy(stored, text, number) for number in range(first, min(first + PODS_PER_TXN, count)))
+            puts = [{"request_put": {"key": b64(key), "value": b64(value)}} for key, value in copies]
+            call_member(cluster, "txn", {"success": puts})
+        size = metric_values(cluster.member_page(0, "/metrics"), "etcd_mvcc_db_total_size_in_bytes")[""]
+    print(f"{program}: {count} pods of {len(stored)} bytes, a database of {size / 1e6:.0f} MB", file=sys.stderr)
+
+
+def evict(directory: Path) -> None:
+    for path in filter(Path.is_file, directory.rglob("*")):
+        with path.open("rb") as file:
+            # The kernel keeps dirty pages.
+            os.fsync(file.fileno())
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
+def proc_value(process: Process, file: str, name: str) -> int:
+    return int(re.findall(rf"^{name}:\s+(\d+)", Path(f"/proc/{process.child.pid}/{file}").read_text(), re.MULTILINE)[0])
+
+
+def cpu_seconds(process: Process) -> float:
+    user, system = Path(f"/proc/{process.child.pid}/stat").read_text().rpartition(")")[2].split()[11:13]
+    return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
+
+
+def check_pods(cluster: Cluster, count: int) -> None:
+    """Checks that the watch cache has all pods, and that the last copy passes validation."""
+    def fetched() -> float:
+        series = metric_values(call(cluster, "GET", "/metrics"), "apiserver_cache_list_fetched_objects_total")
+        return sum(value for labels, value in series.items() if 'pods"' in labels)
+
+    before = fetched()
+    call(cluster, "GET", "/api/v1/pods?resourceVersion=0&labelSelector=absent")
+    cached = fetched() - before
+    assert cached == count, f"the watch cache has {cached:.0f} of {count} pods"
+    text = pods.texts(count - 1)
+    path = f"{pods_path(text)}/{pods.name_of(text)}"
+    call(cluster, "PUT", f"{path}?dryRun=All", call(cluster, "GET", path))
+
+
+def measure(apiserver: str, program: str, directory: Path, count: int) -> dict[str, float]:
+    evict(directory / "m0")
+    with started_member(program, directory) as cluster:
+        member, started = cluster.members[0], time.monotonic()
+        wait_for_member(cluster)
+        healthy = time.monotonic()
+        server = cluster.start_apiserver(apiserver)
+        # Until its watch cache is filled, the API server rejects a list with a selector.
+        wait_for_page(cluster, "/api/v1/pods?resourceVersion=0&fieldSelector=spec.nodeName=absent")
+        filled = time.monotonic()
+        wait_for_page(cluster, "/readyz")
+        ready = time.monotonic()
+        figures = {
+            "member healthy, s": healthy - started,
+            "from then until the watch cache is filled, s": filled - healthy,
+            "from then until the API server is ready too, s": ready - healthy,
+            "total, s": ready - started,
+            "member's CPU time, s": cpu_seconds(member),
+            "member's reads from the disk, MB": proc_value(member, "io", "read_bytes") / 1e6,
+            "member's peak memory with mapped files, MiB": proc_value(member, "status", "VmHWM") / 1024,
+            "API server's CPU time, s": cpu_seconds(server),
+            "API server's peak memory, MiB": proc_value(server, "status", "VmHWM") / 1024,
+        }
+        check_pods(cluster, count)
+        server.stop(signal.SIGKILL)
+    print(f"{program}: {' '.join(f'{value:.1f}' for value in figures.values())}", file=sys.stderr)
+    return figures
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("apiserver")
+    parser.add_argument("programs", nargs="+", metavar="PROGRAM", help="graven, or another server with etcd's flags")
+    parser.add_argument("--pods", type=int, default=100_000, help="(%(default)s)")
+    parser.add_argument("--rounds", type=int, default=3, help="0 only loads the pods (%(default)s)")
+    parser.add_argument("--dir", type=Path, help="keeps the data here for later runs. It must be on a disk")
+    flags = parser.parse_args()
+    if flags.pods < 1 or flags.rounds < 0:
+        parser.error("--pods must be at least 1, and --rounds at least 0")
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as temporary:
+        servers = [(program, Path(flags.dir or temporary, f"{n}-{Path(program).name}-{flags.pods}").resolve())
+                   for n, program in enumerate(flags.programs)]
+        for program, directory in servers:
+            if not (directory / "loaded").exists():
+                shutil.rmtree(directory, ignore_errors=True)
+                directory.mkdir(parents=True)
+                load(flags.apiserver, program, directory, flags.pods)
+                (directory / "loaded").touch()
+        rounds = [[measure(flags.apiserver, *server, flags.pods) for server in servers] for _ in range(flags.rounds)]
+    if rounds:
+        print(f"| medians of {len(rounds)} | {' | '.join(Path(program).name for program in flags.programs)} |")
+        print("|---|" + "---:|" * len(servers))
+        for name in rounds[0][0]:
+            medians = [statistics.median(one[name] for one in results) for results in zip(*rounds, strict=True)]
+            print(f"| {name} | {' | '.join(f'{median:.1f}' for median in medians)} |")
+
+
+if __name__ == "__main__":
+    main()
