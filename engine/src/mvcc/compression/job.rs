@@ -2,8 +2,6 @@
 
 use std::ops::Range;
 
-use zstd::zstd_safe;
-
 use super::Compression;
 use super::encoder::Encoder;
 use super::value::{FieldWriter, saves_enough};

@@ -16,7 +16,7 @@
 use std::cell::RefCell;
 
 use bytes::BufMut;
-use zstd::zstd_safe::{self, CCtx, DCtx};
+use zstd_safe::{CCtx, DCtx};
 
 use super::encoder::Encoder;
 use super::sequences;
