@@ -2,28 +2,27 @@
 
 use api::graven::MemberRecord;
 use bytes::Bytes;
+use nojson::{JsonParseError, RawJson};
 use prost::Message as _;
-use serde::{Deserialize, Serialize};
-
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default)]
-struct Context {
-    id: u64,
-    #[serde(rename = "peerURLs")]
-    peer_urls: Option<Vec<String>>,
-    #[serde(rename = "isLearner", skip_serializing_if = "std::ops::Not::not")]
-    is_learner: bool,
-    #[serde(skip_serializing_if = "String::is_empty")]
-    name: String,
-    #[serde(rename = "clientURLs", skip_serializing_if = "Vec::is_empty")]
-    client_urls: Vec<String>,
-}
 
 /// Encodes a member as the context of the membership entry that adds it.
 pub fn encode_member(member: &MemberRecord) -> Bytes {
-    let MemberRecord { id, name, peer_urls, client_urls, is_learner } = member.clone();
-    let context = Context { id, peer_urls: Some(peer_urls), is_learner, name, client_urls };
-    serde_json::to_vec(&context).expect("text and numbers have a JSON form").into()
+    let MemberRecord { id, name, peer_urls, client_urls, is_learner } = member;
+    let json = nojson::object(|object| {
+        object.member("id", id)?;
+        object.member("peerURLs", peer_urls)?;
+        if *is_learner {
+            object.member("isLearner", true)?;
+        }
+        if !name.is_empty() {
+            object.member("name", name)?;
+        }
+        if !client_urls.is_empty() {
+            object.member("clientURLs", client_urls)?;
+        }
+        Ok(())
+    });
+    json.to_string().into()
 }
 
 /// Decodes the member in a membership entry's context. In logs of format 1 the context is a protobuf record.
@@ -31,9 +30,24 @@ pub fn decode_member(context: &[u8]) -> Option<MemberRecord> {
     if !context.starts_with(b"{") {
         return MemberRecord::decode(context).ok();
     }
-    let Context { id, peer_urls, is_learner, name, client_urls } = serde_json::from_slice(context).ok()?;
-    // Go encodes a nil slice as `null`.
-    Some(MemberRecord { id, name, peer_urls: peer_urls.unwrap_or_default(), client_urls, is_learner })
+    member_from_json(str::from_utf8(context).ok()?).ok()
+}
+
+fn member_from_json(text: &str) -> Result<MemberRecord, JsonParseError> {
+    let json = RawJson::parse(text)?;
+    let mut member = MemberRecord::default();
+    for (name, value) in json.value().to_object()? {
+        match &*name.to_unquoted_string_str()? {
+            "id" => member.id = value.try_into()?,
+            // Go encodes a nil slice as `null`.
+            "peerURLs" if !value.kind().is_null() => member.peer_urls = value.try_into()?,
+            "isLearner" => member.is_learner = value.try_into()?,
+            "name" => member.name = value.try_into()?,
+            "clientURLs" => member.client_urls = value.try_into()?,
+            _ => {}
+        }
+    }
+    Ok(member)
 }
 
 #[cfg(test)]
@@ -58,5 +72,44 @@ mod tests {
         let with_more = added.replace('}', r#","isPromote":false}"#);
         assert_eq!(decode_member(with_more.as_bytes()), Some(learner));
         assert_eq!(decode_member(b"{"), None);
+    }
+
+    /// Members of all releases must store the same bytes.
+    #[test]
+    fn every_character_is_encoded_as_by_serde_json() {
+        let member = MemberRecord {
+            id: u64::MAX,
+            name: (char::MIN..=char::MAX).collect(),
+            peer_urls: Vec::new(),
+            client_urls: vec!["a".into(), "b".into()],
+            is_learner: true,
+        };
+        let name = serde_json::to_string(&member.name).unwrap();
+        let expected = format!(
+            r#"{{"id":18446744073709551615,"peerURLs":[],"isLearner":true,"name":{name},"clientURLs":["a","b"]}}"#
+        );
+        assert!(encode_member(&member) == expected);
+        assert!(decode_member(expected.as_bytes()) == Some(member));
+    }
+
+    #[test]
+    fn a_changed_byte_is_decoded_as_by_serde_json() {
+        let json =
+            br#"{"id":17,"peerURLs":null,"name":"\u003c\ud83d\ude00\n","clientURLs":["a"],"x":[{},1.5]}"#;
+        assert_eq!(decode_member(json).unwrap().name, "<\u{1f600}\n");
+        for (at, byte) in (1..json.len()).flat_map(|at| (0..=u8::MAX).map(move |byte| (at, byte))) {
+            let mut changed = *json;
+            changed[at] = byte;
+            let parsed = serde_json::from_slice::<serde_json::Value>(&changed).ok();
+            let expected = parsed.and_then(|value| decode_member(value.to_string().as_bytes()));
+            assert_eq!(decode_member(&changed), expected, "{}", changed.escape_ascii());
+        }
+    }
+
+    #[test]
+    fn wrong_types_and_deep_nesting_are_rejected() {
+        for id in ["-1", "1.0", "18446744073709551616", "null", r#""1""#, &"[".repeat(100_000)] {
+            assert_eq!(decode_member(format!(r#"{{"id":{id}}}"#).as_bytes()), None);
+        }
     }
 }

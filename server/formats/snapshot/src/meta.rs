@@ -3,7 +3,6 @@
 use api::graven::MemberRecord;
 use engine::{Applied, SystemBucket, View};
 use prost::Message as _;
-use serde::Serialize;
 
 use crate::{Error, LeaseTimes, VERSION_KEY};
 
@@ -18,15 +17,6 @@ pub struct SnapshotMeta {
     pub members: Vec<MemberRecord>,
     /// Which TTL its leases have.
     pub leases: LeaseTimes,
-}
-
-/// etcd's JSON form of the voters and learners.
-#[derive(Serialize)]
-struct ConfState {
-    voters: Vec<u64>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    learners: Vec<u64>,
-    auto_leave: bool,
 }
 
 impl SnapshotMeta {
@@ -48,7 +38,7 @@ impl SnapshotMeta {
         (minor >= 6).then_some(&self.version)
     }
 
-    /// As JSON.
+    /// etcd's JSON form of the voters and learners.
     pub(crate) fn conf_state(&self) -> Vec<u8> {
         let ids = |learners: bool| {
             let members = self.members.iter().filter(|member| member.is_learner == learners);
@@ -56,7 +46,33 @@ impl SnapshotMeta {
             ids.sort_unstable();
             ids
         };
-        let conf_state = ConfState { voters: ids(false), learners: ids(true), auto_leave: false };
-        serde_json::to_vec(&conf_state).expect("numbers have a JSON form")
+        let learners = ids(true);
+        let json = nojson::object(|object| {
+            object.member("voters", ids(false))?;
+            if !learners.is_empty() {
+                object.member("learners", &learners)?;
+            }
+            object.member("auto_leave", false)
+        });
+        json.to_string().into_bytes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn voters_and_learners_have_etcds_form() {
+        let members = [3, 1, 2].map(|id| MemberRecord { id, is_learner: id == 2, ..MemberRecord::default() });
+        let mut meta = SnapshotMeta {
+            applied: Applied::default(),
+            version: String::new(),
+            members: members.into(),
+            leases: LeaseTimes::Remaining,
+        };
+        assert_eq!(meta.conf_state(), br#"{"voters":[1,3],"learners":[2],"auto_leave":false}"#);
+        meta.members.pop();
+        assert_eq!(meta.conf_state(), br#"{"voters":[1,3],"auto_leave":false}"#);
     }
 }

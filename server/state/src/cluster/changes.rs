@@ -26,7 +26,7 @@ pub fn promotion_context(id: u64) -> Bytes {
 }
 
 fn is_promotion(context: &[u8]) -> bool {
-    serde_json::from_slice::<serde_json::Value>(context).is_ok_and(|context| context["isPromote"] == true)
+    super::json::field(context, "isPromote") == Some(true)
 }
 
 /// Returns the effect of a change, or the reason why it is invalid.

@@ -12,7 +12,6 @@ use std::{fs, io};
 use api::graven::MemberRecord;
 use bytes::Bytes;
 use replication::{MembershipChange, MembershipKind};
-use serde::Deserialize;
 
 /// The context of an entry that adds `learner`. etcd ignores the additional field.
 pub fn learner_context(learner: &MemberRecord, max_learners: usize) -> Bytes {
@@ -22,12 +21,7 @@ pub fn learner_context(learner: &MemberRecord, max_learners: usize) -> Bytes {
 }
 
 fn limit_in(change: &MembershipChange) -> Option<usize> {
-    #[derive(Deserialize)]
-    struct Context {
-        #[serde(rename = "maxLearners")]
-        max_learners: usize,
-    }
-    serde_json::from_slice::<Context>(&change.context).ok().map(|context| context.max_learners)
+    super::json::field(&change.context, "maxLearners")
 }
 
 /// The limits that this member has used for entries without one.

@@ -9,11 +9,9 @@ use api::graven::MemberRecord;
 use arc_swap::ArcSwap;
 use engine::{Contents, Store, SystemBucket};
 use prost::Message;
-use serde::{Deserialize, Serialize};
 use snapshot::{CONF_STATE_KEY, DOWNGRADE_KEY, VERSION_KEY, decode_member, encode_member};
 
-use super::ClusterOptions;
-use super::EtcdRelease;
+use super::{ClusterOptions, EtcdRelease, json};
 
 /// The members and the version of the cluster.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -26,14 +24,6 @@ pub struct Membership {
     pub removed: Vec<u64>,
     /// The target of the downgrade in progress, as `major.minor.patch`.
     pub downgrade: Option<String>,
-}
-
-/// etcd's stored form.
-#[derive(Serialize, Deserialize)]
-struct Downgrade {
-    #[serde(rename = "target-version")]
-    target: String,
-    enabled: bool,
 }
 
 impl Membership {
@@ -51,8 +41,8 @@ impl Membership {
         let removed =
             removed.filter_map(|(id, _)| id.first_chunk().copied().map(u64::from_be_bytes)).collect();
         let downgrade = contents.system_get(SystemBucket::Cluster, DOWNGRADE_KEY)?;
-        let downgrade = downgrade.and_then(|json| serde_json::from_slice::<Downgrade>(json).ok());
-        let downgrade = downgrade.and_then(|downgrade| downgrade.enabled.then_some(downgrade.target));
+        let downgrade = downgrade.filter(|stored| json::field(stored, "enabled") == Some(true));
+        let downgrade = downgrade.and_then(|stored| json::field(stored, "target-version"));
         Ok(Membership { members, cluster_version, removed, downgrade })
     }
 
@@ -104,8 +94,10 @@ pub fn members_to_json(members: &[MemberRecord]) -> String {
 
 /// Decodes the body of the peer endpoint `/members`.
 pub fn members_from_json(page: &[u8]) -> Option<Vec<MemberRecord>> {
-    let each: Vec<serde_json::Map<_, _>> = serde_json::from_slice(page).ok()?;
-    each.iter().map(|member| decode_member(&serde_json::to_vec(member).ok()?)).collect()
+    let page = json::parse(page)?;
+    // `decode_member` would read any other value as protobuf.
+    let objects = page.value().to_array().ok()?.map(|member| member.kind().is_object().then_some(member));
+    objects.map(|member| decode_member(member?.as_raw_str().as_bytes())).collect()
 }
 
 type Observer = Box<dyn Fn(&Membership) + Send + Sync>;
@@ -230,14 +222,43 @@ pub fn store_version(store: &mut Store, version: &str) -> Result<(), engine::Err
 
 /// Stores the target of a downgrade; `None` cancels it.
 pub fn store_downgrade(store: &mut Store, target: Option<String>) -> Result<(), engine::Error> {
-    let downgrade = Downgrade { enabled: target.is_some(), target: target.unwrap_or_default() };
-    let json = serde_json::to_vec(&downgrade).expect("text has a JSON form");
-    store.system_put(SystemBucket::Cluster, DOWNGRADE_KEY, &json)
+    let json = nojson::object(|object| {
+        object.member("target-version", target.as_deref().unwrap_or_default())?;
+        object.member("enabled", target.is_some())
+    });
+    store.system_put(SystemBucket::Cluster, DOWNGRADE_KEY, json.to_string().as_bytes())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_downgrade_is_stored_in_etcds_form() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = engine::OsFile::open(&dir.path().join("db")).unwrap();
+        let mut store = Store::open(Arc::new(file), engine::Options::default()).unwrap();
+        for (target, expected) in [
+            (Some("3.6.0".to_owned()), r#"{"target-version":"3.6.0","enabled":true}"#),
+            (None, r#"{"target-version":"","enabled":false}"#),
+        ] {
+            store_downgrade(&mut store, target.clone()).unwrap();
+            let stored = store.contents().system_get(SystemBucket::Cluster, DOWNGRADE_KEY).unwrap();
+            assert_eq!(stored, Some(expected.as_bytes()));
+            assert_eq!(Membership::load(store.contents()).unwrap().downgrade, target);
+        }
+    }
+
+    #[test]
+    fn a_list_of_members_is_an_array_of_objects() {
+        let members = Membership::from_letters("VVL").members;
+        assert_eq!(members_from_json(members_to_json(&members).as_bytes()), Some(members));
+        assert_eq!(members_from_json(b" [\n { \"id\": 7 }\n ]").unwrap()[0].id, 7);
+        // The bytes `88` are also a protobuf record.
+        for invalid in ["", "null", "{}", "[88]", "[{}", "[] []"] {
+            assert_eq!(members_from_json(invalid.as_bytes()), None, "{invalid}");
+        }
+    }
 
     #[test]
     fn a_cluster_may_have_etcd_until_all_other_members_are_known_to_be_graven() {

@@ -53,5 +53,5 @@ pub fn hex(id: u64) -> String {
 
 /// As the value of a field, these bytes are logged as a JSON array.
 pub fn list(items: &[String]) -> Box<[u8]> {
-    serde_json::Value::from(items).to_string().into_bytes().into()
+    nojson::Json(items).to_string().into_bytes().into()
 }

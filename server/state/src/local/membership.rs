@@ -61,8 +61,8 @@ pub(super) fn in_cluster(dir: &Path, members: &[MemberRecord]) -> Error {
 /// The members in `member/first-peers` or `member/peers`. Empty if the file is unreadable: they only serve a message.
 pub(super) fn listed_in(file: &Path) -> Vec<MemberRecord> {
     let read = || {
-        let stored: serde_json::Value = serde_json::from_slice(&std::fs::read(file).ok()?).ok()?;
-        cluster::members_from_json(stored["members"].to_string().as_bytes())
+        let members: nojson::RawJsonOwned = cluster::json::field(&std::fs::read(file).ok()?, "members")?;
+        cluster::members_from_json(members.text().as_bytes())
     };
     read().unwrap_or_default()
 }
