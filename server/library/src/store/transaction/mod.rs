@@ -80,10 +80,10 @@ impl Store {
     ///     let Some((key, job)) = txn.prefix("waiting/").next().transpose()? else { return Ok(None) };
     ///     txn.delete(key)?;
     ///     txn.put("running/worker-7", &job)?;
-    ///     graven::Result::Ok(Some(job))
+    ///     Ok::<_, graven::Error>(Some(job))
     /// })?;
     /// assert_eq!(job.unwrap(), b"send the invoice");
-    /// # Ok::<(), graven::Error>(())
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn transaction<T, E: From<Error>>(
         &self,
