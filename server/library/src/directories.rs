@@ -19,11 +19,14 @@ pub(crate) fn absolute(path: &Path) -> Result<PathBuf> {
 }
 
 pub(crate) fn check_new(dir: &Path, wal_dir: Option<&Path>) -> Result<()> {
+    let unusable = |reason| Err(Error::Unusable { path: dir.to_owned(), reason });
+    if dir.exists() && !dir.is_dir() {
+        return unusable("it is not a directory".into());
+    }
     let member = files::member(dir).symlink_metadata();
     if !member.is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
         return Ok(());
     }
-    let unusable = |reason| Err(Error::Unusable { path: dir.to_owned(), reason });
     if let Some(parent) = dir.parent().filter(|parent| files::member(parent) == dir)
         && files::database(parent).exists()
     {

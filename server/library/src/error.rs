@@ -18,8 +18,11 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 #[non_exhaustive]
 pub enum Error {
     /// The directory is in use: by another process, or by a [`Store`](crate::Store), [`View`](crate::View) or
-    /// [`Watcher`](crate::Watcher) of this one.
-    #[error("data directory {path} is in use by another process, or by a store, view or watcher of this one")]
+    /// [`Watcher`](crate::Watcher) of this one. Keyspaces, loaders, transactions and iterators hold a store or a view.
+    #[error(
+        "data directory {path} is in use by another process, or by a store, keyspace, loader, transaction, \
+         view, iterator or watcher of this one"
+    )]
     #[non_exhaustive]
     Locked {
         /// The directory.

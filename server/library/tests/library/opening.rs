@@ -41,6 +41,32 @@ fn a_store_that_must_exist_is_not_created() {
 }
 
 #[test]
+fn a_file_as_the_directory_is_the_same_error_in_every_mode() {
+    let dir = memory_dir();
+    let file = dir.path().join("snapshot");
+    Store::temporary().unwrap().snapshot(&file).unwrap();
+    let expected = Store::open(&file).unwrap_err();
+    assert!(matches!(expected, Error::Unusable { .. }), "{expected}");
+    assert_eq!(Options::new().read_only(true).open(&file).unwrap_err(), expected);
+    assert_eq!(Options::new().create_if_missing(false).open(&file).unwrap_err(), expected);
+    assert_eq!(Store::restore(&file, &file).unwrap_err(), expected);
+}
+
+#[test]
+fn the_error_for_a_locked_directory_names_each_kind_of_holder() {
+    fn check<T>(name: &str, hold: impl FnOnce(Store) -> T) {
+        let dir = memory_dir();
+        let _holder = hold(Store::open(&dir).unwrap());
+        let error = Store::open(&dir).unwrap_err();
+        assert!(matches!(error, Error::Locked { .. }) && error.to_string().contains(name), "{error}");
+    }
+    check("keyspace", |store| store.keyspace("users").unwrap());
+    check("loader", |store| store.loader());
+    check("transaction", |store| store.begin().unwrap());
+    check("iterator", |store| store.range(..).unwrap());
+}
+
+#[test]
 fn a_read_only_store_rejects_writes_and_changes_no_file() {
     let dir = memory_dir();
     let store = Store::open(&dir).unwrap();
