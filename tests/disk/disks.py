@@ -13,14 +13,14 @@ import threading
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 
-# Binary -> (package, profile). Measured binaries are release builds; the FUSE layer need not be.
+# Binary -> package. The FUSE layer is a release build too, because it shares the cores with the measured binaries.
 BUILDS = {
-    "graven": ("graven-server", "release"),
-    "graven-bench": ("graven-bench", "release"),
-    "graven-disk": ("graven-tools", "release"),
-    "gravenctl": ("graven-tools", "release"),
-    "gravenutl": ("graven-tools", "release"),
-    "graven-layer": ("graven-layer", "dev"),
+    "graven": "graven-server",
+    "graven-bench": "graven-bench",
+    "graven-disk": "graven-tools",
+    "gravenctl": "graven-tools",
+    "gravenutl": "graven-tools",
+    "graven-layer": "graven-layer",
 }
 
 
@@ -50,12 +50,11 @@ def find(arguments, programs):
 
 
 def build(name):
-    package, profile = BUILDS[name]
-    command = ["cargo", "build", "--quiet", "--locked", "--profile", profile, "--package", package, "--bin", name]
+    command = ["cargo", "build", "--quiet", "--locked", "--release", "--package", BUILDS[name], "--bin", name]
     print(f"building {name}", file=sys.stderr)
     subprocess.run(command, cwd=ROOT, check=True)
     target = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
-    return target / ("debug" if profile == "dev" else profile) / name
+    return target / "release" / name
 
 
 @contextlib.contextmanager
