@@ -15,7 +15,7 @@ use state::maintenance::{self, Events};
 use super::environment::Environment;
 use super::{RaftHandles, RequestLimits};
 use crate::Member;
-use crate::apply::{Applier, Dependencies, Handles};
+use crate::apply::{Applier, Dependencies, Handles, Waiter};
 use crate::watch::{Hub, WatchOptions};
 
 /// The settings of a member.
@@ -63,6 +63,8 @@ pub(crate) struct Assembly {
     hub: Arc<Hub>,
     /// For the term in the hub's response headers. Set once raft runs.
     status: Arc<OnceLock<replication::Status>>,
+    /// For the threads of maintenance. Set once raft runs.
+    proposer: Arc<OnceLock<replication::Proposer<Waiter>>>,
     pub(crate) handles: Handles,
 }
 
@@ -89,7 +91,7 @@ impl Assembly {
         let hub = Hub::new(reader, loops.inbox(), Box::new(header), watch)
             .with_budget(&handles.budget)
             .with_fetch_threads(&handles.fetch);
-        Assembly { loops, hub: Arc::new(hub), status, handles }
+        Assembly { loops, hub: Arc::new(hub), status, proposer: Arc::default(), handles }
     }
 
     /// Also returns the monitor of the database's writes.
@@ -104,6 +106,11 @@ impl Assembly {
             .handles
             .start_maintainer(maintenance, events)
             .context("cannot start the maintenance thread")?;
+        // Without entries to apply, each few MiB of background work would otherwise wait for a tick.
+        let proposer = Arc::clone(&self.proposer);
+        maintainer
+            .work
+            .on_done(move || proposer.get().into_iter().for_each(replication::Proposer::request_maintenance));
         let database_writes = maintainer.writes();
         let mut applier = Applier::open(store, &self.handles, maintainer, Box::new(Arc::clone(&self.hub)))?;
         if let Some(file) = learner_limits_file {
@@ -124,6 +131,7 @@ impl Assembly {
         environment: Box<dyn Environment>,
     ) -> (Member, PreparedLoops) {
         self.status.set(raft.status.clone()).expect("set once, here");
+        self.proposer.get_or_init(|| raft.proposer.clone());
         (Member::new(self.handles, raft, self.hub, &self.loops.inbox(), limits, environment), self.loops)
     }
 }

@@ -4,8 +4,8 @@
 //! hashes may run the [`Worker`] on a thread that it has anyway.
 
 use std::io;
-use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
+use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -38,6 +38,8 @@ pub(super) struct Background {
     pending_since: Option<Instant>,
     skips_hashes: bool,
     thread: Option<JoinHandle<()>>,
+    /// The thread calls it after each job.
+    pub(super) on_done: Arc<OnceLock<Box<dyn Fn() + Send + Sync>>>,
 }
 
 /// A finished job that the maintainer must handle.
@@ -56,9 +58,14 @@ const FOREVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 impl Background {
     pub(super) fn start() -> io::Result<Background> {
         let (background, mut worker) = Background::without_thread();
+        let on_done = Arc::clone(&background.on_done);
         let thread = thread::Builder::new().name("graven-background".into()).spawn(move || {
             priority::lower(priority::BACKGROUND);
-            while worker.run_one(worker.wait().unwrap_or(FOREVER)).is_some() {}
+            while let Some(had_job) = worker.run_one(worker.wait().unwrap_or(FOREVER)) {
+                if let Some(wake) = on_done.get().filter(|_| had_job) {
+                    wake();
+                }
+            }
         })?;
         Ok(Background { thread: Some(thread), ..background })
     }
@@ -90,6 +97,7 @@ impl Background {
             pending_since: None,
             skips_hashes: false,
             thread: None,
+            on_done: Arc::default(),
         }
     }
 

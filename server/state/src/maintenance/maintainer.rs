@@ -133,6 +133,13 @@ impl Maintainer {
         })
     }
 
+    /// Has the threads call `wake` whenever they have a result for the next iteration. Only the first call counts.
+    #[doc(hidden)]
+    pub fn on_done(&self, wake: impl Fn() + Clone + Send + Sync + 'static) {
+        self.background.on_done.get_or_init(|| Box::new(wake.clone()));
+        self.writer.on_done(wake);
+    }
+
     /// Requests a defragmentation. A request during a run is served by that run.
     pub fn defragment(&mut self) {
         self.engine.defragment();
