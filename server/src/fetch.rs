@@ -61,6 +61,12 @@ impl FetchThreads {
         self.0.has_work.notify_one();
     }
 
+    /// Whether a job would start at once.
+    pub(crate) fn has_idle_thread(&self) -> bool {
+        let state = self.0.state();
+        !state.is_closed && state.running + state.queue.jobs.len() < MAX_THREADS
+    }
+
     /// The call has ended: drops its job, unless that has started.
     pub(crate) fn cancel(&self, call: CallId) {
         let _dropped_after_unlocking = self.0.state().queue.remove(call.to_bits());
@@ -181,6 +187,7 @@ mod tests {
         }
         started.iter().take(MAX_THREADS).for_each(drop);
         assert_eq!(threads.0.state().queue.jobs.len(), 5);
+        assert!(!threads.has_idle_thread());
         drop(stalled);
         started.iter().take(5).for_each(drop);
         threads.join();

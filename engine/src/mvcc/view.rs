@@ -215,6 +215,12 @@ impl Reader {
         self.view().txn().expire_verifications();
     }
 
+    /// [`Contents::is_cold`], without the cost of a view.
+    #[doc(hidden)]
+    pub fn is_cold(&self) -> bool {
+        self.newest.load().txn.view.shared.is_cold()
+    }
+
     /// The newest view of the same store as `view`; `None` if that store was replaced. Work that started in `view` may
     /// only continue in such a view.
     pub fn view_after(&self, view: &View) -> Option<View> {

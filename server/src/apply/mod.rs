@@ -37,5 +37,6 @@ pub use handles::FailStop;
 pub(crate) use handles::{Dependencies, Handles};
 pub use machine::Applier;
 pub use notifier::TaskNotifier;
+pub(crate) use prefetch::{fetch_write, uncached_write};
 pub(crate) use ticket::InternalTicket;
 pub use ticket::{InternalProposal, Ticket, Waiter};

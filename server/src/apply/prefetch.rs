@@ -3,14 +3,18 @@
 //! A fetch thread does that while the log writes the entries. Apply does it again just before them, which covers replay
 //! and a fetch that is late. Both read the published state and change nothing. They run only shortly after some read
 //! went to the device, so a cached store does not pay for decoding each entry again.
+//!
+//! Entries are applied in order, so a late fetch delays the writes of cached keys too. Therefore the member that receives
+//! a write also loads its pages before it proposes it (`services/admission.rs`).
 
 use std::cell::Cell;
 use std::sync::Arc;
 
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest};
 use bytes::Bytes;
-use engine::{Contents, Error, KeyRange, Reader, SystemBucket};
+use engine::{Contents, Error, KeyRange, Reader, SystemBucket, if_cached};
 use prost::Message;
+use state::auth::Access;
 use state::kv::txn::{Path, Step};
 use state::kv::{Op, Operation, Proposal, Txn};
 
@@ -72,13 +76,37 @@ impl Prefetcher {
     }
 }
 
+/// The operation of a request, if that writes single keys and needs a page from the device.
+#[inline]
+pub(crate) fn uncached_write(reader: &Reader, access: Access<'_>) -> Option<Operation> {
+    if !matches!(access, Access::Put(_) | Access::DeleteRange(_) | Access::Txn(_)) || !reader.is_cold() {
+        return None;
+    }
+    let view = reader.view();
+    let misses = |op| if_cached(|| read_for(view.contents(), &op, true)).is_none();
+    match access {
+        Access::Put(put) => misses(Op::Put(put.clone())).then_some(Operation::Put),
+        Access::DeleteRange(delete) if delete.range_end.is_empty() => {
+            misses(Op::DeleteRange(delete.clone())).then_some(Operation::DeleteRange)
+        }
+        Access::Txn(txn) if !txn.is_read_only() && txn.has_only_single_keys() => {
+            if_cached(|| read_for_txn(view.contents(), txn, true)).is_none().then_some(Operation::Txn)
+        }
+        _ => None,
+    }
+}
+
+/// Waits for the pages of a request that is not yet proposed.
+pub(crate) fn fetch_write(reader: &Reader, operation: Operation, body: Bytes) {
+    fetch_requests(reader, decode(operation, body).map(|request| (request, true)).into_iter().collect());
+}
+
 enum Request {
     Single(Op),
     Txn(Txn),
 }
 
-fn decode(proposal: Bytes) -> Option<Request> {
-    let Proposal { operation, body, .. } = Proposal::decode(proposal).ok()?;
+fn decode(operation: Operation, body: Bytes) -> Option<Request> {
     match operation {
         Operation::Put => PutRequest::decode(body).ok().map(Op::Put).map(Request::Single),
         Operation::DeleteRange => {
@@ -93,22 +121,30 @@ fn decode(proposal: Bytes) -> Option<Request> {
 }
 
 fn fetch(reader: &Reader, proposals: Vec<(Bytes, bool)>) {
-    let requests =
-        proposals.into_iter().filter_map(|(proposal, responds)| Some((decode(proposal)?, responds)));
+    let requests = proposals.into_iter().filter_map(|(proposal, responds)| {
+        let Proposal { operation, body, .. } = Proposal::decode(proposal).ok()?;
+        Some((decode(operation, body)?, responds))
+    });
+    fetch_requests(reader, requests.collect());
+}
+
+fn fetch_requests(reader: &Reader, requests: Vec<(Request, bool)>) {
     let view = reader.view();
     let contents = view.contents();
-    contents.fetch_each(requests.collect(), |(request, responds)| match request {
+    contents.fetch_each(requests, |(request, responds)| match request {
         Request::Single(op) => read_for(contents, op, *responds),
-        Request::Txn(txn) => {
-            let mut result = Ok(());
-            for step in Path::of(contents, txn)?.steps() {
-                if let Step::Run(op) = step {
-                    result = result.and(read_for(contents, op, *responds));
-                }
-            }
-            result
-        }
+        Request::Txn(txn) => read_for_txn(contents, txn, *responds),
     });
+}
+
+fn read_for_txn(contents: Contents<'_>, txn: &Txn, responds: bool) -> Result<(), Error> {
+    let mut result = Ok(());
+    for step in Path::of(contents, txn)?.steps() {
+        if let Step::Run(op) = step {
+            result = result.and(read_for(contents, op, responds));
+        }
+    }
+    result
 }
 
 fn read_for(contents: Contents<'_>, op: &Op, responds: bool) -> Result<(), Error> {

@@ -14,11 +14,14 @@ use state::kv::{Deletions, QuotaCost, Txn};
 use super::auth_retry::{lags_behind_token, may_lag, retry_after, retry_after_catch_up, retry_after_fetch};
 use super::error_precedence::alarm_error_or;
 use crate::Member;
+use crate::apply::{fetch_write, uncached_write};
 use crate::auth::{Caller, Credentials};
 use crate::member::Puts;
 
 /// Each fetch loads one page, and admission starts again after it.
 const MAX_FETCHES: u8 = 64;
+/// A write that waits for its pages is not yet counted as pending. So a larger one is proposed at once.
+const MAX_FETCHED_WRITE_BYTES: usize = 128 << 10;
 
 /// `Kind` is inferred. It only keeps the two implementations apart, because [`Txn`] is a type of another crate.
 pub(super) trait Decode<Kind = Generated>: Sized {
@@ -164,7 +167,10 @@ impl Admission<'_> {
             engine::cached_or_missing(|| authorize().inspect(|_| count_deleted_keys(member, access)));
         let admitted = match (cached, attempt.after_fetch()) {
             (Ok(admitted), _) => admitted,
-            (Err(pages), Some(next)) => return retry_after_fetch(member, &call, bytes, next, pages),
+            (Err(mut pages), Some(next)) => {
+                let fetch = move |reader: &engine::Reader| while reader.view().warm_up(&mut pages) {};
+                return retry_after_fetch(member, &call, bytes, next, fetch);
+            }
             (Err(_), None) => authorize(),
         };
         let admitted = admitted.map_err(|failure| member.status_of(failure));
@@ -175,6 +181,16 @@ impl Admission<'_> {
         };
         if may_be_stale && attempt != Attempt::Last {
             return retry_after_catch_up(member, &call, bytes);
+        }
+        if admitted.is_ok()
+            && attempt == Attempt::First
+            && bytes.len() <= MAX_FETCHED_WRITE_BYTES
+            && let Some(operation) = uncached_write(&member.reader, access)
+            && member.fetch.has_idle_thread()
+        {
+            let body = bytes.clone();
+            let fetch = move |reader: &engine::Reader| fetch_write(reader, operation, body);
+            return retry_after_fetch(member, &call, bytes, Attempt::AfterFetch(1), fetch);
         }
         match admitted {
             Ok(caller) => {

@@ -54,18 +54,18 @@ pub(super) fn retry_after<F: Future<Output = Result<(), Status>> + Send + 'stati
     pending(member, call.method)
 }
 
-/// Admits the call again once a fetch thread has loaded `pages`.
+/// Admits the call again once a fetch thread has run `fetch`.
 #[cold]
 pub(super) fn retry_after_fetch(
     member: &Arc<Member>,
     call: &Call<'_>,
     request: Bytes,
     attempt: Attempt,
-    mut pages: engine::WarmUp,
+    fetch: impl FnOnce(&engine::Reader) + Send + 'static,
 ) -> Outcome {
     let (owned, id, retry) = (Arc::clone(member), call.id, retry_of(call, request, attempt));
     member.fetch.run(Some(id), move || {
-        while owned.reader.view().warm_up(&mut pages) {}
+        fetch(&owned.reader);
         owned.resume_on_loop(id, retry);
     });
     pending(member, call.method)
