@@ -116,6 +116,37 @@ async fn admission_reads_the_index_on_a_fetch_thread() {
 mod timed {
     use super::*;
 
+    /// Each write is too large for the log, so it is rejected after its admission. A member checks the pages of writes
+    /// for 5 s after a read from the device.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    #[ignore = "timed: run by .ci/run timed"]
+    async fn a_write_gets_its_pages_before_it_is_proposed() {
+        let flags = ["--compression=false", "--max-request-bytes=50000"];
+        let mut server = Server::builder(server_binary()).on_disk().start(&flags).unwrap();
+        let put = |number, bytes| PutRequest {
+            key: key(number),
+            value: vec![7; bytes].into(),
+            prev_kv: true,
+            ..Default::default()
+        };
+        let mut clients = Clients::connect(&server.endpoint()).await.unwrap();
+        for number in 0..KEYS {
+            clients.kv.put(put(number, VALUE_BYTES)).await.unwrap();
+        }
+        let mut clients = restart_uncached(&mut server).await;
+        evict_all(&server);
+        clients.kv.range(RangeRequest { key: key(0), ..Default::default() }).await.unwrap();
+        let before = read_by(&server, "graven-fetch");
+        let status = clients.kv.put(put(50, 60_000)).await.unwrap_err();
+        assert_eq!(status.message(), "etcdserver: request is too large");
+        assert!(read_by(&server, "graven-fetch") >= before + VALUE_BYTES);
+        let success = vec![RequestOp { request: Some(request_op::Request::RequestPut(put(100, 60_000))) }];
+        clients.kv.txn(TxnRequest { success, ..Default::default() }).await.unwrap_err();
+        assert!(read_by(&server, "graven-fetch") >= before + 2 * VALUE_BYTES);
+        let previous = clients.kv.put(put(150, 1)).await.unwrap().into_inner().prev_kv.unwrap();
+        assert_eq!((previous.value.len(), previous.version), (VALUE_BYTES, 1));
+    }
+
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     #[ignore = "timed: run by .ci/run timed"]
     async fn other_threads_read_from_the_device_for_the_event_loops() {

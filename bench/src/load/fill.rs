@@ -75,3 +75,24 @@ impl<F: FnMut(&mut Vec<u8>)> CallSource for FillCalls<F> {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::Failure;
+
+    #[test]
+    fn a_rejected_put_is_repeated_after_a_backoff_but_not_forever() {
+        let failure = Failure::Status { code: 8, message: "etcdserver: too many requests".into() };
+        let (start, mut message) = (Instant::now(), Vec::new());
+        let rejection = |at| CallResult { client: 0, sent: at, at, response: Err(&failure) };
+        let mut calls = FillCalls::new(1, |message: &mut Vec<u8>| message.push(7), start);
+        assert!(matches!(calls.next(0, start, &mut Vec::new()), Ok(NextCall::Call(_))));
+        calls.done(rejection(start)).unwrap();
+        assert!(matches!(calls.next(0, start, &mut message), Ok(NextCall::At(_))));
+        assert!(matches!(calls.next(0, start + BACKOFF, &mut message), Ok(NextCall::Call(_))));
+        assert_eq!(message, [7]);
+        assert!(matches!(calls.next(1, start + BACKOFF, &mut Vec::new()), Ok(NextCall::End)));
+        assert!(calls.done(rejection(start + MAX_BACKPRESSURE)).is_err());
+    }
+}

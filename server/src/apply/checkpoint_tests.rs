@@ -124,3 +124,37 @@ fn a_compaction_ends_on_a_disk_that_is_nearly_full() {
         RangeRequest { key: "\0".into(), range_end: "\0".into(), count_only: true, ..Default::default() };
     assert_eq!(read(&fixture, &all).count, 8 << 10);
 }
+
+#[test]
+fn the_threads_of_maintenance_ask_for_the_next_iteration() {
+    let mut fixture = Fixture::new();
+    let (wake, woken) = std::sync::mpsc::channel();
+    let name = || std::thread::current().name().map(str::to_owned);
+    fixture.machine.maintainer_mut().on_done(move || _ = wake.send(name()));
+    fixture.done::<PutResponse>(Operation::Put, &put("a", "1"));
+    fixture.done::<CompactionResponse>(
+        Operation::Compaction,
+        &CompactionRequest { revision: 2, physical: false },
+    );
+    let mut threads = std::collections::BTreeSet::new();
+    fixture.maintain_until(|fixture| {
+        fixture.pass(Duration::from_secs(1));
+        threads.extend(woken.try_iter().flatten());
+        threads.len() == 2
+    });
+    assert_eq!(Vec::from_iter(threads), ["graven-background", "graven-writer"]);
+}
+
+#[test]
+fn a_compaction_does_not_hash_a_file_that_exceeds_the_memory() {
+    for (memory_bytes, is_hashed) in [(1 << 30, true), (4096, false)] {
+        let dir = tempfile::tempdir().unwrap();
+        let file = engine::OsFile::open(&dir.path().join("db")).unwrap().with_cache_checks(memory_bytes);
+        let mut fixture = Fixture::over(Arc::new(file), dir, CheckpointPolicy::default());
+        fixture.done::<PutResponse>(Operation::Put, &put("a", "1"));
+        let compaction = CompactionRequest { revision: 2, physical: false };
+        fixture.done::<CompactionResponse>(Operation::Compaction, &compaction);
+        fixture.maintain_until(|fixture| !fixture.machine.maintainer_mut().is_hashing());
+        assert_eq!(fixture.hashes.at(2).is_some(), is_hashed);
+    }
+}

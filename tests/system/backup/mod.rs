@@ -4,6 +4,7 @@
 //! relay that forwards only while the symlink `BACKUP_TEST_DOOR` points to a directory.
 
 mod any_moment;
+mod compression;
 mod operations;
 mod verify;
 

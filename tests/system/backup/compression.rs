@@ -1,0 +1,67 @@
+//! `--compression` of both restore commands.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use api::etcdserverpb::{CompactionRequest, PutRequest};
+use test_support::{Server, binary, incompressible, server_binary};
+use tests::{Clients, VisibleState, visible_state};
+
+use super::{BackupStore, SMALL, succeeds, wait_for_metric};
+
+const PREFIXES: [&str; 3] = ["/pods/", "/vault/", "/registry/secrets/"];
+/// For each prefix. All of them are more than a restore keeps in memory.
+const PUTS: usize = 400;
+const VALUE_BYTES: usize = 20_000;
+
+async fn everything(server: &Server) -> VisibleState {
+    VisibleState { members: [].into(), ..visible_state(&server.endpoint()).await.unwrap() }
+}
+
+/// The format of the directory, and for each prefix whether its values are stored as they are.
+fn inspect(data: &Path) -> (String, [bool; 3]) {
+    let file = fs::read(data.join("member/db")).unwrap();
+    let file = String::from_utf8_lossy(&file);
+    let is_plain = |prefix| file.matches(&format!("a value below {prefix}")).count() >= PUTS;
+    let marker = fs::read_to_string(data.join("member/GRAVEN")).unwrap();
+    (marker.lines().nth(1).unwrap().to_owned(), PREFIXES.map(is_plain))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_compresses_on_request_but_never_secrets() {
+    let store = BackupStore::new();
+    let server = store.member(&[]);
+    let mut clients = Clients::connect(&server.endpoint()).await.unwrap();
+    let text: String = incompressible(VALUE_BYTES).iter().map(|byte| char::from(b'a' + byte % 26)).collect();
+    for number in 0..PUTS {
+        for prefix in PREFIXES {
+            let (key, value) = (format!("{prefix}{number}"), format!("a value below {prefix}{text}"));
+            clients
+                .kv
+                .put(PutRequest { key: key.into(), value: value.into(), ..Default::default() })
+                .await
+                .unwrap();
+        }
+        if number == PUTS - 10 {
+            clients.kv.compact(CompactionRequest { revision: 1000, physical: true }).await.unwrap();
+        }
+    }
+    wait_for_metric(&server, "revision", 3 * PUTS as i64 + 1);
+    let (expected, snapshot) = (everything(&server).await, store.dir.path().join("snapshot"));
+    let mut save = Command::new(binary("gravenctl"));
+    succeeds(save.args(["--endpoints", &server.endpoint(), "snapshot", "save"]).arg(&snapshot));
+    let mut from_file = Command::new(binary("gravenutl"));
+    from_file.args(["snapshot", "restore"]).arg(&snapshot);
+    for (mut restore, compresses) in [(store.restore(), false), (store.restore(), true), (from_file, true)] {
+        restore.args([&format!("--compression={compresses}"), "--uncompressed-prefixes=/other/, /vault/"]);
+        let make = |data: &Path| {
+            succeeds(restore.arg("--data-dir").arg(data));
+            let format = if compresses { "format 3" } else { "format 2" };
+            assert_eq!(inspect(data), (format.to_owned(), [!compresses, true, true]));
+            Ok(())
+        };
+        let restored = Server::start_prepared(server_binary(), &SMALL, make).unwrap();
+        assert!(everything(&restored).await == expected);
+    }
+}
