@@ -23,12 +23,16 @@ const PUBLISH_INTERVAL_BYTES: usize = if cfg!(test) { 1 << 10 } else { 32 << 20 
 
 /// Entries between two calls of [`prepare`].
 pub(crate) const PREPARE_ENTRIES: usize = 64;
+/// Appends wait for further ones only up to this size.
+const MAX_WAITING_BYTES: usize = 4 << 20;
 
 pub(crate) struct Replay<'a, S> {
     state: &'a mut S,
     /// The applied position when the log was opened.
     initial: Position,
     applied: Position,
+    /// A light load writes one or two entries at a time. Such appends wait here, to be announced together.
+    waiting: Waiting,
     /// Entries after `applied` that no commit index covers yet.
     uncommitted: VecDeque<Entry>,
     commit: u64,
@@ -37,6 +41,13 @@ pub(crate) struct Replay<'a, S> {
     proposals: u64,
     unpublished_bytes: usize,
     phase: Phase,
+}
+
+#[derive(Default)]
+struct Waiting {
+    batches: Vec<wal::RecoveredBatch>,
+    entries: usize,
+    bytes: usize,
 }
 
 enum Phase {
@@ -56,6 +67,7 @@ impl<'a, S: ReplicatedState> Replay<'a, S> {
             state,
             initial,
             applied: initial,
+            waiting: Waiting::default(),
             uncommitted: VecDeque::new(),
             commit: 0,
             prepared: 0,
@@ -65,7 +77,32 @@ impl<'a, S: ReplicatedState> Replay<'a, S> {
         }
     }
 
-    pub(crate) fn on_batch(&mut self, passage: wal::RecoveredBatch) {
+    pub(crate) fn on_batch(&mut self, batch: wal::RecoveredBatch) {
+        self.waiting.entries += batch.entries.len().max(1);
+        self.waiting.bytes += batch.entries.iter().map(|entry| entry.data.len()).sum::<usize>();
+        self.waiting.batches.push(batch);
+        if self.waiting.entries >= PREPARE_ENTRIES || self.waiting.bytes >= MAX_WAITING_BYTES {
+            self.replay_waiting();
+        }
+    }
+
+    fn replay_waiting(&mut self) {
+        let batches = std::mem::take(&mut self.waiting).batches;
+        let new =
+            batches.iter().flat_map(|batch| &batch.entries).filter(|entry| entry.index > self.applied.index);
+        let next: Vec<Entry> =
+            new.take(PREPARE_ENTRIES).map_while(|entry| from_wal(entry.clone()).ok()).collect();
+        if let (Phase::Running, Some(last)) = (&self.phase, next.last()) {
+            // Earlier entries that were not announced still need their turn.
+            if self.prepared.max(self.applied.index) + 1 >= next[0].index {
+                self.prepared = last.index;
+            }
+            prepare(self.state, next.iter().map(|entry| (entry, false)));
+        }
+        batches.into_iter().for_each(|batch| self.replay(batch));
+    }
+
+    fn replay(&mut self, passage: wal::RecoveredBatch) {
         if !matches!(self.phase, Phase::Running) {
             return;
         }
@@ -172,6 +209,7 @@ impl<'a, S: ReplicatedState> Replay<'a, S> {
     /// Returns the number of proposals applied, or an error if the log replaced a committed entry. `term_at` reads the
     /// complete log, whose last append was not replayed and may also replace entries.
     pub(crate) fn finish(mut self, term_at: impl FnOnce(u64) -> Option<u64>) -> Result<u64, Error> {
+        self.replay_waiting();
         let replayed = self.applied != self.initial;
         let contradicted = match self.phase {
             Phase::Contradicted { index } => Some(index),

@@ -45,6 +45,8 @@ struct State {
     max_unpublished_bytes: usize,
     /// Memory is full from this index on.
     full_at: Option<u64>,
+    /// The number of proposals in each call of `prepare`.
+    prepared: Vec<usize>,
 }
 
 impl State {
@@ -66,6 +68,10 @@ impl Apply for State {
             return Vec::new();
         }
         Membership { voters: vec![IDENTITY.member_id], learners: Vec::new() }.encode()
+    }
+
+    fn prepare(&mut self, proposals: &mut dyn Iterator<Item = (&Bytes, bool)>) {
+        self.prepared.push(proposals.count());
     }
 
     fn apply_proposal(&mut self, at: Position, proposal: Bytes, _: Option<()>) {
@@ -490,4 +496,20 @@ fn detects_a_start_that_skips_entries_or_applies_too_many() {
         plant_fault(None);
         assert!(found.is_some(), "{fault:?} is not found with {STARTS} seeds");
     }
+}
+
+#[test]
+fn entries_that_were_written_one_by_one_are_announced_together() {
+    let mut state = State::default();
+    let mut replay = Replay::new(&mut state);
+    for index in 1..=150 {
+        let entry = crate::entry::Entry { index, term: 1, kind: EntryKind::Proposal, data: "put".into() };
+        replay.on_batch(wal::RecoveredBatch {
+            before: wal::Position { index: index - 1, term: u64::from(index > 1) },
+            entries: vec![to_wal(entry)],
+            hard_state: Some(wal::HardState { term: 1, vote: 0, commit: index - 1 }),
+        });
+    }
+    assert_eq!(replay.finish(|_| Some(1)).unwrap(), 149);
+    assert_eq!(state.prepared, [64, 64, 22]);
 }
