@@ -47,6 +47,9 @@ impl Default for CheckpointPolicy {
 /// Writes are never rejected below this many dirty bytes, however small `dirty_bytes` is.
 const MIN_FULL_BYTES: usize = 32 << 20;
 
+/// The least that a file beyond the memory may have to replay. Its limit is otherwise [`CheckpointPolicy::dirty_bytes`].
+const MIN_COLD_REPLAY_BYTES: usize = 64 << 20;
+
 /// The maximum rate of a checkpoint that is not urgent, as a multiple of the normal rate.
 const MAX_RATE_FACTOR: u64 = 8;
 
@@ -171,6 +174,8 @@ pub(super) struct Schedule {
     is_running: bool,
     /// An early write ran out of space, so a checkpoint is due while it still fits.
     extents_out_of_space: bool,
+    /// A replay would read from the device for nearly every entry, so it is kept shorter.
+    pub(super) exceeds_memory: bool,
 }
 
 impl Schedule {
@@ -183,6 +188,7 @@ impl Schedule {
             retry: None,
             is_running: false,
             extents_out_of_space: false,
+            exceeds_memory: false,
         }
     }
 
@@ -214,6 +220,7 @@ impl Schedule {
             || self.extents_out_of_space
             || self.policy.load(backlog.dirty_bytes) > MemoryPressure::Normal
             || backlog.record_bytes >= self.policy.max_record_bytes()
+            || (self.exceeds_memory && backlog.record_bytes >= self.policy.dirty_bytes.max(MIN_COLD_REPLAY_BYTES) as u64)
             || (many && since >= self.spacing)
             || ((urgency == Urgency::Soon || is_idle) && since >= self.policy.spacing)
             // Compaction changes pages without any entry.
@@ -390,6 +397,11 @@ mod tests {
         let with = |record_bytes| CheckpointBacklog { record_bytes, ..backlog(1, 1) };
         assert!(!schedule.is_due(now, with(max - 1), Urgency::No));
         assert!(schedule.is_due(now, with(max), Urgency::No));
+        let cold = Schedule { exceeds_memory: true, ..schedule };
+        assert_eq!(
+            [max / 3 - 1, max / 3].map(|bytes| cold.is_due(now, with(bytes), Urgency::No)),
+            [false, true]
+        );
     }
 
     #[test]

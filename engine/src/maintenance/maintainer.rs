@@ -185,6 +185,7 @@ impl Maintainer {
         store.require_read_ahead();
         store.tree.keep_reserve();
         self.schedule.limit_to(store.max_dirty_bytes());
+        self.schedule.exceeds_memory = store.contents().exceeds_memory();
         if let Some(ahead) = read {
             self.reading = false;
             store.finish_read_ahead(ahead);
