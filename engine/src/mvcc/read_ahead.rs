@@ -258,7 +258,7 @@ impl View {
 
 impl Contents<'_> {
     /// Reads the next few extents that repacking visits together. Returns the revision after them.
-    fn fetch_sparse_extents(&self, from: Revision, percent: u8) -> Result<Revision, Error> {
+    pub(super) fn fetch_sparse_extents(&self, from: Revision, percent: u8) -> Result<Revision, Error> {
         let (mut extents, mut next) = (Vec::new(), from);
         for _ in 0..BATCH {
             let Some((first, is_sparse)) = self.next_dropped(next, percent)? else { break };
