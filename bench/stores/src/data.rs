@@ -38,6 +38,20 @@ pub fn pair(number: u64) -> (Key, Value) {
     (key(number), value)
 }
 
+/// A key of 16 bytes and a value of 32, which does not compress. The keys ascend with their numbers.
+pub fn small_pair(number: u64) -> (String, Vec<u8>) {
+    (format!("key/{number:012}"), (0..4).flat_map(|word| mix(number * 4 + word).to_le_bytes()).collect())
+}
+
+pub fn slices(pairs: &[(impl AsRef<[u8]>, impl AsRef<[u8]>)]) -> Vec<(&[u8], &[u8])> {
+    pairs.iter().map(|(key, value)| (key.as_ref(), value.as_ref())).collect()
+}
+
+pub fn shuffled(mut numbers: Vec<u64>) -> Vec<u64> {
+    numbers.sort_unstable_by_key(|number| mix(*number));
+    numbers
+}
+
 /// An endless sequence of random numbers below `keys`.
 pub fn random_numbers(seed: u64, keys: u64) -> impl Iterator<Item = u64> {
     (0..).map(move |step| mix(mix(seed).wrapping_add(step)) % keys)

@@ -2,6 +2,7 @@
 
 mod data;
 mod directory;
+mod footprint;
 mod rows;
 mod stores;
 mod table;
@@ -46,10 +47,17 @@ struct Args {
     /// Only load and maintain the directories for the rows, and keep them
     #[arg(long)]
     prepare: bool,
+    /// Measure files, threads and the time to open, instead of rates [default without a value: all]
+    #[arg(long, value_delimiter = ',', num_args = 0.., conflicts_with_all = ["keys", "rows", "rounds", "keep", "prepare"])]
+    footprint: Option<Vec<footprint::Case>>,
 }
 
 fn main() -> Result<()> {
     let args = Args::parse();
+    if let Some(cases) = &args.footprint {
+        let duration = Duration::from_millis(args.milliseconds);
+        return footprint::print(&args.dir, &chosen(&args.stores), &chosen(cases), duration);
+    }
     for &keys in &args.keys {
         let kinds = chosen(&args.stores);
         let directories: Vec<_> =

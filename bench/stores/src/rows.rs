@@ -66,7 +66,7 @@ impl Row {
     }
 
     pub fn measure(self, store: &dyn Store, load: Load) -> Result<Measurement> {
-        let commit = |pairs: &[(data::Key, data::Value)]| store.commit(pairs);
+        let commit = |pairs: &[(data::Key, data::Value)]| store.commit(&data::slices(pairs));
         let update = |pairs: &[(data::Key, data::Value)]| store.update(&pairs[0].0);
         match self {
             Row::Get | Row::MaintainedGet => load.read(1000, |keys| store.get(keys)),

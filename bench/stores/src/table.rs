@@ -37,7 +37,7 @@ impl Table {
     }
 }
 
-fn median(rates: &[f64]) -> f64 {
+pub fn median(rates: &[f64]) -> f64 {
     let mut sorted = rates.to_vec();
     sorted.sort_by(f64::total_cmp);
     sorted[(sorted.len() - 1) / 2].midpoint(sorted[sorted.len() / 2])

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use fjall::{Keyspace, KeyspaceCreateOptions, OptimisticTxDatabase, PersistMode, Readable};
 
 use super::{CACHE_BYTES, Store};
-use crate::data::{Checksum, Key, Value};
+use crate::data::{Checksum, Key};
 
 pub struct Fjall {
     keyspace: Keyspace,
@@ -22,7 +22,7 @@ impl Fjall {
 }
 
 impl Store for Fjall {
-    fn commit(&self, pairs: &[(Key, Value)]) -> Result<()> {
+    fn commit(&self, pairs: &[(&[u8], &[u8])]) -> Result<()> {
         let mut batch = self.database.inner().batch().durability(Some(PersistMode::SyncData));
         for (key, value) in pairs {
             batch.insert(&self.keyspace, &key[..], &value[..]);

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use graven::Batch;
 
 use super::Store;
-use crate::data::{Checksum, Key, Value};
+use crate::data::{Checksum, Key};
 
 pub struct Graven(graven::Store);
 
@@ -17,7 +17,7 @@ impl Graven {
 }
 
 impl Store for Graven {
-    fn commit(&self, pairs: &[(Key, Value)]) -> Result<()> {
+    fn commit(&self, pairs: &[(&[u8], &[u8])]) -> Result<()> {
         if let [(key, value)] = pairs {
             self.0.put(key, value)?;
             return Ok(());

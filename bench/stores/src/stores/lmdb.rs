@@ -8,7 +8,7 @@ use heed::types::Bytes;
 use heed::{CommitOrAbort, CompactionOption, Database, Env, EnvFlags, EnvOpenOptions};
 
 use super::Store;
-use crate::data::{self, Checksum, Key, Value};
+use crate::data::{self, Checksum, Key};
 
 const MAP_BYTES: usize = 64 << 30;
 
@@ -40,17 +40,17 @@ impl Lmdb {
         Ok(Lmdb { env, table })
     }
 
-    fn write(&self, pairs: impl Iterator<Item = (Key, Value)>) -> Result<()> {
+    fn write(&self, pairs: impl Iterator<Item = (impl AsRef<[u8]>, impl AsRef<[u8]>)>) -> Result<()> {
         let mut txn = self.env.write_txn()?;
         for (key, value) in pairs {
-            self.table.put(&mut txn, &key, &value)?;
+            self.table.put(&mut txn, key.as_ref(), value.as_ref())?;
         }
         Ok(txn.commit()?)
     }
 }
 
 impl Store for Lmdb {
-    fn commit(&self, pairs: &[(Key, Value)]) -> Result<()> {
+    fn commit(&self, pairs: &[(&[u8], &[u8])]) -> Result<()> {
         self.write(pairs.iter().copied())
     }
 

@@ -11,15 +11,15 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use crate::data::{self, Checksum, Key, Value};
+use crate::data::{self, Checksum, Key};
 
 /// The size of the cache of a store that does not read through a memory map. It holds ten million keys.
 const CACHE_BYTES: usize = 8 << 30;
-const LOAD_BATCH: usize = 10_000;
+pub const LOAD_BATCH: usize = 10_000;
 
 pub trait Store: Sync {
     /// Writes the pairs atomically. They are durable when this returns.
-    fn commit(&self, pairs: &[(Key, Value)]) -> Result<()>;
+    fn commit(&self, pairs: &[(&[u8], &[u8])]) -> Result<()>;
 
     /// Reads a key and writes its value back, in one serializable transaction. That is durable when this returns.
     fn update(&self, key: &Key) -> Result<()>;
@@ -36,7 +36,8 @@ pub trait Store: Sync {
     /// Puts the keys `0..keys`. This is not measured, so a store may do it in its fastest way.
     fn load(&self, keys: u64) -> Result<()> {
         for first in (0..keys).step_by(LOAD_BATCH) {
-            self.commit(&(first..keys).take(LOAD_BATCH).map(data::pair).collect::<Vec<_>>())?;
+            let pairs: Vec<_> = (first..keys).take(LOAD_BATCH).map(data::pair).collect();
+            self.commit(&data::slices(&pairs))?;
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use redb::{CompactionMode, Database, ReadableDatabase, ReadableTable, TableDefinition};
 
 use super::{CACHE_BYTES, Store};
-use crate::data::{self, Checksum, Key, Value};
+use crate::data::{self, Checksum, Key};
 
 const TABLE: TableDefinition<&[u8], &[u8]> = TableDefinition::new("keys");
 
@@ -17,11 +17,11 @@ impl Redb {
         Ok(Redb(Database::builder().set_cache_size(CACHE_BYTES).create(dir.join("data"))?))
     }
 
-    fn write(&self, pairs: impl Iterator<Item = (Key, Value)>) -> Result<()> {
+    fn write(&self, pairs: impl Iterator<Item = (impl AsRef<[u8]>, impl AsRef<[u8]>)>) -> Result<()> {
         let txn = self.0.begin_write()?;
         let mut table = txn.open_table(TABLE)?;
         for (key, value) in pairs {
-            table.insert(&key[..], &value[..])?;
+            table.insert(key.as_ref(), value.as_ref())?;
         }
         drop(table);
         Ok(txn.commit()?)
@@ -29,7 +29,7 @@ impl Redb {
 }
 
 impl Store for Redb {
-    fn commit(&self, pairs: &[(Key, Value)]) -> Result<()> {
+    fn commit(&self, pairs: &[(&[u8], &[u8])]) -> Result<()> {
         self.write(pairs.iter().copied())
     }
 

@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use rocksdb::{BlockBasedOptions, Cache, DB, DBCompressionType, Options, WriteBatch, WriteOptions};
 
 use super::{CACHE_BYTES, Store};
-use crate::data::{Checksum, Key, Value};
+use crate::data::{Checksum, Key};
 
 const KEY_LOCKS: usize = 4096;
 
@@ -29,7 +29,7 @@ impl Rocksdb {
 }
 
 impl Store for Rocksdb {
-    fn commit(&self, pairs: &[(Key, Value)]) -> Result<()> {
+    fn commit(&self, pairs: &[(&[u8], &[u8])]) -> Result<()> {
         let (mut batch, mut options) = (WriteBatch::default(), WriteOptions::default());
         for (key, value) in pairs {
             batch.put(key, value);
@@ -44,7 +44,7 @@ impl Store for Rocksdb {
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(key);
         let _lock = self.1[hash as usize % KEY_LOCKS].lock().expect("a panic aborts");
         let value = self.0.get_pinned(key)?.context("a key is missing")?;
-        self.commit(&[(*key, Value::try_from(&value[..])?)])
+        self.commit(&[(key, &value)])
     }
 
     fn get(&self, keys: &[Key]) -> Result<Checksum> {

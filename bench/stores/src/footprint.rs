@@ -1,0 +1,137 @@
+//! What a store costs apart from its rates: disk space, threads, wake-ups, and the time to open it.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+
+use crate::data;
+use crate::stores::{Kind, LOAD_BATCH, Store};
+use crate::table::median;
+
+const KEYS: u64 = 1_000_000;
+const OPENINGS: usize = 21;
+/// The time that a store gets for its background work before it counts as idle.
+const IDLE_AFTER: Duration = Duration::from_secs(15);
+
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum Case {
+    /// The files, threads and wake-ups of a store with one key
+    Idle,
+    /// The time to open and close that store
+    Open,
+    /// The files of a million small keys
+    Size,
+}
+
+/// The title of a row, and one store's figure.
+type Figure = (&'static str, f64);
+
+/// Prints a Markdown table. Wake-ups are counted for `duration`.
+pub fn print(parent: &Path, kinds: &[Kind], cases: &[Case], duration: Duration) -> Result<()> {
+    fs::create_dir_all(parent)?;
+    let names: Vec<_> = kinds.iter().map(|kind| kind.name()).collect();
+    println!("| | {} |\n|---|{}", names.join(" | "), "---:|".repeat(names.len()));
+    for case in cases {
+        let measure = |&kind: &Kind| {
+            let dir = tempfile::tempdir_in(parent)?;
+            let figures = match case {
+                Case::Idle => idle(kind, dir.path(), duration),
+                Case::Open => open(kind, dir.path()),
+                Case::Size => size(kind, dir.path()),
+            };
+            figures.context(kind.name())
+        };
+        let columns = kinds.iter().map(measure).collect::<Result<Vec<_>>>()?;
+        for (row, (title, _)) in columns[0].iter().enumerate() {
+            let cells: Vec<_> = columns.iter().map(|column| format!("{:.2}", column[row].1)).collect();
+            println!("| {title} | {} |", cells.join(" | "));
+        }
+    }
+    Ok(())
+}
+
+fn idle(kind: Kind, dir: &Path, duration: Duration) -> Result<Vec<Figure>> {
+    let others = waits_by_thread()?;
+    let own =
+        || anyhow::Ok(waits_by_thread()?.into_iter().filter(|(thread, _)| !others.contains_key(thread)));
+    let store = open_and_put(kind, dir)?;
+    std::thread::sleep(IDLE_AFTER);
+    let before: BTreeMap<_, _> = own()?.collect();
+    std::thread::sleep(duration);
+    let wake_ups: u64 = own()?.map(|(thread, waits)| waits - before.get(&thread).unwrap_or(&0)).sum();
+    drop(store);
+    Ok(vec![
+        ("one key, closed: KiB on disk", disk_bytes(dir)? as f64 / 1024.0),
+        ("one key, idle: threads", before.len() as f64),
+        ("one key, idle: wake-ups a second", wake_ups as f64 / duration.as_secs_f64()),
+    ])
+}
+
+fn open(kind: Kind, dir: &Path) -> Result<Vec<Figure>> {
+    drop(open_and_put(kind, dir)?);
+    let milliseconds = |open: fn(Kind, &Path) -> Result<Box<dyn Store>>| {
+        let times = (0..OPENINGS).map(|_| {
+            let start = Instant::now();
+            drop(open(kind, dir)?);
+            Ok(start.elapsed().as_secs_f64() * 1000.0)
+        });
+        anyhow::Ok(median(&times.collect::<Result<Vec<_>>>()?))
+    };
+    Ok(vec![
+        ("one key: ms to open and close", milliseconds(Kind::open)?),
+        ("one key: ms to open, put and close", milliseconds(open_and_put)?),
+    ])
+}
+
+fn size(kind: Kind, parent: &Path) -> Result<Vec<Figure>> {
+    let mebibytes = |numbers: Vec<u64>| {
+        let dir = tempfile::tempdir_in(parent)?;
+        let store = kind.open(dir.path())?;
+        for batch in numbers.chunks(LOAD_BATCH) {
+            let pairs: Vec<_> = batch.iter().copied().map(data::small_pair).collect();
+            store.commit(&data::slices(&pairs))?;
+        }
+        store.wait_until_idle()?;
+        drop(store);
+        anyhow::Ok(disk_bytes(dir.path())? as f64 / f64::from(1 << 20))
+    };
+    Ok(vec![
+        ("a million small keys, loaded in order: MiB", mebibytes((0..KEYS).collect())?),
+        ("the same, loaded in random order: MiB", mebibytes(data::shuffled((0..KEYS).collect()))?),
+    ])
+}
+
+fn open_and_put(kind: Kind, dir: &Path) -> Result<Box<dyn Store>> {
+    let store = kind.open(dir)?;
+    store.commit(&data::slices(&[data::small_pair(0)]))?;
+    Ok(store)
+}
+
+/// The allocated space of a file, or of a directory with its contents.
+fn disk_bytes(path: &Path) -> Result<u64> {
+    let metadata = fs::symlink_metadata(path)?;
+    let mut bytes = metadata.blocks() * 512;
+    if metadata.is_dir() {
+        for entry in fs::read_dir(path)? {
+            bytes += disk_bytes(&entry?.path())?;
+        }
+    }
+    Ok(bytes)
+}
+
+/// How often each thread of this process has gone to sleep.
+fn waits_by_thread() -> Result<BTreeMap<PathBuf, u64>> {
+    let mut threads = BTreeMap::new();
+    for thread in fs::read_dir("/proc/self/task")? {
+        let thread = thread?.path();
+        // The thread may have ended.
+        let Ok(status) = fs::read_to_string(thread.join("status")) else { continue };
+        let waits = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"));
+        threads.insert(thread, waits.context("a thread's status has no context switches")?.trim().parse()?);
+    }
+    Ok(threads)
+}
