@@ -1,6 +1,7 @@
 //! A list of puts and deletes that is written atomically.
 
 use std::fmt;
+use std::hash::{DefaultHasher, Hasher as _};
 
 use crate::operation::Operation;
 use crate::{KeyRange, LeaseId, MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES};
@@ -37,6 +38,8 @@ pub struct Batch {
     pub(crate) encoded: Vec<u8>,
     bytes: usize,
     operations: usize,
+    /// A hash of the key of each encoded operation, except for ranges and empty keys.
+    key_hashes: Vec<u64>,
     pub(crate) has_put: bool,
     pub(crate) has_delete: bool,
     /// Whether a deleted range has no end.
@@ -93,7 +96,17 @@ impl Batch {
     /// Removes all operations, and keeps the memory for the next ones.
     pub fn clear(&mut self) {
         self.encoded.clear();
-        *self = Batch { encoded: std::mem::take(&mut self.encoded), ..Batch::default() };
+        self.key_hashes.clear();
+        let Batch { encoded, key_hashes, .. } = std::mem::take(self);
+        *self = Batch { encoded, key_hashes, ..Batch::default() };
+    }
+
+    /// True only if each operation has one valid key, which no other has. Such a batch needs no further validation.
+    pub(crate) fn has_distinct_keys(&self) -> bool {
+        let mut hashes = self.key_hashes.clone();
+        hashes.sort_unstable();
+        hashes.dedup();
+        hashes.len() == self.operations
     }
 
     pub(crate) fn push(&mut self, operation: Operation<'_>) -> &mut Batch {
@@ -110,6 +123,13 @@ impl Batch {
         if self.bytes <= MAX_WRITE_BYTES && self.operations <= MAX_BATCH_OPERATIONS {
             self.encoded.reserve(bytes);
             operation.encode_in_txn(&mut self.encoded);
+            if let Operation::Put { key, .. } | Operation::Delete { key, range_end: [] } = operation
+                && !key.is_empty()
+            {
+                let mut hasher = DefaultHasher::new();
+                hasher.write(key);
+                self.key_hashes.push(hasher.finish());
+            }
         }
         self
     }
@@ -118,5 +138,21 @@ impl Batch {
 impl fmt::Debug for Batch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Batch").field("operations", &self.operations).field("bytes", &self.bytes).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_different_single_keys_are_distinct() {
+        let mut batch = Batch::new();
+        assert!(batch.put("a", "").put("ab", "").delete("b").has_distinct_keys());
+        assert!(!batch.clone().put("b", "").has_distinct_keys());
+        assert!(!batch.clone().put("", "").has_distinct_keys());
+        assert!(!batch.clone().delete_range("aa".."c").has_distinct_keys());
+        batch.clear();
+        assert!(batch.put("a", "").has_distinct_keys());
     }
 }

@@ -40,6 +40,10 @@ impl ValidRequest {
 
     pub(crate) fn txn(conditions: &[Condition], batch: &Batch) -> Result<ValidRequest> {
         let request = ValidRequest::encode_txn(conditions, batch)?;
+        if batch.has_distinct_keys() {
+            debug_assert_eq!(request.check_txn(), Ok(()));
+            return Ok(request);
+        }
         match request.check_txn() {
             Err(status) if status == status::DUPLICATE_KEY => {}
             // The server's check ignores deletes without an end, as etcd's does.
