@@ -1,8 +1,15 @@
-//! A lock that threads get in the order of their arrival. The standard mutex lets a thread starve.
+//! A lock that lets no thread starve, unlike the standard mutex.
+//!
+//! Waiting threads get it in the order of their arrival. A running thread may take it while the first of them wakes up.
+//! Otherwise each turn would need a context switch once a queue has formed, and the queue would never become empty.
 
 use std::collections::VecDeque;
 use std::ops::{Deref, DerefMut};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::thread::{self, Thread};
+
+/// The turns that other threads may take ahead of the first waiting one.
+const MAX_OVERTAKES: u32 = 32;
 
 #[derive(Default)]
 pub(super) struct Turns<T> {
@@ -14,7 +21,8 @@ pub(super) struct Turns<T> {
 #[derive(Default)]
 struct Queue {
     is_taken: bool,
-    waiting: VecDeque<Arc<OnceLock<()>>>,
+    waiting: VecDeque<Thread>,
+    overtakes: u32,
 }
 
 /// Dropping it passes the turn on, also during a panic.
@@ -29,26 +37,50 @@ struct PassOn<'a>(&'a Mutex<Queue>);
 impl<T> Turns<T> {
     pub(super) fn take(&self) -> Turn<'_, T> {
         let mut queue = lock(&self.queue);
-        if std::mem::replace(&mut queue.is_taken, true) {
-            let signal = Arc::new(OnceLock::new());
-            queue.waiting.push_back(Arc::clone(&signal));
-            drop(queue);
-            signal.wait();
-        } else {
-            drop(queue);
+        if !queue.try_take() {
+            queue.waiting.push_back(thread::current());
+            while !queue.try_take_as_first() {
+                drop(queue);
+                thread::park();
+                queue = lock(&self.queue);
+            }
         }
+        drop(queue);
         Turn { value: lock(&self.value), _next: PassOn(&self.queue) }
+    }
+}
+
+impl Queue {
+    /// For a thread that has just arrived.
+    fn try_take(&mut self) -> bool {
+        if self.is_taken || self.overtakes == MAX_OVERTAKES {
+            return false;
+        }
+        self.overtakes += u32::from(!self.waiting.is_empty());
+        self.is_taken = true;
+        true
+    }
+
+    /// For a waiting thread.
+    fn try_take_as_first(&mut self) -> bool {
+        if self.is_taken || self.waiting.pop_front_if(|first| first.id() == thread::current().id()).is_none()
+        {
+            return false;
+        }
+        self.overtakes = 0;
+        self.is_taken = true;
+        true
     }
 }
 
 impl Drop for PassOn<'_> {
     fn drop(&mut self) {
         let mut queue = lock(self.0);
-        let next = queue.waiting.pop_front();
-        queue.is_taken = next.is_some();
+        queue.is_taken = false;
+        let first = queue.waiting.front().cloned();
         drop(queue);
-        if let Some(signal) = next {
-            signal.get_or_init(|| ());
+        if let Some(thread) = first {
+            thread.unpark();
         }
     }
 }
@@ -77,17 +109,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn threads_get_their_turns_in_the_order_of_their_arrival() {
+    fn waiting_threads_get_their_turns_in_the_order_of_their_arrival() {
         let turns = &Turns::<Vec<usize>>::default();
-        std::thread::scope(|scope| {
+        thread::scope(|scope| {
             let first = turns.take();
             for number in 0..8 {
                 scope.spawn(move || turns.take().push(number));
                 test_support::wait_until("the thread waits", || lock(&turns.queue).waiting.len() > number);
             }
             drop(first);
-            turns.take().push(8);
         });
-        assert_eq!(*turns.take(), Vec::from_iter(0..9));
+        assert_eq!(*turns.take(), Vec::from_iter(0..8));
+    }
+
+    #[test]
+    fn a_waiting_thread_is_overtaken_a_limited_number_of_times() {
+        let mut queue = Queue { waiting: [thread::current()].into(), ..Queue::default() };
+        for _ in 0..MAX_OVERTAKES {
+            assert!(queue.try_take());
+            assert!(!queue.try_take() && !queue.try_take_as_first());
+            queue.is_taken = false;
+        }
+        assert!(!queue.try_take());
+        assert!(queue.try_take_as_first());
+        queue.is_taken = false;
+        assert!(queue.try_take());
     }
 }
