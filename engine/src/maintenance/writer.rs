@@ -36,7 +36,7 @@ pub struct BackgroundWriter {
 
 impl BackgroundWriter {
     /// Starts the thread, which writes at [`Maintainer::rate`](super::Maintainer::rate). The thread calls `prepare`
-    /// once and `notify` for each event. It reads the system clock and sleeps.
+    /// before its first write, and `notify` for each event. It reads the system clock and sleeps.
     pub fn start(
         name: &str,
         rate: Arc<AtomicU64>,
@@ -49,8 +49,10 @@ impl BackgroundWriter {
         let on_done = Arc::<OnceLock<Box<dyn Fn() + Send + Sync>>>::default();
         let wake = Arc::clone(&on_done);
         let thread = thread::Builder::new().name(name.to_owned()).spawn(move || {
+            // `prepare` may lower the priority. On a busy machine, a drop would then wait long for an unused thread.
+            let Ok(first) = work.recv() else { return };
             prepare();
-            for writing in work {
+            for writing in std::iter::once(first).chain(work) {
                 let (begun, is_checkpoint) =
                     (Instant::now(), matches!(writing, BackgroundWrite::Checkpoint(_)));
                 let result = write(writing, &allowed, &notify);
@@ -131,4 +133,17 @@ fn write(
     });
     notify(WriterEvent::Waited(since.elapsed()));
     written
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unused_thread_is_not_prepared() {
+        let (prepared, calls) = channel();
+        let prepare = move || prepared.send(()).unwrap();
+        drop(BackgroundWriter::start("writer", Arc::default(), prepare, |_| ()).unwrap());
+        assert_eq!(calls.try_recv(), Err(TryRecvError::Disconnected));
+    }
 }
