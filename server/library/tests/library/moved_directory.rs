@@ -8,6 +8,9 @@ use test_support::{memory_dir, poll};
 
 use crate::setup::small;
 
+/// Whether the store reaches its files through `/proc`, and so can find its directory at another path.
+const FOLLOWS_MOVES: bool = cfg!(all(target_os = "linux", not(feature = "portable")));
+
 /// The store does not get to check its directory.
 fn without_ticks() -> Options {
     small().member_options(|options| options.tick = Duration::from_secs(3600))
@@ -18,16 +21,23 @@ fn a_store_leaves_another_one_at_its_path_alone() {
     let parent = memory_dir();
     let [path, moved] = ["store", "moved"].map(|name| parent.path().join(name));
     let first = without_ticks().open(&path).unwrap();
+    first.put("key", "first").unwrap();
     fs::rename(&path, &moved).unwrap();
     let second = small().open(&path).unwrap();
     second.put("key", "second").unwrap();
     second.close().unwrap();
     // Several segments.
-    (0..20).for_each(|_| _ = first.put("large", vec![7; 200 << 10]).unwrap());
-    first.put("key", "first").unwrap();
-    first.close().unwrap();
+    let puts: Vec<_> = (0..20).map(|_| first.put("large", vec![7; 200 << 10])).collect();
+    let (last, closed) = (&puts[19], first.close());
+    if FOLLOWS_MOVES {
+        assert_eq!((last, closed), (&Ok(22), Ok(())));
+    } else {
+        assert!(matches!(last, Err(Error::Io { .. })), "{last:?}");
+    }
     assert_eq!(small().open(&path).unwrap().get("key").unwrap().unwrap(), b"second");
-    assert_eq!(small().open(&moved).unwrap().get("key").unwrap().unwrap(), b"first");
+    let first = small().open(&moved).unwrap();
+    assert_eq!(first.get("key").unwrap().unwrap(), b"first");
+    assert!(first.revision().ok() >= puts.into_iter().flatten().max());
 }
 
 #[test]
@@ -37,7 +47,8 @@ fn a_moved_directory_poisons_the_store() {
     fs::rename(parent.path().join("store"), parent.path().join("moved")).unwrap();
     let error = poll(|| store.put("key", "").err()).unwrap();
     assert_eq!(store.revision().as_ref(), Err(&error));
-    assert!(matches!(error, Error::Io { .. }) && error.to_string().contains("was moved to"), "{error}");
+    let expected = if FOLLOWS_MOVES { "was moved to" } else { "was deleted, replaced or unmounted" };
+    assert!(matches!(error, Error::Io { .. }) && error.to_string().contains(expected), "{error}");
 }
 
 #[test]
