@@ -22,6 +22,9 @@
 //!
 //! The child of a `fork` has none of the member's threads, and its copies of their locks may be held forever. So every
 //! call fails there before it takes a lock, and dropping the member does nothing.
+//!
+//! The package `graven` is built on this module, which cannot move there: its paths are released, and that package
+//! depends on this one. [`Error`] is released with a fixed list of variants, so `graven` converts it to its own type.
 
 mod alarms;
 mod commit;
