@@ -7,6 +7,7 @@ mod errors;
 mod examples;
 mod files;
 mod fork;
+mod held_log;
 mod host_process;
 mod keyspaces;
 mod kills;

@@ -1,10 +1,9 @@
 //! Stores for tests, and a clock that they can advance.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use fake_disk::{Hooked, Operation};
 use graven::{Options, Store};
 use tempfile::TempDir;
 
@@ -47,20 +46,4 @@ impl Clock {
     pub(crate) fn advance(&self, seconds: u64) {
         self.0.fetch_add(seconds, Ordering::SeqCst);
     }
-}
-
-/// A log that takes 20 ms for each durable write, one at a time. The function returns their number since its last call.
-pub(crate) fn with_slow_log(options: Options) -> (Options, impl Fn() -> usize) {
-    let syncs = Arc::new(Mutex::new(0));
-    let counted = Arc::clone(&syncs);
-    let io = Hooked::new(move |operation| {
-        if operation == Operation::WriteDurable {
-            let mut syncs = counted.lock().unwrap();
-            *syncs += 1;
-            std::thread::sleep(Duration::from_millis(20));
-        }
-        Ok(())
-    });
-    let take_count = move || std::mem::take(&mut *syncs.lock().unwrap());
-    (options.member_options(|options| options.wal_io = Arc::new(io)), take_count)
 }

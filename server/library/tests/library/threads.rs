@@ -6,7 +6,8 @@ use graven::{
     Batch, Condition, Entry, Error, Event, Iter, KeyRange, Options, Retention, Store, View, Watcher,
 };
 
-use crate::setup::{contents, new_store, small, with_slow_log};
+use crate::held_log::Log;
+use crate::setup::{contents, new_store, small};
 
 const _: () = {
     const fn is_send_and_sync<T: Send + Sync>() {}
@@ -19,21 +20,13 @@ const _: () = {
 
 #[test]
 fn threads_that_write_at_once_share_syncs() {
-    let (options, take_count) = with_slow_log(small());
-    let (_dir, store) = new_store(&options);
-    take_count();
+    let (_dir, store, log) = Log::with_store();
+    let before = log.writes();
     (0..3).for_each(|_| _ = store.put("alone", "").unwrap());
-    assert!(take_count() >= 3, "a write returned without its sync");
+    assert_eq!(log.writes() - before, 3);
 
-    thread::scope(|scope| {
-        for thread in 0..64_u8 {
-            let store = &store;
-            scope.spawn(move || (0..8).for_each(|put| _ = store.put([thread, put], "").unwrap()));
-        }
-    });
-    assert_eq!(store.revision(), Ok(4 + 512));
-    let syncs = take_count();
-    assert!(syncs <= 512 / 4, "{syncs} syncs");
+    assert_eq!(log.write_together(&store, 64, |thread| _ = store.put([thread], "").unwrap()), 2);
+    assert_eq!(store.revision(), Ok(5 + 64));
 }
 
 /// Transfers keep the sum of the balances at 0, as every view and every watcher must see it.

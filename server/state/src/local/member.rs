@@ -198,6 +198,12 @@ impl LocalMember {
         self.shared.log_stats()
     }
 
+    /// The requests that wait for the next group. For tests.
+    #[doc(hidden)]
+    pub fn queued_requests(&self) -> usize {
+        self.proposals.queue.as_ref().map_or(0, |queue| queue.len())
+    }
+
     /// What `open` had to do.
     pub fn recovery(&self) -> Recovery {
         self.recovery

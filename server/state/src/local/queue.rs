@@ -151,7 +151,6 @@ impl Queue {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    #[cfg(test)]
     pub(super) fn len(&self) -> usize {
         self.state().requests.len()
     }

@@ -9,25 +9,23 @@ use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
 use super::{increment, number};
-use crate::setup::{new_store, small, with_slow_log};
+use crate::held_log::Log;
+use crate::setup::{new_store, small};
 
 #[test]
 fn threads_share_syncs_and_no_closure_runs_more_than_twice() {
     for keys in [1, 32] {
-        let (options, take_syncs) = with_slow_log(small());
-        let (_dir, store) = new_store(&options);
-        take_syncs();
-        let work = |key: u8| {
-            for _ in 0..8 {
-                let mut runs = 0;
-                store.transaction(|txn| increment(txn, [key]).map(|_| runs += 1)).unwrap();
-                assert!(runs <= 2, "{runs} runs");
-            }
+        let (_dir, store, log) = Log::with_store();
+        let work = |thread: u8| {
+            let mut runs = 0;
+            store.transaction(|txn| increment(txn, [thread % keys]).map(|_| runs += 1)).unwrap();
+            assert!(runs <= 2, "{runs} runs");
         };
-        thread::scope(|scope| (0..32).for_each(|thread| _ = scope.spawn(move || work(thread % keys))));
+        assert_eq!(log.write_together(&store, 32, work), 2, "{keys} keys");
+        thread::scope(|scope| {
+            (0..32).for_each(|thread| _ = scope.spawn(move || (0..7).for_each(|_| work(thread))))
+        });
         assert_eq!((0..keys).map(|key| number(store.get([key]).unwrap())).sum::<u64>(), 256);
-        let syncs = take_syncs();
-        assert!(syncs <= 256 / 4, "{syncs} syncs on {keys} keys");
     }
 }
 

@@ -1,51 +1,17 @@
 //! Transactions that meet writes which are not durable yet.
 
-use std::sync::{Arc, Condvar, Mutex, mpsc};
+use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-use fake_disk::{Hooked, Operation};
 use graven::{Error, LeaseId, Result, Store, Transaction};
 use mutants::TransactionFault;
-use tempfile::TempDir;
 
 use super::{in_second_run, increment, number};
+use crate::held_log::Log;
 use crate::setup::{new_store, small};
 
-/// Counts the durable writes of the log, and can make them wait.
-#[derive(Default)]
-struct Log {
-    /// Whether writes wait, and how many have begun.
-    state: Mutex<(bool, usize)>,
-    released: Condvar,
-}
-
 impl Log {
-    fn with_store() -> (TempDir, Store, Arc<Log>) {
-        let log = Arc::new(Log::default());
-        let hooked = Arc::clone(&log);
-        let io = Hooked::new(move |operation| {
-            if operation == Operation::WriteDurable {
-                let mut state = hooked.state.lock().unwrap();
-                state.1 += 1;
-                drop(hooked.released.wait_timeout_while(state, test_support::TIMEOUT, |state| state.0));
-            }
-            Ok(())
-        });
-        let (dir, store) = new_store(&small().member_options(|options| options.wal_io = Arc::new(io)));
-        store.put("first", "").unwrap();
-        (dir, store, log)
-    }
-
-    fn writes(&self) -> usize {
-        self.state.lock().unwrap().1
-    }
-
-    fn hold(&self, is_held: bool) {
-        self.state.lock().unwrap().0 = is_held;
-        self.released.notify_all();
-    }
-
     /// Calls `body` while a transaction that sets `n` to 1 waits for the log. `body` may release it.
     fn while_pending<T>(&self, store: &Store, body: impl FnOnce() -> T) -> T {
         let before = self.writes();
