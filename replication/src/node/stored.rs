@@ -99,6 +99,13 @@ impl Node {
         self.raw.store().stored.terms.clone()
     }
 
+    /// Whether a follower receives a snapshot or entries from disk. It would have to start over with another leader.
+    pub(crate) fn serves_long_catch_up(&self) -> bool {
+        self.raw.raft.prs().iter().any(|(member, progress)| {
+            progress.state == ProgressState::Snapshot || self.next_on_disk(*member).is_some()
+        })
+    }
+
     /// The next index of a responding follower, if that entry is only on disk.
     fn next_on_disk(&self, member: u64) -> Option<u64> {
         self.lacks_on_disk(member).filter(|_| self.has_same_history(member))

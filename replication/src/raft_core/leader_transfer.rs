@@ -6,6 +6,8 @@ use crate::state_machine::ReplicatedState;
 use crate::status::PeerProgress;
 use crate::storage::space::{self, UNLIMITED};
 
+/// Election timeouts for which a leader with full memory stays while a follower catches up, which competes for its disk.
+const CATCH_UP_ELECTIONS: u64 = 30;
 /// Election timeouts before a failed transfer is repeated. No proposal is appended during the first of them.
 const RETRY_ELECTIONS: u64 = 2;
 /// Election timeouts between two attempts to have the uncommitted entries replaced.
@@ -91,10 +93,12 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     /// Transfers if this leader has accepted no entries for an election timeout. Runs every tick.
     pub(super) fn transfer_if_unwritable(&mut self) {
+        let is_slowed =
+            self.state.is_memory_full && self.node.is_leader() && self.node.serves_long_catch_up();
+        let delay = self.election_ticks * if is_slowed { CATCH_UP_ELECTIONS } else { 1 };
         if !self.node.is_leader() || !(self.log_corrupt || self.state.is_memory_full) {
             self.transfers.last_writable = self.tick;
-        } else if self.tick
-            >= self.transfers.next_optional.max(self.transfers.last_writable + self.election_ticks)
+        } else if self.tick >= self.transfers.next_optional.max(self.transfers.last_writable + delay)
             && self.may_transfer()
             && let Some(to) = self.node.successor()
             && self.own_room() == UNLIMITED

@@ -264,3 +264,17 @@ fn a_follower_gets_a_snapshot_if_the_log_cannot_be_read() {
     assert!(leader.serve_third(4).is_empty() && leader.serve_third(4).is_empty());
     assert_eq!(leader.snapshots(), [104]);
 }
+
+#[test]
+fn a_leader_with_full_memory_stays_longer_while_it_sends_a_snapshot() {
+    let mut leader = Leader::new(true);
+    leader.begin_transfer();
+    leader.member.stepper.state().is_memory_full = true;
+    let ticks = (0..1000).position(|_| {
+        leader.member.run_ticks(1).unwrap();
+        let mut sent: Vec<Message> = leader.member.sent.try_iter().collect();
+        sent.extend(leader.member.step_with([message(HeartbeatResponse)]));
+        sent.iter().any(|message| message.kind == TimeoutNow)
+    });
+    assert!(matches!(ticks, Some(298..=302)), "{ticks:?}");
+}
