@@ -97,8 +97,8 @@ def load(apiserver: str, program: str, directory: Path, count: int) -> None:
             copies = (pods.copy(stored, text, number) for number in range(first, min(first + PODS_PER_TXN, count)))
             puts = [{"request_put": {"key": b64(key), "value": b64(value)}} for key, value in copies]
             call_member(cluster, "txn", {"success": puts})
-        size = metric_values(cluster.member_page(0, "/metrics"), "etcd_mvcc_db_total_size_in_bytes")[""]
-    print(f"{program}: {count} pods of {len(stored)} bytes, a database of {size / 1e6:.0f} MB", file=sys.stderr)
+    size = next(directory.glob("m0/member/**/db")).stat().st_size
+    print(f"{program}: {count} pods of {len(stored)} bytes, a database file of {size / 1e6:.0f} MB", file=sys.stderr)
 
 
 def evict(directory: Path) -> None:
