@@ -48,7 +48,8 @@ struct Args {
     #[arg(long)]
     prepare: bool,
     /// Measure files, threads and the time to open, instead of rates [default without a value: all]
-    #[arg(long, value_delimiter = ',', num_args = 0.., conflicts_with_all = ["keys", "rows", "rounds", "keep", "prepare"])]
+    #[arg(long, value_delimiter = ',', num_args = 0..)]
+    #[arg(conflicts_with_all = ["keys", "rows", "rounds", "keep", "prepare"])]
     footprint: Option<Vec<footprint::Case>>,
 }
 
