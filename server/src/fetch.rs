@@ -2,7 +2,7 @@
 //!
 //! Their number bounds the reads in flight. Further jobs wait, and their connections take turns.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 
@@ -33,6 +33,8 @@ struct State {
     queue: FairQueue<Job>,
     threads: Vec<JoinHandle<()>>,
     running: usize,
+    /// The calls between [`FetchThreads::suspend`] and their end or [`FetchThreads::resume`].
+    suspended: HashSet<u128>,
     is_closed: bool,
 }
 
@@ -69,7 +71,20 @@ impl FetchThreads {
 
     /// The call has ended: drops its job, unless that has started.
     pub(crate) fn cancel(&self, call: CallId) {
-        let _dropped_after_unlocking = self.0.state().queue.remove(call.to_bits());
+        let mut state = self.0.state();
+        state.suspended.remove(&call.to_bits());
+        let _dropped_after_unlocking = state.queue.remove(call.to_bits());
+        drop(state);
+    }
+
+    /// For a call that must not go on if it ends while its job runs.
+    pub(crate) fn suspend(&self, call: CallId) {
+        self.0.state().suspended.insert(call.to_bits());
+    }
+
+    /// Returns false if the call has ended since it was suspended.
+    pub(crate) fn resume(&self, call: CallId) -> bool {
+        self.0.state().suspended.remove(&call.to_bits())
     }
 
     /// Drops the waiting jobs, and waits for the running ones.
@@ -172,6 +187,16 @@ mod tests {
         assert_eq!(queue.remove(1 << 64 | 12), Some(12));
         assert_eq!(std::iter::from_fn(|| queue.pop()).collect::<Vec<_>>(), [13, 20, 99, 11, 21, 10]);
         assert!(queue.by_call.is_empty());
+    }
+
+    #[test]
+    fn a_call_that_has_ended_is_not_resumed() {
+        let (threads, call) = (FetchThreads::default(), CallId::none());
+        threads.suspend(call);
+        assert!(threads.resume(call));
+        threads.suspend(call);
+        threads.cancel(call);
+        assert!(!threads.resume(call));
     }
 
     #[test]

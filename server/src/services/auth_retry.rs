@@ -64,20 +64,26 @@ pub(super) fn retry_after_fetch(
     fetch: impl FnOnce(&engine::Reader) + Send + 'static,
 ) -> Outcome {
     let (owned, id, retry) = (Arc::clone(member), call.id, retry_of(call, request, attempt));
+    member.fetch.suspend(id);
     member.fetch.run(Some(id), move || {
         fetch(&owned.reader);
-        owned.resume_on_loop(id, retry);
+        owned.resume_on_loop(id, move |member| {
+            if member.fetch.resume(id) {
+                retry(member);
+            }
+        });
     });
     pending(member, call.method)
 }
 
 fn retry_of(call: &Call<'_>, request: Bytes, attempt: Attempt) -> impl FnOnce(&Arc<Member>) + Send + use<> {
-    let Call { method, id, address, .. } = *call;
+    let Call { method, id, address, now: received_at, .. } = *call;
     let (metadata, common_name) = (call.metadata.clone(), call.common_name.map(str::to_owned));
     move |member: &Arc<Member>| {
         let metadata = &metadata;
         let common_name = common_name.as_deref();
-        let now = member.now();
+        // The wait for the device is part of the request's time.
+        let now = if matches!(attempt, Attempt::AfterFetch(_)) { received_at } else { member.now() };
         let (laps, buffer) = (&CallTimer::default(), &mut BytesMut::new());
         let call = Call { method, id, metadata, common_name, address, now, alone: false, laps, buffer };
         if let Outcome::Ready(response) = dispatch(Admission { member, call, request, attempt }) {

@@ -207,7 +207,9 @@ impl Services for Router {
         if let Err(status) = self.admit(&call) {
             return status.into();
         }
-        dispatch(Admission { member: &self.member, call, request, attempt: Attempt::First })
+        // A call without an id has no event loop on which its admission could start again.
+        let attempt = if call.id == CallId::none() { Attempt::Last } else { Attempt::First };
+        dispatch(Admission { member: &self.member, call, request, attempt })
     }
 
     fn abandoned(&self, method: Method, id: CallId) {
