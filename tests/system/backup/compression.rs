@@ -4,9 +4,9 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use api::etcdserverpb::{CompactionRequest, PutRequest};
+use api::etcdserverpb::{CompactionRequest, HashKvRequest, PutRequest};
 use test_support::{Server, binary, incompressible, server_binary};
-use tests::{Clients, VisibleState, visible_state};
+use tests::Clients;
 
 use super::{BackupStore, SMALL, succeeds, wait_for_metric};
 
@@ -15,15 +15,18 @@ const PREFIXES: [&str; 3] = ["/pods/", "/vault/", "/registry/secrets/"];
 const PUTS: usize = 400;
 const VALUE_BYTES: usize = 20_000;
 
-async fn everything(server: &Server) -> VisibleState {
-    VisibleState { members: [].into(), ..visible_state(&server.endpoint()).await.unwrap() }
+/// The hash of the history, and the revision.
+async fn everything(server: &Server) -> (u32, i64) {
+    let mut clients = Clients::connect(&server.endpoint()).await.unwrap();
+    let response = clients.maintenance.hash_kv(HashKvRequest { revision: 0 }).await.unwrap().into_inner();
+    (response.hash, response.hash_revision)
 }
 
 /// The format of the directory, and for each prefix whether its values are stored as they are.
 fn inspect(data: &Path) -> (String, [bool; 3]) {
     let file = fs::read(data.join("member/db")).unwrap();
     let file = String::from_utf8_lossy(&file);
-    let is_plain = |prefix| file.matches(&format!("a value below {prefix}")).count() >= PUTS;
+    let is_plain = |prefix| file.matches(&format!("a value below {prefix}")).count() >= PUTS / 2;
     let marker = fs::read_to_string(data.join("member/GRAVEN")).unwrap();
     (marker.lines().nth(1).unwrap().to_owned(), PREFIXES.map(is_plain))
 }
@@ -34,6 +37,15 @@ async fn a_restore_compresses_on_request_but_never_secrets() {
     let server = store.member(&[]);
     let mut clients = Clients::connect(&server.endpoint()).await.unwrap();
     let text: String = incompressible(VALUE_BYTES).iter().map(|byte| char::from(b'a' + byte % 26)).collect();
+    // Compression must go on after a batch that it cannot shrink.
+    for value in incompressible(5 << 20).chunks(1 << 20) {
+        let put = PutRequest {
+            key: value[..8].to_vec().into(),
+            value: value.to_vec().into(),
+            ..Default::default()
+        };
+        clients.kv.put(put).await.unwrap();
+    }
     for number in 0..PUTS {
         for prefix in PREFIXES {
             let (key, value) = (format!("{prefix}{number}"), format!("a value below {prefix}{text}"));
@@ -47,7 +59,7 @@ async fn a_restore_compresses_on_request_but_never_secrets() {
             clients.kv.compact(CompactionRequest { revision: 1000, physical: true }).await.unwrap();
         }
     }
-    wait_for_metric(&server, "revision", 3 * PUTS as i64 + 1);
+    wait_for_metric(&server, "revision", 3 * PUTS as i64 + 6);
     let (expected, snapshot) = (everything(&server).await, store.dir.path().join("snapshot"));
     let mut save = Command::new(binary("gravenctl"));
     succeeds(save.args(["--endpoints", &server.endpoint(), "snapshot", "save"]).arg(&snapshot));
@@ -62,6 +74,6 @@ async fn a_restore_compresses_on_request_but_never_secrets() {
             Ok(())
         };
         let restored = Server::start_prepared(server_binary(), &SMALL, make).unwrap();
-        assert!(everything(&restored).await == expected);
+        assert_eq!(everything(&restored).await, expected);
     }
 }

@@ -12,6 +12,8 @@ use crate::Error;
 
 /// The size of a history batch. After each batch, index pages are copied again when they change.
 const BATCH_BYTES: usize = 16 << 20;
+/// As much as one write compresses. With more, the writes of values that do not compress would overtake compression.
+const COMPRESSED_BATCH_BYTES: usize = 4 << 20;
 /// [`checkpoint_if_needed`] writes a checkpoint at this many dirty bytes.
 const MAX_DIRTY_BYTES: usize = 256 << 20;
 /// Keys that arrive in any order change most leaves between two checkpoints, so they get this fraction of the memory.
@@ -23,6 +25,8 @@ const SORTED_DIRTY_BYTES: usize = 64 << 20;
 pub struct Spill {
     writer: BackgroundWriter,
     max_dirty_bytes: usize,
+    /// The store has had values to compress.
+    compresses: bool,
 }
 
 impl Spill {
@@ -32,6 +36,7 @@ impl Spill {
         Ok(Spill {
             writer: BackgroundWriter::start("graven-restore", unpaced, || (), |_| ())?,
             max_dirty_bytes: usize::try_from(engine::process_memory() / MEMORY_DIVISOR).unwrap_or(usize::MAX),
+            compresses: false,
         })
     }
 
@@ -55,10 +60,19 @@ impl Spill {
         Ok(())
     }
 
+    fn compresses(&mut self, store: &Store) -> bool {
+        self.compresses = self.compresses || store.has_values_to_compress();
+        self.compresses
+    }
+
     /// Returns whether there was something to write or to compress.
     fn begin(&mut self, store: &mut Store) -> bool {
         store.publish();
-        let bytes = store.checkpoint_backlog().whole_bytes.max(BATCH_BYTES);
+        let bytes = if self.compresses(store) {
+            COMPRESSED_BATCH_BYTES
+        } else {
+            store.checkpoint_backlog().whole_bytes
+        };
         let Some(extents) = store.begin_extents(bytes) else { return false };
         self.writer.begin(BackgroundWrite::Extents(extents.with_overlapped_read_back()));
         true
@@ -67,7 +81,7 @@ impl Spill {
     /// Like [`Spill::wait`], and compresses the last values.
     pub fn finish(&mut self, store: &mut Store) -> Result<(), Error> {
         self.wait(store)?;
-        while store.has_values_to_compress() && self.begin(store) {
+        while self.compresses(store) && self.begin(store) {
             self.wait(store)?;
         }
         Ok(())

@@ -31,8 +31,8 @@
 //! | 3 | the log and the database may hold compressed data |
 //!
 //! A member opens all formats. It raises the number before it writes to the log or the database, so that an older
-//! version rejects the directory: to 3 if it compresses, otherwise to 2. The number is never lowered. A restore, an
-//! import and a takeover write nothing compressed, and create format 2.
+//! version rejects the directory: to 3 if it compresses, otherwise to 2. The number is never lowered. An import, a
+//! takeover and a restore without `--compression` write nothing compressed, and create format 2.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Seek as _};

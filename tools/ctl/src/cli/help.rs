@@ -3,7 +3,7 @@
 use super::exit::Exit;
 use super::flags::flag_table;
 use super::output::{write_err, write_out};
-use super::tree::{Action, Command, Group, Invocation, Path};
+use super::tree::{Action, Command, Group, Invocation, Mode, Path};
 use std::fmt::Write;
 
 pub(crate) const HELP: Command = Command {
@@ -76,7 +76,8 @@ pub(crate) fn usage(path: &Path) -> String {
     let is_root = path.commands.len() == 1;
     if !is_root || !has_options_command(path) {
         let help = format!("help for {}", if is_root { path.program.name } else { command.name() });
-        let own: Vec<_> = path.own().collect();
+        let omitted = if path.program.mode == Mode::Etcd { command.native_flags } else { &[] };
+        let own: Vec<_> = path.own().filter(|flag| !omitted.contains(&flag.name)).collect();
         line(&mut out, format_args!("\nFlags:\n{}", flag_table(&own, Some(&help)).trim_end()));
         let first = usize::from(has_options_command(path));
         let inherited: Vec<_> =

@@ -72,6 +72,8 @@ pub(crate) struct Command {
     pub(crate) examples: &'static str,
     pub(crate) group: Option<Group>,
     pub(crate) flags: &'static [Flag],
+    /// The names of those flags that the help omits under etcd's name, because etcd's tool does not have them.
+    pub(crate) native_flags: &'static [&'static str],
     /// Flags that all subcommands accept too.
     pub(crate) inherited: &'static [Flag],
     pub(crate) subcommands: &'static [&'static Command],
@@ -96,6 +98,7 @@ impl Command {
         examples: "",
         group: None,
         flags: &[],
+        native_flags: &[],
         inherited: &[],
         subcommands: &[],
         arguments: Arguments::Accepted,

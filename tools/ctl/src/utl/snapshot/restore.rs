@@ -52,6 +52,7 @@ pub(super) static RESTORE: Command = Command {
         destination::COMPRESSION,
         destination::UNCOMPRESSED_PREFIXES,
     ],
+    native_flags: &[destination::COMPRESSION.name, destination::UNCOMPRESSED_PREFIXES.name],
     action: Action::Run(run),
     ..Command::EMPTY
 };
