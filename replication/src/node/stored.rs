@@ -102,7 +102,8 @@ impl Node {
     /// Whether a follower receives a snapshot or entries from disk. It would have to start over with another leader.
     pub(crate) fn serves_long_catch_up(&self) -> bool {
         self.raw.raft.prs().iter().any(|(member, progress)| {
-            progress.state == ProgressState::Snapshot || self.next_on_disk(*member).is_some()
+            (progress.state == ProgressState::Snapshot && self.is_responding(*member))
+                || self.next_on_disk(*member).is_some()
         })
     }
 

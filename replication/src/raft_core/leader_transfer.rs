@@ -93,8 +93,10 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     /// Transfers if this leader has accepted no entries for an election timeout. Runs every tick.
     pub(super) fn transfer_if_unwritable(&mut self) {
-        let is_slowed =
-            self.state.is_memory_full && self.node.is_leader() && self.node.serves_long_catch_up();
+        let is_slowed = self.state.is_memory_full
+            && !self.log_corrupt
+            && self.node.is_leader()
+            && self.node.serves_long_catch_up();
         let delay = self.election_ticks * if is_slowed { CATCH_UP_ELECTIONS } else { 1 };
         if !self.node.is_leader() || !(self.log_corrupt || self.state.is_memory_full) {
             self.transfers.last_writable = self.tick;

@@ -273,7 +273,9 @@ fn a_leader_with_full_memory_stays_longer_while_it_sends_a_snapshot() {
     let ticks = (0..1000).position(|_| {
         leader.member.run_ticks(1).unwrap();
         let mut sent: Vec<Message> = leader.member.sent.try_iter().collect();
-        sent.extend(leader.member.step_with([message(HeartbeatResponse)]));
+        sent.extend(
+            leader.member.step_with([message(HeartbeatResponse), from_third(message(HeartbeatResponse))]),
+        );
         sent.iter().any(|message| message.kind == TimeoutNow)
     });
     assert!(matches!(ticks, Some(298..=302)), "{ticks:?}");
