@@ -27,6 +27,8 @@ pub struct Spill {
     max_dirty_bytes: usize,
     /// The store has had values to compress.
     compresses: bool,
+    /// The values that only a checkpoint writes, such as dictionaries. They do not count toward a batch.
+    held_bytes: usize,
 }
 
 impl Spill {
@@ -37,6 +39,7 @@ impl Spill {
             writer: BackgroundWriter::start("graven-restore", unpaced, || (), |_| ())?,
             max_dirty_bytes: usize::try_from(engine::process_memory() / MEMORY_DIVISOR).unwrap_or(usize::MAX),
             compresses: false,
+            held_bytes: 0,
         })
     }
 
@@ -49,14 +52,17 @@ impl Spill {
     pub fn after_change(&mut self, store: &mut Store) -> Result<(), Error> {
         let (due, max_dirty_bytes) =
             (store.checkpoint_backlog(), self.max_dirty_bytes.min(store.max_dirty_bytes()));
-        if due.whole_bytes < BATCH_BYTES && due.dirty_bytes < max_dirty_bytes {
+        self.held_bytes = self.held_bytes.min(due.whole_bytes);
+        if due.whole_bytes - self.held_bytes < BATCH_BYTES && due.dirty_bytes < max_dirty_bytes {
             return Ok(());
         }
         self.wait(store)?;
         if store.checkpoint_backlog().dirty_bytes >= max_dirty_bytes {
             store.checkpoint_now()?;
         }
-        self.begin(store);
+        if !self.begin(store) {
+            self.held_bytes = store.checkpoint_backlog().whole_bytes;
+        }
         Ok(())
     }
 
