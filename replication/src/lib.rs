@@ -71,6 +71,8 @@ mod consistency;
 mod deprecated;
 #[cfg(feature = "raft")]
 mod driver;
+#[cfg(feature = "raft")]
+mod due;
 mod entry;
 mod error;
 mod format_v1;

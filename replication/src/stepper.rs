@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use crate::apply_stage::ApplyStage;
 use crate::config::Config;
+use crate::due::Due;
 use crate::error::Error;
 use crate::queue::Inputs;
-use crate::queue::handoff::Due;
 use crate::queue::peer_inbox::PeerInbox;
 use crate::queue::proposer::Proposer;
 use crate::raft_core::RaftCore;

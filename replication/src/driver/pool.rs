@@ -15,8 +15,9 @@ use std::time::{Duration, Instant};
 use mutants::fault;
 
 use crate::apply_stage::ApplyStage;
+use crate::due::Due;
 use crate::error::Error;
-use crate::queue::handoff::{Due, Request};
+use crate::queue::handoff::Request;
 use crate::queue::{Hold, InlineRunner, Inputs, Queue};
 use crate::raft_core::RaftCore;
 use crate::state_machine::{RejectReason, ReplicatedState};

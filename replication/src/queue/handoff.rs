@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use mutants::fault;
 
+use crate::due::Due;
 use crate::sync::{Mutex, MutexGuard, Thread, current, park};
 
 pub(crate) trait Input: Default {
@@ -20,15 +21,6 @@ pub(crate) trait Input: Default {
     type Hold: Copy + Default;
 
     fn due(&self, hold: Self::Hold) -> Due;
-}
-
-/// When raft needs a step. Times count from the start of the driver. The earlier value is the smaller one.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Due {
-    Now,
-    At(Duration),
-    #[default]
-    Never,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -15,10 +15,11 @@ use std::sync::{Arc, OnceLock, Weak};
 use bytes::Buf;
 
 use crate::config::Limits;
+use crate::due::Due;
 use crate::entry::ENTRY_OVERHEAD;
 use crate::membership::MembershipChange;
 use crate::proposals::batch::{Caller, ProposalBatch};
-use crate::queue::handoff::{Due, Handoff, Input, Wake};
+use crate::queue::handoff::{Handoff, Input, Wake};
 use crate::queue::peer_inbox::{Inbox, InboxSink};
 use crate::queue::proposer::Rejected;
 use crate::read_index::gate::{ReadCallback, ReadQueue};

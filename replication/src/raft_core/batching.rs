@@ -4,8 +4,9 @@
 use std::time::Duration;
 
 use super::RaftCore;
+use crate::due::Due;
 use crate::queue::Hold;
-use crate::queue::handoff::{Due, Request};
+use crate::queue::handoff::Request;
 use crate::state_machine::ReplicatedState;
 
 /// In a cluster, proposals wait at most this long after the previous batch. So neither a leader's slow disk nor a long

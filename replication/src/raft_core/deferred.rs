@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::queue::handoff::Due;
+use crate::due::Due;
 use crate::transport::{Message, MessageKind};
 
 /// A message follows another closely if it comes within this time.

@@ -6,12 +6,12 @@ use mutants::fault;
 
 use super::quorum_space::Allowed;
 use super::{RaftCore, Staged};
+use crate::due::Due;
 use crate::entry::ENTRY_OVERHEAD;
 use crate::node::Placement;
 use crate::proposals::batch::{Caller, ProposalBatch};
 use crate::proposals::pending::Original;
 use crate::queue::Inputs;
-use crate::queue::handoff::Due;
 use crate::state_machine::{RejectReason, ReplicatedState, SpaceEffect};
 use crate::storage::space::Priority;
 

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::queue::handoff::Due;
+use crate::due::Due;
 
 /// Shorter requests run one at a time.
 const MIN_OVERLAP_ROUND_TRIP: Duration = Duration::from_millis(1);

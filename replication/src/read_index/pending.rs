@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::mem;
 use std::time::Duration;
 
-use crate::queue::handoff::Due;
+use crate::due::Due;
 use crate::read_index::ReadIndexResult;
 use crate::read_index::gate::ReadCallback;
 use crate::read_index::pacing::Pacing;

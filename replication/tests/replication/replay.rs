@@ -76,7 +76,8 @@ impl replication::StateMachine for ReplayOnly {
     }
 }
 
-const PROPOSALS: u64 = 40;
+/// More than a replay collects before it applies them.
+const PROPOSALS: u64 = 100;
 
 /// Writes a log of `PROPOSALS` entries. Returns the state after the first one, and the journal of all.
 fn write_log(dir: &Path) -> (Recorder, Journal) {

@@ -200,9 +200,13 @@ fn dictionaries_survive_the_faults() {
     let case = Case::of(plan::FIRST_SHARED_TEXT_SEED, None);
     let counts = run(case).unwrap().counts;
     assert!(counts.contains_key("starts with compressed values"));
-    let mut world = World::new(case);
-    mutants::plant_fault(Some(mutants::EngineFault::DictionaryNotDurable.into()));
-    assert!(catch_unwind(AssertUnwindSafe(|| world.simulate())).is_err(), "the planted fault is not found");
+    // The fault shows only if a member crashes at the right time.
+    let is_found = (case.seed..case.seed + 8).any(|seed| {
+        let mut world = World::new(Case::of(seed, None));
+        mutants::plant_fault(Some(mutants::EngineFault::DictionaryNotDurable.into()));
+        catch_unwind(AssertUnwindSafe(|| world.simulate())).is_err()
+    });
+    assert!(is_found, "the planted fault is not found");
 }
 
 #[test]
