@@ -156,7 +156,8 @@ fn corruption_that_a_read_finds_stops_the_member_and_not_the_process() {
     let test = "library::embedded::corruption_that_a_read_finds_stops_the_member_and_not_the_process";
     in_own_process(test, &[], || {
         let (dir, value) = (memory_dir(), "the value ".repeat(2000));
-        let flags = [&data_dir(dir.path()), "--scrub-interval=0", LONG_ELECTION];
+        // Scrubbing or compression could read the value first.
+        let flags = [&data_dir(dir.path()), "--scrub-interval=0", "--compression=false", LONG_ELECTION];
         let server = Server::start_with(flags).unwrap();
         block_on(async {
             let client = Client::at(address(&server));
