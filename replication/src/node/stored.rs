@@ -109,7 +109,8 @@ impl Node {
 
     /// The next index of a responding follower, if that entry is only on disk.
     fn next_on_disk(&self, member: u64) -> Option<u64> {
-        self.lacks_on_disk(member).filter(|_| self.has_same_history(member))
+        let next = self.raw.raft.prs().get(member)?.next_idx;
+        (self.is_served_from_disk(member, next) && self.has_same_history(member)).then_some(next)
     }
 
     /// Whether the follower has acknowledged an entry of this leader, or received its snapshot.
@@ -125,21 +126,39 @@ impl Node {
         let member = response.from;
         let acknowledges = response.kind == MessageKind::AppendResponse && !response.reject;
         let is_unknown = !acknowledges && !self.has_same_history(member);
-        let lacked = if is_unknown { self.lacks_on_disk(member) } else { None };
+        let lacked = is_unknown
+            .then(|| self.next_after(response))
+            .flatten()
+            .filter(|next| self.is_served_from_disk(member, *next));
         if let Some(progress) = self.raw.raft.mut_prs().get_mut(member) {
             // Unless this is 0, raft sends a snapshot in place of entries.
             progress.pending_request_snapshot = lacked.unwrap_or(0);
         }
     }
 
-    fn lacks_on_disk(&self, member: u64) -> Option<u64> {
-        let progress = self.raw.raft.prs().get(member)?;
+    /// The index from which raft will send after this response. It does so at once, from any follower's window.
+    fn next_after(&self, response: &Message) -> Option<u64> {
+        let next = self.raw.raft.prs().get(response.from)?.next_idx;
+        if response.kind != MessageKind::AppendResponse || next.checked_sub(1) != Some(response.index) {
+            return Some(next);
+        }
+        let hint = match response.log_term {
+            0 => response.reject_hint,
+            term => self.raw.raft.raft_log.find_conflict_by_term(response.reject_hint, term).0,
+        };
+        Some(response.index.min(hint.saturating_add(1)))
+    }
+
+    fn is_served_from_disk(&self, member: u64, next: u64) -> bool {
         // A follower with an empty log gets a snapshot.
-        let on_disk = self.first_available().max(2)..self.raw.store().first_kept();
-        let is_served = on_disk.contains(&progress.next_idx)
-            && progress.state != ProgressState::Snapshot
-            && self.is_responding(member);
-        is_served.then_some(progress.next_idx)
+        (self.first_available().max(2)..self.raw.store().first_kept()).contains(&next)
+            && self
+                .raw
+                .raft
+                .prs()
+                .get(member)
+                .is_some_and(|progress| progress.state != ProgressState::Snapshot)
+            && self.is_responding(member)
     }
 
     /// A follower for which too few entries have been read, and the indexes that it lacks.

@@ -221,3 +221,28 @@ fn the_entries_after_a_snapshot_stay_in_memory_only_if_the_disk_does_not_keep_th
         assert_eq!(leader.kept(), expected);
     }
 }
+
+/// Otherwise it would get the entries that were read for another follower, and skip the comparison of histories.
+#[test]
+fn an_unknown_follower_whose_rejection_points_to_the_disk_gets_a_snapshot_at_once() {
+    let mut leader = Leader::new(3);
+    leader.node.set_first_stored(4);
+    leader.third = Third::Down;
+    leader.node.unreachable(3);
+    leader.write(40);
+    let (old_term, last) = (leader.node.term(), leader.node.raw.store().last());
+    leader
+        .node
+        .step(Message { from: 2, to: 1, term: old_term + 1, ..Message::empty(MessageKind::Heartbeat) })
+        .unwrap();
+    leader.tick(3 * ELECTION_TICKS);
+    assert!(leader.node.is_leader() && leader.node.first_available() == 4);
+
+    let response =
+        Message { from: 3, to: 1, term: leader.node.term(), ..Message::empty(MessageKind::AppendResponse) };
+    leader
+        .node
+        .step(Message { reject: true, index: last, reject_hint: 5, log_term: old_term, ..response })
+        .unwrap();
+    assert!(leader.node.peers().any(|peer| peer.gets_snapshot));
+}
