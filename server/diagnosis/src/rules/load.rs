@@ -23,6 +23,7 @@ const HAMMER_BYTES_PER_SECOND: u64 = 5_000_000;
 /// A watcher that starts in the past is behind for a moment too.
 const STUCK_WATCHER_MS: u64 = 5000;
 const STUCK_WATCHER_REVISIONS: u64 = 100;
+const MAX_GROWTH_PER_WRITTEN_BYTE: u64 = 100;
 const MAX_OPEN_FILES_PERCENT: u64 = 80;
 
 pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
@@ -64,16 +65,20 @@ fn growth(cluster: &Cluster, loads: &[LoadFacts], findings: &mut Findings) {
     // A follower also grows quickly while it catches up.
     let Some((_, facts)) = cluster.examined().find(|(member, _)| member.is_leader) else { return };
     let all = loads.iter().fold(0_u64, |sum, load| sum.saturating_add(load.write_bytes));
-    let writer = loads.iter().find(|load| load.write_bytes > all / 2);
+    let mut writer = loads.iter().find(|load| load.write_bytes > all / 2);
     let effect = match time_to_fill(facts) {
         _ if writer.is_some_and(|load| displaces_history(facts, load)) => {
             "only compactions keep the data below the quota".to_owned()
         }
-        Some((left_ms, per_second)) if left_ms <= FILL_HORIZON_MS => format!(
-            "the data grows by {}/s, and reaches the quota in about {}",
-            byte_size(per_second),
-            millis(left_ms)
-        ),
+        Some((left_ms, per_second)) if left_ms <= FILL_HORIZON_MS => {
+            // The client that caused the growth may be gone.
+            writer = writer.filter(|load| load.write_bytes >= per_second / MAX_GROWTH_PER_WRITTEN_BYTE);
+            format!(
+                "the data grows by {}/s, and reaches the quota in about {}",
+                byte_size(per_second),
+                millis(left_ms)
+            )
+        }
         _ => return,
     };
     let problem = match writer {
