@@ -12,8 +12,6 @@ use api::membershippb::{Attributes, ClusterMemberAttrSetRequest, ClusterVersionS
 use bytes::{Buf, Bytes};
 use front::grpc;
 use prost::Message;
-use rand::{RngExt, SeedableRng};
-use rand_chacha::ChaCha8Rng;
 use replication::{
     Apply, Inspect, Leadership, Maintain, MembershipChange, MembershipKind, Position, RejectReason,
 };
@@ -29,7 +27,7 @@ pub(super) fn put(key: &str, value: &str) -> PutRequest {
     PutRequest { key: key.to_string().into(), value: value.to_string().into(), ..PutRequest::default() }
 }
 
-fn op(request: Request) -> RequestOp {
+pub(super) fn op(request: Request) -> RequestOp {
     RequestOp { request: Some(request) }
 }
 
@@ -576,136 +574,4 @@ fn applies_early_only_what_stays_invisible_until_published() {
         !Fixture::new().machine.can_apply_early(&Bytes::from_static(b"\xff\xff")),
         "what is not understood"
     );
-}
-
-/// A random request of any kind, valid or not.
-fn random_request(random: &mut ChaCha8Rng, revision: i64) -> (Operation, Vec<u8>) {
-    let key = |random: &mut ChaCha8Rng| Bytes::from(vec![b'a' + random.random_range(0..8)]);
-    let end = |random: &mut ChaCha8Rng| match random.random_range(0..4) {
-        0 => key(random),
-        1 => Bytes::from_static(b"\0"),
-        _ => Bytes::new(),
-    };
-    let put = |random: &mut ChaCha8Rng| PutRequest {
-        key: key(random),
-        value: vec![random.random(); random.random_range(0..20)].into(),
-        lease: if random.random_bool(0.3) { random.random_range(1..5) } else { 0 },
-        prev_kv: random.random_bool(0.3),
-        ignore_value: random.random_bool(0.05),
-        ignore_lease: random.random_bool(0.05),
-    };
-    fn txn(
-        random: &mut ChaCha8Rng,
-        depth: u32,
-        put: &dyn Fn(&mut ChaCha8Rng) -> PutRequest,
-        end: &dyn Fn(&mut ChaCha8Rng) -> Bytes,
-    ) -> TxnRequest {
-        let branch = |random: &mut ChaCha8Rng| {
-            (0..random.random_range(0..3))
-                .map(|_| {
-                    op(match random.random_range(0..4) {
-                        0 => Request::RequestPut(put(random)),
-                        1 => Request::RequestRange(RangeRequest {
-                            key: put(random).key,
-                            range_end: end(random),
-                            revision: random.random_range(-1..4),
-                            ..RangeRequest::default()
-                        }),
-                        2 if depth > 0 => Request::RequestTxn(txn(random, depth - 1, put, end)),
-                        _ => Request::RequestDeleteRange(DeleteRangeRequest {
-                            key: put(random).key,
-                            range_end: end(random),
-                            prev_kv: random.random(),
-                        }),
-                    })
-                })
-                .collect()
-        };
-        let (success, failure) = (branch(random), branch(random));
-        let compare = (0..random.random_range(0..2))
-            .map(|_| Compare {
-                key: put(random).key,
-                range_end: end(random),
-                target: random.random_range(0..6),
-                result: random.random_range(0..5),
-                target_union: Some(TargetUnion::Version(random.random_range(0..3))),
-            })
-            .collect();
-        TxnRequest { compare, success, failure }
-    }
-    match random.random_range(0..12) {
-        0..4 => (Operation::Put, put(random).encode_to_vec()),
-        4 => {
-            let (key, range_end, prev_kv) = (key(random), end(random), random.random());
-            (Operation::DeleteRange, DeleteRangeRequest { key, range_end, prev_kv }.encode_to_vec())
-        }
-        5..8 => {
-            let request = txn(random, 2, &put, &end);
-            // A request that fails validation never reaches the log.
-            match state::testing::check_message(&request, 128) {
-                Ok(()) => (Operation::Txn, request.encode_to_vec()),
-                Err(_) => (Operation::Txn, TxnRequest::default().encode_to_vec()),
-            }
-        }
-        8 => {
-            let revision = random.random_range(-1..=revision + 1);
-            (Operation::Compaction, CompactionRequest { revision, physical: false }.encode_to_vec())
-        }
-        9 => {
-            let (ttl, id) = (random.random_range(-1..100), random.random_range(0..5));
-            (Operation::LeaseGrant, LeaseGrantRequest { ttl, id }.encode_to_vec())
-        }
-        10 => (Operation::LeaseRevoke, LeaseRevokeRequest { id: random.random_range(0..5) }.encode_to_vec()),
-        _ => {
-            let expired = ExpiredLease { id: random.random_range(1..5), term: random.random_range(1..3) };
-            (Operation::LeaseExpire, expired.encode_to_vec())
-        }
-    }
-}
-
-/// Members that get the same entries end in the same state, regardless of batching, waiting clients and the timing of
-/// compaction.
-#[test]
-fn same_entries_give_same_state_and_responses() {
-    let rounds: u64 = std::env::var("GRAVEN_APPLY_SEEDS").map_or(8, |text| text.parse().unwrap());
-    for seed in 0..rounds {
-        println!("seed {seed}");
-        let mut random = ChaCha8Rng::seed_from_u64(seed);
-        let (mut a, mut b, mut silent) = (Fixture::new(), Fixture::new(), Fixture::new());
-        let (mut from_a, mut from_b) = (Vec::new(), Vec::new());
-        for _ in 0..600 {
-            let (operation, request) = random_request(&mut random, a.machine.store().revision());
-            let (call_a, call_b) = (a.call(), b.call());
-            a.apply(operation, &request, Some(Ticket::Call(call_a)));
-            b.apply(operation, &request, Some(Ticket::Call(call_b)));
-            silent.apply(operation, &request, None);
-            from_a.extend(a.end_batch());
-            if random.random_bool(0.2) {
-                from_b.extend(b.end_batch());
-                silent.end_batch();
-            }
-            if random.random_bool(0.3) {
-                a.machine.run_maintenance();
-            }
-        }
-        from_b.extend(b.end_batch());
-        silent.end_batch();
-        assert_eq!(from_a, from_b);
-        a.maintain_until(|fixture| !fixture.machine.store().compaction_pending());
-        let state = |fixture: &Fixture| {
-            let view = fixture.view();
-            (view.revision(), view.compact_revision(), view.applied(), view.hash_all().unwrap())
-        };
-        // The hashes match only after all members have finished compacting.
-        b.maintain_until(|fixture| !fixture.machine.store().compaction_pending());
-        silent.maintain_until(|fixture| !fixture.machine.store().compaction_pending());
-        for fixture in [&mut a, &mut b, &mut silent] {
-            fixture.end_batch();
-        }
-        assert_eq!(state(&a), state(&b));
-        assert_eq!(state(&a), state(&silent));
-        assert_eq!(a.lessor.list().len(), silent.lessor.list().len());
-        assert_eq!(a.events(), b.events());
-        assert_eq!(b.view().hash_all().unwrap(), silent.view().hash_all().unwrap());
-    }
 }
