@@ -64,6 +64,9 @@ pub trait File: Send + Sync {
     fn writes_directly(&self) -> bool {
         true
     }
+    /// A hint that this long range was just written, and is about to be read through the map.
+    #[doc(hidden)]
+    fn load_written(&self, _bytes: std::ops::Range<u64>) {}
     /// The free space of the file's file system, if it is known.
     fn available_bytes(&self) -> Option<u64> {
         None
@@ -88,6 +91,7 @@ pub struct OsFile {
     handles_signal: bool,
     /// See [`OsFile::with_cache_checks`].
     memory_bytes: Option<u64>,
+    uses_huge_pages: bool,
 }
 
 #[derive(Debug)]
@@ -109,6 +113,7 @@ impl OsFile {
             locked: false,
             handles_signal: true,
             memory_bytes: None,
+            uses_huge_pages: false,
         }
     }
 
@@ -152,6 +157,13 @@ impl OsFile {
     #[doc(hidden)]
     pub fn with_cache_checks(self, memory_bytes: u64) -> Self {
         OsFile { memory_bytes: Some(memory_bytes), ..self }
+    }
+
+    /// Caches long writes in huge pages, which spares random reads most TLB misses. A later write into such a page evicts
+    /// all of it, so this does not suit a process whose readers must never wait for the device.
+    #[doc(hidden)]
+    pub fn with_huge_pages(self) -> Self {
+        OsFile { uses_huge_pages: true, ..self }
     }
 
     /// Whether reads and writes bypass the page cache. For a new file on an old kernel, this is certain only after the
@@ -261,6 +273,13 @@ impl File for OsFile {
         self.is_direct()
     }
 
+    fn load_written(&self, bytes: std::ops::Range<u64>) {
+        if self.uses_huge_pages && self.is_direct() {
+            // After a failure, the map loads small pages.
+            let _ = system::load_huge_pages(&self.file, bytes);
+        }
+    }
+
     fn describe(&self) -> String {
         self.name.clone()
     }
@@ -353,6 +372,21 @@ mod tests {
         let mut found = page(0);
         file.read_device_at(0, found.fill(PAGE_BYTES)).unwrap();
         assert_eq!(found.filled(), page(4).filled());
+    }
+
+    #[test]
+    fn a_huge_page_is_loaded_whole_and_shows_later_writes() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = OsFile::open(&dir.path().join("db")).unwrap().with_huge_pages();
+        file.set_len(5 << 20).unwrap();
+        file.write_at(0, page(3).filled()).unwrap();
+        file.load_written(2000 << 10..5 << 20);
+        let has_huge_pages = Path::new("/sys/kernel/mm/transparent_hugepage").exists();
+        assert!(!has_huge_pages || !file.is_direct() || is_cached(&file.file));
+        let map = file.map(8 << 20).unwrap();
+        assert_eq!(map.page(1), page(0).filled());
+        file.write_at(PAGE_BYTES as u64, page(4).filled()).unwrap();
+        assert_eq!([map.page(0), map.page(1)], [page(3).filled(), page(4).filled()]);
     }
 
     #[test]

@@ -73,6 +73,7 @@ mod tests {
     use rand_chacha::ChaCha8Rng;
 
     use super::*;
+    use crate::{CheckpointPolicy, Maintainer, MaintenanceInput, Options, Store};
 
     const FILE_PAGES: u64 = 2 * LARGE_FILE_BYTES / PAGE_BYTES as u64;
     const LEAVES: usize = 20_000;
@@ -112,6 +113,21 @@ mod tests {
         for (preference, available) in [(Preference::ShortFile, u64::MAX), (Preference::FewWrites, 1 << 30)] {
             let (writes, pages) = rewrite_leaves(preference, available);
             assert!(writes > CHANGED / 2 && pages <= FILE_PAGES + 1024, "{writes}, {pages}");
+        }
+    }
+
+    /// Its first stages rewrite values, which would lengthen the file by a tenth.
+    #[test]
+    fn a_defragmentation_prefers_a_short_file_from_its_first_step() {
+        let file = std::sync::Arc::new(crate::tests::memory_file());
+        let (mut store, now) = (Store::open(file, Options::default()).unwrap(), std::time::Instant::now());
+        let mut maintainer = Maintainer::new(CheckpointPolicy::default(), None, now);
+        maintainer.defragment();
+        for expected in [Preference::ShortFile, Preference::FewWrites] {
+            maintainer.step(&mut store, MaintenanceInput::default(), &mut || now).unwrap();
+            assert!(store.tree.defragmenter.is_none());
+            assert_eq!(store.tree.preference(), expected);
+            maintainer.stop_defragmenting(now);
         }
     }
 

@@ -17,11 +17,12 @@ use crate::limits::{PAGE_BYTES, TRUNCATE_BYTES, WRITE_BYTES};
 use crate::mmap::{PageBuffer, PageBytes};
 
 use super::allocator::{Allocator, LONG_RUN_PAGES, Preference};
+use super::direct_reads::DirectReader;
 use super::edit::{put_u32, put_u64, seal, set_child, set_run};
 use super::locked_file::LockedFile;
 use super::meta::{Meta, Root, Roots};
 use super::page::{Child, Page, RUN_HEADER_BYTES, Ref, RunRef, checksum};
-use super::page_cache::PageRange;
+use super::page_cache::{PageRange, merge};
 use super::read::ReadTxn;
 use super::reserve::{Shortage, missing_in_holes};
 use super::shared::Shared;
@@ -34,6 +35,8 @@ const LIGHT_CHUNK_BYTES: usize = 32 << 10;
 
 /// Read-back joins two pages into one read if at most this many pages (16 KiB) lie between them.
 const READ_GAP_PAGES: u32 = 4;
+/// Consecutive pages of this length are passed to [`File::load_written`].
+const LONG_WRITE_BYTES: usize = 1 << 20;
 /// The reads that the read-back has in flight.
 const MAX_READS: usize = 16;
 
@@ -109,6 +112,12 @@ pub(crate) struct Placement {
     pub(crate) pages: u32,
     pub(crate) page: u32,
     pub(crate) checksum: u32,
+}
+
+impl Placement {
+    fn range(&self) -> PageRange {
+        PageRange { first: self.page, pages: self.pages }
+    }
 }
 
 impl Checkpoint {
@@ -212,7 +221,7 @@ fn next_reads(by_page: &[Placement]) -> (usize, Vec<PageRange>) {
         }
         match reads.last_mut().filter(|last| placed.page - last.first - last.pages <= READ_GAP_PAGES) {
             Some(last) => last.pages = placed.page + placed.pages - last.first,
-            None => reads.push(PageRange { first: placed.page, pages: placed.pages }),
+            None => reads.push(placed.range()),
         }
     }
     (by_page.len(), reads)
@@ -303,8 +312,21 @@ impl<'a> PageWriter<'a> {
             self.file().sync().map_err(|e| Error::io("sync", 0, e))?;
         }
         let placed = std::mem::take(&mut self.placed);
-        self.read_back(&placed)?;
+        let mut unverified = placed.clone();
+        if self.reads_back_directly() {
+            let (mut direct, mut ranges) = (DirectReader::default(), placed.iter().map(Placement::range));
+            unverified.retain(|run| {
+                ranges.next();
+                direct.read(self.shared, run.range(), run.checksum, ranges.clone()).is_none()
+            });
+        }
+        self.read_back(&unverified)?;
         Ok(placed)
+    }
+
+    /// The values of a large restore would push its index out of the page cache.
+    fn reads_back_directly(&self) -> bool {
+        self.overlap_read_back && self.shared.reads_directly()
     }
 
     /// Frees the allocated pages after an abort. Nothing refers to them yet.
@@ -438,8 +460,17 @@ impl<'a> PageWriter<'a> {
         let mut by_page: Vec<Placement> = placed.to_vec();
         by_page.sort_unstable_by_key(|placed| placed.page);
         let mut rest = &by_page[..];
+        let mut long: Vec<PageRange> = by_page.iter().map(Placement::range).collect();
+        merge(&mut long, u32::MAX);
+        long.retain(|range| range.bytes() >= LONG_WRITE_BYTES);
         while !rest.is_empty() {
             let (count, reads) = next_reads(rest);
+            for read in &reads {
+                let next = long.get(long.partition_point(|range| range.end() <= read.first.into()));
+                if next.is_some_and(|range| u64::from(range.first) < read.end()) {
+                    self.file.load_written(read.offset()..read.offset() + read.bytes() as u64);
+                }
+            }
             if self.shared.exceeds_memory() {
                 // The kernel's read-ahead would load other pages too, in folios that cannot be evicted in part.
                 reads.iter().for_each(|read| self.shared.map.prefetch_all(read.offset(), read.bytes()));
@@ -541,7 +572,7 @@ impl<'a> PageWriter<'a> {
         if self.syncs_each_chunk {
             self.file().sync().map_err(|e| Error::io("sync", at, e))?;
         }
-        if self.overlap_read_back {
+        if self.overlap_read_back && !self.reads_back_directly() {
             self.shared.prefetch_written(at, bytes.len());
         }
         (self.pace)(bytes.len() as u64);

@@ -1,6 +1,6 @@
 //! A cursor for callers that copy, send or hash what they read.
 //!
-//! It copies each page and run out of the map and verifies the copy. So its results are correct however long the caller
+//! It copies each page and run out of the file and verifies the copy. So its results are correct however long the caller
 //! takes between two steps, and whatever happens to the file meanwhile.
 
 use crate::error::Error;
@@ -9,11 +9,15 @@ use crate::mmap::PageBytes;
 
 use super::Weight;
 use super::cursor::Direction;
+use super::direct_reads::DirectReader;
 use super::meta::Root;
-use super::page::{Page, RUN_HEADER_BYTES, Value};
-use super::page_cache::ScanReadAhead;
+use super::page::{Page, RUN_HEADER_BYTES, Value, u32_at};
+use super::page_cache::{PageRange, ScanReadAhead};
 use super::read::BucketView;
 use super::shared::ExpectedPage;
+
+/// A cursor that has copied this much is taken for a long scan. A job of compression copies less.
+const LONG_SCAN_BYTES: u64 = 8 << 20;
 
 /// A position in one bucket, which only moves forward. An error makes it unpositioned.
 pub(crate) struct CopyingCursor<'t> {
@@ -25,6 +29,8 @@ pub(crate) struct CopyingCursor<'t> {
     run: Vec<u8>,
     children: ScanReadAhead,
     runs: ScanReadAhead,
+    copied_bytes: u64,
+    direct: DirectReader,
 }
 
 struct Frame {
@@ -40,8 +46,8 @@ impl Frame {
 
 impl<'t> CopyingCursor<'t> {
     pub(crate) fn new(bucket: BucketView<'t>) -> Self {
-        let (children, runs) = Default::default();
-        CopyingCursor { bucket, frames: Vec::new(), key: Vec::new(), run: Vec::new(), children, runs }
+        let (frames, key, run, children, runs, direct) = Default::default();
+        CopyingCursor { bucket, frames, key, run, children, runs, copied_bytes: 0, direct }
     }
 
     /// Moves to the first key >= `key`. Returns false, and becomes unpositioned, if there is none.
@@ -84,7 +90,19 @@ impl<'t> CopyingCursor<'t> {
             return Ok(());
         };
         self.bucket.shared.check_len(run)?;
-        self.runs.step(self.bucket.shared, leaf.page(), leaf.index, Direction::Forward);
+        self.copied_bytes += u64::from(run.len);
+        let (shared, page) = (self.bucket.shared, leaf.page());
+        self.runs.skips_direct_reads = self.copied_bytes > LONG_SCAN_BYTES && shared.reads_directly();
+        if self.runs.skips_direct_reads
+            && let Some(range) = PageRange::of_entry(page, leaf.index)
+            && let Some(bytes) =
+                self.direct.read(shared, range, run.checksum, PageRange::from_entry_on(page, leaf.index + 1))
+            && u32_at(bytes, 4) == run.len
+        {
+            bytes.clone_into(&mut self.run);
+            return Ok(());
+        }
+        self.runs.step(shared, page, leaf.index, Direction::Forward);
         self.run.resize(run.pages() as usize * PAGE_BYTES, 0);
         self.bucket.shared.copy_run(run, &mut self.run).inspect_err(|_| self.frames.clear())
     }

@@ -165,6 +165,7 @@ mod copying_cursor;
 mod cursor;
 mod defragment;
 mod descent;
+mod direct_reads;
 mod early_values;
 mod edit;
 mod epochs;

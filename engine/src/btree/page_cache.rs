@@ -95,6 +95,12 @@ fn run_with<T>(on_miss: OnMiss, read: impl FnOnce() -> T) -> Option<T> {
     (!HAS_MISSED.get()).then_some(result)
 }
 
+/// Whether this thread may wait for the device.
+#[inline]
+pub(super) fn may_wait() -> bool {
+    matches!(ON_MISS.get(), OnMiss::Fault | OnMiss::ReadExactly)
+}
+
 /// Whether the error only says that a page is not cached.
 pub(super) fn is_miss(error: &Error) -> bool {
     matches!(error, Error::Io { source, .. } if source.kind() == io::ErrorKind::WouldBlock)
@@ -115,6 +121,11 @@ impl PageRange {
             false => (page.child(index).page, 1),
         };
         first.slot().is_none().then_some(PageRange { first: first.0, pages })
+    }
+
+    /// Those of the entries from `index` on, up to the first that is not in the file.
+    pub(super) fn from_entry_on(page: Page<'_>, index: usize) -> impl Iterator<Item = PageRange> {
+        (index..page.len()).map_while(move |index| PageRange::of_entry(page, index))
     }
 
     pub(super) fn end(self) -> u64 {
@@ -156,6 +167,8 @@ fn has_room(ranges: &[PageRange]) -> bool {
 pub(super) struct DeviceReads {
     count: AtomicU64,
     bytes: AtomicU64,
+    /// Not part of `bytes`, because they evict nothing.
+    direct_bytes: AtomicU64,
     /// The periodic expiries until the last miss is forgotten.
     cold_periods: AtomicU8,
     /// The callers of [`Shared::in_parallel`] that are waiting.
@@ -169,6 +182,7 @@ impl DeviceReads {
         DeviceReads {
             count: 0.into(),
             bytes: 0.into(),
+            direct_bytes: 0.into(),
             cold_periods: 0.into(),
             readers: 0.into(),
             recent: [const { AtomicU32::new(0) }; _],
@@ -179,6 +193,11 @@ impl DeviceReads {
         if self.cold_periods.fetch_update(Relaxed, Relaxed, |periods| periods.checked_sub(1)).is_ok() {
             self.forget_recent();
         }
+    }
+
+    pub(super) fn count_direct(&self, range: PageRange) {
+        self.count.fetch_add(1, Relaxed);
+        self.direct_bytes.fetch_add(range.bytes() as u64, Relaxed);
     }
 
     fn forget_recent(&self) {
@@ -193,7 +212,10 @@ impl DeviceReads {
 impl Shared {
     /// The number and the bytes of the reads so far.
     pub(crate) fn device_reads(&self) -> (u64, u64) {
-        (self.reads.count.load(Relaxed), self.reads.bytes.load(Relaxed))
+        (
+            self.reads.count.load(Relaxed),
+            self.reads.bytes.load(Relaxed) + self.reads.direct_bytes.load(Relaxed),
+        )
     }
 
     /// Whether a page was missing in this or the previous lifetime of verifications.
@@ -271,7 +293,7 @@ impl Shared {
     /// The pages that one round has missed are read together. The last round may still miss some.
     #[inline]
     pub(crate) fn in_parallel(&self, lookups: &mut dyn FnMut()) {
-        if !self.map.checks_cache() || matches!(ON_MISS.get(), OnMiss::Fail | OnMiss::Collect) {
+        if !self.map.checks_cache() || !may_wait() {
             return lookups();
         }
         for _ in 0..MAX_ROUNDS {
@@ -303,6 +325,10 @@ impl Shared {
 #[derive(Default)]
 pub(super) struct ScanReadAhead {
     steps: usize,
+    /// Ends before runs that `direct_reads` will read.
+    pub(super) skips_direct_reads: bool,
+    /// The entry at which it has ended for that reason.
+    stopped_at: Option<usize>,
 }
 
 impl ScanReadAhead {
@@ -317,7 +343,10 @@ impl ScanReadAhead {
     #[cold]
     fn read_ahead(&mut self, shared: &Shared, page: Page<'_>, index: usize, direction: Direction) {
         self.steps += 1;
-        let is_due = self.steps.is_power_of_two() || self.steps.is_multiple_of(SCAN_STEPS) || index <= 1;
+        let is_due = self.steps.is_power_of_two()
+            || self.steps.is_multiple_of(SCAN_STEPS)
+            || index <= 1
+            || self.stopped_at.is_some_and(|stop| index > stop);
         if !is_due || ON_MISS.get() == OnMiss::Fail {
             return;
         }
@@ -326,7 +355,14 @@ impl ScanReadAhead {
             Direction::Back => index.checked_sub(distance),
         });
         let (mut missing, mut pages) = (Vec::new(), 0);
-        for range in indexes.filter_map(|index| PageRange::of_entry(page, index)) {
+        self.stopped_at = None;
+        for (index, range) in indexes.filter_map(|index| Some((index, PageRange::of_entry(page, index)?))) {
+            if self.skips_direct_reads
+                && range.direct_read(PageRange::from_entry_on(page, index + 1)).is_some()
+            {
+                self.stopped_at = Some(index);
+                break;
+            }
             let is_known = shared.reads.slot(range).load(Relaxed) == range.first
                 || shared.verified.accepts(range.first, Trust::Unexpired);
             if !is_known && shared.is_missing(range) {

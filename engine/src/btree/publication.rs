@@ -133,7 +133,7 @@ impl Tree {
 
     pub(super) fn preference(&self) -> Preference {
         match (&self.defragmenter, self.shortage()) {
-            (None, Shortage::None) => Preference::FewWrites,
+            (None, Shortage::None) if !self.prefers_short_file => Preference::FewWrites,
             _ => Preference::ShortFile,
         }
     }

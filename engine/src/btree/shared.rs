@@ -107,6 +107,10 @@ impl Shared {
         }
     }
 
+    pub(super) fn writes_directly(&self) -> bool {
+        self.device.as_ref().is_some_and(|device| device.0.writes_directly())
+    }
+
     pub(crate) fn name(&self) -> &str {
         &self.name
     }

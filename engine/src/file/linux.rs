@@ -55,3 +55,17 @@ pub(super) fn grow(file: &File, len: u64, bytes: u64) -> io::Result<()> {
         result => Ok(result?),
     }
 }
+
+/// Loads the huge pages that overlap `bytes`, through a temporary map. On the store's own map, this advice would make
+/// every page fault read 2 MiB.
+pub(super) fn load_huge_pages(file: &File, bytes: std::ops::Range<u64>) -> io::Result<()> {
+    use memmap2::{Advice, MmapOptions};
+    const HUGE_BYTES: u64 = 2 << 20;
+    let start = bytes.start / HUGE_BYTES * HUGE_BYTES;
+    let end = bytes.end.next_multiple_of(HUGE_BYTES).min(file.metadata()?.len());
+    let map =
+        MmapOptions::new().offset(start).len(end.saturating_sub(start) as usize).map_raw_read_only(file)?;
+    [Advice::HugePage, Advice::Random, Advice::PopulateRead]
+        .into_iter()
+        .try_for_each(|advice| map.advise(advice))
+}

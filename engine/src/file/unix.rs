@@ -53,3 +53,7 @@ mod tests {
         assert_eq!(std::fs::read(&path).unwrap(), [vec![7; 4096], vec![0; 596 << 10]].concat());
     }
 }
+
+pub(super) fn load_huge_pages(_: &File, _bytes: std::ops::Range<u64>) -> io::Result<()> {
+    Ok(())
+}

@@ -205,6 +205,7 @@ impl Maintainer {
         self.slices.observe_applied(store.applied().index, now);
         self.schedule.observe_applied(store.applied().index, now);
         output.defragmenting = self.defragmenter.poll(store, now);
+        store.tree.prefers_short_file = self.is_defragmenting();
         let dirty_bytes = store.checkpoint_backlog().dirty_bytes;
         output.memory = self.memory_pressure(store);
         self.rate.store(self.schedule.policy().rate(dirty_bytes), Ordering::Relaxed);

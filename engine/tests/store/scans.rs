@@ -3,6 +3,7 @@
 //! The kernel evicts nothing here, so the tests check the cause: how much a scan adds to the page cache.
 
 use std::ops::ControlFlow;
+use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -145,4 +146,50 @@ fn compaction_and_defragmentation_add_little_to_the_page_cache() {
     assert!(after < before / 3 * 2, "{before} bytes became {after}");
     let cached = cached_keys(&store).len();
     assert!(cached <= MAX_ADDED_KEYS, "{cached} keys are cached after defragmentation");
+}
+
+#[test]
+fn a_long_copy_takes_few_reads_and_reports_a_corrupt_page() {
+    let database = Database::new();
+    let expected = database.open(1 << 30).reader().view().hash_kv(0).unwrap();
+    let store = database.open_uncached(MEMORY_BYTES);
+    assert_eq!(store.reader().view().hash_kv(0).unwrap(), expected);
+    let (reads, bytes) = store.reader().view().device_reads();
+    assert!(reads < KEYS as u64 / 2 && bytes > (KEYS * VALUE_BYTES) as u64, "{reads} reads of {bytes} bytes");
+    drop(store);
+
+    let file = std::fs::File::options().write(true).open(&database.0).unwrap();
+    file.write_all_at(b"corrupt", (KEYS * VALUE_BYTES) as u64).unwrap();
+    file.sync_all().unwrap();
+    let error = database.open_uncached(MEMORY_BYTES).reader().view().hash_kv(0).unwrap_err();
+    assert!(error.to_string().contains("db is corrupt: value in 10 pages"), "{error}");
+}
+
+#[test]
+fn a_restore_verifies_its_writes_without_the_page_cache() {
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let database = Database(dir.path().join("db"), dir);
+    let mut store = database.open(MEMORY_BYTES);
+    let put_all = |store: &mut Store| {
+        for number in 0..KEYS {
+            let mut write = store.begin();
+            write.put(&key(number), &vec![number as u8; VALUE_BYTES], 0).unwrap();
+            write.finish().unwrap();
+        }
+        store.publish();
+        store.begin_extents(2 * KEYS * VALUE_BYTES).unwrap().with_overlapped_read_back()
+    };
+    let done = put_all(&mut store).run(&mut |_| ()).unwrap();
+    store.end_extents(done).unwrap();
+    store.publish();
+    let cached = cached_keys(&store).len();
+    assert!(cached <= MAX_ADDED_KEYS, "{cached} keys are cached");
+    (0..KEYS).for_each(|number| get(&store.reader().view(), number).unwrap());
+
+    let file = std::fs::File::options().write(true).open(&database.0).unwrap();
+    let corrupt = &mut |_| {
+        file.write_all_at(b"corrupt", (KEYS * VALUE_BYTES * 3 / 2) as u64).unwrap();
+        file.sync_data().unwrap();
+    };
+    assert!(matches!(put_all(&mut store).run(corrupt), Err(engine::Error::Damaged { .. })));
 }

@@ -46,6 +46,8 @@ pub struct LogOpener {
     applied: Position,
     /// Set if the log is already fully open.
     open: Option<Log>,
+    /// The length of the started segments, if the log is not open.
+    unopened_bytes: u64,
 }
 
 impl LogOpener {
@@ -55,11 +57,12 @@ impl LogOpener {
         config.check()?;
         let config = config.clone();
         if exists(&config, &*io)? {
-            let identity = decode_identity(&wal::metadata(&config.wal_dir, Arc::clone(&io))?.0)?;
+            let (metadata, unopened_bytes) = wal::Wal::read_headers(&config.wal_dir, &io)?;
+            let identity = decode_identity(&metadata.0)?;
             if Markers::read(&config, &io)?.has(Marker::Wiped) {
                 return Err(Error::Wiped { member: identity.member_id });
             }
-            return Ok(LogOpener { config, io, identity, applied, open: None });
+            return Ok(LogOpener { config, io, identity, applied, open: None, unopened_bytes });
         }
         let recovers = config.bootstrap == Bootstrap::Recover;
         if applied.index > 0 && !recovers {
@@ -85,7 +88,7 @@ impl LogOpener {
             replayed: 0,
         };
         log.bootstrap(&config.bootstrap)?;
-        Ok(LogOpener { config, io, identity, applied, open: Some(log) })
+        Ok(LogOpener { config, io, identity, applied, open: Some(log), unopened_bytes: 0 })
     }
 
     /// The member and cluster that own the log.
@@ -112,13 +115,13 @@ impl LogOpener {
         let (config, io, applied) = (self.config.clone(), Arc::clone(&self.io), self.applied);
         let log = self.finish()?;
         log.check_state(applied)?;
-        Ok(LogOpener { config, io, identity: log.identity, applied, open: Some(log) })
+        Ok(LogOpener { config, io, identity: log.identity, applied, open: Some(log), unopened_bytes: 0 })
     }
 
     /// Reads and verifies the whole log.
     fn finish(self) -> Result<Log, Error> {
-        let is_long = self.is_long()?;
-        let LogOpener { config, io, identity, applied, open } = self;
+        let is_long = self.is_long();
+        let LogOpener { config, io, identity, applied, open, .. } = self;
         if let Some(log) = open {
             return Ok(log);
         }
@@ -135,11 +138,11 @@ impl LogOpener {
 
     /// Whether the log may have more entries than a running member keeps in memory, so that `replay` stores the state.
     #[doc(hidden)]
-    pub fn is_long(&self) -> Result<bool, Error> {
-        Ok(match &self.open {
+    pub fn is_long(&self) -> bool {
+        match &self.open {
             Some(log) => log.unread.is_some(),
-            None => wal::Wal::bytes_to_open(&self.config.wal_dir, &self.io)? > self.config.limits.lag_bytes,
-        })
+            None => self.unopened_bytes > self.config.limits.lag_bytes,
+        }
     }
 
     /// Verifies the whole log, and applies committed entries to `state` while the rest is still being read. Checks the
@@ -149,7 +152,7 @@ impl LogOpener {
     /// exception is a log longer than [`Limits::lag_bytes`](crate::Limits::lag_bytes), which is verified first. The
     /// state is then stored while the entries are applied.
     pub fn replay<S: ReplicatedState>(self, state: &mut S) -> Result<Log, Error> {
-        if self.open.is_some() || self.is_long()? {
+        if self.open.is_some() || self.is_long() {
             let config = self.config.clone();
             return self.finish()?.read_entries(&config, state);
         }

@@ -132,7 +132,7 @@ pub(super) fn prepare_replay(
     compression: &Compression,
     reject_duplicate: impl FnOnce() -> Result<()>,
 ) -> Result<LogOpener> {
-    if !opener.is_long().map_err(|error| add_paths(error, data_dir))? {
+    if !opener.is_long() {
         return Ok(opener);
     }
     reject_duplicate()?;

@@ -36,7 +36,7 @@ pub fn exists(dir: &Path, io: &dyn Io) -> io::Result<bool> {
 
 /// Reads the metadata given at creation, from the segment headers only.
 pub fn metadata(dir: &Path, io: Arc<dyn Io>) -> Result<Metadata, Error> {
-    Recovery { dir, io: &io, access: Access::Read }.metadata()
+    Ok(Wal::read_headers(dir, &io)?.0)
 }
 
 impl Wal {

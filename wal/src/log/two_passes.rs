@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::Wal;
 use super::open::{await_earlier_writes, check_options};
-use crate::batch::Entry;
+use crate::batch::{Entry, Metadata};
 use crate::error::Error;
 use crate::inspect::Summary;
 use crate::io::{Access, Io};
@@ -17,10 +17,10 @@ use crate::recovery::{Keep, Recovery};
 use crate::scan::{Frame, Successor};
 
 impl Wal {
-    /// An upper bound of the bytes of entries that [`Wal::open`] returns. Reads only the segment headers.
+    /// The metadata, and an upper bound of the bytes of entries that [`Wal::open`] returns.
     #[doc(hidden)]
-    pub fn bytes_to_open(dir: &Path, io: &Arc<dyn Io>) -> Result<u64, Error> {
-        Recovery { dir, io, access: Access::Read }.started_bytes()
+    pub fn read_headers(dir: &Path, io: &Arc<dyn Io>) -> Result<(Metadata, u64), Error> {
+        Recovery { dir, io, access: Access::Read }.read_headers()
     }
 
     /// Like [`Wal::open`], with the same checks, but [`Recovered`] has no entries: see [`Wal::read_entries`].

@@ -141,14 +141,10 @@ impl Recovery<'_> {
         })
     }
 
-    /// Reads only the segment headers.
-    pub(crate) fn metadata(&self) -> Result<Metadata, Error> {
-        Ok(self.all_headers()?.newest().metadata.clone())
-    }
-
-    /// The length of the started segments, from their headers.
-    pub(crate) fn started_bytes(&self) -> Result<u64, Error> {
-        Ok(self.all_headers()?.headers.iter().map(|header| header.file_bytes).sum())
+    /// The metadata and the length of the started segments, from their headers alone.
+    pub(crate) fn read_headers(&self) -> Result<(Metadata, u64), Error> {
+        let all = self.all_headers()?;
+        Ok((all.newest().metadata.clone(), all.headers.iter().map(|header| header.file_bytes).sum()))
     }
 
     fn all_headers(&self) -> Result<Headers, Error> {

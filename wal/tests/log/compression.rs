@@ -50,7 +50,7 @@ fn the_length_of_the_segments_bounds_their_entries() {
         compress(&mut wal);
         append(&mut wal, &[similar(index, 8000)]).unwrap();
     }
-    assert!(Wal::bytes_to_open(dir(), &(Arc::new(disk) as _)).unwrap() >= 100 * 8000);
+    assert!(Wal::read_headers(dir(), &(Arc::new(disk) as _)).unwrap().1 >= 100 * 8000);
 }
 
 #[test]

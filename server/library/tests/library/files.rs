@@ -56,12 +56,20 @@ fn a_closed_store_is_about_as_large_as_its_data() {
     load(&store, 400, 100 * KIB);
     store.close().unwrap();
     assert!(space(&dir.path().join("member/wal")) <= 140 * KIB);
-    // A value fills whole pages (4 %), an eighth is the reserve for a full disk, and the file grows in steps of a 16th.
+    // A value fills whole pages (4 %), and 3 MiB are the reserve for a full disk.
     let (data, found) = (400 * 100 * KIB, space(dir.path()));
-    assert!(found <= data + data * 3 / 10, "{found} bytes for {data}");
+    assert!(found <= data + data / 10 + 3 * MIB, "{found} bytes for {data}");
 
     let store = Store::open(&dir).unwrap();
     assert_eq!(store.get("k399").unwrap().unwrap(), value(399, 100 * KIB));
+    // This runs a step of maintenance.
+    store.sync().unwrap();
+    store.close().unwrap();
+    assert!(space(dir.path()) <= found, "a run without a write has grown the files");
+
+    let store = Store::open(&dir).unwrap();
+    store.put("k", "v").unwrap();
+    test_support::wait_until("the reserve is an eighth", || space(dir.path()) >= data + data / 25 + data / 8);
     delete_and_compact(&store, ..);
     store.close().unwrap();
     assert!(space(dir.path()) <= MIB, "{} bytes for nothing", space(dir.path()));
@@ -100,4 +108,21 @@ fn a_power_cut_while_the_files_shrink_loses_nothing() {
         Ok::<(), Error>(())
     })
     .unwrap();
+}
+
+#[test]
+fn a_store_whose_disk_has_filled_while_it_was_closed_can_free_space() {
+    let (dir, disk) = (test_support::memory_dir(), Disk::new(Image::default()));
+    let store = workload::options_on(&disk).open(&dir).unwrap();
+    load(&store, 1200, 30 * KIB);
+    store.close().unwrap();
+    disk.configure(|behavior| behavior.full = true);
+
+    let store = workload::options_on(&disk).open(&dir).unwrap();
+    assert_eq!(store.delete_range("k200".."k900").unwrap(), 700);
+    store.compact(store.revision().unwrap()).unwrap();
+    test_support::wait_until("a put succeeds", || store.put("k", "v").is_ok());
+    store.close().unwrap();
+    let store = workload::options_on(&disk).open(&dir).unwrap();
+    assert_eq!(store.view().unwrap().count(..).unwrap(), 501);
 }

@@ -259,13 +259,17 @@ impl DataDir {
     /// Raises the markers to format 2, which versions of an older format reject, and adds the one in `member/`
     /// to the directory of an earlier release.
     pub fn raise_format(&self) -> Result<(), DataDirError> {
-        for (file, marker) in &self.markers {
-            raise_marker(&*self.disk, marker, FORMAT).map_err(failed("write", file))?;
-        }
+        self.raise_format_to(FORMAT)
+    }
+
+    fn raise_format_to(&self, mut format: u32) -> Result<(), DataDirError> {
         let own = files::marker(&self.path);
+        let existing = self.markers.iter().map(|(file, marker)| (file, marker));
+        for (file, marker) in existing.chain(self.created_marker.get().map(|marker| (&own, marker))) {
+            raise_marker(&*self.disk, marker, format).map_err(failed("write", file))?;
+        }
         if self.created_marker.get().is_none() && self.markers.iter().all(|(file, _)| *file != own) {
             // The new marker takes precedence, so it must never state a lower format, even after a crash.
-            let mut format = FORMAT;
             for (file, marker) in &self.markers {
                 format = format.max(stated_format(marker).map_err(failed("read", file))?);
             }
@@ -286,16 +290,7 @@ impl DataDir {
     /// Like [`DataDir::raise_format`], but to format 3 if `compression` is on. Nothing compressed may be written to the
     /// directory before this returns.
     pub fn raise_format_for(&self, compression: &Compression) -> Result<(), DataDirError> {
-        self.raise_format()?;
-        if !compression.is_enabled() {
-            return Ok(());
-        }
-        let own = files::marker(&self.path);
-        let existing = self.markers.iter().map(|(file, marker)| (file, marker));
-        for (file, marker) in existing.chain(self.created_marker.get().map(|marker| (&own, marker))) {
-            raise_marker(&*self.disk, marker, COMPRESSED_FORMAT).map_err(failed("write", file))?;
-        }
-        Ok(())
+        self.raise_format_to(if compression.is_enabled() { COMPRESSED_FORMAT } else { FORMAT })
     }
 
     /// The file that caches the fastest durable-write method of the log.

@@ -69,7 +69,8 @@ fn open_here(dir: &Path, options: &Options, sink: Arc<dyn ChangeSink>) -> Result
         ..options.clone()
     };
     let is_read_only = options.mode == OpenMode::ReadOnly;
-    let (config, store, opener) = open_files(&paths, &data_dir, options)?;
+    let (config, mut store, opener) = open_files(&paths, &data_dir, options)?;
+    store.defer_reserve();
     let (database, identity) = (started.elapsed(), opener.identity());
 
     let shared = Arc::new(Shared::new(paths, &store, sink));
@@ -132,7 +133,10 @@ fn open_files(
         OpenMode::ReadOnly => Some(read_only::database(paths, data_dir, options)?),
         OpenMode::Create | OpenMode::Existing => options.database.clone(),
     };
-    let file = file.map_or(DatabaseFile::InDirectory(OsFile::without_signal_handler), DatabaseFile::Given);
+    let file = file.map_or(
+        DatabaseFile::InDirectory(|file: OsFile| file.without_signal_handler().with_huge_pages()),
+        DatabaseFile::Given,
+    );
     let stored = Stored::find(data_dir, Arc::clone(&options.wal_io), file).map_err(failed)?;
     let stored = stored.with_compression(&options.compression).with_small_growth();
     if !stored.has_log {
@@ -162,8 +166,7 @@ fn open_files(
     }
     let members = Membership::load(store.contents()).map_err(|error| paths.of_engine(error))?;
     // The replay of a long log writes checkpoints, so a later check would come too late.
-    let is_long = opener.is_long().map_err(|error| paths.of_log(error))?;
-    if has_state && (has_peer_file || is_long || !membership::is_sole(&members, id)) {
+    if has_state && (has_peer_file || opener.is_long() || !membership::is_sole(&members, id)) {
         membership::check_sole(paths, members, &read_changes(&opener)?, id)?;
     }
     Ok((config, store, opener))
@@ -220,7 +223,7 @@ fn replay(
     let (paths, id) = (&shared.paths, opener.identity().member_id);
     let failed = |error| paths.of_storage(StorageError::of_log(error, data_dir));
     // The replay of a long log writes checkpoints.
-    if opener.is_long().map_err(failed)? {
+    if opener.is_long() {
         opener = opener.verify().map_err(failed)?;
         data_dir.raise_format_for(compression).map_err(|error| directory::error(paths, error))?;
     }

@@ -1,0 +1,76 @@
+//! Reads consecutive runs of a file that exceeds the memory with direct I/O.
+//!
+//! Snapshots, hashes and restores copy or check each value once. Through the map, each of its pages would be allocated,
+//! mapped and evicted again, which takes more CPU time than the rest of the work.
+//!
+//! This is only a shortcut. After any failure the caller uses the map, which reports a page that is really corrupt.
+
+use super::page::{checksum, u32_at};
+use super::page_cache::{PageRange, may_wait};
+use super::shared::Shared;
+use crate::limits::PAGE_BYTES;
+use crate::mmap::PageBuffer;
+
+/// Shorter reads need the parallelism of the read-ahead.
+const MIN_BYTES: usize = 256 << 10;
+const MAX_BYTES: usize = 2 << 20;
+/// A read includes up to this many other pages between two runs. They may be changing, and are never used.
+const MAX_GAP_PAGES: u64 = 4;
+
+/// The pages of the last read. Use one reader only for runs that were all written before its first read.
+#[derive(Default)]
+pub(super) struct DirectReader {
+    buffer: Option<PageBuffer>,
+    first: u32,
+}
+
+impl Shared {
+    pub(super) fn reads_directly(&self) -> bool {
+        self.exceeds_memory() && self.writes_directly() && may_wait()
+    }
+}
+
+impl DirectReader {
+    /// The pages of `run`, if they have this checksum. The runs that will be needed `next` are read with them.
+    pub(super) fn read(
+        &mut self,
+        shared: &Shared,
+        run: PageRange,
+        expected: u32,
+        next: impl Iterator<Item = PageRange>,
+    ) -> Option<&[u8]> {
+        if self.buffered(run).is_none() {
+            self.fill(shared, run.direct_read(next)?)?;
+        }
+        self.buffered(run)
+            .filter(|bytes| u32_at(bytes, 0) == expected && checksum(bytes, run.first) == expected)
+    }
+
+    fn buffered(&self, run: PageRange) -> Option<&[u8]> {
+        let start = run.first.checked_sub(self.first)? as usize * PAGE_BYTES;
+        self.buffer.as_ref()?.filled().get(start..start + run.bytes())
+    }
+
+    fn fill(&mut self, shared: &Shared, range: PageRange) -> Option<()> {
+        shared.is_missing(range).then_some(())?;
+        let mut buffer = self.buffer.take().or_else(|| PageBuffer::new(MAX_BYTES).ok())?;
+        shared.reads.count_direct(range);
+        shared.read_device(range.first, buffer.fill(range.bytes())).ok()?;
+        *self = DirectReader { buffer: Some(buffer), first: range.first };
+        Some(())
+    }
+}
+
+impl PageRange {
+    /// The read that begins with this run, if it has a suitable length.
+    pub(super) fn direct_read(mut self, next: impl Iterator<Item = PageRange>) -> Option<PageRange> {
+        for run in next {
+            let follows = (self.end()..=self.end() + MAX_GAP_PAGES).contains(&run.first.into());
+            if !follows || run.end() - u64::from(self.first) > (MAX_BYTES / PAGE_BYTES) as u64 {
+                break;
+            }
+            self.pages = run.first - self.first + run.pages;
+        }
+        (MIN_BYTES..=MAX_BYTES).contains(&self.bytes()).then_some(self)
+    }
+}
