@@ -30,6 +30,7 @@ use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::io::Errno;
@@ -38,7 +39,7 @@ use rustix::io::Errno;
 use self::linux as system;
 #[cfg(any(not(target_os = "linux"), feature = "portable"))]
 use self::unix as system;
-use crate::limits::PAGE_BYTES;
+use crate::limits::{HUGE_PAGE_BYTES, PAGE_BYTES};
 use crate::mmap::{Map, PageBuffer};
 
 /// A database file. Writes are explicit, and reads go through the map. Only one checkpoint writes at a time.
@@ -64,9 +65,9 @@ pub trait File: Send + Sync {
     fn writes_directly(&self) -> bool {
         true
     }
-    /// A hint that this long range was just written, and is about to be read through the map.
+    /// A hint that the 2 MiB at `offset` were just written, at least in part, and are about to be read through the map.
     #[doc(hidden)]
-    fn load_written(&self, _bytes: std::ops::Range<u64>) {}
+    fn load_written(&self, _offset: u64, _is_long_write: bool) {}
     /// The free space of the file's file system, if it is known.
     fn available_bytes(&self) -> Option<u64> {
         None
@@ -159,8 +160,9 @@ impl OsFile {
         OsFile { memory_bytes: Some(memory_bytes), ..self }
     }
 
-    /// Caches long writes in huge pages, which spares random reads most TLB misses. A later write into such a page evicts
-    /// all of it, so this does not suit a process whose readers must never wait for the device.
+    /// Caches long writes in huge pages, which avoids most TLB misses in random reads, while the file is smaller than half
+    /// of the memory. A short write into such a page evicts all of it, until the read-back loads it in small pages. So
+    /// this does not suit a process whose readers must never wait for the device.
     #[doc(hidden)]
     pub fn with_huge_pages(self) -> Self {
         OsFile { uses_huge_pages: true, ..self }
@@ -273,10 +275,14 @@ impl File for OsFile {
         self.is_direct()
     }
 
-    fn load_written(&self, bytes: std::ops::Range<u64>) {
-        if self.uses_huge_pages && self.is_direct() {
-            // After a failure, the map loads small pages.
-            let _ = system::load_huge_pages(&self.file, bytes);
+    fn load_written(&self, offset: u64, is_long_write: bool) {
+        static MEMORY_BYTES: LazyLock<u64> = LazyLock::new(crate::memory::process_memory);
+        if self.uses_huge_pages
+            && self.is_direct()
+            && self.len().is_ok_and(|len| offset + HUGE_PAGE_BYTES <= len && len < *MEMORY_BYTES / 2)
+        {
+            // After a failure, page faults load what is needed.
+            let _ = system::load(&self.file, offset, is_long_write);
         }
     }
 
@@ -380,7 +386,7 @@ mod tests {
         let file = OsFile::open(&dir.path().join("db")).unwrap().with_huge_pages();
         file.set_len(5 << 20).unwrap();
         file.write_at(0, page(3).filled()).unwrap();
-        file.load_written(2000 << 10..5 << 20);
+        file.load_written(0, true);
         let has_huge_pages = Path::new("/sys/kernel/mm/transparent_hugepage").exists();
         assert!(!has_huge_pages || !file.is_direct() || is_cached(&file.file));
         let map = file.map(8 << 20).unwrap();

@@ -2,6 +2,8 @@
 
 /// Bytes in a page: the unit of the file, of checksums and of copying.
 pub(crate) const PAGE_BYTES: usize = 4096;
+/// A huge page of the page cache, on machines with pages of 4 KiB.
+pub(crate) const HUGE_PAGE_BYTES: u64 = 2 << 20;
 /// Opaque bytes of the tree's user in the meta page.
 pub(crate) const USER_META_BYTES: usize = 256;
 pub(crate) const MAX_KEY_BYTES: usize = 1800;

@@ -116,7 +116,7 @@ mod tests {
         }
     }
 
-    /// Its first stages rewrite values, which would lengthen the file by a tenth.
+    /// The first stages of a defragmentation rewrite values, which would lengthen the file by a tenth.
     #[test]
     fn a_defragmentation_prefers_a_short_file_from_its_first_step() {
         let file = std::sync::Arc::new(crate::tests::memory_file());

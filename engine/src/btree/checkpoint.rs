@@ -4,6 +4,7 @@
 //! to the same device. The file is extended, with preallocated space, before it is written. If the file system is full,
 //! the checkpoint is aborted and has no effect.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,7 +14,7 @@ use rustix::io::Errno;
 
 use crate::error::Error;
 use crate::file::File;
-use crate::limits::{PAGE_BYTES, TRUNCATE_BYTES, WRITE_BYTES};
+use crate::limits::{HUGE_PAGE_BYTES, PAGE_BYTES, TRUNCATE_BYTES, WRITE_BYTES};
 use crate::mmap::{PageBuffer, PageBytes};
 
 use super::allocator::{Allocator, LONG_RUN_PAGES, Preference};
@@ -35,7 +36,7 @@ const LIGHT_CHUNK_BYTES: usize = 32 << 10;
 
 /// Read-back joins two pages into one read if at most this many pages (16 KiB) lie between them.
 const READ_GAP_PAGES: u32 = 4;
-/// Consecutive pages of this length are passed to [`File::load_written`].
+/// Consecutive pages of at least this length are a long write for [`File::load_written`].
 const LONG_WRITE_BYTES: usize = 1 << 20;
 /// The reads that the read-back has in flight.
 const MAX_READS: usize = 16;
@@ -227,6 +228,19 @@ fn next_reads(by_page: &[Placement]) -> (usize, Vec<PageRange>) {
     (by_page.len(), reads)
 }
 
+/// The offsets of the blocks of 2 MiB that contain these pages, and for each whether it has a part of a long write.
+fn written_blocks(placed: &[Placement]) -> BTreeMap<u64, bool> {
+    let (mut writes, mut blocks) = (placed.iter().map(Placement::range).collect(), BTreeMap::new());
+    merge(&mut writes, u32::MAX);
+    for write in writes {
+        let end = write.offset() + write.bytes() as u64;
+        for block in write.offset() / HUGE_PAGE_BYTES..end.div_ceil(HUGE_PAGE_BYTES) {
+            *blocks.entry(block * HUGE_PAGE_BYTES).or_default() |= write.bytes() >= LONG_WRITE_BYTES;
+        }
+    }
+    blocks
+}
+
 /// Allocates file pages and writes them through a buffer.
 pub(super) struct PageWriter<'a> {
     file: &'a dyn File,
@@ -324,7 +338,7 @@ impl<'a> PageWriter<'a> {
         Ok(placed)
     }
 
-    /// The values of a large restore would push its index out of the page cache.
+    /// The values of a large received snapshot would push its index out of the page cache.
     fn reads_back_directly(&self) -> bool {
         self.overlap_read_back && self.shared.reads_directly()
     }
@@ -460,16 +474,12 @@ impl<'a> PageWriter<'a> {
         let mut by_page: Vec<Placement> = placed.to_vec();
         by_page.sort_unstable_by_key(|placed| placed.page);
         let mut rest = &by_page[..];
-        let mut long: Vec<PageRange> = by_page.iter().map(Placement::range).collect();
-        merge(&mut long, u32::MAX);
-        long.retain(|range| range.bytes() >= LONG_WRITE_BYTES);
+        let mut blocks = written_blocks(&by_page).into_iter().peekable();
         while !rest.is_empty() {
             let (count, reads) = next_reads(rest);
-            for read in &reads {
-                let next = long.get(long.partition_point(|range| range.end() <= read.first.into()));
-                if next.is_some_and(|range| u64::from(range.first) < read.end()) {
-                    self.file.load_written(read.offset()..read.offset() + read.bytes() as u64);
-                }
+            let end = rest[count - 1].range().end() * PAGE_BYTES as u64;
+            while let Some((offset, is_long_write)) = blocks.next_if(|(offset, _)| *offset < end) {
+                self.file.load_written(offset, is_long_write);
             }
             if self.shared.exceeds_memory() {
                 // The kernel's read-ahead would load other pages too, in folios that cannot be evicted in part.

@@ -16,7 +16,7 @@ use super::page_cache::{PageRange, ScanReadAhead};
 use super::read::BucketView;
 use super::shared::ExpectedPage;
 
-/// A cursor that has copied this much is taken for a long scan. A job of compression copies less.
+/// A cursor that has copied this much counts as a long scan. A compression job copies less.
 const LONG_SCAN_BYTES: u64 = 8 << 20;
 
 /// A position in one bucket, which only moves forward. An error makes it unpositioned.
@@ -92,8 +92,9 @@ impl<'t> CopyingCursor<'t> {
         self.bucket.shared.check_len(run)?;
         self.copied_bytes += u64::from(run.len);
         let (shared, page) = (self.bucket.shared, leaf.page());
-        self.runs.skips_direct_reads = self.copied_bytes > LONG_SCAN_BYTES && shared.reads_directly();
-        if self.runs.skips_direct_reads
+        self.runs.stops_at_direct_reads =
+            self.copied_bytes > LONG_SCAN_BYTES && !self.direct.has_failed && shared.reads_directly();
+        if self.runs.stops_at_direct_reads
             && let Some(range) = PageRange::of_entry(page, leaf.index)
             && let Some(bytes) =
                 self.direct.read(shared, range, run.checksum, PageRange::from_entry_on(page, leaf.index + 1))

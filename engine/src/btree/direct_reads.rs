@@ -1,7 +1,7 @@
 //! Reads consecutive runs of a file that exceeds the memory with direct I/O.
 //!
-//! Snapshots, hashes and restores copy or check each value once. Through the map, each of its pages would be allocated,
-//! mapped and evicted again, which takes more CPU time than the rest of the work.
+//! A hash, and the sender and receiver of a snapshot, read each value once. Through the map, each page would be
+//! allocated, mapped and evicted again, which takes more CPU time than the rest of the work.
 //!
 //! This is only a shortcut. After any failure the caller uses the map, which reports a page that is really corrupt.
 
@@ -22,6 +22,8 @@ const MAX_GAP_PAGES: u64 = 4;
 pub(super) struct DirectReader {
     buffer: Option<PageBuffer>,
     first: u32,
+    /// Further reads could include the same bad sector, and each may take seconds.
+    pub(super) has_failed: bool,
 }
 
 impl Shared {
@@ -52,11 +54,11 @@ impl DirectReader {
     }
 
     fn fill(&mut self, shared: &Shared, range: PageRange) -> Option<()> {
-        shared.is_missing(range).then_some(())?;
+        (!self.has_failed && shared.is_missing(range)).then_some(())?;
         let mut buffer = self.buffer.take().or_else(|| PageBuffer::new(MAX_BYTES).ok())?;
         shared.reads.count_direct(range);
-        shared.read_device(range.first, buffer.fill(range.bytes())).ok()?;
-        *self = DirectReader { buffer: Some(buffer), first: range.first };
+        let has_failed = shared.read_device(range.first, buffer.fill(range.bytes())).is_err();
+        *self = DirectReader { buffer: (!has_failed).then_some(buffer), first: range.first, has_failed };
         Some(())
     }
 }

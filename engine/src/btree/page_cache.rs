@@ -123,7 +123,7 @@ impl PageRange {
         first.slot().is_none().then_some(PageRange { first: first.0, pages })
     }
 
-    /// Those of the entries from `index` on, up to the first that is not in the file.
+    /// The page ranges of the entries from `index` on, up to the first that is not in the file.
     pub(super) fn from_entry_on(page: Page<'_>, index: usize) -> impl Iterator<Item = PageRange> {
         (index..page.len()).map_while(move |index| PageRange::of_entry(page, index))
     }
@@ -325,9 +325,9 @@ impl Shared {
 #[derive(Default)]
 pub(super) struct ScanReadAhead {
     steps: usize,
-    /// Ends before runs that `direct_reads` will read.
-    pub(super) skips_direct_reads: bool,
-    /// The entry at which it has ended for that reason.
+    /// Read-ahead stops before runs that `direct_reads` will read.
+    pub(super) stops_at_direct_reads: bool,
+    /// The entry at which read-ahead has stopped.
     stopped_at: Option<usize>,
 }
 
@@ -357,7 +357,7 @@ impl ScanReadAhead {
         let (mut missing, mut pages) = (Vec::new(), 0);
         self.stopped_at = None;
         for (index, range) in indexes.filter_map(|index| Some((index, PageRange::of_entry(page, index)?))) {
-            if self.skips_direct_reads
+            if self.stops_at_direct_reads
                 && range.direct_read(PageRange::from_entry_on(page, index + 1)).is_some()
             {
                 self.stopped_at = Some(index);

@@ -3,10 +3,12 @@
 use std::fs::File;
 use std::io;
 
+use memmap2::{Advice, MmapOptions};
 use rustix::fs::{AtFlags, FallocateFlags, IFlags, OFlags, StatxFlags};
 use rustix::io::{Errno, retry_on_intr};
 
 use super::Alignment;
+use crate::limits::HUGE_PAGE_BYTES;
 
 /// The flag for I/O that bypasses the page cache, if there is one.
 pub(super) const DIRECT: Option<OFlags> = Some(OFlags::DIRECT);
@@ -56,16 +58,13 @@ pub(super) fn grow(file: &File, len: u64, bytes: u64) -> io::Result<()> {
     }
 }
 
-/// Loads the huge pages that overlap `bytes`, through a temporary map. On the store's own map, this advice would make
-/// every page fault read 2 MiB.
-pub(super) fn load_huge_pages(file: &File, bytes: std::ops::Range<u64>) -> io::Result<()> {
-    use memmap2::{Advice, MmapOptions};
-    const HUGE_BYTES: u64 = 2 << 20;
-    let start = bytes.start / HUGE_BYTES * HUGE_BYTES;
-    let end = bytes.end.next_multiple_of(HUGE_BYTES).min(file.metadata()?.len());
-    let map =
-        MmapOptions::new().offset(start).len(end.saturating_sub(start) as usize).map_raw_read_only(file)?;
-    [Advice::HugePage, Advice::Random, Advice::PopulateRead]
-        .into_iter()
-        .try_for_each(|advice| map.advise(advice))
+/// Loads 2 MiB into the page cache, through a temporary map. On the store's own map, the advice would make every page
+/// fault read that much.
+pub(super) fn load(file: &File, offset: u64, as_huge_page: bool) -> io::Result<()> {
+    let map = MmapOptions::new().offset(offset).len(HUGE_PAGE_BYTES as usize).map_raw_read_only(file)?;
+    if as_huge_page {
+        map.advise(Advice::HugePage)?;
+        map.advise(Advice::Random)?;
+    }
+    map.advise(Advice::PopulateRead)
 }

@@ -35,6 +35,10 @@ pub(super) fn grow(file: &File, len: u64, bytes: u64) -> io::Result<()> {
         .try_for_each(|offset| file.write_all_at(&zeros[..ZEROS_BYTES.min(bytes - offset) as usize], offset))
 }
 
+pub(super) fn load(_: &File, _offset: u64, _as_huge_page: bool) -> io::Result<()> {
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::MetadataExt;
@@ -52,8 +56,4 @@ mod tests {
         assert!(!file.writes_directly() && path.metadata().unwrap().blocks() * 512 >= 600 << 10);
         assert_eq!(std::fs::read(&path).unwrap(), [vec![7; 4096], vec![0; 596 << 10]].concat());
     }
-}
-
-pub(super) fn load_huge_pages(_: &File, _bytes: std::ops::Range<u64>) -> io::Result<()> {
-    Ok(())
 }

@@ -2,10 +2,12 @@
 //!
 //! The kernel evicts nothing here, so the tests check the cause: how much a scan adds to the page cache.
 
+use std::io;
 use std::ops::ControlFlow;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 
 use engine::{Defragment, KeyRange, Options, OsFile, ScrubCursor, Store, View, if_cached};
 use rustix::fs::{Advice, fadvise};
@@ -52,6 +54,11 @@ impl Database {
     fn open(&self, memory_bytes: u64) -> Store {
         let file = OsFile::open(&self.0).unwrap().with_cache_checks(memory_bytes);
         Store::open(Arc::new(file), Options::default()).unwrap()
+    }
+
+    /// False with the feature `portable`, and on some file systems.
+    fn is_direct(&self) -> bool {
+        OsFile::open(&self.0).unwrap().is_direct()
     }
 
     fn open_uncached(&self, memory_bytes: u64) -> Store {
@@ -155,7 +162,8 @@ fn a_long_copy_takes_few_reads_and_reports_a_corrupt_page() {
     let store = database.open_uncached(MEMORY_BYTES);
     assert_eq!(store.reader().view().hash_kv(0).unwrap(), expected);
     let (reads, bytes) = store.reader().view().device_reads();
-    assert!(reads < KEYS as u64 / 2 && bytes > (KEYS * VALUE_BYTES) as u64, "{reads} reads of {bytes} bytes");
+    assert_eq!(reads < KEYS as u64 / 2, database.is_direct(), "{reads} reads");
+    assert!(bytes > (KEYS * VALUE_BYTES) as u64, "{bytes} bytes");
     drop(store);
 
     let file = std::fs::File::options().write(true).open(&database.0).unwrap();
@@ -166,7 +174,7 @@ fn a_long_copy_takes_few_reads_and_reports_a_corrupt_page() {
 }
 
 #[test]
-fn a_restore_verifies_its_writes_without_the_page_cache() {
+fn a_received_snapshot_is_verified_without_the_page_cache() {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let database = Database(dir.path().join("db"), dir);
     let mut store = database.open(MEMORY_BYTES);
@@ -183,7 +191,7 @@ fn a_restore_verifies_its_writes_without_the_page_cache() {
     store.end_extents(done).unwrap();
     store.publish();
     let cached = cached_keys(&store).len();
-    assert!(cached <= MAX_ADDED_KEYS, "{cached} keys are cached");
+    assert_eq!(cached <= MAX_ADDED_KEYS, database.is_direct(), "{cached} keys are cached");
     (0..KEYS).for_each(|number| get(&store.reader().view(), number).unwrap());
 
     let file = std::fs::File::options().write(true).open(&database.0).unwrap();
@@ -192,4 +200,76 @@ fn a_restore_verifies_its_writes_without_the_page_cache() {
         file.sync_data().unwrap();
     };
     assert!(matches!(put_all(&mut store).run(corrupt), Err(engine::Error::Damaged { .. })));
+}
+
+/// Records the hints, and fails each long read that bypasses the map.
+struct ObservedFile {
+    file: OsFile,
+    hints: Mutex<Vec<(u64, bool)>>,
+    failed_reads: AtomicUsize,
+}
+
+impl engine::File for ObservedFile {
+    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.file.write_at(offset, bytes)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.file.sync()
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.file.len()
+    }
+
+    fn set_len(&self, bytes: u64) -> io::Result<()> {
+        self.file.set_len(bytes)
+    }
+
+    fn map(&self, reserve: u64) -> io::Result<engine::Map> {
+        self.file.map(reserve)
+    }
+
+    fn read_device_at(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
+        if bytes.len() < VALUE_BYTES {
+            return self.file.read_device_at(offset, bytes);
+        }
+        self.failed_reads.fetch_add(1, Ordering::Relaxed);
+        Err(io::Error::other("a bad sector"))
+    }
+
+    fn load_written(&self, offset: u64, is_long_write: bool) {
+        self.hints.lock().unwrap().push((offset, is_long_write));
+    }
+}
+
+fn open_observed(path: &std::path::Path) -> (Store, Arc<ObservedFile>) {
+    let file = OsFile::open(path).unwrap().with_cache_checks(MEMORY_BYTES);
+    let file = Arc::new(ObservedFile { file, hints: Mutex::default(), failed_reads: 0.into() });
+    (Store::open(file.clone(), Options::default()).unwrap(), file)
+}
+
+#[test]
+fn after_a_failed_direct_read_a_copy_uses_only_the_map() {
+    let database = Database::new();
+    let expected = database.open(1 << 30).reader().view().hash_kv(0).unwrap();
+    drop(database.open_uncached(MEMORY_BYTES));
+    let (store, file) = open_observed(&database.0);
+    assert_eq!(store.reader().view().hash_kv(0).unwrap(), expected);
+    assert_eq!(file.failed_reads.load(Ordering::Relaxed), 1);
+}
+
+#[test]
+fn a_checkpoint_tells_the_file_which_blocks_to_load_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut store, file) = open_observed(&dir.path().join("db"));
+    let mut hints_after = |bytes: usize| {
+        let mut write = store.begin();
+        write.put(b"key", &vec![1; bytes], 0).unwrap();
+        write.finish().unwrap();
+        store.checkpoint_now().unwrap();
+        std::mem::take(&mut *file.hints.lock().unwrap())
+    };
+    assert_eq!(hints_after(1), [(0, false)]);
+    assert_eq!(hints_after(5 << 20), [(0, true), (2 << 20, true), (4 << 20, true)]);
 }

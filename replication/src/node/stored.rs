@@ -136,7 +136,8 @@ impl Node {
         }
     }
 
-    /// The index from which raft will send after this response. It does so at once, from any follower's window.
+    /// The index from which raft will send after this response. Raft sends at once, and may use entries that were
+    /// read for another follower.
     fn next_after(&self, response: &Message) -> Option<u64> {
         let next = self.raw.raft.prs().get(response.from)?.next_idx;
         if response.kind != MessageKind::AppendResponse || next.checked_sub(1) != Some(response.index) {

@@ -222,7 +222,7 @@ fn the_entries_after_a_snapshot_stay_in_memory_only_if_the_disk_does_not_keep_th
     }
 }
 
-/// Otherwise it would get the entries that were read for another follower, and skip the comparison of histories.
+/// Entries that were read for another follower would let this one skip the comparison of histories.
 #[test]
 fn an_unknown_follower_whose_rejection_points_to_the_disk_gets_a_snapshot_at_once() {
     let mut leader = Leader::new(3);

@@ -61,6 +61,13 @@ fn displaces_history(facts: &MemberFacts, load: &LoadFacts) -> bool {
         && load.write_bytes >= facts.quota_bytes / (FILL_HORIZON_MS / 1000)
 }
 
+/// The client that caused the growth may be gone. A put with `ignore_value` adds far more bytes than it sends.
+fn explains_growth(facts: &MemberFacts, load: &LoadFacts, bytes_per_second: u64) -> bool {
+    let recent = recent(facts);
+    load.write_bytes >= bytes_per_second / MAX_GROWTH_PER_WRITTEN_BYTE
+        || load.writes.saturating_mul(recent.window_ms) / 1000 >= recent.revisions / 2
+}
+
 fn growth(cluster: &Cluster, loads: &[LoadFacts], findings: &mut Findings) {
     // A follower also grows quickly while it catches up.
     let Some((_, facts)) = cluster.examined().find(|(member, _)| member.is_leader) else { return };
@@ -71,8 +78,7 @@ fn growth(cluster: &Cluster, loads: &[LoadFacts], findings: &mut Findings) {
             "only compactions keep the data below the quota".to_owned()
         }
         Some((left_ms, per_second)) if left_ms <= FILL_HORIZON_MS => {
-            // The client that caused the growth may be gone.
-            writer = writer.filter(|load| load.write_bytes >= per_second / MAX_GROWTH_PER_WRITTEN_BYTE);
+            writer = writer.filter(|load| explains_growth(facts, load, per_second));
             format!(
                 "the data grows by {}/s, and reaches the quota in about {}",
                 byte_size(per_second),

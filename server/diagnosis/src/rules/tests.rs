@@ -102,7 +102,13 @@ fn thresholds() {
         ("", |f, r| r.growth_bytes = if f.member_id == 2 { 90 << 20 } else { 0 }),
         ("fast-growth", |_, r| r.growth_bytes = 90 << 20),
         ("runaway-writer", |f, r| (r.growth_bytes, f.loads[0].write_bytes) = (90 << 20, 1 << 20)),
-        ("fast-growth", |f, r| (r.growth_bytes, f.loads[0].write_bytes) = (90 << 20, 100)),
+        ("fast-growth", |f, r| {
+            (r.growth_bytes, f.loads[0].write_bytes, f.loads[0].writes) = (90 << 20, 100, 0)
+        }),
+        ("runaway-writer", |f, r| {
+            (r.growth_bytes, r.revisions) = (90 << 20, 100);
+            (f.loads[0].write_bytes, f.loads[0].writes) = (100, 10);
+        }),
         ("", |_, r| (r.growth_bytes, r.revisions) = (90 << 20, 49)),
         ("hammering-reader", |f, _| f.loads[0].reads = 500),
         ("", |f, r| (f.slow_watchers, r.slow_watchers_ms) = (behind(5000), 4999)),

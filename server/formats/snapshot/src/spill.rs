@@ -12,7 +12,8 @@ use crate::Error;
 
 /// The size of a history batch. After each batch, index pages are copied again when they change.
 const BATCH_BYTES: usize = 16 << 20;
-/// As much as one write compresses. With more, the writes of values that do not compress would overtake compression.
+/// The most bytes that one background write compresses. With more, the writes of values that do not compress would
+/// overtake compression.
 const COMPRESSED_BATCH_BYTES: usize = 4 << 20;
 /// [`checkpoint_if_needed`] writes a checkpoint at this many dirty bytes.
 const MAX_DIRTY_BYTES: usize = 256 << 20;
