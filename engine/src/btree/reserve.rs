@@ -27,19 +27,16 @@ const MIB_PAGES: u64 = (1 << 20) / PAGE_BYTES as u64;
 /// [`Growth::spare_pages`] is a multiple of this, so that it changes rarely.
 const SPARE_STEP_PAGES: u64 = 16;
 
-/// Two requests of the default size limit.
-const SMALL_RESERVE_PAGES: u64 = 3 * MIB_PAGES;
-
 /// A number of pages that is not known.
 const UNKNOWN: u64 = u64::MAX;
 
-/// The reserve of a tree with `used` pages: an eighth, up to 64 MiB. A small tree has half of its size, up to 3 MiB.
-/// A very small one has none, because it has nothing to free.
+/// The reserve of a tree with `used` pages: an eighth, up to 64 MiB. A small tree has half of its size, up to 3 MiB,
+/// which is two requests of the default size limit. A very small one has none, because it has nothing to free.
 fn reserve_for(used: u64) -> u64 {
     if used < MIB_PAGES / 2 {
         return 0;
     }
-    (used / 2).min(SMALL_RESERVE_PAGES).max((used / 8).min(64 * MIB_PAGES))
+    (used / 2).min(3 * MIB_PAGES).max((used / 8).min(64 * MIB_PAGES))
 }
 
 /// What the file lacked when it last failed to grow.
@@ -170,12 +167,6 @@ impl Tree {
     /// From now on, the file has a reserve. A tree that only a tool writes needs none.
     pub(crate) fn keep_reserve(&mut self) {
         self.keeps_reserve = true;
-        self.defers_reserve &= self.pages.dirty() == 0;
-    }
-
-    /// Keeps only a small reserve, until [`Tree::keep_reserve`] finds a change.
-    pub(crate) fn defer_reserve(&mut self) {
-        self.defers_reserve = true;
     }
 
     /// Removed pages count until a checkpoint frees them. Otherwise a large compaction would shrink the reserve at once,
@@ -183,8 +174,7 @@ impl Tree {
     pub(super) fn reserve_pages(&self) -> u64 {
         if self.keeps_reserve {
             let replaced = self.replaced_bytes() / PAGE_BYTES as u64;
-            let reserve = reserve_for(self.pages.pages_in_use() + replaced.max(self.pages.dirty() as u64));
-            if self.defers_reserve { reserve.min(SMALL_RESERVE_PAGES) } else { reserve }
+            reserve_for(self.pages.pages_in_use() + replaced.max(self.pages.dirty() as u64))
         } else {
             0
         }

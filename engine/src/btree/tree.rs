@@ -53,8 +53,6 @@ pub(crate) struct Tree {
     pub(super) requires_read_ahead: bool,
     /// The file grows ahead of the changes: see `reserve`.
     pub(super) keeps_reserve: bool,
-    /// The reserve is small until the next change.
-    pub(super) defers_reserve: bool,
     /// A defragmentation is in progress, perhaps in a stage that moves no pages yet.
     pub(crate) prefers_short_file: bool,
     /// Numbers the defragmentation rounds, so that read-ahead for an earlier round is ignored.
@@ -150,7 +148,6 @@ impl Tree {
             defragmenter: None,
             requires_read_ahead: false,
             keeps_reserve: false,
-            defers_reserve: false,
             prefers_short_file: false,
             defragment_rounds: 0,
             checkpoint_wanted: false,

@@ -28,7 +28,7 @@ const SHRINK_SLICE: usize = 1024;
 const MAX_SHRINK_SLICES: u32 = 256;
 
 impl Store {
-    /// Before closing: continues a compaction and gives free pages back to the file system, as far as that is quick. A small
+    /// Before closing: continues a compaction and gives free pages back to the file system, as far as that is quick. The
     /// reserve stays. Writes checkpoints on this thread, and nothing if there is little to gain or the last checkpoint
     /// lacks a change. A full disk is no error.
     #[doc(hidden)]
@@ -43,12 +43,6 @@ impl Store {
         }
     }
 
-    /// After opening: the file stays as short as [`Store::shrink_file`] has left it, until the first change.
-    #[doc(hidden)]
-    pub fn defer_reserve(&mut self) {
-        self.tree.defer_reserve();
-    }
-
     fn compact_quickly(&mut self) -> Result<(), Error> {
         self.compact_without_read_ahead();
         for _ in 0..MAX_SHRINK_SLICES {
@@ -60,7 +54,6 @@ impl Store {
     }
 
     fn defragment_quickly(&mut self) -> Result<(), Error> {
-        self.defer_reserve();
         if !self.tree.defragment_begin_quick() {
             return Ok(());
         }

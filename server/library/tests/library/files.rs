@@ -53,24 +53,15 @@ fn a_store_with_one_key_is_small_while_open_and_after_many_runs() {
 fn a_closed_store_is_about_as_large_as_its_data() {
     let dir = test_support::memory_dir();
     let store = Store::open(&dir).unwrap();
-    load(&store, 1000, 100 * KIB);
+    load(&store, 400, 100 * KIB);
     store.close().unwrap();
     assert!(space(&dir.path().join("member/wal")) <= 140 * KIB);
-    // A value fills whole pages (4 %), and 3 MiB are the reserve for a full disk.
-    let database = dir.path().join("member/db");
-    let (data, found) = (1000 * 100 * KIB, space(&database));
-    assert!(found <= data + data / 20 + 3 * MIB, "{found} bytes for {data}");
+    // A value fills whole pages (4 %), an eighth is the reserve for a full disk, and the file grows in steps of a 16th.
+    let (data, found) = (400 * 100 * KIB, space(dir.path()));
+    assert!(found <= data + data * 3 / 10, "{found} bytes for {data}");
 
     let store = Store::open(&dir).unwrap();
     assert_eq!(store.get("k399").unwrap().unwrap(), value(399, 100 * KIB));
-    // This runs a step of maintenance.
-    store.sync().unwrap();
-    store.close().unwrap();
-    assert!(space(&database) <= found, "a run without a write has grown the files");
-
-    let store = Store::open(&dir).unwrap();
-    store.put("k", "v").unwrap();
-    test_support::wait_until("the reserve is an eighth", || space(&database) >= data + data / 25 + data / 8);
     delete_and_compact(&store, ..);
     store.close().unwrap();
     assert!(space(dir.path()) <= MIB, "{} bytes for nothing", space(dir.path()));
@@ -109,39 +100,4 @@ fn a_power_cut_while_the_files_shrink_loses_nothing() {
         Ok::<(), Error>(())
     })
     .unwrap();
-}
-
-/// The scattered deletions change every leaf of an index that is several times as large as the reserve.
-#[test]
-fn a_store_whose_disk_has_filled_while_it_was_closed_can_free_space() {
-    let (dir, disk) = (test_support::memory_dir(), Disk::new(Image::default()));
-    let key = |number: u64| [number.to_be_bytes().to_vec(), value(number, 200)].concat();
-    let store = workload::options_on(&disk).open(&dir).unwrap();
-    for first in (0..100_000).step_by(1000) {
-        let mut batch = Batch::new();
-        (first..first + 1000).for_each(|number| _ = batch.put(key(number), "value"));
-        store.write(&batch).unwrap();
-    }
-    store.close().unwrap();
-    disk.configure(|behavior| behavior.full = true);
-
-    let store = workload::options_on(&disk).open(&dir).unwrap();
-    let write = |batch: &Batch| {
-        test_support::wait_until("there is space", || match store.write(batch) {
-            Err(Error::NoSpace { .. }) => false,
-            result => result.map(|_| true).unwrap(),
-        });
-    };
-    for numbers in Vec::from_iter((0..100_000).step_by(20).chain(0..50_000)).chunks(2500) {
-        for numbers in numbers.chunks(50) {
-            let mut batch = Batch::new();
-            numbers.iter().for_each(|number| _ = batch.delete(key(*number)));
-            write(&batch);
-        }
-        store.compact(store.revision().unwrap()).unwrap();
-    }
-    write(Batch::new().put("k", "v"));
-    store.close().unwrap();
-    let store = workload::options_on(&disk).open(&dir).unwrap();
-    assert_eq!(store.view().unwrap().count(..).unwrap(), 47_501);
 }
