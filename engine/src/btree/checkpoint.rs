@@ -23,7 +23,7 @@ use super::edit::{put_u32, put_u64, seal, set_child, set_run};
 use super::locked_file::LockedFile;
 use super::meta::{Meta, Root, Roots};
 use super::page::{Child, Page, RUN_HEADER_BYTES, Ref, RunRef, checksum};
-use super::page_cache::{PageRange, merge};
+use super::page_cache::{PageRange, READ_GAP_PAGES, merge};
 use super::read::ReadTxn;
 use super::reserve::{Shortage, missing_in_holes};
 use super::shared::Shared;
@@ -34,8 +34,6 @@ use super::space::{Space, map_pages, write_map};
 const LIGHT_WRITE_BYTES: RangeInclusive<usize> = 128 << 10..=1 << 20;
 const LIGHT_CHUNK_BYTES: usize = 32 << 10;
 
-/// Read-back joins two pages into one read if at most this many pages (16 KiB) lie between them.
-const READ_GAP_PAGES: u32 = 4;
 /// Consecutive pages of at least this length are a long write for [`File::load_written`].
 const LONG_WRITE_BYTES: usize = 1 << 20;
 /// The reads that the read-back has in flight.
@@ -170,7 +168,7 @@ impl Checkpoint {
         };
         let placed = std::mem::take(&mut writer.placed);
         writer.sync_pages()?;
-        writer.read_back(&placed)?;
+        writer.read_back(placed.clone())?;
         for page in &map {
             view.shared.read_back_page(*page, self.generation)?;
         }
@@ -334,7 +332,7 @@ impl<'a> PageWriter<'a> {
                 direct.read(self.shared, run.range(), run.checksum, ranges.clone()).is_none()
             });
         }
-        self.read_back(&unverified)?;
+        self.read_back(unverified)?;
         Ok(placed)
     }
 
@@ -470,8 +468,7 @@ impl<'a> PageWriter<'a> {
     /// Verifies the written pages through the memory map before anything relies on them. This detects a lost or
     /// misdirected write while the pages are still in memory. It also fills the page cache, which direct writes bypass.
     /// Otherwise the writer would wait for the device at its next change to each page.
-    fn read_back(&mut self, placed: &[Placement]) -> Result<(), Error> {
-        let mut by_page: Vec<Placement> = placed.to_vec();
+    fn read_back(&mut self, mut by_page: Vec<Placement>) -> Result<(), Error> {
         by_page.sort_unstable_by_key(|placed| placed.page);
         let mut rest = &by_page[..];
         let mut blocks = written_blocks(&by_page).into_iter().peekable();

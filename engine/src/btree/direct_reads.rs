@@ -1,12 +1,12 @@
 //! Reads consecutive runs of a file that exceeds the memory with direct I/O.
 //!
 //! A hash, and the sender and receiver of a snapshot, read each value once. Through the map, each page would be
-//! allocated, mapped and evicted again, which takes more CPU time than the rest of the work.
+//! allocated, mapped and evicted again.
 //!
 //! This is only a shortcut. After any failure the caller uses the map, which reports a page that is really corrupt.
 
 use super::page::{checksum, u32_at};
-use super::page_cache::{PageRange, may_wait};
+use super::page_cache::{PageRange, READ_GAP_PAGES, may_wait};
 use super::shared::Shared;
 use crate::limits::PAGE_BYTES;
 use crate::mmap::PageBuffer;
@@ -14,8 +14,6 @@ use crate::mmap::PageBuffer;
 /// Shorter reads need the parallelism of the read-ahead.
 const MIN_BYTES: usize = 256 << 10;
 const MAX_BYTES: usize = 2 << 20;
-/// A read includes up to this many other pages between two runs. They may be changing, and are never used.
-const MAX_GAP_PAGES: u64 = 4;
 
 /// The pages of the last read. Use one reader only for runs that were all written before its first read.
 #[derive(Default)]
@@ -67,7 +65,7 @@ impl PageRange {
     /// The read that begins with this run, if it has a suitable length.
     pub(super) fn direct_read(mut self, next: impl Iterator<Item = PageRange>) -> Option<PageRange> {
         for run in next {
-            let follows = (self.end()..=self.end() + MAX_GAP_PAGES).contains(&run.first.into());
+            let follows = (self.end()..=self.end() + u64::from(READ_GAP_PAGES)).contains(&run.first.into());
             if !follows || run.end() - u64::from(self.first) > (MAX_BYTES / PAGE_BYTES) as u64 {
                 break;
             }

@@ -31,6 +31,8 @@ const MAX_SHARED_READS: usize = 256;
 const MAX_READS: usize = 128;
 /// A reader starts no further read while it has this many pages in flight.
 const MAX_PAGES: u32 = (4 << 20) / PAGE_BYTES as u32;
+/// One read covers two ranges if at most this many pages (16 KiB) lie between them. Those pages are never used.
+pub(super) const READ_GAP_PAGES: u32 = 4;
 /// Ends the rounds even if pages are evicted as fast as they arrive.
 const MAX_ROUNDS: usize = 32;
 /// A long scan reads this many entries ahead, and extends that after every `SCAN_STEPS`.

@@ -2,14 +2,14 @@
 //!
 //! The kernel evicts nothing here, so the tests check the cause: how much a scan adds to the page cache.
 
-use std::io;
 use std::ops::ControlFlow;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use engine::{Defragment, KeyRange, Options, OsFile, ScrubCursor, Store, View, if_cached};
+use fake_disk::FailingFile;
 use rustix::fs::{Advice, fadvise};
 
 const KEYS: usize = 1000;
@@ -202,50 +202,9 @@ fn a_received_snapshot_is_verified_without_the_page_cache() {
     assert!(matches!(put_all(&mut store).run(corrupt), Err(engine::Error::Damaged { .. })));
 }
 
-/// Records the hints, and fails each long read that bypasses the map.
-struct ObservedFile {
-    file: OsFile,
-    hints: Mutex<Vec<(u64, bool)>>,
-    failed_reads: AtomicUsize,
-}
-
-impl engine::File for ObservedFile {
-    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.file.write_at(offset, bytes)
-    }
-
-    fn sync(&self) -> io::Result<()> {
-        self.file.sync()
-    }
-
-    fn len(&self) -> io::Result<u64> {
-        self.file.len()
-    }
-
-    fn set_len(&self, bytes: u64) -> io::Result<()> {
-        self.file.set_len(bytes)
-    }
-
-    fn map(&self, reserve: u64) -> io::Result<engine::Map> {
-        self.file.map(reserve)
-    }
-
-    fn read_device_at(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
-        if bytes.len() < VALUE_BYTES {
-            return self.file.read_device_at(offset, bytes);
-        }
-        self.failed_reads.fetch_add(1, Ordering::Relaxed);
-        Err(io::Error::other("a bad sector"))
-    }
-
-    fn load_written(&self, offset: u64, is_long_write: bool) {
-        self.hints.lock().unwrap().push((offset, is_long_write));
-    }
-}
-
-fn open_observed(path: &std::path::Path) -> (Store, Arc<ObservedFile>) {
+fn open_observed(path: &std::path::Path) -> (Store, Arc<FailingFile>) {
     let file = OsFile::open(path).unwrap().with_cache_checks(MEMORY_BYTES);
-    let file = Arc::new(ObservedFile { file, hints: Mutex::default(), failed_reads: 0.into() });
+    let file = Arc::new(FailingFile::new(file));
     (Store::open(file.clone(), Options::default()).unwrap(), file)
 }
 
@@ -255,6 +214,7 @@ fn after_a_failed_direct_read_a_copy_uses_only_the_map() {
     let expected = database.open(1 << 30).reader().view().hash_kv(0).unwrap();
     drop(database.open_uncached(MEMORY_BYTES));
     let (store, file) = open_observed(&database.0);
+    file.readable_bytes.store(0, Ordering::Relaxed);
     assert_eq!(store.reader().view().hash_kv(0).unwrap(), expected);
     assert_eq!(file.failed_reads.load(Ordering::Relaxed), 1);
 }
@@ -268,7 +228,7 @@ fn a_checkpoint_tells_the_file_which_blocks_to_load_again() {
         write.put(b"key", &vec![1; bytes], 0).unwrap();
         write.finish().unwrap();
         store.checkpoint_now().unwrap();
-        std::mem::take(&mut *file.hints.lock().unwrap())
+        std::mem::take(&mut *file.load_hints.lock().unwrap())
     };
     assert_eq!(hints_after(1), [(0, false)]);
     assert_eq!(hints_after(5 << 20), [(0, true), (2 << 20, true), (4 << 20, true)]);

@@ -132,6 +132,10 @@ pub struct FailingFile {
     pub readable_bytes: AtomicU64,
     /// How often growth failed.
     pub rejected_growths: AtomicU64,
+    /// How often a direct read failed.
+    pub failed_reads: AtomicU64,
+    /// The arguments of each call of `load_written`.
+    pub load_hints: Mutex<Vec<(u64, bool)>>,
     /// The next sync blocks until it receives a message from here.
     pub sync_gate: Mutex<Option<Receiver<()>>>,
 }
@@ -139,11 +143,18 @@ pub struct FailingFile {
 impl FailingFile {
     /// Opens the file, without limits.
     pub fn open(path: &Path) -> FailingFile {
+        FailingFile::new(OsFile::open(path).expect("the test's directory exists"))
+    }
+
+    /// Wraps an open file, without limits.
+    pub fn new(file: OsFile) -> FailingFile {
         FailingFile {
-            file: OsFile::open(path).expect("the test's directory exists"),
+            file,
             max_bytes: u64::MAX.into(),
             readable_bytes: u64::MAX.into(),
             rejected_growths: 0.into(),
+            failed_reads: 0.into(),
+            load_hints: Mutex::default(),
             sync_gate: Mutex::new(None),
         }
     }
@@ -182,8 +193,13 @@ impl engine::File for FailingFile {
 
     fn read_device_at(&self, offset: u64, into: &mut [u8]) -> io::Result<()> {
         if offset + into.len() as u64 > self.readable_bytes.load(Ordering::SeqCst) {
+            self.failed_reads.fetch_add(1, Ordering::SeqCst);
             return Err(Errno::IO.into());
         }
         self.file.read_device_at(offset, into)
+    }
+
+    fn load_written(&self, offset: u64, is_long_write: bool) {
+        self.load_hints.lock().expect("the lock is not poisoned").push((offset, is_long_write));
     }
 }
