@@ -65,6 +65,7 @@ pub(super) fn move_leader(
     admitted: Admitted<MoveLeaderRequest>,
 ) -> Outcome {
     member.respond_from_task(call.id, async move |member| {
+        crate::tasks::clear_checkpoints_before_transfer(&member).await;
         member.move_leader(admitted.request.target_id).await.map(|()| MoveLeaderResponse::default())
     })
 }

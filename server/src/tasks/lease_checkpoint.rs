@@ -1,11 +1,13 @@
 //! The leader periodically writes the remaining TTLs of leases to the log, so that its successor continues from them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use api::etcdserverpb::{LeaseCheckpoint, LeaseCheckpointRequest};
 use peers::Request;
 use state::kv::Operation;
 use state::lease::{CheckpointMode, checkpoint_interval};
+use tokio::sync::watch;
 
 use super::versions::PeerKinds;
 use crate::Member;
@@ -18,23 +20,37 @@ const CHECKPOINT_BYTES: usize = 32;
 /// On the leader, proposes checkpoints of the remaining TTLs.
 pub(super) async fn checkpoint_leases(member: &Member, peer_kinds: &PeerKinds) {
     let (mut last, mut before) = (member.lessor.now(), None);
+    let mut added = watch_added_members(member);
     loop {
-        member.sleep(checkpoint_interval(0)).await;
+        // A new member may be etcd, and may be the leader in less than an interval.
+        member.within(checkpoint_interval(0), added.changed()).await;
         if !member.status.is_leader() {
             clear_checkpoints_under_etcd(member, peer_kinds).await;
             continue;
         }
-        let (Some(term), Some(wanted)) = (member.lessor.term(), checkpoints_wanted(member, peer_kinds))
-        else {
-            continue;
-        };
+        let wanted = checkpoints_wanted(member, peer_kinds, &added.borrow());
+        let Some((term, wanted)) = member.lessor.term().zip(wanted) else { continue };
         let now = member.lessor.now();
-        if before == Some(wanted) && now < last + checkpoint_interval(member.lessor.count()) {
+        if before == Some((term, wanted)) && now < last + checkpoint_interval(member.lessor.count()) {
             continue;
         }
-        (last, before) = (now, Some(wanted));
+        (last, before) = (now, Some((term, wanted)));
         update_checkpoints(member, wanted, term).await;
     }
+}
+
+/// The current members that had not started yet at some time during this run.
+fn watch_added_members(member: &Member) -> watch::Receiver<BTreeSet<u64>> {
+    let (sender, receiver) = watch::channel(BTreeSet::new());
+    member.members.on_change(move |membership| {
+        sender.send_if_modified(|added| {
+            added.retain(|id| membership.member(*id).is_some());
+            let known = added.len();
+            added.extend(membership.members.iter().filter(|peer| peer.name.is_empty()).map(|peer| peer.id));
+            added.len() > known
+        });
+    });
+    receiver
 }
 
 /// On a follower, clears the checkpoints that an etcd leader has inherited, because it never clears them itself. A
@@ -55,25 +71,33 @@ async fn clear_checkpoints_under_etcd(member: &Member, peer_kinds: &PeerKinds) {
     }
 }
 
-/// Clears the checkpoints of a leader that is about to stop, if a peer has become etcd since the last poll of the
-/// versions. That peer may be the next leader, and would never clear them.
+/// Like [`clear_checkpoints_before_transfer`], for a leader that is about to stop. Blocks.
 pub(crate) fn clear_checkpoints_before_stop(member: &Arc<Member>) {
-    let options = member.members.options();
-    let Some(term) = member.lessor.term().filter(|_| !options.lease_checkpoint_gate) else { return };
-    if member.status.successor().is_none() || member.lessor.outdated(CheckpointMode::Cleared).is_empty() {
-        return;
+    if member.status.successor().is_some() && term_with_checkpoints(member).is_some() {
+        let leader = Arc::clone(member);
+        member.tasks.wait_for(async move { clear_checkpoints_before_transfer(&leader).await });
     }
-    let (leader, limit) = (Arc::clone(member), options.election);
-    member.tasks.wait_for(async move {
-        for (id, response) in leader.request_all_peers(&Request::get("/version"), limit).await {
-            if let Some(response) = response {
-                leader.members.set_release(id, crate::version::etcd_release_of(&response));
-            }
+}
+
+/// Clears the leader's checkpoints if a peer has become etcd, perhaps since the last poll of the versions. That peer
+/// may be the next leader, and would renew a lease only for the TTL of its checkpoint.
+pub(crate) async fn clear_checkpoints_before_transfer(leader: &Member) {
+    let Some(term) = term_with_checkpoints(leader) else { return };
+    let limit = leader.members.options().election;
+    for (id, response) in leader.request_all_peers(&Request::get("/version"), limit).await {
+        if let Some(response) = response {
+            leader.members.set_release(id, crate::version::etcd_release_of(&response));
         }
-        if leader.members.has_etcd(|_| true) {
-            leader.within(limit, update_checkpoints(&leader, CheckpointMode::Cleared, term)).await;
-        }
-    });
+    }
+    if leader.members.has_etcd(|_| true) {
+        leader.within(limit, update_checkpoints(leader, CheckpointMode::Cleared, term)).await;
+    }
+}
+
+/// The term of a leader that has checkpoints which an etcd member must not inherit.
+fn term_with_checkpoints(member: &Member) -> Option<u64> {
+    let is_gate_on = member.members.options().lease_checkpoint_gate;
+    member.lessor.term().filter(|_| !is_gate_on && !member.lessor.outdated(CheckpointMode::Cleared).is_empty())
 }
 
 fn batch_size(member: &Member) -> usize {
@@ -95,8 +119,8 @@ async fn update_checkpoints(member: &Member, wanted: CheckpointMode, term: u64) 
     }
 }
 
-/// `None` while a peer's implementation is unknown. A peer that has never started may turn out to be etcd.
-fn checkpoints_wanted(member: &Member, peer_kinds: &PeerKinds) -> Option<CheckpointMode> {
+/// `None` while the implementation of an older peer is unknown. A peer that was `added` counts as etcd until it responds.
+fn checkpoints_wanted(member: &Member, peer_kinds: &PeerKinds, added: &BTreeSet<u64>) -> Option<CheckpointMode> {
     if member.members.options().lease_checkpoint_gate {
         return Some(CheckpointMode::Kept);
     }
@@ -107,7 +131,7 @@ fn checkpoints_wanted(member: &Member, peer_kinds: &PeerKinds) -> Option<Checkpo
     for peer in member.members.get().others(member.member_id) {
         match peer_kinds.is_graven(peer.id) {
             Some(true) => {}
-            None if !peer.name.is_empty() => wanted = None,
+            None if !added.contains(&peer.id) => wanted = None,
             Some(false) | None => return Some(CheckpointMode::Cleared),
         }
     }

@@ -34,7 +34,7 @@ pub use corruption_check::StartupCheckError;
 pub(crate) use corruption_check::{RevisionBody, check_initial_hashes, local_hash};
 use corruption_check::{monitor_compaction_hashes, monitor_hashes};
 use lease_checkpoint::checkpoint_leases;
-pub(crate) use lease_checkpoint::clear_checkpoints_before_stop;
+pub(crate) use lease_checkpoint::{clear_checkpoints_before_stop, clear_checkpoints_before_transfer};
 use lease_expiry::LeaseExpiry;
 pub(crate) use limit_counters::{LIMIT_REPORT_PATH, maintain_limits};
 use publish::{promote_itself, publish};

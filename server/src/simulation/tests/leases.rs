@@ -1,5 +1,7 @@
 //! The leader tracks lease TTLs for all members, and the remaining TTL survives a leader change.
 
+use std::sync::Arc;
+
 use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest};
 
 use super::Result;
@@ -75,5 +77,27 @@ fn remaining_ttls_and_renewals_survive_a_full_restart() -> Result {
     // The TTLs would be equal if the leader ignored lease checkpoints, or missed that the renewal cleared one.
     let difference = cluster.time_to_live(1, renewed)? - cluster.time_to_live(1, unused)?;
     assert!((50..=62).contains(&difference), "{difference} s");
+    Ok(())
+}
+
+/// A new member may be etcd. As the leader, it would renew a lease only for the TTL of its checkpoint.
+#[test]
+fn checkpoints_are_cleared_as_soon_as_a_member_is_added() -> Result {
+    // The leader's periodic pass comes once a second, so it cannot cover all of these.
+    for delay in [0, 330, 660] {
+        let mut cluster = cluster(3);
+        let lease = cluster.grant(1, 290)?;
+        cluster.run_for(20_000 + delay);
+        let leader = cluster.leader();
+        let lessor = Arc::clone(&cluster.world.process(leader).member.lessor);
+        assert_eq!(lessor.with_checkpoints(), [lease]);
+
+        let members = cluster.world.process(leader).member.members.clone();
+        cluster.add_learner();
+        cluster.run_until("the new member", |_| members.get().members.len() == 4);
+        let added_at = cluster.world.now;
+        cluster.run_until("cleared checkpoints", |_| lessor.with_checkpoints().is_empty());
+        assert!(cluster.world.now - added_at < 300, "after {} ms", cluster.world.now - added_at);
+    }
     Ok(())
 }
