@@ -10,13 +10,14 @@
 //!
 //! The scan is in revision order, so of a key's older records only the direct predecessor can still exist. The scan
 //! position is part of the state in the meta page. After a crash, the scan resumes from the last checkpoint, where it
-//! matches the tree. Visiting a record again has no effect.
+//! matches the tree. Visiting a record again has no effect. `old_records.rs` changes the order for large files.
 
 use mutants::fault;
 
 use super::compression::Usage;
 use super::contents::{decode_head, inconsistent};
 use super::extent::{AS_APPENDED, HEAD_BYTES};
+use super::old_records::OldRecords;
 use super::{Revision, Store, StoreEvent, records};
 use crate::btree::Weight;
 use crate::error::Error;
@@ -98,6 +99,9 @@ impl Store {
     /// Scans up to `max_records` records and drops the obsolete ones. After the scan, repacks the extents that are more
     /// than half empty.
     pub fn compact_slice(&mut self, max_records: usize) -> Result<Slice, Error> {
+        if !self.read_ahead.old_records.remaining().is_empty() {
+            return Ok(Slice { removed: self.drop_old_records(max_records)?, done: false });
+        }
         let (mut removed, mut left) = (0, max_records);
         if self.state.scan_pending() {
             let mut found = ScanResult::default();
@@ -112,6 +116,7 @@ impl Store {
             }
             if !self.state.scan_pending() {
                 self.state.sweep = Revision::default();
+                self.read_ahead.old_records = OldRecords::default();
             }
         }
         if left > 0 && !self.state.scan_pending() && self.state.sweep != Revision::END {
@@ -119,6 +124,16 @@ impl Store {
             (self.state.sweep, _) = self.repack_from(self.state.sweep, to, DEAD_PERCENT, bytes)?;
         }
         Ok(Slice { removed, done: !self.compaction_pending() })
+    }
+
+    fn drop_old_records(&mut self, max_records: usize) -> Result<usize, Error> {
+        let (remaining, to) = (self.read_ahead.old_records.remaining(), self.read_ahead.old.end());
+        let obsolete: Vec<_> =
+            remaining.iter().copied().take(max_records).take_while(|old| *old < to).collect();
+        let count = obsolete.len();
+        let removed = self.drop_records(ScanResult { obsolete, ..ScanResult::default() })?;
+        self.read_ahead.old_records.advance(count);
+        Ok(removed)
     }
 
     /// Scans the next records and returns the new scan position.
@@ -137,7 +152,10 @@ impl Store {
             };
             let revision = record.revision;
             let malformed = || inconsistent(format_args!("the record of revision {revision:?} is malformed"));
-            found.obsolete.extend(record.previous().transpose().map_err(|_| malformed())?);
+            let previous = record.previous().transpose().map_err(|_| malformed())?;
+            found
+                .obsolete
+                .extend(previous.filter(|old| !self.read_ahead.old_records.has_dropped(revision, *old)));
             let obsolete = revision.main < compact;
             fault!(EngineFault::DropsNewestTombstone, let obsolete = true);
             fault!(Mutant::TombstoneCompacted, let obsolete = true);

@@ -95,6 +95,7 @@ mod key_values;
 mod labels;
 mod long_keys;
 mod observer;
+mod old_records;
 mod prefetch;
 mod range;
 mod read_ahead;

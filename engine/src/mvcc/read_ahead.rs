@@ -15,6 +15,7 @@
 //! verifies the checksums of what it uses, in memory.
 
 use super::compaction::DEAD_PERCENT;
+use super::old_records::OldRecords;
 use super::record::Record;
 use super::{Contents, Revision, Store, View};
 use crate::btree::{DefragmentReadAhead, as_scan};
@@ -32,7 +33,9 @@ pub struct ReadAhead {
 
 #[derive(Clone, Debug)]
 enum Target {
-    Scan { round: u64, compact: i64, next: Revision },
+    ListOld { round: u64, compact: i64, old: OldRecords },
+    DropOld { round: u64, old: OldRecords, next: Revision },
+    Scan { round: u64, compact: i64, old: OldRecords, next: Revision },
     Sweep { round: u64, next: Revision },
     Repack { round: u64, percent: u8, next: Revision },
     Move(DefragmentReadAhead),
@@ -41,9 +44,17 @@ enum Target {
 /// The read-ahead progress for each kind of slice that proceeds by revision.
 #[derive(Debug, Default)]
 pub(super) struct ReadAheadWindows {
+    pub(super) old_records: OldRecords,
+    pub(super) old: ReadAheadWindow,
     pub(super) scan: ReadAheadWindow,
     pub(super) sweep: ReadAheadWindow,
     pub(super) pack: ReadAheadWindow,
+}
+
+impl ReadAheadWindows {
+    fn each(&mut self) -> [&mut ReadAheadWindow; 4] {
+        [&mut self.old, &mut self.scan, &mut self.sweep, &mut self.pack]
+    }
 }
 
 #[derive(Debug, Default)]
@@ -84,7 +95,7 @@ impl Store {
     /// From now on, slices of compaction, repacking and defragmentation only visit what was read ahead: see
     /// [`ReadAhead`].
     pub fn require_read_ahead(&mut self) {
-        for window in [&mut self.read_ahead.scan, &mut self.read_ahead.sweep, &mut self.read_ahead.pack] {
+        for window in self.read_ahead.each() {
             window.bounded = true;
         }
         self.tree.defragment_require_read_ahead();
@@ -92,15 +103,15 @@ impl Store {
 
     /// Lets compaction wait for the device again.
     pub(super) fn compact_without_read_ahead(&mut self) {
-        (self.read_ahead.scan.bounded, self.read_ahead.sweep.bounded) = (false, false);
+        let ReadAheadWindows { old, scan, sweep, .. } = &mut self.read_ahead;
+        (old.bounded, scan.bounded, sweep.bounded) = (false, false, false);
     }
 
     /// The next read-ahead for [`Store::compact_slice`], if one is due.
     pub fn compaction_read_ahead(&self) -> Option<ReadAhead> {
         let state = &self.state;
         let target = if state.scan_pending() {
-            let (round, next) = self.read_ahead.scan.ahead(state.scan)?;
-            Target::Scan { round, compact: state.compact, next }
+            self.next_scan_target()?
         } else {
             let (round, next) =
                 self.read_ahead.sweep.ahead(state.sweep).filter(|_| state.sweep != Revision::END)?;
@@ -109,8 +120,33 @@ impl Store {
         Some(ReadAhead { target })
     }
 
+    fn next_scan_target(&self) -> Option<Target> {
+        let (windows, scan, compact) = (&self.read_ahead, self.state.scan, self.state.compact);
+        let old = &windows.old_records;
+        if let Some(first) = old.remaining().first() {
+            let (round, next) = windows.old.ahead(*first)?;
+            return Some(Target::DropOld { round, old: old.clone(), next });
+        }
+        let (round, next) = windows.scan.ahead(scan)?;
+        if old.is_listing() {
+            Some(Target::ListOld { round: windows.old.round, compact, old: old.clone() })
+        } else if next < old.range_end() || !self.contents().exceeds_memory() {
+            Some(Target::Scan { round, compact, old: old.clone(), next })
+        } else {
+            // The next range starts when the scan has reached it.
+            (scan >= next).then(|| Target::ListOld {
+                round: windows.old.round,
+                compact,
+                old: OldRecords::starting_at(scan),
+            })
+        }
+    }
+
     /// Whether compaction must wait for more read-ahead.
     pub fn compaction_awaits_read_ahead(&self) -> bool {
+        if let Some(first) = self.read_ahead.old_records.remaining().first() {
+            return *first >= self.read_ahead.old.end();
+        }
         match self.state.scan_pending() {
             true => self.state.scan >= self.read_ahead.scan.end(),
             false => self.state.sweep != Revision::END && self.state.sweep >= self.read_ahead.sweep.end(),
@@ -140,12 +176,8 @@ impl Store {
 
     /// Makes this store ignore read-ahead that was started for the store it replaces.
     pub(super) fn ignore_read_ahead_of(&mut self, replaced: &Store) {
-        let ReadAheadWindows { scan, sweep, pack } = &replaced.read_ahead;
-        for (window, old) in [
-            (&mut self.read_ahead.scan, scan),
-            (&mut self.read_ahead.sweep, sweep),
-            (&mut self.read_ahead.pack, pack),
-        ] {
+        let ReadAheadWindows { old, scan, sweep, pack, .. } = &replaced.read_ahead;
+        for (window, old) in self.read_ahead.each().into_iter().zip([old, scan, sweep, pack]) {
             *window = ReadAheadWindow {
                 bounded: window.bounded,
                 round: old.round + 1,
@@ -158,6 +190,13 @@ impl Store {
     /// Records a completed read-ahead. One for an earlier round is ignored.
     pub fn finish_read_ahead(&mut self, ahead: ReadAhead) {
         match ahead.target {
+            Target::ListOld { round, old, .. } => {
+                if round == self.read_ahead.old.round && self.state.scan_pending() {
+                    self.read_ahead.old.restart();
+                    self.read_ahead.old_records = old;
+                }
+            }
+            Target::DropOld { round, next, .. } => self.read_ahead.old.extend(round, next),
             Target::Scan { round, next, .. } => self.read_ahead.scan.extend(round, next),
             Target::Sweep { round, next } => self.read_ahead.sweep.extend(round, next),
             Target::Repack { round, next, .. } => self.read_ahead.pack.extend(round, next),
@@ -182,7 +221,13 @@ impl ReadAhead {
         // Two ranges, and the copies of two more, must stay cached.
         let max_bytes = shared.max_scan_bytes().map_or(max_bytes, |limit| max_bytes.min(limit as usize / 4));
         match &mut self.target {
-            Target::Scan { compact, next, .. } => *next = view.read_ahead_scan(*next, *compact, max_bytes)?,
+            Target::ListOld { compact, old, .. } => old.list(view, *compact, max_bytes)?,
+            Target::DropOld { old, next, .. } => {
+                *next = view.read_ahead_old(old.remaining(), *next, max_bytes)?
+            }
+            Target::Scan { compact, old, next, .. } => {
+                *next = view.read_ahead_scan(*next, *compact, old, max_bytes)?
+            }
             Target::Sweep { next, .. } => *next = view.read_ahead_repack(*next, DEAD_PERCENT, max_bytes)?,
             Target::Repack { percent, next, .. } => {
                 *next = view.read_ahead_repack(*next, *percent, max_bytes)?
@@ -194,10 +239,39 @@ impl ReadAhead {
 }
 
 impl View {
-    /// Reads what a compaction scan visits from `from` on: the records, and the extents and heads that they make
-    /// obsolete. Returns the start of the next range.
-    fn read_ahead_scan(&self, from: Revision, compact: i64, max_bytes: usize) -> Result<Revision, Error> {
+    /// Reads the extents of the `sorted` records from `from` on. Returns the start of the next range.
+    fn read_ahead_old(
+        &self,
+        sorted: &[Revision],
+        from: Revision,
+        max_bytes: usize,
+    ) -> Result<Revision, Error> {
         let contents = self.contents();
+        let (mut bytes, mut last) = (0, None);
+        for batch in sorted[sorted.partition_point(|old| *old < from)..].chunks(BATCH) {
+            if bytes >= max_bytes.max(1) {
+                return Ok(batch[0]);
+            }
+            contents.fetch_each(batch.to_vec(), |old| contents.read_to_drop(*old, &mut None).map(drop));
+            for old in batch {
+                bytes += contents.read_to_drop(*old, &mut last)?;
+            }
+        }
+        Ok(Revision::END)
+    }
+
+    /// Reads what a compaction scan visits from `from` on: the records, and the extents and heads that they make
+    /// obsolete. Stops at the end of the range of `old`. Returns the start of the next range.
+    fn read_ahead_scan(
+        &self,
+        from: Revision,
+        compact: i64,
+        old: &OldRecords,
+        max_bytes: usize,
+    ) -> Result<Revision, Error> {
+        let contents = self.contents();
+        let end = Some(old.range_end()).filter(|end| *end > from).unwrap_or(Revision::END);
+        let is_visited = |record: &Record<'_>| record.revision.main <= compact && record.revision < end;
         let mut records = contents.records(from);
         let (mut bytes, mut next, mut last) = (0, from, None);
         loop {
@@ -205,7 +279,7 @@ impl View {
             let mut batch_bytes = bytes;
             while batch.len() < BATCH
                 && batch_bytes < max_bytes
-                && let Some(record) = records.try_next()?.filter(|record| record.revision.main <= compact)
+                && let Some(record) = records.try_next()?.filter(is_visited)
             {
                 batch_bytes += record.event().len();
                 batch.push(record);
@@ -214,21 +288,21 @@ impl View {
             // The replaced records lie anywhere in the file.
             if contents.is_cold() {
                 contents.fetch_each(batch.iter().collect(), |record| {
-                    contents.read_obsolete(record, &mut None).map(drop)
+                    contents.read_obsolete(record, old, &mut None).map(drop)
                 });
             }
             for record in &batch {
                 if bytes >= max_bytes {
                     return Ok(next);
                 }
-                bytes += record.event().len() + contents.read_obsolete(record, &mut last)?;
+                bytes += record.event().len() + contents.read_obsolete(record, old, &mut last)?;
                 next = Revision::new(record.revision.main, record.revision.sub + 1);
             }
             if bytes >= max_bytes {
                 return Ok(next);
             }
             if is_last {
-                return Ok(Revision::END);
+                return Ok(end);
             }
         }
     }
@@ -270,22 +344,34 @@ impl Contents<'_> {
     }
 
     /// Reads what compaction changes because of `record`, and returns the cost in bytes. `last` is the last extent read.
-    fn read_obsolete(&self, record: &Record<'_>, last: &mut Option<Revision>) -> Result<usize, Error> {
+    fn read_obsolete(
+        &self,
+        record: &Record<'_>,
+        old: &OldRecords,
+        last: &mut Option<Revision>,
+    ) -> Result<usize, Error> {
         let mut bytes = 0;
         // The slice reports a bad link.
         let before = record.previous().and_then(Result::ok);
+        let before = before.filter(|before| !old.has_dropped(record.revision, *before));
         for revision in before.into_iter().chain(record.is_tombstone().then_some(record.revision)) {
-            let Some(extent) = self.extent_of(revision)? else { continue };
-            extent.find(revision);
-            self.dropped(extent.first)?;
-            if last.replace(extent.first) != Some(extent.first) {
-                bytes += if self.is_cold() { extent.bytes().max(PAGE_BYTES) } else { PAGE_BYTES };
-            }
+            bytes += self.read_to_drop(revision, last)?;
         }
         if record.is_tombstone() {
             self.head(record.key().unwrap_or_default())?;
             bytes += PAGE_BYTES;
         }
         Ok(bytes)
+    }
+
+    /// Like [`Contents::read_obsolete`], for dropping one record.
+    fn read_to_drop(&self, revision: Revision, last: &mut Option<Revision>) -> Result<usize, Error> {
+        let Some(extent) = self.extent_of(revision)? else { return Ok(0) };
+        extent.find(revision);
+        self.dropped(extent.first)?;
+        if last.replace(extent.first) == Some(extent.first) {
+            return Ok(0);
+        }
+        Ok(if self.is_cold() { extent.bytes().max(PAGE_BYTES) } else { PAGE_BYTES })
     }
 }

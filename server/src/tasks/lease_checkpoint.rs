@@ -97,7 +97,10 @@ pub(crate) async fn clear_checkpoints_before_transfer(leader: &Member) {
 /// The term of a leader that has checkpoints which an etcd member must not inherit.
 fn term_with_checkpoints(member: &Member) -> Option<u64> {
     let is_gate_on = member.members.options().lease_checkpoint_gate;
-    member.lessor.term().filter(|_| !is_gate_on && !member.lessor.outdated(CheckpointMode::Cleared).is_empty())
+    member
+        .lessor
+        .term()
+        .filter(|_| !is_gate_on && !member.lessor.outdated(CheckpointMode::Cleared).is_empty())
 }
 
 fn batch_size(member: &Member) -> usize {
@@ -120,7 +123,11 @@ async fn update_checkpoints(member: &Member, wanted: CheckpointMode, term: u64) 
 }
 
 /// `None` while the implementation of an older peer is unknown. A peer that was `added` counts as etcd until it responds.
-fn checkpoints_wanted(member: &Member, peer_kinds: &PeerKinds, added: &BTreeSet<u64>) -> Option<CheckpointMode> {
+fn checkpoints_wanted(
+    member: &Member,
+    peer_kinds: &PeerKinds,
+    added: &BTreeSet<u64>,
+) -> Option<CheckpointMode> {
     if member.members.options().lease_checkpoint_gate {
         return Some(CheckpointMode::Kept);
     }
