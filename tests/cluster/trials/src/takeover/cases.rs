@@ -43,6 +43,7 @@ pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Resul
     round_trips::near_the_quota(programs).await.context("the quota")?;
     round_trips::with_a_lease(programs).await.context("a lease with a checkpoint")?;
     round_trips::with_an_inherited_checkpoint(programs).await.context("an inherited checkpoint")?;
+    round_trips::with_a_new_etcd(programs).await.context("a checkpoint and a new etcd")?;
     version_from_peers(programs).await.context("the version from the peers")?;
     uncommitted_tail(programs).await.context("an uncommitted tail")?;
     learner_with_received_snapshot(programs).await.context("a learner with a received snapshot")

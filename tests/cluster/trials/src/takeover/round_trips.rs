@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use api::etcdserverpb::{LeaseGrantRequest, LeaseTimeToLiveRequest};
-use cluster_tests::{Member, eventually};
+use cluster_tests::{Member, Role, eventually};
 use tests::{SeededRng, dir_contents};
 
 use super::kills::state_of;
@@ -181,6 +181,29 @@ pub(super) async fn with_an_inherited_checkpoint(programs: &Programs) -> anyhow:
     cluster[0].kill()?;
     renews_whole_ttl(&cluster[2]).await?;
     println!("a follower clears the checkpoint that an etcd leader has inherited");
+    close_checked(cluster)
+}
+
+/// An etcd joins and becomes the leader at once. Its first renewal must not be limited by a checkpoint.
+pub(super) async fn with_a_new_etcd(programs: &Programs) -> anyhow::Result<()> {
+    let mut cluster = programs.prepare(1, |plan| plan)?;
+    cluster[0].program.clone_from(&programs.graven.path);
+    cluster[0].set_flag(&format!("--reported-version={}", programs.etcd.version().context("it is etcd")?));
+    cluster.start().await?;
+    grant_lease(&cluster[0]).await?;
+    wait_for_checkpoint(&cluster[0]).await?;
+    let new = cluster.add(&programs.etcd.path, Role::Learner).await?;
+    cluster[new].start()?;
+    cluster[new].ready().await?;
+    cluster.promote(new).await?;
+    cluster.move_leader(new).await?;
+    let left = eventually("a renewal", async || {
+        cluster[new].client().keep_alive(LEASE).await?;
+        remaining_ttl(&cluster[new]).await
+    });
+    let left = left.await?;
+    ensure!(left > MAX_CHECKPOINT, "VIOLATION: {left} of {TTL} seconds are left");
+    println!("a new etcd renews a lease that had a checkpoint");
     close_checked(cluster)
 }
 
