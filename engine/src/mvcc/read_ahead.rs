@@ -206,6 +206,15 @@ impl Store {
 }
 
 impl ReadAhead {
+    /// Whether [`Store::compaction_read_ahead`] has returned it.
+    #[doc(hidden)]
+    pub fn is_for_compaction(&self) -> bool {
+        matches!(
+            self.target,
+            Target::ListOld { .. } | Target::DropOld { .. } | Target::Scan { .. } | Target::Sweep { .. }
+        )
+    }
+
     /// Reads and verifies about `max_bytes` bytes. `view` must not be older than the request. Pass the result to
     /// [`Store::finish_read_ahead`]. This blocks on I/O, so call it on a background thread.
     pub fn read(mut self, view: &View, max_bytes: usize) -> Result<ReadAhead, Error> {

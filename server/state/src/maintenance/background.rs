@@ -52,6 +52,11 @@ pub(super) enum Completion {
 /// After this time without a complete removal, further compactions get no hash.
 const MAX_REMOVAL_DELAY: Duration = Duration::from_secs(30);
 
+/// The read-ahead of a compaction in a file that exceeds the memory. A write of the log may have to wait behind it.
+const COLD_READ_AHEAD_BYTES: usize = 1 << 20;
+/// A read that has stalled causes no longer pause than this.
+const MAX_PAUSE: Duration = Duration::from_millis(100);
+
 /// Longer than any member runs.
 const FOREVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
@@ -73,7 +78,7 @@ impl Background {
     pub(super) fn without_thread() -> (Background, Worker) {
         let (jobs, work) = channel();
         let (report, done) = channel();
-        (Background::with(jobs, done), Worker { work, report, scrubber: None })
+        (Background::with(jobs, done), Worker { work, report, scrubber: None, seen_revision: 0 })
     }
 
     /// Waits until the thread has ended, which may take as long as a hash.
@@ -178,6 +183,8 @@ pub(crate) struct Worker {
     work: Receiver<Job>,
     report: Sender<Done>,
     scrubber: Option<Box<Scrubber>>,
+    /// The store's revision at the last read-ahead of a compaction.
+    seen_revision: i64,
 }
 
 impl Worker {
@@ -193,7 +200,14 @@ impl Worker {
             Ok(Job::Hash { before, reader, revision, hashes }) => {
                 Done::Hash(hashes.compute(before, &reader, revision))
             }
-            Ok(Job::Warm { ahead, reader }) => Done::Warm(ahead.read(&reader.view(), READ_AHEAD_BYTES)),
+            Ok(Job::Warm { ahead, reader }) => {
+                let ((max_bytes, pauses), began) = (self.pace(&ahead, &reader.view()), Instant::now());
+                let read = ahead.read(&reader.view(), max_bytes);
+                if pauses {
+                    thread::sleep(began.elapsed().min(MAX_PAUSE));
+                }
+                Done::Warm(read)
+            }
             Ok(Job::Scrub(given)) => {
                 self.scrubber = Some(given);
                 return Some(true);
@@ -213,6 +227,18 @@ impl Worker {
             }
         };
         self.report.send(done).ok().map(|()| true)
+    }
+
+    /// The size of a read-ahead, and whether a pause of its duration follows. While writes arrive, the compaction of a
+    /// large file leaves them half of the disk's time.
+    fn pace(&mut self, ahead: &ReadAhead, view: &View) -> (usize, bool) {
+        if !ahead.is_for_compaction() || !view.contents().exceeds_memory() {
+            return (READ_AHEAD_BYTES, false);
+        }
+        (
+            COLD_READ_AHEAD_BYTES,
+            std::mem::replace(&mut self.seen_revision, view.revision()) != view.revision(),
+        )
     }
 }
 
@@ -246,6 +272,30 @@ mod tests {
             report.send(Done::Hash(Ok(()))).unwrap();
             assert!(background.collect().unwrap().is_none());
             assert_eq!((submitted(), background.is_hashing()), (expected, hashing));
+        }
+    }
+
+    #[test]
+    fn only_the_compaction_of_a_large_file_beside_writes_pauses() {
+        for (memory_bytes, beside_writes, alone) in [
+            (1 << 30, (READ_AHEAD_BYTES, false), (READ_AHEAD_BYTES, false)),
+            (4096, (COLD_READ_AHEAD_BYTES, true), (COLD_READ_AHEAD_BYTES, false)),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            let file = engine::OsFile::open(&dir.path().join("db")).unwrap().with_cache_checks(memory_bytes);
+            let mut store = engine::Store::open(Arc::new(file), engine::Options::default()).unwrap();
+            let mut write = store.begin();
+            write.put(b"key", b"value", 0).unwrap();
+            write.finish().unwrap();
+            store.require_read_ahead();
+            store.compact(store.revision()).unwrap();
+            store.publish();
+            let (view, (_, mut worker)) = (store.reader().view(), Background::without_thread());
+            let (compaction, repacking) =
+                (store.compaction_read_ahead().unwrap(), store.repack_read_ahead(5).unwrap());
+            assert_eq!(worker.pace(&repacking, &view), (READ_AHEAD_BYTES, false));
+            assert_eq!(worker.pace(&compaction, &view), beside_writes);
+            assert_eq!(worker.pace(&compaction, &view), alone);
         }
     }
 
