@@ -111,7 +111,7 @@ impl Contents<'_> {
     }
 
     /// Checks that every entry of `dropped` matches an extent that still has records, and that the totals agree.
-    pub(super) fn audit_dropped(&self, findings: &mut Vec<String>) -> Result<(), Error> {
+    fn audit_dropped(&self, findings: &mut Vec<String>) -> Result<(), Error> {
         let (mut bytes, mut fetched_to) = (0, Revision::default());
         let mut cursor = self.cursor(schema::DROPPED);
         let mut found = cursor.first()?;
@@ -123,15 +123,8 @@ impl Contents<'_> {
             let dropped = decode_dropped(first, cursor.value()?)?;
             bytes += u64::from(dropped.bytes);
             let extent = self.extent_of(first)?.filter(|extent| extent.first == first);
-            let sum = extent.map(|extent| {
-                let has = (0..extent.len()).filter(|index| dropped.has(*index));
-                has.fold((0, 0), |(n, sum), index| (n + 1, sum + extent.record_bytes(index)))
-            });
-            if sum != Some((dropped.records as usize, dropped.bytes as usize))
-                || extent.is_none_or(|extent| extent.len() == dropped.records as usize)
-            {
-                findings
-                    .push(format!("the extent of {first:?} has {dropped:?}, but its records sum to {sum:?}"));
+            if !extent.is_some_and(|extent| dropped.matches(&extent)) {
+                findings.push(format!("the extent of {first:?} does not match {dropped:?}"));
             }
             found = cursor.next()?;
         }

@@ -380,6 +380,14 @@ impl Dropped {
         self.bits.get(index / 8).is_some_and(|byte| byte >> (index % 8) & 1 == 1)
     }
 
+    /// Whether the counts are those of the marked records of `extent`, and at least one of its records remains.
+    pub(crate) fn matches(&self, extent: &Extent<'_>) -> bool {
+        let marked = (0..extent.len()).filter(|index| self.has(*index));
+        let sums =
+            marked.fold((0, 0), |(count, bytes), index| (count + 1, bytes + extent.record_bytes(index)));
+        sums == (self.records as usize, self.bytes as usize) && sums.0 < extent.len()
+    }
+
     /// Marks a record of `bytes` bytes as dropped. Returns false if it already was.
     pub(crate) fn add(&mut self, index: usize, bytes: usize) -> bool {
         if self.has(index) {

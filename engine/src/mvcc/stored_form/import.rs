@@ -11,17 +11,17 @@
 
 use std::io::{self, Read};
 
-use super::{CHECKSUM_BYTES, ENTRY_HEADER_BYTES, HEADER_BYTES, MAGIC, StoredForm};
+use super::{CHECKSUM_BYTES, ENTRY_HEADER_BYTES, HEADER_BYTES, MAGIC, StoredForm, position};
 use crate::btree::Weight;
 use crate::error::Error;
 use crate::limits::{MAX_INLINE_BYTES, MAX_KEY_BYTES, MAX_VALUE_BYTES};
 use crate::mvcc::check::{self, History};
 use crate::mvcc::compression::Usage;
 use crate::mvcc::contents::decode_head;
-use crate::mvcc::extent::{AS_APPENDED, HEAD_BYTES};
+use crate::mvcc::extent::{AS_APPENDED, Extent, HEAD_BYTES};
 use crate::mvcc::long_keys::is_long;
 use crate::mvcc::record::KeyValue;
-use crate::mvcc::records::{parse_extent, revision_of};
+use crate::mvcc::records::{decode_dropped, parse_extent, revision_of};
 use crate::mvcc::state::State;
 use crate::mvcc::{Revision, Store};
 use crate::schema::{self, Bucket};
@@ -59,6 +59,9 @@ pub struct StoredImport<R> {
     last_record: Option<Revision>,
     references: Usage,
     leased_keys: usize,
+    /// The entries of the bucket `dropped` whose extent has not arrived yet.
+    unmatched_dropped: u64,
+    dropped_bytes: u64,
     keys: u64,
     /// Has one of every `sample_step` keys.
     sample: Vec<Vec<u8>>,
@@ -86,6 +89,8 @@ impl<R: Read> StoredImport<R> {
             last_record: None,
             references: Usage::default(),
             leased_keys: 0,
+            unmatched_dropped: 0,
+            dropped_bytes: 0,
             keys: 0,
             sample: Vec::new(),
             sample_step: 1,
@@ -120,7 +125,7 @@ impl<R: Read> StoredImport<R> {
         self.stream.read_exact(&mut buffer[ENTRY_HEADER_BYTES..])?;
         let (key, value) = without_checksum(&buffer)?[ENTRY_HEADER_BYTES..].split_at(key_len);
         let (bucket, weight) = (Bucket(bucket), if is_live == 1 { Weight::Live } else { Weight::Dead });
-        self.verify(bucket, weight, key, value)?;
+        self.verify(store, bucket, weight, key, value)?;
         if bucket == schema::REVISIONS && weight == AS_APPENDED && key_len + value_len <= MAX_INLINE_BYTES {
             // The locations in heads refer to a run, however short the extent is.
             let (head, rest) = value.split_at(HEAD_BYTES);
@@ -136,16 +141,15 @@ impl<R: Read> StoredImport<R> {
 
     fn verify(
         &mut self,
+        store: &Store,
         bucket: Bucket,
         weight: Weight,
         key: &[u8],
         value: &[u8],
     ) -> Result<(), ImportError> {
-        if self
-            .last
-            .as_ref()
-            .is_some_and(|(last_bucket, last_key)| (*last_bucket, &last_key[..]) >= (bucket, key))
-        {
+        if self.last.as_ref().is_some_and(|(last_bucket, last_key)| {
+            (position(*last_bucket), &last_key[..]) >= (position(bucket), key)
+        }) {
             return invalid(format!("the entries of the bucket {} are not in order", bucket.name()));
         }
         let (last_bucket, last_key) = self.last.get_or_insert((bucket, Vec::new()));
@@ -161,11 +165,26 @@ impl<R: Read> StoredImport<R> {
                 if !follows || self.last_record.is_none_or(|last| last.main > self.state.revision) {
                     return invalid(format!("the extent of {:?} is out of place", extent.first));
                 }
+                self.verify_dropped(store, &extent)?;
                 Ok(self.references.count_extent(&extent, 1)?)
             }
             _ if weight == Weight::Dead => invalid(format!("the bucket {} has a dead entry", bucket.name())),
-            _ => Ok(()),
+            _ => {
+                self.unmatched_dropped += u64::from(bucket == schema::DROPPED);
+                Ok(())
+            }
         }
+    }
+
+    fn verify_dropped(&mut self, store: &Store, extent: &Extent<'_>) -> Result<(), ImportError> {
+        let Some(entry) = store.tree.get(schema::DROPPED, &extent.first.to_key())? else { return Ok(()) };
+        let dropped = decode_dropped(extent.first, entry)?;
+        if !dropped.matches(extent) || extent.first.main > self.state.compact {
+            return invalid(format!("the extent of {:?} does not match {dropped:?}", extent.first));
+        }
+        self.unmatched_dropped = self.unmatched_dropped.saturating_sub(1);
+        self.dropped_bytes += u64::from(dropped.bytes);
+        Ok(())
     }
 
     fn verify_head(&mut self, weight: Weight, key: &[u8], value: &[u8]) -> Result<(), ImportError> {
@@ -198,7 +217,9 @@ impl<R: Read> StoredImport<R> {
         store.publish();
         let view = store.reader().view();
         let (contents, mut findings, mut buffer) = (view.contents(), Vec::new(), Vec::new());
-        contents.audit_dropped(&mut findings)?;
+        if self.unmatched_dropped > 0 || self.dropped_bytes != self.state.dropped_bytes {
+            findings.push("its state and its extents disagree on the dropped records".to_owned());
+        }
         contents.audit_leases(self.leased_keys, &mut findings)?;
         contents.audit_references(&self.references, &mut findings)?;
         if self.state.compressed == (self.references == Usage::default()) {

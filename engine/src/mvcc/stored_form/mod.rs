@@ -6,8 +6,9 @@
 //! ```
 //!
 //! Numbers are little endian, and each checksum is the CRC-32 of the header or entry before it. Entries ascend by
-//! bucket and key. The open extent is an ordinary entry. Pages are not copied, so the copy has no free space, and the
-//! work on both sides follows the stored bytes.
+//! bucket and key, except that the bucket `dropped` is the first: the receiver compares it with each extent as that
+//! arrives. The open extent is an ordinary entry. Pages are not copied, so the copy has no free space, and the work on
+//! both sides follows the stored bytes.
 
 mod import;
 #[cfg(test)]
@@ -39,7 +40,7 @@ pub struct StoredForm {
 impl StoredForm {
     /// Stores exchange this form only at the same version. Raise it with every change of this stream, of the state, or
     /// of the entries of any bucket.
-    pub const VERSION: u32 = 1;
+    pub const VERSION: u32 = 2;
 
     /// The length of a stream that begins with `start`, if it has this form.
     pub fn declared_bytes(start: &[u8]) -> Option<u64> {
@@ -100,7 +101,9 @@ impl StoredForm {
                 .copy_from_slice(&u32::try_from(value.len()).expect("values are below 4 GiB").to_le_bytes());
             Ok(emit(&[&header, key, value], has_secret)?)
         };
-        for (bucket, _) in schema::ALL {
+        let mut buckets = schema::ALL.map(|(bucket, _)| bucket);
+        buckets.sort_by_key(|bucket| position(*bucket));
+        for bucket in buckets {
             each_entry(&contents, bucket, |cursor| {
                 cursor.load()?;
                 emit_entry(bucket, cursor.weight(), cursor.key(), cursor.value())
@@ -118,6 +121,11 @@ impl StoredForm {
         }
         Ok(())
     }
+}
+
+/// Orders the buckets in the stream.
+fn position(bucket: Bucket) -> (bool, Bucket) {
+    (bucket != schema::DROPPED, bucket)
 }
 
 /// Leaves out an older version of the open extent, which the tree may hold under the same key.

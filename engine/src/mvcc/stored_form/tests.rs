@@ -138,10 +138,36 @@ fn rejects_a_damaged_stream_and_survives_a_forged_one() {
     }
 }
 
+fn with_dropped_records() -> Store {
+    let mut store = random_store(5, 800);
+    store.compact(store.revision()).unwrap();
+    while store.contents().dropped_bytes() == 0 {
+        assert!(!store.compact_slice(1).unwrap().done);
+    }
+    store.publish();
+    store
+}
+
+#[test]
+fn rejects_dropped_records_that_do_not_match_an_extent() {
+    let stream = export(&with_dropped_records()).0;
+    let part = parts(&stream).swap_remove(1);
+    assert_eq!(stream[part.start], schema::DROPPED.0);
+    let key_end = part.start + ENTRY_HEADER_BYTES + usize::from(stream[part.start + 2]);
+    // The sub revision of the extent, and the sum of the dropped bytes.
+    for (at, reason) in [(key_end - 1, "disagree on the dropped records"), (key_end + 4, "does not match")] {
+        let mut forged = stream.clone();
+        forged[at] ^= 1;
+        with_checksum(&mut forged, &part);
+        let error = import(&forged).err().expect(reason);
+        assert!(error.to_string().contains(reason), "{error}");
+    }
+}
+
 #[test]
 fn rejects_a_stream_without_a_bucket_that_others_refer_to() {
-    let stream = export(&random_store(5, 800)).0;
-    for bucket in [schema::REVISIONS, schema::LEASE_KEYS, schema::DICTIONARIES] {
+    let stream = export(&with_dropped_records()).0;
+    for bucket in [schema::REVISIONS, schema::LEASE_KEYS, schema::DICTIONARIES, schema::DROPPED] {
         let kept =
             parts(&stream).into_iter().filter(|part| part.start == 0 || stream[part.start] != bucket.0);
         let mut forged: Vec<u8> = kept.flat_map(|part| stream[part].to_vec()).collect();

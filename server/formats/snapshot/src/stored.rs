@@ -11,7 +11,8 @@ use crate::restore::is_lease;
 use crate::spill::Spill;
 use crate::{Error, name_key};
 
-const READ_BYTES: usize = 128 << 10;
+/// Shorter than most extents, which then bypass the buffer.
+const READ_BYTES: usize = 4 << 10;
 
 /// Fills an empty store, including its membership and applied index. The caller then writes a checkpoint. A stream that
 /// breaks off is an [`Error::Write`].

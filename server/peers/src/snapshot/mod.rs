@@ -20,8 +20,8 @@ pub(crate) use send::send;
 
 pub(crate) const PATH: &str = "/raft/snapshot";
 
-/// Chunks buffered between a thread and the connection.
-const MAX_BUFFERED_CHUNKS: usize = 4;
+/// Chunks buffered between a thread and the connection. They cover one read of the sender's disk, which has 2 MiB.
+const MAX_BUFFERED_CHUNKS: usize = 16;
 
 /// The slowest accepted transfer. Meanwhile the sender holds a view, and the receiver accepts no other snapshot.
 const MIN_BYTES_PER_SECOND: f64 = (256 << 10) as f64;
