@@ -5,9 +5,16 @@
 //! are no server stubs, because the server has its own gRPC front end.
 //!
 //! The code in `generated/` is checked in, so that a build needs no compiler for `.proto` files. `tests/generated.rs`
-//! writes it.
+//! writes it. It has the items that prost's derive macros give, but needs no procedural macro.
 
+#[macro_use]
+mod deprecated;
+#[macro_use]
+mod macros;
 pub mod schema;
+
+#[doc(hidden)]
+pub use macros::name_field_in_error;
 
 /// One method of one service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,9 +1,11 @@
 //! Compiles the `.proto` files without protoc, and compares the result with `generated/`. `GRAVEN_BLESS=1` updates that.
 
+#[path = "../derives.rs"]
+mod derives;
 #[path = "../schema.rs"]
 mod schema;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::ffi::OsString;
 use std::fmt::Write;
@@ -85,6 +87,11 @@ fn generate(out: &Path) -> Result<(), Box<dyn Error>> {
     config.service_generator(
         clients.client_mod_attribute(".", "#[cfg(feature = \"client\")]").service_generator(),
     );
+    let packages: BTreeSet<_> = set.file.iter().map(|file| file.package().to_owned()).collect();
     config.compile_fds(set)?;
+    for package in packages {
+        let path = out.join(format!("{package}.rs"));
+        std::fs::write(&path, derives::replace(&std::fs::read_to_string(&path)?))?;
+    }
     Ok(())
 }

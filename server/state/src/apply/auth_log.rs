@@ -12,18 +12,20 @@ use crate::events::list;
 use crate::kv::{Operation, Proposal};
 
 /// The fields that the requests have in common. The first names a user or a role.
-#[derive(Message)]
+#[derive(Debug, Default)]
 struct Subject {
-    #[prost(string, tag = "1")]
     name: String,
 }
 
+api::message!(Subject { 1 => name: string });
+
 /// A request that grants a role to a user, or revokes it.
-#[derive(Message)]
+#[derive(Debug, Default)]
 struct UserRole {
-    #[prost(string, tag = "2")]
     role: String,
 }
+
+api::message!(UserRole { 2 => role: string });
 
 /// A change, and the part of the policy before it that its log line shows.
 pub(super) struct AuthLog {
