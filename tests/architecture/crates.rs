@@ -180,3 +180,18 @@ fn the_library_has_no_raft_async_runtime_tls_or_http_by_default() {
     assert_eq!(found("--package=graven"), [""; 0]);
     assert_eq!(found("--package=graven-server").len(), 11, "the check does not find them in the server");
 }
+
+/// Without the feature, hashes are right but slow, which no other test would notice.
+#[test]
+fn only_the_library_computes_hashes_without_the_instructions_of_the_cpu() {
+    let has_feature = |package: &str| {
+        let crates = features(&[&format!("--package={package}")]);
+        crates
+            .iter()
+            .any(|(name, features)| name.starts_with("graven-engine ") && features.contains("crc32c"))
+    };
+    for package in ["graven-server", "graven-ctl", "graven-state", "graven-engine"] {
+        assert!(has_feature(package), "{package}");
+    }
+    assert!(!has_feature("graven"));
+}

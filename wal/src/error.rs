@@ -9,10 +9,9 @@ use std::path::PathBuf;
 /// After [`Error::Io`] the log is poisoned: appends fail until it is reopened, and the process is expected to exit.
 /// [`Error::NoSegment`], [`Error::TooLarge`] and [`Error::Order`] reject a batch, and the log stays usable. The other
 /// errors come from opening, and leave the files unchanged.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug)]
 pub enum Error {
     /// A file operation failed. A failed sync is never retried, because the device's contents are then unknown.
-    #[error("{operation} {path} at offset {offset}: {source}")]
     Io {
         /// The operation: `write`, `read`, `open`, `rename`...
         operation: &'static str,
@@ -24,7 +23,6 @@ pub enum Error {
         source: io::Error,
     },
     /// An earlier operation failed; this repeats its error.
-    #[error("the log is stopped after an earlier failure: {operation} {path} at offset {offset}: {message}")]
     Poisoned {
         /// The operation that failed.
         operation: &'static str,
@@ -39,7 +37,6 @@ pub enum Error {
     },
     /// There is no space or no file descriptor for the next segment. The batch is not appended, the log is not
     /// poisoned, and the next append that needs the segment retries. Other preallocation failures are [`Error::Io`].
-    #[error("no room for the next segment: {operation} {path}: {source}")]
     NoSegment {
         /// The operation that failed.
         operation: &'static str,
@@ -49,7 +46,6 @@ pub enum Error {
         source: io::Error,
     },
     /// The batch does not fit into one segment.
-    #[error("a batch of {bytes} bytes does not fit into one frame (limit {limit} bytes)")]
     TooLarge {
         /// Bytes of the batch with its framing.
         bytes: u64,
@@ -57,7 +53,6 @@ pub enum Error {
         limit: u64,
     },
     /// Entries are not consecutive, leave a gap after the last entry, or replace entries that were released.
-    #[error("entry {found} cannot be appended: the log accepts {lowest} to {highest}")]
     Order {
         /// Index of the entry.
         found: u64,
@@ -67,28 +62,23 @@ pub enum Error {
         highest: u64,
     },
     /// The metadata does not fit into a segment header.
-    #[error("metadata has {bytes} bytes, more than 256")]
     MetadataTooLong {
         /// Its length.
         bytes: usize,
     },
     /// The directory already contains a log.
-    #[error("{dir} already contains a log")]
     Exists {
         /// The directory.
         dir: PathBuf,
     },
     /// There is no log in the directory.
-    #[error("{dir} holds no log")]
     NotFound {
         /// The directory.
         dir: PathBuf,
     },
     /// Data that was durable is corrupt.
-    #[error(transparent)]
-    Damaged(#[from] Box<Corruption>),
+    Damaged(Box<Corruption>),
     /// A segment that the log needs is missing.
-    #[error("segment {id} is missing: {path} was expected ({evidence})")]
     MissingSegment {
         /// Its id.
         id: u64,
@@ -98,7 +88,6 @@ pub enum Error {
         evidence: String,
     },
     /// A file's header names another segment than its file name: it was swapped, copied or renamed.
-    #[error("{path} contains segment {found}, expected segment {expected}")]
     Misplaced {
         /// The file.
         path: PathBuf,
@@ -108,7 +97,6 @@ pub enum Error {
         found: u64,
     },
     /// A segment does not continue the previous one: it comes from another log.
-    #[error("{path} belongs to another log: expected {expected}, found {found}")]
     Foreign {
         /// The file.
         path: PathBuf,
@@ -118,7 +106,6 @@ pub enum Error {
         found: String,
     },
     /// Written by a later release.
-    #[error("{path} has format version {found}; this release reads up to {supported}")]
     NewerVersion {
         /// The file.
         path: PathBuf,
@@ -129,6 +116,68 @@ pub enum Error {
     },
 }
 
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Io { operation, path, offset, source } => {
+                write!(f, "{operation} {path} at offset {offset}: {source}", path = path.display())
+            }
+            Self::Poisoned { operation, path, offset, message, .. } => write!(
+                f,
+                "the log is stopped after an earlier failure: {operation} {path} at offset {offset}: {message}",
+                path = path.display()
+            ),
+            Self::NoSegment { operation, path, source } => {
+                write!(f, "no room for the next segment: {operation} {path}: {source}", path = path.display())
+            }
+            Self::TooLarge { bytes, limit } => {
+                write!(f, "a batch of {bytes} bytes does not fit into one frame (limit {limit} bytes)")
+            }
+            Self::Order { found, lowest, highest } => {
+                write!(f, "entry {found} cannot be appended: the log accepts {lowest} to {highest}")
+            }
+            Self::MetadataTooLong { bytes } => write!(f, "metadata has {bytes} bytes, more than 256"),
+            Self::Exists { dir } => write!(f, "{dir} already contains a log", dir = dir.display()),
+            Self::NotFound { dir } => write!(f, "{dir} holds no log", dir = dir.display()),
+            Self::Damaged(error) => fmt::Display::fmt(error, f),
+            Self::MissingSegment { id, path, evidence } => {
+                write!(f, "segment {id} is missing: {path} was expected ({evidence})", path = path.display())
+            }
+            Self::Misplaced { path, expected, found } => write!(
+                f,
+                "{path} contains segment {found}, expected segment {expected}",
+                path = path.display()
+            ),
+            Self::Foreign { path, expected, found } => write!(
+                f,
+                "{path} belongs to another log: expected {expected}, found {found}",
+                path = path.display()
+            ),
+            Self::NewerVersion { path, found, supported } => write!(
+                f,
+                "{path} has format version {found}; this release reads up to {supported}",
+                path = path.display()
+            ),
+        }
+    }
+}
+
+impl std::error::Error for Error {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            Self::Io { source, .. } | Self::NoSegment { source, .. } => Some(source),
+            Self::Damaged(error) => error.source(),
+            _ => None,
+        }
+    }
+}
+
+impl From<Box<Corruption>> for Error {
+    fn from(error: Box<Corruption>) -> Error {
+        Error::Damaged(error)
+    }
+}
+
 impl Error {
     /// Whether the log is poisoned and rejects every further call.
     pub fn is_fatal(&self) -> bool {
@@ -137,8 +186,7 @@ impl Error {
 }
 
 /// The location of corrupt data, and the evidence that it was once durable.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{path} is corrupt at offset {offset}: expected {expected}, found {found} ({evidence})")]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Corruption {
     /// The file.
     pub path: PathBuf,
@@ -151,6 +199,19 @@ pub struct Corruption {
     /// Why this is not an unacknowledged torn write.
     pub evidence: Evidence,
 }
+
+impl fmt::Display for Corruption {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Corruption { path, offset, expected, found, evidence } = self;
+        write!(
+            f,
+            "{path} is corrupt at offset {offset}: expected {expected}, found {found} ({evidence})",
+            path = path.display()
+        )
+    }
+}
+
+impl std::error::Error for Corruption {}
 
 /// How recovery distinguishes corruption from a torn write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -12,6 +12,8 @@
 //! position is part of the state in the meta page. After a crash, the scan resumes from the last checkpoint, where it
 //! matches the tree. Visiting a record again has no effect.
 
+use std::fmt;
+
 use mutants::fault;
 
 use super::compression::Usage;
@@ -24,15 +26,24 @@ use crate::limits::EXTENT_MAX_BYTES;
 use crate::schema;
 
 /// Why a compaction is rejected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CompactError {
     /// The revision is at or below the compact revision.
-    #[error("required revision has been compacted")]
     Compacted,
     /// The revision is above the current revision.
-    #[error("required revision is a future revision")]
     Future,
 }
+
+impl fmt::Display for CompactError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Compacted => "required revision has been compacted",
+            Self::Future => "required revision is a future revision",
+        })
+    }
+}
+
+impl std::error::Error for CompactError {}
 
 /// The result of one slice of compaction or repacking.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,5 +1,6 @@
 //! Reads of single keys at any revision, in a view or in the write in progress.
 
+use std::fmt;
 use std::ops::Bound;
 
 use bytes::Bytes;
@@ -22,21 +23,34 @@ use crate::schema::{self, Bucket};
 const MAX_DISPLAY_BYTES: usize = 256;
 
 /// Why a revision can't be read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RevisionError {
     /// The revision is below the compact revision.
-    #[error("required revision has been compacted (compact revision {compact_revision})")]
     Compacted {
         /// The oldest revision that can still be read.
         compact_revision: i64,
     },
     /// The revision is above the current revision.
-    #[error("required revision is a future revision (current revision {current_revision})")]
     Future {
         /// The newest revision that can be read.
         current_revision: i64,
     },
 }
+
+impl fmt::Display for RevisionError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Compacted { compact_revision } => {
+                write!(f, "required revision has been compacted (compact revision {compact_revision})")
+            }
+            Self::Future { current_revision } => {
+                write!(f, "required revision is a future revision (current revision {current_revision})")
+            }
+        }
+    }
+}
+
+impl std::error::Error for RevisionError {}
 
 /// The contents of the store as a [`View`](super::View) or a running [`Write`](super::Write) sees them.
 ///

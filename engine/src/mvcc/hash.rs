@@ -10,7 +10,7 @@
 
 use super::contents::{Contents, decode_head};
 use super::record::Record;
-use super::{KeyRange, Revision, SystemBucket};
+use super::{KeyRange, Revision, SystemBucket, crc32c};
 use crate::error::Error;
 
 /// The lookups of heads for this many records, a few milliseconds, share their verifications.
@@ -72,7 +72,7 @@ impl Contents<'_> {
 
     fn walk(&self, revision: i64, any_kept: bool) -> Result<HashWalk, Error> {
         let (compact, next) = (self.compact_revision(), Revision::new(0, 0));
-        let hash = crc32c::crc32c(b"key");
+        let hash = crc32c::append(0, b"key");
         let bump = self.bump()?;
         let any_kept = any_kept || bump.is_some();
         Ok(HashWalk { revision, compact, any_kept, bump, hash, next, nothing_dropped: false })
@@ -94,7 +94,7 @@ impl Contents<'_> {
                 walk.bump.take_if(|bump| next.as_ref().is_none_or(|next| next.revision > *bump))
             {
                 let (key, length) = bump.to_etcd_key(false);
-                walk.hash = crc32c::crc32c_append(walk.hash, &key[..length]);
+                walk.hash = crc32c::append(walk.hash, &key[..length]);
             }
             match next {
                 Some(record) if record.revision.main <= walk.revision => {
@@ -115,8 +115,8 @@ impl Contents<'_> {
         let newest_at = if walk.any_kept { walk.revision } else { walk.compact };
         if at.main > walk.compact || self.is_newest(record, newest_at)? {
             let (key, length) = at.to_etcd_key(record.is_tombstone());
-            walk.hash = crc32c::crc32c_append(walk.hash, &key[..length]);
-            walk.hash = crc32c::crc32c_append(walk.hash, stored(record)?);
+            walk.hash = crc32c::append(walk.hash, &key[..length]);
+            walk.hash = crc32c::append(walk.hash, stored(record)?);
         }
         walk.next = Revision::new(at.main, at.sub + 1);
         Ok(())
@@ -137,9 +137,9 @@ impl Contents<'_> {
     pub fn hash_all(&self) -> Result<u32, Error> {
         let mut hash = self.hash_kv(0)?.hash;
         for bucket in SystemBucket::ALL {
-            hash = crc32c::crc32c_append(hash, bucket.bucket().name().as_bytes());
+            hash = crc32c::append(hash, bucket.bucket().name().as_bytes());
             self.system_entries::<Error>(bucket, |key, value| {
-                hash = crc32c::crc32c_append(crc32c::crc32c_append(hash, key), value);
+                hash = crc32c::append(crc32c::append(hash, key), value);
                 Ok(())
             })?;
         }

@@ -81,6 +81,7 @@ mod compaction;
 mod compression;
 mod contents;
 mod copied_records;
+mod crc32c;
 mod data_bytes;
 mod defragment;
 mod deletion;

@@ -1,5 +1,6 @@
 //! The error type, and its conversion from the errors of the member.
 
+use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -14,40 +15,29 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 ///
 /// A write that fails has changed nothing, unless the error is [`Error::Io`] or [`Error::Corrupt`]. After those, the
 /// write is either complete or absent when the directory is opened again.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Error {
     /// The directory is in use: by another process, or by a [`Store`](crate::Store), [`View`](crate::View) or
     /// [`Watcher`](crate::Watcher) of this one. Keyspaces, loaders, transactions and iterators hold a store or a view.
-    #[error(
-        "data directory {path} is in use by another process, or by a store, keyspace, loader, transaction, \
-         view, iterator or watcher of this one"
-    )]
     #[non_exhaustive]
     Locked {
         /// The directory.
         path: PathBuf,
     },
     /// The directory holds no store, and the options forbid creating one.
-    #[error("there is no store in {path}")]
     #[non_exhaustive]
     NotFound {
         /// The directory.
         path: PathBuf,
     },
     /// The call would write, and the store was opened with [`Options::read_only`](crate::Options::read_only).
-    #[error("the store in {path} was opened read-only")]
     #[non_exhaustive]
     ReadOnly {
         /// The directory.
         path: PathBuf,
     },
     /// The directory belongs to a member that has peers. Writing to it would make it differ from them.
-    #[error(
-        "data directory {path} belongs to a member of a cluster ({}): remove the other members first, or start graven \
-         once with --force-new-cluster",
-        members.join(", ")
-    )]
     #[non_exhaustive]
     InCluster {
         /// The directory.
@@ -57,7 +47,6 @@ pub enum Error {
     },
     /// The directory does not hold a complete store of a known format. It may have etcd's data, or an interrupted
     /// restore.
-    #[error("cannot open {path}: {reason}")]
     #[non_exhaustive]
     Unusable {
         /// The directory, or the file that shows the problem.
@@ -66,7 +55,6 @@ pub enum Error {
         reason: String,
     },
     /// Stored bytes are corrupt. The store is poisoned.
-    #[error("{}", with_path(path, reason))]
     #[non_exhaustive]
     Corrupt {
         /// The file, or the log's directory.
@@ -75,7 +63,6 @@ pub enum Error {
         reason: String,
     },
     /// A system call failed. The store is poisoned, unless the file is the target of a snapshot.
-    #[error("{}", with_path(path, reason))]
     #[non_exhaustive]
     Io {
         /// The file, or the log's directory.
@@ -86,17 +73,14 @@ pub enum Error {
         reason: String,
     },
     /// The disk is full. Reads continue, and writes succeed again when there is space.
-    #[error("no space left for {path}")]
     #[non_exhaustive]
     NoSpace {
         /// The database, or the log's directory.
         path: PathBuf,
     },
     /// A write or a condition has an empty key.
-    #[error("the key is empty")]
     EmptyKey,
     /// A write exceeds [`MAX_WRITE_BYTES`](crate::MAX_WRITE_BYTES).
-    #[error("the write has {bytes} bytes, and the limit is {limit}")]
     #[non_exhaustive]
     TooLarge {
         /// The encoded size of the write.
@@ -105,7 +89,6 @@ pub enum Error {
         limit: usize,
     },
     /// A write has more than [`MAX_BATCH_OPERATIONS`](crate::MAX_BATCH_OPERATIONS) operations or conditions.
-    #[error("the write has {operations} operations or conditions, and the limit is {limit}")]
     #[non_exhaustive]
     TooManyOperations {
         /// Their number.
@@ -114,53 +97,99 @@ pub enum Error {
         limit: usize,
     },
     /// An option or an argument is out of range.
-    #[error("{reason}")]
     #[non_exhaustive]
     InvalidArgument {
         /// Which one, and its valid range.
         reason: String,
     },
     /// Another write has changed what a [`Transaction`](crate::Transaction) has read. Run it again from its beginning.
-    #[error("the transaction conflicts with another write")]
     Conflict,
     /// The lease has expired, was revoked, or never existed.
-    #[error("the lease does not exist")]
     LeaseNotFound,
     /// The history that the call needs has been compacted.
-    #[error("the required revision has been compacted; the oldest revision is {oldest}")]
     #[non_exhaustive]
     Compacted {
         /// The oldest revision that can be read.
         oldest: Revision,
     },
     /// The revision does not exist yet.
-    #[error("the required revision is in the future; the current revision is {current}")]
     #[non_exhaustive]
     FutureRevision {
         /// The newest revision that can be read.
         current: Revision,
     },
     /// State that a server has left in the directory, such as an alarm, forbids the write.
-    #[error("the write was rejected: {reason}")]
     #[non_exhaustive]
     Rejected {
         /// The message that a client of the server would get.
         reason: String,
     },
     /// The store is closed.
-    #[error("the store is closed")]
     Closed,
     /// This process is the child of a `fork`, and the store is its parent's. Nothing was read or written.
-    #[error(
-        "the store in {path} was opened before this process was forked; use it only in the parent, or close it before \
-         the fork"
-    )]
     #[non_exhaustive]
     Forked {
         /// The directory.
         path: PathBuf,
     },
 }
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Locked { path } => write!(
+                f,
+                "data directory {path} is in use by another process, or by a store, keyspace, loader, transaction, \
+                 view, iterator or watcher of this one",
+                path = path.display()
+            ),
+            Self::NotFound { path } => write!(f, "there is no store in {path}", path = path.display()),
+            Self::ReadOnly { path } => {
+                write!(f, "the store in {path} was opened read-only", path = path.display())
+            }
+            Self::InCluster { path, members } => write!(
+                f,
+                "data directory {path} belongs to a member of a cluster ({}): remove the other members first, or start graven \
+                 once with --force-new-cluster",
+                members.join(", "),
+                path = path.display()
+            ),
+            Self::Unusable { path, reason } => {
+                write!(f, "cannot open {path}: {reason}", path = path.display())
+            }
+            Self::Corrupt { path, reason } | Self::Io { path, reason, .. } => {
+                f.write_str(&with_path(path, reason))
+            }
+            Self::NoSpace { path } => write!(f, "no space left for {path}", path = path.display()),
+            Self::EmptyKey => f.write_str("the key is empty"),
+            Self::TooLarge { bytes, limit } => {
+                write!(f, "the write has {bytes} bytes, and the limit is {limit}")
+            }
+            Self::TooManyOperations { operations, limit } => {
+                write!(f, "the write has {operations} operations or conditions, and the limit is {limit}")
+            }
+            Self::InvalidArgument { reason } => write!(f, "{reason}"),
+            Self::Conflict => f.write_str("the transaction conflicts with another write"),
+            Self::LeaseNotFound => f.write_str("the lease does not exist"),
+            Self::Compacted { oldest } => {
+                write!(f, "the required revision has been compacted; the oldest revision is {oldest}")
+            }
+            Self::FutureRevision { current } => {
+                write!(f, "the required revision is in the future; the current revision is {current}")
+            }
+            Self::Rejected { reason } => write!(f, "the write was rejected: {reason}"),
+            Self::Closed => f.write_str("the store is closed"),
+            Self::Forked { path } => write!(
+                f,
+                "the store in {path} was opened before this process was forked; use it only in the parent, or close it before \
+                 the fork",
+                path = path.display()
+            ),
+        }
+    }
+}
+
+impl std::error::Error for Error {}
 
 // These are not `From` implementations, which would make the internal types part of the API.
 impl Error {

@@ -9,6 +9,7 @@
 
 #![expect(clippy::result_large_err, reason = "these functions run once, at the start")]
 
+use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,33 +22,77 @@ use crate::compression::Compression;
 use crate::data_dir::{DataDir, DataDirError};
 
 /// Why the log and the database cannot be opened.
-#[derive(Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "the messages explain the variants and their fields")]
+#[derive(Debug)]
+#[expect(missing_docs, reason = "the messages below explain the fields")]
 pub enum StorageError {
-    #[error("cannot {action} {path}")]
+    /// A file operation failed.
     Io { action: &'static str, path: PathBuf, source: io::Error },
-    #[error("cannot open {path}")]
+    /// The database cannot be opened.
     Database { path: PathBuf, source: engine::Error },
-    #[error(transparent)]
+    /// The log cannot be opened.
     Log(replication::Error),
-    #[error("{database} and {log}")]
+    /// The database and the log do not fit together.
     Mismatch { database: PathBuf, log: PathBuf, source: replication::Error },
-    #[error(transparent)]
-    DataDir(#[from] DataDirError),
-    #[error(
-        "{database} is gone or ends at revision {revision}, but the member was restored up to revision {restored}, which is \
-         not in its log: restore it again, or put the database back"
-    )]
+    /// The data directory cannot be used.
+    DataDir(DataDirError),
+    /// The database lacks restored data that the log does not have.
     DataLost { database: PathBuf, revision: i64, restored: i64 },
-    #[error(
-        "{database} was restored, but the log in {log} is from before: they do not belong together; move that log away, \
-         and restore again with the member's --wal-dir"
-    )]
+    /// The log is older than the restored database.
     LogBeforeRestore { database: PathBuf, log: PathBuf },
-    #[error(
-        "{database} does not know member {member_id:x}, whose log is in {log}: they do not belong together"
-    )]
+    /// The database does not know the member that wrote the log.
     ForeignDatabase { database: PathBuf, member_id: u64, log: PathBuf },
+}
+
+impl fmt::Display for StorageError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Io { action, path, .. } => write!(f, "cannot {action} {path}", path = path.display()),
+            Self::Database { path, .. } => write!(f, "cannot open {path}", path = path.display()),
+            Self::Log(error) => fmt::Display::fmt(error, f),
+            Self::Mismatch { database, log, .. } => {
+                write!(f, "{database} and {log}", database = database.display(), log = log.display())
+            }
+            Self::DataDir(error) => fmt::Display::fmt(error, f),
+            Self::DataLost { database, revision, restored } => write!(
+                f,
+                "{database} is gone or ends at revision {revision}, but the member was restored up to revision {restored}, which is \
+                 not in its log: restore it again, or put the database back",
+                database = database.display()
+            ),
+            Self::LogBeforeRestore { database, log } => write!(
+                f,
+                "{database} was restored, but the log in {log} is from before: they do not belong together; move that log away, \
+                 and restore again with the member's --wal-dir",
+                database = database.display(),
+                log = log.display()
+            ),
+            Self::ForeignDatabase { database, member_id, log } => write!(
+                f,
+                "{database} does not know member {member_id:x}, whose log is in {log}: they do not belong together",
+                database = database.display(),
+                log = log.display()
+            ),
+        }
+    }
+}
+
+impl std::error::Error for StorageError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            Self::Io { source, .. } => Some(source),
+            Self::Database { source, .. } => Some(source),
+            Self::Mismatch { source, .. } => Some(source),
+            Self::Log(error) => error.source(),
+            Self::DataDir(error) => error.source(),
+            _ => None,
+        }
+    }
+}
+
+impl From<DataDirError> for StorageError {
+    fn from(error: DataDirError) -> StorageError {
+        StorageError::DataDir(error)
+    }
 }
 
 impl StorageError {

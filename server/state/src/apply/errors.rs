@@ -1,5 +1,7 @@
 //! Errors of apply: undecodable entries, snapshots that cannot be installed, and rejected proposals.
 
+use std::fmt;
+
 use bytes::Bytes;
 use grpc::{Code, Status};
 use prost::Message;
@@ -16,24 +18,30 @@ pub(super) fn undecodable() -> Status {
 }
 
 /// A committed entry that this member cannot apply.
-#[derive(Debug, thiserror::Error)]
-#[error("entry {index} of the log can't be applied: {why}; start the version that wrote it, or a newer one")]
+#[derive(Debug)]
 pub struct ApplyError {
     pub(super) index: u64,
     pub(super) why: ProposalDecodeError,
 }
 
+impl fmt::Display for ApplyError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ApplyError { index, why } = self;
+        write!(
+            f,
+            "entry {index} of the log can't be applied: {why}; start the version that wrote it, or a newer one"
+        )
+    }
+}
+
+impl std::error::Error for ApplyError {}
+
 /// A snapshot that cannot replace this member's state.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug)]
 pub enum InstallError {
     /// The received database could not be made the member's own.
-    #[error("the received database cannot be put in place")]
-    NotPersisted(#[source] std::io::Error),
+    NotPersisted(std::io::Error),
     /// The pairs are (applied index, revision).
-    #[error(
-        "the snapshot of index {at} has index {} and revision {}, where {} and {} are applied",
-        received.0, received.1, own.0, own.1
-    )]
     Stale {
         /// The index of the snapshot.
         at: u64,
@@ -43,8 +51,37 @@ pub enum InstallError {
         received: (u64, i64),
     },
     /// The received database is corrupt.
-    #[error(transparent)]
-    Damaged(#[from] engine::Error),
+    Damaged(engine::Error),
+}
+
+impl fmt::Display for InstallError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NotPersisted(_) => f.write_str("the received database cannot be put in place"),
+            Self::Stale { at, own, received } => write!(
+                f,
+                "the snapshot of index {at} has index {} and revision {}, where {} and {} are applied",
+                received.0, received.1, own.0, own.1
+            ),
+            Self::Damaged(error) => fmt::Display::fmt(error, f),
+        }
+    }
+}
+
+impl std::error::Error for InstallError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            Self::NotPersisted(error) => Some(error),
+            Self::Damaged(error) => error.source(),
+            _ => None,
+        }
+    }
+}
+
+impl From<engine::Error> for InstallError {
+    fn from(error: engine::Error) -> InstallError {
+        InstallError::Damaged(error)
+    }
 }
 
 /// The error that a client gets for a rejected proposal.

@@ -34,6 +34,7 @@
 //! version rejects the directory: to 3 if it compresses, otherwise to 2. The number is never lowered. An import, a
 //! takeover and a restore without `--compression` write nothing compressed, and create format 2.
 
+use std::fmt;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Seek as _};
 use std::os::unix::fs::MetadataExt;
@@ -50,16 +51,14 @@ use wal::Directory;
 use crate::compression::Compression;
 
 /// Why a data directory cannot be used. The directory is unchanged.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug)]
 pub enum DataDirError {
     /// The path exists and is not a directory.
-    #[error("data directory {path} is not a directory")]
     NotADirectory {
         /// The path given.
         path: PathBuf,
     },
     /// Another process uses it.
-    #[error("data directory {path} is in use by another process (lock on {file} is held)")]
     Locked {
         /// The path given.
         path: PathBuf,
@@ -67,11 +66,6 @@ pub enum DataDirError {
         file: PathBuf,
     },
     /// It contains etcd's data.
-    #[error(
-        "data directory {path} holds {found}: it belongs to {owner}; take over what is in it with: gravenutl import \
-         --from {path} --data-dir NEW, or start with --adopt-etcd-data to convert it in place and go on as the same \
-         member, or choose another directory with --data-dir"
-    )]
     Foreign {
         /// The path given.
         path: PathBuf,
@@ -81,7 +75,6 @@ pub enum DataDirError {
         owner: &'static str,
     },
     /// The marker file is corrupt.
-    #[error("{file} is corrupt: {reason}")]
     DamagedMarker {
         /// The marker's path.
         file: PathBuf,
@@ -89,7 +82,6 @@ pub enum DataDirError {
         reason: String,
     },
     /// A newer Graven wrote it.
-    #[error("data directory {path} has format {found}; this version reads up to format {COMPRESSED_FORMAT}")]
     Newer {
         /// The path given.
         path: PathBuf,
@@ -97,9 +89,6 @@ pub enum DataDirError {
         found: u32,
     },
     /// The database exists, but its log does not.
-    #[error(
-        "{engine} is there, but {wal} holds no log: the member's state is incomplete; restore the log or start from an empty directory"
-    )]
     NoLog {
         /// The database file.
         engine: PathBuf,
@@ -107,7 +96,6 @@ pub enum DataDirError {
         wal: PathBuf,
     },
     /// A system call failed, or the files are not the complete state of a member.
-    #[error("cannot {action} {path}: {source}")]
     Io {
         /// The operation.
         action: &'static str,
@@ -116,6 +104,55 @@ pub enum DataDirError {
         /// The error.
         source: io::Error,
     },
+}
+
+impl fmt::Display for DataDirError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NotADirectory { path } => {
+                write!(f, "data directory {path} is not a directory", path = path.display())
+            }
+            Self::Locked { path, file } => write!(
+                f,
+                "data directory {path} is in use by another process (lock on {file} is held)",
+                path = path.display(),
+                file = file.display()
+            ),
+            Self::Foreign { path, found, owner } => write!(
+                f,
+                "data directory {path} holds {found}: it belongs to {owner}; take over what is in it with: gravenutl import \
+                 --from {path} --data-dir NEW, or start with --adopt-etcd-data to convert it in place and go on as the same \
+                 member, or choose another directory with --data-dir",
+                path = path.display()
+            ),
+            Self::DamagedMarker { file, reason } => {
+                write!(f, "{file} is corrupt: {reason}", file = file.display())
+            }
+            Self::Newer { path, found } => write!(
+                f,
+                "data directory {path} has format {found}; this version reads up to format {COMPRESSED_FORMAT}",
+                path = path.display()
+            ),
+            Self::NoLog { engine, wal } => write!(
+                f,
+                "{engine} is there, but {wal} holds no log: the member's state is incomplete; restore the log or start from an empty directory",
+                engine = engine.display(),
+                wal = wal.display()
+            ),
+            Self::Io { action, path, source } => {
+                write!(f, "cannot {action} {path}: {source}", path = path.display())
+            }
+        }
+    }
+}
+
+impl std::error::Error for DataDirError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            Self::Io { source, .. } => Some(source),
+            _ => None,
+        }
+    }
 }
 
 fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DataDirError {

@@ -1,5 +1,6 @@
 //! Handles the alarms that a server has left. Only a server's clients could disarm them.
 
+use std::fmt;
 use std::sync::Arc;
 
 use api::etcdserverpb::alarm_request::AlarmAction;
@@ -13,12 +14,21 @@ use super::shared::Shared;
 use crate::alarm::ActiveAlarms;
 use crate::kv::Operation;
 
-#[derive(Debug, thiserror::Error)]
-#[error(
-    "a corruption check has raised the alarm CORRUPT for member {0:x}; restore a snapshot, or start graven on the \
-     directory and run `gravenctl alarm disarm`"
-)]
+#[derive(Debug)]
 struct CorruptAlarm(u64);
+
+impl fmt::Display for CorruptAlarm {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let CorruptAlarm(member) = self;
+        write!(
+            f,
+            "a corruption check has raised the alarm CORRUPT for member {member:x}; restore a snapshot, or start graven on the \
+             directory and run `gravenctl alarm disarm`"
+        )
+    }
+}
+
+impl std::error::Error for CorruptAlarm {}
 
 fn active(shared: &Shared, alarm: AlarmType) -> Result<Vec<AlarmMember>, Error> {
     let active =

@@ -1,5 +1,6 @@
 //! The errors of a [`LocalMember`](super::LocalMember).
 
+use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -9,13 +10,11 @@ use crate::status::{Code, Status};
 pub type Cause = Arc<dyn std::error::Error + Send + Sync>;
 
 /// Why a directory cannot be opened, or a request was not applied. The text includes the cause.
-#[derive(Clone, Debug, thiserror::Error)]
+#[derive(Clone, Debug)]
 pub enum Error {
     /// An option is out of range.
-    #[error("invalid option: {0}")]
     InvalidOption(String),
     /// The directory is open in this process or in another.
-    #[error("data directory {path} is in use (lock on {file} is held)")]
     Locked {
         /// The directory.
         path: PathBuf,
@@ -23,11 +22,6 @@ pub enum Error {
         file: PathBuf,
     },
     /// The directory belongs to a member that has peers, or that is joining a cluster.
-    #[error(
-        "data directory {path} belongs to a member of a cluster ({}): remove the other members first, or start graven \
-         once with --force-new-cluster",
-        members.join(", ")
-    )]
     InCluster {
         /// The directory.
         path: PathBuf,
@@ -36,7 +30,6 @@ pub enum Error {
     },
     /// The directory holds something else than the complete state of a member: etcd's data, a newer format, an
     /// interrupted restore, conversion or self-repair, or a database without its log.
-    #[error("cannot open {path}: {reason}")]
     Unusable {
         /// The directory, or the file that shows the problem.
         path: PathBuf,
@@ -44,7 +37,6 @@ pub enum Error {
         reason: String,
     },
     /// Stored bytes are corrupt. An open member is poisoned.
-    #[error("{path}: {cause}")]
     Corrupt {
         /// The file, or the log's directory.
         path: PathBuf,
@@ -52,7 +44,6 @@ pub enum Error {
         cause: Cause,
     },
     /// A system call failed. An open member is poisoned, and the write that failed may or may not be durable.
-    #[error("{path}: {cause}")]
     Io {
         /// The file, or the log's directory.
         path: PathBuf,
@@ -60,13 +51,11 @@ pub enum Error {
         cause: Cause,
     },
     /// The disk is full. Nothing was applied, and writes succeed again when there is space.
-    #[error("no space left for {path}")]
     NoSpace {
         /// The database, or the log's directory.
         path: PathBuf,
     },
     /// The request exceeds [`Options::max_request_bytes`](super::Options::max_request_bytes).
-    #[error("the request has {bytes} bytes, and the limit is {limit}")]
     TooLarge {
         /// Its size as a log entry.
         bytes: usize,
@@ -74,39 +63,92 @@ pub enum Error {
         limit: usize,
     },
     /// The lease does not exist.
-    #[error("requested lease not found")]
     LeaseNotFound,
     /// The revision of a compaction is compacted already.
-    #[error("required revision has been compacted")]
     Compacted,
     /// The revision of a compaction does not exist yet.
-    #[error("required revision is a future revision")]
     FutureRevision,
     /// The state machine rejected the request for another reason.
-    #[error("{0}")]
     Rejected(String),
     /// The member is closed.
-    #[error("the store is closed")]
     Closed,
 }
 
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::InvalidOption(reason) => write!(f, "invalid option: {reason}"),
+            Self::Locked { path, file } => write!(
+                f,
+                "data directory {path} is in use (lock on {file} is held)",
+                path = path.display(),
+                file = file.display()
+            ),
+            Self::InCluster { path, members } => write!(
+                f,
+                "data directory {path} belongs to a member of a cluster ({}): remove the other members first, or start graven \
+                 once with --force-new-cluster",
+                members.join(", "),
+                path = path.display()
+            ),
+            Self::Unusable { path, reason } => {
+                write!(f, "cannot open {path}: {reason}", path = path.display())
+            }
+            Self::Corrupt { path, cause } => write!(f, "{path}: {cause}", path = path.display()),
+            Self::Io { path, cause } => write!(f, "{path}: {cause}", path = path.display()),
+            Self::NoSpace { path } => write!(f, "no space left for {path}", path = path.display()),
+            Self::TooLarge { bytes, limit } => {
+                write!(f, "the request has {bytes} bytes, and the limit is {limit}")
+            }
+            Self::LeaseNotFound => f.write_str("requested lease not found"),
+            Self::Compacted => f.write_str("required revision has been compacted"),
+            Self::FutureRevision => f.write_str("required revision is a future revision"),
+            Self::Rejected(reason) => write!(f, "{reason}"),
+            Self::Closed => f.write_str("the store is closed"),
+        }
+    }
+}
+
+impl std::error::Error for Error {}
+
 /// The cause of an [`Error::Io`] in the child of a `fork`.
 #[doc(hidden)]
-#[derive(Debug, thiserror::Error)]
-#[error("it was opened before this process was forked; only the parent can use it")]
+#[derive(Debug)]
 pub struct Forked;
+
+impl fmt::Display for Forked {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("it was opened before this process was forked; only the parent can use it")
+    }
+}
+
+impl std::error::Error for Forked {}
 
 /// The cause of an [`Error::Io`] for a write to a member that was opened with [`OpenMode::ReadOnly`](super::OpenMode).
 #[doc(hidden)]
-#[derive(Debug, thiserror::Error)]
-#[error("it was opened read-only")]
+#[derive(Debug)]
 pub struct ReadOnly;
+
+impl fmt::Display for ReadOnly {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("it was opened read-only")
+    }
+}
+
+impl std::error::Error for ReadOnly {}
 
 /// The cause of an [`Error::Io`] if a member must exist, and does not.
 #[doc(hidden)]
-#[derive(Debug, thiserror::Error)]
-#[error("there is no store")]
+#[derive(Debug)]
 pub struct NotFound;
+
+impl fmt::Display for NotFound {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("there is no store")
+    }
+}
+
+impl std::error::Error for NotFound {}
 
 impl Error {
     /// For the log lines of the member's own proposals.
