@@ -14,7 +14,8 @@ const FIRST_REVISION: [u8; 8] = 1_u64.to_be_bytes();
 
 /// The bucket as etcd has it.
 pub(crate) fn records(view: &View) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, Error> {
-    let mut records = BTreeMap::from([(REVISION_KEY.to_vec(), FIRST_REVISION.to_vec())]);
+    let mut records = BTreeMap::new();
+    records.insert(REVISION_KEY.to_vec(), FIRST_REVISION.to_vec());
     view.system_entries::<Error>(SystemBucket::Auth, |key, value| {
         records.insert(key.to_vec(), value.to_vec());
         Ok(())

@@ -144,12 +144,9 @@ impl<W: Write> Pass for Writer<W> {
 pub(crate) fn emit_buckets(view: &View, meta: &SnapshotMeta, pass: &mut impl Pass) -> Result<(), Error> {
     pass.bucket("alarm")?;
     emit_as_stored(view, SystemBucket::Alarm, pass)?;
-    pass.bucket("auth")?;
-    crate::auth::records(view)?.iter().try_for_each(|(key, value)| pass.record(key, value))?;
-    pass.bucket("authRoles")?;
-    emit_by_name(view, SystemBucket::AuthRoles, pass, |role| Some(authpb::Role::decode(role).ok()?.name))?;
-    pass.bucket("authUsers")?;
-    emit_by_name(view, SystemBucket::AuthUsers, pass, |user| Some(authpb::User::decode(user).ok()?.name))?;
+    emit_bucket("auth", &crate::auth::records(view)?, pass)?;
+    emit_bucket("authRoles", &roles(view)?, pass)?;
+    emit_bucket("authUsers", &users(view)?, pass)?;
     pass.bucket("cluster")?;
     if !meta.version.is_empty() {
         pass.record(VERSION_KEY, meta.version.as_bytes())?;
@@ -164,16 +161,8 @@ pub(crate) fn emit_buckets(view: &View, meta: &SnapshotMeta, pass: &mut impl Pas
         let renewed = renewed(stored).filter(|_| meta.leases == LeaseTimes::Whole);
         Ok(pass.record(id, renewed.as_deref().unwrap_or(stored))?)
     })?;
-    pass.bucket("members")?;
-    // The keys are hexadecimal ids, which sort differently from the numbers.
-    let members = meta.members.iter().map(|member| (format!("{:x}", member.id), member));
-    for (id, member) in members.collect::<BTreeMap<_, _>>() {
-        pass.record(id.as_bytes(), &encode_member(member))?;
-    }
-    pass.bucket("members_removed")?;
-    for id in removed(view)? {
-        pass.record(id.as_bytes(), b"removed")?;
-    }
+    emit_bucket("members", &members(meta), pass)?;
+    emit_bucket("members_removed", &removed(view)?, pass)?;
     pass.bucket("meta")?;
     emit_meta(view, meta, pass)
 }
@@ -191,30 +180,57 @@ fn emit_as_stored(view: &View, bucket: SystemBucket, pass: &mut impl Pass) -> Re
     view.system_entries(bucket, |key, value| Ok(pass.record(key, value)?))
 }
 
-/// Keys each record by the name inside it, because the store shortens very long names.
-fn emit_by_name(
-    view: &View,
-    bucket: SystemBucket,
-    pass: &mut impl Pass,
-    name_in: fn(&[u8]) -> Option<bytes::Bytes>,
-) -> Result<(), Error> {
-    let mut records = BTreeMap::new();
-    view.system_entries::<Error>(bucket, |key, value| {
-        let name = name_in(value).unwrap_or_else(|| key.to_vec().into());
-        records.insert(name, value.to_vec());
-        Ok(())
-    })?;
-    records.iter().try_for_each(|(name, record)| Ok(pass.record(name, record)?))
+/// The records of a small bucket, in the order of their keys.
+type Records = BTreeMap<Vec<u8>, Vec<u8>>;
+
+fn emit_bucket(name: &str, records: &Records, pass: &mut impl Pass) -> Result<(), bolt::Error> {
+    pass.bucket(name)?;
+    for (key, value) in records {
+        pass.record(key, value)?;
+    }
+    Ok(())
 }
 
-fn removed(view: &View) -> Result<Vec<String>, Error> {
-    let mut removed = Vec::new();
-    view.system_entries::<Error>(SystemBucket::MembersRemoved, |id, _| {
-        removed.extend(id.first_chunk().map(|id| format!("{:x}", u64::from_be_bytes(*id))));
+fn roles(view: &View) -> Result<Records, Error> {
+    by_name(view, SystemBucket::AuthRoles, |role| Some(authpb::Role::decode(role).ok()?.name))
+}
+
+fn users(view: &View) -> Result<Records, Error> {
+    by_name(view, SystemBucket::AuthUsers, |user| Some(authpb::User::decode(user).ok()?.name))
+}
+
+/// Keys each record by the name inside it, because the store shortens very long names.
+fn by_name(
+    view: &View,
+    bucket: SystemBucket,
+    name_in: fn(&[u8]) -> Option<bytes::Bytes>,
+) -> Result<Records, Error> {
+    let mut records = Records::new();
+    view.system_entries::<Error>(bucket, |key, value| {
+        records.insert(name_in(value).as_deref().unwrap_or(key).to_vec(), value.to_vec());
         Ok(())
     })?;
-    removed.sort_unstable();
-    Ok(removed)
+    Ok(records)
+}
+
+/// The keys are hexadecimal ids, which sort differently from the numbers.
+fn members(meta: &SnapshotMeta) -> Records {
+    let mut records = Records::new();
+    for member in &meta.members {
+        records.insert(format!("{:x}", member.id).into_bytes(), encode_member(member).into());
+    }
+    records
+}
+
+fn removed(view: &View) -> Result<Records, Error> {
+    let mut records = Records::new();
+    view.system_entries::<Error>(SystemBucket::MembersRemoved, |id, _| {
+        if let Some(id) = id.first_chunk() {
+            records.insert(format!("{:x}", u64::from_be_bytes(*id)).into_bytes(), b"removed".to_vec());
+        }
+        Ok(())
+    })?;
+    Ok(records)
 }
 
 fn emit_meta(view: &View, meta: &SnapshotMeta, pass: &mut impl Pass) -> Result<(), Error> {

@@ -13,20 +13,36 @@ pub(super) const BACKGROUND: i32 = 15;
 #[cfg(any(not(target_os = "linux"), feature = "portable"))]
 pub fn lower(_niceness: i32) {}
 
-/// Lowers the calling thread's priority; Linux accepts a thread id in place of a process id. A failure is harmless,
+/// Lowers the calling thread's priority; on Linux, each thread has its own. A failure is harmless,
 /// because these threads are paced anyway.
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 pub fn lower(niceness: i32) {
     use files::OptionalCall;
     use rustix::process::setpriority_process;
-    use rustix::thread::gettid;
 
     if !OptionalCall::SetPriority.is_safe() {
         tracing::debug!(
             niceness,
             "a thread keeps its priority, because a system call filter may forbid setpriority"
         );
-    } else if let Err(error) = setpriority_process(Some(gettid()), niceness) {
+    } else if let Err(error) = setpriority_process(None, niceness) {
         tracing::debug!(%error, niceness, "a thread keeps its priority");
+    }
+}
+
+#[cfg(all(test, target_os = "linux", not(feature = "portable")))]
+mod tests {
+    use rustix::process::{getpid, getpriority_process};
+
+    #[test]
+    fn only_the_calling_thread_is_lowered() {
+        let main_thread = getpriority_process(Some(getpid()));
+        let lowered = std::thread::spawn(|| {
+            super::lower(19);
+            getpriority_process(None)
+        });
+        let lowered = lowered.join().unwrap();
+        assert!(lowered == Ok(19) || !files::OptionalCall::SetPriority.is_safe(), "{lowered:?}");
+        assert_eq!(getpriority_process(Some(getpid())), main_thread);
     }
 }
