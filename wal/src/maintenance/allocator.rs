@@ -152,7 +152,7 @@ impl SegmentAllocator {
         let mut file_bytes = self.shared.wanted_bytes();
         for _ in 0..self.spares.len() {
             let Some(spare) = self.spares.pop_front() else { break };
-            match self.reuse(spare, id, file_bytes) {
+            match self.reuse(spare, id, file_bytes, self.shared.is_out_of_space()) {
                 Ok(Some(preallocated)) => return Ok(preallocated),
                 Ok(None) => {}
                 Err(failure) if failure.is_permanent() => return Err(failure),
@@ -168,7 +168,13 @@ impl SegmentAllocator {
             }
         }
         let (from, file) = loop {
-            match self.build(id, file_bytes) {
+            let built = self.build(id, file_bytes);
+            if built.as_ref().is_err_and(Failure::is_transient)
+                && let Some(preallocated) = self.reuse_surplus(id, file_bytes)?
+            {
+                return Ok(preallocated);
+            }
+            match built {
                 // Removing a surplus file may free enough space.
                 Err(failure) if failure.is_transient() && self.remove_surplus() => {}
                 // A short segment may still fit.
@@ -180,6 +186,25 @@ impl SegmentAllocator {
         };
         let path = self.publish(&from, id)?;
         Ok(Preallocated { id, path, file, file_bytes, recycled: false })
+    }
+
+    /// On a full disk, a released segment that is too short or beyond the limit serves too. If it were removed, the log
+    /// might never get its space back, and then could not even record a deletion.
+    fn reuse_surplus(&mut self, id: u64, wanted_bytes: u64) -> Result<Option<Preallocated>, Failure> {
+        // It is the next one that would be removed.
+        let Some(&Name::Spare(spare)) = self.surplus.front().filter(|_| self.may_grow()) else {
+            return Ok(None);
+        };
+        let queued = self.surplus.len();
+        let reused = self.reuse(spare, id, wanted_bytes, true);
+        // `reuse` may have queued it again.
+        self.surplus.truncate(queued);
+        match reused {
+            Ok(Some(_)) => _ = self.surplus.pop_front(),
+            Err(ref failure) if !failure.is_permanent() => return Ok(None),
+            _ => {}
+        }
+        reused
     }
 
     /// Adopts a file that an earlier process preallocated, and renames it again: that process may have been killed
@@ -258,7 +283,13 @@ impl SegmentAllocator {
         Ok(path)
     }
 
-    fn reuse(&mut self, spare: u64, id: u64, wanted_bytes: u64) -> Result<Option<Preallocated>, Failure> {
+    fn reuse(
+        &mut self,
+        spare: u64,
+        id: u64,
+        wanted_bytes: u64,
+        is_disk_full: bool,
+    ) -> Result<Option<Preallocated>, Failure> {
         let from = Name::Spare(spare).in_dir(&self.dir);
         let mut file = match self.io.open(&from, Access::Write, self.method) {
             Ok(file) => file,
@@ -268,7 +299,7 @@ impl SegmentAllocator {
         // A spare with the same id contains a torn first write, whose stamps would look like the new segment's.
         let length = if spare < id { step("measure", &from, file.length())? } else { 0 };
         let file_bytes = length.min(wanted_bytes);
-        if !self.is_reusable(length, wanted_bytes)
+        if !self.is_reusable(length, wanted_bytes, is_disk_full)
             || keeps_space(&from, &mut *file)? == Overwriting::Elsewhere
         {
             self.surplus.push_back(Name::Spare(spare));
@@ -289,12 +320,14 @@ impl SegmentAllocator {
 
     /// Where segments grow, a longer spare is truncated. A shorter one serves on a full disk, because another program
     /// could take its space between a removal and an allocation.
-    fn is_reusable(&self, length: u64, wanted_bytes: u64) -> bool {
+    fn is_reusable(&self, length: u64, wanted_bytes: u64, is_disk_full: bool) -> bool {
         let is_valid = length >= self.segment_bytes && length.is_multiple_of(BLOCK as u64);
+        length == wanted_bytes || (self.may_grow() && is_valid && (length > wanted_bytes || is_disk_full))
+    }
+
+    fn may_grow(&self) -> bool {
         // Opening asks for a segment before the caller can allow growth.
-        let may_grow = self.shared.max_bytes() > 0 || self.segment_bytes == SMALL_SEGMENT_BYTES;
-        length == wanted_bytes
-            || (may_grow && is_valid && (length > wanted_bytes || self.shared.is_out_of_space()))
+        self.shared.max_bytes() > 0 || self.segment_bytes == SMALL_SEGMENT_BYTES
     }
 
     /// Fills the file with zeros. While it is well ahead of the appends it goes slowly, to leave the device to the

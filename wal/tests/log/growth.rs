@@ -128,6 +128,21 @@ fn on_a_full_disk_the_reserve_is_left_and_released_segments_serve_again() {
 }
 
 #[test]
+fn on_a_full_disk_a_released_segment_serves_even_if_no_spare_is_kept() {
+    let disk = Disk::default();
+    let (mut wal, mut model) = (create(&disk, &small(Maintenance::Inline)).unwrap(), Model::default());
+    wal.grow_segments(LARGE);
+    disk.configure(|disk| disk.full = true);
+    for _ in 0..4 {
+        while put(&mut wal, &mut model, 2000, 4096).is_ok() {}
+        wal.release_before(wal.last_index() + 1).unwrap();
+        wal.trim_spares();
+        wal.seal().unwrap();
+        wal.await_segment().unwrap();
+    }
+}
+
+#[test]
 fn opening_on_a_full_disk_keeps_the_next_segment() {
     // The next segment is longer than the tail, or as long.
     for entries in [20, 256] {
