@@ -27,6 +27,9 @@ const MIB_PAGES: u64 = (1 << 20) / PAGE_BYTES as u64;
 /// [`Growth::spare_pages`] is a multiple of this, so that it changes rarely.
 const SPARE_STEP_PAGES: u64 = 16;
 
+/// The most that deletions leave for the compaction after them.
+const MAX_COMPACTION_PAGES: u64 = MIB_PAGES / 2;
+
 /// A number of pages that is not known.
 const UNKNOWN: u64 = u64::MAX;
 
@@ -37,6 +40,12 @@ fn reserve_for(used: u64) -> u64 {
         return 0;
     }
     (used / 2).min(3 * MIB_PAGES).max((used / 8).min(64 * MIB_PAGES))
+}
+
+/// The reserve of a closed file: a 64th, but at least 2 MiB. It needs no share for changes in flight, because the file
+/// grows again before the first one is accepted.
+fn closed_reserve_for(used: u64) -> u64 {
+    reserve_for(used).min((used / 64).max(2 * MIB_PAGES))
 }
 
 /// What the file lacked when it last failed to grow.
@@ -167,6 +176,28 @@ impl Tree {
     /// From now on, the file has a reserve. A tree that only a tool writes needs none.
     pub(crate) fn keep_reserve(&mut self) {
         self.keeps_reserve = true;
+        self.defers_reserve &= self.pages.dirty() == 0;
+    }
+
+    /// Keeps only the reserve of a closed file, until [`Tree::restore_reserve`] or the first change.
+    pub(crate) fn defer_reserve(&mut self) {
+        (self.keeps_reserve, self.defers_reserve) = (true, true);
+        let (pages, hole) = (self.reserve_pages() / 2, (EXTENT_MAX_BYTES / PAGE_BYTES) as u32);
+        let is_fragmented = self.pages.space().is_some_and(|space| missing_in_holes(space, pages, hole) > 0);
+        self.fragmented_generation = is_fragmented.then_some(self.durable.generation);
+    }
+
+    /// Whether there may be no consecutive pages for an extent. A replay must know that before the file has failed to grow.
+    pub(crate) fn is_short_of_runs(&self) -> bool {
+        self.shortage() == Shortage::Reserve || self.fragmented_generation == Some(self.durable.generation)
+    }
+
+    /// Grows the file to its full reserve if that was deferred, or records that the disk is full.
+    pub(crate) fn restore_reserve(&mut self) -> Result<(), Error> {
+        if std::mem::take(&mut self.defers_reserve) {
+            self.secure_reserve(0)?;
+        }
+        Ok(())
     }
 
     /// Removed pages count until a checkpoint frees them. Otherwise a large compaction would shrink the reserve at once,
@@ -174,7 +205,8 @@ impl Tree {
     pub(super) fn reserve_pages(&self) -> u64 {
         if self.keeps_reserve {
             let replaced = self.replaced_bytes() / PAGE_BYTES as u64;
-            reserve_for(self.pages.pages_in_use() + replaced.max(self.pages.dirty() as u64))
+            let used = self.pages.pages_in_use() + replaced.max(self.pages.dirty() as u64);
+            if self.defers_reserve { closed_reserve_for(used) } else { reserve_for(used) }
         } else {
             0
         }
@@ -210,6 +242,29 @@ impl Tree {
     pub(crate) fn fits_twice(&self, more_pages: u64, longest_run: u32) -> bool {
         let pages = 2 * (self.pages.dirty() as u64 + more_pages);
         self.pages.space().is_some_and(|space| missing_in_holes(space, pages, longest_run) == 0)
+    }
+
+    /// The free pages beyond those that the next checkpoint needs, with its free map.
+    pub(crate) fn spare_pages(&self) -> u64 {
+        let needed = self.checkpoint_memory_bytes() / PAGE_BYTES as u64 + self.durable_map.len() as u64;
+        (self.room_bytes() / PAGE_BYTES as u64).saturating_sub(needed)
+    }
+
+    /// Whether deletions may change `pages` more pages, and still leave room for a compaction. The free space of the disk
+    /// counts if it is known.
+    pub(crate) fn has_room_to_delete(&self, pages: u64) -> bool {
+        let reserve = self.reserve_pages();
+        let needed = pages + (reserve / 4).min(MAX_COMPACTION_PAGES);
+        let on_disk = || self.shared.available_bytes().unwrap_or(0) / PAGE_BYTES as u64;
+        reserve == 0
+            || needed <= self.spare_pages()
+            || (self.shortage() == Shortage::None && needed + self.pages.dirty() as u64 <= on_disk())
+    }
+
+    /// Like [`Tree::has_room_to_delete`], but first frees what no view needs any more, and tries to grow the file.
+    pub(crate) fn make_room_to_delete(&mut self, pages: u64) -> Result<bool, Error> {
+        while self.pages.sweep() {}
+        Ok(self.has_room_to_delete(pages) || self.secure_reserve(pages)?)
     }
 
     /// Whether pages are about to become free, so that the file need not grow.
@@ -312,6 +367,15 @@ mod tests {
             [(256, 0), (1024, 512), (16 << 10, 3 << 10), (128 << 10, 16 << 10), (8 << 20, 64 << 10)]
         {
             assert_eq!(reserve_for(used_kib / 4) * 4, reserve_kib, "{used_kib} KiB");
+        }
+    }
+
+    #[test]
+    fn a_closed_file_has_a_smaller_reserve() {
+        for (used_kib, reserve_kib) in
+            [(256, 0), (1024, 512), (16 << 10, 2 << 10), (1 << 20, 16 << 10), (8 << 20, 64 << 10)]
+        {
+            assert_eq!(closed_reserve_for(used_kib / 4) * 4, reserve_kib, "{used_kib} KiB");
         }
     }
 

@@ -53,6 +53,10 @@ pub(crate) struct Tree {
     pub(super) requires_read_ahead: bool,
     /// The file grows ahead of the changes: see `reserve`.
     pub(super) keeps_reserve: bool,
+    /// The reserve is that of a closed file.
+    pub(super) defers_reserve: bool,
+    /// The generation that was opened, if its free pages are mostly in small holes.
+    pub(super) fragmented_generation: Option<u64>,
     /// A defragmentation is in progress, perhaps in a stage that moves no pages yet.
     pub(crate) prefers_short_file: bool,
     /// Numbers the defragmentation rounds, so that read-ahead for an earlier round is ignored.
@@ -148,6 +152,8 @@ impl Tree {
             defragmenter: None,
             requires_read_ahead: false,
             keeps_reserve: false,
+            defers_reserve: false,
+            fragmented_generation: None,
             prefers_short_file: false,
             defragment_rounds: 0,
             checkpoint_wanted: false,

@@ -96,3 +96,9 @@ pub(super) fn pauses_compaction(store: &Store) -> bool {
         (Shortage::Margin | Shortage::Reserve, _) => is_filling_up(store),
     }
 }
+
+/// The most records for a slice of compaction. Each may change another leaf, and the next checkpoint must still fit.
+pub(super) fn max_compaction_records(store: &Store) -> usize {
+    let spare = usize::try_from(store.tree.spare_pages()).unwrap_or(usize::MAX);
+    if spare == 0 || store.tree.reserve_bytes() == 0 { usize::MAX } else { spare.div_ceil(2) }
+}

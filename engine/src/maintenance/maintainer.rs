@@ -297,7 +297,7 @@ impl Maintainer {
         match kind {
             SliceKind::Swap => self.swap(store, size),
             SliceKind::Compact => {
-                let slice = store.compact_slice(size)?;
+                let slice = store.compact_slice(size.min(disk_space::max_compaction_records(store)))?;
                 output.compacted = Some(slice);
                 if slice.done || store.compaction_is_repacking() {
                     self.schedule.retry_now(now);

@@ -3,8 +3,8 @@
 use mutants::fault;
 
 use super::contents::inconsistent;
-use super::extent::{self, AS_APPENDED, DIR_ENTRY_BYTES, HEAD_BYTES, Location};
-use super::{Revision, Store, records};
+use super::extent::{self, AS_APPENDED, DIR_ENTRY_BYTES, HEAD_BYTES, Length, Location};
+use super::{Revision, Store, record, records};
 use crate::btree::CopyingCursor;
 use crate::error::Error;
 use crate::limits::{EXTENT_MAX_BYTES, EXTENT_MAX_RECORDS, EXTENT_MIN_BYTES, PAGE_BYTES};
@@ -26,8 +26,8 @@ pub(crate) struct Tail {
 
 impl Tail {
     /// Whether the next record belongs in this extent. If so, its directory entry can be encoded.
-    fn accepts(&self, revision: Revision, bytes: usize) -> bool {
-        !extent::closes_before(self.count, self.bytes, bytes)
+    fn accepts(&self, revision: Revision, bytes: usize, length: Length) -> bool {
+        !length.closes_before(self.count, self.bytes, bytes)
             && extent::dir_entry(self.first, revision, self.bytes).is_some()
     }
 }
@@ -35,12 +35,13 @@ impl Tail {
 impl Store {
     /// Appends a record to the history and returns its location in its extent. `revision` must be the highest so far.
     pub(crate) fn append_record(&mut self, revision: Revision, bytes: &[u8]) -> Result<Location, Error> {
-        if self.tail.is_some_and(|tail| !tail.accepts(revision, bytes.len())) {
+        let length = if record::is_tombstone(bytes) { self.extent_length() } else { Length::Normal };
+        if self.tail.is_some_and(|tail| !tail.accepts(revision, bytes.len(), length)) {
             self.close_tail()?;
         }
         let mut tail = match self.tail {
             Some(tail) => tail,
-            None => self.open_tail(revision, bytes.len())?,
+            None => self.open_tail(revision, bytes.len(), length)?,
         };
         let entry =
             extent::dir_entry(tail.first, revision, tail.bytes).expect("the extent accepts the record");
@@ -69,8 +70,8 @@ impl Store {
     }
 
     /// Opens an extent for a record: a copy of the last extent if that is small, otherwise a new one.
-    fn open_tail(&mut self, revision: Revision, bytes: usize) -> Result<Tail, Error> {
-        if let Some(tail) = self.continue_last(revision, bytes)? {
+    fn open_tail(&mut self, revision: Revision, bytes: usize, length: Length) -> Result<Tail, Error> {
+        if let Some(tail) = self.continue_last(revision, bytes, length)? {
             return Ok(tail);
         }
         // Space for the record, two copies of its directory entry, and rounding.
@@ -81,10 +82,15 @@ impl Store {
         Ok(Tail { first: revision, last: revision, count: 0, bytes: 0 })
     }
 
-    fn continue_last(&mut self, revision: Revision, bytes: usize) -> Result<Option<Tail>, Error> {
+    fn continue_last(
+        &mut self,
+        revision: Revision,
+        bytes: usize,
+        length: Length,
+    ) -> Result<Option<Tail>, Error> {
         let bucket = self.tree.bucket(schema::REVISIONS);
         let Some(found) = bucket.floor(revision.to_number())? else { return Ok(None) };
-        if found.value().len() >= EXTENT_MIN_BYTES {
+        if found.value().len() >= if length == Length::Short { PAGE_BYTES } else { EXTENT_MIN_BYTES } {
             return Ok(None);
         }
         let (first, weight) = (records::first_of(found)?, found.weight());
@@ -101,7 +107,7 @@ impl Store {
         let tail = Tail { first, last, count: extent.len(), bytes: records.len() };
         // The extent's entry in `dropped` would not match the longer extent.
         let known = self.tree.get(schema::DROPPED, &first.to_key())?.is_some();
-        if known || !tail.accepts(revision, bytes) {
+        if known || !tail.accepts(revision, bytes, length) {
             return Ok(None);
         }
         let (records, directory) = (records.to_vec(), directory.to_vec());

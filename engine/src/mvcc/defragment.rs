@@ -28,7 +28,7 @@ const SHRINK_SLICE: usize = 1024;
 const MAX_SHRINK_SLICES: u32 = 256;
 
 impl Store {
-    /// Before closing: continues a compaction and gives free pages back to the file system, as far as that is quick. The
+    /// Before closing: continues a compaction and gives free pages back to the file system, as far as that is quick. A small
     /// reserve stays. Writes checkpoints on this thread, and nothing if there is little to gain or the last checkpoint
     /// lacks a change. A full disk is no error.
     #[doc(hidden)]
@@ -54,9 +54,15 @@ impl Store {
     }
 
     fn defragment_quickly(&mut self) -> Result<(), Error> {
-        if !self.tree.defragment_begin_quick() {
-            return Ok(());
+        self.tree.defer_reserve();
+        if self.tree.defragment_begin_quick() {
+            self.finish_defragmentation()?;
         }
+        // The last checkpoint may have used the reserve.
+        self.tree.secure_reserve(0).map(drop)
+    }
+
+    fn finish_defragmentation(&mut self) -> Result<(), Error> {
         let mut checkpoints = 0;
         while checkpoints < MAX_SHRINK_CHECKPOINTS {
             match self.defragment_slice(SHRINK_SLICE)? {

@@ -18,7 +18,8 @@
 //! An extent is closed where it fills its pages best. From 16 KiB on, it is closed when the next record would start
 //! another page and at most 1% would stay empty. Records of 8 KiB and more seldom end that well, and a read from the
 //! device loads the whole extent, so for them a 16th may stay empty. An extent never exceeds 64 KiB, unless it is a
-//! single larger record. An extent below 16 KiB that a checkpoint has closed is continued in a copy.
+//! single larger record. An extent below 16 KiB that a checkpoint has closed is continued in a copy. On a full disk, the
+//! extents of deletions and of repacking are shorter ([`Length`]).
 //!
 //! Worked example: records of 5, 7 and 6 bytes at revisions 10.3, 10.4 and 12.0. The key is that of 10.3:
 //!
@@ -293,7 +294,7 @@ pub(crate) fn run_bytes(count: usize, records: usize) -> usize {
 }
 
 /// Whether an extent of `count` records and `bytes` bytes is closed before a record of `next` bytes.
-pub(crate) fn closes_before(count: usize, bytes: usize, next: usize) -> bool {
+fn closes_before(count: usize, bytes: usize, next: usize) -> bool {
     let (before, after) = (run_bytes(count, bytes), run_bytes(count + 1, bytes + next));
     if after > EXTENT_MAX_BYTES || count == EXTENT_MAX_RECORDS {
         return true;
@@ -304,8 +305,28 @@ pub(crate) fn closes_before(count: usize, bytes: usize, next: usize) -> bool {
     before >= EXTENT_MIN_BYTES && pages(after) > pages(before) && empty <= max_empty
 }
 
+/// How long new extents are.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Length {
+    #[default]
+    Normal,
+    /// One page, unless more than a fifth of it would stay empty. The free pages of a file that cannot grow may all be
+    /// single ones, because scattered deletions replace single leaves.
+    Short,
+}
+
+impl Length {
+    /// Like [`closes_before`].
+    pub(crate) fn closes_before(self, count: usize, bytes: usize, next: usize) -> bool {
+        let (before, after) = (run_bytes(count, bytes), run_bytes(count + 1, bytes + next));
+        let end = before.next_multiple_of(PAGE_BYTES);
+        closes_before(count, bytes, next) || (self == Length::Short && after > end && end - before <= end / 5)
+    }
+}
+
 #[derive(Default)]
 pub(crate) struct ExtentBuilder {
+    pub(crate) length: Length,
     pub(crate) first: Revision,
     records: Vec<u8>,
     entries: Vec<u64>,
@@ -319,7 +340,7 @@ impl ExtentBuilder {
     /// Whether the record belongs in this extent: it fits, and its directory entry can be encoded.
     pub(crate) fn accepts(&self, revision: Revision, bytes: &[u8]) -> bool {
         self.entries.is_empty()
-            || (!closes_before(self.entries.len(), self.records.len(), bytes.len())
+            || (!self.length.closes_before(self.entries.len(), self.records.len(), bytes.len())
                 && dir_entry(self.first, revision, self.records.len()).is_some())
     }
 

@@ -101,6 +101,7 @@ mod read_ahead;
 mod record;
 mod records;
 mod repack;
+mod reserve;
 mod revision;
 mod state;
 mod store;

@@ -248,7 +248,7 @@ impl View {
             bytes += PAGE_BYTES / 8;
             next = Revision::new(first.main, first.sub + 1);
             if sparse {
-                let group = contents.gather(first)?;
+                let group = contents.gather(first, super::extent::Length::Normal)?;
                 (bytes, next) = (bytes + group.cost(), group.end());
             }
         }

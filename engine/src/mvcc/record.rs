@@ -45,6 +45,10 @@ pub(crate) struct Links<'a> {
     pub(crate) skips: &'a Skips,
 }
 
+pub(crate) fn is_tombstone(record: &[u8]) -> bool {
+    record.first().is_some_and(|flags| flags & TOMBSTONE != 0)
+}
+
 /// Appends the record of a put. Returns the offset of the event in the record.
 pub(crate) fn encode_put(
     out: &mut BytesMut,

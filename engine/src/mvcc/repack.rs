@@ -10,7 +10,7 @@ use mutants::fault;
 use super::compaction::Slice;
 use super::compression::{MAX_BATCH_BYTES, Usage};
 use super::contents::{Contents, inconsistent, parse_record};
-use super::extent::{Dropped, Extent, ExtentBuilder, HEAD_BYTES, REPACKED};
+use super::extent::{Dropped, Extent, ExtentBuilder, HEAD_BYTES, Length, REPACKED};
 use super::{Revision, Store, records};
 use crate::error::Error;
 use crate::limits::{EXTENT_MIN_BYTES, PAGE_BYTES};
@@ -169,7 +169,7 @@ impl Store {
             if !sparse {
                 continue;
             }
-            let group = self.contents().gather(first)?;
+            let group = self.contents().gather(first, self.extent_length())?;
             next = group.end();
             spent += group.cost();
             removed += self.replace(group)?;
@@ -245,12 +245,14 @@ impl Contents<'_> {
     }
 
     /// Collects the remaining records of the extent at `first` and of the neighbors that are repacked with it.
-    pub(super) fn gather(&self, first: Revision) -> Result<Group, Error> {
+    pub(super) fn gather(&self, first: Revision, length: Length) -> Result<Group, Error> {
         let open = self.open_extent();
         let (mut group, mut saved_bytes) = (Group::default(), 0);
+        group.builder.length = length;
+        let max_extents = if length == Length::Short { 1 } else { MAX_GROUP_EXTENTS };
         let mut cursor = self.copying_cursor(schema::REVISIONS);
         let mut found = cursor.seek(&first.to_key())?;
-        while found && group.old.len() < MAX_GROUP_EXTENTS {
+        while found && group.old.len() < max_extents {
             let at = records::revision_of(cursor.key())?;
             if open.is_some_and(|open| open.first <= at) {
                 break;

@@ -3,9 +3,11 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::sync::Arc;
+use std::time::Instant;
 
 use fake_disk::{Disk, Image, Op, Sampling, crash_points};
-use graven::{Batch, Error, KeyRange, Store};
+use graven::{Batch, Error, KeyRange, Revision, Store};
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
@@ -56,12 +58,21 @@ fn a_closed_store_is_about_as_large_as_its_data() {
     load(&store, 400, 100 * KIB);
     store.close().unwrap();
     assert!(space(&dir.path().join("member/wal")) <= 140 * KIB);
-    // A value fills whole pages (4 %), an eighth is the reserve for a full disk, and the file grows in steps of a 16th.
-    let (data, found) = (400 * 100 * KIB, space(dir.path()));
-    assert!(found <= data + data * 3 / 10, "{found} bytes for {data}");
+    // A value fills whole pages (4 %), and 2 MiB are the reserve for a full disk.
+    let database = dir.path().join("member/db");
+    let (data, found) = (400 * 100 * KIB, space(&database));
+    assert!((data + 3 * MIB..=data + data / 20 + 3 * MIB).contains(&found), "{found} bytes for {data}");
 
     let store = Store::open(&dir).unwrap();
     assert_eq!(store.get("k399").unwrap().unwrap(), value(399, 100 * KIB));
+    // This runs a step of maintenance.
+    store.sync().unwrap();
+    store.close().unwrap();
+    assert!(space(&database) <= found, "a run without a write has grown the files");
+
+    let store = Store::open(&dir).unwrap();
+    store.put("k", "v").unwrap();
+    assert!(space(&database) >= data + data / 25 + data / 8, "the reserve is an eighth again");
     delete_and_compact(&store, ..);
     store.close().unwrap();
     assert!(space(dir.path()) <= MIB, "{} bytes for nothing", space(dir.path()));
@@ -100,4 +111,94 @@ fn a_power_cut_while_the_files_shrink_loses_nothing() {
         Ok::<(), Error>(())
     })
     .unwrap();
+}
+
+/// Its value is short, so an index of these keys is half of the database.
+fn long_key(number: u64) -> Vec<u8> {
+    [number.to_be_bytes().to_vec(), value(number, 200)].concat()
+}
+
+fn deletion_of(numbers: &[u64]) -> Batch {
+    let mut batch = Batch::new();
+    numbers.iter().for_each(|number| _ = batch.delete(long_key(*number)));
+    batch
+}
+
+/// The clock stands still, so the slices of a compaction grow as on a very fast machine.
+fn open_on_full_disk(dir: &Path, disk: &Disk) -> Store {
+    disk.configure(|behavior| behavior.full = true);
+    let now = Instant::now();
+    workload::options_on(disk)
+        .member_options(|member| member.clock = Arc::new(move || now))
+        .open(dir)
+        .unwrap()
+}
+
+/// A store with this many long keys, whose disk has filled while it was closed.
+fn reopened_on_full_disk(dir: &Path, keys: u64) -> (Store, Disk) {
+    let disk = Disk::new(Image::default());
+    let store = workload::options_on(&disk).open(dir).unwrap();
+    for first in (0..keys).step_by(1000) {
+        let mut batch = Batch::new();
+        (first..first + 1000).for_each(|number| _ = batch.put(long_key(number), "value"));
+        store.write(&batch).unwrap();
+    }
+    store.close().unwrap();
+    (open_on_full_disk(dir, &disk), disk)
+}
+
+/// Waits for a compaction to free space.
+fn write_when_there_is_space(store: &Store, batch: &Batch) -> graven::Result<Revision> {
+    let write = || Some(store.write(batch)).filter(|result| !matches!(result, Err(Error::NoSpace { .. })));
+    test_support::poll(write).expect("there is space")
+}
+
+/// The scattered deletions change every leaf of an index that is several times as large as the reserve.
+#[test]
+fn a_store_whose_disk_has_filled_while_it_was_closed_can_free_space() {
+    let dir = test_support::memory_dir();
+    let (store, disk) = reopened_on_full_disk(dir.path(), 50_000);
+    for numbers in Vec::from_iter((0..50_000).step_by(20).chain(0..25_000)).chunks(2500) {
+        for numbers in numbers.chunks(50) {
+            write_when_there_is_space(&store, &deletion_of(numbers)).unwrap();
+        }
+        store.compact(store.revision().unwrap()).unwrap();
+    }
+    store.member().wait_for_compaction().and_then(|()| store.member().checkpoint()).unwrap();
+    write_when_there_is_space(&store, Batch::new().put("k", "v")).unwrap();
+    store.close().unwrap();
+    assert_eq!(open_on_full_disk(dir.path(), &disk).view().unwrap().count(..).unwrap(), 23_751);
+}
+
+#[test]
+fn a_deletion_whose_leaves_exceed_the_reserve_is_rejected() {
+    let dir = test_support::memory_dir();
+    let (store, _) = reopened_on_full_disk(dir.path(), 20_000);
+    let error = store.write(&deletion_of(&Vec::from_iter((0..20_000).step_by(80)))).unwrap_err();
+    assert!(error.to_string().contains("too full to delete 250 keys at once"), "{error}");
+    assert_eq!(store.view().unwrap().count(..).unwrap(), 20_000);
+    store.write(&deletion_of(&Vec::from_iter(0..250))).unwrap();
+}
+
+/// The scattered deletions come first, and leave the free pages as single ones. The power is cut now and then.
+#[test]
+fn deletions_leave_room_for_their_compaction() {
+    let dir = test_support::memory_dir();
+    let (mut store, mut disk) = reopened_on_full_disk(dir.path(), 50_000);
+    let mut compactions = 0;
+    for (step, numbers) in Vec::from_iter((0..50_000).step_by(41).chain(0..20_000)).chunks(16).enumerate() {
+        if step % 200 == 199 {
+            disk = Disk::new(disk.durable_image());
+            store.close().unwrap();
+            store = open_on_full_disk(dir.path(), &disk);
+        }
+        if let Err(error) = write_when_there_is_space(&store, &deletion_of(numbers)) {
+            assert!(error.to_string().contains("compact, and repeat"), "{error}");
+            store.compact(store.revision().unwrap()).unwrap();
+            compactions += 1;
+            write_when_there_is_space(&store, &deletion_of(numbers)).unwrap();
+        }
+    }
+    assert!(compactions > 0);
+    store.member().checkpoint().unwrap();
 }

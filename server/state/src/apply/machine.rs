@@ -287,6 +287,11 @@ impl StateMachine {
         self.maintainer.checkpoint_before_stop(&mut self.store)
     }
 
+    /// For the reserve of the file and for compaction. The caller must not write keys.
+    pub(crate) fn store_for_reserve(&mut self) -> &mut Store {
+        &mut self.store
+    }
+
     /// Gives free pages back to the file system after the last checkpoint.
     pub(crate) fn shrink_database(&mut self) -> Result<(), engine::Error> {
         self.store.shrink_file()

@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use replication::{Position, SpaceEffect};
 
+use super::deletions::{self, SingleKeys};
 use super::failures::io_error;
 use super::log::{self, Log};
 use super::machine::Machine;
@@ -236,9 +237,13 @@ impl Committer {
             }
         }
         let bytes = entry.data.len();
-        if entry.space_effect == SpaceEffect::Needs
-            && let Err(error) = self.machine.check_room(log::cost(self.group.bytes + bytes as u64))
-        {
+        self.with_reserve(engine::Store::restore_reserve)?;
+        let rejection = match entry.space_effect {
+            SpaceEffect::Needs => self.machine.check_room(log::cost(self.group.bytes + bytes as u64)).err(),
+            SpaceEffect::Frees if entry.writes_keys => self.make_room_to_delete(&entry.data)?,
+            SpaceEffect::Frees => None,
+        };
+        if let Some(error) = rejection {
             return Ok(Some(Outcome::Rejected(error)));
         }
         let mut has_space = !self.is_log_corrupt && self.has_space(bytes, entry.space_effect)?;
@@ -247,6 +252,39 @@ impl Committer {
             has_space = self.has_space(bytes, entry.space_effect)?;
         }
         Ok((!has_space).then(|| Outcome::Rejected(Error::NoSpace { path: self.shared.paths.log.clone() })))
+    }
+
+    /// Writes checkpoints and continues a compaction until the database has room for this entry, or returns its rejection.
+    fn make_room_to_delete(&mut self, entry: &Bytes) -> Result<Option<Error>, Error> {
+        let max_room = deletions::max_room(self.group.bytes + entry.len() as u64);
+        if self.machine.state().store().has_room_to_delete(max_room) {
+            return Ok(None);
+        }
+        if !self.group.unapplied.is_empty() {
+            self.log.write(&self.shared, None)?;
+            self.publish_group(Instant::now())?;
+        }
+        let keys = SingleKeys::of(entry.clone());
+        let make_room = |store: &mut engine::Store| store.make_room_to_delete(keys.room(store.contents())?);
+        if self.with_reserve(make_room)? {
+            return Ok(None);
+        }
+        loop {
+            self.recycle_log()?;
+            if self.with_reserve(make_room)? {
+                return Ok(None);
+            }
+            if !self.with_reserve(deletions::continue_compaction)? {
+                return Ok(keys.rejection(self.machine.state().store()));
+            }
+        }
+    }
+
+    fn with_reserve<T>(
+        &mut self,
+        call: impl FnOnce(&mut engine::Store) -> Result<T, engine::Error>,
+    ) -> Result<T, Error> {
+        call(self.machine.state_mut().store_for_reserve()).map_err(|error| self.shared.paths.of_engine(error))
     }
 
     /// Commits the group so far and writes a checkpoint, so that the log can reuse its older segments.

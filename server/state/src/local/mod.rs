@@ -28,6 +28,7 @@
 
 mod alarms;
 mod commit;
+mod deletions;
 mod directory;
 mod error;
 mod expiry;

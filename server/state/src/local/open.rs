@@ -69,7 +69,8 @@ fn open_here(dir: &Path, options: &Options, sink: Arc<dyn ChangeSink>) -> Result
         ..options.clone()
     };
     let is_read_only = options.mode == OpenMode::ReadOnly;
-    let (config, store, opener) = open_files(&paths, &data_dir, options)?;
+    let (config, mut store, opener) = open_files(&paths, &data_dir, options)?;
+    store.defer_reserve();
     let (database, identity) = (started.elapsed(), opener.identity());
 
     let shared = Arc::new(Shared::new(paths, &store, sink));
