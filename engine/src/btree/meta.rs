@@ -216,20 +216,17 @@ pub(crate) fn mapped_bytes(len: u64) -> u64 {
 /// can hold clean pages that never reached the device. Bytes beyond the end of the file read as zeros.
 pub(crate) fn read_from_device(file: &dyn File, map: &Map, len: u64) -> Result<[PageBytes; 2], Error> {
     let mut pages = [[0; PAGE_BYTES]; 2];
-    let mut buffer = PageBuffer::new(PAGE_BYTES).map_err(|e| Error::io("reserve memory", 0, e))?;
-    for (slot, page) in (0..).zip(&mut pages) {
-        let at = u64::from(slot) * PAGE_BYTES as u64;
-        if len <= at {
-            break;
-        }
-        // Direct I/O cannot read a partial page.
-        let is_complete = len >= at + PAGE_BYTES as u64;
-        fault!(EngineFault::OpensFromCache, let is_complete = false);
-        match is_complete.then(|| file.read_device_at(at, buffer.fill(PAGE_BYTES))) {
-            Some(Ok(())) => page.copy_from_slice(buffer.filled()),
-            Some(Err(e)) if e.kind() != io::ErrorKind::Unsupported => return Err(Error::io("read", at, e)),
-            _ => *page = *map.page(slot),
-        }
+    // Direct I/O cannot read a partial page.
+    let complete = (len / PAGE_BYTES as u64).min(2) as usize;
+    fault!(EngineFault::OpensFromCache, let complete = 0);
+    let mut buffer = PageBuffer::new(2 * PAGE_BYTES).map_err(|e| Error::io("reserve memory", 0, e))?;
+    let read = match (complete > 0).then(|| file.read_device_at(0, buffer.fill(complete * PAGE_BYTES))) {
+        Some(Ok(())) => buffer.filled(),
+        Some(Err(e)) if e.kind() != io::ErrorKind::Unsupported => return Err(Error::io("read", 0, e)),
+        _ => &[],
+    };
+    for (slot, page) in (0..).zip(&mut pages).take(len.div_ceil(PAGE_BYTES as u64).min(2) as usize) {
+        *page = *read.as_chunks().0.get(slot as usize).unwrap_or_else(|| map.page(slot));
     }
     Ok(pages)
 }

@@ -25,13 +25,49 @@ pub enum WriterEvent {
 /// Runs one background write at a time. On drop it finishes the current write without a rate limit, because the file
 /// must not be reopened while it is being written.
 pub struct BackgroundWriter {
+    name: String,
     jobs: Option<Sender<BackgroundWrite>>,
     done: Receiver<Result<BackgroundWriteDone, Error>>,
     /// Bytes per second.
     rate: Arc<AtomicU64>,
+    /// `None` once the thread has it.
+    worker: Option<Worker>,
     thread: Option<JoinHandle<()>>,
     running: bool,
     on_done: Arc<OnceLock<Box<dyn Fn() + Send + Sync>>>,
+}
+
+/// What the thread owns.
+struct Worker {
+    work: Receiver<BackgroundWrite>,
+    report: Sender<Result<BackgroundWriteDone, Error>>,
+    rate: Arc<AtomicU64>,
+    prepare: Option<Box<dyn FnOnce() + Send>>,
+    notify: Box<dyn Fn(WriterEvent) + Send>,
+    on_done: Arc<OnceLock<Box<dyn Fn() + Send + Sync>>>,
+}
+
+impl Worker {
+    fn run(mut self) {
+        while let Ok(writing) = self.work.recv() {
+            // `prepare` may lower the priority. On a busy machine, a drop would then wait long for an unused thread.
+            if let Some(prepare) = self.prepare.take() {
+                prepare();
+            }
+            self.run_one(writing);
+        }
+    }
+
+    fn run_one(&self, writing: BackgroundWrite) {
+        let (begun, is_checkpoint) = (Instant::now(), matches!(writing, BackgroundWrite::Checkpoint(_)));
+        let result = write(writing, &self.rate, &self.notify);
+        if is_checkpoint {
+            (self.notify)(WriterEvent::Checkpoint(begun.elapsed()));
+        }
+        if self.report.send(result).is_ok() {
+            self.on_done.get().inspect(|wake| wake());
+        }
+    }
 }
 
 impl BackgroundWriter {
@@ -43,29 +79,45 @@ impl BackgroundWriter {
         prepare: impl FnOnce() + Send + 'static,
         notify: impl Fn(WriterEvent) + Send + 'static,
     ) -> io::Result<BackgroundWriter> {
-        let (jobs, work) = channel::<BackgroundWrite>();
-        let (report, done) = channel();
-        let allowed = Arc::clone(&rate);
-        let on_done = Arc::<OnceLock<Box<dyn Fn() + Send + Sync>>>::default();
-        let wake = Arc::clone(&on_done);
-        let thread = thread::Builder::new().name(name.to_owned()).spawn(move || {
-            // `prepare` may lower the priority. On a busy machine, a drop would then wait long for an unused thread.
-            let Ok(first) = work.recv() else { return };
-            prepare();
-            for writing in std::iter::once(first).chain(work) {
-                let (begun, is_checkpoint) =
-                    (Instant::now(), matches!(writing, BackgroundWrite::Checkpoint(_)));
-                let result = write(writing, &allowed, &notify);
-                if is_checkpoint {
-                    notify(WriterEvent::Checkpoint(begun.elapsed()));
-                }
-                if report.send(result).is_err() {
-                    break;
-                }
-                wake.get().inspect(|wake| wake());
-            }
-        })?;
-        Ok(BackgroundWriter { jobs: Some(jobs), done, rate, thread: Some(thread), running: false, on_done })
+        let mut writer = BackgroundWriter::on_demand(name, rate, prepare, notify);
+        writer.start_thread()?;
+        Ok(writer)
+    }
+
+    /// Like [`BackgroundWriter::start`], but the first write starts the thread. While that fails, writes run on the
+    /// thread that begins them.
+    #[doc(hidden)]
+    pub fn on_demand(
+        name: &str,
+        rate: Arc<AtomicU64>,
+        prepare: impl FnOnce() + Send + 'static,
+        notify: impl Fn(WriterEvent) + Send + 'static,
+    ) -> BackgroundWriter {
+        let ((jobs, work), (report, done), on_done) = (channel(), channel(), Arc::default());
+        let worker = Worker {
+            work,
+            report,
+            rate: Arc::clone(&rate),
+            prepare: Some(Box::new(prepare)),
+            notify: Box::new(notify),
+            on_done: Arc::clone(&on_done),
+        };
+        let (name, jobs, worker) = (name.to_owned(), Some(jobs), Some(worker));
+        BackgroundWriter { name, jobs, done, rate, worker, thread: None, running: false, on_done }
+    }
+
+    /// Starts the thread, unless it exists.
+    #[doc(hidden)]
+    pub fn start_thread(&mut self) -> io::Result<()> {
+        if self.worker.is_none() {
+            return Ok(());
+        }
+        // A failed spawn drops its closure, so the worker is sent afterward.
+        let (sender, receiver) = channel::<Worker>();
+        let run = move || receiver.into_iter().for_each(Worker::run);
+        self.thread = Some(thread::Builder::new().name(self.name.clone()).spawn(run)?);
+        self.worker.take().into_iter().try_for_each(|worker| sender.send(worker)).expect("the thread waits");
+        Ok(())
     }
 
     /// Has the thread call `wake` whenever [`BackgroundWriter::finished`] has a new result. Only the first call counts.
@@ -76,9 +128,12 @@ impl BackgroundWriter {
 
     /// Starts a write that a maintenance step has returned.
     pub fn begin(&mut self, writing: BackgroundWrite) {
+        self.running = true;
+        if let (Err(_), Some(worker)) = (self.start_thread(), &self.worker) {
+            return worker.run_one(writing);
+        }
         let jobs = self.jobs.as_ref().expect("the queue exists until drop");
         jobs.send(writing).expect("the writer thread runs until its queue is dropped");
-        self.running = true;
     }
 
     /// The result of the write if it has finished, returned once.

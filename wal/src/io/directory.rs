@@ -5,6 +5,7 @@ use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{self, Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::system;
 
@@ -18,6 +19,8 @@ pub struct Directory {
     absolute: PathBuf,
     /// The descriptor's entry in `/proc`, if that is mounted.
     link: Option<PathBuf>,
+    /// The writes of earlier processes have ended, and no log has been opened since.
+    has_awaited_writes: AtomicBool,
 }
 
 impl Directory {
@@ -27,7 +30,22 @@ impl Directory {
         let own = file.metadata()?;
         let link =
             system::path_of(&file).filter(|link| fs::metadata(link).is_ok_and(|found| is_same(&found, &own)));
-        Ok(Directory { file, path: path.to_owned(), absolute: path::absolute(path)?, link })
+        let (absolute, has_awaited_writes) = (path::absolute(path)?, AtomicBool::new(false));
+        Ok(Directory { file, path: path.to_owned(), absolute, link, has_awaited_writes })
+    }
+
+    /// Like [`await_earlier_writes`](super::await_earlier_writes). The caller has locked the directory and keeps it
+    /// locked, so the next opening of a log through this value need not wait again.
+    pub fn await_earlier_writes(&self, on_wait: &dyn Fn(&Path, u64) -> io::Result<()>) -> io::Result<()> {
+        super::await_earlier_writes(&self.path, on_wait)?;
+        // Otherwise the wait may have been for another directory.
+        self.has_awaited_writes.store(self.check().is_ok(), Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Whether [`Directory::await_earlier_writes`] has returned for `dir` since the last call.
+    pub(super) fn take_awaited_writes(&self, dir: &Path) -> bool {
+        dir == self.path && self.has_awaited_writes.swap(false, Ordering::Relaxed)
     }
 
     /// The path that was given.

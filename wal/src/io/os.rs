@@ -203,6 +203,9 @@ impl Io for OsIo {
     }
 
     fn await_earlier_writes(&self, dir: &Path) -> io::Result<()> {
+        if self.root.as_ref().is_some_and(|root| root.take_awaited_writes(dir)) {
+            return Ok(());
+        }
         super::await_earlier_writes(&self.resolve(dir)?, &|_, _| Ok(()))
     }
 

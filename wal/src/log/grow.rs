@@ -41,7 +41,9 @@ impl Wal {
         let small = self.options.segment_bytes;
         self.maintainer.set_wanted_bytes(small);
         // On a full disk, a released segment becomes the next one.
-        self.release_before(self.last.index + 1)?;
+        if self.segments.len() > 1 {
+            self.release_before(self.last.index + 1)?;
+        }
         self.seal()?;
         self.truncate_next_segment()?;
         if self.tail.file_bytes() > small || self.segments.len() > 1 {
@@ -55,6 +57,9 @@ impl Wal {
 
     /// Truncating keeps the space that is still needed, which a new file might not get.
     fn truncate_next_segment(&mut self) -> Result<(), Error> {
+        if self.maintainer.ready_bytes() == Some(self.options.segment_bytes) {
+            return Ok(());
+        }
         let next = self.take_segment(self.tail.id + 1)?;
         if next.file_bytes > self.options.segment_bytes {
             return self.resize_next_segment(next, self.options.segment_bytes);

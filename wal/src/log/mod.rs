@@ -33,7 +33,7 @@ use crate::compression::CompressionFilter;
 use crate::depth::DepthPolicy;
 use crate::error::Error;
 use crate::io::Io;
-use crate::maintenance::{Failure, Maintainer, Preallocated};
+use crate::maintenance::{Failure, Maintainer, Preallocated, republish};
 use crate::options::Options;
 use crate::poison::Poison;
 use crate::recovery::SegmentInfo;
@@ -83,6 +83,8 @@ pub struct Wal {
     /// How many released segments are kept for reuse.
     spares: usize,
     maintainer: Maintainer,
+    /// The directory, while the next segment is an earlier process's file that has not been republished.
+    adopted_in: Option<PathBuf>,
     /// The frames after the durable ones, oldest first.
     in_flight: VecDeque<InFlight>,
     /// The write that [`Wal::begin`] started, and its entries for a retry.
@@ -233,7 +235,7 @@ impl Wal {
     fn take_segment(&mut self, id: u64) -> Result<Preallocated, Error> {
         // The watchdog for a stalled device sees this wait too.
         self.options.watch.begin((self.options.clock)());
-        let taken = self.maintainer.take(id);
+        let taken = self.maintainer.take(id).and_then(|taken| self.republish_adopted(id).map(|()| taken));
         self.options.watch.end(Duration::ZERO);
         match taken {
             Ok((preallocated, waited)) => {
@@ -247,6 +249,17 @@ impl Wal {
                 Err(error)
             }
         }
+    }
+
+    /// After a transient failure the file may have either name, so a new one replaces it.
+    fn republish_adopted(&mut self, id: u64) -> Result<(), Failure> {
+        let Some(dir) = self.adopted_in.take() else { return Ok(()) };
+        republish(&*self.io, &dir, id).inspect_err(|failure| {
+            if failure.is_transient() {
+                self.maintainer.release([id]);
+                self.maintainer.request(id);
+            }
+        })
     }
 
     /// Closes the tail segment after a write failed for lack of space. See the module's documentation.

@@ -98,6 +98,7 @@ impl Wal {
             released: Vec::new(),
             spares,
             maintainer,
+            adopted_in: None,
             replaces_log: false,
             in_flight: VecDeque::new(),
             begun: None,
@@ -169,7 +170,18 @@ impl Wal {
         let mut allocator = SegmentAllocator::new(dir, &io, &options, state.spares, state.unfinished);
         let next = newest.header.id + 1;
         let blank = state.blank.as_ref();
+        let mut adopted_in = None;
         let adopted = match blank {
+            // A small log is often closed again before it needs its next segment.
+            Some(blank)
+                if blank.usable
+                    && [newest.header.file_bytes, options.segment_bytes] == [SMALL_SEGMENT_BYTES; 2] =>
+            {
+                allocator.sync_dir().map_err(fatal)?;
+                let opened = allocator.open_preallocated(blank.id, blank.recycled).map_err(fatal)?;
+                adopted_in = opened.is_some().then(|| dir.to_owned());
+                opened
+            }
             Some(blank) if blank.usable && newest.header.file_bytes == options.segment_bytes => {
                 allocator.adopt(blank.id, blank.recycled).map_err(fatal)?
             }
@@ -215,6 +227,7 @@ impl Wal {
             released: Vec::new(),
             spares,
             maintainer,
+            adopted_in,
             replaces_log: false,
             in_flight: VecDeque::new(),
             begun: None,

@@ -115,6 +115,11 @@ impl SegmentAllocator {
         Arc::clone(&self.shared)
     }
 
+    /// Whether this is a small log without a file to remove, which may never need a thread.
+    pub(super) fn may_stay_idle(&self) -> bool {
+        self.segment_bytes == SMALL_SEGMENT_BYTES && self.surplus.is_empty()
+    }
+
     /// Preallocates segment `id`, from a spare if there is one, and publishes the status.
     pub(crate) fn preallocate(&mut self, id: u64) -> Result<Preallocated, Failure> {
         let preallocated = match &self.failed {
@@ -211,7 +216,13 @@ impl SegmentAllocator {
     /// before the name was durable, or its sync of the directory may have failed. Returns `None` if overwriting the
     /// file would need new space, because a new file is then better.
     pub(crate) fn adopt(&mut self, id: u64, recycled: bool) -> Result<Option<Preallocated>, Failure> {
-        let path = self.republish(id)?;
+        republish(&*self.io, &self.dir, id)?;
+        self.open_preallocated(id, recycled)
+    }
+
+    /// Like `adopt`, but the caller must [`republish`] the file before it writes to it.
+    pub(crate) fn open_preallocated(&self, id: u64, recycled: bool) -> Result<Option<Preallocated>, Failure> {
+        let path = Name::Segment(id).in_dir(&self.dir);
         let mut file = step("open", &path, self.io.open(&path, Access::Write, self.method))?;
         let keeps = keeps_space(&path, &mut *file)? != Overwriting::Elsewhere;
         Ok(keeps.then_some(Preallocated { id, path, file, file_bytes: self.segment_bytes, recycled }))
@@ -229,13 +240,6 @@ impl SegmentAllocator {
             Err(failure) if failure.is_transient() => Ok(None),
             result => result.map(|()| Some(next)),
         }
-    }
-
-    fn republish(&self, id: u64) -> Result<PathBuf, Failure> {
-        let (path, temporary) = (Name::Segment(id).in_dir(&self.dir), Name::New(id).in_dir(&self.dir));
-        fault!(WalFault::TrustsNames, return Ok(path));
-        step("rename", &path, self.io.rename(&path, &temporary))?;
-        self.publish(&temporary, id)
     }
 
     /// Creates a new log's first file without a rate limit, because the caller is waiting.
@@ -276,11 +280,7 @@ impl SegmentAllocator {
 
     /// Durably renames a finished file to its segment name.
     pub(crate) fn publish(&self, from: &Path, id: u64) -> Result<PathBuf, Failure> {
-        let path = Name::Segment(id).in_dir(&self.dir);
-        step("rename", from, self.io.rename(from, &path))?;
-        fault!(WalFault::SkipsDirectorySync, return Ok(path));
-        self.sync_dir()?;
-        Ok(path)
+        publish(&*self.io, &self.dir, from, id)
     }
 
     fn reuse(
@@ -451,6 +451,22 @@ impl Worker for SegmentAllocator {
     fn remove_surplus(&mut self) -> bool {
         Self::remove_surplus(self)
     }
+}
+
+fn publish(io: &dyn Io, dir: &Path, from: &Path, id: u64) -> Result<PathBuf, Failure> {
+    let path = Name::Segment(id).in_dir(dir);
+    step("rename", from, io.rename(from, &path))?;
+    fault!(WalFault::SkipsDirectorySync, return Ok(path));
+    step(SYNC, dir, io.sync_dir(dir))?;
+    Ok(path)
+}
+
+/// Makes the name of a preallocated file durable, also if an earlier sync of the directory has failed.
+pub(crate) fn republish(io: &dyn Io, dir: &Path, id: u64) -> Result<(), Failure> {
+    let (path, temporary) = (Name::Segment(id).in_dir(dir), Name::New(id).in_dir(dir));
+    fault!(WalFault::TrustsNames, return Ok(()));
+    step("rename", &path, io.rename(&path, &temporary))?;
+    publish(io, dir, &temporary, id).map(drop)
 }
 
 /// The fill rate in bytes a second: `pace` if `filled` is less than a quarter ahead of `used`, or else an eighth of it.

@@ -78,25 +78,34 @@ pub(crate) struct Taken<W: Worker> {
 
 impl<W: Worker> Handoff<W> {
     pub(crate) fn start(worker: W) -> io::Result<Self> {
+        let handoff = Self::on_demand(worker);
+        let mut state = lock(&handoff.shared.state);
+        (state.is_running, state.idle) = (true, false);
+        drop(state);
+        let thread = Shared::spawn(&handoff.shared)?;
+        lock(&handoff.shared.state).thread = Some(thread);
+        Ok(handoff)
+    }
+
+    /// The first work starts the thread.
+    pub(crate) fn on_demand(worker: W) -> Self {
         let state = State {
             worker: Some(worker),
             thread: None,
-            is_running: true,
+            is_running: false,
             exits_when_idle: false,
             requested: None,
             result: None,
             released: VecDeque::new(),
             set_spare_limit: None,
             backoff: None,
-            idle: false,
+            idle: true,
             closing: false,
             exited: false,
         };
         let shared =
             Arc::new(Shared { state: Mutex::new(state), work: Condvar::new(), done: Condvar::new() });
-        let thread = Shared::spawn(&shared)?;
-        lock(&shared.state).thread = Some(thread);
-        Ok(Self { shared })
+        Self { shared }
     }
 
     /// From now on, the thread exists only while it has work.

@@ -14,7 +14,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-pub(crate) use allocator::{Failure, Preallocated, SegmentAllocator};
+pub(crate) use allocator::{Failure, Preallocated, SegmentAllocator, republish};
 use handoff::{Handoff, Taken};
 use shared::Shared;
 
@@ -44,6 +44,7 @@ impl Maintainer {
         let shared = allocator.shared();
         let mode = match maintenance {
             Maintenance::Inline => Mode::Inline { allocator: Box::new(allocator), next: Next::Taken },
+            Maintenance::Thread if allocator.may_stay_idle() => Mode::Thread(Handoff::on_demand(allocator)),
             Maintenance::Thread => Mode::Thread(Handoff::start(allocator)?),
         };
         Ok(Self { mode, shared })

@@ -4,7 +4,7 @@ use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use fake_disk::{Disk, Hooked, Operation};
+use fake_disk::{Disk, Fault, Hooked, Image, Op, Operation};
 use wal::{Error, Maintenance, Options, SMALL_SEGMENT_BYTES as SMALL, Start, Wal};
 
 use crate::support::{Model, append, contents, create, entry, metadata, open, options};
@@ -139,6 +139,47 @@ fn on_a_full_disk_a_released_segment_serves_even_if_no_spare_is_kept() {
         wal.trim_spares();
         wal.seal().unwrap();
         wal.await_segment().unwrap();
+    }
+}
+
+#[test]
+fn a_small_log_renames_its_next_segment_only_when_it_needs_it() {
+    let options = small(Maintenance::Inline);
+    let created = || {
+        let disk = Disk::recording(Image::default());
+        drop(create(&disk, &options).unwrap());
+        disk
+    };
+    let fill = |disk: &Disk| {
+        let (mut wal, mut acknowledged) = (open(disk, &options).ok()?.0, 0);
+        for _ in 0..11 {
+            let entries = [entry(wal.last_index() + 1, 1, 8 << 10)];
+            if append(&mut wal, &entries).is_ok() {
+                acknowledged = wal.last_index();
+            }
+        }
+        Some(acknowledged)
+    };
+    let disk = created();
+    let (first, journaled) = (disk.operations(), disk.journal().len());
+    let renames = || {
+        let is_second = |op: &&Op| matches!(op, Op::Rename { to, .. } if to.ends_with("2.wal"));
+        disk.journal()[journaled..].iter().filter(is_second).count()
+    };
+    let (mut wal, _) = open(&disk, &options).unwrap();
+    wal.shrink().unwrap();
+    wal.close().unwrap();
+    assert_eq!(renames(), 0);
+    assert_eq!((fill(&disk), renames()), (Some(11), 1));
+
+    for number in first..disk.operations() {
+        for fault in [Fault::Eio, Fault::Enospc, Fault::Emfile] {
+            let disk = created();
+            disk.fail_at(number, fault);
+            let acknowledged = fill(&disk).unwrap_or(0);
+            let (wal, _) = open(&Disk::new(disk.durable_image()), &options).unwrap();
+            assert!(wal.last_index() >= acknowledged, "{fault:?} at operation {number}");
+        }
     }
 }
 

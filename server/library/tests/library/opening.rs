@@ -153,6 +153,9 @@ fn a_small_store_has_two_threads() {
         store.defragment().unwrap();
         test_support::wait_until("the log's thread has ended", || threads() <= before + 2);
         drop(store);
+        let store = Store::open(&dir).unwrap();
+        test_support::wait_until("a store that writes nothing has one", || threads() == before + 1);
+        drop(store);
         let _store = Options::new().read_only(true).open(&dir).unwrap();
         test_support::wait_until("no thread is left", || threads() == before);
     });

@@ -186,7 +186,7 @@ impl DataDir {
         // Two members must not append to the same segments.
         let wal_lock = wal_dir.map(|dir| files::lock_or_create(&dir.join(files::WAL_LOCK)));
         let wal_lock = wal_lock.transpose().map_err(|error| not_locked(&wal, error))?;
-        wal::await_earlier_writes(&wal, &warn_of_wait).map_err(failed("wait for earlier writes to", &wal))?;
+        log_dir.await_earlier_writes(&warn_of_wait).map_err(failed("wait for earlier writes to", &wal))?;
         warn_of_other_entries(path, &wal);
         let data_dir = Self {
             disk,

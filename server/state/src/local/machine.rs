@@ -56,8 +56,7 @@ impl Machine {
         let (mut maintainer, worker) =
             Maintainer::with_worker(maintenance, Arc::clone(&options.clock), last_step.clone(), move || {
                 timer.set_now()
-            })
-            .map_err(io_error(&paths.dir))?;
+            });
         maintainer.full_bytes = maintainer.full_bytes.min(options.max_changed_bytes.unwrap_or(usize::MAX));
         let parts = apply::Parts {
             cluster_id: identity.cluster_id,

@@ -30,7 +30,7 @@ pub struct LocalMember {
     pub(super) identity: Identity,
     pub(super) recovery: Recovery,
     /// `None` after `close`, and if the member is read-only.
-    pub(super) tasks: Mutex<Option<JoinHandle<Worker>>>,
+    pub(super) tasks: Mutex<Option<JoinHandle<Option<Worker>>>>,
     /// It stays locked after `close`, because a view that is still read maps the database.
     pub(super) data_dir: Arc<DataDir>,
     pub(super) fork: ForkDetector,
@@ -40,7 +40,7 @@ impl LocalMember {
     /// Opens the data directory of a stopped or killed sole member, or creates one. On return, readers see every write
     /// that was ever acknowledged.
     pub fn open(dir: &Path, options: Options, sink: Arc<dyn ChangeSink>) -> Result<LocalMember, Error> {
-        open::open(dir, &options, sink)
+        open::open(dir, options, sink)
     }
 
     /// Every new view has all acknowledged writes. A view may be read after `close`, but not after this member is

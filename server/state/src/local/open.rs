@@ -2,7 +2,7 @@
 //! member is known to be alone.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -19,9 +19,8 @@ use super::machine::Machine;
 use super::propose::Proposals;
 use super::queue::Queue;
 use super::shared::Shared;
-use super::{
-    ChangeSink, Error, LocalMember, OpenMode, Options, alarms, directory, membership, read_only, tasks,
-};
+use super::tasks::Tasks;
+use super::{ChangeSink, Error, LocalMember, OpenMode, Options, alarms, directory, membership, read_only};
 use crate::auth::{AuthPolicy, ROOT};
 use crate::cluster::{self, ClusterOptions, Membership};
 use crate::compression::Compression;
@@ -48,16 +47,40 @@ pub struct Recovery {
     pub entries: u64,
 }
 
-/// Opening moves the store and the log through several frames, so it has a thread with a stack of its own.
-pub(super) fn open(dir: &Path, options: &Options, sink: Arc<dyn ChangeSink>) -> Result<LocalMember, Error> {
-    let builder = thread::Builder::new().name("graven-open".into()).stack_size(STACK_BYTES);
-    thread::scope(|scope| {
-        let thread = builder.spawn_scoped(scope, || open_here(dir, options, sink)).map_err(io_error(dir))?;
-        thread.join().unwrap_or_else(|panicked| std::panic::resume_unwind(panicked))
-    })
+/// Opening moves the store and the log through several frames, so it needs a stack of its own. It runs on the thread
+/// that then runs the member's tasks.
+pub(super) fn open(dir: &Path, options: Options, sink: Arc<dyn ChangeSink>) -> Result<LocalMember, Error> {
+    let ((sender, receiver), path) = (mpsc::channel(), dir.to_owned());
+    let run = move || {
+        let mut tasks = None;
+        let opened = open_here(&path, &options, sink).map(|(member, its_tasks)| {
+            tasks = its_tasks;
+            member
+        });
+        drop(options);
+        sender.send(opened).expect("the caller waits");
+        tasks.map(Tasks::run_until_closed)
+    };
+    let builder = thread::Builder::new().name("graven-store".into()).stack_size(STACK_BYTES);
+    let thread = builder.spawn(run).map_err(io_error(dir))?;
+    match receiver.recv() {
+        Ok(Ok(mut member)) if member.proposals.queue.is_some() => {
+            member.tasks = Mutex::new(Some(thread));
+            Ok(member)
+        }
+        opened => {
+            thread.join().unwrap_or_else(|panicked| std::panic::resume_unwind(panicked));
+            opened.expect("the thread has not panicked")
+        }
+    }
 }
 
-fn open_here(dir: &Path, options: &Options, sink: Arc<dyn ChangeSink>) -> Result<LocalMember, Error> {
+/// A read-only member has no tasks.
+fn open_here(
+    dir: &Path,
+    options: &Options,
+    sink: Arc<dyn ChangeSink>,
+) -> Result<(LocalMember, Option<Tasks>), Error> {
     let started = Instant::now();
     options.check()?;
     let paths = Paths::new(dir, options.wal_dir.as_deref());
@@ -109,18 +132,19 @@ fn open_here(dir: &Path, options: &Options, sink: Arc<dyn ChangeSink>) -> Result
     let mut tasks = None;
     if !is_read_only {
         alarms::disarm_no_space(&proposals)?;
-        tasks = Some(tasks::start(&proposals, &leases, worker, options).map_err(io_error(dir))?);
+        tasks = Some(Tasks::new(&proposals, &leases, worker, options));
     }
-    Ok(LocalMember {
+    let member = LocalMember {
         shared,
         proposals,
         leases,
         identity,
         recovery: Recovery { database, entries },
-        tasks: Mutex::new(tasks),
+        tasks: Mutex::default(),
         data_dir,
         fork: ForkDetector::default(),
-    })
+    };
+    Ok((member, tasks))
 }
 
 fn open_files(
@@ -133,17 +157,19 @@ fn open_files(
         OpenMode::ReadOnly => Some(read_only::database(paths, data_dir, options)?),
         OpenMode::Create | OpenMode::Existing => options.database.clone(),
     };
-    let file = file.map_or(
-        DatabaseFile::InDirectory(|file: OsFile| file.without_signal_handler().with_huge_pages()),
-        DatabaseFile::Given,
-    );
+    let file = file.map_or(DatabaseFile::InDirectory(configure_file), DatabaseFile::Given);
     let stored = Stored::find(data_dir, Arc::clone(&options.wal_io), file).map_err(failed)?;
     let stored = stored.with_compression(&options.compression).with_small_growth();
     if !stored.has_log {
         directory::reject_joiner(paths)?;
     }
-    let config = replication_config(paths, data_dir, options, stored.has_log)?;
-    let opener = stored.begin_log(&config).map_err(failed)?;
+    let mut config = replication_config(paths, data_dir, options, default_identity());
+    let mut opener = stored.begin_log(&config).map_err(failed)?;
+    // A server that was killed right after it created its log has left its own identity, and no first entry.
+    if opener.identity() != config.identity {
+        config = replication_config(paths, data_dir, options, opener.identity());
+        opener = stored.begin_log(&config).map_err(failed)?;
+    }
     // Opening the log preallocates its next segment. So where peers are likely, the log is first read without that.
     let read_changes =
         |opener: &LogOpener| opener.read_membership_changes().map_err(|error| paths.of_log(error));
@@ -172,24 +198,23 @@ fn open_files(
     Ok((config, store, opener))
 }
 
+fn configure_file(file: OsFile) -> OsFile {
+    file.without_signal_handler().with_huge_pages()
+}
+
+/// The ids of a server with the default flags.
+fn default_identity() -> Identity {
+    let member_id = cluster::member_id(&[PEER_URL.to_owned()], CLUSTER_TOKEN, None);
+    Identity { cluster_id: cluster::cluster_id(&[member_id]), member_id }
+}
+
 fn replication_config(
     paths: &Paths,
     data_dir: &DataDir,
     options: &Options,
-    has_log: bool,
-) -> Result<replication::Config, Error> {
+    identity: Identity,
+) -> replication::Config {
     let peer_urls = vec![PEER_URL.to_owned()];
-    // A server that was killed right after it created its log has left its own identity, and no first entry.
-    let identity = if has_log {
-        let metadata =
-            wal::metadata(&paths.log, Arc::clone(&options.wal_io)).map_err(replication::Error::from);
-        metadata
-            .and_then(|metadata| replication::decode_identity(&metadata.0))
-            .map_err(|error| paths.of_log(error))?
-    } else {
-        let member_id = cluster::member_id(&peer_urls, CLUSTER_TOKEN, None);
-        Identity { cluster_id: cluster::cluster_id(&[member_id]), member_id }
-    };
     let own =
         MemberRecord { id: identity.member_id, name: NAME.to_owned(), peer_urls, ..MemberRecord::default() };
     let bootstrap = Bootstrap::New(vec![InitialMember { id: own.id, context: cluster::encode_member(&own) }]);
@@ -205,10 +230,10 @@ fn replication_config(
     }
     // A longer log is replayed in parts.
     let memory =
-        options.max_changed_bytes.map_or_else(crate::memory::bytes, |bytes| (bytes as u64).saturating_mul(8));
+        options.max_changed_bytes.map_or(options.process_memory, |bytes| (bytes as u64).saturating_mul(8));
     // No follower needs applied entries, and `Log` makes the batches.
     config.limits = Limits { batch_bytes: 1, catch_up_entries: 0, ..Limits::for_memory(memory) };
-    Ok(config)
+    config
 }
 
 /// Applies the whole log.
@@ -257,4 +282,16 @@ fn own_user(shared: &Shared) -> Result<Header<'static>, Error> {
     } else {
         Header::default()
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether the kernel then uses them depends on the file system and on the free memory.
+    #[test]
+    fn the_database_asks_for_huge_pages() {
+        let file = configure_file(OsFile::new(tempfile::tempfile().unwrap()));
+        assert!(format!("{file:?}").contains("uses_huge_pages: true"), "{file:?}");
+    }
 }

@@ -93,10 +93,13 @@ pub struct Options {
     pub wal_io: Arc<dyn wal::Io>,
     /// Replaces the file `member/db`. An empty file counts as a missing one.
     pub database: Option<Arc<dyn engine::File>>,
+    /// What the defaults were derived from.
+    pub(super) process_memory: u64,
 }
 
 impl Default for Options {
     fn default() -> Options {
+        let process_memory = memory::bytes();
         Options {
             wal_dir: None,
             max_request_bytes: 1536 << 10,
@@ -105,7 +108,7 @@ impl Default for Options {
             scrub_interval: Some(Duration::from_secs(24 * 3600)),
             compression: Compression::default(),
             checkpoints: CheckpointPolicy {
-                dirty_bytes: CheckpointPolicy::dirty_bytes_for(memory::bytes()),
+                dirty_bytes: CheckpointPolicy::dirty_bytes_for(process_memory),
                 ..CheckpointPolicy::default()
             },
             wal: wal::Options { segment_bytes: SEGMENT_BYTES, ..wal::Options::default() },
@@ -120,6 +123,7 @@ impl Default for Options {
             disk: Arc::new(files::OsDisk),
             wal_io: Arc::new(wal_method::os_io()),
             database: None,
+            process_memory,
         }
     }
 }

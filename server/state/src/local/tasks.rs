@@ -1,9 +1,7 @@
 //! The thread `graven-store`: the steps of maintenance that no caller brings, requests without a waiting caller, lease
 //! expiry, lease checkpoints, auto-compaction, read-ahead and scrubbing. It sleeps until one of them is due.
 
-use std::io;
 use std::sync::Arc;
-use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::CompactionRequest;
@@ -22,7 +20,10 @@ use crate::maintenance::Worker;
 /// The interval between two groups of revocations while more leases wait.
 const PACE_INTERVAL: Duration = Duration::from_millis(1);
 
-struct Tasks {
+/// The first step starts scrubbing, which a program that closes the member at once would only wait for.
+const FIRST_STEP_DELAY: Duration = Duration::from_millis(100);
+
+pub(super) struct Tasks {
     proposals: Arc<Proposals>,
     leases: Arc<Leases>,
     worker: Worker,
@@ -33,41 +34,46 @@ struct Tasks {
     tick: Option<Duration>,
 }
 
-/// The thread ends when the member is closed or poisoned. It returns the worker, which must outlive the last step.
-pub(super) fn start(
-    proposals: &Arc<Proposals>,
-    leases: &Arc<Leases>,
-    worker: Worker,
-    options: &Options,
-) -> io::Result<JoinHandle<Worker>> {
-    let now = leases.lessor.now();
-    let mut tasks = Tasks {
-        proposals: Arc::clone(proposals),
-        leases: Arc::clone(leases),
-        worker,
-        pacer: RevocationPacer::default(),
-        last_checkpoint: now,
-        compactor: Compactor::new(options.auto_compaction, now, proposals.shared.reader.view().revision()),
-        tick: options.polls.then_some(options.tick),
-    };
-    let proposals = Arc::clone(proposals);
-    proposals.shared.timer.set_now();
-    thread::Builder::new().name("graven-store".into()).spawn(move || {
+impl Tasks {
+    pub(super) fn new(
+        proposals: &Arc<Proposals>,
+        leases: &Arc<Leases>,
+        worker: Worker,
+        options: &Options,
+    ) -> Tasks {
+        let now = leases.lessor.now();
+        proposals.shared.timer.set_within(FIRST_STEP_DELAY.min(options.tick));
+        Tasks {
+            proposals: Arc::clone(proposals),
+            leases: Arc::clone(leases),
+            worker,
+            pacer: RevocationPacer::default(),
+            last_checkpoint: now,
+            compactor: Compactor::new(
+                options.auto_compaction,
+                now,
+                proposals.shared.reader.view().revision(),
+            ),
+            tick: options.polls.then_some(options.tick),
+        }
+    }
+
+    /// Returns when the member is closed or poisoned. The worker must outlive the last step.
+    pub(super) fn run_until_closed(mut self) -> Worker {
+        let proposals = Arc::clone(&self.proposals);
         let queue = proposals.queue.as_ref().expect("a read-only member has no tasks");
-        let run = std::panic::AssertUnwindSafe(|| tasks.run(queue));
+        let run = std::panic::AssertUnwindSafe(|| self.run(queue));
         if std::panic::catch_unwind(run).is_err() {
             proposals.shared.poison_after_panic();
         }
         // Fails the requests that no thread waits for.
         queue.step();
-        tasks.worker
-    })
-}
+        self.worker
+    }
 
-impl Tasks {
     fn run(&mut self, queue: &Queue) {
         let shared = Arc::clone(&self.proposals.shared);
-        let mut sleep = Some(Duration::ZERO);
+        let mut sleep = None;
         // Closing sets the timer, which another wait may have cleared.
         while shared.check().is_ok() {
             let is_step_due = shared.timer.wait(sleep);

@@ -75,20 +75,23 @@ impl Maintainer {
         memory: Arc<MemoryPressure>,
         observer: Arc<dyn Observer>,
     ) -> io::Result<Maintainer> {
-        Maintainer::with_background(options, clock, memory, observer, Background::start()?)
+        let mut maintainer =
+            Maintainer::with_background(options, clock, memory, observer, Background::start()?);
+        maintainer.writer.start_thread()?;
+        Ok(maintainer)
     }
 
-    /// Starts only the writer thread, which calls `wake` after each write. The caller runs the worker.
+    /// The first write starts the writer thread, which calls `wake` after each one. The caller runs the worker.
     pub(crate) fn with_worker(
         options: Options,
         clock: Clock,
         observer: Arc<dyn Observer>,
         wake: impl Fn() + Send + Sync + 'static,
-    ) -> io::Result<(Maintainer, Worker)> {
+    ) -> (Maintainer, Worker) {
         let (background, worker) = Background::without_thread();
-        let maintainer = Maintainer::with_background(options, clock, Arc::default(), observer, background)?;
+        let maintainer = Maintainer::with_background(options, clock, Arc::default(), observer, background);
         maintainer.writer.on_done(wake);
-        Ok((maintainer, worker))
+        (maintainer, worker)
     }
 
     fn with_background(
@@ -97,7 +100,7 @@ impl Maintainer {
         memory: Arc<MemoryPressure>,
         observer: Arc<dyn Observer>,
         background: Background,
-    ) -> io::Result<Maintainer> {
+    ) -> Maintainer {
         let Options { checkpoints, auto_defragment, scrub, long_view } = options;
         let now = clock();
         let scrubber =
@@ -105,13 +108,13 @@ impl Maintainer {
         let engine =
             engine::Maintainer::new(checkpoints, auto_defragment.then(|| AutoDefragment::new(now)), now);
         let writes = Arc::clone(&observer);
-        let writer = BackgroundWriter::start(
+        let writer = BackgroundWriter::on_demand(
             "graven-writer",
             engine.rate(),
             || priority::lower(priority::WRITER),
             move |event| writes.writer(event),
-        )?;
-        Ok(Maintainer {
+        );
+        Maintainer {
             engine,
             writer,
             background,
@@ -130,7 +133,7 @@ impl Maintainer {
             is_disk_full: false,
             #[cfg(feature = "testing")]
             inline: Default::default(),
-        })
+        }
     }
 
     /// Has the threads call `wake` whenever they have a result for the next iteration. Only the first call counts.

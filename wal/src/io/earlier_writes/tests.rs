@@ -55,6 +55,19 @@ fn a_file_that_cannot_be_locked_gets_only_blocking_writes() {
 }
 
 #[test]
+fn a_directory_that_has_waited_spares_only_the_next_wait() {
+    let (dir, other) = (tempfile::tempdir().unwrap(), Path::new("other"));
+    let directory = Arc::new(crate::Directory::open(dir.path()).unwrap());
+    assert!(!directory.take_awaited_writes(dir.path()));
+    directory.await_earlier_writes(&give_up).unwrap();
+    assert!(!directory.take_awaited_writes(other));
+    assert!(directory.take_awaited_writes(dir.path()));
+    directory.await_earlier_writes(&give_up).unwrap();
+    OsIo::new().with_directory(Arc::clone(&directory)).await_earlier_writes(dir.path()).unwrap();
+    assert!(!directory.take_awaited_writes(dir.path()));
+}
+
+#[test]
 fn waits_for_the_lock() {
     let dir = tempfile::tempdir_in("/dev/shm").unwrap();
     let path = dir.path().join("0000000000000001.spare");
