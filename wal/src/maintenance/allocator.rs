@@ -115,6 +115,11 @@ impl SegmentAllocator {
         Arc::clone(&self.shared)
     }
 
+    /// Whether this is a small log without a file to remove, which may never need a thread.
+    pub(super) fn may_stay_idle(&self) -> bool {
+        self.segment_bytes == SMALL_SEGMENT_BYTES && self.surplus.is_empty()
+    }
+
     /// Preallocates segment `id`, from a spare if there is one, and publishes the status.
     pub(crate) fn preallocate(&mut self, id: u64) -> Result<Preallocated, Failure> {
         let preallocated = match &self.failed {
@@ -152,7 +157,7 @@ impl SegmentAllocator {
         let mut file_bytes = self.shared.wanted_bytes();
         for _ in 0..self.spares.len() {
             let Some(spare) = self.spares.pop_front() else { break };
-            match self.reuse(spare, id, file_bytes) {
+            match self.reuse(spare, id, file_bytes, self.shared.is_out_of_space()) {
                 Ok(Some(preallocated)) => return Ok(preallocated),
                 Ok(None) => {}
                 Err(failure) if failure.is_permanent() => return Err(failure),
@@ -168,7 +173,13 @@ impl SegmentAllocator {
             }
         }
         let (from, file) = loop {
-            match self.build(id, file_bytes) {
+            let built = self.build(id, file_bytes);
+            if built.as_ref().is_err_and(Failure::is_transient)
+                && let Some(preallocated) = self.reuse_surplus(id, file_bytes)?
+            {
+                return Ok(preallocated);
+            }
+            match built {
                 // Removing a surplus file may free enough space.
                 Err(failure) if failure.is_transient() && self.remove_surplus() => {}
                 // A short segment may still fit.
@@ -182,11 +193,36 @@ impl SegmentAllocator {
         Ok(Preallocated { id, path, file, file_bytes, recycled: false })
     }
 
+    /// On a full disk, a released segment that is too short or beyond the limit serves too. If it were removed, the log
+    /// might never get its space back, and then could not even record a deletion.
+    fn reuse_surplus(&mut self, id: u64, wanted_bytes: u64) -> Result<Option<Preallocated>, Failure> {
+        // It is the next one that would be removed.
+        let Some(&Name::Spare(spare)) = self.surplus.front().filter(|_| self.may_grow()) else {
+            return Ok(None);
+        };
+        let queued = self.surplus.len();
+        let reused = self.reuse(spare, id, wanted_bytes, true);
+        // `reuse` may have queued it again.
+        self.surplus.truncate(queued);
+        match reused {
+            Ok(Some(_)) => _ = self.surplus.pop_front(),
+            Err(ref failure) if !failure.is_permanent() => return Ok(None),
+            _ => {}
+        }
+        reused
+    }
+
     /// Adopts a file that an earlier process preallocated, and renames it again: that process may have been killed
     /// before the name was durable, or its sync of the directory may have failed. Returns `None` if overwriting the
     /// file would need new space, because a new file is then better.
     pub(crate) fn adopt(&mut self, id: u64, recycled: bool) -> Result<Option<Preallocated>, Failure> {
-        let path = self.republish(id)?;
+        republish(&*self.io, &self.dir, id)?;
+        self.open_preallocated(id, recycled)
+    }
+
+    /// Like `adopt`, but the caller must [`republish`] the file before it writes to it.
+    pub(crate) fn open_preallocated(&self, id: u64, recycled: bool) -> Result<Option<Preallocated>, Failure> {
+        let path = Name::Segment(id).in_dir(&self.dir);
         let mut file = step("open", &path, self.io.open(&path, Access::Write, self.method))?;
         let keeps = keeps_space(&path, &mut *file)? != Overwriting::Elsewhere;
         Ok(keeps.then_some(Preallocated { id, path, file, file_bytes: self.segment_bytes, recycled }))
@@ -204,13 +240,6 @@ impl SegmentAllocator {
             Err(failure) if failure.is_transient() => Ok(None),
             result => result.map(|()| Some(next)),
         }
-    }
-
-    fn republish(&self, id: u64) -> Result<PathBuf, Failure> {
-        let (path, temporary) = (Name::Segment(id).in_dir(&self.dir), Name::New(id).in_dir(&self.dir));
-        fault!(WalFault::TrustsNames, return Ok(path));
-        step("rename", &path, self.io.rename(&path, &temporary))?;
-        self.publish(&temporary, id)
     }
 
     /// Creates a new log's first file without a rate limit, because the caller is waiting.
@@ -251,14 +280,16 @@ impl SegmentAllocator {
 
     /// Durably renames a finished file to its segment name.
     pub(crate) fn publish(&self, from: &Path, id: u64) -> Result<PathBuf, Failure> {
-        let path = Name::Segment(id).in_dir(&self.dir);
-        step("rename", from, self.io.rename(from, &path))?;
-        fault!(WalFault::SkipsDirectorySync, return Ok(path));
-        self.sync_dir()?;
-        Ok(path)
+        publish(&*self.io, &self.dir, from, id)
     }
 
-    fn reuse(&mut self, spare: u64, id: u64, wanted_bytes: u64) -> Result<Option<Preallocated>, Failure> {
+    fn reuse(
+        &mut self,
+        spare: u64,
+        id: u64,
+        wanted_bytes: u64,
+        is_disk_full: bool,
+    ) -> Result<Option<Preallocated>, Failure> {
         let from = Name::Spare(spare).in_dir(&self.dir);
         let mut file = match self.io.open(&from, Access::Write, self.method) {
             Ok(file) => file,
@@ -268,7 +299,7 @@ impl SegmentAllocator {
         // A spare with the same id contains a torn first write, whose stamps would look like the new segment's.
         let length = if spare < id { step("measure", &from, file.length())? } else { 0 };
         let file_bytes = length.min(wanted_bytes);
-        if !self.is_reusable(length, wanted_bytes)
+        if !self.is_reusable(length, wanted_bytes, is_disk_full)
             || keeps_space(&from, &mut *file)? == Overwriting::Elsewhere
         {
             self.surplus.push_back(Name::Spare(spare));
@@ -289,12 +320,14 @@ impl SegmentAllocator {
 
     /// Where segments grow, a longer spare is truncated. A shorter one serves on a full disk, because another program
     /// could take its space between a removal and an allocation.
-    fn is_reusable(&self, length: u64, wanted_bytes: u64) -> bool {
+    fn is_reusable(&self, length: u64, wanted_bytes: u64, is_disk_full: bool) -> bool {
         let is_valid = length >= self.segment_bytes && length.is_multiple_of(BLOCK as u64);
+        length == wanted_bytes || (self.may_grow() && is_valid && (length > wanted_bytes || is_disk_full))
+    }
+
+    fn may_grow(&self) -> bool {
         // Opening asks for a segment before the caller can allow growth.
-        let may_grow = self.shared.max_bytes() > 0 || self.segment_bytes == SMALL_SEGMENT_BYTES;
-        length == wanted_bytes
-            || (may_grow && is_valid && (length > wanted_bytes || self.shared.is_out_of_space()))
+        self.shared.max_bytes() > 0 || self.segment_bytes == SMALL_SEGMENT_BYTES
     }
 
     /// Fills the file with zeros. While it is well ahead of the appends it goes slowly, to leave the device to the
@@ -418,6 +451,22 @@ impl Worker for SegmentAllocator {
     fn remove_surplus(&mut self) -> bool {
         Self::remove_surplus(self)
     }
+}
+
+fn publish(io: &dyn Io, dir: &Path, from: &Path, id: u64) -> Result<PathBuf, Failure> {
+    let path = Name::Segment(id).in_dir(dir);
+    step("rename", from, io.rename(from, &path))?;
+    fault!(WalFault::SkipsDirectorySync, return Ok(path));
+    step(SYNC, dir, io.sync_dir(dir))?;
+    Ok(path)
+}
+
+/// Makes the name of a preallocated file durable, also if an earlier sync of the directory has failed.
+pub(crate) fn republish(io: &dyn Io, dir: &Path, id: u64) -> Result<(), Failure> {
+    let (path, temporary) = (Name::Segment(id).in_dir(dir), Name::New(id).in_dir(dir));
+    fault!(WalFault::TrustsNames, return Ok(()));
+    step("rename", &path, io.rename(&path, &temporary))?;
+    publish(io, dir, &temporary, id).map(drop)
 }
 
 /// The fill rate in bytes a second: `pace` if `filled` is less than a quarter ahead of `used`, or else an eighth of it.
