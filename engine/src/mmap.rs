@@ -417,6 +417,16 @@ impl Arena {
     pub(crate) fn page(&self, slot: u32) -> &PageBytes {
         self.run(slot, 1).first_chunk().expect("the run is one page long")
     }
+
+    /// Backs slots with memory, so that writing them causes no page fault. Their contents do not change, so they may be
+    /// in use. This is only a hint, and needs Linux 5.14.
+    pub(crate) fn populate(&self, slots: Range<u32>) {
+        let bytes = slots.start as usize * PAGE_BYTES..(slots.end as usize * PAGE_BYTES).min(self.map.len());
+        if !bytes.is_empty() {
+            #[cfg(all(target_os = "linux", not(feature = "portable")))]
+            let _ = self.map.advise_range(Advice::PopulateWrite, bytes.start, bytes.len());
+        }
+    }
 }
 
 /// The only handle that can write to an [`Arena`].

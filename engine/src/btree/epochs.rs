@@ -8,6 +8,7 @@
 //! When a view is dropped or a checkpoint ends, many pages become reclaimable at once. They are queued and processed
 //! incrementally, so the work of a publish stays proportional to the batch before it.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -94,6 +95,10 @@ pub(crate) struct Epochs {
 const SLOTS_STEP: u32 = 1024;
 /// Free slots that stay resident for later puts.
 const RESIDENT_SLOTS: u64 = 4096;
+/// Below this many of them, more are populated.
+const MIN_POPULATED_SLOTS: u64 = 2048;
+// Otherwise the next publish would release them.
+const _: () = assert!(MIN_POPULATED_SLOTS + SLOTS_STEP as u64 <= RESIDENT_SLOTS);
 /// Slots whose memory is released per step (25 us) and per publish (6 us).
 pub(crate) const RELEASE_SLOTS: u32 = 256;
 pub(crate) const RELEASE_SLOTS_AT_PUBLISH: u32 = 64;
@@ -222,18 +227,41 @@ impl Epochs {
                 self.dirty += pages as usize;
                 return Ok(slot);
             }
-            let old = self.slots.pages() as u32;
-            let more = SLOTS_STEP.max(pages).min(self.max_slots - old);
-            if more == 0 || (more < pages) {
-                let (found, limit) = (u64::from(old) + u64::from(pages), u64::from(self.max_slots));
-                return Err(Error::Limit { what: "pages changed since the last checkpoint", found, limit });
-            }
-            self.arena.grow(old + more).map_err(|e| Error::io("commit memory for changes", 0, e))?;
-            self.slots.extend(u64::from(old + more));
-            self.slots.free(old, more);
-            self.resident.extend(u64::from(old + more));
-            self.retired.resize((old + more) as usize, false);
+            self.grow(pages)?;
         }
+    }
+
+    /// Adds at least `pages` free slots.
+    fn grow(&mut self, pages: u32) -> Result<(), Error> {
+        let old = self.slots.pages() as u32;
+        let more = SLOTS_STEP.max(pages).min(self.max_slots - old);
+        if more == 0 || (more < pages) {
+            let (found, limit) = (u64::from(old) + u64::from(pages), u64::from(self.max_slots));
+            return Err(Error::Limit { what: "pages changed since the last checkpoint", found, limit });
+        }
+        self.arena.grow(old + more).map_err(|e| Error::io("commit memory for changes", 0, e))?;
+        self.slots.extend(u64::from(old + more));
+        self.slots.free(old, more);
+        self.resident.extend(u64::from(old + more));
+        self.retired.resize((old + more) as usize, false);
+        Ok(())
+    }
+
+    /// If many slots are in use and few free ones have memory: the next slots without it. They count as resident from
+    /// now on, so [`Epochs::release`] covers them.
+    pub(crate) fn slots_to_populate(&mut self) -> Option<Range<u32>> {
+        if self.slots_in_use() < RESIDENT_SLOTS || self.resident.free_pages() >= MIN_POPULATED_SLOTS {
+            return None;
+        }
+        if self.slots.free_pages() == self.resident.free_pages() {
+            // The allocation that needs these slots reports the error.
+            self.grow(1).ok()?;
+        }
+        let (first, pages) =
+            self.slots.first_run(self.slots.first_free_except(&self.resident)?, SLOTS_STEP)?;
+        let pages = self.resident.first_run(first, 1).map_or(pages, |(next, _)| pages.min(next - first));
+        self.resident.free(first, pages);
+        Some(first..first + pages)
     }
 
     /// Retires arena slots that the working state no longer refers to.

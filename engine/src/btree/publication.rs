@@ -1,5 +1,6 @@
 //! Publishing the working state to readers, starting checkpoints, and the sizes that drive maintenance.
 
+use std::ops::Range;
 use std::sync::{Arc, PoisonError};
 
 use mutants::fault;
@@ -177,6 +178,11 @@ impl Tree {
     /// Returns one slice of unused arena memory to the OS. Returns whether more remains.
     pub(crate) fn release_memory(&mut self) -> bool {
         self.pages.sweep() | self.pages.release(RELEASE_SLOTS)
+    }
+
+    /// See [`Epochs::slots_to_populate`](super::epochs::Epochs::slots_to_populate).
+    pub(crate) fn slots_to_populate(&mut self) -> Option<Range<u32>> {
+        self.pages.slots_to_populate()
     }
 
     /// Bytes of changes in memory that no completed checkpoint contains.

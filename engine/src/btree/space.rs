@@ -301,6 +301,13 @@ impl Space {
         Some((start as u32, (end - start) as u32))
     }
 
+    /// The lowest page that is free here and not in `other`, which has the same bound.
+    pub(crate) fn first_free_except(&self, other: &Space) -> Option<u32> {
+        let words = self.levels[0].iter().zip(&other.levels[0]).map(|(word, other)| word & !other);
+        let (index, word) = words.enumerate().find(|(_, word)| *word != 0)?;
+        Some((index * FANOUT) as u32 + word.trailing_zeros())
+    }
+
     /// Runs of free pages, lowest first, from `from` on.
     pub(crate) fn runs(&self, from: u32) -> impl Iterator<Item = (u32, u32)> + '_ {
         let mut at = from as usize;

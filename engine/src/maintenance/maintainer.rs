@@ -50,6 +50,9 @@ pub struct Maintainer {
     release: bool,
     /// The compression jobs that have run since a checkpoint became due.
     postponed: u32,
+    /// The sum of the slices of [`Maintainer::compact_while_waiting`] that no step has reported.
+    compacted: Option<(Slice, TimedSlice)>,
+    populates_memory: bool,
 }
 
 /// The input of [`Maintainer::step`].
@@ -138,6 +141,8 @@ impl Maintainer {
             swapping: false,
             release: false,
             postponed: 0,
+            compacted: None,
+            populates_memory: false,
         }
     }
 
@@ -171,6 +176,39 @@ impl Maintainer {
         self.defragmenter.stop(now)
     }
 
+    /// While the changes in memory grow, lets the read-ahead take the page faults for the next ones. Only for an owner
+    /// whose reading thread has a normal priority, because that thread holds a lock of the address space meanwhile.
+    #[doc(hidden)]
+    pub fn populate_memory_ahead(&mut self) {
+        self.populates_memory = true;
+    }
+
+    /// Runs a short slice of compaction while the owner waits for the log, and returns whether another may follow. It
+    /// publishes nothing, so the store may have changes that are not yet durable. The owner publishes before the next
+    /// step, which reports the work.
+    #[doc(hidden)]
+    pub fn compact_while_waiting(
+        &mut self,
+        store: &mut Store,
+        clock: &mut dyn FnMut() -> Instant,
+    ) -> Result<bool, Error> {
+        let began = clock();
+        // On a full disk, only a step checks the reserve after a slice.
+        let is_wanted =
+            store.tree.shortage() == Shortage::None && self.is_wanted(SliceKind::Compact, store, began);
+        let Some(size) = self.slices.size_while_waiting(began).filter(|_| is_wanted) else {
+            return Ok(false);
+        };
+        let (slice, more) = self.compact(store, size, began)?;
+        let time = clock().saturating_duration_since(began);
+        self.slices.took_while_waiting(began, time, more);
+        let empty = TimedSlice { work: SliceKind::Compact, began, ended: began };
+        let (sum, timed) = self.compacted.get_or_insert((Slice::default(), empty));
+        *sum = Slice { removed: sum.removed + slice.removed, done: slice.done };
+        timed.ended += time;
+        Ok(more)
+    }
+
     /// Runs one maintenance step, which takes at most about a millisecond. Fails if any thread has found a corrupt page,
     /// so that the owner of the store learns of it even if that thread only reports the error to a client.
     pub fn step(
@@ -181,6 +219,10 @@ impl Maintainer {
     ) -> Result<MaintenanceOutput, Error> {
         let MaintenanceInput { written, read, holds_compaction, wants_checkpoint } = input;
         let mut output = MaintenanceOutput::default();
+        if let Some((slice, timed)) = self.compacted.take() {
+            output.compacted = Some(slice);
+            output.slices.push(timed);
+        }
         store.check_corruption()?;
         store.require_read_ahead();
         store.tree.keep_reserve();
@@ -209,6 +251,8 @@ impl Maintainer {
         let dirty_bytes = store.checkpoint_backlog().dirty_bytes;
         output.memory = self.memory_pressure(store);
         self.rate.store(self.schedule.policy().rate(dirty_bytes), Ordering::Relaxed);
+        let holds_compaction =
+            holds_compaction || output.compacted.is_some() || self.slices.is_compaction_ahead(now);
         if let Some(budget) = self.slices.budget(now, self.load(dirty_bytes) >= MemoryPressure::Urgent) {
             self.run_slices(store, now, budget, holds_compaction, clock, &mut output)?;
         }
@@ -297,15 +341,12 @@ impl Maintainer {
         match kind {
             SliceKind::Swap => self.swap(store, size),
             SliceKind::Compact => {
-                let slice = store.compact_slice(size)?;
+                let (slice, more) = self.compact(store, size, now)?;
                 output.compacted = Some(slice);
-                if slice.done || store.compaction_is_repacking() {
-                    self.schedule.retry_now(now);
-                }
                 // Emptied pages are freed only after a publish. And if no entry is applied for a long time, only this
                 // publish lets the end of the scan become durable.
                 store.publish();
-                Ok(!slice.done && !store.compaction_awaits_read_ahead())
+                Ok(more)
             }
             SliceKind::Defragment => {
                 let (more, ended) = self.defragmenter.slice(store, size, now)?;
@@ -317,6 +358,15 @@ impl Maintainer {
                 Ok(store.release_memory())
             }
         }
+    }
+
+    /// Also returns whether the next slice is ready.
+    fn compact(&mut self, store: &mut Store, records: usize, now: Instant) -> Result<(Slice, bool), Error> {
+        let slice = store.compact_slice(records)?;
+        if slice.done || store.compaction_is_repacking() {
+            self.schedule.retry_now(now);
+        }
+        Ok((slice, !slice.done && !store.compaction_awaits_read_ahead()))
     }
 
     fn swap(&mut self, store: &mut Store, pages: usize) -> Result<bool, Error> {
@@ -333,11 +383,14 @@ impl Maintainer {
         Ok(more)
     }
 
-    fn next_read_ahead(&mut self, store: &Store) -> Option<ReadAhead> {
+    fn next_read_ahead(&mut self, store: &mut Store) -> Option<ReadAhead> {
         if self.reading {
             return None;
         }
-        let ahead = store.compaction_read_ahead().or_else(|| self.defragmenter.next_read_ahead(store));
+        let memory = self.populates_memory.then(|| store.memory_read_ahead()).flatten();
+        let ahead = memory
+            .or_else(|| store.compaction_read_ahead())
+            .or_else(|| self.defragmenter.next_read_ahead(store));
         self.reading = ahead.is_some();
         ahead
     }
@@ -555,6 +608,61 @@ mod tests {
         let run = fixture.until("a defragmentation", |output, _| output.defragmented.is_some()).defragmented;
         assert!(run.is_some_and(|run| run.after.file_bytes < run.before.file_bytes), "{run:?}");
         assert!(!fixture.maintainer.is_defragmenting() && !fixture.store.compaction_pending());
+    }
+
+    #[test]
+    fn compaction_during_a_wait_publishes_nothing_and_replaces_that_of_the_steps() {
+        let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(100));
+        fixture.compact();
+        let (mut removed, mut is_done) = (0, false);
+        for index in 1..10_000 {
+            let Fixture { store, maintainer, now, tick, .. } = &mut fixture;
+            let (published, may_run) = (store.revision(), !store.compaction_awaits_read_ahead());
+            store.set_applied(Applied { index, ..store.applied() });
+            let mut write = store.begin();
+            write.put(b"new", &index.to_be_bytes(), 0).unwrap();
+            write.finish().unwrap();
+            let mut clock = || {
+                *now += *tick;
+                *now
+            };
+            while maintainer.compact_while_waiting(store, &mut clock).unwrap() {}
+            assert_eq!(store.reader().view().revision(), published);
+            let waited_until = *now;
+            store.publish();
+            let output = fixture.step();
+            let mut slices = output.slices.iter().filter(|slice| slice.work == SliceKind::Compact);
+            assert!(!may_run || slices.all(|slice| slice.began < waited_until), "the step has compacted");
+            removed += output.compacted.map_or(0, |slice| slice.removed);
+            is_done = output.compacted.is_some_and(|slice| slice.done);
+            if is_done {
+                break;
+            }
+        }
+        // The values and their tombstones, except for the one at the compact revision.
+        assert_eq!((is_done, removed), (true, 2 * (KEYS / 4 * 3) as usize - 1));
+        let view = fixture.store.reader().view();
+        assert!((0..KEYS).all(|key| view.get(&key.to_be_bytes(), 0).unwrap().is_some() == (key % 4 == 0)));
+    }
+
+    #[test]
+    fn memory_is_populated_only_on_request_and_only_a_little_ahead() {
+        let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(10));
+        let Fixture { store, maintainer, .. } = &mut fixture;
+        assert!(maintainer.next_read_ahead(store).is_none());
+        maintainer.populate_memory_ahead();
+        maintainer.next_read_ahead(store).unwrap().read(&store.reader().view(), READ_AHEAD_BYTES).unwrap();
+        let ranges: Vec<_> = std::iter::from_fn(|| store.tree.slots_to_populate()).take(100).collect();
+        assert!(ranges.is_sorted_by(|one, next| one.end <= next.start), "{ranges:?}");
+        assert!((1024..3072).contains(&ranges.iter().map(|range| range.len()).sum::<usize>()), "{ranges:?}");
+        let view = store.reader().view();
+        let value = |key: u64| view.get(&key.to_be_bytes(), 0).unwrap().unwrap().copy_value().unwrap();
+        assert!((0..KEYS).all(|key| value(key)[..] == [b'v'; 4 << 10]));
+        drop(view);
+
+        fixture.until("nothing is left in memory", |_, store| store.memory_bytes() < 1 << 20);
+        while fixture.store.release_memory() {}
+        assert_eq!(fixture.store.tree.slots_to_populate(), None);
     }
 
     #[test]

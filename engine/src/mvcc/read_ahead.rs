@@ -14,6 +14,8 @@
 //! slows a slice down, and an unneeded read is harmless. It runs at most two ranges ahead of the slices. A slice still
 //! verifies the checksums of what it uses, in memory.
 
+use std::ops::Range;
+
 use super::compaction::DEAD_PERCENT;
 use super::record::Record;
 use super::{Contents, Revision, Store, View};
@@ -32,10 +34,23 @@ pub struct ReadAhead {
 
 #[derive(Clone, Debug)]
 enum Target {
-    Scan { round: u64, compact: i64, next: Revision },
-    Sweep { round: u64, next: Revision },
-    Repack { round: u64, percent: u8, next: Revision },
+    Scan {
+        round: u64,
+        compact: i64,
+        next: Revision,
+    },
+    Sweep {
+        round: u64,
+        next: Revision,
+    },
+    Repack {
+        round: u64,
+        percent: u8,
+        next: Revision,
+    },
     Move(DefragmentReadAhead),
+    /// Free slots of the arena.
+    Memory(Range<u32>),
 }
 
 /// The read-ahead progress for each kind of slice that proceeds by revision.
@@ -138,6 +153,11 @@ impl Store {
         self.tree.defragment_awaits_read_ahead()
     }
 
+    /// The next read-ahead that saves later changes their page faults, if one is due.
+    pub(crate) fn memory_read_ahead(&mut self) -> Option<ReadAhead> {
+        self.tree.slots_to_populate().map(|slots| ReadAhead { target: Target::Memory(slots) })
+    }
+
     /// Makes this store ignore read-ahead that was started for the store it replaces.
     pub(super) fn ignore_read_ahead_of(&mut self, replaced: &Store) {
         let ReadAheadWindows { scan, sweep, pack } = &replaced.read_ahead;
@@ -162,6 +182,7 @@ impl Store {
             Target::Sweep { round, next } => self.read_ahead.sweep.extend(round, next),
             Target::Repack { round, next, .. } => self.read_ahead.pack.extend(round, next),
             Target::Move(ahead) => self.tree.defragment_finish_read_ahead(ahead),
+            Target::Memory(_) => {}
         }
     }
 }
@@ -188,6 +209,7 @@ impl ReadAhead {
                 *next = view.read_ahead_repack(*next, *percent, max_bytes)?
             }
             Target::Move(ahead) => view.txn().read_ahead_moves(ahead, max_bytes)?,
+            Target::Memory(slots) => shared.arena().populate(slots.clone()),
         }
         Ok(())
     }

@@ -257,6 +257,11 @@ impl StateMachine {
         self.maintainer.turn(&mut self.store, &self.sizes, wants_checkpoint)
     }
 
+    /// Runs a slice of compaction before the batch is published, and returns whether another may follow.
+    pub(crate) fn compact_while_waiting(&mut self) -> Result<bool, engine::Error> {
+        self.maintainer.compact_while_waiting(&mut self.store)
+    }
+
     /// Whether a compaction still has records to remove.
     pub fn is_compacting(&self) -> bool {
         self.store.compaction_pending() || self.maintainer.is_hashing()

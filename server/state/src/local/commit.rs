@@ -2,7 +2,8 @@
 //!
 //! ```text
 //!   for each request   its check, after the earlier requests are applied; space on the disk; its entry
-//!   write              one durable write. Writes of keys are applied meanwhile, because no reader sees them yet
+//!   write              one durable write. Writes of keys are applied meanwhile, because no reader sees them yet.
+//!                      Compaction uses the rest of the wait
 //!   publish            apply the rest, publish the view and the changes, respond
 //! ```
 //!
@@ -178,10 +179,16 @@ impl Committer {
                 && !group.unapplied.is_empty()
                 && !group.has_late_entry
                 && shared.applies_early.load(Ordering::Relaxed);
-            let mut applied = Ok(());
-            let mut apply = || applied = group.apply(machine);
-            log.write(shared, applies_early.then_some(&mut apply))?;
-            applied?;
+            let mut has_more = Ok(false);
+            let mut work = || {
+                has_more = match group.unapplied.is_empty() {
+                    false => group.apply(machine).map(|()| true),
+                    true => machine.compact_while_waiting(),
+                };
+                matches!(has_more, Ok(true))
+            };
+            log.write(shared, applies_early.then_some(&mut work))?;
+            has_more?;
         }
         self.publish_group(now)
     }

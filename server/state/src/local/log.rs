@@ -96,6 +96,7 @@ impl Log {
     }
 
     /// Makes the unwritten entries durable with one write, and calls `meanwhile` while the device works, if it is given.
+    /// The call is repeated while it returns true and the device still works.
     ///
     /// A write to reserved space can still find the disk full, such as on a copy-on-write file system. It is then
     /// repeated until there is space, or the member is closed. No checkpoint or deletion can run meanwhile, so only the
@@ -103,7 +104,7 @@ impl Log {
     pub(super) fn write(
         &mut self,
         shared: &Shared,
-        meanwhile: Option<&mut dyn FnMut()>,
+        meanwhile: Option<&mut dyn FnMut() -> bool>,
     ) -> Result<(), Error> {
         let Some(last) = self.unwritten.last() else { return Ok(()) };
         // The frame is atomic, so it may commit its own entries.
@@ -111,7 +112,7 @@ impl Log {
         let batch = wal::Batch { entries: &self.unwritten, hard_state };
         let mut written = match meanwhile {
             Some(meanwhile) => self.wal.begin(&batch).and_then(|()| {
-                meanwhile();
+                while meanwhile() && self.wal.is_writing() {}
                 self.wal.finish()
             }),
             None => self.wal.append(&batch),

@@ -128,6 +128,11 @@ impl Machine {
             .map_err(|error| self.shared.paths.of_maintenance(error))
     }
 
+    /// Returns whether there is more to do.
+    pub(super) fn compact_while_waiting(&mut self) -> Result<bool, Error> {
+        self.state.compact_while_waiting().map_err(|error| self.shared.paths.of_engine(error))
+    }
+
     pub(super) fn holds_checkpoint(&self) -> bool {
         self.state.maintainer().holds_checkpoint()
     }

@@ -86,7 +86,9 @@ impl Maintainer {
         wake: impl Fn() + Send + Sync + 'static,
     ) -> io::Result<(Maintainer, Worker)> {
         let (background, worker) = Background::without_thread();
-        let maintainer = Maintainer::with_background(options, clock, Arc::default(), observer, background)?;
+        let mut maintainer =
+            Maintainer::with_background(options, clock, Arc::default(), observer, background)?;
+        maintainer.engine.populate_memory_ahead();
         maintainer.writer.on_done(wake);
         Ok((maintainer, worker))
     }
@@ -261,6 +263,11 @@ impl Maintainer {
             self.report_long_views(store, now);
         }
         Ok(self.handle_outcome(turn, store, sizes))
+    }
+
+    /// See [`engine::Maintainer::compact_while_waiting`].
+    pub(crate) fn compact_while_waiting(&mut self, store: &mut Store) -> Result<bool, engine::Error> {
+        Ok(!self.is_hashing() && self.engine.compact_while_waiting(store, &mut || (self.clock)())?)
     }
 
     /// The log is durable up to `index`, so a checkpoint may include it.
