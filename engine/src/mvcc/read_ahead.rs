@@ -14,6 +14,8 @@
 //! slows a slice down, and an unneeded read is harmless. It runs at most two ranges ahead of the slices. A slice still
 //! verifies the checksums of what it uses, in memory.
 
+use std::ops::Range;
+
 use super::compaction::DEAD_PERCENT;
 use super::old_records::OldRecords;
 use super::record::Record;
@@ -39,6 +41,7 @@ enum Target {
     Sweep { round: u64, next: Revision },
     Repack { round: u64, percent: u8, next: Revision },
     Move(DefragmentReadAhead),
+    Memory { free_slots: Range<u32> },
 }
 
 /// The read-ahead progress for each kind of slice that proceeds by revision.
@@ -174,6 +177,11 @@ impl Store {
         self.tree.defragment_awaits_read_ahead()
     }
 
+    /// The next read-ahead that saves later changes their page faults, if one is due.
+    pub(crate) fn memory_read_ahead(&mut self) -> Option<ReadAhead> {
+        self.tree.slots_to_populate().map(|free_slots| ReadAhead { target: Target::Memory { free_slots } })
+    }
+
     /// Makes this store ignore read-ahead that was started for the store it replaces.
     pub(super) fn ignore_read_ahead_of(&mut self, replaced: &Store) {
         let ReadAheadWindows { old, scan, sweep, pack, .. } = &replaced.read_ahead;
@@ -201,6 +209,7 @@ impl Store {
             Target::Sweep { round, next } => self.read_ahead.sweep.extend(round, next),
             Target::Repack { round, next, .. } => self.read_ahead.pack.extend(round, next),
             Target::Move(ahead) => self.tree.defragment_finish_read_ahead(ahead),
+            Target::Memory { .. } => {}
         }
     }
 }
@@ -242,6 +251,7 @@ impl ReadAhead {
                 *next = view.read_ahead_repack(*next, *percent, max_bytes)?
             }
             Target::Move(ahead) => view.txn().read_ahead_moves(ahead, max_bytes)?,
+            Target::Memory { free_slots } => shared.arena().populate(free_slots.clone()),
         }
         Ok(())
     }
