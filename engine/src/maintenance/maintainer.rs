@@ -80,7 +80,7 @@ pub struct MaintenanceOutput {
     pub defragmenting: Option<DefragmentStarted>,
     /// Set if a defragmentation ended.
     pub defragmented: Option<DefragmentFinished>,
-    /// The slices that ran, in order; at most one of each kind.
+    /// The slices that ran, in order; at most one of each kind, after those of a wait for the log.
     pub slices: Vec<TimedSlice>,
     /// The result of the compaction slice.
     pub compacted: Option<Slice>,
@@ -251,8 +251,7 @@ impl Maintainer {
         let dirty_bytes = store.checkpoint_backlog().dirty_bytes;
         output.memory = self.memory_pressure(store);
         self.rate.store(self.schedule.policy().rate(dirty_bytes), Ordering::Relaxed);
-        let holds_compaction =
-            holds_compaction || output.compacted.is_some() || self.slices.is_compaction_ahead(now);
+        let holds_compaction = holds_compaction || self.slices.is_compaction_ahead(now);
         if let Some(budget) = self.slices.budget(now, self.load(dirty_bytes) >= MemoryPressure::Urgent) {
             self.run_slices(store, now, budget, holds_compaction, clock, &mut output)?;
         }
@@ -342,7 +341,8 @@ impl Maintainer {
             SliceKind::Swap => self.swap(store, size),
             SliceKind::Compact => {
                 let (slice, more) = self.compact(store, size, now)?;
-                output.compacted = Some(slice);
+                let removed = slice.removed + output.compacted.map_or(0, |earlier| earlier.removed);
+                output.compacted = Some(Slice { removed, ..slice });
                 // Emptied pages are freed only after a publish. And if no entry is applied for a long time, only this
                 // publish lets the end of the scan become durable.
                 store.publish();
@@ -387,10 +387,10 @@ impl Maintainer {
         if self.reading {
             return None;
         }
-        let memory = self.populates_memory.then(|| store.memory_read_ahead()).flatten();
-        let ahead = memory
-            .or_else(|| store.compaction_read_ahead())
-            .or_else(|| self.defragmenter.next_read_ahead(store));
+        let ahead = store
+            .compaction_read_ahead()
+            .or_else(|| self.defragmenter.next_read_ahead(store))
+            .or_else(|| self.populates_memory.then(|| store.memory_read_ahead()).flatten());
         self.reading = ahead.is_some();
         ahead
     }

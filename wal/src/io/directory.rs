@@ -37,9 +37,11 @@ impl Directory {
     /// Like [`await_earlier_writes`](super::await_earlier_writes). The caller has locked the directory and keeps it
     /// locked, so the next opening of a log through this value need not wait again.
     pub fn await_earlier_writes(&self, on_wait: &dyn Fn(&Path, u64) -> io::Result<()>) -> io::Result<()> {
-        super::await_earlier_writes(&self.path, on_wait)?;
-        // Otherwise the wait may have been for another directory.
-        self.has_awaited_writes.store(self.check().is_ok(), Ordering::Relaxed);
+        let with_given_path =
+            |file: &Path, seconds| on_wait(&self.path.join(file.file_name().unwrap_or_default()), seconds);
+        super::await_earlier_writes(&self.resolve(&self.path)?, &with_given_path)?;
+        // Without a descriptor's path, the wait may have been for another directory.
+        self.has_awaited_writes.store(self.link.is_some() || self.check().is_ok(), Ordering::Relaxed);
         Ok(())
     }
 

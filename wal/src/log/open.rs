@@ -167,6 +167,8 @@ impl Wal {
 
         // Keeps all existing spares until `trim_spares`: the log may need them again.
         let spares = state.spares.len().max(options.spares);
+        // Their removal could take the temporary name from a later `republish`.
+        let has_unfinished = !state.unfinished.is_empty();
         let mut allocator = SegmentAllocator::new(dir, &io, &options, state.spares, state.unfinished);
         let next = newest.header.id + 1;
         let blank = state.blank.as_ref();
@@ -175,6 +177,7 @@ impl Wal {
             // A small log is often closed again before it needs its next segment.
             Some(blank)
                 if blank.usable
+                    && !has_unfinished
                     && [newest.header.file_bytes, options.segment_bytes] == [SMALL_SEGMENT_BYTES; 2] =>
             {
                 allocator.sync_dir().map_err(fatal)?;

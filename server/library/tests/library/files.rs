@@ -176,8 +176,27 @@ fn a_deletion_whose_leaves_exceed_the_reserve_is_rejected() {
     let (store, _) = reopened_on_full_disk(dir.path(), 20_000);
     let error = store.write(&deletion_of(&Vec::from_iter((0..20_000).step_by(80)))).unwrap_err();
     assert!(error.to_string().contains("too full to delete 250 keys at once"), "{error}");
+    let mut ranges = Batch::new();
+    (0..20_000)
+        .step_by(80)
+        .for_each(|number| _ = ranges.delete_range(long_key(number)..long_key(number + 1)));
+    let error = store.write(&ranges).unwrap_err();
+    assert!(error.to_string().contains("too full to delete 250 keys at once"), "{error}");
     assert_eq!(store.view().unwrap().count(..).unwrap(), 20_000);
     store.write(&deletion_of(&Vec::from_iter(0..250))).unwrap();
+}
+
+#[test]
+fn deletions_beside_a_view_stop_before_the_free_pages_are_used_up() {
+    let dir = test_support::memory_dir();
+    let (store, _) = reopened_on_full_disk(dir.path(), 20_000);
+    let (view, numbers) = (store.view().unwrap(), Vec::from_iter((0..20_000).step_by(10)));
+    let refused = numbers.chunks(16).find(|numbers| store.write(&deletion_of(numbers)).is_err()).unwrap();
+    store.compact(store.revision().unwrap()).unwrap();
+    store.write(&deletion_of(&numbers[numbers.len() - 200..])).unwrap_err();
+    drop(view);
+    store.member().wait_for_compaction().and_then(|()| store.member().checkpoint()).unwrap();
+    write_when_there_is_space(&store, &deletion_of(refused)).unwrap();
 }
 
 /// The scattered deletions come first, and leave the free pages as single ones. The power is cut now and then.

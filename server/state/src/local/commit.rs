@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use replication::{Position, SpaceEffect};
 
-use super::deletions::{self, SingleKeys};
+use super::deletions::{self, FirstKeys};
 use super::failures::io_error;
 use super::log::{self, Log};
 use super::machine::Machine;
@@ -271,20 +271,24 @@ impl Committer {
             self.log.write(&self.shared, None)?;
             self.publish_group(Instant::now())?;
         }
-        let keys = SingleKeys::of(entry.clone());
+        let keys = FirstKeys::of(entry.clone());
         let make_room = |store: &mut engine::Store| store.make_room_to_delete(keys.room(store.contents())?);
         if self.with_reserve(make_room)? {
             return Ok(None);
         }
-        loop {
+        for _ in 0..deletions::MAX_CHECKPOINTS {
             self.recycle_log()?;
             if self.with_reserve(make_room)? {
                 return Ok(None);
+            }
+            if deletions::is_room_pinned(self.machine.state().store()) {
+                break;
             }
             if !self.with_reserve(deletions::continue_compaction)? {
                 return Ok(keys.rejection(self.machine.state().store()));
             }
         }
+        Ok(Some(Error::NoSpace { path: self.shared.paths.database.clone() }))
     }
 
     fn with_reserve<T>(

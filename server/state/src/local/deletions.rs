@@ -1,7 +1,8 @@
-//! The room that deletions of single keys need in the database.
+//! The room that scattered deletions need in the database.
 //!
 //! Each one may change another leaf, so a few KiB of keys can take MiB of the reserve, until a checkpoint frees the old
-//! leaves. On a full disk that checkpoint must fit, or no space is ever freed again. `kv::Deletions` checks ranges.
+//! leaves. On a full disk that checkpoint must fit, or no space is ever freed again. `kv::Deletions` checks the
+//! further keys of ranges.
 
 use bytes::Bytes;
 use engine::{Contents, KeyRange, Store};
@@ -21,29 +22,28 @@ const MIN_KEYS: usize = 16;
 /// Each record of a compaction may change another leaf too.
 const SLICE_RECORDS: usize = 8;
 
-/// An upper bound of [`SingleKeys::room`] for entries of this size.
+/// The checkpoints that one deletion waits for. All other writes wait meanwhile.
+pub(super) const MAX_CHECKPOINTS: usize = 256;
+
+/// An upper bound of [`FirstKeys::room`] for entries of this size.
 pub(super) fn max_room(entry_bytes: u64) -> u64 {
     ROOM_FACTOR * LEAF_BYTES * entry_bytes.div_ceil(MIN_ENCODED_BYTES)
 }
 
-/// The single keys that an entry may delete, in order.
-pub(super) struct SingleKeys(Vec<Bytes>);
+/// The single keys that an entry may delete and the starts of its ranges, in order.
+pub(super) struct FirstKeys(Vec<Bytes>);
 
-impl SingleKeys {
-    pub(super) fn of(entry: Bytes) -> SingleKeys {
-        let single = |delete: &api::etcdserverpb::DeleteRangeRequest| {
-            delete.range_end.is_empty().then(|| delete.key.clone())
-        };
+impl FirstKeys {
+    pub(super) fn of(entry: Bytes) -> FirstKeys {
+        let first = |delete: &api::etcdserverpb::DeleteRangeRequest| delete.key.clone();
         let keys = Proposal::decode(entry).ok().and_then(|Proposal { operation, body }| match operation {
-            Operation::DeleteRange => Some(Vec::from_iter(single(&prost::Message::decode(body).ok()?))),
-            Operation::Txn => {
-                Some(Txn::decode_committed(body).ok()?.deletions().filter_map(single).collect())
-            }
+            Operation::DeleteRange => Some(vec![first(&prost::Message::decode(body).ok()?)]),
+            Operation::Txn => Some(Txn::decode_committed(body).ok()?.deletions().map(first).collect()),
             _ => None,
         });
         let mut keys = keys.unwrap_or_default();
         keys.sort_unstable();
-        SingleKeys(keys)
+        FirstKeys(keys)
     }
 
     /// The bytes of the file that their deletion needs. Keys that are close together share a leaf.
@@ -63,19 +63,22 @@ impl SingleKeys {
     /// The error for a deletion that has no room even after a checkpoint. `None` if the caller could do nothing about it.
     pub(super) fn rejection(&self, store: &Store) -> Option<Error> {
         let keys = self.0.len();
-        // If the checkpoint has failed, only deleting and compacting can make it smaller.
-        if !store.is_checkpointed() {
-            None
-        } else if keys > MIN_KEYS {
+        // If the checkpoint has failed, only deleting and compacting can make it smaller. So a few keys may still go.
+        if keys > MIN_KEYS {
             Some(Error::Rejected(format!(
                 "the disk is too full to delete {keys} keys at once; compact, and delete fewer at a time"
             )))
-        } else if store.compact_revision() < store.revision() {
+        } else if store.is_checkpointed() && store.compact_revision() < store.revision() {
             Some(Error::Rejected("the disk is too full for more deletions; compact, and repeat".into()))
         } else {
             None
         }
     }
+}
+
+/// Whether older views keep most of what checkpoints have freed. More compaction would only use up the rest.
+pub(super) fn is_room_pinned(store: &Store) -> bool {
+    store.held_bytes() > 4 * store.checkpoint_backlog().room_bytes
 }
 
 /// Continues a compaction until its changes fill half of the free pages. Returns false if there is none, or if the last
