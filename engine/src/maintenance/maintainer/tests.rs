@@ -1,0 +1,176 @@
+//! Steps of maintenance with a fake clock.
+
+use super::*;
+use crate::mvcc::{Applied, Options};
+use crate::{OsFile, READ_AHEAD_BYTES};
+
+const KEYS: u64 = 4096;
+
+/// Runs the background work between two steps, with a fake clock that advances on each read.
+struct Fixture {
+    store: Store,
+    maintainer: Maintainer,
+    input: MaintenanceInput,
+    now: Instant,
+    /// The time between two reads of the clock.
+    tick: Duration,
+    _dir: tempfile::TempDir,
+}
+
+impl Fixture {
+    /// A store with 16 MiB of changes.
+    fn new(policy: CheckpointPolicy, tick: Duration) -> Fixture {
+        let dir = tempfile::tempdir().unwrap();
+        let file = OsFile::open(&dir.path().join("db")).unwrap();
+        let mut store = Store::open(Arc::new(file), Options::default()).unwrap();
+        for key in 0..KEYS {
+            let mut write = store.begin();
+            write.put(&key.to_be_bytes(), &[b'v'; 4 << 10], 0).unwrap();
+            write.finish().unwrap();
+        }
+        store.publish();
+        let now = Instant::now();
+        let maintainer = Maintainer::new(policy, None, now);
+        Fixture { store, maintainer, input: MaintenanceInput::default(), now, tick, _dir: dir }
+    }
+
+    fn step(&mut self) -> MaintenanceOutput {
+        let Fixture { store, maintainer, input, now, tick, .. } = self;
+        let mut clock = || {
+            *now += *tick;
+            *now
+        };
+        let mut output = maintainer.step(store, std::mem::take(input), &mut clock).unwrap();
+        input.written = output.write.take().map(|writing| writing.run(&mut |_| ()));
+        let read = output.read.take().map(|ahead| ahead.read(&store.reader().view(), READ_AHEAD_BYTES));
+        input.read = read.transpose().unwrap();
+        output
+    }
+
+    /// Runs steps until `condition` holds, and returns the last output. The clock advances after an idle step.
+    fn until(
+        &mut self,
+        what: &str,
+        condition: impl Fn(&MaintenanceOutput, &Store) -> bool,
+    ) -> MaintenanceOutput {
+        for _ in 0..10_000 {
+            let output = self.step();
+            if condition(&output, &self.store) {
+                return output;
+            }
+            self.now += Duration::from_millis(if output.again { 0 } else { 10 });
+        }
+        panic!("never: {what}");
+    }
+
+    fn compact(&mut self) {
+        for key in (0..KEYS).filter(|key| key % 4 != 0) {
+            let mut write = self.store.begin();
+            write.delete(&key.to_be_bytes()).unwrap();
+            write.finish().unwrap();
+        }
+        self.store.publish();
+        self.store.compact(self.store.revision()).unwrap();
+    }
+}
+
+#[test]
+fn steps_checkpoint_compact_and_defragment_a_store() {
+    let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(10));
+    let changed = fixture.store.memory_bytes();
+    fixture.until("extents", |output, _| matches!(output.taken, Some(BackgroundWriteOutcome::Extents)));
+    fixture.until("readers find them in the file", |_, store| store.memory_bytes() < changed / 2);
+    fixture.until("a checkpoint", |output, _| {
+        matches!(output.taken, Some(BackgroundWriteOutcome::Checkpoint { .. }))
+    });
+    fixture.until("nothing is left in memory", |_, store| store.memory_bytes() < 1 << 20);
+
+    fixture.compact();
+    for _ in 0..100 {
+        fixture.input.holds_compaction = true;
+        assert!(fixture.step().compacted.is_none(), "compaction is paused");
+    }
+    fixture.until("the end of the compaction", |output, _| output.compacted.is_some_and(|slice| slice.done));
+    fixture.maintainer.defragment();
+    let run = fixture.until("a defragmentation", |output, _| output.defragmented.is_some()).defragmented;
+    assert!(run.is_some_and(|run| run.after.file_bytes < run.before.file_bytes), "{run:?}");
+    assert!(!fixture.maintainer.is_defragmenting() && !fixture.store.compaction_pending());
+}
+
+#[test]
+fn compaction_during_a_wait_publishes_nothing_and_replaces_that_of_the_steps() {
+    let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(100));
+    fixture.compact();
+    let (mut removed, mut is_done) = (0, false);
+    for index in 1..10_000 {
+        let Fixture { store, maintainer, now, tick, .. } = &mut fixture;
+        let (published, may_run) = (store.revision(), !store.compaction_awaits_read_ahead());
+        store.set_applied(Applied { index, ..store.applied() });
+        let mut write = store.begin();
+        write.put(b"new", &index.to_be_bytes(), 0).unwrap();
+        write.finish().unwrap();
+        let mut clock = || {
+            *now += *tick;
+            *now
+        };
+        while maintainer.compact_while_waiting(store, &mut clock).unwrap() {}
+        assert_eq!(store.reader().view().revision(), published);
+        let waited_until = *now;
+        store.publish();
+        let output = fixture.step();
+        let mut slices = output.slices.iter().filter(|slice| slice.work == SliceKind::Compact);
+        assert!(!may_run || slices.all(|slice| slice.began < waited_until), "the step has compacted");
+        removed += output.compacted.map_or(0, |slice| slice.removed);
+        is_done = output.compacted.is_some_and(|slice| slice.done);
+        if is_done {
+            break;
+        }
+    }
+    // The values and their tombstones, except for the one at the compact revision.
+    assert_eq!((is_done, removed), (true, 2 * (KEYS / 4 * 3) as usize - 1));
+    let view = fixture.store.reader().view();
+    assert!((0..KEYS).all(|key| view.get(&key.to_be_bytes(), 0).unwrap().is_some() == (key % 4 == 0)));
+}
+
+#[test]
+fn memory_is_populated_only_on_request_and_only_a_little_ahead() {
+    let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(10));
+    let Fixture { store, maintainer, .. } = &mut fixture;
+    assert!(maintainer.next_read_ahead(store).is_none());
+    maintainer.populate_memory_ahead();
+    maintainer.next_read_ahead(store).unwrap().read(&store.reader().view(), READ_AHEAD_BYTES).unwrap();
+    let ranges: Vec<_> = std::iter::from_fn(|| store.tree.slots_to_populate()).take(100).collect();
+    assert!(ranges.is_sorted_by(|one, next| one.end <= next.start), "{ranges:?}");
+    assert!((1024..3072).contains(&ranges.iter().map(|range| range.len()).sum::<usize>()), "{ranges:?}");
+    let view = store.reader().view();
+    let value = |key: u64| view.get(&key.to_be_bytes(), 0).unwrap().unwrap().copy_value().unwrap();
+    assert!((0..KEYS).all(|key| value(key)[..] == [b'v'; 4 << 10]));
+    drop(view);
+
+    fixture.until("nothing is left in memory", |_, store| store.memory_bytes() < 1 << 20);
+    while fixture.store.release_memory() {}
+    assert_eq!(fixture.store.tree.slots_to_populate(), None);
+}
+
+#[test]
+fn requests_come_first_unless_memory_runs_out() {
+    // Longer than the time budget under load.
+    let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(300));
+    fixture.compact();
+    let slices = |fixture: &mut Fixture, index| {
+        fixture.store.set_applied(Applied { index, ..fixture.store.applied() });
+        fixture.step().slices.len()
+    };
+    let worked: Vec<usize> = (1..=100).map(|index| slices(&mut fixture, index)).collect();
+    assert!(worked.iter().all(|&slices| slices <= 1), "{worked:?}");
+    let share = worked.iter().sum::<usize>();
+    assert!((10..=50).contains(&share), "{worked:?}");
+    assert_eq!(fixture.maintainer.rate().load(Ordering::Relaxed), CHECKPOINT_RATE);
+
+    // Writes are rejected at 32 MiB at the earliest, and three quarters of that is urgent.
+    let small = CheckpointPolicy { dirty_bytes: 1 << 20, ..CheckpointPolicy::default() };
+    let mut fixture = Fixture::new(small, Duration::from_micros(300));
+    let output = fixture.step();
+    assert!(output.memory > MemoryPressure::Normal);
+    assert!(fixture.maintainer.rate().load(Ordering::Relaxed) > CHECKPOINT_RATE);
+}
