@@ -32,8 +32,11 @@ pub(super) struct OldRecords {
 
 #[derive(Clone, Debug, Default)]
 enum Stage {
-    /// The range still grows. Each read-ahead adds one part.
-    Listing(Vec<Arc<[Revision]>>),
+    /// The range still grows, and its records have `range_bytes`. Each read-ahead adds one part.
+    Listing {
+        parts: Vec<Arc<[Revision]>>,
+        range_bytes: u64,
+    },
     Dropping {
         sorted: Arc<[Revision]>,
         dropped: usize,
@@ -45,7 +48,7 @@ enum Stage {
 impl OldRecords {
     /// An empty list for a range that starts at the scan's position.
     pub(super) fn starting_at(scan: Revision) -> OldRecords {
-        OldRecords { range: scan..scan, stage: Stage::Listing(Vec::new()) }
+        OldRecords { range: scan..scan, stage: Stage::Listing { parts: Vec::new(), range_bytes: 0 } }
     }
 
     pub(super) fn range_end(&self) -> Revision {
@@ -53,14 +56,14 @@ impl OldRecords {
     }
 
     pub(super) fn is_listing(&self) -> bool {
-        matches!(self.stage, Stage::Listing(_))
+        matches!(self.stage, Stage::Listing { .. })
     }
 
     /// The listed records that are not dropped yet, in order. Empty while the list is incomplete.
     pub(super) fn remaining(&self) -> &[Revision] {
         match &self.stage {
             Stage::Dropping { sorted, dropped } => &sorted[*dropped..],
-            Stage::Listing(_) | Stage::Dropped => &[],
+            Stage::Listing { .. } | Stage::Dropped => &[],
         }
     }
 
@@ -80,12 +83,14 @@ impl OldRecords {
 
     /// Extends the range by about `max_bytes` of records, up to the revision `compact`. This blocks on I/O.
     pub(super) fn list(&mut self, view: &View, compact: i64, max_bytes: usize) -> Result<(), Error> {
-        let Stage::Listing(parts) = &mut self.stage else { return Ok(()) };
+        let Stage::Listing { parts, range_bytes } = &mut self.stage else { return Ok(()) };
+        // The scan relies on the list, so the range must not cover records that this view lacks.
+        let compact = compact.min(view.revision());
         let mut records = view.contents().records(self.range.end);
         let (mut part, mut bytes) = (Vec::new(), 0);
         while bytes < max_bytes.max(1) {
             let Some(record) = records.try_next()?.filter(|record| record.revision.main <= compact) else {
-                self.range.end = Revision::new(compact + 1, 0);
+                self.range.end = self.range.end.max(Revision::new(compact + 1, 0));
                 break;
             };
             // The scan reports a bad link.
@@ -94,11 +99,12 @@ impl OldRecords {
             bytes += record.event().len();
             self.range.end = Revision::new(record.revision.main, record.revision.sub + 1);
         }
-        // The range is read twice, which does not pay if it mostly creates keys.
-        let is_sparse = part.len() * EXTENT_MIN_BYTES < bytes;
         parts.push(part.into());
+        *range_bytes += bytes as u64;
         let scan_bytes = view.txn().view.shared.max_scan_bytes().unwrap_or(0);
         let listed = parts.iter().map(|part| part.len() as u64).sum::<u64>();
+        // The range is read twice, which does not pay if it mostly creates keys.
+        let is_sparse = listed * (EXTENT_MIN_BYTES as u64) < *range_bytes;
         let is_full = listed >= (scan_bytes / SCAN_BYTES_PER_RECORD).min(MAX_RECORDS);
         if is_sparse || is_full || self.range.end.main > compact {
             let mut sorted = std::mem::take(parts).concat();

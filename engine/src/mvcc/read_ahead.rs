@@ -12,7 +12,7 @@
 //!
 //! The read-ahead follows the same rules as the slices, on a view of nearly the same state. A page that it misses only
 //! slows a slice down, and an unneeded read is harmless. It runs at most two ranges ahead of the slices. A slice still
-//! verifies the checksums of what it uses, in memory.
+//! verifies the checksums of what it uses, in memory. Only the list of `old_records.rs` is more than a hint.
 
 use std::ops::Range;
 

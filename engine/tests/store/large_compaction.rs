@@ -56,6 +56,10 @@ fn create(dir: &Path, changes: u64) -> PathBuf {
         // Every tenth change is to one of a few keys, whose previous records are recent.
         let number = if count % 10 == 0 { count % 70 } else { count * 7919 % KEYS };
         change(&mut store, number, count % 13 == 0);
+        // More new keys in a row than one read-ahead covers.
+        if count < 8000 && count % 2000 == 1000 {
+            (0..5500).for_each(|new| change(&mut store, KEYS * count + new, false));
+        }
     }
     store.checkpoint_now().unwrap();
     path
@@ -72,7 +76,20 @@ fn each_extent_is_read_about_once() {
     store.compact(store.revision()).unwrap();
     assert!(finish(&mut store) > 7000);
     let (_, bytes) = store.reader().view().device_reads();
-    assert!((file_bytes / 4..file_bytes * 3 / 2).contains(&bytes), "{bytes} bytes of {file_bytes}");
+    assert!((file_bytes / 4..file_bytes * 7 / 4).contains(&bytes), "{bytes} bytes of {file_bytes}");
+}
+
+#[test]
+fn a_read_ahead_on_an_older_view_makes_the_scan_skip_nothing() {
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let mut store = open(&create(dir.path(), 0), SMALL_MEMORY);
+    let older = store.reader().view();
+    let mut write = store.begin();
+    write.put(&7_u64.to_be_bytes(), b"new", 0).unwrap();
+    write.finish().unwrap();
+    store.compact(store.revision()).unwrap();
+    store.finish_read_ahead(store.compaction_read_ahead().unwrap().read(&older, 1 << 20).unwrap());
+    assert_eq!(finish(&mut store), 1);
 }
 
 /// The changes replace more records than one list holds.

@@ -65,8 +65,9 @@ pub(super) fn move_leader(
     admitted: Admitted<MoveLeaderRequest>,
 ) -> Outcome {
     member.respond_from_task(call.id, async move |member| {
-        crate::tasks::clear_checkpoints_before_transfer(&member).await;
-        member.move_leader(admitted.request.target_id).await.map(|()| MoveLeaderResponse::default())
+        let to = admitted.request.target_id;
+        crate::tasks::clear_checkpoints_before_transfer(&member, to).await;
+        member.move_leader(to).await.map(|()| MoveLeaderResponse::default())
     })
 }
 

@@ -309,9 +309,15 @@ impl Scenario {
     /// Returns the id of the learner, which is not started yet.
     #[track_caller]
     pub(super) fn add_learner(&mut self) -> u64 {
+        let learner = self.begin_adding_learner();
+        self.finish_membership_change();
+        learner
+    }
+
+    /// Like [`Scenario::add_learner`], but no time passes.
+    pub(super) fn begin_adding_learner(&mut self) -> u64 {
         let learner = self.world.join(Goal::Learner);
         self.world.host(learner).busy_until = FOREVER;
-        self.finish_membership_change();
         learner
     }
 

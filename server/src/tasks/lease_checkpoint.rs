@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use api::etcdserverpb::{LeaseCheckpoint, LeaseCheckpointRequest};
-use peers::Request;
+use peers::{Request, Response};
 use state::kv::Operation;
 use state::lease::{CheckpointMode, checkpoint_interval};
 use tokio::sync::watch;
@@ -71,26 +71,41 @@ async fn clear_checkpoints_under_etcd(member: &Member, peer_kinds: &PeerKinds) {
     }
 }
 
-/// Like [`clear_checkpoints_before_transfer`], for a leader that is about to stop. Blocks.
+/// Clears the checkpoints of a leader that is about to stop, if any peer has become etcd. Blocks.
 pub(crate) fn clear_checkpoints_before_stop(member: &Arc<Member>) {
-    if member.status.successor().is_some() && term_with_checkpoints(member).is_some() {
-        let leader = Arc::clone(member);
-        member.tasks.wait_for(async move { clear_checkpoints_before_transfer(&leader).await });
-    }
+    let Some(term) = term_with_checkpoints(member).filter(|_| member.status.successor().is_some()) else {
+        return;
+    };
+    let leader = Arc::clone(member);
+    member.tasks.wait_for(async move {
+        let versions =
+            leader.request_all_peers(&Request::get("/version"), leader.members.options().election).await;
+        clear_checkpoints_beside_etcd(&leader, term, versions).await;
+    });
 }
 
-/// Clears the leader's checkpoints if a peer has become etcd, perhaps since the last poll of the versions. That peer
-/// may be the next leader, and would renew a lease only for the TTL of its checkpoint.
-pub(crate) async fn clear_checkpoints_before_transfer(leader: &Member) {
-    let Some(term) = term_with_checkpoints(leader) else { return };
-    let limit = leader.members.options().election;
-    for (id, response) in leader.request_all_peers(&Request::get("/version"), limit).await {
+/// Clears the leader's checkpoints if its successor `to` has become etcd.
+pub(crate) async fn clear_checkpoints_before_transfer(leader: &Member, to: u64) {
+    let is_peer = leader.members.get().others(leader.member_id).any(|peer| peer.id == to);
+    let Some(term) = term_with_checkpoints(leader).filter(|_| is_peer) else { return };
+    let version = leader.request_peer(to, Request::get("/version"), leader.members.options().election).await;
+    clear_checkpoints_beside_etcd(leader, term, vec![(to, version)]).await;
+}
+
+/// An etcd leader would renew a lease only for the TTL of its checkpoint. `versions` are newer than the last poll.
+async fn clear_checkpoints_beside_etcd(leader: &Member, term: u64, versions: Vec<(u64, Option<Response>)>) {
+    for (id, response) in versions {
         if let Some(response) = response {
             leader.members.set_release(id, crate::version::etcd_release_of(&response));
         }
     }
     if leader.members.has_etcd(|_| true) {
-        leader.within(limit, update_checkpoints(leader, CheckpointMode::Cleared, term)).await;
+        leader
+            .within(
+                leader.members.options().election,
+                update_checkpoints(leader, CheckpointMode::Cleared, term),
+            )
+            .await;
     }
 }
 

@@ -209,7 +209,7 @@ impl<R: Read> StoredImport<R> {
     fn verify_dropped(&mut self, store: &Store, extent: &Extent<'_>) -> Result<(), ImportError> {
         let Some(entry) = store.tree.get(schema::DROPPED, &extent.first.to_key())? else { return Ok(()) };
         let dropped = decode_dropped(extent.first, entry)?;
-        if !dropped.matches(extent) || extent.first.main > self.state.compact {
+        if !dropped.matches(extent) {
             return invalid(format!("the extent of {:?} does not match {dropped:?}", extent.first));
         }
         self.unmatched_dropped = self.unmatched_dropped.saturating_sub(1);

@@ -155,7 +155,9 @@ fn rejects_dropped_records_that_do_not_match_an_extent() {
     assert_eq!(stream[part.start], schema::DROPPED.0);
     let key_end = part.start + ENTRY_HEADER_BYTES + usize::from(stream[part.start + 2]);
     // The sub revision of the extent, and the sum of the dropped bytes.
-    for (at, reason) in [(key_end - 1, "disagree on the dropped records"), (key_end + 4, "does not match")] {
+    for (at, reason) in
+        [(key_end - 1, "disagree on the dropped records"), (key_end + 4, "does not match Dropped")]
+    {
         let mut forged = stream.clone();
         forged[at] ^= 1;
         with_checksum(&mut forged, &part);

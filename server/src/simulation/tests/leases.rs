@@ -89,14 +89,13 @@ fn checkpoints_are_cleared_as_soon_as_a_member_is_added() -> Result {
         let lease = cluster.grant(1, 290)?;
         cluster.run_for(20_000 + delay);
         let leader = cluster.leader();
-        let lessor = Arc::clone(&cluster.world.process(leader).member.lessor);
-        assert_eq!(lessor.with_checkpoints(), [lease]);
+        let member = Arc::clone(&cluster.world.process(leader).member);
+        assert_eq!(member.lessor.with_checkpoints(), [lease]);
 
-        let members = cluster.world.process(leader).member.members.clone();
-        cluster.add_learner();
-        cluster.run_until("the new member", |_| members.get().members.len() == 4);
+        cluster.begin_adding_learner();
+        cluster.run_until("the new member", |_| member.members.get().members.len() == 4);
         let added_at = cluster.world.now;
-        cluster.run_until("cleared checkpoints", |_| lessor.with_checkpoints().is_empty());
+        cluster.run_until("cleared checkpoints", |_| member.lessor.with_checkpoints().is_empty());
         assert!(cluster.world.now - added_at < 300, "after {} ms", cluster.world.now - added_at);
     }
     Ok(())

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use api::etcdserverpb::{LeaseGrantRequest, LeaseTimeToLiveRequest};
-use cluster_tests::{Member, Role, eventually};
+use cluster_tests::{Cluster, Member, Role, eventually};
 use tests::{SeededRng, dir_contents};
 
 use super::kills::state_of;
@@ -134,9 +134,8 @@ pub(super) async fn near_the_quota(programs: &Programs) -> anyhow::Result<()> {
     close_checked(cluster)
 }
 
-/// Three new members go back while the leader writes checkpoints of a lease. One is killed first, and the leader is
-/// last.
-pub(super) async fn with_a_lease(programs: &Programs) -> anyhow::Result<()> {
+/// Three Graven members, and their leader.
+async fn graven_with_a_checkpoint(programs: &Programs) -> anyhow::Result<(Cluster, usize)> {
     // After an unplanned election, etcd could lead before Graven has cleared the checkpoints.
     let mut cluster = programs.prepare(3, |plan| plan.flags(&["--election-timeout=5000"]))?;
     for member in cluster.iter_mut() {
@@ -147,6 +146,13 @@ pub(super) async fn with_a_lease(programs: &Programs) -> anyhow::Result<()> {
     grant_lease(&cluster[0]).await?;
     wait_for_checkpoint(&cluster[0]).await?;
     let leader = cluster.leader().await?;
+    Ok((cluster, leader))
+}
+
+/// Three new members go back while the leader writes checkpoints of a lease. One is killed first, and the leader is
+/// last.
+pub(super) async fn with_a_lease(programs: &Programs) -> anyhow::Result<()> {
+    let (mut cluster, leader) = graven_with_a_checkpoint(programs).await?;
     for turn in 1..=3 {
         let member = &mut cluster[(leader + turn) % 3];
         if turn == 1 { member.kill() } else { member.terminate().await.map(drop) }?;
@@ -197,14 +203,35 @@ pub(super) async fn with_a_new_etcd(programs: &Programs) -> anyhow::Result<()> {
     cluster[new].ready().await?;
     cluster.promote(new).await?;
     cluster.move_leader(new).await?;
-    let left = eventually("a renewal", async || {
-        cluster[new].client().keep_alive(LEASE).await?;
-        remaining_ttl(&cluster[new]).await
-    });
-    let left = left.await?;
-    ensure!(left > MAX_CHECKPOINT, "VIOLATION: {left} of {TTL} seconds are left");
+    first_renewal_grants_whole_ttl(&cluster[new]).await?;
     println!("a new etcd renews a lease that had a checkpoint");
     close_checked(cluster)
+}
+
+/// A follower goes back and becomes the leader at once, usually before the leader's next poll of the versions.
+pub(super) async fn with_a_transfer_to_etcd(programs: &Programs) -> anyhow::Result<()> {
+    let (mut cluster, leader) = graven_with_a_checkpoint(programs).await?;
+    let follower = (leader + 1) % 3;
+    let member = &mut cluster[follower];
+    member.kill()?;
+    programs.export(member, &[]).await?;
+    member.unset_flag("--reported-version");
+    programs.start_etcd(member)?;
+    serving(member).await?;
+    cluster.move_leader(follower).await?;
+    first_renewal_grants_whole_ttl(&cluster[follower]).await?;
+    println!("an etcd that gets the leadership renews a lease that had a checkpoint");
+    close_checked(cluster)
+}
+
+async fn first_renewal_grants_whole_ttl(member: &Member) -> anyhow::Result<()> {
+    let renew = async || {
+        member.client().keep_alive(LEASE).await?;
+        remaining_ttl(member).await
+    };
+    let left = eventually("a renewal", renew).await?;
+    ensure!(left > MAX_CHECKPOINT, "VIOLATION: {left} of {TTL} seconds are left");
+    Ok(())
 }
 
 pub(super) async fn grant_lease(member: &Member) -> anyhow::Result<()> {
