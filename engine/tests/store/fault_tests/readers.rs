@@ -426,7 +426,8 @@ fn run(seed: u64, steps: u64) -> Result<Coverage, String> {
 #[test]
 fn views_do_not_change_during_writes_and_maintenance() {
     let mut all = Coverage::default();
-    for seed in 0..scaled(SEEDS) {
+    // With slow checkpoints, two seeds have too few slices of a swap.
+    for seed in 0..scaled(SEEDS).max(3) {
         let coverage = run(seed, STEPS).unwrap_or_else(|e| panic!("seed {seed}: {e}"));
         println!("seed {seed}: {coverage:?}");
         all += coverage;
