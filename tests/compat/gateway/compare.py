@@ -19,6 +19,10 @@ import time
 # Fields that differ between members or depend on elapsed time.
 MEMBER_FIELDS = {"cluster_id", "member_id", "raft_term"}
 TIME_FIELDS = {"/v3/lease/timetolive": {"TTL"}, "/v3/kv/lease/timetolive": {"TTL"}, "/v3/lease/keepalive": {"TTL"}}
+# Reads that are repeated until they agree. Both servers compute the hash of a compaction in the background, and etcd
+# reads its clock once for each lease while it sorts them.
+REPEATED_PATHS = {"/v3/maintenance/hashkv", "/v3/kv/lease/leases"}
+REPEAT_SECONDS = 30
 KEYS = [b"a", b"b", b"b/1", b"b/2", b"c", b"\xff\xfe\xfd", "\u00e9".encode(), b"lock/1"]
 ENDS = [b"\0", b"c", b"b0", b"a"]
 TOKENS = ['""', "1", "-1", "1.5", "1e1", "true", "null", "{}", "[]", '"x"', '"AAA="', '"\\u0041\\ud83d\\ude00"', '"\\ud800"', "01", "tru"]
@@ -190,6 +194,15 @@ def normalize(path, status, text):
         return status, text
 
 
+def post_to_both(servers, path, body):
+    deadline = time.monotonic() + REPEAT_SECONDS
+    while True:
+        first, second = responses = [server.post(path, body) for server in servers]
+        agree = normalize(path, *first) == normalize(path, *second)
+        if agree or path not in REPEATED_PATHS or time.monotonic() > deadline:
+            return responses
+
+
 def main():
     parser = argparse.ArgumentParser()
     parser.add_argument("endpoints", nargs=2)
@@ -202,7 +215,7 @@ def main():
     counts, start_time = {}, time.monotonic()
     for number in range(flags.requests):
         path, body = generator.request()
-        responses = [server.post(path, body) for server in servers]
+        responses = post_to_both(servers, path, body)
         if flags.lie and number > flags.requests // 2 and '"revision":"' in responses[1][1]:
             responses[1] = (responses[1][0], responses[1][1].replace('"revision":"', '"revision":"1'))
         reference, subject = (normalize(path, *response) for response in responses)
