@@ -19,9 +19,8 @@ import time
 # Fields that differ between members or depend on elapsed time.
 MEMBER_FIELDS = {"cluster_id", "member_id", "raft_term"}
 TIME_FIELDS = {"/v3/lease/timetolive": {"TTL"}, "/v3/kv/lease/timetolive": {"TTL"}, "/v3/lease/keepalive": {"TTL"}}
-# Reads that are repeated until they agree. Both servers compute the hash of a compaction in the background, and etcd
-# reads its clock once for each lease while it sorts them.
-REPEATED_PATHS = {"/v3/maintenance/hashkv", "/v3/kv/lease/leases"}
+# Repeated until the responses agree, because both servers compute the hash of a compaction in the background.
+REPEATED_PATH = "/v3/maintenance/hashkv"
 REPEAT_SECONDS = 30
 KEYS = [b"a", b"b", b"b/1", b"b/2", b"c", b"\xff\xfe\xfd", "\u00e9".encode(), b"lock/1"]
 ENDS = [b"\0", b"c", b"b0", b"a"]
@@ -184,8 +183,9 @@ def normalize(path, status, text):
     hidden = MEMBER_FIELDS | TIME_FIELDS.get(path, set())
 
     def mask(pairs):
-        # The keys of a lease come in any order.
-        values = ((name, sorted(value) if name == "keys" else value) for name, value in pairs)
+        # The keys of a lease come in any order. Leases come in the order of their deadlines, but etcd's lock and
+        # election calls sometimes renew their lease, depending on a timer.
+        values = ((name, sorted(value, key=str) if name in ("keys", "leases") else value) for name, value in pairs)
         return {name: "*" if name in hidden else value for name, value in values}
 
     try:
@@ -199,7 +199,7 @@ def post_to_both(servers, path, body):
     while True:
         first, second = responses = [server.post(path, body) for server in servers]
         agree = normalize(path, *first) == normalize(path, *second)
-        if agree or path not in REPEATED_PATHS or time.monotonic() > deadline:
+        if agree or path != REPEATED_PATH or time.monotonic() > deadline:
             return responses
 
 
