@@ -50,9 +50,12 @@ impl Checkpoint {
 
     /// The remaining TTL to record, if a checkpoint is due.
     pub(super) fn due(&self, mode: CheckpointMode, ttl: i64, left: Duration) -> Option<i64> {
+        if mode == CheckpointMode::Cleared {
+            return self.may_exist().then_some(0);
+        }
         let left = left.as_secs().cast_signed() + 1;
         // Clients renew after a third or half of the TTL.
-        if mode == CheckpointMode::Cleared || left >= ttl || (self.renewed && left > ttl / 5 * 2) {
+        if left >= ttl || (self.renewed && left > ttl / 5 * 2) {
             return (self.seconds > 0).then_some(0);
         }
         ((self.remaining_ttl(ttl) - left).abs() >= (ttl / 50).clamp(MIN_DRIFT, MAX_DRIFT)).then_some(left)
@@ -81,5 +84,11 @@ mod tests {
             assert_eq!(checkpoint.due(CheckpointMode::Kept, ttl, left), due, "{ttl} {left:?} {checkpoint:?}");
             assert_eq!(checkpoint.due(CheckpointMode::Cleared, ttl, left), (seconds > 0).then_some(0));
         }
+    }
+
+    #[test]
+    fn a_checkpoint_that_is_not_applied_yet_is_cleared() {
+        let checkpoint = Checkpoint { proposed: true, ..Checkpoint::default() };
+        assert_eq!(checkpoint.due(CheckpointMode::Cleared, 60, Duration::from_secs(50)), Some(0));
     }
 }
