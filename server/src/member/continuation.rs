@@ -1,13 +1,30 @@
 //! Resumes a call on its event loop after work on another thread.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
+use bytes::BytesMut;
 use front::grpc::{CallId, Status};
 use front::loops::{LoopId, LoopInbox, PostQueue};
 
 use crate::Member;
 
-type Continuation = Box<dyn FnOnce(&Arc<Member>) + Send>;
+/// The size of the front end's response arena.
+const ARENA_BYTES: usize = 16 << 10;
+
+thread_local! {
+    /// The arena in which a loop builds the responses of parked reads.
+    static ARENA: Cell<Option<BytesMut>> = const { Cell::new(None) };
+}
+
+/// A read that waits for the result of a ReadIndex request, and then builds its response in the arena.
+pub(super) type ParkedRead = Box<dyn FnOnce(&Arc<Member>, Result<(), Status>, &mut BytesMut) + Send>;
+
+enum Continuation {
+    Run(Box<dyn FnOnce(&Arc<Member>) + Send>),
+    /// Its loop allocates and frees it. Freeing it on another thread would contend for the allocator's lock.
+    Read(ParkedRead, Result<(), Status>),
+}
 
 /// The work that waits to run on each event loop. Clones share the queues.
 #[derive(Clone)]
@@ -28,7 +45,12 @@ impl Continuations {
 
     /// Runs `rest` on a loop. It gets the member as its argument, because the member owns the queue.
     pub(crate) fn post(&self, to: LoopId, rest: impl FnOnce(&Arc<Member>) + Send + 'static) {
-        self.queue.post(to, Box::new(rest));
+        self.queue.post(to, Continuation::Run(Box::new(rest)));
+    }
+
+    /// Runs a parked read on its loop.
+    pub(super) fn post_read(&self, to: LoopId, read: ParkedRead, result: Result<(), Status>) {
+        self.queue.post(to, Continuation::Read(read, result));
     }
 }
 
@@ -36,7 +58,14 @@ impl Member {
     /// Handles everything that other threads have posted to a loop. Call it on that loop's thread.
     pub(crate) fn drain_posts(self: &Arc<Self>, id: LoopId) {
         self.hub.deliver_posts(id);
-        self.continuations.queue.drain(id, |rest| rest(self));
+        self.continuations.queue.drain(id, |continuation| match continuation {
+            Continuation::Run(rest) => rest(self),
+            Continuation::Read(read, result) => {
+                let mut arena = ARENA.take().unwrap_or_else(|| BytesMut::with_capacity(ARENA_BYTES));
+                read(self, result, &mut arena);
+                ARENA.set(Some(arena));
+            }
+        });
     }
 
     /// Runs `rest` on the call's event loop.

@@ -78,7 +78,9 @@ impl Member {
             && let ReadGate::Wait(waiter) = self.reads.read_index()
         {
             let caller = read.call;
-            return Outcome::Pending(self.park(waiter, caller, |member| member.read_parked(read)));
+            return Outcome::Pending(
+                self.park(waiter, caller, |member, buffer| member.read_parked(read, buffer)),
+            );
         }
         let started = call.laps.begin();
         let response = engine::if_cached(|| {
@@ -97,10 +99,14 @@ impl Member {
         Outcome::Ready(response)
     }
 
-    fn read_parked<Q: KeyRead>(self: &Arc<Self>, read: Read<Q>) -> Option<Result<Frame, Status>> {
+    fn read_parked<Q: KeyRead>(
+        self: &Arc<Self>,
+        read: Read<Q>,
+        buffer: &mut BytesMut,
+    ) -> Option<Result<Frame, Status>> {
         let timer = CallTimer::default();
         let started = timer.begin();
-        let pass = || self.read_in_one_pass(&read, Allowance::for_loop(), &mut BytesMut::new());
+        let pass = || self.read_in_one_pass(&read, Allowance::for_loop(), buffer);
         let Some(pass) = engine::if_cached(pass) else {
             self.start_uncached_read(read);
             return None;

@@ -16,6 +16,7 @@ use state::apply::rejection;
 use tokio::sync::oneshot;
 
 use super::availability::NOT_PROPOSED;
+use super::continuation::ParkedRead;
 use crate::Member;
 use crate::kv::request_log::{self, Measure, Outline, Phases, RequestStats};
 use crate::logging::events;
@@ -126,7 +127,8 @@ impl Member {
             ReadGate::Now => read(self, call.buffer).into(),
             ReadGate::Wait(waiter) => {
                 let caller = ReadCaller { id: call.id, kind: None, received_at: call.now };
-                let parked = move |member: &Arc<Member>| Some(Ok(read(member, &mut BytesMut::new())));
+                let parked =
+                    move |member: &Arc<Member>, buffer: &mut BytesMut| Some(Ok(read(member, buffer)));
                 Outcome::Pending(self.park(waiter, caller, parked))
             }
         }
@@ -137,7 +139,8 @@ impl Member {
         match self.reads.read_index() {
             ReadGate::Now => None,
             ReadGate::Wait(waiter) => {
-                let nothing = |_: &Arc<Member>| Some(Ok(Frame::build(&mut BytesMut::new()).finish()));
+                let nothing =
+                    |_: &Arc<Member>, buffer: &mut BytesMut| Some(Ok(Frame::build(buffer).finish()));
                 let caller = ReadCaller { id, kind: None, received_at: self.now() };
                 Some(self.park(waiter, caller, nothing))
             }
@@ -150,13 +153,13 @@ impl Member {
         &self,
         waiter: ReadWaiter,
         caller: ReadCaller,
-        read: impl FnOnce(&Arc<Member>) -> Option<Result<Frame, Status>> + Send + 'static,
+        read: impl FnOnce(&Arc<Member>, &mut BytesMut) -> Option<Result<Frame, Status>> + Send + 'static,
     ) -> Timeout {
-        let continuations = self.continuations.clone();
-        let finish = move |result: Result<(), Status>| {
-            let rest = move |member: &Arc<Member>| member.run_parked_read(caller, result, read);
-            continuations.post(caller.id.loop_id(), rest);
-        };
+        let (continuations, loop_id) = (self.continuations.clone(), caller.id.loop_id());
+        let parked: ParkedRead = Box::new(move |member, result, buffer| {
+            member.run_parked_read(caller, result, |member| read(member, buffer));
+        });
+        let finish = move |result| continuations.post_read(loop_id, parked, result);
         match self.unavailable() {
             None => waiter.then(move |result| finish(result.map(drop).map_err(read_rejection))),
             // Clients retry a read-only transaction like a write.
