@@ -221,6 +221,12 @@ impl Reader {
         self.newest.load().txn.view.shared.is_cold()
     }
 
+    /// The count of [`View::device_reads`], without the cost of a view.
+    #[doc(hidden)]
+    pub fn device_read_count(&self) -> u64 {
+        self.newest.load().txn.view.shared.device_reads().0
+    }
+
     /// The newest view of the same store as `view`; `None` if that store was replaced. Work that started in `view` may
     /// only continue in such a view.
     pub fn view_after(&self, view: &View) -> Option<View> {

@@ -65,7 +65,7 @@ impl Prefetcher {
     }
 
     fn select<'p>(&self, proposals: impl Iterator<Item = (&'p Bytes, bool)>) -> Vec<(Bytes, bool)> {
-        let (reads, _) = self.reader.view().device_reads();
+        let reads = self.reader.device_read_count();
         if self.seen_reads.replace(reads) != reads {
             self.entries_left.set(ACTIVE_ENTRIES);
         }

@@ -56,6 +56,30 @@ impl BlockEncoder {
         self.pending = BytesMut::new();
     }
 
+    /// Whether recent blocks did not shrink, so that the caller should use [`BlockEncoder::plain_block`].
+    pub(crate) fn is_backing_off(&mut self) -> bool {
+        self.compressor.skips(0)
+    }
+
+    /// Makes one plain block of the frames that `fill` writes to `out`, without the filter and without a copy. `fill`
+    /// returns their bytes, and so does this.
+    pub(crate) fn plain_block<O: Output>(
+        &mut self,
+        out: &mut O,
+        fill: impl FnOnce(&mut O) -> usize,
+    ) -> usize {
+        let header = out.buffer().len();
+        put_header(out.buffer(), PLAIN, 0);
+        let bytes = fill(out);
+        if bytes == 0 {
+            out.buffer().truncate(header);
+        } else {
+            put_header(&mut &mut out.buffer()[header..], PLAIN, bytes);
+        }
+        self.compressor.skips(bytes);
+        bytes
+    }
+
     pub(crate) fn output<'a, O: Output>(&'a mut self, out: &'a mut O) -> BlockOutput<'a, O> {
         BlockOutput { encoder: self, out, frame_bytes: 0 }
     }
@@ -89,9 +113,9 @@ impl<O: Output> BlockOutput<'_, O> {
     }
 }
 
-fn put_header(out: &mut BytesMut, kind: u8, length: usize) {
+fn put_header(out: &mut impl BufMut, kind: u8, length: usize) {
     out.put_u8(kind);
-    out.put_u32(u32::try_from(length).expect("an entry is far below 4 GiB"));
+    out.put_u32(u32::try_from(length).expect("a block is far below 4 GiB"));
 }
 
 impl<O: Output> Output for BlockOutput<'_, O> {

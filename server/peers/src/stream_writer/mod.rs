@@ -121,24 +121,34 @@ impl StreamWriter {
         let mut state = lock(&self.state);
         let State { encoder, blocks, unsent, .. } = &mut *state;
         let before = unsent.len();
-        unsent.push_chunk(|out| match blocks {
-            None => {
+        unsent.push_chunk(|out| {
+            let start = out.len();
+            let mut encode_plain = |out: &mut Unsent| {
+                let start = out.len();
                 while out.len() < self.max_unsent_bytes
                     && let Some(message) = messages.next()
                 {
                     encoder.encode_to(&message, out);
                 }
-            }
-            Some((blocks, settings)) => {
-                let (start, mut output) = (out.len(), blocks.output(out));
+                out.len() - start
+            };
+            let Some((blocks, settings)) = blocks else {
+                encode_plain(out);
+                return;
+            };
+            let frame_bytes = if blocks.is_backing_off() {
+                blocks.plain_block(out, encode_plain)
+            } else {
+                let mut output = blocks.output(out);
                 while output.out.len() + output.buffer().len() < self.max_unsent_bytes
                     && let Some(message) = messages.next()
                 {
                     encoder.encode_to(&message, &mut output);
                 }
-                settings.uncompressed_bytes.inc_by(output.finish() as u64);
-                settings.sent_bytes.inc_by((out.len() - start) as u64);
-            }
+                output.finish()
+            };
+            settings.uncompressed_bytes.inc_by(frame_bytes as u64);
+            settings.sent_bytes.inc_by((out.len() - start) as u64);
         });
         let bytes = unsent.len() - before;
         if before == 0 {

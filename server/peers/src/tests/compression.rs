@@ -1,6 +1,8 @@
 //! The agreement on compressed streams.
 
 use prometheus::IntCounter;
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
 
 use super::*;
 
@@ -36,6 +38,38 @@ fn a_stream_is_compressed_only_if_both_ends_agree() {
             assert!(before.get() == 0 && sent > 1_300_000, "{sent}");
         }
     }
+}
+
+#[test]
+fn random_data_is_mostly_sent_without_the_filter_and_compression_resumes_after_it() {
+    let (one, two) = (Member::start(1), Member::start(2));
+    let [filtered, before, after] = [(); 3].map(|()| IntCounter::new("a", "a").unwrap());
+    let calls = filtered.clone();
+    let filter: wal::CompressionFilter = Arc::new(move |_| {
+        calls.inc();
+        true
+    });
+    one.peers.set_compression(Some(filter), before.clone(), after.clone());
+    set_compression(&two, true);
+    one.connect_to(&two);
+    wait_until("both streams are open", || one.peers.has_both_streams_to(2));
+    let mut rng = ChaCha8Rng::seed_from_u64(1);
+    let send = |message: Message| {
+        one.peers.send(vec![message.clone()]);
+        assert!(two.next_message() == message);
+    };
+    for round in 0..100 {
+        // The stream copies the first entry, and shares the second.
+        let mut message = append(2 * round, 2, 0);
+        for (entry, bytes) in message.entries.iter_mut().zip([300, 5000]) {
+            entry.data = (0..bytes).map(|_| rng.random::<u8>()).collect();
+        }
+        send(message);
+    }
+    assert!(filtered.get() < 30, "{}", filtered.get());
+    assert!((530_000..after.get()).contains(&before.get()), "{} {}", before.get(), after.get());
+    (200..300).for_each(|index| send(append(index, 1, 50_000)));
+    assert!(after.get() < before.get() / 4, "{} {}", before.get(), after.get());
 }
 
 #[test]
