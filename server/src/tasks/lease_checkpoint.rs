@@ -127,6 +127,13 @@ async fn update_checkpoints(member: &Member, wanted: CheckpointMode, term: u64) 
     let mut outdated = member.lessor.outdated(wanted);
     outdated.sort_unstable();
     for ids in outdated.chunks(batch_size(member)) {
+        // A transfer may have found an etcd member meanwhile. It has cleared only the checkpoints so far.
+        if wanted == CheckpointMode::Kept
+            && !member.members.options().lease_checkpoint_gate
+            && member.members.has_etcd(|_| true)
+        {
+            break;
+        }
         // Renewals clear checkpoints on this same thread, so their entries follow these in the log.
         let outcome = member.checkpoint(member.lessor.begin_checkpoints(ids, wanted), term).await;
         member.lessor.end_checkpoints(ids);

@@ -2,7 +2,11 @@
 
 use std::sync::Arc;
 
-use api::etcdserverpb::{LeaseKeepAliveRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest};
+use api::etcdserverpb::{
+    LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest,
+};
+use state::cluster::EtcdRelease;
+use state::lease::CheckpointMode;
 
 use super::Result;
 use crate::simulation::scenario::cluster;
@@ -97,6 +101,34 @@ fn checkpoints_are_cleared_as_soon_as_a_member_is_added() -> Result {
         let added_at = cluster.world.now;
         cluster.run_until("cleared checkpoints", |_| member.lessor.with_checkpoints().is_empty());
         assert!(cluster.world.now - added_at < 300, "after {} ms", cluster.world.now - added_at);
+    }
+    Ok(())
+}
+
+#[test]
+fn a_pass_of_checkpoints_ends_when_a_member_turns_out_to_be_etcd() -> Result {
+    const LEASES: usize = 200;
+    for release in [None, EtcdRelease::parse("3.7.1")] {
+        let mut cluster = cluster(3);
+        let [first, leader, _] = cluster.leader_first();
+        for ids in Vec::from_iter(1..=LEASES as i64).chunks(32) {
+            let grants: Vec<_> =
+                ids.iter().map(|&id| cluster.send(first, LeaseGrantRequest { id, ttl: 290 })).collect();
+            grants.into_iter().try_for_each(|grant| cluster.wait(grant).map(drop))?;
+        }
+        // A new leader gives all leases the same deadline, so they are due in the same pass.
+        cluster.move_leader(leader);
+        let member = Arc::clone(&cluster.world.process(leader).member);
+        let proposed = || member.lessor.outdated(CheckpointMode::Cleared).len();
+        cluster.run_until("the first entry", |_| proposed() > 0);
+        let in_first_entry = proposed();
+        assert!(in_first_entry < LEASES);
+        member.members.set_release(first, release);
+        cluster.run_for(100);
+        assert_eq!(
+            member.lessor.with_checkpoints().len(),
+            if release.is_some() { in_first_entry } else { LEASES }
+        );
     }
     Ok(())
 }
