@@ -22,7 +22,7 @@ pub(super) type ParkedRead = Box<dyn FnOnce(&Arc<Member>, Result<(), Status>, &m
 
 enum Continuation {
     Run(Box<dyn FnOnce(&Arc<Member>) + Send>),
-    /// Its loop allocates and frees it. Freeing it on another thread would contend for the allocator's lock.
+    /// The event loop allocates and frees the closure. Another thread would contend for the allocator's lock.
     Read(ParkedRead, Result<(), Status>),
 }
 
@@ -63,7 +63,8 @@ impl Member {
             Continuation::Read(read, result) => {
                 let mut arena = ARENA.take().unwrap_or_else(|| BytesMut::with_capacity(ARENA_BYTES));
                 read(self, result, &mut arena);
-                ARENA.set(Some(arena));
+                // A large response takes the whole allocation.
+                ARENA.set(Some(arena).filter(|arena| arena.capacity() > 0));
             }
         });
     }

@@ -62,7 +62,7 @@ impl BlockEncoder {
     }
 
     /// Makes one plain block of the frames that `fill` writes to `out`, without the filter and without a copy. `fill`
-    /// returns their bytes, and so does this.
+    /// returns the number of bytes that it wrote, which is also the result.
     pub(crate) fn plain_block<O: Output>(
         &mut self,
         out: &mut O,
@@ -250,6 +250,13 @@ mod tests {
         let guess = [&b"guess "[..], SECRET, &[b'.'; 600]].concat();
         let other = b"secret: qwertzuiopasdfghjklyxcvbnm0123456789!";
         assert_eq!(encode(&[&guess, SECRET, &guess]).len(), encode(&[&guess, other, &guess]).len());
+    }
+
+    #[test]
+    fn a_plain_block_without_frames_is_left_out() {
+        let (mut encoder, mut wire) = (BlockEncoder::new(Arc::new(|_| true)), encode(&[b"first"]));
+        assert_eq!(encoder.plain_block(&mut wire, |_| 0), 0);
+        assert_eq!(wire, encode(&[b"first"]));
     }
 
     #[test]
