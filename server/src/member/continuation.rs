@@ -20,8 +20,10 @@ thread_local! {
 /// A read that waits for the result of a ReadIndex request, and then builds its response in the arena.
 pub(super) type ParkedRead = Box<dyn FnOnce(&Arc<Member>, Result<(), Status>, &mut BytesMut) + Send>;
 
+type Job = Box<dyn FnOnce(&Arc<Member>) + Send>;
+
 enum Continuation {
-    Run(Box<dyn FnOnce(&Arc<Member>) + Send>),
+    Run(Job),
     /// The event loop allocates and frees the closure. Another thread would contend for the allocator's lock.
     Read(ParkedRead, Result<(), Status>),
 }

@@ -18,6 +18,8 @@ use super::serve::COMMAND;
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// How often to check for Ctrl-C during startup.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// A process closes its sockets before it exits. Closing its files may take seconds on a busy disk.
+const EXIT_TIME: Duration = Duration::from_secs(10);
 /// Limits the log line that an error quotes.
 const MAX_QUOTED_CHARS: usize = 300;
 
@@ -87,8 +89,7 @@ impl Member {
     pub(super) fn explain(&mut self, error: Error) -> Error {
         match error {
             Error::Interrupted => Error::Interrupted,
-            // A process closes its sockets shortly before it exits.
-            other => match self.exits_within(Duration::from_millis(500)) {
+            other => match self.exits_within(EXIT_TIME) {
                 true => self.failed("exited under load"),
                 false => other,
             },
