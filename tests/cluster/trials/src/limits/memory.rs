@@ -85,8 +85,7 @@ impl Peak {
         let weak = Arc::downgrade(&peak);
         std::thread::spawn(move || {
             while let Some(peak) = Weak::upgrade(&weak) {
-                let bytes = anonymous_bytes(peak.pid.load(Ordering::Relaxed)).unwrap_or(0);
-                peak.bytes.fetch_max(bytes, Ordering::Relaxed);
+                peak.sample();
                 std::thread::sleep(SAMPLE_INTERVAL);
             }
         });
@@ -97,8 +96,14 @@ impl Peak {
         self.pid.store(pid, Ordering::Relaxed);
     }
 
-    /// The peak since the last call.
+    fn sample(&self) {
+        let bytes = anonymous_bytes(self.pid.load(Ordering::Relaxed)).unwrap_or(0);
+        self.bytes.fetch_max(bytes, Ordering::Relaxed);
+    }
+
+    /// The peak since the last call. It includes the present, because the thread may not have run meanwhile.
     pub(super) fn take(&self) -> u64 {
+        self.sample();
         self.bytes.swap(0, Ordering::Relaxed)
     }
 }
