@@ -17,7 +17,7 @@ updates:
       actions:
         patterns: ["*"]
   - package-ecosystem: npm
-    directory: /tests/pages/lint
+    directory: /tests/release/pages/lint
     schedule:
       interval: monthly
     groups:

@@ -20,7 +20,7 @@ jobs:
           - .ci/deny advisories
           - tests/campaigns storage
           - tests/campaigns system
-          - tests/doctor/run
+          - tests/system/doctor/run
           - tests/campaigns library
           - tests/campaigns simulation
           - tests/campaigns model
@@ -33,8 +33,8 @@ jobs:
           - tests/cluster/run takeover
           - tests/cluster/run upgrade
           - tests/cluster/run drills
-          - tests/kubernetes/run
-          - tests/kubernetes/run --undo
+          - tests/compat/kubernetes/run
+          - tests/compat/kubernetes/run --undo
           - tests/release/run
     runs-on: ubuntu-24.04
     timeout-minutes: 355

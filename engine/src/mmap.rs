@@ -4,7 +4,7 @@
 //! return `&[u8]`, and the bytes never change while such a reference lives, because
 //!
 //! - a file page is written only while it is free, and it becomes free only when no durable state and no pinned view
-//!   can reach it (`btree::epochs`);
+//!   can reach it (`btree::space::epochs`);
 //! - an arena page is written only through the single [`ArenaWriter`], and only while its birth epoch is unpublished,
 //!   so no reader can reach it. [`ArenaWriter::page_mut`] asserts this. The writer's own references borrow from the
 //!   tree that owns the `ArenaWriter`;

@@ -1,4 +1,4 @@
-//! Writes a page with every kind of block and chart, from invented data. tests/pages checks it in a browser.
+//! Writes a page with every kind of block and chart, from invented data. tests/release/pages checks it in a browser.
 //!
 //! `cargo run -p graven-measure --example page -- page.html`
 

@@ -7,8 +7,8 @@ use crate::limits::{MERGE_BELOW_BYTES, MERGE_SLACK_BYTES, PAGE_BYTES};
 use crate::mmap::PageBytes;
 use crate::schema::Bucket;
 
+use super::checkpoint::meta::Root;
 use super::edit::{self, Entry, Shape, build, child_bytes, common_prefix_len, entries, entry, set_child};
-use super::meta::Root;
 use super::page::{Child, Page, Ref};
 use super::shared::ExpectedPage;
 use super::tree::{Step, Tree};

@@ -10,12 +10,12 @@ use crate::mmap::Arena;
 use crate::schema::{self, Bucket};
 
 use super::Weight;
+use super::checkpoint::meta::{self, FileState, Meta};
 use super::edit::entry;
-use super::meta::{self, FileState, Meta};
 use super::page::{Page, RUN_HEADER_BYTES, Value};
-use super::read::BucketView;
+use super::search::read::BucketView;
 use super::shared::Shared;
-use super::space::{Space, read_map};
+use super::space::freelist::{Space, read_map};
 use super::verified::Trust;
 
 /// The result of checking a whole database.

@@ -157,39 +157,22 @@
 //! So only a read can use a corrupt page, until the next expiry. It may then return wrong bytes or an error, but it does
 //! not panic. The first corrupt page that any thread finds is recorded for the writer. Arena pages have no checksums.
 
-mod allocator;
 mod balance;
+mod cache;
 mod check;
 mod checkpoint;
-mod copying_cursor;
-mod cursor;
-mod defragment;
-mod descent;
-mod direct_reads;
-mod early_values;
 mod edit;
-mod epochs;
-mod interleaved_search;
 mod locked_file;
-mod meta;
 mod page;
-mod page_cache;
-mod publication;
-mod read;
-mod read_ahead;
-mod reserve;
-mod run_table;
-mod scan_pages;
 mod scrub;
+mod search;
 mod shared;
 mod space;
-mod swap;
 mod tail;
 #[cfg(test)]
 mod tests;
 mod tree;
 mod verified;
-mod warm_up;
 
 use rustix::io::Errno;
 
@@ -198,31 +181,33 @@ use crate::file::File;
 use crate::limits::{PAGE_BYTES, USER_META_BYTES};
 use crate::mmap::{Map, within_limit};
 
+pub use cache::page_cache::{cached_or_missing, expect_random_reads, if_cached};
+pub(crate) use cache::read_ahead::DefragmentReadAhead;
+pub(crate) use cache::scan_pages::as_scan;
+pub use cache::warm_up::WarmUp;
 #[cfg(test)]
 pub(crate) use check::check;
 pub(crate) use check::check_with;
 pub use check::{BucketReport, Finding, Holes, Report};
+pub(crate) use checkpoint::early_values::{EarlyWrite, EarlyWriteDone};
+pub(crate) use checkpoint::meta::{
+    Meta, decode_both as decode_meta_pages, mapped_bytes, newest as newest_meta,
+};
 pub(crate) use checkpoint::{Checkpoint, CheckpointDone};
-pub(crate) use copying_cursor::CopyingCursor;
-pub(crate) use cursor::{Cursor, Direction, Skip};
-pub(crate) use defragment::Defragment;
-pub(crate) use descent::Descent;
-pub(crate) use early_values::{EarlyWrite, EarlyWriteDone};
-pub(crate) use interleaved_search::InterleavedSearch;
-pub(crate) use meta::{Meta, decode_both as decode_meta_pages, mapped_bytes, newest as newest_meta};
 pub(crate) use page::{Page, Value};
-pub use page_cache::{cached_or_missing, expect_random_reads, if_cached};
-pub(crate) use read::{BucketView, Floor, ReadTxn};
-pub(crate) use read_ahead::DefragmentReadAhead;
-pub(crate) use reserve::Shortage;
-pub(crate) use run_table::RunTable;
-pub(crate) use scan_pages::as_scan;
 pub use scrub::{ScrubCursor, ScrubProgress};
+pub(crate) use search::copying_cursor::CopyingCursor;
+pub(crate) use search::cursor::{Cursor, Direction, Skip};
+pub(crate) use search::descent::Descent;
+pub(crate) use search::interleaved_search::InterleavedSearch;
+pub(crate) use search::read::{BucketView, Floor, ReadTxn};
+pub(crate) use search::run_table::RunTable;
 pub(crate) use shared::Shared;
+pub(crate) use space::defragment::Defragment;
+pub(crate) use space::reserve::Shortage;
 pub(crate) use tail::OpenBytes;
 pub(crate) use tree::Tree;
 pub(crate) use verified::Trust;
-pub use warm_up::WarmUp;
 
 /// Opaque bytes of the tree's user, which become durable together with the data.
 pub(crate) type UserMeta = [u8; USER_META_BYTES];

@@ -14,10 +14,10 @@ use crate::limits::PAGE_BYTES;
 use crate::mmap::{PageBuffer, PageBytes};
 use crate::schema::Bucket;
 
+use super::checkpoint::meta;
 use super::edit::entry;
-use super::meta;
 use super::page::{self, Page, RunRef, u32_at};
-use super::read::ReadTxn;
+use super::search::read::ReadTxn;
 use super::shared::{ExpectedPage, Shared};
 use super::verified::Trust;
 

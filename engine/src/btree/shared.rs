@@ -11,10 +11,10 @@ use crate::file::File;
 use crate::limits::PAGE_BYTES;
 use crate::mmap::{Arena, Map, PageBytes, prefetch};
 
+use super::cache::page_cache::{DeviceReads, PageRange};
+use super::cache::scan_pages::ScanPages;
 use super::page::{self, Kind, Page, RUN_HEADER_BYTES, Ref, RunRef, Value, u32_at};
-use super::page_cache::{DeviceReads, PageRange};
-use super::reserve::Growth;
-use super::scan_pages::ScanPages;
+use super::space::reserve::Growth;
 use super::verified::{Trust, Verified};
 
 /// The bytes that [`Shared::first_bytes`] returns: one cache line, which includes the value's header.

@@ -12,18 +12,18 @@ use crate::mmap::{Arena, PageBuffer};
 use crate::schema::{BUCKETS, Bucket};
 
 use super::checkpoint::ReturnSlot;
-use super::defragment::Defragmenter;
-use super::descent::Descent;
-use super::early_values::EarlyValues;
+use super::checkpoint::early_values::EarlyValues;
+use super::checkpoint::meta::{self, FileState, Meta, Root, Roots};
+use super::checkpoint::swap::Swap;
 use super::edit::{self, Entry, Shape, build, entry, put_u32, run_bytes, set_child};
-use super::epochs::Epochs;
-use super::meta::{self, FileState, Meta, Root, Roots};
 use super::page::{Child, Page, RUN_HEADER_BYTES, Ref, RunRef, VALUE_DEAD, VALUE_IN_RUN, run_pages};
-use super::read::{BucketView, View};
-use super::run_table::RunTables;
+use super::search::descent::Descent;
+use super::search::read::{BucketView, View};
+use super::search::run_table::RunTables;
 use super::shared::{ExpectedPage, Shared};
-use super::space::{Space, read_map};
-use super::swap::Swap;
+use super::space::defragment::Defragmenter;
+use super::space::epochs::Epochs;
+use super::space::freelist::{Space, read_map};
 use super::tail::OpenValue;
 use super::{NO_ADDRESS_SPACE, TreeOptions, UserMeta, Weight};
 

@@ -1,4 +1,4 @@
-//! When the file grows to keep its reserve (`btree::reserve`), and what maintenance does when it cannot.
+//! When the file grows to keep its reserve (`btree::space::reserve`), and what maintenance does when it cannot.
 
 use std::time::{Duration, Instant};
 

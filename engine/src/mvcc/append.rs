@@ -2,9 +2,11 @@
 
 use mutants::fault;
 
-use super::contents::inconsistent;
-use super::extent::{self, AS_APPENDED, DIR_ENTRY_BYTES, HEAD_BYTES, Length, Location};
-use super::{Revision, Store, record, records};
+use super::layout::extent::{self, AS_APPENDED, DIR_ENTRY_BYTES, HEAD_BYTES, Length, Location};
+use super::layout::record;
+use super::read::contents::inconsistent;
+use super::read::records;
+use super::{Revision, Store};
 use crate::btree::CopyingCursor;
 use crate::error::Error;
 use crate::limits::{EXTENT_MAX_BYTES, EXTENT_MAX_RECORDS, EXTENT_MIN_BYTES, PAGE_BYTES};

@@ -34,7 +34,7 @@
 //! descent for the head and one for the value. The bucket `keys` does not grow with the history. The head of a deleted
 //! key stays, with a weight of 0, until compaction drops its tombstone. Counts ignore such heads, and ranges at the
 //! current revision skip whole pages of them. Views that are read often find extents in a table instead of the tree
-//! (`btree::run_table`).
+//! (`btree::search::run_table`).
 //!
 //! To read `a` at revision 4: its head points to 5.0, which is too new. Record 5.0 links to 3.1, which is old enough
 //! and has version 2. To read `b` at revision 2: 4.0 and 3.0 are too new and nothing precedes them, so the key does not
@@ -71,73 +71,43 @@
 //! than its revision.
 
 mod append;
-mod audit;
-mod bump;
-
 mod background_write;
-mod changes;
 mod check;
 mod compaction;
 mod compression;
-mod contents;
-mod copied_records;
-mod crc32c;
-mod data_bytes;
-mod defragment;
-mod deletion;
-mod etcd_records;
-mod extent;
-mod hash;
-mod head;
-mod inspect;
-mod key_range;
-mod key_sizes;
-mod key_values;
-mod labels;
-mod long_keys;
+mod export;
+mod layout;
 mod observer;
-mod old_records;
-mod prefetch;
-mod range;
-mod read_ahead;
-mod record;
-mod records;
-mod repack;
+mod read;
 mod reserve;
-mod revision;
-mod state;
 mod store;
-mod stored_form;
 mod system;
-mod uncached;
-mod varint;
-mod view;
 mod write;
 
 pub use background_write::{BackgroundWrite, BackgroundWriteDone, ExtentWrite, ExtentWriteDone};
-pub use changes::{ChangeRef, Changes, StoredChange};
+pub use check::inspect::{Inspection, MetaPage, applied, audit, inspect};
 pub use check::{History, check};
+pub use compaction::defragment::Defragment;
+pub use compaction::read_ahead::ReadAhead;
 pub use compaction::{CompactError, Slice};
 #[cfg(feature = "testing")]
 pub use compression::testing;
 pub use compression::{Compression, StoredRecord};
-pub use contents::{Contents, Item, RevisionError};
-pub use defragment::Defragment;
-pub(crate) use etcd_records::to_etcd;
-pub use etcd_records::{EtcdRecord, ExportedRecords};
-pub use hash::{HashKv, HashProgress, HashWalk};
-pub use head::Head;
-pub use inspect::{Inspection, MetaPage, applied, audit, inspect};
-pub use key_range::{End, KeyRange};
-pub use key_sizes::KeySizes;
-pub use key_values::{KeyValueRef, KeyValues};
+pub(crate) use export::etcd_records::to_etcd;
+pub use export::etcd_records::{EtcdRecord, ExportedRecords};
+pub use export::hash::{HashKv, HashProgress, HashWalk};
+pub use export::stored_form::{ImportError, StoredForm, StoredImport};
+pub use layout::head::Head;
+pub use layout::revision::Revision;
+pub use layout::state::Applied;
 pub use observer::{Observer, StoreEvent};
-pub use range::Range;
-pub use read_ahead::ReadAhead;
-pub use revision::Revision;
-pub use state::Applied;
+pub use read::changes::{ChangeRef, Changes, StoredChange};
+pub use read::contents::{Contents, Item, RevisionError};
+pub use read::key_range::{End, KeyRange};
+pub use read::key_sizes::KeySizes;
+pub use read::key_values::{KeyValueRef, KeyValues};
+pub use read::range::Range;
+pub use read::view::{Reader, View};
 pub use store::{Checkpoint, CheckpointBacklog, CheckpointDone, HeldView, OpenInfo, Options, Sizes, Store};
-pub use stored_form::{ImportError, StoredForm, StoredImport};
 pub use system::SystemBucket;
-pub use view::{Reader, View};
 pub use write::{Change, ChangeKind, FinishedWrite, MAX_PUT_BYTES, Write};

@@ -1,7 +1,7 @@
-//! The reserve (`btree::reserve`), for an owner that decides on each change before it is logged.
+//! The reserve (`btree::space::reserve`), for an owner that decides on each change before it is logged.
 
 use super::Store;
-use super::extent::Length;
+use super::layout::extent::Length;
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 

@@ -5,11 +5,11 @@ use std::borrow::Cow;
 use bytes::{Bytes, BytesMut};
 use mutants::fault;
 
-use super::contents::{Contents, decode_head};
-use super::extent::{DIR_ENTRY_BYTES, HEAD_BYTES};
-use super::head::StoredHead;
-use super::long_keys::is_long;
-use super::record::{self, Links};
+use super::layout::extent::{DIR_ENTRY_BYTES, HEAD_BYTES};
+use super::layout::head::StoredHead;
+use super::layout::long_keys::is_long;
+use super::layout::record::{self, Links};
+use super::read::contents::{Contents, decode_head};
 use super::store::Store;
 use super::{Head, Revision, StoreEvent};
 use crate::btree::{Descent, Weight};
@@ -233,7 +233,7 @@ impl<'s> Write<'s> {
 
         let record = bytes.slice(event..);
         // The key is the event's first field, after its tag and length.
-        let prefix = 1 + super::varint::length(key.len() as u64);
+        let prefix = 1 + super::layout::varint::length(key.len() as u64);
         let key = if key.is_empty() { Bytes::new() } else { record.slice(prefix..prefix + key.len()) };
         let prev = existing(&stored);
         let change = Change { revision, kind, key, record, lease: head.lease, prev };

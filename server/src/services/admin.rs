@@ -1,4 +1,4 @@
-//! The table of Graven's own RPCs. Their messages are in `server/admin-api/proto/`.
+//! The table of Graven's own RPCs. Their messages are in `server/base/admin-api/proto/`.
 
 use front::grpc::{Outcome, Status};
 use state::auth::Access;

@@ -25,7 +25,7 @@ from mixin import query, scraping  # noqa: E402
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[2]
 MONITORING = ROOT / "tools/package/monitoring"
-sys.path.insert(0, str(ROOT / "tests/programs"))
+sys.path.insert(0, str(ROOT / "tests/harness/python"))
 from programs import TIMEOUT, ProcessGroup, free_ports, metric_values, wait_until  # noqa: E402
 
 DRIFT_SECONDS = -3600

@@ -37,7 +37,7 @@ fn collect(path: &Path, names: &mut BTreeSet<String>) {
 fn the_code_and_the_models_name_the_same_rules() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut in_code = BTreeSet::new();
-    for dir in ["replication/src", "server/peers/src", "server/state/src/maintenance"] {
+    for dir in ["replication/src", "server/net/peers/src", "server/store/state/src/maintenance"] {
         collect(&root.join(dir), &mut in_code);
     }
     let in_models: BTreeSet<String> =

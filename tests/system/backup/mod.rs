@@ -1,6 +1,6 @@
 //! `graven --backup-url` and `gravenutl restore`, as an operator uses them.
 //!
-//! The backup goes to a local directory. `tests/emulators/run.py` sends it to `BACKUP_TEST_URL` instead, through a
+//! The backup goes to a local directory. `tests/system/emulators/run.py` sends it to `BACKUP_TEST_URL` instead, through a
 //! relay that forwards only while the symlink `BACKUP_TEST_DOOR` points to a directory.
 
 mod any_moment;

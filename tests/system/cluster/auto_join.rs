@@ -1,4 +1,4 @@
-//! `--auto-join` outside Kubernetes. `tests/chart` covers StatefulSets and ConfigMaps, and the unit tests of
+//! `--auto-join` outside Kubernetes. `tests/release/chart` covers StatefulSets and ConfigMaps, and the unit tests of
 //! `server/src/run/auto_join/waiting.rs` the founder's files after a crash.
 
 use std::fs;

@@ -202,7 +202,8 @@ async fn check_honors_the_marker_files_in_the_wal_directory() -> Result<()> {
 async fn beside_etcd_a_member_with_the_first_log_format_adds_a_learner() -> Result<()> {
     for name in ["young", "killed"] {
         let mut cluster = Plan::of(1).prepare()?;
-        let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("formats/5a968d9/{name}.tar.zst"));
+        let archive =
+            Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("compat/formats/5a968d9/{name}.tar.zst"));
         fs::create_dir_all(cluster[0].data_dir())?;
         let mut unpack = Command::new("tar");
         unpack

@@ -3,7 +3,7 @@
 use serde_json::Value;
 use test_support::{Server, binary};
 
-const POD: &[u8] = include_bytes!("../../pages/pod.pb");
+const POD: &[u8] = include_bytes!("../../release/pages/pod.pb");
 
 fn run(server: &Server, line: &str, stdin: &[u8]) -> (String, String, i32) {
     let (stdout, stderr, code) =

@@ -19,7 +19,7 @@ fn program(name: &str) -> Result<PathBuf> {
 }
 
 #[tokio::test]
-#[ignore = "tests/doctor/run"]
+#[ignore = "tests/system/doctor/run"]
 async fn each_version_from_health_to_no_quorum() -> Result<()> {
     for name in ["etcd", "etcd-3.6.17", "etcd-3.5.36"] {
         let etcd = program(name)?;
@@ -46,7 +46,7 @@ async fn each_version_from_health_to_no_quorum() -> Result<()> {
 }
 
 #[tokio::test]
-#[ignore = "tests/doctor/run"]
+#[ignore = "tests/system/doctor/run"]
 async fn with_authentication_and_without_a_quorum() -> Result<()> {
     let mut cluster = Plan::mix(&[&*program("etcd")?; 3]).real_timers().start().await?;
     enable_authentication(&cluster).await?;
@@ -58,7 +58,7 @@ async fn with_authentication_and_without_a_quorum() -> Result<()> {
 }
 
 #[tokio::test]
-#[ignore = "tests/doctor/run"]
+#[ignore = "tests/system/doctor/run"]
 async fn a_mixed_cluster_from_either_kind_of_member() -> Result<()> {
     let etcd = program("etcd")?;
     let cluster = Plan::mix(&[&etcd, &etcd, server_binary()]).real_timers().start().await?;
@@ -72,7 +72,7 @@ async fn a_mixed_cluster_from_either_kind_of_member() -> Result<()> {
 }
 
 #[tokio::test]
-#[ignore = "tests/doctor/run"]
+#[ignore = "tests/system/doctor/run"]
 async fn obstacles_to_a_migration() -> Result<()> {
     for (name, flag, code, text) in [
         ("etcd-3.5.1", "--name=m0", "migration-etcd-outdated", "Upgrade etcd to 3.5.36"),
@@ -96,7 +96,7 @@ async fn obstacles_to_a_migration() -> Result<()> {
 
 /// The verdict agrees with what a new member of Graven does.
 #[tokio::test]
-#[ignore = "tests/doctor/run"]
+#[ignore = "tests/system/doctor/run"]
 async fn graven_joins_exactly_the_clusters_without_an_obstacle() -> Result<()> {
     let mut current = Plan::mix(&[&program("etcd")?]).real_timers().start().await?;
     expect_none(&current, &[0], &MIGRATION).await?;

@@ -61,7 +61,7 @@ async fn stays_quiet(cluster: &Cluster, duration: Duration) -> Result<usize> {
 }
 
 #[tokio::test]
-#[ignore = "tests/doctor/run"]
+#[ignore = "tests/system/doctor/run"]
 async fn a_minute_under_full_load_has_no_findings() -> Result<()> {
     let cluster = Plan::of(3).start().await?;
     start_load(&cluster, 8, 0);

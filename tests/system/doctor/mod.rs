@@ -1,6 +1,6 @@
 //! `gravenctl doctor` on real processes: planted troubles, healthy clusters, authentication and etcd.
 //!
-//! The ignored tests take a minute, or need mounts, libfaketime or etcd. `tests/doctor/run` runs all.
+//! The ignored tests take a minute, or need mounts, libfaketime or etcd. `tests/system/doctor/run` runs all.
 
 mod access;
 mod clients;

@@ -74,7 +74,7 @@ impl Drop for FaultyDisk {
 }
 
 #[tokio::test]
-#[ignore = "tests/doctor/run"]
+#[ignore = "tests/system/doctor/run"]
 async fn slow_disk() -> Result<()> {
     let disk = FaultyDisk::mount()?;
     let cluster = disk.start_cluster("sync-latency 20ms").await?;
@@ -83,7 +83,7 @@ async fn slow_disk() -> Result<()> {
 
 /// The member with the stalled disk is the only endpoint.
 #[tokio::test]
-#[ignore = "tests/doctor/run"]
+#[ignore = "tests/system/doctor/run"]
 async fn stalled_disk() -> Result<()> {
     let disk = FaultyDisk::mount()?;
     let cluster = disk.start_cluster("stall 20s/21s").await?;
@@ -108,7 +108,7 @@ impl Drop for SmallDisk {
 }
 
 #[tokio::test]
-#[ignore = "tests/doctor/run"]
+#[ignore = "tests/system/doctor/run"]
 async fn full_disk() -> Result<()> {
     let mut cluster = Plan::of(3).prepare()?;
     let disk = SmallDisk::mount(&cluster[2].dir())?;
@@ -169,7 +169,7 @@ async fn expiring_certificate() -> Result<()> {
 }
 
 #[tokio::test]
-#[ignore = "tests/doctor/run"]
+#[ignore = "tests/system/doctor/run"]
 async fn clock_drift() -> Result<()> {
     let mut cluster = Plan::of(3).prepare()?;
     let library = std::env::var("GRAVEN_FAKETIME").context("GRAVEN_FAKETIME must name libfaketimeMT.so.1")?;

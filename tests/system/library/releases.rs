@@ -1,4 +1,4 @@
-//! The library opens the data directories of earlier releases (`tests/formats`).
+//! The library opens the data directories of earlier releases (`tests/compat/formats`).
 
 use std::fs;
 use std::path::Path;
@@ -16,7 +16,7 @@ use super::directory::assert_rejected_as_member;
 /// Unpacks `RELEASE/NAME` to `dir`, and returns the lines of its expectations as words.
 fn unpack(archive: &str, dir: &Path) -> Result<Vec<Vec<String>>> {
     let (path, parent) =
-        (Path::new(env!("CARGO_MANIFEST_DIR")).join("formats").join(archive), dir.parent().unwrap());
+        (Path::new(env!("CARGO_MANIFEST_DIR")).join("compat/formats").join(archive), dir.parent().unwrap());
     let mut tar = Command::new("tar");
     ensure!(
         tar.args(["--zstd", "-xf"])

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use rand::RngExt;
 
 use super::{Model, change, checkpoint, dump, env_size, memory_file, open, random, user_meta};
-use crate::btree::space::read_map;
-use crate::btree::{meta, shared::Shared};
+use crate::btree::checkpoint::meta;
+use crate::btree::shared::Shared;
+use crate::btree::space::freelist::read_map;
 use crate::error::Error;
 use crate::file::File;
 use crate::limits::PAGE_BYTES;

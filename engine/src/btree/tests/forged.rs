@@ -7,9 +7,10 @@ use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 use super::{Model, change, checkpoint, dump, env_size, file_with, memory_file, open, random, user_meta};
+use crate::btree::Weight;
+use crate::btree::checkpoint::meta;
 use crate::btree::edit::put_u32;
 use crate::btree::page::{Page, checksum, hint, u16_at};
-use crate::btree::{Weight, meta};
 use crate::error::Error;
 use crate::file::File;
 use crate::limits::PAGE_BYTES;

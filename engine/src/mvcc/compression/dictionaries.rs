@@ -13,10 +13,10 @@ use super::value::CompressedEvent;
 use super::{MAX_DICTIONARY_BYTES, StoredRecord};
 use crate::btree::Weight;
 use crate::error::Error;
-use crate::mvcc::contents::{Contents, inconsistent};
-use crate::mvcc::data_bytes::Recent;
-use crate::mvcc::extent::Extent;
-use crate::mvcc::records::{parse_extent, record_in, revision_of};
+use crate::mvcc::layout::extent::Extent;
+use crate::mvcc::read::contents::{Contents, inconsistent};
+use crate::mvcc::read::data_bytes::Recent;
+use crate::mvcc::read::records::{parse_extent, record_in, revision_of};
 use crate::mvcc::{Revision, Store};
 use crate::schema;
 

@@ -6,12 +6,13 @@ use super::Compression;
 use super::encoder::Encoder;
 use super::value::{FieldWriter, saves_enough};
 use crate::error::Error;
-use crate::mvcc::contents::{Contents, inconsistent};
-use crate::mvcc::extent::{Dropped, Extent, REPACKED};
-use crate::mvcc::record::{KeyValue, Record, split_at_value};
-use crate::mvcc::records::{parse_extent, record_in, revision_of};
-use crate::mvcc::repack::Group;
-use crate::mvcc::{Revision, View, varint};
+use crate::mvcc::compaction::repack::Group;
+use crate::mvcc::layout::extent::{Dropped, Extent, REPACKED};
+use crate::mvcc::layout::record::{KeyValue, Record, split_at_value};
+use crate::mvcc::layout::varint;
+use crate::mvcc::read::contents::{Contents, inconsistent};
+use crate::mvcc::read::records::{parse_extent, record_in, revision_of};
+use crate::mvcc::{Revision, View};
 use crate::schema;
 
 /// The probe compresses this many bytes of values from each of this many extents.

@@ -14,7 +14,7 @@ use super::{Compression, Job, JobDone};
 use crate::btree::Shortage;
 use crate::error::Error;
 use crate::limits::EXTENT_MIN_BYTES;
-use crate::mvcc::records::revision_of;
+use crate::mvcc::read::records::revision_of;
 use crate::mvcc::{Revision, Store};
 use crate::schema;
 

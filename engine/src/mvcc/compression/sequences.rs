@@ -19,7 +19,7 @@
 //! Numbers are little endian. An object differs from a similar one in names, ids and times, so most copies keep the
 //! alignment or change it a little.
 
-use crate::mvcc::varint;
+use crate::mvcc::layout::varint;
 
 pub(super) const MAX_COPY_BYTES: usize = u16::MAX as usize;
 

@@ -5,8 +5,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::StoredRecord;
 use super::encoder::Encoder;
 use super::value::{CompressedEvent, FieldWriter, MAX_RATIO};
-use crate::mvcc::record::VALUE;
-use crate::mvcc::{Revision, varint};
+use crate::mvcc::Revision;
+use crate::mvcc::layout::record::VALUE;
+use crate::mvcc::layout::varint;
 
 /// The key `pods/web-1`, its revisions and its version.
 const BEFORE_VALUE: &[u8] = b"\x0a\x0apods/web-1\x10\x02\x18\x03\x20\x01";

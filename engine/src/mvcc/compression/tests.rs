@@ -9,8 +9,8 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::*;
-use crate::mvcc::record::split_at_value;
-use crate::mvcc::varint;
+use crate::mvcc::layout::record::split_at_value;
+use crate::mvcc::layout::varint;
 use crate::tests::memory_file;
 use crate::{
     CheckpointPolicy, Error, File, KeyRange, Maintainer, MaintenanceInput, Options, READ_AHEAD_BYTES, Store,

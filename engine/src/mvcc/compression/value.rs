@@ -22,9 +22,10 @@ use super::encoder::Encoder;
 use super::sequences;
 use crate::error::Error;
 use crate::limits::MAX_VALUE_BYTES;
-use crate::mvcc::contents::{Contents, inconsistent};
-use crate::mvcc::record::{COMPRESSED_VALUE, VALUE, split_at_value};
-use crate::mvcc::{Revision, varint};
+use crate::mvcc::Revision;
+use crate::mvcc::layout::record::{COMPRESSED_VALUE, VALUE, split_at_value};
+use crate::mvcc::layout::varint;
+use crate::mvcc::read::contents::{Contents, inconsistent};
 
 /// The maximum length of a value for each byte of its payload.
 pub(super) const MAX_RATIO: usize = 32 << 10;

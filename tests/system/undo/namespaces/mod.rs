@@ -1,4 +1,4 @@
-//! `undo --namespace` on objects in JSON, under the keys of Kubernetes. `tests/kubernetes/undo.py` has real controllers.
+//! `undo --namespace` on objects in JSON, under the keys of Kubernetes. `tests/compat/kubernetes/undo.py` has real controllers.
 
 mod losses;
 mod rejections;

@@ -1,0 +1,386 @@
+//! Pages that are not in the page cache: finding that out, and reading many of them at once.
+//!
+//! A page whose verification has not expired was read a moment ago, and counts as cached. So a read of cached data does
+//! nothing here. Before any other page is verified, `mincore` tells whether it is cached. Reads from the device evict
+//! other pages, so all verifications also expire after every [`EXPIRY_BYTES`] of them.
+//!
+//! The thread's [`OnMiss`] decides what happens to a missing page. Reads are started with `MADV_WILLNEED`, which needs
+//! neither threads nor io_uring, and reads exactly its range. The map itself has no advice, so all other faults keep the
+//! kernel's read-ahead, unless the file exceeds the memory. `scan_pages` limits the memory that scans take.
+//!
+//! All of this is off unless the file was opened with `OsFile::with_cache_checks`. A wrong guess only costs time.
+
+use std::cell::{Cell, RefCell};
+use std::io;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, AtomicUsize};
+
+use super::scan_pages::as_scan;
+use super::warm_up::WarmUp;
+use crate::btree::page::Page;
+use crate::btree::search::cursor::Direction;
+use crate::btree::shared::Shared;
+use crate::btree::verified::Trust;
+use crate::error::Error;
+use crate::limits::PAGE_BYTES;
+
+/// Well below the page cache of the smallest member.
+const EXPIRY_BYTES: u64 = 32 << 20;
+/// The reads in flight that the callers of [`Shared::in_parallel`] share equally, and the most for one reader.
+const MAX_SHARED_READS: usize = 256;
+const MAX_READS: usize = 128;
+/// A reader starts no further read while it has this many pages in flight.
+const MAX_PAGES: u32 = (4 << 20) / PAGE_BYTES as u32;
+/// One read covers two ranges if at most this many pages (16 KiB) lie between them. Those pages are never used.
+pub(in crate::btree) const READ_GAP_PAGES: u32 = 4;
+/// Ends the rounds even if pages are evicted as fast as they arrive.
+const MAX_ROUNDS: usize = 32;
+/// A long scan reads this many entries ahead, and extends that after every `SCAN_STEPS`.
+const SCAN_READS: usize = 64;
+const SCAN_STEPS: usize = 16;
+/// While no page is missing, a thread that may wait checks one in this many of the pages that were read before.
+const SAMPLED_PAGES: usize = 16;
+const RECENT_SLOTS: usize = 1024;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OnMiss {
+    /// A page fault, with the kernel's read-ahead.
+    Fault,
+    /// Waits for a read of only this page or run.
+    ReadExactly,
+    /// An error.
+    Fail,
+    /// An error, and the pages are added to [`WANTED`].
+    Collect,
+}
+
+thread_local! {
+    static ON_MISS: Cell<OnMiss> = const { Cell::new(OnMiss::Fault) };
+    static HAS_MISSED: Cell<bool> = const { Cell::new(false) };
+    static LAST_MISS: Cell<Option<PageRange>> = const { Cell::new(None) };
+    static WANTED: RefCell<Vec<PageRange>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Runs `read`, and returns `None` if it needed a page from the device. Such a page is an error inside `read`, so `read`
+/// must not act on errors, and must not write to a store.
+#[doc(hidden)]
+#[inline]
+pub fn if_cached<T>(read: impl FnOnce() -> T) -> Option<T> {
+    run_with(OnMiss::Fail, read)
+}
+
+/// Like [`if_cached`], but returns the last pages that were missing. Once they are loaded, `read` gets further.
+#[doc(hidden)]
+#[inline]
+pub fn cached_or_missing<T>(read: impl FnOnce() -> T) -> Result<T, WarmUp> {
+    if_cached(read).ok_or_else(|| WarmUp::new(LAST_MISS.take().into_iter(), u64::MAX))
+}
+
+/// From now on, this thread reads only the pages that it needs, without the kernel's read-ahead.
+#[doc(hidden)]
+pub fn expect_random_reads() {
+    ON_MISS.set(OnMiss::ReadExactly);
+}
+
+#[inline]
+fn run_with<T>(on_miss: OnMiss, read: impl FnOnce() -> T) -> Option<T> {
+    struct Restore(OnMiss, bool);
+    impl Drop for Restore {
+        #[inline]
+        fn drop(&mut self) {
+            ON_MISS.set(self.0);
+            HAS_MISSED.set(self.1);
+        }
+    }
+    let _restore = Restore(ON_MISS.replace(on_miss), HAS_MISSED.replace(false));
+    let result = read();
+    (!HAS_MISSED.get()).then_some(result)
+}
+
+/// Whether this thread may wait for the device.
+#[inline]
+pub(in crate::btree) fn may_wait() -> bool {
+    matches!(ON_MISS.get(), OnMiss::Fault | OnMiss::ReadExactly)
+}
+
+/// Whether the error only says that a page is not cached.
+pub(in crate::btree) fn is_miss(error: &Error) -> bool {
+    matches!(error, Error::Io { source, .. } if source.kind() == io::ErrorKind::WouldBlock)
+}
+
+/// Consecutive pages of the file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::btree) struct PageRange {
+    pub(in crate::btree) first: u32,
+    pub(in crate::btree) pages: u32,
+}
+
+impl PageRange {
+    /// The child or the run of an entry, if it is in the file.
+    pub(in crate::btree) fn of_entry(page: Page<'_>, index: usize) -> Option<PageRange> {
+        let (first, pages) = match page.is_leaf() {
+            true => page.run(index).map(|run| (run.page, run.pages()))?,
+            false => (page.child(index).page, 1),
+        };
+        first.slot().is_none().then_some(PageRange { first: first.0, pages })
+    }
+
+    /// The page ranges of the entries from `index` on, up to the first that is not in the file.
+    pub(in crate::btree) fn from_entry_on(page: Page<'_>, index: usize) -> impl Iterator<Item = PageRange> {
+        (index..page.len()).map_while(move |index| PageRange::of_entry(page, index))
+    }
+
+    pub(in crate::btree) fn end(self) -> u64 {
+        u64::from(self.first) + u64::from(self.pages)
+    }
+
+    pub(in crate::btree) fn offset(self) -> u64 {
+        u64::from(self.first) * PAGE_BYTES as u64
+    }
+
+    pub(in crate::btree) fn bytes(self) -> usize {
+        self.pages as usize * PAGE_BYTES
+    }
+
+    fn hash(self) -> usize {
+        (self.first.wrapping_mul(0x9e37_79b9) >> 16) as usize
+    }
+}
+
+/// Sorts the ranges, and joins adjacent ones up to `max_pages`.
+pub(in crate::btree) fn merge(ranges: &mut Vec<PageRange>, max_pages: u32) {
+    ranges.sort_unstable();
+    ranges.dedup_by(|next, last| {
+        let joins = last.end() == u64::from(next.first) && last.pages + next.pages <= max_pages;
+        if joins {
+            last.pages += next.pages;
+        }
+        joins
+    });
+}
+
+fn has_room(ranges: &[PageRange]) -> bool {
+    ranges.len() < MAX_READS && ranges.iter().map(|range| range.pages).sum::<u32>() < MAX_PAGES
+}
+
+/// The reads that went to the device. They have their own cache lines.
+#[derive(Debug)]
+#[repr(align(128))]
+pub(in crate::btree) struct DeviceReads {
+    count: AtomicU64,
+    bytes: AtomicU64,
+    /// Not part of `bytes`, because they evict nothing.
+    direct_bytes: AtomicU64,
+    /// The periodic expiries until the last miss is forgotten.
+    cold_periods: AtomicU8,
+    /// The callers of [`Shared::in_parallel`] that are waiting.
+    readers: AtomicUsize,
+    /// The first pages of recent reads, by hash. A page that is being read is still missing, but must count once.
+    recent: [AtomicU32; RECENT_SLOTS],
+}
+
+impl DeviceReads {
+    pub(in crate::btree) fn new() -> DeviceReads {
+        DeviceReads {
+            count: 0.into(),
+            bytes: 0.into(),
+            direct_bytes: 0.into(),
+            cold_periods: 0.into(),
+            readers: 0.into(),
+            recent: [const { AtomicU32::new(0) }; _],
+        }
+    }
+
+    pub(in crate::btree) fn end_period(&self) {
+        if self.cold_periods.fetch_update(Relaxed, Relaxed, |periods| periods.checked_sub(1)).is_ok() {
+            self.forget_recent();
+        }
+    }
+
+    pub(in crate::btree) fn count_direct(&self, range: PageRange) {
+        self.count.fetch_add(1, Relaxed);
+        self.direct_bytes.fetch_add(range.bytes() as u64, Relaxed);
+    }
+
+    fn forget_recent(&self) {
+        self.recent.iter().for_each(|slot| slot.store(0, Relaxed));
+    }
+
+    fn slot(&self, range: PageRange) -> &AtomicU32 {
+        &self.recent[range.hash() % RECENT_SLOTS]
+    }
+}
+
+impl Shared {
+    /// The number and the bytes of the reads so far.
+    pub(crate) fn device_reads(&self) -> (u64, u64) {
+        (
+            self.reads.count.load(Relaxed),
+            self.reads.bytes.load(Relaxed) + self.reads.direct_bytes.load(Relaxed),
+        )
+    }
+
+    /// Whether a page was missing in this or the previous lifetime of verifications.
+    #[inline]
+    pub(crate) fn is_cold(&self) -> bool {
+        self.reads.cold_periods.load(Relaxed) > 0
+    }
+
+    /// Call this before pages are read for a verification.
+    #[inline(never)]
+    pub(in crate::btree) fn check_cached(&self, first: u32, pages: u32) -> Result<(), Error> {
+        if !self.map.checks_cache() || self.verified.accepts(first, Trust::Unexpired) {
+            return Ok(());
+        }
+        let (range, on_miss) = (PageRange { first, pages }, ON_MISS.get());
+        let is_checked = on_miss == OnMiss::Fail
+            || self.is_cold()
+            || range.hash().is_multiple_of(SAMPLED_PAGES)
+            || !self.verified.was_verified(first);
+        let is_wanted = on_miss == OnMiss::Collect && WANTED.with_borrow(|wanted| wanted.contains(&range));
+        if !(is_wanted || (is_checked && self.is_missing(range))) {
+            return Ok(());
+        }
+        match on_miss {
+            OnMiss::Fault if !self.exceeds_memory() => self.count_read(range),
+            OnMiss::Fault | OnMiss::ReadExactly => self.start_reads(&mut vec![range]),
+            OnMiss::Fail | OnMiss::Collect => {
+                if on_miss == OnMiss::Collect && !is_wanted {
+                    WANTED.with_borrow_mut(|wanted| wanted.extend(has_room(wanted).then_some(range)));
+                }
+                HAS_MISSED.set(true);
+                LAST_MISS.set(Some(range));
+                return Err(Error::io("read", range.offset(), io::ErrorKind::WouldBlock.into()));
+            }
+        }
+        Ok(())
+    }
+
+    pub(in crate::btree) fn is_missing(&self, range: PageRange) -> bool {
+        let is_missing =
+            range.end() <= self.file_pages() && !self.map.is_cached(range.offset(), range.bytes());
+        if is_missing {
+            self.reads.cold_periods.store(2, Relaxed);
+        }
+        is_missing
+    }
+
+    fn count_read(&self, range: PageRange) {
+        if self.reads.slot(range).swap(range.first, Relaxed) == range.first {
+            return;
+        }
+        self.reads.count.fetch_add(1, Relaxed);
+        self.note_device_read(range);
+        let bytes = range.bytes() as u64;
+        if self.reads.bytes.fetch_add(bytes, Relaxed) % EXPIRY_BYTES + bytes >= EXPIRY_BYTES {
+            self.verified.expire();
+            self.reads.forget_recent();
+        }
+    }
+
+    /// Starts the reads in the order of the file, and does not wait for them.
+    pub(in crate::btree) fn start_reads(&self, ranges: &mut Vec<PageRange>) {
+        ranges.iter().for_each(|range| self.count_read(*range));
+        merge(ranges, MAX_PAGES);
+        ranges.iter().for_each(|range| self.map.prefetch_all(range.offset(), range.bytes()));
+    }
+
+    pub(in crate::btree) fn start_read_if_missing(&self, range: PageRange) {
+        if self.is_missing(range) {
+            self.start_reads(&mut vec![range]);
+        }
+    }
+
+    /// Runs `lookups` until it misses no page. It gets an error for a missing page, and must go on with its next lookup.
+    /// The pages that one round has missed are read together. The last round may still miss some.
+    #[inline]
+    pub(crate) fn in_parallel(&self, lookups: &mut dyn FnMut()) {
+        if !self.map.checks_cache() || !may_wait() {
+            return lookups();
+        }
+        for _ in 0..MAX_ROUNDS {
+            if run_with(OnMiss::Collect, &mut *lookups).is_some() {
+                return;
+            }
+            self.read_wanted();
+        }
+    }
+
+    #[cold]
+    fn read_wanted(&self) {
+        let readers = self.reads.readers.fetch_add(1, Relaxed) + 1;
+        for share in WANTED.take().chunks((MAX_SHARED_READS / readers).max(1)) {
+            let mut ranges = share.to_vec();
+            self.start_reads(&mut ranges);
+            for range in ranges {
+                // The lookups' view pins these pages. A failed read raises SIGBUS, like any access to the map.
+                for page in self.map.bytes(range.offset(), range.bytes()).chunks(PAGE_BYTES) {
+                    std::hint::black_box(page[0]);
+                }
+            }
+        }
+        self.reads.readers.fetch_sub(1, Relaxed);
+    }
+}
+
+/// The read-ahead of a cursor over the children of branches, or over the runs of leaves. It grows with the scan.
+#[derive(Default)]
+pub(in crate::btree) struct ScanReadAhead {
+    steps: usize,
+    /// Read-ahead stops before runs that `direct_reads` will read.
+    pub(in crate::btree) stops_at_direct_reads: bool,
+    /// The entry at which read-ahead has stopped.
+    stopped_at: Option<usize>,
+}
+
+impl ScanReadAhead {
+    /// Call this before the child or run at `index` is read.
+    #[inline]
+    pub(in crate::btree) fn step(
+        &mut self,
+        shared: &Shared,
+        page: Page<'_>,
+        index: usize,
+        direction: Direction,
+    ) {
+        if shared.is_cold() {
+            self.read_ahead(shared, page, index, direction);
+        }
+    }
+
+    #[cold]
+    fn read_ahead(&mut self, shared: &Shared, page: Page<'_>, index: usize, direction: Direction) {
+        self.steps += 1;
+        let is_due = self.steps.is_power_of_two()
+            || self.steps.is_multiple_of(SCAN_STEPS)
+            || index <= 1
+            || self.stopped_at.is_some_and(|stop| index > stop);
+        if !is_due || ON_MISS.get() == OnMiss::Fail {
+            return;
+        }
+        let indexes = (0..(8 * self.steps).min(SCAN_READS)).map_while(|distance| match direction {
+            Direction::Forward => Some(index + distance).filter(|index| *index < page.len()),
+            Direction::Back => index.checked_sub(distance),
+        });
+        let (mut missing, mut pages) = (Vec::new(), 0);
+        self.stopped_at = None;
+        for (index, range) in indexes.filter_map(|index| Some((index, PageRange::of_entry(page, index)?))) {
+            if self.stops_at_direct_reads
+                && range.direct_read(PageRange::from_entry_on(page, index + 1)).is_some()
+            {
+                self.stopped_at = Some(index);
+                break;
+            }
+            let is_known = shared.reads.slot(range).load(Relaxed) == range.first
+                || shared.verified.accepts(range.first, Trust::Unexpired);
+            if !is_known && shared.is_missing(range) {
+                missing.push(range);
+            }
+            pages += range.pages;
+            if pages >= MAX_PAGES {
+                break;
+            }
+        }
+        as_scan(|| shared.start_reads(&mut missing));
+    }
+}

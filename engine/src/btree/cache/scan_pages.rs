@@ -1,0 +1,126 @@
+//! Keeps scans from pushing other pages out of the page cache.
+//!
+//! The kernel cannot tell a scan's pages from those of a get. So if the file does not fit into the memory, the pages
+//! that scans have read from the device are queued, and the oldest ones are evicted when the queue is full. A scan
+//! then reuses its own memory. Pages that were already cached never enter the queue, and a page that is still being
+//! read some seconds after it entered stays cached.
+//!
+//! Defragmentation also reads back what it has moved, so those runs are queued too.
+
+use std::cell::Cell;
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use super::page_cache::PageRange;
+use crate::btree::shared::Shared;
+use crate::btree::verified::Trust;
+use crate::limits::PAGE_BYTES;
+
+/// Scans together keep this fraction of the memory, and at least twice the read-ahead of one.
+const MEMORY_DIVISOR: u64 = 8;
+const MIN_BYTES: u64 = 8 << 20;
+/// Limits the queue itself to 6 MiB.
+const MAX_RANGES: usize = 1 << 18;
+
+thread_local! {
+    static IS_SCANNING: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs `scan`, whose reads from the device are unlikely to be needed again.
+#[inline]
+pub(crate) fn as_scan<T>(scan: impl FnOnce() -> T) -> T {
+    let before = IS_SCANNING.replace(true);
+    let result = scan();
+    IS_SCANNING.set(before);
+    result
+}
+
+#[derive(Debug, Default)]
+pub(in crate::btree) struct ScanPages(Mutex<Queue>);
+
+#[derive(Debug, Default)]
+struct Queue {
+    /// Oldest first.
+    ranges: VecDeque<(PageRange, Age)>,
+    bytes: u64,
+    /// The periods until written runs no longer count as moved.
+    moving_periods: u8,
+}
+
+/// A period is the lifetime of verifications.
+#[derive(Clone, Copy, Debug)]
+enum Age {
+    ThisPeriod,
+    LastPeriod,
+    /// The scan has passed the range, so a verification that this accepts is from another reader.
+    Older(Trust),
+}
+
+impl ScanPages {
+    fn queue(&self) -> MutexGuard<'_, Queue> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(in crate::btree) fn end_period(&self, from_now: Trust) {
+        let mut queue = self.queue();
+        queue.moving_periods = queue.moving_periods.saturating_sub(1);
+        for (_, age) in queue.ranges.iter_mut().rev() {
+            *age = match age {
+                Age::ThisPeriod => Age::LastPeriod,
+                Age::LastPeriod => Age::Older(from_now),
+                Age::Older(_) => break,
+            };
+        }
+    }
+}
+
+impl Shared {
+    /// Whether the file is too large for the page cache, which gets about three quarters of the memory.
+    pub(crate) fn exceeds_memory(&self) -> bool {
+        self.map.memory_bytes().is_some_and(|memory| self.file_pages() * PAGE_BYTES as u64 > memory / 4 * 3)
+    }
+
+    /// The part of the page cache that scans may fill; `None` if the whole file fits.
+    pub(crate) fn max_scan_bytes(&self) -> Option<u64> {
+        let memory = self.map.memory_bytes().filter(|_| self.exceeds_memory())?;
+        Some((memory / MEMORY_DIVISOR).max(MIN_BYTES))
+    }
+
+    /// Call this for each read from the device.
+    pub(in crate::btree) fn note_device_read(&self, range: PageRange) {
+        if IS_SCANNING.get() {
+            self.evict_later(range);
+        }
+    }
+
+    /// Defragmentation is about to move runs.
+    pub(crate) fn expect_moves(&self) {
+        self.scan_pages.queue().moving_periods = 2;
+    }
+
+    pub(in crate::btree) fn note_read_back(&self, range: PageRange) {
+        if range.pages > 1 && self.exceeds_memory() && self.scan_pages.queue().moving_periods > 0 {
+            self.evict_later(range);
+        }
+    }
+
+    fn evict_later(&self, range: PageRange) {
+        let Some(max_bytes) = self.max_scan_bytes() else { return };
+        let mut queue = self.scan_pages.queue();
+        queue.ranges.push_back((range, Age::ThisPeriod));
+        queue.bytes += range.bytes() as u64;
+        while (queue.bytes > max_bytes || queue.ranges.len() >= MAX_RANGES)
+            && let Some((oldest, age)) = queue.ranges.pop_front()
+        {
+            queue.bytes -= oldest.bytes() as u64;
+            drop(queue);
+            if !matches!(age, Age::Older(since) if self.verified.accepts(oldest.first, since)) {
+                // Otherwise an event loop would take the pages for cached. A reader may verify them between the calls.
+                self.verified.expire_page(oldest.first);
+                self.map.evict(oldest.offset(), oldest.bytes());
+                self.verified.expire_page(oldest.first);
+            }
+            queue = self.scan_pages.queue();
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! A cursor for callers that copy, send or hash what they read.
+//!
+//! It copies each page and run out of the file and verifies the copy. So its results are correct however long the caller
+//! takes between two steps, and whatever happens to the file meanwhile.
+
+use crate::error::Error;
+use crate::limits::PAGE_BYTES;
+use crate::mmap::PageBytes;
+
+use super::cursor::Direction;
+use super::read::BucketView;
+use crate::btree::Weight;
+use crate::btree::cache::direct_reads::DirectReader;
+use crate::btree::cache::page_cache::{PageRange, ScanReadAhead};
+use crate::btree::checkpoint::meta::Root;
+use crate::btree::page::{Page, RUN_HEADER_BYTES, Value, u32_at};
+use crate::btree::shared::ExpectedPage;
+
+/// A cursor that has copied this much counts as a long scan. A compression job copies less.
+const LONG_SCAN_BYTES: u64 = 8 << 20;
+
+/// A position in one bucket, which only moves forward. An error makes it unpositioned.
+pub(crate) struct CopyingCursor<'t> {
+    bucket: BucketView<'t>,
+    /// The path from the root to a leaf; empty if unpositioned.
+    frames: Vec<Frame>,
+    key: Vec<u8>,
+    /// The run of the current entry, once [`CopyingCursor::load`] has copied it.
+    run: Vec<u8>,
+    children: ScanReadAhead,
+    runs: ScanReadAhead,
+    copied_bytes: u64,
+    direct: DirectReader,
+}
+
+struct Frame {
+    bytes: Box<PageBytes>,
+    index: usize,
+}
+
+impl Frame {
+    fn page(&self) -> Page<'_> {
+        Page::new(&self.bytes)
+    }
+}
+
+impl<'t> CopyingCursor<'t> {
+    pub(crate) fn new(bucket: BucketView<'t>) -> Self {
+        let (frames, key, run, children, runs, direct) = Default::default();
+        CopyingCursor { bucket, frames, key, run, children, runs, copied_bytes: 0, direct }
+    }
+
+    /// Moves to the first key >= `key`. Returns false, and becomes unpositioned, if there is none.
+    pub(crate) fn seek(&mut self, key: &[u8]) -> Result<bool, Error> {
+        self.frames.clear();
+        let Root { page, checksum, level, .. } = self.bucket.root;
+        if !page.is_none() {
+            self.descend(ExpectedPage { page, checksum, bucket: self.bucket.bucket.0, level }, key)?;
+        }
+        self.load_current()
+    }
+
+    /// Moves to the next key. After the last key the cursor becomes unpositioned and stays so.
+    pub(crate) fn next(&mut self) -> Result<bool, Error> {
+        if let Some(leaf) = self.frames.last_mut() {
+            leaf.index += 1;
+        }
+        self.load_current()
+    }
+
+    /// The current key; empty if unpositioned.
+    pub(crate) fn key(&self) -> &[u8] {
+        &self.key
+    }
+
+    /// The weight of the current entry; dead if unpositioned.
+    pub(crate) fn weight(&self) -> Weight {
+        self.frames.last().map_or(Weight::Dead, |leaf| leaf.page().weight(leaf.index))
+    }
+
+    /// The length of the current value, without reading the value; 0 if unpositioned.
+    pub(crate) fn value_len(&self) -> usize {
+        self.frames.last().map_or(0, |leaf| leaf.page().value(leaf.index).len())
+    }
+
+    /// Copies and verifies the current value, for [`CopyingCursor::value`].
+    pub(crate) fn load(&mut self) -> Result<(), Error> {
+        let Some(leaf) = self.frames.last() else { return Ok(()) };
+        let Some(run) = leaf.page().run(leaf.index) else {
+            return Ok(());
+        };
+        self.bucket.shared.check_len(run)?;
+        self.copied_bytes += u64::from(run.len);
+        let (shared, page) = (self.bucket.shared, leaf.page());
+        self.runs.stops_at_direct_reads =
+            self.copied_bytes > LONG_SCAN_BYTES && !self.direct.has_failed && shared.reads_directly();
+        if self.runs.stops_at_direct_reads
+            && let Some(range) = PageRange::of_entry(page, leaf.index)
+            && let Some(bytes) =
+                self.direct.read(shared, range, run.checksum, PageRange::from_entry_on(page, leaf.index + 1))
+            && u32_at(bytes, 4) == run.len
+        {
+            bytes.clone_into(&mut self.run);
+            return Ok(());
+        }
+        self.runs.step(shared, page, leaf.index, Direction::Forward);
+        self.run.resize(run.pages() as usize * PAGE_BYTES, 0);
+        self.bucket.shared.copy_run(run, &mut self.run).inspect_err(|_| self.frames.clear())
+    }
+
+    /// The current value, after [`CopyingCursor::load`]; empty if unpositioned.
+    pub(crate) fn value(&self) -> &[u8] {
+        match self.frames.last().map(|leaf| leaf.page().value(leaf.index)) {
+            Some(Value::Inline(bytes)) => bytes,
+            Some(Value::Run(run)) => &self.run[RUN_HEADER_BYTES..][..run.len as usize],
+            None => &[],
+        }
+    }
+
+    /// Pushes the path from a page to the position of `key` in its leaf. Each step lowers the level by one.
+    fn descend(&mut self, mut expect: ExpectedPage, key: &[u8]) -> Result<(), Error> {
+        loop {
+            let mut bytes = Box::new([0; PAGE_BYTES]);
+            self.bucket.shared.copy_page(expect, &mut bytes).inspect_err(|_| self.frames.clear())?;
+            let page = Page::new(&bytes);
+            if page.is_leaf() {
+                let (Ok(index) | Err(index)) = page.search(key);
+                self.frames.push(Frame { bytes, index });
+                return Ok(());
+            }
+            let index = page.child_for(key);
+            expect = self.bucket.expected_child(page, index);
+            self.frames.push(Frame { bytes, index });
+        }
+    }
+
+    /// Moves on to the next leaf if the position is at the end of one, and builds the key.
+    fn load_current(&mut self) -> Result<bool, Error> {
+        self.key.clear();
+        self.run.clear();
+        while let Some(frame) = self.frames.last() {
+            let page = frame.page();
+            if frame.index == page.len() {
+                self.frames.pop();
+                if let Some(parent) = self.frames.last_mut() {
+                    parent.index += 1;
+                }
+            } else if page.is_leaf() {
+                page.key(frame.index, &mut self.key);
+                return Ok(true);
+            } else {
+                self.children.step(self.bucket.shared, page, frame.index, Direction::Forward);
+                self.descend(self.bucket.expected_child(page, frame.index), &[])?;
+            }
+        }
+        Ok(false)
+    }
+}

@@ -1,0 +1,308 @@
+//! Point lookups and counts in a state. See `cursor` for iteration.
+
+use std::ops::Bound;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use crate::error::Error;
+use crate::schema::{self, Bucket};
+
+use super::run_table::{RunTable, RunTables};
+use crate::btree::checkpoint::meta::{Root, Roots};
+use crate::btree::page::{Child, Page, RunRef, Value};
+use crate::btree::shared::{ExpectedPage, Shared};
+use crate::btree::tail::{OpenBytes, OpenView};
+use crate::btree::verified::Trust;
+use crate::btree::{UserMeta, Weight};
+
+/// A published state.
+#[derive(Debug)]
+pub(crate) struct View {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) epoch: u64,
+    pub(crate) roots: Roots,
+    pub(crate) meta: UserMeta,
+    pub(crate) open: Option<OpenView>,
+    pub(crate) run_tables: RunTables,
+    /// The writer asks the readers of this view to end. The view stays valid.
+    pub(crate) is_expired: AtomicBool,
+}
+
+/// An immutable state of the tree. Cheap to clone. It pins its pages until the last clone is dropped.
+#[derive(Clone, Debug)]
+pub(crate) struct ReadTxn {
+    pub(crate) view: Arc<View>,
+}
+
+impl ReadTxn {
+    /// The value of `key`, borrowed from this transaction without a copy.
+    #[cfg(test)]
+    pub(crate) fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<&[u8]>, Error> {
+        self.bucket(bucket).get(key)
+    }
+
+    #[cfg(test)]
+    pub(crate) fn cursor(&self, bucket: Bucket) -> crate::btree::Cursor<'_> {
+        crate::btree::Cursor::new(self.bucket(bucket))
+    }
+
+    #[allow(dead_code, reason = "only tests use it so far")]
+    pub(crate) fn meta(&self) -> &UserMeta {
+        &self.view.meta
+    }
+
+    /// The part of the open value that is visible in this state.
+    pub(crate) fn open_value(&self) -> Option<OpenBytes<'_>> {
+        self.view.open.map(|open| open.bytes(&self.view.shared))
+    }
+
+    /// The table of the runs in `revisions`, once readers have built one.
+    #[inline]
+    pub(crate) fn run_table(&self) -> Option<&RunTable> {
+        self.view.run_tables.table()
+    }
+
+    /// Reports searches in `revisions` that a complete [`RunTable`] would have saved.
+    pub(crate) fn count_table_misses(&self, misses: usize) {
+        self.view.run_tables.count_misses(misses, self.bucket(schema::REVISIONS), self.view.epoch);
+    }
+
+    /// Whether both transactions belong to the same tree.
+    pub(crate) fn is_of_same_tree(&self, other: &ReadTxn) -> bool {
+        Arc::ptr_eq(&self.view.shared, &other.view.shared)
+    }
+
+    /// Makes the reads of all views verify each page again before they use it.
+    pub(crate) fn expire_verifications(&self) {
+        self.view.shared.expire_verifications();
+    }
+
+    /// A bucket for reads, which accept any verification that has not expired.
+    #[inline]
+    pub(crate) fn bucket(&self, bucket: Bucket) -> BucketView<'_> {
+        let view = &*self.view;
+        BucketView {
+            shared: &view.shared,
+            bucket,
+            root: view.roots[usize::from(bucket.0)],
+            trust: Trust::Unexpired,
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Floor<'t> {
+    pub(in crate::btree) page: Page<'t>,
+    pub(in crate::btree) index: usize,
+}
+
+impl<'t> Floor<'t> {
+    /// The entry's key, if it has 16 bytes.
+    #[inline]
+    pub(crate) fn number(&self) -> Option<u128> {
+        self.page.number(self.index)
+    }
+
+    pub(crate) fn key(&self, into: &mut Vec<u8>) {
+        self.page.key(self.index, into);
+    }
+
+    #[inline]
+    pub(crate) fn weight(&self) -> Weight {
+        self.page.weight(self.index)
+    }
+
+    /// The entry's value, not yet read or verified.
+    pub(crate) fn value(&self) -> Value<'t> {
+        self.page.value(self.index)
+    }
+}
+
+/// The bytes at the start of a page that a search probes: the header and most slots.
+pub(in crate::btree) const SEARCHED_BYTES: usize = 640;
+
+#[derive(Clone, Copy)]
+pub(crate) struct BucketView<'t> {
+    pub(crate) shared: &'t Shared,
+    pub(crate) bucket: Bucket,
+    pub(crate) root: Root,
+    pub(crate) trust: Trust,
+}
+
+impl<'t> BucketView<'t> {
+    pub(crate) fn root_page(&self) -> Result<Option<Page<'t>>, Error> {
+        let Root { page, checksum, level, .. } = self.root;
+        if page.is_none() {
+            return Ok(None);
+        }
+        self.shared.page(ExpectedPage { page, checksum, bucket: self.bucket.0, level }, self.trust).map(Some)
+    }
+
+    #[inline]
+    pub(crate) fn value(&self, value: Value<'t>) -> Result<&'t [u8], Error> {
+        self.shared.value(value, self.trust)
+    }
+
+    /// The child at `index`. Each step lowers the level by one, so every descent ends.
+    pub(crate) fn child(&self, branch: Page<'t>, index: usize) -> Result<Page<'t>, Error> {
+        self.child_with_prefetch(branch, index, SEARCHED_BYTES)
+    }
+
+    /// The child at `index`, with its first `bytes` bytes prefetched into the CPU cache.
+    pub(in crate::btree) fn child_with_prefetch(
+        &self,
+        branch: Page<'t>,
+        index: usize,
+        bytes: usize,
+    ) -> Result<Page<'t>, Error> {
+        self.shared.cpu_prefetch(branch.child(index).page, bytes);
+        self.child_without_prefetch(branch, index)
+    }
+
+    /// The child at `index`, for a caller that reads little of it or has already prefetched it.
+    #[inline]
+    fn child_without_prefetch(&self, branch: Page<'t>, index: usize) -> Result<Page<'t>, Error> {
+        self.shared.page(self.expected_child(branch, index), self.trust)
+    }
+
+    #[inline]
+    pub(in crate::btree) fn expected_child(&self, branch: Page<'_>, index: usize) -> ExpectedPage {
+        let Child { page, checksum, .. } = branch.child(index);
+        ExpectedPage { page, checksum, bucket: self.bucket.0, level: branch.level().wrapping_sub(1) }
+    }
+
+    fn leaf_for(&self, key: &[u8]) -> Result<Option<Page<'t>>, Error> {
+        let Some(mut page) = self.root_page()? else { return Ok(None) };
+        while !page.is_leaf() {
+            page = self.child(page, page.child_for(key))?;
+        }
+        Ok(Some(page))
+    }
+
+    pub(crate) fn get(&self, key: &[u8]) -> Result<Option<&'t [u8]>, Error> {
+        let Some(leaf) = self.leaf_for(key)? else { return Ok(None) };
+        match leaf.search(key) {
+            Ok(index) => self.value(leaf.value(index)).map(Some),
+            Err(_) => Ok(None),
+        }
+    }
+
+    /// The run of `key`, if its value is large.
+    pub(crate) fn run(&self, key: &[u8]) -> Result<Option<RunRef>, Error> {
+        let Some(leaf) = self.leaf_for(key)? else { return Ok(None) };
+        Ok(leaf.search(key).ok().and_then(|index| leaf.run(index)))
+    }
+
+    /// The entry with the greatest key that is not above `key`, in a bucket whose keys are 16-byte numbers.
+    #[inline]
+    pub(crate) fn floor(&self, key: u128) -> Result<Option<Floor<'t>>, Error> {
+        match self.root_page()? {
+            Some(root_page) => self.floor_below(root_page, key),
+            None => Ok(None),
+        }
+    }
+
+    /// Like [`BucketView::floor`], for a caller that already has the root page.
+    #[inline]
+    pub(crate) fn floor_below(&self, root_page: Page<'t>, key: u128) -> Result<Option<Floor<'t>>, Error> {
+        let mut page = root_page;
+        // The lowest branch in which the descent had a left sibling, and that sibling's index.
+        let mut smaller = None;
+        while !page.is_leaf() {
+            let index = page.floor_number(key, 1).unwrap_or(0);
+            if index > 0 {
+                smaller = Some((page, index - 1));
+            }
+            page = self.child_without_prefetch(page, index)?;
+        }
+        if let Some(index) = page.floor_number(key, 0) {
+            return Ok(Some(Floor { page, index }));
+        }
+        // A separator can be smaller than the first key of its leaf. The result is then the last entry of the previous
+        // leaf.
+        let Some((branch, index)) = smaller else { return Ok(None) };
+        page = self.child(branch, index)?;
+        while !page.is_leaf() {
+            page = self.child(page, page.len() - 1)?;
+        }
+        Ok(Some(Floor { page, index: page.len() - 1 }))
+    }
+
+    /// Binary search among the entries between `from` and `to`, in an order that only the caller knows. `below` is
+    /// called for few entries, which include both neighbors of the point where it changes from true to false. It may be
+    /// called for an entry after `to`, and must then return false.
+    pub(crate) fn bisect(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        mut below: impl FnMut(Floor<'t>) -> Result<bool, Error>,
+    ) -> Result<(), Error> {
+        let Some(mut page) = self.root_page()? else { return Ok(()) };
+        while !page.is_leaf() {
+            let (mut low, mut high) = (page.child_for(from), page.child_for(to));
+            while low < high {
+                let middle = low + (high - low).div_ceil(2);
+                if below(self.first_in(page, middle)?)? {
+                    low = middle;
+                } else {
+                    high = middle - 1;
+                }
+            }
+            page = self.child(page, low)?;
+        }
+        let (Ok(mut low) | Err(mut low), Ok(mut high) | Err(mut high)) = (page.search(from), page.search(to));
+        while low < high {
+            let index = low.midpoint(high);
+            if below(Floor { page, index })? {
+                low = index + 1;
+            } else {
+                high = index;
+            }
+        }
+        Ok(())
+    }
+
+    fn first_in(&self, branch: Page<'t>, index: usize) -> Result<Floor<'t>, Error> {
+        let mut page = self.child(branch, index)?;
+        while !page.is_leaf() {
+            page = self.child(page, 0)?;
+        }
+        Ok(Floor { page, index: 0 })
+    }
+
+    pub(crate) fn weight(&self, key: &[u8]) -> Result<Option<Weight>, Error> {
+        let Some(leaf) = self.leaf_for(key)? else { return Ok(None) };
+        Ok(leaf.search(key).ok().map(|index| leaf.weight(index)))
+    }
+
+    /// Entries of weight [`Weight::Live`] in a key range, in O(log n).
+    pub(crate) fn count(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Result<u64, Error> {
+        let below_end = match to {
+            Bound::Unbounded => self.root.count,
+            Bound::Included(key) => self.rank(key, Weight::Live)?,
+            Bound::Excluded(key) => self.rank(key, Weight::Dead)?,
+        };
+        let below_start = match from {
+            Bound::Unbounded | Bound::Included([]) => 0,
+            Bound::Included(key) => self.rank(key, Weight::Dead)?,
+            Bound::Excluded(key) => self.rank(key, Weight::Live)?,
+        };
+        Ok(below_end.saturating_sub(below_start))
+    }
+
+    /// The number of live entries below `key`. If `own` is live, the entry of `key` itself is included.
+    fn rank(&self, key: &[u8], own: Weight) -> Result<u64, Error> {
+        let Some(mut page) = self.root_page()? else { return Ok(0) };
+        let mut rank: u64 = 0;
+        while !page.is_leaf() {
+            let index = page.child_for(key);
+            rank = rank.wrapping_add(page.count_before(index));
+            page = self.child(page, index)?;
+        }
+        let end = match (page.search(key), own) {
+            (Ok(index), Weight::Live) => index + 1,
+            (Ok(index), Weight::Dead) | (Err(index), _) => index,
+        };
+        Ok(rank.wrapping_add(page.count_before(end)))
+    }
+}

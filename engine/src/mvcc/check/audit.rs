@@ -1,0 +1,158 @@
+//! The audit checks that heads, records and leases are consistent. The tree's check covers the pages.
+
+use crate::btree::Weight;
+use crate::error::Error;
+use crate::mvcc::Revision;
+use crate::mvcc::layout::long_keys::is_long;
+use crate::mvcc::layout::record::{KeyValue, Record};
+use crate::mvcc::read::contents::{Contents, decode_head, display_key};
+use crate::mvcc::read::records::{Located, RecordFinder, decode_dropped, revision_of};
+use crate::mvcc::write::lease_entry;
+use crate::schema;
+
+const MAX_FINDINGS: usize = 100;
+
+impl Contents<'_> {
+    /// Checks every head, record and lease entry. Returns the inconsistencies found.
+    pub fn audit(&self) -> Result<Vec<String>, Error> {
+        let mut findings = Vec::new();
+        let leased = self.audit_heads(&mut findings)?;
+        self.audit_records(&mut findings)?;
+        self.audit_dropped(&mut findings)?;
+        self.audit_leases(leased, &mut findings)?;
+        self.audit_compression(&mut findings)?;
+        findings.truncate(MAX_FINDINGS);
+        Ok(findings)
+    }
+
+    /// Checks that every head matches its newest record. Returns the number of keys with a lease.
+    fn audit_heads(&self, findings: &mut Vec<String>) -> Result<usize, Error> {
+        let mut leased = 0;
+        let mut finder = RecordFinder::new(self);
+        finder.cache_root_page()?;
+        let mut cursor = self.cursor(schema::KEYS);
+        let mut found = cursor.first()?;
+        let (mut before, mut scratch): (&[u8], _) = (&[], Vec::new());
+        while found && findings.len() < MAX_FINDINGS {
+            let entry = cursor.key();
+            let long = if is_long(entry) { Some(self.long_key(entry, cursor.value()?)?) } else { None };
+            let key = long.unwrap_or(entry);
+            let stored = decode_head(key, cursor.value()?)?;
+            let (head, revision, name) = (stored.head, stored.revision(), display_key(key));
+            if let Some(key) = long {
+                if key <= before {
+                    findings.push(format!("label of \"{name}\" is not in the order of keys"));
+                }
+                before = key;
+            }
+            let record = self.record(revision)?;
+            let kv = KeyValue::parse(record.event());
+            let same = kv.is_some_and(|kv| {
+                (kv.key, kv.create, kv.modified) == (key, head.create, head.modified)
+                    && (kv.version, kv.lease) == (head.version, head.lease)
+            });
+            if !same || record.is_tombstone() != stored.deleted {
+                findings.push(format!("head of \"{name}\" is {stored:?}, but its record is {kv:?}"));
+            }
+            let misplaced_record = match finder.locate(revision, stored.location) {
+                Ok(Located::Record(bytes)) => Record::parse(revision, bytes)
+                    .is_none_or(|there| !std::ptr::eq(there.event(), record.event())),
+                Ok(Located::Open(_) | Located::Extent(..)) => false,
+                Err(Error::Inconsistent { .. }) => true,
+                Err(error) => return Err(error),
+            };
+            if misplaced_record {
+                findings.push(format!("head of \"{name}\" has the wrong record location: {stored:?}"));
+            }
+            if (cursor.weight() == Weight::Dead) != stored.deleted || head.modified > self.revision() {
+                findings.push(format!("head of \"{name}\" has the weight {:?}: {stored:?}", cursor.weight()));
+            }
+            if head.lease != 0 {
+                leased += 1;
+                let (bucket, entry) = lease_entry(&mut scratch, key, &head);
+                if self.lookup(bucket, entry)?.is_none() {
+                    findings.push(format!("lease {} has no entry for its key \"{name}\"", head.lease));
+                }
+            }
+            found = cursor.next()?;
+        }
+        Ok(leased)
+    }
+
+    /// Checks that every record has a head that is not older, and that its previous record has the same key.
+    fn audit_records(&self, findings: &mut Vec<String>) -> Result<(), Error> {
+        let mut records = self.records(Revision::new(0, 0));
+        while findings.len() < MAX_FINDINGS {
+            let Some(record) = records.try_next()? else { break };
+            let revision = record.revision;
+            let key = record.key().unwrap_or_default();
+            let newest = match self.head(key)? {
+                Some(bytes) => Some(decode_head(key, bytes)?.revision()),
+                None => None,
+            };
+            if newest.is_none_or(|newest| newest < revision) {
+                findings.push(format!("{revision:?} of \"{}\" has head {newest:?}", display_key(key)));
+            }
+            match record.previous() {
+                None => {}
+                Some(Err(_)) => findings.push(format!("{revision:?} has an invalid link")),
+                Some(Ok(previous)) => match self.find_record(previous)? {
+                    Some(before) if before.key() != Some(key) => {
+                        findings.push(format!("{revision:?} is linked to {previous:?} of another key"));
+                    }
+                    None if previous.main > self.compact_revision() => {
+                        findings.push(format!("{previous:?}, the predecessor of {revision:?}, is missing"));
+                    }
+                    _ => {}
+                },
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that every entry of `dropped` matches an extent that still has records, and that the totals agree.
+    fn audit_dropped(&self, findings: &mut Vec<String>) -> Result<(), Error> {
+        let (mut bytes, mut fetched_to) = (0, Revision::default());
+        let mut cursor = self.cursor(schema::DROPPED);
+        let mut found = cursor.first()?;
+        while found && findings.len() < MAX_FINDINGS {
+            let first = revision_of(cursor.key())?;
+            if first >= fetched_to && self.is_cold() {
+                fetched_to = self.fetch_sparse_extents(first, 0)?;
+            }
+            let dropped = decode_dropped(first, cursor.value()?)?;
+            bytes += u64::from(dropped.bytes);
+            let extent = self.extent_of(first)?.filter(|extent| extent.first == first);
+            if !extent.is_some_and(|extent| dropped.matches(&extent)) {
+                findings.push(format!("the extent of {first:?} does not match {dropped:?}"));
+            }
+            found = cursor.next()?;
+        }
+        if findings.is_empty() && bytes != self.dropped_bytes() {
+            findings
+                .push(format!("{bytes} bytes were dropped, but the state stores {}", self.dropped_bytes()));
+        }
+        Ok(())
+    }
+
+    /// Checks that the number of lease entries equals the number of keys with a lease.
+    pub(in crate::mvcc) fn audit_leases(
+        &self,
+        leased: usize,
+        findings: &mut Vec<String>,
+    ) -> Result<(), Error> {
+        let mut entries = 0;
+        for bucket in [schema::LEASE_KEYS, schema::LONG_LEASE_KEYS] {
+            let mut cursor = self.cursor(bucket);
+            let mut found = cursor.first()?;
+            while found {
+                entries += 1;
+                found = cursor.next()?;
+            }
+        }
+        if findings.is_empty() && entries != leased {
+            findings.push(format!("{entries} lease entries, but {leased} keys with a lease"));
+        }
+        Ok(())
+    }
+}

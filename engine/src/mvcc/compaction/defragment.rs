@@ -1,0 +1,98 @@
+//! Online defragmentation of a store.
+
+use crate::btree;
+use crate::error::Error;
+use crate::mvcc::Store;
+
+/// The result of one slice of defragmentation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Defragment {
+    /// More work remains, and the next slice can run at any time.
+    More,
+    /// The caller must publish and complete a checkpoint, including its swap, before the next slice. That checkpoint
+    /// starts even if nothing has changed. Several may be needed: they free the old pages, and one of them truncates
+    /// the file.
+    NeedsCheckpoint,
+    /// The file cannot shrink further. Pages of long-lived views, and runs that fit no hole, stay in place.
+    Done {
+        /// The new length of the file.
+        file_bytes: u64,
+    },
+}
+
+/// Views that are still open can make a defragmentation wait for many checkpoints.
+const MAX_SHRINK_CHECKPOINTS: u32 = 16;
+/// The records or pages of a slice before closing.
+const SHRINK_SLICE: usize = 1024;
+/// The rest of a longer compaction is left to the next opening.
+const MAX_SHRINK_SLICES: u32 = 256;
+
+impl Store {
+    /// Before closing: continues a compaction and gives free pages back to the file system, as far as that is quick. A small
+    /// reserve stays. Writes checkpoints on this thread, and nothing if there is little to gain or the last checkpoint
+    /// lacks a change. A full disk is no error.
+    #[doc(hidden)]
+    pub fn shrink_file(&mut self) -> Result<(), Error> {
+        self.publish();
+        if !self.is_checkpointed() {
+            return Ok(());
+        }
+        match self.compact_quickly().and_then(|()| self.defragment_quickly()) {
+            Err(error) if error.is_lack_of_space() => Ok(()),
+            result => result,
+        }
+    }
+
+    fn compact_quickly(&mut self) -> Result<(), Error> {
+        self.compact_without_read_ahead();
+        for _ in 0..MAX_SHRINK_SLICES {
+            if self.compaction_pending() {
+                self.compact_slice(SHRINK_SLICE)?;
+            }
+        }
+        self.checkpoint_now()
+    }
+
+    fn defragment_quickly(&mut self) -> Result<(), Error> {
+        self.tree.defer_reserve();
+        if self.tree.defragment_begin_quick() {
+            self.finish_defragmentation()?;
+        }
+        // The last checkpoint may have used the reserve.
+        self.tree.secure_reserve(0).map(drop)
+    }
+
+    fn finish_defragmentation(&mut self) -> Result<(), Error> {
+        let mut checkpoints = 0;
+        while checkpoints < MAX_SHRINK_CHECKPOINTS {
+            match self.defragment_slice(SHRINK_SLICE)? {
+                Defragment::More => self.publish(),
+                Defragment::NeedsCheckpoint => {
+                    self.checkpoint_now()?;
+                    checkpoints += 1;
+                }
+                Defragment::Done { .. } => break,
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts a defragmentation, or restarts the one in progress.
+    pub fn defragment_begin(&mut self) -> Result<(), Error> {
+        self.assert_no_partial_write();
+        self.tree.defragment_begin();
+        Ok(())
+    }
+
+    /// Visits up to `max_pages` pages and 64 times as many holes, and marks pages near the end of the file dirty so
+    /// that a checkpoint moves them. Moves at most 256 MiB between two checkpoints, and one value per slice if values
+    /// are larger than a slice. Publish afterwards. Returns `Done` if no defragmentation is in progress.
+    pub fn defragment_slice(&mut self, max_pages: usize) -> Result<Defragment, Error> {
+        self.assert_no_partial_write();
+        Ok(match self.tree.defragment_slice(max_pages)? {
+            btree::Defragment::More => Defragment::More,
+            btree::Defragment::NeedsCheckpoint => Defragment::NeedsCheckpoint,
+            btree::Defragment::Done => Defragment::Done { file_bytes: self.tree.file_bytes() },
+        })
+    }
+}

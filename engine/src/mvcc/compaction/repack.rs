@@ -1,0 +1,285 @@
+//! Repacking: rewriting extents without their dropped records.
+//!
+//! An extent is freed when its last record is dropped. A sparse extent is read, and its remaining records are copied
+//! into a new extent, together with those of the following extents while these are sparse or small. The new extent
+//! starts at its first remaining record, so extents never overlap. Its weight shows that the locations in the heads are
+//! no longer valid. Each step is a few ordinary tree changes within one slice, so a crash keeps all of them or none.
+
+use mutants::fault;
+
+use super::Slice;
+use crate::error::Error;
+use crate::limits::{EXTENT_MIN_BYTES, PAGE_BYTES};
+use crate::mvcc::compression::{MAX_BATCH_BYTES, Usage};
+use crate::mvcc::layout::extent::{Dropped, Extent, ExtentBuilder, HEAD_BYTES, Length, REPACKED};
+use crate::mvcc::read::contents::{Contents, inconsistent, parse_record};
+use crate::mvcc::read::records;
+use crate::mvcc::{Revision, Store};
+use crate::schema;
+
+/// An extent that follows a sparse one is repacked with it if more than this percentage was dropped.
+const NEIGHBOR_DEAD_PERCENT: u64 = 25;
+/// The cost of checking an extent's `dropped` entry and of removing an extent, in equivalent bytes copied.
+const LOOKUP_COST_BYTES: usize = 256;
+const EXTENT_COST_BYTES: usize = 4096;
+/// The maximum number of extents in a group. Each may have only one record left.
+const MAX_GROUP_EXTENTS: usize = 32;
+
+/// Extents that are repacked together.
+#[derive(Default)]
+pub(crate) struct Group {
+    /// The extents to remove, with their dropped records.
+    old: Vec<(Revision, Option<Dropped>)>,
+    builder: ExtentBuilder,
+    new: Vec<(Revision, Vec<u8>)>,
+    /// How the references to dictionaries change, and the bytes that compression saves.
+    usage: Usage,
+    saved_bytes: i64,
+    /// Whether a record was added with [`Group::push_compressed`].
+    pub(in crate::mvcc) uses_dictionary: bool,
+}
+
+impl Group {
+    /// Adds the remaining records of an extent. Returns false, and adds nothing, if they do not all fit.
+    fn take(&mut self, extent: &Extent<'_>, dropped: Option<Dropped>) -> Result<bool, Error> {
+        let first = extent.first;
+        let bytes = |index| {
+            extent
+                .record(index)
+                .ok_or_else(|| inconsistent(format_args!("the extent of {first:?} is malformed")))
+        };
+        let has = |index| dropped.as_ref().is_some_and(|dropped| dropped.has(index));
+        let alone = self.old.is_empty();
+        if !alone && !self.builder.has_space_for(extent.len(), extent.bytes(), dropped.as_ref()) {
+            return Ok(false);
+        }
+
+        for index in 0..extent.len() {
+            let skip = has(index);
+            fault!(EngineFault::RepackLosesRecord, let skip = skip || (dropped.is_some() && (0..index).all(has)));
+            let (revision, bytes) = bytes(index)?;
+            match skip {
+                true => self.usage.count(parse_record(revision, bytes)?.as_stored(), -1)?,
+                false => self.push(revision, bytes),
+            }
+        }
+        self.remove(first, dropped);
+        Ok(true)
+    }
+
+    /// Adds an extent to those that are removed. The keys must ascend.
+    pub(in crate::mvcc) fn remove(&mut self, first: Revision, dropped: Option<Dropped>) {
+        self.old.push((first, dropped));
+    }
+
+    pub(in crate::mvcc) fn removes(&self, first: Revision) -> bool {
+        self.old.binary_search_by_key(&first, |(first, _)| *first).is_ok()
+    }
+
+    /// Accounts for an old extent whose compressed records are not kept as they are.
+    pub(in crate::mvcc) fn remove_compressed(
+        &mut self,
+        extent: &Extent<'_>,
+        dropped: Option<&Dropped>,
+    ) -> Result<(), Error> {
+        self.saved_bytes -= saved_bytes_of(extent, dropped)? as i64;
+        self.usage.count_extent(extent, -1)
+    }
+
+    pub(in crate::mvcc) fn push(&mut self, revision: Revision, bytes: &[u8]) {
+        if !self.builder.accepts(revision, bytes) {
+            self.flush();
+        }
+        self.builder.push(revision, bytes);
+    }
+
+    /// Adds a record that was just compressed.
+    pub(in crate::mvcc) fn push_compressed(&mut self, revision: Revision, bytes: &[u8]) -> Result<(), Error> {
+        let record = parse_record(revision, bytes)?.as_stored();
+        self.usage.count(record, 1)?;
+        self.saved_bytes += record.saved_bytes()? as i64;
+        self.uses_dictionary = true;
+        self.push(revision, bytes);
+        Ok(())
+    }
+
+    /// `None` if the group removes nothing.
+    pub(in crate::mvcc) fn finish(mut self) -> Option<Group> {
+        self.flush();
+        (!self.old.is_empty()).then_some(self)
+    }
+
+    /// The first revision after the group's last extent key.
+    pub(in crate::mvcc) fn end(&self) -> Revision {
+        let last = self.old.last().map_or(Revision::default(), |(last, _)| *last);
+        Revision::new(last.main, last.sub + 1)
+    }
+
+    /// The cost in equivalent bytes copied.
+    pub(in crate::mvcc) fn cost(&self) -> usize {
+        self.new.iter().map(|(_, bytes)| bytes.len()).sum::<usize>() + self.old.len() * EXTENT_COST_BYTES
+    }
+
+    fn flush(&mut self) {
+        if self.builder.len() > 0 {
+            let first = self.builder.first;
+            self.new.push((first, self.builder.take()));
+        }
+    }
+}
+
+/// The bytes that compression saves in the remaining records of an extent.
+fn saved_bytes_of(extent: &Extent<'_>, dropped: Option<&Dropped>) -> Result<usize, Error> {
+    let remaining = (0..extent.len()).filter(|index| dropped.is_none_or(|dropped| !dropped.has(*index)));
+    remaining.map(|index| records::record_in(extent, index)?.as_stored().saved_bytes()).sum()
+}
+
+impl Store {
+    /// Repacks extents that are more than `min_dead_percent` percent dropped, and their sparse neighbors, until about
+    /// `max_bytes` are copied. The next call resumes from there, or starts again after `done`.
+    pub fn repack_slice(&mut self, min_dead_percent: u8, max_bytes: usize) -> Result<Slice, Error> {
+        let to = self.read_ahead.pack.end();
+        let (next, removed) = self.repack_from(self.repack_at, to, min_dead_percent, max_bytes)?;
+        let done = next == Revision::END;
+        self.repack_at = if done { Revision::default() } else { next };
+        if done {
+            self.read_ahead.pack.restart();
+        }
+        Ok(Slice { removed, done })
+    }
+
+    /// Like [`Store::repack_slice`], for the extents that start in `from..to`. Returns the resume position
+    /// ([`Revision::END`] at the end) and the number of dropped records removed.
+    pub(in crate::mvcc) fn repack_from(
+        &mut self,
+        from: Revision,
+        to: Revision,
+        min_dead_percent: u8,
+        max_bytes: usize,
+    ) -> Result<(Revision, usize), Error> {
+        let (mut next, mut removed, mut spent) = (from, 0, 0);
+        while spent < max_bytes && next < to {
+            let Some((first, sparse)) = self.contents().next_dropped(next, min_dead_percent)? else {
+                return Ok((Revision::END, removed));
+            };
+            if first >= to {
+                return Ok((to, removed));
+            }
+            spent += LOOKUP_COST_BYTES;
+            next = Revision::new(first.main, first.sub + 1);
+            if !sparse {
+                continue;
+            }
+            let group = self.contents().gather(first, self.extent_length())?;
+            next = group.end();
+            spent += group.cost();
+            removed += self.replace(group)?;
+        }
+        Ok((next, removed))
+    }
+
+    /// Whether the file keeps its reserve if the group is adopted together with `more_bytes`. Old extents in the file
+    /// stay there until the next checkpoint, so only those in memory make up for the new ones.
+    ///
+    /// A group that frees twice what it adds may use the reserve, while the dirty pages fit into the free ones twice.
+    pub(in crate::mvcc) fn has_room_for(&self, group: &Group, more_bytes: usize) -> Result<bool, Error> {
+        let pages = |bytes: usize| bytes.div_ceil(PAGE_BYTES) as u64;
+        let mut added = pages(more_bytes) + group.new.iter().map(|(_, new)| pages(new.len())).sum::<u64>();
+        let mut freed = 0;
+        for (first, _) in &group.old {
+            match self.tree.bucket(schema::REVISIONS).run(&first.to_key())? {
+                Some(run) if run.page.slot().is_some() => added = added.saturating_sub(run.pages().into()),
+                Some(run) => freed += u64::from(run.pages()),
+                None => {}
+            }
+        }
+        if added == 0 || self.tree.secure_reserve(added)? {
+            return Ok(true);
+        }
+        let longest = group.new.iter().map(|(_, new)| new.len()).fold(more_bytes, usize::max);
+        Ok(freed >= 2 * added && self.tree.fits_twice(added, pages(longest) as u32 + 1))
+    }
+
+    /// Replaces the old extents with the new ones. Returns the number of dropped records removed.
+    pub(in crate::mvcc) fn replace(&mut self, group: Group) -> Result<usize, Error> {
+        let mut removed = 0;
+        self.update_references(&group.usage)?;
+        self.state.saved_bytes = self.state.saved_bytes.saturating_add_signed(group.saved_bytes);
+        for (first, dropped) in group.old {
+            self.compressor.extent_changed(first);
+            if let Some(dropped) = &dropped {
+                self.state.update_dropped_bytes(first, dropped.bytes, 0)?;
+            }
+            self.tree.delete(schema::REVISIONS, &first.to_key())?;
+            if let Some(dropped) = dropped {
+                self.tree.delete(schema::DROPPED, &first.to_key())?;
+                removed += dropped.records as usize;
+            }
+        }
+        let weight = REPACKED;
+        fault!(EngineFault::RepackedAsAppended, let weight = crate::mvcc::layout::extent::AS_APPENDED);
+        for (first, bytes) in group.new {
+            self.tree.put(schema::REVISIONS, &first.to_key(), &bytes, weight)?;
+        }
+        Ok(removed)
+    }
+}
+
+impl Contents<'_> {
+    /// The next extent with dropped records, and whether more than `percent` percent of it is dropped.
+    pub(in crate::mvcc) fn next_dropped(
+        &self,
+        from: Revision,
+        percent: u8,
+    ) -> Result<Option<(Revision, bool)>, Error> {
+        let mut cursor = self.cursor(schema::DROPPED);
+        if !cursor.seek(&from.to_key())? {
+            return Ok(None);
+        }
+        let first = records::revision_of(cursor.key())?;
+        let dropped = records::decode_dropped(first, cursor.value()?)?;
+        let found = self.bucket(schema::REVISIONS).floor(first.to_number())?;
+        let found = found.filter(|found| found.number() == Some(first.to_number()));
+        let found = found.ok_or_else(|| inconsistent(format_args!("the extent of {first:?} is missing")))?;
+        let bytes = found.value().len().saturating_sub(HEAD_BYTES) as u64;
+        Ok(Some((first, u64::from(dropped.bytes) * 100 > bytes * u64::from(percent))))
+    }
+
+    /// Collects the remaining records of the extent at `first` and of the neighbors that are repacked with it.
+    pub(in crate::mvcc) fn gather(&self, first: Revision, length: Length) -> Result<Group, Error> {
+        let open = self.open_extent();
+        let (mut group, mut saved_bytes) = (Group::default(), 0);
+        group.builder.length = length;
+        let max_extents = if length == Length::Short { 1 } else { MAX_GROUP_EXTENTS };
+        let mut cursor = self.copying_cursor(schema::REVISIONS);
+        let mut found = cursor.seek(&first.to_key())?;
+        while found && group.old.len() < max_extents {
+            let at = records::revision_of(cursor.key())?;
+            if open.is_some_and(|open| open.first <= at) {
+                break;
+            }
+            let dropped = self.dropped(at)?;
+            let dead = dropped.as_ref().map_or(0, |dropped| u64::from(dropped.bytes));
+            let extent = {
+                // The length is known without reading the value.
+                let bytes = cursor.value_len();
+                let sparse = dead * 100 > bytes as u64 * NEIGHBOR_DEAD_PERCENT;
+                if at != first && !sparse && bytes >= EXTENT_MIN_BYTES {
+                    break;
+                }
+                cursor.load()?;
+                records::parse_extent(at, cursor.value())?
+            };
+            // Decompressing an extent holds all its values in memory, so they must stay about one batch.
+            if self.has_compressed_values() {
+                saved_bytes += saved_bytes_of(&extent, dropped.as_ref())?;
+            }
+            if (at != first && saved_bytes > MAX_BATCH_BYTES) || !group.take(&extent, dropped)? {
+                break;
+            }
+            found = cursor.next()?;
+        }
+        group.flush();
+        Ok(group)
+    }
+}

@@ -1,0 +1,129 @@
+//! Iteration over verified copies of the records, for snapshots, backups and hashes.
+
+use crate::btree::CopyingCursor;
+use crate::error::Error;
+use crate::mvcc::Revision;
+use crate::mvcc::layout::extent::{Dropped, Extent};
+use crate::mvcc::layout::record::Record;
+use crate::mvcc::read::contents::Contents;
+use crate::mvcc::read::records::{first_of, parse_extent, record_in, revision_of};
+use crate::schema;
+
+/// Like [`crate::mvcc::read::records::Records`], but a record is borrowed from the iterator, which holds a copy of its extent.
+pub(crate) struct CopiedRecords<'v> {
+    contents: Contents<'v>,
+    cursor: CopyingCursor<'v>,
+    position: Position<'v>,
+    /// The dropped records of the current extent.
+    dropped: Option<Dropped>,
+    index: usize,
+    /// The current record with its value decompressed; empty if it is stored plain or not yet needed.
+    plain: Vec<u8>,
+}
+
+#[derive(Clone, Copy)]
+enum Position<'v> {
+    /// Before the first record at or after this revision.
+    Before(Revision),
+    /// In the cursor's extent, which starts at this revision.
+    InTree(Revision),
+    /// In the open extent, which is in memory.
+    InOpen(Extent<'v>),
+    After,
+}
+
+impl<'v> Contents<'v> {
+    /// Every record from `from` on that was not dropped.
+    pub(crate) fn copied_records(&self, from: Revision) -> CopiedRecords<'v> {
+        let cursor = self.copying_cursor(schema::REVISIONS);
+        CopiedRecords {
+            contents: *self,
+            cursor,
+            position: Position::Before(from),
+            dropped: None,
+            index: 0,
+            plain: Vec::new(),
+        }
+    }
+}
+
+impl CopiedRecords<'_> {
+    /// Moves to the first or the next record.
+    pub(crate) fn advance(&mut self) -> Result<(), Error> {
+        self.plain.clear();
+        match self.position {
+            Position::Before(from) => self.seek(from)?,
+            _ => self.index += 1,
+        }
+        while let Some(len) = self.extent()?.map(|extent| extent.len()) {
+            let is_kept = |index: &usize| self.dropped.as_ref().is_none_or(|dropped| !dropped.has(*index));
+            match ((self.index..len).find(is_kept), self.position) {
+                (Some(index), _) => {
+                    self.index = index;
+                    break;
+                }
+                (None, Position::InTree(_)) => {
+                    let found = self.cursor.next()?;
+                    self.enter_extent(found)?;
+                }
+                (None, _) => self.position = Position::After,
+            }
+        }
+        Ok(())
+    }
+
+    /// The current record, with its value decompressed; `None` after the last one.
+    pub(crate) fn current(&mut self) -> Result<Option<Record<'_>>, Error> {
+        let mut plain = std::mem::take(&mut self.plain);
+        if self.contents.has_compressed_values()
+            && plain.is_empty()
+            && let Some(record) = self.stored()?
+        {
+            self.contents.read_record(record.as_stored(), &mut plain)?;
+        }
+        self.plain = plain;
+        Ok(self
+            .stored()?
+            .map(|record| if self.plain.is_empty() { record } else { record.with_event(&self.plain) }))
+    }
+
+    fn stored(&self) -> Result<Option<Record<'_>>, Error> {
+        self.extent()?.map(|extent| record_in(&extent, self.index)).transpose()
+    }
+
+    fn seek(&mut self, from: Revision) -> Result<(), Error> {
+        let is_open = self.contents.open_extent().is_some_and(|open| open.first <= from);
+        let found = !is_open && {
+            let floor = self.contents.verifying().bucket(schema::REVISIONS).floor(from.to_number())?;
+            self.cursor.seek(&floor.map_or(Ok(from), first_of)?.to_key())?
+        };
+        self.enter_extent(found)?;
+        self.index = self.extent()?.map_or(0, |extent| extent.at_or_after(from));
+        Ok(())
+    }
+
+    /// Moves to the start of the cursor's extent if it has `found` one, and otherwise to the open extent.
+    fn enter_extent(&mut self, found: bool) -> Result<(), Error> {
+        (self.position, self.dropped, self.index) = (Position::After, None, 0);
+        let open = self.contents.open_extent();
+        let first = found.then(|| revision_of(self.cursor.key())).transpose()?;
+        // The tree may hold an older version of the open extent under the same key.
+        match first.filter(|first| open.is_none_or(|open| *first < open.first)) {
+            Some(first) => {
+                self.cursor.load()?;
+                self.dropped = self.contents.verifying().dropped(first)?;
+                self.position = Position::InTree(first);
+            }
+            None => self.position = open.map_or(Position::After, Position::InOpen),
+        }
+        Ok(())
+    }
+
+    fn extent(&self) -> Result<Option<Extent<'_>>, Error> {
+        match self.position {
+            Position::InTree(first) => parse_extent(first, self.cursor.value()).map(Some),
+            Position::InOpen(open) => Ok(Some(open)),
+            Position::Before(_) | Position::After => Ok(None),
+        }
+    }
+}

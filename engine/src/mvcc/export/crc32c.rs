@@ -1,0 +1,38 @@
+//! CRC-32C, for etcd's hashes. Checksums of stored data do not use it.
+//!
+//! The feature `crc32c` computes it with the CPU's instructions. A program that computes no hashes, such as one that only
+//! embeds the library, turns the feature off and gets the same values from a table, several times slower.
+
+/// Extends the CRC of earlier bytes, which is 0 for none.
+pub(in crate::mvcc) fn append(crc: u32, bytes: &[u8]) -> u32 {
+    #[cfg(feature = "crc32c")]
+    return crc32c::crc32c_append(crc, bytes);
+    #[cfg(not(feature = "crc32c"))]
+    return append_by_table(crc, bytes);
+}
+
+#[cfg(any(test, not(feature = "crc32c")))]
+fn append_by_table(crc: u32, bytes: &[u8]) -> u32 {
+    /// Castagnoli's polynomial, with its bits reversed.
+    const POLYNOMIAL: u32 = 0x82f6_3b78;
+    static TABLE: std::sync::LazyLock<[u32; 256]> = std::sync::LazyLock::new(|| {
+        std::array::from_fn(|byte| (0..8).fold(byte as u32, |crc, _| (crc >> 1) ^ ((crc & 1) * POLYNOMIAL)))
+    });
+    let table = &*TABLE;
+    !bytes.iter().fold(!crc, |crc, byte| (crc >> 8) ^ table[usize::from(crc as u8 ^ byte)])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_table_gives_the_values_of_the_crate() {
+        let bytes: Vec<u8> = (0..4096_u32).map(|n| (n.wrapping_mul(0x9e37_79b9) >> 24) as u8).collect();
+        for split in [0, 1, 7, 1000, bytes.len()] {
+            let (start, rest) = bytes.split_at(split);
+            assert_eq!(append_by_table(append_by_table(0, start), rest), crc32c::crc32c(&bytes));
+        }
+        assert_eq!(append(0, b"123456789"), 0xe306_9283);
+    }
+}

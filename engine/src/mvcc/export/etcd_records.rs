@@ -1,0 +1,137 @@
+//! Export and import of the history in etcd's record format.
+
+use mutants::fault;
+
+use super::copied_records::CopiedRecords;
+use crate::error::Error;
+use crate::mvcc::layout::record::{KeyValue, Record, key_of};
+use crate::mvcc::read::contents::inconsistent;
+use crate::mvcc::write::existing;
+use crate::mvcc::{Head, Revision, Store, SystemBucket, View, Write};
+
+/// A record as etcd stores it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EtcdRecord<'v> {
+    /// The revision of the change.
+    pub revision: Revision,
+    /// The key was deleted.
+    pub tombstone: bool,
+    /// The encoded `mvccpb.KeyValue`. For a deletion it has only the key.
+    pub stored: &'v [u8],
+}
+
+/// Verified copies of all records of a view, ascending. They are correct however long the caller takes between two.
+pub struct ExportedRecords<'v> {
+    records: CopiedRecords<'v>,
+    /// The bump record's revision until it is returned; see `bump.rs`.
+    bump: Option<Revision>,
+    /// The current record of `records` is not returned yet, because the bump record came before it.
+    is_pending: bool,
+}
+
+impl View {
+    /// All stored records, for a snapshot or a backup. Obsolete records appear until compaction has dropped them.
+    pub fn export_records(&self) -> Result<ExportedRecords<'_>, Error> {
+        let records = self.contents().copied_records(Revision::default());
+        Ok(ExportedRecords { records, bump: self.contents().bump()?, is_pending: false })
+    }
+
+    /// Calls `each` with a verified copy of every entry of a system bucket, in the order of their keys.
+    pub fn system_entries<E: From<Error>>(
+        &self,
+        bucket: SystemBucket,
+        each: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.contents().system_entries(bucket, each)
+    }
+}
+
+impl ExportedRecords<'_> {
+    /// The next record.
+    pub fn try_next(&mut self) -> Result<Option<EtcdRecord<'_>>, Error> {
+        if !std::mem::take(&mut self.is_pending) {
+            self.records.advance()?;
+        }
+        let next = self.records.current()?;
+        if let Some(revision) =
+            self.bump.take_if(|bump| next.as_ref().is_none_or(|next| *bump < next.revision))
+        {
+            self.is_pending = true;
+            return Ok(Some(EtcdRecord { revision, tombstone: false, stored: &[] }));
+        }
+        next.as_ref().map(to_etcd).transpose()
+    }
+}
+
+pub(crate) fn to_etcd<'r>(record: &Record<'r>) -> Result<EtcdRecord<'r>, Error> {
+    let (revision, tombstone) = (record.revision, record.is_tombstone());
+    let stored = record.stored().ok_or_else(|| malformed(revision))?;
+    Ok(EtcdRecord { revision, tombstone, stored })
+}
+
+impl Store {
+    /// Imports a record from another store's history. Revisions must ascend and may have gaps, as after a compaction. A
+    /// record that etcd could not have stored is an error, after which the store must be discarded.
+    pub fn import_record(&mut self, record: EtcdRecord<'_>) -> Result<(), Error> {
+        let EtcdRecord { revision, tombstone, stored } = record;
+        if revision.main < self.revision() || revision.sub < 0 {
+            return Err(inconsistent(format_args!("{revision:?} follows revision {}", self.revision())));
+        }
+        if stored.is_empty() && !tombstone {
+            return self.bump_revision(revision.main);
+        }
+        let mut write = self.begin();
+        if tombstone {
+            write.import_tombstone(revision, key_of(stored).ok_or_else(|| malformed(revision))?)?;
+        } else {
+            let kv = KeyValue::parse(stored).ok_or_else(|| malformed(revision))?;
+            let KeyValue { key, create, modified, version, value, is_compressed, lease } = kv;
+            if is_compressed || modified != revision.main || !(1..=modified).contains(&create) || version < 1
+            {
+                return Err(malformed(revision));
+            }
+            let head = Head { create, modified, sub: revision.sub, version, lease };
+            write.put_as(key, value, lease, |_, _| head)?;
+        }
+        write.finish_at(revision.main);
+        Ok(())
+    }
+
+    /// Publishes, checkpoints and releases memory on this thread. For a caller with exclusive use of the store.
+    pub fn checkpoint_now(&mut self) -> Result<(), Error> {
+        self.publish();
+        if let Some(checkpoint) = self.begin_checkpoint() {
+            let done = checkpoint.run(&mut |_| ())?;
+            self.end_checkpoint(done)?;
+            self.publish();
+            while self.release_memory() {}
+        }
+        Ok(())
+    }
+
+    /// Raises the current revision without changing any key.
+    pub fn raise_revision(&mut self, revision: i64) {
+        self.state.revision = self.state.revision.max(revision);
+    }
+}
+
+impl Write<'_> {
+    /// Imports a tombstone. Its key may be unknown, because compaction drops the records before a tombstone that it
+    /// keeps.
+    fn import_tombstone(&mut self, revision: Revision, key: &[u8]) -> Result<(), Error> {
+        let entry = self.entry(key)?;
+        let (stored, descent) = self.stored(&entry)?;
+        #[rustfmt::skip]
+        fault!(Mutant::FirstTombstoneLost, if stored.is_none() { return Ok(()) });
+        self.begin_change()?;
+        if let Some(prev) = existing(&stored) {
+            self.detach(key, &prev)?;
+        }
+        let head = Head { modified: revision.main, sub: revision.sub, ..Head::default() };
+        self.append(key, descent, stored, head, None)
+    }
+}
+
+fn malformed(revision: Revision) -> Error {
+    inconsistent(format_args!("the record of revision {revision:?} is malformed"))
+}

@@ -1,0 +1,192 @@
+//! etcd's hashes over the history.
+//!
+//! `HashKV` is the CRC-32C of the bytes `key` (etcd's bucket name), followed by etcd's key and value of every record up
+//! to a revision R. The hash must not depend on how far the compaction at C has come. So etcd includes a record at or
+//! below C only if it is a put and its key's newest record at R. etcd has two special cases. If no key exists at R, it
+//! skips that test and hashes whatever the compaction kept. And it leaves out a tombstone exactly at C, which releases
+//! before 3.4.34 dropped.
+//!
+//! Members compare their hashes, so a hash covers only verified copies of the records.
+
+use super::crc32c;
+use crate::error::Error;
+use crate::mvcc::layout::record::Record;
+use crate::mvcc::read::contents::{Contents, decode_head};
+use crate::mvcc::{KeyRange, Revision, SystemBucket};
+
+/// The lookups of heads for this many records, a few milliseconds, share their verifications.
+const LOOKUPS_PER_VERIFICATION: usize = 4096;
+
+/// The result of `HashKV`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HashKv {
+    /// CRC-32C of the history.
+    pub hash: u32,
+    /// The last revision that the hash covers.
+    pub revision: i64,
+    /// The compact revision at the time of the hash.
+    pub compact_revision: i64,
+}
+
+/// An incremental hash of the history. Each slice may use a newer view, so no view is held for long.
+#[derive(Clone, Debug)]
+pub struct HashWalk {
+    revision: i64,
+    compact: i64,
+    any_kept: bool,
+    /// The bump record's revision until it is hashed; see `bump.rs`.
+    bump: Option<Revision>,
+    hash: u32,
+    /// The revision at which the next slice starts.
+    next: Revision,
+    /// The caller guarantees that no record is dropped during the walk.
+    nothing_dropped: bool,
+}
+
+/// How a slice of a [`HashWalk`] ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HashProgress {
+    /// More records remain.
+    More,
+    /// A compaction has started since the walk began and may have dropped records. The caller must start again.
+    Overtaken,
+    /// The hash.
+    Done(HashKv),
+}
+
+impl Contents<'_> {
+    /// Starts an incremental [`Contents::hash_kv`].
+    pub fn hash_begin(&self, at: i64) -> Result<HashWalk, Error> {
+        let revision = if at <= 0 { self.revision() } else { at };
+        let any_kept = self.verifying().count(&KeyRange::all(), revision)? > 0;
+        self.walk(revision, any_kept)
+    }
+
+    /// Starts an incremental [`Contents::hash_at_compaction`] on a view from before that compaction. Later views may
+    /// include this and further compactions, but no compaction slice may run until the walk is done.
+    pub fn hash_begin_at_compaction(&self, at: i64) -> Result<HashWalk, Error> {
+        // In this case etcd's set of kept revisions includes a tombstone exactly at `at`.
+        let contents = self.verifying();
+        let any_kept = contents.count(&KeyRange::all(), at)? > 0 || contents.has_tombstone_at(at)?;
+        Ok(HashWalk { nothing_dropped: true, ..self.walk(at, any_kept)? })
+    }
+
+    fn walk(&self, revision: i64, any_kept: bool) -> Result<HashWalk, Error> {
+        let (compact, next) = (self.compact_revision(), Revision::new(0, 0));
+        let hash = crc32c::append(0, b"key");
+        let bump = self.bump()?;
+        let any_kept = any_kept || bump.is_some();
+        Ok(HashWalk { revision, compact, any_kept, bump, hash, next, nothing_dropped: false })
+    }
+
+    /// Hashes up to `max_records` records. This view must not be older than the one that started the walk.
+    pub fn hash_slice(&self, walk: &mut HashWalk, max_records: usize) -> Result<HashProgress, Error> {
+        if self.compact_revision() != walk.compact && !walk.nothing_dropped {
+            return Ok(HashProgress::Overtaken);
+        }
+        let (mut contents, mut records) = (*self, self.copied_records(walk.next));
+        for count in 0..max_records.max(1) {
+            if count.is_multiple_of(LOOKUPS_PER_VERIFICATION) {
+                contents = self.verifying();
+            }
+            records.advance()?;
+            let next = records.current()?;
+            if let Some(bump) =
+                walk.bump.take_if(|bump| next.as_ref().is_none_or(|next| next.revision > *bump))
+            {
+                let (key, length) = bump.to_etcd_key(false);
+                walk.hash = crc32c::append(walk.hash, &key[..length]);
+            }
+            match next {
+                Some(record) if record.revision.main <= walk.revision => {
+                    contents.add_to_hash(walk, &record)?
+                }
+                _ => {
+                    let HashWalk { hash, revision, compact: compact_revision, .. } = *walk;
+                    return Ok(HashProgress::Done(HashKv { hash, revision, compact_revision }));
+                }
+            }
+        }
+        Ok(HashProgress::More)
+    }
+
+    fn add_to_hash(&self, walk: &mut HashWalk, record: &Record<'_>) -> Result<(), Error> {
+        let at = record.revision;
+        // If no key is kept, etcd hashes what the compaction left: the newest records at the compact revision.
+        let newest_at = if walk.any_kept { walk.revision } else { walk.compact };
+        if at.main > walk.compact || self.is_newest(record, newest_at)? {
+            let (key, length) = at.to_etcd_key(record.is_tombstone());
+            walk.hash = crc32c::append(walk.hash, &key[..length]);
+            walk.hash = crc32c::append(walk.hash, stored(record)?);
+        }
+        walk.next = Revision::new(at.main, at.sub + 1);
+        Ok(())
+    }
+
+    /// etcd's hash of the history up to `at` (see [`Contents::check`]).
+    pub fn hash_kv(&self, at: i64) -> Result<HashKv, Error> {
+        self.hash_history(self.hash_begin(at)?)
+    }
+
+    /// The hash that etcd computes during a compaction at `at` and caches for `HashKV`. Call this on a view from before
+    /// that compaction.
+    pub fn hash_at_compaction(&self, at: i64) -> Result<HashKv, Error> {
+        self.hash_history(self.hash_begin_at_compaction(at)?)
+    }
+
+    /// CRC-32C over everything: the history as in [`Contents::hash_kv`], and the system buckets.
+    pub fn hash_all(&self) -> Result<u32, Error> {
+        let mut hash = self.hash_kv(0)?.hash;
+        for bucket in SystemBucket::ALL {
+            hash = crc32c::append(hash, bucket.bucket().name().as_bytes());
+            self.system_entries::<Error>(bucket, |key, value| {
+                hash = crc32c::append(crc32c::append(hash, key), value);
+                Ok(())
+            })?;
+        }
+        Ok(hash)
+    }
+
+    fn hash_history(&self, mut walk: HashWalk) -> Result<HashKv, Error> {
+        match self.hash_slice(&mut walk, usize::MAX)? {
+            HashProgress::Done(hash) => Ok(hash),
+            more => unreachable!("an unbounded slice of one view must finish: {more:?}"),
+        }
+    }
+
+    /// Whether the record is a put and its key's newest record at revision `at`.
+    fn is_newest(&self, record: &Record<'_>, at: i64) -> Result<bool, Error> {
+        let key = record.key().unwrap_or_default();
+        if record.is_tombstone() {
+            return Ok(false);
+        }
+        let Some(bytes) = self.head(key)? else { return Ok(false) };
+        let head = decode_head(key, bytes)?;
+        if head.head.modified <= at {
+            return Ok(head.revision() == record.revision);
+        }
+        Ok(self.record_at(&head, at)?.is_some_and(|newest| newest.revision == record.revision))
+    }
+
+    fn has_tombstone_at(&self, main: i64) -> Result<bool, Error> {
+        let mut records = self.records(Revision::new(main.max(0), 0));
+        while let Some(record) = records.try_next()? {
+            if record.revision.main != main {
+                break;
+            }
+            if record.is_tombstone() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+fn stored<'v>(record: &Record<'v>) -> Result<&'v [u8], Error> {
+    record.stored().ok_or_else(|| {
+        crate::mvcc::read::contents::inconsistent(format_args!(
+            "the record of revision {:?} is malformed",
+            record.revision
+        ))
+    })
+}

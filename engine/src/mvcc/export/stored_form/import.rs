@@ -1,0 +1,274 @@
+//! Builds a store from its stored form, and verifies it in time that follows the stored bytes.
+//!
+//! | of | what is verified |
+//! |---|---|
+//! | the stream | its length, and the checksum, size and order of each entry |
+//! | each head, extent, record and dictionary | its format, and that no revision is later than the store's |
+//! | the whole store | the counts of references to dictionaries, of keys with a lease, and of dropped records |
+//! | a sample of keys | that the head leads to the record of that key, whose value decompresses |
+//!
+//! Checking every head against its record would read the history in random order.
+
+use std::fmt;
+use std::io::{self, Read};
+
+use super::{CHECKSUM_BYTES, ENTRY_HEADER_BYTES, HEADER_BYTES, MAGIC, StoredForm, position};
+use crate::btree::Weight;
+use crate::error::Error;
+use crate::limits::{MAX_INLINE_BYTES, MAX_KEY_BYTES, MAX_VALUE_BYTES};
+use crate::mvcc::check::{self, History};
+use crate::mvcc::compression::Usage;
+use crate::mvcc::layout::extent::{AS_APPENDED, Extent, HEAD_BYTES};
+use crate::mvcc::layout::long_keys::is_long;
+use crate::mvcc::layout::record::KeyValue;
+use crate::mvcc::layout::state::State;
+use crate::mvcc::read::contents::decode_head;
+use crate::mvcc::read::records::{decode_dropped, parse_extent, revision_of};
+use crate::mvcc::{Revision, Store};
+use crate::schema::{self, Bucket};
+
+/// The sample has up to this many keys, and at least half as many if the store has them.
+const MAX_SAMPLED_KEYS: usize = 1024;
+
+/// A store cannot be built from a stream. It must then be discarded.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum ImportError {
+    /// The stream broke off.
+    Read(io::Error),
+    /// The stream is not a valid copy of a store.
+    Invalid(String),
+    /// The new store failed, or the entries contradict each other.
+    Store(Error),
+}
+
+impl fmt::Display for ImportError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Read(error) => write!(f, "cannot read the copy of the database: {error}"),
+            Self::Invalid(reason) => write!(f, "the copy of the database is invalid: {reason}"),
+            Self::Store(error) => fmt::Display::fmt(error, f),
+        }
+    }
+}
+
+impl std::error::Error for ImportError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            Self::Read(error) => Some(error),
+            Self::Store(error) => error.source(),
+            _ => None,
+        }
+    }
+}
+
+impl From<io::Error> for ImportError {
+    fn from(error: io::Error) -> ImportError {
+        ImportError::Read(error)
+    }
+}
+
+impl From<Error> for ImportError {
+    fn from(error: Error) -> ImportError {
+        ImportError::Store(error)
+    }
+}
+
+fn invalid<T>(reason: impl Into<String>) -> Result<T, ImportError> {
+    Err(ImportError::Invalid(reason.into()))
+}
+
+/// An import in progress. The store may be published and written to disk between two entries, but not used otherwise.
+pub struct StoredImport<R> {
+    stream: R,
+    bytes_left: u64,
+    state: State,
+    buffer: Vec<u8>,
+    /// The bucket and the key of the last entry.
+    last: Option<(Bucket, Vec<u8>)>,
+    last_record: Option<Revision>,
+    references: Usage,
+    leased_keys: usize,
+    /// The entries of the bucket `dropped` whose extent has not arrived yet.
+    unmatched_dropped: u64,
+    dropped_bytes: u64,
+    keys: u64,
+    /// Has one of every `sample_step` keys.
+    sample: Vec<Vec<u8>>,
+    sample_step: u64,
+}
+
+impl<R: Read> StoredImport<R> {
+    /// Reads the header.
+    pub fn begin(mut stream: R) -> Result<StoredImport<R>, ImportError> {
+        let mut header = [0; HEADER_BYTES + CHECKSUM_BYTES];
+        stream.read_exact(&mut header)?;
+        let header = without_checksum(&header)?;
+        let version =
+            header.strip_prefix(MAGIC).and_then(<[u8]>::first_chunk).copied().map(u32::from_le_bytes);
+        if version != Some(StoredForm::VERSION) {
+            return invalid(format!("it does not have version {}", StoredForm::VERSION));
+        }
+        let bytes = StoredForm::declared_bytes(header).expect("the header has the magic number");
+        Ok(StoredImport {
+            stream,
+            bytes_left: bytes.saturating_sub((HEADER_BYTES + CHECKSUM_BYTES) as u64),
+            state: State::decode(header.last_chunk().expect("the header ends with the state"))?,
+            buffer: Vec::new(),
+            last: None,
+            last_record: None,
+            references: Usage::default(),
+            leased_keys: 0,
+            unmatched_dropped: 0,
+            dropped_bytes: 0,
+            keys: 0,
+            sample: Vec::new(),
+            sample_step: 1,
+        })
+    }
+
+    /// Puts the next entry into `store`, which was empty at first. Returns false after the last one.
+    pub fn import_next(&mut self, store: &mut Store) -> Result<bool, ImportError> {
+        if self.bytes_left == 0 {
+            return Ok(false);
+        }
+        let mut header = [0; ENTRY_HEADER_BYTES];
+        self.stream.read_exact(&mut header)?;
+        let [bucket, is_live, key_low, key_high, value_len @ ..] = header;
+        let key_len = usize::from(u16::from_le_bytes([key_low, key_high]));
+        let value_len = u32::from_le_bytes(value_len) as usize;
+        if usize::from(bucket) >= schema::ALL.len()
+            || is_live > 1
+            || key_len > MAX_KEY_BYTES
+            || value_len > MAX_VALUE_BYTES
+        {
+            return invalid("the header of an entry is malformed");
+        }
+        let bytes = ENTRY_HEADER_BYTES + key_len + value_len + CHECKSUM_BYTES;
+        let Some(left) = self.bytes_left.checked_sub(bytes as u64) else {
+            return invalid("an entry exceeds its length");
+        };
+        self.bytes_left = left;
+        let mut buffer = std::mem::take(&mut self.buffer);
+        buffer.resize(bytes, 0);
+        buffer[..ENTRY_HEADER_BYTES].copy_from_slice(&header);
+        self.stream.read_exact(&mut buffer[ENTRY_HEADER_BYTES..])?;
+        let (key, value) = without_checksum(&buffer)?[ENTRY_HEADER_BYTES..].split_at(key_len);
+        let (bucket, weight) = (Bucket(bucket), if is_live == 1 { Weight::Live } else { Weight::Dead });
+        self.verify(store, bucket, weight, key, value)?;
+        if bucket == schema::REVISIONS && weight == AS_APPENDED && key_len + value_len <= MAX_INLINE_BYTES {
+            // The locations in heads refer to a run, however short the extent is.
+            let (head, rest) = value.split_at(HEAD_BYTES);
+            store.tree.open_at(revision_of(key)?.to_key(), 1, HEAD_BYTES, weight)?;
+            store.tree.extend_open(rest, &[])?;
+            store.tree.close_open(bucket, head)?;
+        } else {
+            store.tree.put(bucket, key, value, weight)?;
+        }
+        self.buffer = buffer;
+        Ok(true)
+    }
+
+    fn verify(
+        &mut self,
+        store: &Store,
+        bucket: Bucket,
+        weight: Weight,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<(), ImportError> {
+        if self.last.as_ref().is_some_and(|(last_bucket, last_key)| {
+            (position(*last_bucket), &last_key[..]) >= (position(bucket), key)
+        }) {
+            return invalid(format!("the entries of the bucket {} are not in order", bucket.name()));
+        }
+        let (last_bucket, last_key) = self.last.get_or_insert((bucket, Vec::new()));
+        *last_bucket = bucket;
+        key.clone_into(last_key);
+        check::entry(bucket, key, value, &mut History::default()).or_else(invalid)?;
+        match bucket {
+            schema::KEYS => self.verify_head(weight, key, value),
+            schema::REVISIONS => {
+                let extent = parse_extent(revision_of(key)?, value)?;
+                let follows = Some(extent.first) > self.last_record;
+                self.last_record = extent.last();
+                if !follows || self.last_record.is_none_or(|last| last.main > self.state.revision) {
+                    return invalid(format!("the extent of {:?} is out of place", extent.first));
+                }
+                self.verify_dropped(store, &extent)?;
+                Ok(self.references.count_extent(&extent, 1)?)
+            }
+            _ if weight == Weight::Dead => invalid(format!("the bucket {} has a dead entry", bucket.name())),
+            _ => {
+                self.unmatched_dropped += u64::from(bucket == schema::DROPPED);
+                Ok(())
+            }
+        }
+    }
+
+    fn verify_dropped(&mut self, store: &Store, extent: &Extent<'_>) -> Result<(), ImportError> {
+        let Some(entry) = store.tree.get(schema::DROPPED, &extent.first.to_key())? else { return Ok(()) };
+        let dropped = decode_dropped(extent.first, entry)?;
+        if !dropped.matches(extent) {
+            return invalid(format!("the extent of {:?} does not match {dropped:?}", extent.first));
+        }
+        self.unmatched_dropped = self.unmatched_dropped.saturating_sub(1);
+        self.dropped_bytes += u64::from(dropped.bytes);
+        Ok(())
+    }
+
+    fn verify_head(&mut self, weight: Weight, key: &[u8], value: &[u8]) -> Result<(), ImportError> {
+        let stored = decode_head(key, value)?;
+        if (weight == Weight::Dead) != stored.deleted || stored.head.modified > self.state.revision {
+            return invalid(format!("a head has the weight {weight:?}: {stored:?}"));
+        }
+        self.leased_keys += usize::from(stored.head.lease != 0);
+        if stored.deleted || is_long(key) {
+            return Ok(());
+        }
+        if self.keys.is_multiple_of(self.sample_step) {
+            self.sample.push(key.to_vec());
+        }
+        self.keys += 1;
+        if self.sample.len() == MAX_SAMPLED_KEYS {
+            self.sample = std::mem::take(&mut self.sample).into_iter().step_by(2).collect();
+            self.sample_step *= 2;
+        }
+        Ok(())
+    }
+
+    /// Call it after the last entry. Gives `store` the state of its original, and publishes it.
+    pub fn finish(mut self, store: &mut Store) -> Result<(), ImportError> {
+        assert_eq!(self.bytes_left, 0, "all entries are imported");
+        if self.stream.read(&mut [0])? > 0 {
+            return invalid("it is longer than it declares");
+        }
+        store.state = self.state;
+        store.publish();
+        let view = store.reader().view();
+        let (contents, mut findings, mut buffer) = (view.contents(), Vec::new(), Vec::new());
+        if self.unmatched_dropped > 0 || self.dropped_bytes != self.state.dropped_bytes {
+            findings.push("its state and its extents disagree on the dropped records".to_owned());
+        }
+        contents.audit_leases(self.leased_keys, &mut findings)?;
+        contents.audit_references(&self.references, &mut findings)?;
+        if self.state.compressed == (self.references == Usage::default()) {
+            findings.push("its state and its records disagree on whether values are compressed".to_owned());
+        }
+        for key in &self.sample {
+            let Some(item) = view.get(key, 0)? else { return invalid("a key cannot be found") };
+            let record = KeyValue::parse(item.read_record(&mut buffer)?);
+            if record.is_none_or(|record| (record.key, record.modified) != (key, item.head.modified)) {
+                findings.push(format!("the head of revision {} leads to another record", item.head.modified));
+            }
+        }
+        findings.into_iter().next().map_or(Ok(()), invalid)
+    }
+}
+
+fn without_checksum(bytes: &[u8]) -> Result<&[u8], ImportError> {
+    match bytes.split_last_chunk() {
+        Some((data, checksum)) if crc32fast::hash(data).to_le_bytes() == *checksum => Ok(data),
+        _ => invalid("a checksum does not match"),
+    }
+}

@@ -1,0 +1,522 @@
+//! Extents, the values of the bucket `revisions`: consecutive records of the history, packed together.
+//!
+//! ```text
+//! count u32       records in here
+//! span u32        main revision of the last record - that of the first
+//! records         back to back (record.rs)
+//! directory       for every record 8 bytes, the last record's first: one number, little endian, of
+//!                 main revision - the first record's   32 bits
+//!                 sub revision                         16 bits; of the first main revision: - the first record's
+//!                 offset of the record                 16 bits, from the first record's first byte
+//! ```
+//!
+//! An extent's key is the revision of its first record. The directory is in reverse order, so that it can grow from the
+//! end of the open extent while the records grow from the start (`btree::tail`). On close it is moved, unchanged, to
+//! just after the records. Directory entries ascend with their records, so a search compares plain numbers. Main
+//! revisions are nearly dense, so the search starts at an interpolated position, which is usually correct.
+//!
+//! An extent is closed where it fills its pages best. From 16 KiB on, it is closed when the next record would start
+//! another page and at most 1% would stay empty. Records of 8 KiB and more seldom end that well, and a read from the
+//! device loads the whole extent, so for them a 16th may stay empty. An extent never exceeds 64 KiB, unless it is a
+//! single larger record. An extent below 16 KiB that a checkpoint has closed is continued in a copy. On a full disk, the
+//! extents of deletions and of repacking are shorter ([`Length`]).
+//!
+//! Worked example: records of 5, 7 and 6 bytes at revisions 10.3, 10.4 and 12.0. The key is that of 10.3:
+//!
+//! ```text
+//!  0  03 00 00 00 | 02 00 00 00                  three records, 12 - 10
+//!  8  5 bytes, 7 bytes, 6 bytes                  the records, at offsets 0, 5 and 12
+//! 26  0c 00 | 00 00 | 02 00 00 00                12.0 at 12
+//! 34  05 00 | 01 00 | 00 00 00 00                10.4 at 5
+//! 42  00 00 | 00 00 | 00 00 00 00                10.3 at 0
+//! ```
+//!
+//! A head stores the [`Location`] at which its record was appended, so a read can skip the extent's header and
+//! directory. The location is valid in an extent that was never repacked, and in its continuation. Such an extent has
+//! the weight `Live`. A repacked extent has the weight `Dead`, so the same view shows that the locations are invalid.
+//!
+//! Dropped records stay in place until the extent is freed or repacked. For an extent with dropped records, the bucket
+//! `dropped` has this value under the same key:
+//!
+//! ```text
+//! records u32     how many were dropped
+//! bytes u32       their total size, including their directory entries
+//! bits            bit i % 8 of byte i / 8 is set when record i was dropped
+//! ```
+
+use std::ops::Range;
+
+use mutants::fault;
+
+use crate::btree::Weight;
+use crate::limits::{EXTENT_MAX_BYTES, EXTENT_MAX_RECORDS, EXTENT_MIN_BYTES, PAGE_BYTES};
+use crate::mvcc::Revision;
+
+/// Bytes of an extent before its records.
+pub(crate) const HEAD_BYTES: usize = 8;
+pub(crate) const DIR_ENTRY_BYTES: usize = 8;
+/// Bytes that the tree puts before a value in a run.
+const RUN_HEADER_BYTES: usize = 16;
+const LARGE_RECORD_BYTES: usize = 8 << 10;
+
+/// The weight of an extent whose records are still at their original locations.
+pub(crate) const AS_APPENDED: Weight = Weight::Live;
+pub(crate) const REPACKED: Weight = Weight::Dead;
+
+/// The location in its extent at which a record was appended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Location {
+    /// Counted from the start of the first record.
+    pub(crate) offset: u16,
+    pub(crate) len: u32,
+}
+
+impl Location {
+    /// The byte range within the extent's records.
+    #[inline]
+    pub(crate) fn in_records(self) -> Range<usize> {
+        usize::from(self.offset)..usize::from(self.offset) + self.len as usize
+    }
+
+    /// The byte range within the whole extent.
+    #[inline]
+    pub(crate) fn in_extent(self) -> Range<usize> {
+        let Range { start, end } = self.in_records();
+        HEAD_BYTES + start..HEAD_BYTES + end
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Extent<'v> {
+    pub(crate) first: Revision,
+    /// The last record's main revision minus the first record's.
+    span: u32,
+    records: &'v [u8],
+    directory: &'v [u8],
+}
+
+impl<'v> Extent<'v> {
+    /// `None` if the header is malformed. The directory's contents are not validated.
+    #[inline]
+    pub(crate) fn parse(first: Revision, bytes: &'v [u8]) -> Option<Extent<'v>> {
+        let (head, rest) = bytes.split_at_checked(HEAD_BYTES)?;
+        let word = |at: usize| u32::from_le_bytes(*head[at..].first_chunk().expect("two words"));
+        let directory = (word(0) as usize).checked_mul(DIR_ENTRY_BYTES).filter(|bytes| *bytes > 0)?;
+        let (records, directory) = rest.split_at_checked(rest.len().checked_sub(directory)?)?;
+        Some(Extent { first, span: word(4), records, directory })
+    }
+
+    /// The open extent, which must not be empty.
+    #[inline]
+    pub(crate) fn open(first: Revision, records: &'v [u8], directory: &'v [u8]) -> Extent<'v> {
+        let last = directory.first_chunk().map_or(0, |entry| u64::from_le_bytes(*entry));
+        Extent { first, span: (last >> 32) as u32, records, directory }
+    }
+
+    #[inline]
+    pub(crate) fn len(&self) -> usize {
+        self.directory.len() / DIR_ENTRY_BYTES
+    }
+
+    /// The bytes of the records and of the directory.
+    pub(crate) fn parts(&self) -> (&'v [u8], &'v [u8]) {
+        (self.records, self.directory)
+    }
+
+    /// The size of the extent without its header.
+    pub(crate) fn bytes(&self) -> usize {
+        self.records.len() + self.directory.len()
+    }
+
+    /// The size of one record and its directory entry; 0 if the directory is malformed.
+    pub(crate) fn record_bytes(&self, index: usize) -> usize {
+        self.record(index).map_or(0, |(_, bytes)| bytes.len() + DIR_ENTRY_BYTES)
+    }
+
+    #[inline]
+    fn entry_at(&self, index: usize) -> u64 {
+        let at = self.directory.len() - DIR_ENTRY_BYTES * (index + 1);
+        u64::from_le_bytes(*self.directory[at..].first_chunk().expect("eight bytes"))
+    }
+
+    /// The record at `index`, which must be below [`Extent::len`]; `None` if the directory is malformed.
+    #[inline]
+    pub(crate) fn record(&self, index: usize) -> Option<(Revision, &'v [u8])> {
+        let entry = self.entry_at(index);
+        let offset = |entry: u64| usize::from(entry as u16);
+        let end = if index + 1 < self.len() { offset(self.entry_at(index + 1)) } else { self.records.len() };
+        let bytes = self.records.get(offset(entry)..end)?;
+        Some((self.revision(entry)?, bytes))
+    }
+
+    /// The last record's revision; `None` if the directory is malformed.
+    pub(crate) fn last(&self) -> Option<Revision> {
+        self.revision(self.entry_at(self.len() - 1))
+    }
+
+    fn revision(&self, entry: u64) -> Option<Revision> {
+        let (delta, sub) = ((entry >> 32) as i64, i64::from((entry >> 16) as u16));
+        let base = if delta == 0 { self.first.sub } else { 0 };
+        Some(Revision::new(self.first.main.checked_add(delta)?, base.checked_add(sub)?))
+    }
+
+    #[inline]
+    pub(crate) fn find(&self, revision: Revision) -> Option<usize> {
+        let wanted = dir_entry(self.first, revision, 0)?;
+        let guess = self.guess(wanted);
+        if self.entry_at(guess) >> 16 == wanted >> 16 {
+            return Some(guess);
+        }
+        let index = self.lower_bound(wanted);
+        (index < self.len() && self.entry_at(index) >> 16 == wanted >> 16).then_some(index)
+    }
+
+    /// The first record at or after `revision`; [`Extent::len`] when there is none.
+    pub(crate) fn at_or_after(&self, revision: Revision) -> usize {
+        if revision <= self.first {
+            return 0;
+        }
+        match dir_entry(self.first, revision, 0) {
+            Some(wanted) => self.lower_bound(wanted),
+            // The sub revision is too large for a directory entry, so continue at the next main revision.
+            None => match dir_entry(self.first, Revision::new(revision.main, 0).max(self.first), 0) {
+                Some(main) => self.lower_bound(main.saturating_add(1 << 32) >> 32 << 32),
+                None => self.len(),
+            },
+        }
+    }
+
+    /// The interpolated index of `wanted`, assuming evenly distributed main revisions.
+    #[inline]
+    fn guess(&self, wanted: u64) -> usize {
+        let (delta, max) = (wanted >> 32, self.len() as u64 - 1);
+        let guess =
+            if max == u64::from(self.span) { delta } else { delta * max / u64::from(self.span).max(1) };
+        guess.min(max) as usize
+    }
+
+    /// The first record whose directory entry is not below `wanted`.
+    #[inline]
+    fn lower_bound(&self, wanted: u64) -> usize {
+        let below = |index: usize| self.entry_at(index) < wanted;
+        let guess = self.guess(wanted);
+        // Exponential search from the guess, then binary search.
+        let (mut low, mut high) = (guess, guess);
+        let mut step = 1;
+        if below(guess) {
+            loop {
+                low = high + 1;
+                high = (high + step).min(self.len());
+                if high == self.len() || !below(high) {
+                    break;
+                }
+                step *= 2;
+            }
+        } else {
+            loop {
+                if low == 0 || below(low - 1) {
+                    high = low;
+                    break;
+                }
+                high = low - 1;
+                low = low.saturating_sub(step);
+                if below(low) {
+                    low += 1;
+                    break;
+                }
+                step *= 2;
+            }
+        }
+        while low < high {
+            let middle = low.midpoint(high);
+            if below(middle) {
+                low = middle + 1;
+            } else {
+                high = middle;
+            }
+        }
+        fault!(EngineFault::SearchOffByOne, return low - usize::from(low > guess));
+        low
+    }
+
+    /// The bytes that [`Extent::find`] reads first, for prefetching.
+    #[inline]
+    pub(crate) fn first_probe(&self, revision: Revision) -> &'v [u8] {
+        let guess = dir_entry(self.first, revision, 0).map_or(0, |wanted| self.guess(wanted));
+        let end = self.directory.len() - DIR_ENTRY_BYTES * guess;
+        &self.directory[end.saturating_sub(2 * DIR_ENTRY_BYTES)..end]
+    }
+
+    /// Validates the directory and every record.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        let mut before = None;
+        for index in 0..self.len() {
+            let Some((revision, bytes)) = self.record(index) else {
+                return Err(format!("record {index} of the extent lies outside of it"));
+            };
+            if before.is_some_and(|before| before >= revision) || (index == 0 && revision != self.first) {
+                return Err(format!("record {index} of the extent of {:?} is {revision:?}", self.first));
+            }
+            if super::record::Record::parse(revision, bytes).is_none() {
+                return Err(format!("the record of revision {revision:?} is malformed"));
+            }
+            before = Some(revision);
+        }
+        if self.span as usize != (self.entry_at(self.len() - 1) >> 32) as usize
+            || self.entry_at(0) as u16 != 0
+        {
+            return Err(format!("the extent of {:?} has a wrong span or first offset", self.first));
+        }
+        Ok(())
+    }
+}
+
+/// Encodes a record's directory entry in the extent that starts at `first`; `None` if a field overflows.
+#[inline]
+pub(crate) fn dir_entry(first: Revision, revision: Revision, offset: usize) -> Option<u64> {
+    let delta = u64::from(u32::try_from(revision.main - first.main).ok()?);
+    let base = if delta == 0 { first.sub } else { 0 };
+    let sub = u64::from(u16::try_from(revision.sub - base).ok()?);
+    let offset = u64::from(u16::try_from(offset).ok()?);
+    Some(delta << 32 | sub << 16 | offset)
+}
+
+/// Encodes the header of an extent.
+pub(crate) fn head(count: usize, span: u32) -> [u8; HEAD_BYTES] {
+    let mut head = [0; HEAD_BYTES];
+    head[..4].copy_from_slice(&u32::try_from(count).expect("extents have few records").to_le_bytes());
+    head[4..].copy_from_slice(&span.to_le_bytes());
+    head
+}
+
+pub(crate) fn run_bytes(count: usize, records: usize) -> usize {
+    RUN_HEADER_BYTES + HEAD_BYTES + records + count * DIR_ENTRY_BYTES
+}
+
+/// Whether an extent of `count` records and `bytes` bytes is closed before a record of `next` bytes.
+fn closes_before(count: usize, bytes: usize, next: usize) -> bool {
+    let (before, after) = (run_bytes(count, bytes), run_bytes(count + 1, bytes + next));
+    if after > EXTENT_MAX_BYTES || count == EXTENT_MAX_RECORDS {
+        return true;
+    }
+    let pages = |bytes: usize| bytes.div_ceil(PAGE_BYTES);
+    let empty = pages(before) * PAGE_BYTES - before;
+    let max_empty = if bytes >= count * LARGE_RECORD_BYTES { before / 16 } else { before / 100 };
+    before >= EXTENT_MIN_BYTES && pages(after) > pages(before) && empty <= max_empty
+}
+
+/// How long new extents are.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Length {
+    #[default]
+    Normal,
+    /// One page, unless more than a fifth of it would stay empty. The free pages of a file that cannot grow may all be
+    /// single ones, because scattered deletions replace single leaves.
+    Short,
+}
+
+impl Length {
+    /// Like [`closes_before`].
+    pub(crate) fn closes_before(self, count: usize, bytes: usize, next: usize) -> bool {
+        let (before, after) = (run_bytes(count, bytes), run_bytes(count + 1, bytes + next));
+        let end = before.next_multiple_of(PAGE_BYTES);
+        closes_before(count, bytes, next) || (self == Length::Short && after > end && end - before <= end / 5)
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct ExtentBuilder {
+    pub(crate) length: Length,
+    pub(crate) first: Revision,
+    records: Vec<u8>,
+    entries: Vec<u64>,
+}
+
+impl ExtentBuilder {
+    pub(crate) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Whether the record belongs in this extent: it fits, and its directory entry can be encoded.
+    pub(crate) fn accepts(&self, revision: Revision, bytes: &[u8]) -> bool {
+        self.entries.is_empty()
+            || (!self.length.closes_before(self.entries.len(), self.records.len(), bytes.len())
+                && dir_entry(self.first, revision, self.records.len()).is_some())
+    }
+
+    /// Whether the remaining records of an extent with `count` records and `bytes` bytes fit in this one too.
+    pub(crate) fn has_space_for(&self, count: usize, bytes: usize, dropped: Option<&Dropped>) -> bool {
+        let (gone, freed) = dropped.map_or((0, 0), |dropped| (dropped.records, dropped.bytes));
+        let count = count.saturating_sub(gone as usize);
+        let records = bytes.saturating_sub(freed as usize).saturating_sub(count * DIR_ENTRY_BYTES);
+        let (count, records) = (self.entries.len() + count, self.records.len() + records);
+        count <= EXTENT_MAX_RECORDS && run_bytes(count, records) <= EXTENT_MAX_BYTES
+    }
+
+    /// Adds a record that [`ExtentBuilder::accepts`].
+    pub(crate) fn push(&mut self, revision: Revision, bytes: &[u8]) {
+        if self.entries.is_empty() {
+            self.first = revision;
+        }
+        let entry = dir_entry(self.first, revision, self.records.len());
+        self.entries.push(entry.expect("the caller has checked that it fits"));
+        self.records.extend_from_slice(bytes);
+    }
+
+    /// Returns the encoded extent and resets the builder.
+    pub(crate) fn take(&mut self) -> Vec<u8> {
+        let last = self.entries.last().copied().unwrap_or(0);
+        let mut bytes = head(self.entries.len(), (last >> 32) as u32).to_vec();
+        bytes.append(&mut self.records);
+        for entry in self.entries.drain(..).rev() {
+            bytes.extend_from_slice(&entry.to_le_bytes());
+        }
+        bytes
+    }
+}
+
+/// An extent's entry in the bucket `dropped`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Dropped {
+    pub(crate) records: u32,
+    pub(crate) bytes: u32,
+    bits: Vec<u8>,
+}
+
+impl Dropped {
+    /// `None` if the bytes are malformed.
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Dropped> {
+        let (records, rest) = bytes.split_first_chunk::<4>()?;
+        let (bytes, bits) = rest.split_first_chunk::<4>()?;
+        let (records, bytes) = (u32::from_le_bytes(*records), u32::from_le_bytes(*bytes));
+        let set: u32 = bits.iter().map(|byte| byte.count_ones()).sum();
+        (set == records && set > 0).then(|| Dropped { records, bytes, bits: bits.to_vec() })
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        [&self.records.to_le_bytes()[..], &self.bytes.to_le_bytes(), &self.bits].concat()
+    }
+
+    pub(crate) fn has(&self, index: usize) -> bool {
+        self.bits.get(index / 8).is_some_and(|byte| byte >> (index % 8) & 1 == 1)
+    }
+
+    /// Whether the counts are those of the marked records of `extent`, and at least one of its records remains.
+    pub(crate) fn matches(&self, extent: &Extent<'_>) -> bool {
+        let marked = (0..extent.len()).filter(|index| self.has(*index));
+        let sums =
+            marked.fold((0, 0), |(count, bytes), index| (count + 1, bytes + extent.record_bytes(index)));
+        sums == (self.records as usize, self.bytes as usize) && sums.0 < extent.len()
+    }
+
+    /// Marks a record of `bytes` bytes as dropped. Returns false if it already was.
+    pub(crate) fn add(&mut self, index: usize, bytes: usize) -> bool {
+        if self.has(index) {
+            return false;
+        }
+        if self.bits.len() <= index / 8 {
+            self.bits.resize(index / 8 + 1, 0);
+        }
+        self.bits[index / 8] |= 1 << (index % 8);
+        self.records += 1;
+        // The old sum came from disk and may be corrupt. That is detected where sums are compared.
+        self.bytes = self.bytes.saturating_add(u32::try_from(bytes).expect("records are below 4 GiB"));
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::{RngExt, SeedableRng};
+    use rand_chacha::ChaCha8Rng;
+
+    use super::*;
+
+    #[test]
+    fn matches_the_documented_example() {
+        let mut builder = ExtentBuilder::default();
+        for (main, sub, bytes) in [(10, 3, &b"fiver"[..]), (10, 4, b"seven b"), (12, 0, b"six by")] {
+            assert!(builder.accepts(Revision::new(main, sub), bytes));
+            builder.push(Revision::new(main, sub), bytes);
+        }
+        let bytes = builder.take();
+        assert_eq!(bytes[..8], [3, 0, 0, 0, 2, 0, 0, 0]);
+        assert_eq!(&bytes[8..26], b"fiverseven bsix by");
+        assert_eq!(bytes[26..34], [12, 0, 0, 0, 2, 0, 0, 0]);
+        assert_eq!(bytes[34..42], [5, 0, 1, 0, 0, 0, 0, 0]);
+        assert_eq!(bytes[42..], [0; 8]);
+        let extent = Extent::parse(Revision::new(10, 3), &bytes).unwrap();
+        assert_eq!(extent.record(1), Some((Revision::new(10, 4), &b"seven b"[..])));
+        assert_eq!(extent.last(), Some(Revision::new(12, 0)));
+    }
+
+    #[test]
+    fn every_revision_is_found_and_no_other() {
+        for seed in 0..300 {
+            let mut rng = ChaCha8Rng::seed_from_u64(seed);
+            let (mut builder, mut all) = (ExtentBuilder::default(), Vec::new());
+            let mut at = Revision::new(rng.random_range(1..5), rng.random_range(0..3));
+            let (gap, subs) =
+                ([1, 2, 9, 1000][rng.random_range(0..4)], [0.0, 0.1, 0.9][rng.random_range(0..3)]);
+            for _ in 0..rng.random_range(1..200) {
+                builder.push(at, &[7; 3]);
+                all.push(at);
+                at = if rng.random_bool(subs) {
+                    Revision::new(at.main, at.sub + rng.random_range(1..4))
+                } else {
+                    Revision::new(at.main + rng.random_range(1..=gap), rng.random_range(0..2))
+                };
+            }
+            let bytes = builder.take();
+            let extent = Extent::parse(all[0], &bytes).unwrap();
+            for main in all[0].main..=at.main.min(all[0].main + 3000) {
+                for sub in [0, 1, 2, 3, 70_000] {
+                    let revision = Revision::new(main, sub);
+                    assert_eq!(
+                        extent.find(revision),
+                        all.binary_search(&revision).ok(),
+                        "seed {seed} {revision:?}"
+                    );
+                    let after = all.partition_point(|other| *other < revision);
+                    assert_eq!(extent.at_or_after(revision), after, "seed {seed} {revision:?}");
+                }
+            }
+            for (index, revision) in all.iter().enumerate() {
+                assert_eq!(extent.find(*revision), Some(index), "seed {seed} {revision:?}");
+            }
+        }
+    }
+
+    /// For records of random sizes: the bytes of the file for each of their bytes, and for each extent.
+    fn pack(seed: u64, sizes: Range<usize>) -> (f64, usize) {
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
+        let (mut raw, mut pages, mut count, mut bytes, mut extents) = (0, 0, 0, 0, 0);
+        for _ in 0..50_000 {
+            let next = rng.random_range(sizes.clone());
+            if count > 0 && closes_before(count, bytes, next) {
+                pages += run_bytes(count, bytes).div_ceil(PAGE_BYTES);
+                (count, bytes, extents) = (0, 0, extents + 1);
+            }
+            raw += next + DIR_ENTRY_BYTES;
+            (count, bytes) = (count + 1, bytes + next);
+        }
+        ((pages * PAGE_BYTES) as f64 / raw as f64, pages * PAGE_BYTES / extents)
+    }
+
+    #[test]
+    fn extents_waste_less_than_two_percent() {
+        for (seed, sizes) in [(1, 50..400), (2, 200..2000), (3, 0..9000), (4, 300..301)] {
+            let (ratio, _) = pack(seed, sizes.clone());
+            assert!(ratio < 1.02, "sizes {sizes:?}: {ratio:.4}");
+        }
+    }
+
+    #[test]
+    fn extents_of_large_records_are_short() {
+        for (seed, sizes) in [(1, 10_050..10_060), (2, 10_290..10_300), (3, 8200..12_000), (4, 8200..24_000)]
+        {
+            let (ratio, bytes) = pack(seed, sizes.clone());
+            assert!(ratio < 1.07 && bytes < 40 << 10, "sizes {sizes:?}: {ratio:.4}, {bytes} bytes");
+        }
+    }
+}

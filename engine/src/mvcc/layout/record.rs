@@ -1,0 +1,368 @@
+//! Records: one change of one key, as stored in an extent.
+//!
+//! ```text
+//! flags u8        bit 0 tombstone, bit 1 begins a generation, bit 2 has a previous record,
+//!                 bits 3..6 number of skip pointers
+//! previous        varint (own main - its main), varint its sub, if flagged
+//! skip pointers   the same, level 1 first: the previous record of the same key on that level
+//! event           the event's mvccpb.KeyValue: key, create, mod, version, value, lease for a put,
+//!                 key and mod for a tombstone
+//! ```
+//!
+//! For a put the event is exactly what etcd stores, unless its value is compressed. For a tombstone etcd stores the key
+//! alone, which is the event's first field: its stored form is a prefix of the event.
+//!
+//! The n-th record of a key (n is its ordinal) is on level l if 16^l divides n. The chain of previous records is level
+//! 0. A search for an old revision follows the highest level that does not overshoot, then the next lower one, with at
+//! most 15 steps per level.
+
+use bytes::{BufMut, BytesMut};
+
+use super::head::{Head, SKIP_LEVELS, Skips};
+use super::varint;
+use crate::mvcc::{Revision, StoredRecord};
+
+const TOMBSTONE: u8 = 1;
+const CREATES: u8 = 2;
+const HAS_PREVIOUS: u8 = 4;
+const LEVELS_SHIFT: u8 = 3;
+
+// Field tags of mvccpb.KeyValue.
+const KEY: u8 = 0x0a;
+const CREATE: u8 = 0x10;
+const MOD: u8 = 0x18;
+const VERSION: u8 = 0x20;
+pub(crate) const VALUE: u8 = 0x2a;
+const LEASE: u8 = 0x30;
+/// Stands in the place of `VALUE`: see `compression`.
+pub(crate) const COMPRESSED_VALUE: u8 = 0x3a;
+
+/// The maximum size of a record without key and value: flags, eight pointers, six tags, lengths and numbers.
+pub(crate) const OVERHEAD_BYTES: usize = 1 + (1 + SKIP_LEVELS) * 20 + 6 + 6 * 10;
+
+/// The links from a new record to the earlier records of its key.
+pub(crate) struct Links<'a> {
+    pub(crate) previous: Option<Revision>,
+    pub(crate) skips: &'a Skips,
+}
+
+pub(crate) fn is_tombstone(record: &[u8]) -> bool {
+    record.first().is_some_and(|flags| flags & TOMBSTONE != 0)
+}
+
+/// Appends the record of a put. Returns the offset of the event in the record.
+pub(crate) fn encode_put(
+    out: &mut BytesMut,
+    links: &Links<'_>,
+    head: &Head,
+    key: &[u8],
+    value: &[u8],
+) -> usize {
+    let start = out.len();
+    encode_links(out, links, head, if head.version == 1 { CREATES } else { 0 });
+    let event = out.len() - start;
+    put_bytes(out, KEY, key);
+    put_number(out, CREATE, head.create);
+    put_number(out, MOD, head.modified);
+    put_number(out, VERSION, head.version);
+    put_bytes(out, VALUE, value);
+    put_number(out, LEASE, head.lease);
+    event
+}
+
+/// Appends the record of a deletion. Returns the offset of the event in the record.
+pub(crate) fn encode_tombstone(out: &mut BytesMut, links: &Links<'_>, head: &Head, key: &[u8]) -> usize {
+    let start = out.len();
+    encode_links(out, links, head, TOMBSTONE);
+    let event = out.len() - start;
+    put_bytes(out, KEY, key);
+    put_number(out, MOD, head.modified);
+    event
+}
+
+fn encode_links(out: &mut BytesMut, links: &Links<'_>, head: &Head, flags: u8) {
+    let skips = links.skips.as_slice();
+    let previous = if links.previous.is_some() { HAS_PREVIOUS } else { 0 };
+    out.put_u8(flags | previous | (skips.len() as u8) << LEVELS_SHIFT);
+    for pointer in links.previous.iter().chain(skips) {
+        varint::put(out, (head.modified - pointer.main) as u64);
+        varint::put(out, pointer.sub as u64);
+    }
+}
+
+/// Empty and zero fields are omitted, as in proto3.
+fn put_bytes(out: &mut BytesMut, tag: u8, bytes: &[u8]) {
+    if !bytes.is_empty() {
+        out.put_u8(tag);
+        varint::put(out, bytes.len() as u64);
+        out.put_slice(bytes);
+    }
+}
+
+fn put_number(out: &mut BytesMut, tag: u8, number: i64) {
+    if number != 0 {
+        out.put_u8(tag);
+        varint::put(out, number as u64);
+    }
+}
+
+/// An encoded event, and the key and the value in it.
+#[derive(Clone, Copy)]
+pub(crate) struct Event<'v> {
+    pub(crate) bytes: &'v [u8],
+    pub(crate) key: &'v [u8],
+    /// Empty if the value is compressed.
+    pub(crate) value: &'v [u8],
+    pub(crate) is_compressed: bool,
+}
+
+impl<'v> Event<'v> {
+    /// `None` unless the bytes are exactly one event with the main revision `modified`.
+    #[inline(always)]
+    pub(crate) fn parse(bytes: &'v [u8], modified: i64) -> Option<Event<'v>> {
+        let KeyValue { key, value, is_compressed, .. } =
+            KeyValue::parse(bytes).filter(|kv| kv.modified == modified)?;
+        Some(Event { bytes, key, value, is_compressed })
+    }
+}
+
+/// A stored record, split into flags, links and event.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Record<'v> {
+    pub(crate) revision: Revision,
+    flags: u8,
+    links: &'v [u8],
+    event: &'v [u8],
+}
+
+impl<'v> Record<'v> {
+    /// `None` if the links are malformed.
+    #[inline]
+    pub(crate) fn parse(revision: Revision, bytes: &'v [u8]) -> Option<Record<'v>> {
+        let (&flags, links) = bytes.split_first()?;
+        let count = usize::from(flags >> LEVELS_SHIFT) + usize::from(flags & HAS_PREVIOUS != 0);
+        let mut event = links;
+        for _ in 0..2 * count {
+            varint::take(&mut event)?;
+        }
+        let links = &links[..links.len() - event.len()];
+        Some(Record { revision, flags, links, event })
+    }
+
+    pub(crate) fn is_tombstone(&self) -> bool {
+        self.flags & TOMBSTONE != 0
+    }
+
+    /// True for a put that began a generation.
+    pub(crate) fn creates(&self) -> bool {
+        self.flags & CREATES != 0
+    }
+
+    /// The event of a record with the main revision `modified`; `None` unless the bytes are exactly one such record.
+    #[inline(always)]
+    pub(crate) fn event_of(bytes: &'v [u8], modified: i64) -> Option<Event<'v>> {
+        let (&flags, mut event) = bytes.split_first()?;
+        let count = usize::from(flags >> LEVELS_SHIFT) + usize::from(flags & HAS_PREVIOUS != 0);
+        for _ in 0..2 * count {
+            varint::take(&mut event)?;
+        }
+        Event::parse(event, modified)
+    }
+
+    /// The length of the event in a record of `len` bytes that has no links.
+    pub(crate) fn first_event_len(len: u32) -> usize {
+        (len as usize).saturating_sub(1)
+    }
+
+    /// The `KeyValue` of the watch event: the stored one for a put, key and mod revision for a tombstone.
+    pub(crate) fn event(&self) -> &'v [u8] {
+        self.event
+    }
+
+    pub(crate) fn as_stored(&self) -> StoredRecord<'v> {
+        StoredRecord { revision: self.revision, event: self.event }
+    }
+
+    pub(crate) fn with_event(self, event: &'v [u8]) -> Record<'v> {
+        Record { event, ..self }
+    }
+
+    /// The length of the bytes before the event.
+    pub(crate) fn links_len(&self) -> usize {
+        1 + self.links.len()
+    }
+
+    /// Appends the bytes before the event.
+    pub(crate) fn put_links(&self, out: &mut Vec<u8>) {
+        out.push(self.flags);
+        out.extend_from_slice(self.links);
+    }
+
+    /// The `KeyValue` as etcd stores it, except that the value may be compressed.
+    pub(crate) fn stored(&self) -> Option<&'v [u8]> {
+        if !self.is_tombstone() {
+            return Some(self.event);
+        }
+        let mut rest = self.event;
+        take_bytes(&mut rest, KEY)?;
+        Some(&self.event[..self.event.len() - rest.len()])
+    }
+
+    pub(crate) fn key(&self) -> Option<&'v [u8]> {
+        key_of(self.event)
+    }
+
+    /// The previous record of the same key, if it ever had one.
+    pub(crate) fn previous(&self) -> Option<Result<Revision, BadLink>> {
+        (self.flags & HAS_PREVIOUS != 0).then(|| self.link(0))
+    }
+
+    /// The previous record on `level`, if this record has such a pointer.
+    pub(crate) fn pointer(&self, level: usize) -> Option<Result<Revision, BadLink>> {
+        if level == 0 {
+            return self.previous();
+        }
+        // A record with skip pointers always has a previous record, whose link comes first.
+        (level <= usize::from(self.flags >> LEVELS_SHIFT)).then(|| self.link(level))
+    }
+
+    fn link(&self, position: usize) -> Result<Revision, BadLink> {
+        let mut rest = self.links;
+        let mut pair = || Some((varint::take_i64(&mut rest)?, varint::take_i64(&mut rest)?));
+        for _ in 0..position {
+            pair().ok_or(BadLink)?;
+        }
+        let (back, sub) = pair().ok_or(BadLink)?;
+        let target = Revision::new(self.revision.main.checked_sub(back).ok_or(BadLink)?, sub);
+        // Strictly backwards, so that following links always ends.
+        if target.main >= 0 && target < self.revision { Ok(target) } else { Err(BadLink) }
+    }
+}
+
+/// A link that does not point to an earlier revision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct BadLink;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct KeyValue<'v> {
+    pub(crate) key: &'v [u8],
+    pub(crate) create: i64,
+    pub(crate) modified: i64,
+    pub(crate) version: i64,
+    /// Empty if the value is compressed.
+    pub(crate) value: &'v [u8],
+    pub(crate) is_compressed: bool,
+    pub(crate) lease: i64,
+}
+
+impl<'v> KeyValue<'v> {
+    /// `None` unless the bytes are an event that [`encode_put`] could have written.
+    #[inline(always)]
+    pub(crate) fn parse(mut bytes: &'v [u8]) -> Option<KeyValue<'v>> {
+        let rest = &mut bytes;
+        let key = take_bytes(rest, KEY)?;
+        let create = take_number(rest, CREATE)?;
+        let modified = take_number(rest, MOD)?;
+        let version = take_number(rest, VERSION)?;
+        let value = take_bytes(rest, VALUE)?;
+        let is_compressed = value.is_empty() && !take_bytes(rest, COMPRESSED_VALUE)?.is_empty();
+        let lease = take_number(rest, LEASE)?;
+        rest.is_empty().then_some(KeyValue { key, create, modified, version, value, is_compressed, lease })
+    }
+}
+
+/// Splits an event before the place of its value field. This reads only the start of the event.
+#[inline]
+pub(crate) fn split_at_value(event: &[u8]) -> Option<(&[u8], &[u8])> {
+    let mut rest = event;
+    take_bytes(&mut rest, KEY)?;
+    for tag in [CREATE, MOD, VERSION] {
+        take_number(&mut rest, tag)?;
+    }
+    Some(event.split_at(event.len() - rest.len()))
+}
+
+/// The key in an event.
+pub(crate) fn key_of(mut event: &[u8]) -> Option<&[u8]> {
+    take_bytes(&mut event, KEY)
+}
+
+#[inline]
+fn take_bytes<'v>(rest: &mut &'v [u8], tag: u8) -> Option<&'v [u8]> {
+    let Some((_, after)) = rest.split_first().filter(|(first, _)| **first == tag) else { return Some(&[]) };
+    *rest = after;
+    let length = usize::try_from(varint::take(rest)?).ok()?;
+    let (bytes, after) = rest.split_at_checked(length)?;
+    *rest = after;
+    Some(bytes)
+}
+
+#[inline]
+fn take_number(rest: &mut &[u8], tag: u8) -> Option<i64> {
+    let Some((_, after)) = rest.split_first().filter(|(first, _)| **first == tag) else { return Some(0) };
+    *rest = after;
+    Some(varint::take(rest)? as i64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn head(modified: i64, version: i64, lease: i64) -> Head {
+        Head { create: 2, modified, sub: 1, version, lease }
+    }
+
+    #[test]
+    fn encodes_a_put_like_etcd() {
+        let mut out = BytesMut::new();
+        let links = Links { previous: None, skips: &Skips::default() };
+        let event = encode_put(&mut out, &links, &head(300, 1, -1), b"k", b"v");
+        assert_eq!(
+            &out[event..],
+            b"\x0a\x01k\x10\x02\x18\xac\x02\x20\x01\x2a\x01v\x30\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01"
+        );
+        let record = Record::parse(Revision::new(300, 1), &out).unwrap();
+        assert!(record.creates() && !record.is_tombstone() && record.previous().is_none());
+        let kv = KeyValue::parse(record.stored().unwrap()).unwrap();
+        assert_eq!((kv.key, kv.value, kv.lease), (&b"k"[..], &b"v"[..], -1));
+
+        // Zero fields are absent: no value, no lease.
+        let mut out = BytesMut::new();
+        let event = encode_put(&mut out, &links, &head(3, 2, 0), b"k", b"");
+        assert_eq!(&out[event..], b"\x0a\x01k\x10\x02\x18\x03\x20\x02");
+    }
+
+    #[test]
+    fn a_tombstone_stores_the_key_and_its_event_adds_the_revision() {
+        let mut out = BytesMut::new();
+        let links = Links { previous: Some(Revision::new(4, 7)), skips: &Skips::default() };
+        encode_tombstone(&mut out, &links, &head(9, 0, 0), b"key");
+        let record = Record::parse(Revision::new(9, 1), &out).unwrap();
+        assert!(record.is_tombstone() && !record.creates());
+        assert_eq!(record.stored().unwrap(), b"\x0a\x03key");
+        assert_eq!(record.event(), b"\x0a\x03key\x18\x09");
+        assert_eq!(record.key(), Some(&b"key"[..]));
+        assert_eq!(record.previous(), Some(Ok(Revision::new(4, 7))));
+    }
+
+    #[test]
+    fn rejects_links_that_do_not_point_backwards() {
+        let mut out = BytesMut::new();
+        let mut skips = Skips::default();
+        skips.push(Revision::new(3, 0));
+        encode_tombstone(
+            &mut out,
+            &Links { previous: Some(Revision::new(4, 7)), skips: &skips },
+            &head(9, 0, 0),
+            b"k",
+        );
+        let record = Record::parse(Revision::new(9, 1), &out).unwrap();
+        assert_eq!(record.pointer(1), Some(Ok(Revision::new(3, 0))));
+        assert_eq!(record.pointer(2), None);
+        // At an earlier revision, the same link would point before revision 0 or to the record itself.
+        assert_eq!(Record::parse(Revision::new(4, 1), &out).unwrap().previous(), Some(Err(BadLink)));
+        for cut in 0..4 {
+            assert!(Record::parse(Revision::new(9, 1), &out[..cut]).is_none(), "cut at {cut}");
+        }
+    }
+}

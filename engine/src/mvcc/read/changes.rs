@@ -1,0 +1,76 @@
+//! Stored changes in revision order, for a watcher that catches up.
+
+use super::contents::{Contents, inconsistent};
+use super::records::Records;
+use crate::error::Error;
+use crate::mvcc::{ChangeKind, Revision, StoredRecord};
+
+/// A change read from the history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoredChange<'v> {
+    /// The revision of the change.
+    pub revision: Revision,
+    /// Put or delete.
+    pub kind: ChangeKind,
+    /// The changed key.
+    pub key: &'v [u8],
+    /// The encoded `mvccpb.KeyValue` of the event: the stored one for a put, key and mod revision for a deletion.
+    pub record: &'v [u8],
+}
+
+/// A change whose value is not yet decompressed.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct ChangeRef<'v> {
+    /// The revision of the change.
+    pub revision: Revision,
+    /// Put or delete.
+    pub kind: ChangeKind,
+    /// The changed key.
+    pub key: &'v [u8],
+    /// For [`Contents::read_record`].
+    pub record: StoredRecord<'v>,
+}
+
+/// The changes from a main revision on, ascending.
+pub struct Changes<'v> {
+    contents: Contents<'v>,
+    records: Records<'v>,
+    done: bool,
+}
+
+impl<'v> Contents<'v> {
+    /// Every change whose main revision is at least `from`, which must not be below the compact revision.
+    pub fn changes(&self, from: i64) -> Changes<'v> {
+        Changes { contents: *self, records: self.records(Revision::new(from.max(0), 0)), done: false }
+    }
+}
+
+impl<'v> Changes<'v> {
+    /// The next change. Unlike the iterator, this decompresses nothing.
+    pub fn try_next(&mut self) -> Result<Option<ChangeRef<'v>>, Error> {
+        let Some(record) = self.records.try_next()? else { return Ok(None) };
+        let revision = record.revision;
+        let key = record.key().ok_or_else(|| inconsistent(format_args!("{revision:?} has no key")))?;
+        let kind = if record.is_tombstone() { ChangeKind::Delete } else { ChangeKind::Put };
+        Ok(Some(ChangeRef { revision, kind, key, record: record.as_stored() }))
+    }
+
+    fn step(&mut self) -> Result<Option<StoredChange<'v>>, Error> {
+        let Some(ChangeRef { revision, kind, key, record }) = self.try_next()? else { return Ok(None) };
+        Ok(Some(StoredChange { revision, kind, key, record: self.contents.retain_record(record)? }))
+    }
+}
+
+impl<'v> Iterator for Changes<'v> {
+    type Item = Result<StoredChange<'v>, Error>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.done {
+            return None;
+        }
+        let next = self.step().transpose();
+        self.done = !matches!(next, Some(Ok(_)));
+        next
+    }
+}

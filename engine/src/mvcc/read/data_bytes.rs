@@ -1,0 +1,181 @@
+//! The size of the data in a store, as opposed to the size of its file.
+//!
+//! The file also holds the index of the keys, free pages, pages that wait for a checkpoint, and pages that old views pin.
+//! All of those depend on the timing of maintenance, or have no counterpart in etcd's file.
+
+use super::records::revision_of;
+use crate::btree::{Cursor, Tree};
+use crate::error::Error;
+use crate::mvcc::layout::extent::{DIR_ENTRY_BYTES, HEAD_BYTES};
+use crate::mvcc::layout::record::Record;
+use crate::mvcc::layout::state::State;
+use crate::mvcc::{Contents, Revision, Store};
+use crate::schema;
+
+/// The bytes that a lease counts: a little less than it takes in etcd's file.
+const LEASE_BYTES: u64 = 32;
+
+/// The size before compression of the records that compaction has not scanned yet. The lengths of compressed extents
+/// do not show it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Recent {
+    pub(in crate::mvcc) from: Revision,
+    /// Of the records from `from` on, with their directory entries. None of them is dropped.
+    pub(in crate::mvcc) bytes: u64,
+}
+
+impl Recent {
+    pub(in crate::mvcc) const NONE: Recent = Recent { from: Revision { main: 0, sub: 0 }, bytes: 0 };
+
+    /// What a record contributes to `bytes`.
+    pub(in crate::mvcc) fn bytes_of(self, record: &Record<'_>) -> Result<u64, Error> {
+        if record.revision < self.from {
+            return Ok(0);
+        }
+        Ok((record.links_len() + record.as_stored().plain_len()? + DIR_ENTRY_BYTES) as u64)
+    }
+
+    /// Removes the records before `to`, which contribute `bytes`.
+    pub(in crate::mvcc) fn advance(&mut self, to: Revision, bytes: u64) {
+        *self = Recent { from: self.from.max(to), bytes: self.bytes.saturating_sub(bytes) };
+    }
+}
+
+impl Store {
+    /// Counts the extents that begin after the compact revision, while no value is compressed. Reads one page per
+    /// hundred extents.
+    pub(in crate::mvcc) fn count_recent(&self) -> Result<Recent, Error> {
+        let (from, open) = (Revision::new(self.state.compact + 1, 0), self.contents().open_extent());
+        let mut recent = Recent { from: Revision::new(self.state.revision + 1, 0), bytes: 0 };
+        let mut add = |first: Revision, bytes: usize| {
+            recent = Recent { from: recent.from.min(first), bytes: recent.bytes + bytes as u64 };
+        };
+        let mut cursor = self.tree.cursor(schema::REVISIONS);
+        let mut found = cursor.seek(&from.to_key())?;
+        while found {
+            let first = revision_of(cursor.key())?;
+            // The tree may hold an older version of the open extent.
+            if open.is_none_or(|open| first < open.first) {
+                add(first, cursor.value_len().saturating_sub(HEAD_BYTES));
+            }
+            found = cursor.next()?;
+        }
+        if let Some(open) = open.filter(|open| open.first >= from) {
+            add(open.first, open.bytes());
+        }
+        Ok(recent)
+    }
+
+    /// Bytes of the leases and of the records that compaction has not dropped, published or not, before compression.
+    /// etcd's file needs more than this for the same data. Cheap.
+    pub fn data_bytes(&self) -> u64 {
+        data_bytes(&self.state, self.tree.bucket(schema::LEASE).root.count)
+    }
+}
+
+impl Contents<'_> {
+    /// A revision from the compact one on, after which the history has at least `bytes`, and little more. `None` if the
+    /// history is shorter. Bytes count before compression. In a store without compressed values it reads no records,
+    /// and one page per hundred extents. In others it reads only the records up to the result.
+    pub fn revision_before_last_bytes(&self, bytes: u64) -> Result<Option<i64>, Error> {
+        if let Some(recent) = self.recent() {
+            return self.revision_before_last_plain_bytes(recent, bytes);
+        }
+        let mut cursor = self.cursor(schema::REVISIONS);
+        let from = Revision::new(self.compact_revision().max(0) + 1, 0).to_key();
+        let (mut found, mut total) = (cursor.seek(&from)?, 0);
+        while found {
+            total += cursor.value_len() as u64;
+            found = cursor.next()?;
+        }
+        let (mut found, mut revision) = (cursor.seek(&from)?, None);
+        while found && total >= bytes {
+            revision = Revision::from_key(cursor.key()).map(|first| first.main - 1);
+            total -= cursor.value_len() as u64;
+            found = cursor.next()?;
+        }
+        Ok(revision)
+    }
+
+    /// Reads the headers of the records, because one compressed extent may hold many megabytes.
+    fn revision_before_last_plain_bytes(&self, recent: Recent, bytes: u64) -> Result<Option<i64>, Error> {
+        let (mut records, mut total, mut revision) = (self.records(recent.from), recent.bytes, None);
+        while total >= bytes
+            && let Some(record) = records.try_next()?
+        {
+            revision = Some(record.revision.main - 1);
+            total = total.saturating_sub(recent.bytes_of(&record)?);
+        }
+        Ok(revision.filter(|revision| *revision >= self.compact_revision()))
+    }
+}
+
+/// Counts [`State::history_bytes`] in a tree without an open extent. Reads one page per hundred extents.
+pub(in crate::mvcc) fn count_history_bytes(tree: &Tree, state: &State) -> Result<u64, Error> {
+    let (mut cursor, mut bytes) = (Cursor::new(tree.bucket(schema::REVISIONS)), 0);
+    let mut found = cursor.first()?;
+    while found {
+        bytes += cursor.value_len().saturating_sub(HEAD_BYTES) as u64;
+        found = cursor.next()?;
+    }
+    Ok(bytes.saturating_sub(state.dropped_bytes).saturating_add(state.saved_bytes))
+}
+
+pub(in crate::mvcc) fn data_bytes(state: &State, leases: u64) -> u64 {
+    state.history_bytes.saturating_add(leases.saturating_mul(LEASE_BYTES))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use rand::{RngExt, SeedableRng};
+    use rand_chacha::ChaCha8Rng;
+
+    use super::*;
+    use crate::tests::memory_file;
+    use crate::{File, Options, SystemBucket};
+
+    /// The bytes of the records as etcd stores them, and their number.
+    fn exported(store: &Store) -> (u64, u64) {
+        let (view, mut sum) = (store.reader().view(), (0, 0));
+        let mut records = view.export_records().unwrap();
+        while let Some(record) = records.try_next().unwrap() {
+            sum = (sum.0 + record.stored.len() as u64, sum.1 + 1);
+        }
+        sum
+    }
+
+    #[test]
+    fn follows_the_records_and_is_counted_in_a_file_of_an_older_release() {
+        let (rng, file): (_, Arc<dyn File>) = (&mut ChaCha8Rng::seed_from_u64(1), Arc::new(memory_file()));
+        let open = || Store::open(Arc::clone(&file), Options::default()).unwrap();
+        let mut store = open();
+        for round in 0..30 {
+            for _ in 0..60 {
+                let (key, mut write) = ([rng.random_range(0..40)], store.begin());
+                match [None, Some(0), Some(300), Some(5000), Some(70_000)][rng.random_range(0..5)] {
+                    Some(bytes) => _ = write.put(&key, &vec![7; bytes], 0).unwrap(),
+                    None => _ = write.delete(&key).unwrap(),
+                }
+                write.finish().unwrap();
+            }
+            if round % 3 > 0 {
+                store.compact(store.revision() - 10).unwrap();
+                (0..rng.random_range(1..40)).for_each(|_| _ = store.compact_slice(8).unwrap());
+            }
+            let counted = store.data_bytes();
+            store.state.history_bytes = 0;
+            store.checkpoint_now().unwrap();
+            // etcd's file has a 17-byte key and a 16-byte header for each record.
+            let (bytes, records) = exported(&store);
+            assert!((bytes..bytes + 33 * records).contains(&counted), "round {round}: {counted} for {bytes}");
+            store = open();
+            assert_eq!(store.data_bytes(), counted, "round {round}");
+            assert_eq!(store.reader().view().data_bytes(), counted, "round {round}");
+        }
+        let before = store.data_bytes();
+        store.system_put(SystemBucket::Lease, b"12345678", b"").unwrap();
+        assert_eq!(store.data_bytes(), before + LEASE_BYTES);
+    }
+}

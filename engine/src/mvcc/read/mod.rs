@@ -1,0 +1,14 @@
+//! Views of the store, and the reads that they offer.
+
+pub(super) mod changes;
+pub(super) mod contents;
+pub(super) mod data_bytes;
+pub(super) mod deletion;
+pub(super) mod key_range;
+pub(super) mod key_sizes;
+pub(super) mod key_values;
+pub(super) mod prefetch;
+pub(super) mod range;
+pub(super) mod records;
+pub(super) mod uncached;
+pub(super) mod view;

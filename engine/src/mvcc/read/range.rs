@@ -1,0 +1,292 @@
+//! Range reads and counts.
+
+use super::contents::{Contents, Item, KeyState, decode_head};
+use super::key_values::KeyValueRef;
+use super::prefetch::{DISTANCE, Prefetch, Reading};
+use crate::btree::{Cursor, Direction, Page, Skip, Weight, as_scan};
+use crate::error::Error;
+use crate::mvcc::{End, Head, KeyRange, Revision};
+use crate::schema;
+
+/// The keys of a range at one revision, in ascending order by default. An item borrows its key from the iterator until
+/// the next step. Records live as long as the view.
+pub struct Range<'v> {
+    contents: Contents<'v>,
+    cursor: Cursor<'v>,
+    /// Converted to tree keys by the first step.
+    range: KeyRange,
+    at: i64,
+    direction: Direction,
+    position: Position,
+    /// The current leaf, and its unvisited indexes within the range.
+    leaf: Option<(Page<'v>, std::ops::Range<usize>)>,
+    next_leaf_prefetched: bool,
+    ahead: Prefetch<'v>,
+    batch: usize,
+    /// The keys in all batches so far.
+    found: usize,
+    /// The next batch is looked up when this many keys are left, so that the prefetching never pauses.
+    refill_at: usize,
+    key: Vec<u8>,
+    failed: Option<Error>,
+}
+
+/// The size of the first batch. It is small, so that a read of one key does not pay for many.
+const FIRST_BATCH: usize = 4;
+/// Batches soon grow to this size. Beyond it they are a quarter of the keys so far, which limits the wasted lookups.
+const BATCH: usize = 32;
+const MAX_BATCH: usize = 128;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Position {
+    Before,
+    Inside,
+    After,
+}
+
+impl<'v> Contents<'v> {
+    /// The keys of a range at a revision, in order. To resume after a key, start a new range at that key plus a zero
+    /// byte.
+    pub fn range(&self, range: &KeyRange, at: i64) -> Range<'v> {
+        Range {
+            contents: *self,
+            cursor: self.cursor(schema::KEYS),
+            at,
+            direction: Direction::Forward,
+            position: if range.is_empty() { Position::After } else { Position::Before },
+            range: range.clone(),
+            leaf: None,
+            next_leaf_prefetched: false,
+            // Prefetching would verify extents that the caller may never read.
+            ahead: Prefetch::new(if self.is_trusting() { Reading::Records } else { Reading::Heads }),
+            batch: FIRST_BATCH,
+            found: 0,
+            refill_at: 0,
+            key: Vec::new(),
+            failed: None,
+        }
+    }
+
+    /// The number of keys in a range at a revision. It takes O(log n) at the current revision. At an older one it scans
+    /// the later changes or the keys of the range, whichever are fewer.
+    pub fn count(&self, range: &KeyRange, at: i64) -> Result<u64, Error> {
+        if range.is_empty() {
+            return Ok(0);
+        }
+        if range.end == End::Single {
+            return Ok(u64::from(self.get(&range.start, at)?.is_some()));
+        }
+        let entries;
+        let (from, to) = if range.is_long() {
+            entries = self.tree_range_of(range)?;
+            entries.bounds()
+        } else {
+            range.bounds()
+        };
+        let now = self.live(schema::KEYS, from, to)?;
+        if self.is_latest(at) {
+            return Ok(now);
+        }
+        match self.count_by_changes(range, at, now)? {
+            Some(count) => Ok(count),
+            None => self.count_by_keys(range, at),
+        }
+    }
+
+    /// Adjusts the current count by the creations and deletions after `at`. `None` if there are more changes than keys.
+    fn count_by_changes(&self, range: &KeyRange, at: i64, now: u64) -> Result<Option<u64>, Error> {
+        // Every main revision has at least one change.
+        if self.revision().saturating_sub(at) as u64 > now {
+            return Ok(None);
+        }
+        let mut count = now;
+        let mut records = self.records(Revision::new(at + 1, 0));
+        for _ in 0..=now {
+            let Some(record) = records.try_next()? else { return Ok(Some(count)) };
+            if (record.creates() || record.is_tombstone())
+                && record.key().is_some_and(|key| range.contains(key))
+            {
+                count = if record.is_tombstone() { count.wrapping_add(1) } else { count.wrapping_sub(1) };
+            }
+        }
+        Ok(None)
+    }
+
+    /// Loads the history of those entries of a leaf that have changed after `at`.
+    #[cold]
+    fn fetch_older_records(&self, leaf: Page<'v>, indexes: Vec<usize>, at: i64) {
+        self.fetch_each(indexes, |index| {
+            let head = self.value(leaf.value(*index))?;
+            if KeyState::newest(head, at).is_none() {
+                self.record_at(&decode_head(&[], head)?, at)?;
+            }
+            Ok(())
+        });
+    }
+
+    fn count_by_keys(&self, range: &KeyRange, at: i64) -> Result<u64, Error> {
+        let mut keys = self.range(range, at).heads_only();
+        let mut count = 0;
+        while keys.try_next()?.is_some() {
+            count += 1;
+        }
+        Ok(count)
+    }
+}
+
+impl<'v> Range<'v> {
+    /// Disables the prefetching of records, for callers that do not read them.
+    pub fn heads_only(mut self) -> Range<'v> {
+        self.ahead.narrow_to(Reading::Heads);
+        self
+    }
+
+    /// Returns the keys in descending order. Call it before the first step.
+    pub fn descending(mut self) -> Range<'v> {
+        debug_assert_eq!(self.ahead.remaining(), 0, "the order is set before the first step");
+        if self.range.end != End::Single {
+            self.direction = Direction::Back;
+        }
+        self
+    }
+
+    /// The next key that exists at the revision.
+    #[inline]
+    pub fn try_next(&mut self) -> Result<Option<Item<'_, 'v>>, Error> {
+        if self.ahead.remaining() <= self.refill_at {
+            self.fill()?;
+        }
+        self.ahead.take(self.contents)
+    }
+
+    /// The head of the next key and the length of its [`Item::record`]. This reads at most the start of the record.
+    #[inline]
+    pub fn try_next_len(&mut self) -> Result<Option<(Head, usize)>, Error> {
+        if self.ahead.remaining() <= self.refill_at {
+            self.ahead.narrow_to(Reading::Lengths);
+            self.fill()?;
+        }
+        self.ahead.take_len(self.contents)
+    }
+
+    /// The next key with its value.
+    #[inline]
+    pub(in crate::mvcc) fn next_key_value(&mut self) -> Result<Option<KeyValueRef<'v>>, Error> {
+        if self.ahead.remaining() <= self.refill_at {
+            self.fill()?;
+        }
+        self.ahead.take_key_value(self.contents)
+    }
+
+    /// Looks up the next batch of keys and their records. An error is returned after the keys that precede it.
+    fn fill(&mut self) -> Result<(), Error> {
+        if self.range.end == End::Single { self.next_batch() } else { as_scan(|| self.next_batch()) }
+    }
+
+    fn next_batch(&mut self) -> Result<(), Error> {
+        let old = self.ahead.begin_batch();
+        let target = old + self.batch;
+        while self.failed.is_none() && self.ahead.remaining() < target {
+            match self.gather(target) {
+                Ok(true) => {}
+                Ok(false) => break,
+                Err(error) => (self.failed, self.position, self.leaf) = (Some(error), Position::After, None),
+            }
+        }
+        if self.ahead.remaining() == 0 {
+            return self.failed.take().map_or(Ok(()), Err);
+        }
+        let shared = self.contents.bucket(schema::KEYS).shared;
+        let (_, read_before) = shared.device_reads();
+        self.ahead.find_records(&self.contents, old);
+        // The records of a batch must not be evicted before they are returned, also beside other scans.
+        let bytes_per_key = (shared.device_reads().1 - read_before) / self.batch as u64 + 1;
+        let fitting = shared.max_scan_bytes().map_or(usize::MAX, |max| (max / 4 / bytes_per_key) as usize);
+        let continues = self.ahead.remaining() == target && self.batch > FIRST_BATCH;
+        self.refill_at = if continues { DISTANCE } else { 0 };
+        self.found += self.ahead.remaining() - old;
+        // The device is idle between two batches, so they grow faster if it is needed.
+        let wanted = if self.contents.is_cold() { self.found } else { self.found / 4 };
+        self.batch = (self.batch * 4).min(wanted.clamp(BATCH, MAX_BATCH)).min(fitting.max(FIRST_BATCH));
+        Ok(())
+    }
+
+    /// Adds keys from the current leaf until `target` keys are waiting, or moves to the next leaf. Returns false at the
+    /// end of the range.
+    fn gather(&mut self, target: usize) -> Result<bool, Error> {
+        let latest = self.contents.is_latest(self.at);
+        let Some((leaf, indexes)) = &mut self.leaf else { return self.next_leaf(latest) };
+        if !self.next_leaf_prefetched && self.batch > FIRST_BATCH && self.position == Position::Inside {
+            self.cursor.prefetch_next_leaf(self.direction);
+            self.next_leaf_prefetched = true;
+        }
+        if !latest && self.contents.is_cold() {
+            let count = target - self.ahead.remaining();
+            let next = match self.direction {
+                Direction::Forward => indexes.clone().take(count).collect(),
+                Direction::Back => indexes.clone().rev().take(count).collect(),
+            };
+            self.contents.fetch_older_records(*leaf, next, self.at);
+        }
+        for _ in self.ahead.remaining()..target {
+            let index = match self.direction {
+                Direction::Forward => indexes.next(),
+                Direction::Back => indexes.next_back(),
+            };
+            let Some(index) = index else { break };
+            if latest && leaf.weight(index) == Weight::Dead {
+                continue;
+            }
+            let bytes = self.contents.value(leaf.value(index))?;
+            let found = match KeyState::newest(bytes, self.at) {
+                Some(found) => found,
+                None => {
+                    leaf.key(index, &mut self.key);
+                    let key = self.contents.full_key(&self.key, bytes)?;
+                    self.contents.resolve(key, bytes, self.at)?
+                }
+            };
+            if let Some(found) = found {
+                self.ahead.push(*leaf, index, found);
+            }
+        }
+        if indexes.start == indexes.end {
+            self.leaf = None;
+        }
+        Ok(true)
+    }
+
+    /// Moves to the next leaf. At the current revision it skips leaves without live keys.
+    fn next_leaf(&mut self, latest: bool) -> Result<bool, Error> {
+        if self.position == Position::Before && self.range.is_long() {
+            self.range = self.contents.tree_range_of(&self.range)?;
+        }
+        let skip = if latest { Skip::Dead } else { Skip::Nothing };
+        let found = match (self.position, self.direction, &self.range.end) {
+            (Position::Before, Direction::Forward, _) => self.cursor.seek(&self.range.start)?,
+            (Position::Before, Direction::Back, End::Before(end)) => self.cursor.seek_before(end)?,
+            (Position::Before, Direction::Back, _) => self.cursor.last()?,
+            (Position::Inside, ..) => self.cursor.next_leaf(self.direction, skip)?,
+            (Position::After, ..) => false,
+        };
+        self.position = Position::After;
+        let Some((leaf, index)) = self.cursor.leaf().filter(|_| found) else { return Ok(false) };
+        let first_not_below = |key: &[u8]| leaf.search(key).unwrap_or_else(|before| before);
+        let indexes = match (self.direction, &self.range.end) {
+            (Direction::Back, _) => first_not_below(&self.range.start)..index + 1,
+            (_, End::Single) => index..leaf.search(&self.range.start).map_or(index, |found| found + 1),
+            (_, End::Before(end)) => index..first_not_below(end),
+            (_, End::Unbounded) => index..leaf.len(),
+        };
+        let reaches_edge = match self.direction {
+            Direction::Forward => indexes.end == leaf.len(),
+            Direction::Back => indexes.start == 0,
+        };
+        if reaches_edge {
+            self.position = Position::Inside;
+        }
+        self.leaf = (!indexes.is_empty()).then_some((leaf, indexes));
+        self.next_leaf_prefetched = false;
+        Ok(self.leaf.is_some())
+    }
+}

@@ -1,0 +1,242 @@
+//! The read side: immutable views, and the handle that returns the newest one.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+
+use super::contents::{Contents, Item, RevisionError};
+use crate::btree::{ReadTxn, ScrubCursor, ScrubProgress};
+use crate::error::Error;
+use crate::limits::MAX_KEY_BYTES;
+use crate::mvcc::compression::Retained;
+use crate::mvcc::layout::state::State;
+use crate::mvcc::{
+    Applied, Changes, HashKv, HashProgress, HashWalk, KeyRange, KeyValueRef, Range, SystemBucket,
+};
+
+/// An immutable, published state of the store. Cheap to clone. It pins its pages until it is dropped.
+///
+/// Its methods are those of [`Contents`]. Every `at` is a revision that [`View::check`] accepted, or 0.
+///
+/// A compressed value that is read as a slice of the view stays in memory until this `View` is dropped. A clone starts
+/// without these copies. [`Item::read_record`] and [`Changes::try_next`] read any amount with bounded memory.
+pub struct View {
+    published: Arc<Published>,
+    pub(in crate::mvcc) retained: Retained,
+}
+
+impl Clone for View {
+    fn clone(&self) -> View {
+        View { published: Arc::clone(&self.published), retained: Retained::default() }
+    }
+}
+
+struct Published {
+    txn: ReadTxn,
+    state: State,
+}
+
+impl View {
+    pub(crate) fn new(txn: ReadTxn, state: State) -> View {
+        View { published: Arc::new(Published { txn, state }), retained: Retained::default() }
+    }
+
+    pub(crate) fn txn(&self) -> &ReadTxn {
+        &self.published.txn
+    }
+
+    pub(in crate::mvcc) fn state(&self) -> &State {
+        &self.published.state
+    }
+
+    /// The contents of this view, in the same form as a running write offers them.
+    pub fn contents(&self) -> Contents<'_> {
+        let Published { txn, state } = &*self.published;
+        Contents::published(txn, state, &self.retained)
+    }
+
+    /// The newest revision in this view.
+    pub fn revision(&self) -> i64 {
+        self.published.state.revision
+    }
+
+    /// The oldest revision that can be read; -1 when nothing was ever compacted.
+    pub fn compact_revision(&self) -> i64 {
+        self.published.state.compact
+    }
+
+    /// Whether the last compaction has dropped all obsolete records.
+    pub fn is_compacted(&self) -> bool {
+        !self.published.state.scan_pending()
+    }
+
+    /// Whether the store needs the pages that this view pins: see [`Store::expire_views`](crate::Store::expire_views).
+    #[doc(hidden)]
+    pub fn is_expired(&self) -> bool {
+        self.published.txn.view.is_expired.load(Ordering::Relaxed)
+    }
+
+    /// The bytes that changes can take in the file, including its reserve, and on its disk, if they are fewer than
+    /// `bytes`. `None` also if that is unknown. It asks the file system only if the file alone is too small.
+    #[doc(hidden)]
+    pub fn room_below(&self, bytes: u64) -> Option<u64> {
+        self.published.txn.view.shared.room_below(bytes)
+    }
+
+    /// An upper bound for the total length of any `keys` different keys.
+    #[doc(hidden)]
+    pub fn max_key_bytes(&self, keys: u64) -> u64 {
+        let state = &self.published.state;
+        let stored = state.history_bytes.saturating_sub(state.saved_bytes);
+        if state.long_keys { stored } else { stored.min(keys.saturating_mul(MAX_KEY_BYTES as u64)) }
+    }
+
+    /// How far the log had been applied.
+    pub fn applied(&self) -> Applied {
+        self.published.state.applied
+    }
+
+    /// Reads about `max_bytes` bytes of this view's file pages, from the device if possible, and verifies their
+    /// checksums and structure. Resumes at `cursor`, which may come from another view. This blocks on I/O, so call it
+    /// on a background thread.
+    pub fn scrub_slice(&self, cursor: &mut ScrubCursor, max_bytes: usize) -> Result<ScrubProgress, Error> {
+        self.published.txn.scrub_slice(cursor, max_bytes)
+    }
+
+    /// See [`Contents::check`].
+    pub fn check(&self, at: i64) -> Result<i64, RevisionError> {
+        self.contents().check(at)
+    }
+
+    /// See [`Contents::get`].
+    pub fn get<'k>(&self, key: &'k [u8], at: i64) -> Result<Option<Item<'k, '_>>, Error> {
+        self.contents().get(key, at)
+    }
+
+    /// See [`Contents::get_key_value`].
+    pub fn get_key_value(&self, key: &[u8], at: i64) -> Result<Option<KeyValueRef<'_>>, Error> {
+        self.contents().get_key_value(key, at)
+    }
+
+    /// See [`Contents::range`].
+    pub fn range(&self, range: &KeyRange, at: i64) -> Range<'_> {
+        self.contents().range(range, at)
+    }
+
+    /// See [`Contents::count`].
+    pub fn count(&self, range: &KeyRange, at: i64) -> Result<u64, Error> {
+        self.contents().count(range, at)
+    }
+
+    /// See [`Contents::changes`].
+    pub fn changes(&self, from: i64) -> Changes<'_> {
+        self.contents().changes(from)
+    }
+
+    /// See [`Contents::hash_kv`].
+    pub fn hash_kv(&self, at: i64) -> Result<HashKv, Error> {
+        self.contents().hash_kv(at)
+    }
+
+    /// See [`Contents::hash_begin`].
+    pub fn hash_begin(&self, at: i64) -> Result<HashWalk, Error> {
+        self.contents().hash_begin(at)
+    }
+
+    /// See [`Contents::hash_begin_at_compaction`].
+    pub fn hash_begin_at_compaction(&self, at: i64) -> Result<HashWalk, Error> {
+        self.contents().hash_begin_at_compaction(at)
+    }
+
+    /// See [`Contents::hash_slice`].
+    pub fn hash_slice(&self, walk: &mut HashWalk, max_records: usize) -> Result<HashProgress, Error> {
+        self.contents().hash_slice(walk, max_records)
+    }
+
+    /// See [`Contents::hash_at_compaction`].
+    pub fn hash_at_compaction(&self, at: i64) -> Result<HashKv, Error> {
+        self.contents().hash_at_compaction(at)
+    }
+
+    /// See [`Contents::audit`].
+    pub fn audit(&self) -> Result<Vec<String>, Error> {
+        self.contents().audit()
+    }
+
+    /// See [`Contents::hash_all`].
+    pub fn hash_all(&self) -> Result<u32, Error> {
+        self.contents().hash_all()
+    }
+
+    /// See [`Contents::lease_keys`].
+    pub fn lease_keys(&self, lease: i64) -> Result<Vec<Bytes>, Error> {
+        self.contents().lease_keys(lease)
+    }
+
+    /// See [`Contents::system_get`].
+    pub fn system_get(&self, bucket: SystemBucket, key: &[u8]) -> Result<Option<&[u8]>, Error> {
+        self.contents().system_get(bucket, key)
+    }
+
+    /// See [`Contents::system_range`].
+    pub fn system_range(&self, bucket: SystemBucket) -> Result<Vec<(Bytes, Bytes)>, Error> {
+        self.contents().system_range(bucket)
+    }
+
+    /// [`Store::data_bytes`](crate::Store::data_bytes) in this view.
+    #[doc(hidden)]
+    pub fn data_bytes(&self) -> u64 {
+        super::data_bytes::data_bytes(
+            &self.published.state,
+            self.txn().bucket(crate::schema::LEASE).root.count,
+        )
+    }
+}
+
+/// The handle that returns the newest published view. Cheap to clone, and it never waits for the writer.
+#[derive(Clone)]
+pub struct Reader {
+    newest: Arc<ArcSwap<Published>>,
+}
+
+impl Reader {
+    pub(crate) fn new(view: View) -> Reader {
+        Reader { newest: Arc::new(ArcSwap::new(view.published)) }
+    }
+
+    /// The newest published view.
+    pub fn view(&self) -> View {
+        View { published: self.newest.load_full(), retained: Retained::default() }
+    }
+
+    /// [`Store::expire_verifications`](crate::Store::expire_verifications), for a store without regular maintenance steps.
+    #[doc(hidden)]
+    pub fn expire_verifications(&self) {
+        self.view().txn().expire_verifications();
+    }
+
+    /// [`Contents::is_cold`], without the cost of a view.
+    #[doc(hidden)]
+    pub fn is_cold(&self) -> bool {
+        self.newest.load().txn.view.shared.is_cold()
+    }
+
+    /// The count of [`View::device_reads`], without the cost of a view.
+    #[doc(hidden)]
+    pub fn device_read_count(&self) -> u64 {
+        self.newest.load().txn.view.shared.device_reads().0
+    }
+
+    /// The newest view of the same store as `view`; `None` if that store was replaced. Work that started in `view` may
+    /// only continue in such a view.
+    pub fn view_after(&self, view: &View) -> Option<View> {
+        let newest = self.view();
+        newest.txn().is_of_same_tree(view.txn()).then_some(newest)
+    }
+
+    pub(crate) fn publish(&self, view: View) {
+        self.newest.store(view.published);
+    }
+}

@@ -1,0 +1,79 @@
+//! Things that may appear only in certain files.
+
+use std::path::PathBuf;
+
+use crate::{code_lines, product, product_members, production_sources, relative, root, with_tests, words};
+
+/// The files among `sources` that have a matching line of code.
+fn files_with(sources: &[(PathBuf, String)], matches: impl Fn(&str) -> bool) -> Vec<String> {
+    sources
+        .iter()
+        .filter(|(_, text)| code_lines(text).any(&matches))
+        .map(|(path, _)| relative(path))
+        .collect()
+}
+
+const NO_FILES: [&str; 0] = [];
+
+#[test]
+fn raft_rs_is_used_by_four_files() {
+    let files = files_with(&with_tests("replication/src"), |line| line.contains("raft::"));
+    let expected = ["membership.rs", "node/log.rs", "node/ready.rs", "node.rs"];
+    assert_eq!(files, expected.map(|file| format!("replication/src/{file}")));
+}
+
+#[test]
+fn the_client_port_does_not_use_h2() {
+    let sources = production_sources(&root().join("server/net/front/src"));
+    assert_eq!(files_with(&sources, |line| line.contains("h2::")), NO_FILES);
+}
+
+#[test]
+fn state_and_rules_do_not_depend_on_rpcs() {
+    let is_rpc = |word: &str| ["Outcome", "Services", "Method", "HttpRequest"].contains(&word);
+    let in_server = ["apply", "auth", "kv", "watch"].map(|module| format!("server/src/{module}"));
+    let in_state =
+        ["apply", "auth", "cluster", "kv", "lease"].map(|module| format!("server/store/state/src/{module}"));
+    for module in in_server.iter().chain(&in_state) {
+        let sources = with_tests(module);
+        assert!(!sources.is_empty(), "{module}");
+        for (path, text) in &sources {
+            assert_eq!(words(text).find(|word| is_rpc(word)), None, "{}", relative(path));
+        }
+    }
+}
+
+#[test]
+fn apply_reads_no_clock_and_never_waits() {
+    let sources =
+        ["server/src/apply", "server/store/state/src/apply"].map(|dir| production_sources(&root().join(dir)));
+    let sources = sources.concat();
+    for forbidden in [".await", "Instant::now", "SystemTime::now", "use rand", "thread::sleep"] {
+        assert_eq!(files_with(&sources, |line| line.contains(forbidden)), NO_FILES, "{forbidden}");
+    }
+}
+
+#[test]
+fn unsafe_code_is_in_three_files() {
+    let sources: Vec<_> =
+        product_members().iter().flat_map(|member| with_tests(&format!("{member}/src"))).collect();
+    let files = files_with(&sources, |line| {
+        ["unsafe {", "unsafe fn", "unsafe impl"].iter().any(|code| line.contains(code))
+    });
+    assert_eq!(files, ["engine/src/mmap.rs", "server/net/resolver/src/glibc.rs", "wal/src/io/uring.rs"]);
+}
+
+#[test]
+fn faults_are_planted_only_by_the_macro() {
+    let is_woven = |line: &str| line.contains("mutated(") || line.find("fault!(").is_some_and(|at| at > 0);
+    assert_eq!(files_with(&product(), is_woven), ["wal/mutants/src/lib.rs"]);
+}
+
+#[test]
+fn handlers_and_tasks_read_time_through_the_member() {
+    let dirs =
+        ["member", "services", "tasks"].map(|dir| production_sources(&root().join("server/src").join(dir)));
+    let reads_clock =
+        |line: &str| ["Instant::now", "SystemTime::now", ".elapsed()"].iter().any(|call| line.contains(call));
+    assert_eq!(files_with(&dirs.concat(), reads_clock), ["server/src/member/environment.rs"]);
+}

@@ -1,0 +1,123 @@
+#!/usr/bin/env python3
+"""Runs the continuous backup tests at full size: with a local directory, and with emulators of S3, GCS and Azure.
+
+Installs the emulators with pip and npm. GRAVEN_BIN names the server; 5,000 writes per second need a release build.
+"""
+
+import argparse
+import os
+import shlex
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager, suppress
+from http.client import HTTPConnection
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+from stores import BUCKET, BY_SCHEME, SECRET, Store
+
+ROOT = Path(__file__).resolve().parents[3]
+TESTS = ["any_moment", "leases_users", "a_long_outage", "old_moments"]
+# Keep the user's real credentials and proxy out of the tests.
+CLEAN_ENV = {
+    name: value
+    for name, value in os.environ.items()
+    if not name.startswith(("AWS_", "GOOGLE_", "AZURE_", "IDENTITY_", "BACKUP_TEST_URL"))
+} | {"NO_PROXY": "127.0.0.1"}
+
+
+def relay_to(port: int, scheme: str, switch: Path) -> ThreadingHTTPServer:
+    """Starts a proxy that forwards requests while `switch` is a directory, and otherwise closes the connection."""
+
+    class Relay(BaseHTTPRequestHandler):
+        def relay(self) -> None:
+            length = int(self.headers.get("Content-Length", 0))
+            body = self.rfile.read(length)
+            if len(body) < length or not switch.is_dir():
+                return
+            # fake-gcs-server accepts XML API uploads only as signed URLs, and responds to them without an ETag.
+            is_adapted = (scheme, self.command) == ("gs", "PUT")
+            path = self.path + ("?X-Goog-Algorithm=none" if is_adapted else "")
+            with closing(HTTPConnection("127.0.0.1", port)) as emulator:
+                emulator.request(self.command, path, body or None, dict(self.headers))
+                response = emulator.getresponse()
+                self.send_response_only(response.status)
+                for name, value in response.getheaders() + ([("ETag", '"none"')] if is_adapted else []):
+                    if name.lower() not in ("connection", "transfer-encoding"):
+                        self.send_header(name, value)
+                self.end_headers()
+                self.wfile.write(response.read())
+
+        def handle(self) -> None:
+            # Members are killed in the middle of requests.
+            with suppress(ConnectionError):
+                super().handle()
+
+        do_GET = do_PUT = do_POST = do_DELETE = relay
+
+    server = ThreadingHTTPServer(("127.0.0.1", 0), Relay)
+    server.socket.listen(128)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    return server
+
+
+def make_bucket(store: Store, port: int, emulator: subprocess.Popen[bytes]) -> bool:
+    deadline = time.monotonic() + 300
+    while emulator.poll() is None and time.monotonic() < deadline:
+        with suppress(ConnectionRefusedError), closing(HTTPConnection("127.0.0.1", port)) as connection:
+            connection.request(*store.create_request, store.headers)
+            return connection.getresponse().status < 300
+        time.sleep(0.2)
+    return False
+
+
+@contextmanager
+def emulated(scheme: str, directory: Path) -> Iterator[dict[str, str]]:
+    """Starts an emulator and yields the environment that points the tests at it."""
+    if scheme == "folder":
+        yield {}
+        return
+    with ExitStack() as stack:
+        scratch = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        with socket.create_server(("127.0.0.1", 0)) as free:
+            port = free.getsockname()[1]
+            relay = stack.enter_context(relay_to(port, scheme, scratch / "door"))
+            stack.callback(relay.shutdown)
+            store = BY_SCHEME[scheme](directory, port, f"127.0.0.1:{relay.server_port}")
+        log = stack.enter_context((scratch / "log").open("w"))
+        emulator = subprocess.Popen(store.command, env=CLEAN_ENV | store.environment, cwd=scratch, stdout=log, stderr=log)
+        stack.callback(stack.enter_context(emulator).kill)
+        if not make_bucket(store, port, emulator):
+            sys.exit(f"the {scheme} emulator did not create the bucket:\n{(scratch / 'log').read_text()}")
+        settings = {"URL": f"{scheme}://{BUCKET}", "DOOR": str(scratch / "door"), "SECRET": SECRET}
+        yield store.environment | {f"BACKUP_TEST_{name}": value for name, value in settings.items()}
+
+
+def main() -> int:
+    schemes = ["folder", *BY_SCHEME]
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--only", nargs="+", choices=schemes, default=schemes)
+    parser.add_argument("--writes", default="10000", help="in each of five phases")
+    parser.add_argument("--restores", default="50")
+    parser.add_argument("--emulators", type=Path, default=ROOT / "target/emulators", help="where they are installed")
+    parser.add_argument("--tests", default="cargo test --workspace --test system --", help="the command that runs the tests")
+    options = parser.parse_args()
+    size = {"BACKUP_TEST_WRITES": options.writes, "BACKUP_TEST_RESTORES": options.restores}
+    command = [*shlex.split(options.tests), "--test-threads=1", "--nocapture", *TESTS]
+    failed = []
+    for scheme in options.only:
+        print(f"--- {scheme}", flush=True)
+        with emulated(scheme, options.emulators.resolve()) as environment:
+            if subprocess.run(command, env=CLEAN_ENV | size | environment, cwd=ROOT, check=False).returncode:
+                failed.append(scheme)
+    print(f"FAILED: {', '.join(failed)}" if failed else "all passed")
+    return len(failed)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
