@@ -3,6 +3,8 @@
 //! Each file in `proto/` is one service of the package `gravenpb`. All methods are unary, and their fields have only the
 //! types of [`api::schema::Kind`], so that the JSON gateway can convert them. The feature `client` adds the tonic
 //! clients, such as `gravenpb::usage_client::UsageClient`. A member of etcd responds with `Unimplemented`.
+//!
+//! The code in `generated/` is checked in. The test `generated` of `graven-api` writes it.
 
 use api::schema::Call;
 
@@ -16,14 +18,14 @@ use api::schema::Call;
     reason = "generated; the .proto files hold the comments"
 )]
 pub mod gravenpb {
-    include!(concat!(env!("OUT_DIR"), "/gravenpb.rs"));
+    include!("../generated/gravenpb.rs");
 }
 
 #[allow(unreachable_pub, reason = "generated")]
 mod schema {
     use api::schema::*;
 
-    include!(concat!(env!("OUT_DIR"), "/schema.rs"));
+    include!("../generated/schema.rs");
 }
 
 /// Every method, with the descriptors of its messages.

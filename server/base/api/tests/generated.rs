@@ -1,4 +1,5 @@
-//! Compiles the `.proto` files without protoc, and compares the result with `generated/`. `GRAVEN_BLESS=1` updates that.
+//! Compiles the `.proto` files of this crate and of `graven-admin-api` without protoc, and compares the result with
+//! their `generated/`. `GRAVEN_BLESS=1` updates that.
 
 #[path = "../derives.rs"]
 mod derives;
@@ -31,9 +32,23 @@ const FILES: &[&str] = &[
     "watch",
 ];
 
+/// The packages of `graven-api` that the files of `graven-admin-api` may import.
+const IMPORTED: [&str; 2] = ["etcdserverpb", "mvccpb"];
+
+type Generator = fn(&Path) -> Result<(), Box<dyn Error>>;
+
 #[test]
-fn the_generated_code_is_current() -> Result<(), Box<dyn Error>> {
-    let (checked_in, fresh) = (Path::new("generated"), tempfile::tempdir()?);
+fn the_code_of_etcds_api_is_current() -> Result<(), Box<dyn Error>> {
+    check("generated", generate)
+}
+
+#[test]
+fn the_code_of_the_admin_api_is_current() -> Result<(), Box<dyn Error>> {
+    check("../admin-api/generated", generate_admin_api)
+}
+
+fn check(checked_in: &str, generate: Generator) -> Result<(), Box<dyn Error>> {
+    let (checked_in, fresh) = (Path::new(checked_in), tempfile::tempdir()?);
     if std::env::var_os("GRAVEN_BLESS").is_some() {
         generate(checked_in)?;
     }
@@ -81,17 +96,36 @@ fn generate(out: &Path) -> Result<(), Box<dyn Error>> {
     methods.push(']');
     std::fs::write(out.join("methods.rs"), methods)?;
 
-    let mut config = prost_build::Config::new();
-    config.bytes(["."]).out_dir(out);
-    let clients = tonic_prost_build::configure().build_server(false);
-    config.service_generator(
-        clients.client_mod_attribute(".", "#[cfg(feature = \"client\")]").service_generator(),
-    );
     let packages: BTreeSet<_> = set.file.iter().map(|file| file.package().to_owned()).collect();
-    config.compile_fds(set)?;
+    configuration(out).compile_fds(set)?;
     for package in packages {
         let path = out.join(format!("{package}.rs"));
         std::fs::write(&path, derives::replace(&std::fs::read_to_string(&path)?))?;
     }
     Ok(())
+}
+
+fn generate_admin_api(out: &Path) -> Result<(), Box<dyn Error>> {
+    let root = Path::new("../admin-api/proto");
+    let files: Vec<_> = files_in(root)?.into_keys().map(|name| root.join(name)).collect();
+    let mut set = protox::compile(files, [root, Path::new("proto")])?;
+    std::fs::write(out.join("schema.rs"), schema::generate(&set, &IMPORTED)?)?;
+
+    let mut config = configuration(out);
+    for package in IMPORTED {
+        config.extern_path(format!(".{package}"), format!("::api::{package}"));
+    }
+    for file in set.file.iter_mut().filter(|file| IMPORTED.contains(&file.package())) {
+        file.service.clear();
+    }
+    Ok(config.compile_fds(set)?)
+}
+
+/// Messages whose `bytes` fields share their buffer, and clients behind the feature `client`.
+fn configuration(out: &Path) -> prost_build::Config {
+    let clients = tonic_prost_build::configure().build_server(false);
+    let clients = clients.client_mod_attribute(".", "#[cfg(feature = \"client\")]");
+    let mut config = prost_build::Config::new();
+    config.bytes(["."]).out_dir(out).service_generator(clients.service_generator());
+    config
 }
