@@ -1,4 +1,4 @@
-# The steps of .ci/run, divided among several machines.
+# .ci/run for each change, and .ci/run release for the workflows that call this one.
 name: Gate
 
 on:
@@ -6,26 +6,23 @@ on:
     branches: ["**"]
   pull_request:
   workflow_call:
+    inputs:
+      level:
+        description: The argument of .ci/run
+        type: string
+        required: true
 
 permissions:
   contents: read
 
 concurrency:
-  group: gate-${{ github.ref }}
+  group: gate-${{ inputs.level }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  steps:
-    name: ${{ matrix.steps }}
-    strategy:
-      fail-fast: false
-      matrix:
-        steps:
-          - format scripts workflows licenses lints library
-          - tools build tests pages timed
-          - tools build programs compat install portable chart
+  gate:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 150
     container:
       image: rust:bookworm
       # The tests create namespaces, mount file systems, use io_uring, and keep data directories in /dev/shm.
@@ -35,4 +32,4 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/setup
-      - run: .ci/run --keep-going ${{ matrix.steps }}
+      - run: .ci/run --keep-going ${{ inputs.level }}

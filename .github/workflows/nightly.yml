@@ -11,6 +11,11 @@ permissions:
   contents: read
 
 jobs:
+  gate:
+    uses: ./.github/workflows/gate.yml
+    with:
+      level: release
+
   run:
     name: ${{ matrix.command }}
     strategy:
@@ -26,6 +31,9 @@ jobs:
           - tests/campaigns model
           - tests/campaigns http2
           - tests/campaigns compat
+          - tests/campaigns clients
+          - tests/campaigns limits
+          - tests/campaigns soak
           # The parts of `tests/campaigns cluster`.
           - tests/cluster/run faults
           - tests/cluster/run mixed
@@ -51,5 +59,5 @@ jobs:
           # The test of upgrades builds an earlier release.
           fetch-depth: 0
       - uses: ./.github/actions/setup
-      - run: .ci/run tools
+      - run: .ci/run tools packages
       - run: ${{ matrix.command }}

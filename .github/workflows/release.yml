@@ -14,6 +14,8 @@ env:
 jobs:
   gate:
     uses: ./.github/workflows/gate.yml
+    with:
+      level: release
 
   build:
     runs-on: ubuntu-24.04
