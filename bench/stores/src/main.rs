@@ -1,4 +1,13 @@
-//! Compares the Graven library with LMDB, redb, fjall and RocksDB. docs/LIBRARY.md has the method.
+//! Compares the Graven library with LMDB, redb, fjall and RocksDB. docs/reference/PERFORMANCE.md has the results.
+//!
+//! - Keys have 48 bytes and are loaded in random order. Values have 256 bytes and do not compress.
+//! - Each commit is durable, and overwrites existing keys.
+//! - Reads run on one thread, with warm caches, and add up every byte.
+//! - redb, fjall and RocksDB have an 8 GiB cache, which holds all data. fjall and RocksDB have Bloom filters and no
+//!   compression. Graven and LMDB have their default settings.
+//! - A read-modify-write is one serializable transaction. RocksDB holds a lock on the key instead.
+//! - Maintenance is compaction and defragmentation in Graven, a compacted copy in LMDB, and a full compaction in the
+//!   other stores.
 
 mod data;
 mod directory;
