@@ -1,5 +1,17 @@
 //! The invariants of every run. The oracle sees what each member applies and responds, and panics at the first
-//! violation.
+//! violation. Together with the modules named here, it checks:
+//!
+//! - Raft: one leader and one vote per term, one log, one membership, and terms that never go back.
+//! - States: they are equal at equal indexes, nothing is applied twice or after a definite rejection, and the database
+//!   is intact at each start.
+//! - Clients (`model`, `rpc_checks`, `watcher`): responses, reads, permissions and events match the model.
+//! - Resources: queues are bounded. Between ticks raft does not use the disk, except to mark lost data or to delete a
+//!   replaced snapshot.
+//! - The worst power cut (`durability`): an acknowledged write is on a quorum, votes and acknowledgments are durable
+//!   when they are sent, and no checkpoint goes back or is ahead of the log.
+//! - Tasks (`task_checks`): leases expire but never early, a new leader continues from lease checkpoints,
+//!   auto-compaction keeps its period, the cluster version follows the oldest member, every member publishes its name,
+//!   and only a member with wrong hashes gets the alarm CORRUPT.
 
 use std::collections::BTreeMap;
 
