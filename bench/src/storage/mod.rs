@@ -77,7 +77,7 @@ const RESERVE_BYTES: u64 = 64 << 20;
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     let kinds = selected(&arguments.only)?;
     if arguments.only.iter().any(|name| name == OTHER_STORES) {
-        note("peers: other stores are not measured here; docs/LIBRARY.md has their results");
+        note("peers: other stores are not measured here; bench/stores/run compares them with the library");
     }
     if kinds.is_empty() {
         return Ok(());

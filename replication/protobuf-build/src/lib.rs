@@ -39,7 +39,8 @@ impl Builder {
     pub fn generate(&self) {
         let out = Path::new(&env::var_os("OUT_DIR").expect("cargo sets it")).join("protos");
         fs::create_dir_all(&out).expect("the output directory is writable");
-        let files = [("eraftpb.rs", include_str!("../generated/eraftpb.rs")), ("mod.rs", "pub mod eraftpb;\n")];
+        let files =
+            [("eraftpb.rs", include_str!("../generated/eraftpb.rs")), ("mod.rs", "pub mod eraftpb;\n")];
         for (name, code) in files {
             fs::write(out.join(name), code).expect("the output directory is writable");
         }
