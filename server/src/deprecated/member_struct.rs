@@ -105,7 +105,7 @@ impl Hub {
     pub fn drain_posts(&self, id: front::loops::LoopId) {
         let member = self.released_member.get().and_then(std::sync::Weak::upgrade);
         match member.and_then(|member| member.downcast::<crate::Member>().ok()) {
-            Some(member) => member.drain_posts(id),
+            Some(member) => member.drain_posts(id, &mut bytes::BytesMut::new()),
             None => self.deliver_posts(id),
         }
     }

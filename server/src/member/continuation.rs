@@ -1,6 +1,5 @@
 //! Resumes a call on its event loop after work on another thread.
 
-use std::cell::Cell;
 use std::sync::Arc;
 
 use bytes::BytesMut;
@@ -9,15 +8,7 @@ use front::loops::{LoopId, LoopInbox, PostQueue};
 
 use crate::Member;
 
-/// The size of the front end's response arena.
-const ARENA_BYTES: usize = 16 << 10;
-
-thread_local! {
-    /// The arena in which a loop builds the responses of parked reads.
-    static ARENA: Cell<Option<BytesMut>> = const { Cell::new(None) };
-}
-
-/// A read that waits for the result of a ReadIndex request, and then builds its response in the arena.
+/// A read that waits for the result of a ReadIndex request, and then builds its response in the loop's arena.
 pub(super) type ParkedRead = Box<dyn FnOnce(&Arc<Member>, Result<(), Status>, &mut BytesMut) + Send>;
 
 type Job = Box<dyn FnOnce(&Arc<Member>) + Send>;
@@ -58,16 +49,11 @@ impl Continuations {
 
 impl Member {
     /// Handles everything that other threads have posted to a loop. Call it on that loop's thread.
-    pub(crate) fn drain_posts(self: &Arc<Self>, id: LoopId) {
+    pub(crate) fn drain_posts(self: &Arc<Self>, id: LoopId, arena: &mut BytesMut) {
         self.hub.deliver_posts(id);
         self.continuations.queue.drain(id, |continuation| match continuation {
             Continuation::Run(rest) => rest(self),
-            Continuation::Read(read, result) => {
-                let mut arena = ARENA.take().unwrap_or_else(|| BytesMut::with_capacity(ARENA_BYTES));
-                read(self, result, &mut arena);
-                // A large response takes the whole allocation.
-                ARENA.set(Some(arena).filter(|arena| arena.capacity() > 0));
-            }
+            Continuation::Read(read, result) => read(self, result, arena),
         });
     }
 

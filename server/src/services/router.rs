@@ -6,7 +6,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use front::grpc::{
     self, Call, CallId, ConnectionObserver, Method, NewConnection, Outcome, Services, Status, Stream,
     StreamWaker,
@@ -249,6 +249,10 @@ impl Services for Router {
     }
 
     fn drain_posts(&self, id: LoopId) {
-        self.member.drain_posts(id);
+        self.member.drain_posts(id, &mut BytesMut::new());
+    }
+
+    fn drain_posts_with_arena(&self, id: LoopId, arena: &mut BytesMut) {
+        self.member.drain_posts(id, arena);
     }
 }

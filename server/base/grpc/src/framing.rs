@@ -5,6 +5,10 @@ use bytes::{BufMut, Bytes, BytesMut};
 /// The size of the compression flag and the length.
 pub const PREFIX_BYTES: usize = 5;
 
+/// The capacity of a new arena. A full arena allocates that much again, while an empty buffer would allocate for every
+/// message. It is small, because one frame that a slow client does not read keeps the whole allocation alive.
+#[doc(hidden)]
+pub const ARENA_BYTES: usize = 16 << 10;
 /// An arena that has grown beyond this size is replaced.
 const MAX_ARENA_BYTES: usize = 64 << 10;
 
@@ -39,7 +43,7 @@ pub fn encode(message: &impl prost::Message, arena: &mut BytesMut) -> Bytes {
 fn take(arena: &mut BytesMut) -> Bytes {
     let built = arena.split().freeze();
     if built.len() + arena.capacity() > MAX_ARENA_BYTES {
-        *arena = BytesMut::new();
+        *arena = BytesMut::with_capacity(ARENA_BYTES);
     }
     built
 }

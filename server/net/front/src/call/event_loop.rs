@@ -19,10 +19,6 @@ use super::wakers::ConnectionWaker;
 use crate::listener::IncomingConnection;
 use crate::net::Origin;
 
-/// The size of the response arena. Small, because one frame that a slow client does not read keeps the whole chunk
-/// alive.
-const ARENA_CHUNK: usize = 16 << 10;
-
 pub(crate) struct EventLoop {
     pub(crate) id: LoopId,
     pub(crate) inbox: Arc<Inbox>,
@@ -40,8 +36,6 @@ pub(crate) struct EventLoop {
     open: Cell<usize>,
     stop_deadline: Cell<Option<Instant>>,
     stop_notify: Notify,
-    /// The empty item with which `Services::on_post` reports that a `PostQueue` has items.
-    post_signal: Arc<()>,
 }
 
 /// The completions and stream wakes that wait for one connection.
@@ -68,7 +62,7 @@ impl EventLoop {
             services,
             options,
             counters,
-            arena: RefCell::new(BytesMut::with_capacity(ARENA_CHUNK)),
+            arena: RefCell::new(BytesMut::with_capacity(grpc::framing::ARENA_BYTES)),
             mailboxes: RefCell::default(),
             vacant: RefCell::default(),
             spare: RefCell::default(),
@@ -79,7 +73,6 @@ impl EventLoop {
             open: Cell::new(0),
             stop_deadline: Cell::new(None),
             stop_notify: Notify::new(),
-            post_signal: Arc::new(()),
         }
     }
 
@@ -180,7 +173,7 @@ impl EventLoop {
             // Checked after the inbox was taken, so that no completion or wake overtakes an earlier post.
             let has_posts = self.inbox.take_post_signal();
             if has_posts {
-                self.services.on_post(self.id, self.post_signal.clone());
+                self.services.drain_posts_with_arena(self.id, &mut self.arena.borrow_mut());
             }
             let mut contents = match contents {
                 Some(contents) => contents,

@@ -170,13 +170,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_large_message_leaves_no_large_arena() {
+    fn a_large_message_leaves_a_new_small_arena() {
         let mut arena = BytesMut::with_capacity(16 << 10);
         for size in [10, 5 << 20, 10] {
             let mut builder = Frame::build(&mut arena);
             builder.buffer().put_bytes(7, size);
             assert_eq!(builder.finish().len(), PREFIX_BYTES + size);
             assert!(arena.capacity() <= 64 << 10, "{} bytes after a message of {size}", arena.capacity());
+            assert!(arena.capacity() >= 15 << 10, "the next messages need no allocation");
         }
     }
 

@@ -87,6 +87,13 @@ pub trait Services: Send + Sync + 'static {
         let _ = id;
     }
 
+    /// Like [`Services::drain_posts`], for services that build responses in the loop's arena. The loop calls this
+    /// method. By default it calls `on_post`, which calls `drain_posts`.
+    fn drain_posts_with_arena(&self, id: LoopId, arena: &mut BytesMut) {
+        let _ = arena;
+        self.on_post(id, Arc::new(()));
+    }
+
     /// Receives the untyped items of the deprecated `LoopInbox::post`, and an empty item when a `PostQueue` has items.
     /// New code implements `drain_posts` instead.
     fn on_post(&self, id: LoopId, item: Arc<dyn Any + Send + Sync>) {
