@@ -19,7 +19,7 @@ extern crate self as engine;
 
 pub use btree::{BucketReport, Finding, Holes, Report, ScrubCursor, ScrubProgress};
 #[doc(hidden)]
-pub use btree::{WarmUp, cached_or_missing, expect_random_reads, if_cached};
+pub use btree::{NotCached, WarmUp};
 pub use deprecated::*;
 pub use error::Error;
 pub use file::{File, OsFile};

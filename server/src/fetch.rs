@@ -1,6 +1,7 @@
 //! The threads `graven-fetch`, which wait for the device so that event loops and apply need not.
 //!
-//! Their number bounds the reads in flight. Further jobs wait, and their connections take turns.
+//! Their number bounds the reads in flight. Further jobs wait, and their connections take turns. A job that reads
+//! single pages uses `View::for_random_reads`.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -116,7 +117,6 @@ impl Shared {
 
     fn work(&self) {
         priority::lower(NICENESS);
-        engine::expect_random_reads();
         let mut state = self.state();
         while !state.is_closed {
             let Some(job) = state.queue.pop() else {

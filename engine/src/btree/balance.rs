@@ -150,6 +150,7 @@ impl Tree {
             self.shared.copy_page(
                 ExpectedPage { page: child.page, checksum: child.checksum, bucket, level },
                 &mut copy,
+                self.shared.context(),
             )?;
             let other = Page::new(&copy);
             let (left, right) = if neighbor > index { (own, other) } else { (other, own) };

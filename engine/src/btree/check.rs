@@ -103,7 +103,13 @@ fn check_named(file: &dyn File, name: &str, entry: CheckEntry<'_>) -> Result<Rep
         if root.page.is_none() && !known {
             continue;
         }
-        let view = BucketView { shared: &shared, bucket, root: *root, trust: Trust::Unexpired };
+        let view = BucketView {
+            shared: &shared,
+            bucket,
+            root: *root,
+            trust: Trust::Unexpired,
+            context: shared.context(),
+        };
         let report = walk.bucket(&view);
         if report.live != root.count && walk.findings.is_empty() {
             let reason = format!(
@@ -257,7 +263,7 @@ impl<'a> Walk<'a> {
             report.entries += 1;
             report.live += u64::from(page.weight(index) == Weight::Live);
             let value = page.value(index);
-            let bytes = match self.shared.value(value, Trust::Unexpired) {
+            let bytes = match self.shared.value(value, Trust::Unexpired, self.shared.context()) {
                 Ok(bytes) => bytes,
                 Err(e) => {
                     self.error(e);

@@ -181,9 +181,9 @@ use crate::file::File;
 use crate::limits::{PAGE_BYTES, USER_META_BYTES};
 use crate::mmap::{Map, within_limit};
 
-pub use cache::page_cache::{cached_or_missing, expect_random_reads, if_cached};
 pub(crate) use cache::read_ahead::DefragmentReadAhead;
-pub(crate) use cache::scan_pages::as_scan;
+pub use cache::read_mode::NotCached;
+pub(crate) use cache::read_mode::{Misses, OnMiss, ReadContext, ReadMode};
 pub use cache::warm_up::WarmUp;
 #[cfg(test)]
 pub(crate) use check::check;

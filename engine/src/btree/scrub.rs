@@ -132,7 +132,7 @@ impl Scrub<'_> {
         let copy: PageBytes;
         let page = if expect.page.slot().is_some() {
             // An arena page can have children in the file.
-            shared.page(expect, Trust::Unexpired)?
+            shared.page(expect, Trust::Unexpired, shared.context())?
         } else {
             let number = expect.page.0;
             let bytes = self.read(number, 1)?;

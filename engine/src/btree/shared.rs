@@ -12,6 +12,7 @@ use crate::limits::PAGE_BYTES;
 use crate::mmap::{Arena, Map, PageBytes, prefetch};
 
 use super::cache::page_cache::{DeviceReads, PageRange};
+use super::cache::read_mode::{Misses, ReadContext, ReadMode};
 use super::cache::scan_pages::ScanPages;
 use super::page::{self, Kind, Page, RUN_HEADER_BYTES, Ref, RunRef, Value, u32_at};
 use super::space::reserve::Growth;
@@ -39,6 +40,8 @@ pub(crate) struct Shared {
     pub(super) verified: Verified,
     pub(super) reads: Box<DeviceReads>,
     pub(super) scan_pages: Box<ScanPages>,
+    /// For the writer. Each view has its own.
+    misses: Box<Misses>,
     poisoned: AtomicBool,
     /// The first page that any thread found corrupt in the map, and the reason.
     corruption: OnceLock<(u32, String)>,
@@ -72,6 +75,7 @@ impl Shared {
             verified,
             reads,
             scan_pages: Box::default(),
+            misses: Box::default(),
             poisoned,
             corruption,
             name,
@@ -164,6 +168,12 @@ impl Shared {
         self.verified.fresh()
     }
 
+    /// The context of reads that simply wait for the device.
+    #[inline]
+    pub(crate) fn context(&self) -> ReadContext<'_> {
+        ReadContext { mode: ReadMode::default(), misses: &self.misses }
+    }
+
     /// Makes reads verify each page again before they use it.
     pub(crate) fn expire_verifications(&self) {
         fault!(EngineFault::VerificationNeverExpires, return);
@@ -222,7 +232,12 @@ impl Shared {
     }
 
     /// Returns a leaf or branch after checking it against its reference.
-    pub(crate) fn page(&self, expect: ExpectedPage, trust: Trust) -> Result<Page<'_>, Error> {
+    pub(crate) fn page(
+        &self,
+        expect: ExpectedPage,
+        trust: Trust,
+        context: ReadContext<'_>,
+    ) -> Result<Page<'_>, Error> {
         #[cfg(test)]
         crate::tests::on_page_visit();
         if let Some(slot) = expect.page.slot_with(expect.checksum) {
@@ -233,7 +248,7 @@ impl Shared {
         let bytes = self.in_file(expect.page.0, 1)?;
         let is_verified = self.is_verified(expect.page.0, trust);
         if !is_verified {
-            self.check_cached(expect.page.0, 1)?;
+            self.check_cached(expect.page.0, 1, context)?;
         }
         let page = Page::new(bytes.first_chunk().expect("the slice is one page long"));
         fault!(EngineFault::IgnoresParentChecksum, let expect = ExpectedPage { checksum: page.checksum(), ..expect });
@@ -248,7 +263,7 @@ impl Shared {
     #[inline]
     pub(super) fn verified_page(&self, expect: ExpectedPage) -> Option<Page<'_>> {
         if expect.page.slot().is_some() {
-            return self.page(expect, Trust::Unexpired).ok();
+            return self.page(expect, Trust::Unexpired, self.context()).ok();
         }
         let number = expect.page.0;
         if !self.is_verified_in_file(number, 1, Trust::Unexpired) {
@@ -267,29 +282,39 @@ impl Shared {
     }
 
     /// Copies a leaf or branch. The copy of a file page is verified, because the file could change after a check.
-    pub(crate) fn copy_page(&self, expect: ExpectedPage, into: &mut PageBytes) -> Result<(), Error> {
+    pub(crate) fn copy_page(
+        &self,
+        expect: ExpectedPage,
+        into: &mut PageBytes,
+        context: ReadContext<'_>,
+    ) -> Result<(), Error> {
         #[cfg(test)]
         crate::tests::on_page_visit();
         if let Some(slot) = expect.page.slot_with(expect.checksum) {
             into.copy_from_slice(self.arena.page(slot));
             return Ok(());
         }
-        self.check_cached(expect.page.0, 1)?;
+        self.check_cached(expect.page.0, 1, context)?;
         into.copy_from_slice(self.in_file(expect.page.0, 1)?);
-        fault!(EngineFault::CopyUnverified, return self.page(expect, Trust::Unexpired).map(drop));
+        fault!(EngineFault::CopyUnverified, return self.page(expect, Trust::Unexpired, context).map(drop));
         fault!(EngineFault::IgnoresParentChecksum, let expect = ExpectedPage { checksum: u32_at(into, 0), ..expect });
         self.verify_mapped_page(Page::new(into), expect)
     }
 
     /// Like [`Shared::copy_page`], for all pages of a run.
-    pub(crate) fn copy_run(&self, run: RunRef, into: &mut [u8]) -> Result<(), Error> {
+    pub(crate) fn copy_run(
+        &self,
+        run: RunRef,
+        into: &mut [u8],
+        context: ReadContext<'_>,
+    ) -> Result<(), Error> {
         if let Some(slot) = run.page.slot_with(run.checksum) {
             into.copy_from_slice(self.arena.run(slot, run.pages()));
             return Ok(());
         }
-        self.check_cached(run.page.0, run.pages())?;
+        self.check_cached(run.page.0, run.pages(), context)?;
         into.copy_from_slice(self.in_file(run.page.0, run.pages())?);
-        fault!(EngineFault::CopyUnverified, return self.run(run, Trust::Unexpired).map(drop));
+        fault!(EngineFault::CopyUnverified, return self.run(run, Trust::Unexpired, context).map(drop));
         self.verify_mapped_run(into, run)
     }
 
@@ -398,10 +423,15 @@ impl Shared {
         Ok(bytes.first_chunk().expect("the slice is one page long"))
     }
 
-    pub(crate) fn value<'a>(&'a self, value: Value<'a>, trust: Trust) -> Result<&'a [u8], Error> {
+    pub(crate) fn value<'a>(
+        &'a self,
+        value: Value<'a>,
+        trust: Trust,
+        context: ReadContext<'_>,
+    ) -> Result<&'a [u8], Error> {
         match value {
             Value::Inline(bytes) => Ok(bytes),
-            Value::Run(run) => self.run(run, trust),
+            Value::Run(run) => self.run(run, trust, context),
         }
     }
 
@@ -413,13 +443,14 @@ impl Shared {
         value: Value<'a>,
         part: Range<usize>,
         trust: Trust,
+        context: ReadContext<'_>,
     ) -> Result<Option<&'a [u8]>, Error> {
         if let Value::Run(run) = value
             && let Some(bytes) = self.verified_part(run, part.clone(), trust)
         {
             return Ok(Some(bytes));
         }
-        Ok(self.value(value, trust)?.get(part))
+        Ok(self.value(value, trust, context)?.get(part))
     }
 
     /// Fast path of [`Shared::part`] for a run that is already verified. After `None`, call [`Shared::part`].
@@ -461,7 +492,7 @@ impl Shared {
         }
     }
 
-    fn run(&self, run: RunRef, trust: Trust) -> Result<&[u8], Error> {
+    fn run(&self, run: RunRef, trust: Trust, context: ReadContext<'_>) -> Result<&[u8], Error> {
         let value = RUN_HEADER_BYTES..RUN_HEADER_BYTES + run.len as usize;
         self.check_len(run)?;
         if let Some(slot) = run.page.slot_with(run.checksum) {
@@ -471,7 +502,7 @@ impl Shared {
         if !self.is_verified(run.page.0, trust)
             || (u32_at(bytes, 0), u32_at(bytes, 4)) != (run.checksum, run.len)
         {
-            self.check_cached(run.page.0, run.pages())?;
+            self.check_cached(run.page.0, run.pages(), context)?;
             self.verify_mapped_run(bytes, run)?;
         }
         Ok(&bytes[value])
@@ -501,14 +532,14 @@ impl Shared {
     }
 
     /// Reads a value, so that the next access does not wait for the device.
-    pub(crate) fn read_ahead(&self, value: Value<'_>) -> Result<(), Error> {
+    pub(crate) fn read_ahead(&self, value: Value<'_>, context: ReadContext<'_>) -> Result<(), Error> {
         if let Value::Run(run) = value
             && run.page.slot().is_none()
             && self.in_file(run.page.0, run.pages()).is_ok()
         {
             self.populate(run.page.0, run.pages());
         }
-        self.value(value, Trust::Unexpired).map(drop)
+        self.value(value, Trust::Unexpired, context).map(drop)
     }
 
     /// The generation in which a file run was written. This does not verify the run.

@@ -278,7 +278,7 @@ impl Tree {
     #[inline]
     pub(crate) fn bucket(&self, bucket: Bucket) -> BucketView<'_> {
         let (root, trust) = (self.roots[usize::from(bucket.0)], self.shared.fresh_trust());
-        BucketView { shared: &self.shared, bucket, root, trust }
+        BucketView { shared: &self.shared, bucket, root, trust, context: self.shared.context() }
     }
 
     /// An arena page. It borrows the whole tree, which prevents writes while it is in use.
@@ -300,7 +300,7 @@ impl Tree {
         }
         self.shared.cpu_prefetch(expect.page, PAGE_BYTES);
         let copy = self.pages.alloc(1)?;
-        let copied = self.shared.copy_page(expect, self.pages.page_mut(copy));
+        let copied = self.shared.copy_page(expect, self.pages.page_mut(copy), self.shared.context());
         copied.inspect_err(|_| self.pages.retire_slots(copy, 1))?;
         let generation = self.arena_page(copy).generation();
         self.pages.retire_file(expect.page.0, 1, generation);
@@ -378,7 +378,7 @@ impl Tree {
     pub(super) fn copy_run(&mut self, run: RunRef) -> Result<RunRef, Error> {
         self.shared.check_len(run)?;
         let slot = self.pages.alloc(run.pages())?;
-        let copied = self.shared.copy_run(run, self.pages.run_mut(slot, run.pages()));
+        let copied = self.shared.copy_run(run, self.pages.run_mut(slot, run.pages()), self.shared.context());
         copied.inspect_err(|_| self.pages.retire_slots(slot, run.pages()))?;
         Ok(RunRef { page: Ref::arena(slot), len: run.len, checksum: 0 })
     }

@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use engine::{KeyRange, Options, OsFile, Store, View, cached_or_missing, expect_random_reads, if_cached};
+use engine::{Contents, KeyRange, Options, OsFile, Reader, Store, View};
 use rustix::fs::{Advice, fadvise};
 
 const KEYS: usize = 300;
@@ -15,7 +15,7 @@ fn key(number: usize) -> Vec<u8> {
 }
 
 /// Each key has an empty value and then a large one, in another order than that of the keys.
-fn uncached_store() -> (View, tempfile::TempDir) {
+fn uncached_reader() -> (Reader, tempfile::TempDir) {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let path = dir.path().join("db");
     let open =
@@ -32,22 +32,26 @@ fn uncached_store() -> (View, tempfile::TempDir) {
     let done = store.begin_checkpoint().unwrap().run(&mut |_| ()).unwrap();
     store.end_checkpoint(done).unwrap();
     drop(store);
-    let view = open().unwrap().reader().view();
+    let reader = open().unwrap().reader();
     // This also waits for the kernel's read-ahead, whose pages could not be dropped.
     std::fs::read(&path).unwrap();
     fadvise(std::fs::File::open(&path).unwrap(), 0, None, Advice::DontNeed).unwrap();
-    expect_random_reads();
-    (view, dir)
+    (reader, dir)
 }
 
-fn get(view: &View, number: usize) -> Result<(), engine::Error> {
+fn uncached_store() -> (View, tempfile::TempDir) {
+    let (reader, dir) = uncached_reader();
+    (reader.view().for_random_reads(), dir)
+}
+
+fn get(view: Contents<'_>, number: usize) -> Result<(), engine::Error> {
     let value = view.get(&key(number), 0)?.unwrap().value()?;
     assert!(value == vec![number as u8; VALUE_BYTES], "key {number}");
     Ok(())
 }
 
 fn uncached_keys(view: &View) -> Vec<usize> {
-    (0..KEYS).filter(|number| if_cached(|| get(view, *number)).is_none()).collect()
+    (0..KEYS).filter(|number| view.contents().if_cached(|view| get(view, *number)).is_err()).collect()
 }
 
 #[test]
@@ -59,7 +63,7 @@ fn a_get_finds_out_that_it_would_wait_and_then_reads_only_its_value() {
     let uncached = uncached_keys(&view);
     assert!(uncached.len() > KEYS / 2, "{uncached:?}");
     assert_eq!(view.device_reads().0, reads);
-    get(&view, uncached[0]).unwrap();
+    get(view.contents(), uncached[0]).unwrap();
     assert_eq!(view.device_reads().0, reads + 1);
     assert_eq!(uncached_keys(&view), uncached[1..]);
 }
@@ -91,9 +95,10 @@ fn scans_read_ahead_within_bounds() {
 #[test]
 fn a_read_names_its_missing_pages_until_it_has_all() {
     let (view, _dir) = uncached_store();
-    assert_eq!(if_cached(|| view.count(&KeyRange::all(), 0).unwrap()), Some(KEYS as u64));
+    assert_eq!(view.contents().if_cached(|view| view.count(&KeyRange::all(), 0).unwrap()), Ok(KEYS as u64));
     let (number, mut fetches) = (uncached_keys(&view)[0], 0);
-    while let Err(mut pages) = cached_or_missing(|| get(&view, number)) {
+    while let Err(not_cached) = view.contents().if_cached(|view| get(view, number)) {
+        let mut pages = not_cached.pages();
         while view.warm_up(&mut pages) {}
         fetches += 1;
         assert!(fetches < 10);
@@ -102,12 +107,33 @@ fn a_read_names_its_missing_pages_until_it_has_all() {
 }
 
 #[test]
+fn a_miss_is_reported_even_if_the_read_ignores_its_error() {
+    let (reader, _dir) = uncached_reader();
+    let view = reader.view();
+    let number = uncached_keys(&view)[0];
+    assert!(view.contents().if_cached(|view| drop(get(view, number))).is_err());
+    assert!(reader.if_cached(|view| drop(get(view.contents(), number))).is_err());
+    assert_eq!(reader.if_cached(|_| "no view"), Ok("no view"));
+}
+
+#[test]
+fn only_the_handle_of_a_cached_read_refuses_to_wait() {
+    let (view, _dir) = uncached_store();
+    let number = uncached_keys(&view)[0];
+    let result = view.contents().if_cached(|cached| {
+        get(view.contents(), number).unwrap();
+        get(cached, number).unwrap();
+    });
+    assert_eq!(result, Ok(()));
+}
+
+#[test]
 fn lookups_wait_together() {
     let (view, _dir) = uncached_store();
     let mut waits = std::collections::BTreeSet::new();
-    view.contents().fetch_each((0..KEYS).collect(), |number| {
+    view.contents().fetch_each((0..KEYS).collect(), |contents, number| {
         waits.insert(view.device_reads());
-        get(&view, *number)
+        get(contents, *number)
     });
     assert!((3..15).contains(&waits.len()), "{waits:?}");
     assert_eq!(uncached_keys(&view), [0; 0]);
@@ -118,7 +144,10 @@ fn warming_loads_the_index_and_then_the_newest_values() {
     let (view, _dir) = uncached_store();
     let mut index = view.index_pages(u64::MAX);
     while view.warm_up(&mut index) {}
-    assert!((0..KEYS).all(|number| if_cached(|| view.get(&key(number), 0).is_ok()) == Some(true)));
+    assert!(
+        (0..KEYS)
+            .all(|number| view.contents().if_cached(|view| view.get(&key(number), 0).is_ok()) == Ok(true))
+    );
     let mut values = view.value_pages(4 << 20);
     while view.warm_up(&mut values) {}
     let uncached = uncached_keys(&view);

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use engine::{Defragment, KeyRange, Options, OsFile, ScrubCursor, Store, View, if_cached};
+use engine::{Contents, Defragment, KeyRange, Options, OsFile, ScrubCursor, Store, View};
 use fake_disk::FailingFile;
 use rustix::fs::{Advice, fadvise};
 
@@ -23,7 +23,7 @@ fn key(number: usize) -> Vec<u8> {
     format!("key{number:04}").into_bytes()
 }
 
-fn get(view: &View, number: usize) -> Result<(), engine::Error> {
+fn get(view: Contents<'_>, number: usize) -> Result<(), engine::Error> {
     assert!(view.get(&key(number), 0)?.unwrap().value()? == vec![number as u8; VALUE_BYTES], "key {number}");
     Ok(())
 }
@@ -31,7 +31,7 @@ fn get(view: &View, number: usize) -> Result<(), engine::Error> {
 fn cached_keys(store: &Store) -> Vec<usize> {
     store.expire_verifications();
     let view = store.reader().view();
-    (0..KEYS).filter(|number| if_cached(|| get(&view, *number)).is_some()).collect()
+    (0..KEYS).filter(|number| view.contents().if_cached(|view| get(view, *number)).is_ok()).collect()
 }
 
 struct Database(PathBuf, #[expect(dead_code, reason = "it removes the file")] tempfile::TempDir);
@@ -93,7 +93,7 @@ fn a_full_scan_keeps_the_hot_keys_and_adds_little_to_the_page_cache() {
     for (name, scan) in scans {
         let store = database.open_uncached(MEMORY_BYTES);
         let view = store.reader().view();
-        hot.iter().for_each(|number| get(&view, *number).unwrap());
+        hot.iter().for_each(|number| get(view.contents(), *number).unwrap());
         let before = cached_keys(&store);
         scan(&view);
         let after = cached_keys(&store);
@@ -112,7 +112,7 @@ fn a_full_scan_keeps_the_hot_keys_and_adds_little_to_the_page_cache() {
     let range = KeyRange::from_etcd(key(500).into(), key(510).into());
     view.range(&range, 0).key_values().for_each(|found| _ = found.unwrap());
     (0..2).for_each(|_| store.expire_verifications());
-    (500..505).for_each(|number| get(&view, number).unwrap());
+    (500..505).for_each(|number| get(view.contents(), number).unwrap());
     list(&view);
     let cached = cached_keys(&store);
     assert!((500..505).all(|number| cached.contains(&number)), "{cached:?}");
@@ -192,7 +192,7 @@ fn a_received_snapshot_is_verified_without_the_page_cache() {
     store.publish();
     let cached = cached_keys(&store).len();
     assert_eq!(cached <= MAX_ADDED_KEYS, database.is_direct(), "{cached} keys are cached");
-    (0..KEYS).for_each(|number| get(&store.reader().view(), number).unwrap());
+    (0..KEYS).for_each(|number| get(store.reader().view().contents(), number).unwrap());
 
     let file = std::fs::File::options().write(true).open(&database.0).unwrap();
     let corrupt = &mut |_| {

@@ -3,12 +3,13 @@
 use std::cell::LazyCell;
 use std::fmt;
 use std::net::IpAddr;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
-use engine::{KeyRange, Reader};
+use engine::{KeyRange, Reader, View};
 use front::LogRateLimiter;
 use front::grpc::{self, Call, Metadata, Status};
 use front::loops::LoopId;
@@ -177,12 +178,21 @@ impl Authorizer {
         access: Access<'_>,
         reader: &Reader,
     ) -> Result<Caller, Failure> {
+        self.admit_in_view(credentials, access, &LazyCell::new(|| reader.view()))
+    }
+
+    /// Only a request that involves a lease dereferences `view`.
+    pub(crate) fn admit_in_view(
+        &self,
+        credentials: Credentials<'_>,
+        access: Access<'_>,
+        view: &dyn Deref<Target = View>,
+    ) -> Result<Caller, Failure> {
         if !self.is_on.load(Ordering::Acquire) || matches!(access, Access::Open) {
             return Ok(Caller::default());
         }
         let policy = self.policy.load();
         let caller = self.identify(&policy, credentials)?;
-        let view = LazyCell::new(|| reader.view());
         policy.authorize(caller.principal(), access, &|| view.contents())?;
         Ok(caller)
     }

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The size of a read is not known in advance, so each way stops at its allowance, and the next starts again.
-//! If a read on a loop needs a page from the device, it starts again on a fetch thread.
+//! If a read on a loop needs a page from the device, it starts again on a fetch thread. See [`Restart`].
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -56,6 +56,22 @@ struct Pass {
     counted: Operations,
 }
 
+/// Why a pass has no result.
+#[derive(Clone, Copy)]
+enum Restart {
+    NotCached,
+    /// It exceeds its allowance, or the budget has no room for the response.
+    TooLarge,
+}
+
+/// Where a pass runs.
+#[derive(Clone, Copy)]
+enum Thread {
+    EventLoop,
+    /// A fetch thread or a read thread, which may wait for the device.
+    Worker,
+}
+
 impl Member {
     pub(crate) fn read_keys<Q: KeyRead>(
         self: &Arc<Self>,
@@ -83,20 +99,17 @@ impl Member {
             );
         }
         let started = call.laps.begin();
-        let response = engine::if_cached(|| {
-            self.read_in_one_pass(&read, Allowance::for_loop(), call.buffer)
-                .or_else(|| self.read_large_value(&read, call.buffer))
-        });
-        let Some(response) = response else {
-            self.start_uncached_read(read);
-            return Outcome::Pending(self.request_timeout());
-        };
-        let Some(response) = response.map(|pass| self.conclude(&read, pass)) else {
-            self.start_long_read(read);
-            return Outcome::Pending(self.request_timeout());
-        };
-        self.record_short_read(&read, &response, started, call.laps);
-        Outcome::Ready(response)
+        match self.read_short(&read, Thread::EventLoop, Allowance::for_loop(), call.buffer) {
+            Ok(pass) => {
+                let response = self.conclude(&read, pass);
+                self.record_short_read(&read, &response, started, call.laps);
+                Outcome::Ready(response)
+            }
+            Err(reason) => {
+                self.restart(read, reason);
+                Outcome::Pending(self.request_timeout())
+            }
+        }
     }
 
     fn read_parked<Q: KeyRead>(
@@ -106,69 +119,99 @@ impl Member {
     ) -> Option<Result<Frame, Status>> {
         let timer = CallTimer::default();
         let started = timer.begin();
-        let pass = || self.read_in_one_pass(&read, Allowance::for_loop(), buffer);
-        let Some(pass) = engine::if_cached(pass) else {
-            self.start_uncached_read(read);
-            return None;
-        };
-        let response = self.conclude_deferred(&read, pass);
+        let response = self.read_deferred(&read, Thread::EventLoop, buffer);
         match &response {
-            Some(response) => self.record_short_read(&read, response, started, &timer),
-            None => self.start_long_read(read),
+            Ok(response) => self.record_short_read(&read, response, started, &timer),
+            Err(reason) => self.restart(read, *reason),
         }
-        response
+        response.ok()
     }
 
-    /// For a response that waits in a queue before its connection counts it. `None` if the budget has no room.
-    fn conclude_deferred<Q: KeyRead>(
+    /// Starts a read again on another thread. Call it on the read's event loop.
+    #[cold]
+    fn restart<Q: KeyRead>(self: &Arc<Self>, read: Read<Q>, reason: Restart) {
+        let id = read.call.id;
+        match reason {
+            Restart::NotCached => {
+                let member = Arc::clone(self);
+                self.fetch.run(Some(id), move || member.uncached_read(read));
+            }
+            Restart::TooLarge => self.spawn_long_read(id, Start::InOrder, move |member| async move {
+                member.long_read(Arc::new(read)).await
+            }),
+        }
+    }
+
+    fn uncached_read<Q: KeyRead>(&self, read: Read<Q>) {
+        let (id, started) = (read.call.id, self.now());
+        let response = self.read_deferred(&read, Thread::Worker, &mut BytesMut::new());
+        let times = ReadTimes { received_at: read.call.received_at, started, ended: self.now() };
+        self.resume_on_loop(id, move |member| match response {
+            Ok(response) => {
+                member.record_read(read.call, &read.request, &response, None, times);
+                member.completions.complete(id, response);
+            }
+            Err(reason) => member.restart(read, reason),
+        });
+    }
+
+    /// For a response that waits in a queue before its connection counts it.
+    fn read_deferred<Q: KeyRead>(
         &self,
         read: &Read<Q>,
-        pass: Option<Pass>,
-    ) -> Option<Result<Frame, Status>> {
-        let Pass { response, counted } = pass?;
+        thread: Thread,
+        buffer: &mut BytesMut,
+    ) -> Result<Result<Frame, Status>, Restart> {
+        let Pass { response, counted } =
+            self.read_in_one_pass(read, thread, Allowance::for_loop(), buffer)?;
         let response = match response {
             Ok(frame) if frame.len() >= PARKED_RESPONSE_BYTES => {
-                let reservation = self.budget.overdraw(frame.len())?;
+                let reservation = self.budget.overdraw(frame.len()).ok_or(Restart::TooLarge)?;
                 Ok(frame.with_reservation(reservation))
             }
             response => response,
         };
-        Some(self.conclude(read, Pass { response, counted }))
+        Ok(self.conclude(read, Pass { response, counted }))
     }
 
-    #[cold]
-    fn start_uncached_read<Q: KeyRead>(self: &Arc<Self>, read: Read<Q>) {
-        let (member, id) = (Arc::clone(self), read.call.id);
-        self.fetch.run(Some(id), move || {
-            let started = member.now();
-            let pass = member.read_in_one_pass(&read, Allowance::for_loop(), &mut BytesMut::new());
-            let response = member.conclude_deferred(&read, pass);
-            let times = ReadTimes { received_at: read.call.received_at, started, ended: member.now() };
-            member.resume_on_loop(id, move |member| match response {
-                Some(response) => {
-                    member.record_read(read.call, &read.request, &response, None, times);
-                    member.completions.complete(id, response);
-                }
-                None => member.start_long_read(read),
-            });
-        });
+    /// For a response that needs no wait for memory: a small one, or one large value.
+    #[inline]
+    fn read_short<Q: KeyRead>(
+        &self,
+        read: &Read<Q>,
+        thread: Thread,
+        allowance: Allowance,
+        buffer: &mut BytesMut,
+    ) -> Result<Pass, Restart> {
+        match self.read_in_one_pass(read, thread, allowance, buffer) {
+            Err(Restart::TooLarge) if read.request.is_single_key() => {
+                self.read_large_value(read, thread, buffer)
+            }
+            pass => pass,
+        }
     }
 
-    /// `None` if the read exceeds the allowance.
     #[inline]
     fn read_in_one_pass<Q: KeyRead>(
         &self,
         read: &Read<Q>,
+        thread: Thread,
         mut allowance: Allowance,
         buffer: &mut BytesMut,
-    ) -> Option<Pass> {
-        let view = self.reader.view();
+    ) -> Result<Pass, Restart> {
+        let view = self.reader.view().for_random_reads();
         let header = self.header(view.revision());
         let mut counted = Operations::default();
-        let append =
-            |out: &mut _| read.request.append(view.contents(), &header, &mut allowance, &mut counted, out);
-        let response = build_frame(buffer, append);
-        (!allowance.is_exceeded()).then_some(Pass { response, counted })
+        let mut build = |contents| {
+            build_frame(buffer, |out| {
+                read.request.append(contents, &header, &mut allowance, &mut counted, out)
+            })
+        };
+        let response = match thread {
+            Thread::EventLoop => view.contents().if_cached(build).map_err(|_| Restart::NotCached)?,
+            Thread::Worker => build(view.contents()),
+        };
+        if allowance.is_exceeded() { Err(Restart::TooLarge) } else { Ok(Pass { response, counted }) }
     }
 
     #[inline]
@@ -185,13 +228,16 @@ impl Member {
     }
 
     #[cold]
-    fn read_large_value<Q: KeyRead>(&self, read: &Read<Q>, buffer: &mut BytesMut) -> Option<Pass> {
-        if !read.request.is_single_key() {
-            return None;
-        }
-        let reservation = self.budget.overdraw(LOOP_VALUE_BYTES)?;
-        let pass = self.read_in_one_pass(read, Allowance::new(LOOP_VALUE_BYTES, usize::MAX), buffer)?;
-        Some(Pass { response: pass.response.map(|frame| frame.with_reservation(reservation)), ..pass })
+    fn read_large_value<Q: KeyRead>(
+        &self,
+        read: &Read<Q>,
+        thread: Thread,
+        buffer: &mut BytesMut,
+    ) -> Result<Pass, Restart> {
+        let reservation = self.budget.overdraw(LOOP_VALUE_BYTES).ok_or(Restart::TooLarge)?;
+        let pass =
+            self.read_in_one_pass(read, thread, Allowance::new(LOOP_VALUE_BYTES, usize::MAX), buffer)?;
+        Ok(Pass { response: pass.response.map(|frame| frame.with_reservation(reservation)), ..pass })
     }
 
     #[inline]
@@ -206,19 +252,10 @@ impl Member {
         self.record_read(read.call, &read.request, response, None, times);
     }
 
-    #[cold]
-    fn start_long_read<Q: KeyRead>(self: &Arc<Self>, read: Read<Q>) {
-        self.spawn_long_read(read.call.id, Start::InOrder, move |member| async move {
-            member.long_read(Arc::new(read)).await
-        });
-    }
-
     async fn long_read<Q: KeyRead>(self: &Arc<Self>, read: Arc<Read<Q>>) {
         let started = self.now();
-        let without_waiting = self
-            .read_in_one_pass(&read, Allowance::without_reservation(ONE_PASS_KEYS), &mut BytesMut::new())
-            .or_else(|| self.read_large_value(&read, &mut BytesMut::new()));
-        if let Some(pass) = without_waiting {
+        let allowance = Allowance::without_reservation(ONE_PASS_KEYS);
+        if let Ok(pass) = self.read_short(&read, Thread::Worker, allowance, &mut BytesMut::new()) {
             return self.respond(&read, self.conclude(&read, pass), None, started);
         }
         let budget = &self.budget;
@@ -229,7 +266,13 @@ impl Member {
         let started = self.now();
         let response = match reservation {
             Ok(reservation) => self
-                .read_in_one_pass(&read, Allowance::new(bytes, ONE_PASS_KEYS), &mut BytesMut::new())
+                .read_in_one_pass(
+                    &read,
+                    Thread::Worker,
+                    Allowance::new(bytes, ONE_PASS_KEYS),
+                    &mut BytesMut::new(),
+                )
+                .ok()
                 .map(|pass| self.conclude(&read, pass).map(|frame| frame.with_reservation(reservation))),
             Err(status) => Some(Err(status)),
         };
@@ -250,7 +293,7 @@ impl Member {
         let budget = &self.budget;
         let mut rows = None;
         loop {
-            let view = self.reader.view();
+            let view = self.reader.view().for_random_reads();
             self.authorizer.confirm(&read.caller)?;
             let mut counted = Operations::default();
             let layout = read.request.layout(view.contents(), &self.header(view.revision()), &mut counted);

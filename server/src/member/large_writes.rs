@@ -28,8 +28,9 @@ impl Member {
         request: impl WriteReads,
         encoded: &[u8],
     ) -> Outcome {
-        let is_small = || request.has_small_response(self.reader.view().contents());
-        if request.reads_little() || engine::if_cached(is_small) == Some(true) {
+        let is_small =
+            || self.reader.view().contents().if_cached(|contents| request.has_small_response(contents));
+        if request.reads_little() || is_small() == Ok(true) {
             return self.propose_with_space_effect(call, &caller, operation, encoded, space_effect);
         }
         let Call { method, id, now, address, .. } = call;
@@ -61,7 +62,7 @@ impl Member {
         let budget = &self.budget;
         let mut rows = None;
         let bytes = loop {
-            let view = self.reader.view();
+            let view = self.reader.view().for_random_reads();
             let mut reads = request.expected_reads(view.contents())?;
             // Apply reports an invalid revision, and this member may not have reached a valid one yet.
             reads.retain(|read| effective_revision(view.contents(), read.revision).is_ok());

@@ -131,12 +131,16 @@ impl Member {
     /// `None` if this member is not the leader.
     pub(crate) async fn time_to_live_as_leader(&self, request: LeaseTimeToLiveRequest) -> Option<TimeToLive> {
         let term = self.catch_up().await.ok().and(self.lessor.term())?;
-        let found = self.local_time_to_live(request);
+        let found = self.local_time_to_live(request, &self.reader.view());
         (self.lessor.term() == Some(term)).then_some(found)
     }
 
-    pub(crate) fn local_time_to_live(&self, request: LeaseTimeToLiveRequest) -> TimeToLive {
-        let (id, view) = (request.id, self.reader.view());
+    pub(crate) fn local_time_to_live(
+        &self,
+        request: LeaseTimeToLiveRequest,
+        view: &engine::View,
+    ) -> TimeToLive {
+        let id = request.id;
         let Some(left) = self.lessor.remaining(id) else { return Ok(None) };
         let keys = if request.keys { view.lease_keys(id) } else { Ok(Vec::new()) };
         let keys = keys.map_err(|error| self.status_of(error.into()))?;

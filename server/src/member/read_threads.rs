@@ -62,7 +62,6 @@ impl Thread {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
         let handle = std::thread::Builder::new().name("graven-read".to_owned()).spawn(move || {
             priority::lower(NICENESS);
-            engine::expect_random_reads();
             LocalSet::new().block_on(&runtime, async {
                 while let Some(job) = queued.recv().await {
                     tokio::task::spawn_local(job());
@@ -100,7 +99,7 @@ impl State {
 
 impl Member {
     /// Runs `read` on a read thread, unless the call ends first. `read` must call `finish_long_read` or
-    /// `complete_long_read`.
+    /// `complete_long_read`, and should use `View::for_random_reads`.
     pub(crate) fn spawn_long_read<F: Future<Output = ()> + 'static>(
         self: &Arc<Self>,
         id: CallId,

@@ -3,9 +3,11 @@
 
 use std::marker::PhantomData;
 use std::net::IpAddr;
+use std::ops::Deref;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use engine::{Reader, View};
 use front::grpc::{Call, CallId, Frame, Metadata, Outcome, Status, Stream, StreamOut};
 use prost::Message;
 use state::auth::Access;
@@ -85,8 +87,8 @@ impl Attempt {
 }
 
 /// Reads the pages that the handler needs to check a range deletion. The handler also reports any error.
-fn count_deleted_keys(member: &Member, access: Access<'_>) {
-    let view = || member.reader.view();
+fn count_deleted_keys(view: &dyn Deref<Target = View>, access: Access<'_>) {
+    let view = || &**view;
     let _ = match access {
         Access::DeleteRange(delete) => delete.check_room(view),
         Access::Txn(txn) => txn.check_room(view),
@@ -162,16 +164,21 @@ impl Admission<'_> {
             return status.into();
         }
         let access = access(&request);
-        let authorize = || member.authorizer.admit(Credentials::of(&call), access, &member.reader);
-        let cached =
-            engine::cached_or_missing(|| authorize().inspect(|_| count_deleted_keys(member, access)));
+        let credentials = Credentials::of(&call);
+        let cached = member.reader.if_cached(|view| {
+            member
+                .authorizer
+                .admit_in_view(credentials, access, view)
+                .inspect(|_| count_deleted_keys(view, access))
+        });
         let admitted = match (cached, attempt.after_fetch()) {
             (Ok(admitted), _) => admitted,
-            (Err(mut pages), Some(next)) => {
-                let fetch = move |reader: &engine::Reader| while reader.view().warm_up(&mut pages) {};
+            (Err(not_cached), Some(next)) => {
+                let mut pages = not_cached.pages();
+                let fetch = move |reader: &Reader| while reader.view().warm_up(&mut pages) {};
                 return retry_after_fetch(member, &call, bytes, next, fetch);
             }
-            (Err(_), None) => authorize(),
+            (Err(_), None) => member.authorizer.admit(credentials, access, &member.reader),
         };
         let admitted = admitted.map_err(|failure| member.status_of(failure));
         let may_be_stale = match &admitted {
@@ -189,7 +196,7 @@ impl Admission<'_> {
             && member.fetch.has_idle_thread()
         {
             let body = bytes.clone();
-            let fetch = move |reader: &engine::Reader| fetch_write(reader, operation, body);
+            let fetch = move |reader: &Reader| fetch_write(reader, operation, body);
             return retry_after_fetch(member, &call, bytes, Attempt::AfterFetch(1), fetch);
         }
         match admitted {
@@ -201,7 +208,7 @@ impl Admission<'_> {
             }
             Err(status) => {
                 let method = call.metadata.extension().unwrap_or(call.method.name());
-                member.authorizer.log_denial(Credentials::of(&call), method, call.address, &status);
+                member.authorizer.log_denial(credentials, method, call.address, &status);
                 alarm_error_or(member, call.method, bytes, status).into()
             }
         }

@@ -52,7 +52,10 @@ pub(super) fn time_to_live(
         ..found.unwrap_or_else(|| unknown.clone())
     };
     if member.can_read_locally() {
-        let read = move |member: &Member| Ok(response(member, member.local_time_to_live(request)?));
+        let read = move |member: &Member| {
+            let view = member.reader.view().for_random_reads();
+            Ok(response(member, member.local_time_to_live(request, &view)?))
+        };
         return match request.keys {
             true => member.respond_from_read_thread(call.id, read),
             false => Outcome::Ready(read(member).map(|response| Frame::encode(&response, call.buffer))),

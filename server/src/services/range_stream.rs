@@ -216,7 +216,7 @@ impl Cursor {
         let is_sorted = self.request.sort_target != SortTarget::Key as i32 && !self.request.count_only;
         let mut granted = None;
         while is_sorted && self.sorted.is_none() {
-            let view = member.reader.view();
+            let view = member.reader.view().for_random_reads();
             // Nothing was sent yet, so the revision may change after a wait.
             self.pinned = None;
             self.pin(view.contents())?;
@@ -232,7 +232,8 @@ impl Cursor {
         }
         // The reservation for sorted keys includes one chunk.
         let reservation = if is_sorted { budget.charge(0) } else { budget.reserve(max_bytes).await? };
-        let Chunk { frame, last } = self.chunk(member.reader.view().contents(), member, max_bytes)?;
+        let view = member.reader.view().for_random_reads();
+        let Chunk { frame, last } = self.chunk(view.contents(), member, max_bytes)?;
         Ok(Chunk { frame: frame.with_reservation(reservation), last })
     }
 

@@ -26,7 +26,7 @@ pub(super) fn usage_space(
 ) -> Outcome {
     if admitted.request.count_only {
         return report(member, call, admitted, |member, request, scope| {
-            let view = member.reader.view();
+            let view = member.reader.view().for_random_reads();
             let response = usage::count_children(&view, request, scope);
             let response = response.map_err(|error| member.status_of(error.into()))?;
             Ok(pb::SpaceResponse { header: Some(member.header(view.revision())), ..response })

@@ -5,7 +5,7 @@ use std::task::Poll;
 
 use api::etcdserverpb::WatchResponse;
 use bytes::Bytes;
-use engine::{ChangeKind, View};
+use engine::{ChangeKind, Contents, View};
 use front::grpc::{Claim, LARGE_RESPONSE_BYTES, MemoryBudget, StreamOut};
 use mutants::fault;
 
@@ -79,7 +79,7 @@ pub(super) fn slice(
         };
         earlier = result.ok().map(|granted| (granted, bytes.max(max_slice_bytes(&hub.budget))));
     }
-    let Some(selection) = select_or_fetch(hub, &view, stream)? else {
+    let Some(selection) = select_or_fetch(hub, view.contents(), stream)? else {
         return Ok(CaughtUp { done: false, canceled });
     };
     // The watchers may have changed during the wait.
@@ -134,7 +134,7 @@ fn max_slice_bytes(budget: &MemoryBudget) -> usize {
 /// `None` if the history is not cached. The stream is then woken when it is.
 fn select_or_fetch<'v>(
     hub: &Hub,
-    view: &'v View,
+    view: Contents<'v>,
     stream: &mut StreamState,
 ) -> Result<Option<Selection<'v>>, engine::Error> {
     let watchers = || stream.unsynced_watchers().map(|(_, watcher)| watcher);
@@ -142,10 +142,10 @@ fn select_or_fetch<'v>(
     let fetched = stream.fetch.as_ref().and_then(|fetch| Some(fetch.from..=fetch.until()?));
     let fetched = fetched.filter(|fetched| fetched.contains(&from));
     let until = fetched.as_ref().map_or(i64::MAX, |fetched| *fetched.end());
-    let select = || select(view, stream, &hub.budget, until);
+    let select = |view| select(view, stream, &hub.budget, until);
     // The first slice after a fetch always runs, so a stream advances even if its pages are evicted at once.
     let is_first = fetched.is_some_and(|fetched| *fetched.start() == from);
-    let selection = if is_first { Some(select()) } else { engine::if_cached(select) };
+    let selection = if is_first { Some(select(view)) } else { view.if_cached(select).ok() };
     if selection.is_none() {
         stream.fetch = Some(HistoryFetch::start(&hub.fetch, &hub.reader, &stream.waker, from, watchers()));
     }
@@ -155,7 +155,7 @@ fn select_or_fetch<'v>(
 /// Finds the events of the next slice, up to revision `until`. If they exceed `max_slice_bytes`, they are one revision
 /// for one receiver.
 fn select<'v>(
-    view: &'v View,
+    view: Contents<'v>,
     stream: &StreamState,
     budget: &MemoryBudget,
     until: i64,

@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 
 use api::mvccpb::KeyValue;
 use bytes::{BufMut, Bytes, BytesMut};
-use engine::{Change, ChangeKind, ChangeRef, StoredRecord, View};
+use engine::{Change, ChangeKind, ChangeRef, Contents, StoredRecord, View};
 use prost::Message;
 use state::wire;
 
@@ -87,7 +87,7 @@ impl WatchEvent {
     }
 
     /// Like `encoded`, with the previous key-value if there is one and it is not compacted.
-    pub(super) fn encoded_with_previous(&self, view: &View) -> Result<Bytes, engine::Error> {
+    pub(super) fn encoded_with_previous(&self, view: Contents<'_>) -> Result<Bytes, engine::Error> {
         if let Some(done) = self.with_previous.get() {
             return Ok(done.clone());
         }
@@ -102,7 +102,7 @@ impl WatchEvent {
     /// The previous key-value; `None` for a new key, or if that revision is compacted.
     fn previous<'v>(
         &self,
-        view: &'v View,
+        view: Contents<'v>,
         buffer: &'v mut Vec<u8>,
     ) -> Result<Option<&'v [u8]>, engine::Error> {
         let before = self.revision - 1;
@@ -154,7 +154,7 @@ impl<'v> StoredEvent<'v> {
 
     /// With the previous key-value, unless that is compacted. As in etcd, an event that starts a generation has none,
     /// even if the same transaction deleted the key first.
-    pub(super) fn with_previous(change: &ChangeRef<'v>, view: &'v View) -> Result<Self, engine::Error> {
+    pub(super) fn with_previous(change: &ChangeRef<'v>, view: Contents<'v>) -> Result<Self, engine::Error> {
         let (revision, mut previous) = (change.revision.main, None);
         let starts = |kv: Generation| kv.version == 1 || kv.create_revision == revision;
         if revision > view.compact_revision()
@@ -170,9 +170,9 @@ impl<'v> StoredEvent<'v> {
     }
 
     /// Reads all that [`StoredEvent::encode`] needs besides the records.
-    pub(super) fn read_dictionaries(&self, view: &View) -> Result<(), engine::Error> {
+    pub(super) fn read_dictionaries(&self, view: Contents<'_>) -> Result<(), engine::Error> {
         let mut records = self.previous.into_iter().chain([self.record]);
-        records.try_for_each(|record| view.contents().read_dictionary_of(record))
+        records.try_for_each(|record| view.read_dictionary_of(record))
     }
 
     /// `buffers` are for decompressing.

@@ -34,7 +34,9 @@ impl HistoryFetch {
         let (result, reader, waker) = (Arc::clone(&until), reader.clone(), waker.clone());
         threads.run(Some(waker.call_id()), move || {
             // The slice meets the same error, and reports it.
-            result.get_or_init(|| load(&reader.view(), from, &with_previous).unwrap_or(i64::MAX));
+            result.get_or_init(|| {
+                load(&reader.view().for_random_reads(), from, &with_previous).unwrap_or(i64::MAX)
+            });
             waker.wake();
         });
         HistoryFetch { from, until }
@@ -63,8 +65,8 @@ fn load(view: &View, from: i64, with_previous: &[KeyRange]) -> Result<i64, engin
         }
     }
     for changes in replacing.chunks(MAX_PREVIOUS_VALUES) {
-        view.contents().fetch_each(changes.to_vec(), |change| {
-            StoredEvent::with_previous(change, view)?.read_dictionaries(view)
+        view.contents().fetch_each(changes.to_vec(), |contents, change| {
+            StoredEvent::with_previous(change, contents)?.read_dictionaries(contents)
         });
     }
     Ok(until)

@@ -365,7 +365,7 @@ fn encode_events(
             false => event.encoded(),
             true => {
                 let view = view.get_or_insert_with(|| hub.reader.view());
-                let Some(encoded) = engine::if_cached(|| event.encoded_with_previous(view)) else {
+                let Ok(encoded) = view.contents().if_cached(|view| event.encoded_with_previous(view)) else {
                     return Ok(false);
                 };
                 encoded?

@@ -5,7 +5,7 @@
 //!
 //! This is only a shortcut. After any failure the caller uses the map, which reports a page that is really corrupt.
 
-use super::page_cache::{PageRange, READ_GAP_PAGES, may_wait};
+use super::page_cache::{PageRange, READ_GAP_PAGES};
 use crate::btree::page::{checksum, u32_at};
 use crate::btree::shared::Shared;
 use crate::limits::PAGE_BYTES;
@@ -26,7 +26,7 @@ pub(in crate::btree) struct DirectReader {
 
 impl Shared {
     pub(in crate::btree) fn reads_directly(&self) -> bool {
-        self.exceeds_memory() && self.writes_directly() && may_wait()
+        self.exceeds_memory() && self.writes_directly()
     }
 }
 

@@ -4,21 +4,19 @@
 //! nothing here. Before any other page is verified, `mincore` tells whether it is cached. Reads from the device evict
 //! other pages, so all verifications also expire after every [`EXPIRY_BYTES`] of them.
 //!
-//! The thread's [`OnMiss`] decides what happens to a missing page. Reads are started with `MADV_WILLNEED`, which needs
+//! The reader's [`OnMiss`] decides what happens to a missing page. Reads are started with `MADV_WILLNEED`, which needs
 //! neither threads nor io_uring, and reads exactly its range. The map itself has no advice, so all other faults keep the
 //! kernel's read-ahead, unless the file exceeds the memory. `scan_pages` limits the memory that scans take.
 //!
 //! All of this is off unless the file was opened with `OsFile::with_cache_checks`. A wrong guess only costs time.
 
-use std::cell::{Cell, RefCell};
-use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, AtomicUsize};
 
-use super::scan_pages::as_scan;
-use super::warm_up::WarmUp;
+use super::read_mode::{OnMiss, ReadContext, ReadMode};
 use crate::btree::page::Page;
 use crate::btree::search::cursor::Direction;
+use crate::btree::search::read::BucketView;
 use crate::btree::shared::Shared;
 use crate::btree::verified::Trust;
 use crate::error::Error;
@@ -26,11 +24,10 @@ use crate::limits::PAGE_BYTES;
 
 /// Well below the page cache of the smallest member.
 const EXPIRY_BYTES: u64 = 32 << 20;
-/// The reads in flight that the callers of [`Shared::in_parallel`] share equally, and the most for one reader.
+/// The reads in flight that the callers of [`Shared::in_parallel`] share equally.
 const MAX_SHARED_READS: usize = 256;
-const MAX_READS: usize = 128;
 /// A reader starts no further read while it has this many pages in flight.
-const MAX_PAGES: u32 = (4 << 20) / PAGE_BYTES as u32;
+pub(super) const MAX_PAGES: u32 = (4 << 20) / PAGE_BYTES as u32;
 /// One read covers two ranges if at most this many pages (16 KiB) lie between them. Those pages are never used.
 pub(in crate::btree) const READ_GAP_PAGES: u32 = 4;
 /// Ends the rounds even if pages are evicted as fast as they arrive.
@@ -38,75 +35,9 @@ const MAX_ROUNDS: usize = 32;
 /// A long scan reads this many entries ahead, and extends that after every `SCAN_STEPS`.
 const SCAN_READS: usize = 64;
 const SCAN_STEPS: usize = 16;
-/// While no page is missing, a thread that may wait checks one in this many of the pages that were read before.
+/// While no page is missing, a reader that may wait checks one in this many of the pages that were read before.
 const SAMPLED_PAGES: usize = 16;
 const RECENT_SLOTS: usize = 1024;
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum OnMiss {
-    /// A page fault, with the kernel's read-ahead.
-    Fault,
-    /// Waits for a read of only this page or run.
-    ReadExactly,
-    /// An error.
-    Fail,
-    /// An error, and the pages are added to [`WANTED`].
-    Collect,
-}
-
-thread_local! {
-    static ON_MISS: Cell<OnMiss> = const { Cell::new(OnMiss::Fault) };
-    static HAS_MISSED: Cell<bool> = const { Cell::new(false) };
-    static LAST_MISS: Cell<Option<PageRange>> = const { Cell::new(None) };
-    static WANTED: RefCell<Vec<PageRange>> = const { RefCell::new(Vec::new()) };
-}
-
-/// Runs `read`, and returns `None` if it needed a page from the device. Such a page is an error inside `read`, so `read`
-/// must not act on errors, and must not write to a store.
-#[doc(hidden)]
-#[inline]
-pub fn if_cached<T>(read: impl FnOnce() -> T) -> Option<T> {
-    run_with(OnMiss::Fail, read)
-}
-
-/// Like [`if_cached`], but returns the last pages that were missing. Once they are loaded, `read` gets further.
-#[doc(hidden)]
-#[inline]
-pub fn cached_or_missing<T>(read: impl FnOnce() -> T) -> Result<T, WarmUp> {
-    if_cached(read).ok_or_else(|| WarmUp::new(LAST_MISS.take().into_iter(), u64::MAX))
-}
-
-/// From now on, this thread reads only the pages that it needs, without the kernel's read-ahead.
-#[doc(hidden)]
-pub fn expect_random_reads() {
-    ON_MISS.set(OnMiss::ReadExactly);
-}
-
-#[inline]
-fn run_with<T>(on_miss: OnMiss, read: impl FnOnce() -> T) -> Option<T> {
-    struct Restore(OnMiss, bool);
-    impl Drop for Restore {
-        #[inline]
-        fn drop(&mut self) {
-            ON_MISS.set(self.0);
-            HAS_MISSED.set(self.1);
-        }
-    }
-    let _restore = Restore(ON_MISS.replace(on_miss), HAS_MISSED.replace(false));
-    let result = read();
-    (!HAS_MISSED.get()).then_some(result)
-}
-
-/// Whether this thread may wait for the device.
-#[inline]
-pub(in crate::btree) fn may_wait() -> bool {
-    matches!(ON_MISS.get(), OnMiss::Fault | OnMiss::ReadExactly)
-}
-
-/// Whether the error only says that a page is not cached.
-pub(in crate::btree) fn is_miss(error: &Error) -> bool {
-    matches!(error, Error::Io { source, .. } if source.kind() == io::ErrorKind::WouldBlock)
-}
 
 /// Consecutive pages of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -157,10 +88,6 @@ pub(in crate::btree) fn merge(ranges: &mut Vec<PageRange>, max_pages: u32) {
         }
         joins
     });
-}
-
-fn has_room(ranges: &[PageRange]) -> bool {
-    ranges.len() < MAX_READS && ranges.iter().map(|range| range.pages).sum::<u32>() < MAX_PAGES
 }
 
 /// The reads that went to the device. They have their own cache lines.
@@ -228,30 +155,28 @@ impl Shared {
 
     /// Call this before pages are read for a verification.
     #[inline(never)]
-    pub(in crate::btree) fn check_cached(&self, first: u32, pages: u32) -> Result<(), Error> {
+    pub(in crate::btree) fn check_cached(
+        &self,
+        first: u32,
+        pages: u32,
+        context: ReadContext<'_>,
+    ) -> Result<(), Error> {
         if !self.map.checks_cache() || self.verified.accepts(first, Trust::Unexpired) {
             return Ok(());
         }
-        let (range, on_miss) = (PageRange { first, pages }, ON_MISS.get());
-        let is_checked = on_miss == OnMiss::Fail
+        let (range, ReadContext { mode, misses }) = (PageRange { first, pages }, context);
+        let is_checked = mode.on_miss == OnMiss::Fail
             || self.is_cold()
             || range.hash().is_multiple_of(SAMPLED_PAGES)
             || !self.verified.was_verified(first);
-        let is_wanted = on_miss == OnMiss::Collect && WANTED.with_borrow(|wanted| wanted.contains(&range));
+        let is_wanted = mode.on_miss == OnMiss::Collect && misses.is_wanted(range);
         if !(is_wanted || (is_checked && self.is_missing(range))) {
             return Ok(());
         }
-        match on_miss {
-            OnMiss::Fault if !self.exceeds_memory() => self.count_read(range),
-            OnMiss::Fault | OnMiss::ReadExactly => self.start_reads(&mut vec![range]),
-            OnMiss::Fail | OnMiss::Collect => {
-                if on_miss == OnMiss::Collect && !is_wanted {
-                    WANTED.with_borrow_mut(|wanted| wanted.extend(has_room(wanted).then_some(range)));
-                }
-                HAS_MISSED.set(true);
-                LAST_MISS.set(Some(range));
-                return Err(Error::io("read", range.offset(), io::ErrorKind::WouldBlock.into()));
-            }
+        match mode.on_miss {
+            OnMiss::Fault if !self.exceeds_memory() => self.count_read(range, mode),
+            OnMiss::Fault | OnMiss::ReadExactly => self.start_reads(&mut vec![range], mode),
+            OnMiss::Fail | OnMiss::Collect => return Err(misses.record(range, mode.on_miss)),
         }
         Ok(())
     }
@@ -265,12 +190,14 @@ impl Shared {
         is_missing
     }
 
-    fn count_read(&self, range: PageRange) {
+    fn count_read(&self, range: PageRange, mode: ReadMode) {
         if self.reads.slot(range).swap(range.first, Relaxed) == range.first {
             return;
         }
         self.reads.count.fetch_add(1, Relaxed);
-        self.note_device_read(range);
+        if mode.is_scan {
+            self.evict_later(range);
+        }
         let bytes = range.bytes() as u64;
         if self.reads.bytes.fetch_add(bytes, Relaxed) % EXPIRY_BYTES + bytes >= EXPIRY_BYTES {
             self.verified.expire();
@@ -279,39 +206,40 @@ impl Shared {
     }
 
     /// Starts the reads in the order of the file, and does not wait for them.
-    pub(in crate::btree) fn start_reads(&self, ranges: &mut Vec<PageRange>) {
-        ranges.iter().for_each(|range| self.count_read(*range));
+    pub(in crate::btree) fn start_reads(&self, ranges: &mut Vec<PageRange>, mode: ReadMode) {
+        ranges.iter().for_each(|range| self.count_read(*range, mode));
         merge(ranges, MAX_PAGES);
         ranges.iter().for_each(|range| self.map.prefetch_all(range.offset(), range.bytes()));
     }
 
-    pub(in crate::btree) fn start_read_if_missing(&self, range: PageRange) {
+    pub(in crate::btree) fn start_read_if_missing(&self, range: PageRange, mode: ReadMode) {
         if self.is_missing(range) {
-            self.start_reads(&mut vec![range]);
+            self.start_reads(&mut vec![range], mode);
         }
     }
 
-    /// Runs `lookups` until it misses no page. It gets an error for a missing page, and must go on with its next lookup.
-    /// The pages that one round has missed are read together. The last round may still miss some.
+    /// Runs `lookups` until it misses no page. It must read in the mode that it gets, and go on with its next lookup
+    /// after an error. The pages that one round has missed are read together. The last round may still miss some.
     #[inline]
-    pub(crate) fn in_parallel(&self, lookups: &mut dyn FnMut()) {
-        if !self.map.checks_cache() || !may_wait() {
-            return lookups();
+    pub(crate) fn in_parallel(&self, context: ReadContext<'_>, lookups: &mut dyn FnMut(ReadMode)) {
+        let ReadContext { mode, misses } = context;
+        if !self.map.checks_cache() || !mode.may_wait() {
+            return lookups(mode);
         }
         for _ in 0..MAX_ROUNDS {
-            if run_with(OnMiss::Collect, &mut *lookups).is_some() {
+            if misses.check(|| lookups(ReadMode { on_miss: OnMiss::Collect, ..mode })).is_ok() {
                 return;
             }
-            self.read_wanted();
+            self.read_together(&misses.take_wanted(), mode);
         }
     }
 
     #[cold]
-    fn read_wanted(&self) {
+    fn read_together(&self, wanted: &[PageRange], mode: ReadMode) {
         let readers = self.reads.readers.fetch_add(1, Relaxed) + 1;
-        for share in WANTED.take().chunks((MAX_SHARED_READS / readers).max(1)) {
+        for share in wanted.chunks((MAX_SHARED_READS / readers).max(1)) {
             let mut ranges = share.to_vec();
-            self.start_reads(&mut ranges);
+            self.start_reads(&mut ranges, mode);
             for range in ranges {
                 // The lookups' view pins these pages. A failed read raises SIGBUS, like any access to the map.
                 for page in self.map.bytes(range.offset(), range.bytes()).chunks(PAGE_BYTES) {
@@ -338,24 +266,25 @@ impl ScanReadAhead {
     #[inline]
     pub(in crate::btree) fn step(
         &mut self,
-        shared: &Shared,
+        bucket: &BucketView<'_>,
         page: Page<'_>,
         index: usize,
         direction: Direction,
     ) {
-        if shared.is_cold() {
-            self.read_ahead(shared, page, index, direction);
+        if bucket.shared.is_cold() {
+            self.read_ahead(bucket, page, index, direction);
         }
     }
 
     #[cold]
-    fn read_ahead(&mut self, shared: &Shared, page: Page<'_>, index: usize, direction: Direction) {
+    fn read_ahead(&mut self, bucket: &BucketView<'_>, page: Page<'_>, index: usize, direction: Direction) {
+        let (shared, mode) = (bucket.shared, bucket.context.mode);
         self.steps += 1;
         let is_due = self.steps.is_power_of_two()
             || self.steps.is_multiple_of(SCAN_STEPS)
             || index <= 1
             || self.stopped_at.is_some_and(|stop| index > stop);
-        if !is_due || ON_MISS.get() == OnMiss::Fail {
+        if !is_due || mode.on_miss == OnMiss::Fail {
             return;
         }
         let indexes = (0..(8 * self.steps).min(SCAN_READS)).map_while(|distance| match direction {
@@ -381,6 +310,6 @@ impl ScanReadAhead {
                 break;
             }
         }
-        as_scan(|| shared.start_reads(&mut missing));
+        shared.start_reads(&mut missing, mode.for_scan());
     }
 }

@@ -70,7 +70,8 @@ impl ReadTxn {
         let mut left = (max_bytes / PAGE_BYTES).max(1);
         while left > 0 && ahead.position.0 < self.view.roots.len() {
             let bucket = Bucket(u8::try_from(ahead.position.0).expect("bucket numbers fit a byte"));
-            let view = self.bucket(bucket);
+            let mut view = self.bucket(bucket);
+            view.context.mode.is_scan = true;
             let stopped_at = match view.root_page()? {
                 Some(root_page) => ahead.read(&view, root_page, &ahead.position.1, true, &mut left)?,
                 None => None,
@@ -134,14 +135,14 @@ impl DefragmentReadAhead {
         });
         let mut started = 0;
         for (_, range) in moved.clone() {
-            view.shared.start_read_if_missing(range);
+            view.shared.start_read_if_missing(range, view.context.mode);
             started += range.pages as usize;
             if started >= *left {
                 break;
             }
         }
         for (index, run) in moved.filter_map(|(index, _)| Some((index, page.run(index)?))) {
-            view.shared.read_ahead(Value::Run(run))?;
+            view.shared.read_ahead(Value::Run(run), view.context)?;
             *left = left.saturating_sub(run.pages() as usize);
             if *left == 0 && index + 1 < page.len() {
                 return Ok(Some(entry(page, index + 1).key()));

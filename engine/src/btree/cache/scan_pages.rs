@@ -7,7 +7,6 @@
 //!
 //! Defragmentation also reads back what it has moved, so those runs are queued too.
 
-use std::cell::Cell;
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -21,19 +20,6 @@ const MEMORY_DIVISOR: u64 = 8;
 const MIN_BYTES: u64 = 8 << 20;
 /// Limits the queue itself to 6 MiB.
 const MAX_RANGES: usize = 1 << 18;
-
-thread_local! {
-    static IS_SCANNING: Cell<bool> = const { Cell::new(false) };
-}
-
-/// Runs `scan`, whose reads from the device are unlikely to be needed again.
-#[inline]
-pub(crate) fn as_scan<T>(scan: impl FnOnce() -> T) -> T {
-    let before = IS_SCANNING.replace(true);
-    let result = scan();
-    IS_SCANNING.set(before);
-    result
-}
 
 #[derive(Debug, Default)]
 pub(in crate::btree) struct ScanPages(Mutex<Queue>);
@@ -86,13 +72,6 @@ impl Shared {
         Some((memory / MEMORY_DIVISOR).max(MIN_BYTES))
     }
 
-    /// Call this for each read from the device.
-    pub(in crate::btree) fn note_device_read(&self, range: PageRange) {
-        if IS_SCANNING.get() {
-            self.evict_later(range);
-        }
-    }
-
     /// Defragmentation is about to move runs.
     pub(crate) fn expect_moves(&self) {
         self.scan_pages.queue().moving_periods = 2;
@@ -104,7 +83,7 @@ impl Shared {
         }
     }
 
-    fn evict_later(&self, range: PageRange) {
+    pub(super) fn evict_later(&self, range: PageRange) {
         let Some(max_bytes) = self.max_scan_bytes() else { return };
         let mut queue = self.scan_pages.queue();
         queue.ranges.push_back((range, Age::ThisPeriod));

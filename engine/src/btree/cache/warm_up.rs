@@ -53,7 +53,7 @@ impl WarmUp {
                 missing.push(range);
             }
         }
-        shared.start_reads(&mut missing);
+        shared.start_reads(&mut missing, shared.context().mode);
         missing.iter().for_each(|range| shared.populate(range.first + range.pages - 1, 1));
         !self.ranges.is_empty()
     }
@@ -106,7 +106,7 @@ fn in_file(expect: ExpectedPage) -> Option<PageRange> {
 
 fn read(shared: &Shared, expect: ExpectedPage) -> Option<Page<'_>> {
     match in_file(expect) {
-        None => shared.page(expect, Trust::Unexpired).ok(),
+        None => shared.page(expect, Trust::Unexpired, shared.context()).ok(),
         Some(range) if range.end() > shared.file_pages() || shared.is_missing(range) => None,
         Some(range) => shared.verify_page(shared.map.page(range.first), expect).ok(),
     }

@@ -91,9 +91,11 @@ impl<'t> CopyingCursor<'t> {
         };
         self.bucket.shared.check_len(run)?;
         self.copied_bytes += u64::from(run.len);
-        let (shared, page) = (self.bucket.shared, leaf.page());
-        self.runs.stops_at_direct_reads =
-            self.copied_bytes > LONG_SCAN_BYTES && !self.direct.has_failed && shared.reads_directly();
+        let (shared, context, page) = (self.bucket.shared, self.bucket.context, leaf.page());
+        self.runs.stops_at_direct_reads = self.copied_bytes > LONG_SCAN_BYTES
+            && !self.direct.has_failed
+            && context.mode.may_wait()
+            && shared.reads_directly();
         if self.runs.stops_at_direct_reads
             && let Some(range) = PageRange::of_entry(page, leaf.index)
             && let Some(bytes) =
@@ -103,9 +105,9 @@ impl<'t> CopyingCursor<'t> {
             bytes.clone_into(&mut self.run);
             return Ok(());
         }
-        self.runs.step(shared, page, leaf.index, Direction::Forward);
+        self.runs.step(&self.bucket, page, leaf.index, Direction::Forward);
         self.run.resize(run.pages() as usize * PAGE_BYTES, 0);
-        self.bucket.shared.copy_run(run, &mut self.run).inspect_err(|_| self.frames.clear())
+        shared.copy_run(run, &mut self.run, context).inspect_err(|_| self.frames.clear())
     }
 
     /// The current value, after [`CopyingCursor::load`]; empty if unpositioned.
@@ -121,7 +123,10 @@ impl<'t> CopyingCursor<'t> {
     fn descend(&mut self, mut expect: ExpectedPage, key: &[u8]) -> Result<(), Error> {
         loop {
             let mut bytes = Box::new([0; PAGE_BYTES]);
-            self.bucket.shared.copy_page(expect, &mut bytes).inspect_err(|_| self.frames.clear())?;
+            self.bucket
+                .shared
+                .copy_page(expect, &mut bytes, self.bucket.context)
+                .inspect_err(|_| self.frames.clear())?;
             let page = Page::new(&bytes);
             if page.is_leaf() {
                 let (Ok(index) | Err(index)) = page.search(key);
@@ -149,7 +154,7 @@ impl<'t> CopyingCursor<'t> {
                 page.key(frame.index, &mut self.key);
                 return Ok(true);
             } else {
-                self.children.step(self.bucket.shared, page, frame.index, Direction::Forward);
+                self.children.step(&self.bucket, page, frame.index, Direction::Forward);
                 self.descend(self.bucket.expected_child(page, frame.index), &[])?;
             }
         }

@@ -110,7 +110,7 @@ impl<'t> Cursor<'t> {
     /// Like [`Cursor::value`], for a caller that will read the next values too.
     pub(crate) fn value_in_scan(&mut self) -> Result<&'t [u8], Error> {
         if let Some(leaf) = self.frames.last() {
-            self.runs.step(self.bucket.shared, leaf.page, leaf.index, Direction::Forward);
+            self.runs.step(&self.bucket, leaf.page, leaf.index, Direction::Forward);
         }
         self.value()
     }
@@ -200,7 +200,7 @@ impl<'t> Cursor<'t> {
             if frame.page.is_leaf() {
                 return Ok(true);
             }
-            self.children.step(self.bucket.shared, frame.page, next, direction);
+            self.children.step(&self.bucket, frame.page, next, direction);
             let child = self.bucket.child(frame.page, next)?;
             if self.descend(child, direction, skip)? {
                 return Ok(true);

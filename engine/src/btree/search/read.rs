@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use crate::error::Error;
-use crate::schema::{self, Bucket};
+use crate::schema::Bucket;
 
 use super::run_table::{RunTable, RunTables};
+use crate::btree::cache::read_mode::ReadContext;
 use crate::btree::checkpoint::meta::{Root, Roots};
 use crate::btree::page::{Child, Page, RunRef, Value};
 use crate::btree::shared::{ExpectedPage, Shared};
@@ -62,9 +63,9 @@ impl ReadTxn {
         self.view.run_tables.table()
     }
 
-    /// Reports searches in `revisions` that a complete [`RunTable`] would have saved.
-    pub(crate) fn count_table_misses(&self, misses: usize) {
-        self.view.run_tables.count_misses(misses, self.bucket(schema::REVISIONS), self.view.epoch);
+    /// Reports searches in `revisions` that a complete [`RunTable`] would have saved. `bucket` is that bucket.
+    pub(crate) fn count_table_misses(&self, misses: usize, bucket: BucketView<'_>) {
+        self.view.run_tables.count_misses(misses, bucket, self.view.epoch);
     }
 
     /// Whether both transactions belong to the same tree.
@@ -86,6 +87,7 @@ impl ReadTxn {
             bucket,
             root: view.roots[usize::from(bucket.0)],
             trust: Trust::Unexpired,
+            context: view.shared.context(),
         }
     }
 }
@@ -127,6 +129,7 @@ pub(crate) struct BucketView<'t> {
     pub(crate) bucket: Bucket,
     pub(crate) root: Root,
     pub(crate) trust: Trust,
+    pub(crate) context: ReadContext<'t>,
 }
 
 impl<'t> BucketView<'t> {
@@ -135,12 +138,14 @@ impl<'t> BucketView<'t> {
         if page.is_none() {
             return Ok(None);
         }
-        self.shared.page(ExpectedPage { page, checksum, bucket: self.bucket.0, level }, self.trust).map(Some)
+        self.shared
+            .page(ExpectedPage { page, checksum, bucket: self.bucket.0, level }, self.trust, self.context)
+            .map(Some)
     }
 
     #[inline]
     pub(crate) fn value(&self, value: Value<'t>) -> Result<&'t [u8], Error> {
-        self.shared.value(value, self.trust)
+        self.shared.value(value, self.trust, self.context)
     }
 
     /// The child at `index`. Each step lowers the level by one, so every descent ends.
@@ -162,7 +167,7 @@ impl<'t> BucketView<'t> {
     /// The child at `index`, for a caller that reads little of it or has already prefetched it.
     #[inline]
     fn child_without_prefetch(&self, branch: Page<'t>, index: usize) -> Result<Page<'t>, Error> {
-        self.shared.page(self.expected_child(branch, index), self.trust)
+        self.shared.page(self.expected_child(branch, index), self.trust, self.context)
     }
 
     #[inline]

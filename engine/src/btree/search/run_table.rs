@@ -22,7 +22,6 @@ use arc_swap::ArcSwapOption;
 use super::cursor::{Cursor, Direction, Skip};
 use super::read::BucketView;
 use crate::btree::Weight;
-use crate::btree::cache::page_cache::is_miss;
 use crate::btree::page::{Ref, RunRef};
 use crate::error::Error;
 use crate::mmap::prefetch_line;
@@ -217,14 +216,15 @@ impl RunTables {
         }
         builder.epoch = epoch;
         // The table outlives the verification of a leaf, so the leaf is verified now.
-        match builder.add_leaf(BucketView { trust: bucket.shared.fresh_trust(), ..bucket }) {
+        let bucket = BucketView { trust: bucket.shared.fresh_trust(), ..bucket };
+        let Ok(has_more) = bucket.context.misses.check(|| builder.add_leaf(bucket)) else { return };
+        match has_more {
             Ok(true) if builder.runs.len() < MAX_ENTRIES => {}
             Ok(_) => {
                 let table = Arc::new(RunTable::new(epoch, &std::mem::take(&mut builder.runs)));
                 self.cache.newest.store(Some(Arc::clone(&table)));
                 self.later.get_or_init(|| table);
             }
-            Err(error) if is_miss(&error) => {}
             // The search that needs the page reports the error.
             Err(_) => builder.runs = Vec::new(),
         }

@@ -18,7 +18,7 @@ use std::ops::Range;
 
 use super::DEAD_PERCENT;
 use super::old_records::OldRecords;
-use crate::btree::{DefragmentReadAhead, as_scan};
+use crate::btree::DefragmentReadAhead;
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 use crate::mvcc::layout::record::Record;
@@ -227,7 +227,9 @@ impl ReadAhead {
     /// Reads and verifies about `max_bytes` bytes. `view` must not be older than the request. Pass the result to
     /// [`Store::finish_read_ahead`]. This blocks on I/O, so call it on a background thread.
     pub fn read(mut self, view: &View, max_bytes: usize) -> Result<ReadAhead, Error> {
-        as_scan(|| self.advance(view, max_bytes))?;
+        let mut view = view.clone();
+        view.mode.is_scan = true;
+        self.advance(&view, max_bytes)?;
         Ok(self)
     }
 
@@ -271,7 +273,8 @@ impl View {
             if bytes >= max_bytes.max(1) {
                 return Ok(batch[0]);
             }
-            contents.fetch_each(batch.to_vec(), |old| contents.read_to_drop(*old, &mut None).map(drop));
+            contents
+                .fetch_each(batch.to_vec(), |contents, old| contents.read_to_drop(*old, &mut None).map(drop));
             for old in batch {
                 bytes += contents.read_to_drop(*old, &mut last)?;
             }
@@ -306,7 +309,7 @@ impl View {
             let is_last = batch.len() < BATCH && batch_bytes < max_bytes;
             // The replaced records lie anywhere in the file.
             if contents.is_cold() {
-                contents.fetch_each(batch.iter().collect(), |record| {
+                contents.fetch_each(batch.iter().collect(), |contents, record| {
                     contents.read_obsolete(record, old, &mut None).map(drop)
                 });
             }
@@ -362,7 +365,7 @@ impl Contents<'_> {
             extents.extend(is_sparse.then_some(first));
             next = Revision::new(first.main, first.sub + 1);
         }
-        self.fetch_each(extents, |first| self.extent_of(*first).map(drop));
+        self.fetch_each(extents, |contents, first| contents.extent_of(*first).map(drop));
         Ok(next)
     }
 

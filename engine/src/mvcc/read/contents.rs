@@ -9,14 +9,16 @@ use mutants::fault;
 use super::data_bytes::Recent;
 use super::prefetch::prefetch_record;
 use super::records::{Located, RecordFinder, missing, parse_extent, record_in, record_of};
-use crate::btree::{BucketView, CopyingCursor, Cursor, OpenBytes, ReadTxn, Tree, Trust, Value};
+use crate::btree::{
+    BucketView, CopyingCursor, Cursor, OpenBytes, ReadContext, ReadMode, ReadTxn, Tree, Trust, Value,
+};
 use crate::error::Error;
 use crate::mvcc::compression::Retained;
 use crate::mvcc::layout::extent::Location;
 use crate::mvcc::layout::head::{Newest, StoredHead};
 use crate::mvcc::layout::record::{Event, KeyValue, Record};
 use crate::mvcc::layout::state::State;
-use crate::mvcc::{Head, KeyValueRef, Revision, StoredRecord, SystemBucket};
+use crate::mvcc::{Head, KeyValueRef, Revision, StoredRecord, SystemBucket, View};
 use crate::schema::{self, Bucket};
 
 /// The maximum number of key bytes in a message.
@@ -52,7 +54,7 @@ impl fmt::Display for RevisionError {
 
 impl std::error::Error for RevisionError {}
 
-/// The contents of the store as a [`View`](crate::mvcc::View) or a running [`Write`](crate::mvcc::Write) sees them.
+/// The contents of the store as a [`View`] or a running [`Write`](crate::mvcc::Write) sees them.
 ///
 /// Every `at` is a revision between the compact and the current one (see [`Contents::check`]), or 0 or
 /// less for the latest.
@@ -62,28 +64,26 @@ pub struct Contents<'v> {
     trust: Trust,
     revision: i64,
     state: &'v State,
-    retained: &'v Retained,
+    pub(crate) mode: ReadMode,
 }
 
 /// A published state, or the writer's working state.
 #[derive(Clone, Copy)]
 enum Source<'v> {
-    Published(&'v ReadTxn),
-    Writer(&'v Tree),
+    Published(&'v View),
+    Writer(&'v Tree, &'v Retained),
 }
 
 impl<'v> Contents<'v> {
-    pub(crate) fn published(txn: &'v ReadTxn, state: &'v State, retained: &'v Retained) -> Self {
-        Contents::of(Source::Published(txn), state.revision, state, retained)
+    pub(crate) fn published(view: &'v View) -> Self {
+        let (source, state) = (Source::Published(view), view.state());
+        Contents { source, trust: Trust::Unexpired, revision: state.revision, state, mode: view.mode }
     }
 
     /// `revision` is that of the running write, or the state's.
     pub(crate) fn of_writer(tree: &'v Tree, revision: i64, state: &'v State, retained: &'v Retained) -> Self {
-        Contents::of(Source::Writer(tree), revision, state, retained).verifying()
-    }
-
-    fn of(source: Source<'v>, revision: i64, state: &'v State, retained: &'v Retained) -> Self {
-        Contents { source, trust: Trust::Unexpired, revision, state, retained }
+        let source = Source::Writer(tree, retained);
+        Contents { source, trust: Trust::Unexpired, revision, state, mode: ReadMode::default() }.verifying()
     }
 
     /// The current revision.
@@ -144,7 +144,7 @@ impl<'v> Contents<'v> {
     /// every page, unless that was done after this call. Use it for one short operation.
     ///
     /// The contents of a [`Store`](crate::mvcc::Store) or a [`Write`](crate::mvcc::Write) already do that. Those of a
-    /// [`View`](crate::mvcc::View) accept any verification since [`Store::expire_verifications`](crate::mvcc::Store::expire_verifications).
+    /// [`View`] accept any verification since [`Store::expire_verifications`](crate::mvcc::Store::expire_verifications).
     pub fn verifying(self) -> Self {
         Contents { trust: self.bucket(schema::KEYS).shared.fresh_trust(), ..self }
     }
@@ -201,7 +201,10 @@ impl<'v> Contents<'v> {
     }
 
     pub(crate) fn retained(&self) -> &'v Retained {
-        self.retained
+        match self.source {
+            Source::Published(view) => &view.retained,
+            Source::Writer(_, retained) => retained,
+        }
     }
 
     /// The same contents, for bytes that the caller verifies by other means.
@@ -228,26 +231,29 @@ impl<'v> Contents<'v> {
 
     #[inline]
     pub(crate) fn bucket(&self, bucket: Bucket) -> BucketView<'v> {
-        let view = match self.source {
-            Source::Published(txn) => txn.bucket(bucket),
-            Source::Writer(tree) => tree.bucket(bucket),
+        let (bucket, misses) = match self.source {
+            Source::Published(view) => (view.txn().bucket(bucket), &view.misses),
+            Source::Writer(tree, _) => {
+                let bucket = tree.bucket(bucket);
+                (bucket, bucket.context.misses)
+            }
         };
-        BucketView { trust: self.trust, ..view }
+        BucketView { trust: self.trust, context: ReadContext { mode: self.mode, misses }, ..bucket }
     }
 
     /// The published state, unless reads must verify every page that leads to a record.
     #[inline]
     pub(crate) fn trusted_txn(&self) -> Option<&'v ReadTxn> {
         match self.source {
-            Source::Published(txn) if self.is_trusting() => Some(txn),
+            Source::Published(view) if self.is_trusting() => Some(view.txn()),
             _ => None,
         }
     }
 
     pub(crate) fn open_value(&self) -> Option<OpenBytes<'v>> {
         match self.source {
-            Source::Published(txn) => txn.open_value(),
-            Source::Writer(tree) => tree.open_value(),
+            Source::Published(view) => view.txn().open_value(),
+            Source::Writer(tree, _) => tree.open_value(),
         }
     }
 
@@ -433,7 +439,7 @@ impl<'k, 'v> Item<'k, 'v> {
         Item { key, head, contents, stored }
     }
 
-    /// The encoded `mvccpb.KeyValue`. If its value is compressed, the view keeps a copy: see [`View`](crate::mvcc::View).
+    /// The encoded `mvccpb.KeyValue`. If its value is compressed, the view keeps a copy: see [`View`].
     #[inline]
     pub fn record(&self) -> Result<&'v [u8], Error> {
         match self.stored {

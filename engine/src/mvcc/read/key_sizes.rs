@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 
 use super::contents::{Contents, inconsistent, malformed_head, misplaced_record};
 use super::records::first_of;
-use crate::btree::{Direction, Skip, as_scan};
+use crate::btree::{Direction, Skip};
 use crate::error::Error;
 use crate::mmap::prefetch;
 use crate::mvcc::layout::extent::Extent;
@@ -55,12 +55,11 @@ impl Contents<'_> {
             cursor.prefetch_next_leaf(Direction::Forward);
             for index in first..end {
                 if (index - first).is_multiple_of(FETCH_KEYS) && self.is_cold() {
-                    let read = |index: &usize| {
-                        let head = self.value(leaf.value(*index))?;
+                    self.for_scan().fetch_each((index..end).take(FETCH_KEYS).collect(), |contents, index| {
+                        let head = contents.value(leaf.value(*index))?;
                         leaf.key(*index, &mut entry);
-                        self.sizes_of(self.full_key(&entry, head)?, head).map(drop)
-                    };
-                    as_scan(|| self.fetch_each((index..end).take(FETCH_KEYS).collect(), read));
+                        contents.sizes_of(contents.full_key(&entry, head)?, head).map(drop)
+                    });
                 }
                 let head = self.value(leaf.value(index))?;
                 leaf.key(index, &mut entry);

@@ -17,7 +17,6 @@ use crate::mvcc::layout::extent::{Extent, Location};
 use crate::mvcc::layout::long_keys::is_long;
 use crate::mvcc::layout::record::Record;
 use crate::mvcc::{Head, KeyValueRef, Revision};
-use crate::schema;
 
 /// A whole record is prefetched this many keys before the caller reads it.
 pub(crate) const DISTANCE: usize = 8;
@@ -204,7 +203,7 @@ impl<'v> Prefetch<'v> {
         if self.reading == Reading::Heads {
             return;
         }
-        contents.bucket(schema::REVISIONS).shared.in_parallel(&mut || self.find_unresolved(contents, from));
+        contents.in_parallel(|contents| self.find_unresolved(&contents, from));
     }
 
     fn find_unresolved(&mut self, contents: &Contents<'v>, from: usize) {

@@ -3,7 +3,7 @@
 use super::contents::{Contents, Item, KeyState, decode_head};
 use super::key_values::KeyValueRef;
 use super::prefetch::{DISTANCE, Prefetch, Reading};
-use crate::btree::{Cursor, Direction, Page, Skip, Weight, as_scan};
+use crate::btree::{Cursor, Direction, Page, Skip, Weight};
 use crate::error::Error;
 use crate::mvcc::{End, Head, KeyRange, Revision};
 use crate::schema;
@@ -11,7 +11,10 @@ use crate::schema;
 /// The keys of a range at one revision, in ascending order by default. An item borrows its key from the iterator until
 /// the next step. Records live as long as the view.
 pub struct Range<'v> {
+    /// For the items.
     contents: Contents<'v>,
+    /// For the batches, which are a scan unless the range is one key.
+    lookups: Contents<'v>,
     cursor: Cursor<'v>,
     /// Converted to tree keys by the first step.
     range: KeyRange,
@@ -48,9 +51,11 @@ impl<'v> Contents<'v> {
     /// The keys of a range at a revision, in order. To resume after a key, start a new range at that key plus a zero
     /// byte.
     pub fn range(&self, range: &KeyRange, at: i64) -> Range<'v> {
+        let lookups = if range.end == End::Single { *self } else { self.for_scan() };
         Range {
             contents: *self,
-            cursor: self.cursor(schema::KEYS),
+            lookups,
+            cursor: lookups.cursor(schema::KEYS),
             at,
             direction: Direction::Forward,
             position: if range.is_empty() { Position::After } else { Position::Before },
@@ -115,10 +120,10 @@ impl<'v> Contents<'v> {
     /// Loads the history of those entries of a leaf that have changed after `at`.
     #[cold]
     fn fetch_older_records(&self, leaf: Page<'v>, indexes: Vec<usize>, at: i64) {
-        self.fetch_each(indexes, |index| {
-            let head = self.value(leaf.value(*index))?;
+        self.fetch_each(indexes, |contents, index| {
+            let head = contents.value(leaf.value(*index))?;
             if KeyState::newest(head, at).is_none() {
-                self.record_at(&decode_head(&[], head)?, at)?;
+                contents.record_at(&decode_head(&[], head)?, at)?;
             }
             Ok(())
         });
@@ -180,10 +185,6 @@ impl<'v> Range<'v> {
 
     /// Looks up the next batch of keys and their records. An error is returned after the keys that precede it.
     fn fill(&mut self) -> Result<(), Error> {
-        if self.range.end == End::Single { self.next_batch() } else { as_scan(|| self.next_batch()) }
-    }
-
-    fn next_batch(&mut self) -> Result<(), Error> {
         let old = self.ahead.begin_batch();
         let target = old + self.batch;
         while self.failed.is_none() && self.ahead.remaining() < target {
@@ -196,9 +197,9 @@ impl<'v> Range<'v> {
         if self.ahead.remaining() == 0 {
             return self.failed.take().map_or(Ok(()), Err);
         }
-        let shared = self.contents.bucket(schema::KEYS).shared;
+        let shared = self.lookups.bucket(schema::KEYS).shared;
         let (_, read_before) = shared.device_reads();
-        self.ahead.find_records(&self.contents, old);
+        self.ahead.find_records(&self.lookups, old);
         // The records of a batch must not be evicted before they are returned, also beside other scans.
         let bytes_per_key = (shared.device_reads().1 - read_before) / self.batch as u64 + 1;
         let fitting = shared.max_scan_bytes().map_or(usize::MAX, |max| (max / 4 / bytes_per_key) as usize);
@@ -206,7 +207,7 @@ impl<'v> Range<'v> {
         self.refill_at = if continues { DISTANCE } else { 0 };
         self.found += self.ahead.remaining() - old;
         // The device is idle between two batches, so they grow faster if it is needed.
-        let wanted = if self.contents.is_cold() { self.found } else { self.found / 4 };
+        let wanted = if self.lookups.is_cold() { self.found } else { self.found / 4 };
         self.batch = (self.batch * 4).min(wanted.clamp(BATCH, MAX_BATCH)).min(fitting.max(FIRST_BATCH));
         Ok(())
     }
@@ -214,19 +215,19 @@ impl<'v> Range<'v> {
     /// Adds keys from the current leaf until `target` keys are waiting, or moves to the next leaf. Returns false at the
     /// end of the range.
     fn gather(&mut self, target: usize) -> Result<bool, Error> {
-        let latest = self.contents.is_latest(self.at);
+        let latest = self.lookups.is_latest(self.at);
         let Some((leaf, indexes)) = &mut self.leaf else { return self.next_leaf(latest) };
         if !self.next_leaf_prefetched && self.batch > FIRST_BATCH && self.position == Position::Inside {
             self.cursor.prefetch_next_leaf(self.direction);
             self.next_leaf_prefetched = true;
         }
-        if !latest && self.contents.is_cold() {
+        if !latest && self.lookups.is_cold() {
             let count = target - self.ahead.remaining();
             let next = match self.direction {
                 Direction::Forward => indexes.clone().take(count).collect(),
                 Direction::Back => indexes.clone().rev().take(count).collect(),
             };
-            self.contents.fetch_older_records(*leaf, next, self.at);
+            self.lookups.fetch_older_records(*leaf, next, self.at);
         }
         for _ in self.ahead.remaining()..target {
             let index = match self.direction {
@@ -237,13 +238,13 @@ impl<'v> Range<'v> {
             if latest && leaf.weight(index) == Weight::Dead {
                 continue;
             }
-            let bytes = self.contents.value(leaf.value(index))?;
+            let bytes = self.lookups.value(leaf.value(index))?;
             let found = match KeyState::newest(bytes, self.at) {
                 Some(found) => found,
                 None => {
                     leaf.key(index, &mut self.key);
-                    let key = self.contents.full_key(&self.key, bytes)?;
-                    self.contents.resolve(key, bytes, self.at)?
+                    let key = self.lookups.full_key(&self.key, bytes)?;
+                    self.lookups.resolve(key, bytes, self.at)?
                 }
             };
             if let Some(found) = found {
@@ -259,7 +260,7 @@ impl<'v> Range<'v> {
     /// Moves to the next leaf. At the current revision it skips leaves without live keys.
     fn next_leaf(&mut self, latest: bool) -> Result<bool, Error> {
         if self.position == Position::Before && self.range.is_long() {
-            self.range = self.contents.tree_range_of(&self.range)?;
+            self.range = self.lookups.tree_range_of(&self.range)?;
         }
         let skip = if latest { Skip::Dead } else { Skip::Nothing };
         let found = match (self.position, self.direction, &self.range.end) {

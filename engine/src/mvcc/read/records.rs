@@ -71,7 +71,7 @@ impl Drop for RecordFinder<'_> {
     #[inline]
     fn drop(&mut self) {
         if let Some(txn) = self.txn.filter(|_| self.misses.get() > 0) {
-            txn.count_table_misses(self.misses.get());
+            txn.count_table_misses(self.misses.get(), self.bucket);
         }
     }
 }
@@ -116,10 +116,10 @@ impl<'v> RecordFinder<'v> {
         if found.weight != AS_APPENDED {
             return Some(Located::Extent(Revision::from_number(found.key)?, Value::Run(found.run)));
         }
-        let (shared, trust) = (self.bucket.shared, self.bucket.trust);
-        let bytes = match shared.verified_part(found.run, location.in_extent(), trust) {
+        let bytes = match self.bucket.shared.verified_part(found.run, location.in_extent(), self.bucket.trust)
+        {
             Some(bytes) => bytes,
-            None => shared.value(Value::Run(found.run), trust).ok()?.get(location.in_extent())?,
+            None => self.value(Value::Run(found.run)).ok()?.get(location.in_extent())?,
         };
         Some(Located::Record(bytes))
     }
@@ -184,7 +184,8 @@ impl<'v> RecordFinder<'v> {
         let found = found.ok_or_else(|| missing(revision))?;
         self.count_search(found.value());
         if found.weight() == AS_APPENDED {
-            let bytes = self.bucket.shared.part(found.value(), location.in_extent(), self.bucket.trust)?;
+            let BucketView { shared, trust, context, .. } = self.bucket;
+            let bytes = shared.part(found.value(), location.in_extent(), trust, context)?;
             return bytes.map(Located::Record).ok_or_else(outside);
         }
         Ok(Located::Extent(first_of(found)?, found.value()))

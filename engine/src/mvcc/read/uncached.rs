@@ -1,17 +1,47 @@
 //! What a server needs for data that is not in the page cache. `btree::cache::page_cache` explains how it works.
 
-use crate::btree::WarmUp;
+use crate::btree::{BucketView, NotCached, OnMiss, WarmUp};
 use crate::error::Error;
 use crate::mvcc::write::lease_entry;
 use crate::mvcc::{Contents, Head, View};
 use crate::schema;
 
-impl Contents<'_> {
-    /// Loads the pages that `read` needs for each item, with many reads in flight. `read` is repeated after an error,
-    /// so it must have no effect. The caller's own read reports a lasting error.
+impl<'v> Contents<'v> {
+    /// Runs `read` with contents that never wait for the device. A missing page ends a lookup with an error, and the
+    /// result of `read` is then discarded. So `read` should return its errors, and must not return the contents.
     #[doc(hidden)]
-    pub fn fetch_each<T>(&self, mut items: Vec<T>, mut read: impl FnMut(&T) -> Result<(), Error>) {
-        self.bucket(schema::KEYS).shared.in_parallel(&mut || items.retain(|item| read(item).is_err()));
+    #[inline]
+    pub fn if_cached<T>(mut self, read: impl FnOnce(Contents<'v>) -> T) -> Result<T, NotCached> {
+        self.mode.on_miss = OnMiss::Fail;
+        self.bucket(schema::KEYS).context.misses.check(|| read(self))
+    }
+
+    /// Loads the pages that `read` needs for each item, with many reads in flight. `read` must use the contents that it
+    /// gets. It is repeated after an error, so it must have no effect. The caller's own read reports a lasting error.
+    #[doc(hidden)]
+    pub fn fetch_each<T>(
+        &self,
+        mut items: Vec<T>,
+        mut read: impl FnMut(Contents<'v>, &T) -> Result<(), Error>,
+    ) {
+        self.in_parallel(|contents| items.retain(|item| read(contents, item).is_err()));
+    }
+
+    /// See [`Shared::in_parallel`](crate::btree::Shared::in_parallel).
+    #[inline]
+    pub(crate) fn in_parallel(mut self, mut lookups: impl FnMut(Contents<'v>)) {
+        let BucketView { shared, context, .. } = self.bucket(schema::KEYS);
+        shared.in_parallel(context, &mut |mode| {
+            self.mode = mode;
+            lookups(self);
+        });
+    }
+
+    /// The same contents, for reads whose pages are unlikely to be needed again.
+    #[inline]
+    pub(crate) fn for_scan(mut self) -> Contents<'v> {
+        self.mode.is_scan = true;
+        self
     }
 
     /// Reads the pages that change when `key` is deleted, or put with `lease`.

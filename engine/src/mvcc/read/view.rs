@@ -1,5 +1,7 @@
 //! The read side: immutable views, and the handle that returns the newest one.
 
+use std::cell::LazyCell;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -7,7 +9,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 
 use super::contents::{Contents, Item, RevisionError};
-use crate::btree::{ReadTxn, ScrubCursor, ScrubProgress};
+use crate::btree::{Misses, NotCached, OnMiss, ReadMode, ReadTxn, ScrubCursor, ScrubProgress};
 use crate::error::Error;
 use crate::limits::MAX_KEY_BYTES;
 use crate::mvcc::compression::Retained;
@@ -25,11 +27,13 @@ use crate::mvcc::{
 pub struct View {
     published: Arc<Published>,
     pub(in crate::mvcc) retained: Retained,
+    pub(crate) mode: ReadMode,
+    pub(crate) misses: Misses,
 }
 
 impl Clone for View {
     fn clone(&self) -> View {
-        View { published: Arc::clone(&self.published), retained: Retained::default() }
+        View::of(Arc::clone(&self.published))
     }
 }
 
@@ -40,9 +44,29 @@ struct Published {
 
 impl View {
     pub(crate) fn new(txn: ReadTxn, state: State) -> View {
-        View { published: Arc::new(Published { txn, state }), retained: Retained::default() }
+        View::of(Arc::new(Published { txn, state }))
     }
 
+    #[inline]
+    fn of(published: Arc<Published>) -> View {
+        View {
+            published,
+            retained: Retained::default(),
+            mode: ReadMode::default(),
+            misses: Misses::default(),
+        }
+    }
+
+    /// Reads of this view load only the pages that they need, without the kernel's read-ahead. A clone does not inherit
+    /// that.
+    #[doc(hidden)]
+    #[inline]
+    pub fn for_random_reads(mut self) -> View {
+        self.mode.on_miss = OnMiss::ReadExactly;
+        self
+    }
+
+    #[inline]
     pub(crate) fn txn(&self) -> &ReadTxn {
         &self.published.txn
     }
@@ -53,8 +77,7 @@ impl View {
 
     /// The contents of this view, in the same form as a running write offers them.
     pub fn contents(&self) -> Contents<'_> {
-        let Published { txn, state } = &*self.published;
-        Contents::published(txn, state, &self.retained)
+        Contents::published(self)
     }
 
     /// The newest revision in this view.
@@ -208,7 +231,19 @@ impl Reader {
 
     /// The newest published view.
     pub fn view(&self) -> View {
-        View { published: self.newest.load_full(), retained: Retained::default() }
+        View::of(self.newest.load_full())
+    }
+
+    /// Like [`Contents::if_cached`], for a `read` that seldom needs the store. The view is taken at its first use.
+    #[doc(hidden)]
+    #[inline]
+    pub fn if_cached<T>(&self, read: impl FnOnce(&dyn Deref<Target = View>) -> T) -> Result<T, NotCached> {
+        let view = LazyCell::new(|| View {
+            mode: ReadMode { on_miss: OnMiss::Fail, is_scan: false },
+            ..self.view()
+        });
+        let result = read(&view);
+        LazyCell::get(&view).and_then(|view| view.misses.last_after(0)).map_or(Ok(result), Err)
     }
 
     /// [`Store::expire_verifications`](crate::Store::expire_verifications), for a store without regular maintenance steps.

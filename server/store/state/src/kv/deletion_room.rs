@@ -4,6 +4,8 @@
 //! pages, so a deletion that exceeds the free pages would prevent that checkpoint. The check runs before the request is
 //! proposed, against this member's disk.
 
+use std::borrow::Borrow;
+
 use api::etcdserverpb::DeleteRangeRequest;
 use engine::{End, KeyRange, View};
 
@@ -26,12 +28,12 @@ pub trait Deletions {
     fn deletions(&self) -> impl Iterator<Item = &DeleteRangeRequest>;
 
     /// Fails if the disk is too full for the ranges that the request may delete. Only they need the `view`.
-    fn check_room(&self, view: impl FnOnce() -> View) -> Result<(), Failure> {
+    fn check_room<V: Borrow<View>>(&self, view: impl FnOnce() -> V) -> Result<(), Failure> {
         let ranges = self.deletions().filter(|delete| !delete.range_end.is_empty()).take(MAX_RANGES);
         let mut ranges: Vec<_> =
             ranges.map(|delete| KeyRange::from_etcd(delete.key.clone(), delete.range_end.clone())).collect();
         merge(&mut ranges);
-        if ranges.is_empty() { Ok(()) } else { check(&view(), &ranges) }
+        if ranges.is_empty() { Ok(()) } else { check(view().borrow(), &ranges) }
     }
 }
 

@@ -1,0 +1,129 @@
+//! How a read treats pages that are not in the page cache, and the record of the pages that it has missed.
+//!
+//! The mode is a field of the handle that reads. A view passes it to its contents, and they pass it to their buckets and
+//! cursors. So it affects no other handle, and in particular no write.
+//!
+//! A lookup that must not wait stops at a missing page with an [`Error`], because that public type cannot get another
+//! variant. [`Misses::check`] discards the whole result of such a read, and returns [`NotCached`] instead.
+
+use std::io;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use super::page_cache::{MAX_PAGES, PageRange};
+use super::warm_up::WarmUp;
+use crate::error::Error;
+
+/// The most reads that one round of lookups collects.
+const MAX_READS: usize = 128;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum OnMiss {
+    /// A page fault, with the kernel's read-ahead.
+    #[default]
+    Fault,
+    /// Waits for a read of only this page or run.
+    ReadExactly,
+    /// The lookup stops.
+    Fail,
+    /// The lookup stops, and its pages are read later, together with those of other lookups.
+    Collect,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ReadMode {
+    pub(crate) on_miss: OnMiss,
+    /// The pages from the device are unlikely to be needed again: see `scan_pages`.
+    pub(crate) is_scan: bool,
+}
+
+impl ReadMode {
+    #[inline]
+    pub(crate) fn for_scan(self) -> ReadMode {
+        ReadMode { is_scan: true, ..self }
+    }
+
+    /// Whether the read may wait for the device.
+    #[inline]
+    pub(crate) fn may_wait(self) -> bool {
+        matches!(self.on_miss, OnMiss::Fault | OnMiss::ReadExactly)
+    }
+}
+
+/// The argument of every access to a page that may be missing.
+#[derive(Clone, Copy)]
+pub(crate) struct ReadContext<'m> {
+    pub(crate) mode: ReadMode,
+    pub(crate) misses: &'m Misses,
+}
+
+/// The result of a read that must not wait, and needs a page from the device.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NotCached(PageRange);
+
+impl NotCached {
+    /// The last pages that were missing. Once they are loaded, the read gets further.
+    pub fn pages(self) -> WarmUp {
+        WarmUp::new([self.0].into_iter(), u64::MAX)
+    }
+}
+
+/// The pages that the lookups of one view, or of the writer, have missed. Reads of cached data only load the count.
+///
+/// Threads that share a view also see each other's misses, which only costs time.
+#[derive(Debug, Default)]
+pub(crate) struct Misses {
+    count: AtomicU32,
+    pages: Mutex<MissedPages>,
+}
+
+#[derive(Debug, Default)]
+struct MissedPages {
+    last: Option<PageRange>,
+    /// Those of [`OnMiss::Collect`] that are not yet being read.
+    wanted: Vec<PageRange>,
+}
+
+impl Misses {
+    /// Runs `read`, and discards its result if it has missed a page.
+    #[inline]
+    pub(crate) fn check<T>(&self, read: impl FnOnce() -> T) -> Result<T, NotCached> {
+        let before = self.count.load(Relaxed);
+        let result = read();
+        self.last_after(before).map_or(Ok(result), Err)
+    }
+
+    /// The last miss, unless there are still only `count` of them.
+    #[inline]
+    pub(crate) fn last_after(&self, count: u32) -> Option<NotCached> {
+        if self.count.load(Relaxed) == count { None } else { self.pages().last.map(NotCached) }
+    }
+
+    /// Returns the error that stops the lookup.
+    pub(super) fn record(&self, range: PageRange, on_miss: OnMiss) -> Error {
+        let MissedPages { last, wanted } = &mut *self.pages();
+        let has_room =
+            wanted.len() < MAX_READS && wanted.iter().map(|range| range.pages).sum::<u32>() < MAX_PAGES;
+        if on_miss == OnMiss::Collect && has_room && !wanted.contains(&range) {
+            wanted.push(range);
+        }
+        *last = Some(range);
+        self.count.fetch_add(1, Relaxed);
+        Error::io("read", range.offset(), io::ErrorKind::WouldBlock.into())
+    }
+
+    pub(super) fn is_wanted(&self, range: PageRange) -> bool {
+        self.count.load(Relaxed) > 0 && self.pages().wanted.contains(&range)
+    }
+
+    pub(super) fn take_wanted(&self) -> Vec<PageRange> {
+        std::mem::take(&mut self.pages().wanted)
+    }
+
+    #[cold]
+    fn pages(&self) -> MutexGuard<'_, MissedPages> {
+        self.pages.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
