@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest};
 use bytes::Bytes;
-use engine::{Contents, Error, KeyRange, Reader, SystemBucket, if_cached};
+use engine::{Contents, Error, KeyRange, Reader, SystemBucket};
 use prost::Message;
 use state::auth::Access;
 use state::kv::txn::{Path, Step};
@@ -83,15 +83,17 @@ pub(crate) fn uncached_write(reader: &Reader, access: Access<'_>) -> Option<Oper
         return None;
     }
     let view = reader.view();
-    let misses = |op| if_cached(|| read_for(view.contents(), &op, true)).is_none();
+    let misses = |op| view.contents().if_cached(|contents| read_for(contents, &op, true)).is_err();
     match access {
         Access::Put(put) => misses(Op::Put(put.clone())).then_some(Operation::Put),
         Access::DeleteRange(delete) if delete.range_end.is_empty() => {
             misses(Op::DeleteRange(delete.clone())).then_some(Operation::DeleteRange)
         }
-        Access::Txn(txn) if !txn.is_read_only() && txn.has_only_single_keys() => {
-            if_cached(|| read_for_txn(view.contents(), txn, true)).is_none().then_some(Operation::Txn)
-        }
+        Access::Txn(txn) if !txn.is_read_only() && txn.has_only_single_keys() => view
+            .contents()
+            .if_cached(|contents| read_for_txn(contents, txn, true))
+            .is_err()
+            .then_some(Operation::Txn),
         _ => None,
     }
 }
@@ -129,9 +131,7 @@ fn fetch(reader: &Reader, proposals: Vec<(Bytes, bool)>) {
 }
 
 fn fetch_requests(reader: &Reader, requests: Vec<(Request, bool)>) {
-    let view = reader.view();
-    let contents = view.contents();
-    contents.fetch_each(requests, |(request, responds)| match request {
+    reader.view().contents().fetch_each(requests, |contents, (request, responds)| match request {
         Request::Single(op) => read_for(contents, op, *responds),
         Request::Txn(txn) => read_for_txn(contents, txn, *responds),
     });
