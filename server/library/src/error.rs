@@ -4,7 +4,7 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use state::local;
+use state::local::{self, AccessError};
 
 use crate::Revision;
 
@@ -201,10 +201,12 @@ impl Error {
             local::Error::InCluster { path, members } => Error::InCluster { path, members },
             local::Error::Unusable { path, reason } => Error::Unusable { path, reason },
             local::Error::Corrupt { path, cause } => Error::Corrupt { path, reason: cause.to_string() },
-            local::Error::Io { path, cause } if cause.is::<local::Forked>() => Error::Forked { path },
-            local::Error::Io { path, cause } if cause.is::<local::NotFound>() => Error::NotFound { path },
-            local::Error::Io { path, cause } if cause.is::<local::ReadOnly>() => Error::ReadOnly { path },
-            local::Error::Io { path, cause } => Error::io(path, &*cause),
+            local::Error::Io { path, cause } => match cause.downcast_ref() {
+                Some(AccessError::NotFound) => Error::NotFound { path },
+                Some(AccessError::ReadOnly) => Error::ReadOnly { path },
+                Some(AccessError::Forked) => Error::Forked { path },
+                None => Error::io(path, &*cause),
+            },
             local::Error::NoSpace { path } => Error::NoSpace { path },
             local::Error::TooLarge { bytes, limit } => Error::TooLarge { bytes, limit },
             local::Error::LeaseNotFound => Error::LeaseNotFound,

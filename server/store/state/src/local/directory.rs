@@ -6,7 +6,7 @@ use std::sync::Arc;
 use replication::Marker;
 
 use super::failures::{Paths, io_error};
-use super::{Error, NotFound, OpenMode, Options, membership};
+use super::{AccessError, Error, OpenMode, Options, membership};
 use crate::data_dir::{DataDir, DataDirError};
 
 /// The entries of `member/` that exist while the server moves files.
@@ -35,7 +35,7 @@ pub(super) fn lock(paths: &Paths, options: &Options) -> Result<DataDir, Error> {
     }
     let wal_dir = options.wal_dir.as_deref();
     if options.mode != OpenMode::Create && !has_member(paths, options) {
-        return Err(Error::Io { path: paths.dir.clone(), cause: Arc::new(NotFound) });
+        return Err(AccessError::NotFound.into_error(&paths.dir));
     }
     let locked = match options.mode {
         OpenMode::ReadOnly => DataDir::open_read_only(&paths.dir, wal_dir),

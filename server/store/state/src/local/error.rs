@@ -1,7 +1,7 @@
 //! The errors of a [`LocalMember`](super::LocalMember).
 
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::status::{Code, Status};
@@ -111,44 +111,37 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-/// The cause of an [`Error::Io`] in the child of a `fork`.
+/// Why a call may not use the member. No system call has failed, and the member is not poisoned.
 #[doc(hidden)]
-#[derive(Debug)]
-pub struct Forked;
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AccessError {
+    /// The member must exist, and does not.
+    NotFound,
+    /// The call would write, and the member was opened with [`OpenMode::ReadOnly`](super::OpenMode).
+    ReadOnly,
+    /// This process is the child of a `fork`.
+    Forked,
+}
 
-impl fmt::Display for Forked {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("it was opened before this process was forked; only the parent can use it")
+impl AccessError {
+    /// The released form. [`Error`] cannot get new variants, so this becomes the cause of an [`Error::Io`].
+    #[cold]
+    pub(super) fn into_error(self, dir: &Path) -> Error {
+        Error::Io { path: dir.to_owned(), cause: Arc::new(self) }
     }
 }
 
-impl std::error::Error for Forked {}
-
-/// The cause of an [`Error::Io`] for a write to a member that was opened with [`OpenMode::ReadOnly`](super::OpenMode).
-#[doc(hidden)]
-#[derive(Debug)]
-pub struct ReadOnly;
-
-impl fmt::Display for ReadOnly {
+impl fmt::Display for AccessError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("it was opened read-only")
+        f.write_str(match self {
+            Self::NotFound => "there is no store",
+            Self::ReadOnly => "it was opened read-only",
+            Self::Forked => "it was opened before this process was forked; only the parent can use it",
+        })
     }
 }
 
-impl std::error::Error for ReadOnly {}
-
-/// The cause of an [`Error::Io`] if a member must exist, and does not.
-#[doc(hidden)]
-#[derive(Debug)]
-pub struct NotFound;
-
-impl fmt::Display for NotFound {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("there is no store")
-    }
-}
-
-impl std::error::Error for NotFound {}
+impl std::error::Error for AccessError {}
 
 impl Error {
     /// For the log lines of the member's own proposals.

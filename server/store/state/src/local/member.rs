@@ -15,7 +15,7 @@ use super::propose::Proposals;
 use super::request::Origin;
 use super::shared::Shared;
 use super::{
-    ChangeSink, Check, Error, Forked, LeaseTime, MaintenanceStatus, Options, Pending, Recovery, Request,
+    AccessError, ChangeSink, Check, Error, LeaseTime, MaintenanceStatus, Options, Pending, Recovery, Request,
     Response, open, tasks,
 };
 use crate::apply::Caller;
@@ -71,12 +71,11 @@ impl LocalMember {
     #[doc(hidden)]
     #[inline]
     pub fn check_process(&self) -> Result<(), Error> {
-        if self.fork.is_child() { Err(self.forked()) } else { Ok(()) }
-    }
-
-    #[cold]
-    fn forked(&self) -> Error {
-        Error::Io { path: self.shared.paths.dir.clone(), cause: Arc::new(Forked) }
+        if self.fork.is_child() {
+            Err(AccessError::Forked.into_error(&self.shared.paths.dir))
+        } else {
+            Ok(())
+        }
     }
 
     /// Poisons the member with the error of a read, and returns the error that all calls get from now on.

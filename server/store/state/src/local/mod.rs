@@ -53,7 +53,7 @@ mod ticket;
 mod timer;
 
 pub use crate::compaction::AutoCompaction;
-pub use error::{Cause, Error, Forked, NotFound, ReadOnly};
+pub use error::{AccessError, Cause, Error};
 pub use leases::LeaseTime;
 pub use member::LocalMember;
 pub use open::Recovery;

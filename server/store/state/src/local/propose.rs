@@ -12,7 +12,7 @@ use super::queue::Queue;
 use super::request::{EncodedRequest, Origin};
 use super::shared::Shared;
 use super::ticket::{Outcome, Slot, Ticket};
-use super::{Check, Error, ReadOnly, Response};
+use super::{AccessError, Check, Error, Response};
 use crate::apply::Caller;
 use crate::kv::{Deletions, Failure, Header, Operation, Proposal, RequestIds, Txn};
 use crate::status;
@@ -91,7 +91,7 @@ impl Proposals {
     /// Fails if the member is read-only.
     pub(super) fn queue(&self) -> Result<&Queue, Error> {
         self.queue.as_ref().ok_or_else(|| {
-            let read_only = || Error::Io { path: self.shared.paths.dir.clone(), cause: Arc::new(ReadOnly) };
+            let read_only = || AccessError::ReadOnly.into_error(&self.shared.paths.dir);
             self.shared.check().err().unwrap_or_else(read_only)
         })
     }
