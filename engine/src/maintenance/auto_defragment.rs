@@ -66,9 +66,23 @@ impl AutoDefragment {
             return false;
         }
         let since = *self.since.get_or_insert(now);
-        let is_idle = now.saturating_duration_since(self.written) >= WASTE_DELAY;
-        now.saturating_duration_since(since) >= WASTE_DELAY
-            && (now >= self.backoff_until || (is_idle && !self.last_run_gained_nothing))
+        now >= self.due_at(since)
+    }
+
+    /// When a run starts for waste that has lasted from `since` on, if nothing more is written.
+    fn due_at(&self, since: Instant) -> Instant {
+        let backoff_end = match self.last_run_gained_nothing {
+            true => self.backoff_until,
+            false => self.backoff_until.min(self.written + WASTE_DELAY),
+        };
+        backoff_end.max(since + WASTE_DELAY)
+    }
+
+    /// The time until [`AutoDefragment::is_due`] returns true. `None` without waste, and after a run that gained nothing,
+    /// because an idle store would wake up forever to repeat it.
+    pub(super) fn due_in(&self, now: Instant) -> Option<Duration> {
+        let since = self.since.filter(|_| !self.last_run_gained_nothing)?;
+        Some(self.due_at(since).saturating_duration_since(now))
     }
 
     /// Records the end of a run.
@@ -130,6 +144,7 @@ mod tests {
             }
         }
         assert_eq!(runs, [10, 40, 100, 220, 460, 940, 1540, 2140, 2740, 3340]);
+        assert_eq!(auto.due_in(begun + Duration::from_secs(7200)), None, "no wake-up for a useless run");
     }
 
     #[test]

@@ -207,24 +207,39 @@ impl Schedule {
         }
     }
 
-    pub(super) fn is_due(&self, now: Instant, backlog: CheckpointBacklog, urgency: Urgency) -> bool {
+    /// The time until a checkpoint is due if nothing more changes. `None` if none would ever be.
+    pub(super) fn due_in(
+        &self,
+        now: Instant,
+        backlog: CheckpointBacklog,
+        urgency: Urgency,
+    ) -> Option<Duration> {
         if let Some((not_before, _)) = self.retry {
-            return now >= not_before;
+            return Some(not_before.saturating_duration_since(now));
+        }
+        let policy = &self.policy;
+        if urgency == Urgency::Now
+            || self.extents_out_of_space
+            || policy.load(backlog.dirty_bytes) > MemoryPressure::Normal
+            || backlog.record_bytes >= policy.max_record_bytes()
+            || (self.exceeds_memory
+                && backlog.record_bytes >= policy.dirty_bytes.max(MIN_COLD_REPLAY_BYTES) as u64)
+        {
+            return Some(Duration::ZERO);
         }
         let since = now.saturating_duration_since(self.last);
-        let many = backlog.dirty_bytes >= self.policy.dirty_bytes
-            || backlog.replaced_bytes >= self.policy.dirty_bytes as u64
-            || backlog.entries >= self.policy.entries;
-        let is_idle = backlog.entries > 0 && now.saturating_duration_since(self.applied.1) >= IDLE_AFTER;
-        urgency == Urgency::Now
-            || self.extents_out_of_space
-            || self.policy.load(backlog.dirty_bytes) > MemoryPressure::Normal
-            || backlog.record_bytes >= self.policy.max_record_bytes()
-            || (self.exceeds_memory && backlog.record_bytes >= self.policy.dirty_bytes.max(MIN_COLD_REPLAY_BYTES) as u64)
-            || (many && since >= self.spacing)
-            || ((urgency == Urgency::Soon || is_idle) && since >= self.policy.spacing)
+        let idle_in = IDLE_AFTER.saturating_sub(now.saturating_duration_since(self.applied.1));
+        let many = backlog.dirty_bytes >= policy.dirty_bytes
+            || backlog.replaced_bytes >= policy.dirty_bytes as u64
+            || backlog.entries >= policy.entries;
+        let triggers = [
+            many.then(|| self.spacing.saturating_sub(since)),
+            (urgency == Urgency::Soon).then(|| policy.spacing.saturating_sub(since)),
+            (backlog.entries > 0).then(|| policy.spacing.saturating_sub(since).max(idle_in)),
             // Compaction changes pages without any entry.
-            || (backlog.entries.max(backlog.dirty_bytes as u64) > 0 && since >= self.policy.interval)
+            (backlog.entries > 0 || backlog.dirty_bytes > 0).then(|| policy.interval.saturating_sub(since)),
+        ];
+        triggers.into_iter().flatten().min()
     }
 
     /// Whether an early write of extents should start. `repacking` means that repacking has work, and may be waiting for
@@ -300,6 +315,12 @@ mod tests {
     use super::*;
 
     const STEP: Duration = Duration::from_millis(10);
+
+    impl Schedule {
+        fn is_due(&self, now: Instant, backlog: CheckpointBacklog, urgency: Urgency) -> bool {
+            self.due_in(now, backlog, urgency) == Some(Duration::ZERO)
+        }
+    }
 
     fn backlog(dirty_bytes: usize, entries: u64) -> CheckpointBacklog {
         CheckpointBacklog {

@@ -89,6 +89,11 @@ impl Defragmenter {
         Some(DefragmentStarted { automatic: !requested, before })
     }
 
+    /// See [`AutoDefragment::due_in`].
+    pub(super) fn due_in(&self, now: Instant) -> Option<Duration> {
+        self.auto.as_ref()?.due_in(now)
+    }
+
     pub(super) fn wants_slice(&self, store: &Store, now: Instant) -> bool {
         self.run.as_ref().is_some_and(|run| now >= run.not_before && run.steps.wants_slice(store))
     }

@@ -20,6 +20,7 @@ use super::auto_defragment::AutoDefragment;
 use super::checkpoints::{CheckpointPolicy, EXTENTS_BYTES, MemoryPressure, Schedule, Urgency};
 use super::defragmenter::{DefragmentFinished, DefragmentStarted, Defragmenter};
 use super::disk_space::{self, GrowthSchedule};
+use super::next_step::NextStep;
 use super::pacer::CHECKPOINT_RATE;
 use super::slices::{SliceKind, SliceScheduler};
 use crate::btree::Shortage;
@@ -52,7 +53,9 @@ pub struct Maintainer {
     postponed: u32,
     /// The sum of the slices of [`Maintainer::compact_while_waiting`] that no step has reported.
     compacted: Option<(Slice, TimedSlice)>,
-    populates_memory: bool,
+    /// The time until a checkpoint is due, as of the last step. `None` also during a write or a swap.
+    checkpoint_in: Option<Duration>,
+    next_step: NextStep,
 }
 
 /// The input of [`Maintainer::step`].
@@ -142,7 +145,8 @@ impl Maintainer {
             release: false,
             postponed: 0,
             compacted: None,
-            populates_memory: false,
+            checkpoint_in: None,
+            next_step: NextStep::After(Duration::ZERO),
         }
     }
 
@@ -176,11 +180,14 @@ impl Maintainer {
         self.defragmenter.stop(now)
     }
 
-    /// While the changes in memory grow, lets the read-ahead take the page faults for the next ones. Only for an owner
-    /// whose reading thread has a normal priority, because that thread holds a lock of the address space meanwhile.
+    /// A read-ahead that takes the page faults of the next changes, unless one of a step is unfinished. Its thread needs
+    /// a normal priority, because it holds a lock of the address space. Pass the result to the next step.
     #[doc(hidden)]
-    pub fn populate_memory_ahead(&mut self) {
-        self.populates_memory = true;
+    pub fn memory_read_ahead(&mut self, store: &mut Store) -> Option<ReadAhead> {
+        if self.reading {
+            return None;
+        }
+        store.memory_read_ahead().inspect(|_| self.reading = true)
     }
 
     /// Runs a short slice of compaction while the owner waits for the log, and returns whether another may follow. It
@@ -263,7 +270,25 @@ impl Maintainer {
             let is_growing = output.write.is_some() && self.growth.is_running();
             disk_space::keep_reserve(store, is_growing)?;
         }
+        let due_in = self.checkpoint_in.into_iter().chain(self.defragmenter.due_in(now)).min();
+        self.next_step = self.next_step.after_step(&output, self.has_unfinished_work(store), due_in);
         Ok(output)
+    }
+
+    /// How long the owner may sleep after a step, unless the store changes or a background write ends. `None`: without
+    /// a limit. An unfinished read-ahead allows no sleep. Other unfinished work is polled at least every `max_backoff`.
+    #[doc(hidden)]
+    pub fn time_to_next_step(&self, max_backoff: Duration) -> Option<Duration> {
+        if self.reading { Some(Duration::ZERO) } else { self.next_step.delay(max_backoff) }
+    }
+
+    fn has_unfinished_work(&self, store: &Store) -> bool {
+        self.swapping
+            || self.release
+            || store.compaction_pending()
+            || self.is_defragmenting()
+            || self.is_out_of_space()
+            || store.tree.shortage() != Shortage::None
     }
 
     /// No checkpoint frees the pages that views pin, so rejecting writes would not help. Their readers are ended
@@ -387,10 +412,7 @@ impl Maintainer {
         if self.reading {
             return None;
         }
-        let ahead = store
-            .compaction_read_ahead()
-            .or_else(|| self.defragmenter.next_read_ahead(store))
-            .or_else(|| self.populates_memory.then(|| store.memory_read_ahead()).flatten());
+        let ahead = store.compaction_read_ahead().or_else(|| self.defragmenter.next_read_ahead(store));
         self.reading = ahead.is_some();
         ahead
     }
@@ -439,6 +461,7 @@ impl Maintainer {
         now: Instant,
         wants_checkpoint: bool,
     ) -> Option<BackgroundWrite> {
+        self.checkpoint_in = None;
         if self.writing || self.swapping {
             return None;
         }
@@ -446,8 +469,11 @@ impl Maintainer {
         let urgency = if is_urgent { Urgency::Now } else { self.defragmenter.wants_checkpoint() };
         let mut backlog = store.checkpoint_backlog();
         // The end of a compaction that removes nothing changes neither a page nor the applied index.
-        backlog.entries = backlog.entries.max(u64::from(!store.is_checkpointed()));
-        if self.schedule.is_due(now, backlog, urgency) {
+        let has_changes = !store.is_checkpointed();
+        backlog.entries = backlog.entries.max(u64::from(has_changes));
+        let due_in = self.schedule.due_in(now, backlog, urgency);
+        self.checkpoint_in = due_in.filter(|_| has_changes);
+        if due_in == Some(Duration::ZERO) {
             let may_wait = !is_urgent && self.postponed < MAX_POSTPONEMENTS && self.schedule.had_space();
             if may_wait
                 && store.has_values_to_compress()

@@ -3,8 +3,8 @@
 //! The owner of the store provides the thread and the clock, and runs one step between two batches (`maintainer`). The
 //! decisions are pure functions of sizes and times: when a checkpoint is due (`checkpoints`), its write rate (`pacer`),
 //! the time budget of a step (`slices`), when to defragment (`auto_defragment`), how fast (`defragmenter`) and in which
-//! stages (`defragmentation`), and when the file grows (`disk_space`). Only the background writer thread (`writer`)
-//! sleeps and reads the system clock.
+//! stages (`defragmentation`), when the file grows (`disk_space`), and when the next step is needed (`next_step`). Only
+//! the background writer thread (`writer`) sleeps and reads the system clock.
 
 mod auto_defragment;
 mod checkpoints;
@@ -12,6 +12,7 @@ mod defragmentation;
 mod defragmenter;
 mod disk_space;
 mod maintainer;
+mod next_step;
 mod pacer;
 mod slices;
 mod writer;

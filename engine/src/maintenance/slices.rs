@@ -30,7 +30,7 @@ const WAITING_BUDGET: Duration = Duration::from_micros(100);
 const MAX_ADVANCE: Duration = Duration::from_millis(50);
 
 /// A member is idle if it has applied nothing for this long.
-const IDLE_AFTER: Duration = Duration::from_millis(2);
+pub(super) const IDLE_AFTER: Duration = Duration::from_millis(2);
 
 /// The kinds of slices, in round-robin order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

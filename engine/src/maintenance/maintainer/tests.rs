@@ -5,6 +5,7 @@ use crate::mvcc::{Applied, Options};
 use crate::{OsFile, READ_AHEAD_BYTES};
 
 const KEYS: u64 = 4096;
+const MAX_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Runs the background work between two steps, with a fake clock that advances on each read.
 struct Fixture {
@@ -63,6 +64,22 @@ impl Fixture {
         panic!("never: {what}");
     }
 
+    /// Runs only the steps that the maintainer asks for, and one after each background write. Returns their outputs,
+    /// each with the whole seconds since this call.
+    fn until_idle(&mut self) -> Vec<(u64, MaintenanceOutput)> {
+        let (begun, mut steps) = (self.now, Vec::new());
+        while steps.len() < 10_000 {
+            let output = self.step();
+            steps.push(((self.now - begun).as_secs(), output));
+            match self.maintainer.time_to_next_step(MAX_BACKOFF) {
+                _ if self.input.written.is_some() => {}
+                Some(delay) => self.now += delay,
+                None => return steps,
+            }
+        }
+        panic!("it always asks for another step");
+    }
+
     fn compact(&mut self) {
         for key in (0..KEYS).filter(|key| key % 4 != 0) {
             let mut write = self.store.begin();
@@ -95,6 +112,38 @@ fn steps_checkpoint_compact_and_defragment_a_store() {
     let run = fixture.until("a defragmentation", |output, _| output.defragmented.is_some()).defragmented;
     assert!(run.is_some_and(|run| run.after.file_bytes < run.before.file_bytes), "{run:?}");
     assert!(!fixture.maintainer.is_defragmenting() && !fixture.store.compaction_pending());
+}
+
+#[test]
+fn an_owner_that_sleeps_as_long_as_it_may_misses_no_work() {
+    let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(10));
+    fixture.maintainer =
+        Maintainer::new(CheckpointPolicy::default(), Some(AutoDefragment::new(fixture.now)), fixture.now);
+    let steps = fixture.until_idle();
+    assert!(fixture.store.is_checkpointed() && fixture.store.memory_bytes() < 1 << 20);
+    assert!(steps.iter().all(|(second, _)| [0, 5].contains(second)), "it sleeps until the checkpoint is due");
+
+    fixture.compact();
+    let steps = fixture.until_idle();
+    let started = steps.iter().find_map(|(second, output)| output.defragmenting.and(Some(*second)));
+    assert!(started.is_some_and(|second| (10..=15).contains(&second)), "{started:?}");
+    assert!(fixture.store.is_checkpointed() && !fixture.store.compaction_pending());
+    assert!(fixture.store.sizes().file_bytes < 16 << 20, "{:?}", fixture.store.sizes());
+}
+
+#[test]
+fn work_that_cannot_continue_is_polled_with_backoff() {
+    let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(10));
+    fixture.until_idle();
+    fixture.compact();
+    let mut delays = Vec::new();
+    for _ in 0..1000 {
+        fixture.input.holds_compaction = true;
+        fixture.step();
+        delays.push(fixture.maintainer.time_to_next_step(MAX_BACKOFF).unwrap().as_millis());
+    }
+    delays.dedup();
+    assert!(delays.ends_with(&[8, 16, 32, 64, 100]), "{delays:?}");
 }
 
 #[test]
@@ -137,8 +186,8 @@ fn memory_is_populated_only_on_request_and_only_a_little_ahead() {
     let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(10));
     let Fixture { store, maintainer, .. } = &mut fixture;
     assert!(maintainer.next_read_ahead(store).is_none());
-    maintainer.populate_memory_ahead();
-    maintainer.next_read_ahead(store).unwrap().read(&store.reader().view(), READ_AHEAD_BYTES).unwrap();
+    maintainer.memory_read_ahead(store).unwrap().read(&store.reader().view(), READ_AHEAD_BYTES).unwrap();
+    assert!(maintainer.memory_read_ahead(store).is_none(), "one at a time");
     let ranges: Vec<_> = std::iter::from_fn(|| store.tree.slots_to_populate()).take(100).collect();
     assert!(ranges.is_sorted_by(|one, next| one.end <= next.start), "{ranges:?}");
     assert!((1024..3072).contains(&ranges.iter().map(|range| range.len()).sum::<usize>()), "{ranges:?}");

@@ -262,6 +262,11 @@ impl StateMachine {
         self.maintainer.compact_while_waiting(&mut self.store)
     }
 
+    /// Has the worker take the page faults of the next changes.
+    pub(crate) fn populate_memory(&mut self) {
+        self.maintainer.populate_memory(&mut self.store);
+    }
+
     /// Whether a compaction still has records to remove.
     pub fn is_compacting(&self) -> bool {
         self.store.compaction_pending() || self.maintainer.is_hashing()

@@ -29,12 +29,8 @@ use crate::data_dir::DataDir;
 
 /// About a dozen puts. Fewer are applied faster than an asynchronous write can be started and awaited.
 const MIN_EARLY_APPLY_BYTES: u64 = 4096;
-/// The engine pauses its slices for at most this long after a request.
-const FIRST_BACKOFF: Duration = Duration::from_millis(2);
-/// The engine writes a checkpoint when it has applied nothing for this long, and the log shrinks after that.
-const IDLE_AFTER: Duration = Duration::from_secs(3);
-/// An automatic defragmentation starts only if the engine still finds the waste some steps later.
-const WASTE_CHECKS: u32 = 4;
+/// After this long without a request, the log shrinks as soon as a checkpoint has all its entries.
+const SHRINK_AFTER: Duration = Duration::from_secs(3);
 
 /// A request in the queue.
 pub(super) struct Queued {
@@ -87,10 +83,6 @@ pub(super) struct Committer {
     pub(super) spare_queue: VecDeque<Queued>,
     syncs_writes: bool,
     tick: Duration,
-    /// The time after which an idle engine has work that depends only on the time.
-    idle_step: Duration,
-    backoff: Duration,
-    waste_checks: u32,
     last_request: Instant,
     last_directory_check: Instant,
     last_stats: Instant,
@@ -120,9 +112,6 @@ impl Committer {
             spare_queue: VecDeque::new(),
             syncs_writes: options.syncs_writes,
             tick: options.tick,
-            idle_step: options.checkpoints.spacing.max(IDLE_AFTER),
-            backoff: FIRST_BACKOFF,
-            waste_checks: WASTE_CHECKS,
             last_request: now,
             last_directory_check: now,
             last_stats: now,
@@ -201,7 +190,6 @@ impl Committer {
         if std::mem::take(&mut group.bytes) > 0 {
             machine.publish()?;
             self.last_request = now;
-            self.waste_checks = WASTE_CHECKS;
         }
         group.has_late_entry = false;
         group.finished.drain(..).for_each(|(ticket, outcome)| ticket.complete(outcome));
@@ -330,16 +318,16 @@ impl Committer {
         }
         self.machine.state_mut().maintainer_mut().log_durable(self.log.durable_index());
         let step = self.machine.step()?;
-        if step.maintenance.short_of_space {
+        if step.short_of_space {
             self.log.release_spares();
         }
-        if step.maintenance.log_damaged {
+        if step.log_damaged {
             self.replace_corrupt_log()?;
-        } else if let Some(index) = step.maintenance.release_before {
+        } else if let Some(index) = step.release_before {
             self.with_log(|log| log.release_before(index))?;
         }
         let idle = now.saturating_duration_since(self.last_request);
-        if idle >= IDLE_AFTER && !self.log.is_small() && self.is_log_obsolete() {
+        if idle >= SHRINK_AFTER && self.may_shrink_log() {
             self.with_log(Log::shrink)?;
         } else if idle >= self.tick && self.log.needs_seal() {
             self.with_log(Log::seal)?;
@@ -348,28 +336,22 @@ impl Committer {
             self.last_stats = now;
             self.shared.set_log_stats(self.log.stats());
         }
+        Ok(self.time_to_next_round(now))
+    }
 
-        let store = self.machine.state().store();
-        Ok(if step.maintenance.again_soon || step.needs_worker || self.machine.holds_checkpoint() {
-            Some(Duration::ZERO)
-        } else if step.made_progress {
-            self.backoff = FIRST_BACKOFF;
-            self.waste_checks = WASTE_CHECKS;
-            Some(self.backoff.min(self.tick))
-        } else if step.has_work || self.is_log_corrupt {
-            self.backoff = (2 * self.backoff).min(self.tick);
-            Some(self.backoff)
-        } else if self.log.needs_seal() || self.log.unwritten_since().is_some() {
-            let since = self.log.unwritten_since().unwrap_or(self.last_request);
-            Some((since + self.tick).saturating_duration_since(now))
-        } else if !store.is_checkpointed() || (!self.log.is_small() && self.is_log_obsolete()) {
-            Some(self.idle_step)
-        } else if step.has_waste && self.waste_checks > 0 {
-            self.waste_checks -= 1;
-            Some(self.idle_step)
-        } else {
-            None
-        })
+    /// The first of the times at which the engine or the log has work.
+    fn time_to_next_round(&self, now: Instant) -> Option<Duration> {
+        let step = self.machine.state().maintainer().time_to_next_step(self.tick);
+        let write = self.log.unwritten_since().map(|since| since + self.tick);
+        let seal = self.log.needs_seal().then(|| self.last_request + self.tick);
+        let shrink = self.may_shrink_log().then(|| self.last_request + SHRINK_AFTER);
+        let repair = self.is_log_corrupt.then(|| now + self.tick);
+        let log = [write, seal, shrink, repair].into_iter().flatten();
+        log.map(|at| at.saturating_duration_since(now)).chain(step).min()
+    }
+
+    fn may_shrink_log(&self) -> bool {
+        !self.log.is_small() && self.is_log_obsolete()
     }
 
     /// Stores the state while memory still has it, and starts a new log. See `maintenance/scrub.rs`.

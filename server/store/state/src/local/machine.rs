@@ -11,7 +11,7 @@ use replication::{
 };
 
 use super::failures::io_error;
-use super::progress::{LastStep, Progress, Stepped};
+use super::progress::{LastStep, Progress};
 use super::shared::Shared;
 use super::{Error, OpenMode, Options, Response, directory};
 use crate::apply::{self, ApplyResult, Caller, StateMachine};
@@ -121,7 +121,7 @@ impl Machine {
         Ok(())
     }
 
-    pub(super) fn step(&mut self) -> Result<Stepped, Error> {
+    pub(super) fn step(&mut self) -> Result<Maintenance, Error> {
         self.progress
             .step(&mut self.state, &self.shared)
             .map_err(|error| self.shared.paths.of_maintenance(error))
@@ -249,7 +249,7 @@ impl Maintain for Machine {
         if self.is_read_only {
             return Maintenance::default();
         }
-        self.replay(|machine| machine.step().map(|step| step.maintenance))
+        self.replay(Machine::step)
     }
 
     fn log_durable(&mut self, index: u64) {

@@ -5,28 +5,13 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use engine::{BackgroundWrite, BackgroundWriteOutcome, MaintenanceOutput, SliceKind, TimedSlice};
+use engine::{BackgroundWrite, BackgroundWriteOutcome, MaintenanceOutput, TimedSlice};
 use replication::Maintenance;
 
 use super::shared::Shared;
 use super::{MaintenanceStatus, MaintenanceStep, Observer, Options};
 use crate::apply::StateMachine;
 use crate::maintenance;
-
-/// A shorter file is not worth a wake-up for its defragmentation.
-const MIN_WASTEFUL_BYTES: u64 = 1 << 20;
-
-/// What the caller of a step must do, and what tells it when the next one is needed.
-pub(super) struct Stepped {
-    pub(super) maintenance: Maintenance,
-    /// It has given the worker a read-ahead.
-    pub(super) needs_worker: bool,
-    pub(super) made_progress: bool,
-    /// Work is unfinished, or a caller waits for some.
-    pub(super) has_work: bool,
-    /// An automatic defragmentation may become due.
-    pub(super) has_waste: bool,
-}
 
 /// What the last step did.
 #[derive(Default)]
@@ -35,8 +20,6 @@ struct Step {
     found_no_space: bool,
     /// This may follow the other two.
     began_checkpoint: bool,
-    began_read: bool,
-    made_progress: bool,
     slices: Vec<TimedSlice>,
     removed_records: usize,
 }
@@ -56,10 +39,6 @@ impl maintenance::Observer for LastStep {
             finished_checkpoint: matches!(output.taken, Some(BackgroundWriteOutcome::Checkpoint { .. })),
             found_no_space: matches!(output.taken, Some(BackgroundWriteOutcome::NoSpace { .. })),
             began_checkpoint: matches!(output.write, Some(BackgroundWrite::Checkpoint(_))),
-            began_read: output.read.is_some(),
-            made_progress: output.taken.is_some()
-                || output.write.is_some()
-                || output.slices.iter().any(|slice| slice.work != SliceKind::Release),
             slices: output.slices.clone(),
             removed_records: output.compacted.map_or(0, |slice| slice.removed),
         };
@@ -72,7 +51,6 @@ pub(super) struct Progress {
     observer: Option<Observer>,
     /// The changes in memory at which a checkpoint begins at once.
     urgent_bytes: usize,
-    auto_defragments: bool,
     status: MaintenanceStatus,
     /// The requests that the running work serves.
     started_checkpoints: u64,
@@ -85,7 +63,6 @@ impl Progress {
             last_step,
             observer: options.observer.clone(),
             urgent_bytes: options.max_changed_bytes.map_or(usize::MAX, |bytes| bytes / 2),
-            auto_defragments: options.auto_defragment,
             status,
             started_checkpoints: 0,
             started_defragmentations: 0,
@@ -96,7 +73,7 @@ impl Progress {
         &mut self,
         state: &mut StateMachine,
         shared: &Shared,
-    ) -> Result<Stepped, maintenance::Error> {
+    ) -> Result<Maintenance, maintenance::Error> {
         let began = self.observer.is_some().then(Instant::now);
         let checkpoints = shared.requested_checkpoints.load(Ordering::Acquire);
         let defragmentations = shared.requested_defragmentations.load(Ordering::Acquire);
@@ -108,6 +85,7 @@ impl Progress {
             checkpoints > self.started_checkpoints
                 || store.checkpoint_backlog().dirty_bytes >= self.urgent_bytes
         })?;
+        state.populate_memory();
         let step = mem::take(&mut *self.last_step.get());
         self.count_checkpoints(&step, checkpoints, state.store().is_checkpointed());
         let (store, status) = (state.store(), &mut self.status);
@@ -130,21 +108,7 @@ impl Progress {
         }
         shared.set_memory(state);
         shared.set_status(self.status);
-        let MaintenanceStatus { sizes, is_out_of_space, is_defragmenting, served_checkpoints, .. } =
-            self.status;
-        Ok(Stepped {
-            maintenance,
-            needs_worker: step.began_read,
-            made_progress: step.made_progress,
-            has_work: is_out_of_space
-                || is_defragmenting
-                || served_checkpoints < checkpoints
-                || state.is_compacting()
-                || state.maintainer().is_full(store)
-                || store.room_on_full_disk().is_some(),
-            has_waste: self.auto_defragments
-                && sizes.file_bytes > (sizes.live_bytes + sizes.live_bytes / 4).max(MIN_WASTEFUL_BYTES),
-        })
+        Ok(maintenance)
     }
 
     fn count_checkpoints(&mut self, step: &Step, requested: u64, is_checkpointed: bool) {

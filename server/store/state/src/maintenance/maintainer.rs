@@ -89,9 +89,7 @@ impl Maintainer {
         wake: impl Fn() + Send + Sync + 'static,
     ) -> (Maintainer, Worker) {
         let (background, worker) = Background::without_thread();
-        let mut maintainer =
-            Maintainer::with_background(options, clock, Arc::default(), observer, background);
-        maintainer.engine.populate_memory_ahead();
+        let maintainer = Maintainer::with_background(options, clock, Arc::default(), observer, background);
         maintainer.writer.on_done(wake);
         (maintainer, worker)
     }
@@ -266,6 +264,22 @@ impl Maintainer {
             self.report_long_views(store, now);
         }
         Ok(self.handle_outcome(turn, store, sizes))
+    }
+
+    /// See [`engine::Maintainer::time_to_next_step`]. A held checkpoint needs a write of the log at once.
+    pub(crate) fn time_to_next_step(&self, max_backoff: Duration) -> Option<Duration> {
+        if self.holds_checkpoint() {
+            Some(Duration::ZERO)
+        } else {
+            self.engine.time_to_next_step(max_backoff)
+        }
+    }
+
+    /// See [`engine::Maintainer::memory_read_ahead`].
+    pub(crate) fn populate_memory(&mut self, store: &mut Store) {
+        if let Some(ahead) = self.engine.memory_read_ahead(store) {
+            self.background.warm(ahead, store.reader());
+        }
     }
 
     /// See [`engine::Maintainer::compact_while_waiting`].

@@ -1,0 +1,53 @@
+//! When the next step is needed, for an owner that sleeps between steps.
+//!
+//! A checkpoint and an automatic defragmentation become due at known times. Work that has begun may wait for something
+//! without a time or a notification, such as the end of a view or free space on the disk. So it is polled, with backoff.
+
+use std::time::Duration;
+
+use super::maintainer::MaintenanceOutput;
+use super::slices::{IDLE_AFTER, SliceKind};
+
+/// No pause between slices lasts longer after the last request.
+const MIN_BACKOFF: Duration = IDLE_AFTER;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum NextStep {
+    After(Duration),
+    /// With the current backoff.
+    Poll(Duration),
+    /// Only a change or the end of a background write brings new work.
+    Never,
+}
+
+impl NextStep {
+    /// The plan after a step with this `output`. `due_in` is the time until new work is due.
+    pub(super) fn after_step(
+        self,
+        output: &MaintenanceOutput,
+        has_unfinished_work: bool,
+        due_in: Option<Duration>,
+    ) -> NextStep {
+        let made_progress = output.taken.is_some()
+            || output.write.is_some()
+            || output.slices.iter().any(|slice| slice.work != SliceKind::Release);
+        if output.again {
+            NextStep::After(Duration::ZERO)
+        } else if made_progress {
+            // The progress may have made other work possible.
+            NextStep::Poll(MIN_BACKOFF)
+        } else if has_unfinished_work || due_in == Some(Duration::ZERO) {
+            NextStep::Poll(if let NextStep::Poll(last) = self { last.saturating_mul(2) } else { MIN_BACKOFF })
+        } else {
+            due_in.map_or(NextStep::Never, NextStep::After)
+        }
+    }
+
+    pub(super) fn delay(self, max_backoff: Duration) -> Option<Duration> {
+        match self {
+            NextStep::After(delay) => Some(delay),
+            NextStep::Poll(backoff) => Some(backoff.min(max_backoff)),
+            NextStep::Never => None,
+        }
+    }
+}
