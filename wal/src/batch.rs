@@ -53,3 +53,12 @@ pub struct Batch<'a> {
     /// The new hard state, if it changed.
     pub hard_state: Option<HardState>,
 }
+
+/// An upper bound of a frame's fixed overhead. Sector headers add another 1/63.
+const FRAME_OVERHEAD_BYTES: u64 = 512;
+
+/// The most space that an append takes whose encoded entries have this many bytes.
+#[inline]
+pub fn append_cost(bytes: u64) -> u64 {
+    bytes + bytes / 32 + FRAME_OVERHEAD_BYTES
+}

@@ -177,6 +177,8 @@ mod tail;
 mod terms;
 mod write;
 
+#[doc(hidden)]
+pub use batch::append_cost;
 pub use batch::{Batch, Entry, HardState, Metadata, Position, Start};
 #[doc(hidden)]
 pub use compression::{CompressedBlock, CompressionFilter, Compressor, Decompressor};

@@ -1,7 +1,7 @@
 //! Exclusive use of the file, for one write, sync or change of its length.
 //!
-//! Two threads can grow the file (see `reserve`). The lock also tells the tree's thread that the other one is waiting
-//! for the disk.
+//! Two threads can grow the file (see `disk_state`). The lock also tells the tree's thread that the other one is
+//! waiting for the disk.
 
 use std::ops::Deref;
 use std::sync::{MutexGuard, PoisonError};

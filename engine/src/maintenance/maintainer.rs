@@ -23,7 +23,6 @@ use super::disk_space::{self, GrowthSchedule};
 use super::next_step::NextStep;
 use super::pacer::CHECKPOINT_RATE;
 use super::slices::{SliceKind, SliceScheduler};
-use crate::btree::Shortage;
 use crate::error::Error;
 use crate::mvcc::{BackgroundWrite, BackgroundWriteDone, ReadAhead, Slice, Store};
 
@@ -202,7 +201,7 @@ impl Maintainer {
         let began = clock();
         // On a full disk, only a step checks the reserve after a slice.
         let is_wanted =
-            store.tree.shortage() == Shortage::None && self.is_wanted(SliceKind::Compact, store, began);
+            store.tree.disk_state().can_grow() && self.is_wanted(SliceKind::Compact, store, began);
         let Some(size) = self.slices.size_while_waiting(began).filter(|_| is_wanted) else {
             return Ok(false);
         };
@@ -288,7 +287,7 @@ impl Maintainer {
             || store.compaction_pending()
             || self.is_defragmenting()
             || self.is_out_of_space()
-            || store.tree.shortage() != Shortage::None
+            || !store.tree.disk_state().can_grow()
     }
 
     /// No checkpoint frees the pages that views pin, so rejecting writes would not help. Their readers are ended
@@ -436,7 +435,7 @@ impl Maintainer {
                 store.end_extents(done)?;
                 // The published view still pins the memory of the written extents.
                 store.publish();
-                if growth.is_some_and(|before| before != Shortage::None) {
+                if growth.is_some_and(|before| !before.can_grow()) {
                     self.schedule.retry_now(now);
                 }
                 Ok(BackgroundWriteOutcome::Extents)

@@ -117,13 +117,6 @@ impl Store {
         self.tree.begin_growth().map(ExtentWrite::of)
     }
 
-    /// While the file cannot grow: the bytes that writes may add. The remaining free pages are reserved for deletions
-    /// and compaction. Only a store with a [`Maintainer`](crate::Maintainer) has that reserve.
-    #[doc(hidden)]
-    pub fn room_on_full_disk(&self) -> Option<u64> {
-        self.tree.room_on_full_disk()
-    }
-
     /// Points the store at the written extents. Their memory is freed after the next [`Store::publish`].
     pub fn end_extents(&mut self, done: ExtentWriteDone) -> Result<(), Error> {
         done.early.map_or(Ok(()), |early| self.tree.end_early(*early))?;

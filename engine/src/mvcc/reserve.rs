@@ -1,4 +1,4 @@
-//! The reserve (`btree::space::reserve`), for an owner that decides on each change before it is logged.
+//! The room and the reserve (`btree::space::reserve`), for the module `space` of `graven-state`.
 
 use super::Store;
 use super::layout::extent::Length;
@@ -10,7 +10,7 @@ impl Store {
     #[doc(hidden)]
     pub fn defer_reserve(&mut self) {
         self.tree.defer_reserve();
-        self.tree.publish_spare_pages();
+        self.tree.publish_deletion_room();
     }
 
     /// Call it before a change is accepted. If the reserve was deferred, the file grows now, or
@@ -18,6 +18,13 @@ impl Store {
     #[doc(hidden)]
     pub fn restore_reserve(&mut self) -> Result<(), Error> {
         self.tree.restore_reserve()
+    }
+
+    /// While the file cannot grow: the bytes that writes may add without using the reserve. Only a store with a
+    /// [`Maintainer`](crate::Maintainer) has one.
+    #[doc(hidden)]
+    pub fn room_on_full_disk(&self) -> Option<u64> {
+        self.tree.room_on_full_disk()
     }
 
     /// Whether a checkpoint and a compaction still fit after deletions that change `bytes` of pages.

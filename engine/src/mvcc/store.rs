@@ -279,7 +279,7 @@ impl Store {
             dirty_bytes: self.tree.dirty_bytes(),
             whole_bytes: self.tree.early_bytes(),
             replaced_bytes: self.tree.replaced_bytes(),
-            room_bytes: self.tree.room_bytes(),
+            room_bytes: self.tree.free_bytes(),
             entries: self.state.applied.index.saturating_sub(self.durable.index),
             record_bytes: self.appended - self.durable_appended,
         }

@@ -1,9 +1,7 @@
-//! Admission control for the log while the disk is full.
+//! The room and the reserve of a server's log. The module `space` of `graven-state` introduces a full disk.
 //!
-//! Raft cannot be told that one of its entries was not written, and a log error stops the member.
-//! So space is checked before a proposal becomes an entry: raft never holds more than the log can certainly write. One
-//! reserve is kept for proposals that free space (compaction, deletes). A smaller one is kept for raft itself: votes,
-//! the first entry of a term, and release records. `raft_core/quorum_space.rs` extends this to a cluster.
+//! Raft cannot be told that one of its entries was not written, so it never holds more than the log can certainly write.
+//! A part of the reserve is kept for raft itself: votes, the first entry of a term, and release records.
 //!
 //! The member waits only for lack of space. Any other device error stops it when it needs the next segment.
 
@@ -38,15 +36,12 @@ pub(crate) enum Priority {
     NewTerm,
 }
 
-/// Upper bound on a frame's fixed overhead. Sector headers add another 1/63.
-const FRAME_OVERHEAD: u64 = 512;
-
 /// Enough for a compaction and a few hundred deletes, and for about ten restarts.
 const MIN_RESERVE: u64 = 48 << 10;
 const MIN_RAFT_RESERVE: u64 = 16 << 10;
 
 pub(crate) fn cost(bytes: usize) -> u64 {
-    bytes as u64 + bytes as u64 / 32 + FRAME_OVERHEAD
+    wal::append_cost(bytes as u64)
 }
 
 impl SpaceBudget {

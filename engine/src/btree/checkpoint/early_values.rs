@@ -31,12 +31,12 @@ use crate::btree::edit::set_run;
 use crate::btree::page::{Ref, RunRef};
 use crate::btree::shared::Shared;
 use crate::btree::space::allocator::Preference;
+use crate::btree::space::disk_state::NeededPages;
 use crate::btree::space::freelist::Space;
-use crate::btree::space::reserve::{NeededPages, Shortage};
 
-/// Free pages reserved for the next checkpoint, on top of the current dirty pages, because more will be dirty when it
+/// Free pages for the next checkpoint, on top of the current dirty pages, because more will be dirty when it
 /// starts: 24 MiB, or a quarter of the file if that is less.
-const CHECKPOINT_RESERVE_PAGES: u64 = (24 << 20) / PAGE_BYTES as u64;
+const FUTURE_DIRTY_PAGES: u64 = (24 << 20) / PAGE_BYTES as u64;
 
 /// The key of a large value that was put. The value may have been replaced or moved since.
 struct Candidate {
@@ -194,8 +194,8 @@ impl Tree {
         self.begin_writing(values)
     }
 
-    /// Starts an early write without values, which only grows the file: see `reserve`. Returns `None` if a background
-    /// write is in progress or the tree is poisoned.
+    /// Starts an early write without values, which only grows the file: see `disk_state`. Returns `None` if a
+    /// background write is in progress or the tree is poisoned.
     pub(crate) fn begin_growth(&mut self) -> Option<EarlyWrite> {
         self.take_back_borrowed();
         if self.write_in_progress || self.check_usable().is_err() {
@@ -208,14 +208,14 @@ impl Tree {
         let space = self.pages.lend_for_early_write()?;
         self.write_in_progress = true;
         let runs: Vec<RunRef> = values.iter().map(|value| value.run).collect();
-        // A shortage ends only when values can be written early again.
-        let margin = match runs.is_empty() && self.shortage() == Shortage::None {
+        // The disk counts as available again only when values can be written early again.
+        let future = match runs.is_empty() && self.disk_state().can_grow() {
             true => 0,
-            false => CHECKPOINT_RESERVE_PAGES.min(self.shared.file_pages() / 4),
+            false => FUTURE_DIRTY_PAGES.min(self.shared.file_pages() / 4),
         };
         // The queue may still count values that were removed.
         let queued = self.early.pages as u64 + runs.iter().map(|run| u64::from(run.pages())).sum::<u64>();
-        let needed = self.needed_pages(margin, queued.min(self.pages.dirty() as u64), self.early.longest_run);
+        let needed = self.needed_pages(future, queued.min(self.pages.dirty() as u64), self.early.longest_run);
         self.early.in_flight = InFlight { is_running: true, values, retired: Vec::new() };
         Some(EarlyWrite {
             shared: Arc::clone(&self.shared),

@@ -32,7 +32,7 @@ use crate::btree::cache::page_cache::{PageRange, READ_GAP_PAGES, merge};
 use crate::btree::search::read::ReadTxn;
 use crate::btree::space::allocator::{Allocator, LONG_RUN_PAGES, Preference};
 use crate::btree::space::freelist::{Space, map_pages, write_map};
-use crate::btree::space::reserve::{Shortage, missing_in_holes};
+use crate::btree::space::reserve::missing_in_holes;
 
 /// An early write of this size holds compressed values, and so needs only a part of the device's bandwidth. It uses
 /// small chunks, because on a device that is limited by bytes each commit waits for the chunk before it.
@@ -437,7 +437,7 @@ impl<'a> PageWriter<'a> {
         let page = match self.allocator.allocate(self.space, pages) {
             Some(page) => page,
             None => {
-                self.grow(pages).inspect_err(|_| self.shared.growth.set_shortage(Shortage::Reserve))?;
+                self.grow(pages).inspect_err(|_| self.shared.growth.allocation_failed())?;
                 self.allocator.allocate(self.space, pages).expect("the file has just grown by enough")
             }
         };
@@ -457,16 +457,10 @@ impl<'a> PageWriter<'a> {
     /// Lengthens the file for the changes that have arrived during this write. A later write adds the new pages to the
     /// free ones, because the size of this checkpoint's free map may already be fixed.
     fn grow_for_later_changes(&self) -> Result<(), Error> {
-        let (growth, current) = (&self.shared.growth, self.shared.file_pages());
-        let missing = growth.wanted_pages().saturating_sub(current);
-        if missing == 0 || growth.shortage() != Shortage::None {
-            return Ok(());
-        }
-        match self.file().lengthen(current, missing, self.grow_pages) {
-            Err(error) if error.is_lack_of_space() => growth.set_shortage(Shortage::Margin),
-            result => _ = result?,
-        }
-        Ok(())
+        let current = self.shared.file_pages();
+        self.shared
+            .growth
+            .grow_as_requested(current, |missing| self.file().lengthen(current, missing, self.grow_pages))
     }
 
     fn file(&self) -> LockedFile<'a> {

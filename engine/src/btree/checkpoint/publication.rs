@@ -14,8 +14,8 @@ use crate::btree::search::read::{ReadTxn, View};
 use crate::btree::search::run_table::RunTables;
 use crate::btree::space::allocator::Preference;
 use crate::btree::space::defragment::Defragmenter;
+use crate::btree::space::disk_state::DiskState;
 use crate::btree::space::epochs::{RELEASE_SLOTS, RELEASE_SLOTS_AT_PUBLISH};
-use crate::btree::space::reserve::Shortage;
 use crate::btree::tail::OpenValue;
 use crate::btree::tree::Tree;
 
@@ -133,8 +133,8 @@ impl Tree {
     }
 
     pub(in crate::btree) fn preference(&self) -> Preference {
-        match (&self.defragmenter, self.shortage()) {
-            (None, Shortage::None) if !self.prefers_short_file => Preference::FewWrites,
+        match (&self.defragmenter, self.disk_state()) {
+            (None, DiskState::Available) if !self.prefers_short_file => Preference::FewWrites,
             _ => Preference::ShortFile,
         }
     }
@@ -201,7 +201,7 @@ impl Tree {
     }
 
     /// Bytes of the file that are free for the dirty pages, including the space that an early write is filling.
-    pub(crate) fn room_bytes(&self) -> u64 {
+    pub(crate) fn free_bytes(&self) -> u64 {
         self.shared.file_pages().saturating_sub(self.pages.allocated_pages()) * PAGE_BYTES as u64
     }
 

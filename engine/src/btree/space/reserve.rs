@@ -1,37 +1,24 @@
-//! The reserve: free pages in the file that let a store free space on a full disk.
+//! The size of the reserve, and the room that the free pages leave beside it.
 //!
-//! Only a checkpoint frees pages, and it must first write every dirty page. So the file grows ahead of the changes,
-//! until its free pages hold the dirty pages and the reserve. When the file cannot grow, the owner of the store rejects
-//! changes that add data. The reserve is then left for the pages that deletions and a compaction change. It is part of
-//! the file, so no other program can take it.
-//!
-//! The thread of the background writes grows the file in an early write, which may have no values, and between the
-//! chunks of any write, because changes keep arriving during a long checkpoint. But that thread also compresses, and has
-//! a low priority. Until it tries, nobody knows that the disk is full, and changes are accepted. So once they have used
-//! a quarter of the reserve, the tree's own thread grows the file ([`Tree::secure_reserve`]).
+//! The module `space` of `graven-state` introduces a full disk and these terms. `disk_state` grows the file.
 
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 
 use crate::error::Error;
 use crate::limits::{EXTENT_MAX_BYTES, PAGE_BYTES};
 
+use super::disk_state::{DiskState, UNKNOWN, store_if_changed};
 use super::freelist::Space;
 use crate::btree::Tree;
-use crate::btree::checkpoint::{PageWriter, run_poisoning};
-use crate::btree::locked_file::LockedFile;
 use crate::btree::shared::Shared;
 
 const MIB_PAGES: u64 = (1 << 20) / PAGE_BYTES as u64;
 
-/// [`Growth::spare_pages`] is a multiple of this, so that it changes rarely.
-const SPARE_STEP_PAGES: u64 = 16;
+/// The published deletion room is a multiple of this, so that it changes rarely.
+const ROOM_STEP_PAGES: u64 = 16;
 
 /// The most that deletions leave for the compaction after them.
 const MAX_COMPACTION_PAGES: u64 = MIB_PAGES / 2;
-
-/// A number of pages that is not known.
-const UNKNOWN: u64 = u64::MAX;
 
 /// The reserve of a tree with `used` pages: an eighth, up to 64 MiB. A small tree has half of its size, up to 3 MiB,
 /// which is two requests of the default size limit. A very small one has none, because it has nothing to free.
@@ -48,100 +35,6 @@ fn closed_reserve_for(used: u64) -> u64 {
     reserve_for(used).min((used / 64).max(2 * MIB_PAGES))
 }
 
-/// What the file lacked when it last failed to grow.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Shortage {
-    None,
-    /// Only pages for future changes.
-    Margin,
-    /// Pages for the dirty pages or the reserve.
-    Reserve,
-}
-
-/// The state of the file's growth, shared by the writer, the background writes and the views. It changes rarely.
-#[derive(Debug)]
-pub(crate) struct Growth {
-    /// The length in pages that the file should reach, or 0.
-    wanted_pages: AtomicU64,
-    shortage: AtomicU8,
-    /// The free pages beyond the dirty ones, including the reserve. Unknown if there is no reserve.
-    spare_pages: AtomicU64,
-    /// The free space of the file system when it was last asked, which each background write does.
-    disk_pages: AtomicU64,
-    /// See [`LockedFile`].
-    pub(in crate::btree) file_lock: Mutex<()>,
-}
-
-impl Default for Growth {
-    fn default() -> Growth {
-        Growth {
-            wanted_pages: AtomicU64::new(0),
-            shortage: AtomicU8::new(Shortage::None as u8),
-            spare_pages: AtomicU64::new(UNKNOWN),
-            disk_pages: AtomicU64::new(UNKNOWN),
-            file_lock: Mutex::new(()),
-        }
-    }
-}
-
-impl Growth {
-    pub(in crate::btree) fn set_disk_bytes(&self, bytes: Option<u64>) {
-        self.disk_pages.store(bytes.map_or(UNKNOWN, |bytes| bytes / PAGE_BYTES as u64), Ordering::Relaxed);
-    }
-
-    pub(in crate::btree) fn wanted_pages(&self) -> u64 {
-        self.wanted_pages.load(Ordering::Relaxed)
-    }
-
-    pub(in crate::btree) fn shortage(&self) -> Shortage {
-        [Shortage::None, Shortage::Margin, Shortage::Reserve]
-            [usize::from(self.shortage.load(Ordering::Relaxed))]
-    }
-
-    pub(in crate::btree) fn set_shortage(&self, shortage: Shortage) {
-        self.shortage.store(shortage as u8, Ordering::Relaxed);
-    }
-}
-
-/// The free pages that an early write provides before it writes.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::btree) struct NeededPages {
-    dirty: u64,
-    reserve: u64,
-    /// Replaces the reserve if it is larger, because more pages will be dirty when the next checkpoint starts.
-    margin: u64,
-    /// The dirty pages of large values, each of which needs consecutive pages, and the length of the longest.
-    run_pages: u64,
-    longest_run: u32,
-}
-
-impl NeededPages {
-    /// Grows the file as far as needed, and records what is missing if that fails.
-    pub(in crate::btree) fn provide(self, writer: &mut PageWriter<'_>, growth: &Growth) -> Result<(), Error> {
-        let with_margin = match writer.ensure_free(self.dirty + self.reserve.max(self.margin)) {
-            Err(error) if !error.is_lack_of_space() => return Err(error),
-            result => result,
-        };
-        let with_reserve =
-            writer.ensure_free(self.dirty + self.reserve).and_then(|()| self.provide_consecutive(writer));
-        growth.set_shortage(match (&with_reserve, &with_margin) {
-            (Err(_), _) => Shortage::Reserve,
-            (Ok(()), Err(_)) => Shortage::Margin,
-            (Ok(()), Ok(())) => Shortage::None,
-        });
-        with_reserve.and(with_margin)
-    }
-
-    /// Half of the reserve must be usable for extents, which hold the records of deletions.
-    fn provide_consecutive(self, writer: &mut PageWriter<'_>) -> Result<(), Error> {
-        if self.reserve == 0 {
-            return Ok(());
-        }
-        writer.ensure_consecutive(self.run_pages, self.longest_run.max(1))?;
-        writer.ensure_consecutive(self.run_pages + self.reserve / 2, (EXTENT_MAX_BYTES / PAGE_BYTES) as u32)
-    }
-}
-
 /// How many of `pages` pages do not fit into the free pages as runs of `hole` pages.
 pub(in crate::btree) fn missing_in_holes(space: &Space, pages: u64, hole: u32) -> u64 {
     let (mut missing, mut holes) = (pages, space.runs(0));
@@ -153,22 +46,16 @@ pub(in crate::btree) fn missing_in_holes(space: &Space, pages: u64, hole: u32) -
     missing
 }
 
-/// Readers use the same cache line.
-fn store_if_changed(cell: &AtomicU64, value: u64) {
-    if cell.load(Ordering::Relaxed) != value {
-        cell.store(value, Ordering::Relaxed);
-    }
-}
-
 impl Shared {
     /// See [`View::room_below`](crate::View::room_below).
     pub(crate) fn room_below(&self, bytes: u64) -> Option<u64> {
-        let spare = self.growth.spare_pages.load(Ordering::Relaxed).saturating_mul(PAGE_BYTES as u64);
-        if spare >= bytes {
+        let in_file =
+            self.growth.deletion_room_pages.load(Ordering::Relaxed).saturating_mul(PAGE_BYTES as u64);
+        if in_file >= bytes {
             return None;
         }
-        let on_disk = if self.growth.shortage() == Shortage::None { self.available_bytes()? } else { 0 };
-        Some(spare.saturating_add(on_disk)).filter(|room| *room < bytes)
+        let on_disk = if self.growth.state().can_grow() { self.available_bytes()? } else { 0 };
+        Some(in_file.saturating_add(on_disk)).filter(|room| *room < bytes)
     }
 }
 
@@ -189,7 +76,7 @@ impl Tree {
 
     /// Whether there may be no consecutive pages for an extent. A replay must know that before the file has failed to grow.
     pub(crate) fn is_short_of_runs(&self) -> bool {
-        self.shortage() == Shortage::Reserve || self.fragmented_generation == Some(self.durable.generation)
+        self.disk_state() == DiskState::Full || self.fragmented_generation == Some(self.durable.generation)
     }
 
     /// Grows the file to its full reserve if that was deferred, or records that the disk is full.
@@ -216,21 +103,6 @@ impl Tree {
         self.reserve_pages() * PAGE_BYTES as u64
     }
 
-    pub(crate) fn shortage(&self) -> Shortage {
-        self.shared.growth.shortage()
-    }
-
-    /// What an early write needs while `run_pages` of the dirty pages are large values.
-    pub(in crate::btree) fn needed_pages(
-        &self,
-        margin: u64,
-        run_pages: u64,
-        longest_run: u32,
-    ) -> NeededPages {
-        let reserve = self.reserve_pages();
-        NeededPages { dirty: self.pages.dirty() as u64, reserve, margin, run_pages, longest_run }
-    }
-
     /// Whether the free pages are fewer than the dirty pages and the reserve. False while they are borrowed.
     pub(crate) fn lacks_reserve(&self) -> bool {
         let reserve = self.reserve_pages();
@@ -249,10 +121,10 @@ impl Tree {
         self.pages.space().is_some_and(|space| missing_in_holes(space, pages, longest_run) == 0)
     }
 
-    /// The free pages beyond those that the next checkpoint needs, with its free map.
-    pub(crate) fn spare_pages(&self) -> u64 {
+    /// The deletion room: the free pages beyond those that the next checkpoint needs, with its free map.
+    pub(crate) fn deletion_room_pages(&self) -> u64 {
         let needed = self.checkpoint_memory_bytes() / PAGE_BYTES as u64 + self.durable_map.len() as u64;
-        (self.room_bytes() / PAGE_BYTES as u64).saturating_sub(needed)
+        (self.free_bytes() / PAGE_BYTES as u64).saturating_sub(needed)
     }
 
     /// Whether deletions may change `pages` more pages, and still leave room for a compaction. The free space of the disk
@@ -262,8 +134,8 @@ impl Tree {
         let needed = pages + (reserve / 4).min(MAX_COMPACTION_PAGES);
         let on_disk = || self.shared.available_bytes().unwrap_or(0) / PAGE_BYTES as u64;
         reserve == 0
-            || needed <= self.spare_pages()
-            || (self.shortage() == Shortage::None && needed + self.pages.dirty() as u64 <= on_disk())
+            || needed <= self.deletion_room_pages()
+            || (self.disk_state().can_grow() && needed + self.pages.dirty() as u64 <= on_disk())
     }
 
     /// Like [`Tree::has_room_to_delete`], but first frees what no view needs any more, and tries to grow the file.
@@ -277,58 +149,29 @@ impl Tree {
         self.pages.is_reclaiming()
     }
 
-    /// Whether three quarters of the reserve are free after `more_pages` further dirty pages. If not, grows the file on
-    /// this thread, and records a failure. It does not wait for a background write that is using the file: that write
-    /// grows the file next, and its disk may hang.
-    pub(crate) fn secure_reserve(&self, more_pages: u64) -> Result<bool, Error> {
-        let (reserve, shared) = (self.reserve_pages(), &*self.shared);
-        let used = self.pages.allocated_pages() + self.pages.dirty() as u64 + more_pages;
-        if reserve == 0 || used + reserve - reserve / 4 <= shared.file_pages() {
-            return Ok(true);
-        }
-        if self.shortage() == Shortage::Reserve {
-            return Ok(false);
-        }
-        let Some(file) = LockedFile::try_new(&*self.file, shared) else { return Ok(false) };
-        let current = shared.file_pages();
-        let grow = || file.lengthen(current, (used + reserve).saturating_sub(current), self.grow_pages());
-        match run_poisoning(shared, grow) {
-            Ok(_) => Ok(true),
-            Err(error) if error.is_lack_of_space() => {
-                // The caller does without the further pages.
-                shared.growth.set_shortage(match used - more_pages + reserve <= current {
-                    true => Shortage::Margin,
-                    false => Shortage::Reserve,
-                });
-                Ok(false)
-            }
-            Err(error) => Err(error),
-        }
-    }
-
-    /// Tells the views how many pages further changes may take. Not during a swap, in which pages count twice.
+    /// Tells the views the deletion room. Not during a swap, in which pages count twice.
     ///
     /// Once the dirty pages exceed a file that cannot grow, only deleting and compacting makes them fewer. Such a deletion
     /// must still fit by itself, because a compaction keeps the deletions of its own revision.
-    pub(crate) fn publish_spare_pages(&self) {
-        let free = self.room_bytes() / PAGE_BYTES as u64;
-        let spare = match free.checked_sub(self.pages.dirty() as u64) {
-            None if self.shortage() != Shortage::None => free,
-            spare => spare.unwrap_or(0),
+    pub(crate) fn publish_deletion_room(&self) {
+        let free = self.free_bytes() / PAGE_BYTES as u64;
+        let room = match free.checked_sub(self.pages.dirty() as u64) {
+            None if !self.disk_state().can_grow() => free,
+            room => room.unwrap_or(0),
         };
-        let spare = if self.reserve_pages() == 0 { UNKNOWN } else { spare - spare % SPARE_STEP_PAGES };
-        store_if_changed(&self.shared.growth.spare_pages, spare);
+        let room = if self.reserve_pages() == 0 { UNKNOWN } else { room - room % ROOM_STEP_PAGES };
+        store_if_changed(&self.shared.growth.deletion_room_pages, room);
     }
 
     /// How many pages of the file older views may pin: as many as are still free in the file and on its disk. So they
     /// end before writes are rejected. Asks the file system again before it returns fewer than `pinned`.
     pub(in crate::btree) fn max_pinned_pages(&self, pinned: u64) -> u64 {
         let (reserve, growth) = (self.reserve_pages(), &self.shared.growth);
-        match self.shortage() {
+        match self.disk_state() {
             _ if reserve == 0 => u64::MAX,
-            Shortage::None => {
-                let spare = growth.spare_pages.load(Ordering::Relaxed);
-                let limit = || spare.saturating_add(growth.disk_pages.load(Ordering::Relaxed)).max(reserve);
+            DiskState::Available => {
+                let room = growth.deletion_room_pages.load(Ordering::Relaxed);
+                let limit = || room.saturating_add(growth.disk_pages.load(Ordering::Relaxed)).max(reserve);
                 if pinned > limit()
                     && let Some(bytes) = self.shared.available_bytes()
                 {
@@ -336,28 +179,20 @@ impl Tree {
                 }
                 limit()
             }
-            Shortage::Margin | Shortage::Reserve => {
+            DiskState::Low | DiskState::Full => {
                 reserve.max(self.room_on_full_disk().unwrap_or(0) / PAGE_BYTES as u64)
             }
         }
     }
 
-    /// Tells the background write in progress how long the file should be.
-    pub(crate) fn request_growth(&self) {
-        let reserve = self.reserve_pages();
-        let needed = self.pages.allocated_pages() + self.pages.dirty() as u64 + reserve;
-        let is_needed = reserve > 0 && self.pages.space().is_none() && needed > self.shared.file_pages();
-        store_if_changed(&self.shared.growth.wanted_pages, if is_needed { needed } else { 0 });
-    }
-
-    /// While the file cannot grow: the bytes that changes may add without using the reserve.
+    /// The room in bytes, while the file cannot grow.
     pub(crate) fn room_on_full_disk(&self) -> Option<u64> {
-        match self.shortage() {
-            Shortage::None => None,
-            Shortage::Margin => {
-                Some(self.room_bytes().saturating_sub(self.dirty_bytes() as u64 + self.reserve_bytes()))
+        match self.disk_state() {
+            DiskState::Available => None,
+            DiskState::Low => {
+                Some(self.free_bytes().saturating_sub(self.dirty_bytes() as u64 + self.reserve_bytes()))
             }
-            Shortage::Reserve => Some(0),
+            DiskState::Full => Some(0),
         }
     }
 }

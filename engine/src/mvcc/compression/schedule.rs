@@ -11,7 +11,7 @@ use mutants::fault;
 
 use super::encoder::Encoder;
 use super::{Compression, Job, JobDone};
-use crate::btree::Shortage;
+use crate::btree::DiskState;
 use crate::error::Error;
 use crate::limits::EXTENT_MIN_BYTES;
 use crate::mvcc::read::records::revision_of;
@@ -180,7 +180,7 @@ impl Store {
     pub(crate) fn is_compression_due(&self) -> bool {
         self.compressor.is_behind
             || self.is_rewriting_values()
-            || (self.tree.shortage() != Shortage::None
+            || (!self.tree.disk_state().can_grow()
                 && !self.compressor.awaits_checkpoint
                 && self.new_extents(0).is_some())
     }
@@ -229,7 +229,7 @@ impl Store {
 
     /// The new extents, if they are enough for a job. While the file lacks its reserve, jobs and checkpoints alternate.
     fn new_extents(&self, max_bytes: usize) -> Option<Vec<Revision>> {
-        let may_start = self.tree.shortage() != Shortage::Reserve || !self.compressor.awaits_checkpoint;
+        let may_start = self.tree.disk_state() != DiskState::Full || !self.compressor.awaits_checkpoint;
         let min_bytes = self.compressor.settings.as_ref().filter(|_| may_start)?.min_batch_bytes.max(1);
         let (keys, bytes) =
             self.extents_in(self.compressor.next..Revision::END, max_bytes.max(min_bytes)).ok()?;
@@ -253,7 +253,7 @@ impl Store {
             Some(extents) => (extents, false),
             None => (self.extents_to_rewrite(max_bytes)?, true),
         };
-        self.compressor.awaits_checkpoint = self.tree.shortage() != Shortage::None;
+        self.compressor.awaits_checkpoint = !self.tree.disk_state().can_grow();
         let number = JOBS.fetch_add(1, Ordering::Relaxed);
         let range = *extents.first()?..=*extents.last()?;
         self.compressor.running = Some(Running { number, is_rewrite, changed: Vec::new(), extents: range });
@@ -274,7 +274,7 @@ impl Store {
     /// Ends the rewrite if nothing remains, or if the disk has no space for a second copy of the extents.
     fn extents_to_rewrite(&mut self, max_bytes: usize) -> Option<Vec<Revision>> {
         let range = self.compressor.rewrite.take()?;
-        if self.tree.shortage() != Shortage::None {
+        if !self.tree.disk_state().can_grow() {
             self.compressor.suspended = Some(range.start);
             return None;
         }
@@ -326,7 +326,7 @@ impl Store {
         let is_repeated = !has_room
             && !has_adopted
             && self.compressor.retries == 0
-            && self.tree.shortage() == Shortage::Reserve
+            && self.tree.disk_state() == DiskState::Full
             && self.tree.dirty_bytes() > 0;
         self.compressor.awaits_checkpoint = is_repeated || (has_adopted && self.compressor.awaits_checkpoint);
         let compressor = &mut self.compressor;

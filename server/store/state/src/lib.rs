@@ -5,6 +5,7 @@
 //!   local         a sole member inside a program: directory, log and state machine
 //!   apply         the deterministic state machine: applies committed entries to the store
 //!   maintenance   storage work between batches: checkpoints, compaction, defragmentation, scrubbing
+//!   space         a full disk: the introduction to its handling in all crates, and what may still be written
 //!   kv  lease  cluster  alarm  compaction  auth     etcd's semantics and state
 //! ```
 //!
@@ -26,6 +27,8 @@ pub mod local;
 pub mod maintenance;
 pub mod memory;
 pub mod metrics;
+#[doc(hidden)]
+pub mod space;
 pub mod storage;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

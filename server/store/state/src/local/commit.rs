@@ -1,7 +1,7 @@
 //! One round: commits a group of requests, runs a step of maintenance, and says when the next step is needed.
 //!
 //! ```text
-//!   for each request   its check, after the earlier requests are applied; space on the disk; its entry
+//!   for each request   its check, after the earlier requests are applied; room (`space`); its entry
 //!   write              one durable write. Writes of keys are applied meanwhile, because no reader sees them yet.
 //!                      Compaction uses the rest of the wait
 //!   publish            apply the rest, publish the view and the changes, respond
@@ -17,15 +17,15 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use replication::{Position, SpaceEffect};
 
-use super::deletions::{self, FirstKeys};
 use super::failures::io_error;
-use super::log::{self, Log};
+use super::log::Log;
 use super::machine::Machine;
 use super::shared::Shared;
 use super::ticket::{Outcome, Slot, Ticket};
 use super::{Check, Error, Options, Response};
 use crate::apply::Caller;
 use crate::data_dir::DataDir;
+use crate::space::{Decision, ScatteredDeletions};
 
 /// About a dozen puts. Fewer are applied faster than an asynchronous write can be started and awaited.
 const MIN_EARLY_APPLY_BYTES: u64 = 4096;
@@ -234,7 +234,9 @@ impl Committer {
         let bytes = entry.data.len();
         self.with_reserve(engine::Store::restore_reserve)?;
         let rejection = match entry.space_effect {
-            SpaceEffect::Needs => self.machine.check_room(log::cost(self.group.bytes + bytes as u64)).err(),
+            SpaceEffect::Needs => {
+                self.machine.check_room(wal::append_cost(self.group.bytes + bytes as u64)).err()
+            }
             SpaceEffect::Frees if entry.writes_keys => self.make_room_to_delete(&entry.data)?,
             SpaceEffect::Frees => None,
         };
@@ -249,34 +251,27 @@ impl Committer {
         Ok((!has_space).then(|| Outcome::Rejected(Error::NoSpace { path: self.shared.paths.log.clone() })))
     }
 
-    /// Writes checkpoints and continues a compaction until the database has room for this entry, or returns its rejection.
+    /// Writes checkpoints until the database has room for this entry, or returns its rejection.
     fn make_room_to_delete(&mut self, entry: &Bytes) -> Result<Option<Error>, Error> {
-        let max_room = deletions::max_room(self.group.bytes + entry.len() as u64);
-        if self.machine.state().store().has_room_to_delete(max_room) {
+        if ScatteredDeletions::always_fit(self.machine.state().store(), self.group.bytes + entry.len() as u64)
+        {
             return Ok(None);
         }
         if !self.group.unapplied.is_empty() {
             self.log.write(&self.shared, None)?;
             self.publish_group(Instant::now())?;
         }
-        let keys = FirstKeys::of(entry.clone());
-        let make_room = |store: &mut engine::Store| store.make_room_to_delete(keys.room(store.contents())?);
-        if self.with_reserve(make_room)? {
-            return Ok(None);
-        }
-        for _ in 0..deletions::MAX_CHECKPOINTS {
-            self.recycle_log()?;
-            if self.with_reserve(make_room)? {
-                return Ok(None);
-            }
-            if deletions::is_room_pinned(self.machine.state().store()) {
-                break;
-            }
-            if !self.with_reserve(deletions::continue_compaction)? {
-                return Ok(keys.rejection(self.machine.state().store()));
+        let mut deletions = ScatteredDeletions::of(entry.clone());
+        loop {
+            match self.with_reserve(|store| deletions.decide(store))? {
+                Decision::Accept => return Ok(None),
+                Decision::Checkpoint => self.recycle_log()?,
+                Decision::Reject(advice) => return Ok(Some(Error::Rejected(advice))),
+                Decision::NoSpace => {
+                    return Ok(Some(Error::NoSpace { path: self.shared.paths.database.clone() }));
+                }
             }
         }
-        Ok(Some(Error::NoSpace { path: self.shared.paths.database.clone() }))
     }
 
     fn with_reserve<T>(

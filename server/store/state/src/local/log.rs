@@ -1,4 +1,4 @@
-//! The member's log: numbers the entries, admits them by the space on the disk, and writes them.
+//! The member's log: numbers the entries, admits them by its room (see `space`), and writes them.
 
 use std::time::{Duration, Instant};
 
@@ -12,9 +12,8 @@ use super::shared::Shared;
 const MAX_GROUP_BYTES: u64 = 1 << 20;
 /// The space that even a request that frees space leaves, for the frames that release segments.
 const SEAL_RESERVE_BYTES: u64 = 4096;
-/// Upper bounds of what the log adds to an entry and to a frame.
+/// An upper bound of what the log adds to an entry.
 const ENTRY_OVERHEAD_BYTES: u64 = 32;
-const FRAME_OVERHEAD_BYTES: u64 = 512;
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct Log {
@@ -28,11 +27,6 @@ pub(super) struct Log {
     unwritten_since: Option<Instant>,
     needs_seal: bool,
     is_small: bool,
-}
-
-/// The space that entries of this size need at most.
-pub(super) fn cost(bytes: u64) -> u64 {
-    bytes + bytes / 32 + FRAME_OVERHEAD_BYTES
 }
 
 impl Log {
@@ -78,7 +72,7 @@ impl Log {
             SpaceEffect::Needs => self.wal.reserve_bytes(),
             SpaceEffect::Frees => SEAL_RESERVE_BYTES,
         };
-        let needed = cost(self.unwritten_bytes + bytes as u64 + ENTRY_OVERHEAD_BYTES) + reserve;
+        let needed = wal::append_cost(self.unwritten_bytes + bytes as u64 + ENTRY_OVERHEAD_BYTES) + reserve;
         unless_full(self.wal.reserve(needed))
     }
 

@@ -28,7 +28,6 @@
 
 mod alarms;
 mod commit;
-mod deletions;
 mod directory;
 mod error;
 mod expiry;

@@ -14,7 +14,8 @@ use super::shared::Shared;
 use super::ticket::{Outcome, Slot, Ticket};
 use super::{AccessError, Check, Error, Response};
 use crate::apply::Caller;
-use crate::kv::{Deletions, Failure, Header, Operation, Proposal, RequestIds, Txn};
+use crate::kv::{Failure, Header, Operation, Proposal, RequestIds, Txn};
+use crate::space::Deletions;
 use crate::status;
 
 /// Proposes for the callers and for the member's own tasks.

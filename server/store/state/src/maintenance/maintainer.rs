@@ -22,6 +22,7 @@ use super::scrub::{Corruption, ScrubParts, Scrubber};
 use crate::events;
 use crate::kv::{CompactionHashes, StoreSizes};
 use crate::lease::Clock;
+use crate::space::DatabaseSpace;
 
 /// What a [`Maintainer`] does, and when.
 #[doc(hidden)]
@@ -59,8 +60,7 @@ pub struct Maintainer {
     /// The dirty bytes at which writes are rejected. The simulation lowers it.
     pub full_bytes: usize,
     compacted_records: u64,
-    /// The last iteration found that the database cannot grow.
-    is_disk_full: bool,
+    space: DatabaseSpace,
     /// Replaces the threads in a simulation.
     #[cfg(feature = "testing")]
     pub inline: super::inline::Inline,
@@ -130,7 +130,7 @@ impl Maintainer {
             held_checkpoint: None,
             full_bytes: checkpoints.full(),
             compacted_records: 0,
-            is_disk_full: false,
+            space: DatabaseSpace::default(),
             #[cfg(feature = "testing")]
             inline: Default::default(),
         }
@@ -203,12 +203,9 @@ impl Maintainer {
         store.checkpoint_backlog().dirty_bytes / 2 >= self.limit(store)
     }
 
-    /// While the database's disk is full: the bytes that writes may still add. They must fit into the file beside its
-    /// reserve, and into memory less an eighth for entries in flight.
+    /// While the database's disk is full: the bytes that writes may still add. See `space`.
     pub fn memory_left_on_full_disk(&self, store: &Store) -> Option<u64> {
-        let in_file = store.room_on_full_disk().or(self.is_out_of_space().then_some(u64::MAX))?;
-        let in_memory = (self.limit(store) / 8 * 7).saturating_sub(store.checkpoint_backlog().dirty_bytes);
-        Some(in_file.min(in_memory as u64))
+        DatabaseSpace::room(store, &self.engine, self.limit(store))
     }
 
     /// Whether the last checkpoint found no space.
@@ -259,7 +256,7 @@ impl Maintainer {
         }
         // The rest of the views' limit is for the time until their readers have ended.
         store.expire_views(self.limit(store) as u64 / 4 * 3);
-        self.report_full_disk(store, sizes);
+        self.space.log_changes(store, sizes);
         if self.long_views.is_due(now) {
             self.report_long_views(store, now);
         }
@@ -395,21 +392,6 @@ impl Maintainer {
             scrubber.restart();
             self.scrubber = Some(scrubber);
             self.observer.event(Event::LogRenewed);
-        }
-    }
-
-    fn report_full_disk(&mut self, store: &Store, sizes: &StoreSizes) {
-        let room_bytes = store.room_on_full_disk();
-        if std::mem::replace(&mut self.is_disk_full, room_bytes.is_some()) == room_bytes.is_some() {
-            return;
-        }
-        match room_bytes {
-            Some(room_bytes) => tracing::warn!(
-                file_bytes = sizes.file_bytes(),
-                room_bytes,
-                "the database cannot grow: when its room is used, only requests that free space are accepted; free space on its disk, or delete keys and compact"
-            ),
-            None => tracing::info!("there is space for the database again"),
         }
     }
 

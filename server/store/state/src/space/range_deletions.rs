@@ -1,4 +1,4 @@
-//! Rejects a deletion that a nearly full disk cannot store.
+//! Rejects a range deletion that a nearly full disk cannot store.
 //!
 //! A deletion first adds data: a record and a changed head for each key. Only a later compaction and its checkpoint free
 //! pages, so a deletion that exceeds the free pages would prevent that checkpoint. The check runs before the request is
@@ -7,7 +7,7 @@
 use api::etcdserverpb::DeleteRangeRequest;
 use engine::{End, KeyRange, View};
 
-use super::{Failure, Op, Txn};
+use crate::kv::{Failure, Op, Txn};
 use crate::status::{Code, Status};
 
 /// A deleted key takes about this many bytes, and twice its name.

@@ -1,14 +1,13 @@
-//! The room that scattered deletions need in the database.
+//! Decides whether the deletions of a write fit into the database, and frees pages for them.
 //!
-//! Each one may change another leaf, so a few KiB of keys can take MiB of the reserve, until a checkpoint frees the old
-//! leaves. On a full disk that checkpoint must fit, or no space is ever freed again. `kv::Deletions` checks the
-//! further keys of ranges.
+//! Each key may change another leaf, so a few KiB of keys can take MiB of the reserve, until a checkpoint frees the old
+//! leaves. `range_deletions` checks the further keys of ranges.
 
 use bytes::Bytes;
 use engine::{Contents, KeyRange, Store};
 
-use super::Error;
-use crate::kv::{Deletions as _, Operation, Proposal, Txn};
+use super::Deletions as _;
+use crate::kv::{Operation, Proposal, Txn};
 
 const LEAF_BYTES: u64 = 4096;
 /// A key takes about this much beside its name, in a leaf and in the record of its deletion.
@@ -23,18 +22,33 @@ const MIN_KEYS: usize = 16;
 const SLICE_RECORDS: usize = 8;
 
 /// The checkpoints that one deletion waits for. All other writes wait meanwhile.
-pub(super) const MAX_CHECKPOINTS: usize = 256;
+const MAX_CHECKPOINTS: usize = 256;
 
-/// An upper bound of [`FirstKeys::room`] for entries of this size.
-pub(super) fn max_room(entry_bytes: u64) -> u64 {
-    ROOM_FACTOR * LEAF_BYTES * entry_bytes.div_ceil(MIN_ENCODED_BYTES)
+/// What to do with a write that deletes keys.
+pub(crate) enum Decision {
+    Accept,
+    /// Write a checkpoint, and ask again.
+    Checkpoint,
+    /// With advice for the caller.
+    Reject(String),
+    /// Old views keep the freed pages, or too many checkpoints were needed.
+    NoSpace,
 }
 
-/// The single keys that an entry may delete and the starts of its ranges, in order.
-pub(super) struct FirstKeys(Vec<Bytes>);
+/// The deletions of one entry, while it waits for room.
+pub(crate) struct ScatteredDeletions {
+    /// The single keys that the entry may delete and the starts of its ranges, in order.
+    keys: Vec<Bytes>,
+    checkpoints: usize,
+}
 
-impl FirstKeys {
-    pub(super) fn of(entry: Bytes) -> FirstKeys {
+impl ScatteredDeletions {
+    /// Whether entries of this total size fit, whatever they delete. It saves decoding them.
+    pub(crate) fn always_fit(store: &Store, entry_bytes: u64) -> bool {
+        store.has_room_to_delete(ROOM_FACTOR * LEAF_BYTES * entry_bytes.div_ceil(MIN_ENCODED_BYTES))
+    }
+
+    pub(crate) fn of(entry: Bytes) -> ScatteredDeletions {
         let first = |delete: &api::etcdserverpb::DeleteRangeRequest| delete.key.clone();
         let keys = Proposal::decode(entry).ok().and_then(|Proposal { operation, body }| match operation {
             Operation::DeleteRange => Some(vec![first(&prost::Message::decode(body).ok()?)]),
@@ -43,13 +57,31 @@ impl FirstKeys {
         });
         let mut keys = keys.unwrap_or_default();
         keys.sort_unstable();
-        FirstKeys(keys)
+        ScatteredDeletions { keys, checkpoints: 0 }
+    }
+
+    /// All earlier entries must be applied and published. If a checkpoint was not enough, this continues a compaction, so
+    /// that the next one frees more.
+    pub(crate) fn decide(&mut self, store: &mut Store) -> Result<Decision, engine::Error> {
+        if store.make_room_to_delete(self.needed_bytes(store.contents())?)? {
+            return Ok(Decision::Accept);
+        }
+        if self.checkpoints > 0 {
+            if is_room_pinned(store) {
+                return Ok(Decision::NoSpace);
+            }
+            if !continue_compaction(store)? {
+                return Ok(self.decide_without_room(store));
+            }
+        }
+        self.checkpoints += 1;
+        Ok(if self.checkpoints > MAX_CHECKPOINTS { Decision::NoSpace } else { Decision::Checkpoint })
     }
 
     /// The bytes of the file that their deletion needs. Keys that are close together share a leaf.
-    pub(super) fn room(&self, contents: Contents<'_>) -> Result<u64, engine::Error> {
+    fn needed_bytes(&self, contents: Contents<'_>) -> Result<u64, engine::Error> {
         let (mut bytes, mut previous) = (0, None::<&Bytes>);
-        for key in &self.0 {
+        for key in &self.keys {
             let key_bytes = key.len() as u64 + KEY_BYTES;
             let distance = match previous.replace(key) {
                 Some(previous) => contents.count(&KeyRange::from_etcd(previous.clone(), key.clone()), 0)?,
@@ -60,30 +92,30 @@ impl FirstKeys {
         Ok(ROOM_FACTOR * bytes)
     }
 
-    /// The error for a deletion that has no room even after a checkpoint. `None` if the caller could do nothing about it.
-    pub(super) fn rejection(&self, store: &Store) -> Option<Error> {
-        let keys = self.0.len();
+    /// Rejects the write only if its caller can do something about the lack of room.
+    fn decide_without_room(&self, store: &Store) -> Decision {
+        let keys = self.keys.len();
         // If the checkpoint has failed, only deleting and compacting can make it smaller. So a few keys may still go.
         if keys > MIN_KEYS {
-            Some(Error::Rejected(format!(
+            Decision::Reject(format!(
                 "the disk is too full to delete {keys} keys at once; compact, and delete fewer at a time"
-            )))
+            ))
         } else if store.is_checkpointed() && store.compact_revision() < store.revision() {
-            Some(Error::Rejected("the disk is too full for more deletions; compact, and repeat".into()))
+            Decision::Reject("the disk is too full for more deletions; compact, and repeat".into())
         } else {
-            None
+            Decision::Accept
         }
     }
 }
 
 /// Whether older views keep most of what checkpoints have freed. More compaction would only use up the rest.
-pub(super) fn is_room_pinned(store: &Store) -> bool {
+fn is_room_pinned(store: &Store) -> bool {
     store.held_bytes() > 4 * store.checkpoint_backlog().room_bytes
 }
 
 /// Continues a compaction until its changes fill half of the free pages. Returns false if there is none, or if the last
 /// checkpoint has failed.
-pub(super) fn continue_compaction(store: &mut Store) -> Result<bool, engine::Error> {
+fn continue_compaction(store: &mut Store) -> Result<bool, engine::Error> {
     if !store.compaction_pending() || !store.is_checkpointed() {
         return Ok(false);
     }

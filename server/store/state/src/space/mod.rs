@@ -1,0 +1,96 @@
+//! Space on a full disk: the introduction for the server and the library, and the decisions of their state machine.
+//!
+//! # The promise
+//!
+//! A full disk causes rejected requests, not a failure. Requests that add data are rejected before they become entries,
+//! because an entry cannot be taken back. Reads continue. So do deletions and compaction, and the checkpoint that then
+//! frees their space. `docs/reference/GUARANTEES.md` has the limits that users must know.
+//!
+//! # Terms
+//!
+//! | term | meaning |
+//! |---|---|
+//! | space effect | whether a request *needs* space, or *frees* it or must always proceed (`SpaceEffect`) |
+//! | reserve | preallocated space in the log or the database that only requests that free space may use |
+//! | room | what requests that need space may still take: the free space less the reserve and all unwritten changes |
+//! | deletion room | what requests that free space may take in the database: the room and the reserve |
+//!
+//! A reserve is part of a file, so no other program can take it.
+//!
+//! # The database
+//!
+//! Only a checkpoint frees pages, and it must first write every dirty page. So the file grows ahead of the changes,
+//! until its free pages hold the dirty pages and the reserve. The reserve is an eighth of the data, at most 64 MiB. A
+//! database below 24 MiB reserves 3 MiB or half of its size, and one below 512 KiB nothing. Defragmentation keeps the
+//! reserve. The library shortens it while a store is closed, and restores it before the first write.
+//!
+//! The attempts to grow the file drive one state machine, the engine's `DiskState` (`btree/space/disk_state.rs`):
+//!
+//! | state | the last attempt | requests that need space | maintenance |
+//! |---|---|---|---|
+//! | `Available` | succeeded | are accepted | grows the file |
+//! | `Low` | failed; the reserve is complete | must fit into the room | protects the next checkpoint |
+//! | `Full` | failed; the reserve is not | are rejected | the same |
+//!
+//! In `Low` and `Full`, growth is retried each second and after each checkpoint. A checkpoint starts, and compaction
+//! pauses, when the dirty pages fill half of the free ones (`maintenance/disk_space.rs`). Values that were stored
+//! uncompressed are compressed in the reserve if that halves them. In `Full`, the records of deletions and those that a
+//! compaction moves are stored one page at a time, because the free pages may be single ones. In every state, the views
+//! of slow readers expire before they pin more pages than are still free.
+//!
+//! The reserve can still be exceeded: by entries in flight, by a value for which no gap is long enough, or by deletions
+//! that no check covers. The checkpoint then fails, and is retried with backoff. The log keeps the changes, and the
+//! room is also limited by the memory for them.
+//!
+//! # The log
+//!
+//! The log preallocates its next segment. If that fails, the rest of the current segment is all its space.
+//!
+//! | | reserve | what even a request that frees space leaves | code |
+//! |---|---|---|---|
+//! | server | an eighth of a segment | a 64th of a segment, for raft's own records | `replication/src/storage/space.rs` |
+//! | library | an eighth of the current segment | 4 KiB, to record the release of segments | `local/log.rs` |
+//!
+//! Small segments reserve a larger share. A checkpoint lets the log reuse its older segments, so a deletion that finds
+//! the library's log full waits for one. If the database cannot be written for lack of space, the log removes its spare
+//! files. On a file system that copies on write, an append to preallocated space can still fail. It is then repeated
+//! until there is space, and no later write is acknowledged meanwhile.
+//!
+//! # Who asks what
+//!
+//! | question | answered by | the server asks in | the library asks in |
+//! |---|---|---|---|
+//! | Does a range deletion fit? | `range_deletions` | `services/kv.rs` | `local/propose.rs` |
+//! | Has the database room? | `database` | `raft_core/quorum_space.rs` | `local/commit.rs` |
+//! | Has the log room? | its reserve, and `wal::append_cost` | `raft_core/quorum_space.rs` | `local/commit.rs` |
+//! | Has a quorum room? | the followers' reports of their room | `raft_core/quorum_space.rs` | |
+//! | Do scattered deletions fit? | `scattered_deletions` | | `local/commit.rs` |
+//!
+//! A leader appends an entry that needs space only if a quorum has room for it, so a quorum always keeps its reserve. A
+//! deleted key takes about 100 bytes and twice its name until a compaction, and a scattered one about 8 KiB until a
+//! checkpoint.
+//!
+//! Only the library asks the last question. One of its writes may delete a million keys, and it can delay that write
+//! until a checkpoint has freed pages. A server's transaction is limited by `--max-txn-ops`, and the server relies on the
+//! early checkpoint above. That is weaker: it never checks single keys against the free pages, so many deletions can
+//! exceed the reserve. Neither checks the keys that end with a lease.
+//!
+//! # An example
+//!
+//! A database has 128 MiB of data, 8 MiB of dirty pages and 30 MiB of free pages, so its reserve is 17 MiB. Another
+//! program fills the disk.
+//!
+//! 1. The file fails to grow. The state is `Low`, and the room is 30 - 8 - 17 = 5 MiB.
+//! 2. Puts take the room. Further ones are rejected.
+//! 3. A client deletes a range of 200,000 keys with names of 20 bytes. Their records would take 28 MB, and a deletion
+//!    may take half of the deletion room. So it is rejected, with the advice to delete about 60,000 keys first.
+//! 4. The client does so, and compacts. The changed pages go into the reserve, and a checkpoint frees the old ones.
+//! 5. The next attempt to grow finds enough free pages in the file. The state is `Available`, and puts are accepted.
+
+mod database;
+mod range_deletions;
+mod scattered_deletions;
+
+pub(crate) use database::DatabaseSpace;
+pub use range_deletions::Deletions;
+pub(crate) use scattered_deletions::{Decision, ScatteredDeletions};
