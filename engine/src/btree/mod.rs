@@ -204,7 +204,7 @@ pub(crate) use search::read::{BucketView, Floor, ReadTxn};
 pub(crate) use search::run_table::RunTable;
 pub(crate) use shared::Shared;
 pub(crate) use space::defragment::Defragment;
-pub(crate) use space::reserve::Shortage;
+pub(crate) use space::disk_state::DiskState;
 pub(crate) use tail::OpenBytes;
 pub(crate) use tree::Tree;
 pub(crate) use verified::Trust;

@@ -14,7 +14,7 @@ use crate::mmap::{Arena, Map, PageBytes, prefetch};
 use super::cache::page_cache::{DeviceReads, PageRange};
 use super::cache::scan_pages::ScanPages;
 use super::page::{self, Kind, Page, RUN_HEADER_BYTES, Ref, RunRef, Value, u32_at};
-use super::space::reserve::Growth;
+use super::space::disk_state::Growth;
 use super::verified::{Trust, Verified};
 
 /// The bytes that [`Shared::first_bytes`] returns: one cache line, which includes the value's header.

@@ -1,7 +1,7 @@
 //! Admission control for a cluster in which some disks are full.
 //!
-//! A member's *room* is the number of bytes that it can still accept in entries that need space. It is unlimited until
-//! the disk of the log or of the state is full. Followers report their room in their responses (`hints.rs`).
+//! The module `space` of `graven-state` introduces a full disk, and a member's *room*. It is unlimited until the disk of
+//! the log or of the state is full. Followers report their room in their responses (`hints.rs`).
 //!
 //! - The leader appends an entry that needs space only if the leader and a quorum have room for it. So a quorum always
 //!   has all entries and its reserve, and can commit a compaction or a deletion.

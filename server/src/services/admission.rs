@@ -9,7 +9,8 @@ use bytes::Bytes;
 use front::grpc::{Call, CallId, Frame, Metadata, Outcome, Status, Stream, StreamOut};
 use prost::Message;
 use state::auth::Access;
-use state::kv::{Deletions, QuotaCost, Txn};
+use state::kv::{QuotaCost, Txn};
+use state::space::Deletions;
 
 use super::auth_retry::{lags_behind_token, may_lag, retry_after, retry_after_catch_up, retry_after_fetch};
 use super::error_precedence::alarm_error_or;

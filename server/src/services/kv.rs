@@ -6,7 +6,8 @@ use api::etcdserverpb::{AlarmType, CompactionRequest, DeleteRangeRequest, PutReq
 use front::grpc::{self, Call, Outcome, Timeout};
 use prost::Message;
 use replication::SpaceEffect;
-use state::kv::{Canonical, Deletions, Operation, Txn, check_kept_keys};
+use state::kv::{Canonical, Operation, Txn, check_kept_keys};
+use state::space::Deletions;
 
 use super::admission::Admitted;
 use super::tracing_spans;

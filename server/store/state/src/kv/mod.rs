@@ -3,7 +3,6 @@
 pub mod allowance;
 mod canonical;
 mod compare;
-mod deletion_room;
 mod describe;
 mod failure;
 mod flat_txn;
@@ -30,8 +29,6 @@ pub use allowance::{Allowance, max_message_bytes};
 pub use canonical::Canonical;
 #[doc(hidden)]
 pub use compare::all_succeed;
-#[doc(hidden)]
-pub use deletion_room::Deletions;
 pub use describe::{Describe, describe};
 pub use failure::Failure;
 pub use flat_txn::Op;
