@@ -1,165 +1,226 @@
-//! Graven's additions to raft messages. They use fields that etcd neither sets nor reads in these kinds of messages.
+//! Hints: Graven's additions to raft messages, in fields that etcd neither sets nor reads in these kinds of messages.
 //!
-//! | message | field | meaning |
-//! |---|---|---|
-//! | `HeartbeatResponse`, `AppendResponse` or `VoteResponse` without `reject` | `reject_hint` | the sender's disk is full; its room, plus 1 |
-//! | `Heartbeat` | `reject_hint` | the leader's commit index, if it exceeds `commit` |
-//! | `Heartbeat` | `reject` | the leader rejects proposals that need space |
-//! | `Heartbeat` | `index` | the index of the first entry of the leader's term |
-//! | `Heartbeat` | `log_term` | the fingerprint of the entry at the leader's commit index (`raft_core/divergence.rs`) |
-//! | `Append` | `reject_hint` | the fingerprint of the entry at `index` |
-//! | `PreVote` | `context` | the sender has lost its leader, and gives way to a better candidate (`node/election.rs`) |
-//! | `ReadRequest` | `log_term` | the sender's term; it counts as a response to a heartbeat of that term |
-//! | `HeartbeatResponse` or `AppendResponse` without `reject` | `log_term` | the sender reads notices: 1 if it needs one, 2 if it has one of this term |
-//! | `HeartbeatResponse` from the leader, with `reject` and no `context` | `log_term` | its term again: the message is a notice (`node/notices.rs`) |
-//! | a notice | `index` | the leader's log is durable up to here, and the receiver is a quorum with it (`node/announce.rs`) |
-//! | `ReadRequest` | `reject` | the sender accepts a read index that is not committed yet |
-//! | `Propose` | `term` | only the leader of this term may append it. Sent only after a notice of that term |
-//! | `HeartbeatResponse` from the leader, with `reject` | `context` | the request IDs of forwarded proposals that it has rejected for lack of space |
+//! Only this module knows which field holds which hint. [`Message::decode_hints`] runs once for each received message,
+//! and all other code reads the resulting [`Hints`]. [`Message::encode_hints`] is the only code that writes them.
+//!
+//! | [`Hints`] | message | field | value |
+//! |---|---|---|---|
+//! | `Append` | `Append` | `reject_hint` | `previous_fingerprint` |
+//! | `Heartbeat` | `Heartbeat` | `reject_hint` | `leader_commit`, if it exceeds `commit` |
+//! | | | `reject` | `is_out_of_space` |
+//! | | | `index` | `history.first_of_term` |
+//! | | | `log_term` | `history.commit_fingerprint` |
+//! | `Response` | `HeartbeatResponse`, `AppendResponse` or `VoteResponse`, without `reject` | `reject_hint` | `room` plus 1, at most 2^32 |
+//! | | the first two of these | `log_term` | `notice_state`: 1 or 2 |
+//! | `EarlyPreVote` | `PreVote` | `context` | `LeaderLost` |
+//! | `BoundProposal` | `Propose` | `term` | `term` |
+//! | `ReadRequest` | `ReadRequest` | `log_term` | `reader_term` |
+//! | | | `reject` | `accepts_announced_index` |
+//! | `Notice` | `HeartbeatResponse` from the leader, with `reject` and no `context` | `log_term` | the message's `term` again |
+//! | | | `index` | `durable_index` |
+//! | `Rejection` | `HeartbeatResponse` from the leader, with `reject` | `context` | `ids`: 1 to 32, each 8 bytes, little-endian |
+//!
+//! A field that is zero or empty holds no hint. So etcd, or a release that lacks a hint, needs no negotiation: it sends
+//! none and ignores those that it receives. A receiver also ignores the spare fields that this table does not list, and
+//! any other `context` of a `PreVote`. The append stream has a short frame for an append that continues the previous
+//! one, and that frame carries no hint.
+//!
+//! Validation (`node/validate.rs`) drops a message whose hints are [`Hints::Malformed`], or that has a number above 2^62
+//! in any field. `graven_peer_messages_dropped_total` counts it.
+
+use std::mem;
 
 use bytes::Bytes;
 
-use crate::storage::space::UNLIMITED;
+use crate::transport::Message;
 use crate::transport::MessageKind::{
-    Append, AppendResponse, Heartbeat, HeartbeatResponse, PreVote, ReadResponse, VoteResponse,
+    Append, AppendResponse, Heartbeat, HeartbeatResponse, PreVote, Propose, ReadRequest, ReadResponse,
+    VoteResponse,
 };
-use crate::transport::{Message, NoticeState};
 
 /// These fill the longest context that a peer accepts.
 const IDS_PER_MESSAGE: usize = 32;
 
 const EARLY_PRE_VOTE: &[u8] = b"LeaderLost";
 
-impl Message {
-    fn carries_room(&self) -> bool {
-        matches!(self.kind, HeartbeatResponse | AppendResponse | VoteResponse) && !self.reject
+/// The hints of one message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Hints {
+    None,
+    /// A hint has a value that no member sends.
+    Malformed,
+    Append {
+        /// The fingerprint of the entry before those of the message (`raft_core/divergence.rs`).
+        previous_fingerprint: Option<u64>,
+    },
+    Heartbeat {
+        /// Raft limits the message's own `commit` to the entries that the receiver has.
+        leader_commit: Option<u64>,
+        /// The leader rejects proposals that need space.
+        is_out_of_space: bool,
+        history: Option<History>,
+    },
+    /// In a message that [`Message::is_positive_response`].
+    Response {
+        /// The sender's room, if its disk is full (`raft_core/quorum_space.rs`).
+        room: Option<u64>,
+        /// `None` if the sender does not read notices.
+        notice_state: Option<NoticeState>,
+    },
+    /// The sender has lost its leader, and gives way to a better candidate (`node/election.rs`).
+    EarlyPreVote,
+    /// Only the leader of `term` may append the proposals. Sent only after a notice of that term.
+    BoundProposal {
+        term: u64,
+    },
+    ReadRequest {
+        /// The sender's term, or 0. The request counts as a response to a heartbeat of that term.
+        reader_term: u64,
+        /// The sender accepts a read index that is not committed yet, and asks again if the leader changes before it is.
+        accepts_announced_index: bool,
+    },
+    /// The message is a notice (`node/notices.rs`).
+    Notice {
+        /// 0, or the leader's log is durable up to here and the receiver is a quorum with it (`node/announce.rs`).
+        durable_index: u64,
+    },
+    /// The request IDs of forwarded proposals that the leader has rejected for lack of space.
+    Rejection {
+        ids: Vec<u64>,
+    },
+}
+
+/// Shows a follower whether it has the leader's history (`raft_core/divergence.rs`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct History {
+    /// The index of the first entry of the leader's term.
+    pub(crate) first_of_term: u64,
+    /// The fingerprint of the entry at the leader's commit index.
+    pub(crate) commit_fingerprint: Option<u64>,
+}
+
+/// Whether a follower has a notice of the current term.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NoticeState {
+    Needed = 1,
+    Received = 2,
+}
+
+impl Hints {
+    /// The term to which the proposals are bound, or 0.
+    pub(crate) fn bound_term(&self) -> u64 {
+        if let Hints::BoundProposal { term } = *self { term } else { 0 }
     }
 
-    /// Adds the sender's room to a message that can carry it.
-    pub(crate) fn set_room(&mut self, room: u64) {
-        if room != UNLIMITED && self.carries_room() {
-            self.reject_hint = room.min(u32::MAX.into()) + 1;
-        }
-    }
-
-    /// The sender's room, if this kind of message carries it.
-    pub(crate) fn room(&self) -> Option<u64> {
-        self.carries_room().then(|| self.reject_hint.checked_sub(1).unwrap_or(UNLIMITED))
-    }
-
-    /// Adds the leader's state to a heartbeat. Raft limits its `commit` to the entries that the receiver has.
-    pub(crate) fn set_leader_state(&mut self, commit: u64, is_out_of_space: bool) {
-        if self.kind == Heartbeat {
-            self.reject = is_out_of_space;
-            self.reject_hint = if commit > self.commit { commit } else { 0 };
-        }
-    }
-
-    /// The leader's commit index, if the message has it.
-    pub(crate) fn leader_commit(&self) -> Option<u64> {
-        match self.kind {
-            Append => Some(self.commit),
-            ReadResponse => Some(self.index),
-            Heartbeat if self.reject_hint != 0 => Some(self.reject_hint),
+    /// The leader's commit index, if these hints or their `message` have it.
+    pub(crate) fn leader_commit(&self, message: &Message) -> Option<u64> {
+        match (self, message.kind) {
+            (Hints::Heartbeat { leader_commit, .. }, _) => *leader_commit,
+            (_, Append) => Some(message.commit),
+            (_, ReadResponse) => Some(message.index),
             _ => None,
         }
     }
+}
 
-    /// Whether the leader rejects proposals that need space, if this kind of message carries that.
-    pub(crate) fn leader_is_out_of_space(&self) -> Option<bool> {
-        (self.kind == Heartbeat).then_some(self.reject)
+impl Message {
+    /// Decodes the hints of a received message. It clears the term of a `Propose`, which raft would act on. Raft
+    /// ignores the fields of the other hints.
+    pub(crate) fn decode_hints(mut self) -> (Message, Hints) {
+        let nonzero = |field: u64| (field != 0).then_some(field);
+        let response = |notice_state| Hints::Response { room: self.reject_hint.checked_sub(1), notice_state };
+        let hints = match self.kind {
+            Append => Hints::Append { previous_fingerprint: nonzero(self.reject_hint) },
+            Heartbeat => Hints::Heartbeat {
+                leader_commit: nonzero(self.reject_hint),
+                is_out_of_space: self.reject,
+                history: nonzero(self.index).map(|first_of_term| History {
+                    first_of_term,
+                    commit_fingerprint: nonzero(self.log_term),
+                }),
+            },
+            VoteResponse if !self.reject => response(None),
+            HeartbeatResponse | AppendResponse if !self.reject => match self.log_term {
+                0 => response(None),
+                1 => response(Some(NoticeState::Needed)),
+                2 => response(Some(NoticeState::Received)),
+                _ => Hints::Malformed,
+            },
+            HeartbeatResponse => match self.context.as_chunks() {
+                ([], []) if self.log_term == self.term => Hints::Notice { durable_index: self.index },
+                // Validation drops a message with more IDs.
+                (ids @ [_, ..], []) => Hints::Rejection {
+                    ids: ids.iter().take(IDS_PER_MESSAGE).map(|id| u64::from_le_bytes(*id)).collect(),
+                },
+                _ => Hints::Malformed,
+            },
+            PreVote if self.context == EARLY_PRE_VOTE => Hints::EarlyPreVote,
+            Propose if self.term != 0 => Hints::BoundProposal { term: mem::take(&mut self.term) },
+            ReadRequest => {
+                Hints::ReadRequest { reader_term: self.log_term, accepts_announced_index: self.reject }
+            }
+            _ => Hints::None,
+        };
+        (self, hints)
     }
 
-    /// Adds to a heartbeat what shows the receiver whether it has the leader's history.
-    pub(crate) fn set_history(&mut self, first_of_term: u64, commit_fingerprint: Option<u64>) {
-        self.index = first_of_term;
-        self.log_term = commit_fingerprint.unwrap_or(0);
-    }
-
-    /// What `set_history` has added to a heartbeat.
-    pub(crate) fn history(&self) -> Option<(u64, Option<u64>)> {
-        (self.index != 0).then_some((self.index, (self.log_term != 0).then_some(self.log_term)))
-    }
-
-    pub(crate) fn set_previous_fingerprint(&mut self, fingerprint: Option<u64>) {
-        self.reject_hint = fingerprint.unwrap_or(0);
-    }
-
-    /// The fingerprint of the entry before those of an append, if the message has it.
-    pub(crate) fn previous_fingerprint(&self) -> Option<u64> {
-        (self.reject_hint != 0).then_some(self.reject_hint)
-    }
-
-    pub(crate) fn early_pre_vote() -> Message {
-        Message { context: Bytes::from_static(EARLY_PRE_VOTE), ..Message::empty(PreVote) }
-    }
-
-    pub(crate) fn is_early_pre_vote(&self) -> bool {
-        self.kind == PreVote && self.context == EARLY_PRE_VOTE
-    }
-
-    fn carries_notice_state(&self) -> bool {
-        matches!(self.kind, HeartbeatResponse | AppendResponse) && !self.reject
-    }
-
-    pub(crate) fn set_notice_state(&mut self, state: NoticeState) {
-        if self.carries_notice_state() {
-            self.log_term = state as u64;
+    /// Writes hints into a message of their kind. An absent hint of a `Response` leaves its field as it is, because the
+    /// node adds the notice state, and the core adds the room when it sends the message.
+    pub(crate) fn encode_hints(&mut self, hints: Hints) {
+        match hints {
+            Hints::None | Hints::Malformed => {}
+            Hints::Append { previous_fingerprint } => self.reject_hint = previous_fingerprint.unwrap_or(0),
+            Hints::Heartbeat { leader_commit, is_out_of_space, history } => {
+                self.reject_hint = leader_commit.filter(|commit| *commit > self.commit).unwrap_or(0);
+                self.reject = is_out_of_space;
+                self.index = history.map_or(0, |history| history.first_of_term);
+                self.log_term = history.and_then(|history| history.commit_fingerprint).unwrap_or(0);
+            }
+            Hints::Response { room, notice_state } => {
+                if let Some(room) = room {
+                    self.reject_hint = room.min(u32::MAX.into()) + 1;
+                }
+                if let Some(state) = notice_state.filter(|_| self.kind != VoteResponse) {
+                    self.log_term = state as u64;
+                }
+            }
+            Hints::EarlyPreVote => self.context = Bytes::from_static(EARLY_PRE_VOTE),
+            Hints::BoundProposal { term } => self.term = term,
+            Hints::ReadRequest { reader_term, accepts_announced_index } => {
+                (self.log_term, self.reject) = (reader_term, accepts_announced_index);
+            }
+            Hints::Notice { durable_index } => {
+                (self.reject, self.log_term, self.index) = (true, self.term, durable_index);
+            }
+            Hints::Rejection { ids } => {
+                (self.reject, self.context) = (true, ids.iter().flat_map(|id| id.to_le_bytes()).collect());
+            }
         }
     }
 
-    /// `None` in a response from etcd or an older release.
-    pub(crate) fn notice_state(&self) -> Option<NoticeState> {
-        let states = [NoticeState::Needed, NoticeState::Received];
-        states.into_iter().find(|state| self.carries_notice_state() && *state as u64 == self.log_term)
+    pub(crate) fn with_hints(mut self, hints: Hints) -> Message {
+        self.encode_hints(hints);
+        self
     }
 
-    pub(crate) fn notice(from: u64, to: u64, term: u64) -> Message {
-        Message { from, to, term, log_term: term, reject: true, ..Message::empty(HeartbeatResponse) }
+    /// Whether this message can have [`Hints::Response`].
+    pub(crate) fn is_positive_response(&self) -> bool {
+        matches!(self.kind, HeartbeatResponse | AppendResponse | VoteResponse) && !self.reject
     }
 
-    pub(crate) fn is_notice(&self) -> bool {
-        self.kind == HeartbeatResponse && self.reject && self.context.is_empty()
-    }
-
-    /// Whether a hint has a value that no member sends.
-    pub(crate) fn has_malformed_hint(&self) -> bool {
-        (self.is_notice() && self.log_term != self.term)
-            || (self.is_rejection() && !self.context.len().is_multiple_of(size_of::<u64>()))
-            || (self.carries_notice_state() && self.log_term != 0 && self.notice_state().is_none())
-    }
-
-    pub(crate) fn set_reader_term(&mut self, term: u64) {
-        self.log_term = term;
-    }
-
-    pub(crate) fn accept_announced_index(&mut self) {
-        self.reject = true;
-    }
-
-    /// Whether the sender of a `ReadRequest` asks again if the leader changes before the read index is committed.
-    pub(crate) fn accepts_announced_index(&self) -> bool {
-        self.reject
-    }
-
-    /// The term in which the sender of a `ReadRequest` was when it sent it, or 0.
-    pub(crate) fn reader_term(&self) -> u64 {
-        self.log_term
+    pub(crate) fn notice(from: u64, to: u64, term: u64, durable_index: u64) -> Message {
+        Message { from, to, term, ..Message::empty(HeartbeatResponse) }
+            .with_hints(Hints::Notice { durable_index })
     }
 
     /// The messages that tell a follower which of its proposals the leader has rejected.
     pub(crate) fn rejections(from: u64, to: u64, term: u64, ids: &[u64]) -> impl Iterator<Item = Message> {
         ids.chunks(IDS_PER_MESSAGE).map(move |ids| {
-            let context: Bytes = ids.iter().flat_map(|id| id.to_le_bytes()).collect();
-            Message { from, to, term, reject: true, context, ..Message::empty(HeartbeatResponse) }
+            Message { from, to, term, ..Message::empty(HeartbeatResponse) }
+                .with_hints(Hints::Rejection { ids: ids.to_vec() })
         })
     }
-
-    pub(crate) fn is_rejection(&self) -> bool {
-        self.kind == HeartbeatResponse && self.reject && !self.context.is_empty()
-    }
-
-    pub(crate) fn rejected_ids(&self) -> impl Iterator<Item = u64> {
-        self.context.as_chunks().0.iter().copied().map(u64::from_le_bytes)
-    }
 }
+
+#[cfg(test)]
+mod tests;

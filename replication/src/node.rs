@@ -40,6 +40,7 @@ use self::leader::{Follower, Retention};
 use crate::consistency::LogRange;
 use crate::entry::{Entry, EntryKind, Position};
 use crate::error::Error;
+use crate::hints::Hints;
 use crate::membership::{Membership, MembershipChange, to_raft_change};
 use crate::node::jitter::Jitter;
 use crate::node::log::{MemoryLog, from_raft, to_raft};
@@ -289,13 +290,8 @@ impl Node {
             // Rule bind-to-term. Raft would not send a proposal with a term.
             let Leadership { leader: to, term, .. } = self.leadership;
             let entries = entries.into_iter().map(from_raft).collect();
-            self.messages.push(Message {
-                from: self.id,
-                to,
-                term,
-                entries,
-                ..Message::empty(MessageKind::Propose)
-            });
+            let message = Message { from: self.id, to, entries, ..Message::empty(MessageKind::Propose) };
+            self.messages.push(message.with_hints(Hints::BoundProposal { term }));
             return Ok(Placement::Forwarded);
         }
         self.append(entries)

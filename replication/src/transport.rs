@@ -61,7 +61,8 @@ impl MessageKind {
     }
 }
 
-/// A message between members, as plain data. The transport routes it by `to`.
+/// A message between members, as plain data. The transport routes it by `to`. The fields that raft does not use in
+/// a kind of message may hold hints (`hints.rs`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
     /// The message type.
@@ -119,13 +120,6 @@ impl Message {
     pub(crate) fn is_ack(&self) -> bool {
         self.kind == MessageKind::AppendResponse && !self.reject
     }
-}
-
-/// What a follower says about notices (`hints.rs`).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NoticeState {
-    Needed = 1,
-    Received = 2,
 }
 
 /// The result of sending a snapshot (etcd: `SnapshotStatus`).

@@ -43,7 +43,7 @@ impl Node {
                 && gets_entries()
             {
                 (follower.announced, self.announced) = (Some(index), index);
-                self.messages.push(Message { index, ..Message::notice(self.id, to, term) });
+                self.messages.push(Message::notice(self.id, to, term, index));
             }
         }
     }

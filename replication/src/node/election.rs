@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mutants::fault;
 
 use super::{CAMPAIGN_ELECTION, Node, RaftError, RaftMessage, StateRole};
+use crate::hints::Hints;
 use crate::transport::{Message, MessageKind};
 
 /// How long a candidate waits for a better one, and how long a grant counts. Followers tick at different moments, so
@@ -105,11 +106,13 @@ impl Node {
 
     fn early_pre_vote(&self, to: u64) -> Message {
         let (index, log_term) = (self.last_index(), self.raw.raft.raft_log.last_term());
-        Message { from: self.id, to, term: self.term() + 1, index, log_term, ..Message::early_pre_vote() }
+        let term = self.term() + 1;
+        Message { from: self.id, to, term, index, log_term, ..Message::empty(MessageKind::PreVote) }
+            .with_hints(Hints::EarlyPreVote)
     }
 
     /// Handles the part of a validated message that concerns the early election. Returns whether raft must see it too.
-    pub(super) fn admit_to_election(&mut self, message: &Message) -> bool {
+    pub(super) fn admit_to_election(&mut self, message: &Message, hints: &Hints) -> bool {
         if self.loss.is_none() {
             return true;
         }
@@ -123,7 +126,7 @@ impl Node {
                 self.advance_early_election();
                 return false;
             }
-            MessageKind::PreVote if is_next_term => return self.compare_with_candidate(message),
+            MessageKind::PreVote if is_next_term => return self.compare_with_candidate(message, hints),
             _ => {}
         }
         true
@@ -131,11 +134,11 @@ impl Node {
 
     /// Rule best-log-first. The response also reaches a candidate that ignored this member's request because it had not
     /// lost the leader yet.
-    fn compare_with_candidate(&mut self, request: &Message) -> bool {
+    fn compare_with_candidate(&mut self, request: &Message, hints: &Hints) -> bool {
         let own = self.early_pre_vote(request.from);
         let rank = |message: &Message| (message.log_term, message.index, Reverse(message.from));
         // etcd, older releases and raft's own timer give way to nobody.
-        let goes_first = request.is_early_pre_vote() && rank(&own) > rank(request) && self.may_campaign();
+        let goes_first = *hints == Hints::EarlyPreVote && rank(&own) > rank(request) && self.may_campaign();
         fault!(FailoverFault::IgnoresRank, let goes_first = false);
         if goes_first {
             self.messages.push(own);

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::Node;
 use crate::entry::Position;
+use crate::hints::Hints;
 use crate::membership::Membership;
 use crate::node::ready::{message_to_raft, snapshot_to_raft};
 use crate::node::recovery::Recovery;
@@ -12,8 +13,13 @@ use crate::transport::{Message, MessageKind};
 
 impl Node {
     /// Steps a peer's message, or drops it if it fails validation.
-    pub fn step(&mut self, mut message: Message) -> Result<(), DropReason> {
-        let (validated, own_term) = (self.validate(&message), self.term());
+    pub fn step(&mut self, message: Message) -> Result<(), DropReason> {
+        let (message, hints) = message.decode_hints();
+        self.step_decoded(message, &hints)
+    }
+
+    pub(crate) fn step_decoded(&mut self, mut message: Message, hints: &Hints) -> Result<(), DropReason> {
+        let (validated, own_term) = (self.validate(&message, hints), self.term());
         if let (Some(recovery), Ok(()) | Err(DropReason::CommitBeyondLog)) = (&mut self.recovery, validated)
             && !recovery.admits(&message, own_term, &mut self.reads)
         {
@@ -22,14 +28,10 @@ impl Node {
         validated?;
         let Message { kind, from, term, index, .. } = message;
         self.leader_unreachable &= from != self.leadership.leader;
-        if message.is_notice() {
-            return self.on_notice(&message);
+        if let Hints::Notice { durable_index } = *hints {
+            return self.on_notice(from, term, durable_index);
         }
-        if kind == MessageKind::Propose {
-            // Validation has compared the term, and raft expects none.
-            message.term = 0;
-        }
-        if !self.admit_to_election(&message) {
+        if !self.admit_to_election(&message, hints) {
             return Ok(());
         }
         // This commit index assumes the acknowledged entries. After lost writes, an older leader's may be there.
@@ -40,13 +42,13 @@ impl Node {
         if is_response && self.is_leader() && term == own_term {
             self.on_follower_response(from);
             self.require_snapshot_if_unknown(&message);
-            self.on_notice_state(&message);
+            if let Hints::Response { notice_state, .. } = *hints {
+                self.on_notice_state(from, notice_state);
+            }
             self.limit_inflight();
         }
         match kind {
-            MessageKind::ReadRequest
-                if self.confirms_leadership(&message) && self.can_respond_at_once(&message) =>
-            {
+            MessageKind::ReadRequest if self.can_respond_at_once(from, hints) => {
                 self.reads.respond(
                     from,
                     Bytes::copy_from_slice(&message.entries[0].data),
@@ -69,20 +71,23 @@ impl Node {
         Ok(())
     }
 
-    /// Whether the sender of a ReadIndex request and this leader are a quorum. Both were then in this term after the read
-    /// had begun, so no later leader was elected before it. Rule shortcut-in-same-term, rule shortcut-needs-quorum.
-    fn confirms_leadership(&self, request: &Message) -> bool {
-        let is_voter = |member| self.membership.voters.contains(&member);
-        request.reader_term() == self.term()
-            && self.quorum() == 2
-            && is_voter(request.from)
-            && is_voter(self.id)
-            && self.raw.raft.commit_to_current_term()
+    /// Whether a ReadIndex request needs no round of heartbeats.
+    fn can_respond_at_once(&self, reader: u64, hints: &Hints) -> bool {
+        let Hints::ReadRequest { reader_term, accepts_announced_index } = *hints else { return false };
+        // Other readers could wait forever for an index that never commits.
+        self.confirms_leadership(reader, reader_term)
+            && (accepts_announced_index || self.min_read_index() == self.commit())
     }
 
-    /// Other readers could wait forever for an index that never commits.
-    fn can_respond_at_once(&self, request: &Message) -> bool {
-        request.accepts_announced_index() || self.min_read_index() == self.commit()
+    /// Whether the sender of a ReadIndex request and this leader are a quorum. Both were then in this term after the read
+    /// had begun, so no later leader was elected before it. Rule shortcut-in-same-term, rule shortcut-needs-quorum.
+    fn confirms_leadership(&self, reader: u64, reader_term: u64) -> bool {
+        let is_voter = |member| self.membership.voters.contains(&member);
+        reader_term == self.term()
+            && self.quorum() == 2
+            && is_voter(reader)
+            && is_voter(self.id)
+            && self.raw.raft.commit_to_current_term()
     }
 
     /// Steps a snapshot from the leader of `term`. Call `ready` next: its output says whether to install it.
@@ -121,9 +126,9 @@ impl Node {
         Ok(())
     }
 
-    pub(crate) fn validate(&self, message: &Message) -> Result<(), DropReason> {
-        validate(message, &self.view_for(message.from))?;
-        let is_too_late = message.kind == MessageKind::Propose && !self.accepts_bound_to(message.term);
+    pub(crate) fn validate(&self, message: &Message, hints: &Hints) -> Result<(), DropReason> {
+        validate(message, hints, &self.view_for(message.from))?;
+        let is_too_late = message.kind == MessageKind::Propose && !self.accepts_bound_to(hints.bound_term());
         if is_too_late { Err(DropReason::NotLeader) } else { Ok(()) }
     }
 

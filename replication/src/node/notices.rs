@@ -5,8 +5,9 @@
 //! (`announce.rs`).
 
 use super::{Node, StateRole};
+use crate::hints::NoticeState;
 use crate::node::validate::DropReason;
-use crate::transport::{Message, NoticeState};
+use crate::transport::Message;
 
 impl Node {
     /// Whether this follower binds the proposals that it forwards to the current term.
@@ -19,23 +20,23 @@ impl Node {
     }
 
     /// For a response to this leader.
-    pub(super) fn on_notice_state(&mut self, response: &Message) {
-        if let Some(follower) = self.followers.get_mut(&response.from).filter(|_| !response.reject) {
+    pub(super) fn on_notice_state(&mut self, from: u64, state: Option<NoticeState>) {
+        if let Some(follower) = self.followers.get_mut(&from) {
             // Another program may have taken the follower's place.
-            follower.announced = response.notice_state().map(|_| follower.announced.unwrap_or(0));
+            follower.announced = state.map(|_| follower.announced.unwrap_or(0));
         }
-        if response.notice_state() == Some(NoticeState::Needed) {
-            self.messages.push(Message::notice(self.id, response.from, self.term()));
+        if state == Some(NoticeState::Needed) {
+            self.messages.push(Message::notice(self.id, from, self.term(), 0));
         }
     }
 
-    pub(super) fn on_notice(&mut self, notice: &Message) -> Result<(), DropReason> {
-        let is_from_leader = (notice.from, notice.term) == (self.leadership.leader, self.leadership.term);
+    pub(super) fn on_notice(&mut self, from: u64, term: u64, durable_index: u64) -> Result<(), DropReason> {
+        let is_from_leader = (from, term) == (self.leadership.leader, self.leadership.term);
         if !is_from_leader || self.raw.raft.state != StateRole::Follower {
             return Err(DropReason::OutOfPlace);
         }
         self.has_notice = true;
-        self.announced = self.announced.max(notice.index);
+        self.announced = self.announced.max(durable_index);
         self.commit_announced();
         Ok(())
     }

@@ -6,6 +6,7 @@ use mutants::fault;
 
 use super::{MessageType, Node};
 use crate::entry::{Entry, Position};
+use crate::hints::Hints;
 use crate::node::log::{from_raft, shared_with_raft};
 use crate::node::ready::{Output, Persist, hard_state, message_from_raft};
 use crate::transport::{Message, MessageKind};
@@ -67,7 +68,9 @@ impl Node {
         self.raw.mut_store().append(entries);
         self.raw.advance_append_async(ready);
         let mut messages = self.outbox.coalesce(messages.into_iter().filter_map(message_from_raft));
-        messages.iter_mut().for_each(|message| message.set_notice_state(self.notice_state()));
+        for response in messages.iter_mut().filter(|message| message.is_positive_response()) {
+            response.encode_hints(Hints::Response { room: None, notice_state: Some(self.notice_state()) });
+        }
         self.split_by_durability(messages, &mut output);
         Some(output)
     }

@@ -9,6 +9,7 @@ use std::fmt;
 use mutants::fault;
 
 use crate::entry::{Entry, EntryKind, Position};
+use crate::hints::Hints;
 use crate::membership::{Membership, MembershipChange};
 use crate::transport::Message;
 use crate::transport::MessageKind::*;
@@ -97,8 +98,8 @@ const MAX_TERM_OR_INDEX: u64 = 1 << 62;
 /// For ReadIndex and campaign contexts. etcd's have 8 and 16 bytes.
 const MAX_CONTEXT_BYTES: usize = 256;
 
-pub(crate) fn validate(message: &Message, view: &LogView) -> Result<(), DropReason> {
-    validate_fields(message, view)?;
+pub(crate) fn validate(message: &Message, hints: &Hints, view: &LogView) -> Result<(), DropReason> {
+    validate_fields(message, hints, view)?;
     match message.kind {
         Append | Heartbeat if view.is_leader && message.term == view.term => Err(DropReason::Term),
         Append => validate_append(message),
@@ -111,7 +112,7 @@ pub(crate) fn validate(message: &Message, view: &LogView) -> Result<(), DropReas
         }
         AppendResponse | HeartbeatResponse if !view.sender_is_member => Err(DropReason::NotMember),
         AppendResponse => validate_ack(message, view),
-        Propose => validate_proposal(message, view),
+        Propose => validate_proposal(message, hints, view),
         // A follower would forward it with a term set, which makes raft panic.
         TransferLeader if !view.is_leader || message.term != view.term => Err(DropReason::NotLeader),
         // Raft assumes that a candidate's log is persisted.
@@ -128,7 +129,7 @@ pub(crate) fn validate(message: &Message, view: &LogView) -> Result<(), DropReas
     }
 }
 
-fn validate_fields(message: &Message, view: &LogView) -> Result<(), DropReason> {
+fn validate_fields(message: &Message, hints: &Hints, view: &LogView) -> Result<(), DropReason> {
     // etcd forwards these with the original sender, which may have become the leader.
     let is_forwarded = matches!(message.kind, Propose | ReadRequest);
     let is_misaddressed = message.to != view.id;
@@ -140,12 +141,10 @@ fn validate_fields(message: &Message, view: &LogView) -> Result<(), DropReason> 
     if numbers.into_iter().any(|number| number > MAX_TERM_OR_INDEX) {
         return Err(DropReason::Index);
     }
-    // A proposal may be bound to a term.
-    let has_wrong_term = message.kind != Propose && is_forwarded != (message.term == 0);
-    if has_wrong_term || message.term > MAX_TERM_OR_INDEX {
+    if is_forwarded != (message.term == 0) || message.term.max(hints.bound_term()) > MAX_TERM_OR_INDEX {
         return Err(DropReason::Term);
     }
-    if message.has_malformed_hint() {
+    if matches!(hints, Hints::Malformed) {
         return Err(DropReason::Hint);
     }
     let entries_fit = match message.kind {
@@ -209,7 +208,7 @@ fn validate_ack(message: &Message, view: &LogView) -> Result<(), DropReason> {
     Ok(())
 }
 
-fn validate_proposal(message: &Message, view: &LogView) -> Result<(), DropReason> {
+fn validate_proposal(message: &Message, hints: &Hints, view: &LogView) -> Result<(), DropReason> {
     if !view.sender_is_member {
         return Err(DropReason::NotMember);
     }
@@ -217,7 +216,7 @@ fn validate_proposal(message: &Message, view: &LogView) -> Result<(), DropReason
         return Err(DropReason::Entries);
     }
     // Membership changes are never bound to a term.
-    if message.term != 0 && message.entries.iter().any(|entry| entry.kind != EntryKind::Proposal) {
+    if hints.bound_term() != 0 && message.entries.iter().any(|entry| entry.kind != EntryKind::Proposal) {
         return Err(DropReason::Hint);
     }
     message.entries.iter().try_for_each(validate_entry)

@@ -19,6 +19,7 @@ use mutants::fault;
 use super::RaftCore;
 use crate::entry::{EntryKind, Position};
 use crate::error::Error;
+use crate::hints::{Hints, History};
 use crate::membership::Membership;
 use crate::node::validate::DropReason;
 use crate::queue::peer_inbox::ReceivedSnapshot;
@@ -29,27 +30,26 @@ use crate::transport::{Message, MessageKind};
 const FINGERPRINT_MASK: u64 = (1 << 62) - 1;
 
 impl<S: ReplicatedState> RaftCore<S> {
-    /// Adds the hints about this leader's log, except to the messages of ordinary writes and reads.
-    pub(super) fn describe_history(&self, message: &mut Message) {
-        let Some(first_of_term) = self.node.first_of_term(message.term) else { return };
-        match message.kind {
-            MessageKind::Heartbeat if message.context.is_empty() || message.commit == 0 => {
-                let commit = Position { index: self.node.commit(), term: message.term };
-                message.set_history(first_of_term, self.fingerprint_at(commit));
-            }
-            MessageKind::Append if self.node.is_probing(message.to) => {
-                let previous = Position { index: message.index, term: message.log_term };
-                message.set_previous_fingerprint(self.fingerprint_at(previous));
-            }
-            _ => {}
-        }
+    /// The hint for a heartbeat of this leader, except for that of an ordinary read.
+    pub(super) fn history(&self, heartbeat: &Message) -> Option<History> {
+        let first_of_term = self.node.first_of_term(heartbeat.term)?;
+        let commit = Position { index: self.node.commit(), term: heartbeat.term };
+        (heartbeat.context.is_empty() || heartbeat.commit == 0)
+            .then(|| History { first_of_term, commit_fingerprint: self.fingerprint_at(commit) })
+    }
+
+    /// The hint for an append of this leader, if it is a probe.
+    pub(super) fn previous_fingerprint(&self, append: &Message) -> Option<u64> {
+        let is_probe = self.node.first_of_term(append.term).is_some() && self.node.is_probing(append.to);
+        is_probe.then(|| self.fingerprint_at(Position { index: append.index, term: append.log_term }))?
     }
 
     /// Call this before raft sees the message.
-    pub(super) fn compare_history(&self, message: &Message) -> Result<(), Error> {
+    pub(super) fn compare_history(&self, message: &Message, hints: &Hints) -> Result<(), Error> {
         fault!(OperatorFault::IgnoresOtherEntries, return Ok(()));
-        let is_valid = || matches!(self.node.validate(message), Ok(()) | Err(DropReason::CommitBeyondLog));
-        match self.find_difference(message) {
+        let is_valid =
+            || matches!(self.node.validate(message, hints), Ok(()) | Err(DropReason::CommitBeyondLog));
+        match self.find_difference(message, hints) {
             Some(index) if is_valid() => self.on_divergence(message.from, index),
             _ => Ok(()),
         }
@@ -81,8 +81,8 @@ impl<S: ReplicatedState> RaftCore<S> {
         Ok(())
     }
 
-    fn find_difference(&self, message: &Message) -> Option<u64> {
-        let commit = message.leader_commit().unwrap_or(message.commit);
+    fn find_difference(&self, message: &Message, hints: &Hints) -> Option<u64> {
+        let commit = hints.leader_commit(message).unwrap_or(message.commit);
         // The uncommitted entries of a deposed leader may differ. A recovering member has lost its term.
         let is_current = message.term >= self.node.term() && !self.node.is_recovering();
         let differs = |at: Position, fingerprint: Option<u64>| {
@@ -91,12 +91,12 @@ impl<S: ReplicatedState> RaftCore<S> {
             let has_other_term = (is_current || at.index <= commit) && self.node.contradicts_committed(at);
             (has_other_term || has_other_request).then_some(at.index)
         };
-        match message.kind {
-            MessageKind::Append => {
+        match *hints {
+            Hints::Append { previous_fingerprint } => {
                 let previous = Position { index: message.index, term: message.log_term };
                 let mut overlap =
                     message.entries.iter().take_while(|entry| entry.index <= self.node.last_index());
-                differs(previous, message.previous_fingerprint()).or_else(|| {
+                differs(previous, previous_fingerprint).or_else(|| {
                     overlap.find_map(|entry| {
                         let proposal = (entry.kind == EntryKind::Proposal).then_some(&entry.data[..]);
                         let fingerprint = proposal.and_then(|proposal| self.fingerprint(proposal));
@@ -104,13 +104,13 @@ impl<S: ReplicatedState> RaftCore<S> {
                     })
                 })
             }
-            MessageKind::Heartbeat => {
-                let (first_of_term, fingerprint) = message.history()?;
+            Hints::Heartbeat { history, .. } => {
+                let History { first_of_term, commit_fingerprint } = history?;
                 let at = |index| Position { index, term: message.term };
                 differs(at(first_of_term), None)
-                    .or_else(|| differs(at(commit.max(first_of_term)), fingerprint))
+                    .or_else(|| differs(at(commit.max(first_of_term)), commit_fingerprint))
             }
-            MessageKind::ReadResponse => self.node.commit_beyond_read_index(message),
+            _ if message.kind == MessageKind::ReadResponse => self.node.commit_beyond_read_index(message),
             _ => None,
         }
     }

@@ -17,6 +17,7 @@ use std::sync::atomic::Ordering;
 use super::RaftCore;
 use super::quorum_space::Allowed;
 use crate::entry::EntryKind;
+use crate::hints::Hints;
 use crate::membership::MembershipChange;
 use crate::node::validate::DropReason;
 use crate::proposals::pending::{Forwarded, Original, SentAt};
@@ -35,15 +36,15 @@ impl<S: ReplicatedState> RaftCore<S> {
     }
 
     /// Accepts only proposals that can be applied. Once the leader has appended an entry, it is too late to reject it.
-    pub(super) fn accept_proposals(&mut self, message: Message) -> Result<(), DropReason> {
-        self.node.validate(&message)?;
+    pub(super) fn accept_proposals(&mut self, message: Message, hints: &Hints) -> Result<(), DropReason> {
+        self.node.validate(&message, hints)?;
         if self.relay.bytes() + message.entry_bytes() > self.limits.pending_bytes {
             return Err(DropReason::NoMemory);
         }
         let mut accepted = Ok(());
         for entry in message.entries {
             if entry.kind == EntryKind::Membership || self.state.inspect().request_id(&entry.data).is_some() {
-                self.relay.push(self.tick, message.from, message.term, entry);
+                self.relay.push(self.tick, message.from, hints.bound_term(), entry);
             } else {
                 accepted = Err(DropReason::Unknown);
             }
@@ -91,7 +92,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         for (to, ids) in rejected {
             // etcd returns a proposal to a new leader under the name of its first sender.
             if to == self.id {
-                self.reject_forwarded(ids.into_iter(), self.node.term());
+                self.reject_forwarded(&ids, self.node.term());
             } else {
                 self.outgoing.extend(Message::rejections(self.id, to, self.node.term(), &ids));
             }
@@ -100,8 +101,8 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     /// The leader of `term` has no space for these proposals. Rule current-rejection: that says nothing about a
     /// proposal that was resent since.
-    pub(super) fn reject_forwarded(&mut self, ids: impl Iterator<Item = u64>, term: u64) {
-        for id in ids {
+    pub(super) fn reject_forwarded(&mut self, ids: &[u64], term: u64) {
+        for &id in ids {
             if let Some(rejected) = self.pending.take_sent_by(id, term) {
                 self.reject_one(rejected.ticket, rejected.bytes, RejectReason::NoSpace);
             }

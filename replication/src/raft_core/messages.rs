@@ -7,6 +7,7 @@ use super::RaftCore;
 use super::leader_transfer::STALL_ELECTIONS;
 use crate::entry::{Entry, EntryKind};
 use crate::error::Error;
+use crate::hints::Hints;
 use crate::node::validate::DropReason;
 use crate::queue::peer_inbox::{Inbox, MAX_INBOX_BYTES};
 use crate::state_machine::{ReplicatedState, SpaceEffect};
@@ -31,14 +32,15 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
         inbox.bytes = 0;
         let mut held_bytes = 0;
-        for mut message in mem::take(&mut self.held_messages).into_iter().chain(inbox.messages.drain(..)) {
+        let received = inbox.messages.drain(..).map(Message::decode_hints);
+        for (mut message, hints) in mem::take(&mut self.held_messages).into_iter().chain(received) {
             if self.is_log_hung() {
                 self.record_dropped(message.from, DropReason::OutOfPlace);
             } else if self.admit_message(&mut message).is_some() {
-                self.step_message(message)?;
+                self.step_message(message, &hints)?;
             } else if self.held_messages.len() < MAX_HELD_MESSAGES && held_bytes < MAX_INBOX_BYTES {
                 held_bytes += message.memory_bytes();
-                self.held_messages.push_back(message);
+                self.held_messages.push_back((message, hints));
             } else {
                 self.record_dropped(message.from, DropReason::NoMemory);
             }
@@ -68,7 +70,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         {
             // The leader has given up the transfer.
             self.held_messages
-                .pop_front_if(|held| held.kind == MessageKind::TimeoutNow && held.term <= message.term);
+                .pop_front_if(|(held, _)| held.kind == MessageKind::TimeoutNow && held.term <= message.term);
         }
         let is_behind_others = !self.held_messages.is_empty() || self.snapshot_to_install.is_some();
         match message.kind {
@@ -83,11 +85,11 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     /// A leader gives up a transfer after an election timeout. Runs every tick.
     pub(super) fn expire_timeout_now(&mut self) {
-        let is_timeout_now = |message: &Message| message.kind == MessageKind::TimeoutNow;
+        let is_timeout_now = |(message, _): &(Message, Hints)| message.kind == MessageKind::TimeoutNow;
         self.timeout_now_ticks =
             if self.held_messages.iter().any(is_timeout_now) { self.timeout_now_ticks + 1 } else { 0 };
         if self.timeout_now_ticks >= self.election_ticks {
-            self.held_messages.retain(|message| !is_timeout_now(message));
+            self.held_messages.retain(|held| !is_timeout_now(held));
         }
     }
 
@@ -98,40 +100,37 @@ impl<S: ReplicatedState> RaftCore<S> {
     }
 
     pub(super) fn can_release_held_message(&self) -> bool {
-        self.held_messages.front().is_some_and(|message| match message.kind {
+        self.held_messages.front().is_some_and(|(message, _)| match message.kind {
             _ if self.is_ahead_of_commit() || self.snapshot_to_install.is_some() => false,
             MessageKind::TimeoutNow => !self.must_wait_to_campaign(),
             _ => !self.awaits_log,
         })
     }
 
-    fn step_message(&mut self, message: Message) -> Result<(), Error> {
-        self.compare_history(&message)?;
+    fn step_message(&mut self, message: Message, hints: &Hints) -> Result<(), Error> {
+        self.compare_history(&message, hints)?;
         let from = message.from;
-        let stepped = match message.kind {
+        let stepped = match hints {
             // No acknowledgment or vote could be sent.
             _ if self.storage.is_blocked() && !self.node.is_leader() => Err(DropReason::NoSpace),
-            MessageKind::Propose => self.accept_proposals(message),
-            _ if message.is_rejection() => self
-                .node
-                .validate(&message)
-                .map(|()| self.reject_forwarded(message.rejected_ids(), message.term)),
-            _ => self.step_with_hints(message),
+            _ if message.kind == MessageKind::Propose => self.accept_proposals(message, hints),
+            Hints::Rejection { ids } => {
+                self.node.validate(&message, hints).map(|()| self.reject_forwarded(ids, message.term))
+            }
+            _ => self.step_node(message, hints),
         };
         let Err(why) = stepped else { return Ok(()) };
         self.record_dropped(from, why);
         if why == DropReason::CommitBeyondLog { self.on_log_loss() } else { Ok(()) }
     }
 
-    fn step_with_hints(&mut self, message: Message) -> Result<(), DropReason> {
-        let (from, term) = (message.from, message.term);
-        let (room, commit) = (message.room(), message.leader_commit());
-        let is_out_of_space = message.leader_is_out_of_space();
+    fn step_node(&mut self, message: Message, hints: &Hints) -> Result<(), DropReason> {
+        let (from, term, commit) = (message.from, message.term, hints.leader_commit(&message));
         let confirms_read = message.kind == MessageKind::HeartbeatResponse && !message.context.is_empty();
         let has_entries = message.kind == MessageKind::Append && !message.entries.is_empty();
         let is_awaited = self.node.awaits_heartbeats();
         self.distances.on_received(&message, self.now);
-        self.node.step(message)?;
+        self.node.step_decoded(message, hints)?;
         if term != self.node.term() {
             return Ok(());
         }
@@ -139,12 +138,12 @@ impl<S: ReplicatedState> RaftCore<S> {
         if confirms_read && is_awaited && self.node.membership().voters.contains(&from) {
             self.deferred.on_response(from, self.node.quorum());
         }
-        if let Some(room) = room {
-            self.record_room(from, room);
+        if let Hints::Response { room, .. } = *hints {
+            self.record_room(from, room.unwrap_or(UNLIMITED));
         }
         if from == self.node.leadership().leader {
             self.lag.leader_commit = commit.unwrap_or(self.lag.leader_commit);
-            if let Some(is_out_of_space) = is_out_of_space {
+            if let Hints::Heartbeat { is_out_of_space, .. } = *hints {
                 self.set_exhausted(is_out_of_space);
             }
         }

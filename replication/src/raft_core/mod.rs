@@ -46,6 +46,7 @@ use crate::config::{Config, Limits};
 use crate::due::Due;
 use crate::entry::Position;
 use crate::error::Error;
+use crate::hints::Hints;
 use crate::membership::MembershipChange;
 use crate::node::{Node, NodeConfig};
 use crate::proposals::batch::{Caller, ProposalBatch};
@@ -95,7 +96,7 @@ pub(crate) struct RaftCore<S: ReplicatedState> {
     /// A received snapshot that waits until the log and the apply stage are idle.
     snapshot_to_install: Option<ReceivedSnapshot<S::Received>>,
     /// Received messages that wait for a job; see `messages.rs`.
-    held_messages: VecDeque<Message>,
+    held_messages: VecDeque<(Message, Hints)>,
     /// Ticks for which one of them has been `TimeoutNow`.
     timeout_now_ticks: u64,
     /// Messages that wait until the output with this number is durable.

@@ -4,9 +4,11 @@ use std::mem;
 
 use super::RaftCore;
 use crate::error::Error;
+use crate::hints::Hints;
 use crate::node::ready::Output;
 use crate::state_machine::ReplicatedState;
 use crate::storage::job::LogWrite;
+use crate::storage::space::UNLIMITED;
 use crate::transport::{Message, MessageKind};
 
 /// More messages than this do not wait for a stalled disk. Raft repeats them.
@@ -129,12 +131,22 @@ impl<S: ReplicatedState> RaftCore<S> {
         if self.outgoing.is_empty() {
             return;
         }
-        let (room, commit) = (self.own_room(), self.node.commit());
+        let room = Some(self.own_room()).filter(|room| *room != UNLIMITED);
         let mut messages = mem::take(&mut self.outgoing);
         for message in &mut messages {
-            message.set_room(room);
-            message.set_leader_state(commit, self.quorum_space.is_exhausted);
-            self.describe_history(message);
+            let hints = match message.kind {
+                MessageKind::Append => {
+                    Hints::Append { previous_fingerprint: self.previous_fingerprint(message) }
+                }
+                MessageKind::Heartbeat => Hints::Heartbeat {
+                    leader_commit: Some(self.node.commit()),
+                    is_out_of_space: self.quorum_space.is_exhausted,
+                    history: self.history(message),
+                },
+                _ if message.is_positive_response() => Hints::Response { room, notice_state: None },
+                _ => Hints::None,
+            };
+            message.encode_hints(hints);
         }
         self.transport.send(messages);
     }

@@ -12,6 +12,7 @@ use bytes::{Buf, BufMut, Bytes};
 use mutants::fault;
 
 use crate::entry::{Entry, EntryKind};
+use crate::hints::Hints;
 use crate::read_index::ReadIndexResult;
 use crate::state_machine::{Leadership, RejectReason};
 use crate::transport::{Message, MessageKind};
@@ -103,10 +104,9 @@ impl ReadIndexTracker {
     fn send_to_leader(&mut self) -> u64 {
         let (counter, context) = self.fresh_context();
         self.ticks_since_request = 0;
-        let mut request = read_message(MessageKind::ReadRequest, self.id, self.leadership.leader, context);
-        request.set_reader_term(self.leadership.term);
-        request.accept_announced_index();
-        self.messages.push(request);
+        let request = read_message(MessageKind::ReadRequest, self.id, self.leadership.leader, context);
+        let hints = Hints::ReadRequest { reader_term: self.leadership.term, accepts_announced_index: true };
+        self.messages.push(request.with_hints(hints));
         counter
     }
 

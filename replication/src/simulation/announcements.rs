@@ -3,6 +3,7 @@
 use mutants::{FailoverFault, plant_fault};
 
 use super::*;
+use crate::hints::Hints;
 use crate::read_index::tracker::read_message;
 
 /// `holds` is true, and false with the fault.
@@ -96,7 +97,7 @@ fn a_follower_does_not_commit_its_entry_of_an_older_term() {
         let node = cluster.node(old);
         let (from, to, term, commit) = (new as u64 + 1, old as u64 + 1, node.term() + 1, node.commit());
         node.step(Message { from, to, term, ..Message::empty(MessageKind::Heartbeat) }).unwrap();
-        node.step(Message { index: commit + 1, ..Message::notice(from, to, term) }).unwrap();
+        node.step(Message::notice(from, to, term, commit + 1)).unwrap();
         node.commit() == commit
     });
 }
@@ -111,13 +112,11 @@ fn a_read_index_for_a_peer_covers_the_announced_index_and_is_committed_unless_th
             cluster.propose(leader);
             assert!(cluster.commits_first(leader, follower));
             cluster.network.clear();
-            let mut request =
+            let request =
                 read_message(MessageKind::ReadRequest, reader as u64 + 1, leader as u64 + 1, "c".into());
-            request.set_reader_term(if tells_term { cluster.node(leader).term() } else { 0 });
-            if accepts_announced {
-                request.accept_announced_index();
-            }
-            cluster.deliver_message(request).unwrap();
+            let reader_term = if tells_term { cluster.node(leader).term() } else { 0 };
+            let hints = Hints::ReadRequest { reader_term, accepts_announced_index: accepts_announced };
+            cluster.deliver_message(request.with_hints(hints)).unwrap();
             for round_trips in 0..10 {
                 cluster.flush(leader).unwrap();
                 if let Some(response) = cluster.network.iter().find(|it| it.kind == MessageKind::ReadResponse)

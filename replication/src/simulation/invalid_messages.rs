@@ -62,7 +62,7 @@ fn message(rng: &mut ChaCha8Rng, node: &Node, id: u64) -> Message {
         reject_hint: number(rng, node.last_index()),
         context: match rng.random_range(0..5) {
             0 => Bytes::from_static(b"CampaignTransfer"),
-            1 => Message::early_pre_vote().context,
+            1 => Bytes::from_static(b"LeaderLost"),
             _ => Bytes::new(),
         },
         ..Message::empty(kind)
@@ -167,12 +167,12 @@ fn messages_that_would_panic_raft_are_dropped_with_a_reason() {
     assert_eq!(node.step(nowhere), Err(DropReason::Term));
     let own = Message { from: follower_id, ..from_leader(MessageKind::Heartbeat) };
     assert_eq!(node.step(own), Err(DropReason::Address));
-    let notice = Message::notice(leader_id, follower_id, term);
+    let notice = Message::notice(leader_id, follower_id, term, 0);
     assert_eq!(node.step(Message { log_term: term + 1, ..notice.clone() }), Err(DropReason::Hint));
     assert_eq!(node.step(Message { context: "odd".into(), ..notice }), Err(DropReason::Hint));
-    assert_eq!(node.step(Message::notice(leader_id, follower_id, term + 1)), Err(DropReason::OutOfPlace));
+    assert_eq!(node.step(Message::notice(leader_id, follower_id, term + 1, 0)), Err(DropReason::OutOfPlace));
     assert_eq!(
-        node.step(Message::notice(6 - leader_id - follower_id, follower_id, term)),
+        node.step(Message::notice(6 - leader_id - follower_id, follower_id, term, 0)),
         Err(DropReason::OutOfPlace)
     );
     let entries = vec![Entry { index: 0, term: 0, kind: EntryKind::Proposal, data: "x".into() }];
