@@ -4,7 +4,7 @@
 //! [`Node::persisted`] and [`Node::applied`] report completed work. [`Node::ready`] returns the output as plain values.
 //!
 //! The node is deterministic. raft-rs draws election timeouts from the thread's RNG, so the node replaces them after
-//! every input with one drawn from its seed.
+//! every input with one drawn from its seed. All access to raft-rs goes through `raft_rs.rs`.
 
 mod announce;
 mod election;
@@ -18,6 +18,7 @@ pub(crate) mod logger;
 mod notices;
 mod outbound;
 mod outbox;
+mod raft_rs;
 pub(crate) mod ready;
 mod recovery;
 pub(crate) mod stored;
@@ -28,15 +29,10 @@ use std::mem;
 
 use bytes::Bytes;
 use mutants::fault;
-use raft::eraftpb::{Entry as RaftEntry, EntryType, Message as RaftMessage, MessageType};
-use raft::util::entry_approximate_size;
-use raft::{
-    CAMPAIGN_ELECTION, Error as RaftError, Progress, ProgressState, RawNode, ReadOnlyOption, SnapshotStatus,
-    StateRole,
-};
 
 use self::election::{FALLBACK_TICKS, LeaderLoss};
 use self::leader::{Follower, Retention};
+use self::raft_rs::{EntryType, MessageType, Raft, RaftEntry, RaftMessage, StateRole};
 use crate::consistency::LogRange;
 use crate::entry::{Entry, EntryKind, Position};
 use crate::error::Error;
@@ -44,8 +40,8 @@ use crate::hints::Hints;
 use crate::membership::{Membership, MembershipChange, to_raft_change};
 use crate::node::jitter::Jitter;
 use crate::node::log::{MemoryLog, from_raft, to_raft};
-use crate::node::outbox::{MAX_MESSAGE_BYTES, Outbox};
-use crate::node::ready::{HardState, hard_state};
+use crate::node::outbox::Outbox;
+use crate::node::ready::HardState;
 use crate::node::recovery::Recovery;
 use crate::read_index::tracker::ReadIndexTracker;
 use crate::state_machine::{Leadership, RejectReason};
@@ -118,7 +114,7 @@ pub enum Placement {
 
 /// One member's raft state machine, without I/O.
 pub struct Node {
-    raw: RawNode<MemoryLog>,
+    raft: Raft,
     id: u64,
     membership: Membership,
     jitter: Jitter,
@@ -162,42 +158,16 @@ impl Node {
         restored.check()?;
         let InitialState { before, entries, hard_state, applied, membership } = restored;
         // Applied entries were committed, even if the stored commit index lags.
-        let hard_state = raft::eraftpb::HardState {
-            term: hard_state.term,
-            vote: hard_state.vote,
-            commit: hard_state.commit.max(applied.index),
-            ..Default::default()
-        };
+        let hard_state = HardState { commit: hard_state.commit.max(applied.index), ..hard_state };
         let mut log = MemoryLog::new(before, hard_state, membership.to_raft());
         log.append(entries.into_iter().map(to_raft));
         log.applied = applied.index;
-
-        let raft_config = raft::Config {
-            id: config.id,
-            election_tick: config.election_ticks,
-            heartbeat_tick: 1,
-            applied: applied.index,
-            max_size_per_msg: MAX_MESSAGE_BYTES as u64,
-            max_inflight_msgs: MAX_INFLIGHT_MESSAGES,
-            check_quorum: true,
-            pre_vote: true,
-            read_only_option: ReadOnlyOption::Safe,
-            skip_bcast_commit: false,
-            // See `outbox.rs`.
-            batch_append: false,
-            max_uncommitted_size: config.uncommitted_bytes,
-            max_committed_size_per_ready: config.committed_bytes,
-            ..raft::Config::default()
-        };
-        assert!(raft_config.check_quorum && raft_config.pre_vote, "the library's defaults are unsafe");
-        assert!(raft_config.read_only_option == ReadOnlyOption::Safe, "reads never rely on clocks");
-        let raw = RawNode::new(&raft_config, log, &logger::logger())
-            .map_err(|error| Error::Config(error.to_string()))?;
+        let raft = Raft::new(config, log)?;
         let jitter = Jitter::new(config.seed, config.election_ticks);
         let reads = ReadIndexTracker::new(config.id, config.seed);
-        let initial_commit = raw.raft.raft_log.committed;
+        let initial_commit = raft.commit();
         let mut node = Node {
-            raw,
+            raft,
             id: config.id,
             membership,
             jitter,
@@ -231,11 +201,11 @@ impl Node {
     pub fn tick(&mut self) {
         self.ticks += 1;
         // The only voter wins an election at once, and a leader's log must be durable when it wins.
-        let is_durable = self.raw.raft.raft_log.persisted == self.last_index();
+        let is_durable = self.durable_index() == self.last_index();
         if let Some(recovery) = &mut self.recovery {
             recovery.tick();
         } else if is_durable || self.is_leader() || !self.is_sole_voter() {
-            self.raw.tick();
+            self.raft.tick();
         }
         self.after_input();
         self.tick_election();
@@ -246,25 +216,25 @@ impl Node {
 
     /// Advances the election timer by all but two ticks.
     pub(crate) fn advance_election(&mut self) {
-        self.raw.raft.election_elapsed = self.raw.raft.election_timeout() - 2;
+        self.raft.advance_election_timer();
     }
 
     /// Whether a leader can take a proposal now. If not, the caller should keep it waiting.
     pub(crate) fn accepts_proposals(&self) -> bool {
-        self.leadership.leader != 0 && !self.leader_unreachable && self.raw.raft.lead_transferee.is_none()
+        self.leadership.leader != 0 && !self.leader_unreachable && !self.raft.is_transferring_leadership()
     }
 
     /// Whether this member should campaign without waiting: it is the only voter and has applied all committed entries.
     pub fn can_campaign_as_sole_voter(&self) -> bool {
-        let log = &self.raw.raft.raft_log;
-        let caught_up = log.applied == log.committed && log.persisted == log.last_index();
+        let caught_up =
+            self.raft.applied_index() == self.commit() && self.durable_index() == self.last_index();
         caught_up && !self.is_leader() && self.is_sole_voter() && !self.is_recovering()
     }
 
     /// Campaigns if `can_campaign_as_sole_voter`.
     pub fn campaign_if_sole_voter(&mut self) {
         if self.can_campaign_as_sole_voter() {
-            let campaigned = self.raw.campaign();
+            let campaigned = self.raft.campaign();
             debug_assert!(campaigned.is_ok(), "raft accepts every local message");
             self.after_input();
         }
@@ -299,7 +269,7 @@ impl Node {
 
     /// Whether raft would accept a membership change now. Only one can be in progress.
     pub fn may_change_membership(&self) -> bool {
-        !self.is_leader() || !self.raw.raft.has_pending_conf()
+        !self.is_leader() || !self.raft.has_pending_change()
     }
 
     /// Proposes a membership change.
@@ -320,10 +290,9 @@ impl Node {
             entries: entries.into(),
             ..RaftMessage::default()
         };
-        if self.raw.step(message).is_err() {
-            let raft = &self.raw.raft;
-            return Err(match raft.state {
-                StateRole::Leader if raft.lead_transferee.is_some() => RejectReason::NotLeader,
+        if self.raft.step(message).is_err() {
+            return Err(match self.raft.role() {
+                StateRole::Leader if self.raft.is_transferring_leadership() => RejectReason::NotLeader,
                 StateRole::Leader if self.membership.voters.contains(&self.id) => RejectReason::TooMany,
                 _ => RejectReason::NoLeader,
             });
@@ -332,8 +301,8 @@ impl Node {
             return Ok(Placement::Forwarded);
         }
         self.limit_inflight();
-        let index = self.raw.raft.raft_log.last_index() + 1 - count;
-        Ok(Placement::Here(Position { index, term: self.raw.raft.term }))
+        let index = self.last_index() + 1 - count;
+        Ok(Placement::Here(Position { index, term: self.term() }))
     }
 
     /// Starts a ReadIndex request, which `round` identifies. A later output has its result. There is at most one
@@ -345,14 +314,15 @@ impl Node {
     /// Applies a committed change and returns the new membership. A change that leaves no voter is ignored.
     pub fn apply_membership(&mut self, change: &MembershipChange) -> &Membership {
         if let Some(raft_change) = to_raft_change(change) {
-            match self.raw.apply_conf_change(&raft_change) {
-                Ok(conf_state) => self.membership = Membership::from_raft(&conf_state),
+            match self.raft.apply_conf_change(&raft_change) {
+                Ok(membership) => self.membership = membership,
                 Err(error) => {
                     tracing::error!(member_id = change.member_id, %error, "membership change has no effect")
                 }
             }
             if self.is_leader() && !self.membership.voters.contains(&self.id) {
-                self.step_down();
+                // raft-rs would keep leading, and panic at the next commit.
+                self.raft.step_down(self.successor());
             }
             self.after_input();
         }
@@ -376,7 +346,7 @@ impl Node {
 
     /// Whether this member leads.
     pub fn is_leader(&self) -> bool {
-        self.raw.raft.state == StateRole::Leader
+        self.raft.role() == StateRole::Leader
     }
 
     /// Rule append-in-bound-term: whether this member may take a proposal that is bound to `term`, or to none with 0.
@@ -392,32 +362,32 @@ impl Node {
 
     /// The current term, vote and commit index.
     pub fn hard_state(&self) -> HardState {
-        hard_state(&self.raw.raft.hard_state())
+        self.raft.hard_state()
     }
 
     /// Current term.
     pub fn term(&self) -> u64 {
-        self.raw.raft.term
+        self.raft.leadership().term
     }
 
     /// Commit index.
     pub fn commit(&self) -> u64 {
-        self.raw.raft.raft_log.committed
+        self.raft.commit()
     }
 
     /// Index of the last entry, durable or not.
     pub fn last_index(&self) -> u64 {
-        self.raw.raft.raft_log.last_index()
+        self.raft.last_index()
     }
 
     /// Index up to which the entries in memory are durable.
     pub(crate) fn durable_index(&self) -> u64 {
-        self.raw.raft.raft_log.persisted
+        self.raft.durable_index()
     }
 
     /// Whether `applied` has yet to report a committed membership change. Raft does not campaign until then.
     pub(crate) fn has_unapplied_change(&self) -> bool {
-        let (applied, store) = (self.raw.raft.raft_log.applied, self.raw.store());
+        let (applied, store) = (self.raft.applied_index(), self.raft.store());
         let count = self.commit().min(store.last()).saturating_sub(applied);
         self.commit() > store.last()
             || store
@@ -430,38 +400,33 @@ impl Node {
         self.reads.awaits_heartbeats()
     }
 
-    /// The number and data bytes of the entries that no output has yet included. Called for every message and batch, so
-    /// it derives the bytes from raft's running total instead of scanning.
+    /// The number and data bytes of the entries that no output has yet included.
     pub(crate) fn unwritten(&self) -> (usize, usize) {
-        let unstable = &self.raw.raft.raft_log.unstable;
-        let fields = unstable.entries.len() * entry_approximate_size(&RaftEntry::default());
-        let bytes = unstable.entries_size - fields;
-        (unstable.entries.len() + self.staged.len(), bytes + self.staged_bytes)
+        let (count, bytes) = self.raft.unwritten();
+        (count + self.staged.len(), bytes + self.staged_bytes)
     }
 
     /// Index of the first entry kept in memory, and the bytes kept.
     pub fn log_in_memory(&self) -> (u64, u64) {
-        let log = self.raw.store();
+        let log = self.raft.store();
         (log.first_kept(), log.bytes())
     }
 
     /// Whether this leader has applied the first entry of its term, and so everything committed earlier.
     pub fn applied_in_term(&self) -> bool {
-        self.is_leader() && self.raw.raft.apply_to_current_term()
+        self.is_leader() && self.raft.has_applied_in_term()
     }
 
     /// Sets the seeded election timeout, and records a change of leader or term.
     fn after_input(&mut self) {
-        let raft = &mut self.raw.raft;
-        let is_leader = raft.state == StateRole::Leader;
-        let timeout = self.jitter.timeout(raft.term, raft.state as u8, raft.leader_id);
-        let delay = if raft.leader_id == 0 { 0 } else { FALLBACK_TICKS };
-        raft.set_randomized_election_timeout((timeout + delay).min(2 * raft.election_timeout() - 1));
-        let leadership = Leadership { leader: raft.leader_id, term: raft.term, is_leader };
+        let leadership = self.raft.leadership();
+        let timeout = self.jitter.timeout(leadership.term, self.raft.role() as u8, leadership.leader);
+        let delay = if leadership.leader == 0 { 0 } else { FALLBACK_TICKS };
+        self.raft.set_election_timeout(timeout + delay);
         if leadership != self.leadership {
             logger::leader_changed(self.id, self.leadership.leader, leadership);
-            if is_leader {
-                self.first_of_term = raft.raft_log.last_index();
+            if leadership.is_leader {
+                self.first_of_term = self.last_index();
             }
             self.leadership = leadership;
             self.leadership_since = self.ticks;

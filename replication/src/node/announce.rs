@@ -19,7 +19,9 @@
 
 use mutants::fault;
 
-use super::{Node, ProgressState};
+use super::Node;
+use super::raft_rs::ProgressState;
+use crate::entry::Position;
 use crate::transport::Message;
 
 impl Node {
@@ -29,14 +31,15 @@ impl Node {
         let index = self.durable_index();
         fault!(FailoverFault::AnnouncesUnwritten, let index = self.last_index());
         // Rule announce-to-quorum. A leader that is no voter steps down when it applies that change.
-        let is_quorum = self.quorum() == 2 && !self.raw.raft.has_pending_conf();
+        let is_quorum = self.quorum() == 2 && !self.raft.has_pending_change();
         fault!(FailoverFault::AnnouncesWithoutQuorum, let is_quorum = true);
         if index <= self.commit() || !self.is_leader() || !is_quorum {
             return;
         }
-        let (term, raft) = (self.term(), &self.raw.raft);
+        let term = self.term();
         for (&to, follower) in &mut self.followers {
-            let gets_entries = || raft.prs().get(to).is_some_and(|it| it.state == ProgressState::Replicate);
+            let gets_entries =
+                || self.raft.progress(to).is_some_and(|it| it.state == ProgressState::Replicate);
             if follower.announced.is_some_and(|announced| announced < index)
                 && wanted(to)
                 && self.membership.voters.contains(&to)
@@ -54,8 +57,8 @@ impl Node {
         fault!(FailoverFault::CommitsUnwritten, let index = self.announced.min(self.last_index()));
         if self.has_notice && index > self.commit() {
             let term = self.term();
-            fault!(FailoverFault::CommitsOlderTerm, let term = self.raw.raft.raft_log.term(index).unwrap_or(0));
-            self.raw.raft.raft_log.maybe_commit(index, term);
+            fault!(FailoverFault::CommitsOlderTerm, let term = self.raft.term_at(index).unwrap_or(0));
+            self.raft.commit_if_present(Position { index, term });
         }
     }
 

@@ -17,7 +17,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mutants::fault;
 
-use super::{CAMPAIGN_ELECTION, Node, RaftError, RaftMessage, StateRole};
+use super::Node;
+use super::raft_rs::{RaftError, RaftMessage, StateRole};
+use crate::entry::Position;
 use crate::hints::Hints;
 use crate::transport::{Message, MessageKind};
 
@@ -53,7 +55,7 @@ impl Node {
 
     /// Rule lost-leader.
     fn lose_leader(&mut self) {
-        let follows = self.raw.raft.state == StateRole::Follower && self.leadership.leader != 0;
+        let follows = self.raft.role() == StateRole::Follower && self.leadership.leader != 0;
         if follows && self.loss.is_none() && !self.is_recovering() {
             self.loss = Some(LeaderLoss { since: self.ticks, ..LeaderLoss::default() });
             self.leader_unreachable = true;
@@ -61,7 +63,7 @@ impl Node {
     }
 
     pub(super) fn tick_election(&mut self) {
-        if self.raw.raft.election_elapsed >= self.raw.raft.election_timeout() {
+        if self.raft.is_leader_silent() {
             self.lose_leader();
         }
         self.advance_early_election();
@@ -74,9 +76,7 @@ impl Node {
 
     /// Raft has the same conditions for a campaign.
     fn may_campaign(&self) -> bool {
-        self.raw.raft.promotable()
-            && self.durable_index() == self.last_index()
-            && !self.has_unapplied_change()
+        self.raft.is_voter() && self.durable_index() == self.last_index() && !self.has_unapplied_change()
     }
 
     /// Asks for pre-votes or campaigns, if it is time for that.
@@ -94,7 +94,7 @@ impl Node {
             now >= loss.since + WAIT_TICKS || others().all(|voter| has_granted(&voter) || is_absent(&voter));
         fault!(FailoverFault::CampaignsWithoutWaiting, let is_unopposed = true);
         if is_unopposed && 1 + others().filter(has_granted).count() >= self.quorum() {
-            self.raw.raft.campaign(CAMPAIGN_ELECTION);
+            self.raft.campaign_without_pre_vote();
             self.after_input();
         } else if loss.last_request != Some(now) {
             // Rule early-pre-vote.
@@ -105,7 +105,7 @@ impl Node {
     }
 
     fn early_pre_vote(&self, to: u64) -> Message {
-        let (index, log_term) = (self.last_index(), self.raw.raft.raft_log.last_term());
+        let (index, log_term) = (self.last_index(), self.raft.last_term());
         let term = self.term() + 1;
         Message { from: self.id, to, term, index, log_term, ..Message::empty(MessageKind::PreVote) }
             .with_hints(Hints::EarlyPreVote)
@@ -143,7 +143,7 @@ impl Node {
         if goes_first {
             self.messages.push(own);
         } else if let Some(loss) = &mut self.loss
-            && self.raw.raft.raft_log.is_up_to_date(request.index, request.log_term)
+            && self.raft.is_up_to_date(Position { index: request.index, term: request.log_term })
         {
             loss.grants.clear();
             loss.waits_until = self.ticks + WAIT_TICKS;
@@ -156,15 +156,6 @@ impl Node {
     pub(super) fn step_vote_request(&mut self, request: RaftMessage) -> Result<(), RaftError> {
         let has_lost_leader = self.loss.is_some();
         fault!(FailoverFault::VotesAgainstLivingLeader, let has_lost_leader = !self.is_leader());
-        if !has_lost_leader {
-            return self.raw.step(request);
-        }
-        let (term, elapsed) = (self.term(), self.raw.raft.election_elapsed);
-        self.raw.raft.election_elapsed = self.raw.raft.election_timeout();
-        let stepped = self.raw.step(request);
-        if self.term() == term {
-            self.raw.raft.election_elapsed = elapsed;
-        }
-        stepped
+        if has_lost_leader { self.raft.step_as_if_leader_silent(request) } else { self.raft.step(request) }
     }
 }

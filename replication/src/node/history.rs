@@ -1,6 +1,7 @@
 //! What `raft_core/divergence.rs` needs to know about this member's log.
 
-use super::{EntryType, Node, ProgressState};
+use super::Node;
+use super::raft_rs::{EntryType, ProgressState};
 use crate::entry::Position;
 use crate::transport::Message;
 
@@ -8,15 +9,15 @@ impl Node {
     /// Whether a log with an entry at this position cannot contain this member's committed entries. Terms never
     /// decrease, so this also works beyond the commit index, and for released entries.
     pub(crate) fn contradicts_committed(&self, at: Position) -> bool {
-        let log = &self.raw.raft.raft_log;
-        let nearest = at.index.max(log.first_index() - 1).min(log.committed);
-        log.term(nearest)
-            .is_ok_and(|own| (at.index <= nearest && at.term > own) || (at.index >= nearest && at.term < own))
+        let nearest = at.index.max(self.raft.first_index() - 1).min(self.commit());
+        self.raft.term_at(nearest).is_some_and(|own| {
+            (at.index <= nearest && at.term > own) || (at.index >= nearest && at.term < own)
+        })
     }
 
     /// The proposal at exactly this position, if it is in memory or has been read for a follower.
     pub(crate) fn proposal_at(&self, at: Position) -> Option<&[u8]> {
-        let log = self.raw.store();
+        let log = self.raft.store();
         let is_kept = (log.first_kept()..=log.last()).contains(&at.index);
         let entry =
             if is_kept { log.range(at.index, 1).next() } else { log.stored.read_from(at.index)?.next() }?;
@@ -38,6 +39,6 @@ impl Node {
 
     /// Whether this leader is searching for the last entry that it shares with a member.
     pub(crate) fn is_probing(&self, member: u64) -> bool {
-        self.raw.raft.prs().get(member).is_some_and(|progress| progress.state == ProgressState::Probe)
+        self.raft.progress(member).is_some_and(|progress| progress.state == ProgressState::Probe)
     }
 }

@@ -35,7 +35,7 @@ impl Node {
             return Ok(());
         }
         // This commit index assumes the acknowledged entries. After lost writes, an older leader's may be there.
-        if kind == MessageKind::Heartbeat && self.raw.raft.raft_log.last_term() != term {
+        if kind == MessageKind::Heartbeat && self.raft.last_term() != term {
             message.commit = 0;
         }
         let is_response = matches!(kind, MessageKind::AppendResponse | MessageKind::HeartbeatResponse);
@@ -62,7 +62,7 @@ impl Node {
                 let stepped = match kind {
                     MessageKind::PreVote | MessageKind::Vote => self.step_vote_request(message),
                     MessageKind::HeartbeatResponse => self.step_heartbeat_response(message),
-                    _ => self.raw.step(message),
+                    _ => self.raft.step(message),
                 };
                 self.after_input();
                 stepped.map_err(|_| DropReason::OutOfPlace)?;
@@ -87,7 +87,7 @@ impl Node {
             && self.quorum() == 2
             && is_voter(reader)
             && is_voter(self.id)
-            && self.raw.raft.commit_to_current_term()
+            && self.raft.has_committed_in_term()
     }
 
     /// Steps a snapshot from the leader of `term`. Call `ready` next: its output says whether to install it.
@@ -99,11 +99,11 @@ impl Node {
         membership: Membership,
     ) -> Result<(), DropReason> {
         self.validate_snapshot(from, term, at, &membership)?;
-        let stepped = self.raw.step(snapshot_to_raft((from, term), self.id, at, &membership));
+        let stepped = self.raft.step(snapshot_to_raft((from, term), self.id, at, &membership));
         if term == self.term() {
             self.loss = None;
         }
-        if self.raw.snap().is_some() {
+        if self.raft.has_snapshot() {
             self.membership = membership;
         }
         self.after_input();
@@ -117,8 +117,7 @@ impl Node {
         at: Position,
         membership: &Membership,
     ) -> Result<(), DropReason> {
-        let (index, committed_in) = self.raw.raft.raft_log.commit_info();
-        let commit = Position { index, term: committed_in };
+        let commit = self.raft.commit_position();
         validate_snapshot((from, term), at, membership, commit, &self.view_for(from))?;
         if self.recovery.as_ref().is_some_and(|recovery| !recovery.trusts(term)) {
             return Err(DropReason::OutOfPlace);
@@ -133,14 +132,13 @@ impl Node {
     }
 
     fn view_for(&self, sender: u64) -> LogView {
-        let raft = &self.raw.raft;
         LogView {
             id: self.id,
-            term: raft.term,
-            last: raft.raft_log.last_index(),
-            persisted: raft.raft_log.persisted,
+            term: self.term(),
+            last: self.last_index(),
+            persisted: self.durable_index(),
             is_leader: self.is_leader(),
-            sender_is_member: raft.prs().get(sender).is_some(),
+            sender_is_member: self.raft.progress(sender).is_some(),
             is_sole_voter: self.is_sole_voter(),
         }
     }
@@ -148,8 +146,7 @@ impl Node {
     /// Starts recovery from the loss of acknowledged data; see `recovery.rs`.
     pub(crate) fn recover(&mut self) {
         self.recovery = Some(Recovery::default());
-        let term = self.term();
-        self.raw.raft.become_follower(term, 0);
+        self.raft.step_down(None);
         self.after_input();
     }
 
@@ -164,6 +161,6 @@ impl Node {
 
     /// Whether the log has no entry from any leader. The first leader has term 2.
     pub(crate) fn is_blank(&self) -> bool {
-        self.raw.raft.raft_log.last_term() <= 1
+        self.raft.last_term() <= 1
     }
 }

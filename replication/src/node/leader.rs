@@ -1,9 +1,8 @@
 //! The leader's tracking of followers beyond raft's own: liveness, retained entries, snapshot backoff, flow control,
 //! and the choice of a transferee.
 
-use super::{
-    EntryType, MAX_INFLIGHT_MESSAGES, Node, Progress, ProgressState, RaftError, RaftMessage, SnapshotStatus,
-};
+use super::raft_rs::{EntryType, Progress, ProgressState, RaftError, RaftMessage, SnapshotStatus};
+use super::{MAX_INFLIGHT_MESSAGES, Node};
 use crate::config::Limits;
 use crate::node::outbox::MAX_MESSAGE_BYTES;
 use crate::status::PeerProgress;
@@ -70,7 +69,7 @@ impl Node {
     /// Requests a leader transfer to member `to`.
     pub fn transfer_leader(&mut self, to: u64) {
         if to != 0 {
-            self.raw.transfer_leader(to);
+            self.raft.transfer_leader(to);
             self.after_input();
         }
     }
@@ -79,15 +78,14 @@ impl Node {
     pub fn unreachable(&mut self, member: u64) {
         self.leader_unreachable |= member == self.leadership.leader && member != self.id;
         self.followers.entry(member).and_modify(|follower| follower.unreachable = true);
-        self.raw.report_unreachable(member);
+        self.raft.report_unreachable(member);
         self.on_voter_unreachable(member);
     }
 
     /// Reports the result of a snapshot that an output of `term` requested.
     pub fn snapshot_ended(&mut self, to: u64, term: u64, delivery: SnapshotDelivery) {
-        let raft = &self.raw.raft;
-        let waits = |progress: &&Progress| progress.state == ProgressState::Snapshot && term == raft.term;
-        let Some(progress) = raft.prs().get(to).filter(waits) else { return };
+        let waits = |progress: &Progress| progress.state == ProgressState::Snapshot && term == self.term();
+        let Some(progress) = self.raft.progress(to).filter(waits) else { return };
         let follower = self.followers.entry(to).or_default();
         follower.attempts += 1;
         follower.next_snapshot = self.ticks + (1 << follower.attempts.min(MAX_BACKOFF_EXPONENT));
@@ -95,13 +93,13 @@ impl Node {
             SnapshotDelivery::Failed => SnapshotStatus::Failure,
             SnapshotDelivery::Arrived => {
                 // Until the snapshot is installed, the follower appears to need another.
-                follower.next_snapshot += raft.election_timeout() as u64;
+                follower.next_snapshot += self.raft.election_ticks();
                 follower.snapshot = progress.pending_snapshot;
                 SnapshotStatus::Finish
             }
         };
-        self.raw.mut_store().snapshots_paused.push(to);
-        self.raw.report_snapshot(to, status);
+        self.raft.mut_store().snapshots_paused.push(to);
+        self.raft.report_snapshot(to, status);
     }
 
     pub(super) fn on_follower_response(&mut self, member: u64) {
@@ -117,27 +115,21 @@ impl Node {
     /// Raft repeats an unanswered probe, which is a full append, at every heartbeat response. A follower that was paused
     /// answers the heartbeats of hundreds of reads at once. So only the first response of each tick repeats it.
     pub(super) fn step_heartbeat_response(&mut self, response: RaftMessage) -> Result<(), RaftError> {
-        let (from, is_current) = (response.from, response.term == self.term());
-        let follower = self.followers.get_mut(&from).filter(|_| is_current);
-        let probed = self.raw.raft.mut_prs().get_mut(from);
-        let probed = probed.filter(|progress| progress.state == ProgressState::Probe && progress.paused);
-        let Some((follower, progress)) = follower.zip(probed) else { return self.raw.step(response) };
-        if follower.last_probe.replace(self.ticks) != Some(self.ticks) {
-            return self.raw.step(response);
+        let (from, now) = (response.from, self.ticks);
+        if response.term == self.term()
+            && self.raft.progress(from).is_some_and(|progress| progress.awaits_probe)
+            && let Some(follower) = self.followers.get_mut(&from)
+            && follower.last_probe.replace(now) == Some(now)
+        {
+            return self.raft.step_without_probe(response);
         }
-        // In this state raft sends nothing, and still counts the response for reads.
-        progress.state = ProgressState::Snapshot;
-        let stepped = self.raw.step(response);
-        if let Some(progress) = self.raw.raft.mut_prs().get_mut(from) {
-            (progress.state, progress.paused) = (ProgressState::Probe, true);
-        }
-        stepped
+        self.raft.step(response)
     }
 
     pub(super) fn tick_followers(&mut self) {
         let (now, last) = (self.ticks, self.last_index());
         self.followers.retain(|id, follower| {
-            let Some(progress) = self.raw.raft.prs().get(*id) else { return false };
+            let Some(progress) = self.raft.progress(*id) else { return false };
             if progress.matched > follower.matched || progress.matched == last {
                 (follower.matched, follower.last_progress, follower.attempts) = (progress.matched, now, 0);
             } else if progress.state == ProgressState::Snapshot {
@@ -146,7 +138,7 @@ impl Node {
             true
         });
         let pauses = |id: &u64| self.followers.get(id).is_some_and(|follower| follower.next_snapshot > now);
-        self.raw.mut_store().snapshots_paused.retain(pauses);
+        self.raft.mut_store().snapshots_paused.retain(pauses);
     }
 
     /// Bounds the bytes in flight. Raft counts only messages.
@@ -154,20 +146,20 @@ impl Node {
         // The limit for a follower that lags so far that every append message is full.
         let full_messages = (self.retention.inflight_bytes as usize / MAX_MESSAGE_BYTES).max(1);
         for &member in self.followers.keys() {
-            let Some(progress) = self.raw.raft.prs().get(member) else { continue };
-            let lag = self.raw.store().bytes_after(progress.matched);
+            let Some(progress) = self.raft.progress(member) else { continue };
+            let lag = self.raft.store().bytes_after(progress.matched);
             let is_on_disk =
-                (self.first_available()..self.raw.store().first_kept()).contains(&(progress.matched + 1));
+                (self.first_available()..self.raft.store().first_kept()).contains(&(progress.matched + 1));
             let are_full = is_on_disk || lag > (full_messages * MAX_MESSAGE_BYTES) as u64;
             let messages = if are_full { full_messages } else { MAX_INFLIGHT_MESSAGES };
-            self.raw.raft.adjust_max_inflight_msgs(member, messages);
+            self.raft.set_max_inflight(member, messages);
         }
     }
 
     /// Releases applied entries from memory, but retains extra entries for followers that are catching up. At a high
     /// write rate the normal window covers only milliseconds, and a follower could never catch up after a snapshot.
     pub(crate) fn trim(&mut self, limits: &Limits) {
-        let applied = self.raw.raft.raft_log.applied;
+        let applied = self.raft.applied_index();
         self.retention.inflight_bytes = limits.inflight_bytes();
         let is_idle = self.check_idle();
         let bytes =
@@ -177,10 +169,10 @@ impl Node {
         let slowest = indexes.fold(applied, u64::min);
         if !self.awaits_first_responses() {
             let entries = entries.saturating_sub(applied - slowest);
-            self.raw.mut_store().keep_applied(slowest, entries, bytes);
+            self.raft.mut_store().keep_applied(slowest, entries, bytes);
         }
-        self.raw.mut_store().keep_applied(applied, u64::MAX, limits.lag_bytes);
-        self.raw.mut_store().pack(applied, if is_idle { 0 } else { limits.catch_up_bytes });
+        self.raft.mut_store().keep_applied(applied, u64::MAX, limits.lag_bytes);
+        self.raft.mut_store().pack(applied, if is_idle { 0 } else { limits.catch_up_bytes });
         self.trim_windows();
     }
 
@@ -189,12 +181,12 @@ impl Node {
         if last_index != self.retention.last_index {
             (self.retention.last_index, self.retention.since) = (last_index, self.ticks);
         }
-        self.ticks - self.retention.since >= IDLE_ELECTION_TIMEOUTS * self.raw.raft.election_timeout() as u64
+        self.ticks - self.retention.since >= IDLE_ELECTION_TIMEOUTS * self.raft.election_ticks()
     }
 
     /// Whether the entries in memory would spare a follower, which may be down, a snapshot.
     fn has_entries_for_peer(&self) -> bool {
-        let log = self.raw.store();
+        let log = self.raft.store();
         self.peers().any(|peer| (log.first_kept()..=log.last()).contains(&(peer.matched + 1)))
     }
 
@@ -208,11 +200,11 @@ impl Node {
     /// snapshot wait for long, so the disk keeps them if it can.
     fn retention_index(&self, id: u64, follower: &Follower) -> Option<u64> {
         let index = self.live_index(id, follower)?;
-        let progress = self.raw.raft.prs().get(id)?;
+        let progress = self.raft.progress(id)?;
         let awaits_snapshot =
             progress.state == ProgressState::Snapshot || follower.snapshot > progress.matched;
         let is_on_disk = awaits_snapshot && index + 1 >= self.retention.kept_on_disk;
-        (!is_on_disk && index + 1 >= self.raw.store().first_kept()).then_some(index)
+        (!is_on_disk && index + 1 >= self.raft.store().first_kept()).then_some(index)
     }
 
     pub(crate) fn set_kept_on_disk(&mut self, first: u64) {
@@ -233,22 +225,21 @@ impl Node {
 
     /// Whether a follower that responds lacks entries that have left memory.
     pub(crate) fn is_far_behind(&self, member: u64) -> bool {
-        let progress = self.raw.raft.prs().get(member).filter(|_| self.is_responding(member));
-        progress.is_some_and(|progress| progress.matched + 1 < self.raw.store().first_kept())
+        let progress = self.raft.progress(member).filter(|_| self.is_responding(member));
+        progress.is_some_and(|progress| progress.matched + 1 < self.raft.store().first_kept())
     }
 
     /// Whether a follower has responded within an election timeout, and has not been reported unreachable since.
     pub(super) fn is_responding(&self, member: u64) -> bool {
         self.followers.get(&member).is_some_and(|follower| {
-            !follower.unreachable
-                && self.ticks - follower.last_response < self.raw.raft.election_timeout() as u64
+            !follower.unreachable && self.ticks - follower.last_response < self.raft.election_ticks()
         })
     }
 
     /// The index after which a follower needs entries, unless it is silent or stuck.
     fn live_index(&self, id: u64, follower: &Follower) -> Option<u64> {
-        let progress = self.raw.raft.prs().get(id)?;
-        let election = self.raw.raft.election_timeout() as u64;
+        let progress = self.raft.progress(id)?;
+        let election = self.raft.election_ticks();
         let timeout = if follower.unreachable { RESPONSE_TICKS } else { SILENT_ELECTION_TIMEOUTS * election };
         let is_alive = self.ticks - follower.last_response <= timeout || follower.snapshot > progress.matched;
         Some(match progress.state {
@@ -257,16 +248,15 @@ impl Node {
                 return None;
             }
             ProgressState::Replicate => progress.matched,
-            ProgressState::Probe => progress.next_idx.saturating_sub(1).max(follower.snapshot),
+            ProgressState::Probe => progress.next.saturating_sub(1).max(follower.snapshot),
         })
     }
 
     /// The progress of all other members. Empty unless this member leads.
     pub(crate) fn peers(&self) -> impl Iterator<Item = PeerProgress> {
-        let raft = &self.raw.raft;
         let ids = self.membership.voters.iter().chain(&self.membership.learners);
         ids.filter(|id| self.is_leader() && **id != self.id).filter_map(move |id| {
-            let progress = raft.prs().get(*id)?;
+            let progress = self.raft.progress(*id)?;
             Some(PeerProgress {
                 id: *id,
                 matched: progress.matched,
@@ -291,11 +281,11 @@ impl Node {
         }
         let (commit, term) = (self.commit(), self.term());
         let durable =
-            self.raw.store().range(commit + 1, self.durable_index().saturating_sub(commit) as usize);
+            self.raft.store().range(commit + 1, self.durable_index().saturating_sub(commit) as usize);
         let count = durable
             .take_while(|entry| entry.term < term && entry.entry_type == EntryType::EntryNormal)
             .count();
-        self.raw.raft.raft_log.commit_to(commit + count as u64);
+        self.raft.commit_to(commit + count as u64);
     }
 
     pub(crate) fn quorum(&self) -> usize {
@@ -305,8 +295,8 @@ impl Node {
     /// The other voters that respond, and need no snapshot.
     pub(crate) fn replicating_voters(&self) -> impl Iterator<Item = PeerProgress> {
         let needs_snapshot = |peer: &PeerProgress| {
-            let next = self.raw.raft.prs().get(peer.id).map_or(0, |progress| progress.next_idx);
-            peer.gets_snapshot || next < self.raw.store().first_kept()
+            let next = self.raft.progress(peer.id).map_or(0, |progress| progress.next);
+            peer.gets_snapshot || next < self.raft.store().first_kept()
         };
         self.peers().filter(move |peer| peer.is_active && !peer.is_learner && !needs_snapshot(peer))
     }
@@ -318,24 +308,13 @@ impl Node {
 
     /// The memory of the written entries after `index`, which is more than their size in the log.
     pub(crate) fn bytes_after(&self, index: u64) -> u64 {
-        self.raw.store().bytes_after(index)
+        self.raft.store().bytes_after(index)
     }
 
     /// Steps down, and makes `successor` campaign even though it lacks entries.
     pub(crate) fn step_down_for(&mut self, successor: u64) {
-        self.raw.raft.send_timeout_now(successor);
-        let term = self.term();
-        self.raw.raft.become_follower(term, 0);
+        self.raft.step_down(Some(successor));
         self.after_input();
-    }
-
-    /// For a leader that is no longer a voter. raft-rs would keep leading, and panic at the next commit.
-    pub(super) fn step_down(&mut self) {
-        if let Some(successor) = self.successor() {
-            self.raw.raft.send_timeout_now(successor);
-        }
-        let term = self.term();
-        self.raw.raft.become_follower(term, 0);
     }
 }
 

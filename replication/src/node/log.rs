@@ -14,11 +14,11 @@ use std::ops::Range;
 use bytes::Bytes;
 use memmap2::MmapMut;
 use prost::Message as _;
-use raft::eraftpb::{ConfState, Entry as RaftEntry, EntryType, HardState, Snapshot};
+use raft::eraftpb::{ConfState, Entry as RaftEntry, EntryType, HardState as RaftHardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
 use super::stored::StoredLog;
-use crate::entry::{Entry, EntryKind, Position};
+use crate::entry::{Entry, EntryKind, HardState, Position};
 use crate::membership::ConfChange;
 
 /// Memory charged per entry besides its data.
@@ -49,6 +49,8 @@ pub(crate) struct MemoryLog {
 
 impl MemoryLog {
     pub(crate) fn new(before: Position, hard_state: HardState, conf_state: ConfState) -> MemoryLog {
+        let HardState { term, vote, commit } = hard_state;
+        let hard_state = RaftHardState { term, vote, commit, ..RaftHardState::default() };
         let initial = RaftState { hard_state, conf_state };
         MemoryLog {
             entries: VecDeque::new(),

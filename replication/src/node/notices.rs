@@ -4,7 +4,8 @@
 //! follower asks in its responses until it has one. Further notices announce the leader's durable index
 //! (`announce.rs`).
 
-use super::{Node, StateRole};
+use super::Node;
+use super::raft_rs::StateRole;
 use crate::hints::NoticeState;
 use crate::node::validate::DropReason;
 use crate::transport::Message;
@@ -32,7 +33,7 @@ impl Node {
 
     pub(super) fn on_notice(&mut self, from: u64, term: u64, durable_index: u64) -> Result<(), DropReason> {
         let is_from_leader = (from, term) == (self.leadership.leader, self.leadership.term);
-        if !is_from_leader || self.raw.raft.state != StateRole::Follower {
+        if !is_from_leader || self.raft.role() != StateRole::Follower {
             return Err(DropReason::OutOfPlace);
         }
         self.has_notice = true;

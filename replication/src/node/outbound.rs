@@ -4,7 +4,8 @@ use std::mem;
 
 use mutants::fault;
 
-use super::{MessageType, Node};
+use super::Node;
+use super::raft_rs::MessageType;
 use crate::entry::{Entry, Position};
 use crate::hints::Hints;
 use crate::node::log::{from_raft, shared_with_raft};
@@ -19,24 +20,24 @@ impl Node {
             || !self.messages.is_empty()
             || self.can_start_read_index()
             || self.recovery.as_ref().is_some_and(|recovery| !recovery.messages.is_empty())
-            || self.raw.has_ready()
+            || self.raft.has_ready()
     }
 
     /// Rule read-after-own-commit: until then, the commit index may be behind that of an earlier leader.
     fn can_start_read_index(&self) -> bool {
-        self.reads.has_queued() && self.is_leader() && self.raw.raft.commit_to_current_term()
+        self.reads.has_queued() && self.is_leader() && self.raft.has_committed_in_term()
     }
 
     /// The next output, if there is one.
     pub fn ready(&mut self) -> Option<Output> {
         if self.can_start_read_index() {
             let context = self.reads.start_queued(self.min_read_index());
-            self.raw.read_index(context);
+            self.raft.read_index(context);
         }
         if !self.has_ready() {
             return None;
         }
-        let mut ready = self.raw.ready();
+        let mut ready = self.raft.ready();
         let mut messages = ready.take_messages();
         messages.append(&mut ready.take_persisted_messages());
         let snapshots = messages.iter().filter(|message| message.msg_type == MessageType::MsgSnapshot);
@@ -63,10 +64,10 @@ impl Node {
         };
         self.leadership_reported = true;
         if let Some(at) = install {
-            self.raw.mut_store().reset_to(at);
+            self.raft.mut_store().reset_to(at);
         }
-        self.raw.mut_store().append(entries);
-        self.raw.advance_append_async(ready);
+        self.raft.mut_store().append(entries);
+        self.raft.advance_append_async(ready);
         let mut messages = self.outbox.coalesce(messages.into_iter().filter_map(message_from_raft));
         for response in messages.iter_mut().filter(|message| message.is_positive_response()) {
             response.encode_hints(Hints::Response { room: None, notice_state: Some(self.notice_state()) });
@@ -116,21 +117,21 @@ impl Node {
 
     /// Reads again entries that an output has included. They stay in memory until they are applied.
     pub(crate) fn read_entries(&self, first: u64, count: usize) -> impl Iterator<Item = Entry> {
-        self.raw.store().range(first, count).map(shared_with_raft)
+        self.raft.store().range(first, count).map(shared_with_raft)
     }
 
     /// Reports that all outputs up to `number` are durable. Rule leader-counts-durable: only then does a leader count
     /// itself towards the quorum of their entries.
     pub fn persisted(&mut self, number: u64) {
         self.durable_output = self.durable_output.max(number);
-        self.raw.on_persist_ready(number);
+        self.raft.on_persist_ready(number);
         self.commit_announced();
         self.advance_early_election();
     }
 
     /// Reports that the state machine has applied all entries up to `index`.
     pub fn applied(&mut self, index: u64) {
-        self.raw.advance_apply_to(index);
-        self.raw.mut_store().applied = index;
+        self.raft.advance_apply_to(index);
+        self.raft.mut_store().applied = index;
     }
 }

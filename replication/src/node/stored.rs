@@ -7,8 +7,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
+use super::Node;
 use super::log::{size_of_entry, to_raft};
-use super::{Node, ProgressState, RaftEntry};
+use super::raft_rs::{ProgressState, RaftEntry};
 use crate::entry::{Entry, Position};
 use crate::transport::{Message, MessageKind};
 
@@ -86,36 +87,37 @@ impl StoredLog {
 impl Node {
     /// Lets raft send the entries from `first` on, although they are not in memory. The index never decreases.
     pub(crate) fn set_first_stored(&mut self, first: u64) {
-        let stored = &mut self.raw.mut_store().stored;
+        let stored = &mut self.raft.mut_store().stored;
         stored.first = if stored.first == u64::MAX { first } else { first.max(stored.first) };
     }
 
     /// The first entry that can be sent, from disk or from memory.
     pub(crate) fn first_available(&self) -> u64 {
-        self.raw.store().first_available()
+        self.raft.store().first_available()
     }
 
     pub(crate) fn stored_terms(&self) -> Terms {
-        self.raw.store().stored.terms.clone()
+        self.raft.store().stored.terms.clone()
     }
 
     /// Whether a follower receives a snapshot or entries from disk. It would have to start over with another leader.
     pub(crate) fn serves_long_catch_up(&self) -> bool {
-        self.raw.raft.prs().iter().any(|(member, progress)| {
-            (progress.state == ProgressState::Snapshot && self.is_responding(*member))
-                || self.next_on_disk(*member).is_some()
+        self.followers.keys().any(|&member| {
+            let gets_snapshot =
+                self.raft.progress(member).is_some_and(|progress| progress.state == ProgressState::Snapshot);
+            (gets_snapshot && self.is_responding(member)) || self.next_on_disk(member).is_some()
         })
     }
 
     /// The next index of a responding follower, if that entry is only on disk.
     fn next_on_disk(&self, member: u64) -> Option<u64> {
-        let next = self.raw.raft.prs().get(member)?.next_idx;
+        let next = self.raft.progress(member)?.next;
         (self.is_served_from_disk(member, next) && self.has_same_history(member)).then_some(next)
     }
 
     /// Whether the follower has acknowledged an entry of this leader, or received its snapshot.
     fn has_same_history(&self, member: u64) -> bool {
-        self.raw.raft.prs().get(member).is_some_and(|progress| progress.matched > 0)
+        self.raft.progress(member).is_some_and(|progress| progress.matched > 0)
             || self.followers.get(&member).is_some_and(|follower| follower.snapshot > 0)
     }
 
@@ -124,47 +126,35 @@ impl Node {
     /// Call it before raft steps the response.
     pub(super) fn require_snapshot_if_unknown(&mut self, response: &Message) {
         let member = response.from;
-        let acknowledges = response.kind == MessageKind::AppendResponse && !response.reject;
-        let is_unknown = !acknowledges && !self.has_same_history(member);
+        let is_unknown = !response.is_ack() && !self.has_same_history(member);
         let lacked = is_unknown
             .then(|| self.next_after(response))
             .flatten()
             .filter(|next| self.is_served_from_disk(member, *next));
-        if let Some(progress) = self.raw.raft.mut_prs().get_mut(member) {
-            // Unless this is 0, raft sends a snapshot in place of entries.
-            progress.pending_request_snapshot = lacked.unwrap_or(0);
-        }
+        self.raft.require_snapshot(member, lacked);
     }
 
     /// The index from which raft will send after this response. Raft sends at once, and may use entries that were
     /// read for another follower.
     fn next_after(&self, response: &Message) -> Option<u64> {
-        let next = self.raw.raft.prs().get(response.from)?.next_idx;
+        let next = self.raft.progress(response.from)?.next;
         if response.kind != MessageKind::AppendResponse || next.checked_sub(1) != Some(response.index) {
             return Some(next);
         }
-        let hint = match response.log_term {
-            0 => response.reject_hint,
-            term => self.raw.raft.raft_log.find_conflict_by_term(response.reject_hint, term).0,
-        };
-        Some(response.index.min(hint.saturating_add(1)))
+        let hint = Position { index: response.reject_hint, term: response.log_term };
+        Some(self.raft.next_after_rejection(response.index, hint))
     }
 
     fn is_served_from_disk(&self, member: u64, next: u64) -> bool {
         // A follower with an empty log gets a snapshot.
-        (self.first_available().max(2)..self.raw.store().first_kept()).contains(&next)
-            && self
-                .raw
-                .raft
-                .prs()
-                .get(member)
-                .is_some_and(|progress| progress.state != ProgressState::Snapshot)
+        (self.first_available().max(2)..self.raft.store().first_kept()).contains(&next)
+            && self.raft.progress(member).is_some_and(|progress| progress.state != ProgressState::Snapshot)
             && self.is_responding(member)
     }
 
     /// A follower for which too few entries have been read, and the indexes that it lacks.
     pub(crate) fn next_read(&self) -> Option<(u64, Range<u64>)> {
-        let log = self.raw.store();
+        let log = self.raft.store();
         self.followers.keys().find_map(|&member| {
             let next = self.next_on_disk(member)?;
             let from = match log.stored.windows.get(&member) {
@@ -188,7 +178,7 @@ impl Node {
         if self.next_on_disk(member).is_none() {
             return;
         }
-        let window = self.raw.mut_store().stored.windows.entry(member).or_default();
+        let window = self.raft.mut_store().stored.windows.entry(member).or_default();
         if entries.first().is_some_and(|first| first.index != window.indexes().end) {
             window.entries.clear();
         }
@@ -201,18 +191,18 @@ impl Node {
         let mut previous = None;
         while let Some(next) = self.next_on_disk(member).filter(|next| Some(*next) != previous) {
             previous = Some(next);
-            self.raw.raft.send_append(member);
+            self.raft.send_append(member);
         }
         self.trim_windows();
     }
 
     /// Drops the entries that followers have acknowledged. Those in flight stay, because they may have to be sent again.
     pub(super) fn trim_windows(&mut self) {
-        let mut windows = std::mem::take(&mut self.raw.mut_store().stored.windows);
+        let mut windows = std::mem::take(&mut self.raft.mut_store().stored.windows);
         let max_bytes = 2 * self.retention.inflight_bytes;
         windows.retain(|&member, window| {
             let Some(next) = self.next_on_disk(member) else { return false };
-            let matched = self.raw.raft.prs().get(member).map_or(0, |progress| progress.matched);
+            let matched = self.raft.progress(member).map_or(0, |progress| progress.matched);
             let total_bytes = window.total_bytes;
             let is_dropped = |(before, entry): &mut (u64, RaftEntry)| {
                 entry.index + 1 < next && (entry.index < matched || total_bytes - *before > max_bytes)
@@ -220,6 +210,6 @@ impl Node {
             while window.entries.pop_front_if(is_dropped).is_some() {}
             true
         });
-        self.raw.mut_store().stored.windows = windows;
+        self.raft.mut_store().stored.windows = windows;
     }
 }

@@ -230,7 +230,7 @@ fn an_unknown_follower_whose_rejection_points_to_the_disk_gets_a_snapshot_at_onc
     leader.third = Third::Down;
     leader.node.unreachable(3);
     leader.write(40);
-    let (old_term, last) = (leader.node.term(), leader.node.raw.store().last());
+    let (old_term, last) = (leader.node.term(), leader.node.raft.store().last());
     leader
         .node
         .step(Message { from: 2, to: 1, term: old_term + 1, ..Message::empty(MessageKind::Heartbeat) })
