@@ -17,7 +17,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mutants::fault;
 
-use super::{CAMPAIGN_ELECTION, Node, RaftError, RaftMessage, StateRole};
+use super::Node;
+use super::raft_rs::{RaftError, RaftMessage, StateRole};
+use crate::entry::Position;
+use crate::hints::Hints;
 use crate::transport::{Message, MessageKind};
 
 /// How long a candidate waits for a better one, and how long a grant counts. Followers tick at different moments, so
@@ -52,7 +55,7 @@ impl Node {
 
     /// Rule lost-leader.
     fn lose_leader(&mut self) {
-        let follows = self.raw.raft.state == StateRole::Follower && self.leadership.leader != 0;
+        let follows = self.raft.role() == StateRole::Follower && self.leadership.leader != 0;
         if follows && self.loss.is_none() && !self.is_recovering() {
             self.loss = Some(LeaderLoss { since: self.ticks, ..LeaderLoss::default() });
             self.leader_unreachable = true;
@@ -60,7 +63,7 @@ impl Node {
     }
 
     pub(super) fn tick_election(&mut self) {
-        if self.raw.raft.election_elapsed >= self.raw.raft.election_timeout() {
+        if self.raft.is_leader_silent() {
             self.lose_leader();
         }
         self.advance_early_election();
@@ -73,9 +76,7 @@ impl Node {
 
     /// Raft has the same conditions for a campaign.
     fn may_campaign(&self) -> bool {
-        self.raw.raft.promotable()
-            && self.durable_index() == self.last_index()
-            && !self.has_unapplied_change()
+        self.raft.is_voter() && self.durable_index() == self.last_index() && !self.has_unapplied_change()
     }
 
     /// Asks for pre-votes or campaigns, if it is time for that.
@@ -93,7 +94,7 @@ impl Node {
             now >= loss.since + WAIT_TICKS || others().all(|voter| has_granted(&voter) || is_absent(&voter));
         fault!(FailoverFault::CampaignsWithoutWaiting, let is_unopposed = true);
         if is_unopposed && 1 + others().filter(has_granted).count() >= self.quorum() {
-            self.raw.raft.campaign(CAMPAIGN_ELECTION);
+            self.raft.campaign_without_pre_vote();
             self.after_input();
         } else if loss.last_request != Some(now) {
             // Rule early-pre-vote.
@@ -104,12 +105,14 @@ impl Node {
     }
 
     fn early_pre_vote(&self, to: u64) -> Message {
-        let (index, log_term) = (self.last_index(), self.raw.raft.raft_log.last_term());
-        Message { from: self.id, to, term: self.term() + 1, index, log_term, ..Message::early_pre_vote() }
+        let (index, log_term) = (self.last_index(), self.raft.last_term());
+        let term = self.term() + 1;
+        Message { from: self.id, to, term, index, log_term, ..Message::empty(MessageKind::PreVote) }
+            .with_hints(Hints::EarlyPreVote)
     }
 
     /// Handles the part of a validated message that concerns the early election. Returns whether raft must see it too.
-    pub(super) fn admit_to_election(&mut self, message: &Message) -> bool {
+    pub(super) fn admit_to_election(&mut self, message: &Message, hints: &Hints) -> bool {
         if self.loss.is_none() {
             return true;
         }
@@ -123,7 +126,7 @@ impl Node {
                 self.advance_early_election();
                 return false;
             }
-            MessageKind::PreVote if is_next_term => return self.compare_with_candidate(message),
+            MessageKind::PreVote if is_next_term => return self.compare_with_candidate(message, hints),
             _ => {}
         }
         true
@@ -131,16 +134,16 @@ impl Node {
 
     /// Rule best-log-first. The response also reaches a candidate that ignored this member's request because it had not
     /// lost the leader yet.
-    fn compare_with_candidate(&mut self, request: &Message) -> bool {
+    fn compare_with_candidate(&mut self, request: &Message, hints: &Hints) -> bool {
         let own = self.early_pre_vote(request.from);
         let rank = |message: &Message| (message.log_term, message.index, Reverse(message.from));
         // etcd, older releases and raft's own timer give way to nobody.
-        let goes_first = request.is_early_pre_vote() && rank(&own) > rank(request) && self.may_campaign();
+        let goes_first = *hints == Hints::EarlyPreVote && rank(&own) > rank(request) && self.may_campaign();
         fault!(FailoverFault::IgnoresRank, let goes_first = false);
         if goes_first {
             self.messages.push(own);
         } else if let Some(loss) = &mut self.loss
-            && self.raw.raft.raft_log.is_up_to_date(request.index, request.log_term)
+            && self.raft.is_up_to_date(Position { index: request.index, term: request.log_term })
         {
             loss.grants.clear();
             loss.waits_until = self.ticks + WAIT_TICKS;
@@ -153,15 +156,6 @@ impl Node {
     pub(super) fn step_vote_request(&mut self, request: RaftMessage) -> Result<(), RaftError> {
         let has_lost_leader = self.loss.is_some();
         fault!(FailoverFault::VotesAgainstLivingLeader, let has_lost_leader = !self.is_leader());
-        if !has_lost_leader {
-            return self.raw.step(request);
-        }
-        let (term, elapsed) = (self.term(), self.raw.raft.election_elapsed);
-        self.raw.raft.election_elapsed = self.raw.raft.election_timeout();
-        let stepped = self.raw.step(request);
-        if self.term() == term {
-            self.raw.raft.election_elapsed = elapsed;
-        }
-        stepped
+        if has_lost_leader { self.raft.step_as_if_leader_silent(request) } else { self.raft.step(request) }
     }
 }
