@@ -32,6 +32,16 @@ impl<T> Proposer<T> { #[doc(hidden)] #[deprecated(note = "use `run_inline_or_wak
 impl Status { #[doc(hidden)] #[deprecated(note = "use `inline_iterations`")] pub fn turns_by_callers(&self) -> u64 { self.inline_iterations() } }
 impl<S: ReplicatedState> Stepper<S> { #[doc(hidden)] #[deprecated(note = "use `step`")] pub fn turn(&mut self) -> Result<bool, Error> { self.step() } }
 
+impl<T> Proposer<T> {
+    #[doc(hidden)]
+    #[deprecated(note = "use `propose_without_wake`, then `run_inline_or_wake`")]
+    pub fn propose_and_work(&self, proposal: impl Buf, ticket: T, effect: SpaceEffect) -> Result<(), Rejected<T>> {
+        self.propose_without_wake(proposal, ticket, effect)?;
+        self.run_inline_or_wake(true);
+        Ok(())
+    }
+}
+
 #[deprecated(note = "implement `Apply`, `Inspect`, `Snapshots` and `Maintain`")]
 pub trait StateMachine: Send + 'static {
     type Ticket: Send + 'static;

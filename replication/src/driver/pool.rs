@@ -4,9 +4,8 @@
 //! arrive meanwhile get another thread. So one client's write stays on one thread from its entry to its response, while
 //! under load, or beside a slow disk or a slow entry, log, raft and apply run side by side.
 //!
-//! A caller may take a worker's place, which saves two wake-ups (`InlineRunner`). It runs jobs in the same way, but
-//! chooses them differently: the library's caller takes any job until its proposal is published, and an event loop takes
-//! only the write and the apply of one small proposal.
+//! A caller may take a worker's place, which saves two wake-ups (`InlineRunner`). It either steps raft and runs no job,
+//! or runs only the write and the apply of one small proposal.
 
 use std::sync::{Arc, PoisonError};
 use std::thread;
@@ -175,6 +174,7 @@ impl<S: ReplicatedState> Pool<S> {
     /// Runs the jobs outside the lock, steps raft with their results, and returns with the lock.
     fn run<'p>(&'p self, mut slot: MutexGuard<'p, Slot<S>>, mut jobs: Jobs<S>) -> MutexGuard<'p, Slot<S>> {
         if !self.is_detached {
+            // Any step may call this state machine, so it must stay under the lock; see `raft_core/state.rs`.
             jobs.apply();
             self.complete(&mut slot, Jobs::new(None, jobs.apply.take()));
         }
@@ -204,6 +204,14 @@ impl<S: ReplicatedState> Pool<S> {
         }
     }
 
+    /// `None` if a worker has nothing to do, or the member is halted.
+    fn next_jobs(&self, slot: &mut Slot<S>) -> Option<Jobs<S>> {
+        let mut is_postponed = slot.is_apply_postponed;
+        let jobs = self.with_core(slot, |core, _| take_jobs(core, &mut is_postponed));
+        slot.is_apply_postponed = is_postponed;
+        jobs.filter(|jobs| !jobs.is_empty())
+    }
+
     /// The loop of a worker.
     pub(super) fn work(&self, worker: usize) {
         let _guard = HaltOnPanic(self);
@@ -211,15 +219,11 @@ impl<S: ReplicatedState> Pool<S> {
         loop {
             let mut slot = self.lock();
             self.step(&mut slot, false);
-            loop {
-                let mut is_postponed = slot.is_apply_postponed;
-                let jobs = self.with_core(&mut slot, |core, _| take_jobs(core, &mut is_postponed));
-                let Some(jobs) = jobs else { return };
-                slot.is_apply_postponed = is_postponed;
-                if jobs.is_empty() {
-                    break;
-                }
+            while let Some(jobs) = self.next_jobs(&mut slot) {
                 slot = self.run(slot, jobs);
+            }
+            if slot.is_halted {
+                return;
             }
             if slot.core.as_ref().is_some_and(|core| core.is_stopping) {
                 self.timer.unpark();
@@ -276,24 +280,9 @@ impl<S: ReplicatedState> InlineRunner for Pool<S> {
         }
     }
 
-    fn work_until_published(&self) {
+    fn complete_proposal(&self) -> bool {
         // A destructor may propose while its thread unwinds.
         let _guard = (!thread::panicking()).then(|| HaltOnPanic(self));
-        let Some(mut slot) = self.try_lock() else { return };
-        Pool::step(self, &mut slot, false);
-        let last_index = slot.core.as_ref().map_or(0, |core| core.status.last_index());
-        let next_jobs = |core: &mut RaftCore<S>, _: &mut _| {
-            // Apply is never postponed, because this thread may leave after the write.
-            (core.status.applied() < last_index).then(|| take_jobs(core, &mut true)).transpose()
-        };
-        while let Some(jobs) = self.with_core(&mut slot, next_jobs).flatten().filter(|jobs| !jobs.is_empty())
-        {
-            slot = self.run(slot, jobs);
-        }
-        self.leave(slot, false);
-    }
-
-    fn complete_proposal(&self) -> bool {
         let Some(mut slot) = self.try_lock() else { return false };
         let write = self.with_core(&mut slot, |core, taken| {
             self.queue.take(taken);

@@ -138,8 +138,6 @@ pub(crate) trait InlineRunner: Send + Sync {
     fn step(&self);
     /// Writes and applies the only proposal if the member is idle and has no peers. Returns whether it did.
     fn complete_proposal(&self) -> bool;
-    /// Runs jobs like a worker, until the queued proposals are published or other threads have all their jobs.
-    fn work_until_published(&self);
 }
 
 /// Shared by all callers and the driver.
@@ -320,15 +318,6 @@ impl<T> Queue<T> {
 
     pub(crate) fn request_maintenance(&self) {
         let _ = self.push_and_wake(|inputs| inputs.wants_maintenance = true);
-    }
-
-    /// Runs the jobs of a `Wake::Deferred` proposal on this thread, unless another thread is about to.
-    pub(crate) fn work_until_published(&self) {
-        if self.handoff.enter_if_due(|_| true)
-            && let Some(runner) = self.runner_or_leave()
-        {
-            runner.work_until_published();
-        }
     }
 
     /// Runs a `Wake::Deferred` proposal on this thread and returns true, or gets it a step.

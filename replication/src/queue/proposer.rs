@@ -60,20 +60,6 @@ impl<T> Proposer<T> {
         self.queue.propose(proposal, ticket, effect, wake)
     }
 
-    /// Like `propose`, for a thread that would only wait for the result. Instead of waking a worker, it does the worker's
-    /// jobs for a proposal of any size, so it may wait for a new segment or run a step of maintenance. The ticket may
-    /// still be pending on return.
-    pub fn propose_and_work(
-        &self,
-        proposal: impl Buf,
-        ticket: T,
-        effect: SpaceEffect,
-    ) -> Result<(), Rejected<T>> {
-        self.queue.propose(proposal, ticket, effect, Wake::Deferred)?;
-        self.queue.work_until_published();
-        Ok(())
-    }
-
     /// Completes `propose_without_wake`. If `allow_inline` is set, nothing else is queued and the driver is idle, this
     /// thread persists and applies the proposal and returns true. That saves two wake-ups, and waits for one log write
     /// but never for a new segment. Otherwise it wakes the driver and returns false.

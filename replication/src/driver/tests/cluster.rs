@@ -154,7 +154,8 @@ pub(super) enum Route {
     EventLoop,
     /// An event loop that has found a second call by the end of its iteration.
     BusyEventLoop,
-    Library,
+    /// The deprecated adapter.
+    ProposeAndWork,
 }
 
 pub(super) struct Caller {
@@ -173,7 +174,8 @@ impl Caller {
             Route::EventLoop | Route::BusyEventLoop => {
                 self.proposer.propose_without_wake(data, id, SpaceEffect::Frees)
             }
-            Route::Library => self.proposer.propose_and_work(data, id, SpaceEffect::Frees),
+            #[expect(deprecated, reason = "released programs use it")]
+            Route::ProposeAndWork => self.proposer.propose_and_work(data, id, SpaceEffect::Frees),
         };
         queued.map_err(|rejected| rejected.why)?;
         self.history.events().accepted.insert(id, self.member);

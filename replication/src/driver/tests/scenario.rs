@@ -199,9 +199,9 @@ impl Scenario {
         let paths = [
             ("an event loop completes a proposal", has_inline_write),
             (
-                "the library's caller publishes its proposal",
+                "the caller of `propose_and_work` publishes its proposal",
                 requests()
-                    .filter(|request| request.route == Some(Route::Library))
+                    .filter(|request| request.route == Some(Route::ProposeAndWork))
                     .any(|request| response(request).is_some_and(|response| response.is_inline)),
             ),
             ("an entry is applied early", events.applied_early > 0),
@@ -228,8 +228,9 @@ impl Scenario {
 }
 
 fn random_requests(random: &mut ChaCha8Rng, caller: u8) -> Vec<Request> {
-    use Route::{BusyEventLoop, EventLoop, Library, Worker};
-    let routes = [None, Some(Worker), Some(EventLoop), Some(EventLoop), Some(BusyEventLoop), Some(Library)];
+    use Route::{BusyEventLoop, EventLoop, ProposeAndWork, Worker};
+    let routes =
+        [None, Some(Worker), Some(EventLoop), Some(EventLoop), Some(BusyEventLoop), Some(ProposeAndWork)];
     let count = random.random_range(1..=MAX_REQUESTS_PER_CALLER);
     let request = |number| Request {
         id: FIRST_ID + caller * MAX_REQUESTS_PER_CALLER + number,
