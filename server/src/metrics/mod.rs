@@ -3,13 +3,14 @@
 //! There are three kinds: `prometheus` handles that other modules update ([`Families`]), the front end's per-call
 //! [`Counters`], and per-thread request latencies (`Times`). [`Metrics::render`] writes all of them for `/metrics`.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use front::Counters;
 use front::loops::LoopId;
 use prometheus::{Encoder, Registry, TextEncoder};
 
+mod backup_series;
 mod definitions;
 mod initial_series;
 mod latencies;
@@ -27,6 +28,8 @@ use definitions::PrivateFamilies;
 pub(crate) use initial_series::{init_for_member, init_for_peer};
 pub(crate) use limit_series::render_limits;
 pub(crate) use operations::Operations;
+pub(crate) use process::open_and_max_files;
+pub(crate) use registry::gauge_series;
 pub use requests::Request;
 pub(crate) use requests::{ReadTimes, Times};
 pub(crate) use transfers::Transfers;
@@ -55,6 +58,7 @@ pub struct Metrics {
     pub(crate) traced: Traced,
     pub(crate) accounts: Arc<usage::Accounts>,
     pub(crate) transfers: Transfers,
+    backup: OnceLock<backup_series::BackupReader>,
     slow_apply: Duration,
     slow_request: Duration,
     refresh: Mutex<Vec<Refresh>>,
@@ -89,6 +93,7 @@ impl Metrics {
             slow_apply: SLOW_APPLY,
             slow_request: SLOW_REQUEST,
             transfers: Transfers::default(),
+            backup: OnceLock::new(),
             refresh: Mutex::default(),
             texts: Mutex::default(),
         }
@@ -174,11 +179,16 @@ impl Metrics {
         self.texts.lock().unwrap_or_else(PoisonError::into_inner).push(Box::new(write));
     }
 
-    /// Renders all metrics in the text format, version 0.0.4.
-    pub fn render(&self) -> String {
+    /// Samples the gauges of `on_scrape`.
+    pub(crate) fn refresh(&self) {
         for refresh in &*self.refresh.lock().unwrap_or_else(PoisonError::into_inner) {
             refresh(&self.families);
         }
+    }
+
+    /// Renders all metrics in the text format, version 0.0.4.
+    pub fn render(&self) -> String {
+        self.refresh();
         let mut text = Vec::with_capacity(128 << 10);
         TextEncoder::new()
             .encode(&self.registry.gather(), &mut text)
@@ -190,6 +200,10 @@ impl Metrics {
         process::render(&mut text);
         for write in &*self.texts.lock().unwrap_or_else(PoisonError::into_inner) {
             write(&mut text);
+        }
+        if let Some((health, risk)) = self.backup() {
+            backup_series::render_health(health, &mut text);
+            backup_series::render_risk(risk, &mut text);
         }
         text
     }

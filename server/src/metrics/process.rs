@@ -11,11 +11,8 @@ pub(super) fn render(out: &mut String) {
     let mut gauge = |name: &str, kind: &str, help: &str, value: f64| {
         let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}");
     };
-    let limit = |resource| getrlimit(resource).current.map_or(f64::INFINITY, |limit| limit as f64);
-    let files = limit(Resource::Nofile);
-    if let Ok(open) = fs::read_dir("/proc/self/fd") {
-        // Exclude the descriptor that reads this directory.
-        let open = open.count().saturating_sub(1) as f64;
+    if let Some((open, files)) = open_and_max_files() {
+        let (open, files) = (open as f64, files as f64);
         gauge("os_fd_limit", "gauge", "The file descriptor limit.", files);
         gauge("os_fd_used", "gauge", "The number of used file descriptors.", open);
         gauge("process_max_fds", "gauge", "Maximum number of open file descriptors.", files);
@@ -44,9 +41,16 @@ pub(super) fn render(out: &mut String) {
     }
     let virtual_bytes = stat.virtual_bytes as f64;
     gauge("process_virtual_memory_bytes", "gauge", "Virtual memory size in bytes.", virtual_bytes);
-    let max = limit(Resource::As);
+    let max = getrlimit(Resource::As).current.map_or(-1.0, |limit| limit as f64);
     let help = "Maximum amount of virtual memory available in bytes.";
-    gauge("process_virtual_memory_max_bytes", "gauge", help, if max.is_finite() { max } else { -1.0 });
+    gauge("process_virtual_memory_max_bytes", "gauge", help, max);
+}
+
+/// The number of open file descriptors, and its limit.
+pub(crate) fn open_and_max_files() -> Option<(u64, u64)> {
+    // Exclude the descriptor that reads this directory.
+    let open = fs::read_dir("/proc/self/fd").ok()?.count().saturating_sub(1);
+    Some((open as u64, getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)))
 }
 
 /// The bytes received and sent in this process's network namespace, as etcd counts them.

@@ -1,4 +1,4 @@
-//! Creates and registers the families in `definitions.rs`.
+//! Creates, registers and reads the families in `definitions.rs`.
 
 use prometheus::core::Collector;
 use prometheus::{
@@ -81,6 +81,21 @@ fn histogram(opts: Opts, buckets: Buckets) -> prometheus::Result<HistogramOpts> 
     }
 }
 
+/// The series of a gauge with the values of these labels, sorted by them. Unlike `with_label_values`, it creates none.
+pub(crate) fn gauge_series<const N: usize>(
+    gauge: &impl Collector,
+    labels: [&str; N],
+) -> Vec<([String; N], f64)> {
+    let mut all = Vec::new();
+    for series in gauge.collect().iter().flat_map(|family| family.get_metric()) {
+        let find = |name| series.get_label().iter().find(|label| label.name() == name);
+        let values = labels.map(|name| find(name).expect("the gauge has this label").value().to_owned());
+        all.push((values, series.get_gauge().get_value()));
+    }
+    all.sort_by(|first, second| first.0.cmp(&second.0));
+    all
+}
+
 macro_rules! families {
     ($visibility:vis struct $families:ident; $($field:ident: $kind:ident $name:literal $help:literal [$($label:literal),*] $(($start:literal, $factor:literal, $count:literal))?;)+) => {
         /// Handles to metrics. Each is cheap to clone.
@@ -106,3 +121,20 @@ macro_rules! families {
 }
 
 pub(crate) use families;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_series_of_a_gauge_are_sorted_by_the_requested_labels() {
+        let gauge = GaugeVec::new(Opts::new("name", "help"), &["x", "y"]).unwrap();
+        gauge.with_label_values(&["1", "b"]).set(-2.5);
+        gauge.with_label_values(&["2", "a"]).set(7.0);
+        let expected = [(["a", "2"], 7.0), (["b", "1"], -2.5)];
+        assert_eq!(
+            gauge_series(&gauge, ["y", "x"]),
+            expected.map(|(labels, value)| (labels.map(String::from), value))
+        );
+    }
+}

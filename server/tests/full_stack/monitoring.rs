@@ -5,6 +5,8 @@ use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use admin_api::gravenpb::doctor_client::DoctorClient;
+use admin_api::gravenpb::{DiagnoseRequest, MemberFacts};
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use api::etcdserverpb::*;
@@ -138,6 +140,48 @@ fn the_size_of_the_database_follows_the_data() {
         assert!((200_000..400_000).contains(&status.db_size_in_use), "{status:?}");
         assert!((status.db_size_in_use..1_000_000).contains(&status.db_size), "{status:?}");
         assert_eq!(exported, [status.db_size, status.db_size_in_use]);
+        member.stop();
+    });
+}
+
+/// `gravenctl doctor` reads the metrics if it cannot call `Diagnose`, so both must give the same figures.
+#[test]
+fn the_facts_of_a_member_agree_with_its_metrics() {
+    run(|dir| async move {
+        let member = Running::start(dir.path());
+        let mut kv = KvClient::new(member.channel().await);
+        for key in ["a", "a", "b"] {
+            kv.put(put(key, "1")).await.unwrap();
+        }
+        kv.compact(CompactionRequest { revision: 3, physical: true }).await.unwrap();
+        member.metrics.scrub_damage_total.inc();
+        member.metrics.log_renewals_total.inc_by(2);
+        member.metrics.last_repair_seconds.set(7);
+        let mut doctor = DoctorClient::new(member.channel().await);
+        // Without the figures that change on an idle member, and those that the metrics lack.
+        let comparable = |facts| MemberFacts {
+            cluster_id: 0,
+            term: 0,
+            time_ms: 0,
+            uptime_ms: 0,
+            stall_ms: 0,
+            open_files: 0,
+            loads: Vec::new(),
+            ..facts
+        };
+        let scrape = || comparable(diagnosis::Scrape::parse(&member.metrics.render()).facts(0));
+        loop {
+            let before = scrape();
+            let mut response = doctor.diagnose(DiagnoseRequest {}).await.unwrap().into_inner();
+            // Otherwise a checkpoint or a background proposal has changed the figures meanwhile.
+            if scrape() == before {
+                let facts = response.members[0].facts.take().unwrap();
+                assert!(facts.open_files > 0 && facts.compacted_at_ms > 0, "{facts:?}");
+                assert_eq!((facts.revision, facts.keys, facts.corruptions), (4, 2, 3));
+                assert_eq!(comparable(facts), before);
+                break;
+            }
+        }
         member.stop();
     });
 }

@@ -7,6 +7,7 @@
 //! Load alone is never a finding. A rule reports harm, such as a quota that will soon be full, and names the load that
 //! causes it.
 
+mod backup_risk;
 mod cluster;
 mod counters;
 mod diagnose;
@@ -17,6 +18,8 @@ mod rules;
 mod scrape;
 mod words;
 
+#[doc(hidden)]
+pub use backup_risk::BackupRisk;
 pub use cluster::{Cluster, Endpoint};
 pub use counters::Counters;
 #[doc(hidden)]

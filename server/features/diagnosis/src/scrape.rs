@@ -3,7 +3,7 @@
 use admin_api::gravenpb::{AlarmFacts, BackupFacts, CertificateFacts, MemberFacts, PeerFacts};
 use text::Series;
 
-use crate::{Counters, FailureCounts};
+use crate::{BackupRisk, Counters, FailureCounts};
 
 /// A follower's metrics say that it has a leader, but not which.
 const UNKNOWN_LEADER: u64 = u64::MAX;
@@ -120,16 +120,12 @@ impl Scrape {
             member_id: member_id_in(series, "server_id"),
             name: series.label("alarm_type").to_owned(),
         });
-        let backup_risks = self.set("graven_backup_at_risk").map(|series| AlarmFacts {
-            member_id,
-            name: format!("BACKUP_ON_{}", series.label("file_system").to_uppercase()),
-        });
         let certificates = self.all("graven_certificate_expiry_seconds").map(|series| CertificateFacts {
             file: series.label("file").to_owned(),
             common_name: series.label("common_name").to_owned(),
             expires_at_ms: millis(series.value),
         });
-        MemberFacts {
+        let mut facts = MemberFacts {
             member_id,
             graven_version: self.graven_version(),
             etcd_version: self.label("etcd_server_version", "server_version"),
@@ -144,7 +140,7 @@ impl Scrape {
             commit_index: self.count("etcd_server_proposals_committed_total"),
             applied_index: self.count("etcd_server_proposals_applied_total"),
             peers: self.peers(is_leader),
-            alarms: alarms.chain(backup_risks).collect(),
+            alarms: alarms.collect(),
             revision: self.count("etcd_debugging_mvcc_current_revision").cast_signed(),
             compact_revision: self.count("etcd_debugging_mvcc_compact_revision").cast_signed(),
             compacted_at_ms: time("etcd_debugging_mvcc_db_compaction_last"),
@@ -164,7 +160,11 @@ impl Scrape {
             certificates: certificates.collect(),
             backup: self.backup(),
             ..MemberFacts::default()
+        };
+        if let Some(risk) = BackupRisk::from_label(&self.label("graven_backup_at_risk", "file_system")) {
+            risk.add_to(&mut facts);
         }
+        facts
     }
 
     /// Releases before 0.2 do not report their version.

@@ -1,12 +1,17 @@
-//! This member's own facts. Most are its metrics, read as `gravenctl doctor` reads those of etcd.
+//! This member's own facts. A figure that is also a metric must agree with `diagnosis::Scrape`, which reads it from the
+//! metrics of etcd and of older members.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use admin_api::gravenpb::clients_request::Order;
 use admin_api::gravenpb::{
-    AlarmFacts, ClientName, ClientsRequest, LoadFacts, MemberFacts, TrafficRequest, WatcherFacts,
+    AlarmFacts, BackupFacts, CertificateFacts, ClientName, ClientsRequest, LoadFacts, MemberFacts, PeerFacts,
+    TrafficRequest, WatcherFacts,
 };
-use diagnosis::{Scrape, summarize_loads};
+use backup::{Health, Risk};
+use diagnosis::{BackupRisk, summarize_loads};
+use prometheus::IntGauge;
 use replication::Lag;
 use rustix::io::Errno;
 use state::alarm::AlarmName;
@@ -15,6 +20,7 @@ use wal::NextSegment;
 
 use super::field_manager::with_field_manager;
 use crate::Member;
+use crate::metrics::{Metrics, gauge_series, open_and_max_files};
 use crate::services::usage::clients;
 
 /// A row has 2 % of the load or more, so these are all.
@@ -23,32 +29,25 @@ const SLOW_CLIENTS: u32 = 5;
 
 pub(super) async fn own_facts(member: &Member) -> MemberFacts {
     let (disk_free_bytes, disk_bytes) = member.health.disk_space().await.unwrap_or_default();
-    let settings = member.health.settings();
-    let now = member.environment.unix_time();
-    let mut facts = Scrape::parse(&member.metrics.render()).facts(now.as_millis() as i64);
-    let progress = member.status.peers();
-    for peer in &mut facts.peers {
-        peer.is_active = progress.iter().any(|known| known.id == peer.id && known.is_active);
-    }
-    if let Some(backup) = &mut facts.backup {
-        backup.max_lag_ms = settings.backup_max_lag.as_millis() as u64;
-    }
-    let mut backup_risks = std::mem::take(&mut facts.alarms);
-    backup_risks.retain(|alarm| alarm.name.starts_with("BACKUP_ON_"));
-    let alarms = member.alarms.get();
+    let (settings, membership, alarms) =
+        (member.health.settings(), member.members.get(), member.alarms.get());
     let alarms = alarms.all().iter();
-    MemberFacts {
+    let mut facts = MemberFacts {
+        member_id: member.member_id,
         cluster_id: member.cluster_id,
         graven_version: env!("CARGO_PKG_VERSION").to_owned(),
-        downgrade_version: member.members.get().downgrade.clone().unwrap_or_default(),
+        etcd_version: member.members.options().version.clone(),
+        cluster_version: membership.version().map(|version| version.to_string()).unwrap_or_default(),
+        downgrade_version: membership.downgrade.clone().unwrap_or_default(),
+        time_ms: member.environment.unix_time().as_millis() as i64,
         uptime_ms: settings.started.map_or(0, |started| member.elapsed(started).as_millis() as u64),
         advertised_peer_urls: settings.advertised_peer_urls,
         leader: member.status.leader(),
         term: member.status.term(),
         is_lagging: member.status.lag().is_some(),
+        peers: peers(member),
         alarms: alarms
             .map(|one| AlarmFacts { member_id: one.member_id, name: AlarmName(one.alarm).to_string() })
-            .chain(backup_risks)
             .collect(),
         has_auto_compaction: settings.has_auto_compaction,
         quota_bytes: member.quota.enforced_bytes().unwrap_or(0),
@@ -58,7 +57,85 @@ pub(super) async fn own_facts(member: &Member) -> MemberFacts {
         recent: member.recent_facts(),
         loads: loads(member),
         slow_watchers: slow_watchers(member),
-        ..facts
+        ..figures(&member.metrics)
+    };
+    if let Some((health, risk)) = member.metrics.backup() {
+        facts.backup = Some(backup_facts(health, settings.backup_max_lag));
+        match risk {
+            Some(Risk::Tmpfs) => BackupRisk::Tmpfs.add_to(&mut facts),
+            Some(Risk::Overlay) => BackupRisk::Overlay.add_to(&mut facts),
+            Some(Risk::Data) => BackupRisk::Data.add_to(&mut facts),
+            None => {}
+        }
+    }
+    facts
+}
+
+/// The facts that are kept in gauges and counters.
+fn figures(metrics: &Metrics) -> MemberFacts {
+    metrics.refresh();
+    let count = |gauge: &IntGauge| gauge.get().max(0).cast_unsigned();
+    let stall_seconds = metrics.disk_stall_seconds.get().max(metrics.database_stall_seconds.get());
+    let (open_files, max_open_files) = open_and_max_files().unwrap_or_default();
+    let expiries =
+        gauge_series(&metrics.private.certificate_expiry_seconds, ["common_name", "file", "serial"]);
+    let certificates = expiries.into_iter().map(|([common_name, file, _], seconds)| CertificateFacts {
+        file,
+        common_name,
+        expires_at_ms: millis(seconds),
+    });
+    MemberFacts {
+        commit_index: count(&metrics.server_proposals_committed_total),
+        applied_index: count(&metrics.server_proposals_applied_total),
+        revision: metrics.debugging_mvcc_current_revision.get(),
+        compact_revision: metrics.debugging_mvcc_compact_revision.get().max(0),
+        compacted_at_ms: metrics.debugging_mvcc_db_compaction_last.get().saturating_mul(1000),
+        keys: count(&metrics.debugging_mvcc_keys_total),
+        file_bytes: count(&metrics.private.db_file_bytes),
+        in_use_bytes: count(&metrics.private.db_in_use_bytes),
+        quota_used_bytes: count(&metrics.private.quota_used_bytes),
+        stall_ms: millis(stall_seconds).cast_unsigned(),
+        corruptions: metrics.scrub_damage_total.get() + metrics.log_renewals_total.get(),
+        repaired_at_ms: metrics.last_repair_seconds.get().saturating_mul(1000),
+        open_files,
+        max_open_files,
+        watchers: count(&metrics.debugging_mvcc_watcher_total),
+        certificates: certificates.collect(),
+        ..MemberFacts::default()
+    }
+}
+
+fn millis(seconds: f64) -> i64 {
+    (seconds * 1000.0) as i64
+}
+
+/// Sorted by the hexadecimal text of their ids, as in the metrics.
+fn peers(member: &Member) -> Vec<PeerFacts> {
+    let progress = member.status.peers();
+    let drifts = gauge_series(&member.metrics.private.peer_clock_drift_seconds, ["To"]);
+    let facts_of = |id: u64| {
+        let drift = drifts.iter().find(|([to], _)| *to == format!("{id:x}"));
+        PeerFacts {
+            id,
+            is_connected: member.is_connected_to(id),
+            is_active: progress.iter().any(|known| known.id == id && known.is_active),
+            clock_drift_ms: drift.map_or(0, |(_, seconds)| millis(*seconds)),
+            url_error: String::new(),
+        }
+    };
+    let mut peers: Vec<_> =
+        member.members.get().others(member.member_id).map(|peer| facts_of(peer.id)).collect();
+    peers.sort_by_key(|peer| format!("{:x}", peer.id));
+    peers
+}
+
+fn backup_facts(health: Health, max_lag: Duration) -> BackupFacts {
+    BackupFacts {
+        is_restorable: health.restorable.is_some(),
+        age_ms: health.restorable.map_or(0, |point| point.time.age().as_millis() as u64),
+        revision: health.restorable.map_or(0, |point| point.revision),
+        max_lag_ms: max_lag.as_millis() as u64,
+        failures: health.failures,
     }
 }
 

@@ -6,6 +6,7 @@ use admin_api::gravenpb::finding::Severity::{Critical, Note, Warning};
 use admin_api::gravenpb::{MemberFacts, MemberReport};
 use text::byte_size;
 
+use crate::BackupRisk;
 use crate::cluster::{Cluster, Findings, Problem};
 use crate::words::{millis, names};
 
@@ -94,12 +95,11 @@ fn stale_backup(cluster: &Cluster, findings: &mut Findings) {
 }
 
 fn backup_at_risk(facts: &MemberFacts) -> Option<Problem> {
-    let place = facts.alarms.iter().find_map(|alarm| match alarm.name.as_str() {
-        "BACKUP_ON_TMPFS" => Some("a tmpfs, and is lost at a reboot"),
-        "BACKUP_ON_OVERLAY" => Some("an overlay, and is lost with the container"),
-        "BACKUP_ON_DATA" => Some("the data directory's file system, and is lost with the data"),
-        _ => None,
-    })?;
+    let place = match BackupRisk::of(facts)? {
+        BackupRisk::Tmpfs => "a tmpfs, and is lost at a reboot",
+        BackupRisk::Overlay => "an overlay, and is lost with the container",
+        BackupRisk::Data => "the data directory's file system, and is lost with the data",
+    };
     let remedy = "Mount the backup's volume, or set --backup-url to another disk or a bucket.";
     Some(Problem::new(Warning, "backup-at-risk", format!("the backup's directory is on {place}"), remedy))
 }
