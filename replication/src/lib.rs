@@ -66,7 +66,6 @@
 mod apply_stage;
 mod config;
 mod consistency;
-#[cfg(feature = "raft")]
 #[rustfmt::skip]
 mod deprecated;
 #[cfg(feature = "raft")]
@@ -113,7 +112,6 @@ use driver::tests::scheduler as sync;
 
 pub use config::{Bootstrap, Config, FailStop, Identity, InitialMember, Limits};
 pub use consistency::{LogRange, check_entry};
-#[cfg(feature = "raft")]
 #[doc(hidden)]
 pub use deprecated::*;
 #[cfg(feature = "raft")]
@@ -148,9 +146,7 @@ pub use status::{Lag, PeerProgress, Status};
 pub use stepper::Stepper;
 #[cfg(feature = "raft")]
 pub use storage::job::LogWrite;
-#[doc(hidden)]
-pub use storage::markers::DIVERGED_MARKER;
-pub use storage::markers::Marker;
+pub use storage::markers::MarkerFile;
 #[cfg(feature = "raft")]
 #[doc(hidden)]
 pub use transport::DiskCatchUp;

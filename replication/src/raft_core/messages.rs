@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::node::validate::DropReason;
 use crate::queue::peer_inbox::{Inbox, MAX_INBOX_BYTES};
 use crate::state_machine::{ReplicatedState, SpaceEffect};
-use crate::storage::markers::Marker;
+use crate::storage::markers::MarkerFile;
 use crate::storage::space::{self, Priority, UNLIMITED};
 use crate::transport::{Message, MessageKind};
 
@@ -216,7 +216,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
         if self.node.is_blank() {
             // The next leader would not know about the old acknowledgments.
-            self.markers.set(Marker::Wiped)?;
+            self.markers.set(MarkerFile::Wiped)?;
             return Err(Error::Wiped { member: self.id });
         }
         tracing::error!(
@@ -224,7 +224,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             "the log ends before entries that this member has acknowledged: its disk lost writes, or was restored from \
              a copy; it does not vote until it has them again"
         );
-        self.markers.set(Marker::Recovering)?;
+        self.markers.set(MarkerFile::Recovering)?;
         self.node.recover();
         Ok(())
     }

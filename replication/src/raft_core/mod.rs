@@ -59,7 +59,7 @@ use crate::startup::Log;
 use crate::state_machine::{Leadership, RejectReason, ReplicatedState};
 use crate::status::Status;
 use crate::storage::Storage;
-use crate::storage::markers::{Marker, Markers};
+use crate::storage::markers::{MarkerFile, Markers};
 use crate::storage::space::SpaceBudget;
 use crate::transport::{Message, Transport};
 
@@ -187,7 +187,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         let (restored, storage, markers) = log.restore(config, &state)?;
         markers.check_diverged(config)?;
         let mut node = Node::new(&node_config, restored)?;
-        if markers.has(Marker::Recovering) {
+        if markers.has(MarkerFile::Recovering) {
             node.recover();
         } else if config.advance_election {
             node.advance_election();
@@ -306,7 +306,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.send_snapshots();
         self.storage.forget_reservations();
         if self.applied.index <= self.node.durable_index() && self.node.recovered_at(self.applied) {
-            self.markers.clear(|marker| marker == Marker::Recovering)?;
+            self.markers.clear(|marker| marker == MarkerFile::Recovering)?;
             self.status.cells().is_recovering.store(false, Ordering::Release);
             tracing::info!(index = self.applied.index, "recovered all acknowledged entries; voting again");
         }

@@ -17,7 +17,7 @@ use crate::node::validate::DropReason;
 use crate::queue::peer_inbox::ReceivedSnapshot;
 use crate::state_machine::{RejectReason, ReplicatedState, Snapshot};
 use crate::storage::job::NewLog;
-use crate::storage::markers::Marker;
+use crate::storage::markers::MarkerFile;
 
 impl<S: ReplicatedState> RaftCore<S> {
     /// Whether a snapshot waits, and the log and the apply stage have finished everything before it.
@@ -40,7 +40,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         let has_space = snapshot.at.index < self.node.commit()
             || (self.storage.is_idle()
                 && self.storage.wait_for_segment()?
-                && self.markers.try_set(Marker::Installing(snapshot.at))?);
+                && self.markers.try_set(MarkerFile::Installing(snapshot.at))?);
         let stepped = match Membership::decode(&snapshot.conf_state) {
             _ if !has_space => Err(DropReason::NoSpace),
             Ok(membership) => self.node.step_snapshot(from, term, snapshot.at, membership),

@@ -19,7 +19,7 @@ use crate::error::Error;
 use crate::membership::{MembershipChange, MembershipKind};
 use crate::startup::replay::Replay;
 use crate::state_machine::ReplicatedState;
-use crate::storage::markers::{Marker, Markers};
+use crate::storage::markers::{MarkerFile, Markers};
 #[cfg(feature = "raft")]
 use crate::{membership::Membership, node::InitialState, storage::Storage};
 
@@ -59,7 +59,7 @@ impl LogOpener {
         if exists(&config, &*io)? {
             let (metadata, unopened_bytes) = wal::Wal::read_headers(&config.wal_dir, &io)?;
             let identity = decode_identity(&metadata.0)?;
-            if Markers::read(&config, &io)?.has(Marker::Wiped) {
+            if Markers::read(&config, &io)?.has(MarkerFile::Wiped) {
                 return Err(Error::Wiped { member: identity.member_id });
             }
             return Ok(LogOpener { config, io, identity, applied, open: None, unopened_bytes });
@@ -71,7 +71,7 @@ impl LogOpener {
         let mut markers = Markers::read(&config, &io)?;
         fault!(Mutant::DamageIgnored, let recovers = false);
         if recovers {
-            markers.set(Marker::Recovering)?;
+            markers.set(MarkerFile::Recovering)?;
         }
         let identity = config.identity;
         let metadata = wal::Metadata(encode_identity(identity));
@@ -217,7 +217,9 @@ impl Log {
         if log.last_index() == log.before.index && hard_state.is_none() && applied == log.before {
             log.bootstrap(&config.bootstrap)?;
         }
-        if log.markers.has(Marker::Installing(applied)) && log.term_at(applied.index) != Some(applied.term) {
+        if log.markers.has(MarkerFile::Installing(applied))
+            && log.term_at(applied.index) != Some(applied.term)
+        {
             log.finish_snapshot_install(applied)?;
         }
         Ok(log)
@@ -243,7 +245,9 @@ impl Log {
     /// Bootstraps as etcd does: the first entries add the initial members, at term 1, already committed.
     fn bootstrap(&mut self, bootstrap: &Bootstrap) -> Result<(), Error> {
         let (members, requests) = match bootstrap {
-            _ if self.markers.has(Marker::Recovering) || self.before.index > 0 => return self.init_empty(),
+            _ if self.markers.has(MarkerFile::Recovering) || self.before.index > 0 => {
+                return self.init_empty();
+            }
             Bootstrap::New(members) => (members, &[][..]),
             Bootstrap::Restored { members, requests } => (members, &requests[..]),
             Bootstrap::Join | Bootstrap::Recover => return self.init_empty(),
@@ -313,7 +317,7 @@ impl Log {
             {
                 storage.write_atomically(changes)?;
             }
-            markers.clear(|marker| marker == Marker::Recovering)?;
+            markers.clear(|marker| marker == MarkerFile::Recovering)?;
         }
         Ok((restored, storage, markers))
     }

@@ -11,62 +11,63 @@ use crate::error::Error;
 
 /// An empty file in the log's directory that records a fact for the next start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Marker {
+#[non_exhaustive]
+pub enum MarkerFile {
     /// `installing-INDEX-TERM`: a state at this position may be ahead of the log without any entry being lost.
     Installing(Position),
     /// `recovering`: the log lacks data that this member has acknowledged; see `node/recovery.rs`.
     Recovering,
     /// `wiped`: a new log was created for a member that already had one.
     Wiped,
+    /// `diverged`: this member's history is not its cluster's; see `raft_core/divergence.rs`.
+    Diverged,
 }
 
-impl Marker {
+impl MarkerFile {
     /// The file name.
     pub fn name(self) -> String {
         match self {
-            Marker::Installing(at) => format!("installing-{}-{}", at.index, at.term),
-            Marker::Recovering => "recovering".to_owned(),
-            Marker::Wiped => "wiped".to_owned(),
+            MarkerFile::Installing(at) => format!("installing-{}-{}", at.index, at.term),
+            MarkerFile::Recovering => "recovering".to_owned(),
+            MarkerFile::Wiped => "wiped".to_owned(),
+            MarkerFile::Diverged => "diverged".to_owned(),
         }
     }
 
     /// Parses a file name.
-    pub fn from_name(name: &str) -> Option<Marker> {
+    pub fn from_name(name: &str) -> Option<MarkerFile> {
         let installing = || {
             let (index, term) = name.strip_prefix("installing-")?.split_once('-')?;
-            Some(Marker::Installing(Position { index: index.parse().ok()?, term: term.parse().ok()? }))
+            Some(MarkerFile::Installing(Position { index: index.parse().ok()?, term: term.parse().ok()? }))
         };
-        [Self::Recovering, Self::Wiped].into_iter().chain(installing()).find(|marker| marker.name() == name)
+        [Self::Recovering, Self::Wiped, Self::Diverged]
+            .into_iter()
+            .chain(installing())
+            .find(|marker| marker.name() == name)
     }
 }
-
-/// The marker of a member whose history is not its cluster's; see `raft_core/divergence.rs`. It is not a [`Marker`],
-/// because that released enum cannot get a variant.
-pub const DIVERGED_MARKER: &str = "diverged";
 
 /// The markers of one log. Changes are durable on return.
 pub(crate) struct Markers {
     dir: PathBuf,
     io: Arc<dyn wal::Io>,
-    set: Vec<Marker>,
-    is_diverged: bool,
+    set: Vec<MarkerFile>,
 }
 
 impl Markers {
     pub(crate) fn read(config: &Config, io: &Arc<dyn wal::Io>) -> Result<Markers, Error> {
         let dir = config.wal_dir.clone();
         let names = io.list(&dir).map_err(|source| failed("list", dir.clone(), source))?;
-        let set = names.iter().filter_map(|name| Marker::from_name(name)).collect();
-        let is_diverged = names.iter().any(|name| name == DIVERGED_MARKER);
-        Ok(Markers { set, is_diverged, dir, io: Arc::clone(io) })
+        let set = names.iter().filter_map(|name| MarkerFile::from_name(name)).collect();
+        Ok(Markers { set, dir, io: Arc::clone(io) })
     }
 
-    pub(crate) fn has(&self, marker: Marker) -> bool {
+    pub(crate) fn has(&self, marker: MarkerFile) -> bool {
         self.set.contains(&marker)
     }
 
-    pub(crate) fn set(&mut self, marker: Marker) -> Result<(), Error> {
-        self.create(&marker.name())?;
+    pub(crate) fn set(&mut self, marker: MarkerFile) -> Result<(), Error> {
+        self.create(marker)?;
         if !self.has(marker) {
             self.set.push(marker);
         }
@@ -74,7 +75,7 @@ impl Markers {
     }
 
     /// Like `set`, but returns false if the disk is full.
-    pub(crate) fn try_set(&mut self, marker: Marker) -> Result<bool, Error> {
+    pub(crate) fn try_set(&mut self, marker: MarkerFile) -> Result<bool, Error> {
         match self.set(marker) {
             Err(Error::Wal(wal::Error::Io { source, .. }))
                 if matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) =>
@@ -85,40 +86,41 @@ impl Markers {
         }
     }
 
-    pub(crate) fn clear(&mut self, which: impl Fn(Marker) -> bool) -> Result<(), Error> {
+    pub(crate) fn clear(&mut self, which: impl Fn(MarkerFile) -> bool) -> Result<(), Error> {
         let cleared: Vec<_> = self.set.extract_if(.., |marker| which(*marker)).collect();
-        cleared.into_iter().try_for_each(|marker| self.remove(&marker.name()))
+        cleared.into_iter().try_for_each(|marker| self.remove(marker))
     }
 
+    /// Writes only the file, because the member stops next.
     pub(crate) fn set_diverged(&self) -> Result<(), Error> {
-        self.create(DIVERGED_MARKER)
+        self.create(MarkerFile::Diverged)
     }
 
     /// Fails if an earlier run has called `set_diverged`. A forced cluster takes this member's history instead.
     pub(crate) fn check_diverged(&self, config: &Config) -> Result<(), Error> {
-        match (self.is_diverged, &config.force_new_cluster) {
+        match (self.has(MarkerFile::Diverged), &config.force_new_cluster) {
             (false, _) => Ok(()),
-            (true, Some(_)) => self.remove(DIVERGED_MARKER),
-            (true, None) => Err(Error::MarkedDiverged { marker: self.dir.join(DIVERGED_MARKER) }),
+            (true, Some(_)) => self.remove(MarkerFile::Diverged),
+            (true, None) => Err(Error::MarkedDiverged { marker: self.dir.join(MarkerFile::Diverged.name()) }),
         }
     }
 
-    fn create(&self, name: &str) -> Result<(), Error> {
-        let path = self.dir.join(name);
+    fn create(&self, marker: MarkerFile) -> Result<(), Error> {
+        let path = self.dir.join(marker.name());
         let made = self.io.open(&path, wal::Access::Create, wal::Method::Fdatasync);
         let synced = made.and_then(|mut file| file.sync()).and_then(|()| self.io.sync_dir(&self.dir));
         synced.map_err(|source| failed("create", path, source))
     }
 
-    fn remove(&self, name: &str) -> Result<(), Error> {
-        let path = self.dir.join(name);
+    fn remove(&self, marker: MarkerFile) -> Result<(), Error> {
+        let path = self.dir.join(marker.name());
         let removed = self.io.remove(&path).and_then(|()| self.io.sync_dir(&self.dir));
         removed.map_err(|source| failed("remove", path, source))
     }
 
     /// Records that the state and the log are consistent again.
     pub(crate) fn end_installing(&mut self) -> Result<(), Error> {
-        self.clear(|marker| matches!(marker, Marker::Installing(_)))
+        self.clear(|marker| matches!(marker, MarkerFile::Installing(_)))
     }
 }
 

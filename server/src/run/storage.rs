@@ -43,7 +43,7 @@ pub(super) fn open(
     let is_forced = config.cluster.force_new && is_restart;
     let (data_dir, mut first) = lock_directory(config, client, entered, hosting)?;
     // Before anything can write a checkpoint, or find corruption and begin a repair that later deletes the files.
-    let marker = data_dir.wal_dir().join(replication::DIVERGED_MARKER);
+    let marker = data_dir.wal_dir().join(replication::MarkerFile::Diverged.name());
     if !is_forced && marker.exists() {
         return Err(replication::Error::MarkedDiverged { marker }.into());
     }

@@ -89,7 +89,8 @@ impl Quarantine {
 fn is_wal_file(name: &str) -> bool {
     name.ends_with(".wal")
         || name.starts_with("installing-")
-        || [files::RESTORED, replication::DIVERGED_MARKER].contains(&name)
+        || name == files::RESTORED
+        || name == replication::MarkerFile::Diverged.name()
 }
 
 /// The directory is durable before the first rename, because a power cut would otherwise lose the files with it.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use engine::Applied;
 use etcd::{Cluster, HardState, LogEntry, LogWriter, Position};
 use prost::Message as _;
-use replication::{EntryKind, Identity, Marker};
+use replication::{EntryKind, Identity, MarkerFile};
 use wal::{Entry, SegmentContent, Summary, WalkResult};
 
 use crate::members::{member_of, record_of};
@@ -151,10 +151,11 @@ fn for_etcd(Entry { index, term, kind, data }: Entry) -> LogEntry {
 /// know that.
 fn reject_marked(dir: &Path) -> Result<(), Error> {
     let markers = [
-        (dir.join(Marker::Recovering.name()), "has lost data"),
-        (dir.join(Marker::Wiped.name()), "has lost data"),
-        (dir.join(replication::DIVERGED_MARKER), "has another history than its cluster"),
+        (MarkerFile::Recovering, "has lost data"),
+        (MarkerFile::Wiped, "has lost data"),
+        (MarkerFile::Diverged, "has another history than its cluster"),
     ];
+    let markers = markers.map(|(marker, what)| (dir.join(marker.name()), what));
     match markers.iter().find(|(file, _)| file.exists()) {
         Some((file, what)) => Err(Error::unusable(file, format!("this member {what}; export another one"))),
         None => Ok(()),

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use replication::Marker;
+use replication::MarkerFile;
 
 use super::failures::{Paths, io_error};
 use super::{Error, NotFound, OpenMode, Options, membership};
@@ -44,7 +44,7 @@ pub(super) fn lock(paths: &Paths, options: &Options) -> Result<DataDir, Error> {
         }
     };
     let data_dir = locked.map_err(|cause| error(paths, cause))?;
-    let recovering = Marker::Recovering.name();
+    let recovering = MarkerFile::Recovering.name();
     if options.wal_io.list(&paths.log).map_err(io_error(&paths.log))?.contains(&recovering) {
         return Err(unusable(paths.log.join(recovering), SELF_REPAIR));
     }

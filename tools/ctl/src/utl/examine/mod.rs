@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use engine::SystemBucket;
-use replication::{LogRange, Marker};
+use replication::{LogRange, MarkerFile};
 use wal::Summary;
 
 use super::data_dir::{DataDir, open_regular, path_error};
@@ -120,7 +120,7 @@ fn check_consistency(
     dir: &DataDir,
     log: &mut Log,
     summary: &Summary,
-    marks: &[Marker],
+    marks: &[MarkerFile],
     has_database: bool,
     opened: Option<&OpenDatabase>,
     findings: &mut Vec<Finding>,
@@ -146,7 +146,8 @@ fn check_consistency(
     };
     let at = replication::Position { index: applied.index, term: applied.term };
     // If a snapshot was installed, the next start resets the log to begin after it.
-    let resets_log = marks.contains(&Marker::Installing(at)) && summary.term_at(at.index) != Some(at.term);
+    let resets_log =
+        marks.contains(&MarkerFile::Installing(at)) && summary.term_at(at.index) != Some(at.term);
     if !resets_log && let Err(error) = range.check_state(at, |index| summary.term_at(index).unwrap_or(0)) {
         // The error's later sentences are a remedy, for which a finding has its own field.
         let message = error.to_string();
@@ -161,7 +162,7 @@ fn check_consistency(
     }
     if let Some(opened) = opened
         && applied.index > 0
-        && !marks.contains(&Marker::Recovering)
+        && !marks.contains(&MarkerFile::Recovering)
         && !dir.is_joining
     {
         check_membership(dir, opened, identity.member_id, findings);

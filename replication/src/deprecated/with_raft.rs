@@ -1,6 +1,4 @@
-//! Names from earlier releases, kept so that programs that use them still compile.
-#![expect(missing_docs, reason = "each item is documented under its new name")]
-#![expect(deprecated, reason = "the new traits are implemented through the old one")]
+//! The old items that need the feature `raft`.
 
 use bytes::{Buf, Bytes};
 
@@ -8,7 +6,7 @@ use crate::*;
 
 #[deprecated(note = "use `SnapshotDelivery`")] pub type Delivery = SnapshotDelivery;
 #[deprecated(note = "use `DropReason`")] pub type Dropped = DropReason;
-#[deprecated(note = "use `Marker`")] pub type Mark = Marker;
+#[deprecated(note = "use `MarkerFile`")] pub type Mark = Marker;
 #[deprecated(note = "use `LogOpener`")] pub type Opening = LogOpener;
 #[deprecated(note = "use `PeerInbox`")] pub type Peers<R> = PeerInbox<R>;
 #[deprecated(note = "use `Placement`")] pub type Placed = Placement;
