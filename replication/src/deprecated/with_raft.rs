@@ -1,6 +1,4 @@
-//! Names from earlier releases, kept so that programs that use them still compile.
-#![expect(missing_docs, reason = "each item is documented under its new name")]
-#![expect(deprecated, reason = "the new traits are implemented through the old one")]
+//! The old items that need the feature `raft`.
 
 use bytes::{Buf, Bytes};
 
@@ -8,7 +6,7 @@ use crate::*;
 
 #[deprecated(note = "use `SnapshotDelivery`")] pub type Delivery = SnapshotDelivery;
 #[deprecated(note = "use `DropReason`")] pub type Dropped = DropReason;
-#[deprecated(note = "use `Marker`")] pub type Mark = Marker;
+#[deprecated(note = "use `MarkerFile`")] pub type Mark = Marker;
 #[deprecated(note = "use `LogOpener`")] pub type Opening = LogOpener;
 #[deprecated(note = "use `PeerInbox`")] pub type Peers<R> = PeerInbox<R>;
 #[deprecated(note = "use `Placement`")] pub type Placed = Placement;
@@ -31,6 +29,16 @@ impl<T> Proposer<T> { #[doc(hidden)] #[deprecated(note = "use `propose_without_w
 impl<T> Proposer<T> { #[doc(hidden)] #[deprecated(note = "use `run_inline_or_wake`")] pub fn settle(&self, here: bool) -> bool { self.run_inline_or_wake(here) } }
 impl Status { #[doc(hidden)] #[deprecated(note = "use `inline_iterations`")] pub fn turns_by_callers(&self) -> u64 { self.inline_iterations() } }
 impl<S: ReplicatedState> Stepper<S> { #[doc(hidden)] #[deprecated(note = "use `step`")] pub fn turn(&mut self) -> Result<bool, Error> { self.step() } }
+
+impl<T> Proposer<T> {
+    #[doc(hidden)]
+    #[deprecated(note = "use `propose_without_wake`, then `run_inline_or_wake`")]
+    pub fn propose_and_work(&self, proposal: impl Buf, ticket: T, effect: SpaceEffect) -> Result<(), Rejected<T>> {
+        self.propose_without_wake(proposal, ticket, effect)?;
+        self.run_inline_or_wake(true);
+        Ok(())
+    }
+}
 
 #[deprecated(note = "implement `Apply`, `Inspect`, `Snapshots` and `Maintain`")]
 pub trait StateMachine: Send + 'static {
