@@ -19,11 +19,12 @@ import time
 from pathlib import Path
 from typing import NamedTuple
 
+from graven_harness import certificates
+from graven_harness import frames as h2
+from graven_harness.member import Member
+from graven_harness.processes import Process, ProcessGroup, free_ports, wait_until
+
 HERE = Path(__file__).resolve().parent
-sys.path[:0] = [str(HERE.parents[1] / name) for name in ("programs", "compat/ctl", "compat/transports")]
-import certificates  # noqa: E402
-import frames as h2  # noqa: E402
-from programs import Process, ProcessGroup, free_ports, member_flags, wait_until  # noqa: E402
 
 BURST = 100
 
@@ -58,9 +59,6 @@ class Watcher(NamedTuple):
     def values(self) -> list[str]:
         return self.output.read_text().splitlines()
 
-    def has_exited(self) -> bool:
-        return self.process.child.poll() is not None
-
 
 def commands(clients: Path) -> dict[str, tuple[list[str], dict[str, str]]]:
     """The command and the variables of each client."""
@@ -87,8 +85,8 @@ def start_server(program: str, directory: Path, pki: str, programs: ProcessGroup
     [number], tls = free_ports(1), ssl.create_default_context(cafile=f"{pki}/ours.pem")
     tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
     tls.set_alpn_protocols(["h2"])
-    flags = member_flags(directory / str(number), f"https://127.0.0.1:{number}")
-    programs.start(program, [program, *flags, f"--cert-file={pki}/server.pem", f"--key-file={pki}/server.key"])
+    member = Member(program, directory / str(number), url=f"https://127.0.0.1:{number}", group=programs)
+    member.start(f"--cert-file={pki}/server.pem", f"--key-file={pki}/server.key")
     port = h2.Port("TLS", number, tls)
 
     def serves() -> bytes:
@@ -115,7 +113,7 @@ def run(clients: Path, servers: dict[str, str], seconds: int, directory: Path, p
 
     def wait_for(count: int) -> None:
         wait_until(f"each watcher has event {count}",
-                   lambda: all(one.has_exited() or values[count - 1] in one.values() for one in watchers))
+                   lambda: all(one.process.has_exited() or values[count - 1] in one.values() for one in watchers))
 
     wait_for(BURST)
     for one in watchers:
@@ -130,7 +128,7 @@ def run(clients: Path, servers: dict[str, str], seconds: int, directory: Path, p
     is_right = True
     for one in watchers:
         print(f"{one.process.name}: {len(one.values())} of {len(values)} events, {len(one.relay.ended)} connections ended")
-        if one.values() != values or one.relay.ended or one.has_exited():
+        if one.values() != values or one.relay.ended or one.process.has_exited():
             print(f"FAILED; {one.process.tail()}")
             is_right = False
     return is_right
@@ -141,11 +139,7 @@ def main() -> None:
         sys.exit(__doc__)
     clients, etcd, graven, seconds = [*sys.argv[1:], "130"][:4]
     with tempfile.TemporaryDirectory() as directory, ProcessGroup() as programs:
-        try:
-            is_right = run(Path(clients).resolve(), {"etcd": etcd, "Graven": graven}, int(seconds), Path(directory), programs)
-        except Exception:
-            print(programs.tails(), file=sys.stderr)
-            raise
+        is_right = run(Path(clients).resolve(), {"etcd": etcd, "Graven": graven}, int(seconds), Path(directory), programs)
     sys.exit(0 if is_right else 1)
 
 

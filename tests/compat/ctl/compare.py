@@ -21,12 +21,12 @@ import sys
 import tempfile
 import threading
 import urllib.request
+from pathlib import Path
 
-import certificates
 import terminal
-
-sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "..", "programs"))
-from programs import ProcessGroup, free_ports, member_flags  # noqa: E402
+from graven_harness import certificates
+from graven_harness.member import Member
+from graven_harness.processes import free_ports
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 TIMEOUT = 60
@@ -82,33 +82,21 @@ def cases(name):
                 yield Case(f"{name}:{number}", line)
 
 
-class Etcd:
-    """An etcd member, initially empty."""
-
-    def __init__(self, binary, directory, ports, pki):
-        self.directory, self.programs = directory, ProcessGroup()
-        client, peer, secure = (f"http://127.0.0.1:{port}" for port in ports)
-        self.endpoint, self.secure = client.removeprefix("http://"), secure.removeprefix("http://")
-        self.socket = os.path.join(directory, "localhost:1")
-        urls = client, f"https://{self.secure}", f"unixs://{self.socket}"
-        self.args = [
-            binary, *member_flags(f"{directory}/data", *urls, peer_url=peer), "--watch-progress-notify-interval=100ms",
-            "--client-cert-auth", "--trusted-ca-file", f"{pki}/ours.pem",
-            "--cert-file", f"{pki}/server.pem", "--key-file", f"{pki}/server.key",
-            # Most lines run with etcdctl's default timeout of 5 s, which a slow sync could exceed.
-            "--unsafe-no-fsync",
-            # A login has only the dial timeout of 2 s.
-            "--bcrypt-cost=4"]
-        # Setting the cluster version is the last write of the first start.
-        self.start("cluster version is updated")
-
-    def start(self, *also_logged):
-        self.process = self.programs.start("etcd", self.args)
-        texts = "ready to serve client requests", *also_logged
-        self.programs.wait("etcd is ready", lambda: all(text in "".join(self.process.log) for text in texts))
-
-    def stop(self):
-        self.process.stop(signal.SIGKILL)
+def start_etcd(binary, directory, ports, pki):
+    """Starts an empty member. Its further URLs are one with TLS, and a socket."""
+    client, peer, secure = (f"127.0.0.1:{port}" for port in ports)
+    flags = ["--watch-progress-notify-interval=100ms", "--client-cert-auth", "--trusted-ca-file", f"{pki}/ours.pem",
+             "--cert-file", f"{pki}/server.pem", "--key-file", f"{pki}/server.key",
+             # Most lines run with etcdctl's default timeout of 5 s, which a slow sync could exceed.
+             "--unsafe-no-fsync",
+             # A login has only the dial timeout of 2 s.
+             "--bcrypt-cost=4"]
+    etcd = Member(binary, Path(directory, "data"), flags, url=f"http://{client}", peer_url=f"http://{peer}",
+                  more_urls=[f"https://{secure}", f"unixs://{directory}/localhost:1"])
+    etcd.start(cluster=[etcd])
+    # Setting the cluster version is the last write of the first start.
+    etcd.wait_until_ready("cluster version is updated")
+    return etcd
 
 
 class Side:
@@ -117,14 +105,15 @@ class Side:
     def __init__(self, program, name, etcd_binary, directory, ports, variables):
         os.mkdir(directory)
         self.etcdctl = os.path.join(os.path.dirname(etcd_binary), "etcdctl")
-        self.name = name
+        self.name, self.directory = name, directory
         for link in {name, "etcdctl"}:
             os.symlink(os.path.abspath(program), os.path.join(directory, link))
         self.program = os.path.join(directory, name)
         self.as_etcdctl = os.path.join(directory, "etcdctl")
-        self.etcd = Etcd(etcd_binary, directory, ports, variables["PKI"])
-        self.variables = {**variables, "ENDPOINT": self.etcd.endpoint, "SECURE": self.etcd.secure, "SOCKET": self.etcd.socket}
-        self.variables["PEER"] = f"http://127.0.0.1:{ports[1]}"
+        self.etcd = start_etcd(etcd_binary, directory, ports, variables["PKI"])
+        secure, path = (url.partition("://")[2] for url in self.etcd.more_urls)
+        self.variables = {**variables, "ENDPOINT": self.etcd.endpoint, "SECURE": secure, "SOCKET": path}
+        self.variables["PEER"] = self.etcd.peer_url
         self.variables["SELF"] = hashlib.sha1(f"{self.variables['PEER']}etcd-cluster".encode()).hexdigest()[:16]
         self.captured = {}
 
@@ -208,7 +197,7 @@ class Side:
         """Masks output that differs between runs: log lines, lease ids, durations, sizes."""
         texts = []
         for raw in (out, err):
-            text = raw.decode("latin-1").replace(self.etcd.directory, "<directory>").replace(self.name, "etcdctl")
+            text = raw.decode("latin-1").replace(self.directory, "<directory>").replace(self.name, "etcdctl")
             # etcdctl draws a progress bar for `check`; gravenctl prints lines.
             text = PROGRESS.sub("", text)
             text = re.sub(r"used : -?[0-9.]+ MB", "used : <size> MB", text)
@@ -247,8 +236,9 @@ def watch_across_restart(side):
     timer = threading.Timer(TIMEOUT, watch.kill)
     timer.start()
     lines = [watch.stdout.readline() for _ in range(3)]
-    side.etcd.stop()
-    side.etcd.start()
+    side.etcd.stop(signal.SIGKILL)
+    side.etcd.start(cluster=[side.etcd])
+    side.etcd.wait_until_ready()
     put("1")
     put("2")
     lines += [watch.stdout.readline() for _ in range(6)]
@@ -265,13 +255,13 @@ def record(program, name, etcd_binary, directory, ports, variables, tables):
         restart = watch_across_restart(side), "", None
         results = []
         for table in tables:
-            side.etcd.stop()
+            side.etcd.stop(signal.SIGKILL)
             shutil.rmtree(directory)
             side = Side(program, name, etcd_binary, directory, ports, variables)
             results += [side.run(case) for case in table]
         return results + [restart]
     finally:
-        side.etcd.stop()
+        side.etcd.stop(signal.SIGKILL)
 
 
 def main():

@@ -15,10 +15,14 @@ import random
 import shutil
 import signal
 import subprocess
+import sys
 from pathlib import Path
 from typing import Any
 
-from harness import AS_ROOT, BIN, GRAVEN, GRAVENCTL, GRAVENUTL, TIMEOUTS, Member, b64, compare, member, run, temp_dir
+from graven_harness.arguments import GRAVEN, GRAVENCTL, GRAVENUTL, member
+from graven_harness.member import AS_ROOT, TIMEOUTS, Member, b64
+from graven_harness.paths import ETCD_BIN
+from graven_harness.processes import run, temp_dir
 
 KEYS = int(os.environ.get("GRAVEN_SNAPSHOT_KEYS", "1000"))
 SEED = int(os.environ.get("GRAVEN_SNAPSHOT_SEED", "5"))
@@ -30,17 +34,27 @@ HISTORY = {"key": b64("key/"), "range_end": b64("\0")}
 FIRST_HUNDRED = {"key": b64("key-"), "range_end": b64(f"key-{100:012}")}
 
 
+def compare(what: str, expected: Any, found: Any) -> None:
+    if expected == found:
+        print(f"{what}: the same")
+        return
+    if isinstance(expected, dict):
+        names = [name for name in expected | found if expected.get(name) != found.get(name)]
+        sys.exit(f"{what}: DIFFERENCE in {names}\n{str(expected.get(names[0]))[:500]}\n{str(found.get(names[0]))[:500]}")
+    sys.exit(f"{what}: DIFFERENCE\n{str(expected)[:500]}\n{str(found)[:500]}")
+
+
 def digest(target: Member, revision: int) -> str:
     """Hashes all keys at a revision, with their values, revisions, versions and leases."""
     args = [f"--endpoints={target.endpoint}", *TIMEOUTS, *AS_ROOT, "get", "", "--prefix", f"--rev={revision}", "-wprotobuf"]
-    response = subprocess.run([BIN / "etcdctl", *args], stdout=subprocess.PIPE, check=True).stdout
+    response = subprocess.run([ETCD_BIN / "etcdctl", *args], stdout=subprocess.PIPE, check=True).stdout
     assert response.count(b"key-") >= KEYS
     # Skip the response header, which follows its tag and length bytes.
     return hashlib.sha256(response[2 + response[1] :]).hexdigest()
 
 
 def hash_at(target: Member, revision: int) -> list[int]:
-    found = json.loads(target.ctl("endpoint", "hashkv", f"--rev={revision}", "-w", "json"))[0]["HashKV"]
+    found = json.loads(target.etcdctl("endpoint", "hashkv", f"--rev={revision}", "-w", "json"))[0]["HashKV"]
     return [found["hash"], found["compact_revision"]]
 
 
@@ -62,7 +76,7 @@ def state_of(target: Member, oldest: int) -> dict[str, Any]:
     for role in target.request("auth/role/list").get("roles", []):
         # etcd 3.5.1 does not list root's permissions.
         state[f"role {role}"] = role == "root" or target.request("auth/role/get", role=role).get("perm")
-    status = json.loads(target.ctl("auth", "status", "-w", "json"))
+    status = json.loads(target.etcdctl("auth", "status", "-w", "json"))
     state["auth"] = status.get("enabled"), status.get("authRevision")
     return state
 
@@ -124,10 +138,10 @@ def hash_of(tool: Path, snapshot: Path) -> str:
 
 def snapshot_round_trip(origin_program: str, work: Path) -> None:
     """etcd -> Graven -> etcd 3.7.1 and etcd 3.5.1."""
-    with member(BIN / origin_program, work / "origin") as origin:
+    with member(ETCD_BIN / origin_program, work / "origin") as origin:
         oldest = fill(origin)
         state = state_of(origin, oldest)
-        origin.ctl("snapshot", "save", work / "from-etcd")
+        origin.etcdctl("snapshot", "save", work / "from-etcd")
     data_dir_round_trip(origin_program, work, oldest, state)
     run(GRAVENUTL, "snapshot", "restore", work / "from-etcd", "--data-dir", work / "graven")
     with member(GRAVEN, work / "graven") as graven:
@@ -138,21 +152,21 @@ def snapshot_round_trip(origin_program: str, work: Path) -> None:
         for _ in range(WRITES // 4):
             write(graven, rng, leases)
         state = state_of(graven, oldest)
-        graven.ctl("snapshot", "save", work / "by-etcdctl")
+        graven.etcdctl("snapshot", "save", work / "by-etcdctl")
         run(GRAVENCTL, f"--endpoints={graven.endpoint}", *TIMEOUTS, *AS_ROOT, "snapshot", "save", work / "by-gravenctl")
     saved = work / "by-gravenctl"
     # Compare hashes, not files: each login advances the consistent index in the snapshot.
-    hashes = [hash_of(BIN / "etcdutl", work / name) for name in ("by-etcdctl", "by-gravenctl")]
+    hashes = [hash_of(ETCD_BIN / "etcdutl", work / name) for name in ("by-etcdctl", "by-gravenctl")]
     compare("snapshots saved by etcdctl and by gravenctl", *hashes)
     compare("its hash", hashes[1], hash_of(GRAVENUTL, saved))
-    compare("its status", *(run(tool, "snapshot", "status", saved, "-wjson") for tool in (BIN / "etcdutl", GRAVENUTL)))
-    restorers = {"etcd": BIN / "etcdutl", "etcd-3.5.1": BIN / "etcdctl-3.5.1"}
+    compare("its status", *(run(tool, "snapshot", "status", saved, "-wjson") for tool in (ETCD_BIN / "etcdutl", GRAVENUTL)))
+    restorers = {"etcd": ETCD_BIN / "etcdutl", "etcd-3.5.1": ETCD_BIN / "etcdctl-3.5.1"}
     for program, restorer in restorers.items():
         data_dir = work / f"back-to-{program}"
         run(restorer, "snapshot", "restore", saved, "--data-dir", data_dir, env={**os.environ, "ETCDCTL_API": "3"})
-        check_state(f"{program} with a snapshot of Graven", BIN / program, data_dir, oldest, state)
+        check_state(f"{program} with a snapshot of Graven", ETCD_BIN / program, data_dir, oldest, state)
     newest = max(int(name.removeprefix("revision ")) for name in state if name.startswith("revision "))
-    for restorer, program in ((BIN / "etcdutl", BIN / "etcd"), (GRAVENUTL, GRAVEN)):
+    for restorer, program in ((ETCD_BIN / "etcdutl", ETCD_BIN / "etcd"), (GRAVENUTL, GRAVEN)):
         data_dir = work / f"raised-{program.name}"
         run(restorer, "snapshot", "restore", saved, "--data-dir", data_dir, "--bump-revision=1000", "--mark-compacted")
         with member(program, data_dir) as bumped:
@@ -168,7 +182,7 @@ def data_dir_round_trip(origin_program: str, work: Path, oldest: int, state: dic
     check_state(f"Graven with the directory of {origin_program}", GRAVEN, work / "imported", oldest, state)
     version = "3.5" if "3.5" in origin_program else "3.7"
     run(GRAVENUTL, "export", "--data-dir", work / "imported", "--to", work / "exported", "--etcd-version", version)
-    check_state(f"{origin_program} with the directory of Graven", BIN / origin_program, work / "exported", oldest, state)
+    check_state(f"{origin_program} with the directory of Graven", ETCD_BIN / origin_program, work / "exported", oldest, state)
 
 
 def check_state(what: str, program: Path, data_dir: Path, oldest: int, state: dict[str, Any]) -> None:
@@ -184,7 +198,7 @@ def import_killed_3_4(program: Path, work: Path) -> None:
         origin.request("auth/user/add", name="late", password="first")
         origin.request("auth/user/changepw", name="ann", password="second")
         expected = digest(origin, oldest), digest(origin, 0)
-        origin.program.stop(signal.SIGKILL)
+        origin.stop(signal.SIGKILL)
     run(GRAVENUTL, "import", "--from", work / "origin", "--data-dir", work / "imported")
     with member(GRAVEN, work / "imported") as graven:
         graven.request("auth/authenticate", name="late", password="first")

@@ -12,7 +12,10 @@ import subprocess
 import sys
 from pathlib import Path
 
-from harness import BIN, GRAVEN, GRAVENCTL, GRAVENUTL, TIMEOUT, Member, b64, make_links, member, temp_dir
+from graven_harness.arguments import GRAVEN, GRAVENCTL, GRAVENUTL, member
+from graven_harness.member import Member, b64
+from graven_harness.paths import ETCD_BIN
+from graven_harness.processes import TIMEOUT, temp_dir
 
 LOG = re.compile(r'^(\{"level":|\d{4}-\d\d-\d\dT|restored snapshot ).*\n', re.MULTILINE)
 
@@ -20,12 +23,12 @@ LOG = re.compile(r'^(\{"level":|\d{4}-\d\d-\d\dT|restored snapshot ).*\n', re.MU
 def make_files(etcd: Member, directory: Path) -> None:
     """Creates the files that lines.txt refers to."""
     directory.mkdir()
-    etcd.ctl("snapshot", "save", directory / "new.db")
+    etcd.etcdctl("snapshot", "save", directory / "new.db")
     for number in range(20):
         etcd.request("kv/put", key=b64(f"k{number % 7}"), value=b64("value" * 20 * number))
     etcd.request("kv/deleterange", key=b64("k1"))
     etcd.request("kv/compaction", revision=10, physical=True)
-    etcd.ctl("snapshot", "save", directory / "good.db")
+    etcd.etcdctl("snapshot", "save", directory / "good.db")
     good = (directory / "good.db").read_bytes()
     (directory / "bare.db").write_bytes(good[:-32])
     (directory / "changed.db").write_bytes(good.replace(b"value", b"Value"))
@@ -51,7 +54,7 @@ def run_line(line: str, programs: Path, files: Path, endpoint: str) -> str:
 def difference(line: str, links: Path, files: Path, endpoint: str) -> str:
     """Describes how the result of a line differs from the expected one. Empty if it does not."""
     command, _, exception = line.partition("  ~ ")
-    etcds, ours = (run_line(command, programs, files, endpoint) for programs in (BIN, links))
+    etcds, ours = (run_line(command, programs, files, endpoint) for programs in (ETCD_BIN, links))
     if not exception:
         return "".join(difflib.unified_diff(etcds.splitlines(True), ours.splitlines(True), "etcd", "Graven"))
     if etcds == ours:
@@ -86,9 +89,12 @@ def a_terminal_shows_progress(endpoint: str, work: Path) -> None:
 
 def main(work: Path) -> int:
     s27_rejects_a_forged_file_with_little_memory(work)
-    links = make_links(work / "links", {"etcd": GRAVEN, "etcdctl": GRAVENCTL, "etcdutl": GRAVENUTL})
+    links = work / "links"
+    links.mkdir()
+    for name, program in {"etcd": GRAVEN, "etcdctl": GRAVENCTL, "etcdutl": GRAVENUTL}.items():
+        (links / name).symlink_to(program)
     lines = [line for line in Path(__file__).with_name("lines.txt").read_text().splitlines() if line[:1] not in "#"]
-    with member(BIN / "etcd", work / "etcd") as etcd:
+    with member(ETCD_BIN / "etcd", work / "etcd") as etcd:
         make_files(etcd, work / "files")
         a_terminal_shows_progress(etcd.endpoint, work)
         assert difference("command -v etcdutl", links, work / "files", etcd.endpoint), "a planted difference was not found"

@@ -13,118 +13,40 @@ import http.client
 import json
 import os
 import signal
-import ssl
 import subprocess
 import sys
 import tempfile
 import threading
 from collections.abc import Callable
 from functools import partial
-from typing import Any
 
-sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "programs"))
-sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "compat", "ctl"))
+from graven_harness.kubernetes import TOKEN, Cluster
+from graven_harness.processes import ProcessGroup
 
-import certificates
-from programs import Process, ProcessGroup, free_ports, metric_values
-
-TOKEN = "letmein"
 WRITERS = 8
 OBJECTS_PER_OUTAGE = 400
 MAPS = "/api/v1/namespaces/default/configmaps"
 
 
-class Cluster:
-    """The members and the API server that uses them."""
+def kill_and_restart(cluster: Cluster) -> None:
+    cluster.members[0].stop(signal.SIGKILL)
+    cluster.members[0].start(cluster=cluster.members)
 
-    def __init__(self, programs: ProcessGroup, directory: str, member: str, size: int, *flags: str) -> None:
-        pki = certificates.make(f"{directory}/pki")
-        self.directory, self.pki, self.programs = directory, pki, programs
-        self.ports, (self.api,) = free_ports(size), free_ports(1)
-        urls = [f"https://127.0.0.1:{port}" for port in self.ports]
-        peers = [f"https://127.0.0.1:{port}" for port in free_ports(size)]
-        initial = ",".join(f"m{n}={peer}" for n, peer in enumerate(peers))
-        # The flags that kubeadm uses, and the variable that Graven's image sets.
-        self.members = [programs.start(f"m{n}", [
-            member, "--name", f"m{n}", "--data-dir", f"{directory}/m{n}", "--listen-client-urls", url, "--advertise-client-urls", url,
-            "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", initial,
-            "--snapshot-count=10000", "--watch-progress-notify-interval=5s", "--feature-gates=InitialCorruptCheck=true",
-            *self.tls_flags(""), *self.tls_flags("peer-"), *flags], env={**os.environ, "ETCD_ADOPT_ETCD_DATA": "true"})
-            for n, (url, peer) in enumerate(zip(urls, peers, strict=True))]
-        self.urls = urls
 
-    def start_apiserver(self, apiserver: str, *flags: str) -> Process:
-        directory, pki, urls = self.directory, self.pki, self.urls
-        with open(f"{directory}/tokens.csv", "w", encoding="ascii") as file:
-            file.write(f"{TOKEN},admin,admin,system:masters\n")
-        accounts = f"{pki}/rsa.key"
-        return self.programs.start("the API server", [
-            apiserver, "--etcd-servers", ",".join(urls), "--etcd-cafile", f"{pki}/ours.pem", "--etcd-certfile", f"{pki}/client.pem",
-            "--etcd-keyfile", f"{pki}/client.key", "--bind-address=127.0.0.1",
-            "--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none", f"--secure-port={self.api}",
-            f"--cert-dir={directory}/api", f"--token-auth-file={directory}/tokens.csv", "--authorization-mode=RBAC",
-            "--service-account-issuer=https://localhost", f"--service-account-key-file={accounts}",
-            f"--service-account-signing-key-file={accounts}", "--service-cluster-ip-range=10.0.0.0/24",
-            "--disable-admission-plugins=ServiceAccount", *flags])
+def replace(cluster: Cluster, n: int, program: str, gravenutl: str | None = None) -> None:
+    """Starts another program on a member's directory. With `gravenutl`, converts it for etcd first."""
+    member = cluster.members[n]
+    member.stop()
+    if gravenutl:
+        subprocess.run([gravenutl, "export", "--in-place", "--data-dir", member.data_dir], check=True)
+    member.program = program
+    member.start(cluster=cluster.members)
+    cluster.programs.wait(f"m{n} is healthy", lambda: cluster.is_healthy(n))
+    assert (member.data_dir / "member/snap/db").exists() == bool(gravenutl), f"m{n} was not converted"
 
-    def tls_flags(self, kind: str) -> list[str]:
-        return [f"--{kind}cert-file={self.pki}/server.pem", f"--{kind}key-file={self.pki}/server.key",
-                f"--{kind}trusted-ca-file={self.pki}/ours.pem", f"--{kind}client-cert-auth"]
 
-    def connect(self) -> http.client.HTTPSConnection:
-        """Connects to the API server, whose certificate is self-signed."""
-        context = ssl.create_default_context(cafile=f"{self.directory}/api/apiserver.crt")
-        context.check_hostname = False
-        return http.client.HTTPSConnection("127.0.0.1", self.api, timeout=30, context=context)
-
-    def request(self, method: str, path: str, body: object = None) -> tuple[int, Any]:
-        """Returns the status and body of the response. The status is 0 if there was no response."""
-        try:
-            connection = self.connect()
-            headers = {"Authorization": f"Bearer {TOKEN}", "Content-Type": "application/json"}
-            connection.request(method, path, body and json.dumps(body), headers)
-            response = connection.getresponse()
-            text = response.read()
-            connection.close()
-            return response.status, json.loads(text) if text[:1] == b"{" else text.decode()
-        except (OSError, http.client.HTTPException) as error:
-            return 0, str(error)
-
-    def connect_to_member(self, n: int, timeout: float = 30) -> http.client.HTTPSConnection:
-        context = ssl.create_default_context(cafile=f"{self.pki}/ours.pem")
-        context.load_cert_chain(f"{self.pki}/client.pem", f"{self.pki}/client.key")
-        return http.client.HTTPSConnection("127.0.0.1", self.ports[n], timeout=timeout, context=context)
-
-    def member_page(self, n: int, path: str) -> str:
-        """Returns the body of a member's response to a GET."""
-        connection = self.connect_to_member(n)
-        connection.request("GET", path)
-        return connection.getresponse().read().decode()
-
-    def is_healthy(self, n: int) -> bool:
-        try:
-            return '"health":"true"' in self.member_page(n, "/health")
-        except (OSError, http.client.HTTPException):
-            return False
-
-    def kill_and_restart(self) -> None:
-        self.members[0].stop(signal.SIGKILL)
-        self.members[0].start()
-
-    def replace(self, n: int, program: str, gravenutl: str | None = None) -> None:
-        """Starts another program on a member's directory. With `gravenutl`, converts it for etcd first."""
-        member, directory = self.members[n], f"{self.directory}/m{n}"
-        member.stop()
-        if gravenutl:
-            subprocess.run([gravenutl, "export", "--in-place", "--data-dir", directory], check=True)
-        member.args[0] = program
-        member.start()
-        self.programs.wait(f"m{n} is healthy", lambda: self.is_healthy(n))
-        assert os.path.exists(f"{directory}/member/snap/db") == bool(gravenutl), f"m{n} was not converted"
-
-    def compact_revision(self) -> int:
-        """Returns the first member's compact revision."""
-        return int(metric_values(self.member_page(0, "/metrics"), "etcd_debugging_mvcc_compact_revision")[""])
+def compact_revision(cluster: Cluster) -> int:
+    return int(cluster.members[0].metric("etcd_debugging_mvcc_compact_revision"))
 
 
 class Writers:
@@ -229,7 +151,7 @@ def check(cluster: Cluster, outages: list[Callable[[], None]]) -> str:
         wait(f"{goal} objects", lambda goal=goal: len(writers.acknowledged) >= goal)
         if outage:
             outage()
-    revision = wait("the API server compacts", lambda: (found := cluster.compact_revision()) > int(old) and found)
+    revision = wait("the API server compacts", lambda: (found := compact_revision(cluster)) > int(old) and found)
     past = f"{MAPS}?resourceVersion={old}&resourceVersionMatch=Exact&limit=1"
     status, response = wait("old reads fail", lambda: (got := cluster.request("GET", past))[0] != 200 and got)
     assert (status, response["reason"]) == (410, "Expired"), response
@@ -258,11 +180,11 @@ def main() -> None:
             if flags.takeover:
                 cluster = Cluster(programs, directory, flags.takeover, 3)
                 gravenutl = os.path.join(os.path.dirname(flags.member), "gravenutl")
-                outages = [partial(cluster.replace, n, flags.member) for n in range(3)]
-                outages += [partial(cluster.replace, n, flags.takeover, gravenutl) for n in range(3)]
+                outages = [partial(replace, cluster, n, flags.member) for n in range(3)]
+                outages += [partial(replace, cluster, n, flags.takeover, gravenutl) for n in range(3)]
             else:
                 cluster = Cluster(programs, directory, flags.member, 1)
-                outages = [cluster.kill_and_restart] * flags.kills
+                outages = [partial(kill_and_restart, cluster)] * flags.kills
             cluster.start_apiserver(flags.apiserver, "--etcd-compaction-interval=3s")
             found = check(cluster, outages)
         except AssertionError as error:

@@ -12,7 +12,8 @@ import subprocess
 from pathlib import Path
 from typing import Any
 
-from programs import ProcessGroup, free_ports, member_flags, wait_until
+from graven_harness.member import Member
+from graven_harness.processes import ProcessGroup, free_ports, free_url, wait_until
 
 # kubeadm rejects a loopback address here. Nothing connects to this one.
 ADVERTISED = "192.0.2.1"
@@ -23,17 +24,17 @@ class ControlPlane:
 
     def __init__(self, programs: ProcessGroup, directory: Path, kubernetes: Path, graven: Path, encrypted: list[str]) -> None:
         self.directory, self.graven = directory, graven
-        self.port, member_port = free_ports(2)
+        [self.port] = free_ports(1)
         self.run_kubeadm(kubernetes / "kubeadm")
-        pki, url = directory / "pki", f"https://127.0.0.1:{member_port}"
+        pki, url = directory / "pki", free_url("https")
         (directory / "backup").mkdir()
         self.backup = f"--backup-url={directory}/backup"
         self.ctl_flags = (f"--endpoints={url} --cacert={pki}/etcd/ca.crt --cert={pki}/etcd/healthcheck-client.crt "
                           f"--key={pki}/etcd/healthcheck-client.key --command-timeout=60s --dial-timeout=60s")
-        programs.start("the member", [
-            f"{graven}/graven", *member_flags(directory / "member", url), self.backup, "--backup-max-lag=1s",
+        Member(graven / "graven", directory / "member", url=url, group=programs).start(
+            self.backup, "--backup-max-lag=1s",
             f"--cert-file={pki}/etcd/server.crt", f"--key-file={pki}/etcd/server.key", "--client-cert-auth",
-            f"--trusted-ca-file={pki}/etcd/ca.crt", "--watch-progress-notify-interval=5s"])
+            f"--trusted-ca-file={pki}/etcd/ca.crt", "--watch-progress-notify-interval=5s")
         keys = [{"name": "key1", "secret": base64.b64encode(os.urandom(32)).decode()}]
         (directory / "encryption.json").write_text(json.dumps({
             "apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration",

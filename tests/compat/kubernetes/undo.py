@@ -11,7 +11,6 @@ import argparse
 import base64
 import collections
 import json
-import os
 import sys
 import tempfile
 import threading
@@ -20,10 +19,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "programs"))
-
 from control_plane import ControlPlane
-from programs import ProcessGroup, wait_until
+from graven_harness.processes import ProcessGroup, wait_until
 
 REPLICAS = 8
 INCOMPLETE = 7

@@ -10,16 +10,12 @@ import contextlib
 import json
 import os
 import re
-import signal
-import subprocess
 import sys
-import tempfile
 import urllib.error
 import urllib.parse
 import urllib.request
 
-sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "..", "programs"))
-from programs import TIMEOUT, free_ports, wait_until  # noqa: E402
+from graven_harness.processes import TIMEOUT, ProcessGroup, free_ports, temp_dir, wait_until
 
 CONFIG = """
 global: {{scrape_interval: 500ms, scrape_timeout: 400ms}}
@@ -84,21 +80,14 @@ def check(address, directory):
 def scraping(prometheus, member):
     """Runs a Prometheus, and yields its address once it has scraped the member a few times."""
     address = f"127.0.0.1:{free_ports(1)[0]}"
-    with tempfile.TemporaryDirectory(prefix="graven-prometheus-") as home:
-        config = os.path.join(home, "config.yml")
-        with open(config, "w", encoding="utf-8") as file:
-            file.write(CONFIG.format(member))
-        flags = [f"--config.file={config}", f"--storage.tsdb.path={home}/data", f"--web.listen-address={address}"]
-        with open(os.path.join(home, "log"), "wb") as log:
-            server = subprocess.Popen([prometheus, *flags], stdout=log, stderr=log)
-        try:
-            is_scraped = "count_over_time(up[10s]) > 2 and up == 1"
-            wait_until("Prometheus scrapes the member", lambda: query(address, is_scraped),
-                       lambda error: isinstance(error, OSError))
-            yield address
-        finally:
-            server.send_signal(signal.SIGTERM)
-            server.wait(TIMEOUT)
+    with temp_dir() as home, ProcessGroup() as group:
+        (home / "config.yml").write_text(CONFIG.format(member))
+        group.start("Prometheus", [prometheus, f"--config.file={home}/config.yml", f"--storage.tsdb.path={home}/data",
+                                   f"--web.listen-address={address}"])
+        is_scraped = "count_over_time(up[10s]) > 2 and up == 1"
+        wait_until("Prometheus scrapes the member", lambda: query(address, is_scraped),
+                   lambda error: isinstance(error, OSError))
+        yield address
 
 
 def main():

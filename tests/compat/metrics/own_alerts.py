@@ -19,14 +19,14 @@ import threading
 import urllib.request
 from pathlib import Path
 
-sys.dont_write_bytecode = True
-from mixin import query, scraping  # noqa: E402
+from graven_harness.certificates import openssl
+from graven_harness.member import Member, metric_values
+from graven_harness.paths import REPOSITORY
+from graven_harness.processes import TIMEOUT, ProcessGroup, free_ports, wait_until
+from mixin import query, scraping
 
 HERE = Path(__file__).resolve().parent
-ROOT = HERE.parents[2]
-MONITORING = ROOT / "tools/package/monitoring"
-sys.path.insert(0, str(ROOT / "tests/harness/python"))
-from programs import TIMEOUT, ProcessGroup, free_ports, metric_values, wait_until  # noqa: E402
+MONITORING = REPOSITORY / "tools/package/monitoring"
 
 DRIFT_SECONDS = -3600
 VARIABLES = {"$namespace": ".*", "$job": "etcd", "$instance": ".*", "$__rate_interval": "5m"}
@@ -65,22 +65,21 @@ def dashboard_expressions():
 def check_rules(promtool):
     subprocess.run([promtool, "check", "rules", "--lint-fatal", MONITORING / "alerts.yaml"], check=True)
     subprocess.run([promtool, "test", "rules", HERE / "alerts_test.yaml"], check=True)
-    for path in [HERE / "alerts_test.yaml", ROOT / "docs/reference/ALERTS.md"]:
+    for path in [HERE / "alerts_test.yaml", REPOSITORY / "docs/reference/ALERTS.md"]:
         named = set(re.findall(r"\bGraven(?!Version)[A-Z]\w+", path.read_text()))
         assert named == set(alerts()), f"{path} and the rules differ in {named ^ set(alerts())}"
 
 
 def start_member(group, graven, home):
     """Returns the addresses for clients and for metrics."""
-    subprocess.run(["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-days", "1", "-subj", "/CN=member",
-                    "-keyout", "key.pem", "-out", "cert.pem"], cwd=home, check=True, capture_output=True)
-    client, metrics = (f"127.0.0.1:{port}" for port in free_ports(2))
-    member = group.start("graven", [
-        graven, f"--listen-client-urls=http://{client},https://127.0.0.1:0", f"--advertise-client-urls=http://{client}",
-        "--listen-peer-urls=http://127.0.0.1:0", f"--listen-metrics-urls=http://{metrics}", "--cert-file=cert.pem",
-        "--key-file=key.pem", "--backup-url=backup", "--election-timeout=15000", "--disk-stall-warning=0"], cwd=home)
-    group.wait("the member is ready", lambda: any("ready to serve client" in line for line in list(member.log)))
-    return client, metrics
+    openssl(home, "req", "-x509", "-newkey", "ed25519", "-nodes", "-days", "1", "-subj", "/CN=member",
+            "-keyout", "key.pem", "-out", "cert.pem")
+    metrics = f"127.0.0.1:{free_ports(1)[0]}"
+    member = Member(graven, Path(home, "data"), more_urls=["https://127.0.0.1:0"], group=group, options={"cwd": home})
+    member.start(f"--listen-metrics-urls=http://{metrics}", "--cert-file=cert.pem", "--key-file=key.pem",
+                 "--backup-url=backup", "--election-timeout=15000", "--disk-stall-warning=0")
+    member.wait_until_ready()
+    return member.endpoint, metrics
 
 
 def check_series(address):

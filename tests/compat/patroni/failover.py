@@ -17,10 +17,7 @@ import urllib.request
 from typing import Any
 
 import psycopg
-
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "programs"))
-
-from programs import ProcessGroup, free_ports
+from graven_harness.processes import ProcessGroup, free_ports
 
 # The shortest leader TTL that Patroni accepts, in seconds.
 TTL = 20

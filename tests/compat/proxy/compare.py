@@ -7,17 +7,13 @@ The two members must be freshly started. etcd's proxy gets the first, and Graven
 
 import json
 import re
-import socket
 import subprocess
 import sys
-import tempfile
 import urllib.error
 import urllib.request
 from contextlib import ExitStack, contextmanager
-from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "programs"))
-from programs import TIMEOUT, wait_until  # noqa: E402
+from graven_harness.processes import TIMEOUT, ProcessGroup, free_ports, wait_until
 
 OWN_FLAGS = {"gateway": {"discovery-srv-resolver"}, "grpc-proxy": {"discovery-srv-resolver", "cache-max-age"}}
 LOG_LINES = {
@@ -69,28 +65,12 @@ def flags(program, kind):
 @contextmanager
 def proxy(program, kind, member, *extra):
     """Yields the address of a running proxy, after it has logged etcd's lines."""
-    with socket.socket() as port, tempfile.NamedTemporaryFile("w+") as log:
-        # Bound but not listening, so that nobody else gets the port.
-        port.bind(("127.0.0.1", 0))
-        port.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        address = f"127.0.0.1:{port.getsockname()[1]}"
-        own = [f"--advertise-client-url={address}"] if kind == "grpc-proxy" else []
-        command = [program, kind, "start", f"--listen-addr={address}", f"--endpoints={member}", *own, *extra]
-        process = subprocess.Popen(command, stderr=log)
-
-        def is_ready():
-            with open(log.name) as lines:
-                text = lines.read()
-            if process.poll() is not None:
-                sys.exit(f"{command} has exited:\n{text}")
-            return all(f'"msg":"{line}"' in text for line in LOG_LINES[kind])
-
-        try:
-            wait_until(f"{command} logs {LOG_LINES[kind]}", is_ready)
-            yield address
-        finally:
-            process.terminate()
-            process.wait()
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    own = [f"--advertise-client-url={address}"] if kind == "grpc-proxy" else []
+    command = [program, kind, "start", f"--listen-addr={address}", f"--endpoints={member}", *own, *extra]
+    with ProcessGroup() as group:
+        group.wait_for_log(group.start(f"{program} {kind}", command), *(f'"msg":"{line}"' for line in LOG_LINES[kind]))
+        yield address
 
 
 def ctl(endpoint, line):

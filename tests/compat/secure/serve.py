@@ -13,9 +13,7 @@ import subprocess
 import sys
 import tempfile
 
-sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "ctl"))
-
-import certificates
+from graven_harness import certificates
 
 
 def main() -> int:

@@ -8,15 +8,13 @@ usage: compare.py ETCD GRAVEN
 import os
 import queue
 import sys
-import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 
 import grpc
 from aetcd.rpc import rpc_pb2 as rpc
-
-sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "..", "programs"))
-from programs import TIMEOUT, ProcessGroup, free_ports, member_flags  # noqa: E402
+from graven_harness.member import Member
+from graven_harness.processes import TIMEOUT, ProcessGroup, temp_dir
 
 SERVICE = "opentelemetry.proto.collector.trace.v1.TraceService"
 TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
@@ -148,12 +146,11 @@ def exported_spans(program):
     collector.add_generic_rpc_handlers([grpc.method_handlers_generic_handler(SERVICE, {"Export": handler})])
     address = f"127.0.0.1:{collector.add_insecure_port('127.0.0.1:0')}"
     collector.start()
-    with tempfile.TemporaryDirectory() as directory, ProcessGroup() as programs:
-        clients, peers = (f"http://127.0.0.1:{port}" for port in free_ports(2))
-        programs.start("the member", [
-            program, *member_flags(f"{directory}/data", clients, peer_url=peers), "--enable-distributed-tracing",
-            "--distributed-tracing-address", address, "--distributed-tracing-instance-id", "m1"])
-        with grpc.insecure_channel(clients.removeprefix("http://")) as channel:
+    with temp_dir() as directory, ProcessGroup() as programs:
+        member = Member(program, directory / "data", group=programs)
+        member.start("--enable-distributed-tracing", "--distributed-tracing-address", address,
+                     "--distributed-tracing-instance-id", "m1", cluster=[member])
+        with grpc.insecure_channel(member.endpoint) as channel:
             grpc.channel_ready_future(channel).result(TIMEOUT)
             send(channel)
     collector.stop(None)

@@ -15,12 +15,10 @@ from pathlib import Path
 
 import grpc
 from aetcd import rpc
-
-TESTS = Path(__file__).resolve().parents[2]
-sys.path[:0] = [str(TESTS / name) for name in ("programs", "pages", "compat/ctl")]
-import certificates  # noqa: E402
-from browser import Browser  # noqa: E402
-from programs import TIMEOUT, ProcessGroup, free_ports  # noqa: E402
+from graven_harness import certificates
+from graven_harness.browser import Browser
+from graven_harness.member import Member
+from graven_harness.processes import TIMEOUT, ProcessGroup, free_ports
 
 # It needs several frames and window updates in both directions.
 LARGE = b"v" * (1 << 20)
@@ -105,16 +103,13 @@ def through_browser(port: int) -> None:
 
 
 def run(go_client: str, server: str, directory: Path, programs: ProcessGroup) -> None:
-    first, second, secure, peer, front = free_ports(5)
+    first, second, secure, front = free_ports(4)
     pki = certificates.make(str(directory / "certificates"))
     plain = [f"127.0.0.1:{first}", f"127.0.0.1:{second}"]
     urls = [*(f"http://{address}" for address in plain), f"https://127.0.0.1:{secure}", f"unix://{directory}/socket"]
-    member = programs.start("the member", [
-        server, f"--data-dir={directory}/data", f"--listen-peer-urls=http://127.0.0.1:{peer}",
-        f"--listen-client-urls={','.join(urls)}", f"--advertise-client-urls={urls[0]}",
-        f"--cert-file={pki}/server.pem", f"--key-file={pki}/server.key",
-    ])
-    programs.wait("the member is ready", lambda: "ready to serve client requests" in "".join(member.log))
+    member = Member(server, directory / "data", url=urls[0], more_urls=urls[1:], group=programs)
+    member.start(f"--cert-file={pki}/server.pem", f"--key-file={pki}/server.key")
+    member.wait_until_ready()
 
     for endpoints in (plain[:1], urls[:2]):
         subprocess.run([go_client, *endpoints], check=True)
@@ -134,11 +129,7 @@ def run(go_client: str, server: str, directory: Path, programs: ProcessGroup) ->
 def main() -> None:
     go_client, server = sys.argv[1:]
     with tempfile.TemporaryDirectory() as directory, ProcessGroup() as programs:
-        try:
-            run(go_client, server, Path(directory), programs)
-        except Exception:
-            print(programs.tails(), file=sys.stderr)
-            raise
+        run(go_client, server, Path(directory), programs)
 
 
 if __name__ == "__main__":

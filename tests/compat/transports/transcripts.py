@@ -22,12 +22,11 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import NamedTuple
 
-TESTS = Path(__file__).resolve().parents[2]
-sys.path[:0] = [str(TESTS / name) for name in ("programs", "compat/ctl")]
-import certificates  # noqa: E402
-import frames as h2  # noqa: E402
-from frames import Client, Frame, Port, Refused, field  # noqa: E402
-from programs import ProcessGroup, free_ports, member_flags, wait_until  # noqa: E402
+from graven_harness import certificates
+from graven_harness import frames as h2
+from graven_harness.frames import Client, Frame, Port, Refused, field
+from graven_harness.member import Member
+from graven_harness.processes import ProcessGroup, free_ports, wait_until
 
 # etcd serves gRPC with net/http on the port `TLS`, and with grpc-go on the others.
 PLAIN, TLS, GRPC_PLAIN, GRPC_TLS, PROXY = "plain", "TLS", "plain, gRPC only", "TLS, gRPC only", "proxy"
@@ -429,10 +428,9 @@ def start(server: str, is_graven: bool, directory: Path, pki: str, programs: Pro
     ports = []
     for kinds in ((PLAIN, TLS), (GRPC_PLAIN, GRPC_TLS)):
         plain, secure, http = free_ports(3)
-        urls = (f"http://127.0.0.1:{plain}", f"https://127.0.0.1:{secure}")
         http_apart = [f"--listen-client-http-urls=http://127.0.0.1:{http}"] if GRPC_TLS in kinds else []
-        command = [server, *member_flags(directory / str(plain), *urls), *flags, *http_apart]
-        programs.start(f"{server}, {kinds[0]}", command)
+        Member(server, directory / str(plain), url=f"http://127.0.0.1:{plain}",
+               more_urls=[f"https://127.0.0.1:{secure}"], group=programs).start(*flags, *http_apart)
         ports += [Port(kinds[0], plain, None), Port(kinds[1], secure, tls)]
     if is_graven:
         ports.append(Port(PROXY, free_ports(1)[0], None))
@@ -492,11 +490,7 @@ def main() -> None:
     by_name = {case.run.__name__: case for case in CASES}
     cases = [by_name[name] for name in names] or CASES
     with tempfile.TemporaryDirectory() as directory, ProcessGroup() as programs:
-        try:
-            differences = compare(etcd, graven, cases, Path(directory), programs)
-        except Exception:
-            print(programs.tails(), file=sys.stderr)
-            raise
+        differences = compare(etcd, graven, cases, Path(directory), programs)
     sys.exit("\n".join(differences) or None)
 
 

@@ -11,8 +11,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from certificates import KEY, openssl, sign
-from programs import TIMEOUT, ProcessGroup, wait_until
+from graven_harness.certificates import KEY, openssl, sign
+from graven_harness.processes import TIMEOUT, ProcessGroup, wait_until
 
 # The address of the bridge, in the network namespace that tests/release/chart/run creates.
 ADDRESS, PORT = "10.99.0.1", 6443

@@ -10,9 +10,9 @@ from typing import Any
 
 import kubernetes_validate
 import yaml
+from graven_harness.paths import REPOSITORY
 
-ROOT = Path(__file__).resolve().parents[3]
-CHART = str(ROOT / "tools/package/chart")
+CHART = str(REPOSITORY / "tools/package/chart")
 KUBERNETES = "1.34"
 # Their schemas are not part of Kubernetes.
 CUSTOM_KINDS = {"Issuer", "Certificate", "PodMonitor", "PrometheusRule"}
@@ -146,7 +146,7 @@ def check_contents(default: Objects, everything: Objects, single: Objects) -> No
 
     users = json.loads(only(everything, "StatefulSet")["spec"]["template"]["metadata"]["annotations"]["graven/users"])
     assert (users["users"][1]["name"], users["users"][1]["permissions"][0]["key"]) == (AWKWARD, AWKWARD)
-    monitoring = ROOT / "tools/package/monitoring"
+    monitoring = REPOSITORY / "tools/package/monitoring"
     assert only(everything, "PrometheusRule")["spec"] == yaml.safe_load((monitoring / "alerts.yaml").read_text())
     [dashboard] = [item for item in everything if "grafana_dashboard" in item["metadata"]["labels"]]
     assert dashboard["data"]["graven.json"] == (monitoring / "dashboard.json").read_text()
@@ -156,7 +156,7 @@ def check_contents(default: Objects, everything: Objects, single: Objects) -> No
     assert monitor["podMetricsEndpoints"][0]["port"] in ports
 
     chart = yaml.safe_load(Path(CHART, "Chart.yaml").read_text())
-    version = re.search(r'^version = "(.*)"', (ROOT / "Cargo.toml").read_text(), re.MULTILINE)
+    version = re.search(r'^version = "(.*)"', (REPOSITORY / "Cargo.toml").read_text(), re.MULTILINE)
     assert version and chart["version"] == version[1] and chart["appVersion"].endswith(f"-graven.{version[1]}")
 
 
@@ -176,7 +176,7 @@ def check_space(default: Objects) -> None:
 
 def check_manual() -> None:
     """Each YAML block of the manual is a valid set of values."""
-    blocks = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/CHART.md").read_text(), re.DOTALL)
+    blocks = re.findall(r"```yaml\n(.*?)```", (REPOSITORY / "docs/CHART.md").read_text(), re.DOTALL)
     assert blocks
     for block in blocks:
         render(yaml.safe_load(block))

@@ -13,9 +13,9 @@ import time
 from typing import Any
 
 from control_plane import issue, run
+from graven_harness.processes import wait_until
 from kubelet import Kubelet, Pod
 from manifests import CHART
-from programs import wait_until
 
 NAME = "graven"
 ELECTION_ERRORS = re.compile("etcdserver: (leader changed|no leader|request timed out)")

@@ -12,12 +12,10 @@ import traceback
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).parents[1] / "programs"))
-sys.path.append(str(Path(__file__).parents[1] / "compat" / "ctl"))
-
 from control_plane import ControlPlane, issue
+from graven_harness.member import metric_values
+from graven_harness.processes import ProcessGroup
 from kubelet import Kubelet, Pod
-from programs import ProcessGroup, metric_values
 from release import NAME, Release, Writer
 
 PASSWORD = "the application's password"

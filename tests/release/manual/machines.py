@@ -10,10 +10,9 @@ import tomllib
 from collections.abc import Callable
 from pathlib import Path
 
-from pages import REPOSITORY, blocks
-
-sys.path.append(str(REPOSITORY / "tests" / "programs"))
-from programs import TIMEOUT, wait_until  # noqa: E402
+from graven_harness.paths import REPOSITORY
+from graven_harness.processes import TIMEOUT, wait_until
+from pages import blocks
 
 PASTED = "pasted: "
 

@@ -4,9 +4,9 @@ import re
 import textwrap
 from dataclasses import dataclass
 from functools import cache
-from pathlib import Path
 
-REPOSITORY = Path(__file__).resolve().parents[3]
+from graven_harness.paths import REPOSITORY
+
 # Every block of these pages must be pasted by a scenario.
 PAGES = ["INSTALL", "KUBERNETES", "MACHINES", "MIGRATE", "SECURITY", "MONITOR", "BACKUP", "UPGRADE", "TROUBLESHOOT"]
 # Except these, which need kubectl and a pod's volumes. tests/compat/kubernetes/static-pod pastes them.

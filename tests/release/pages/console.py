@@ -13,21 +13,20 @@ import time
 from pathlib import Path
 from urllib.parse import quote
 
-from browser import TIMEOUT_SECONDS, Browser
-from console_tab import Tab, cluster, encoded, local_console, prefix_range, put
+from console_tab import Tab, local_console, prefix_range, put
+from graven_harness.arguments import GRAVENCTL, cluster
+from graven_harness.browser import TIMEOUT_SECONDS, Browser
+from graven_harness.member import TIMEOUTS, b64
+from graven_harness.processes import run, wait_until
 from kubernetes_data import field, protobuf_object
 from look import CHECK_SCRIPT, VIEWPORTS
-
-# isort: split
-from harness import GRAVENCTL, TIMEOUTS, run
-from programs import wait_until
 
 POD = "/registry/pods/shop/web-1"
 SECRET = "/registry/secrets/shop/db"
 MARKUP = "<img src=x onerror=alert(1)><script>alert(2)<&sol;script>"
 SEED = 1
 # Every request counts as slow. Elections are rare on a busy machine.
-FLAGS = "--warning-apply-duration=1us --warning-unary-request-duration=1us --election-timeout=6000"
+FLAGS = ["--warning-apply-duration=1us", "--warning-unary-request-duration=1us", "--election-timeout=6000"]
 
 
 def key_route(key, more=""):
@@ -159,7 +158,7 @@ def test_gravenctl_serves_the_page_and_scaling_is_one_line(tab, members):
         tab.go(key_route(key, "&show=differences"))
         tab.wait("text('del') == '  replicas: 3' && text('ins') == '  replicas: 7'")
         tab.visit(members[0], "")
-    members[0].request("kv/deleterange", key=encoded(key))
+    members[0].request("kv/deleterange", key=b64(key))
 
 
 def test_the_keyboard_reaches_a_key_and_its_link_leads_there(tab, members):
@@ -222,7 +221,7 @@ def test_a_deleted_namespace_has_its_own_undo_command(tab, members):
     revision = put(members[0], {key: protobuf_object("Namespace", "", "gone", {})})
     tab.go("#/keys?prefix=/registry/namespaces/")
     tab.wait_for_text("#undo code", f"gravenctl undo {key} --exact --to-revision {revision - 1}")
-    members[0].request("kv/deleterange", key=encoded(key))
+    members[0].request("kv/deleterange", key=b64(key))
     tab.wait("text('#undo code') == 'gravenctl undo --namespace gone'")
     tab.go(key_route(key))
     tab.wait("$('#history') && text('#undo code') == 'gravenctl undo --namespace gone'")
@@ -388,7 +387,7 @@ def test_a_visitor_sees_what_its_user_may_read(tab, members):
 def test_it_works_without_a_quorum(tab, members):
     """The last test, because it stops members."""
     for member in members[1:]:
-        member.program.stop(signal.SIGKILL)
+        member.stop(signal.SIGKILL)
     tab.wait_for_text("#members", "1 of 3 members responding", "no response")
     tab.wait("$('#status .critical') && /quorum/.test(text('#findings .critical'))")
     tab.wait("text('#findings').includes('<s>graven-') && !$('s')")
@@ -400,7 +399,7 @@ def main():
     chosen = os.environ.get("GRAVEN_TESTS", "")
     tests = [test for name, test in globals().items() if name.startswith("test_") and chosen in name]
     assert tests, f"no test is named {chosen}"
-    with Browser("chromium") as browser, cluster(3, FLAGS, stem="<s>graven") as members:
+    with Browser("chromium") as browser, cluster(3, "--console", *FLAGS, stem="<s>graven") as members:
         fill(members[0])
         for test in tests:
             start = time.monotonic()

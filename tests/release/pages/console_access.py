@@ -9,12 +9,14 @@ import json
 import re
 import ssl
 
-from console_tab import cluster, encoded, prefix_range, put
+from console_tab import prefix_range, put
+from graven_harness.arguments import cluster
+from graven_harness.certificates import KEY, openssl
+from graven_harness.member import b64
+from graven_harness.paths import REPOSITORY
+from graven_harness.processes import TIMEOUT, temp_dir
 
-# isort: split
-from harness import REPOSITORY, TIMEOUT, run, temp_dir
-
-RANGE = {"key": encoded("/a/1")}
+RANGE = {"key": b64("/a/1")}
 
 
 def send(member, method, path, body=None, tls=None, **headers):
@@ -35,13 +37,13 @@ def call(member, name, body, **options):
 
 
 def test_it_is_off_by_default():
-    with cluster(1, CONSOLE="") as [member]:
+    with cluster(1) as [member]:
         assert send(member, "GET", "/console/").status == call(member, "range", RANGE).status == 404
 
 
 def test_hosts_origins_and_headers():
-    flags = "--enable-grpc-gateway=false --cors=https://listed.example:1"
-    with cluster(1, flags, ADVERTISE_CLIENT_URLS="http://own.example:1") as [member]:
+    flags = ["--console", "--enable-grpc-gateway=false", "--cors=https://listed.example:1"]
+    with cluster(1, *flags, "--advertise-client-urls=http://own.example:1") as [member]:
         requests = [("GET", "/console/"), ("GET", "/console/main.js"), ("POST", "/console/api/range", RANGE)]
         for headers, status in [
             ({}, 200),
@@ -61,7 +63,7 @@ def test_hosts_origins_and_headers():
         for path in ["/console/../Cargo.toml", "/console/lib", "/console/lib/messages.d.ts", "/consoles"]:
             assert send(member, "GET", path).status == 404, path
         assert send(member, "GET", "/console/api/range").status == send(member, "PUT", "/console/").status == 405
-    with cluster(1, "--host-whitelist=listed.example") as [member]:
+    with cluster(1, "--console", "--host-whitelist=listed.example") as [member]:
         for host, status in [("listed.example", 200), ("localhost", 421)]:
             assert send(member, "GET", "/console/", Host=host).status == status
             assert call(member, "range", RANGE, Host=host).status == status
@@ -70,15 +72,15 @@ def test_hosts_origins_and_headers():
 def test_it_only_reads_and_has_limits():
     paths = re.findall(r'\("/v3/(.*?)", Method', (REPOSITORY / "server/src/gateway/routes.rs").read_text())
     assert "kv/put" in paths
-    with cluster(1) as [member]:
+    with cluster(1, "--console") as [member]:
         for path in paths:
             for name in {path, f"../../v3/{path}", f"/v3/{path}", path.rsplit("/")[-1]} - {"range"}:
                 assert call(member, name, RANGE).status == 404, name
         assert member.revision() == 1
-        text = {"text": encoded("x")}
+        text = {"text": b64("x")}
         for name, body, message in [
             ("search", {}, "text must have 1 to 1024 bytes"),
-            ("search", {"text": encoded("x" * 1025)}, "text must have 1 to 1024 bytes"),
+            ("search", {"text": b64("x" * 1025)}, "text must have 1 to 1024 bytes"),
             ("search", {**text, "scope": 7}, "scope is unknown"),
             ("search", {**text, "limit": 1001}, "limit must be at most 1000"),
             ("changes", {"budget_ms": 2001}, "budget_ms must be at most 2000"),
@@ -93,12 +95,16 @@ def test_it_only_reads_and_has_limits():
 
 
 def make_certificates(directory, names):
-    new_key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
     leaf = "-CA ca.pem -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1".split()
     for name in ["ca", *names]:
         files = ["-keyout", f"{name}.key", "-out", f"{name}.pem", "-subj", f"/CN={name}"]
         usage = ["-addext", "keyUsage=keyCertSign"] if name == "ca" else leaf
-        run("openssl", "req", "-x509", *new_key, *files, *usage, cwd=directory)
+        openssl(directory, "req", "-x509", *KEY, *files, *usage)
+
+
+def tls_flags(files):
+    return [f"--cert-file={files}/root.pem", f"--key-file={files}/root.key", f"--trusted-ca-file={files}/ca.pem",
+            "--client-cert-auth"]
 
 
 def test_each_call_has_the_rights_of_the_visitor():
@@ -107,9 +113,8 @@ def test_each_call_has_the_rights_of_the_visitor():
         make_certificates(files, ["root", "alice"])
         alice = ssl.create_default_context(cafile=files / "ca.pem")
         alice.load_cert_chain(files / "alice.pem", files / "alice.key")
-        flags = f"--cert-file={files}/root.pem --key-file={files}/root.key --trusted-ca-file={files}/ca.pem"
-        flags += " --client-cert-auth"
-        with cluster(1, flags, LISTEN_CLIENT_URLS="http://{0},https://{0}") as [member]:
+        both_schemes = "--listen-client-urls=http://{endpoint},https://{endpoint}"
+        with cluster(1, "--console", *tls_flags(files), both_schemes) as [member]:
             check_rights(member, alice)
 
 
@@ -120,7 +125,7 @@ def check_rights(member, alice):
         member.request("auth/user/add", name=name, password="secret")
         member.request("auth/role/add", name=name)
         member.request("auth/user/grant", user=name, role=name)
-    one_key = {"key": encoded("/b/2")}
+    one_key = {"key": b64("/b/2")}
     for kind, keys in [("READ", prefix_range("/a/")), ("READ", one_key), ("WRITE", prefix_range("/c/"))]:
         member.request("auth/role/grant", name="alice", perm={"permType": kind, **keys})
     member.request("auth/enable")
@@ -128,7 +133,7 @@ def check_rights(member, alice):
     for name in ("root", "alice"):
         tokens[name] = json.loads(call(member, "login", {"name": name, "password": "secret"}).text)["token"]
 
-    bodies = {"range": RANGE, "history": RANGE, "decode": {}, "search": {"text": encoded("text")}}
+    bodies = {"range": RANGE, "history": RANGE, "decode": {}, "search": {"text": b64("text")}}
     for name in [*bodies, "changes", "diagnose", "space", "traffic", "clients", "slow-requests", "revision-times"]:
         for credentials, rejection in [
             ({}, "user name is empty"),
@@ -146,12 +151,12 @@ def check_rights(member, alice):
     for credentials in [{"Authorization": tokens["alice"]}, {"tls": alice}]:
         found = json.loads(call(member, "search", {**bodies["search"], "limit": 2}, **credentials).text)
         assert (base64.b64decode(found["next"]), found["searched_keys"], found["remaining_keys"]) == (b"/b/2", "2", "1")
-        found = json.loads(call(member, "search", {**bodies["search"], "start": encoded("/b/")}, **credentials).text)
-        assert [match["key"] for match in found["matches"]] == [encoded("/b/2")]
+        found = json.loads(call(member, "search", {**bodies["search"], "start": b64("/b/")}, **credentials).text)
+        assert [match["key"] for match in found["matches"]] == [b64("/b/2")]
         found = json.loads(call(member, "changes", {}, **credentials).text)
         assert [change["puts"] for change in found["changes"]] == ["3"]
         for name in ("range", "history"):
-            assert "permission denied" in call(member, name, {"key": encoded("/c/1")}, **credentials).text
+            assert "permission denied" in call(member, name, {"key": b64("/c/1")}, **credentials).text
 
 
 if __name__ == "__main__":

@@ -11,15 +11,16 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from http.client import HTTPResponse
 
-from console_access import RANGE, make_certificates, send
-from console_tab import LocalConsole, cluster, encoded, local_console, prefix_range, put
-
-# isort: split
-from harness import GRAVENCTL, REPOSITORY, TIMEOUT, TIMEOUTS, Member, run, temp_dir
+from console_access import RANGE, make_certificates, send, tls_flags
+from console_tab import LocalConsole, local_console, prefix_range, put
+from graven_harness.arguments import GRAVENCTL, cluster
+from graven_harness.member import TIMEOUTS, Member, b64
+from graven_harness.paths import REPOSITORY
+from graven_harness.processes import TIMEOUT, run, temp_dir
 
 CALLS = re.findall(r'\("([\w-]+)", "/v3/', (REPOSITORY / "server/features/console/src/site.rs").read_text())
 READS = set(CALLS) - {"login"}
-BODIES = {"range": RANGE, "history": RANGE, "search": {"text": encoded("text")}}
+BODIES = {"range": RANGE, "history": RANGE, "search": {"text": b64("text")}}
 
 
 def call(console: LocalConsole, name: str, body: object, **headers: str) -> HTTPResponse:
@@ -33,17 +34,16 @@ def failure(*flags: str) -> str:
 
 
 @contextmanager
-def member_and_console(flags: str = "") -> Iterator[tuple[Member, LocalConsole]]:
-    with cluster(1, flags, CONSOLE="") as [member], local_console(f"--endpoints={member.endpoint}") as console:
+def member_and_console() -> Iterator[tuple[Member, LocalConsole]]:
+    with cluster(1) as [member], local_console(f"--endpoints={member.endpoint}") as console:
         yield member, console
 
 
 def test_every_call_works_with_a_client_certificate_and_without_the_gateway() -> None:
     with temp_dir() as files:
         make_certificates(files, ["root"])
-        flags = f"--cert-file={files}/root.pem --key-file={files}/root.key --trusted-ca-file={files}/ca.pem"
-        flags += " --client-cert-auth --enable-grpc-gateway=false"
-        with cluster(1, flags, CONSOLE="", LISTEN_CLIENT_URLS="https://{0}") as [member]:
+        flags = ["--enable-grpc-gateway=false", "--listen-client-urls=https://{endpoint}"]
+        with cluster(1, *tls_flags(files), *flags) as [member]:
             tls = [f"--cacert={files}/ca.pem", f"--cert={files}/root.pem", f"--key={files}/root.key"]
             tls.append(f"--endpoints=https://{member.endpoint}")
             run(GRAVENCTL, *tls, *TIMEOUTS, "put", "/a/1", "text")
@@ -52,7 +52,7 @@ def test_every_call_works_with_a_client_certificate_and_without_the_gateway() ->
                 for name in READS:
                     response = call(console, name, BODIES.get(name, {}))
                     assert response.status == 200, (name, response.text)
-                assert json.loads(call(console, "range", RANGE).text)["kvs"][0]["value"] == encoded("text")
+                assert json.loads(call(console, "range", RANGE).text)["kvs"][0]["value"] == b64("text")
 
 
 def test_token_host_and_origin() -> None:
@@ -110,7 +110,7 @@ def test_it_has_the_rights_of_the_command() -> None:
         assert "rejects the credentials" in call(anonymous, "range", RANGE).text
         assert "user name is empty" in failure(f"--endpoints={member.endpoint}")
         with local_console(f"--endpoints={member.endpoint}", "--user=alice:secret") as console:
-            assert "permission denied" in call(console, "range", {"key": encoded("/b")}, **member.headers).text
+            assert "permission denied" in call(console, "range", {"key": b64("/b")}, **member.headers).text
             # This revokes the token, so the command must log in again.
             member.request("auth/user/changepw", name="alice", password="secret")
             assert call(console, "range", RANGE).status == 200

@@ -13,18 +13,17 @@ import os
 import random
 import time
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
-from browser import Browser
-from console_tab import Tab, cluster, encoded, prefix_range, put
+from console_tab import Tab, prefix_range, put
+from graven_harness.arguments import cluster
+from graven_harness.browser import Browser
+from graven_harness.member import b64
+from graven_harness.paths import REPOSITORY
 from kubernetes_data import NAMESPACES, objects, value
 
-# isort: split
-from harness import Member
-
-PICTURE = Path(__file__).resolve().parents[3] / "docs" / "console.png"
+PICTURE = REPOSITORY / "docs" / "console.png"
 MAX_PICTURE_BYTES = 300_000
-FLAGS = "--auto-compaction-retention=1h --quota-backend-bytes=268435456"
+FLAGS = ["--console", "--auto-compaction-retention=1h", "--quota-backend-bytes=268435456"]
 # As long as the charts are.
 SECONDS = 124
 
@@ -54,7 +53,7 @@ LOADS = {
 
 
 def load_prefix(member, keys, prefix, start):
-    client, rng = Member(member.program, member.connection.port), random.Random(prefix)
+    rng = random.Random(prefix)
     below = [key for key in keys if key.startswith(f"/registry/{prefix}")]
     due = start
     while due < start + SECONDS:
@@ -62,9 +61,9 @@ def load_prefix(member, keys, prefix, start):
         writes, reads = LOADS[prefix](due - start)
         key = rng.choice(below)
         if rng.random() < writes / (writes + reads):
-            client.request("kv/put", key=encoded(key), value=encoded(value(rng, key, *keys[key])))
+            member.request("kv/put", key=b64(key), value=b64(value(rng, key, *keys[key])))
         else:
-            client.request("kv/range", key=encoded(key))
+            member.request("kv/range", key=b64(key))
         # On a slow disk the load falls short, and still ends on time.
         due = max(due + 1 / (writes + reads), time.monotonic() - 1)
 
@@ -84,8 +83,7 @@ def watch(member, prefixes):
 
 def main():
     keys, rng = objects(seed=1), random.Random(2)
-    flags = f"{FLAGS} --backup-url={os.environ['GRAVEN_BACKUP']}"
-    with cluster(3, flags) as members, Browser("chromium") as browser:
+    with cluster(3, *FLAGS, f"--backup-url={os.environ['GRAVEN_BACKUP']}") as members, Browser("chromium") as browser:
         put(members[1], {key: value(rng, key, *shape) for key, shape in keys.items()})
         quiet = [f"/registry/{kind}/{name}/" for kind in ("deployments", "services", "jobs") for name in NAMESPACES]
         watches = [watch(member, quiet) for member in members]

@@ -13,11 +13,11 @@ import statistics
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
-from browser import Browser
-from console_tab import Tab, cluster, encoded
-
-# isort: split
-from figures import LARGE_FILL_FLAGS, p99
+from console_tab import Tab
+from graven_harness.arguments import cluster
+from graven_harness.browser import Browser
+from graven_harness.loads import LARGE_FILL_FLAGS, p99
+from graven_harness.member import b64
 
 KEYS = int(os.environ.get("GRAVEN_KEYS", "10000000"))
 SECONDS = int(os.environ.get("GRAVEN_SECONDS", "5"))
@@ -69,7 +69,7 @@ def beside_a_search(member):
         with ThreadPoolExecutor() as pool:
             running, start = pool.submit(load), ""
             while not running.done():
-                response = member.request("graven/keys/search", text=encoded("is in no value"), start=start)
+                response = member.request("graven/keys/search", text=b64("is in no value"), start=start)
                 start, searched = response.get("next", ""), searched + int(response["searched_keys"])
             beside.append(running.result())
     print(f"the search read {searched / ROUNDS / (SECONDS + 1):,.0f} keys a second")
@@ -83,10 +83,10 @@ def beside_a_search(member):
 
 
 def main():
-    with cluster(1, LARGE_FILL_FLAGS) as [member]:
+    with cluster(1, "--console", *LARGE_FILL_FLAGS) as [member]:
         member.bench("range", "--fill", *KEY_FLAGS, "--clients=512", "--connections=4", "--total=1", "--warm-up=0")
-        count = member.request("kv/range", key=encoded("\0"), range_end=encoded("\0"), count_only=True)["count"]
-        assert int(count) == KEYS, f"the member has {count} keys"
+        count, _ = member.count()
+        assert count == KEYS, f"the member has {count} keys"
         print(f"{KEYS:,} keys")
         is_met = [beside_a_search(member), first_screens(member)]
     sys.exit(0 if all(is_met) else "a goal is missed")

@@ -1,19 +1,16 @@
-"""Members with `--console`, `gravenctl console`, and a tab of the browser that shows either."""
+"""`gravenctl console`, and a tab of the browser that shows it or the console of a member."""
 
 import base64
 import json
 import re
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from pathlib import Path
 
-from browser import TIMEOUT_SECONDS
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "compat" / "files"))
-from harness import BIN, GRAVEN, GRAVENCTL, TIMEOUTS, environments, running, temp_dir  # noqa: E402
-from programs import ProcessGroup  # noqa: E402
+from graven_harness.arguments import GRAVENCTL
+from graven_harness.browser import TIMEOUT_SECONDS
+from graven_harness.member import TIMEOUTS, b64
+from graven_harness.processes import ProcessGroup
 
 # Resolves to the first truthy value of a condition, or to null after the timeout.
 WAIT_SCRIPT = """
@@ -36,20 +33,6 @@ new Promise(done => {
 KEY_CODES = {"Enter": 13, "Tab": 9, "Escape": 27}
 
 
-@contextmanager
-def cluster(size, flags="", stem="graven", **variables):
-    """Starts members named graven-0, graven-1 and so on. In a variable of `ETCD_`, `{0}` is the member's address."""
-    envs = environments(BIN, size)
-    for number, env in enumerate(envs):
-        env.update(ETCD_NAME=f"{stem}-{number}", ETCD_INITIAL_ADVERTISE_PEER_URLS=env["ETCD_LISTEN_PEER_URLS"])
-        for name, value in {"CONSOLE": "true", **variables}.items():
-            env[f"ETCD_{name}"] = value.format(env["ETCDCTL_ENDPOINTS"])
-    peers = ",".join(f"{env['ETCD_NAME']}={env['ETCD_LISTEN_PEER_URLS']}" for env in envs)
-    command = f"'{GRAVEN}' --initial-cluster='{peers}' {flags}"
-    with temp_dir() as directory, running(command, envs, directory) as members:
-        yield members
-
-
 @dataclass
 class LocalConsole:
     endpoint: str
@@ -66,19 +49,15 @@ def local_console(*flags: str) -> Iterator[LocalConsole]:
     assert program.child.returncode == 0, program.tail()
 
 
-def encoded(data):
-    return base64.b64encode(data.encode() if isinstance(data, str) else data).decode()
-
-
 def put(member, pairs):
     """Writes in transactions of 100 keys, and returns the last revision."""
-    puts = [{"request_put": {"key": encoded(key), "value": encoded(value)}} for key, value in pairs.items()]
+    puts = [{"request_put": {"key": b64(key), "value": b64(value)}} for key, value in pairs.items()]
     responses = [member.request("kv/txn", success=puts[at : at + 100]) for at in range(0, len(puts), 100)]
     return int(responses[-1]["header"]["revision"])
 
 
 def prefix_range(prefix):
-    return {"key": encoded(prefix), "range_end": encoded(prefix[:-1] + chr(ord(prefix[-1]) + 1))}
+    return {"key": b64(prefix), "range_end": b64(prefix[:-1] + chr(ord(prefix[-1]) + 1))}
 
 
 class Tab:

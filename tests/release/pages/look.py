@@ -7,7 +7,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from browser import Browser
+from graven_harness.browser import Browser
 
 VIEWPORTS = [("desk", 1100, "light"), ("phone", 390, "light"), ("desk-dark", 1100, "dark"), ("phone-dark", 390, "dark")]
 

@@ -19,9 +19,8 @@ import tempfile
 import urllib.request
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[3]
-sys.path.insert(0, str(ROOT / "tests/harness/python"))
-from programs import TIMEOUT, ProcessGroup, free_ports  # noqa: E402
+from graven_harness.paths import REPOSITORY
+from graven_harness.processes import TIMEOUT, ProcessGroup, free_ports
 
 MAX_COMPRESSED_BYTES = 30_000_000
 PATIENT = ["--dial-timeout=60s", "--command-timeout=60s"]
@@ -32,7 +31,7 @@ def output_of(*command):
 
 
 def build(programs, out, *flags, **options):
-    command = [ROOT / "tools/package/image", "--programs", programs, "--out", out, *flags]
+    command = [REPOSITORY / "tools/package/image", "--programs", programs, "--out", out, *flags]
     return subprocess.run(command, capture_output=True, text=True, **options)
 
 
@@ -75,12 +74,8 @@ class Image:
     def member(self, *words):
         with ProcessGroup() as group:
             member = group.start("the member", self.command(*words, "--election-timeout=5000"))
-            try:
-                group.wait("it serves", lambda: any("serving client traffic" in line for line in list(member.log)))
-                yield member
-            except BaseException:
-                print(group.tails())
-                raise
+            group.wait("it serves", lambda: member.has_logged("serving client traffic"))
+            yield member
 
 
 def is_runc_permitted(work):
@@ -112,7 +107,7 @@ def check_build(programs, work):
 
     shutil.copyfile(shutil.which("env"), copies / "gravenutl")
     for flags, cause in [([], "gravenutl is linked dynamically"), (["--repository=A B"], "--repository must be"),
-                         (["--ca-file", ROOT / "LICENSE"], "has no certificates")]:
+                         (["--ca-file", REPOSITORY / "LICENSE"], "has no certificates")]:
         rejected = build(copies, work / "rejected", *flags)
         assert rejected.returncode == 2 and cause in rejected.stderr and not (work / "rejected").exists(), rejected
 
@@ -150,7 +145,7 @@ def check_contents(image, tag):
     for phrase in ["Permission is hereby granted", "Redistributions in binary form", "GNU LESSER GENERAL PUBLIC LICENSE"]:
         assert phrase in texts, phrase
 
-    containerfile = (ROOT / "tools/package/Containerfile").read_text()
+    containerfile = (REPOSITORY / "tools/package/Containerfile").read_text()
     config = image.config
     expected = [f"ARG USER={config['User']}", "COPY --from=build /rootfs /", *(f"ENV {one}" for one in config["Env"]),
                 f"EXPOSE {' '.join(config['ExposedPorts'])}", f"WORKDIR {config['WorkingDir']}", "USER $USER",

@@ -14,8 +14,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "programs"))
-from programs import TIMEOUT, ProcessGroup  # noqa: E402
+from graven_harness.processes import TIMEOUT, ProcessGroup
 
 PORT = 4000
 DNS = {
@@ -100,7 +99,7 @@ def address_reached(root, client, name, is_expected):
 
 def check_member(group, root, *flags):
     member = group.start("graven", ["chroot", str(root), "/graven", "--election-timeout=15000", *flags])
-    group.wait("the member serves", lambda: any("serving client traffic" in line for line in list(member.log)))
+    group.wait("the member serves", lambda: member.has_logged("serving client traffic"))
     put = ["/gravenctl", "--dial-timeout=60s", "--command-timeout=60s", "put", "key", "value"]
     assert subprocess.check_output(["chroot", root, *put]) == b"OK\n"
     member.stop()
@@ -115,37 +114,33 @@ def main():
         root = Path(scratch)
         for program in [programs / "graven", programs / "gravenctl", etcdctl]:
             shutil.copy(program, root)
-        try:
-            check_member(group, root, "--data-dir=/first")
-            print("a member serves in a root directory that has only the programs")
+        check_member(group, root, "--data-dir=/first")
+        print("a member serves in a root directory that has only the programs")
 
-            dnsmasq = group.start("dnsmasq", [
-                "dnsmasq", "--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--no-hosts", "--local=/#/",
-                # Without upstream servers, it refuses what it should forward.
-                "--server=/refused.example/#",
-                "--bind-interfaces", "--listen-address=127.0.0.1", *(f"--host-record={n},{a}" for n, a in DNS.items())])
-            group.wait("dnsmasq starts", lambda: any("started" in line for line in list(dnsmasq.log)))
-            (root / "etc").mkdir()
-            add_foreign_module(root)
-            # gravenctl randomizes its retries. Files stand in for the devices, which only root could create.
-            (root / "dev").mkdir()
-            for name in ("random", "urandom"):
-                (root / "dev" / name).write_bytes(os.urandom(4096))
-            wrong = []
-            for name, nsswitch, resolv, expected in CASES:
-                configure(root, nsswitch, resolv)
-                for client in ["etcdctl", "gravenctl"]:
-                    if (found := address_reached(root, client, name, expected is not None)) != expected:
-                        wrong.append(f"{client}: {name} with {nsswitch!r} and {resolv!r}: {found}, not {expected}")
-            assert not wrong, "\n".join(wrong)
+        dnsmasq = group.start("dnsmasq", [
+            "dnsmasq", "--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--no-hosts", "--local=/#/",
+            # Without upstream servers, it refuses what it should forward.
+            "--server=/refused.example/#",
+            "--bind-interfaces", "--listen-address=127.0.0.1", *(f"--host-record={n},{a}" for n, a in DNS.items())])
+        group.wait("dnsmasq starts", lambda: dnsmasq.has_logged("started"))
+        (root / "etc").mkdir()
+        add_foreign_module(root)
+        # gravenctl randomizes its retries. Files stand in for the devices, which only root could create.
+        (root / "dev").mkdir()
+        for name in ("random", "urandom"):
+            (root / "dev" / name).write_bytes(os.urandom(4096))
+        wrong = []
+        for name, nsswitch, resolv, expected in CASES:
+            configure(root, nsswitch, resolv)
+            for client in ["etcdctl", "gravenctl"]:
+                if (found := address_reached(root, client, name, expected is not None)) != expected:
+                    wrong.append(f"{client}: {name} with {nsswitch!r} and {resolv!r}: {found}, not {expected}")
+        assert not wrong, "\n".join(wrong)
 
-            # The member starts only if the name resolves to the advertised address.
-            configure(root, FEDORA, POD)
-            check_member(group, root, "--data-dir=/second", "--initial-cluster=default=http://m0:2380",
-                         f"--initial-advertise-peer-urls=http://{DNS['m0.ns.svc.test']}:2380")
-        except BaseException:
-            print(group.tails())
-            raise
+        # The member starts only if the name resolves to the advertised address.
+        configure(root, FEDORA, POD)
+        check_member(group, root, "--data-dir=/second", "--initial-cluster=default=http://m0:2380",
+                     f"--initial-advertise-peer-urls=http://{DNS['m0.ns.svc.test']}:2380")
     print(f"{len(CASES)} names resolve as in Go")
 
 

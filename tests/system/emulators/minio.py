@@ -6,7 +6,6 @@ Every process gets made-up keys and an endpoint on loopback.
 """
 
 import argparse
-import base64
 import hashlib
 import json
 import os
@@ -16,7 +15,6 @@ import subprocess
 import sys
 import tempfile
 import time
-import urllib.request
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -24,18 +22,16 @@ from datetime import UTC, datetime
 from pathlib import Path
 from xml.etree import ElementTree
 
+from graven_harness.member import Member, b64
+from graven_harness.paths import REPOSITORY
+from graven_harness.processes import Process, ProcessGroup, free_ports, wait_until
 from stores import BUCKET, SECRET
-
-ROOT = Path(__file__).resolve().parents[3]
-sys.path.insert(0, str(ROOT / "tests/harness/python"))
-from programs import Process, ProcessGroup, free_ports, member_flags, metric_values, wait_until  # noqa: E402
 
 KEY_ID = "dummy"
 LOCK = (
     "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>"
     "<Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule></ObjectLockConfiguration>"
 )
-DIRECT = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
 def is_request_error(error: Exception) -> bool:
@@ -43,10 +39,9 @@ def is_request_error(error: Exception) -> bool:
 
 
 @contextmanager
-def running(name: str, command: list, environment: dict[str, str]) -> Iterator[Process]:
-    process = ProcessGroup().start(name, command, env=environment)
+def killed_on_exit(process: Process) -> Iterator[None]:
     try:
-        yield process
+        yield
     except Exception:
         print(process.tail(), file=sys.stderr)
         raise
@@ -54,26 +49,14 @@ def running(name: str, command: list, environment: dict[str, str]) -> Iterator[P
         process.stop(signal.SIGKILL)
 
 
-class Member:
-    """A client of the JSON gateway."""
+def state_of(member: Member) -> tuple[int, list]:
+    found = member.request("kv/range", key=b64("\0"), range_end=b64("\0"))
+    return int(found["header"]["revision"]), found.get("kvs", [])
 
-    def __init__(self, process: Process, url: str) -> None:
-        self.process, self.url = process, url
 
-    def call(self, method: str, **fields: str) -> dict:
-        request = json.dumps({name: base64.b64encode(value.encode()).decode() for name, value in fields.items()})
-        return json.load(DIRECT.open(f"{self.url}/v3/kv/{method}", request.encode()))
-
-    def state(self) -> tuple[int, list]:
-        found = self.call("range", key="\0", range_end="\0")
-        return int(found["header"]["revision"]), found.get("kvs", [])
-
-    def metric(self, name: str) -> float:
-        return metric_values(DIRECT.open(f"{self.url}/metrics").read().decode(), f"graven_backup_{name}")[""]
-
-    def wait_for_backup(self) -> None:
-        wait_until("the backup", lambda: self.metric("revision") == self.state()[0] and self.metric("healthy"),
-                   is_request_error)
+def wait_for_backup(member: Member) -> None:
+    wait_until("the backup", lambda: member.metric("graven_backup_revision") == member.revision()
+               and member.metric("graven_backup_healthy"), is_request_error)
 
 
 class Site:
@@ -100,10 +83,10 @@ class Site:
         command = [minio, "server", f"--address=127.0.0.1:{self.port}", f"--certs-dir={self.directory}/certs"]
         settings = {"ROOT_USER": KEY_ID, "ROOT_PASSWORD": SECRET, "BROWSER": "off", "UPDATE": "off"}
         environment = self.base | {f"MINIO_{name}": value for name, value in settings.items()}
-        with running("minio", [*command, self.directory / "objects"], environment):
+        with killed_on_exit(ProcessGroup().start("minio", [*command, self.directory / "objects"], env=environment)):
             wait_until("the bucket", lambda: self.s3("", "-XPUT", "-Hx-amz-bucket-object-lock-enabled: true") == b"",
                        is_request_error)
-            md5 = base64.b64encode(hashlib.md5(LOCK.encode()).digest()).decode()
+            md5 = b64(hashlib.md5(LOCK.encode()).digest())
             self.s3("?object-lock=", "-XPUT", f"-HContent-MD5: {md5}", "--data-binary", LOCK)
             yield
 
@@ -119,11 +102,11 @@ class Site:
 
     @contextmanager
     def member(self, name: str, *flags: str, programs: Path | None = None, **variables: str) -> Iterator[Member]:
-        url = f"http://127.0.0.1:{free_ports(1)[0]}"
-        command = [(programs or self.programs) / "graven", *member_flags(self.directory / name, url), *flags]
-        with running(name, command, self.environment | variables) as process:
-            member = Member(process, url)
-            wait_until("the member", member.state, is_request_error)
+        options = {"env": self.environment | variables}
+        member = Member((programs or self.programs) / "graven", self.directory / name, options=options)
+        member.start(*flags)
+        with killed_on_exit(member.process):
+            wait_until("the member", member.revision, is_request_error)
             yield member
 
     def restore(self, prefix: str, *flags: str) -> subprocess.CompletedProcess:
@@ -135,7 +118,7 @@ class Site:
         result = self.restore(prefix, f"--backup-ca-file={self.ca}", f"--data-dir={self.directory / name}", target)
         assert result.returncode == 0, result.stderr
         with self.member(name) as restored:
-            assert restored.state() == state, target
+            assert state_of(restored) == state, target
 
     def ranges(self, prefix: str) -> list[tuple[int, int]]:
         rows = json.loads(self.restore(prefix, f"--backup-ca-file={self.ca}", "--list", "-w=json").stdout)
@@ -145,9 +128,9 @@ class Site:
 def write(member: Member, rng: random.Random) -> tuple[str, tuple[int, list]]:
     """Returns a moment between the writes, and its state."""
     for number in range(40):
-        member.call("put", key=f"key{rng.randrange(20)}", value=rng.randbytes(100).hex())
+        member.request("kv/put", key=b64(f"key{rng.randrange(20)}"), value=b64(rng.randbytes(100).hex()))
         if number == 20:
-            moment = datetime.now(UTC).isoformat(), member.state()
+            moment = datetime.now(UTC).isoformat(), state_of(member)
     return moment
 
 
@@ -156,10 +139,10 @@ def restores_across_restarts(site: Site, rng: random.Random) -> None:
     moments = []
     for trust, variables in [([f"--backup-ca-file={site.ca}"], {}), ([], {"AWS_CA_BUNDLE": str(site.ca)})] * 2:
         with site.member("restarts", *flags, *trust, **variables) as member:
-            member.wait_for_backup()
+            wait_for_backup(member)
             moments.append(write(member, rng))
-            member.wait_for_backup()
-            newest = member.state()[0]
+            wait_for_backup(member)
+            newest = member.revision()
     assert site.ranges("restarts") == [(1, newest)]
     for moment, state in moments:
         site.assert_restores("restarts", f"--to-time={moment}", state)
@@ -171,11 +154,11 @@ def restores_across_restarts(site: Site, rng: random.Random) -> None:
 def expires_under_the_lock(site: Site, rng: random.Random) -> None:
     flags = [f"--backup-url=s3://{BUCKET}/expiry", "--backup-max-lag=1s", "--backup-retention=2s"]
     with site.member("expiry", *flags, f"--backup-ca-file={site.ca}") as member:
-        member.wait_for_backup()
+        wait_for_backup(member)
         write(member, rng)
-        state = member.state()
-        wait_until("expiry", lambda: "deleted expired objects" in "".join(member.process.log))
-        member.wait_for_backup()
+        state = state_of(member)
+        wait_until("expiry", lambda: member.process.has_logged("deleted expired objects"))
+        wait_for_backup(member)
     assert site.ranges("expiry")[0][0] > 1
     site.assert_restores("expiry", f"--to-revision={state[0]}", state)
     assert set(site.versions("expiry").values()) == {1}, "an object was overwritten"
@@ -186,10 +169,10 @@ def continues_an_earlier_release(site: Site, rng: random.Random, earlier: Path) 
     for programs in [earlier, site.programs]:
         variables = {"SSL_CERT_FILE": str(site.ca), "AWS_CHECKSUM_ALGORITHM": "sha256"}
         with site.member("upgrade", *flags, programs=programs, **variables) as member:
-            member.wait_for_backup()
+            wait_for_backup(member)
             moments.append(write(member, rng))
-            member.wait_for_backup()
-            newest = member.state()[0]
+            wait_for_backup(member)
+            newest = member.revision()
     assert site.ranges("upgrade") == [(1, newest)]
     for moment, state in moments:
         site.assert_restores("upgrade", f"--to-time={moment}", state)
@@ -197,12 +180,12 @@ def continues_an_earlier_release(site: Site, rng: random.Random, earlier: Path) 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--programs", type=Path, default=ROOT / "target/release", help="graven and gravenutl")
+    parser.add_argument("--programs", type=Path, default=REPOSITORY / "target/release", help="graven and gravenutl")
     parser.add_argument("--earlier", type=Path, help="the programs of an earlier release, whose backup is continued")
     parser.add_argument("--minio", type=Path)
     parser.add_argument("--seed", type=int, default=1)
     options = parser.parse_args()
-    minio = options.minio or ROOT / "target/emulators/minio/bin/minio"
+    minio = options.minio or REPOSITORY / "target/emulators/minio/bin/minio"
     if not options.minio and not minio.exists():
         subprocess.run(["micromamba", "create", "-y", "-p", minio.parents[1], "-c", "conda-forge", "minio-server"], check=True)
     print(f"seed {options.seed}")

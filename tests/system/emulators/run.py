@@ -19,9 +19,9 @@ from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
+from graven_harness.paths import REPOSITORY
 from stores import BUCKET, BY_SCHEME, SECRET, Store
 
-ROOT = Path(__file__).resolve().parents[3]
 TESTS = ["any_moment", "leases_users", "a_long_outage", "old_moments"]
 # Keep the user's real credentials and proxy out of the tests.
 CLEAN_ENV = {
@@ -104,7 +104,7 @@ def main() -> int:
     parser.add_argument("--only", nargs="+", choices=schemes, default=schemes)
     parser.add_argument("--writes", default="10000", help="in each of five phases")
     parser.add_argument("--restores", default="50")
-    parser.add_argument("--emulators", type=Path, default=ROOT / "target/emulators", help="where they are installed")
+    parser.add_argument("--emulators", type=Path, default=REPOSITORY / "target/emulators", help="where they are installed")
     parser.add_argument("--tests", default="cargo test --workspace --test system --", help="the command that runs the tests")
     options = parser.parse_args()
     size = {"BACKUP_TEST_WRITES": options.writes, "BACKUP_TEST_RESTORES": options.restores}
@@ -113,7 +113,7 @@ def main() -> int:
     for scheme in options.only:
         print(f"--- {scheme}", flush=True)
         with emulated(scheme, options.emulators.resolve()) as environment:
-            if subprocess.run(command, env=CLEAN_ENV | size | environment, cwd=ROOT, check=False).returncode:
+            if subprocess.run(command, env=CLEAN_ENV | size | environment, cwd=REPOSITORY, check=False).returncode:
                 failed.append(scheme)
     print(f"FAILED: {', '.join(failed)}" if failed else "all passed")
     return len(failed)

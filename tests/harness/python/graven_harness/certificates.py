@@ -5,15 +5,16 @@ import socket
 import ssl
 import subprocess
 import threading
+from pathlib import Path
 
 KEY = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
 
 
-def openssl(directory, *args):
+def openssl(directory: str | Path, *args: str) -> None:
     subprocess.run(["openssl", *args], cwd=directory, check=True, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
 
 
-def sign(directory, name, subject, days, hosts):
+def sign(directory: str | Path, name: str, subject: str, days: int, hosts: str) -> None:
     """Creates a certificate signed by the CA `ours`."""
     openssl(directory, "req", *KEY, "-keyout", f"{name}.key", "-out", f"{name}.csr", "-subj", subject)
     with open(os.path.join(directory, "extensions"), "w", encoding="ascii") as file:
@@ -22,7 +23,7 @@ def sign(directory, name, subject, days, hosts):
             "-extfile", "extensions", "-out", f"{name}.pem")
 
 
-def make(directory):
+def make(directory: str) -> str:
     """Creates two CAs and the certificates signed by `ours`, each as NAME.pem and NAME.key."""
     os.mkdir(directory)
     for name in ("ours", "others"):
@@ -38,14 +39,14 @@ def make(directory):
     return directory
 
 
-def serve_certificate(directory, name):
+def serve_certificate(directory: str, name: str) -> str:
     """Starts a server that presents the certificate `name` and then closes the connection. Returns its address."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(os.path.join(directory, f"{name}.pem"), os.path.join(directory, f"{name}.key"))
     context.set_alpn_protocols(["h2"])
     listener = socket.create_server(("127.0.0.1", 0))
 
-    def serve():
+    def serve() -> None:
         while True:
             client, _ = listener.accept()
             client.settimeout(60)

@@ -9,22 +9,21 @@ TMPDIR               working directory; needs space for twice the larger size
 
 import json
 import os
-import re
 import shutil
 import statistics
 import time
 from pathlib import Path
 
-from harness import GRAVEN, GRAVENCTL, GRAVENUTL, Member, member, run, temp_dir
+from graven_harness.arguments import GRAVEN, GRAVENCTL, GRAVENUTL, member
+from graven_harness.loads import NO_QUOTA, p99
+from graven_harness.member import Member
+from graven_harness.processes import run, temp_dir
 
 RESTORED_MB = int(os.environ.get("GRAVEN_RESTORED_MB", "1000"))
 SAVED_MB = int(os.environ.get("GRAVEN_SAVED_MB", "4000"))
 VALUE_BYTES = int(os.environ.get("GRAVEN_VALUE_BYTES", "1900"))
 ROUNDS = 3
 PUTS_PER_SECOND = int(os.environ.get("GRAVEN_PUTS", "5000"))
-FLAGS = f"--quota-backend-bytes={1 << 40}"
-# Millions of keys in random order change pages faster than checkpoints write them, and a fill must not be rejected.
-LARGE_FILL_FLAGS = f"{FLAGS} --checkpoint-bytes={2 << 30}"
 
 
 def seconds(*args: object) -> float:
@@ -46,19 +45,11 @@ def measure_restore(saved: Path, target: Path) -> None:
           f"{restore / copy:.2f} times as long (goal: 2)")
 
 
-def p99(table: str, row: str) -> float:
-    """Returns the p99 latency of a row, in seconds."""
-    cells = next(line for line in table.splitlines() if line.startswith(f"| {row}")).split("|")
-    number, unit = cells[7].split()
-    return float(number) * {"us": 1e-6, "ms": 1e-3, "s": 1}[unit]
-
-
 def measure_save(graven: Member, report: Path) -> None:
     """Measures a save under load. Only anonymous memory counts, because mapped database pages are kernel cache."""
-    pid = graven.program.child.pid
-    idle = int(re.findall(r"RssAnon:\s*(\d+)", Path(f"/proc/{pid}/status").read_text())[0]) << 10
+    idle = graven.process.proc_value("RssAnon") << 10
     table = graven.bench("snapshot", f"--puts={PUTS_PER_SECOND}", "--connections=8", "--alone=10s", "--duration=20s",
-                         f"--pid={pid}", f"--json={report}")
+                         f"--pid={graven.process.child.pid}", f"--json={report}")
     print(table)
     results = json.loads(report.read_text())["results"]
     print(f"p99 of puts: {p99(table, 'put beside') / p99(table, 'put alone'):.2f} times that before (goal: 1.5)")
@@ -66,12 +57,12 @@ def measure_save(graven: Member, report: Path) -> None:
 
 
 def main(work: Path) -> None:
-    with member(GRAVEN, work / "member", FLAGS) as graven:
+    with member(GRAVEN, work / "member", NO_QUOTA) as graven:
         graven.fill(RESTORED_MB * 10**6 // VALUE_BYTES, VALUE_BYTES)
         run(GRAVENCTL, f"--endpoints={graven.endpoint}", "snapshot", "save", work / "saved")
         graven.fill((SAVED_MB - RESTORED_MB) * 10**6 // VALUE_BYTES, VALUE_BYTES, "--seed=2")
     measure_restore(work / "saved", work / "target")
-    with member(GRAVEN, work / "member", FLAGS) as graven:
+    with member(GRAVEN, work / "member", NO_QUOTA) as graven:
         measure_save(graven, work / "report.json")
 
 

@@ -17,8 +17,10 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from figures import FLAGS, LARGE_FILL_FLAGS, p99
-from harness import BENCH, GRAVEN, GRAVENCTL, Member, ProcessGroup, b64, member, run, temp_dir
+from graven_harness.arguments import BENCH, GRAVEN, GRAVENCTL, member
+from graven_harness.loads import LARGE_FILL_FLAGS, NO_QUOTA, p99
+from graven_harness.member import Member, b64
+from graven_harness.processes import ProcessGroup, run, temp_dir
 
 KEYS = int(os.environ.get("GRAVEN_KEYS", "10000000"))
 ROUNDS = int(os.environ.get("GRAVEN_ROUNDS", "6"))
@@ -64,7 +66,7 @@ def du_beside_load(graven: Member) -> None:
         load = programs.start("load", [BENCH, "mixed", *LOAD, "--duration=10m", f"--endpoints={graven.endpoint}"])
         before = graven.revision()
         while graven.revision() == before:
-            assert load.child.poll() is None, load.tail()
+            assert not load.has_exited(), load.tail()
             time.sleep(0.01)
         started = time.monotonic()
         du(graven, "--separator=:")
@@ -101,9 +103,9 @@ def effect_on_others(graven: Member) -> bool:
 
 def measure_du(work: Path) -> bool:
     """The first call in a store of rewritten keys reads their records. It is reported, but has no goal."""
-    with member(GRAVEN, work / "du", LARGE_FILL_FLAGS) as graven:
+    with member(GRAVEN, work / "du", *LARGE_FILL_FLAGS) as graven:
         write(graven, KEYS)
-    with member(GRAVEN, work / "du", LARGE_FILL_FLAGS) as graven:
+    with member(GRAVEN, work / "du", *LARGE_FILL_FLAGS) as graven:
         met = [first_screen(graven), timed_du(graven, "first after a start", 0), timed_du(graven, "again", 0)]
         write(graven, KEYS // 10)
         met.append(timed_du(graven, "just after a tenth was rewritten", KEYS // 10))
@@ -112,13 +114,13 @@ def measure_du(work: Path) -> bool:
         du_beside_load(graven)
         write(graven, KEYS)
         graven.request("kv/compaction", revision=graven.revision(), physical=True)
-    with member(GRAVEN, work / "du", LARGE_FILL_FLAGS) as graven:
+    with member(GRAVEN, work / "du", *LARGE_FILL_FLAGS) as graven:
         timed_du(graven, "all rewritten, first after a start", 0)
     return all(met)
 
 
 def cpu_seconds(graven: Member) -> float:
-    threads = Path(f"/proc/{graven.program.child.pid}/task").glob("*/schedstat")
+    threads = Path(f"/proc/{graven.process.child.pid}/task").glob("*/schedstat")
     return sum(int(thread.read_text().split()[0]) for thread in threads) / 1e9
 
 
@@ -126,8 +128,8 @@ def measure_cost(work: Path) -> bool:
     """Two members run side by side, and get the same load in short turns. Each round has new ones."""
     ratios: dict[str, list[tuple[float, float]]] = {"range": [], "put": []}
     for number in range(ROUNDS):
-        with (member(GRAVEN, work / f"on{number}", FLAGS) as on,
-              member(GRAVEN, work / f"off{number}", f"{FLAGS} --count-requests=false") as off):
+        with (member(GRAVEN, work / f"on{number}", NO_QUOTA) as on,
+              member(GRAVEN, work / f"off{number}", NO_QUOTA, "--count-requests=false") as off):
             for graven in (on, off):
                 graven.bench("range", "--fill", "--clients=64", "--total=1", "--warm-up=0")
             for load, total in (("range", 200_000), ("put", 100_000)):

@@ -7,9 +7,6 @@ healthy, the API server starts. The round ends when that is ready and its watch 
 
 import argparse
 import base64
-import json
-import os
-import re
 import shutil
 import signal
 import statistics
@@ -17,15 +14,15 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, os.path.join(os.path.dirname(__file__), "..", "programs"))
-
 import pods
-from cluster import Cluster
-from programs import Process, ProcessGroup, metric_values, wait_until
+from graven_harness.disks import evict
+from graven_harness.kubernetes import Cluster
+from graven_harness.member import b64, metric_values
+from graven_harness.processes import ProcessGroup, wait_until
 
 PODS_PER_TXN = 100
 TIMEOUT = 900
@@ -43,7 +40,7 @@ def started_member(program: str, directory: Path) -> Iterator[Cluster]:
 
 def assert_running(cluster: Cluster) -> None:
     for process in cluster.programs.processes:
-        assert process.child.poll() is None, f"{process.name} has exited"
+        assert not process.has_exited(), f"{process.name} has exited"
 
 
 def wait_for_member(cluster: Cluster) -> None:
@@ -60,18 +57,6 @@ def call(cluster: Cluster, method: str, path: str, body: object = None) -> Any:
     status, response = cluster.request(method, path, body)
     assert status in (200, 201), f"{method} {path}: {response}"
     return response
-
-
-def call_member(cluster: Cluster, method: str, body: object) -> Any:
-    with closing(cluster.connect_to_member(0, TIMEOUT)) as connection:
-        connection.request("POST", f"/v3/kv/{method}", json.dumps(body))
-        response = connection.getresponse()
-        assert response.status == 200, response.read()
-        return json.load(response)
-
-
-def b64(data: bytes) -> str:
-    return base64.b64encode(data).decode()
 
 
 def pods_path(text: dict[str, str]) -> str:
@@ -92,30 +77,15 @@ def load(apiserver: str, program: str, directory: Path, count: int) -> None:
         call(cluster, "PUT", f"{pods_path(text)}/{pods.name_of(text)}/status?fieldManager=kubelet", pod)
         server.stop(signal.SIGKILL)
         text["uid"] = pod["metadata"]["uid"]
-        stored = base64.b64decode(call_member(cluster, "range", {"key": b64(pods.key_of(text))})["kvs"][0]["value"])
+        [member] = cluster.members
+        member.timeout = TIMEOUT
+        stored = base64.b64decode(member.request("kv/range", key=b64(pods.key_of(text)))["kvs"][0]["value"])
         for first in range(1, count, PODS_PER_TXN):
             copies = (pods.copy(stored, text, number) for number in range(first, min(first + PODS_PER_TXN, count)))
             puts = [{"request_put": {"key": b64(key), "value": b64(value)}} for key, value in copies]
-            call_member(cluster, "txn", {"success": puts})
+            member.request("kv/txn", success=puts)
     size = next(directory.glob("m0/member/**/db")).stat().st_size
     print(f"{program}: {count} pods of {len(stored)} bytes, a database file of {size / 1e6:.0f} MB", file=sys.stderr)
-
-
-def evict(directory: Path) -> None:
-    for path in filter(Path.is_file, directory.rglob("*")):
-        with path.open("rb") as file:
-            # The kernel keeps dirty pages.
-            os.fsync(file.fileno())
-            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-
-
-def proc_value(process: Process, file: str, name: str) -> int:
-    return int(re.findall(rf"^{name}:\s+(\d+)", Path(f"/proc/{process.child.pid}/{file}").read_text(), re.MULTILINE)[0])
-
-
-def cpu_seconds(process: Process) -> float:
-    user, system = Path(f"/proc/{process.child.pid}/stat").read_text().rpartition(")")[2].split()[11:13]
-    return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
 
 
 def check_pods(cluster: Cluster, count: int) -> None:
@@ -136,7 +106,7 @@ def check_pods(cluster: Cluster, count: int) -> None:
 def measure(apiserver: str, program: str, directory: Path, count: int) -> dict[str, float]:
     evict(directory / "m0")
     with started_member(program, directory) as cluster:
-        member, started = cluster.members[0], time.monotonic()
+        member, started = cluster.members[0].process, time.monotonic()
         wait_for_member(cluster)
         healthy = time.monotonic()
         server = cluster.start_apiserver(apiserver)
@@ -150,11 +120,11 @@ def measure(apiserver: str, program: str, directory: Path, count: int) -> dict[s
             "from then until the watch cache is filled, s": filled - healthy,
             "from then until the API server is ready too, s": ready - healthy,
             "total, s": ready - started,
-            "member's CPU time, s": cpu_seconds(member),
-            "member's reads from the disk, MB": proc_value(member, "io", "read_bytes") / 1e6,
-            "member's peak memory with mapped files, MiB": proc_value(member, "status", "VmHWM") / 1024,
-            "API server's CPU time, s": cpu_seconds(server),
-            "API server's peak memory, MiB": proc_value(server, "status", "VmHWM") / 1024,
+            "member's CPU time, s": member.cpu_seconds(),
+            "member's reads from the disk, MB": member.proc_value("read_bytes", "io") / 1e6,
+            "member's peak memory with mapped files, MiB": member.proc_value("VmHWM") / 1024,
+            "API server's CPU time, s": server.cpu_seconds(),
+            "API server's peak memory, MiB": server.proc_value("VmHWM") / 1024,
         }
         check_pods(cluster, count)
         server.stop(signal.SIGKILL)

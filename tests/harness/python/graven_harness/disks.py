@@ -1,17 +1,20 @@
-"""Sets up several kinds of storage and runs the tools that measure them. Shared by the scripts beside it."""
+"""Sets up several kinds of storage and runs the tools that measure them."""
 
+import argparse
 import contextlib
 import json
 import os
-import pathlib
-import shutil
 import signal
 import subprocess
 import sys
 import tempfile
-import threading
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from typing import Any
 
-ROOT = pathlib.Path(__file__).resolve().parents[3]
+from .member import Member
+from .paths import REPOSITORY
+from .processes import CommandFailed, ProcessGroup, temp_dir
 
 # Binary -> package. The FUSE layer is a release build too, because it shares the cores with the measured binaries.
 BUILDS = {
@@ -22,13 +25,11 @@ BUILDS = {
     "gravenutl": "graven-tools",
     "graven-layer": "graven-layer",
 }
+# So that Ctrl-C reaches only the script, which stops the processes in order.
+OWN_SESSION = {"start_new_session": True}
 
 
-class CommandFailed(Exception):
-    """A command failed."""
-
-
-def add_arguments(parser, programs):
+def add_arguments(parser: argparse.ArgumentParser, programs: list[str]) -> None:
     """Adds the options for the binaries and the plain disk."""
     for name in programs:
         parser.add_argument(f"--{name}", metavar="PROGRAM", help="instead of building it")
@@ -37,61 +38,28 @@ def add_arguments(parser, programs):
     parser.add_argument("--chrt", action="store_true", help="real-time priority, for a machine that is not idle")
 
 
-def find(arguments, programs):
+def find(arguments: argparse.Namespace, programs: list[str]) -> dict[str, Path]:
     """Returns the paths of the binaries, building those that were not given."""
     if "graven-layer" in programs and (os.geteuid() != 0 or not os.path.exists("/dev/fuse")):
         raise CommandFailed("the layer needs root and /dev/fuse")
     found = {}
     for name in programs:
         given = getattr(arguments, name.replace("-", "_"))
-        given = given or (arguments.programs and pathlib.Path(arguments.programs, name))
-        found[name] = pathlib.Path(given).resolve() if given else build(name)
+        given = given or (arguments.programs and Path(arguments.programs, name))
+        found[name] = Path(given).resolve() if given else build(name)
     return found
 
 
-def build(name):
+def build(name: str) -> Path:
     command = ["cargo", "build", "--quiet", "--locked", "--release", "--package", BUILDS[name], "--bin", name]
     print(f"building {name}", file=sys.stderr)
-    subprocess.run(command, cwd=ROOT, check=True)
-    target = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
+    subprocess.run(command, cwd=REPOSITORY, check=True)
+    target = Path(os.environ.get("CARGO_TARGET_DIR", REPOSITORY / "target"))
     return target / "release" / name
 
 
 @contextlib.contextmanager
-def temp_dir(parent):
-    """Creates a temporary directory and removes it with its contents on exit."""
-    path = tempfile.mkdtemp(prefix="graven-disk-test-", dir=parent)
-    try:
-        yield pathlib.Path(path)
-    finally:
-        shutil.rmtree(path, ignore_errors=True)
-
-
-@contextlib.contextmanager
-def running(command, ready, **options):
-    """Starts a process, yields the first truthy result of `ready` for an output line, and stops it on exit."""
-    # Use a separate process group, so that Ctrl-C reaches only this script, which stops the processes in order.
-    process = subprocess.Popen(command, text=True, start_new_session=True, **options)
-    try:
-        output = process.stdout or process.stderr
-        lines = []
-        for line in output:
-            lines.append(line)
-            found = ready(line)
-            if found:
-                break
-        else:
-            raise CommandFailed(f"{command[0]} exited: {''.join(lines[-3:]).strip()}")
-        # Drain the log, or the process would block on a full pipe.
-        threading.Thread(target=lambda: list(output), daemon=True).start()
-        yield found
-    finally:
-        process.send_signal(signal.SIGTERM)
-        process.wait(timeout=60)
-
-
-@contextlib.contextmanager
-def storage(settings, arguments, layer):
+def storage(settings: str | list[str], arguments: argparse.Namespace, layer: Path) -> Iterator[Path]:
     """Yields a directory on the given storage: "disk", "tmpfs", or a FUSE layer with these settings."""
     with contextlib.ExitStack() as stack:
         if settings == "disk":
@@ -101,19 +69,21 @@ def storage(settings, arguments, layer):
         else:
             # Back the layer with memory and skip its syncs, so that only the injected delays count.
             backing, mounted = stack.enter_context(temp_dir("/dev/shm")), stack.enter_context(temp_dir("/tmp"))
-            args = [*priority(arguments), layer, "mount", backing, mounted, "--backing-sync", "no", *settings]
-            stack.enter_context(running(args, lambda line: "mounted" in line, stdout=subprocess.PIPE))
+            args = [str(layer), "mount", str(backing), str(mounted), "--backing-sync", "no", *settings]
+            group = stack.enter_context(ProcessGroup())
+            process = group.start("the layer", [*priority(arguments), *args], **OWN_SESSION)
+            group.wait_for_log(process, f"{backing.name} on ")
             yield mounted
 
 
 @contextlib.contextmanager
-def memory_limit(mebibytes):
+def memory_limit(mebibytes: int) -> Iterator[list[str]]:
     """Yields the words that run a command in a new memory cgroup below that of this process."""
-    lines = pathlib.Path("/proc/self/cgroup").read_text().splitlines()
+    lines = Path("/proc/self/cgroup").read_text().splitlines()
     own = [line.partition(":memory:")[2] for line in lines if ":memory:" in line]
     if not own:
         raise CommandFailed("the memory limit needs cgroup v1")
-    group = pathlib.Path(tempfile.mkdtemp(prefix="graven-", dir=f"/sys/fs/cgroup/memory{own[0]}"))
+    group = Path(tempfile.mkdtemp(prefix="graven-", dir=f"/sys/fs/cgroup/memory{own[0]}"))
     try:
         (group / "memory.limit_in_bytes").write_text(str(mebibytes << 20))
         yield ["sh", "-ec", 'echo $$ >"$0"; exec "$@"', str(group / "cgroup.procs")]
@@ -121,11 +91,11 @@ def memory_limit(mebibytes):
         group.rmdir()
 
 
-def priority(arguments):
+def priority(arguments: argparse.Namespace) -> list[str]:
     return ["chrt", "-f", "30"] if arguments.chrt else []
 
 
-def run(command, codes=(0,)):
+def run(command: Sequence[str | Path], codes: Sequence[int] = (0,)) -> str:
     """Runs a command to completion and returns its stdout."""
     # Use a separate process group, so that on Ctrl-C it gets a single signal from this script and time to clean up.
     process = subprocess.Popen(
@@ -143,45 +113,45 @@ def run(command, codes=(0,)):
     return out
 
 
-def qualify(program, directory, args, arguments):
+def qualify(program: Path, directory: Path, args: list[str], arguments: argparse.Namespace) -> tuple[Any, str]:
     """Runs `graven-disk qualify` and returns its JSON report and text output."""
-    with temp_dir(tempfile.gettempdir()) as out:
-        command = [*priority(arguments), program, "qualify", directory, "--allow-tmpfs", "--json", out / "disk.json", *args]
+    with temp_dir() as out:
+        flags = ["--allow-tmpfs", f"--json={out}/disk.json", *args]
         # Exit codes 1 and 2 are verdicts, not errors.
-        text = run(command, codes=(0, 1, 2))
+        text = run([*priority(arguments), program, "qualify", directory, *flags], codes=(0, 1, 2))
         return json.loads((out / "disk.json").read_text()), text
 
 
-@contextlib.contextmanager
-def server(program, directory, arguments, launcher=()):
-    """Starts a member with its data under a directory and yields its client address."""
-    any_port = "http://127.0.0.1:0"
-    args = ["--data-dir", directory / "data", "--listen-client-urls", any_port, "--advertise-client-urls", any_port]
-    command = [*launcher, *priority(arguments), program, *args, "--listen-peer-urls", any_port]
-
-    def address(line):
-        return "serving client traffic" in line and json.loads(line)["address"]
-
-    with running(command, address, stderr=subprocess.PIPE, stdout=None) as found:
-        yield found
+def server(program: Path, directory: Path, arguments: argparse.Namespace, launcher: Sequence[str] = ()) -> Member:
+    """A member with its data under a directory, for a `with` statement."""
+    return Member(program, directory / "data", launcher=[*launcher, *priority(arguments)], options=OWN_SESSION)
 
 
-def puts(program, address, clients, seconds, arguments):
+def evict(directory: Path) -> None:
+    """Removes the files of a stopped member from the page cache."""
+    for path in filter(Path.is_file, directory.rglob("*")):
+        with path.open("rb") as file:
+            # The kernel keeps dirty pages.
+            os.fsync(file.fileno())
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
+def puts(program: Path, address: str, clients: int, seconds: int, arguments: argparse.Namespace) -> float:
     """Returns the puts per second of `graven-bench put` with its defaults."""
-    with temp_dir(tempfile.gettempdir()) as out:
+    with temp_dir() as out:
         args = ["--endpoints", address, "--clients", str(clients), "--duration", f"{seconds}s"]
         run([*priority(arguments), program, "put", *args, "--json", out / "load.json"])
         return json.loads((out / "load.json").read_text())["results"]["per_second"]
 
 
-def main(body):
+def main(body: Callable[[], int]) -> None:
     """Runs a script's main function. Exits with 2 if a command failed and with 130 after Ctrl-C."""
     # Treat SIGTERM like Ctrl-C, so that cleanup runs.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         sys.exit(body())
     except CommandFailed as error:
-        print(f"{pathlib.Path(sys.argv[0]).name}: {error}", file=sys.stderr)
+        print(f"{Path(sys.argv[0]).name}: {error}", file=sys.stderr)
         sys.exit(2)
     except KeyboardInterrupt:
         sys.exit(130)

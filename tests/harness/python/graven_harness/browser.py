@@ -7,6 +7,7 @@ import subprocess
 import tempfile
 import time
 from pathlib import Path
+from typing import Any, Self
 
 # Disable the browser's background traffic, so that every network request comes from the page.
 FLAGS = [
@@ -25,18 +26,18 @@ FLAGS = [
 TIMEOUT_SECONDS = 60
 
 
-def url_of(page):
-    return page if str(page).startswith("http://") else Path(page).resolve().as_uri()
+def url_of(page: str | Path) -> str:
+    return str(page) if str(page).startswith("http://") else Path(page).resolve().as_uri()
 
 
 class Browser:
-    def __init__(self, program):
+    def __init__(self, program: str) -> None:
         # The browser's child processes may still write there after it has exited.
         self.profile = tempfile.TemporaryDirectory(prefix="graven-pages-", ignore_cleanup_errors=True)
         requests_read, self.requests = os.pipe()
         self.responses, responses_write = os.pipe()
 
-        def set_up_pipes():
+        def set_up_pipes() -> None:
             # The protocol uses descriptors 3 and 4. Move both ends away first so that neither overwrites the other.
             one, two = os.dup(requests_read), os.dup(responses_write)
             high_one, high_two = os.dup2(one, 100), os.dup2(two, 101)
@@ -54,13 +55,13 @@ class Browser:
         os.close(responses_write)
         self.buffer = b""
         self.number = 0
-        self.session = None
-        self.events = []
+        self.session: str | None = None
+        self.events: list[Any] = []
 
-    def __enter__(self):
+    def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *_):
+    def __exit__(self, *_: object) -> None:
         try:
             self.call("Browser.close", session=False)
             self.process.wait(timeout=TIMEOUT_SECONDS)
@@ -71,7 +72,7 @@ class Browser:
         os.close(self.responses)
         self.profile.cleanup()
 
-    def call(self, method, session=True, **params):
+    def call(self, method: str, session: bool = True, **params: object) -> Any:
         """Sends a request and waits for its response. Events received meanwhile are added to `events`."""
         self.number += 1
         request = {"id": self.number, "method": method, "params": params}
@@ -86,7 +87,7 @@ class Browser:
                 return message["result"]
             self.events.append(message)
 
-    def receive(self):
+    def receive(self) -> Any:
         deadline = time.monotonic() + TIMEOUT_SECONDS
         while b"\0" not in self.buffer:
             if not select.select([self.responses], [], [], max(0, deadline - time.monotonic()))[0]:
@@ -98,14 +99,14 @@ class Browser:
         message, self.buffer = self.buffer.split(b"\0", 1)
         return json.loads(message)
 
-    def wait_for(self, method):
+    def wait_for(self, method: str) -> Any:
         while True:
             for number, event in enumerate(self.events):
                 if event.get("method") == method:
                     return self.events.pop(number)
             self.events.append(self.receive())
 
-    def open(self, page, width, scheme):
+    def open(self, page: str | Path, width: int, scheme: str) -> tuple[str, list[str]]:
         """Opens a file or URL in a new tab. Returns the tab's id, and the page's network requests and errors."""
         target = self.call("Target.createTarget", session=False, url="about:blank")["targetId"]
         attached = self.call("Target.attachToTarget", session=False, targetId=target, flatten=True)
@@ -120,12 +121,12 @@ class Browser:
         self.evaluate("new Promise(done => requestAnimationFrame(() => requestAnimationFrame(() => done(1))))")
         return target, self.page_errors(page)
 
-    def emulate(self, width, scheme, height=844):
-        size = {"width": width, "height": height, "deviceScaleFactor": 1}
+    def emulate(self, width: int, scheme: str, height: int = 844) -> None:
+        size: dict[str, Any] = {"width": width, "height": height, "deviceScaleFactor": 1}
         self.call("Emulation.setDeviceMetricsOverride", **size, mobile=width < 600)
         self.call("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
 
-    def page_errors(self, page):
+    def page_errors(self, page: str | Path) -> list[str]:
         """The errors so far, and the requests for anything but the page and what is below its URL."""
         own = url_of(page).partition("#")[0]
         found = []
@@ -144,12 +145,12 @@ class Browser:
                     found.append(f"log: {params['entry']['text']}")
         return found
 
-    def evaluate(self, expression):
+    def evaluate(self, expression: str) -> Any:
         response = self.call("Runtime.evaluate", expression=expression, awaitPromise=True, returnByValue=True)
         if "exceptionDetails" in response:
             raise RuntimeError(response["exceptionDetails"])
         return response["result"].get("value")
 
-    def close(self, target):
+    def close(self, target: str) -> None:
         self.session = None
         self.call("Target.closeTarget", session=False, targetId=target)

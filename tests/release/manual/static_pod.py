@@ -10,13 +10,11 @@ import sys
 from pathlib import Path
 from unittest import mock
 
-ROOT = Path(__file__).resolve().parents[3]
-sys.path[:0] = [str(ROOT / "tests/release/manual"), str(ROOT / "tools/package")]
-
-from machines import Machine, Site, eventually  # noqa: E402
-from oci import archive, rootfs  # noqa: E402
-from oci.machines import NATIVE_ARCH  # noqa: E402
-from procedures import ctl, expect, revision, voters  # noqa: E402
+from graven_harness.paths import REPOSITORY
+from machines import Machine, Site, eventually
+from oci import archive, rootfs
+from oci.machines import NATIVE_ARCH
+from procedures import ctl, expect, revision, voters
 
 TOOLS = ["etcd", "kubeadm", "kubelet", "kubectl", "containerd", "containerd-shim-runc-v2", "ctr", "runc"]
 REGISTRY = "registry.example.com"
@@ -68,7 +66,7 @@ def start_node(node: Machine, work: Path, programs: Path) -> None:
                    input=b"#include <unistd.h>\nint main(void) { return pause(); }")
     write_image(work / "pause", "1", work)
     write_image(work / "bin/etcd", ETCD_TAG.removesuffix("-root"), work)
-    subprocess.run([ROOT / "tools/package/image", "--programs", programs, "--repository", f"{REGISTRY}/graven",
+    subprocess.run([REPOSITORY / "tools/package/image", "--programs", programs, "--repository", f"{REGISTRY}/graven",
                     "--out", work], check=True)
     node.write("/etc/containerd/config.toml", CONTAINERD)
     node.write("/etc/kubelet.json", json.dumps(KUBELET))

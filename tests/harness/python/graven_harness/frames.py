@@ -6,7 +6,7 @@ import ssl
 from collections.abc import Callable
 from typing import NamedTuple, Self
 
-from programs import TIMEOUT
+from .processes import TIMEOUT
 
 DATA, HEADERS, PRIORITY, RESET, SETTINGS, PUSH_PROMISE, PING, GOAWAY, WINDOW_UPDATE = range(9)
 END_STREAM = ACK = 1

@@ -11,8 +11,10 @@ import time
 from pathlib import Path
 from statistics import median
 
-from figures import FLAGS, p99
-from harness import BENCH, BIN, GRAVEN, Member, ProcessGroup, b64, environments, member, run, running, temp_dir
+from graven_harness.arguments import BENCH, GRAVEN, cluster, member
+from graven_harness.loads import NO_QUOTA, p99
+from graven_harness.member import Member, b64
+from graven_harness.processes import ProcessGroup, run, temp_dir
 
 ROUNDS = int(os.environ.get("GRAVEN_ROUNDS", "5"))
 RATE = int(os.environ.get("GRAVEN_RATE", "200"))
@@ -31,13 +33,9 @@ def count_pods(graven: Member) -> tuple[int, float]:
     return int(response.get("count", 0)), time.monotonic()
 
 
-def measure_cluster(work: Path) -> None:
+def measure_cluster(_: Path) -> None:
     """Each put of the runaway client creates a key, and both clients use all three members."""
-    envs = environments(BIN, 3)
-    initial = ",".join(f"m{n}={env['ETCD_LISTEN_PEER_URLS']}" for n, env in enumerate(envs))
-    for n, env in enumerate(envs):
-        env.update(ETCD_NAME=f"m{n}", ETCD_INITIAL_ADVERTISE_PEER_URLS=env["ETCD_LISTEN_PEER_URLS"])
-    with running(f"'{GRAVEN}' --initial-cluster={initial} {FLAGS}", envs, work) as members:
+    with cluster(3, NO_QUOTA) as members:
         started = time.monotonic()
         set_limit(members[0], PODS, {"WRITES": RATE})
         while not all("limits" in graven.request("graven/limits/list") for graven in members):
@@ -63,8 +61,8 @@ def measure_cluster(work: Path) -> None:
 
 def measure_cost(work: Path) -> None:
     """Every request is under one of the limits, and far below it."""
-    with (member(GRAVEN, work / "none", FLAGS) as none, member(GRAVEN, work / "rates", FLAGS) as rates,
-          member(GRAVEN, work / "sizes", FLAGS) as sizes):
+    with (member(GRAVEN, work / "none", NO_QUOTA) as none, member(GRAVEN, work / "rates", NO_QUOTA) as rates,
+          member(GRAVEN, work / "sizes", NO_QUOTA) as sizes):
         for number in range(1000):
             set_limit(rates, f"{PODS}namespace-{number:02}/", RATES)
             set_limit(sizes, f"{PODS}namespace-{number:02}/", {**RATES, "BYTES": 10**12, "KEYS": 10**9})

@@ -9,26 +9,26 @@ TMPDIR            working directory; needs 4 GB
 
 import itertools
 import os
-import re
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from figures import FLAGS, p99
-from harness import GRAVEN, Member, b64, member, run, temp_dir
+from graven_harness.arguments import GRAVEN, member
+from graven_harness.loads import NO_QUOTA, p99
+from graven_harness.member import Member
+from graven_harness.processes import run, temp_dir
 
 RANGE_MB = int(os.environ.get("GRAVEN_RANGE_MB", "1000"))
 LIMIT_MIB = 512
 # The settings that a member chooses in a container of that size.
-AS_IN_CONTAINER = f"--response-memory-bytes={LIMIT_MIB << 20 >> 1} --checkpoint-bytes={16 << 20}"
+AS_IN_CONTAINER = [f"--response-memory-bytes={LIMIT_MIB << 20 >> 1}", f"--checkpoint-bytes={16 << 20}"]
 # A framed RangeRequest for all keys.
 ALL_KEYS = b"\0\0\0\0\x06\x0a\x01\0\x12\x01\0"
 
 
 def anonymous_mib(graven: Member) -> int:
-    status = Path(f"/proc/{graven.program.child.pid}/status").read_text()
-    return int(re.findall(r"RssAnon:\s*(\d+)", status)[0]) >> 10
+    return graven.process.proc_value("RssAnon") >> 10
 
 
 def beside_sorted_ranges(graven: Member) -> bool:
@@ -49,7 +49,7 @@ def ten_ranges(graven: Member, work: Path) -> bool:
     """The client is curl, because it does not keep the response in memory."""
     # A member with so little memory rejects some puts while a checkpoint is written.
     for seed in itertools.count(1):
-        keys = int(graven.request("kv/range", key=b64("\0"), range_end=b64("\0"), count_only=True).get("count", 0))
+        keys, _ = graven.count()
         if keys >= RANGE_MB * 1000:
             break
         # The load fails if all of its puts are rejected, which a short one must not risk.
@@ -92,8 +92,8 @@ def after_burst(graven: Member) -> bool:
 def main() -> None:
     met = []
     for part in os.environ.get("GRAVEN_PARTS", "sorted,ranges,burst").split(","):
-        flags = f"{FLAGS} {AS_IN_CONTAINER}" if part == "ranges" else FLAGS
-        with temp_dir() as work, member(GRAVEN, work / "member", flags) as graven:
+        flags = AS_IN_CONTAINER if part == "ranges" else []
+        with temp_dir() as work, member(GRAVEN, work / "member", NO_QUOTA, *flags) as graven:
             parts = {"sorted": beside_sorted_ranges, "ranges": lambda at: ten_ranges(at, work), "burst": after_burst}
             met.append(parts[part](graven))
     sys.exit(0 if all(met) else 1)
