@@ -38,6 +38,7 @@ pub struct AutoDefragment {
     backoff_until: Instant,
     /// The last run did not shrink the file, so the backoff applies to an idle member too.
     last_run_gained_nothing: bool,
+    is_changed_since_run: bool,
 }
 
 impl AutoDefragment {
@@ -50,6 +51,7 @@ impl AutoDefragment {
             backoff: INITIAL_BACKOFF,
             backoff_until: now,
             last_run_gained_nothing: false,
+            is_changed_since_run: true,
         }
     }
 
@@ -57,6 +59,7 @@ impl AutoDefragment {
     pub fn is_due(&mut self, now: Instant, sizes: Sizes, revision: i64) -> bool {
         if revision != std::mem::replace(&mut self.revision, revision) {
             self.written = now;
+            self.is_changed_since_run = true;
         }
         if !exceeds_threshold(sizes) {
             self.since = None;
@@ -78,10 +81,10 @@ impl AutoDefragment {
         backoff_end.max(since + WASTE_DELAY)
     }
 
-    /// The time until [`AutoDefragment::is_due`] returns true. `None` without waste, and after a run that gained nothing,
-    /// because an idle store would wake up forever to repeat it.
+    /// The time until [`AutoDefragment::is_due`] returns true. `None` without waste, and from a run that gained nothing
+    /// until the next write, because an idle store would wake up forever to repeat it.
     pub(super) fn due_in(&self, now: Instant) -> Option<Duration> {
-        let since = self.since.filter(|_| !self.last_run_gained_nothing)?;
+        let since = self.since.filter(|_| !self.last_run_gained_nothing || self.is_changed_since_run)?;
         Some(self.due_at(since).saturating_duration_since(now))
     }
 
@@ -89,6 +92,7 @@ impl AutoDefragment {
     pub fn ended(&mut self, now: Instant, before: Sizes, after: Sizes) {
         self.since = None;
         self.last_run_gained_nothing = after.file_bytes >= before.file_bytes;
+        self.is_changed_since_run = false;
         self.backoff_until = now + self.backoff;
         self.backoff = (self.backoff * 2).min(MAX_BACKOFF);
     }
@@ -145,6 +149,9 @@ mod tests {
         }
         assert_eq!(runs, [10, 40, 100, 220, 460, 940, 1540, 2140, 2740, 3340]);
         assert_eq!(auto.due_in(begun + Duration::from_secs(7200)), None, "no wake-up for a useless run");
+        let later = begun + Duration::from_secs(7200);
+        assert!(!auto.is_due(later, sizes(1000, 50), 9));
+        assert_eq!(auto.due_in(later), Some(Duration::from_secs(340)), "a write may make a run useful");
     }
 
     #[test]

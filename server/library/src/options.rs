@@ -104,7 +104,7 @@ impl Options {
     }
 
     /// Turns compression of the log and the database on or off, like the server's `--compression`. It is on by default.
-    /// Releases without compression reject a directory that was once opened with it.
+    /// Graven 0.2.0 and earlier reject a directory that was once opened with it.
     pub fn compression(mut self, is_enabled: bool) -> Options {
         self.member.compression = self.member.compression.enabled(is_enabled);
         self

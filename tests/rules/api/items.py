@@ -1,5 +1,6 @@
 """The items of several crates, read from rustdoc's JSON, and the public paths that lead to them."""
 
+import copy
 import json
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
@@ -18,8 +19,24 @@ class Crate:
     name: str
     document: Json = field(repr=False)
 
+    @staticmethod
+    def read(file: Path) -> "Crate":
+        return Crate(file.stem, json.loads(file.read_bytes()))
+
     def item(self, number: int) -> "Item":
         return Item(self, number)
+
+    def without_hidden(self) -> "Crate":
+        """A copy whose modules and `impl` blocks lack the `#[doc(hidden)]` items that are not deprecated."""
+        document = copy.deepcopy(self.document)
+        hidden = {
+            data["id"] for data in document["index"].values()
+            if {"other": "#[doc(hidden)]"} in data["attrs"] and not data["deprecation"]
+        }
+        for data in document["index"].values():
+            if parent := data["inner"].get("module") or data["inner"].get("impl"):
+                parent["items"] = [] if data["id"] in hidden else [n for n in parent["items"] if n not in hidden]
+        return Crate(self.name, document)
 
 
 @dataclass(frozen=True)
@@ -60,8 +77,8 @@ class Foreign:
 
 
 class Workspace:
-    def __init__(self, files: Iterable[Path]) -> None:
-        self.crates = [Crate(file.stem, json.loads(file.read_bytes())) for file in files]
+    def __init__(self, crates: Iterable[Crate]) -> None:
+        self.crates = list(crates)
         self.definitions: dict[tuple[str, ...], Item] = {}
         for crate in self.crates:
             if (version := crate.document["format_version"]) != FORMAT_VERSION:

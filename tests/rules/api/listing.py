@@ -14,8 +14,14 @@ PATH = re.compile(r"(?<![\w:])\w+(?:::\w+)+")
 
 
 def describe(workspace: Workspace) -> Listing:
-    facts = Facts(workspace)
-    return {path: facts.of_path(path, with_definition=False) for path in workspace.paths}
+    """Leaves out the items that are public only for other crates of the workspace, and so are no promise."""
+    offered = Workspace(crate.without_hidden() for crate in workspace.crates)
+    facts, offered_facts = Facts(workspace), Facts(offered)
+    listing = {}
+    for path in workspace.paths.keys() & offered.paths.keys():
+        labels = {label(fact) for fact in offered_facts.of_path(path, with_definition=False)}
+        listing[path] = {fact for fact in facts.of_path(path, with_definition=False) if label(fact) in labels}
+    return listing
 
 
 def as_text(listing: Listing) -> str:

@@ -9,7 +9,7 @@ import unittest
 from pathlib import Path
 
 import listing
-from items import Workspace
+from items import Crate, Workspace
 
 Replacements = list[tuple[str, str]]
 
@@ -26,6 +26,7 @@ pub struct Log { bytes: Vec<u8> }
 impl Log {
     pub const LIMIT: usize = 1;
     pub fn open(options: &Options) -> Result<Log> { loop {} }
+    #[doc(hidden)] pub fn for_sibling(&self) {}
     pub const fn len(&self) -> usize { 0 }
     pub fn each<'a, F: Fn(&'a u8) + Send>(&'a self, visit: F) -> std::io::Result<()> { loop {} }
 }
@@ -33,6 +34,7 @@ impl Iterator for Log { type Item = u8; fn next(&mut self) -> Option<u8> { None 
 pub type Result<T> = std::result::Result<T, Error>;
 pub trait Sink { fn write(&self, id: Id); fn flush(&self) {} }
 pub const MAX: u32 = 1;
+#[doc(hidden)] pub fn internal() {}
 #[doc(hidden)] #[deprecated] pub type Settings = Options;
 """
 HIGH = """
@@ -80,6 +82,7 @@ INCOMPATIBLE = [
 COMPATIBLE: list[Replacements] = [
     [],
     [("private", "moved")],
+    [("#[doc(hidden)] pub fn for_sibling(&self) {}", ""), ("#[doc(hidden)] pub fn internal() {}", "")],
     [("pub const MAX", "pub fn added() {} pub const MAX"), ("bytes: Vec<u8>", "bytes: Vec<u8>, more: u8")],
     [("Full, Closed", "Full, Closed, Busy"), ("pub term: u64", "pub term: u64, pub index: u64")],
     [("fn write(&self, id: Id);", "fn write(&self, key: Id) {} fn close(&self) {}")],
@@ -118,7 +121,7 @@ def documented(cases: list[Replacements]) -> Workspace:
         run("rustc", "low", "--emit=metadata")
         run(rustdoc, "low")
         run(rustdoc, "high", f"--extern=low={scratch}/liblow.rmeta", '--cfg=feature="server"')
-        return Workspace(Path(scratch, f"{name}.json") for name in sources)
+        return Workspace(Crate.read(Path(scratch, f"{name}.json")) for name in sources)
 
 
 class Comparison(unittest.TestCase):

@@ -116,19 +116,21 @@ fn steps_checkpoint_compact_and_defragment_a_store() {
 
 #[test]
 fn an_owner_that_sleeps_as_long_as_it_may_misses_no_work() {
-    let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(10));
-    fixture.maintainer =
-        Maintainer::new(CheckpointPolicy::default(), Some(AutoDefragment::new(fixture.now)), fixture.now);
-    let steps = fixture.until_idle();
+    let policy = CheckpointPolicy::default();
+    let mut fixture = Fixture::new(policy, Duration::from_micros(10));
+    let mut seconds: Vec<_> = fixture.until_idle().into_iter().map(|(second, _)| second).collect();
+    seconds.dedup();
+    assert_eq!(seconds, [0, 5], "it sleeps until the checkpoint is due");
     assert!(fixture.store.is_checkpointed() && fixture.store.memory_bytes() < 1 << 20);
-    assert!(steps.iter().all(|(second, _)| [0, 5].contains(second)), "it sleeps until the checkpoint is due");
 
+    fixture.maintainer = Maintainer::new(policy, Some(AutoDefragment::new(fixture.now)), fixture.now);
     fixture.compact();
     let steps = fixture.until_idle();
     let started = steps.iter().find_map(|(second, output)| output.defragmenting.and(Some(*second)));
-    assert!(started.is_some_and(|second| (10..=15).contains(&second)), "{started:?}");
+    assert_eq!(started, Some(10), "a defragmentation starts when it is due");
+    let run = steps.iter().find_map(|(_, output)| output.defragmented);
+    assert!(run.is_some_and(|run| run.after.file_bytes < run.before.file_bytes), "{run:?}");
     assert!(fixture.store.is_checkpointed() && !fixture.store.compaction_pending());
-    assert!(fixture.store.sizes().file_bytes < 16 << 20, "{:?}", fixture.store.sizes());
 }
 
 #[test]
