@@ -19,6 +19,7 @@ pub mod hdr_log;
 mod hypervisor;
 mod latencies;
 pub mod machine;
+mod mailbox;
 mod median;
 mod mount;
 mod outputs;
@@ -47,6 +48,8 @@ pub use duration::{parse_duration, parse_duration_or_zero};
 pub use error::{Error, Result};
 pub use hypervisor::virtualization;
 pub use latencies::{Latencies, Summary};
+#[doc(hidden)]
+pub use mailbox::{Mailbox, Received};
 pub use median::median;
 pub use mount::Mount;
 pub use outputs::{check_outputs, check_outputs_beside, write_output};

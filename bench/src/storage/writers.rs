@@ -5,16 +5,12 @@
 //! server's network loop, and each request and response passes a lock and a wakeup. This shows the latency that writers
 //! see.
 
-use std::mem;
-use std::sync::Mutex;
-use std::sync::PoisonError;
-use std::thread::{self, Thread};
+use std::thread;
 use std::time::{Duration, Instant};
 
-use measure::Latencies;
+use measure::{Latencies, Mailbox, Received, Stop};
 
 use crate::error::{Error, Result};
-use measure::Stop;
 
 pub(crate) struct Written {
     pub(crate) latencies: Latencies,
@@ -56,14 +52,14 @@ pub(crate) fn with_handoff(
     mut commit: impl FnMut(usize) -> Result<()>,
 ) -> Result<Written> {
     let (requests, responses) = (Mailbox::default(), Mailbox::default());
-    requests.set_owner(thread::current());
+    requests.register_receiver();
     thread::scope(|scope| {
         let (to, from) = (&requests, &responses);
         let writer_thread = scope.spawn(move || run_writers(writers, duration, to, from));
         let mut batch = Vec::new();
         let mut result = Ok(());
         loop {
-            requests.take(&mut batch);
+            receive(&requests, &mut batch);
             if batch.is_empty() {
                 // An empty batch means that the mailbox is closed.
                 break;
@@ -81,8 +77,13 @@ pub(crate) fn with_handoff(
 }
 
 /// The writers' thread: sends a new request for each response until `duration` has passed.
-fn run_writers(writers: usize, duration: Duration, requests: &Mailbox, responses: &Mailbox) -> Written {
-    responses.set_owner(thread::current());
+fn run_writers(
+    writers: usize,
+    duration: Duration,
+    requests: &Mailbox<usize>,
+    responses: &Mailbox<usize>,
+) -> Written {
+    responses.register_receiver();
     let mut latencies = Latencies::new();
     let begun = Instant::now();
     let mut sent_at = vec![begun; writers];
@@ -90,7 +91,7 @@ fn run_writers(writers: usize, duration: Duration, requests: &Mailbox, responses
     requests.put(&mut waiting);
     let mut last = begun;
     while last - begun < duration {
-        responses.take(&mut waiting);
+        receive(responses, &mut waiting);
         if waiting.is_empty() {
             break;
         }
@@ -105,71 +106,9 @@ fn run_writers(writers: usize, duration: Duration, requests: &Mailbox, responses
     Written { latencies, took: last - begun }
 }
 
-/// A queue between two threads. The receiver takes all queued items at once.
-#[derive(Default)]
-struct Mailbox {
-    state: Mutex<State>,
-}
-
-#[derive(Default)]
-struct State {
-    items: Vec<usize>,
-    owner: Option<Thread>,
-    parked: bool,
-    closed: bool,
-}
-
-impl Mailbox {
-    fn lock(&self) -> std::sync::MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn set_owner(&self, owner: Thread) {
-        self.lock().owner = Some(owner);
-    }
-
-    fn put(&self, items: &mut Vec<usize>) {
-        self.change(|state| {
-            if state.items.is_empty() {
-                mem::swap(&mut state.items, items);
-            } else {
-                state.items.append(items);
-            }
-        });
-    }
-
-    fn close(&self) {
-        self.change(|state| state.closed = true);
-    }
-
-    fn change(&self, change: impl FnOnce(&mut State)) {
-        let wake = {
-            let mut state = self.lock();
-            change(&mut state);
-            if mem::take(&mut state.parked) { state.owner.clone() } else { None }
-        };
-        if let Some(owner) = wake {
-            owner.unpark();
-        }
-    }
-
-    /// Waits for items. `into` stays empty if the mailbox is closed.
-    fn take(&self, into: &mut Vec<usize>) {
-        into.clear();
-        loop {
-            let mut state = self.lock();
-            if state.closed {
-                return;
-            }
-            if !state.items.is_empty() {
-                mem::swap(&mut state.items, into);
-                return;
-            }
-            state.parked = true;
-            drop(state);
-            thread::park();
-        }
-    }
+/// Waits for items. `into` stays empty if the mailbox is closed.
+fn receive(mailbox: &Mailbox<usize>, into: &mut Vec<usize>) {
+    while mailbox.take(into, Duration::MAX) == Received::Nothing {}
 }
 
 #[cfg(test)]

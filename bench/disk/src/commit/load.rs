@@ -4,10 +4,9 @@ use std::num::NonZeroU64;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use measure::{Arrivals, Latencies, Progress, Result, Stop, Timeline};
+use measure::{Arrivals, Latencies, Mailbox, Progress, Received, Result, Stop, Timeline};
 
 use super::cpu_wait::CpuWait;
-use super::mailbox::{Mailbox, Received};
 use super::test_log::{MAX_BATCH_RECORDS, MAX_BYTES_PER_SECOND, TestLog};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -91,7 +90,7 @@ impl TestLog {
         stop: &Stop,
         progress: &mut Progress,
     ) -> Result<LoadResult> {
-        let (requests, completions) = (Mailbox::new(), Mailbox::new());
+        let (requests, completions) = (Mailbox::default(), Mailbox::default());
         requests.register_receiver();
         self.series.resume();
         let (bytes, syncs) = self.written();

@@ -9,7 +9,6 @@ mod cpu_wait;
 mod foreign_io;
 mod knee;
 mod load;
-mod mailbox;
 mod series;
 mod show;
 mod test_log;

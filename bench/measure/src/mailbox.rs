@@ -6,10 +6,13 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
-pub(super) struct Mailbox<T> {
+/// A queue with one receiving thread.
+#[derive(Debug, Default)]
+pub struct Mailbox<T> {
     state: Mutex<State<T>>,
 }
 
+#[derive(Debug, Default)]
 struct State<T> {
     items: Vec<T>,
     receiver: Option<Thread>,
@@ -17,31 +20,29 @@ struct State<T> {
     closed: bool,
 }
 
+/// The result of [`Mailbox::take`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Received {
+pub enum Received {
+    /// At least one item.
     Some,
     /// The timeout has expired.
     Nothing,
+    /// The mailbox is closed and empty.
     Closed,
 }
 
 impl<T> Mailbox<T> {
-    pub(super) fn new() -> Mailbox<T> {
-        Mailbox {
-            state: Mutex::new(State { items: Vec::new(), receiver: None, parked: false, closed: false }),
-        }
-    }
-
     fn lock(&self) -> MutexGuard<'_, State<T>> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Makes the calling thread the receiver.
-    pub(super) fn register_receiver(&self) {
+    pub fn register_receiver(&self) {
         self.lock().receiver = Some(thread::current());
     }
 
-    pub(super) fn put(&self, items: &mut Vec<T>) {
+    /// Moves `items` to the end of the queue.
+    pub fn put(&self, items: &mut Vec<T>) {
         if items.is_empty() {
             return;
         }
@@ -51,7 +52,8 @@ impl<T> Mailbox<T> {
         });
     }
 
-    pub(super) fn close(&self) {
+    /// Tells the receiver that no more items follow.
+    pub fn close(&self) {
         self.change(|state| state.closed = true);
     }
 
@@ -67,7 +69,7 @@ impl<T> Mailbox<T> {
     }
 
     /// Takes all items, waiting up to `timeout` for the first.
-    pub(super) fn take(&self, into: &mut Vec<T>, timeout: Duration) -> Received {
+    pub fn take(&self, into: &mut Vec<T>, timeout: Duration) -> Received {
         into.clear();
         let mut waited = timeout.is_zero();
         loop {
@@ -100,7 +102,7 @@ mod tests {
 
     #[test]
     fn delivers_in_order_and_then_reports_closed() {
-        let mailbox = Mailbox::new();
+        let mailbox = Mailbox::default();
         mailbox.register_receiver();
         let mut received = Vec::new();
         assert_eq!(mailbox.take(&mut received, Duration::ZERO), Received::Nothing);
@@ -113,7 +115,7 @@ mod tests {
 
     #[test]
     fn wakes_a_parked_receiver() {
-        let (to, from) = (Mailbox::new(), Mailbox::new());
+        let (to, from) = (Mailbox::default(), Mailbox::default());
         thread::scope(|scope| {
             scope.spawn(|| {
                 to.register_receiver();
