@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use super::Bench;
 use super::report::{BaselineProbes, Measure, Rounds, Row, Spec};
+use super::rows::RowKind;
 use crate::error::Result;
 use measure::Probe;
 
@@ -62,11 +63,11 @@ impl<'b, const N: usize> RowBuilder<'b, N> {
     }
 
     /// Builds the row and compares its measures with their goals.
-    pub(crate) fn end(self, name: &str, title: &str, conditions: String) -> Row {
+    pub(crate) fn end(self, kind: &RowKind, conditions: String) -> Row {
         let measures = self.specs.into_iter().zip(self.values);
         Row {
-            name: name.to_owned(),
-            title: title.to_owned(),
+            name: kind.name.to_owned(),
+            title: kind.title.to_owned(),
             conditions,
             floor: BaselineProbes {
                 before: self.before,
@@ -81,10 +82,10 @@ impl<'b, const N: usize> RowBuilder<'b, N> {
     }
 }
 
-pub(crate) fn skipped(name: &str, title: &str, why: &str) -> Row {
+pub(crate) fn skipped(kind: &RowKind, why: &str) -> Row {
     Row {
-        name: name.to_owned(),
-        title: title.to_owned(),
+        name: kind.name.to_owned(),
+        title: kind.title.to_owned(),
         conditions: String::new(),
         floor: BaselineProbes::default(),
         rounds: Rounds::default(),

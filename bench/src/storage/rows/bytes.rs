@@ -64,8 +64,7 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
         ])
     })?;
     Ok(rows.end(
-        kind.name,
-        kind.title,
+        kind,
         format!(
             "random puts on {keys} keys of 48 B, {CALLERS} callers, from the end of one checkpoint to the end of \
              another; the device's count includes other processes"

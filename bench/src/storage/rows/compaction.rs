@@ -90,8 +90,7 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     })?;
     let Timings { swap, compact, .. } = slices;
     Ok(rows.end(
-        kind.name,
-        kind.title,
+        kind,
         format!(
             "{keys} keys of 48 B, 256-B values; open loop at half of the peak rate of 64 callers; {minute:?} of \
              load, then a compaction up to the revision before that load; in the last round, the longest compaction \

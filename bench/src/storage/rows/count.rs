@@ -67,8 +67,7 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     drop(view);
     member.close()?;
     Ok(rows.end(
-        kind.name,
-        kind.title,
+        kind,
         format!(
             "{keys} keys of 48 B, 256-B values; of the last {BACK} changes a tenth create and a tenth delete"
         ),

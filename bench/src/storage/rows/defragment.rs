@@ -133,8 +133,7 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
         ])
     })?;
     Ok(rows.end(
-        kind.name,
-        kind.title,
+        kind,
         format!(
             "{keys} values of 4 KiB, of which three quarters are deleted and compacted; then 256-B puts in an open \
              loop at half of the peak rate, from {minute:?} before the defragmentation"

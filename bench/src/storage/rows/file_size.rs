@@ -62,8 +62,7 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
         Ok([file / live, file / stored, file / 1e6, live / 1e6, before.file_bytes as f64 / 1e6])
     })?;
     Ok(rows.end(
-        kind.name,
-        kind.title,
+        kind,
         format!("{overwrites} random puts of 256 B on {keys} keys of 48 B, then one compaction at the newest revision, \
              followed by automatic defragmentation"),
     ))

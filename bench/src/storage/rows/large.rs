@@ -70,8 +70,7 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
         ])
     })?;
     Ok(rows.end(
-        kind.name,
-        kind.title,
+        kind,
         format!(
             "{small} and {large} values of 4 KiB, random puts in an open loop for {each:?} each; memory of the \
              process after a checkpoint"

@@ -57,11 +57,7 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
             other.latencies.micros(0.99),
         ])
     })?;
-    Ok(rows.end(
-        kind.name,
-        kind.title,
-        format!("{WRITERS} requests outstanding, {RECORD} B per record, rounds of {round:?}"),
-    ))
+    Ok(rows.end(kind, format!("{WRITERS} requests outstanding, {RECORD} B per record, rounds of {round:?}")))
 }
 
 /// Runs `writers` on a new WAL. Each batch is one entry, as in the server.

@@ -79,11 +79,7 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
         ])
     })?;
     let beside = if has_fio { "fio" } else { "the baseline only, because fio is not installed" };
-    Ok(rows.end(
-        kind.name,
-        kind.title,
-        format!("{RECORD} B per record, rounds of {round:?}; compared with {beside}"),
-    ))
+    Ok(rows.end(kind, format!("{RECORD} B per record, rounds of {round:?}; compared with {beside}")))
 }
 
 /// The samples of one side over all slices of a round.

@@ -38,11 +38,7 @@ const SPECS: [Spec; 3] = [
 
 fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     let Some(program) = bench.arguments.server.clone() else {
-        return Ok(skipped(
-            kind.name,
-            kind.title,
-            "no server given: pass a graven binary with --server PATH",
-        ));
+        return Ok(skipped(kind, "no server given: pass a graven binary with --server PATH"));
     };
     let scratch = bench.dir.scratch_dir(kind.name)?;
     let (keys, idle) = (bench.sizes.million, bench.sizes.idle);
@@ -56,8 +52,7 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
         Ok([memory(), loaded, per_second])
     })?;
     Ok(rows.end(
-        kind.name,
-        kind.title,
+        kind,
         format!("{keys} puts by {CALLERS} gRPC callers, then {idle:?} without requests, longer than a checkpoint's interval"),
     ))
 }

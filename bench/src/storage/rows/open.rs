@@ -66,8 +66,7 @@ fn run(kind: &RowKind, bench: &mut Bench, keys: u64, specs: [Spec; 6]) -> Result
         ])
     })?;
     Ok(rows.end(
-        kind.name,
-        kind.title,
+        kind,
         format!(
             "{keys} keys of 48 B, 256-B values; killed after {work:?} of random puts by 64 callers; each open is a \
              new process, and all but the first find the files in the page cache; no acknowledged write was lost"

@@ -92,8 +92,7 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     let checkpoints = member.maintenance().checkpoints;
     member.close()?;
     Ok(rows.end(
-        kind.name,
-        kind.title,
+        kind,
         format!(
             "random puts on {keys} keys of 48 B, each batch as one transaction, rounds of {round:?}, {checkpoints} \
              checkpoints in total"

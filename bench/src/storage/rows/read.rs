@@ -55,11 +55,8 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     })?;
     drop(view);
     member.close()?;
-    Ok(rows.end(
-        kind.name,
-        kind.title,
-        format!("{keys} keys of 48 B, random keys and starts, one thread, rounds of {round:?}"),
-    ))
+    Ok(rows
+        .end(kind, format!("{keys} keys of 48 B, random keys and starts, one thread, rounds of {round:?}")))
 }
 
 /// Reads all keys once, because checkpoints bypass the page cache.
