@@ -3,6 +3,8 @@
 use std::fmt::Display;
 use std::io::Write;
 
+use prost::encoding::encode_varint;
+
 pub(super) struct Message<'a>(pub(super) &'a mut Vec<u8>);
 
 impl Message<'_> {
@@ -17,12 +19,9 @@ impl Message<'_> {
         self
     }
 
-    fn varint(&mut self, mut value: u64) -> &mut Self {
-        while value >= 0x80 {
-            self.0.push(value as u8 | 0x80);
-            value >>= 7;
-        }
-        self.raw(&[value as u8])
+    fn varint(&mut self, value: u64) -> &mut Self {
+        encode_varint(value, self.0);
+        self
     }
 
     pub(super) fn number(&mut self, field: u64, value: u64) -> &mut Self {

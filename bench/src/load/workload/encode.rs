@@ -1,16 +1,10 @@
 //! Encodes requests of `rpc.proto` field by field, which is cheaper than building prost messages.
 
-fn varint(mut value: u64, out: &mut Vec<u8>) {
-    while value >= 0x80 {
-        out.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
-}
+use prost::encoding::encode_varint;
 
 pub(in crate::load) fn bytes(field: u8, value: &[u8], out: &mut Vec<u8>) {
     out.push(field << 3 | 2);
-    varint(value.len() as u64, out);
+    encode_varint(value.len() as u64, out);
     out.extend_from_slice(value);
 }
 
@@ -18,14 +12,14 @@ pub(in crate::load) fn bytes(field: u8, value: &[u8], out: &mut Vec<u8>) {
 pub(in crate::load) fn number(field: u8, value: u64, out: &mut Vec<u8>) {
     if value != 0 {
         out.push(field << 3);
-        varint(value, out);
+        encode_varint(value, out);
     }
 }
 
 /// Appends a varint field of a `oneof`, which must be written even if it is 0.
 pub(in crate::load) fn choice(field: u8, value: u64, out: &mut Vec<u8>) {
     out.push(field << 3);
-    varint(value, out);
+    encode_varint(value, out);
 }
 
 pub(in crate::load) fn put(key: &[u8], value: &[u8], out: &mut Vec<u8>) {
