@@ -3,15 +3,12 @@
 //! and the I/O of other partitions only on the whole disk.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-
-use rustix::fs::{major, minor};
 
 #[expect(deprecated, reason = "keeps the old names working")]
 pub use crate::deprecated::nested::Stack;
 use crate::mount::Mount;
-use crate::root::read_trimmed as read;
+use crate::root::{DirLocation, read_trimmed as read};
 
 /// Bounds the descent, in case sysfs has a cycle.
 const MAX_DEPTH: usize = 8;
@@ -80,10 +77,9 @@ pub enum WriteCache {
 impl DeviceStack {
     /// The stack below a directory on this machine.
     pub fn below(dir: &Path) -> DeviceStack {
-        let path = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
+        let DirLocation { path, device } = DirLocation::of(dir);
         let root = Path::new("/");
-        let device = fs::metadata(dir).map_or(0, |found| found.dev());
-        DeviceStack::of(root, (major(device), minor(device)), Mount::of(root, &path).as_ref())
+        DeviceStack::of(root, device, Mount::of(root, &path).as_ref())
     }
 
     /// `device` comes from `stat`. For a file system with synthetic device numbers (btrfs), the device is taken from

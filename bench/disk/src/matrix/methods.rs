@@ -212,7 +212,7 @@ impl Writer {
     }
 }
 
-pub(super) fn check_full_write(written: usize, length: usize) -> io::Result<()> {
+pub(crate) fn check_full_write(written: usize, length: usize) -> io::Result<()> {
     if written == length { Ok(()) } else { Err(io::ErrorKind::WriteZero.into()) }
 }
 

@@ -25,7 +25,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 use wal::OsIo;
 
-pub(crate) use methods::WriteMethod;
+pub(crate) use methods::{WriteMethod, check_full_write};
 pub(crate) use results::{Cell, Extents, Matrix, ProbePick};
 pub(crate) use show::{section, table};
 

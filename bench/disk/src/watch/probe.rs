@@ -6,6 +6,7 @@ use measure::{AlignedBuffer, Error, Result, WalMethod};
 use wal::{Access, File, Io, Method, OsIo};
 
 use super::Arguments;
+use crate::matrix::check_full_write;
 
 /// The number of blocks in the file.
 const WRITES: u64 = 64;
@@ -69,8 +70,4 @@ impl Probe {
         self.next = (self.next + 1) % WRITES;
         written.map_err(Error::io("write durably", &self.path))
     }
-}
-
-fn check_full_write(written: usize, length: usize) -> std::io::Result<()> {
-    if written == length { Ok(()) } else { Err(std::io::ErrorKind::WriteZero.into()) }
 }
