@@ -6,10 +6,10 @@ use super::super::flags::{Flag, Kind};
 use super::super::print::{EndpointStatus, Format, Health, Output, write_err};
 use super::super::session::Session;
 use super::super::tree::{Action, Arguments, Command, Group, Invocation, Mode};
+use super::member;
 use admin_api::gravenpb::VersionRequest;
 use admin_api::gravenpb::about_client::AboutClient;
 use api::etcdserverpb as pb;
-use api::etcdserverpb::cluster_client::ClusterClient;
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use bytes::Bytes;
@@ -188,12 +188,7 @@ pub(super) fn endpoints(session: &Session, invocation: &Invocation<'_>) -> Resul
     if !invocation.flags.bool("cluster") {
         return Ok(session.client.endpoints().to_vec());
     }
-    let (client, deadline) = (&session.client, session.deadline());
-    let members = session.call(Retry::Yes, deadline, async |channel| {
-        let request = pb::MemberListRequest { linearizable: true };
-        ClusterClient::new(channel).member_list(client.request(request, deadline)).await
-    });
-    let members = members.map_err(|failure| {
+    let members = member::fetch_list(session, true).map_err(|failure| {
         let message = format!("failed to fetch endpoints from etcd cluster member list: {failure}");
         Exit::error(message)
     })?;

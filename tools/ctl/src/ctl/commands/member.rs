@@ -1,6 +1,6 @@
 //! The `member` commands.
 
-use super::super::client::Retry;
+use super::super::client::{CallError, Retry};
 use super::super::exit::Exit;
 use super::super::flags::{Flag, Kind};
 use super::super::print::{ClusterChange, Output};
@@ -69,12 +69,15 @@ static PROMOTE: Command = Command {
 fn list(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let linearizable = !is_serializable(invocation.flags.text("consistency"))?;
     let session = Session::open(&mut invocation)?;
+    session.print(&Output::MemberList(fetch_list(&session, linearizable).map_err(Exit::error)?))
+}
+
+pub(super) fn fetch_list(session: &Session, linearizable: bool) -> Result<pb::MemberListResponse, CallError> {
     let (client, deadline) = (&session.client, session.deadline());
     let request = pb::MemberListRequest { linearizable };
-    let response = session.call(Retry::Yes, deadline, async |channel| {
+    session.call(Retry::Yes, deadline, async |channel| {
         ClusterClient::new(channel).member_list(client.request(request, deadline)).await
-    });
-    session.print(&Output::MemberList(response.map_err(Exit::error)?))
+    })
 }
 
 fn add(mut invocation: Invocation<'_>) -> Result<(), Exit> {

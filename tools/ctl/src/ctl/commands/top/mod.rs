@@ -4,16 +4,15 @@ mod report;
 mod show;
 mod terminal;
 
-use super::super::client::{Client, Retry};
+use super::super::client::Client;
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Flags, Kind};
 use super::super::print::{write_err, write_out};
 use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation};
-use super::du;
+use super::{du, member};
 use crate::cli::output::printable;
 use admin_api::gravenpb::{self as pb, clients_request::Order};
-use api::etcdserverpb::{MemberListRequest, cluster_client::ClusterClient};
 use report::{Query, Report};
 use std::rc::Rc;
 use std::time::Duration;
@@ -171,12 +170,8 @@ fn duration(flags: &Flags, name: &str, min: Duration) -> Result<Duration, Exit> 
 
 /// The member list is read without a quorum.
 fn members(session: &Session, use_cluster: bool) -> Result<Members, Exit> {
-    let (client, deadline) = (&session.client, session.deadline());
-    let list = session.call(Retry::Yes, deadline, async |channel| {
-        let request = client.request(MemberListRequest { linearizable: false }, deadline);
-        ClusterClient::new(channel).member_list(request).await
-    });
-    let members = match list {
+    let client = &session.client;
+    let members = match member::fetch_list(session, false) {
         Ok(list) => Some(list.members),
         // A learner does not serve the list.
         Err(failure) if !use_cluster && failure.to_string().contains("learner") => None,

@@ -6,17 +6,17 @@ use std::sync::Arc;
 
 use admin_api::gravenpb::RevisionTimesRequest;
 use api::etcdserverpb as pb;
-use api::etcdserverpb::cluster_client::ClusterClient;
 use api::mvccpb::KeyValue;
 use backup::{Target, Time};
 use engine::{OsFile, Store, View};
 use snapshot::Compacted;
 
-use super::super::super::client::{CallError, Retry, StatusText};
+use super::super::super::client::{CallError, StatusText};
 use super::super::super::exit::Exit;
 use super::super::super::range::ZERO;
 use super::super::super::tree::Invocation;
 use super::super::history::Prefix;
+use super::super::member;
 use crate::cli::backup_flags;
 use crate::cli::output::{note, printable};
 use crate::cli::progress::Progress;
@@ -224,13 +224,7 @@ fn scratch_store() -> Result<Store, Exit> {
 }
 
 pub(super) fn members(prefix: &Prefix<'_>) -> Result<Vec<pb::Member>, Exit> {
-    let (client, deadline) = (&prefix.session.client, prefix.session.deadline());
-    let send = async |channel| {
-        ClusterClient::new(channel)
-            .member_list(client.request(pb::MemberListRequest::default(), deadline))
-            .await
-    };
-    Ok(prefix.session.call(Retry::Yes, deadline, send).map_err(Exit::error)?.members)
+    Ok(member::fetch_list(prefix.session, false).map_err(Exit::error)?.members)
 }
 
 fn foreign(why: impl std::fmt::Display) -> Exit {
