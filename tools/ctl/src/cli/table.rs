@@ -15,7 +15,7 @@ pub(crate) fn draw(head: &[&str], rows: &[Vec<String>]) -> String {
     };
     let row = |cells: Vec<String>| format!("\u{2502} {} \u{2502}\n", cells.join(" \u{2502} "));
     let mut out = rule('\u{250c}', '\u{252c}', '\u{2510}');
-    out += &row(head.iter().zip(&widths).map(|(name, &width)| center(name, width)).collect());
+    out += &row(head.iter().zip(&widths).map(|(name, &width)| format!("{name:^width$}")).collect());
     if !rows.is_empty() {
         out += &rule('\u{251c}', '\u{253c}', '\u{2524}');
         for cells in rows {
@@ -23,10 +23,4 @@ pub(crate) fn draw(head: &[&str], rows: &[Vec<String>]) -> String {
         }
     }
     out + &rule('\u{2514}', '\u{2534}', '\u{2518}')
-}
-
-/// If the padding is odd, the extra space goes to the right.
-fn center(text: &str, width: usize) -> String {
-    let left = (width - text.chars().count()) / 2;
-    format!("{:width$}", " ".repeat(left) + text)
 }

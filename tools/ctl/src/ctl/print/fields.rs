@@ -4,7 +4,7 @@ use super::super::exit::Exit;
 use super::{EndpointStatus, Output, Style, WatchReport, access, alarm_name};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::response_op::Response;
-use api::mvccpb::{KeyValue, event::EventType};
+use api::mvccpb::KeyValue;
 use std::fmt::Display;
 use text::quote;
 
@@ -147,13 +147,7 @@ impl Fields {
     fn watch(&mut self, report: &WatchReport) {
         self.header(report.header);
         for event in report.events.iter().flatten() {
-            self.field(
-                "Type",
-                match event.r#type() {
-                    EventType::Put => "PUT",
-                    EventType::Delete => "DELETE",
-                },
-            );
+            self.field("Type", event.r#type().as_str_name());
             event.prev_kv.iter().for_each(|kv| self.kv("Prev", kv));
             self.kv("", &event.kv.clone().unwrap_or_default());
         }

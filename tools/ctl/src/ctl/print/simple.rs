@@ -3,7 +3,7 @@
 use super::{Output, Shown, Style, WatchReport, access, alarm_name, cells, write_err};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::response_op::Response;
-use api::mvccpb::{KeyValue, event::EventType};
+use api::mvccpb::KeyValue;
 
 /// Unhealthy endpoints go to stderr.
 pub(super) fn render(style: Style, output: &Output) -> Vec<u8> {
@@ -126,10 +126,7 @@ impl Lines {
 
     fn watch(&mut self, report: &WatchReport) {
         for event in report.events.iter().flatten() {
-            self.line(match event.r#type() {
-                EventType::Put => "PUT",
-                EventType::Delete => "DELETE",
-            });
+            self.line(event.r#type().as_str_name());
             event.prev_kv.iter().for_each(|kv| self.kv(kv));
             self.kv(&event.kv.clone().unwrap_or_default());
         }
