@@ -9,7 +9,6 @@
 //! default. No feature is accepted and then silently ignored.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::path::PathBuf;
 
 use super::flag_table::{Effect, FLAGS, Flag, IGNORED, Kind};
@@ -18,40 +17,30 @@ use super::notes::ConfigNote;
 use super::{file, gates, urls, values};
 
 /// Why the command line is invalid.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FlagError {
     /// Bad syntax or an unknown flag: exit 2 after a usage line.
+    #[error("{0}")]
     Usage(String),
     /// An argument that belongs to no flag: exit 1.
+    #[error("{0:?} is not a valid flag")]
     Positional(String),
     /// An invalid variable or configuration file: exit 1.
+    #[error("{0}")]
     Refused(String),
     /// Flag and environment variable both given: exit 1.
+    #[error("{SHADOWED}: {env}")]
     Shadowed {
         /// The environment variable.
         env: String,
     },
     /// An unsupported feature was requested: exit 1.
+    #[error("--{flag} is not supported yet; leave it at its default")]
     Absent {
         /// The flag's name.
         flag: &'static str,
     },
 }
-
-impl fmt::Display for FlagError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Usage(text) | Self::Refused(text) => f.write_str(text),
-            Self::Positional(word) => write!(f, "{word:?} is not a valid flag"),
-            Self::Shadowed { env } => write!(f, "{SHADOWED}: {env}"),
-            Self::Absent { flag } => {
-                write!(f, "--{flag} is not supported yet; leave it at its default")
-            }
-        }
-    }
-}
-
-impl std::error::Error for FlagError {}
 
 /// etcd's message for [`FlagError::Shadowed`].
 pub const SHADOWED: &str = "conflicting environment variable is shadowed by corresponding command-line flag (either unset environment variable or disable flag))";
