@@ -1,7 +1,7 @@
 //! Reports maintenance to the metrics.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use engine::WriterEvent;
 use state::maintenance::{Event, Events, Observer};
@@ -18,8 +18,7 @@ impl Observer for MetricsObserver {
     fn event(&self, event: Event) {
         match event {
             Event::Verified { .. } => {
-                let time = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-                self.metrics.scrub_last_completed_seconds.set(time.as_secs().cast_signed());
+                self.metrics.scrub_last_completed_seconds.set(text::since_epoch().as_secs().cast_signed());
             }
             Event::LogRenewed => self.metrics.log_renewals_total.inc(),
             Event::LongView { .. } => self.metrics.long_views_total.inc(),

@@ -3,7 +3,6 @@
 use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use engine::{Options, OsFile, Store};
@@ -72,7 +71,7 @@ impl NewMember {
 /// Creates the log of a member that has not started yet.
 fn begin_log(wal_dir: &Path, initial: InitialLog) -> Result<(), Error> {
     let InitialLog { identity, members, requests } = initial;
-    let seed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos() as u64;
+    let seed = text::since_epoch().as_nanos() as u64;
     // Errors are returned, and nothing else is running that would need to stop.
     let fail_stop: FailStop = Arc::new(|_| ());
     let bootstrap = Bootstrap::Restored { members, requests };
