@@ -8,6 +8,7 @@ pub struct VersionResponse {
     pub version: ::prost::alloc::string::String,
 }
 /// Generated client implementations.
+#[cfg(feature = "client")]
 pub mod about_client {
     #![allow(
         unused_variables,
@@ -493,6 +494,7 @@ pub mod finding {
     }
 }
 /// Generated client implementations.
+#[cfg(feature = "client")]
 pub mod doctor_client {
     #![allow(
         unused_variables,
@@ -802,6 +804,7 @@ pub struct ChangesResponse {
     pub compact_revision: i64,
 }
 /// Generated client implementations.
+#[cfg(feature = "client")]
 pub mod keys_client {
     #![allow(
         unused_variables,
@@ -974,6 +977,7 @@ pub struct DecodeResponse {
     pub error: ::prost::alloc::string::String,
 }
 /// Generated client implementations.
+#[cfg(feature = "client")]
 pub mod kubernetes_client {
     #![allow(
         unused_variables,
@@ -1283,6 +1287,7 @@ pub struct LimitUsage {
     pub rejected_here: u64,
 }
 /// Generated client implementations.
+#[cfg(feature = "client")]
 pub mod limits_client {
     #![allow(
         unused_variables,
@@ -1836,6 +1841,7 @@ pub struct RevisionTimesResponse {
     pub now_ms: i64,
 }
 /// Generated client implementations.
+#[cfg(feature = "client")]
 pub mod usage_client {
     #![allow(
         unused_variables,
