@@ -10,8 +10,8 @@ use rand_chacha::ChaCha8Rng;
 use super::cluster::{Caller, Cluster, DiskFault, Route, Setup};
 use super::history::{Events, RequestId};
 use super::scheduler;
-use crate::RejectReason;
 use crate::simulation::check;
+use crate::{RejectReason, Status};
 
 /// No other part of the log has eight equal bytes of this value or the following ones.
 pub(super) const FIRST_ID: RequestId = 100;
@@ -112,7 +112,7 @@ impl Scenario {
         while_running?;
         let events = cluster.history.events();
         check!(events.violations.is_empty(), "{:?}", events.violations);
-        self.check_order(&events)?;
+        self.check_order(&events, &statuses)?;
         for (member, stop) in stops.into_iter().enumerate() {
             stop.map_or(Ok(()), |is_ok| self.check_stop(&cluster, &events, member, is_ok))?;
         }
@@ -151,14 +151,20 @@ impl Scenario {
         Ok(())
     }
 
-    /// All members publish one sequence, which has each caller's proposals once and in order.
-    fn check_order(&self, events: &Events) -> Result<(), String> {
+    /// All members publish one sequence, which has each caller's proposals once and in order. Only a proposal that
+    /// was resent after a change of leader may come late, because the next ones go straight to the new leader.
+    fn check_order(&self, events: &Events, statuses: &[Status]) -> Result<(), String> {
         let logs = events.members.iter().map(|member| &member.published);
         let log = logs.clone().max_by_key(|log| log.len()).unwrap();
         check!(logs.clone().all(|other| log.starts_with(other)), "the members differ from {log:?}");
-        for requests in &self.callers {
-            let own = log.iter().filter(|id| requests.iter().any(|request| request.id == **id));
-            check!(own.is_sorted_by(|first, second| first < second), "{log:?} is out of order");
+        check!(BTreeSet::from_iter(log).len() == log.len(), "{log:?} has a proposal twice");
+        for (caller, requests) in self.callers.iter().enumerate() {
+            let own: Vec<_> =
+                log.iter().filter(|id| requests.iter().any(|request| request.id == **id)).collect();
+            let late =
+                (0..own.len()).filter(|at| own[..*at].iter().any(|earlier| *earlier > own[*at])).count();
+            let resent = statuses[caller % self.setup.members].proposals_resent();
+            check!(late as u64 <= resent, "{log:?} is out of order");
         }
         for Request { id, .. } in self.callers.iter().flatten().filter(|request| request.route.is_some()) {
             let may_be_applied = match events.responses.get(id).map(|response| response.result) {
