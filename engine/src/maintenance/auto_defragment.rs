@@ -38,7 +38,8 @@ pub struct AutoDefragment {
     backoff_until: Instant,
     /// The last run did not shrink the file, so the backoff applies to an idle member too.
     last_run_gained_nothing: bool,
-    is_changed_since_run: bool,
+    /// The live bytes after the last run. `None` after a write or a compaction, which can make another run useful.
+    unchanged_bytes: Option<u64>,
 }
 
 impl AutoDefragment {
@@ -51,7 +52,7 @@ impl AutoDefragment {
             backoff: INITIAL_BACKOFF,
             backoff_until: now,
             last_run_gained_nothing: false,
-            is_changed_since_run: true,
+            unchanged_bytes: None,
         }
     }
 
@@ -59,8 +60,9 @@ impl AutoDefragment {
     pub fn is_due(&mut self, now: Instant, sizes: Sizes, revision: i64) -> bool {
         if revision != std::mem::replace(&mut self.revision, revision) {
             self.written = now;
-            self.is_changed_since_run = true;
+            self.unchanged_bytes = None;
         }
+        self.unchanged_bytes.take_if(|bytes| sizes.live_bytes < *bytes);
         if !exceeds_threshold(sizes) {
             self.since = None;
             if now >= self.backoff_until {
@@ -82,9 +84,9 @@ impl AutoDefragment {
     }
 
     /// The time until [`AutoDefragment::is_due`] returns true. `None` without waste, and from a run that gained nothing
-    /// until the next write, because an idle store would wake up forever to repeat it.
+    /// until the next change, because an idle store would wake up forever to repeat it.
     pub(super) fn due_in(&self, now: Instant) -> Option<Duration> {
-        let since = self.since.filter(|_| !self.last_run_gained_nothing || self.is_changed_since_run)?;
+        let since = self.since.filter(|_| !self.last_run_gained_nothing || self.unchanged_bytes.is_none())?;
         Some(self.due_at(since).saturating_duration_since(now))
     }
 
@@ -92,7 +94,7 @@ impl AutoDefragment {
     pub fn ended(&mut self, now: Instant, before: Sizes, after: Sizes) {
         self.since = None;
         self.last_run_gained_nothing = after.file_bytes >= before.file_bytes;
-        self.is_changed_since_run = false;
+        self.unchanged_bytes = Some(after.live_bytes);
         self.backoff_until = now + self.backoff;
         self.backoff = (self.backoff * 2).min(MAX_BACKOFF);
     }
@@ -150,8 +152,11 @@ mod tests {
         assert_eq!(runs, [10, 40, 100, 220, 460, 940, 1540, 2140, 2740, 3340]);
         assert_eq!(auto.due_in(begun + Duration::from_secs(7200)), None, "no wake-up for a useless run");
         let later = begun + Duration::from_secs(7200);
-        assert!(!auto.is_due(later, sizes(1000, 50), 9));
-        assert_eq!(auto.due_in(later), Some(Duration::from_secs(340)), "a write may make a run useful");
+        for (live, revision, change) in [(50, 8, "a compaction"), (100, 9, "a write")] {
+            auto.ended(later, sizes(1000, 100), sizes(1000, 100));
+            assert!(!auto.is_due(later, sizes(1000, live), revision));
+            assert_eq!(auto.due_in(later), Some(MAX_BACKOFF), "{change} may make a run useful");
+        }
     }
 
     #[test]
