@@ -17,7 +17,9 @@ const NO_FILES: [&str; 0] = [];
 
 #[test]
 fn raft_rs_is_used_by_four_files() {
-    let files = files_with(&with_tests("replication/src"), |line| line.contains("raft::"));
+    let files = files_with(&with_tests("replication/src"), |line| {
+        line.match_indices("raft::").any(|(at, _)| !line[..at].ends_with('_'))
+    });
     let expected = ["membership.rs", "node/log.rs", "node/raft_rs.rs", "node/ready.rs"];
     assert_eq!(files, expected.map(|file| format!("replication/src/{file}")));
 }
