@@ -1,4 +1,4 @@
-//! Compares the Graven library with LMDB, redb, fjall and RocksDB. docs/reference/PERFORMANCE.md has the results.
+//! Compares the Graven library with LMDB, redb, fjall and RocksDB.
 //!
 //! - Keys have 48 bytes and are loaded in random order. Values have 256 bytes and do not compress.
 //! - Each commit is durable, and overwrites existing keys.

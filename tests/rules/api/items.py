@@ -33,6 +33,7 @@ class Crate:
             data["id"] for data in document["index"].values()
             if {"other": "#[doc(hidden)]"} in data["attrs"] and not data["deprecation"]
         }
+        hidden |= {data["id"] for data in document["index"].values() if data["inner"].get("use", {}).get("id") in hidden}
         for data in document["index"].values():
             if parent := data["inner"].get("module") or data["inner"].get("impl"):
                 parent["items"] = [] if data["id"] in hidden else [n for n in parent["items"] if n not in hidden]

@@ -17,11 +17,13 @@ LOW = """
 mod private {
     #[derive(Clone)] pub struct Options { pub size: u32 }
     pub struct Id(pub u64);
+    #[doc(hidden)] pub fn internal() {}
     pub enum Mode { Fast, Safe { level: u8 } }
     #[non_exhaustive] pub enum Error { Full, Closed }
     #[non_exhaustive] pub struct Status { pub term: u64 }
 }
 pub use private::*;
+pub use private::internal as renamed;
 pub struct Log { bytes: Vec<u8> }
 impl Log {
     pub const LIMIT: usize = 1;
@@ -34,7 +36,6 @@ impl Iterator for Log { type Item = u8; fn next(&mut self) -> Option<u8> { None 
 pub type Result<T> = std::result::Result<T, Error>;
 pub trait Sink { fn write(&self, id: Id); fn flush(&self) {} }
 pub const MAX: u32 = 1;
-#[doc(hidden)] pub fn internal() {}
 #[doc(hidden)] #[deprecated] pub type Settings = Options;
 """
 HIGH = """
@@ -82,7 +83,8 @@ INCOMPATIBLE = [
 COMPATIBLE: list[Replacements] = [
     [],
     [("private", "moved")],
-    [("#[doc(hidden)] pub fn for_sibling(&self) {}", ""), ("#[doc(hidden)] pub fn internal() {}", "")],
+    [("#[doc(hidden)] pub fn for_sibling(&self) {}", ""), ("#[doc(hidden)] pub fn internal() {}", ""),
+     ("pub use private::internal as renamed;", "")],
     [("pub const MAX", "pub fn added() {} pub const MAX"), ("bytes: Vec<u8>", "bytes: Vec<u8>, more: u8")],
     [("Full, Closed", "Full, Closed, Busy"), ("pub term: u64", "pub term: u64, pub index: u64")],
     [("fn write(&self, id: Id);", "fn write(&self, key: Id) {} fn close(&self) {}")],
