@@ -60,4 +60,6 @@ jobs:
           fetch-depth: 0
       - uses: ./.github/actions/setup
       - run: .ci/run tools packages
+      - if: matrix.command == 'tests/campaigns clients'
+        run: apt-get update -q && apt-get install -y -q --no-install-recommends python3-pip maven default-jdk-headless
       - run: ${{ matrix.command }}
