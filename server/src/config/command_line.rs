@@ -4,9 +4,8 @@
 //! Go's flag syntax is accepted (`-name v`, `--name v`, `--name=v`, `--bool`, `--bool=false`). A flag that is not given
 //! is looked up in the environment. A configuration file replaces both.
 //!
-//! Each flag declares its effect: [`Effect::Used`] works, [`Effect::Inert`] is accepted because it tunes a part of etcd
-//! that Graven does not have, and [`Effect::Absent`] is an unsupported feature that is rejected unless it has its
-//! default. No feature is accepted and then silently ignored.
+//! Each flag declares its effect: [`Effect::Used`] works, and [`Effect::Inert`] is accepted because it tunes a part of
+//! etcd that Graven does not have. No feature is accepted and then silently ignored.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -34,7 +33,7 @@ pub enum FlagError {
         /// The environment variable.
         env: String,
     },
-    /// An unsupported feature was requested: exit 1.
+    /// An unsupported feature was requested: exit 1. No flag causes it.
     #[error("--{flag} is not supported yet; leave it at its default")]
     Absent {
         /// The flag's name.
@@ -103,7 +102,7 @@ impl Flags {
         }
         flags.resolve_former();
         flags.note_deprecated();
-        flags.reject_unsupported()?;
+        flags.note_no_fsync();
         Ok(Parsed::Run(flags))
     }
 
@@ -195,13 +194,12 @@ impl Flags {
         self.notes.extend(given.map(|(_, text)| ConfigNote::Deprecated(text)));
     }
 
-    fn reject_unsupported(&self) -> Result<(), FlagError> {
-        for flag in FLAGS.iter().filter(|f| f.effect == Effect::Absent) {
-            if self.values.get(flag.name).is_some_and(|value| value != flag.default) {
-                return Err(FlagError::Absent { flag: flag.name });
-            }
+    /// Tools for tests, such as controller-runtime's envtest, pass this flag whenever `--help` lists it.
+    fn note_no_fsync(&mut self) {
+        if self.bool("unsafe-no-fsync") {
+            let text = "--unsafe-no-fsync has no effect: every write is synced before it is acknowledged";
+            self.notes.push(ConfigNote::Deprecated(text));
         }
-        Ok(())
     }
 
     /// `--version`.
@@ -400,7 +398,6 @@ mod tests {
             ("serve", "\"serve\" is not a valid flag"),
             ("--pre-vote false", "\"false\" is not a valid flag"),
             ("-- x", "\"x\" is not a valid flag"),
-            ("--unsafe-no-fsync", "--unsafe-no-fsync is not supported yet; leave it at its default"),
         ];
         for (line, text) in cases {
             assert_eq!(parse(line, &[]).unwrap_err().to_string(), text, "{line}");

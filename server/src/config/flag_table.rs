@@ -30,7 +30,7 @@ pub enum Effect {
     Used,
     /// It is accepted, but tunes a part of etcd that Graven does not have.
     Inert,
-    /// Graven does not have this feature of etcd: the flag is known, but any value except the default is rejected.
+    /// Graven does not have this feature of etcd. No flag has this effect.
     Absent,
 }
 
@@ -67,7 +67,7 @@ const fn own(name: &'static str, kind: Kind, default: &'static str, help: &'stat
 
 pub use super::command_line::env_name;
 
-use Effect::{Absent, Inert, Used};
+use Effect::{Inert, Used};
 use Kind::{Bool, Duration, Gates, Int, OneOf, Text, Uint, Uint32, Urls};
 
 pub(crate) const DEFAULT_PEER_URL: &str = "http://localhost:2380";
@@ -276,7 +276,7 @@ pub const FLAGS: &[Flag] = &[
     flag("downgrade-check-time", Duration, "5s", Used, "Interval of downgrade checks."),
     // Unsafe
     flag("force-new-cluster", Bool, "false", Used, "Start a one-member cluster from this data."),
-    flag("unsafe-no-fsync", Bool, "false", Absent, "Graven never runs without durable writes."),
+    flag("unsafe-no-fsync", Bool, "false", Inert, "Graven syncs every write anyway."),
     // Program
     flag(
         "config-file",

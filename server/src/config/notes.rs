@@ -38,7 +38,7 @@ pub enum ConfigNote {
         /// The key, prefixed by its sections.
         key: String,
     },
-    /// etcd's warning about a deprecated flag.
+    /// A warning about a flag that is deprecated or has no effect.
     Deprecated(&'static str),
 }
 

@@ -89,3 +89,14 @@ fn a_failed_start_is_fatal_only_without_data_or_without_a_certificate() {
         Some(json!("fatal"))
     );
 }
+
+/// controller-runtime's envtest passes the flag in this form.
+#[test]
+fn a_member_starts_with_unsafe_no_fsync_and_warns_that_it_syncs() {
+    const WARNING: &str = "--unsafe-no-fsync has no effect";
+    let dir = memory_dir();
+    let with = entries(dir.path(), &["--unsafe-no-fsync=true"]);
+    assert_eq!(find(&with, WARNING).unwrap()["level"], "warn");
+    assert!(find(&with, "ready to serve client requests").is_some());
+    assert_eq!(find(&entries(dir.path(), &["--unsafe-no-fsync=false"]), WARNING), None);
+}

@@ -175,8 +175,8 @@ fn flags(settings: &EtcdSettings) -> Vec<Problem> {
         (settings.switch("unsafe-no-fsync") == Some(true)).then(|| {
             flag(
                 Warning,
-                "Graven rejects --unsafe-no-fsync",
-                "Leave it out on the new members, and test their disks.",
+                "Graven syncs every write, also with --unsafe-no-fsync",
+                "Test the disks of the new members.",
             )
         }),
         (!suites.is_empty() && !suites.split(',').any(is_supported)).then(|| {
@@ -256,7 +256,7 @@ mod tests {
             ("3.6.13", "etcd", false, "Upgrade etcd to 3.6.14"),
             ("3.6.14", "etcd", false, "Start them with --reported-version 3.6."),
             ("3.5.36", "etcd", true, "migration-v2 m1:"),
-            ("3.7.1", "etcd -unsafe-no-fsync --name a", false, "rejects --unsafe-no-fsync"),
+            ("3.7.1", "etcd -unsafe-no-fsync --name a", false, "also with --unsafe-no-fsync"),
             ("3.7.1", "etcd --max-request-bytes 70000000", false, "above 63 MiB"),
             ("3.7.1", "etcd --max-txn-ops=500", false, "Start them with --max-txn-ops 500."),
             ("3.7.1", "etcd --cipher-suites=TLS_RSA_WITH_AES_128_GCM_SHA256", false, "only TLS 1.3"),
