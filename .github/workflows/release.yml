@@ -48,6 +48,11 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+          # Without an explicit ref, the action replaces an annotated tag by a lightweight one.
+          ref: ${{ github.ref }}
+      - name: The tag has not moved since the build
+        run: test "$(git rev-parse HEAD)" = "$GITHUB_SHA"
+      - run: tools/package/release notes "$GITHUB_REF_NAME" >"$RUNNER_TEMP/notes.md"
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
@@ -60,6 +65,6 @@ jobs:
         env:
           REGISTRY_USER: ${{ vars.REGISTRY_USER || github.actor }}
           REGISTRY_PASSWORD: ${{ secrets.REGISTRY_PASSWORD || (vars.REGISTRY_IS_GITHUB == 'true' && github.token) || '' }}
-      - run: gh release create "$GITHUB_REF_NAME" --verify-tag --notes-from-tag target/release-files/*
+      - run: gh release create "$GITHUB_REF_NAME" --verify-tag --notes-file "$RUNNER_TEMP/notes.md" target/release-files/*
         env:
           GH_TOKEN: ${{ github.token }}
