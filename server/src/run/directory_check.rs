@@ -1,5 +1,6 @@
 //! The thread `graven-datadir`, which stops a member whose directory was moved or deleted.
 
+use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::{self, JoinHandle};
@@ -11,6 +12,11 @@ use state::data_dir::DataDir;
 use crate::apply::FailStop;
 
 const INTERVAL: Duration = Duration::from_millis(100);
+
+/// A part of the data directory is no longer at its path.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+pub(super) struct DirectoryGone(pub(super) io::Error);
 
 /// Dropping it ends the thread.
 pub(super) struct DirectoryCheck {
@@ -25,7 +31,7 @@ impl DirectoryCheck {
         let run = move || {
             while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 if let Err(error) = data_dir.check() {
-                    return fail_stop(&error);
+                    return fail_stop(&DirectoryGone(error));
                 }
             }
         };

@@ -15,6 +15,7 @@ use engine::OsFile;
 use state::data_dir::DataDir;
 use tracing::{error, warn};
 
+use super::directory_check::DirectoryGone;
 use super::duplicate::DuplicateError;
 use super::embedded::EmbeddedError;
 use super::repair;
@@ -26,6 +27,8 @@ use crate::logging::error_chain;
 /// How long a stop waits for hashes and snapshots that still read the database.
 const READERS_TIMEOUT: Duration = Duration::from_secs(60);
 const READERS_POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// `EX_NOINPUT`, after which `graven.service` does not restart: a sole member would begin an empty store at the old path.
+const NO_RESTART_STATUS: i32 = 66;
 
 /// Whether the member has its own process or is embedded.
 #[derive(Clone, Debug, Default)]
@@ -70,7 +73,7 @@ impl Hosting {
         let (directory, fail_stop) = (Arc::clone(data_dir.member()), self.fail_stop());
         Arc::new(move |error| match directory.check() {
             Ok(()) => fail_stop(error),
-            Err(gone) => fail_stop(&gone),
+            Err(gone) => fail_stop(&DirectoryGone(gone)),
         })
     }
 
@@ -115,7 +118,8 @@ fn exit(error: &(dyn Error + 'static)) -> ! {
         _ => "storage failed",
     };
     error!(error = error_chain(error), "{cause}; the member stops");
-    std::process::exit(1);
+    let is_service = std::env::var_os("NOTIFY_SOCKET").is_some_and(|name| !name.is_empty());
+    std::process::exit(if is_service && error.is::<DirectoryGone>() { NO_RESTART_STATUS } else { 1 });
 }
 
 /// The parts of a member that other threads may still use after it has stopped. The end of a process would release them.

@@ -49,3 +49,16 @@ fn a_member_stops_without_its_log_directory_or_its_database() {
         assert!(member.log().contains(message), "{}", member.log());
     }
 }
+
+#[test]
+fn the_unit_does_not_restart_a_member_whose_directory_was_moved() {
+    let parent = memory_dir();
+    let mut command = graven(&parent.path().join("data"));
+    command.env("NOTIFY_SOCKET", parent.path().join("notify"));
+    let mut member = Member::start(command);
+    member.address();
+    fs::rename(parent.path().join("data"), parent.path().join("moved")).unwrap();
+    let unit = include_str!("../../../tools/package/files/graven.service");
+    assert!(unit.contains(&format!("\nRestartPreventExitStatus={}\n", member.exit_code())));
+    assert!(unit.contains("\nRestartForceExitStatus=SIGHUP\n"));
+}
