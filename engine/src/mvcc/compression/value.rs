@@ -106,7 +106,10 @@ impl<'v> CompressedEvent<'v> {
         if self.sequences_len > 0 {
             unpacked.reserve_exact(self.sequences_len);
             // This writes only into the capacity, and allocates no window.
-            let len = DECOMPRESSOR.with_borrow_mut(|zstd| zstd.decompress(&mut unpacked, self.payload));
+            let mut unpack = |zstd: &mut DCtx<'_>| zstd.decompress(&mut unpacked, self.payload);
+            // The variable is gone in the destructor of another one, and in an exit handler.
+            let len = DECOMPRESSOR.try_with(|zstd| unpack(&mut zstd.borrow_mut()));
+            let len = len.unwrap_or_else(|_| unpack(&mut DCtx::create()));
             if len.map_err(zstd_safe::get_error_name)? != self.sequences_len {
                 return Err("has the wrong length");
             }
