@@ -1,15 +1,29 @@
 //! The stages of one defragmentation run.
 //!
-//! A run first repacks the extents that compaction has left sparse. A requested run then has the background writer
-//! rewrite all values by the current compression settings. Last, it moves pages from the end of the file into holes.
-//! All stages only mark data dirty for the next checkpoint, and a checkpoint truncates the file once its end is free.
-//! So a run alternates between slices and checkpoints while the store keeps serving.
+//! An automatic run only gives space back. A requested run also *erases*: afterward the file has no byte of a key or
+//! value that was deleted and compacted before the request, or of a system entry that was replaced.
+//!
+//! | stage | automatic | requested |
+//! |---|---|---|
+//! | compaction | | waits until the obsolete records are dropped |
+//! | repack | the extents that compaction has left sparse | all extents with a dropped record |
+//! | rewrite | | the background writer encodes all values by the current settings, with new dictionaries |
+//! | clean | | removes old bytes from the live pages (`btree::space::erasure`) |
+//! | move | pages from the end of the file into holes | the same |
+//! | zero | | the background writer overwrites the free pages |
+//!
+//! The stages only mark data dirty for the next checkpoint, and a checkpoint truncates the file once its end is free.
+//! So a run alternates between slices and checkpoints while the store keeps serving. It does not wait for views: their
+//! pages are overwritten after the run, when they are dropped.
 
+use mutants::fault;
+
+use super::disk_space;
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
-use crate::mvcc::{Defragment, ReadAhead, Store};
+use crate::mvcc::{Defragment, OldDictionaries, ReadAhead, Removals, Store};
 
-/// Extents are repacked if more than this percentage is dropped. Compaction alone uses 50.
+/// An automatic run repacks extents if more than this percentage is dropped. Compaction alone uses 50.
 const DEAD_PERCENT: u8 = 15;
 
 /// The bytes repacked between two checkpoints, the same limit as for moves. It bounds the temporary disk usage.
@@ -18,22 +32,34 @@ const MAX_REPACKED_BYTES: usize = 256 << 20;
 /// The size of one read-ahead: enough for a few tenths of a second of slices.
 pub const READ_AHEAD_BYTES: usize = 16 << 20;
 
+/// The default is an automatic run.
 #[derive(Debug, Default)]
 pub(crate) struct Defragmentation {
     stage: Stage,
     needs_checkpoint: bool,
-    /// Set until the rewrite of the values begins, if one is wanted.
-    pub(super) rewrites_values: bool,
+    /// What a requested run erases, once it has begun.
+    erased: Option<Removals>,
+    /// Old dictionaries or free pages could not be replaced.
+    pub(super) is_incomplete: bool,
 }
 
 #[derive(Debug)]
 enum Stage {
+    /// The first stage of a requested run.
+    Begin,
+    /// Waits for the compaction at this revision.
+    Compaction(i64),
     /// Repacking, with the bytes repacked since the last checkpoint.
     Repack(usize),
     Rewrite,
-    /// The checkpoint that frees the extents from before the rewrite.
-    Free,
+    /// After the checkpoint that frees the extents from before the rewrite.
+    Rewritten,
+    Clean,
+    /// After the checkpoint that frees the pages from before the cleaning.
+    Cleaned,
     Move,
+    Moved,
+    Zero,
 }
 
 impl Default for Stage {
@@ -43,23 +69,46 @@ impl Default for Stage {
 }
 
 impl Defragmentation {
+    pub(super) fn requested() -> Defragmentation {
+        Defragmentation { stage: Stage::Begin, ..Defragmentation::default() }
+    }
+
+    /// Whether this requested run erases everything that has been removed so far.
+    pub(super) fn covers(&self, store: &Store) -> bool {
+        self.erased.is_none_or(|erased| erased == store.removals())
+    }
+
     /// Whether a slice has work. The caller also checks `Schedule::may_repack`.
     pub(crate) fn wants_slice(&self, store: &Store) -> bool {
         let blocked = match self.stage {
+            _ if self.has_lost_its_store(store) => false,
+            Stage::Begin | Stage::Rewritten | Stage::Cleaned => false,
+            Stage::Compaction(revision) => !store.has_dropped_records_up_to(revision),
             Stage::Repack(_) => store.repack_awaits_read_ahead(),
             Stage::Rewrite => store.is_rewriting_values(),
-            Stage::Free => false,
-            Stage::Move => store.defragment_awaits_read_ahead(),
+            Stage::Clean | Stage::Move => store.defragment_awaits_read_ahead(),
+            Stage::Moved => store.tree.is_writing(),
+            Stage::Zero => store.tree.is_writing() || store.tree.has_unerased_free_pages(),
         };
         !self.needs_checkpoint && !blocked
     }
 
+    /// Whether a snapshot has replaced the store that this run was erasing.
+    fn has_lost_its_store(&self, store: &Store) -> bool {
+        self.erased.is_some() && !store.tree.has_begun_erasure()
+    }
+
     pub(crate) fn next_read_ahead(&self, store: &Store) -> Option<ReadAhead> {
         match self.stage {
-            Stage::Repack(_) => store.repack_read_ahead(DEAD_PERCENT),
-            Stage::Rewrite | Stage::Free => None,
-            Stage::Move => store.defragment_read_ahead(),
+            Stage::Repack(_) => store.repack_read_ahead(self.dead_percent()),
+            Stage::Clean | Stage::Move => store.defragment_read_ahead(),
+            _ => None,
         }
+    }
+
+    fn dead_percent(&self) -> u8 {
+        fault!(EngineFault::KeepsDroppedRecords, return DEAD_PERCENT);
+        if self.erased.is_some() { 0 } else { DEAD_PERCENT }
     }
 
     pub(crate) fn wants_checkpoint(&self) -> bool {
@@ -73,53 +122,91 @@ impl Defragmentation {
         }
     }
 
-    /// Repacks or moves about `pages` pages. Then publishes, so that the next checkpoint includes the changes.
+    /// Repacks, cleans or moves about `pages` pages. Then publishes, so that the next checkpoint includes the changes.
     pub(crate) fn slice(&mut self, store: &mut Store, pages: usize) -> Result<Defragment, Error> {
-        let moved = match &mut self.stage {
-            Stage::Repack(packed) => {
-                let bytes = pages * PAGE_BYTES;
-                *packed += bytes;
-                if store.repack_slice(DEAD_PERCENT, bytes)?.done {
-                    self.end_repacking(store)?;
-                    Defragment::More
-                } else if *packed >= MAX_REPACKED_BYTES {
-                    Defragment::NeedsCheckpoint
-                } else {
-                    Defragment::More
-                }
-            }
-            Stage::Rewrite => {
-                self.stage = Stage::Free;
-                Defragment::NeedsCheckpoint
-            }
-            Stage::Free => {
-                self.begin_moving(store)?;
-                Defragment::More
-            }
-            Stage::Move if self.rewrites_values => {
-                self.end_repacking(store)?;
-                Defragment::More
-            }
-            Stage::Move => store.defragment_slice(pages)?,
+        if self.has_lost_its_store(store) {
+            *self = Defragmentation::requested();
+        }
+        let copies_live_data = self.erased.is_some() && matches!(self.stage, Stage::Repack(_) | Stage::Clean);
+        let next = match copies_live_data.then(|| disk_space::max_copied_pages(store)) {
+            Some(0) => Defragment::NeedsCheckpoint,
+            limit => self.advance(store, pages.min(limit.unwrap_or(pages)))?,
         };
         store.publish();
-        self.needs_checkpoint = moved == Defragment::NeedsCheckpoint;
-        Ok(moved)
+        self.needs_checkpoint = next == Defragment::NeedsCheckpoint;
+        Ok(next)
     }
 
-    fn end_repacking(&mut self, store: &mut Store) -> Result<(), Error> {
-        if std::mem::take(&mut self.rewrites_values) {
-            store.rewrite_values()?;
-            if store.is_rewriting_values() {
-                self.stage = Stage::Rewrite;
-                return Ok(());
+    fn advance(&mut self, store: &mut Store, pages: usize) -> Result<Defragment, Error> {
+        use Defragment::{Done, More, NeedsCheckpoint};
+        let (stage, next) = match self.stage {
+            Stage::Begin => {
+                store.tree.begin_erasure();
+                self.erased = Some(store.removals());
+                (Stage::Compaction(store.compact_revision()), More)
             }
-        }
-        self.begin_moving(store)
+            Stage::Compaction(_) => {
+                store.restart_repacking();
+                (Stage::Repack(0), More)
+            }
+            Stage::Repack(packed) => {
+                let bytes = pages * PAGE_BYTES;
+                if store.repack_slice(self.dead_percent(), bytes)?.done {
+                    (self.after_repacking(store)?, More)
+                } else {
+                    let is_enough = packed + bytes >= MAX_REPACKED_BYTES;
+                    (Stage::Repack(packed + bytes), if is_enough { NeedsCheckpoint } else { More })
+                }
+            }
+            Stage::Rewrite => (Stage::Rewritten, NeedsCheckpoint),
+            Stage::Rewritten => (self.after_rewrite(store)?, More),
+            Stage::Clean => match store.defragment_slice(pages)? {
+                Done { .. } => (Stage::Cleaned, NeedsCheckpoint),
+                next => (Stage::Clean, next),
+            },
+            Stage::Cleaned => (begin_moving(store)?, More),
+            Stage::Move => match store.defragment_slice(pages)? {
+                Done { .. } if self.erased.is_some() => (Stage::Moved, More),
+                next => (Stage::Move, next),
+            },
+            Stage::Moved => {
+                store.publish();
+                store.tree.note_unerased_pages();
+                (Stage::Zero, NeedsCheckpoint)
+            }
+            Stage::Zero if store.tree.reclaim_pages() || store.tree.has_unerased_free_pages() => {
+                (Stage::Zero, More)
+            }
+            Stage::Zero => {
+                self.is_incomplete |= store.tree.zeroing_lacked_space();
+                (Stage::Zero, Done { file_bytes: store.tree.file_bytes() })
+            }
+        };
+        self.stage = stage;
+        Ok(next)
     }
 
-    fn begin_moving(&mut self, store: &mut Store) -> Result<(), Error> {
-        self.stage = Stage::Move;
-        store.defragment_begin()
+    fn after_repacking(&self, store: &mut Store) -> Result<Stage, Error> {
+        if self.erased.is_none() {
+            return begin_moving(store);
+        }
+        fault!(EngineFault::KeepsDictionaries, return Ok(begin_cleaning(store)));
+        store.rewrite_values()?;
+        Ok(if store.is_rewriting_values() { Stage::Rewrite } else { begin_cleaning(store) })
     }
+
+    fn after_rewrite(&mut self, store: &mut Store) -> Result<Stage, Error> {
+        let old = store.replace_old_dictionaries()?;
+        self.is_incomplete = old == OldDictionaries::Kept;
+        Ok(if old == OldDictionaries::Rewriting { Stage::Rewrite } else { begin_cleaning(store) })
+    }
+}
+
+fn begin_cleaning(store: &mut Store) -> Stage {
+    store.tree.defragment_begin_cleaning();
+    Stage::Clean
+}
+
+fn begin_moving(store: &mut Store) -> Result<Stage, Error> {
+    store.defragment_begin().map(|()| Stage::Move)
 }

@@ -36,10 +36,14 @@ pub(super) struct Defragmenter {
     /// A client has requested a run, which the next poll starts.
     requested: bool,
     run: Option<Run>,
+    /// The last requested run had no space to erase everything.
+    pub(super) was_incomplete: bool,
 }
 
 struct Run {
     steps: Defragmentation,
+    /// A later request has more to erase, so the steps run once more.
+    repeats: bool,
     /// The rate limit of an automatic run; `None` for a requested one.
     automatic: Option<Pacer>,
     /// The earliest time of the next slice.
@@ -50,7 +54,7 @@ struct Run {
 
 impl Defragmenter {
     pub(super) fn new(auto: Option<AutoDefragment>) -> Defragmenter {
-        Defragmenter { auto, requested: false, run: None }
+        Defragmenter { auto, requested: false, run: None, was_incomplete: false }
     }
 
     pub(super) fn request(&mut self) {
@@ -72,8 +76,11 @@ impl Defragmenter {
         let requested = std::mem::take(&mut self.requested);
         if let Some(run) = &mut self.run {
             if requested {
-                run.steps.rewrites_values |= run.automatic.is_some();
-                (run.automatic, run.not_before) = (None, now);
+                if run.automatic.take().is_some() {
+                    run.steps = Defragmentation::requested();
+                }
+                run.repeats |= !run.steps.covers(store);
+                run.not_before = now;
             }
             return None;
         }
@@ -83,9 +90,8 @@ impl Defragmenter {
             return None;
         }
         let automatic = (!requested).then(|| Pacer::new(AUTO_DEFRAGMENT_RATE, now));
-        let mut steps = Defragmentation::default();
-        steps.rewrites_values = requested;
-        self.run = Some(Run { steps, automatic, not_before: now, begun: now, before });
+        let steps = if requested { Defragmentation::requested() } else { Defragmentation::default() };
+        self.run = Some(Run { steps, repeats: false, automatic, not_before: now, begun: now, before });
         Some(DefragmentStarted { automatic: !requested, before })
     }
 
@@ -132,12 +138,20 @@ impl Defragmenter {
                 Ok((run.not_before <= now && run.steps.wants_slice(store), None))
             }
             Defragment::NeedsCheckpoint => Ok((false, None)),
+            Defragment::Done { .. } if run.repeats => {
+                run.steps = Defragmentation::requested();
+                run.repeats = false;
+                Ok((true, None))
+            }
             Defragment::Done { .. } => Ok((false, self.end(store, now))),
         }
     }
 
     fn end(&mut self, store: &Store, now: Instant) -> Option<DefragmentFinished> {
-        let Run { begun, before, .. } = self.run.take()?;
+        let Run { begun, before, steps, automatic, .. } = self.run.take()?;
+        if automatic.is_none() {
+            self.was_incomplete = steps.is_incomplete;
+        }
         let after = store.sizes();
         if let Some(auto) = &mut self.auto {
             auto.ended(now, before, after);

@@ -99,6 +99,16 @@ pub(super) fn pauses_compaction(store: &Store) -> bool {
     }
 }
 
+/// The most pages for a slice that copies live data, so that the next checkpoint still fits. 0: that checkpoint is
+/// first.
+pub(super) fn max_copied_pages(store: &Store) -> usize {
+    match store.tree.reserve_bytes() {
+        0 => usize::MAX,
+        _ if is_filling_up(store) => 0,
+        _ => usize::try_from(store.tree.deletion_room_pages() / 4).unwrap_or(usize::MAX).max(1),
+    }
+}
+
 /// The most records for a slice of compaction. Each may change another leaf, and the next checkpoint must still fit.
 pub(super) fn max_compaction_records(store: &Store) -> usize {
     let room = usize::try_from(store.tree.deletion_room_pages()).unwrap_or(usize::MAX);

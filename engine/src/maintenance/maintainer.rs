@@ -55,6 +55,8 @@ pub struct Maintainer {
     /// The time until a checkpoint is due, as of the last step. `None` also during a write or a swap.
     checkpoint_in: Option<Duration>,
     next_step: NextStep,
+    /// As of the last step.
+    is_erasing: bool,
 }
 
 /// The input of [`Maintainer::step`].
@@ -146,6 +148,7 @@ impl Maintainer {
             compacted: None,
             checkpoint_in: None,
             next_step: NextStep::After(Duration::ZERO),
+            is_erasing: false,
         }
     }
 
@@ -165,8 +168,23 @@ impl Maintainer {
     }
 
     /// Requests a defragmentation, which the next step starts. A request during a run joins that run.
+    ///
+    /// It also erases from the file what has been deleted and compacted so far. The pages of views that are still open
+    /// at its end are erased later, when these are dropped.
     pub fn defragment(&mut self) {
         self.defragmenter.request();
+    }
+
+    /// Whether the last requested defragmentation has left pages of views, which later steps erase.
+    #[doc(hidden)]
+    pub fn is_erasing(&self) -> bool {
+        self.is_erasing
+    }
+
+    /// Whether the disk was too full for the last requested defragmentation to erase everything.
+    #[doc(hidden)]
+    pub fn is_erasure_incomplete(&self) -> bool {
+        self.defragmenter.was_incomplete
     }
 
     /// Whether a defragmentation is requested or in progress.
@@ -261,8 +279,13 @@ impl Maintainer {
         if let Some(budget) = self.slices.budget(now, self.load(dirty_bytes) >= MemoryPressure::Urgent) {
             self.run_slices(store, now, budget, holds_compaction, clock, &mut output)?;
         }
+        if self.is_erasing {
+            output.again |= store.tree.reclaim_pages();
+            self.defragmenter.was_incomplete |= store.tree.zeroing_lacked_space();
+        }
         output.read = self.next_read_ahead(store);
         output.write = self.begin_writing(store, now, wants_checkpoint);
+        self.is_erasing = store.tree.has_unerased_pages();
         store.tree.request_growth();
         // Pages count twice during a swap.
         if !self.swapping {
@@ -286,6 +309,7 @@ impl Maintainer {
             || self.release
             || store.compaction_pending()
             || self.is_defragmenting()
+            || self.is_erasing
             || self.is_out_of_space()
             || !store.tree.disk_state().can_grow()
     }
@@ -496,6 +520,7 @@ impl Maintainer {
         }
         let is_defragmenting = self.is_defragmenting();
         let extents = extents.or_else(|| self.growth.begin(store, now, is_defragmenting));
+        let extents = extents.or_else(|| store.begin_zeroing());
         let writing = extents.map(BackgroundWrite::Extents);
         self.writing = writing.is_some();
         writing

@@ -4,7 +4,7 @@
 //! decisions are pure functions of sizes and times: when a checkpoint is due (`checkpoints`), its write rate (`pacer`),
 //! the time budget of a step (`slices`), when to defragment (`auto_defragment`), how fast (`defragmenter`) and in which
 //! stages (`defragmentation`), when the file grows (`disk_space`), and when the next step is needed (`next_step`). Only
-//! the background writer thread (`writer`) sleeps and reads the system clock.
+//! the background writer thread (`writer`) sleeps and reads the system clock. A tool runs the same steps (`offline`).
 
 mod auto_defragment;
 mod checkpoints;
@@ -13,6 +13,7 @@ mod defragmenter;
 mod disk_space;
 mod maintainer;
 mod next_step;
+mod offline;
 mod pacer;
 mod slices;
 mod writer;

@@ -109,7 +109,9 @@ impl Store {
         let tail = Tail { first, last, count: extent.len(), bytes: records.len() };
         // The extent's entry in `dropped` would not match the longer extent.
         let known = self.tree.get(schema::DROPPED, &first.to_key())?.is_some();
-        if known || !tail.accepts(revision, bytes, length) {
+        // A rewrite skips the open extent, whose records would keep their old dictionary.
+        let awaits_rewrite = weight != AS_APPENDED && self.is_rewriting_values();
+        if known || awaits_rewrite || !tail.accepts(revision, bytes, length) {
             return Ok(None);
         }
         let (records, directory) = (records.to_vec(), directory.to_vec());

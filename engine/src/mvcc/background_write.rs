@@ -117,6 +117,11 @@ impl Store {
         self.tree.begin_growth().map(ExtentWrite::of)
     }
 
+    /// Starts a write without extents, which overwrites free pages that have deleted data.
+    pub(crate) fn begin_zeroing(&mut self) -> Option<ExtentWrite> {
+        self.tree.begin_zeroing().map(ExtentWrite::of)
+    }
+
     /// Points the store at the written extents. Their memory is freed after the next [`Store::publish`].
     pub fn end_extents(&mut self, done: ExtentWriteDone) -> Result<(), Error> {
         done.early.map_or(Ok(()), |early| self.tree.end_early(*early))?;

@@ -88,8 +88,10 @@ pub use background_write::{BackgroundWrite, BackgroundWriteDone, ExtentWrite, Ex
 pub use check::inspect::{Inspection, MetaPage, applied, audit, inspect};
 pub use check::{History, check};
 pub use compaction::defragment::Defragment;
+pub(crate) use compaction::defragment::Removals;
 pub use compaction::read_ahead::ReadAhead;
 pub use compaction::{CompactError, Slice};
+pub(crate) use compression::OldDictionaries;
 #[cfg(feature = "testing")]
 pub use compression::testing;
 pub use compression::{Compression, StoredRecord};

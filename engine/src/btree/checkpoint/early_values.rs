@@ -80,6 +80,8 @@ pub(crate) struct EarlyWrite {
     file: Arc<dyn File>,
     borrowed: BorrowedSpace,
     runs: Vec<RunRef>,
+    /// Free pages to overwrite with zeros. Such a write has no values, and needs no space.
+    unerased: Vec<(u32, u32)>,
     needed: NeededPages,
     generation: u64,
     grow_pages: u64,
@@ -93,6 +95,8 @@ pub(crate) struct EarlyWriteDone {
     space: Space,
     /// In the order of [`InFlight::values`].
     placed: Vec<Placement>,
+    /// `None` if there was no space for the zeros.
+    zeroed: Option<Vec<(u32, u32)>>,
 }
 
 impl EarlyWrite {
@@ -108,6 +112,7 @@ impl EarlyWrite {
             file,
             mut borrowed,
             runs,
+            unerased,
             needed,
             generation,
             grow_pages,
@@ -117,12 +122,19 @@ impl EarlyWrite {
         let mut writer =
             PageWriter::new(&*file, &shared, borrowed.space(), generation, grow_pages, preference, pace)?;
         writer.overlap_read_back = overlap_read_back;
+        if !unerased.is_empty() {
+            let zeroed = match writer.write_zeros(&unerased) {
+                Err(error) if error.is_lack_of_space() => None,
+                written => written.map(|()| Some(unerased))?,
+            };
+            return Ok(EarlyWriteDone { shared, space: borrowed.into_space(), placed: Vec::new(), zeroed });
+        }
         // On a full disk, only a checkpoint can free pages, and it needs free pages to do so.
         needed.provide(&mut writer, &shared.growth)?;
         let sync_first = !file.writes_directly() && !runs.is_empty();
         let placed = writer.write_runs(&runs, sync_first)?;
         let space = borrowed.into_space();
-        Ok(EarlyWriteDone { shared, space, placed })
+        Ok(EarlyWriteDone { shared, space, placed, zeroed: Some(Vec::new()) })
     }
 }
 
@@ -204,6 +216,16 @@ impl Tree {
         self.begin_writing(Vec::new())
     }
 
+    /// Starts an early write without values, which overwrites free pages: see `erasure`. Returns `None` if none waits
+    /// for that, a background write is in progress, or the tree is poisoned.
+    pub(crate) fn begin_zeroing(&mut self) -> Option<EarlyWrite> {
+        if !self.has_unerased_free_pages() || self.has_background_write() || self.check_usable().is_err() {
+            return None;
+        }
+        let unerased = Some(self.next_unerased_runs()).filter(|runs| !runs.is_empty())?;
+        Some(EarlyWrite { unerased, ..self.begin_writing(Vec::new())? })
+    }
+
     fn begin_writing(&mut self, values: Vec<EarlyValue>) -> Option<EarlyWrite> {
         let space = self.pages.lend_for_early_write()?;
         self.write_in_progress = true;
@@ -222,6 +244,7 @@ impl Tree {
             file: Arc::clone(&self.file),
             borrowed: BorrowedSpace::new(space, &self.return_slot),
             runs,
+            unerased: Vec::new(),
             needed,
             // The last checkpoint's generation suffices: no older view refers to these pages.
             generation: self.durable.generation,
@@ -242,13 +265,17 @@ impl Tree {
     /// Points the working state at the written values and retires their arena slots. Publish afterwards. Ignores the
     /// result of another tree.
     pub(crate) fn end_early(&mut self, done: EarlyWriteDone) -> Result<(), Error> {
-        let EarlyWriteDone { shared, space, placed } = done;
+        let EarlyWriteDone { shared, space, placed, zeroed } = done;
         if !Arc::ptr_eq(&shared, &self.shared) {
             return Ok(());
         }
         let InFlight { values, retired, .. } = std::mem::take(&mut self.early.in_flight);
         self.pages.take_back(space);
         self.write_in_progress = false;
+        match zeroed {
+            Some(runs) => self.pages.unerased.on_zeroed(&runs),
+            None => self.pages.unerased.on_lack_of_space(),
+        }
         assert_eq!(values.len(), placed.len(), "every value was written");
         for (EarlyValue { bucket, key, run, .. }, placed) in values.into_iter().zip(placed) {
             self.pages.retire_slots(placed.slot, placed.pages);

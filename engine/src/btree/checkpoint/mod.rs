@@ -8,6 +8,7 @@ pub(super) mod early_values;
 pub(super) mod meta;
 pub(super) mod publication;
 pub(super) mod swap;
+mod zeros;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

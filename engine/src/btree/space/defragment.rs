@@ -61,6 +61,8 @@ const MAX_QUICK_PAGES: u64 = 4096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
+    /// Not part of a round: see `erasure`.
+    Clean,
     Plan,
     Move,
     Drain,
@@ -121,6 +123,10 @@ impl Defragmenter {
     /// Whether the next checkpoint should truncate the file.
     pub(in crate::btree) fn is_truncating(&self) -> bool {
         matches!(self.phase, Phase::Truncate(_))
+    }
+
+    fn is_walking(&self) -> bool {
+        matches!(self.phase, Phase::Clean | Phase::Move)
     }
 
     /// The hole to move a page or run to: the lowest one that fits. The pages must lie beyond the target, and the hole
@@ -210,6 +216,18 @@ impl Tree {
         });
     }
 
+    /// Starts a walk that only removes old bytes from the live pages: see `erasure`.
+    pub(crate) fn defragment_begin_cleaning(&mut self) {
+        self.defragment_begin();
+        self.defragment_rounds += 1;
+        if let Some(job) = &mut self.defragmenter {
+            job.phase = Phase::Clean;
+            // No large value is read ahead.
+            job.target = u64::MAX;
+            job.read_ahead = self.requires_read_ahead.then(|| ReadAheadWindow::new(self.defragment_rounds));
+        }
+    }
+
     /// Starts a defragmentation that takes little time, and returns whether it would gain enough. It moves pages only if
     /// they are few and fill less than half of the file. Otherwise it only cuts off the free pages at the end.
     pub(crate) fn defragment_begin_quick(&mut self) -> bool {
@@ -245,7 +263,7 @@ impl Tree {
 
     /// Whether the next slice must wait for more read-ahead, or for the return of the free pages.
     pub(crate) fn defragment_awaits_read_ahead(&self) -> bool {
-        let blocked = |job: &Defragmenter| job.phase == Phase::Move && job.awaits_read_ahead(&job.position);
+        let blocked = |job: &Defragmenter| job.is_walking() && job.awaits_read_ahead(&job.position);
         self.defragmenter
             .as_ref()
             .is_some_and(|job| blocked(job) || (job.wants_space && self.is_writing_early()))
@@ -253,7 +271,7 @@ impl Tree {
 
     /// The next range to read ahead, on another thread and through the current or a later view.
     pub(crate) fn defragment_read_ahead(&self) -> Option<DefragmentReadAhead> {
-        let job = self.defragmenter.as_ref().filter(|job| job.phase == Phase::Move)?;
+        let job = self.defragmenter.as_ref().filter(|job| job.is_walking())?;
         let begun = |read_ahead: &&ReadAheadWindow| {
             read_ahead.needs_next_range(job.bucket, &job.position, self.roots.len())
         };
@@ -275,6 +293,7 @@ impl Tree {
         let Some(mut job) = self.defragmenter.take() else { return Ok(Defragment::Done) };
         job.wants_space = false;
         let next = match job.phase {
+            Phase::Clean => self.clean_slice(&mut job, max_pages.max(1))?,
             Phase::Plan => self.plan(&mut job),
             Phase::Move => self.move_slice(&mut job, max_pages.max(1))?,
             Phase::Drain => self.shorten(&mut job),
@@ -289,6 +308,21 @@ impl Tree {
             self.defragmenter = Some(job);
         }
         Ok(next)
+    }
+
+    fn clean_slice(&mut self, job: &mut Defragmenter, max_leaves: usize) -> Result<Defragment, Error> {
+        for _ in 0..max_leaves {
+            if job.awaits_read_ahead(&job.position) {
+                break;
+            }
+            let bucket = Bucket(u8::try_from(job.bucket).expect("bucket numbers fit a byte"));
+            let next = self.clean_path(bucket, &job.position)?;
+            job.resume_at(next);
+            if job.bucket == self.roots.len() {
+                return Ok(Defragment::Done);
+            }
+        }
+        Ok(Defragment::More)
     }
 
     fn plan(&mut self, job: &mut Defragmenter) -> Defragment {

@@ -17,6 +17,7 @@ use mutants::fault;
 use crate::error::Error;
 use crate::mmap::{ArenaWriter, PageBytes};
 
+use super::erasure::Unerased;
 use super::freelist::Space;
 use crate::btree::page::Ref;
 use crate::btree::search::read::View;
@@ -89,6 +90,7 @@ pub(crate) struct Epochs {
     corrupt_page: Option<u32>,
     /// Pairs of a generation and the first epoch that refers to its pages.
     generations: Vec<(u64, u64)>,
+    pub(in crate::btree) unerased: Box<Unerased>,
 }
 
 /// Slots by which the arena grows.
@@ -132,6 +134,7 @@ impl Epochs {
             retired_unpublished: Vec::new(),
             corrupt_page: None,
             generations: Vec::new(),
+            unerased: Box::default(),
         }
     }
 
@@ -361,6 +364,7 @@ impl Epochs {
                 self.pending_free.take(page, 1);
             }
         }
+        self.unerased.on_free(page, pages);
         if let Err(page) = space.try_free(page, pages) {
             self.corrupt_page.get_or_insert(page);
         }
@@ -454,6 +458,11 @@ impl Epochs {
     /// File pages that are not free, as of the last time that the free pages were not borrowed.
     pub(crate) fn allocated_pages(&self) -> u64 {
         self.allocated_pages
+    }
+
+    /// File pages that were retired in a published epoch and are not yet free.
+    pub(super) fn pending_free(&self) -> &Space {
+        &self.pending_free
     }
 
     /// The free file pages; `None` while they are borrowed.

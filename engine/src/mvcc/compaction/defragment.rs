@@ -2,7 +2,7 @@
 
 use crate::btree;
 use crate::error::Error;
-use crate::mvcc::Store;
+use crate::mvcc::{Store, SystemBucket};
 
 /// The result of one slice of defragmentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,6 +18,13 @@ pub enum Defragment {
         /// The new length of the file.
         file_bytes: u64,
     },
+}
+
+/// Changes whenever a requested defragmentation would have more to erase.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Removals {
+    compact_revision: i64,
+    system_changes: u64,
 }
 
 /// Views that are still open can make a defragmentation wait for many checkpoints.
@@ -75,6 +82,18 @@ impl Store {
             }
         }
         Ok(())
+    }
+
+    pub(crate) fn removals(&self) -> Removals {
+        // Leases have only numbers.
+        let buckets = SystemBucket::ALL.into_iter().filter(|bucket| *bucket != SystemBucket::Lease);
+        let system_changes = buckets.map(|bucket| self.tree.changes_of(bucket.bucket())).sum();
+        Removals { compact_revision: self.state.compact, system_changes }
+    }
+
+    /// Whether the records that a compaction at `revision` has made obsolete are all dropped.
+    pub(crate) fn has_dropped_records_up_to(&self, revision: i64) -> bool {
+        self.state.scan.main > revision
     }
 
     /// Starts a defragmentation, or restarts the one in progress.

@@ -141,11 +141,17 @@ impl Store {
         let to = self.read_ahead.pack.end();
         let (next, removed) = self.repack_from(self.repack_at, to, min_dead_percent, max_bytes)?;
         let done = next == Revision::END;
-        self.repack_at = if done { Revision::default() } else { next };
+        self.repack_at = next;
         if done {
-            self.read_ahead.pack.restart();
+            self.restart_repacking();
         }
         Ok(Slice { removed, done })
+    }
+
+    /// Makes [`Store::repack_slice`] start with the first extent.
+    pub(crate) fn restart_repacking(&mut self) {
+        self.repack_at = Revision::default();
+        self.read_ahead.pack.restart();
     }
 
     /// Like [`Store::repack_slice`], for the extents that start in `from..to`. Returns the resume position
@@ -182,6 +188,8 @@ impl Store {
     /// stay there until the next checkpoint, so only those in memory make up for the new ones.
     ///
     /// A group that frees twice what it adds may use the reserve, while the dirty pages fit into the free ones twice.
+    /// While old dictionaries are being replaced, so may any group that leaves half of the reserve after that
+    /// checkpoint.
     pub(in crate::mvcc) fn has_room_for(&self, group: &Group, more_bytes: usize) -> Result<bool, Error> {
         let pages = |bytes: usize| bytes.div_ceil(PAGE_BYTES) as u64;
         let mut added = pages(more_bytes) + group.new.iter().map(|(_, new)| pages(new.len())).sum::<u64>();
@@ -197,7 +205,11 @@ impl Store {
             return Ok(true);
         }
         let longest = group.new.iter().map(|(_, new)| new.len()).fold(more_bytes, usize::max);
-        Ok(freed >= 2 * added && self.tree.fits_twice(added, pages(longest) as u32 + 1))
+        let tree = &self.tree;
+        let leaves_half = tree.free_bytes() + tree.replaced_bytes() + freed * PAGE_BYTES as u64
+            >= tree.dirty_bytes() as u64 + added * PAGE_BYTES as u64 + tree.reserve_bytes() / 2;
+        let may_use_reserve = freed >= 2 * added || (self.compressor.may_use_reserve() && leaves_half);
+        Ok(may_use_reserve && self.tree.fits_twice(added, pages(longest) as u32 + 1))
     }
 
     /// Replaces the old extents with the new ones. Returns the number of dropped records removed.

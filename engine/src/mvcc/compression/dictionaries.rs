@@ -83,6 +83,12 @@ impl<'v> Contents<'v> {
         id.ok_or_else(|| inconsistent(format_args!("the key of the newest dictionary is malformed")))
     }
 
+    /// Whether there is a dictionary with a lower id.
+    pub(super) fn has_dictionary_before(&self, id: u64) -> Result<bool, Error> {
+        let mut cursor = self.cursor(schema::DICTIONARIES);
+        Ok(cursor.first()? && cursor.key() < &key(id, CONTENT)[..])
+    }
+
     fn references(&self, id: u64) -> Result<i64, Error> {
         let Some(count) = self.lookup(schema::DICTIONARIES, &key(id, REFERENCES))? else { return Ok(0) };
         let count = count.try_into().map(i64::from_le_bytes);

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::Compression;
 use super::encoder::Encoder;
-use super::value::{FieldWriter, saves_enough};
+use super::value::{CompressedEvent, FieldWriter, saves_enough};
 use crate::error::Error;
 use crate::mvcc::compaction::repack::Group;
 use crate::mvcc::layout::extent::{Dropped, Extent, REPACKED};
@@ -31,6 +31,8 @@ pub(crate) struct Job {
     pub(super) min_dictionary: u64,
     /// The extents are old: they may be compressed already, and reading them is paced.
     pub(super) is_rewrite: bool,
+    /// Only the extents that name a dictionary below `min_dictionary` are replaced.
+    pub(super) only_old_dictionaries: bool,
     /// The encoder of the previous job.
     pub(super) encoder: Option<Box<Encoder>>,
 }
@@ -70,7 +72,12 @@ impl Job {
         for _ in &self.extents {
             cursor.load()?;
             let extent = parse_extent(revision_of(cursor.key())?, cursor.value())?;
-            done.last = output.add(&contents, &extent)?;
+            if self.only_old_dictionaries && !names_dictionary_before(&extent, self.min_dictionary)? {
+                output.end_group();
+                done.last = extent.first;
+            } else {
+                done.last = output.add(&contents, &extent)?;
+            }
             pace(extent.bytes());
             if output.plain_bytes >= self.max_bytes || output.is_dictionary_full() {
                 break;
@@ -132,6 +139,17 @@ fn has_dictionaries(contents: &Contents<'_>) -> bool {
     contents.bucket(schema::DICTIONARIES).root.count > 0
 }
 
+fn names_dictionary_before(extent: &Extent<'_>, id: u64) -> Result<bool, Error> {
+    for index in 0..extent.len() {
+        if CompressedEvent::of(record_in(extent, index)?.as_stored())?
+            .is_some_and(|event| event.dictionary < id)
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 fn key_value<'r>(record: &Record<'r>) -> Result<KeyValue<'r>, Error> {
     let revision = record.revision;
     KeyValue::parse(record.event())
@@ -184,6 +202,7 @@ impl Output<'_> {
         self.bytes.extend_from_slice(before);
         if let Some((settings, writer)) = &mut self.compression
             && settings.accepts(key, value.len())
+            && !(settings.keeps_plain_values && record.as_stored().plain().is_some())
             && writer.append(&event[..value_at + value.len()], value_at, &mut self.bytes)
         {
             rest = &event[value_at + value.len()..];

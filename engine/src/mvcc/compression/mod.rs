@@ -35,7 +35,7 @@ use mutants::fault;
 pub(crate) use dictionaries::{Usage, check_entry};
 pub(crate) use job::{Job, JobDone};
 pub(crate) use retained::Retained;
-pub(crate) use schedule::{Compressor, MAX_BATCH_BYTES, Progress};
+pub(crate) use schedule::{Compressor, MAX_BATCH_BYTES, OldDictionaries, Progress};
 pub use value::StoredRecord;
 
 /// Shorter values stay plain: decompressing one would take longer than finding it, and save few bytes.
@@ -51,13 +51,15 @@ pub struct Compression {
     pub uncompressed_prefixes: Arc<[Vec<u8>]>,
     /// Compression waits for this many bytes of new history, which are also what a dictionary learns from.
     pub min_batch_bytes: usize,
+    /// Only values that are compressed already are compressed again.
+    pub(crate) keeps_plain_values: bool,
 }
 
 impl Compression {
     /// Compresses the values of all keys that have none of these prefixes.
     pub fn except(prefixes: impl IntoIterator<Item = impl Into<Vec<u8>>>) -> Compression {
         let uncompressed_prefixes = prefixes.into_iter().map(Into::into).collect();
-        Compression { uncompressed_prefixes, min_batch_bytes: 1 << 20 }
+        Compression { uncompressed_prefixes, min_batch_bytes: 1 << 20, keeps_plain_values: false }
     }
 
     fn accepts(&self, key: &[u8], value_bytes: usize) -> bool {

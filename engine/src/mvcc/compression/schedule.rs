@@ -23,9 +23,12 @@ pub(crate) const MAX_BATCH_BYTES: usize = 4 << 20;
 /// After this many jobs in a row whose extents were changed meanwhile, the next job leaves these extents as they are.
 const MAX_RETRIES: u32 = 3;
 
-/// A rewrite that nobody requested ends after this many jobs, if they have found nothing to compress. Otherwise every
-/// start would read much of a store whose values are encrypted.
+/// A rewrite that finds nothing to compress stores its position after this many jobs. Otherwise every start would read
+/// much of a store whose values are encrypted. A shorter one is repeated at each start, and causes no checkpoint.
 pub(super) const MAX_PROBES: u32 = 16;
+
+/// A pass leaves an old dictionary only if a compaction changes an extent at the same time.
+const MAX_REPEATED_PASSES: u32 = 16;
 
 /// Numbers the jobs of all stores, so that a store ignores the job of the store that it has replaced.
 static JOBS: AtomicU64 = AtomicU64::new(0);
@@ -63,6 +66,24 @@ impl Progress {
     }
 }
 
+/// What has become of the dictionaries from before [`Store::rewrite_values`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OldDictionaries {
+    Deleted,
+    /// The rewrite continues.
+    Rewriting,
+    /// The disk has no space for the new form of their values.
+    Kept,
+}
+
+/// The part of a rewrite that [`Store::replace_old_dictionaries`] has started.
+#[derive(Clone, Copy, Default)]
+struct Replacement {
+    /// Where it has last resumed after a lack of space.
+    resumed_at: Option<Revision>,
+    repeated_passes: u32,
+}
+
 #[derive(Default)]
 pub(crate) struct Compressor {
     pub(crate) settings: Option<Compression>,
@@ -73,6 +94,7 @@ pub(crate) struct Compressor {
     /// Where a full disk has ended the rewrite. It resumes at the next start.
     suspended: Option<Revision>,
     min_dictionary: u64,
+    replacement: Option<Replacement>,
     /// Absent while a job has it.
     encoder: Option<Box<Encoder>>,
     running: Option<Running>,
@@ -105,6 +127,10 @@ impl Compressor {
         }
     }
 
+    pub(crate) fn may_use_reserve(&self) -> bool {
+        self.replacement.is_some()
+    }
+
     /// The key from which extents wait for compression, so that writing them early would be wasted.
     pub(crate) fn waiting_from(&self) -> Option<Revision> {
         (self.settings.is_some() && !self.was_useless).then_some(self.next)
@@ -134,7 +160,7 @@ impl Store {
             next: if rewrite_from.is_some() { end } else { from.min(end) },
             rewrite: rewrite_from.map(|from| from..end),
             min_dictionary,
-            probes: is_untouched.then_some(0),
+            probes: (!self.state.compressed && pass == Pass::NewHistory).then_some(0),
             ..Compressor::default()
         };
         self.compressor.is_behind = self.new_extents(0).is_some();
@@ -155,15 +181,57 @@ impl Store {
         Ok(())
     }
 
+    /// Call it when the rewrite of [`Store::rewrite_values`] has stopped, after a checkpoint. If older dictionaries
+    /// remain, the rewrite resumes in the reserve of a full disk, or passes again over the extents that it has missed.
+    pub(crate) fn replace_old_dictionaries(&mut self) -> Result<OldDictionaries, Error> {
+        let Replacement { resumed_at, repeated_passes } =
+            self.compressor.replacement.take().unwrap_or_default();
+        if !self.contents().has_dictionary_before(self.compressor.min_dictionary)? {
+            return Ok(OldDictionaries::Deleted);
+        }
+        let suspended = self.compressor.suspended;
+        if (suspended.is_some() && suspended == resumed_at) || repeated_passes == MAX_REPEATED_PASSES {
+            return Ok(OldDictionaries::Kept);
+        }
+        self.close_tail()?;
+        let repeated_passes = repeated_passes + u32::from(suspended.is_none());
+        self.compressor.replacement = Some(Replacement { resumed_at: suspended, repeated_passes });
+        self.compressor.rewrite = Some(suspended.unwrap_or_default()..self.end_of_closed_extents());
+        self.compressor.suspended = None;
+        // It has seen the values of the job that found no space, and would take them for repeats.
+        self.compressor.encoder = None;
+        Ok(OldDictionaries::Rewriting)
+    }
+
+    /// For a tool, which does not know which values must stay plain. Returns the position of the jobs.
+    pub(crate) fn compress_only_compressed_values(&mut self) -> Progress {
+        let settings = Compression { keeps_plain_values: true, ..Compression::except([""; 0]) };
+        self.set_compression(self.state.compressed.then_some(settings));
+        self.state.progress
+    }
+
+    /// Lets the next start compress what was waiting before [`Store::compress_only_compressed_values`].
+    pub(crate) fn restore_progress(&mut self, before: Progress) {
+        if self.state.compressed && self.compressor.suspended.is_none() {
+            self.state.progress = Progress { min_dictionary: self.compressor.min_dictionary, ..before };
+        }
+    }
+
     /// Copies the position of the jobs into the state. A store without compressed values keeps only that of a requested
-    /// rewrite, so that values which do not compress cause no checkpoints.
+    /// or long rewrite, and its end, so that new values which do not compress cause no checkpoints.
     pub(super) fn save_progress(&mut self) {
         let Compressor { settings, next, rewrite, suspended, min_dictionary, probes, .. } = &self.compressor;
         let rewrite_from = rewrite.as_ref().map(|range| range.start).or(*suspended);
         let (from, pass) = match (rewrite_from, settings) {
-            (Some(from), Some(_)) if self.state.compressed || probes.is_none() => {
+            (Some(from), Some(_))
+                if self.state.compressed || probes.is_none_or(|jobs| jobs >= MAX_PROBES) =>
+            {
                 (from, Pass::CompressingRewrite)
             }
+            (None, Some(_)) if self.state.progress.pass == Pass::CompressingRewrite => {
+                (*next, Pass::NewHistory)
+            }
+            (_, Some(_)) if !self.state.compressed => return,
             _ if !self.state.compressed => return self.state.progress = Progress::NONE,
             (Some(from), _) => (from, Pass::DecompressingRewrite),
             (None, _) => (*next, Pass::NewHistory),
@@ -258,7 +326,7 @@ impl Store {
         let range = *extents.first()?..=*extents.last()?;
         self.compressor.running = Some(Running { number, is_rewrite, changed: Vec::new(), extents: range });
         let encoder = self.compressor.encoder.take();
-        let Compressor { settings, min_dictionary, .. } = &self.compressor;
+        let Compressor { settings, min_dictionary, replacement, .. } = &self.compressor;
         Some(Job {
             number,
             view: self.reader().view(),
@@ -267,16 +335,21 @@ impl Store {
             extents,
             min_dictionary: (*min_dictionary).max(1),
             is_rewrite,
+            only_old_dictionaries: is_rewrite && replacement.is_some_and(|part| part.repeated_passes > 0),
             encoder,
         })
     }
 
     /// Ends the rewrite if nothing remains, or if the disk has no space for a second copy of the extents.
-    fn extents_to_rewrite(&mut self, max_bytes: usize) -> Option<Vec<Revision>> {
+    fn extents_to_rewrite(&mut self, mut max_bytes: usize) -> Option<Vec<Revision>> {
         let range = self.compressor.rewrite.take()?;
         if !self.tree.disk_state().can_grow() {
-            self.compressor.suspended = Some(range.start);
-            return None;
+            if !self.compressor.may_use_reserve() {
+                self.compressor.suspended = Some(range.start);
+                return None;
+            }
+            max_bytes =
+                usize::try_from(self.tree.reserve_bytes() / 16).unwrap_or(max_bytes).clamp(1, max_bytes);
         }
         let (extents, _) =
             self.extents_in(range.clone(), max_bytes).ok().filter(|(keys, _)| !keys.is_empty())?;
@@ -343,7 +416,7 @@ impl Store {
             }
         }
         if let Some(range) = self.compressor.rewrite.clone().filter(|_| running.is_rewrite)
-            && (self.compressor.probes == Some(MAX_PROBES) || self.extents_in(range, 1)?.0.is_empty())
+            && self.extents_in(range, 1)?.0.is_empty()
         {
             self.compressor.rewrite = None;
         }

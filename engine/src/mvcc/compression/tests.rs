@@ -351,21 +351,64 @@ fn a_defragmentation_removes_deleted_values_from_the_dictionaries() {
     assert!(!has_sample(&fixture) && fixture.is_compressed("pod/100"));
 }
 
-#[test]
-fn a_start_probes_only_the_beginning_of_a_history_that_does_not_compress() {
-    let mut fixture = Fixture::new(None);
-    for round in 0..4 {
-        fixture.put_all("key/", |number| random(round * KEYS + number, VALUE_BYTES));
-    }
-    fixture.settle();
-    fixture.store.set_compression(settings());
-    let mut jobs = 0;
-    while fixture.store.is_rewriting_values() {
-        let done = fixture.store.begin_compression(1).unwrap().run(&mut |_| ()).unwrap();
-        fixture.store.end_compression(done).unwrap();
+/// Runs the rewrite of a start with one extent in each job, for at most `max_jobs` jobs. Returns their number.
+fn probe(file: &Arc<dyn File>, max_jobs: u32) -> u32 {
+    let (Fixture { mut store, .. }, mut jobs) = (Fixture::open(Arc::clone(file), settings()), 0);
+    while store.is_rewriting_values() && jobs < max_jobs {
+        let done = store.begin_compression(1).unwrap().run(&mut |_| ()).unwrap();
+        store.end_compression(done).unwrap();
+        store.publish();
         jobs += 1;
     }
-    assert_eq!(jobs, schedule::MAX_PROBES);
+    store.checkpoint_now().unwrap();
+    jobs
+}
+
+#[test]
+fn a_long_history_that_does_not_compress_is_probed_once_and_to_its_end() {
+    for ends_with_pods in [false, true] {
+        let mut fixture = Fixture::new(None);
+        for round in 0..4 {
+            fixture.put_all("key/", |number| random(round * KEYS + number, VALUE_BYTES));
+        }
+        if ends_with_pods {
+            fixture.put_all("pod/", |number| similar(1, number));
+        }
+        fixture.settle();
+        let file = Arc::clone(&fixture.file);
+        drop(fixture);
+        let first = probe(&file, schedule::MAX_PROBES + 1);
+        let rest = probe(&file, u32::MAX);
+        println!("{first} + {rest} jobs");
+        assert_eq!(probe(&file, u32::MAX), 0);
+        assert_eq!(Fixture::open(file, None).store.saved_bytes() > 0, ends_with_pods);
+    }
+}
+
+#[test]
+fn a_compressed_value_is_read_in_the_destructor_of_a_thread_local() {
+    struct ReadsOnDrop(crate::View);
+    impl Drop for ReadsOnDrop {
+        fn drop(&mut self) {
+            assert_eq!(self.0.get(b"text/007", 0).unwrap().unwrap().copy_value().unwrap(), few_letters(7));
+        }
+    }
+    /// Only zstd compresses it.
+    fn few_letters(number: u64) -> Vec<u8> {
+        random(number, VALUE_BYTES).iter().map(|byte| byte % 16).collect()
+    }
+    thread_local!(static LAST: std::cell::OnceCell<ReadsOnDrop> = const { std::cell::OnceCell::new() });
+    let mut fixture = Fixture::new(settings());
+    fixture.put_all("text/", few_letters);
+    fixture.settle();
+    assert!(fixture.is_compressed("text/007"));
+    let reader = fixture.store.reader();
+    let run = move || {
+        // Destructors run in the reverse order of the first uses.
+        LAST.with(|last| _ = last.set(ReadsOnDrop(reader.view())));
+        drop(ReadsOnDrop(reader.view()));
+    };
+    std::thread::spawn(run).join().unwrap();
 }
 
 /// A store of 4.8 MB that was written without compression.

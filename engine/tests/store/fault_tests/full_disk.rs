@@ -14,14 +14,14 @@ use rand::{Rng, SeedableRng};
 
 const KEYS: usize = 16 << 10;
 
-struct Driver {
-    maintainer: Maintainer,
+pub(super) struct Driver {
+    pub(super) maintainer: Maintainer,
     input: MaintenanceInput,
     now: Instant,
 }
 
 impl Driver {
-    fn new() -> Driver {
+    pub(super) fn new() -> Driver {
         let now = Instant::now();
         let policy = CheckpointPolicy { spacing: Duration::ZERO, ..CheckpointPolicy::default() };
         Driver { maintainer: Maintainer::new(policy, None, now), input: MaintenanceInput::default(), now }
@@ -32,8 +32,16 @@ impl Driver {
         self.maintainer.step(store, std::mem::take(&mut self.input), &mut || self.now).unwrap().write
     }
 
+    /// Runs one step, and its background work.
+    pub(super) fn step_and_run(&mut self, store: &mut Store) {
+        self.now += Duration::from_millis(10);
+        let output = self.maintainer.step(store, std::mem::take(&mut self.input), &mut || self.now).unwrap();
+        self.input.read = output.read.map(|read| read.read(&store.reader().view(), 64 << 10).unwrap());
+        self.input.written = output.write.map(|write| write.run(&mut |_| ()));
+    }
+
     /// Runs steps and their writes, until there is none left.
-    fn write_all(&mut self, store: &mut Store) {
+    pub(super) fn write_all(&mut self, store: &mut Store) {
         for _ in 0..1000 {
             self.now += Duration::from_millis(10);
             self.input.wants_checkpoint = !store.is_rewriting_values();

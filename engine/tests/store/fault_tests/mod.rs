@@ -15,6 +15,7 @@
 
 mod corruption;
 mod disk_failures;
+mod erasure;
 mod full_disk;
 mod live_corruption;
 mod planted;
