@@ -21,6 +21,7 @@
 //! * Opening does not write to the log's segments, and opening twice gives the same result.
 //! * Segments are preallocated and recycled in the background. An append waits only if it needs a segment that is not
 //!   ready, and fails with [`Error::NoSegment`] if there is no space for one.
+//! * Released entries stay in the files until these are overwritten. An erasure removes them (`log/erase.rs`).
 //! * Segments have one length, or grow with the load and shrink again ([`Wal::grow_segments`], [`Wal::shrink`]).
 //!
 //! # Assumptions
@@ -195,6 +196,8 @@ pub use io::{
 };
 #[cfg(target_os = "linux")]
 pub use io::{RingSync, RingWriter};
+#[doc(hidden)]
+pub use log::Erasure;
 pub use log::{Wal, exists, metadata};
 pub use monitor::SyncMonitor;
 pub use options::{Fill, Maintenance, Options, SMALL_SEGMENT_BYTES};

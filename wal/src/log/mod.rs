@@ -11,6 +11,7 @@
 //! one, even if their writes succeed.
 
 mod append;
+mod erase;
 mod extend;
 mod grow;
 mod in_flight;
@@ -44,6 +45,7 @@ use crate::tail::Tail;
 use crate::terms::Terms;
 use crate::write::Write;
 
+pub use erase::Erasure;
 use in_flight::InFlight;
 pub use open::{exists, metadata};
 
@@ -82,6 +84,8 @@ pub struct Wal {
     released: Vec<u64>,
     /// How many released segments are kept for reuse.
     spares: usize,
+    /// During an erasure: the first segment without older bytes.
+    first_clean: Option<u64>,
     maintainer: Maintainer,
     /// The directory, while the next segment is an earlier process's file that has not been republished.
     adopted_in: Option<PathBuf>,
@@ -148,6 +152,7 @@ impl Wal {
     }
 
     fn set_spare_limit(&mut self, spares: usize) {
+        let spares = if self.first_clean.is_some() { 0 } else { spares };
         if std::mem::replace(&mut self.spares, spares) != spares {
             self.maintainer.set_spare_limit(spares);
         }

@@ -43,7 +43,10 @@ impl Wal {
         self.write(&Content::seal(self.last))
     }
 
-    fn in_next_segment(&mut self, write: impl FnOnce(&mut Wal) -> Result<(), Error>) -> Result<(), Error> {
+    pub(super) fn in_next_segment(
+        &mut self,
+        write: impl FnOnce(&mut Wal) -> Result<(), Error>,
+    ) -> Result<(), Error> {
         let (closed, skipped_frames) =
             (mem::replace(&mut self.tail_closed, true), self.counters.skipped_frames);
         write(self)

@@ -197,7 +197,9 @@ impl SegmentAllocator {
     /// might never get its space back, and then could not even record a deletion.
     fn reuse_surplus(&mut self, id: u64, wanted_bytes: u64) -> Result<Option<Preallocated>, Failure> {
         // It is the next one that would be removed.
-        let Some(&Name::Spare(spare)) = self.surplus.front().filter(|_| self.may_grow()) else {
+        let Some(&Name::Spare(spare)) =
+            self.surplus.front().filter(|_| self.may_grow() || self.shared.is_erasing())
+        else {
             return Ok(None);
         };
         let queued = self.surplus.len();
@@ -310,7 +312,11 @@ impl SegmentAllocator {
             step("truncate", &from, file.allocate(file_bytes))?;
             step(SYNC, &from, file.sync())?;
         }
-        clear_header(&from, &mut *file)?;
+        if self.shared.is_erasing() {
+            clear_file(&from, &mut *file, file_bytes)?;
+        } else {
+            clear_header(&from, &mut *file)?;
+        }
         let path = self.publish(&from, id).inspect_err(|_| {
             // The rename may have succeeded. Undo it, or a newly built file would replace the spare.
             let _ = self.io.rename(&Name::Segment(id).in_dir(&self.dir), &from);
@@ -355,8 +361,10 @@ impl SegmentAllocator {
                 let source = io::Error::new(io::ErrorKind::Interrupted, "the log is being closed");
                 return Err(Failure { operation: "fill", path: path.to_path_buf(), source });
             }
-            // After a full disk, rejected writes wait for this segment too.
-            let is_awaited = self.shared.awaited.load(Ordering::Relaxed) || self.shared.is_out_of_space();
+            // After a full disk, rejected writes wait for this segment too. So does an erasure.
+            let is_awaited = self.shared.awaited.load(Ordering::Relaxed)
+                || self.shared.is_out_of_space()
+                || self.shared.is_erasing();
             let is_enough = offset + self.shared.unused.load(Ordering::Relaxed) >= file_bytes;
             if (is_awaited || is_enough) && file.takes_space() {
                 break;
@@ -407,7 +415,8 @@ impl SegmentAllocator {
             match self.io.remove(&path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
                 result => step("remove", &path, result),
-            }
+            }?;
+            if self.shared.is_erasing() { self.sync_dir() } else { Ok(()) }
         });
         if let Err(failure) = removed {
             self.count_failure();
@@ -477,6 +486,15 @@ fn fill_pace(pace: u64, filled: u64, used: u64) -> u64 {
 fn clear_header(path: &Path, file: &mut dyn File) -> Result<(), Failure> {
     fault!(WalFault::KeepsOldHeader, return Ok(()));
     check_written("write", path, file.write_durable(0, AlignedBuffer::new(BLOCK).as_ref()), BLOCK)
+}
+
+fn clear_file(path: &Path, file: &mut dyn File, file_bytes: u64) -> Result<(), Failure> {
+    let zeros = AlignedBuffer::new(FILL_BYTES);
+    for offset in (0..file_bytes).step_by(FILL_BYTES) {
+        let bytes = (file_bytes - offset).min(FILL_BYTES as u64) as usize;
+        check_written("write", path, file.write(offset, &zeros.as_ref()[..bytes]), bytes)?;
+    }
+    step(SYNC, path, file.sync())
 }
 
 fn keeps_space(path: &Path, file: &mut dyn File) -> Result<Overwriting, Failure> {

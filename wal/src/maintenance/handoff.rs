@@ -185,6 +185,12 @@ impl<W: Worker> Handoff<W> {
         Taken { result: state.result.take(), waited }
     }
 
+    /// Whether [`Handoff::await_idle`] would return at once.
+    pub(crate) fn is_idle(&self) -> bool {
+        let state = lock(&self.shared.state);
+        state.exited || state.is_idle()
+    }
+
     /// Waits until the requested segment is ready or has failed, released segments are retired, and surplus files are
     /// removed.
     pub(crate) fn await_idle(&self) {

@@ -178,6 +178,19 @@ impl Maintainer {
         }
     }
 
+    /// Whether [`Maintainer::await_idle`] would return at once.
+    pub(crate) fn is_idle(&self) -> bool {
+        match &self.mode {
+            Mode::Inline { .. } => true,
+            Mode::Thread(handoff) => handoff.is_idle(),
+        }
+    }
+
+    /// While this is set, a reused file is first overwritten with zeros, and a removal is made durable.
+    pub(crate) fn set_erasing(&self, erasing: bool) {
+        self.shared.set_erasing(erasing);
+    }
+
     /// Reports the file bytes used of the current segment. The next one is filled faster as this grows.
     pub(crate) fn set_used_bytes(&self, bytes: u64) {
         self.shared.set_used_bytes(bytes);

@@ -14,6 +14,8 @@ pub(crate) struct Shared {
     pub(super) awaited: AtomicBool,
     /// The last completed attempt to preallocate a segment found no space.
     out_of_space: AtomicBool,
+    /// No file may keep the bytes of a released segment, and a caller waits for that.
+    erasing: AtomicBool,
     pub(super) stop: AtomicBool,
     pub(super) used: AtomicU64,
     /// The bytes at the end of a segment that compressed frames are not expected to reach.
@@ -45,6 +47,14 @@ impl Shared {
 
     pub(super) fn set_awaited(&self, awaited: bool) {
         self.awaited.store(awaited, Ordering::Relaxed);
+    }
+
+    pub(super) fn set_erasing(&self, erasing: bool) {
+        self.erasing.store(erasing, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_erasing(&self) -> bool {
+        self.erasing.load(Ordering::Relaxed)
     }
 
     pub(super) fn set_unpaced(&self, unpaced: bool) {

@@ -185,7 +185,9 @@ fn run_random(failures: &AtomicU64, waits: &AtomicU64) {
                 }
             }
             2 => {
-                handoff.await_idle();
+                if !handoff.is_idle() {
+                    handoff.await_idle();
+                }
                 let ready = handoff.peek(|_| ()).is_some();
                 let done = done.lock().unwrap();
                 assert_eq!(

@@ -7,6 +7,7 @@ mod compression;
 mod corruption;
 mod crash;
 mod denied_ring;
+mod erasure;
 mod faults;
 mod format;
 mod growth;

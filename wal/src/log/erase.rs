@@ -1,0 +1,128 @@
+//! Erasure: removing all bytes of the earlier entries from the log's files.
+//!
+//! Such bytes are in the segments, in the spares, and in the unwritten part of a recycled segment, which the current
+//! and the preallocated one may be. So an erasure takes three steps:
+//!
+//! 1. The log moves on by two segments. The second is preallocated after the erasure has begun, and so has only zeros.
+//! 2. The caller releases the older segments, once it has stored their entries.
+//! 3. Maintenance removes their files and the spares. On a full disk it overwrites one with zeros and reuses it.
+//!
+//! These are ordinary rotations and releases, so a crash at any point is harmless. It ends the erasure.
+
+use super::Wal;
+use super::in_flight::Content;
+use crate::batch::{Entry, HardState, Start};
+use crate::error::Error;
+use crate::segment::name::Name;
+
+/// [`Wal::erase`] needs a few steps, unless its writes find no space.
+const MAX_STEPS: u32 = 16;
+
+/// The result of [`Wal::continue_erasure`].
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Erasure {
+    /// It waits for a release, or for maintenance.
+    Pending,
+    /// No file has bytes from before the erasure.
+    Done,
+    /// It has ended for this reason, and the log continues.
+    Failed(String),
+}
+
+impl Wal {
+    /// Starts to erase all that has been written so far, or starts again.
+    #[doc(hidden)]
+    pub fn begin_erasure(&mut self) {
+        self.first_clean = Some(self.tail.id + 2);
+        self.maintainer.set_erasing(true);
+        self.set_spare_limit(0);
+    }
+
+    /// Releases the entries before `stored`, and takes the steps that are possible. Waits only for new segments.
+    #[doc(hidden)]
+    pub fn continue_erasure(&mut self, stored: u64) -> Result<Erasure, Error> {
+        self.check_idle()?;
+        let Some(first_clean) = self.first_clean else { return Ok(Erasure::Done) };
+        let erasure = match self.leave_old_segments(first_clean, stored) {
+            // Without an older segment to reuse, only another program can make room.
+            Err(error @ Error::NoSegment { .. }) if self.segments.len() == 1 => {
+                Erasure::Failed(error.to_string())
+            }
+            Err(Error::NoSegment { .. }) => Erasure::Pending,
+            Err(error) => return Err(error),
+            Ok(()) if self.segments[0].id < first_clean || !self.maintainer.is_idle() => Erasure::Pending,
+            Ok(()) => self.check_removed(first_clean),
+        };
+        Ok(if erasure == Erasure::Pending { erasure } else { self.end_erasure(erasure) })
+    }
+
+    /// Whether the erasure waits for a segment with entries from `stored` on, which may have been replaced. If the
+    /// caller cannot store them, [`Wal::reset`] ends the wait.
+    #[doc(hidden)]
+    pub fn is_erasure_blocked(&self, stored: u64) -> bool {
+        let Some(first_clean) = self.first_clean else { return false };
+        let mut older = self.segments.iter().filter(|segment| segment.id < first_clean.min(self.tail.id));
+        older.any(|segment| segment.highest >= stored)
+    }
+
+    /// Erases everything but `later`, which are all entries after the index `stored`, and waits for that. Never returns
+    /// [`Erasure::Pending`].
+    #[doc(hidden)]
+    pub fn erase(&mut self, stored: u64, later: &[Entry]) -> Result<Erasure, Error> {
+        self.begin_erasure();
+        for _ in 0..MAX_STEPS {
+            match self.continue_erasure(stored + 1)? {
+                Erasure::Pending if self.is_erasure_blocked(stored + 1) => {
+                    let start = Start { index: stored, term: self.terms.at(stored) };
+                    let hard_state = self.hard_state.unwrap_or_default();
+                    let hard_state = HardState { commit: hard_state.commit.max(stored), ..hard_state };
+                    match self.reset(start, later, hard_state) {
+                        Err(error) if !error.is_fatal() => {
+                            return Ok(self.end_erasure(Erasure::Failed(error.to_string())));
+                        }
+                        result => result?,
+                    }
+                }
+                Erasure::Pending => self.maintainer.await_idle(),
+                ended => return Ok(ended),
+            }
+        }
+        Ok(self.end_erasure(Erasure::Failed("no space to record the release of its segments".to_owned())))
+    }
+
+    fn end_erasure(&mut self, outcome: Erasure) -> Erasure {
+        self.first_clean = None;
+        self.maintainer.set_erasing(false);
+        self.trim_spares();
+        outcome
+    }
+
+    fn leave_old_segments(&mut self, first_clean: u64, stored: u64) -> Result<(), Error> {
+        loop {
+            // On a full disk, a released segment becomes the next one.
+            self.release_before(stored)?;
+            if !self.released.is_empty() {
+                self.seal()?;
+            }
+            if self.tail.id >= first_clean {
+                return Ok(());
+            }
+            self.in_next_segment(|wal| wal.write(&Content::seal(wal.last)))?;
+        }
+    }
+
+    /// Maintenance only counts its failures, so the directory must show that the files are gone.
+    fn check_removed(&self, first_clean: u64) -> Erasure {
+        let dir = self.tail.path.parent().expect("a segment is in a directory");
+        let is_old = |name: &String| match Name::parse(name) {
+            Name::Segment(id) | Name::Spare(id) | Name::New(id) => id < first_clean,
+            Name::Other => false,
+        };
+        match self.io.list(dir).map(|names| names.into_iter().find(is_old)) {
+            Ok(None) => Erasure::Done,
+            Ok(Some(name)) => Erasure::Failed(format!("cannot remove {}", dir.join(name).display())),
+            Err(error) => Erasure::Failed(format!("cannot list {}: {error}", dir.display())),
+        }
+    }
+}
