@@ -25,6 +25,8 @@ pub(crate) struct ApplyStage<S: ReplicatedState> {
     pub(crate) batch: ApplyBatch<S::Ticket>,
     /// The result of the last run.
     pub(crate) result: Result<Option<Maintenance>, Error>,
+    /// Its maintenance has asked for an erasure of the log.
+    pub(crate) erases_log: bool,
     queue: Arc<Queue<S::Ticket>>,
     status: Status,
 }
@@ -34,6 +36,7 @@ pub(crate) struct Notices<T> {
     pub(crate) leaderships: Vec<Leadership>,
     pub(crate) rejections: Vec<(T, RejectReason)>,
     pub(crate) log_restarted: bool,
+    pub(crate) log_erased: Option<Result<(), String>>,
     /// The number and bytes of proposals whose reservations in the queue end.
     pub(crate) released: (usize, usize),
 }
@@ -61,7 +64,13 @@ pub(crate) struct AppliedChange<T> {
 
 impl<T> Default for Notices<T> {
     fn default() -> Self {
-        Notices { leaderships: Vec::new(), rejections: Vec::new(), log_restarted: false, released: (0, 0) }
+        Notices {
+            leaderships: Vec::new(),
+            rejections: Vec::new(),
+            log_restarted: false,
+            log_erased: None,
+            released: (0, 0),
+        }
     }
 }
 
@@ -81,7 +90,10 @@ impl<T> Default for ApplyBatch<T> {
 
 impl<T> Notices<T> {
     pub(crate) fn is_empty(&self) -> bool {
-        self.leaderships.is_empty() && self.rejections.is_empty() && !self.log_restarted
+        self.leaderships.is_empty()
+            && self.rejections.is_empty()
+            && !self.log_restarted
+            && self.log_erased.is_none()
     }
 
     pub(crate) fn release(&mut self, count: usize, bytes: usize) {
@@ -91,12 +103,13 @@ impl<T> Notices<T> {
 
 impl<S: ReplicatedState> ApplyStage<S> {
     pub(crate) fn new(state: S, queue: Arc<Queue<S::Ticket>>, status: Status) -> ApplyStage<S> {
-        ApplyStage { state, batch: ApplyBatch::default(), result: Ok(None), queue, status }
+        ApplyStage { state, batch: ApplyBatch::default(), result: Ok(None), erases_log: false, queue, status }
     }
 
     /// Handles the batch. Calls `poll` every few entries.
     pub(crate) fn run(&mut self, poll: &mut dyn FnMut()) {
         self.result = self.try_run(poll);
+        self.erases_log = matches!(self.result, Ok(Some(_))) && self.state.take_log_erasure_request();
     }
 
     fn try_run(&mut self, poll: &mut dyn FnMut()) -> Result<Option<Maintenance>, Error> {
@@ -105,6 +118,9 @@ impl<S: ReplicatedState> ApplyStage<S> {
         notices.leaderships.drain(..).for_each(|leadership| state.leadership_changed(leadership));
         if mem::take(&mut notices.log_restarted) {
             state.log_restarted();
+        }
+        if let Some(result) = notices.log_erased.take() {
+            state.log_erased(result);
         }
         let mut proposals = 0;
         if let Some(AppliedChange { at, change, conf_state, ticket }) = batch.change.take() {

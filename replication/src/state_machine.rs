@@ -270,6 +270,18 @@ pub trait Maintain {
     /// The log has restarted because of `Maintenance::log_damaged`. Its older segments are no longer needed.
     fn log_restarted(&mut self) {}
 
+    /// Whether the log must remove all entries so far from its files, even those that a follower lacks. Called after
+    /// `run_maintenance`. From then on that must store the state promptly and report `release_before`, until
+    /// `log_erased`.
+    #[doc(hidden)]
+    fn take_log_erasure_request(&mut self) -> bool {
+        false
+    }
+
+    /// The erasure of the log has ended. The error says why some entries remain.
+    #[doc(hidden)]
+    fn log_erased(&mut self, _result: Result<(), String>) {}
+
     /// Storage has failed, and `Config::fail_stop` is called next. No response may be sent after this.
     fn storage_failed(&mut self, error: &Error);
 }

@@ -290,6 +290,9 @@ impl<S: ReplicatedState> RaftCore<S> {
     /// Takes back the stage after it has run. The next step completes the reads that waited for it.
     pub(crate) fn complete_apply(&mut self, mut stage: Box<ApplyStage<S>>) -> Result<(), Error> {
         let result = mem::replace(&mut stage.result, Ok(None));
+        if mem::take(&mut stage.erases_log) {
+            self.storage.begin_erasure();
+        }
         self.state.put_back(stage);
         (self.apply.stalled_ticks, self.apply.is_running_short) = (0, false);
         let maintenance = result?;
@@ -313,18 +316,19 @@ impl<S: ReplicatedState> RaftCore<S> {
         let stored = maintenance.release_before.map(|index| index.min(self.applied.index + 1));
         self.release_log(stored, maintenance.short_of_space)?;
         let Some(index) = maintenance.release_before else { return Ok(()) };
-        if self.log_corrupt
+        if (self.log_corrupt || self.storage.is_erasure_blocked(index))
             && index > self.apply.started.index
             && self.storage.is_idle()
             && !self.node.has_ready()
         {
             self.restart_log();
         }
+        self.storage.continue_erasure();
         Ok(())
     }
 
-    /// Restarts a corrupt log. Applied entries are in the stored state, and the others are rewritten from memory. If
-    /// there is no space, the next maintenance retries.
+    /// Restarts a log that is corrupt or being erased. Applied entries are in the stored state, and the others are
+    /// rewritten from memory. If there is no space, the next maintenance retries.
     fn restart_log(&mut self) {
         let (after, hard_state) = (self.applied, self.node.hard_state());
         let rest = (self.node.last_index() - after.index) as usize;

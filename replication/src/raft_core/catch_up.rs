@@ -61,7 +61,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
         let limits = &catch_up.limits;
         let room = catch_up.free_bytes.unwrap_or(u64::MAX).checked_sub(limits.min_free_bytes);
-        let room = room.filter(|_| self.tick >= catch_up.full_until);
+        let room = room.filter(|_| self.tick >= catch_up.full_until && !self.storage.is_erasing());
         let mut needed = u64::MAX;
         for follower in self.node.needed_entries() {
             let max_bytes = if follower.is_live { limits.max_bytes } else { limits.max_bytes_if_down };

@@ -86,6 +86,9 @@ impl<S: ReplicatedState> RaftCore<S> {
         if self.storage.take_restarted() {
             (self.log_corrupt, self.apply.notices.log_restarted) = (false, true);
         }
+        if let Some(result) = self.storage.take_erased() {
+            self.apply.notices.log_erased = Some(result);
+        }
         self.report_durable();
         if had_entries && !self.storage.is_blocked() {
             self.state.log_write_finished(self.node.durable_index());

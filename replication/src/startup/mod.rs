@@ -4,6 +4,7 @@
 mod force_new_cluster;
 pub(crate) mod logged_changes;
 mod long_log;
+mod offline;
 pub(crate) mod replay;
 pub(crate) mod sole_member;
 

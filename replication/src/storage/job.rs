@@ -35,6 +35,11 @@ pub(super) enum Task {
     /// Seals the log, releases all entries and continues in a new segment.
     ReleaseAll(Option<HardState>),
     Replace(NewLog),
+    /// A step of an erasure. The state has the entries before `stored`.
+    Erase {
+        stored: u64,
+        result: wal::Erasure,
+    },
 }
 
 /// The contents that replace the whole log.
@@ -87,6 +92,7 @@ impl Task {
             Task::Reserve(bytes) => wal.reserve(*bytes),
             Task::AwaitSegment => wal.await_segment(),
             Task::ReleaseAll(hard_state) => seal(wal, *hard_state).and_then(|()| wal.release_all()),
+            Task::Erase { stored, result } => wal.continue_erasure(*stored).map(|step| *result = step),
             Task::Replace(NewLog { after, entries, hard_state }) => {
                 let entries: Vec<_> = entries.drain(..).map(to_wal).collect();
                 let start = wal::Start { index: after.index, term: after.term };

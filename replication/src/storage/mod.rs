@@ -5,6 +5,7 @@
 //! order; an output counts as durable only together with all earlier ones. Every other job borrows the whole log.
 
 pub(crate) mod batches;
+mod erasure;
 pub(crate) mod job;
 pub(crate) mod markers;
 pub(crate) mod reads;
@@ -16,6 +17,7 @@ use std::mem;
 use std::time::Duration;
 
 use self::batches::{Batch, Batches};
+use self::erasure::Erasure;
 use self::job::{Job, LogWrite, NewLog, Task};
 use crate::entry::hard_state_to_wal;
 use crate::error::Error;
@@ -49,6 +51,7 @@ pub(crate) struct Storage {
     stalled_ticks: u64,
     /// The index before which entries may be released, and for which the log has been told.
     release_before: (u64, u64),
+    erasure: Erasure,
 }
 
 /// After this many idle ticks, ten seconds by default, the log releases its extra spare segments.
@@ -75,6 +78,7 @@ impl Storage {
             idle_ticks: 0,
             stalled_ticks: 0,
             release_before: (0, 0),
+            erasure: Erasure::default(),
         }
     }
 
@@ -216,6 +220,7 @@ impl Storage {
             Task::ReleaseAll(_) | Task::Replace(_) => {
                 (self.has_restarted, self.needs_seal) = (succeeded, true)
             }
+            Task::Erase { result, .. } => self.complete_erasure_step(result),
         }
         Ok(())
     }
@@ -295,6 +300,7 @@ impl Storage {
         if is_idle {
             self.seal();
         }
+        self.retry_erasure();
     }
 
     /// Asks an idle log to persist the commit index and to seal itself. No caller depends on its success.
@@ -314,6 +320,7 @@ impl Storage {
         if let Some(wal) = self.wal.as_mut().filter(|_| wanted > released) {
             (*released, self.needs_seal) = (*wanted, true);
             wal.release_before(*wanted)?;
+            self.retry_erasure();
         }
         Ok(())
     }

@@ -347,7 +347,7 @@ impl Maintain for Applier {
             return Maintenance::default();
         };
         if let Some(run) = self.machine.maintainer_mut().take_defragmented() {
-            self.defragment_calls.ended(run);
+            self.defragment_calls.ended(run, self.machine.maintainer().erasure_failure());
         }
         if !self.compacting.is_empty() && !self.machine.is_compacting() {
             for ticket in std::mem::take(&mut self.compacting) {
@@ -378,6 +378,14 @@ impl Maintain for Applier {
 
     fn log_restarted(&mut self) {
         self.machine.maintainer_mut().log_restarted();
+    }
+
+    fn take_log_erasure_request(&mut self) -> bool {
+        self.machine.maintainer_mut().take_log_erasure_request()
+    }
+
+    fn log_erased(&mut self, result: Result<(), String>) {
+        self.machine.maintainer_mut().log_erased(result);
     }
 
     fn storage_failed(&mut self, error: &replication::Error) {

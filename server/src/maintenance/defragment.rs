@@ -1,7 +1,7 @@
 //! Tracks Defragment calls from request to response.
 //!
 //! The engine (`engine::Maintainer`) does the work, in slices and checkpoints beside normal traffic. A call that arrives
-//! during a run waits for that run.
+//! during a run waits for that run. A call succeeds only when deleted data is erased from the database and the log.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
@@ -9,10 +9,10 @@ use std::time::Instant;
 use api::etcdserverpb::DefragmentResponse;
 use bytes::BytesMut;
 use engine::DefragmentFinished;
-use front::grpc::{CallId, Frame, STOPPED, Status};
+use front::grpc::{CallId, Code, Frame, STOPPED, Status};
 use front::loops::Completions;
 
-use state::maintenance::{Event, Events, Maintainer};
+use state::maintenance::{ErasureFailure, Event, Events, Maintainer};
 
 use crate::kv::request_log::warn_if_slow_maintenance;
 use crate::metrics::Metrics;
@@ -105,7 +105,7 @@ impl DefragmentCalls {
     }
 
     /// Counts the end of a run, and responds to the waiting calls.
-    pub(crate) fn ended(&mut self, run: DefragmentFinished) {
+    pub(crate) fn ended(&mut self, run: DefragmentFinished, failure: Option<ErasureFailure>) {
         let calls = std::mem::take(&mut self.waiting);
         if calls.is_empty() {
             self.metrics.auto_defragments_total.inc();
@@ -123,7 +123,11 @@ impl DefragmentCalls {
                 self.metrics.slow_request(),
             );
         }
-        self.queued.respond(calls, &Ok(()));
+        let rejection = failure.filter(|_| !calls.is_empty()).map(|failure| {
+            tracing::warn!(error = %failure, "failed to erase deleted data");
+            Status::new(Code::ResourceExhausted, format!("etcdserver: {failure}"))
+        });
+        self.queued.respond(calls, &rejection.map_or(Ok(()), Err));
     }
 }
 

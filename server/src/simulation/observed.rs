@@ -290,6 +290,14 @@ impl Maintain for Observed {
         self.reports_log_corruption = false;
     }
 
+    fn take_log_erasure_request(&mut self) -> bool {
+        self.machine.take_log_erasure_request()
+    }
+
+    fn log_erased(&mut self, result: Result<(), String>) {
+        self.machine.log_erased(result);
+    }
+
     fn storage_failed(&mut self, error: &replication::Error) {
         self.machine.storage_failed(error);
     }

@@ -41,6 +41,7 @@ rpcs! {
     MemberPromote MemberPromoteRequest MemberPromoteResponse;
     Alarm AlarmRequest AlarmResponse;
     Status StatusRequest StatusResponse;
+    Defragment DefragmentRequest DefragmentResponse;
     MoveLeader MoveLeaderRequest MoveLeaderResponse;
     Downgrade DowngradeRequest DowngradeResponse;
     UserAdd AuthUserAddRequest AuthUserAddResponse;

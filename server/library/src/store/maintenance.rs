@@ -33,7 +33,11 @@ impl Store {
     /// Finishes the compactions so far, and returns free space in the database to the file system. Reads and writes
     /// continue meanwhile.
     ///
-    /// The store does this by itself when much of the file is free.
+    /// It also erases the keys and values that are deleted and compacted from all files of the store. If the disk is
+    /// too full for that, it fails for lack of space. What an open [`View`](crate::View) can still read is erased after
+    /// the view is dropped, unless the store is closed first.
+    ///
+    /// The store returns space by itself when much of the file is free, but does not erase.
     pub fn defragment(&self) -> Result<()> {
         let member = &self.shared.member;
         member.wait_for_compaction().and_then(|()| member.defragment()).map_err(Error::from_member)

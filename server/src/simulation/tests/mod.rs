@@ -4,6 +4,7 @@ mod auth;
 mod corruption;
 mod disks;
 mod distance;
+mod erasure;
 mod failover;
 mod leases;
 mod membership;

@@ -321,6 +321,10 @@ impl Committer {
         } else if let Some(index) = step.release_before {
             self.with_log(|log| log.release_before(index))?;
         }
+        if self.machine.state_mut().maintainer_mut().take_log_erasure_request() {
+            // The next step tells the caller.
+            return self.erase_log().map(|()| Some(Duration::ZERO));
+        }
         let idle = now.saturating_duration_since(self.last_request);
         if idle >= SHRINK_AFTER && self.may_shrink_log() {
             self.with_log(Log::shrink)?;
@@ -357,6 +361,18 @@ impl Committer {
         if !self.is_log_corrupt {
             self.machine.state_mut().maintainer_mut().log_restarted();
         }
+        Ok(())
+    }
+
+    /// The last part of a requested defragmentation.
+    fn erase_log(&mut self) -> Result<(), Error> {
+        self.store_everything()?;
+        let result = if self.machine.state().store().durable_applied().index == self.log.durable_index() {
+            self.with_log(Log::erase)?
+        } else {
+            Err("no space for a checkpoint".to_owned())
+        };
+        self.machine.state_mut().maintainer_mut().log_erased(result);
         Ok(())
     }
 

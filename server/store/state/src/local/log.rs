@@ -174,6 +174,14 @@ impl Log {
         unless_full(self.wal.seal().and_then(|()| self.wal.release_all()))
     }
 
+    /// Removes all entries from the files. The database has them. The inner error says why some remain.
+    pub(super) fn erase(&mut self) -> Result<Result<(), String>, wal::Error> {
+        Ok(match self.wal.erase(self.wal.last_index(), &[])? {
+            wal::Erasure::Failed(reason) => Err(reason),
+            wal::Erasure::Done | wal::Erasure::Pending => Ok(()),
+        })
+    }
+
     pub(super) fn stats(&self) -> wal::Stats {
         self.wal.stats()
     }

@@ -172,9 +172,16 @@ impl LocalMember {
     }
 
     /// Returns the free space of the database to the file system, and waits for that. Other calls go on meanwhile.
+    ///
+    /// It also erases what is deleted and compacted from the database and the log, or fails with [`Error::NoSpace`].
+    /// The pages of an open view are erased after it is dropped.
     pub fn defragment(&self) -> Result<(), Error> {
         let request = self.shared.requested_defragmentations.fetch_add(1, Ordering::AcqRel) + 1;
-        self.wait_until(|status| status.served_defragmentations >= request)
+        self.wait_until(|status| status.served_defragmentations >= request)?;
+        match self.shared.status().is_erasure_incomplete {
+            true => Err(Error::NoSpace { path: self.shared.paths.dir.clone() }),
+            false => Ok(()),
+        }
     }
 
     fn wait_until(&self, is_done: impl Fn(&MaintenanceStatus) -> bool) -> Result<(), Error> {

@@ -37,6 +37,7 @@ mod log;
 mod machine;
 mod member;
 mod membership;
+mod offline;
 mod open;
 mod options;
 mod progress;
@@ -55,6 +56,8 @@ pub use crate::compaction::AutoCompaction;
 pub use error::{AccessError, Cause, Error};
 pub use leases::LeaseTime;
 pub use member::LocalMember;
+#[doc(hidden)]
+pub use offline::erase_log;
 pub use open::Recovery;
 pub use options::{MaintenanceStep, Observer, OpenMode, Options};
 pub use propose::Pending;

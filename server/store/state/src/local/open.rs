@@ -208,7 +208,7 @@ fn default_identity() -> Identity {
     Identity { cluster_id: cluster::cluster_id(&[member_id]), member_id }
 }
 
-fn replication_config(
+pub(super) fn replication_config(
     paths: &Paths,
     data_dir: &DataDir,
     options: &Options,

@@ -95,6 +95,7 @@ impl Progress {
         status.is_defragmenting = state.maintainer().is_defragmenting();
         if !status.is_defragmenting {
             status.served_defragmentations = self.started_defragmentations;
+            status.is_erasure_incomplete = state.maintainer().erasure_failure().is_some();
         }
         if !state.is_compacting() {
             status.compacted_revision = store.compact_revision();

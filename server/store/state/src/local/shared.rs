@@ -32,6 +32,8 @@ pub struct MaintenanceStatus {
     /// The requests for a checkpoint that are served.
     pub(super) served_checkpoints: u64,
     pub(super) served_defragmentations: u64,
+    /// The last of them has left deleted data.
+    pub(super) is_erasure_incomplete: bool,
     pub(super) steps: u64,
 }
 
@@ -81,6 +83,7 @@ impl Shared {
             is_out_of_space: false,
             served_checkpoints: 0,
             served_defragmentations: 0,
+            is_erasure_incomplete: false,
             steps: 0,
         };
         Shared {

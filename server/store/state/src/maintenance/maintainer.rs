@@ -12,6 +12,7 @@ use mutants::fault;
 use replication::Maintenance;
 
 use super::background::{Background, Completion, Worker};
+use super::erasure::{Erasure, ErasureFailure};
 use super::error::Error;
 use super::events::Event;
 use super::long_views::LongViews;
@@ -49,6 +50,7 @@ pub struct Maintainer {
     memory: Arc<MemoryPressure>,
     /// A defragmentation that has ended, until the host takes it.
     defragmented: Option<DefragmentFinished>,
+    erasure: Erasure,
     /// Set while the log is corrupt and not restarted yet. Holds the scrubber to resume afterward.
     log_corruption: Option<Box<Scrubber>>,
     long_views: LongViews,
@@ -120,6 +122,7 @@ impl Maintainer {
             background,
             scrubber,
             defragmented: None,
+            erasure: Erasure::default(),
             log_corruption: None,
             long_views: LongViews::new(long_view, now),
             clock,
@@ -143,24 +146,46 @@ impl Maintainer {
         self.writer.on_done(wake);
     }
 
-    /// Requests a defragmentation. A request during a run is served by that run.
+    /// Requests a defragmentation, which also erases deleted data. A request during a run is served by that run.
     pub fn defragment(&mut self) {
+        self.erasure.request();
         self.engine.defragment();
     }
 
     /// Whether a defragmentation is requested or running.
     pub fn is_defragmenting(&self) -> bool {
-        self.engine.is_defragmenting()
+        self.engine.is_defragmenting() || self.erasure.is_running()
     }
 
     /// Stops a defragmentation, and returns how long it ran.
     pub fn stop_defragmenting(&mut self) -> Option<Duration> {
+        self.erasure.stop();
         self.engine.stop_defragmenting((self.clock)())
     }
 
-    /// The defragmentation that has ended since the last call, if any.
+    /// The defragmentation that has ended since the last call, if any. A requested one ends when the log and the pages
+    /// of older views are erased too.
     pub fn take_defragmented(&mut self) -> Option<DefragmentFinished> {
-        self.defragmented.take()
+        self.defragmented.take_if(|_| !self.erasure.is_running() && !self.engine.is_erasing())
+    }
+
+    /// See [`replication::Maintain::take_log_erasure_request`].
+    #[doc(hidden)]
+    pub fn take_log_erasure_request(&mut self) -> bool {
+        self.erasure.take_log_request()
+    }
+
+    /// See [`replication::Maintain::log_erased`].
+    #[doc(hidden)]
+    pub fn log_erased(&mut self, result: Result<(), String>) {
+        self.erasure.log_erased(result);
+    }
+
+    /// Why the last requested defragmentation has left deleted data, if it has.
+    #[doc(hidden)]
+    pub fn erasure_failure(&self) -> Option<ErasureFailure> {
+        let of_log = || self.erasure.log_failure.clone().map(ErasureFailure::Log);
+        self.engine.is_erasure_incomplete().then_some(ErasureFailure::Database).or_else(of_log)
     }
 
     /// Ends the threads and waits for them. Dropping does not wait for the one that only reads.
@@ -238,7 +263,9 @@ impl Maintainer {
             written: if lacks_address_space { self.writer.wait() } else { self.writer.finished() },
             read,
             holds_compaction: self.background.is_hashing(),
-            wants_checkpoint: self.log_corruption.is_some() || wants_checkpoint,
+            wants_checkpoint: self.log_corruption.is_some()
+                || self.erasure.needs_checkpoints()
+                || wants_checkpoint,
         };
         #[cfg(feature = "testing")]
         let given = self.inline.give(given, store)?;
@@ -356,6 +383,10 @@ impl Maintainer {
             sizes.set(store);
             events::storage::defragmented(&run);
             self.defragmented = Some(run);
+            self.erasure.database_defragmented();
+        }
+        if self.erasure.needs_checkpoints() {
+            maintenance.release_before = Some(next);
         }
         let timed = turn.slices.iter().find(|slice| slice.work == SliceKind::Compact);
         if let (Some(slice), Some(timed)) = (turn.compacted, timed) {

@@ -18,6 +18,7 @@
 //! and a slice is either part of the next checkpoint or lost entirely.
 
 mod background;
+mod erasure;
 mod error;
 mod events;
 #[cfg(feature = "testing")]
@@ -33,6 +34,8 @@ mod scrub_rate;
 pub use crate::deprecated::Parts;
 pub(crate) use background::Worker;
 pub use engine::CheckpointPolicy;
+#[doc(hidden)]
+pub use erasure::ErasureFailure;
 pub use error::Error;
 pub use events::{Event, Events};
 pub use long_views::LONG_VIEW_THRESHOLD;

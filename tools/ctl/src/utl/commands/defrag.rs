@@ -1,4 +1,4 @@
-//! The `defrag` command.
+//! The `defrag` command: erases deleted data from the log and the database, and shrinks the database.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use engine::{Defragment, Options, OsFile, Sizes, Store};
 use serde_json::Value;
+use state::maintenance::ErasureFailure;
 
 use super::required;
 use crate::cli::exit::Exit;
@@ -18,11 +19,15 @@ use crate::utl::log;
 pub(super) static DEFRAG: Command = Command {
     usage: "defrag",
     short: "Defragments the storage of the etcd",
-    flags: &[Flag::new(
-        "data-dir",
-        Kind::Text(""),
-        "Required. Defragments a data directory not in use by etcd.",
-    )],
+    flags: &[
+        Flag::new("data-dir", Kind::Text(""), "Required. Defragments a data directory not in use by etcd."),
+        Flag::new(
+            "wal-dir",
+            Kind::Text(""),
+            "The member's --wal-dir, if it has one. Deleted data is erased there too.",
+        ),
+    ],
+    native_flags: &["wal-dir"],
     action: Action::Run(run),
     ..Command::EMPTY
 };
@@ -30,20 +35,44 @@ pub(super) static DEFRAG: Command = Command {
 /// Pages to process before checking whether a checkpoint is needed.
 const SLICE_PAGES: usize = 4096;
 
+/// The directories in which a member keeps data that it no longer uses. Each may be the last copy of something.
+const OLD_COPIES: [&str; 3] = ["set-aside", "replaced", "damaged"];
+
 fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     required(&invocation, &["data-dir"])?;
     let data_dir = invocation.flags.text("data-dir");
-    defragment(Path::new(data_dir), LockTimeout::of(&invocation))
+    let wal_dir = Some(invocation.flags.text("wal-dir")).filter(|dir| !dir.is_empty()).map(Path::new);
+    defragment(Path::new(data_dir), wal_dir, LockTimeout::of(&invocation))
         .map_err(|error| Exit::error(format!("Failed to defragment etcd data[{data_dir}] ({error})")))
 }
 
 /// Every intermediate checkpoint is consistent, so the process may be killed at any time.
-fn defragment(data_dir: &Path, timeout: LockTimeout) -> Result<(), String> {
+fn defragment(data_dir: &Path, wal_dir: Option<&Path>, timeout: LockTimeout) -> Result<(), String> {
     let dir = ExclusiveDataDir::open(data_dir, timeout)?;
-    let file = OsFile::open(&dir.database).map_err(|error| path_error(&dir.database, &error))?;
-    let mut store = Store::open(Arc::new(file), Options::default()).map_err(|error| error.to_string())?;
-    let (started, before) = (Instant::now(), store.sizes());
+    let log_dir = wal_dir.map_or_else(|| files::wal(data_dir), Path::to_owned);
+    let has_log = !files::log_files(&log_dir).is_empty();
+    if !has_log && wal_dir.is_some() {
+        return Err(format!("{} holds no log: give the member's own --wal-dir", log_dir.display()));
+    }
+    let (started, before) = (Instant::now(), open(&dir.database)?.sizes());
     log::info("defragmenting", &size_fields(&dir.database, &before));
+    // The log is first, because it may have deletions and compactions that the database lacks. It takes the locks
+    // itself.
+    drop(dir);
+    let erased_log = has_log.then(|| state::local::erase_log(data_dir, wal_dir));
+    if let Some(Err(error)) = &erased_log
+        && !matches!(error, state::local::Error::NoSpace { .. } | state::local::Error::Io { .. })
+    {
+        return Err(error.to_string());
+    }
+    let dir = ExclusiveDataDir::open(data_dir, timeout)?;
+    remove_received_snapshots(data_dir)?;
+    let is_erased = match open(&dir.database)?.erase_offline(started) {
+        Err(engine::Error::NoSpace { .. }) => false,
+        result => result.map_err(|error| error.to_string())?,
+    };
+    // This also gives back the reserve that the erasure has used.
+    let mut store = open(&dir.database)?;
     shrink(&mut store).map_err(|error| error.to_string())?;
     let after = store.sizes();
     let change = |after: u64, before: u64| Value::from(after.cast_signed() - before.cast_signed());
@@ -55,7 +84,49 @@ fn defragment(data_dir: &Path, timeout: LockTimeout) -> Result<(), String> {
         ("took", text::format_duration(took).into()),
     ]);
     log::info("finished defragmenting directory", &fields);
+    if !is_erased {
+        return Err(ErasureFailure::Database.to_string());
+    }
+    warn_of_remaining_data(data_dir, &log_dir, erased_log.transpose().map_err(|error| error.to_string())?);
     Ok(())
+}
+
+fn open(database: &Path) -> Result<Store, String> {
+    let file = OsFile::open(database).map_err(|error| path_error(database, &error))?;
+    Store::open(Arc::new(file), Options::default()).map_err(|error| error.to_string())
+}
+
+/// A member that was killed during a transfer has left them, and would remove them at its next start.
+fn remove_received_snapshots(data_dir: &Path) -> Result<(), String> {
+    let incoming = files::member(data_dir).join("incoming");
+    match std::fs::remove_dir_all(&incoming).and_then(|()| files::sync_parent(&incoming)) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(path_error(&incoming, &error)),
+        _ => Ok(()),
+    }
+}
+
+/// `entries` are those that remain in the log, if it was found.
+fn warn_of_remaining_data(data_dir: &Path, log_dir: &Path, entries: Option<usize>) {
+    let path = |path: &Path| ("path", Value::from(path.to_string_lossy()));
+    match entries {
+        None => {
+            log::warn("found no log; to erase deleted data from it too, give --wal-dir", &[path(log_dir)])
+        }
+        Some(0) => {}
+        Some(entries) => log::warn(
+            "kept the log's entries that may not be committed; to erase them too, defragment the running member",
+            &[path(log_dir), ("entries", entries.into())],
+        ),
+    }
+    let dirs = [data_dir, &files::member(data_dir), log_dir].map(std::fs::read_dir);
+    for copy in dirs.into_iter().flatten().flatten().flatten().map(|entry| entry.path()) {
+        if copy.file_stem().is_some_and(|name| OLD_COPIES.iter().any(|known| name == *known)) {
+            log::warn(
+                "this old copy of the data is not erased; delete it if it is not needed",
+                &[path(&copy)],
+            );
+        }
+    }
 }
 
 fn shrink(store: &mut Store) -> Result<(), engine::Error> {

@@ -1,6 +1,7 @@
 //! The member on real files. The package `graven` has the kills, the power cuts and the model test.
 
 mod directories;
+mod erasure;
 mod faults;
 mod full_disk;
 mod leases;

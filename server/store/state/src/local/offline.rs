@@ -1,0 +1,80 @@
+//! Erases the log of a stopped member, which may have peers. `gravenutl defrag` does this before it erases the
+//! database.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use replication::Identity;
+
+use super::failures::Paths;
+use super::machine::Machine;
+use super::open::replication_config;
+use super::shared::Shared;
+use super::{Error, Options, directory};
+use crate::cluster::ClusterOptions;
+use crate::data_dir::DataDir;
+use crate::lease::Lessor;
+use crate::maintenance::ErasureFailure;
+use crate::storage::{self, DatabaseFile, StorageError, Stored};
+
+/// Stores the committed entries that the database lacks, and then erases them and all earlier ones from the log.
+/// Returns the number of entries that remain, because only the cluster knows whether they are committed. The directory
+/// must have a log.
+#[doc(hidden)]
+pub fn erase_log(dir: &Path, wal_dir: Option<&Path>) -> Result<usize, Error> {
+    let paths = Paths::new(dir, wal_dir);
+    let data_dir = DataDir::open(dir, wal_dir).map_err(|error| directory::error(&paths, error))?;
+    let options = Options { auto_defragment: false, scrub_interval: None, ..Options::default() };
+    let failed = |error| paths.of_storage(error);
+    let file = DatabaseFile::InDirectory(std::convert::identity);
+    let stored = Stored::find(&data_dir, Arc::clone(&options.wal_io), file).map_err(failed)?;
+    // An existing log has its own identity.
+    let mut config =
+        replication_config(&paths, &data_dir, &options, Identity { cluster_id: 1, member_id: 1 });
+    config.bootstrap = replication::Bootstrap::Join;
+    config.wal.segment_bytes = segment_bytes(&paths.log);
+    config.wal.upkeep = wal::Maintenance::Inline;
+    config.wal.fill = wal::Fill::Allocate;
+    let opener = stored.begin_log(&config).map_err(failed)?;
+    let (store, mut opener) = stored.open_database(opener).map_err(failed)?;
+    if !directory::has_peer_file(&paths) {
+        opener = storage::reject_foreign_database(&store, opener, &data_dir).map_err(failed)?;
+    }
+    let (identity, has_state) = (opener.identity(), store.applied().index > 0);
+    let shared = Arc::new(Shared::new(paths, &store, Arc::new(())));
+    let lessor = Arc::new(Lessor::new(Arc::clone(&options.clock), ClusterOptions::default().election));
+    let (mut machine, _worker) =
+        Machine::new(store, identity, lessor, Arc::clone(&shared), &data_dir, &options)?;
+    let paths = &shared.paths;
+    let failed = |error| paths.of_storage(StorageError::of_log(error, &data_dir));
+    let log = opener.replay(&mut machine);
+    shared.check()?;
+    let log = log.map_err(failed)?;
+    if !has_state && !log.has_later_term() {
+        return Ok(0);
+    }
+    data_dir.raise_format().map_err(|error| directory::error(paths, error))?;
+    let applied = log.apply_committed(&config, &mut machine);
+    shared.check()?;
+    applied.map_err(failed)?;
+    let state = machine.state_mut();
+    state.maintainer_mut().log_durable(u64::MAX);
+    state.checkpoint_before_stop().map_err(|error| paths.of_maintenance(error))?;
+    let stored = state.store().durable_applied();
+    if stored != state.store().applied() {
+        return Err(Error::NoSpace { path: paths.database.clone() });
+    }
+    match log.erase(stored.index).map_err(failed)? {
+        (wal::Erasure::Failed(reason), _) => {
+            Err(Error::Io { path: paths.log.clone(), cause: Arc::new(ErasureFailure::Log(reason)) })
+        }
+        (_, remaining) => Ok(remaining),
+    }
+}
+
+/// The length of the log's segments, so that the member finds its next one preallocated. A single one may be longer.
+fn segment_bytes(log: &Path) -> u64 {
+    let lengths = files::log_files(log).into_iter().filter_map(|file| Some(file.metadata().ok()?.len()));
+    let valid = lengths.filter(|bytes| *bytes >= wal::SMALL_SEGMENT_BYTES && bytes.is_multiple_of(4096));
+    valid.min().unwrap_or(wal::SMALL_SEGMENT_BYTES)
+}
