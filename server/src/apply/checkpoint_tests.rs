@@ -146,8 +146,8 @@ fn the_threads_of_maintenance_ask_for_the_next_iteration() {
 }
 
 #[test]
-fn a_compaction_does_not_hash_a_file_that_exceeds_the_memory() {
-    for (memory_bytes, is_hashed) in [(1 << 30, true), (4096, false)] {
+fn a_compaction_is_hashed_also_in_a_file_that_exceeds_the_memory() {
+    for memory_bytes in [1 << 30, 4096] {
         let dir = tempfile::tempdir().unwrap();
         let file = engine::OsFile::open(&dir.path().join("db")).unwrap().with_cache_checks(memory_bytes);
         let mut fixture = Fixture::over(Arc::new(file), dir, CheckpointPolicy::default());
@@ -155,6 +155,6 @@ fn a_compaction_does_not_hash_a_file_that_exceeds_the_memory() {
         let compaction = CompactionRequest { revision: 2, physical: false };
         fixture.done::<CompactionResponse>(Operation::Compaction, &compaction);
         fixture.maintain_until(|fixture| !fixture.machine.maintainer_mut().is_hashing());
-        assert_eq!(fixture.hashes.at(2).is_some(), is_hashed);
+        assert!(fixture.hashes.at(2).is_some());
     }
 }

@@ -17,7 +17,7 @@ use super::probes::http_version;
 use crate::Member;
 use crate::auth::Credentials;
 use crate::member::{EXPIRING, PROMOTION_ERRORS, RenewResult, WAITS_HEADER};
-use crate::tasks::{LIMIT_REPORT_PATH, RevisionBody, local_hash};
+use crate::tasks::{CHECKSUM_PATH, LIMIT_REPORT_PATH, RevisionBody, local_checksum, local_hash};
 
 const PROMOTE: &str = "/members/promote/";
 
@@ -62,6 +62,11 @@ async fn route(member: &Arc<Member>, request: &HttpRequest) -> Page {
         }
         ("GET", "/members") => Ok(HttpResponse::json(members_to_json(&member.members.get().members))),
         ("GET", "/members/hashkv") => hash(member, request).await,
+        ("GET", CHECKSUM_PATH) => {
+            let RevisionBody { revision } =
+                serde_json::from_slice(&request.body).map_err(|_| bad_request())?;
+            Ok(HttpResponse::json(local_checksum(member, revision)))
+        }
         ("GET", "/downgrade/enabled") => {
             member.catch_up().await.map_err(unavailable)?;
             Ok(HttpResponse::text(200, member.members.get().downgrade.is_some().to_string()))

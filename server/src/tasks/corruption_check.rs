@@ -14,6 +14,7 @@ use state::cluster::{Comparison, MemberHash, compare_compaction, first_offender}
 use state::kv::{Operation, hash_after_compaction, hash_kv};
 use tokio::sync::oneshot;
 
+use super::compaction_checksums::{ComparedPeers, checksums_of_peers};
 use super::next_leader_tick;
 use crate::Member;
 use crate::logging::events;
@@ -204,40 +205,18 @@ async fn check_hashes(member: &Arc<Member>) -> Result<(), Status> {
 }
 
 /// The feature gate `CompactHashCheck`. If all members agree on a compaction, earlier ones need no check.
-pub(super) async fn monitor_compaction_hashes(member: &Member) {
-    let mut verified_revision = 0;
+pub(super) async fn monitor_compaction_hashes(member: &Arc<Member>) {
+    let (mut verified_revision, mut compared) = (0, ComparedPeers::default());
     loop {
         next_leader_tick(member, member.members.options().compact_hash_check).await;
         events::storage::compaction_check_starting(member.limits.request_timeout);
         let mut checked = 0;
-        for HashKv { hash, revision, compact_revision } in member.hashes.after(verified_revision) {
+        for (changes, checksum) in member.hashes.checksums_after(verified_revision) {
             checked += 1;
-            let own = MemberHash { member: member.member_id, hash, compact_revision, revision };
-            let mut peers = hashes_of_peers(member, revision, member.limits.request_timeout).await;
-            accept_other_hash(&own, member.hashes.before_compaction(revision), &mut peers);
-            let comparable =
-                peers.iter().flatten().filter(|peer| peer.compact_revision == compact_revision).count();
-            let log =
-                || events::storage::compaction_checked(comparable, peers.len(), revision, compact_revision);
-            match compare_compaction(&own, &peers) {
-                Comparison::Incomplete => {
-                    log();
-                    continue;
-                }
-                Comparison::Equal => {
-                    log();
-                    verified_revision = revision;
-                }
+            match check_compaction(member, &mut compared, changes, checksum).await {
+                Comparison::Incomplete => continue,
+                Comparison::Equal => verified_revision = changes.revision,
                 Comparison::Corrupt(offenders) => {
-                    tracing::error!(
-                        leader_id = format!("{:x}", member.member_id),
-                        leader_revision = revision,
-                        leader_compact_revision = compact_revision,
-                        leader_hash = hash,
-                        ?own,
-                        ?peers,
-                        "Detected compaction hash mismatch"
-                    );
                     for offender in offenders {
                         raise_corrupt(member, offender).await;
                     }
@@ -247,6 +226,61 @@ pub(super) async fn monitor_compaction_hashes(member: &Member) {
         }
         tracing::info!("number-of-hashes-checked" = checked, "finished compaction hash check");
     }
+}
+
+/// Compares etcd's hashes of a compaction, unless the checksums show that they are equal.
+async fn check_compaction(
+    member: &Arc<Member>,
+    compared: &mut ComparedPeers,
+    HashKv { revision, compact_revision, .. }: HashKv,
+    checksum: u64,
+) -> Comparison {
+    let checksums = checksums_of_peers(member, revision, checksum).await;
+    let log = |comparable| {
+        events::storage::compaction_checked(comparable, checksums.len(), revision, compact_revision);
+    };
+    if let Some(agreeing) = compared.count_agreeing(revision, &checksums) {
+        log(agreeing);
+        return if agreeing == checksums.len() { Comparison::Equal } else { Comparison::Incomplete };
+    }
+    let Ok((own, mut peers)) = compaction_hashes(member, revision).await else {
+        log(0);
+        return Comparison::Incomplete;
+    };
+    accept_other_hash(&own, member.hashes.before_compaction(revision), &mut peers);
+    let comparable = peers.iter().flatten().filter(|peer| peer.compact_revision == own.compact_revision);
+    for peer in comparable.clone().filter(|peer| peer.hash == own.hash) {
+        compared.record(peer.member, revision, &checksums);
+    }
+    let comparison = compare_compaction(&own, &peers);
+    match comparison {
+        Comparison::Equal | Comparison::Incomplete => log(comparable.count()),
+        Comparison::Corrupt(_) => tracing::error!(
+            leader_id = format!("{:x}", member.member_id),
+            leader_revision = revision,
+            leader_compact_revision = own.compact_revision,
+            leader_hash = own.hash,
+            ?own,
+            ?peers,
+            "Detected compaction hash mismatch"
+        ),
+    }
+    comparison
+}
+
+/// Returns the local hash of the compaction at `revision`, and those of the peers.
+async fn compaction_hashes(
+    member: &Arc<Member>,
+    revision: i64,
+) -> Result<(MemberHash, Vec<Option<MemberHash>>), Status> {
+    let (started, timeout) = (member.now(), member.limits.request_timeout);
+    if member.hashes.at(revision).is_none() && member.reader.view().compact_revision() <= revision {
+        // Peers must begin to read their stores before the next compaction. They go on after the timeout.
+        tokio::join!(local_hash(member, revision), hashes_of_peers(member, revision, timeout)).0?;
+    }
+    let HashKv { hash, compact_revision, .. } = member.hashes.at(revision).ok_or(grpc::COMPACTED)?;
+    let peers = hashes_of_peers(member, revision, member.elapsed(started) + timeout).await;
+    Ok((MemberHash { member: member.member_id, hash, compact_revision, revision }, peers))
 }
 
 /// If this fails, the next check finds the mismatch again.

@@ -11,6 +11,7 @@
 //! simulation steps the first and polls the second in its own time.
 
 mod auto_compaction;
+mod compaction_checksums;
 mod corruption_check;
 mod descriptor_usage;
 mod lease_checkpoint;
@@ -30,6 +31,7 @@ use tokio::sync::oneshot;
 use crate::Member;
 use crate::config::AutoCompaction;
 use auto_compaction::AutoCompactor;
+pub(crate) use compaction_checksums::{CHECKSUM_PATH, local_checksum};
 pub use corruption_check::StartupCheckError;
 pub(crate) use corruption_check::{RevisionBody, check_initial_hashes, local_hash};
 use corruption_check::{monitor_compaction_hashes, monitor_hashes};

@@ -16,6 +16,7 @@ pub(super) mod defragment;
 pub(super) mod old_records;
 pub(super) mod read_ahead;
 pub(super) mod repack;
+mod sparse_extents;
 
 use std::fmt;
 
@@ -90,6 +91,9 @@ impl Store {
         if revision > self.state.revision {
             return Err(CompactError::Future);
         }
+        if !self.state.compaction_pending() {
+            self.read_ahead.sparse.start();
+        }
         // Tombstones exactly at the old compact revision were kept and must be scanned again.
         let kept_tombstones = Revision::new(self.state.compact.max(0), 0);
         fault!(EngineFault::SkipsKeptTombstones, let kept_tombstones = Revision::new(self.state.compact + 1, 0));
@@ -138,9 +142,25 @@ impl Store {
         }
         if left > 0 && !self.state.scan_pending() && self.state.sweep != Revision::END {
             let (bytes, to) = ((left * RECORD_BYTES).min(MAX_SLICE_BYTES), self.read_ahead.sweep.end());
-            (self.state.sweep, _) = self.repack_from(self.state.sweep, to, DEAD_PERCENT, bytes)?;
+            self.sweep(to, bytes)?;
         }
         Ok(Slice { removed, done: !self.compaction_pending() })
+    }
+
+    /// Repacks the sparse extents that start before `to`, until about `max_bytes` are copied.
+    fn sweep(&mut self, to: Revision, max_bytes: usize) -> Result<(), Error> {
+        let Some(listed) =
+            self.read_ahead.sparse.list(self.state.sweep, max_bytes.div_ceil(EXTENT_MAX_BYTES))
+        else {
+            (self.state.sweep, _) = self.repack_from(self.state.sweep, to, DEAD_PERCENT, max_bytes)?;
+            return Ok(());
+        };
+        for first in listed.into_iter().take_while(|first| *first < to) {
+            self.repack_from(first, Revision::new(first.main, first.sub + 1), DEAD_PERCENT, max_bytes)?;
+            self.read_ahead.sparse.remove(first);
+        }
+        self.state.sweep = self.read_ahead.sparse.first().unwrap_or(Revision::END);
+        Ok(())
     }
 
     fn drop_old_records(&mut self, max_records: usize) -> Result<usize, Error> {
@@ -254,6 +274,8 @@ impl Store {
         if removed == 0 {
             return Ok((0, here));
         }
+        let bytes = found.value().len().saturating_sub(HEAD_BYTES) as u64;
+        let is_sparse = u64::from(dropped.bytes) * 100 > bytes * u64::from(DEAD_PERCENT);
         if all && has_compressed {
             usage.count_extent(&extent, -1)?;
         }
@@ -262,12 +284,16 @@ impl Store {
         self.state.history_bytes =
             self.state.history_bytes.saturating_sub(u64::from(dropped.bytes - before.bytes) + saved);
         if all {
+            self.read_ahead.sparse.remove(first);
             self.update_references(&usage)?;
             self.state.update_dropped_bytes(first, before.bytes, 0)?;
             self.tree.delete(schema::REVISIONS, &first.to_key())?;
             self.tree.delete(schema::DROPPED, &first.to_key())?;
         } else {
             fault!(EngineFault::BitmapLost, return Ok((removed as usize, here)));
+            if is_sparse {
+                self.read_ahead.sparse.insert(first);
+            }
             self.state.update_dropped_bytes(first, before.bytes, dropped.bytes)?;
             self.tree.put(schema::DROPPED, &first.to_key(), &dropped.encode(), Weight::Live)?;
         }

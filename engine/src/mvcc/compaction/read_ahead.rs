@@ -18,6 +18,7 @@ use std::ops::Range;
 
 use super::DEAD_PERCENT;
 use super::old_records::OldRecords;
+use super::sparse_extents::SparseExtents;
 use crate::btree::DefragmentReadAhead;
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
@@ -26,6 +27,8 @@ use crate::mvcc::{Contents, Revision, Store, View};
 
 /// The extents that are read from the device together.
 const BATCH: usize = 32;
+/// The most sparse extents that one read-ahead gets.
+const MAX_LISTED: usize = 256;
 
 /// A request to read what the next slices will visit.
 #[derive(Clone, Debug)]
@@ -38,7 +41,7 @@ enum Target {
     ListOld { round: u64, compact: i64, old: OldRecords },
     DropOld { round: u64, old: OldRecords, next: Revision },
     Scan { round: u64, compact: i64, old: OldRecords, next: Revision },
-    Sweep { round: u64, next: Revision },
+    Sweep { round: u64, next: Revision, listed: Option<Vec<Revision>> },
     Repack { round: u64, percent: u8, next: Revision },
     Move(DefragmentReadAhead),
     Memory { free_slots: Range<u32> },
@@ -48,6 +51,7 @@ enum Target {
 #[derive(Debug, Default)]
 pub(in crate::mvcc) struct ReadAheadWindows {
     pub(in crate::mvcc) old_records: OldRecords,
+    pub(in crate::mvcc) sparse: SparseExtents,
     pub(in crate::mvcc) old: ReadAheadWindow,
     pub(in crate::mvcc) scan: ReadAheadWindow,
     pub(in crate::mvcc) sweep: ReadAheadWindow,
@@ -118,7 +122,7 @@ impl Store {
         } else {
             let (round, next) =
                 self.read_ahead.sweep.ahead(state.sweep).filter(|_| state.sweep != Revision::END)?;
-            Target::Sweep { round, next }
+            Target::Sweep { round, next, listed: self.read_ahead.sparse.list(next, MAX_LISTED) }
         };
         Some(ReadAhead { target })
     }
@@ -206,7 +210,7 @@ impl Store {
             }
             Target::DropOld { round, next, .. } => self.read_ahead.old.extend(round, next),
             Target::Scan { round, next, .. } => self.read_ahead.scan.extend(round, next),
-            Target::Sweep { round, next } => self.read_ahead.sweep.extend(round, next),
+            Target::Sweep { round, next, .. } => self.read_ahead.sweep.extend(round, next),
             Target::Repack { round, next, .. } => self.read_ahead.pack.extend(round, next),
             Target::Move(ahead) => self.tree.defragment_finish_read_ahead(ahead),
             Target::Memory { .. } => {}
@@ -247,6 +251,9 @@ impl ReadAhead {
             }
             Target::Scan { compact, old, next, .. } => {
                 *next = view.read_ahead_scan(*next, *compact, old, max_bytes)?
+            }
+            Target::Sweep { next, listed: Some(listed), .. } => {
+                *next = view.read_ahead_listed(listed, max_bytes)?
             }
             Target::Sweep { next, .. } => *next = view.read_ahead_repack(*next, DEAD_PERCENT, max_bytes)?,
             Target::Repack { percent, next, .. } => {
@@ -327,6 +334,31 @@ impl View {
                 return Ok(end);
             }
         }
+    }
+
+    /// Like [`View::read_ahead_repack`], for the next [`MAX_LISTED`] sparse extents, or the last ones.
+    fn read_ahead_listed(&self, listed: &[Revision], max_bytes: usize) -> Result<Revision, Error> {
+        let contents = self.contents();
+        let (mut bytes, mut next) = (0, Revision::default());
+        for batch in listed.chunks(BATCH) {
+            if contents.is_cold() {
+                contents.fetch_each(batch.to_vec(), |contents, first| contents.extent_of(*first).map(drop));
+            }
+            for first in batch {
+                if *first < next {
+                    continue;
+                }
+                next = Revision::new(first.main, first.sub + 1);
+                if contents.next_dropped(*first, DEAD_PERCENT)? == Some((*first, true)) {
+                    let group = contents.gather(*first, crate::mvcc::layout::extent::Length::Normal)?;
+                    (bytes, next) = (bytes + group.cost(), next.max(group.end()));
+                }
+                if bytes >= max_bytes {
+                    return Ok(next);
+                }
+            }
+        }
+        Ok(if listed.len() < MAX_LISTED { Revision::END } else { next })
     }
 
     /// Reads what repacking visits from `from` on: extents that are more than `percent` percent dropped, and the

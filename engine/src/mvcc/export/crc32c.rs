@@ -3,6 +3,9 @@
 //! The feature `crc32c` computes it with the CPU's instructions. A program that computes no hashes, such as one that only
 //! embeds the library, turns the feature off and gets the same values from a table, several times slower.
 
+/// Castagnoli's polynomial, with its bits reversed.
+const POLYNOMIAL: u32 = 0x82f6_3b78;
+
 /// Extends the CRC of earlier bytes, which is 0 for none.
 pub(in crate::mvcc) fn append(crc: u32, bytes: &[u8]) -> u32 {
     #[cfg(feature = "crc32c")]
@@ -11,10 +14,31 @@ pub(in crate::mvcc) fn append(crc: u32, bytes: &[u8]) -> u32 {
     return append_by_table(crc, bytes);
 }
 
+/// The CRC of two concatenated byte strings, from their CRCs and the length of the second.
+pub(in crate::mvcc) fn combine(first: u32, second: u32, second_bytes: u64) -> u32 {
+    // Each byte multiplies the first CRC by x^8. The highest bit stands for x^0.
+    let (mut shifted, mut power) = (first, 1 << (31 - 8));
+    for bit in 0..u64::BITS {
+        if (second_bytes >> bit) & 1 == 1 {
+            shifted = multiply(shifted, power);
+        }
+        power = multiply(power, power);
+    }
+    shifted ^ second
+}
+
+/// The product of two polynomials, modulo [`POLYNOMIAL`].
+fn multiply(left: u32, mut right: u32) -> u32 {
+    let mut product = 0;
+    for bit in (0..u32::BITS).rev() {
+        product ^= ((left >> bit) & 1) * right;
+        right = (right >> 1) ^ ((right & 1) * POLYNOMIAL);
+    }
+    product
+}
+
 #[cfg(any(test, not(feature = "crc32c")))]
 fn append_by_table(crc: u32, bytes: &[u8]) -> u32 {
-    /// Castagnoli's polynomial, with its bits reversed.
-    const POLYNOMIAL: u32 = 0x82f6_3b78;
     static TABLE: std::sync::LazyLock<[u32; 256]> = std::sync::LazyLock::new(|| {
         std::array::from_fn(|byte| (0..8).fold(byte as u32, |crc, _| (crc >> 1) ^ ((crc & 1) * POLYNOMIAL)))
     });
@@ -32,6 +56,7 @@ mod tests {
         for split in [0, 1, 7, 1000, bytes.len()] {
             let (start, rest) = bytes.split_at(split);
             assert_eq!(append_by_table(append_by_table(0, start), rest), crc32c::crc32c(&bytes));
+            assert_eq!(combine(append(0, start), append(0, rest), rest.len() as u64), append(0, &bytes));
         }
         assert_eq!(append(0, b"123456789"), 0xe306_9283);
     }

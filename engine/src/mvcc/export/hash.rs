@@ -6,6 +6,10 @@
 //! skips that test and hashes whatever the compaction kept. And it leaves out a tombstone exactly at C, which releases
 //! before 3.4.34 dropped.
 //!
+//! The hash of a compaction at R has two parts: the records up to the previous compact revision C, and the changes in
+//! (C, R]. The compaction at R keeps every record of the first part. So only the changes must be hashed before it, and
+//! the first part can follow at any time until the next compaction. The two CRCs are then combined.
+//!
 //! Members compare their hashes, so a hash covers only verified copies of the records.
 
 use super::crc32c;
@@ -41,6 +45,33 @@ pub struct HashWalk {
     next: Revision,
     /// The caller guarantees that no record is dropped during the walk.
     nothing_dropped: bool,
+    /// The length of what this walk has hashed.
+    bytes: u64,
+    /// The CRC and the length of the changes after `compact`, if an earlier walk has hashed them.
+    changes: Option<(u32, u64)>,
+}
+
+impl HashWalk {
+    /// The length of the keys and records that this walk has hashed so far.
+    #[doc(hidden)]
+    pub fn hashed_bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    fn append(&mut self, bytes: &[u8]) {
+        self.hash = crc32c::append(self.hash, bytes);
+        self.bytes += bytes.len() as u64;
+    }
+
+    /// The last revision that this walk reads.
+    fn end(&self) -> i64 {
+        if self.changes.is_some() { self.compact } else { self.revision }
+    }
+
+    fn result(&self) -> HashKv {
+        let hash = self.changes.map_or(self.hash, |(hash, bytes)| crc32c::combine(self.hash, hash, bytes));
+        HashKv { hash, revision: self.revision, compact_revision: self.compact }
+    }
 }
 
 /// How a slice of a [`HashWalk`] ended.
@@ -71,12 +102,46 @@ impl Contents<'_> {
         Ok(HashWalk { nothing_dropped: true, ..self.walk(at, any_kept)? })
     }
 
+    /// Like [`Contents::hash_begin_at_compaction`], but hashes only the changes since the previous compaction.
+    #[doc(hidden)]
+    pub fn hash_begin_changes(&self, at: i64) -> Result<HashWalk, Error> {
+        let walk = self.walk(at, true)?;
+        let next = Revision::new(walk.compact + 1, 0);
+        Ok(HashWalk {
+            hash: 0,
+            next,
+            bump: walk.bump.filter(|bump| *bump >= next),
+            nothing_dropped: true,
+            ..walk
+        })
+    }
+
+    /// Starts the walk that turns the result and the length of [`Contents::hash_begin_changes`] into that of
+    /// [`Contents::hash_at_compaction`]. A key must exist at the revision of `changes`. No view of this walk may include
+    /// a slice of a later compaction.
+    #[doc(hidden)]
+    pub fn hash_begin_before_changes(&self, changes: HashKv, bytes: u64) -> Result<HashWalk, Error> {
+        let (walk, compact) = (self.walk(changes.revision, true)?, changes.compact_revision);
+        let bump = walk.bump.filter(|bump| bump.main <= compact);
+        Ok(HashWalk { compact, bump, nothing_dropped: true, changes: Some((changes.hash, bytes)), ..walk })
+    }
+
     fn walk(&self, revision: i64, any_kept: bool) -> Result<HashWalk, Error> {
         let (compact, next) = (self.compact_revision(), Revision::new(0, 0));
         let hash = crc32c::append(0, b"key");
         let bump = self.bump()?;
         let any_kept = any_kept || bump.is_some();
-        Ok(HashWalk { revision, compact, any_kept, bump, hash, next, nothing_dropped: false })
+        Ok(HashWalk {
+            revision,
+            compact,
+            any_kept,
+            bump,
+            hash,
+            next,
+            nothing_dropped: false,
+            bytes: 0,
+            changes: None,
+        })
     }
 
     /// Hashes up to `max_records` records. This view must not be older than the one that started the walk.
@@ -95,16 +160,11 @@ impl Contents<'_> {
                 walk.bump.take_if(|bump| next.as_ref().is_none_or(|next| next.revision > *bump))
             {
                 let (key, length) = bump.to_etcd_key(false);
-                walk.hash = crc32c::append(walk.hash, &key[..length]);
+                walk.append(&key[..length]);
             }
             match next {
-                Some(record) if record.revision.main <= walk.revision => {
-                    contents.add_to_hash(walk, &record)?
-                }
-                _ => {
-                    let HashWalk { hash, revision, compact: compact_revision, .. } = *walk;
-                    return Ok(HashProgress::Done(HashKv { hash, revision, compact_revision }));
-                }
+                Some(record) if record.revision.main <= walk.end() => contents.add_to_hash(walk, &record)?,
+                _ => return Ok(HashProgress::Done(walk.result())),
             }
         }
         Ok(HashProgress::More)
@@ -116,8 +176,8 @@ impl Contents<'_> {
         let newest_at = if walk.any_kept { walk.revision } else { walk.compact };
         if at.main > walk.compact || self.is_newest(record, newest_at)? {
             let (key, length) = at.to_etcd_key(record.is_tombstone());
-            walk.hash = crc32c::append(walk.hash, &key[..length]);
-            walk.hash = crc32c::append(walk.hash, stored(record)?);
+            walk.append(&key[..length]);
+            walk.append(stored(record)?);
         }
         walk.next = Revision::new(at.main, at.sub + 1);
         Ok(())

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use engine::{ChangeKind, Contents, End, Head, KeyRange, KeyValues, Range, View};
+use engine::{ChangeKind, Contents, End, HashProgress, Head, KeyRange, KeyValues, Range, View};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
@@ -129,6 +129,14 @@ pub(crate) fn check_reads(
     Ok(())
 }
 
+fn hash_in_two_parts(view: &View, at: i64) -> Result<HashProgress, engine::Error> {
+    let mut walk = view.contents().hash_begin_changes(at)?;
+    let HashProgress::Done(changes) = view.hash_slice(&mut walk, usize::MAX)? else {
+        return Ok(HashProgress::More);
+    };
+    view.hash_slice(&mut view.contents().hash_begin_before_changes(changes, walk.hashed_bytes())?, usize::MAX)
+}
+
 /// Checks hashes, history and leases of a published view.
 pub(crate) fn check_view(view: &View, model: &Model, pending: bool, rng: &mut ChaCha8Rng) -> Check {
     let (revision, compact) = (view.revision(), view.compact_revision());
@@ -138,6 +146,10 @@ pub(crate) fn check_view(view: &View, model: &Model, pending: bool, rng: &mut Ch
     let hash = view.hash_at_compaction(at).map_err(|error| error.to_string())?;
     let expected = model.hash_at_compaction(at, compact);
     agree!(hash.hash, expected, "hash of a compaction at {at} after one at {compact}");
+    if at > compact && view.count(&KeyRange::all(), at).map_err(|error| error.to_string())? > 0 {
+        let parts = hash_in_two_parts(view, at).map_err(|error| error.to_string())?;
+        agree!(parts, HashProgress::Done(hash), "hash in two parts at {at} after a compaction at {compact}");
+    }
 
     let kept = model.kept(compact, revision);
     let mut stored = Vec::new();

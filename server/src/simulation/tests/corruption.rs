@@ -49,3 +49,22 @@ fn the_compact_hash_check_raises_an_alarm() -> Result {
     cluster.falsify_hashes(diverged, Some(revision));
     expect_alarm_after_start(&mut cluster, diverged)
 }
+
+/// After the first comparison, the leader asks only for checksums until one differs.
+#[test]
+fn the_compact_hash_check_finds_a_member_that_diverges_after_a_comparison() -> Result {
+    let mut cluster = cluster_with_hash_checks();
+    let [leader, _, diverged] = cluster.leader_first();
+    for is_diverged in [false, false, true] {
+        assert_eq!(members_with_corrupt_alarm(&mut cluster)?, [0; 0]);
+        let revision = cluster.put(leader, "key", "compacted")?;
+        cluster.put(leader, "key", "current")?;
+        if is_diverged {
+            cluster.falsify_hashes(diverged, Some(revision));
+        }
+        cluster.call(leader, CompactionRequest { revision, physical: true })?;
+        cluster.run_for(5000);
+    }
+    assert_eq!(members_with_corrupt_alarm(&mut cluster)?, [diverged]);
+    Ok(())
+}

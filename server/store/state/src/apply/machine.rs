@@ -435,10 +435,7 @@ impl StateMachine {
     fn compact(&mut self, request: &CompactionRequest, has_caller: bool) -> Result<ApplyResult, Failure> {
         let revision = request.revision;
         let allowed = self.store.compact_revision() < revision && revision <= self.store.revision();
-        // The hash reads the whole file. From the disk, that is only worth it for the periodic comparison.
-        let is_compared = !self.membership.shared.options().compact_hash_check.is_zero();
-        let wants_hash = allowed && (is_compared || !self.store.contents().exceeds_memory());
-        if wants_hash && let Some(hashes) = self.hashes.clone() {
+        if allowed && let Some(hashes) = self.hashes.clone() {
             // The hash covers the history before the compaction, including earlier requests of this batch. It is safe
             // to publish those before their responses are sent.
             self.permissions_revoked |= self.publish();

@@ -21,6 +21,11 @@ pub fn compaction_hashed(HashKv { hash, revision, compact_revision }: HashKv) {
     info!(hash, revision, compact_revision, "storing new hash");
 }
 
+/// A compaction has hashed only its changes, so the value is not etcd's.
+pub(crate) fn changes_hashed(HashKv { hash, revision, compact_revision }: HashKv) {
+    info!(hash, revision, compact_revision, "storing hash of the compacted changes");
+}
+
 /// A compaction has removed all its records.
 pub fn compaction_finished(revision: i64, took: Duration, removed: u64, file_bytes: u64, in_use_bytes: u64) {
     info!(

@@ -3,7 +3,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use api::etcdserverpb::{HashKvResponse, HashResponse};
-use engine::{HashKv, HashProgress, KeyRange, Reader, RevisionError, View};
+use engine::{HashKv, HashProgress, HashWalk, KeyRange, Reader, RevisionError, View};
 use grpc::Status;
 
 use super::Failure;
@@ -14,61 +14,106 @@ const MAX_HASHES: usize = 10;
 /// The hash of an empty history: the CRC-32C of the bytes `key`.
 const EMPTY_HASH: u32 = 1_084_519_789;
 
-/// The hashes computed at recent compactions. `HashKV` at exactly such a revision returns the cached hash, so members
-/// are comparable regardless of how many records they have removed.
+/// A compaction hashes the whole store at once if that has at most this many bytes, and this multiple of the changes.
+const SMALL_STORE_BYTES: u64 = 4 << 20;
+const CHANGES_FACTOR: u64 = 3;
+
+/// The hashes of recent compactions. `HashKV` at exactly such a revision returns that hash, so members are comparable
+/// regardless of how many records they have removed.
+///
+/// A compaction hashes only the changes since the previous one. etcd's hash also covers the older records that remain.
+/// Unless those are few, they are read only if that hash is requested, which is possible until the next compaction.
 #[derive(Debug, Default)]
 pub struct CompactionHashes {
-    kept: Mutex<Vec<HashKv>>,
+    /// Oldest first.
+    kept: Mutex<Vec<Compaction>>,
+    /// Held while a requested hash is completed, so that concurrent requests read the store once.
+    completing: Mutex<()>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Compaction {
+    changes: HashKv,
+    changed_bytes: u64,
+    /// See [`CompactionHashes::checksum_at`].
+    checksum: u64,
+    /// etcd's hash.
+    complete: Option<HashKv>,
     /// See [`CompactionHashes::before_compaction`].
-    of_empty_store: Mutex<Vec<HashKv>>,
+    before: Option<HashKv>,
 }
 
 impl CompactionHashes {
-    fn kept(&self) -> MutexGuard<'_, Vec<HashKv>> {
+    fn kept(&self) -> MutexGuard<'_, Vec<Compaction>> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn of_empty_store(&self) -> MutexGuard<'_, Vec<HashKv>> {
-        self.of_empty_store.lock().unwrap_or_else(PoisonError::into_inner)
+    fn find(&self, revision: i64) -> Option<Compaction> {
+        self.kept().iter().find(|kept| kept.changes.revision == revision).copied()
     }
 
     /// The hash of a member that has not yet applied the compaction at `revision`, if it may differ from the cached one.
     /// As in etcd, it does if that revision deleted the last key.
     pub fn before_compaction(&self, revision: i64) -> Option<HashKv> {
-        self.of_empty_store().iter().rfind(|hash| hash.revision == revision).copied()
+        self.find(revision)?.before
     }
 
-    /// Computes and caches the hash for a compaction at `revision`. `before` is the state before the compaction, and no
-    /// record is removed meanwhile. Gives up if a snapshot replaces the store.
+    /// Hashes a compaction at `revision`, with reads in proportion to the changes. `before` is the state before the
+    /// compaction, and no record is removed meanwhile. Gives up if a snapshot replaces the store.
     pub fn compute(&self, before: View, reader: &Reader, revision: i64) -> Result<(), engine::Error> {
-        let mut walk = before.hash_begin_at_compaction(revision)?;
+        let (mut complete, mut uncompacted) = (None, None);
+        // Every older record was deleted by one of the changes.
         if is_empty_at(&before, revision)? {
-            let (hash, mut hashes) = (before.hash_kv(revision)?, self.of_empty_store());
-            hashes.push(hash);
-            let surplus = hashes.len().saturating_sub(MAX_HASHES);
-            hashes.drain(..surplus);
+            complete = Some(before.hash_at_compaction(revision)?);
+            uncompacted = Some(before.hash_kv(revision)?);
         }
+        let (mut walk, store_bytes) = (before.contents().hash_begin_changes(revision)?, before.data_bytes());
         let mut view = before;
-        let hash = loop {
-            match view.hash_slice(&mut walk, SLICE_RECORDS)? {
-                HashProgress::Done(hash) => break hash,
-                HashProgress::More | HashProgress::Overtaken => match reader.view_after(&view) {
-                    Some(newer) => view = newer,
-                    None => return Ok(()),
-                },
-            }
-        };
+        let Some(changes) = finish(&mut walk, &mut view, reader, i64::MAX)? else { return Ok(()) };
+        let changed_bytes = walk.hashed_bytes();
+        let is_cheap =
+            changes.compact_revision < 0 || store_bytes <= SMALL_STORE_BYTES + CHANGES_FACTOR * changed_bytes;
+        if complete.is_none() && is_cheap {
+            let mut walk = view.contents().hash_begin_before_changes(changes, changed_bytes)?;
+            complete = finish(&mut walk, &mut view, reader, i64::MAX)?;
+        }
         let mut kept = self.kept();
         // A snapshot is published before `forget` is called, so this check under the lock is enough.
         if reader.view_after(&view).is_none() {
             return Ok(());
         }
-        crate::events::storage::compaction_hashed(hash);
-        kept.push(hash);
-        kept.sort_by_key(|hash| hash.revision);
+        match complete {
+            Some(hash) => crate::events::storage::compaction_hashed(hash),
+            None => crate::events::storage::changes_hashed(changes),
+        }
+        // The upper half also counts the compactions.
+        let checksum =
+            kept.last().map_or(0, |last| last.checksum).wrapping_add((1 << 32) | u64::from(changes.hash));
+        kept.push(Compaction { changes, changed_bytes, checksum, complete, before: uncompacted });
+        kept.sort_by_key(|kept| kept.changes.revision);
         let surplus = kept.len().saturating_sub(MAX_HASHES);
         kept.drain(..surplus);
         Ok(())
+    }
+
+    /// etcd's hash of the compaction at `revision`. Reads the older records unless that was done. `None` if the
+    /// compaction is not kept, or if a later one may have removed these records.
+    fn complete(&self, reader: &Reader, revision: i64) -> Result<Option<HashKv>, engine::Error> {
+        let Some(Compaction { changes, changed_bytes, complete: None, .. }) = self.find(revision) else {
+            return Ok(self.at(revision));
+        };
+        let _completing = self.completing.lock().unwrap_or_else(PoisonError::into_inner);
+        let (mut view, cached) = (reader.view(), self.at(revision));
+        if cached.is_some() || view.compact_revision() > revision {
+            return Ok(cached);
+        }
+        let mut walk = view.contents().hash_begin_before_changes(changes, changed_bytes)?;
+        let Some(hash) = finish(&mut walk, &mut view, reader, revision)? else { return Ok(None) };
+        if let Some(kept) = self.kept().iter_mut().find(|kept| kept.changes == changes) {
+            crate::events::storage::compaction_hashed(hash);
+            kept.complete = Some(hash);
+        }
+        Ok(Some(hash))
     }
 
     /// Clears the hashes after a snapshot replaced the store.
@@ -76,14 +121,53 @@ impl CompactionHashes {
         self.kept().clear();
     }
 
-    /// The hashes of compactions after `revision`, newest first.
+    /// The complete hashes of compactions after `revision`, newest first.
     pub fn after(&self, revision: i64) -> Vec<HashKv> {
-        self.kept().iter().rev().filter(|hash| hash.revision > revision).copied().collect()
+        self.kept()
+            .iter()
+            .rev()
+            .filter_map(|kept| kept.complete)
+            .filter(|hash| hash.revision > revision)
+            .collect()
     }
 
-    /// The hash of the compaction at this revision, if it is kept.
+    /// The hash of the compaction at this revision, if it is kept and complete.
     pub fn at(&self, revision: i64) -> Option<HashKv> {
-        self.kept().iter().find(|hash| hash.revision == revision).copied()
+        self.find(revision)?.complete
+    }
+
+    /// The sum of the hashes of all changes that this member has compacted up to `revision`, since its start or its last
+    /// snapshot from a peer. The difference between two members' sums stays the same while they compact the same changes.
+    #[doc(hidden)]
+    pub fn checksum_at(&self, revision: i64) -> Option<u64> {
+        Some(self.find(revision)?.checksum)
+    }
+
+    /// The hash of the changes and [`CompactionHashes::checksum_at`] of each compaction after `revision`, newest first.
+    #[doc(hidden)]
+    pub fn checksums_after(&self, revision: i64) -> Vec<(HashKv, u64)> {
+        let kept = self.kept();
+        let all = kept.iter().rev().map(|kept| (kept.changes, kept.checksum));
+        all.filter(|(changes, _)| changes.revision > revision).collect()
+    }
+}
+
+/// Runs a walk to its end, and moves on to newer views unless they are compacted beyond `max_compact`. `None` if a
+/// snapshot replaces the store.
+fn finish(
+    walk: &mut HashWalk,
+    view: &mut View,
+    reader: &Reader,
+    max_compact: i64,
+) -> Result<Option<HashKv>, engine::Error> {
+    loop {
+        if let HashProgress::Done(hash) = view.hash_slice(walk, SLICE_RECORDS)? {
+            return Ok(Some(hash));
+        }
+        let Some(newer) = reader.view_after(view) else { return Ok(None) };
+        if newer.compact_revision() <= max_compact {
+            *view = newer;
+        }
     }
 }
 
@@ -129,7 +213,7 @@ fn walk(reader: &Reader, revision: i64) -> Result<HashKv, Failure> {
 
 /// The `HashKV` response without its header. Reads the whole history unless the hash is cached.
 pub fn hash_kv(reader: &Reader, hashes: &CompactionHashes, revision: i64) -> Result<HashKvResponse, Failure> {
-    let hash = match hashes.at(revision) {
+    let hash = match hashes.complete(reader, revision)? {
         Some(hash) => hash,
         // etcd uses a negative revision literally, so no record is included.
         None if revision < 0 => {
@@ -154,5 +238,86 @@ fn to_status(error: RevisionError) -> Status {
     match error {
         RevisionError::Compacted { .. } => grpc::COMPACTED,
         RevisionError::Future { .. } => grpc::FUTURE_REV,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use engine::{Options, OsFile, Store};
+
+    use super::*;
+
+    fn put(store: &mut Store, keys: std::ops::Range<u8>, bytes: usize) {
+        for key in keys {
+            let mut write = store.begin();
+            write.put(&[key], &vec![key; bytes], 0).unwrap();
+            write.finish().unwrap();
+        }
+    }
+
+    /// Returns etcd's hash of the compaction.
+    fn compact(store: &mut Store, hashes: &CompactionHashes) -> HashKv {
+        store.publish();
+        let (reader, revision) = (store.reader(), store.revision());
+        let expected = reader.view().hash_at_compaction(revision).unwrap();
+        hashes.compute(reader.view(), &reader, revision).unwrap();
+        store.compact(revision).unwrap();
+        while !store.compact_slice(100).unwrap().done {}
+        store.publish();
+        expected
+    }
+
+    #[test]
+    fn older_records_are_hashed_on_request_unless_they_are_few() {
+        let file = Arc::new(OsFile::new(fake_disk::memory_file()));
+        let (mut store, hashes) =
+            (Store::open(file, Options::default()).unwrap(), CompactionHashes::default());
+        let reader = store.reader();
+        let request = |HashKv { revision, .. }| {
+            let response = hash_kv(&reader, &hashes, revision).ok()?;
+            Some(HashKv { hash: response.hash, revision, compact_revision: response.compact_revision })
+        };
+        let mut round = |keys, bytes| {
+            put(&mut store, keys, bytes);
+            let expected = compact(&mut store, &hashes);
+            put(&mut store, 2..4, 7);
+            store.publish();
+            expected
+        };
+        for (keys, bytes) in [(0..10, 100), (0..1, 100), (10..100, 60_000)] {
+            let expected = round(keys, bytes);
+            assert_eq!(hashes.at(expected.revision), Some(expected));
+        }
+        let requested = round(9..12, 5);
+        assert_eq!(hashes.at(requested.revision), None);
+        assert_eq!(request(requested), Some(requested));
+        let (missed, last) = (round(12..13, 5), round(13..14, 5));
+        assert_eq!([requested, missed, last].map(request), [Some(requested), None, Some(last)]);
+        assert_eq!(hashes.checksums_after(requested.revision).len(), 2);
+    }
+
+    #[test]
+    fn the_difference_of_checksums_changes_only_with_different_changes_or_a_restart() {
+        let mut members = [(); 2].map(|()| {
+            let file = Arc::new(OsFile::new(fake_disk::memory_file()));
+            (Store::open(file, Options::default()).unwrap(), CompactionHashes::default())
+        });
+        let mut last = 0;
+        for (peer_bytes, restarts, is_same) in
+            [(5, false, true), (6, false, false), (5, false, true), (5, true, false), (5, false, true)]
+        {
+            if restarts {
+                members[1].1.forget();
+            }
+            let [own, peer] = [(0, 5), (1, peer_bytes)].map(|(member, bytes)| {
+                let (store, hashes) = &mut members[member];
+                put(store, 0..3, bytes);
+                hashes.checksum_at(compact(store, hashes).revision).unwrap()
+            });
+            assert_eq!(peer.wrapping_sub(own) == last, is_same);
+            last = peer.wrapping_sub(own);
+        }
     }
 }
