@@ -68,6 +68,14 @@ pub trait File: Send + Sync {
     /// A hint that the 2 MiB at `offset` were just written, at least in part, and are about to be read through the map.
     #[doc(hidden)]
     fn load_written(&self, _offset: u64, _is_long_write: bool) {}
+    /// A hint to remove the unmapped pages of a range from the page cache.
+    #[doc(hidden)]
+    fn evict(&self, _offset: u64, _bytes: u64) {}
+    /// The least that the page cache loads or evicts: a page of the system, or a larger block of the file system.
+    #[doc(hidden)]
+    fn cache_unit_bytes(&self) -> u64 {
+        rustix::param::page_size() as u64
+    }
     /// The free space of the file's file system, if it is known.
     fn available_bytes(&self) -> Option<u64> {
         None
@@ -284,6 +292,22 @@ impl File for OsFile {
             // After a failure, page faults load what is needed.
             let _ = system::load(&self.file, offset, is_long_write);
         }
+    }
+
+    #[cfg(target_os = "linux")]
+    fn evict(&self, offset: u64, bytes: u64) {
+        // No length would mean the rest of the file. After a failure, the pages only stay longer.
+        if let Some(bytes) = std::num::NonZeroU64::new(bytes) {
+            let _ = rustix::fs::fadvise(&self.file, offset, Some(bytes), rustix::fs::Advice::DontNeed);
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    fn cache_unit_bytes(&self) -> u64 {
+        // Blocks have at most 64 KiB. File systems that report more mean the preferred size of a request.
+        let block = rustix::fs::fstatvfs(&self.file).map_or(0, |disk| disk.f_bsize);
+        let block = if block.is_power_of_two() && block <= 64 << 10 { block } else { 0 };
+        block.max(rustix::param::page_size() as u64)
     }
 
     fn describe(&self) -> String {

@@ -108,13 +108,13 @@ impl Map {
         }
     }
 
-    /// Removes the mapped pages of the range from the page cache. This is only a hint, and needs Linux 5.4.
-    pub(crate) fn evict(&self, offset: u64, bytes: usize) {
+    /// Unmaps the pages of the range until their next access, so that `File::evict` can remove them. This is only a hint.
+    pub(crate) fn unmap(&self, offset: u64, bytes: usize) {
         let end = (offset as usize + bytes).min(self.map.len());
         let range = aligned_range(offset as usize..end, rustix::param::page_size());
-        let address = self.map.as_mut_ptr().wrapping_add(range.start);
-        // SAFETY: the range is empty or lies in the map. The next access reads the same bytes from the file.
-        let _ = unsafe { rustix::mm::madvise(address.cast(), range.len(), rustix::mm::Advice::LinuxPageOut) };
+        // SAFETY: the range is empty or lies in the map, which is shared. The next access reads the same bytes from the file.
+        let _ =
+            unsafe { self.map.unchecked_advise_range(UncheckedAdvice::DontNeed, range.start, range.len()) };
     }
 
     pub(crate) fn enable_cache_checks(&mut self, memory_bytes: u64) {

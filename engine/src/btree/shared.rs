@@ -91,6 +91,10 @@ impl Shared {
         self
     }
 
+    pub(super) fn file(&self) -> Option<&dyn File> {
+        self.device.as_ref().map(|device| &*device.0)
+    }
+
     pub(crate) fn read_device(&self, first: u32, into: &mut [u8]) -> Result<(), Error> {
         let (offset, pages) = (u64::from(first) * PAGE_BYTES as u64, into.len() / PAGE_BYTES);
         let end = u64::from(first) + pages as u64;
