@@ -233,3 +233,19 @@ fn a_checkpoint_tells_the_file_which_blocks_to_load_again() {
     assert_eq!(hints_after(1), [(0, false)]);
     assert_eq!(hints_after(5 << 20), [(0, true), (2 << 20, true), (4 << 20, true)]);
 }
+
+/// A scan loads pages ahead of its position, and maps only those that it reaches.
+#[test]
+fn pages_that_a_scan_loads_but_never_reads_are_evicted_too() {
+    let database = Database::new();
+    let store = database.open_uncached(MEMORY_BYTES);
+    let view = store.reader().view();
+    for revision in (KEYS..2 * KEYS).step_by(50) {
+        let mut changes = view.changes(revision as i64);
+        (0..8).for_each(|_| _ = changes.try_next().unwrap().unwrap());
+    }
+    let (_, bytes) = view.device_reads();
+    assert!(bytes > (2 * MAX_ADDED_KEYS * VALUE_BYTES) as u64, "{bytes} bytes were loaded");
+    let cached = cached_keys(&store).len();
+    assert!(cached <= MAX_ADDED_KEYS, "{cached} keys are cached");
+}

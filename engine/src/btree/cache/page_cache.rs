@@ -133,6 +133,11 @@ impl DeviceReads {
         self.recent.iter().for_each(|slot| slot.store(0, Relaxed));
     }
 
+    /// The next read of the range counts again.
+    pub(super) fn forget(&self, range: PageRange) {
+        let _ = self.slot(range).compare_exchange(range.first, 0, Relaxed, Relaxed);
+    }
+
     fn slot(&self, range: PageRange) -> &AtomicU32 {
         &self.recent[range.hash() % RECENT_SLOTS]
     }

@@ -5,15 +5,18 @@
 //! then reuses its own memory. Pages that were already cached never enter the queue, and a page that is still being
 //! read some seconds after it entered stays cached.
 //!
+//! The page cache may have units of several pages. A range then counts, and is evicted, with the rest of its units.
+//!
 //! Defragmentation also reads back what it has moved, so those runs are queued too.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use super::page_cache::PageRange;
 use crate::btree::shared::Shared;
 use crate::btree::verified::Trust;
-use crate::limits::PAGE_BYTES;
+use crate::file::File;
+use crate::limits::{EXTENT_MAX_BYTES, PAGE_BYTES};
 
 /// Scans together keep this fraction of the memory, and at least twice the read-ahead of one.
 const MEMORY_DIVISOR: u64 = 8;
@@ -22,7 +25,11 @@ const MIN_BYTES: u64 = 8 << 20;
 const MAX_RANGES: usize = 1 << 18;
 
 #[derive(Debug, Default)]
-pub(in crate::btree) struct ScanPages(Mutex<Queue>);
+pub(in crate::btree) struct ScanPages {
+    queue: Mutex<Queue>,
+    /// [`File::cache_unit_bytes`] in pages.
+    unit_pages: OnceLock<u32>,
+}
 
 #[derive(Debug, Default)]
 struct Queue {
@@ -44,7 +51,7 @@ enum Age {
 
 impl ScanPages {
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(in crate::btree) fn end_period(&self, from_now: Trust) {
@@ -84,22 +91,50 @@ impl Shared {
     }
 
     pub(super) fn evict_later(&self, range: PageRange) {
-        let Some(max_bytes) = self.max_scan_bytes() else { return };
+        let (Some(max_bytes), Some(file)) = (self.max_scan_bytes(), self.file()) else { return };
+        let unit = *self
+            .scan_pages
+            .unit_pages
+            .get_or_init(|| file.cache_unit_bytes().div_ceil(PAGE_BYTES as u64) as u32);
         let mut queue = self.scan_pages.queue();
         queue.ranges.push_back((range, Age::ThisPeriod));
-        queue.bytes += range.bytes() as u64;
+        queue.bytes += range.whole_units(unit).bytes() as u64;
         while (queue.bytes > max_bytes || queue.ranges.len() >= MAX_RANGES)
             && let Some((oldest, age)) = queue.ranges.pop_front()
         {
-            queue.bytes -= oldest.bytes() as u64;
+            queue.bytes -= oldest.whole_units(unit).bytes() as u64;
             drop(queue);
             if !matches!(age, Age::Older(since) if self.verified.accepts(oldest.first, since)) {
-                // Otherwise an event loop would take the pages for cached. A reader may verify them between the calls.
-                self.verified.expire_page(oldest.first);
-                self.map.evict(oldest.offset(), oldest.bytes());
-                self.verified.expire_page(oldest.first);
+                self.evict(file, oldest, unit);
             }
             queue = self.scan_pages.queue();
         }
+    }
+
+    /// `MADV_PAGEOUT` would leave the pages that were read but never mapped, and most large folios.
+    fn evict(&self, file: &dyn File, range: PageRange, unit: u32) {
+        let units = range.whole_units(unit);
+        // An extent that begins before the units may reach into them.
+        let before = if units.first < range.first { (EXTENT_MAX_BYTES / PAGE_BYTES) as u32 } else { 0 };
+        let expire = || {
+            for page in (units.first.saturating_sub(before)..=range.first)
+                .chain(range.first + range.pages..units.first + units.pages)
+            {
+                self.verified.expire_page(page);
+                self.reads.forget(PageRange { first: page, pages: 1 });
+            }
+        };
+        // Otherwise an event loop would take the pages for cached. A reader may verify them between the calls.
+        expire();
+        self.map.unmap(units.offset(), units.bytes());
+        file.evict(units.offset(), units.bytes() as u64);
+        expire();
+    }
+}
+
+impl PageRange {
+    fn whole_units(self, unit_pages: u32) -> PageRange {
+        let first = self.first / unit_pages * unit_pages;
+        PageRange { first, pages: (self.first - first + self.pages).next_multiple_of(unit_pages) }
     }
 }
