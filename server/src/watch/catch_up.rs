@@ -9,6 +9,7 @@ use engine::{ChangeKind, Contents, View};
 use front::grpc::{Claim, LARGE_RESPONSE_BYTES, MemoryBudget, StreamOut};
 use mutants::fault;
 
+use super::candidates::{Candidates, StreamIndex};
 use super::events::StoredEvent;
 use super::fetch::HistoryFetch;
 use super::hub::{Hub, StreamState};
@@ -59,6 +60,7 @@ struct Receiver {
 /// wait for memory, it sends nothing and leaves its claim in `stream`.
 pub(super) fn slice(
     hub: &Hub,
+    number: u64,
     stream: &mut StreamState,
     index: &mut Index<(u64, i64)>,
     claim: Option<(Claim, usize)>,
@@ -79,7 +81,9 @@ pub(super) fn slice(
         };
         earlier = result.ok().map(|granted| (granted, bytes.max(max_slice_bytes(&hub.budget))));
     }
-    let Some(selection) = select_or_fetch(hub, view.contents(), stream)? else {
+    let Some(selection) =
+        select_or_fetch(hub, view.contents(), stream, StreamIndex { index, stream: number })?
+    else {
         return Ok(CaughtUp { done: false, canceled });
     };
     // The watchers may have changed during the wait.
@@ -136,13 +140,14 @@ fn select_or_fetch<'v>(
     hub: &Hub,
     view: Contents<'v>,
     stream: &mut StreamState,
+    index: StreamIndex<'_>,
 ) -> Result<Option<Selection<'v>>, engine::Error> {
     let watchers = || stream.unsynced_watchers().map(|(_, watcher)| watcher);
     let from = watchers().map(|watcher| watcher.next).min().unwrap_or(i64::MAX);
     let fetched = stream.fetch.as_ref().and_then(|fetch| Some(fetch.from..=fetch.until()?));
     let fetched = fetched.filter(|fetched| fetched.contains(&from));
     let until = fetched.as_ref().map_or(i64::MAX, |fetched| *fetched.end());
-    let select = |view| select(view, stream, &hub.budget, until);
+    let select = |view| select(view, stream, index, &hub.budget, until);
     // The first slice after a fetch always runs, so a stream advances even if its pages are evicted at once.
     let is_first = fetched.is_some_and(|fetched| *fetched.start() == from);
     let selection = if is_first { Some(select(view)) } else { view.if_cached(select).ok() };
@@ -157,6 +162,7 @@ fn select_or_fetch<'v>(
 fn select<'v>(
     view: Contents<'v>,
     stream: &StreamState,
+    index: StreamIndex<'_>,
     budget: &MemoryBudget,
     until: i64,
 ) -> Result<Selection<'v>, engine::Error> {
@@ -170,7 +176,7 @@ fn select<'v>(
         Selection { events: Vec::new(), receivers: Vec::new(), bytes: 0, reached: view.revision() };
     let Some(from) = behind.first().map(|(_, watcher)| watcher.next) else { return Ok(selection) };
     let max_bytes = max_slice_bytes(budget);
-    let max_records = SLICE_RECORDS.min(SLICE_COMPARISONS.div_ceil(behind.len()));
+    let mut candidates = Candidates::new(index, behind.iter().map(|(receiver, _)| receiver.watch_id));
     let (mut records, mut revisions, mut last, mut largest) = (0, 0, 0, 0);
     // The revision before `last`, and the first receiver's events and bytes up to it.
     let (mut previous, mut previous_events, mut previous_bytes) = (0, 0, 0);
@@ -179,7 +185,8 @@ fn select<'v>(
         if change.revision.main != last {
             let is_large = largest >= SLICE_BYTES || selection.bytes >= max_bytes / 2;
             let is_past_end = revisions > 0 && change.revision.main > until;
-            if is_large || is_past_end || records >= max_records || revisions >= SLICE_REVISIONS {
+            let is_long = records >= SLICE_RECORDS || candidates.visited >= SLICE_COMPARISONS;
+            if is_large || is_past_end || is_long || revisions >= SLICE_REVISIONS {
                 selection.reached = last;
                 break;
             }
@@ -190,7 +197,8 @@ fn select<'v>(
         records += 1;
         // The event's indexes without and with the previous key-value.
         let mut found = [None; 2];
-        for (receiver, watcher) in &mut behind {
+        for position in candidates.find(change.key, behind.len()) {
+            let (receiver, watcher) = &mut behind[*position];
             if !watcher.accepts(last, change.kind == ChangeKind::Delete)
                 || !watcher.range.contains(change.key)
             {

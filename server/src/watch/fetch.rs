@@ -1,9 +1,11 @@
 //! Loads the history for a stream's next slice on a fetch thread, if it is not in the page cache.
 
+use std::ops::ControlFlow;
 use std::sync::{Arc, OnceLock};
 
 use engine::{KeyRange, View};
 use front::grpc::StreamWaker;
+use state::watch_index::Index;
 
 use super::events::StoredEvent;
 use super::watcher::Watcher;
@@ -49,6 +51,8 @@ impl HistoryFetch {
 }
 
 fn load(view: &View, from: i64, with_previous: &[KeyRange]) -> Result<i64, engine::Error> {
+    let mut index = Index::default();
+    with_previous.iter().for_each(|range| index.insert(range, ()));
     let mut changes = view.changes(from.max(view.compact_revision()));
     let (mut records, mut bytes, mut until, mut replacing) = (0, 0, from, Vec::new());
     while let Some(change) = changes.try_next()? {
@@ -60,7 +64,7 @@ fn load(view: &View, from: i64, with_previous: &[KeyRange]) -> Result<i64, engin
         records += 1;
         bytes += change.record.plain_len()?;
         view.contents().read_dictionary_of(change.record)?;
-        if with_previous.iter().any(|range| range.contains(change.key)) {
+        if index.try_stab(change.key, ControlFlow::Break).is_break() {
             replacing.push(change);
         }
     }

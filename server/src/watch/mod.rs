@@ -46,6 +46,7 @@
 //! last post, and is sent after all posted events. It waits while an earlier response has a higher revision, which is
 //! possible because history is read from the store, ahead of the posts.
 
+mod candidates;
 mod catch_up;
 mod events;
 mod fetch;

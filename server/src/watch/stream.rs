@@ -218,7 +218,7 @@ impl WatchStream {
             stream.claim = claim;
             behind = true;
         } else if !stream.unsynced.is_empty() {
-            match catch_up::slice(&hub, stream, index, claim, out) {
+            match catch_up::slice(&hub, self.number, stream, index, claim, out) {
                 Ok(caught_up) => {
                     behind = !caught_up.done && stream.claim.is_none() && !stream.is_fetching();
                     hub.forget(self.id, caught_up.canceled);

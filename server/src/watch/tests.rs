@@ -394,3 +394,34 @@ fn limits_the_number_of_watchers() {
     harness.request(streams[0], &request(create("k")));
     assert!(!harness.responses(streams[0])[0].canceled);
 }
+
+/// If each record were compared with each watcher, a slice would end after 131 revisions.
+#[test]
+fn many_watchers_of_a_stream_catch_up_in_few_slices() {
+    const WATCHERS: i64 = 2000;
+    let mut harness = Harness::new(1 << 20);
+    let stream = harness.open();
+    let key = |number: i64| format!("k{number:04}");
+    (0..900).for_each(|number| harness.put(key(number).as_bytes(), b""));
+    harness.publish();
+    harness.stall(stream, true);
+    // The first responses fill the buffer, so no later watcher reads its history yet.
+    (0..50).for_each(|_| harness.request(stream, &request(create("other"))));
+    for number in 0..WATCHERS {
+        let range_end = key(number + 500).into();
+        let create = WatchCreateRequest { start_revision: 1, range_end, ..create(&key(number)) };
+        harness.request(
+            stream,
+            &request(if number % 100 == 0 {
+                create
+            } else {
+                WatchCreateRequest { range_end: Default::default(), ..create }
+            }),
+        );
+    }
+    harness.responses(stream);
+    harness.stall(stream, false);
+    harness.turn();
+    let events = Vec::from_iter(harness.responses(stream).iter().map(|response| response.events.len()));
+    assert_eq!((events.len(), events.iter().sum()), (900, 891 + 5 * 500 + 400 + 300 + 200 + 100));
+}

@@ -5,6 +5,7 @@
 
 use std::cmp::Ordering;
 use std::hash::{BuildHasher, RandomState};
+use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
@@ -87,9 +88,9 @@ impl<V> IntervalTree<V> {
         self.root = merge(below, above);
     }
 
-    /// Calls `found` for each interval that contains `key`, in their order.
-    pub(super) fn stab(&self, key: &[u8], found: &mut impl FnMut(&V)) {
-        stab(&self.root, key, found);
+    /// Calls `found` for each interval that contains `key`, in their order, until it breaks.
+    pub(super) fn stab(&self, key: &[u8], found: &mut impl FnMut(&V) -> ControlFlow<()>) -> ControlFlow<()> {
+        stab(&self.root, key, found)
     }
 
     #[cfg(test)]
@@ -101,7 +102,7 @@ impl<V> IntervalTree<V> {
     }
 }
 
-fn stab<V>(mut link: &Link<V>, key: &[u8], found: &mut impl FnMut(&V)) {
+fn stab<V>(mut link: &Link<V>, key: &[u8], found: &mut impl FnMut(&V) -> ControlFlow<()>) -> ControlFlow<()> {
     while let Some(node) = link
         && node.max_end.is_above(key)
     {
@@ -109,12 +110,13 @@ fn stab<V>(mut link: &Link<V>, key: &[u8], found: &mut impl FnMut(&V)) {
             link = &node.left;
             continue;
         }
-        stab(&node.left, key, found);
+        stab(&node.left, key, found)?;
         if node.interval.1.is_above(key) {
-            found(&node.value);
+            found(&node.value)?;
         }
         link = &node.right;
     }
+    ControlFlow::Continue(())
 }
 
 /// Separates the lowest intervals, for which `is_low` holds, from the others.

@@ -7,6 +7,7 @@
 mod interval_tree;
 
 use std::collections::HashMap;
+use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use engine::{End, KeyRange};
@@ -82,12 +83,21 @@ impl<T: Copy + Eq> Index<T> {
 
     /// Calls `found` for every watcher of `key`, once each.
     pub fn stab(&self, key: &[u8], mut found: impl FnMut(T)) {
+        let _ = self.try_stab(key, |watcher| {
+            found(watcher);
+            ControlFlow::Continue(())
+        });
+    }
+
+    /// Like [`stab`](Self::stab), until `found` breaks.
+    #[doc(hidden)]
+    pub fn try_stab(&self, key: &[u8], mut found: impl FnMut(T) -> ControlFlow<()>) -> ControlFlow<()> {
         let mut each =
-            |group: &Group<T>| group.entries.iter().filter_map(|entry| entry.1).for_each(&mut found);
+            |group: &Group<T>| group.entries.iter().filter_map(|entry| entry.1).try_for_each(&mut found);
         if let Some(group) = self.exact.get(key) {
-            each(group);
+            each(group)?;
         }
-        self.ranges.stab(key, &mut each);
+        self.ranges.stab(key, &mut each)
     }
 
     fn group(&mut self, range: &KeyRange) -> Option<&mut Group<T>> {
