@@ -3,8 +3,11 @@
 //! From 90 % of its quota on, a member proposes a compaction that brings it back to 80 %. A write that still finds the
 //! quota full waits for that. Only if all history is not enough does the member raise the alarm, and then it keeps the
 //! history. Followers do the same, because quotas are local and the leader may be etcd.
+//!
+//! Some bytes can be freed only after the waiting write: the values that it replaces, and the tombstones of the newest
+//! revision, which a compaction at that revision keeps. If the write fits without those, it may exceed the quota, and the
+//! compaction follows it.
 
-use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -12,7 +15,7 @@ use std::time::Duration;
 use api::etcdserverpb::{AlarmType, CompactionRequest};
 use engine::View;
 use front::grpc::{self, Status};
-use state::kv::Operation;
+use state::kv::{Operation, QuotaCost};
 use tokio::sync::{Mutex, oneshot};
 
 use crate::Member;
@@ -21,14 +24,32 @@ const START_PERCENT: u64 = 90;
 const TARGET_PERCENT: u64 = 80;
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// About what the quota counts for a record besides its key and value.
-const RECORD_BYTES: u64 = 20;
 
 #[derive(Default)]
 pub(crate) struct QuotaCompaction {
     is_enabled: AtomicBool,
     /// Held while a compaction is chosen and proposed.
     turn: Mutex<()>,
+}
+
+/// What makes room in the quota.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Choice {
+    /// A compaction at this revision.
+    Compact(i64),
+    /// A compaction at the next revision.
+    WriteFirst,
+    /// There is too little history.
+    Nothing,
+}
+
+/// Stands for a write that another member has proposed.
+struct AppliedWrite;
+
+impl QuotaCost for AppliedWrite {
+    fn cost(&self) -> u64 {
+        1
+    }
 }
 
 impl Member {
@@ -44,16 +65,28 @@ impl Member {
         self.quota_compaction.is_enabled.load(Ordering::Relaxed) && !self.alarms.get().any(AlarmType::Nospace)
     }
 
-    /// Compacts until `cost` more bytes fit, or raises NOSPACE and returns that error.
-    pub(crate) async fn make_room(&self, cost: u64) -> Result<(), Status> {
+    /// Compacts until the request fits or may exceed the quota. Otherwise raises NOSPACE and returns that error.
+    pub(crate) async fn make_room(&self, request: impl QuotaCost + Send + 'static) -> Result<(), Status> {
         let _turn = self.quota_compaction.turn.lock().await;
+        let (mut cost, mut request) = (request.cost(), Some(request));
         while !self.quota.has_capacity(cost) {
             if !self.compacts_before_quota() {
                 return Err(grpc::NO_SPACE);
             }
             if !self.reader.view().is_compacted() {
                 self.sleep(POLL_INTERVAL).await;
-            } else if !self.compact_oldest(cost).await? && !self.quota.has_capacity(cost) {
+                continue;
+            }
+            let Some(choice) = self.compact_oldest(cost).await? else { continue };
+            if choice == Choice::WriteFirst {
+                break;
+            } else if let Some(request) = request.take() {
+                // A cost of zero would always fit, even if earlier writes have exceeded the quota.
+                cost = self
+                    .read_blocking(self.reader.view(), move |view| request.net_cost(view.contents()))
+                    .await?
+                    .max(1);
+            } else if !self.quota.has_capacity(cost) {
                 self.raise_no_space();
                 let raised = async {
                     while self.compacts_before_quota() {
@@ -78,18 +111,18 @@ impl Member {
             if !self.compacts_before_quota() || used < start {
                 next_at = start;
             } else if self.quota.take_exceeded() {
-                let _ = self.make_room(1).await;
+                let _ = self.make_room(AppliedWrite).await;
             } else if used >= next_at && self.reader.view().is_compacted() {
                 let _turn = self.quota_compaction.turn.lock().await;
                 // The search reads all history, so repeat it only after the data has grown.
-                let is_too_little = self.compact_oldest(0).await == Ok(false);
+                let is_too_little = matches!(self.compact_oldest(0).await, Ok(Some(_)));
                 next_at = if is_too_little { used + 1 + quota.saturating_sub(used) / 4 } else { start };
             }
         }
     }
 
-    /// `cost` is that of a waiting write, or 0. Returns false if there is too little history; after true, check again.
-    async fn compact_oldest(&self, cost: u64) -> Result<bool, Status> {
+    /// `cost` is that of a waiting write, or 0. Returns the choice if it is not a compaction; after `None`, check again.
+    async fn compact_oldest(&self, cost: u64) -> Result<Option<Choice>, Status> {
         // Another member may have compacted already. The size that the quota reads lags behind a compaction.
         self.catch_up().await?;
         let view = self.reader.view();
@@ -98,14 +131,14 @@ impl Member {
         let enough_below = if cost > 0 { quota } else { quota / 100 * START_PERCENT };
         if !view.is_compacted() || used + cost < enough_below {
             self.sleep(POLL_INTERVAL).await;
-            return Ok(true);
+            return Ok(None);
         }
-        let (sender, result) = oneshot::channel();
-        self.environment.run_blocking(Box::new(move || _ = sender.send(choose(&view, used + cost, quota))));
-        let chosen = result.await.map_err(|_| grpc::STOPPED)?;
-        let Some(revision) = chosen.map_err(|error| self.status_of(error.into()))? else { return Ok(false) };
+        let revision = match self.read_blocking(view, move |view| choose(view, used + cost, quota)).await? {
+            Choice::Compact(revision) => revision,
+            other => return Ok(Some(other)),
+        };
         if self.reader.view().compact_revision() != before {
-            return Ok(true);
+            return Ok(None);
         }
         let request = CompactionRequest { revision, physical: false };
         match self.with_timeout(self.propose_and_wait(Operation::Compaction, &request, None)).await {
@@ -117,38 +150,79 @@ impl Member {
                     "quota-used-bytes" = used,
                     "compacted to stay below the backend quota; earlier revisions cannot be read, watched or undone"
                 );
-                Ok(true)
+                Ok(None)
             }
-            Err(status) if status == grpc::COMPACTED => Ok(true),
+            Err(status) if status == grpc::COMPACTED => Ok(None),
             Err(status) => Err(status),
         }
     }
+
+    async fn read_blocking<T: Send + 'static>(
+        &self,
+        view: View,
+        read: impl FnOnce(&View) -> Result<T, engine::Error> + Send + 'static,
+    ) -> Result<T, Status> {
+        let (sender, result) = oneshot::channel();
+        self.environment.run_blocking(Box::new(move || _ = sender.send(read(&view))));
+        result.await.map_err(|_| grpc::STOPPED)?.map_err(|error| self.status_of(error.into()))
+    }
 }
 
-/// The revision to compact at, for `needed` bytes of data. If live data alone is near the target, half of the history
-/// that fits stays, so that watchers can go on.
-fn choose(view: &View, needed: u64, quota: u64) -> Result<Option<i64>, engine::Error> {
+/// How to make room for `needed` bytes of data. If live data alone is near the target, half of the history that fits
+/// stays, so that watchers can go on.
+fn choose(view: &View, needed: u64, quota: u64) -> Result<Choice, engine::Error> {
     let excess = needed.saturating_sub(quota);
     let wanted = needed.saturating_sub(quota / 100 * TARGET_PERCENT);
-    let (_, history) = oldest_history(view, 2 * wanted)?;
+    let history = view.contents().freed_by_compaction(2 * wanted)?;
     // Below the quota, wait until the history is as large as the free space.
-    if history <= needed.abs_diff(quota) {
-        return Ok(None);
+    if history.bytes <= needed.abs_diff(quota) {
+        return Ok(if history.bytes + history.tombstone_bytes <= excess {
+            Choice::Nothing
+        } else if history.bytes > 0 && view.data_bytes() >= quota {
+            // Otherwise each write could exceed the quota further.
+            Choice::Compact(history.revision)
+        } else {
+            Choice::WriteFirst
+        });
     }
-    Ok(Some(oldest_history(view, wanted.min(excess.midpoint(history) + 1))?.0))
+    let wanted = wanted.min(excess.midpoint(history.bytes) + 1);
+    Ok(Choice::Compact(view.contents().freed_by_compaction(wanted)?.revision))
 }
 
-/// The first revision at which a compaction frees `bytes`, or else the last one, and what it frees.
-fn oldest_history(view: &View, bytes: u64) -> Result<(i64, u64), engine::Error> {
-    let mut last = view.compact_revision().max(0);
-    let mut freed = 0;
-    view.contents().size_changes(last + 1, |revision, _, change| {
-        last = revision;
-        if change.history_bytes > 0 {
-            // A deletion frees its tombstone too.
-            freed += change.history_bytes.unsigned_abs() + RECORD_BYTES * (1 + change.keys.unsigned_abs());
-        }
-        if freed < bytes { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-    })?;
-    Ok((last, freed))
+#[cfg(test)]
+mod tests {
+    use engine::Store;
+
+    use super::*;
+    use crate::transport::FAKE_DISK_OPTIONS;
+
+    #[test]
+    fn tombstones_are_freed_by_the_revision_after_them() {
+        let file = fake_disk::Disk::new(Default::default()).file("db");
+        let mut store = Store::open(Arc::new(file), FAKE_DISK_OPTIONS).unwrap();
+        let keys = || (0..100).map(|key| [key; 200]);
+        let mut write = store.begin();
+        keys().for_each(|key| _ = write.put(&key, b"", 0).unwrap());
+        write.finish().unwrap();
+        let quota = store.data_bytes() / 3 * 4;
+        let choice = |store: &mut Store, cost: u64| {
+            store.publish();
+            choose(&store.reader().view(), store.data_bytes() + cost, quota).unwrap()
+        };
+        assert_eq!(choice(&mut store, quota / 2), Choice::Nothing);
+        let mut write = store.begin();
+        keys().for_each(|key| _ = write.delete(&key).unwrap());
+        write.finish().unwrap();
+        assert_eq!([1, quota / 2].map(|cost| choice(&mut store, cost)), [Choice::Compact(3); 2]);
+        store.compact(3).unwrap();
+        while !store.compact_slice(100).unwrap().done {}
+        assert_eq!(
+            [quota - 1, quota].map(|cost| choice(&mut store, cost)),
+            [Choice::WriteFirst, Choice::Nothing]
+        );
+        let mut write = store.begin();
+        write.put(b"next", b"", 0).unwrap();
+        write.finish().unwrap();
+        assert_eq!(choice(&mut store, quota / 2), Choice::Compact(4));
+    }
 }

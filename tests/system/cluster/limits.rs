@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use api::etcdserverpb::RangeRequest;
+use api::etcdserverpb::{DeleteRangeRequest, RangeRequest};
 use cluster_tests::{Client, Member, Plan, eventually};
 use test_support::{MetricsPage, binary, server_binary, wait_until};
 use tokio::task::JoinSet;
@@ -104,5 +104,21 @@ async fn only_live_data_raises_nospace() -> Result<()> {
     assert!(ctl(&cluster[0], "alarm list").contains("NOSPACE"));
     // The alarm does not keep an operator from setting a limit.
     ctl(&cluster[0], "limit set live/ --keys 10");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_write_may_exceed_the_quota_by_what_the_next_compaction_frees() -> Result<()> {
+    let flags = ["--quota-backend-bytes=200000", "--auto-compaction-before-quota"];
+    let cluster = Plan::of(1).flags(&flags).start().await?;
+    let (client, large) = (cluster[0].client(), "v".repeat(120_000));
+    // The tombstone of this key is as large as its put.
+    client.put(&large, "").await?;
+    client.kv().delete_range(DeleteRangeRequest { key: large.clone().into(), ..Default::default() }).await?;
+    for _ in 0..5 {
+        client.put("key", &large).await?;
+    }
+    assert_eq!(ctl(&cluster[0], "alarm list"), "");
+    assert_eq!(client.put("other", &large).await.unwrap_err().code(), Code::ResourceExhausted);
     Ok(())
 }

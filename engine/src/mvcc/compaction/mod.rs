@@ -13,6 +13,7 @@
 //! matches the tree. Visiting a record again has no effect. `old_records.rs` changes the order for large files.
 
 pub(super) mod defragment;
+mod freed_bytes;
 pub(super) mod old_records;
 pub(super) mod read_ahead;
 pub(super) mod repack;

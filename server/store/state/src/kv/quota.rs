@@ -7,8 +7,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use api::etcdserverpb::{LeaseGrantRequest, PutRequest};
-use engine::CheckpointBacklog;
+use api::etcdserverpb::{DeleteRangeRequest, LeaseGrantRequest, PutRequest};
+use engine::{CheckpointBacklog, Contents, KeyRange};
 
 use super::{Op, StoreSizes, Txn};
 
@@ -16,6 +16,9 @@ use super::{Op, StoreSizes, Txn};
 const KEY_BYTES: u64 = 256;
 
 const LEASE_BYTES: u64 = 64;
+
+/// The most keys that one range deletion counts for [`QuotaCost::net_cost`].
+const MAX_DELETED_KEYS: usize = 1024;
 
 /// A checkpoint for the sake of the quota must free this fraction of it, and [`MIN_FREED_BYTES`].
 const FREED_DIVISOR: u64 = 16;
@@ -87,11 +90,21 @@ impl Quota {
 pub trait QuotaCost {
     /// The approximate bytes added, or 0.
     fn cost(&self) -> u64;
+
+    /// The cost without the values that the request replaces or deletes, which a compaction after it frees.
+    #[doc(hidden)]
+    fn net_cost(&self, _view: Contents<'_>) -> Result<u64, engine::Error> {
+        Ok(self.cost())
+    }
 }
 
 impl QuotaCost for PutRequest {
     fn cost(&self) -> u64 {
         KEY_BYTES + (self.key.len() + self.value.len()) as u64
+    }
+
+    fn net_cost(&self, view: Contents<'_>) -> Result<u64, engine::Error> {
+        Ok(self.cost().saturating_sub(replaced_bytes(view, self)?))
     }
 }
 
@@ -104,19 +117,49 @@ impl QuotaCost for LeaseGrantRequest {
 impl QuotaCost for Txn {
     /// The cost of the costlier branch, including nested transactions.
     fn cost(&self) -> u64 {
-        let mut costs = vec![0; self.parts().len()];
-        // Go backward, because a nested transaction comes after its parent.
-        for (at, part) in self.parts().iter().enumerate().rev() {
-            let of = |op: &Op| match op {
-                Op::Put(put) => put.cost(),
-                Op::Txn(nested) => costs[*nested],
-                Op::Range(_) | Op::DeleteRange(_) | Op::Unknown => 0,
-            };
-            let branch = |ops: &[Op]| ops.iter().map(of).sum::<u64>();
-            costs[at] = branch(&part.success).max(branch(&part.failure));
-        }
-        costs[0]
+        costlier_branch(self, |op| if let Op::Put(put) = op { put.cost().cast_signed() } else { 0 })
     }
+
+    /// It evaluates no compare, because the quota is checked before the permissions.
+    fn net_cost(&self, view: Contents<'_>) -> Result<u64, engine::Error> {
+        let of = |op: &Op| match op {
+            Op::Put(put) => Ok(put.cost().cast_signed() - replaced_bytes(view, put)?.cast_signed()),
+            Op::DeleteRange(delete) => deleted_bytes(view, delete).map(|bytes| -bytes.cast_signed()),
+            Op::Range(_) | Op::Txn(_) | Op::Unknown => Ok(0),
+        };
+        let mut failure = None;
+        let cost = costlier_branch(self, |op| of(op).map_err(|error| failure = Some(error)).unwrap_or(0));
+        failure.map_or(Ok(cost), Err)
+    }
+}
+
+/// The highest sum of `cost` over the operations that can run together, or 0.
+fn costlier_branch(txn: &Txn, mut cost: impl FnMut(&Op) -> i64) -> u64 {
+    let mut costs = vec![0; txn.parts().len()];
+    // Go backward, because a nested transaction comes after its parent.
+    for (at, part) in txn.parts().iter().enumerate().rev() {
+        let mut of = |op: &Op| if let Op::Txn(nested) = op { costs[*nested] } else { cost(op) };
+        let mut branch = |ops: &[Op]| ops.iter().map(&mut of).sum::<i64>();
+        costs[at] = branch(&part.success).max(branch(&part.failure));
+    }
+    costs[0].max(0).unsigned_abs()
+}
+
+/// The cost of the put whose record `put` replaces, without a value that it keeps.
+fn replaced_bytes(view: Contents<'_>, put: &PutRequest) -> Result<u64, engine::Error> {
+    let Some(old) = view.get(&put.key, 0)? else { return Ok(0) };
+    let value_bytes = if put.ignore_value { 0 } else { old.value_len()? };
+    Ok(KEY_BYTES + (put.key.len() + value_bytes) as u64)
+}
+
+fn deleted_bytes(view: Contents<'_>, delete: &DeleteRangeRequest) -> Result<u64, engine::Error> {
+    let mut items = view.range(&KeyRange::from_etcd(delete.key.clone(), delete.range_end.clone()), 0);
+    let mut bytes = 0;
+    for _ in 0..MAX_DELETED_KEYS {
+        let Some(item) = items.try_next()? else { break };
+        bytes += (item.key.len() + item.value_len()?) as u64;
+    }
+    Ok(bytes)
 }
 
 #[cfg(test)]
@@ -237,6 +280,24 @@ mod tests {
         let key = |number: u32| number.wrapping_mul(0x9e37_79b9).to_be_bytes().repeat(50);
         let puts = (0..).take_while(|number| limited.put(&key(*number), 0)).count();
         assert!(((1 << 20) / (200 + 33)..(1 << 20) / 200).contains(&puts), "{puts}");
+    }
+
+    #[test]
+    fn the_net_cost_leaves_out_replaced_and_deleted_values() {
+        let mut limited = Limited::new(1 << 20);
+        assert!(limited.put(b"k", 1000) && limited.put(b"old", 500));
+        let view = limited.store.reader().view();
+        let net = |success, failure| {
+            let request = TxnRequest { success, failure, ..Default::default() };
+            Txn::decode_request(request.encode_to_vec().into()).unwrap().net_cost(view.contents()).unwrap()
+        };
+        let delete =
+            op(Request::RequestDeleteRange(DeleteRangeRequest { key: "old".into(), ..Default::default() }));
+        assert_eq!(net(vec![put(10)], vec![]), 0);
+        assert_eq!(net(vec![put(1200)], vec![put(1300)]), 300);
+        assert_eq!(net(vec![delete, put(1600)], vec![]), 97);
+        let new = PutRequest { key: "new".into(), value: "value".into(), ..Default::default() };
+        assert_eq!(new.net_cost(view.contents()).unwrap(), new.cost());
     }
 
     #[test]

@@ -1,0 +1,104 @@
+//! What a compaction would free, in the bytes that [`Store::data_bytes`](crate::Store::data_bytes) counts.
+
+use crate::error::Error;
+use crate::mvcc::layout::extent::DIR_ENTRY_BYTES;
+use crate::mvcc::layout::record::Record;
+use crate::mvcc::read::contents::inconsistent;
+use crate::mvcc::{Contents, Revision};
+
+/// The result of [`Contents::freed_by_compaction`].
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FreedBytes {
+    /// The revision to compact at.
+    pub revision: i64,
+    /// What that frees, at least.
+    pub bytes: u64,
+    /// Tombstones at that revision, which only a compaction at a later one frees.
+    pub tombstone_bytes: u64,
+}
+
+impl Contents<'_> {
+    /// The first revision at which a compaction frees `wanted` bytes, or else the current one. The last compaction must
+    /// have dropped its records. It reads the history up to the result.
+    #[doc(hidden)]
+    pub fn freed_by_compaction(&self, wanted: u64) -> Result<FreedBytes, Error> {
+        let compact = self.compact_revision().max(0);
+        let mut freed = FreedBytes { revision: compact, bytes: 0, tombstone_bytes: 0 };
+        let mut records = self.records(Revision::new(compact, 0));
+        while freed.bytes < wanted {
+            let record = records.try_next()?;
+            let revision = record.map_or(self.revision(), |record| record.revision.main);
+            if revision > freed.revision {
+                freed =
+                    FreedBytes { revision, bytes: freed.bytes + freed.tombstone_bytes, tombstone_bytes: 0 };
+            }
+            let Some(record) = record else { break };
+            if record.is_tombstone() {
+                freed.tombstone_bytes += data_bytes(&record)?;
+            }
+            if revision > compact {
+                freed.bytes += self.replaced_put(&record)?.map_or(Ok(0), |put| data_bytes(&put))?;
+            }
+        }
+        Ok(freed)
+    }
+
+    fn replaced_put(&self, record: &Record<'_>) -> Result<Option<Record<'_>>, Error> {
+        let Some(link) = record.previous().filter(|_| !record.creates()) else { return Ok(None) };
+        let revision = record.revision;
+        self.find_record(
+            link.map_err(|_| inconsistent(format_args!("revision {revision:?} has an invalid link")))?,
+        )
+    }
+}
+
+fn data_bytes(record: &Record<'_>) -> Result<u64, Error> {
+    Ok((record.links_len() + record.as_stored().plain_len()? + DIR_ENTRY_BYTES) as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use rand::{RngExt, SeedableRng};
+    use rand_chacha::ChaCha8Rng;
+
+    use crate::tests::memory_file;
+    use crate::{Options, Store};
+
+    #[test]
+    fn a_compaction_frees_exactly_what_was_counted() {
+        let rng = &mut ChaCha8Rng::seed_from_u64(1);
+        let mut store = Store::open(Arc::new(memory_file()), Options::default()).unwrap();
+        let mut tombstone_bytes = 0;
+        for round in 0..100 {
+            for _ in 0..rng.random_range(1..6) {
+                let mut write = store.begin();
+                write.put(b"counter", b"", 0).unwrap();
+                for key in (0..8).map(|key| vec![key; 1 + 40 * usize::from(key)]) {
+                    match [None, Some(0), Some(300), Some(70_000)].get(rng.random_range(0..6)) {
+                        Some(Some(bytes)) => {
+                            _ = write.put(&key, &vec![7; *bytes], rng.random_range(0..2) << 60).unwrap()
+                        }
+                        Some(None) => _ = write.delete(&key).unwrap(),
+                        None => {}
+                    }
+                }
+                write.finish().unwrap();
+            }
+            let wanted = [1, 100_000, u64::MAX][round % 3];
+            let (freed, before) = (store.contents().freed_by_compaction(wanted).unwrap(), store.data_bytes());
+            store.compact(freed.revision).unwrap();
+            while !store.compact_slice(100).unwrap().done {}
+            let dropped = before - store.data_bytes();
+            assert!(dropped >= freed.bytes.max(tombstone_bytes), "round {round}: {dropped} for {freed:?}");
+            assert!(
+                freed.bytes >= wanted || dropped == freed.bytes,
+                "round {round}: {dropped} for {freed:?}"
+            );
+            tombstone_bytes = freed.tombstone_bytes;
+        }
+    }
+}
