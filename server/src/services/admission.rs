@@ -74,6 +74,8 @@ pub(super) enum Attempt {
     AfterFetch(u8),
     /// The member has caught up.
     Last,
+    /// Like `Last`, and the request may exceed the quota: see [`Member::make_room`].
+    AfterQuota,
 }
 
 impl Attempt {
@@ -82,7 +84,7 @@ impl Attempt {
         match self {
             Attempt::First => Some(Attempt::AfterFetch(1)),
             Attempt::AfterFetch(fetches) if fetches < MAX_FETCHES => Some(Attempt::AfterFetch(fetches + 1)),
-            Attempt::AfterFetch(_) | Attempt::Last => None,
+            Attempt::AfterFetch(_) | Attempt::Last | Attempt::AfterQuota => None,
         }
     }
 }
@@ -114,23 +116,27 @@ impl Admission<'_> {
 
     /// Like [`Admission::admit_unary`], for a request that may add data. As in etcd, the quota is checked before
     /// validity and permissions.
-    pub(super) fn admit_with_quota<M: Decode<Kind> + QuotaCost + Puts, Kind>(
+    pub(super) fn admit_with_quota<M: Decode<Kind> + QuotaCost + Puts + Send + 'static, Kind>(
         self,
         check: impl FnOnce(&M) -> Result<(), Status>,
         access: impl FnOnce(&M) -> Access<'_>,
         handler: impl FnOnce(&Arc<Member>, Call<'_>, Admitted<M>) -> Outcome,
     ) -> Outcome {
         match M::decode(self.request.clone()) {
-            Ok(request) if !self.member.quota.has_capacity(request.cost()) => {
+            Ok(request)
+                if !self.member.quota.has_capacity(request.cost()) && self.attempt != Attempt::AfterQuota =>
+            {
                 if let Err(status) = self.check_limits(&request, access) {
                     return status.into();
                 }
                 if !self.member.compacts_before_quota() {
                     return self.member.reject_over_quota(self.call.id);
                 }
-                let cost = request.cost();
-                let wait = async move |member: Arc<Member>| member.make_room(cost).await;
-                retry_after(self.member, &self.call, self.request, self.attempt, wait)
+                let wait = async move |member: Arc<Member>| {
+                    member.catch_up().await?;
+                    member.make_room(request).await
+                };
+                retry_after(self.member, &self.call, self.request, Attempt::AfterQuota, wait)
             }
             Ok(request) => self.admit(request, check, access, handler),
             Err(status) => status.into(),
@@ -187,7 +193,7 @@ impl Admission<'_> {
             Ok(caller) => !caller.is_authenticated() && lags_behind_token(member, call.metadata),
             Err(_) => may_lag(member) || lags_behind_token(member, call.metadata),
         };
-        if may_be_stale && attempt != Attempt::Last {
+        if may_be_stale && !matches!(attempt, Attempt::Last | Attempt::AfterQuota) {
             return retry_after_catch_up(member, &call, bytes);
         }
         if admitted.is_ok()
