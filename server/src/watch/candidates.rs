@@ -68,7 +68,7 @@ mod tests {
     fn a_search_visits_the_watchers_of_the_key_or_of_the_stream_whichever_are_fewer() {
         let mut index = Index::default();
         let single = |key: String| KeyRange { start: key.into(), end: End::Single };
-        for number in 0..1000 {
+        for number in 0..1000_u32 {
             let (start, end) = (format!("{number:04}").into(), format!("{:04}", number + 2).into());
             index.insert(&KeyRange { start, end: End::Before(end) }, (1, i64::from(number)));
             index.insert(&single("shared".into()), (2 + u64::from(number), 0));

@@ -423,5 +423,5 @@ fn many_watchers_of_a_stream_catch_up_in_few_slices() {
     harness.stall(stream, false);
     harness.turn();
     let events = Vec::from_iter(harness.responses(stream).iter().map(|response| response.events.len()));
-    assert_eq!((events.len(), events.iter().sum()), (900, 891 + 5 * 500 + 400 + 300 + 200 + 100));
+    assert_eq!((events.len(), events.iter().sum::<usize>()), (900, 891 + 5 * 500 + 400 + 300 + 200 + 100));
 }
