@@ -41,6 +41,16 @@ impl Contents<'_> {
     pub fn key_sizes(
         &self,
         range: &KeyRange,
+        each: impl FnMut(&[u8], KeySizes) -> ControlFlow<()>,
+    ) -> Result<ControlFlow<()>, Error> {
+        self.measure_heads(range, Self::sizes_of, each)
+    }
+
+    /// Calls `each` with the sizes that `sizes_of` finds for a key and its head, unless they are all zero.
+    pub(super) fn measure_heads(
+        &self,
+        range: &KeyRange,
+        sizes_of: impl Fn(&Self, &[u8], &[u8]) -> Result<KeySizes, Error>,
         mut each: impl FnMut(&[u8], KeySizes) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, Error> {
         let range = if range.is_long() { self.tree_range_of(range)? } else { range.clone() };
@@ -58,13 +68,13 @@ impl Contents<'_> {
                     self.for_scan().fetch_each((index..end).take(FETCH_KEYS).collect(), |contents, index| {
                         let head = contents.value(leaf.value(*index))?;
                         leaf.key(*index, &mut entry);
-                        contents.sizes_of(contents.full_key(&entry, head)?, head).map(drop)
+                        sizes_of(&contents, contents.full_key(&entry, head)?, head).map(drop)
                     });
                 }
                 let head = self.value(leaf.value(index))?;
                 leaf.key(index, &mut entry);
                 let key = self.full_key(&entry, head)?;
-                let sizes = self.sizes_of(key, head)?;
+                let sizes = sizes_of(self, key, head)?;
                 if sizes != KeySizes::default() && each(key, sizes).is_break() {
                     return Ok(ControlFlow::Break(()));
                 }
@@ -104,7 +114,7 @@ impl Contents<'_> {
         let (newest, mut rest) = Newest::decode(head).ok_or_else(|| malformed_head(key))?;
         let ordinal = varint::take(&mut rest).ok_or_else(|| malformed_head(key))?;
         if ordinal == 1 && !newest.deleted {
-            let value = first_value_len(key, &newest).ok_or_else(|| malformed_head(key))?;
+            let value = value_len(key, &newest, 0).ok_or_else(|| malformed_head(key))?;
             return Ok(KeySizes { keys: 1, live_bytes: (key.len() + value) as i64, history_bytes: 0 });
         }
         self.sizes_from_records(&newest)
@@ -161,7 +171,7 @@ impl<'v> Contents<'v> {
     }
 
     /// The previous record of a change after the compact revision, unless it is a compacted deletion.
-    fn previous_of(&self, record: &Record<'v>) -> Result<Option<Record<'v>>, Error> {
+    pub(super) fn previous_of(&self, record: &Record<'v>) -> Result<Option<Record<'v>>, Error> {
         let Some(link) = record.previous() else { return Ok(None) };
         let revision = record.revision;
         let link =
@@ -174,7 +184,10 @@ impl<'v> Contents<'v> {
 }
 
 /// The key of a change, and how it moves the key's sizes.
-fn effect_of<'v>(record: &Record<'v>, previous: Option<Record<'v>>) -> Result<(&'v [u8], KeySizes), Error> {
+pub(super) fn effect_of<'v>(
+    record: &Record<'v>,
+    previous: Option<Record<'v>>,
+) -> Result<(&'v [u8], KeySizes), Error> {
     let (key, bytes) = measure(record.event(), record.revision)?;
     let replaced = previous.filter(|previous| !previous.is_tombstone());
     let old = replaced.map_or(Ok((key, 0)), |old| measure(old.event(), old.revision))?.1;
@@ -186,7 +199,7 @@ fn effect_of<'v>(record: &Record<'v>, previous: Option<Record<'v>>) -> Result<(&
 }
 
 /// The key of an event, and the length of its key and value.
-fn measure(event: &[u8], revision: Revision) -> Result<(&[u8], i64), Error> {
+pub(super) fn measure(event: &[u8], revision: Revision) -> Result<(&[u8], i64), Error> {
     let kv = KeyValue::parse(event)
         .ok_or_else(|| inconsistent(format_args!("the record of revision {revision:?} is malformed")))?;
     let compressed =
@@ -194,13 +207,18 @@ fn measure(event: &[u8], revision: Revision) -> Result<(&[u8], i64), Error> {
     Ok((kv.key, (kv.key.len() + compressed.unwrap_or(kv.value.len())) as i64))
 }
 
-/// The length of the value in a key's first record. That record has no links, so the head knows all of its other bytes.
+/// The length of the value in a key's newest record. The head knows all of its other bytes except the links, and a key's
+/// first record has none.
 #[inline]
-fn first_value_len(key: &[u8], Newest { head, location, .. }: &Newest) -> Option<usize> {
+pub(super) fn value_len(
+    key: &[u8],
+    Newest { head, location, .. }: &Newest,
+    link_bytes: usize,
+) -> Option<usize> {
     // A tag and a varint, or nothing for zero.
     let field = |number: u64| if number == 0 { 0 } else { 2 + number.ilog2() as usize / 7 };
     let numbers = [head.create, head.modified, head.version, head.lease].map(|number| field(number as u64));
-    let others = 1 + field(key.len() as u64) + key.len() + numbers.iter().sum::<usize>();
+    let others = 1 + link_bytes + field(key.len() as u64) + key.len() + numbers.iter().sum::<usize>();
     let rest = (location.len as usize).checked_sub(others)?;
     (0..=6).filter_map(|prefix| rest.checked_sub(prefix)).find(|&len| field(len as u64) + len == rest)
 }

@@ -7,6 +7,7 @@ pub(super) mod deletion;
 pub(super) mod key_range;
 pub(super) mod key_sizes;
 pub(super) mod key_values;
+pub(super) mod live_sizes;
 pub(super) mod prefetch;
 pub(super) mod range;
 pub(super) mod records;

@@ -111,14 +111,14 @@ impl Limiter {
 
     /// Compares the growth of the keys with the free space, and reserves it.
     fn reserve(&self, write: &Write<'_>, charges: &[Charge<'_>]) -> Result<(), Failure> {
-        let mut followed = lock(&self.followed);
+        let mut next_change = lock(&self.next_change);
         let view = write.reader.view();
-        follow(&self.table.load(), &mut followed, &view)?;
+        follow(&self.table.load(), &mut next_change, &view)?;
         let mut reservations = Vec::new();
         for charges in by_child(charges).filter(|charges| charges[0].rule.limit.bounds_size()) {
             let mut total = Size::default();
             for charge @ Charge { rule, child, key, size } in charges {
-                let growth = size.beyond(stored_size(&view, key)?);
+                let growth = size.beyond(stored_size(&view, charge)?);
                 let exceeded = match rule.limit.target.group(key) {
                     _ if growth == Size::default() => None,
                     Some(_) => rule.with(child, |counters| {
@@ -207,9 +207,11 @@ impl Limiter {
     }
 }
 
-fn stored_size(view: &View, key: &[u8]) -> Result<Size, engine::Error> {
+/// Only a bound on bytes reads the value.
+fn stored_size(view: &View, Charge { rule, key, size, .. }: &Charge<'_>) -> Result<Size, engine::Error> {
     let Some(item) = view.get(key, 0)? else { return Ok(Size::default()) };
-    Ok(Size { bytes: (key.len() + item.value_len()?) as i64, keys: 1 })
+    let bytes = if rule.limit.bounds_bytes() { (key.len() + item.value_len()?) as i64 } else { size.bytes };
+    Ok(Size { bytes, keys: 1 })
 }
 
 /// The put of a write that updates an object which Kubernetes is deleting.

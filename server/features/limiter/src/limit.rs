@@ -69,6 +69,10 @@ impl Limit {
         MEASURES.into_iter().filter_map(|measure| Some((measure, self.max(measure)?)))
     }
 
+    pub(crate) fn bounds_bytes(&self) -> bool {
+        self.max(Measure::Bytes).is_some()
+    }
+
     pub(crate) fn bounds_size(&self) -> bool {
         self.max[RATES..].iter().any(Option::is_some)
     }

@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use admin_api::gravenpb::LimitStatus;
 use arc_swap::ArcSwap;
+use engine::Revision;
 
 use crate::rule::Rule;
 use crate::table::Table;
@@ -16,9 +17,9 @@ use crate::target::Target;
 pub struct Limiter {
     is_active: AtomicBool,
     pub(crate) table: ArcSwap<Table>,
-    /// The revision up to which changes have been added to the sizes; 0 before the first scan. Measured sizes and
+    /// The first change that has not been added to the sizes; 0 before the first scan. Measured sizes and
     /// reservations grow only under this lock. Take it before the locks of a rule.
-    pub(crate) followed: Mutex<i64>,
+    pub(crate) next_change: Mutex<Revision>,
 }
 
 /// The limit of a request's client, if it has one.

@@ -1,13 +1,14 @@
 //! A limit in force: the counters of its target, or of each child.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use admin_api::gravenpb::limit_bound::Measure;
 use admin_api::gravenpb::{LimitBound, LimitStatus, LimitUsage};
 use bytes::Bytes;
+use engine::Revision;
 use grpc::{Code, Status};
 use text::{byte_size, quote};
 
@@ -56,8 +57,8 @@ pub(crate) struct Rule {
     pub(crate) rejections: [Rejections; MEASURES.len()],
     /// The sizes are unknown or inexact until the keys are read.
     pub(crate) needs_scan: AtomicBool,
-    /// The sizes already include the changes up to this revision.
-    pub(crate) measured_at: AtomicI64,
+    /// The sizes already include the changes before this one.
+    pub(crate) measured_before: Mutex<Revision>,
 }
 
 impl Rule {
@@ -80,7 +81,7 @@ impl Rule {
             has_reports,
             rejections: Default::default(),
             needs_scan: AtomicBool::new(true),
-            measured_at: AtomicI64::new(0),
+            measured_before: Mutex::default(),
         }
     }
 

@@ -1,6 +1,7 @@
 //! Limiters over a real store, on a clock that the tests move.
 
 use std::ops::ControlFlow;
+use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -24,6 +25,10 @@ struct Cluster {
 impl Cluster {
     fn new(members: usize, limits: &[&str]) -> Cluster {
         let store = Store::open(Arc::new(OsFile::new(fake_disk::memory_file())), Options::default()).unwrap();
+        Cluster::over(store, members, limits)
+    }
+
+    fn over(store: Store, members: usize, limits: &[&str]) -> Cluster {
         let members = (0..members).map(|_| Limiter::default()).collect();
         let cluster = Cluster { store, members, now: Instant::now() };
         cluster.load(limits);
@@ -237,6 +242,80 @@ fn sizes_stay_exact_through_compactions_and_writes_during_a_scan() {
         };
         assert_eq!(cluster.used(), ["/", "/1", "/11", "/2"].map(sum)[..count], "round {round}");
     }
+}
+
+/// A store whose values are corrupt wherever they consist of `UNREAD`, so that reading one fails.
+fn store_with_unreadable_values(memory_bytes: u64) -> Store {
+    const UNREAD: u8 = 0xab;
+    let file = fake_disk::memory_file();
+    let open = || {
+        let file = OsFile::new(file.try_clone().unwrap()).with_cache_checks(memory_bytes);
+        Store::open(Arc::new(file), Options::default()).unwrap()
+    };
+    let mut store = open();
+    for (round, prefix) in [(0, "/limited/a"), (1, "/limited/a"), (0, "/limited/b"), (0, "/other")] {
+        for key in 0..100 {
+            // Few enough values that a deletion reads them before it turns to a scan.
+            let byte = if (prefix, key < 70) == ("/limited/a", true) && round == 1 { 0 } else { UNREAD };
+            apply(&mut store, &format!("{prefix}/{key:02}"), Some(&[byte; 20_000]));
+        }
+    }
+    let mut write = store.begin();
+    (0..5000).for_each(|key| _ = write.put(format!("/other/small/{key}").as_bytes(), b"", 0).unwrap());
+    write.finish().unwrap();
+    store.checkpoint_now().unwrap();
+    drop(store);
+    let mut bytes = vec![0; file.metadata().unwrap().len() as usize];
+    file.read_exact_at(&mut bytes, 0).unwrap();
+    let last = bytes.chunks(4096).rposition(|page| page == [UNREAD; 4096]).unwrap();
+    // Opening reads the newest extent, which may begin with the last value.
+    for (page, _) in
+        bytes.chunks(4096).enumerate().take(last - 16).filter(|(_, page)| *page == [UNREAD; 4096])
+    {
+        file.write_all_at(&[0], page as u64 * 4096).unwrap();
+    }
+    assert!(open().reader().view().get(b"/limited/b/00", 0).unwrap().unwrap().value().is_err());
+    open()
+}
+
+fn delete_prefix(cluster: &mut Cluster, prefix: &str) {
+    let view = cluster.store.reader().view();
+    let mut keys = view.range(&KeyRange::prefix(prefix.as_bytes()), 0).heads_only();
+    let mut write = cluster.store.begin();
+    while let Some(item) = keys.try_next().unwrap() {
+        write.delete(item.key).unwrap();
+    }
+    write.finish().unwrap();
+    cluster.store.publish();
+}
+
+#[test]
+fn a_number_of_keys_needs_no_value() {
+    let limits = ["prefix=/limited/,keys=200", "each-child=/limited/,depth=1,separator=/,keys=100"];
+    let mut cluster = Cluster::over(store_with_unreadable_values(1 << 40), 1, &limits);
+    assert_eq!(cluster.used(), [200, 100]);
+    cluster.put("/limited/b/00", "new").unwrap();
+    assert!(cluster.put("/limited/b/new", "").is_err());
+    delete_prefix(&mut cluster, "/limited/b/");
+    cluster.tick();
+    assert_eq!(cluster.used(), [100, 100]);
+}
+
+#[test]
+fn the_bytes_of_a_large_store_come_from_the_index_and_other_keys_cause_no_scan() {
+    let mut cluster = Cluster::over(store_with_unreadable_values(1 << 20), 1, &["prefix=/limited/,bytes=1"]);
+    assert_eq!(cluster.used(), [200 * 20_013]);
+    delete_prefix(&mut cluster, "/other/");
+    let mut pauses = 0;
+    let pause = || {
+        pauses += 1;
+        ControlFlow::Continue(())
+    };
+    cluster.members[0].measure(&cluster.store.reader(), pause).unwrap();
+    assert_eq!((pauses, cluster.used()), (1, vec![200 * 20_013]), "two slices, and no pause for a key");
+    delete_prefix(&mut cluster, "/limited/a/");
+    cluster.tick();
+    assert_eq!(cluster.used(), [100 * 20_013]);
 }
 
 #[test]
