@@ -25,7 +25,7 @@ RATES = {"WRITES": 10**9, "WRITE_BYTES": 10**12, "READ_BYTES": 10**12}
 
 def set_limit(graven: Member, prefix: str, bounds: dict[str, int]) -> None:
     listed = [{"measure": measure, "max": amount} for measure, amount in bounds.items()]
-    graven.request("graven/limits/set", target={"name": b64(prefix)}, bounds=listed)
+    graven.request("graven/limits/set", target={"name": b64(prefix)}, bounds=listed, confirmed=True)
 
 
 def count_pods(graven: Member) -> tuple[int, float]:

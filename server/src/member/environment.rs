@@ -92,6 +92,16 @@ impl Member {
         self.environment.sleep(duration).await;
     }
 
+    /// For work that is too slow for the thread of the tasks. `None` if the member stops first.
+    pub(crate) async fn run_blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        let (sender, result) = tokio::sync::oneshot::channel();
+        self.environment.run_blocking(Box::new(move || _ = sender.send(work())));
+        result.await.ok()
+    }
+
     /// `None` if `work` takes longer than `limit`.
     pub(crate) async fn within<T>(&self, limit: Duration, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {

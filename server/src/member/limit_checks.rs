@@ -1,29 +1,41 @@
-//! Checks requests against the limits of `gravenctl limit`. Without a limit, each check is one atomic load.
+//! Checks writes against the limits of `gravenctl limit`. Without a limit, each check is one atomic load. Reads are in
+//! `limited_reads.rs`.
 
 use std::cmp::Reverse;
-use std::time::Instant;
 
-use api::etcdserverpb::{LeaseGrantRequest, PutRequest};
+use api::etcdserverpb::{DeleteRangeRequest, LeaseGrantRequest, PutRequest};
 use front::grpc::{Call, Status};
 use limiter::{ClientLimit, Put, Write, limit_roles};
-use state::kv::{Op, Txn};
+use state::kv::{Op, QuotaCost, Txn};
 
 use crate::Member;
 use crate::auth::Caller;
-use crate::kv::KeyRead;
-
-/// The limits of one read. `None` if there were none when it arrived.
-pub(super) type ReadLimits = Option<ClientLimit>;
 
 /// A request that may add data.
 pub(crate) trait Puts {
     /// Each key once.
-    fn puts(&self) -> impl AsRef<[Put<'_>]>;
+    fn puts(&self) -> impl AsRef<[Put<'_>]> {
+        []
+    }
+
+    /// Whether any put has `ignore_value`.
+    fn keeps_values(&self) -> bool {
+        false
+    }
+}
+
+fn put_of(request: &PutRequest) -> Put<'_> {
+    Put { key: &request.key, value: &request.value, keeps_value: request.ignore_value }
 }
 
 impl Puts for PutRequest {
     fn puts(&self) -> impl AsRef<[Put<'_>]> {
-        [(&self.key[..], &self.value[..])]
+        [put_of(self)]
+    }
+
+    #[inline]
+    fn keeps_values(&self) -> bool {
+        self.ignore_value
     }
 }
 
@@ -31,21 +43,27 @@ impl Puts for Txn {
     /// The branch is not known before apply, so each key counts with its largest value in any branch.
     fn puts(&self) -> impl AsRef<[Put<'_>]> {
         let puts = self.operations().filter_map(|op| match op {
-            Op::Put(put) => Some((&put.key[..], &put.value[..])),
+            Op::Put(put) => Some(put_of(put)),
             _ => None,
         });
         let mut puts: Vec<_> = puts.collect();
-        puts.sort_unstable_by_key(|(key, value)| (*key, Reverse(value.len())));
-        puts.dedup_by_key(|(key, _)| *key);
+        puts.sort_unstable_by_key(|put| (put.key, Reverse(put.value.len())));
+        puts.dedup_by(|smaller, largest| {
+            let is_same_key = smaller.key == largest.key;
+            largest.keeps_value |= is_same_key && smaller.keeps_value;
+            is_same_key
+        });
         puts
+    }
+
+    fn keeps_values(&self) -> bool {
+        self.operations().any(|op| matches!(op, Op::Put(put) if put.ignore_value))
     }
 }
 
-impl Puts for LeaseGrantRequest {
-    fn puts(&self) -> impl AsRef<[Put<'_>]> {
-        []
-    }
-}
+impl Puts for DeleteRangeRequest {}
+
+impl Puts for LeaseGrantRequest {}
 
 impl Member {
     /// A client is its user, or without authentication the name in its certificate.
@@ -93,33 +111,22 @@ impl Member {
         self.limiter.admit_write(&write).map_err(|failure| self.status_of(failure))
     }
 
-    /// Rejects a range before it is read. A single key is cheap to read, and is checked only with its response.
+    /// The cost of a request for the quota, with the values that `ignore_value` stores again.
     #[inline]
-    pub(super) fn admit_read(
-        &self,
-        call: &Call<'_>,
-        caller: &Caller,
-        request: &impl KeyRead,
-    ) -> Result<ReadLimits, Status> {
-        let limits = self.limiter.is_active().then(|| self.client_limit(caller, call.common_name));
-        if !request.is_single_key() {
-            self.admit_response(&limits, request, 0, call.now)?;
-        }
-        Ok(limits)
+    pub(crate) fn quota_cost(&self, request: &(impl QuotaCost + Puts)) -> u64 {
+        request.cost() + if request.keeps_values() { self.kept_bytes(request.puts().as_ref()) } else { 0 }
     }
 
-    /// Checks again, because concurrent reads may have used up the rate, and counts the response.
-    #[inline]
-    pub(super) fn admit_response(
-        &self,
-        limits: &ReadLimits,
-        request: &impl KeyRead,
-        bytes: usize,
-        now: Instant,
-    ) -> Result<(), Status> {
-        let Some(client) = limits else { return Ok(()) };
-        let ranges = request.all_ranges().map(|range| (&range.key[..], &range.range_end[..]));
-        self.limiter.admit_read(ranges, client, bytes, now)
+    /// A value that is not cached counts once admission has loaded it and starts again. Apply reports any error.
+    #[cold]
+    fn kept_bytes(&self, puts: &[Put<'_>]) -> u64 {
+        let view = self.reader.view();
+        let bytes = |put: &Put<'_>| {
+            let live_bytes =
+                view.contents().if_cached(|contents| contents.live_bytes(put.key)).ok()?.ok()??;
+            Some(live_bytes.unsigned_abs().saturating_sub((put.key.len() + put.value.len()) as u64))
+        };
+        puts.iter().filter(|put| put.keeps_value).filter_map(bytes).sum()
     }
 
     /// Puts the limits of the applied roles in force. Call it only from a task.

@@ -14,6 +14,7 @@ use state::kv::{Failure, RequestIds};
 use super::availability::Availability;
 use super::environment::Environment;
 use super::health_history::HealthHistory;
+use super::limited_reads::WaitingCalls;
 use super::peer_requests::ForwardLimiter;
 use super::quota_compaction::QuotaCompaction;
 use super::read_threads::ReadThreads;
@@ -29,6 +30,7 @@ pub(crate) struct Member {
     pub(crate) limits: RequestLimits,
     /// The limits of `gravenctl limit`.
     pub(crate) limiter: Arc<limiter::Limiter>,
+    pub(super) waiting_calls: WaitingCalls,
     pub(super) quota_compaction: QuotaCompaction,
     /// Generates ids for proposals and leases.
     pub(crate) ids: RequestIds,
@@ -96,6 +98,7 @@ impl Member {
         Member {
             limits,
             limiter: Arc::default(),
+            waiting_calls: WaitingCalls::default(),
             quota_compaction: QuotaCompaction::default(),
             small_writes: SmallWriteReserve::default(),
             ids: RequestIds::new(handles.member_id, environment.unix_time()),

@@ -19,7 +19,7 @@ use super::error_precedence::alarm_error_or;
 use crate::Member;
 use crate::apply::{fetch_write, uncached_write};
 use crate::auth::{Caller, Credentials};
-use crate::member::Puts;
+use crate::member::{Puts, ReadLimits};
 
 /// Each fetch loads one page, and admission starts again after it.
 const MAX_FETCHES: u8 = 64;
@@ -51,6 +51,8 @@ pub(crate) struct Admitted<M> {
     /// As received. It enters the log only through [`Canonical`](state::kv::Canonical).
     pub(super) bytes: Bytes,
     pub(super) caller: Caller,
+    /// See [`Admission::resumed`].
+    pub(super) resumed: ReadLimits,
 }
 
 /// For requests that etcd does not validate before it reads data.
@@ -63,6 +65,8 @@ pub(super) struct Admission<'a> {
     pub(super) call: Call<'a>,
     pub(super) request: Bytes,
     pub(super) attempt: Attempt,
+    /// Set if the call has waited under a limit on reads.
+    pub(super) resumed: ReadLimits,
 }
 
 /// Whether an authorization error is final.
@@ -121,14 +125,14 @@ impl Admission<'_> {
         handler: impl FnOnce(&Arc<Member>, Call<'_>, Admitted<M>) -> Outcome,
     ) -> Outcome {
         match M::decode(self.request.clone()) {
-            Ok(request) if !self.member.quota.has_capacity(request.cost()) => {
+            Ok(request) if !self.member.quota.has_capacity(self.member.quota_cost(&request)) => {
                 if let Err(status) = self.check_limits(&request, access) {
                     return status.into();
                 }
                 if !self.member.compacts_before_quota() {
                     return self.member.reject_over_quota(self.call.id);
                 }
-                let cost = request.cost();
+                let cost = self.member.quota_cost(&request);
                 let wait = async move |member: Arc<Member>| member.make_room(cost).await;
                 retry_after(self.member, &self.call, self.request, self.attempt, wait)
             }
@@ -160,7 +164,7 @@ impl Admission<'_> {
         access: impl FnOnce(&M) -> Access<'_>,
         handler: impl FnOnce(&Arc<Member>, Call<'_>, Admitted<M>) -> Outcome,
     ) -> Outcome {
-        let Admission { member, call, request: bytes, attempt } = self;
+        let Admission { member, call, request: bytes, attempt, resumed } = self;
         if let Err(status) = check(&request) {
             return status.into();
         }
@@ -205,7 +209,7 @@ impl Admission<'_> {
                 if caller.is_authenticated() {
                     usage::note_user(call.id, caller.name());
                 }
-                handler(member, call, Admitted { request, bytes, caller })
+                handler(member, call, Admitted { request, bytes, caller, resumed })
             }
             Err(status) => {
                 let method = call.metadata.extension().unwrap_or(call.method.name());

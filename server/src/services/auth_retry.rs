@@ -86,7 +86,9 @@ fn retry_of(call: &Call<'_>, request: Bytes, attempt: Attempt) -> impl FnOnce(&A
         let now = if matches!(attempt, Attempt::AfterFetch(_)) { received_at } else { member.now() };
         let (laps, buffer) = (&CallTimer::default(), &mut BytesMut::new());
         let call = Call { method, id, metadata, common_name, address, now, alone: false, laps, buffer };
-        if let Outcome::Ready(response) = dispatch(Admission { member, call, request, attempt }) {
+        if let Outcome::Ready(response) =
+            dispatch(Admission { member, call, request, attempt, resumed: None })
+        {
             member.completions.complete(id, response);
         }
     }

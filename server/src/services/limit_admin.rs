@@ -9,9 +9,9 @@ use front::grpc::{self, Call, Code, Outcome, Status};
 use limiter::{Limit, StoredLimit, Target, limit_roles};
 use state::auth::Access;
 use state::kv::Operation;
-use usage::Scope;
 
 use super::admission::Admitted;
+use super::limit_confirmation::check_kubernetes;
 use crate::Member;
 use crate::auth::Caller;
 
@@ -27,7 +27,7 @@ pub(super) fn set(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<pb::S
         let limit = Limit::new(request.target.as_ref(), &request.bounds)?;
         let target = limit.target.clone();
         if !request.confirmed {
-            check_kubernetes(&member, &target)?;
+            check_kubernetes(&member, &target).await?;
         }
         member.with_timeout(store(&member, &caller, limit)).await?;
         let scanned = async {
@@ -122,32 +122,4 @@ async fn delete(member: &Member, versions: &[StoredLimit]) -> Result<(), Status>
     }
     member.load_limits();
     Ok(())
-}
-
-fn check_kubernetes(member: &Member, target: &Target) -> Result<(), Status> {
-    let reason = match target.client() {
-        Some(name) if is_api_server(member, &String::from_utf8_lossy(name)) => {
-            "all its requests come from that client"
-        }
-        None if target.includes_kubernetes_leases() => {
-            "it includes the leases of nodes, controllers or API servers"
-        }
-        _ => return Ok(()),
-    };
-    Err(Status::new(
-        Code::FailedPrecondition,
-        format!("graven: a limit on {target} can stop Kubernetes: {reason}"),
-    ))
-}
-
-/// Goes by the usual names, and by who has used Kubernetes' keys through this member.
-fn is_api_server(member: &Member, name: &str) -> bool {
-    let request =
-        pb::TrafficRequest { prefix: "/registry/".into(), depth: 1, seconds: 120, ..Default::default() };
-    let rows = member.metrics.accounts.traffic(&request, &Scope::ROOT).rows;
-    name.contains("apiserver")
-        || rows.iter().any(|row| {
-            row.prefix.ends_with(b"leases/")
-                && row.top_client.as_ref().is_some_and(|client| client.user == name)
-        })
 }

@@ -81,7 +81,7 @@ impl Router {
                 Ok(admission.guard(no_validation, |r| Access::Lease(r.id), handler))
             }
             Method::RangeStream => {
-                let handler = RangeStream::new(Arc::clone(member), &call, span);
+                let handler = RangeStream::new(Arc::clone(member), &call, waker, span);
                 Ok(admission.guard(check_range_stream, |r| Access::Range(r), handler))
             }
             Method::Lock => self.steps(admission, &call, waker, concurrency::lock),
@@ -209,18 +209,19 @@ impl Services for Router {
         }
         // A call without an id has no event loop on which its admission could start again.
         let attempt = if call.id == CallId::none() { Attempt::Last } else { Attempt::First };
-        dispatch(Admission { member: &self.member, call, request, attempt })
+        dispatch(Admission { member: &self.member, call, request, attempt, resumed: None })
     }
 
     fn abandoned(&self, method: Method, id: CallId) {
         self.member.cancel_long_read(id);
+        self.member.cancel_wait(id);
         if method != Method::Range {
             self.member.abandon(id);
         }
     }
 
     fn is_running(&self, id: CallId) -> bool {
-        self.member.is_long_read_running(id)
+        self.member.is_long_read_running(id) || self.member.is_waiting_for_turn(id)
     }
 
     fn open_stream(&self, call: Call<'_>, waker: StreamWaker) -> Result<Box<dyn Stream>, Status> {

@@ -1,6 +1,9 @@
 //! `gravenctl limit`, and where limits show.
 
-use api::etcdserverpb::{PutRequest, RangeRequest};
+use std::time::Duration;
+
+use api::etcdserverpb::request_op::Request;
+use api::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest};
 use serde_json::json;
 use test_support::{MetricsPage, Server, binary, http, wait_until};
 use tests::Clients;
@@ -125,14 +128,130 @@ fn an_invalid_or_unconfirmed_limit_changes_nothing() {
         ("/ --writes 1", 1, "--yes"),
         ("/registry/ --each key --writes 1", 1, "--yes"),
         ("/registry/leases/kube-system/ --keys 1", 1, "--yes"),
+        ("/registry/pods/ --writes 0", 1, "--yes"),
+        ("/registry/pods/ --each child --keys 1", 1, "not confined to one namespace"),
+        ("/registry/pods/ci --read-bytes 1MB", 1, "NAMESPACE/"),
         ("--client kube-apiserver-etcd-client --writes 1", 1, "--yes"),
     ] {
         let result = run(server, &format!("limit set {arguments}"));
         assert!(result.2 == code && result.1.contains(reason), "{arguments}: {result:?}");
     }
     assert_eq!(ctl(server, "limit list"), "No limit is set.\n");
-    ctl(server, "limit set /registry/pods/ --writes 1");
+    ctl(server, "limit set /registry/pods/ci/ --writes 1");
     ctl(server, "limit set /registry/ --writes 1 --yes");
+}
+
+#[test]
+fn kubernetes_is_recognized_below_another_prefix_and_by_its_user() {
+    let server = &Server::start(&["--bcrypt-cost=4"]).unwrap();
+    let needs_yes = |arguments: &str| {
+        let (_, stderr, code) = run(server, &format!("limit set {arguments} --writes 1000"));
+        assert_eq!(code != 0, stderr.contains("Add --yes"), "{arguments}: {stderr}");
+        code != 0
+    };
+    let object = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "web", "namespace": "ci"}});
+    ctl(server, &format!("put /k/one/pods/ci/web {object}"));
+    ctl(server, "put /app/a/b v");
+    assert_eq!(["/k", "/k/one/pods/", "/k/one/pods/ci/", "/app/"].map(needs_yes), [true, true, false, false]);
+    ctl(server, "put /k/one/namespaces/default v");
+    assert_eq!(["/k/one/secrets/", "/k/one/secrets/ci/"].map(needs_yes), [true, false]);
+    for line in
+        ["user add root:p", "user add cp:p", "user add app:p", "user grant-role cp root", "auth enable"]
+    {
+        ctl(server, line);
+    }
+    assert_eq!(["--user=root:p --client cp", "--user=root:p --client app"].map(needs_yes), [true, false]);
+}
+
+#[tokio::test]
+async fn a_list_ends_within_its_deadlines_and_later_reads_wait_for_its_debt() {
+    let server = &Server::start(&[]).unwrap();
+    let mut kv = Clients::connect(&server.endpoint()).await.unwrap().kv;
+    for key in 0..4 {
+        let (key, value) = (format!("/a/{key}").into(), vec![0; 10_000].into());
+        kv.put(PutRequest { key, value, ..Default::default() }).await.unwrap();
+    }
+    // Each page is a debt of 100 s.
+    ctl(server, "limit set /a/ --read-bytes 100");
+    let within = |seconds: u64, key: &'static str, limit: i64| {
+        let range = RangeRequest { key: key.into(), range_end: "/a0".into(), limit, ..Default::default() };
+        let mut request = tonic::Request::new(range);
+        request.set_timeout(Duration::from_secs(seconds));
+        request
+    };
+    kv.range(within(3600, "/a/", 1)).await.unwrap();
+    let rejection = kv.range(within(60, "/a/2\0", 1)).await.unwrap_err();
+    assert!(rejection.message().contains("turn is after its deadline"), "{rejection}");
+    // The first page has reserved a quarter of an hour for the list, so this one does not wait.
+    assert_eq!(kv.range(within(60, "/a/0\0", 3)).await.unwrap().into_inner().kvs.len(), 3);
+
+    // They share a connection with the requests that do not wait.
+    let (mut unary, mut stream, mut get) = (kv.clone(), kv.clone(), kv.clone());
+    let mut one_key = within(3600, "/a/0", 0);
+    one_key.get_mut().range_end.clear();
+    let unary = async { unary.range(within(3600, "/a/", 0)).await.unwrap().into_inner().kvs.len() };
+    let get = async { get.range(one_key).await.unwrap().into_inner().kvs.len() };
+    let stream = async {
+        let chunk = stream.range_stream(within(3600, "/a/", 0)).await.unwrap().into_inner().message().await;
+        chunk.unwrap().unwrap().range_response.unwrap().kvs.len()
+    };
+    let remove = async {
+        kv.put(PutRequest { key: "/a/4".into(), ..Default::default() }).await.unwrap();
+        ctl(server, "limit remove /a/");
+    };
+    assert_eq!(tokio::join!(biased; unary, get, stream, remove), (5, 1, 5, ()));
+}
+
+#[tokio::test]
+async fn a_write_counts_with_the_values_that_it_keeps_and_returns() {
+    let server = &Server::start(&["--quota-backend-bytes=1000000"]).unwrap();
+    let mut kv = Clients::connect(&server.endpoint()).await.unwrap().kv;
+    let put = |key: &'static str| PutRequest { key: key.into(), ..Default::default() };
+    for (key, bytes) in [("kept", 1000), ("prev", 1000), ("range", 100_000), ("quota", 500_000)] {
+        kv.put(PutRequest { value: vec![0; bytes].into(), ..put(key) }).await.unwrap();
+    }
+    let txn = |requests: Vec<Request>| TxnRequest {
+        success: requests.into_iter().map(|request| RequestOp { request: Some(request) }).collect(),
+        ..Default::default()
+    };
+    let touch = |key| Request::RequestPut(PutRequest { ignore_value: true, ..put(key) });
+    let range = Request::RequestRange(RangeRequest { key: "range".into(), ..Default::default() });
+    for (limit, request) in [
+        ("kept --write-bytes 10", txn(vec![Request::RequestTxn(txn(vec![touch("kept")]))])),
+        ("prev --read-bytes 10", txn(vec![Request::RequestPut(PutRequest { prev_kv: true, ..put("prev") })])),
+        ("range --read-bytes 10", txn(vec![Request::RequestPut(put("other")), range])),
+    ] {
+        ctl(server, &format!("limit set {limit}"));
+        kv.txn(request.clone()).await.unwrap();
+        assert!(kv.txn(request).await.unwrap_err().message().contains("limit exceeded"), "{limit}");
+    }
+    assert!(is_limited(server, "put prev v --prev-kv") && !is_limited(server, "del range --prev-kv"));
+    assert!(kv.txn(txn(vec![touch("quota")])).await.unwrap_err().message().contains("space exceeded"));
+}
+
+#[tokio::test]
+async fn doctor_tells_one_list_from_repeated_ones() {
+    let server = &Server::start(&[]).unwrap();
+    let mut kv = Clients::connect(&server.endpoint()).await.unwrap().kv;
+    for key in 0..8 {
+        let (key, value) = (format!("/a/{key}").into(), vec![0; 250_000].into());
+        kv.put(PutRequest { key, value, ..Default::default() }).await.unwrap();
+    }
+    let mut list = async || {
+        for key in 0..8 {
+            let (key, range_end) = (format!("/a/{key}").into(), "/a0".into());
+            kv.range(RangeRequest { key, range_end, limit: 1, ..Default::default() }).await.unwrap();
+        }
+        let facts = http::call(server.endpoint(), "POST", "/v3/graven/doctor/diagnose", &[], "{}").unwrap();
+        facts.body.contains("\"read_bytes\"")
+    };
+    assert!(!list().await);
+    let mut lists = 2;
+    while !list().await {
+        lists += 1;
+        assert!(lists < 50, "the member reports no reads");
+    }
+    assert!(lists >= 4, "{lists} lists");
 }
 
 #[test]

@@ -9,6 +9,7 @@
 mod budget;
 mod deletion;
 mod error;
+mod keys;
 mod object;
 mod protobuf;
 mod schema;
@@ -19,6 +20,8 @@ mod yaml;
 pub use deletion::deletion_timestamp;
 #[doc(hidden)]
 pub use error::DecodeError;
+#[doc(hidden)]
+pub use keys::{DEFAULT_ROOT, Keys, SEVERAL_NAMESPACES, risk_of_limit};
 #[doc(hidden)]
 pub use object::{Object, decode};
 #[doc(hidden)]

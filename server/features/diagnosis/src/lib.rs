@@ -24,7 +24,7 @@ pub use cluster::{Cluster, Endpoint};
 pub use counters::Counters;
 #[doc(hidden)]
 pub use diagnose::{SNAPSHOT_TRANSFER, add_transfers};
-pub use loads::{FIELD_MANAGER, summarize_loads};
+pub use loads::{FIELD_MANAGER, has_large_reads, summarize_loads};
 pub use migration::{EtcdSettings, FIRST_MATCHING_ETCD};
 #[doc(hidden)]
 pub use observations::{ClientUrlCheck, DataReading, FailureCounts, Observations};

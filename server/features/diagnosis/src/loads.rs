@@ -26,7 +26,7 @@ pub fn summarize_loads<'a>(loads: impl IntoIterator<Item = &'a LoadFacts>) -> Ve
                 ..load.clone()
             });
         }
-        if load.read_bytes / load.reads.max(1) >= LARGE_RESPONSE_BYTES {
+        if has_large_reads(load) {
             groups.entry((client, "reads")).or_default().push(LoadFacts {
                 writes: 0,
                 write_bytes: 0,
@@ -37,6 +37,12 @@ pub fn summarize_loads<'a>(loads: impl IntoIterator<Item = &'a LoadFacts>) -> Ve
     let mut sums: Vec<_> = groups.into_values().map(sum).collect();
     sums.sort_by_key(|load| Reverse(bytes(load)));
     sums
+}
+
+/// Whether the responses are lists rather than single values.
+#[doc(hidden)]
+pub fn has_large_reads(load: &LoadFacts) -> bool {
+    load.read_bytes / load.reads.max(1) >= LARGE_RESPONSE_BYTES
 }
 
 fn bytes(load: &LoadFacts) -> u64 {

@@ -1,11 +1,9 @@
-//! Decides whether a write or a read is within all of its limits. A request that one limit rejects uses up no other.
+//! Decides whether a write is within all of its limits. A request that one limit rejects uses up no other.
 
 use std::time::Instant;
 
 use admin_api::gravenpb::limit_bound::Measure;
-use admin_api::gravenpb::limit_target::Scope;
 use engine::{Reader, View};
-use grpc::Status;
 use kubernetes::deletion_timestamp;
 use state::kv::Failure;
 
@@ -16,13 +14,17 @@ use crate::rule::Rule;
 use crate::space::{Size, size_bounds};
 
 const WRITE_RATES: &[Measure] = &[Measure::Writes, Measure::WriteBytes];
-/// `endpoint health` and kube-apiserver read these keys to probe a member.
-const PROBE_KEYS: [&[u8]; 2] = [b"health", b"/registry/health"];
-/// A response without a value is shorter.
-const MAX_PROBE_BYTES: usize = 256;
 
 /// A key and its new value.
-pub type Put<'r> = (&'r [u8], &'r [u8]);
+#[derive(Clone, Copy)]
+pub struct Put<'r> {
+    /// The key.
+    pub key: &'r [u8],
+    /// Its largest value in any branch.
+    pub value: &'r [u8],
+    /// Some branch has `ignore_value`, which stores the current value again.
+    pub keeps_value: bool,
+}
 
 /// A request that may put keys.
 pub struct Write<'r> {
@@ -45,7 +47,9 @@ struct Charge<'r> {
     rule: &'r Rule,
     child: &'r [u8],
     key: &'r [u8],
+    /// Of the key and the value in the request. A value that is kept makes no prefix grow.
     size: Size,
+    written_bytes: u64,
 }
 
 impl Charge<'_> {
@@ -65,17 +69,22 @@ impl Limiter {
     pub fn admit_write(&self, write: &Write<'_>) -> Result<(), Failure> {
         let table = self.table.load();
         let mut charges = Vec::new();
-        for &(key, value) in write.puts {
+        for &Put { key, value, keeps_value } in write.puts {
             let size = Size { bytes: (key.len() + value.len()) as i64, keys: 1 };
-            for rule in table.writes.find(key).chain(write.client.0.as_deref()) {
-                charges.push(Charge { rule, child: rule.limit.target.child(key), key, size });
+            for rule in table.writes.find(key).chain(write.client.0.as_ref()) {
+                let kept = match keeps_value && rule.limit.max(Measure::WriteBytes).is_some() {
+                    true => write.reader.view().for_random_reads().contents().live_bytes(key)?,
+                    false => None,
+                };
+                let written_bytes = size.bytes.max(kept.unwrap_or(0)).unsigned_abs();
+                charges.push(Charge { rule, child: rule.limit.target.child(key), key, size, written_bytes });
             }
         }
         if write.puts.len() > 1 {
             charges.sort_by(|one, other| one.counters().cmp(&other.counters()));
         }
         let mut is_far_from_sizes = !write.is_dry_run;
-        for Charge { rule, child, key, size } in &charges {
+        for Charge { rule, child, key, size, written_bytes } in &charges {
             let now = rule.seconds(write.now);
             let mut is_counted = false;
             let exhausted = rule.with(child, |counters| {
@@ -88,14 +97,14 @@ impl Limiter {
                 }
                 // Most writes have one limit, and need only this lock.
                 if exhausted.is_none() && is_far_from_sizes && charges.len() == 1 {
-                    rule.take_write(child, counters, *size);
+                    rule.take_write(child, counters, *written_bytes);
                     is_counted = true;
                 }
                 exhausted
             });
             match exhausted {
                 Some(_) if advances_deletion(write)? => return Ok(()),
-                Some(measure) => return Err(rule.reject(child, measure).into()),
+                Some(measure) => return Err(rule.reject(child, measure, "").into()),
                 None if is_counted => return Ok(()),
                 None => {}
             }
@@ -103,8 +112,8 @@ impl Limiter {
         if !is_far_from_sizes && charges.iter().any(|charge| charge.rule.limit.bounds_size()) {
             self.reserve(write, &charges)?;
         }
-        for Charge { rule, child, size, .. } in charges.iter().filter(|_| !write.is_dry_run) {
-            rule.with(child, |counters| rule.take_write(child, counters, *size));
+        for Charge { rule, child, written_bytes, .. } in charges.iter().filter(|_| !write.is_dry_run) {
+            rule.with(child, |counters| rule.take_write(child, counters, *written_bytes));
         }
         Ok(())
     }
@@ -117,7 +126,7 @@ impl Limiter {
         let mut reservations = Vec::new();
         for charges in by_child(charges).filter(|charges| charges[0].rule.limit.bounds_size()) {
             let mut total = Size::default();
-            for charge @ Charge { rule, child, key, size } in charges {
+            for charge @ Charge { rule, child, key, size, .. } in charges {
                 let growth = size.beyond(stored_size(&view, charge)?);
                 let exceeded = match rule.limit.target.group(key) {
                     _ if growth == Size::default() => None,
@@ -132,7 +141,7 @@ impl Limiter {
                 };
                 match exceeded {
                     Some(_) if growth.keys == 0 && deleted_object(write).is_some() => return Ok(()),
-                    Some(measure) => return Err(rule.reject(child, measure).into()),
+                    Some(measure) => return Err(rule.reject(child, measure, "").into()),
                     None => {}
                 }
             }
@@ -141,69 +150,6 @@ impl Limiter {
             rule.with(child, |counters| counters.space.reserve(key, growth, rule.seconds(write.now)));
         }
         Ok(())
-    }
-
-    /// Counts a response of `bytes` to a read of these keys and range ends, or returns the error that names the limit.
-    /// With 0 bytes it only checks.
-    pub fn admit_read<'r>(
-        &self,
-        ranges: impl Iterator<Item = (&'r [u8], &'r [u8])>,
-        client: &ClientLimit,
-        bytes: usize,
-        now: Instant,
-    ) -> Result<(), Status> {
-        self.with_read_rules(ranges, client, bytes, |rules| {
-            let admit = |&(rule, child): &(&Rule, &[u8]), bytes: usize| {
-                rule.with(child, |counters| {
-                    if let Some(measure) = rule.exhausted(counters, &[Measure::ReadBytes], rule.seconds(now))
-                    {
-                        return Err(rule.reject(child, measure));
-                    }
-                    rule.take(child, counters, Measure::ReadBytes, bytes as u64);
-                    Ok(())
-                })
-            };
-            rules.iter().skip(1).try_for_each(|rule| admit(rule, 0))?;
-            rules.iter().try_for_each(|rule| admit(rule, bytes))
-        })
-    }
-
-    /// Counts a later part of a response that was admitted.
-    pub fn count_read(&self, range: (&[u8], &[u8]), client: &ClientLimit, bytes: usize, now: Instant) {
-        self.with_read_rules([range].into_iter(), client, bytes, |rules| {
-            for (rule, child) in rules {
-                rule.with(child, |counters| {
-                    rule.exhausted(counters, &[Measure::ReadBytes], rule.seconds(now));
-                    rule.take(child, counters, Measure::ReadBytes, bytes as u64);
-                });
-            }
-        });
-    }
-
-    /// A range counts only under the limits that cover all of it, so that a limit never rejects the reads of other keys.
-    fn with_read_rules<'r, T>(
-        &self,
-        ranges: impl Iterator<Item = (&'r [u8], &'r [u8])>,
-        client: &ClientLimit,
-        bytes: usize,
-        work: impl FnOnce(&[(&Rule, &[u8])]) -> T,
-    ) -> T {
-        let table = self.table.load();
-        let mut rules = Vec::new();
-        for (key, end) in ranges {
-            if end.is_empty() && bytes <= MAX_PROBE_BYTES && PROBE_KEYS.contains(&key) {
-                continue;
-            }
-            let prefix = common_prefix(key, end);
-            for rule in table.reads.find(prefix).chain(client.0.as_deref()) {
-                if end.is_empty() || rule.limit.target.scope != Scope::Key {
-                    rules.push((rule, rule.limit.target.child(prefix)));
-                }
-            }
-        }
-        rules.sort_by_key(|&(rule, child)| (&rule.role, child));
-        rules.dedup_by_key(|&mut (rule, child)| (&rule.role, child));
-        work(&rules)
     }
 }
 
@@ -215,8 +161,8 @@ fn stored_size(view: &View, Charge { rule, key, size, .. }: &Charge<'_>) -> Resu
 }
 
 /// The put of a write that updates an object which Kubernetes is deleting.
-fn deleted_object<'r>(write: &Write<'r>) -> Option<Put<'r>> {
-    let &[(key, value)] = write.puts else { return None };
+fn deleted_object<'r>(write: &Write<'r>) -> Option<(&'r [u8], &'r [u8])> {
+    let &[Put { key, value, keeps_value: false }] = write.puts else { return None };
     (key.starts_with(b"/registry/") && deletion_timestamp(value).is_some()).then_some((key, value))
 }
 
@@ -226,17 +172,4 @@ fn advances_deletion(write: &Write<'_>) -> Result<bool, engine::Error> {
     let view = write.reader.view();
     let Some(item) = view.get(key, 0)? else { return Ok(false) };
     Ok(value.len() < item.value_len()? || deletion_timestamp(item.value()?) != deletion_timestamp(value))
-}
-
-/// The longest prefix of all keys from `key` to etcd's range end.
-fn common_prefix<'k>(key: &'k [u8], end: &[u8]) -> &'k [u8] {
-    let Some((last, start)) = end.split_last() else { return key };
-    let equal = key.iter().zip(start).take_while(|(own, other)| own == other).count();
-    // The end of a prefix lacks the prefix's trailing bytes 0xff, and has the byte before them incremented.
-    let length = match key.get(equal) {
-        _ if end == [0] => 0,
-        Some(byte) if equal == start.len() && byte.checked_add(1) == Some(*last) => equal + 1,
-        _ => return &key[..equal],
-    };
-    &key[..length + key[length..].iter().take_while(|byte| **byte == 0xff).count()]
 }

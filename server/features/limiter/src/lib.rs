@@ -4,6 +4,7 @@
 //! ```text
 //!   stored   as the names of roles without permissions, which etcd replicates and hashes like Graven     role.rs
 //!   rates    each member has the whole allowance, and subtracts what its peers report                    rate.rs, report.rs
+//!   reads    wait for their turn, and a list that has begun can end                                      read.rs, lists.rs
 //!   sizes    each member measures its own store, and reserves space for its writes in flight             space.rs, measure.rs
 //! ```
 //!
@@ -12,10 +13,14 @@
 mod admit;
 mod limit;
 mod limiter;
+mod lists;
 mod lock;
 mod measure;
 mod prefix_index;
+mod queue;
 mod rate;
+mod read;
+mod read_rates;
 mod report;
 mod role;
 mod rule;
@@ -28,6 +33,7 @@ pub use {
     admit::{Put, Write},
     limit::{Limit, measure_name},
     limiter::{ClientLimit, Limiter},
+    read::{LimitedRead, Read, Turn},
     role::{StoredLimit, limit_roles},
     target::Target,
 };

@@ -1,6 +1,6 @@
 //! A member's limits, as its threads share them.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
@@ -8,6 +8,8 @@ use admin_api::gravenpb::LimitStatus;
 use arc_swap::ArcSwap;
 use engine::Revision;
 
+use crate::lists::Lists;
+use crate::lock::lock;
 use crate::rule::Rule;
 use crate::table::Table;
 use crate::target::Target;
@@ -20,6 +22,11 @@ pub struct Limiter {
     /// The first change that has not been added to the sizes; 0 before the first scan. Measured sizes and
     /// reservations grow only under this lock. Take it before the locks of a rule.
     pub(crate) next_change: Mutex<Revision>,
+    pub(crate) lists: Mutex<Lists>,
+    /// The number of the newest waiting read.
+    pub(crate) last_waiter: AtomicU64,
+    /// The memory of the waiting reads.
+    pub(crate) waiting_bytes: AtomicUsize,
 }
 
 /// The limit of a request's client, if it has one.
@@ -35,9 +42,14 @@ impl Limiter {
 
     /// Puts the limits of these sorted roles in force. Call it on one thread only.
     pub fn load<'r>(&self, roles: impl Iterator<Item = &'r Arc<str>>, now: Instant) {
-        let table = Table::new(roles, &self.table.load(), now);
+        let table = Arc::new(Table::new(roles, &self.table.load(), now));
         self.is_active.store(!table.rules.is_empty(), Ordering::Relaxed);
-        self.table.store(Arc::new(table));
+        let previous = self.table.swap(Arc::clone(&table));
+        previous
+            .rules
+            .iter()
+            .filter(|rule| !table.by_role.contains_key(&rule.role))
+            .for_each(|rule| rule.retire());
     }
 
     /// Finds the limit of a user or certificate name.
@@ -51,6 +63,7 @@ impl Limiter {
     /// Frees the counters and reservations that have expired. Call it about once a second.
     pub fn sweep(&self, now: Instant) {
         self.table.load().rules.iter().for_each(|rule| rule.sweep(now));
+        lock(&self.lists).expire(now);
     }
 
     /// All limits, by the names of their targets. This visits every child.

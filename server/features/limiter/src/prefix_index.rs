@@ -60,10 +60,10 @@ impl PrefixIndex {
     }
 
     /// The rules of a key, longest prefix first.
-    pub(crate) fn find<'t>(&'t self, key: &[u8]) -> impl Iterator<Item = &'t Rule> {
+    pub(crate) fn find<'t>(&'t self, key: &[u8]) -> impl Iterator<Item = &'t Arc<Rule>> {
         let path = std::iter::successors(self.nodes.first(), |node| self.nodes.get(node.child(key)?));
         self.prefixes_from(path.last().map(|node| node.entry), key)
-            .map(|at| &*self.entries[at].rule)
+            .map(|at| &self.entries[at].rule)
             .filter(|rule| rule.limit.target.scope != Scope::Key || rule.limit.target.name.len() == key.len())
     }
 

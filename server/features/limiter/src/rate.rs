@@ -46,6 +46,16 @@ impl Bucket {
         self.taken < max
     }
 
+    /// How long until it admits a request, if `ahead` is taken first. `None` if it does so now.
+    pub(crate) fn delay(&mut self, max: f64, ahead: f64, now: f64) -> Option<Duration> {
+        if self.admits(max) && self.taken + ahead < max {
+            return None;
+        }
+        let rest_of_second = if self.this_second >= max { self.second_ends_at - now } else { 0.0 };
+        let seconds = ((self.taken + ahead - max) / max).max(rest_of_second);
+        Some(Duration::try_from_secs_f64(seconds).unwrap_or(MAX_DEBT))
+    }
+
     pub(crate) fn take(&mut self, max: f64, amount: f64) {
         self.taken = (self.taken + amount).min(max * MAX_DEBT.as_secs_f64());
         self.this_second += amount;

@@ -1,4 +1,5 @@
-//! What a member tells its peers: the requests that it has admitted and rejected since its last report.
+//! What a member tells its peers: the requests that it has admitted and rejected since its last report, and where
+//! its lists continue.
 //!
 //! A report is sent once. If it is lost, that peer admits as much more.
 
@@ -11,6 +12,7 @@ use prost::{DecodeError, Message};
 
 use crate::limit::MEASURES;
 use crate::limiter::Limiter;
+use crate::lists::{NextPage, Origin};
 use crate::lock::lock;
 use crate::rule::{Rejections, Rule};
 use crate::target::MAX_CHILD_BYTES;
@@ -31,6 +33,11 @@ struct Entry {
     /// By measure, for all children.
     #[prost(uint64, repeated, tag = "4")]
     rejected: Vec<u64>,
+    /// An entry about a list has no role, so earlier releases skip it.
+    #[prost(message, optional, tag = "5")]
+    added_page: Option<NextPage>,
+    #[prost(message, optional, tag = "6")]
+    used_page: Option<NextPage>,
 }
 
 impl Limiter {
@@ -40,7 +47,11 @@ impl Limiter {
             return Vec::new();
         }
         let mut reports = Vec::<Vec<u8>>::new();
-        for entry in self.table.load().rules.iter().flat_map(|rule| take_entries(rule)) {
+        let (added, used) = lock(&self.lists).take_added_and_used();
+        let added = added.into_iter().map(|page| Entry { added_page: Some(page), ..Entry::default() });
+        let used = used.into_iter().map(|page| Entry { used_page: Some(page), ..Entry::default() });
+        let table = self.table.load();
+        for entry in added.chain(used).chain(table.rules.iter().flat_map(|rule| take_entries(rule))) {
             let bytes = entry.encode_length_delimited_to_vec();
             match reports.last_mut() {
                 Some(report) if report.len() < REPORT_BYTES => report.extend(bytes),
@@ -58,6 +69,12 @@ impl Limiter {
         }
         let table = self.table.load();
         for entry in entries.iter().filter(|entry| entry.child.len() <= MAX_CHILD_BYTES) {
+            if let Some(page) = entry.added_page.clone().filter(NextPage::is_valid) {
+                lock(&self.lists).insert(page, Origin::Peer, now);
+            }
+            if let Some(page) = &entry.used_page {
+                lock(&self.lists).remove(page);
+            }
             let Some(rule) = table.by_role.get(entry.role.as_str()) else { continue };
             for (rejections, count) in rule.rejections.iter().zip(&entry.rejected) {
                 rejections.by_peers.fetch_add(*count, Ordering::Relaxed);

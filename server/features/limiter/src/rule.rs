@@ -14,9 +14,10 @@ use text::{byte_size, quote};
 
 use crate::limit::{Limit, MEASURES, RATES};
 use crate::lock::lock;
+use crate::queue::Queue;
 use crate::rate::Bucket;
 use crate::role::{StoredLimit, role_start};
-use crate::space::{Size, Space};
+use crate::space::Space;
 
 /// A pass over all children locks only a part of them at a time.
 const SHARDS: usize = 16;
@@ -31,6 +32,7 @@ pub(crate) struct Counters {
     /// Whether the child is in [`Rule::to_report`].
     pub(crate) is_queued: bool,
     pub(crate) space: Space,
+    pub(crate) queue: Queue,
 }
 
 type Shard = Mutex<HashMap<Box<[u8]>, Box<Counters>>>;
@@ -55,6 +57,8 @@ pub(crate) struct Rule {
     pub(crate) to_report: Mutex<Vec<Bytes>>,
     has_reports: Arc<AtomicBool>,
     pub(crate) rejections: [Rejections; MEASURES.len()],
+    /// The limit was changed or removed.
+    pub(crate) is_replaced: AtomicBool,
     /// The sizes are unknown or inexact until the keys are read.
     pub(crate) needs_scan: AtomicBool,
     /// The sizes already include the changes before this one.
@@ -80,6 +84,7 @@ impl Rule {
             to_report: Mutex::default(),
             has_reports,
             rejections: Default::default(),
+            is_replaced: AtomicBool::new(false),
             needs_scan: AtomicBool::new(true),
             measured_before: Mutex::default(),
         }
@@ -136,14 +141,15 @@ impl Rule {
         }
     }
 
-    pub(crate) fn take_write(&self, child: &[u8], counters: &mut Counters, size: Size) {
+    pub(crate) fn take_write(&self, child: &[u8], counters: &mut Counters, bytes: u64) {
         self.take(child, counters, Measure::Writes, 1);
-        self.take(child, counters, Measure::WriteBytes, size.bytes.unsigned_abs());
+        self.take(child, counters, Measure::WriteBytes, bytes);
     }
 
-    /// Counts a rejection, and returns its error. etcd's clients do not retry this code.
+    /// Counts a rejection, and returns its error. etcd's clients do not retry this code. `gravenctl undo` recognizes a
+    /// rate by the start and the end of the message.
     #[cold]
-    pub(crate) fn reject(&self, child: &[u8], measure: Measure) -> Status {
+    pub(crate) fn reject(&self, child: &[u8], measure: Measure, reason: &str) -> Status {
         self.rejections[measure as usize].here.fetch_add(1, Ordering::Relaxed);
         self.has_reports.store(true, Ordering::Release);
         let max = self.limit.max(measure).unwrap_or(0);
@@ -160,8 +166,18 @@ impl Rule {
             [] => String::new(),
             child => format!(" at {}", quote(child)),
         };
-        let message = format!("graven: limit exceeded{place}: {} is limited to {bound}", self.description);
+        let message =
+            format!("graven: limit exceeded{place}: {reason}{} is limited to {bound}", self.description);
         Status::new(Code::ResourceExhausted, message)
+    }
+
+    /// Makes the waiting reads look for their limits again.
+    pub(crate) fn retire(&self) {
+        self.is_replaced.store(true, Ordering::Relaxed);
+        self.retain(|_, counters| {
+            counters.queue.wake_all();
+            true
+        });
     }
 
     /// Ends old reservations, and forgets the children that use nothing.
@@ -170,6 +186,7 @@ impl Rule {
         self.retain(|_, counters| {
             counters.space.expire(now);
             counters.is_queued
+                || !counters.queue.is_idle()
                 || !counters.space.is_empty()
                 || !self.buckets_at(counters, now).iter().all(Bucket::is_idle)
         });

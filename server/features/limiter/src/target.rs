@@ -14,9 +14,6 @@ const MAX_DEPTH: u32 = 16;
 /// Children that are equal in this many bytes count as one.
 pub(crate) const MAX_CHILD_BYTES: usize = 1024;
 
-/// The heartbeats of nodes, the elections of controllers, and the addresses of API servers.
-const KUBERNETES_LEASES: [&[u8]; 2] = [b"/registry/leases/", b"/registry/masterleases/"];
-
 /// A valid [`LimitTarget`] with its defaults filled in. Targets sort by name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Target {
@@ -61,10 +58,14 @@ impl Target {
         (self.scope == Scope::Client).then_some(&self.name)
     }
 
-    /// Whether it includes some of Kubernetes' leases.
-    pub fn includes_kubernetes_leases(&self) -> bool {
-        let overlaps = |leases: &&[u8]| self.name.starts_with(leases) || self.keys().contains(leases);
-        self.scope != Scope::Client && KUBERNETES_LEASES.iter().any(overlaps)
+    /// The prefix or key, or the name of the client.
+    pub fn name(&self) -> &[u8] {
+        &self.name
+    }
+
+    /// Whether this is one key.
+    pub fn is_key(&self) -> bool {
+        self.scope == Scope::Key
     }
 
     pub(crate) fn to_message(&self) -> LimitTarget {

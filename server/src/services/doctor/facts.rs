@@ -19,6 +19,7 @@ use usage::Scope;
 use wal::NextSegment;
 
 use super::field_manager::with_field_manager;
+use super::repeated_reads::only_repeated_reads;
 use crate::Member;
 use crate::metrics::{Metrics, gauge_series, open_and_max_files};
 use crate::services::usage::clients;
@@ -29,6 +30,7 @@ const SLOW_CLIENTS: u32 = 5;
 
 pub(super) async fn own_facts(member: &Member) -> MemberFacts {
     let (disk_free_bytes, disk_bytes) = member.health.disk_space().await.unwrap_or_default();
+    let loads = loads(member).await;
     let (settings, membership, alarms) =
         (member.health.settings(), member.members.get(), member.alarms.get());
     let alarms = alarms.all().iter();
@@ -55,7 +57,7 @@ pub(super) async fn own_facts(member: &Member) -> MemberFacts {
         disk_free_bytes,
         is_disk_full: is_disk_full(member),
         recent: member.recent_facts(),
-        loads: loads(member),
+        loads,
         slow_watchers: slow_watchers(member),
         ..figures(&member.metrics)
     };
@@ -146,7 +148,7 @@ fn is_disk_full(member: &Member) -> bool {
         || matches!(next_segment, Some(NextSegment::Refused { errno, .. }) if no_space.contains(&errno))
 }
 
-fn loads(member: &Member) -> Vec<LoadFacts> {
+async fn loads(member: &Member) -> Vec<LoadFacts> {
     let request = TrafficRequest { limit: TRAFFIC_ROWS, ..TrafficRequest::default() };
     let traffic = member.metrics.accounts.traffic(&request, &Scope::ROOT);
     let rate = |sum: u64| sum.saturating_mul(1000).div_ceil(traffic.duration_ms.max(1000));
@@ -161,7 +163,8 @@ fn loads(member: &Member) -> Vec<LoadFacts> {
             write_bytes: rate(sums.write_bytes),
         }
     });
-    with_field_manager(summarize_loads(&loads.collect::<Vec<_>>()), &member.reader.view())
+    let loads = only_repeated_reads(member, loads.collect()).await;
+    with_field_manager(summarize_loads(&loads), &member.reader.view())
 }
 
 fn slow_watchers(member: &Member) -> Vec<WatcherFacts> {

@@ -6,6 +6,7 @@
 mod details;
 mod facts;
 mod field_manager;
+mod repeated_reads;
 mod transfers;
 
 use std::collections::HashMap;

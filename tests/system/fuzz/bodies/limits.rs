@@ -3,21 +3,42 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use limiter::{ClientLimit, Limiter, StoredLimit};
+use api::etcdserverpb::RangeRequest;
+use engine::{Options, OsFile, Store};
+use limiter::{ClientLimit, Limiter, Read, StoredLimit};
 
 const ROLE: &str = "graven-limit:each-child=/a%20/,depth=2,separator=/,read-bytes=10,keys=5,version=1";
 
-fn limiter(role: &str, now: Instant) -> Limiter {
-    let limiter = Limiter::default();
+fn limiter(role: &str, now: Instant) -> Arc<Limiter> {
+    let limiter = Arc::<Limiter>::default();
     limiter.load([&Arc::from(role)].into_iter(), now);
-    for _ in 0..2 {
-        _ = limiter.admit_read([(&b"/a /b/c/d"[..], &b""[..])].into_iter(), &ClientLimit::default(), 50, now);
-    }
     limiter
 }
 
+/// On the first page of a list, and a rejected read.
+fn report() -> Vec<u8> {
+    let (dir, now) = (test_support::memory_dir(), Instant::now());
+    let file = OsFile::open(&dir.path().join("db")).expect("a file");
+    let mut store = Store::open(Arc::new(file), Options::default()).expect("a store");
+    let mut write = store.begin();
+    for key in [b"/a /b/c/1", b"/a /b/c/2"] {
+        write.put(key, b"", 0).expect("a put");
+    }
+    write.finish().expect("a write");
+    store.publish();
+    let limiter = limiter(ROLE, now);
+    let page =
+        RangeRequest { key: "/a /b/c/".into(), range_end: "/a /b/c0".into(), limit: 1, ..Default::default() };
+    for _ in 0..2 {
+        let (client, reader) = (ClientLimit::default(), &store.reader());
+        let read = Read { client, reader, request_bytes: 0, now, deadline: Some(now) };
+        _ = limiter.limit_read(&[&page], read).expect("a limit").admit_response(50, 0, now);
+    }
+    limiter.take_reports().concat()
+}
+
 pub(super) fn examples() -> Vec<Vec<u8>> {
-    vec![ROLE.into(), limiter(ROLE, Instant::now()).take_reports().concat()]
+    vec![ROLE.into(), report()]
 }
 
 pub(super) fn read(bytes: &[u8]) {

@@ -2,6 +2,7 @@
 
 use admin_api::gravenpb::finding::Severity::Warning;
 use admin_api::gravenpb::{LoadFacts, MemberFacts};
+use kubernetes::{DEFAULT_ROOT, Keys, risk_of_limit};
 use text::byte_size;
 
 use crate::cluster::{Cluster, Findings, Problem, recent};
@@ -93,10 +94,10 @@ fn growth(cluster: &Cluster, loads: &[LoadFacts], findings: &mut Findings) {
                 (client(&load.client), under(&load.prefix), byte_size(load.write_bytes));
             let cause = format!("{who} writes {bytes}/s in {} requests/s{place}: {effect}", load.writes);
             let rate = (load.write_bytes / 10).min(facts.quota_bytes / LIMITED_FILL_SECONDS);
+            let (command, caution) = limit_command(load, "--write-bytes", rate);
             let remedy = format!(
-                "Slow it down with `{}`, then stop or fix it. A compaction frees what it has overwritten, but also \
-                 discards the history that `gravenctl undo` needs.",
-                limit_command(load, "--write-bytes", rate)
+                "Slow it down with `{command}`, then stop or fix it.{caution} A compaction frees what it has \
+                 overwritten, but also discards the history that `gravenctl undo` needs."
             );
             Problem::new(Warning, "runaway-writer", cause, remedy)
         }
@@ -109,39 +110,50 @@ fn growth(cluster: &Cluster, loads: &[LoadFacts], findings: &mut Findings) {
     findings.add(&[], problem);
 }
 
+/// A member reports only the reads that repeat themselves.
 fn hammering(load: &LoadFacts) -> Option<Problem> {
     let average = load.read_bytes / load.reads.max(1);
     (load.read_bytes >= HAMMER_BYTES_PER_SECOND).then(|| {
         let (who, place) = (client(&load.client), under(&load.prefix));
         let (bytes, average) = (byte_size(load.read_bytes), byte_size(average));
         let cause = format!("{who} reads {bytes}/s{place}, in responses of about {average}");
+        let (command, caution) = limit_command(load, "--read-bytes", load.read_bytes / 10);
         let remedy = format!(
             "A client that lists a range again and again should list it once and then watch it. Until it does, slow \
-             it down with `{}`.",
-            limit_command(load, "--read-bytes", load.read_bytes / 10)
+             it down with `{command}`.{caution}"
         );
         Problem::new(Warning, "hammering-reader", cause, remedy)
     })
 }
 
-/// The command that limits a load to about `bytes` a second.
-fn limit_command(load: &LoadFacts, flag: &str, bytes: u64) -> String {
+/// The command that limits a load to about `bytes` a second, and a sentence if it needs a confirmation.
+fn limit_command(load: &LoadFacts, flag: &str, bytes: u64) -> (String, String) {
     let kilobytes = (bytes / 1000).max(1);
     let bound = format!("{flag} {}kB", kilobytes - kilobytes % 10_u64.pow(kilobytes.ilog10()));
     // An argument cannot contain a zero byte.
     let prefix = load.prefix.split(|byte| *byte == 0).next().unwrap_or_default();
     let is_object =
         prefix.starts_with(b"/registry/") && !prefix.ends_with(b"/") && prefix.len() < MAX_PREFIX_BYTES;
+    // A read may be a list of this prefix.
+    let is_exact = is_object && flag == "--write-bytes";
     let client = load.client.split(FIELD_MANAGER).next().unwrap_or_default();
     let arguments = match (prefix, client.rsplit_once(" at ")) {
         ([], Some((user, _))) => format!("--client {} {bound}", shell_word(user.as_bytes())),
         ([], None) => format!("PREFIX {bound}"),
         ([b'-', ..], _) => format!("{bound} -- {}", shell_word(prefix)),
-        // A read may be a list of this prefix.
-        _ if is_object && flag == "--write-bytes" => format!("{} --exact {bound}", shell_word(prefix)),
+        _ if is_exact => format!("{} --exact {bound}", shell_word(prefix)),
         _ => format!("{} {bound}", shell_word(prefix)),
     };
-    format!("gravenctl limit set {arguments}")
+    let caution =
+        match risk_of_limit(DEFAULT_ROOT, if is_exact { Keys::One(prefix) } else { Keys::Prefix(prefix) }) {
+            _ if prefix.is_empty() => {
+                " If that is Kubernetes' API server or its keys, the limit can stop it and needs `--yes`."
+                    .to_owned()
+            }
+            Some(risk) => format!(" That limit can stop Kubernetes, because {risk}. So it needs `--yes`."),
+            None => String::new(),
+        };
+    (format!("gravenctl limit set {arguments}"), caution)
 }
 
 /// One word for bash, without spaces or backticks, so that it stays intact in a wrapped sentence.
@@ -204,8 +216,28 @@ mod tests {
         ] {
             let load = LoadFacts { prefix: prefix.into(), client: "app at ::1".into(), ..Default::default() };
             assert_eq!(
-                limit_command(&load, "--write-bytes", 298_000),
+                limit_command(&load, "--write-bytes", 298_000).0,
                 format!("gravenctl limit set {arguments}")
+            );
+        }
+    }
+
+    #[test]
+    fn a_command_that_needs_a_confirmation_says_why() {
+        for (prefix, flag, reason) in [
+            ("/registry/secrets/", "--read-bytes", "not confined to one namespace"),
+            ("/registry/minions/node", "--read-bytes", "not confined to one namespace"),
+            ("/registry/leases/ci/lock", "--write-bytes", "the leases"),
+            ("", "--read-bytes", "API server"),
+            ("/registry/minions/node", "--write-bytes", ""),
+            ("/registry/secrets/ci/", "--read-bytes", ""),
+            ("/app/", "--read-bytes", ""),
+        ] {
+            let caution =
+                limit_command(&LoadFacts { prefix: prefix.into(), ..Default::default() }, flag, 1).1;
+            assert!(
+                caution.contains(reason) && caution.contains("--yes") != reason.is_empty(),
+                "{prefix}: {caution}"
             );
         }
     }

@@ -38,9 +38,10 @@ static SET: Command = Command {
     long: "Sets bounds for the whole cluster. Bounds that the same target already has stay, unless they are given again.
 
 Bytes take a unit, such as 500kB or 2GiB. 0 allows nothing. Deletions, lease renewals and probes always pass.
+A write above a rate is rejected. A read waits for its turn, within its deadline.
 ",
     examples: "  {ctl} limit set /registry/configmaps/ci/cache --exact --write-bytes 100kB
-  {ctl} limit set /registry/configmaps/ --each child --bytes 50MB --keys 2000
+  {ctl} limit set /registry/configmaps/ --each child --bytes 50MB --keys 2000 --yes
   {ctl} limit set --client reports --read-bytes 5MB",
     flags: &[
         Flag::new("bytes", Kind::Text(""), "bytes of the keys that exist and their values"),

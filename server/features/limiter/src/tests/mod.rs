@@ -1,5 +1,7 @@
 //! Limiters over a real store, on a clock that the tests move.
 
+mod reads;
+
 use std::ops::ControlFlow;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
@@ -7,18 +9,19 @@ use std::time::{Duration, Instant};
 
 use admin_api::gravenpb::limit_bound::Measure;
 use admin_api::gravenpb::{LimitBound, LimitTarget};
+use api::etcdserverpb::RangeRequest;
 use engine::{KeyRange, Options, OsFile, Store};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use state::auth::AuthPolicy;
 use state::kv::Failure;
 
-use crate::{Limit, Limiter, Put, StoredLimit, Write, limit_roles};
+use crate::{Limit, Limiter, Put, StoredLimit, Turn, Write, limit_roles};
 
 /// Members that share one store, as if replication took no time.
 struct Cluster {
     store: Store,
-    members: Vec<Limiter>,
+    members: Vec<Arc<Limiter>>,
     now: Instant,
 }
 
@@ -29,7 +32,7 @@ impl Cluster {
     }
 
     fn over(store: Store, members: usize, limits: &[&str]) -> Cluster {
-        let members = (0..members).map(|_| Limiter::default()).collect();
+        let members = (0..members).map(|_| Arc::default()).collect();
         let cluster = Cluster { store, members, now: Instant::now() };
         cluster.load(limits);
         cluster.tick();
@@ -53,13 +56,20 @@ impl Cluster {
             member.sweep(self.now);
             for report in member.take_reports() {
                 assert!(report.len() < 64 << 10);
-                let peers = self.members.iter().filter(|peer| !std::ptr::eq(*peer, member));
+                let peers = self.members.iter().filter(|peer| !Arc::ptr_eq(peer, member));
                 peers.for_each(|peer| peer.add_report(&report, self.now).unwrap());
             }
         }
     }
 
-    fn admit(&self, member: usize, puts: &[Put<'_>]) -> Result<(), String> {
+    fn admit(&self, member: usize, puts: &[(&[u8], &[u8])]) -> Result<(), String> {
+        self.admit_puts(
+            member,
+            &Vec::from_iter(puts.iter().map(|(key, value)| Put { key, value, keeps_value: false })),
+        )
+    }
+
+    fn admit_puts(&self, member: usize, puts: &[Put<'_>]) -> Result<(), String> {
         let (limiter, reader) = (&self.members[member], &self.store.reader());
         let (client, members) = (&limiter.client("app"), &|| self.members.len());
         match limiter.admit_write(&Write { puts, client, reader, members, now: self.now, is_dry_run: false })
@@ -77,8 +87,10 @@ impl Cluster {
     }
 
     fn reads(&self, key: &[u8], end: &[u8], bytes: usize) -> bool {
-        let limiter = &self.members[0];
-        limiter.admit_read([(key, end)].into_iter(), &limiter.client("app"), bytes, self.now).is_ok()
+        let range =
+            RangeRequest { key: key.to_vec().into(), range_end: end.to_vec().into(), ..Default::default() };
+        let read = self.read(0, &range, None);
+        read.is_none_or(|mut read| read.admit_response(bytes, 0, self.now).unwrap() == Turn::Now)
     }
 
     /// The first bound of each limit.
@@ -142,6 +154,16 @@ fn a_value_above_the_rate_passes_and_delays_the_next() {
     });
     assert_eq!(admitted.count(), 6);
     cluster.put("/other", "").unwrap();
+}
+
+#[test]
+fn a_put_that_keeps_its_value_writes_it_again_and_adds_no_size() {
+    let mut cluster = Cluster::new(1, &["key=/k,write-bytes=1000,bytes=602"]);
+    apply(&mut cluster.store, "/k", Some(&[0; 600]));
+    cluster.tick();
+    let touch = [Put { key: b"/k", value: b"", keeps_value: true }];
+    assert_eq!([(); 3].map(|()| cluster.admit_puts(0, &touch).is_ok()), [true, true, false]);
+    assert_eq!(cluster.used(), [2 * 602]);
 }
 
 #[test]
@@ -209,7 +231,8 @@ fn sizes_stay_exact_through_compactions_and_writes_during_a_scan() {
             match rng.random_range(0..100) {
                 0 => _ = store.compact(store.revision()),
                 1..20 => {
-                    let (puts, client) = (&[(&b"/new"[..], &b""[..])], &limiter.client(""));
+                    let (puts, client) =
+                        (&[Put { key: b"/new", value: b"", keeps_value: false }], &limiter.client(""));
                     assert!(
                         limiter
                             .admit_write(&Write {

@@ -1,0 +1,188 @@
+//! Reads that wait for their turn under `--read-bytes`. The limiter decides (`limiter/src/read.rs`).
+//!
+//! A waiting call is a task and a copy of its request. It holds no view, thread or response. In its turn it is admitted
+//! again, so it meets the permissions and the data of that time.
+
+use std::collections::HashMap;
+use std::future::poll_fn;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::task::{Poll, Waker};
+use std::time::Instant;
+
+use front::grpc::{CallId, Code, Frame, Outcome, Status, Timeout};
+use limiter::{LimitedRead, Turn};
+use tokio::sync::oneshot;
+
+use super::limited_writes::ExpectedResponse;
+use crate::Member;
+
+/// Stands in for a response that was discarded. [`Member::postpone`] keeps it from the client.
+const MUST_WAIT: Status = Status::fixed(Code::ResourceExhausted, "graven: the read must wait for its turn");
+
+/// `None` if no limit covered the call when it arrived.
+pub(crate) type ReadLimits = Option<Arc<LimitedCall>>;
+
+/// Admits a call again, on its event loop.
+type Retry = Box<dyn Fn(&Arc<Member>, Arc<LimitedCall>) + Send + Sync>;
+
+/// A unary call that returns keys under a limit.
+pub(crate) struct LimitedCall {
+    pub(super) id: CallId,
+    read: Mutex<LimitedRead>,
+    retry: Retry,
+    /// For a write, once it is known.
+    pub(super) expected: OnceLock<ExpectedResponse>,
+    waiting_calls: WaitingCalls,
+    has_waited: AtomicBool,
+}
+
+/// The calls that wait or have waited, until they end.
+#[derive(Clone, Default)]
+pub(super) struct WaitingCalls(Arc<Mutex<HashMap<CallId, Wait>>>);
+
+struct Wait {
+    call: Weak<LimitedCall>,
+    /// Dropping it cancels the wait.
+    _task: oneshot::Receiver<()>,
+    ended_at: Option<Instant>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl LimitedCall {
+    pub(super) fn read(&self) -> MutexGuard<'_, LimitedRead> {
+        lock(&self.read)
+    }
+
+    pub(super) fn retry(self: Arc<Self>, member: &Arc<Member>) {
+        (self.retry)(member, Arc::clone(&self));
+    }
+}
+
+impl Drop for LimitedCall {
+    fn drop(&mut self) {
+        if *self.has_waited.get_mut() {
+            let mut calls = lock(&self.waiting_calls.0);
+            // The steps of a lock or an election share one id.
+            if calls.get(&self.id).is_some_and(|wait| wait.call.strong_count() == 0) {
+                calls.remove(&self.id);
+            }
+        }
+    }
+}
+
+impl Member {
+    pub(crate) fn limited_call(&self, id: CallId, read: LimitedRead, retry: Retry) -> Arc<LimitedCall> {
+        Arc::new(LimitedCall {
+            id,
+            read: Mutex::new(read),
+            retry,
+            expected: OnceLock::new(),
+            waiting_calls: self.waiting_calls.clone(),
+            has_waited: AtomicBool::new(false),
+        })
+    }
+
+    /// `None` if the read may run now.
+    pub(super) fn admit_read(self: &Arc<Self>, call: &Arc<LimitedCall>) -> Option<Outcome> {
+        let turn = call.read().poll(self.now(), Waker::noop());
+        self.outcome_of(call, turn)
+    }
+
+    /// `None` for [`Turn::Now`].
+    pub(super) fn outcome_of(self: &Arc<Self>, call: &Arc<LimitedCall>, turn: Turn) -> Option<Outcome> {
+        match turn {
+            Turn::Now => None,
+            Turn::Wait(_) => Some(Outcome::Pending(self.wait_and_retry(call))),
+            Turn::Rejected(status) => Some(status.into()),
+        }
+    }
+
+    /// Counts a response at `revision`. Pass an error through [`Member::postpone`].
+    #[inline]
+    pub(super) fn admit_response(
+        &self,
+        limits: &ReadLimits,
+        bytes: usize,
+        revision: i64,
+    ) -> Result<(), Status> {
+        let Some(call) = limits else { return Ok(()) };
+        let turn = call.read().admit_response(bytes, revision, self.now());
+        match turn.map_err(|error| self.status_of(error.into()))? {
+            Turn::Now => Ok(()),
+            Turn::Wait(_) => Err(MUST_WAIT),
+            Turn::Rejected(status) => Err(status),
+        }
+    }
+
+    /// Returns a timeout if the call now waits, and `response` is not its result. Call it on the call's event loop.
+    #[inline]
+    pub(super) fn postpone(
+        self: &Arc<Self>,
+        limits: &ReadLimits,
+        response: &Result<Frame, Status>,
+    ) -> Option<Timeout> {
+        match (limits, response) {
+            (Some(call), Err(status)) if *status == MUST_WAIT => Some(self.wait_and_retry(call)),
+            _ => None,
+        }
+    }
+
+    #[cold]
+    fn wait_and_retry(self: &Arc<Self>, call: &Arc<LimitedCall>) -> Timeout {
+        let timeout = self.request_timeout();
+        let limit = timeout.limit + call.read().time_left(self.now());
+        let (member, waiting, id) = (Arc::clone(self), Arc::clone(call), call.id);
+        let wait = async move {
+            let turn = member.wait_for_turn(|now, waker| waiting.read().poll(now, waker)).await;
+            member.resume_on_loop(id, move |member| match turn {
+                _ if !member.end_wait(id) => {}
+                Ok(()) => waiting.retry(member),
+                Err(status) => member.completions.complete(id, Err(status)),
+            });
+        };
+        call.has_waited.store(true, Ordering::Relaxed);
+        let wait = Wait { call: Arc::downgrade(call), _task: self.tasks.run(wait, || {}), ended_at: None };
+        lock(&self.waiting_calls.0).insert(id, wait);
+        Timeout { limit, ..timeout }
+    }
+
+    /// Calls [`LimitedRead::poll`] until it has decided.
+    pub(crate) async fn wait_for_turn(
+        &self,
+        mut poll: impl FnMut(Instant, &Waker) -> Turn,
+    ) -> Result<(), Status> {
+        let mut timer = None;
+        poll_fn(|context| {
+            loop {
+                match poll(self.now(), context.waker()) {
+                    Turn::Now => return Poll::Ready(Ok(())),
+                    Turn::Rejected(status) => return Poll::Ready(Err(status)),
+                    Turn::Wait(time) => {
+                        std::task::ready!(timer.insert(self.environment.sleep(time)).as_mut().poll(context))
+                    }
+                }
+            }
+        })
+        .await
+    }
+
+    /// False if the call has ended.
+    fn end_wait(&self, id: CallId) -> bool {
+        lock(&self.waiting_calls.0).get_mut(&id).map(|wait| wait.ended_at = Some(self.now())).is_some()
+    }
+
+    /// The call has ended, so it gives its turn back.
+    pub(crate) fn cancel_wait(&self, id: CallId) {
+        lock(&self.waiting_calls.0).remove(&id);
+    }
+
+    /// Whether the call's timeout must start again: it waits, or has only just begun to run.
+    pub(crate) fn is_waiting_for_turn(&self, id: CallId) -> bool {
+        let is_recent = |at: Instant| self.elapsed(at) < self.limits.request_timeout / 2;
+        lock(&self.waiting_calls.0).get(&id).is_some_and(|wait| wait.ended_at.is_none_or(is_recent))
+    }
+}

@@ -1,0 +1,69 @@
+//! Finds the limits on reads that cover a request, and admits it again after its wait (`member/limited_reads.rs`).
+
+use std::sync::Arc;
+
+use api::etcdserverpb::RangeRequest;
+use bytes::{Bytes, BytesMut};
+use front::grpc::{Call, CallId, CallTimer, Outcome};
+use limiter::Read;
+
+use super::admission::{Admission, Admitted, Attempt};
+use super::router::dispatch;
+use crate::Member;
+use crate::kv::KeyRead;
+use crate::member::{LimitedCall, ReadLimits, ReturnsKeys};
+
+/// The limits of a range or a read-only transaction.
+#[inline]
+pub(super) fn of_read(member: &Member, call: &Call<'_>, admitted: &Admitted<impl KeyRead>) -> ReadLimits {
+    if !member.limiter.is_active() {
+        return None;
+    }
+    find(member, call, admitted, &Vec::from_iter(admitted.request.all_ranges()))
+}
+
+/// Counts the keys that a write returns. An error is the outcome of a write that must not be proposed now.
+#[inline]
+pub(super) fn admit_write<Q: ReturnsKeys>(
+    member: &Arc<Member>,
+    call: &Call<'_>,
+    admitted: Admitted<Q>,
+) -> Result<Admitted<Q>, Outcome> {
+    // A call without an id has no event loop to resume on.
+    if !member.limiter.is_active() || call.id == CallId::none() {
+        return Ok(admitted);
+    }
+    let ranges = admitted.request.possible_ranges();
+    let Some(limits) = find(member, call, &admitted, &Vec::from_iter(&ranges)) else { return Ok(admitted) };
+    // A write that another limit rejects returns nothing.
+    member.check_write(call, &admitted.caller, &admitted.request)?;
+    Ok(Admitted { request: member.admit_returned_keys(limits, admitted.request)?, ..admitted })
+}
+
+fn find<Q>(member: &Member, call: &Call<'_>, admitted: &Admitted<Q>, ranges: &[&RangeRequest]) -> ReadLimits {
+    if admitted.resumed.is_some() || ranges.is_empty() {
+        return admitted.resumed.clone();
+    }
+    let read = Read {
+        client: member.client_limit(&admitted.caller, call.common_name),
+        reader: &member.reader,
+        request_bytes: admitted.bytes.len(),
+        now: call.now,
+        deadline: call.metadata.deadline(),
+    };
+    let read = member.limiter.limit_read(ranges, read)?;
+    let Call { method, id, address, .. } = *call;
+    let (metadata, common_name) = (call.metadata.clone(), call.common_name.map(str::to_owned));
+    // The original would keep its connection's whole buffer.
+    let request = Bytes::copy_from_slice(&admitted.bytes);
+    let retry = move |member: &Arc<Member>, limits: Arc<LimitedCall>| {
+        let (metadata, common_name, now) = (&metadata, common_name.as_deref(), member.now());
+        let (laps, buffer) = (&CallTimer::default(), &mut BytesMut::new());
+        let call = Call { method, id, metadata, common_name, address, now, alone: false, laps, buffer };
+        let (request, attempt, resumed) = (request.clone(), Attempt::Last, Some(limits));
+        if let Outcome::Ready(response) = dispatch(Admission { member, call, request, attempt, resumed }) {
+            member.completions.complete(id, response);
+        }
+    };
+    Some(member.limited_call(id, read, Box::new(retry)))
+}
