@@ -17,7 +17,7 @@ use front::grpc::{Call, CallTimer, Frame, Outcome, Status};
 use replication::ReadGate;
 use state::kv::{Allowance, Failure};
 
-use super::limit_checks::ReadLimits;
+use super::limited_reads::ReadLimits;
 use super::read_index::ReadCaller;
 use super::read_threads::Start;
 use crate::Member;
@@ -54,6 +54,7 @@ struct Read<Q> {
 struct Pass {
     response: Result<Frame, Failure>,
     counted: Operations,
+    revision: i64,
 }
 
 /// Why a pass has no result.
@@ -79,11 +80,15 @@ impl Member {
         (kind, consistency): (Request, Consistency),
         request: Q,
         caller: Caller,
+        limits: ReadLimits,
     ) -> Outcome {
-        let limits = match self.admit_read(&call, &caller, &request) {
-            Ok(limits) => limits,
-            Err(status) => return status.into(),
-        };
+        // A single key is cheap to read, and is checked only with its response.
+        if let Some(limits) = &limits
+            && !request.is_single_key()
+            && let Some(outcome) = self.admit_read(limits)
+        {
+            return outcome;
+        }
         let read = Read {
             call: ReadCaller { id: call.id, kind: Some(kind), received_at: call.now },
             request,
@@ -102,6 +107,9 @@ impl Member {
         match self.read_short(&read, Thread::EventLoop, Allowance::for_loop(), call.buffer) {
             Ok(pass) => {
                 let response = self.conclude(&read, pass);
+                if let Some(timeout) = self.postpone(&read.limits, &response) {
+                    return Outcome::Pending(timeout);
+                }
                 self.record_short_read(&read, &response, started, call.laps);
                 Outcome::Ready(response)
             }
@@ -121,6 +129,7 @@ impl Member {
         let started = timer.begin();
         let response = self.read_deferred(&read, Thread::EventLoop, buffer);
         match &response {
+            Ok(response) if self.postpone(&read.limits, response).is_some() => return None,
             Ok(response) => self.record_short_read(&read, response, started, &timer),
             Err(reason) => self.restart(read, *reason),
         }
@@ -147,6 +156,7 @@ impl Member {
         let response = self.read_deferred(&read, Thread::Worker, &mut BytesMut::new());
         let times = ReadTimes { received_at: read.call.received_at, started, ended: self.now() };
         self.resume_on_loop(id, move |member| match response {
+            Ok(response) if member.postpone(&read.limits, &response).is_some() => {}
             Ok(response) => {
                 member.record_read(read.call, &read.request, &response, None, times);
                 member.completions.complete(id, response);
@@ -162,7 +172,7 @@ impl Member {
         thread: Thread,
         buffer: &mut BytesMut,
     ) -> Result<Result<Frame, Status>, Restart> {
-        let Pass { response, counted } =
+        let Pass { response, counted, revision } =
             self.read_in_one_pass(read, thread, Allowance::for_loop(), buffer)?;
         let response = match response {
             Ok(frame) if frame.len() >= PARKED_RESPONSE_BYTES => {
@@ -171,7 +181,7 @@ impl Member {
             }
             response => response,
         };
-        Ok(self.conclude(read, Pass { response, counted }))
+        Ok(self.conclude(read, Pass { response, counted, revision }))
     }
 
     /// For a response that needs no wait for memory: a small one, or one large value.
@@ -211,19 +221,23 @@ impl Member {
             Thread::EventLoop => view.contents().if_cached(build).map_err(|_| Restart::NotCached)?,
             Thread::Worker => build(view.contents()),
         };
-        if allowance.is_exceeded() { Err(Restart::TooLarge) } else { Ok(Pass { response, counted }) }
+        if allowance.is_exceeded() {
+            Err(Restart::TooLarge)
+        } else {
+            Ok(Pass { response, counted, revision: view.revision() })
+        }
     }
 
     #[inline]
     fn conclude<Q: KeyRead>(
         &self,
         read: &Read<Q>,
-        Pass { response, counted }: Pass,
+        Pass { response, counted, revision }: Pass,
     ) -> Result<Frame, Status> {
         self.metrics.report_operations(counted);
         let frame = response.map_err(|failure| self.status_of(failure))?;
         self.authorizer.confirm(&read.caller)?;
-        self.admit_response(&read.limits, &read.request, frame.len(), read.call.received_at)?;
+        self.admit_response(&read.limits, frame.len(), revision)?;
         Ok(frame)
     }
 
@@ -313,7 +327,7 @@ impl Member {
             }
             let memory = if rows.is_some() { PieceMemory::Reserved } else { PieceMemory::Claimed };
             let length = response.measure().await?;
-            self.admit_response(&read.limits, &read.request, length, started)?;
+            self.admit_response(&read.limits, length, view.revision())?;
             let (sender, frame) = PieceSender::new(budget, memory, length);
             self.respond(read, Ok(frame), Some(response.outline()), started);
             let write =
@@ -334,6 +348,9 @@ impl Member {
         let read = Arc::clone(read);
         let times = ReadTimes { received_at: read.call.received_at, started, ended: self.now() };
         self.finish_long_read(read.call.id, move |member| {
+            if member.postpone(&read.limits, &response).is_some() {
+                return;
+            }
             member.record_read(read.call, &read.request, &response, outline.as_ref(), times);
             member.completions.complete(read.call.id, response);
         });

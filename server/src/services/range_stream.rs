@@ -9,18 +9,20 @@
 //! sorted first, and their records are read chunk by chunk. (etcd sorts each chunk separately, and loses keys.)
 
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::RangeRequest;
 use api::etcdserverpb::range_request::SortTarget;
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use engine::{Contents, KeyRange};
-use front::grpc::{self, Call, CallId, Frame, Reservation, Status, StreamOut, Timeout};
-use limiter::ClientLimit;
+use front::grpc::{self, Call, CallId, Frame, Reservation, Status, StreamOut, StreamWaker, Timeout};
+use limiter::{LimitedRead, Read, Turn};
+use prost::Message;
 use spans::Span;
 use state::kv::{Failure, append_key, append_one, append_range, append_record, effective_revision, limit_of};
 use state::wire;
-use tokio::sync::oneshot;
+use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::admission::Handler;
 use super::tracing_spans;
@@ -47,14 +49,18 @@ pub(crate) struct RangeStream {
     id: CallId,
     caller: Caller,
     common_name: Option<Box<str>>,
-    /// The key and the range end under which the chunks count, if there are limits.
-    limits: Option<(Bytes, Bytes, ClientLimit)>,
+    deadline: Option<Instant>,
+    waker: StreamWaker,
+    /// `None` if no limit covers the range, and in the state `Limited`.
+    limits: Option<LimitedRead>,
     span: Option<Span>,
     state: State,
 }
 
 enum State {
     Idle,
+    /// A task waits for the turn of the next chunk. It returns the limits.
+    Limited(Box<Cursor>, oneshot::Receiver<Result<LimitedRead, Status>>),
     /// Waiting for the read index, with a deadline and its error.
     Waiting(RangeRequest, Instant, Status),
     /// Waiting for the client to read.
@@ -65,12 +71,19 @@ enum State {
 }
 
 impl RangeStream {
-    pub(crate) fn new(member: Arc<Member>, call: &Call<'_>, span: Option<Span>) -> RangeStream {
+    pub(crate) fn new(
+        member: Arc<Member>,
+        call: &Call<'_>,
+        waker: StreamWaker,
+        span: Option<Span>,
+    ) -> RangeStream {
         RangeStream {
             member,
             id: call.id,
             caller: Caller::default(),
             common_name: call.common_name.map(Box::from),
+            deadline: call.metadata.deadline(),
+            waker,
             limits: None,
             span,
             state: State::Idle,
@@ -83,6 +96,10 @@ impl RangeStream {
             State::Sending(cursor) if out.ready() => cursor,
             other => return self.state = other,
         };
+        // Sorted keys hold their memory, so they do not wait.
+        if cursor.sorted.is_none() && !self.has_turn(out) {
+            return self.wait_for_turn(cursor);
+        }
         let (id, caller, (sender, receiver)) = (self.id, self.caller.clone(), oneshot::channel());
         self.state = State::Reading(receiver);
         let start = if cursor.sorted.is_some() { Start::Now } else { Start::InOrder };
@@ -95,6 +112,27 @@ impl RangeStream {
             let _ = sender.send((next, member.elapsed(started)));
             member.complete_long_read(id, chunk.map(|chunk| chunk.frame));
         });
+    }
+
+    /// Ends the stream if its limit rejects it.
+    fn has_turn(&mut self, out: &mut StreamOut<'_>) -> bool {
+        let turn = self.limits.as_mut().map_or(Turn::Now, |limits| limits.poll(out.now(), Waker::noop()));
+        if let Turn::Rejected(status) = turn {
+            self.limits = None;
+            out.finish(status);
+            return false;
+        }
+        turn == Turn::Now
+    }
+
+    fn wait_for_turn(&mut self, cursor: Box<Cursor>) {
+        let Some(mut limits) = self.limits.take() else { return };
+        let (member, waker) = (Arc::clone(&self.member), self.waker.clone());
+        let wait = async move {
+            member.wait_for_turn(|now, waker| limits.poll(now, waker)).await?;
+            Ok(limits)
+        };
+        self.state = State::Limited(cursor, self.member.tasks.run(wait, move || waker.wake()));
     }
 
     /// Continues at `next`, or ends the stream.
@@ -124,13 +162,14 @@ impl Handler<RangeRequest> for RangeStream {
             tracing_spans::range_stream(&request)
         });
         if self.member.limiter.is_active() {
-            let client = self.member.client_limit(&self.caller, self.common_name.as_deref());
-            let ranges = std::iter::once((&request.key[..], &request.range_end[..]));
-            if let Err(status) = self.member.limiter.admit_read(ranges, &client, 0, out.now()) {
-                self.state = State::Ended;
-                return out.finish(status);
-            }
-            self.limits = Some((request.key.clone(), request.range_end.clone(), client));
+            let read = Read {
+                client: self.member.client_limit(&self.caller, self.common_name.as_deref()),
+                reader: &self.member.reader,
+                request_bytes: request.encoded_len(),
+                now: out.now(),
+                deadline: self.deadline,
+            };
+            self.limits = self.member.limiter.limit_read(&[&request], read).map(LimitedRead::into_stream);
         }
         let timeout = if request.serializable { None } else { self.member.wait_for_read_index(self.id) };
         match timeout {
@@ -149,8 +188,12 @@ impl Handler<RangeRequest> for RangeStream {
             (State::Reading(mut receiver), chunk) => {
                 let (next, took) = receiver.try_recv().unwrap_or_default();
                 self.member.metrics.of_loop(self.id.loop_id()).range(chunk.is_ok(), took);
-                if let (Ok(frame), Some((key, end, client))) = (&chunk, &self.limits) {
-                    self.member.limiter.count_read((key, end), client, frame.len(), out.now());
+                match (&chunk, &mut self.limits) {
+                    (Ok(frame), Some(limits)) => limits.count_chunk(frame.len(), out.now()),
+                    (Err(status), Some(limits)) if *status == grpc::COMPACTED => {
+                        limits.end_by_compaction(out.now())
+                    }
+                    _ => {}
                 }
                 match chunk {
                     Ok(frame) => out.send(frame),
@@ -171,9 +214,21 @@ impl Handler<RangeRequest> for RangeStream {
     }
 
     fn wake(&mut self, out: &mut StreamOut<'_>) {
-        match &self.state {
-            State::Waiting(_, due, late) if *due <= out.now() => out.finish(late.clone()),
-            _ => self.advance(out),
+        match std::mem::replace(&mut self.state, State::Ended) {
+            State::Waiting(_, due, late) if due <= out.now() => out.finish(late),
+            State::Limited(cursor, mut task) => match task.try_recv() {
+                Ok(Ok(limits)) => {
+                    self.limits = Some(limits);
+                    self.continue_at(Some(cursor), out);
+                }
+                Ok(Err(status)) => out.finish(status),
+                Err(TryRecvError::Empty) => self.state = State::Limited(cursor, task),
+                Err(TryRecvError::Closed) => out.finish(grpc::STOPPED),
+            },
+            other => {
+                self.state = other;
+                self.advance(out);
+            }
         }
     }
 }
