@@ -66,9 +66,13 @@ impl Member {
     }
 
     /// Compacts until the request fits or may exceed the quota. Otherwise raises NOSPACE and returns that error.
-    pub(crate) async fn make_room(&self, request: impl QuotaCost + Send + 'static) -> Result<(), Status> {
+    pub(crate) async fn make_room(
+        &self,
+        mut cost: u64,
+        request: impl QuotaCost + Send + 'static,
+    ) -> Result<(), Status> {
         let _turn = self.quota_compaction.turn.lock().await;
-        let (mut cost, mut request) = (request.cost(), Some(request));
+        let mut request = Some(request);
         while !self.quota.has_capacity(cost) {
             if !self.compacts_before_quota() {
                 return Err(grpc::NO_SPACE);
@@ -111,7 +115,7 @@ impl Member {
             if !self.compacts_before_quota() || used < start {
                 next_at = start;
             } else if self.quota.take_exceeded() {
-                let _ = self.make_room(AppliedWrite).await;
+                let _ = self.make_room(AppliedWrite.cost(), AppliedWrite).await;
             } else if used >= next_at && self.reader.view().is_compacted() {
                 let _turn = self.quota_compaction.turn.lock().await;
                 // The search reads all history, so repeat it only after the data has grown.

@@ -19,7 +19,7 @@ use super::error_precedence::alarm_error_or;
 use crate::Member;
 use crate::apply::{fetch_write, uncached_write};
 use crate::auth::{Caller, Credentials};
-use crate::member::Puts;
+use crate::member::{Puts, ReadLimits};
 
 /// Each fetch loads one page, and admission starts again after it.
 const MAX_FETCHES: u8 = 64;
@@ -51,6 +51,8 @@ pub(crate) struct Admitted<M> {
     /// As received. It enters the log only through [`Canonical`](state::kv::Canonical).
     pub(super) bytes: Bytes,
     pub(super) caller: Caller,
+    /// See [`Admission::resumed`].
+    pub(super) resumed: ReadLimits,
 }
 
 /// For requests that etcd does not validate before it reads data.
@@ -63,6 +65,8 @@ pub(super) struct Admission<'a> {
     pub(super) call: Call<'a>,
     pub(super) request: Bytes,
     pub(super) attempt: Attempt,
+    /// Set if the call has waited under a limit on reads.
+    pub(super) resumed: ReadLimits,
 }
 
 /// Whether an authorization error is final.
@@ -124,7 +128,8 @@ impl Admission<'_> {
     ) -> Outcome {
         match M::decode(self.request.clone()) {
             Ok(request)
-                if !self.member.quota.has_capacity(request.cost()) && self.attempt != Attempt::AfterQuota =>
+                if !self.member.quota.has_capacity(self.member.quota_cost(&request))
+                    && self.attempt != Attempt::AfterQuota =>
             {
                 if let Err(status) = self.check_limits(&request, access) {
                     return status.into();
@@ -134,7 +139,7 @@ impl Admission<'_> {
                 }
                 let wait = async move |member: Arc<Member>| {
                     member.catch_up().await?;
-                    member.make_room(request).await
+                    member.make_room(member.quota_cost(&request), request).await
                 };
                 retry_after(self.member, &self.call, self.request, Attempt::AfterQuota, wait)
             }
@@ -166,7 +171,7 @@ impl Admission<'_> {
         access: impl FnOnce(&M) -> Access<'_>,
         handler: impl FnOnce(&Arc<Member>, Call<'_>, Admitted<M>) -> Outcome,
     ) -> Outcome {
-        let Admission { member, call, request: bytes, attempt } = self;
+        let Admission { member, call, request: bytes, attempt, resumed } = self;
         if let Err(status) = check(&request) {
             return status.into();
         }
@@ -211,7 +216,7 @@ impl Admission<'_> {
                 if caller.is_authenticated() {
                     usage::note_user(call.id, caller.name());
                 }
-                handler(member, call, Admitted { request, bytes, caller })
+                handler(member, call, Admitted { request, bytes, caller, resumed })
             }
             Err(status) => {
                 let method = call.metadata.extension().unwrap_or(call.method.name());

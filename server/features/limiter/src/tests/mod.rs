@@ -1,30 +1,38 @@
 //! Limiters over a real store, on a clock that the tests move.
 
+mod reads;
+
 use std::ops::ControlFlow;
+use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use admin_api::gravenpb::limit_bound::Measure;
 use admin_api::gravenpb::{LimitBound, LimitTarget};
+use api::etcdserverpb::RangeRequest;
 use engine::{KeyRange, Options, OsFile, Store};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use state::auth::AuthPolicy;
 use state::kv::Failure;
 
-use crate::{Limit, Limiter, Put, StoredLimit, Write, limit_roles};
+use crate::{Limit, Limiter, Put, StoredLimit, Turn, Write, limit_roles};
 
 /// Members that share one store, as if replication took no time.
 struct Cluster {
     store: Store,
-    members: Vec<Limiter>,
+    members: Vec<Arc<Limiter>>,
     now: Instant,
 }
 
 impl Cluster {
     fn new(members: usize, limits: &[&str]) -> Cluster {
         let store = Store::open(Arc::new(OsFile::new(fake_disk::memory_file())), Options::default()).unwrap();
-        let members = (0..members).map(|_| Limiter::default()).collect();
+        Cluster::over(store, members, limits)
+    }
+
+    fn over(store: Store, members: usize, limits: &[&str]) -> Cluster {
+        let members = (0..members).map(|_| Arc::default()).collect();
         let cluster = Cluster { store, members, now: Instant::now() };
         cluster.load(limits);
         cluster.tick();
@@ -48,13 +56,20 @@ impl Cluster {
             member.sweep(self.now);
             for report in member.take_reports() {
                 assert!(report.len() < 64 << 10);
-                let peers = self.members.iter().filter(|peer| !std::ptr::eq(*peer, member));
+                let peers = self.members.iter().filter(|peer| !Arc::ptr_eq(peer, member));
                 peers.for_each(|peer| peer.add_report(&report, self.now).unwrap());
             }
         }
     }
 
-    fn admit(&self, member: usize, puts: &[Put<'_>]) -> Result<(), String> {
+    fn admit(&self, member: usize, puts: &[(&[u8], &[u8])]) -> Result<(), String> {
+        self.admit_puts(
+            member,
+            &Vec::from_iter(puts.iter().map(|(key, value)| Put { key, value, keeps_value: false })),
+        )
+    }
+
+    fn admit_puts(&self, member: usize, puts: &[Put<'_>]) -> Result<(), String> {
         let (limiter, reader) = (&self.members[member], &self.store.reader());
         let (client, members) = (&limiter.client("app"), &|| self.members.len());
         match limiter.admit_write(&Write { puts, client, reader, members, now: self.now, is_dry_run: false })
@@ -72,8 +87,10 @@ impl Cluster {
     }
 
     fn reads(&self, key: &[u8], end: &[u8], bytes: usize) -> bool {
-        let limiter = &self.members[0];
-        limiter.admit_read([(key, end)].into_iter(), &limiter.client("app"), bytes, self.now).is_ok()
+        let range =
+            RangeRequest { key: key.to_vec().into(), range_end: end.to_vec().into(), ..Default::default() };
+        let read = self.read(0, &range, None);
+        read.is_none_or(|mut read| read.admit_response(bytes, 0, self.now).unwrap() == Turn::Now)
     }
 
     /// The first bound of each limit.
@@ -137,6 +154,16 @@ fn a_value_above_the_rate_passes_and_delays_the_next() {
     });
     assert_eq!(admitted.count(), 6);
     cluster.put("/other", "").unwrap();
+}
+
+#[test]
+fn a_put_that_keeps_its_value_writes_it_again_and_adds_no_size() {
+    let mut cluster = Cluster::new(1, &["key=/k,write-bytes=1000,bytes=602"]);
+    apply(&mut cluster.store, "/k", Some(&[0; 600]));
+    cluster.tick();
+    let touch = [Put { key: b"/k", value: b"", keeps_value: true }];
+    assert_eq!([(); 3].map(|()| cluster.admit_puts(0, &touch).is_ok()), [true, true, false]);
+    assert_eq!(cluster.used(), [2 * 602]);
 }
 
 #[test]
@@ -204,7 +231,8 @@ fn sizes_stay_exact_through_compactions_and_writes_during_a_scan() {
             match rng.random_range(0..100) {
                 0 => _ = store.compact(store.revision()),
                 1..20 => {
-                    let (puts, client) = (&[(&b"/new"[..], &b""[..])], &limiter.client(""));
+                    let (puts, client) =
+                        (&[Put { key: b"/new", value: b"", keeps_value: false }], &limiter.client(""));
                     assert!(
                         limiter
                             .admit_write(&Write {
@@ -237,6 +265,80 @@ fn sizes_stay_exact_through_compactions_and_writes_during_a_scan() {
         };
         assert_eq!(cluster.used(), ["/", "/1", "/11", "/2"].map(sum)[..count], "round {round}");
     }
+}
+
+/// A store whose values are corrupt wherever they consist of `UNREAD`, so that reading one fails.
+fn store_with_unreadable_values(memory_bytes: u64) -> Store {
+    const UNREAD: u8 = 0xab;
+    let file = fake_disk::memory_file();
+    let open = || {
+        let file = OsFile::new(file.try_clone().unwrap()).with_cache_checks(memory_bytes);
+        Store::open(Arc::new(file), Options::default()).unwrap()
+    };
+    let mut store = open();
+    for (round, prefix) in [(0, "/limited/a"), (1, "/limited/a"), (0, "/limited/b"), (0, "/other")] {
+        for key in 0..100 {
+            // Few enough values that a deletion reads them before it turns to a scan.
+            let byte = if (prefix, key < 70) == ("/limited/a", true) && round == 1 { 0 } else { UNREAD };
+            apply(&mut store, &format!("{prefix}/{key:02}"), Some(&[byte; 20_000]));
+        }
+    }
+    let mut write = store.begin();
+    (0..5000).for_each(|key| _ = write.put(format!("/other/small/{key}").as_bytes(), b"", 0).unwrap());
+    write.finish().unwrap();
+    store.checkpoint_now().unwrap();
+    drop(store);
+    let mut bytes = vec![0; file.metadata().unwrap().len() as usize];
+    file.read_exact_at(&mut bytes, 0).unwrap();
+    let last = bytes.chunks(4096).rposition(|page| page == [UNREAD; 4096]).unwrap();
+    // Opening reads the newest extent, which may begin with the last value.
+    for (page, _) in
+        bytes.chunks(4096).enumerate().take(last - 16).filter(|(_, page)| *page == [UNREAD; 4096])
+    {
+        file.write_all_at(&[0], page as u64 * 4096).unwrap();
+    }
+    assert!(open().reader().view().get(b"/limited/b/00", 0).unwrap().unwrap().value().is_err());
+    open()
+}
+
+fn delete_prefix(cluster: &mut Cluster, prefix: &str) {
+    let view = cluster.store.reader().view();
+    let mut keys = view.range(&KeyRange::prefix(prefix.as_bytes()), 0).heads_only();
+    let mut write = cluster.store.begin();
+    while let Some(item) = keys.try_next().unwrap() {
+        write.delete(item.key).unwrap();
+    }
+    write.finish().unwrap();
+    cluster.store.publish();
+}
+
+#[test]
+fn a_number_of_keys_needs_no_value() {
+    let limits = ["prefix=/limited/,keys=200", "each-child=/limited/,depth=1,separator=/,keys=100"];
+    let mut cluster = Cluster::over(store_with_unreadable_values(1 << 40), 1, &limits);
+    assert_eq!(cluster.used(), [200, 100]);
+    cluster.put("/limited/b/00", "new").unwrap();
+    assert!(cluster.put("/limited/b/new", "").is_err());
+    delete_prefix(&mut cluster, "/limited/b/");
+    cluster.tick();
+    assert_eq!(cluster.used(), [100, 100]);
+}
+
+#[test]
+fn the_bytes_of_a_large_store_come_from_the_index_and_other_keys_cause_no_scan() {
+    let mut cluster = Cluster::over(store_with_unreadable_values(1 << 20), 1, &["prefix=/limited/,bytes=1"]);
+    assert_eq!(cluster.used(), [200 * 20_013]);
+    delete_prefix(&mut cluster, "/other/");
+    let mut pauses = 0;
+    let pause = || {
+        pauses += 1;
+        ControlFlow::Continue(())
+    };
+    cluster.members[0].measure(&cluster.store.reader(), pause).unwrap();
+    assert_eq!((pauses, cluster.used()), (1, vec![200 * 20_013]), "two slices, and no pause for a key");
+    delete_prefix(&mut cluster, "/limited/a/");
+    cluster.tick();
+    assert_eq!(cluster.used(), [100 * 20_013]);
 }
 
 #[test]
