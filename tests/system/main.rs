@@ -28,4 +28,5 @@ mod parsers;
 mod process;
 mod proxy;
 mod security;
+mod together;
 mod undo;

@@ -2,6 +2,7 @@
 //! The temporary directory must be on a disk.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 use api::etcdserverpb::auth_client::AuthClient;
@@ -54,9 +55,9 @@ fn assert_read_by(server: &Server, name: &str, values: usize) {
 }
 
 /// Removes all of the database from the page cache, also the mapped pages: a direct write of the same bytes does that.
-fn evict_all(server: &Server) {
+pub(crate) fn evict_all(pid: u32, data_dir: &Path) {
     let run = |command: &mut Command| assert!(command.status().unwrap().success());
-    let (pid, file) = (server.pid().to_string(), server.data_dir().join("member/db").display().to_string());
+    let (pid, file) = (pid.to_string(), data_dir.join("member/db").display().to_string());
     run(Command::new("kill").args(["-STOP", &pid]));
     wait_until("all threads have stopped", || {
         let mut threads = fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
@@ -86,7 +87,7 @@ async fn admission_reads_the_index_on_a_fetch_thread() {
         let mut threads = fs::read_dir(format!("/proc/{}/task", server.pid())).unwrap().flatten();
         threads.all(|thread| fs::read(thread.path().join("comm")).is_ok_and(|name| name != b"graven-warm\n"))
     });
-    evict_all(&server);
+    evict_all(server.pid(), &server.data_dir());
     let before = read_by(&server, "graven-fetch");
     let delete = DeleteRangeRequest { key: key(50), range_end: key(150), ..Default::default() };
     let failure = vec![RequestOp { request: Some(request_op::Request::RequestDeleteRange(delete)) }];
@@ -134,7 +135,7 @@ mod timed {
             clients.kv.put(put(number, VALUE_BYTES)).await.unwrap();
         }
         let mut clients = restart_uncached(&mut server).await;
-        evict_all(&server);
+        evict_all(server.pid(), &server.data_dir());
         clients.kv.range(RangeRequest { key: key(0), ..Default::default() }).await.unwrap();
         let before = read_by(&server, "graven-fetch");
         let status = clients.kv.put(put(50, 60_000)).await.unwrap_err();

@@ -41,7 +41,7 @@ impl Contents {
     }
 }
 
-pub(super) fn key_values(view: &View) -> Result<Vec<KeyValue>> {
+pub(crate) fn key_values(view: &View) -> Result<Vec<KeyValue>> {
     let key_value = |entry: graven::Entry<'_>| KeyValue {
         key: Bytes::copy_from_slice(entry.key),
         value: Bytes::copy_from_slice(entry.value),

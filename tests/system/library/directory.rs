@@ -44,7 +44,7 @@ pub(super) fn assert_rejected_as_member(dir: &Path) -> Vec<String> {
 }
 
 /// The library has listed the member with the default peer URL.
-async fn publish_peer_url(member: &Member) -> Result<()> {
+pub(crate) async fn publish_peer_url(member: &Member) -> Result<()> {
     let update = MemberUpdateRequest { id: member.id().await?, peer_urls: vec![member.peer_url()] };
     eventually("an update", async || Ok(member.client().cluster().member_update(update.clone()).await?))
         .await

@@ -1,8 +1,8 @@
 //! The library `graven`: its directory in the hands of the programs, and a member inside a program.
 
-mod contents;
-mod directory;
+pub(crate) mod contents;
+pub(crate) mod directory;
 mod embedded;
 mod embedded_members;
 mod example;
-mod releases;
+pub(crate) mod releases;

@@ -14,7 +14,7 @@ use super::contents::key_values;
 use super::directory::assert_rejected_as_member;
 
 /// Unpacks `RELEASE/NAME` to `dir`, and returns the lines of its expectations as words.
-fn unpack(archive: &str, dir: &Path) -> Result<Vec<Vec<String>>> {
+pub(crate) fn unpack(archive: &str, dir: &Path) -> Result<Vec<Vec<String>>> {
     let (path, parent) =
         (Path::new(env!("CARGO_MANIFEST_DIR")).join("compat/formats").join(archive), dir.parent().unwrap());
     let mut tar = Command::new("tar");
@@ -32,7 +32,7 @@ fn unpack(archive: &str, dir: &Path) -> Result<Vec<Vec<String>>> {
 }
 
 /// The numbers of each line that begins with `name`.
-fn numbers(expected: &[Vec<String>], name: &str) -> Vec<Vec<i64>> {
+pub(crate) fn numbers(expected: &[Vec<String>], name: &str) -> Vec<Vec<i64>> {
     let lines = expected.iter().filter(|words| words[0] == name);
     lines.map(|words| words.iter().filter_map(|word| word.parse().ok()).collect()).collect()
 }

@@ -16,7 +16,7 @@ const MAX_STABLE_SORT: usize = 12;
 const MAX_LEASE_AGE_SECS: i64 = 3600;
 
 /// Makes the responses of different clusters to `request` comparable.
-pub(super) fn mask(request: &Request, response: &mut Response) {
+pub fn mask(request: &Request, response: &mut Response) {
     match response {
         Response::Range(range) => {
             mask_header(&mut range.header);

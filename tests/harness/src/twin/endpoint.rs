@@ -36,7 +36,8 @@ impl Target {
     }
 }
 
-pub(super) struct Endpoint {
+/// Sends [`Request`]s to one server over one connection.
+pub struct Endpoint {
     target: Target,
     clients: Clients,
     keep_alive: mpsc::Sender<LeaseKeepAliveRequest>,
@@ -45,7 +46,8 @@ pub(super) struct Endpoint {
 }
 
 impl Endpoint {
-    pub(super) async fn connect(endpoint: &str, first: &[WatchCreateRequest]) -> anyhow::Result<Self> {
+    /// Connects to HOST:PORT, and opens a watch stream for each of `first`.
+    pub async fn connect(endpoint: &str, first: &[WatchCreateRequest]) -> anyhow::Result<Self> {
         let target = Target::connect(endpoint).await?;
         let mut clients = Clients::over(target.channel.clone());
         let (keep_alive, requests) = mpsc::channel(16);
@@ -60,8 +62,14 @@ impl Endpoint {
         Ok(Self { target, clients, keep_alive, renewals, streams: opened })
     }
 
+    /// The connection, for other calls.
+    #[must_use]
+    pub fn channel(&self) -> Channel {
+        self.target.channel.clone()
+    }
+
     /// Sends any request except those of watch streams.
-    pub(super) async fn response(&mut self, request: &Request) -> anyhow::Result<Response> {
+    pub async fn response(&mut self, request: &Request) -> anyhow::Result<Response> {
         if let Request::Other(step) = request {
             return self.target.call(step, None).await.map(Response::Other);
         }

@@ -58,6 +58,7 @@ impl KnownState {
     }
 }
 
+#[derive(Debug)]
 pub(super) struct Generator {
     rng: SeededRng,
     keys: Vec<Bytes>,
@@ -93,6 +94,10 @@ impl Generator {
         keys.extend([300, 1792, 1793, 2500, 70_000].map(|length| Bytes::from(vec![b'z'; length])));
         keys.extend([1, 2].map(|end| Bytes::from([&[b'z'; 2499][..], &[end]].concat())));
         Self { rng: SeededRng::new(seed), keys, taken: Vec::new() }
+    }
+
+    pub(super) fn add_keys(&mut self, keys: impl IntoIterator<Item = Bytes>) {
+        self.keys.extend(keys);
     }
 
     pub(super) fn next(&mut self, known: &KnownState) -> Request {

@@ -30,10 +30,11 @@ mod step;
 mod users;
 mod watch_stream;
 
-pub use compare::difference;
+pub use compare::{difference, mask};
+pub use endpoint::Endpoint;
 pub use planted_fault::PlantedFault;
 pub use populate::populate;
-pub use random_requests::random_requests;
+pub use random_requests::{RandomRequests, random_requests};
 pub use request::{Request, Response};
 pub use run::{Options, Report, run};
 pub use step::{Step, Summary};

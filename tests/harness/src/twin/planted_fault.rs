@@ -33,7 +33,7 @@ pub enum PlantedFault {
 
 impl PlantedFault {
     /// Alters `response` if this fault applies to it. Returns whether it did.
-    pub(super) fn plant(self, response: &mut Response) -> bool {
+    pub fn plant(self, response: &mut Response) -> bool {
         match (self, response) {
             (Self::HeaderRevision, Response::Put(put)) => {
                 put.header.as_mut().map(|header| header.revision += 1).is_some()
