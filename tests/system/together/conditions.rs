@@ -19,14 +19,14 @@ use crate::library::directory::publish_peer_url;
 use crate::library::releases::{numbers, unpack};
 use crate::page_cache::evict_all;
 
-/// The directories of sole members in `tests/compat/formats`.
-const ARCHIVES: [&str; 3] = ["5a968d9/young", "5a968d9/killed-small-segments", "7e8ac7ac/library"];
+/// The directories of sole members in `tests/compat/formats`. The last is too large for a run of size 1.
+const ARCHIVES: [&str; 3] = ["5a968d9/young", "7e8ac7ac/library", "5a968d9/killed-small-segments"];
 /// The requests that are sent after a compaction or a defragmentation has begun.
 const REQUESTS_AMID: usize = 12;
 
 /// Starts on the directory of an earlier release. Its hashes show that the model gets the right history.
 pub(crate) fn upgrade(run: &mut Run) -> Result<bool> {
-    let archive = *run.rng.pick(&ARCHIVES);
+    let archive = *run.rng.pick(&ARCHIVES[..if run.size > 1 { 3 } else { 2 }]);
     let expected = unpack(archive, &run.member().data_dir())?;
     run.start()?;
     for line in numbers(&expected, "hash") {
