@@ -147,7 +147,8 @@ impl Limiter {
             }
         }
         for (Charge { rule, child, key, .. }, growth) in reservations {
-            rule.with(child, |counters| counters.space.reserve(key, growth, rule.seconds(write.now)));
+            let now = rule.seconds(write.now);
+            rule.with(child, |counters| counters.space.reserve(key, growth, view.revision(), now));
         }
         Ok(())
     }

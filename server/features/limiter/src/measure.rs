@@ -64,6 +64,10 @@ impl Limiter {
         for (rule, mut sums) in scans {
             rule.retain(|child, counters| {
                 counters.space.used = sums.remove(child).unwrap_or_default();
+                // The scan has counted these writes. After an error, the reservation expires by itself.
+                counters.space.end_reservations(|key, revision| {
+                    matches!(view.get(key, 0), Ok(Some(item)) if item.head.modified > revision)
+                });
                 true
             });
             for (child, used) in sums {

@@ -57,8 +57,8 @@ pub(crate) struct Space {
     unreserved: Size,
     /// The sum of `reservations`.
     reserved: Size,
-    /// By key, the growth and when it expires.
-    reservations: HashMap<Box<[u8]>, (Size, f64)>,
+    /// By key, the growth, the revision before its write, and when it expires.
+    reservations: HashMap<Box<[u8]>, (Size, i64, f64)>,
 }
 
 impl Space {
@@ -91,13 +91,14 @@ impl Space {
 
     /// The part of a key's growth that is not reserved yet.
     pub(crate) fn missing(&self, key: &[u8], growth: Size) -> Size {
-        self.reservations.get(key).map_or(growth, |(reserved, _)| growth.beyond(*reserved))
+        self.reservations.get(key).map_or(growth, |(reserved, ..)| growth.beyond(*reserved))
     }
 
-    pub(crate) fn reserve(&mut self, key: &[u8], growth: Size, now: f64) {
+    pub(crate) fn reserve(&mut self, key: &[u8], growth: Size, revision: i64, now: f64) {
         let missing = self.missing(key, growth);
-        let (reserved, expires_at) = self.reservations.entry(key.into()).or_default();
+        let (reserved, reserved_at, expires_at) = self.reservations.entry(key.into()).or_default();
         *reserved += missing;
+        *reserved_at = revision;
         *expires_at = now + RESERVATION_SECONDS;
         self.reserved += missing;
     }
@@ -106,14 +107,21 @@ impl Space {
         self.used += change;
         self.unreserved = Size::default();
         if !self.reservations.is_empty()
-            && let Some((reserved, _)) = self.reservations.remove(key)
+            && let Some((reserved, ..)) = self.reservations.remove(key)
         {
             self.reserved -= reserved;
         }
     }
 
+    /// Ends the reservations of the keys that `has_changed` after their revision.
+    pub(crate) fn end_reservations(&mut self, mut has_changed: impl FnMut(&[u8], i64) -> bool) {
+        for (_, (reserved, ..)) in self.reservations.extract_if(|key, (_, at, _)| has_changed(key, *at)) {
+            self.reserved -= reserved;
+        }
+    }
+
     pub(crate) fn expire(&mut self, now: f64) {
-        for (_, (reserved, _)) in self.reservations.extract_if(|_, (_, expires_at)| *expires_at <= now) {
+        for (_, (reserved, ..)) in self.reservations.extract_if(|_, (.., expires_at)| *expires_at <= now) {
             self.reserved -= reserved;
         }
     }

@@ -135,6 +135,19 @@ fn a_client_at_ten_times_its_rate_gets_the_rate_through_any_number_of_members() 
 }
 
 #[test]
+fn a_write_counts_once_if_a_compaction_removes_its_change_before_it_is_followed() {
+    let mut cluster = Cluster::new(1, &["prefix=/,keys=3"]);
+    cluster.put("/applied", "").unwrap();
+    cluster.store.compact(cluster.store.revision()).unwrap();
+    cluster.store.publish();
+    cluster.admit(0, &[(b"/in-flight", b"")]).unwrap();
+    cluster.tick();
+    assert_eq!(cluster.used(), [1]);
+    cluster.admit(0, &[(b"/third", b"")]).unwrap();
+    assert!(cluster.admit(0, &[(b"/fourth", b"")]).is_err());
+}
+
+#[test]
 fn a_client_within_its_rate_may_send_bursts() {
     let mut cluster = Cluster::new(3, &["client=app,writes=50"]);
     for second in 0..10 {
