@@ -18,10 +18,10 @@ pub(crate) const LISTED: &str = "listed/";
 pub(crate) const TOUCHED: &str = "touched/";
 
 /// At size 1.
-pub(crate) const OBJECT_COUNT: usize = 300;
+pub(crate) const OBJECT_COUNT: usize = 150;
 pub(crate) const OBJECT_BYTES: usize = 9000;
 pub(crate) const TOUCHED_COUNT: usize = 8;
-const SECRET_COUNT: usize = 44;
+const SECRET_COUNT: usize = 30;
 const SECRET_BYTES: usize = 32 << 10;
 const LISTED_COUNT: usize = 12;
 /// Of the listed and the touched keys.
@@ -43,7 +43,7 @@ pub(crate) fn text(number: usize, bytes: usize) -> Bytes {
 
 /// The keys that the random requests name.
 pub(crate) fn hot_keys(size: usize) -> Vec<Bytes> {
-    let objects = [0, 1, 3, 4, 150, 153, 298, 299].map(|number| key(OBJECTS, number * size));
+    let objects = [0, 1, 3, 4, 75, 78, 148, 149].map(|number| key(OBJECTS, number * size));
     let others = [SECRETS, LISTED, TOUCHED].into_iter().flat_map(|prefix| [0, 3].map(|n| key(prefix, n)));
     objects.into_iter().chain(others).chain([OBJECTS.into()]).collect()
 }

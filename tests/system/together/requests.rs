@@ -27,13 +27,15 @@ enum Executed<'a> {
     Delete(&'a DeleteRangeRequest, i64),
     NestedTxn,
     Stream,
+    /// A whole request without writes, and the bytes of its values.
+    Read(usize),
 }
 
 type RequestOption = (&'static str, fn(&Executed<'_>) -> bool);
 
 /// Each option must have an effect under each feature.
 const OPTIONS: &[RequestOption] = {
-    use Executed::{Delete, NestedTxn, Put, Range, Stream};
+    use Executed::{Delete, NestedTxn, Put, Range, Read, Stream};
     &[
         ("ignore_value", |op| matches!(op, Put(put) if put.ignore_value)),
         ("ignore_lease", |op| matches!(op, Put(put) if put.ignore_lease)),
@@ -45,7 +47,7 @@ const OPTIONS: &[RequestOption] = {
         ("sorting", |op| matches!(op, Range(range, found) if range.sort_target > 0 && found.kvs.len() > 1)),
         ("pages", |op| matches!(op, Range(range, found) if range.revision > 0 && found.more)),
         ("old revision", |op| matches!(op, Range(range, found) if is_old(range, found) && found.count > 0)),
-        ("long response", |op| matches!(op, Range(_, found) if value_bytes(found) > ONE_PASS_BYTES)),
+        ("long response", |op| matches!(op, Read(bytes) if *bytes > ONE_PASS_BYTES)),
         ("nested transaction", |op| matches!(op, NestedTxn)),
         ("range stream", |op| matches!(op, Stream)),
     ]
@@ -102,6 +104,12 @@ pub(crate) fn note_options(request: &Request, response: &Response, names: &mut B
         }
         _ => {}
     }
+    let read = executed.iter().map(|op| match op {
+        Executed::Range(_, found) => Some(value_bytes(found)),
+        _ => None,
+    });
+    let read: Option<usize> = read.sum();
+    executed.extend(read.map(Executed::Read));
     names.extend(OPTIONS.iter().filter(|(_, is_used)| executed.iter().any(is_used)).map(|(name, _)| *name));
 }
 

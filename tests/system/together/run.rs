@@ -43,7 +43,7 @@ pub(crate) type Around =
     Box<dyn FnMut(&Member, &Request, &mut dyn FnMut() -> Result<Response>) -> Result<Response>>;
 
 pub(crate) struct Run {
-    /// Multiplies the data. 1 is about 5 MB.
+    /// Multiplies the data. 1 is about 3 MB.
     pub(crate) size: usize,
     pub(crate) rng: SeededRng,
     pub(crate) requests: Requests,
@@ -148,12 +148,17 @@ impl Run {
         Ok(holds)
     }
 
-    /// In turns: all keys at once, all keys with random options, and a list in pages.
+    /// In turns: all keys, all keys with random options, and a list in pages. A small store is read twice at first, to
+    /// get a long response.
     fn large_read(&mut self, round: usize) -> Result<()> {
         let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..RangeRequest::default() };
         let random = self.requests.range(&self.model);
         let range = match round % 3 {
-            0 => all,
+            0 if self.size > 1 || round > 0 => all,
+            0 => {
+                let success = vec![RequestOp { request: Some(Op::RequestRange(all)) }; 2];
+                return self.send(&Request::Txn(TxnRequest { success, ..TxnRequest::default() })).map(drop);
+            }
             1 => RangeRequest { key: all.key, range_end: all.range_end, ..random },
             _ => {
                 let limit = (data::OBJECT_COUNT * self.size / 3) as i64;
@@ -190,7 +195,6 @@ impl Run {
 
     pub(crate) fn stop(&mut self) -> Result<()> {
         self.endpoint = None;
-        // The connection closes in its task, and the member would wait for that.
         let status = block_on(self.member_mut().terminate())?;
         ensure!(status.success() || status.code().is_none(), "the member has ended with {status}");
         Ok(())
