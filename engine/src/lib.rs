@@ -10,6 +10,8 @@ mod maintenance;
 mod memory;
 mod mmap;
 mod mvcc;
+#[cfg(any(test, feature = "testing"))]
+mod page_counts;
 mod schema;
 #[cfg(test)]
 mod tests;
@@ -43,3 +45,6 @@ pub use mvcc::{
 };
 #[doc(hidden)]
 pub use mvcc::{ImportError, StoredForm, StoredImport};
+#[cfg(any(test, feature = "testing"))]
+#[doc(hidden)]
+pub use page_counts::{PageCounts, count_pages};

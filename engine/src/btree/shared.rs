@@ -335,6 +335,8 @@ impl Shared {
     #[inline(never)]
     fn verify_mapped_run(&self, bytes: &[u8], run: RunRef) -> Result<(), Error> {
         let number = run.page.0;
+        #[cfg(any(test, feature = "testing"))]
+        crate::page_counts::on_run(number, bytes);
         self.record_verification(number, || {
             if u32_at(bytes, 0) != run.checksum {
                 return Err(self.stale(number, run.checksum, u32_at(bytes, 0)));
@@ -557,6 +559,8 @@ impl Shared {
     }
 
     fn verify(&self, number: u32, bytes: &[u8]) -> Result<(), Error> {
+        #[cfg(any(test, feature = "testing"))]
+        crate::page_counts::on_verification(number, bytes);
         let (computed, stored) = (page::checksum(bytes, number), u32_at(bytes, 0));
         fault!(EngineFault::ChecksumUnchecked, return Ok(()));
         if computed == stored {

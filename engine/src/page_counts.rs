@@ -1,0 +1,53 @@
+//! For tests: counts the pages of the file that a thread reads.
+//!
+//! Every page is verified before it is used, so the count is that of the verified pages. A test must first expire the
+//! earlier verifications. Pages that are not yet in the file do not count.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+use crate::limits::PAGE_BYTES;
+
+thread_local! {
+    /// The pages that were read, by the number of the first; `None` while nothing is counted.
+    static READ: RefCell<Option<BTreeMap<u32, PageCounts>>> = const { RefCell::new(None) };
+}
+
+/// Numbers of different pages.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PageCounts {
+    /// Branches, leaves, and pages that are in no tree.
+    pub index: u64,
+    /// Pages of runs, above all the extents with the values.
+    pub values: u64,
+}
+
+/// The pages that this thread reads during `action`, which must not call this function.
+pub fn count_pages(action: impl FnOnce()) -> PageCounts {
+    READ.set(Some(BTreeMap::new()));
+    action();
+    let read = READ.take().expect("counts are not nested");
+    PageCounts {
+        index: read.values().map(|pages| pages.index).sum(),
+        values: read.values().map(|pages| pages.values).sum(),
+    }
+}
+
+/// Call this before [`on_verification`] of the same run.
+pub(crate) fn on_run(first: u32, bytes: &[u8]) {
+    record(first, PageCounts { index: 0, values: (bytes.len() / PAGE_BYTES) as u64 });
+}
+
+pub(crate) fn on_verification(first: u32, bytes: &[u8]) {
+    if bytes.len() > PAGE_BYTES {
+        on_run(first, bytes)
+    } else {
+        record(first, PageCounts { index: 1, values: 0 })
+    }
+}
+
+fn record(first: u32, pages: PageCounts) {
+    // A read in the destructor of another thread-local may come too late.
+    let _ = READ.try_with(|read| read.borrow_mut().as_mut().map(|read| *read.entry(first).or_insert(pages)));
+}
