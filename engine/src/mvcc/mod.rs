@@ -39,7 +39,8 @@
 //! To read `a` at revision 4: its head points to 5.0, which is too new. Record 5.0 links to 3.1, which is old enough
 //! and has version 2. To read `b` at revision 2: 4.0 and 3.0 are too new and nothing precedes them, so the key does not
 //! exist. Skip pointers shorten long histories: every 16th record of a key also links 16 records back, every 256th
-//! links 256 back, and the head points to the newest record of each level (`record.rs`).
+//! links 256 back, and the head points to the newest record of each level (`record.rs`). A count at an older revision
+//! seldom needs that walk (`count.rs`).
 //!
 //! # Compaction
 //!

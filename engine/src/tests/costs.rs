@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use engine::{Defragment, File, KeyRange, Map, Options, Store};
+use engine::{Defragment, File, KeyRange, Map, Options, Store, count_pages};
 use fake_disk::{Disk, DiskFile, Image, Op};
 
 use super::memory_file;
@@ -73,6 +73,75 @@ fn counts_and_pages_do_not_cost_more_in_a_larger_store() {
     for (small, large) in small.iter().zip(large).take(4) {
         assert!(large <= small + 8, "{small} {large}");
     }
+}
+
+/// A name, whether a key exists at the revision that is read, and its later changes.
+type Later = (&'static str, bool, &'static [Option<usize>]);
+
+/// Every tenth key has a later history: puts of these lengths, and deletions. Large values go to other keys meanwhile.
+#[test]
+fn a_count_at_an_older_revision_reads_no_later_values() {
+    const LARGE: Option<usize> = Some(20_000);
+    const RANGE_KEYS: u64 = 400;
+    let cases: [Later; 7] = [
+        ("unchanged", true, &[]),
+        ("overwritten", true, &[LARGE, LARGE]),
+        ("overwritten often", true, &[Some(500); 40]),
+        ("created", false, &[LARGE, LARGE]),
+        ("deleted", true, &[None]),
+        ("created and deleted", false, &[LARGE, None]),
+        ("deleted and created", true, &[None, Some(1)]),
+    ];
+    for (name, existed, changes) in cases {
+        let mut store = Store::open(Arc::new(memory_file()), OPTIONS).unwrap();
+        put(&mut store, (0..RANGE_KEYS).filter(|number| existed || number % 10 != 0), b"value");
+        let (at, range) = (store.revision(), KeyRange::from_etcd(key(0).into(), key(RANGE_KEYS).into()));
+        let expected = store.contents().count(&range, 0).unwrap();
+        for change in changes {
+            let mut write = store.begin();
+            for key in (0..RANGE_KEYS).step_by(10).map(key) {
+                match change {
+                    Some(bytes) => drop(write.put(&key, &vec![7; *bytes], 0).unwrap()),
+                    None => assert!(write.delete(&key).unwrap()),
+                }
+            }
+            write.finish().unwrap();
+        }
+        put(&mut store, RANGE_KEYS..RANGE_KEYS + 50, &[7; 20_000]);
+        store.checkpoint_now().unwrap();
+        let view = store.reader().view();
+        store.expire_verifications();
+        let pages = count_pages(|| assert_eq!(view.count(&range, at).unwrap(), expected, "{name}"));
+        // The tombstones are in one or two extents.
+        let max_values = if changes.contains(&None) { 32 } else { 0 };
+        assert!(pages.index <= 12 && pages.values <= max_values, "{name}: {pages:?}");
+        if !existed {
+            store.expire_verifications();
+            let pages = count_pages(|| {
+                let found = view.range(&range, at).key_values().map(Result::unwrap);
+                assert_eq!(found.count() as u64, expected, "{name}");
+            });
+            assert!(
+                pages.values <= max_values + 16,
+                "a list does not read the later values; {name}: {pages:?}"
+            );
+        }
+    }
+}
+
+/// The current count says nothing about the heads of deleted keys, so only the leaves themselves show their number.
+#[test]
+fn a_count_switches_to_a_short_history_if_the_range_has_many_deleted_keys() {
+    let mut store = Store::open(Arc::new(memory_file()), OPTIONS).unwrap();
+    put(&mut store, 0..10_000, b"");
+    let mut write = store.begin();
+    (5..10_000).for_each(|number| assert!(write.delete(&key(number)).unwrap()));
+    let at = write.finish().unwrap().revision;
+    put(&mut store, 9_000..9_100, b"value");
+    store.checkpoint_now().unwrap();
+    store.expire_verifications();
+    let pages = count_pages(|| assert_eq!(store.reader().view().count(&KeyRange::all(), at).unwrap(), 5));
+    assert!(pages.index + pages.values <= 36, "{pages:?}");
 }
 
 /// Checks the size of every write and of every truncation step.

@@ -173,6 +173,23 @@ impl Newest {
             Location { offset: u16::from_le_bytes(*offset), len: varint::take(&mut rest)?.try_into().ok()? };
         Some((Newest { head: Head { create, modified, sub, version, lease }, deleted, location }, rest))
     }
+
+    /// Whether the key existed at revision `at`. `None` if only its history tells, which is when the key was deleted
+    /// after `at` or has had an earlier generation. `rest` is from [`Newest::decode`].
+    #[inline]
+    pub(crate) fn existed_at(&self, mut rest: &[u8], at: i64) -> Option<bool> {
+        if at <= 0 || self.head.modified <= at {
+            return Some(!self.deleted);
+        }
+        if self.deleted {
+            return None;
+        }
+        if self.head.create <= at {
+            return Some(true);
+        }
+        let is_first_generation = varint::take_i64(&mut rest) == Some(self.head.version);
+        is_first_generation.then_some(false)
+    }
 }
 
 #[cfg(test)]

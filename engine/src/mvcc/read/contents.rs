@@ -309,28 +309,50 @@ impl<'v> Contents<'v> {
     /// was a tombstone that compaction has dropped.
     pub(crate) fn record_at(&self, stored: &StoredHead, at: i64) -> Result<Option<Record<'v>>, Error> {
         fault!(EngineFault::WalkTooFar, let at = at - 1);
+        let Some(next) = self.walk_back(stored, at, |_| false)? else { return Ok(None) };
+        match next.previous().transpose().map_err(|_| invalid_link(next.revision))? {
+            Some(previous) => self.record_if_kept(previous),
+            None => Ok(None),
+        }
+    }
+
+    /// The key's oldest record after `at`, or the first record on the way there for which `stops` is true. The head is
+    /// newer than `at`. `None` if the key is known to have no record at or below `at`.
+    pub(super) fn walk_back(
+        &self,
+        stored: &StoredHead,
+        at: i64,
+        stops: impl Fn(&Record<'v>) -> bool,
+    ) -> Result<Option<Record<'v>>, Error> {
         // The head points to the newest record of every level, and is itself the newest of level 0. Start at the
         // highest level whose newest record is still after `at`. Go down a level when the next step would not be.
         let beyond = |pointer: Revision| pointer.main > at;
         let skips = stored.skips.as_slice();
-        let (mut level, mut current) = match skips.iter().rposition(|pointer| beyond(*pointer)) {
+        let (mut level, start) = match skips.iter().rposition(|pointer| beyond(*pointer)) {
             Some(highest) => (highest + 1, skips[highest]),
             None => (0, stored.revision()),
         };
-        let mut record = self.record(current)?;
-        loop {
-            match record.pointer(level).transpose() {
-                Ok(Some(pointer)) if beyond(pointer) => {
-                    current = pointer;
-                    record = self.record(current)?;
-                }
-                Ok(Some(pointer)) if level == 0 => return self.record_if_kept(pointer),
-                Ok(None) if level == 0 => return Ok(None),
-                Ok(_) => level -= 1,
-                Err(_) => {
-                    return Err(inconsistent(format_args!("revision {current:?} has an invalid link")));
-                }
+        let mut record = self.record(start)?;
+        while !stops(&record) {
+            match record.pointer(level).transpose().map_err(|_| invalid_link(record.revision))? {
+                // It points to the key's first record, which may have a large value.
+                Some(pointer) if beyond(pointer) && stored.ordinal == 2 => return Ok(None),
+                Some(pointer) if beyond(pointer) => record = self.record(pointer)?,
+                _ if level == 0 => break,
+                _ => level -= 1,
             }
+        }
+        Ok(Some(record))
+    }
+
+    /// The record of a key with this head, which is from these contents. A caller that collects heads can so read only
+    /// the records that it needs in the end.
+    #[doc(hidden)]
+    pub fn record_of_head(&self, head: &Head) -> Result<StoredRecord<'v>, Error> {
+        let record = self.record(Revision::new(head.modified, head.sub))?;
+        match Event::parse(record.event(), head.modified) {
+            Some(_) if !record.is_tombstone() => Ok(record.as_stored()),
+            _ => Err(misplaced_record(head)),
         }
     }
 
@@ -411,10 +433,14 @@ impl<'v> KeyState<'v> {
     /// The state at revision `at` from an encoded head alone. The outer `None` means that the history must be read.
     #[inline(always)]
     pub(crate) fn newest(bytes: &[u8], at: i64) -> Option<Option<KeyState<'v>>> {
-        let (Newest { head, deleted, location }, rest) = Newest::decode(bytes)?;
+        let (newest, rest) = Newest::decode(bytes)?;
+        let Newest { head, deleted, location } = newest;
+        if at > 0 && head.modified > at {
+            return (!newest.existed_at(rest, at)?).then_some(None);
+        }
         // The ordinal 1 and no skip pointers.
         let (stored, is_first) = (Stored::At(location), matches!(rest, [1]));
-        (at <= 0 || head.modified <= at).then(|| (!deleted).then_some(KeyState { head, stored, is_first }))
+        Some((!deleted).then_some(KeyState { head, stored, is_first }))
     }
 
     pub(crate) fn item<'k>(self, key: &'k [u8], contents: Contents<'v>) -> Item<'k, 'v> {
@@ -545,6 +571,10 @@ pub(crate) fn decode_head(key: &[u8], bytes: &[u8]) -> Result<StoredHead, Error>
 
 pub(crate) fn malformed_head(key: &[u8]) -> Error {
     inconsistent(format_args!("the head of key \"{}\" is malformed", display_key(key)))
+}
+
+fn invalid_link(revision: Revision) -> Error {
+    inconsistent(format_args!("revision {revision:?} has an invalid link"))
 }
 
 /// The error for a head that points to something other than its record.

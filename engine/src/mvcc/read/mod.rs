@@ -2,6 +2,7 @@
 
 pub(super) mod changes;
 pub(super) mod contents;
+pub(super) mod count;
 pub(super) mod data_bytes;
 pub(super) mod deletion;
 pub(super) mod key_range;

@@ -8,6 +8,8 @@
 //! prefetches follow each other closely. So the first and the last line of all records of a batch are prefetched in one
 //! short loop. The other lines follow a few keys ahead of the caller, and load while it works.
 
+use std::ops::RangeInclusive;
+
 use super::contents::{Contents, Item, KeyState, Stored};
 use super::records::{Located, RecordFinder};
 use crate::btree::{InterleavedSearch, Page, Value};
@@ -33,6 +35,38 @@ pub(crate) enum Reading {
     Records,
 }
 
+/// The keys whose records the caller reads.
+pub(crate) struct Wanted {
+    /// Their create and mod revisions; `None` for any.
+    pub(crate) revisions: Option<(RangeInclusive<i64>, RangeInclusive<i64>)>,
+    /// How many of them are not yet in a batch.
+    pub(crate) left: usize,
+}
+
+impl Default for Wanted {
+    fn default() -> Wanted {
+        Wanted { revisions: None, left: usize::MAX }
+    }
+}
+
+impl Wanted {
+    /// The most keys that the caller may still visit.
+    pub(crate) fn max_keys(&self) -> usize {
+        if self.revisions.is_some() { usize::MAX } else { self.left }
+    }
+
+    /// Whether the next key is wanted.
+    #[inline]
+    fn take(&mut self, head: &Head) -> bool {
+        let is_wanted = self.left > 0
+            && self.revisions.as_ref().is_none_or(|(create, modified)| {
+                create.contains(&head.create) && modified.contains(&head.modified)
+            });
+        self.left -= usize::from(is_wanted);
+        is_wanted
+    }
+}
+
 /// Prefetches a record into the CPU cache.
 #[inline]
 pub(crate) fn prefetch_record(bytes: &[u8]) {
@@ -43,6 +77,7 @@ pub(crate) fn prefetch_record(bytes: &[u8]) {
 #[derive(Default)]
 pub(crate) struct Prefetch<'v> {
     reading: Reading,
+    pub(crate) wanted: Wanted,
     keys: Vec<BatchKey<'v>>,
     next: usize,
     /// The first key whose record is not yet prefetched.
@@ -68,6 +103,7 @@ struct BatchKey<'v> {
     head: Head,
     stored: Stored<'v>,
     is_first: bool,
+    is_wanted: bool,
     /// The encoded record, once it is found.
     record: Option<&'v [u8]>,
 }
@@ -77,7 +113,9 @@ impl BatchKey<'_> {
     #[inline]
     fn unresolved(&self, reading: Reading) -> Option<(Revision, Location)> {
         match (self.stored, self.record) {
-            (Stored::At(location), None) if reading == Reading::Records || !self.is_first => {
+            (Stored::At(location), None)
+                if self.is_wanted && (reading == Reading::Records || !self.is_first) =>
+            {
                 Some((Revision::new(self.head.modified, self.head.sub), location))
             }
             _ => None,
@@ -118,7 +156,8 @@ impl<'v> Prefetch<'v> {
     #[inline]
     pub(crate) fn push(&mut self, leaf: Page<'v>, index: usize, found: KeyState<'v>) {
         let KeyState { head, stored, is_first } = found;
-        self.keys.push(BatchKey { leaf, index, head, stored, is_first, record: None });
+        let is_wanted = self.wanted.take(&head);
+        self.keys.push(BatchKey { leaf, index, head, stored, is_first, is_wanted, record: None });
     }
 
     /// Prefetches the records up to [`DISTANCE`] keys ahead. That is usually one record.
@@ -138,6 +177,7 @@ impl<'v> Prefetch<'v> {
     pub(crate) fn take_len(&mut self, contents: Contents<'v>) -> Result<Option<(Head, usize)>, Error> {
         let Some(key) = self.keys.get(self.next) else { return Ok(None) };
         let len = match (key.stored, key.record) {
+            _ if !key.is_wanted => Some(0),
             (Stored::At(location), _) if key.is_first => Some(Record::first_event_len(location.len)),
             (_, Some(bytes)) => Record::parse(Revision::default(), bytes).and_then(|record| {
                 match contents.has_compressed_values() {

@@ -1,11 +1,13 @@
-//! Range reads and counts.
+//! Range reads.
+
+use std::ops::RangeInclusive;
 
 use super::contents::{Contents, Item, KeyState, decode_head};
 use super::key_values::KeyValueRef;
 use super::prefetch::{DISTANCE, Prefetch, Reading};
 use crate::btree::{Cursor, Direction, Page, Skip, Weight};
 use crate::error::Error;
-use crate::mvcc::{End, Head, KeyRange, Revision};
+use crate::mvcc::{End, Head, KeyRange};
 use crate::schema;
 
 /// The keys of a range at one revision, in ascending order by default. An item borrows its key from the iterator until
@@ -72,51 +74,6 @@ impl<'v> Contents<'v> {
         }
     }
 
-    /// The number of keys in a range at a revision. It takes O(log n) at the current revision. At an older one it scans
-    /// the later changes or the keys of the range, whichever are fewer.
-    pub fn count(&self, range: &KeyRange, at: i64) -> Result<u64, Error> {
-        if range.is_empty() {
-            return Ok(0);
-        }
-        if range.end == End::Single {
-            return Ok(u64::from(self.get(&range.start, at)?.is_some()));
-        }
-        let entries;
-        let (from, to) = if range.is_long() {
-            entries = self.tree_range_of(range)?;
-            entries.bounds()
-        } else {
-            range.bounds()
-        };
-        let now = self.live(schema::KEYS, from, to)?;
-        if self.is_latest(at) {
-            return Ok(now);
-        }
-        match self.count_by_changes(range, at, now)? {
-            Some(count) => Ok(count),
-            None => self.count_by_keys(range, at),
-        }
-    }
-
-    /// Adjusts the current count by the creations and deletions after `at`. `None` if there are more changes than keys.
-    fn count_by_changes(&self, range: &KeyRange, at: i64, now: u64) -> Result<Option<u64>, Error> {
-        // Every main revision has at least one change.
-        if self.revision().saturating_sub(at) as u64 > now {
-            return Ok(None);
-        }
-        let mut count = now;
-        let mut records = self.records(Revision::new(at + 1, 0));
-        for _ in 0..=now {
-            let Some(record) = records.try_next()? else { return Ok(Some(count)) };
-            if (record.creates() || record.is_tombstone())
-                && record.key().is_some_and(|key| range.contains(key))
-            {
-                count = if record.is_tombstone() { count.wrapping_add(1) } else { count.wrapping_sub(1) };
-            }
-        }
-        Ok(None)
-    }
-
     /// Loads the history of those entries of a leaf that have changed after `at`.
     #[cold]
     fn fetch_older_records(&self, leaf: Page<'v>, indexes: Vec<usize>, at: i64) {
@@ -128,21 +85,31 @@ impl<'v> Contents<'v> {
             Ok(())
         });
     }
-
-    fn count_by_keys(&self, range: &KeyRange, at: i64) -> Result<u64, Error> {
-        let mut keys = self.range(range, at).heads_only();
-        let mut count = 0;
-        while keys.try_next()?.is_some() {
-            count += 1;
-        }
-        Ok(count)
-    }
 }
 
 impl<'v> Range<'v> {
     /// Disables the prefetching of records, for callers that do not read them.
     pub fn heads_only(mut self) -> Range<'v> {
         self.ahead.narrow_to(Reading::Heads);
+        self
+    }
+
+    /// Prefetches only the records of keys whose create and mod revision are in these ranges. The other keys are still
+    /// returned. Call it before the first step.
+    #[doc(hidden)]
+    pub fn with_records_in(
+        mut self,
+        create: RangeInclusive<i64>,
+        modified: RangeInclusive<i64>,
+    ) -> Range<'v> {
+        self.ahead.wanted.revisions = Some((create, modified));
+        self
+    }
+
+    /// Prefetches at most this many records, for a caller that stops there. Call it before the first step.
+    #[doc(hidden)]
+    pub fn with_record_limit(mut self, records: usize) -> Range<'v> {
+        self.ahead.wanted.left = records;
         self
     }
 
@@ -164,7 +131,8 @@ impl<'v> Range<'v> {
         self.ahead.take(self.contents)
     }
 
-    /// The head of the next key and the length of its [`Item::record`]. This reads at most the start of the record.
+    /// The head of the next key and the length of its [`Item::record`]. This reads at most the start of the record. The
+    /// length is 0 for a key that the caller has excluded from prefetching.
     #[inline]
     pub fn try_next_len(&mut self) -> Result<Option<(Head, usize)>, Error> {
         if self.ahead.remaining() <= self.refill_at {
@@ -186,7 +154,9 @@ impl<'v> Range<'v> {
     /// Looks up the next batch of keys and their records. An error is returned after the keys that precede it.
     fn fill(&mut self) -> Result<(), Error> {
         let old = self.ahead.begin_batch();
-        let target = old + self.batch;
+        // At an older revision, even the lookup of a key beyond the caller's limit may read history.
+        let batch = self.batch.min(self.ahead.wanted.max_keys()).max(usize::from(old == 0));
+        let target = old + batch;
         while self.failed.is_none() && self.ahead.remaining() < target {
             match self.gather(target) {
                 Ok(true) => {}
@@ -201,9 +171,9 @@ impl<'v> Range<'v> {
         let (_, read_before) = shared.device_reads();
         self.ahead.find_records(&self.lookups, old);
         // The records of a batch must not be evicted before they are returned, also beside other scans.
-        let bytes_per_key = (shared.device_reads().1 - read_before) / self.batch as u64 + 1;
+        let bytes_per_key = (shared.device_reads().1 - read_before) / batch.max(1) as u64 + 1;
         let fitting = shared.max_scan_bytes().map_or(usize::MAX, |max| (max / 4 / bytes_per_key) as usize);
-        let continues = self.ahead.remaining() == target && self.batch > FIRST_BATCH;
+        let continues = self.ahead.remaining() == target && batch > FIRST_BATCH;
         self.refill_at = if continues { DISTANCE } else { 0 };
         self.found += self.ahead.remaining() - old;
         // The device is idle between two batches, so they grow faster if it is needed.

@@ -47,6 +47,13 @@ impl<'v> Contents<'v> {
         }
     }
 
+    /// Moves a cursor of the bucket `revisions` to the first extent that can have a record from `from` on.
+    pub(super) fn seek_extent(&self, cursor: &mut Cursor<'v>, from: Revision) -> Result<bool, Error> {
+        let from = from.to_number();
+        let floor = self.bucket(schema::REVISIONS).floor(from)?.and_then(|floor| floor.number());
+        cursor.seek(&floor.unwrap_or(from).to_be_bytes())
+    }
+
     /// Every record from `from` on that was not dropped.
     pub(crate) fn records(&self, from: Revision) -> Records<'v> {
         let cursor = self.cursor(schema::REVISIONS);
@@ -276,12 +283,7 @@ impl<'v> Records<'v> {
         let found = match self.position {
             Position::After => return Ok(false),
             Position::Before if open.is_some_and(|open| open.first <= self.from) => false,
-            Position::Before => {
-                let from = self.from.to_number();
-                let floor = self.contents.bucket(schema::REVISIONS).floor(from)?;
-                let floor = floor.and_then(|floor| floor.number());
-                self.cursor.seek(&floor.unwrap_or(from).to_be_bytes())?
-            }
+            Position::Before => self.contents.seek_extent(&mut self.cursor, self.from)?,
             Position::InTree => self.cursor.next()?,
         };
         let before = self.position == Position::Before;

@@ -1,0 +1,176 @@
+//! The number of keys in a range.
+//!
+//! At the current revision the branches of the bucket `keys` have the count. For an older one there are two methods:
+//!
+//! - *By changes*: correct the current count by the later creations and deletions. This reads all later history, with
+//!   the values of all keys.
+//! - *By heads*: visit the leaves of the range. A head decides unless its key was deleted after the revision. Only the
+//!   records of such keys are read.
+//!
+//! The leaves of the bucket `revisions` tell the size of the later history without reading it. A count goes by heads,
+//! and switches as soon as the later history is no larger than the leaves that it has read or is sure to read.
+
+use super::contents::{Contents, decode_head, malformed_head};
+use crate::btree::{Cursor, Direction, Skip};
+use crate::error::Error;
+use crate::limits::PAGE_BYTES;
+use crate::mvcc::layout::head::Newest;
+use crate::mvcc::layout::record::{KeyValue, Record};
+use crate::mvcc::{End, KeyRange, Revision};
+use crate::schema;
+
+/// A low estimate of the bytes that a key takes in its leaf.
+const LEAF_BYTES_PER_KEY: u64 = 32;
+/// Undecided heads are resolved in groups of this size, in revision order, so that a group reads an extent once.
+const SORTED_HEADS: usize = 16 << 10;
+/// The heads whose records are read from the device together.
+const PARALLEL_HEADS: usize = 128;
+
+/// An encoded head that does not tell whether its key existed, and the revision of its newest record.
+type Undecided<'v> = (Revision, &'v [u8]);
+
+impl<'v> Contents<'v> {
+    /// The number of keys in a range at a revision. It takes O(log n) at the current revision. At an older one it reads
+    /// the later history or the index of the range, whichever is smaller.
+    pub fn count(&self, range: &KeyRange, at: i64) -> Result<u64, Error> {
+        if range.is_empty() {
+            return Ok(0);
+        }
+        if range.end == End::Single {
+            return self.count_key(&range.start, at);
+        }
+        let labeled;
+        let entries = if range.is_long() {
+            labeled = self.tree_range_of(range)?;
+            &labeled
+        } else {
+            range
+        };
+        let (from, to) = entries.bounds();
+        let now = self.live(schema::KEYS, from, to)?;
+        if self.is_latest(at) {
+            return Ok(now);
+        }
+        let mut later = LaterHistory::new(self, at)?;
+        if !later.is_within(now.saturating_mul(LEAF_BYTES_PER_KEY))?
+            && let Some(count) = self.for_scan().count_by_heads(entries, at, &mut later)?
+        {
+            return Ok(count);
+        }
+        self.count_by_changes(range, at, now)
+    }
+
+    fn count_key(&self, key: &[u8], at: i64) -> Result<u64, Error> {
+        let Some(head) = self.head(key)? else { return Ok(0) };
+        let (newest, rest) = Newest::decode(head).ok_or_else(|| malformed_head(key))?;
+        newest.existed_at(rest, at).map_or_else(|| self.existed(head, at), Ok).map(u64::from)
+    }
+
+    fn count_by_changes(&self, range: &KeyRange, at: i64, now: u64) -> Result<u64, Error> {
+        let mut count = now;
+        let mut records = self.records(Revision::new(at + 1, 0));
+        while let Some(record) = records.try_next()? {
+            if (record.creates() || record.is_tombstone())
+                && record.key().is_some_and(|key| range.contains(key))
+            {
+                count = if record.is_tombstone() { count.wrapping_add(1) } else { count.wrapping_sub(1) };
+            }
+        }
+        Ok(count)
+    }
+
+    /// `entries` is a range of tree keys. `None` if counting by changes turns out to be cheaper.
+    fn count_by_heads(
+        &self,
+        entries: &KeyRange,
+        at: i64,
+        later: &mut LaterHistory<'v>,
+    ) -> Result<Option<u64>, Error> {
+        let (mut count, mut leaf_bytes, mut undecided) = (0, 0, Vec::new());
+        let mut cursor = self.cursor(schema::KEYS);
+        cursor.seek(&entries.start)?;
+        while let Some((leaf, first)) = cursor.leaf() {
+            let end = match &entries.end {
+                End::Before(end) => leaf.search(end).unwrap_or_else(|before| before),
+                End::Single | End::Unbounded => leaf.len(),
+            };
+            for index in first..end {
+                let head = self.value(leaf.value(index))?;
+                let Some((newest, rest)) = Newest::decode(head) else {
+                    let mut key = Vec::new();
+                    leaf.key(index, &mut key);
+                    return Err(malformed_head(&key));
+                };
+                match newest.existed_at(rest, at) {
+                    Some(existed) => count += u64::from(existed),
+                    None => undecided.push((Revision::new(newest.head.modified, newest.head.sub), head)),
+                }
+            }
+            if end < leaf.len() {
+                break;
+            }
+            leaf_bytes += PAGE_BYTES as u64;
+            if later.is_within(leaf_bytes)? {
+                return Ok(None);
+            }
+            if undecided.len() >= SORTED_HEADS {
+                count += self.count_undecided(std::mem::take(&mut undecided), at)?;
+            }
+            cursor.next_leaf(Direction::Forward, Skip::Nothing)?;
+        }
+        Ok(Some(count + self.count_undecided(undecided, at)?))
+    }
+
+    fn count_undecided(&self, mut heads: Vec<Undecided<'v>>, at: i64) -> Result<u64, Error> {
+        heads.sort_unstable_by_key(|(revision, _)| *revision);
+        let mut count = 0;
+        for group in heads.chunks(PARALLEL_HEADS) {
+            let mut left = group.to_vec();
+            self.in_parallel(|contents| {
+                left.retain(|(_, head)| {
+                    contents.existed(head, at).map(|existed| count += u64::from(existed)).is_err()
+                });
+            });
+            for (_, head) in left {
+                count += u64::from(self.existed(head, at)?);
+            }
+        }
+        Ok(count)
+    }
+
+    /// Whether a key that has changed after `at` existed then. This reads only later records.
+    fn existed(&self, head: &[u8], at: i64) -> Result<bool, Error> {
+        let is_of_older_generation = |record: &Record<'_>| {
+            !record.is_tombstone() && KeyValue::parse(record.event()).is_some_and(|kv| kv.create <= at)
+        };
+        let record = self.walk_back(&decode_head(&[], head)?, at, is_of_older_generation)?;
+        Ok(record.is_some_and(|record| !record.creates()))
+    }
+}
+
+/// The size of the history after a revision. It is added up only as far as a comparison needs it.
+struct LaterHistory<'v> {
+    /// At the first extent that is not yet added; unpositioned after the last.
+    extents: Cursor<'v>,
+    bytes: u64,
+}
+
+impl<'v> LaterHistory<'v> {
+    fn new(contents: &Contents<'v>, at: i64) -> Result<LaterHistory<'v>, Error> {
+        let (from, open) = (Revision::new(at + 1, 0), contents.open_extent());
+        let mut extents = contents.cursor(schema::REVISIONS);
+        if open.is_none_or(|open| from < open.first) {
+            contents.seek_extent(&mut extents, from)?;
+        }
+        let bytes = open.map_or(0, |open| open.bytes() * (open.len() - open.at_or_after(from)) / open.len());
+        Ok(LaterHistory { extents, bytes: bytes as u64 })
+    }
+
+    fn is_within(&mut self, max_bytes: u64) -> Result<bool, Error> {
+        while self.bytes <= max_bytes && self.extents.leaf().is_some() {
+            self.bytes += self.extents.value_len() as u64;
+            self.extents.next()?;
+        }
+        Ok(self.bytes <= max_bytes)
+    }
+}
