@@ -21,10 +21,16 @@ pub(super) fn mask(request: &Request, response: &mut Response) {
         Response::Range(range) => {
             mask_header(&mut range.header);
             if let Request::Range(request) = request {
+                mask_leases(request, range);
                 normalize_ties(request, range);
             }
         }
-        Response::RangeStream(range, _) => mask_header(&mut range.header),
+        Response::RangeStream(range, _) => {
+            mask_header(&mut range.header);
+            if let Request::RangeStream(request) = request {
+                mask_leases(request, range);
+            }
+        }
         Response::Put(put) => mask_header(&mut put.header),
         Response::DeleteRange(delete) => mask_header(&mut delete.header),
         Response::Txn(txn) => {
@@ -94,6 +100,7 @@ fn mask_txn(request: &TxnRequest, txn: &mut TxnResponse) {
             Some(OpResponse::ResponseRange(range)) => {
                 mask_header(&mut range.header);
                 if let Some(OpRequest::RequestRange(sent)) = sent {
+                    mask_leases(sent, range);
                     normalize_ties(sent, range);
                 }
             }
@@ -106,6 +113,13 @@ fn mask_txn(request: &TxnRequest, txn: &mut TxnResponse) {
             }
             None => {}
         }
+    }
+}
+
+/// With `keys_only`, etcd 3.7 omits the leases unless it sorts by value. Graven keeps them.
+fn mask_leases(request: &RangeRequest, range: &mut RangeResponse) {
+    if request.keys_only && request.sort_target() != SortTarget::Value {
+        range.kvs.iter_mut().for_each(|kv| kv.lease = 0);
     }
 }
 
@@ -216,6 +230,19 @@ mod tests {
         assert!(difference(&response(7, 5), &response(0, 5)).is_some(), "a missing id is a difference");
         let bare = masked(&request, Response::Put(PutResponse::default()));
         assert!(difference(&response(7, 5), &bare).is_some(), "a missing header is a difference");
+    }
+
+    #[test]
+    fn a_lease_may_differ_only_where_etcd_omits_it() {
+        let differs = |keys_only, sort_target| {
+            let request = Request::Range(RangeRequest { keys_only, sort_target, ..Default::default() });
+            let [without, with] = [0, 7].map(|lease| {
+                let kvs = vec![KeyValue { lease, ..kv("a", 1) }];
+                masked(&request, Response::Range(RangeResponse { kvs, ..Default::default() }))
+            });
+            difference(&without, &with).is_some()
+        };
+        assert_eq!([differs(true, 0), differs(true, 4), differs(false, 0)], [false, true, true]);
     }
 
     #[test]

@@ -3,8 +3,8 @@
 //! A seeded generator creates requests on a small, hot key space. Each request goes to the reference (a real etcd) and
 //! to the subject before the next one is sent, so that both pass through the same states. The run compares every
 //! response, every error by code and text, and every watch event. It first masks what may differ between two clusters:
-//! cluster and member ids, the raft term, ids that the server chose, the order of unordered lists, and the remaining
-//! TTL of a lease.
+//! cluster and member ids, the raft term, ids that the server chose, the order of unordered lists, the remaining
+//! TTL of a lease, and the leases that etcd omits with `keys_only`.
 //!
 //! Watch responses are asynchronous, so they are not compared one by one. Besides the watchers under test, each server
 //! has one that sees all events, called the log. At a barrier both logs must be complete and equal, and each watcher
