@@ -14,6 +14,7 @@ const CREATE: u32 = 2;
 const MODIFIED: u32 = 3;
 const VERSION: u32 = 4;
 const VALUE: u32 = 5;
+const LEASE: u32 = 6;
 
 /// What a response contains for each key.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -22,7 +23,7 @@ pub enum Projection {
     Record,
     /// Everything but the value.
     WithoutValue,
-    /// The fields in etcd's key index.
+    /// Everything but the value, from the index alone.
     Key,
 }
 
@@ -115,9 +116,10 @@ pub fn append_without_value(out: &mut BytesMut, tag: u32, record: &[u8]) {
     out.extend_from_slice(after);
 }
 
-/// Appends what etcd returns from its key index as field `tag`: no value and no lease.
+/// Appends a key without its value as field `tag`. Unlike in etcd 3.7 it has its lease, on which clients rely.
 pub fn append_key(out: &mut BytesMut, tag: u32, key: &[u8], head: &Head) {
-    let numbers = [(CREATE, head.create), (MODIFIED, head.modified), (VERSION, head.version)];
+    let numbers =
+        [(CREATE, head.create), (MODIFIED, head.modified), (VERSION, head.version), (LEASE, head.lease)];
     let length = 1
         + encoded_len_varint(key.len() as u64)
         + key.len()
@@ -154,7 +156,7 @@ mod tests {
 
     #[test]
     fn parts_of_a_record() {
-        for (value, lease) in [(&b"value"[..], 7), (b"", 7), (b"v", 0), (b"", 0)] {
+        for (value, lease) in [(&b"value"[..], 7), (b"", -7), (b"v", 0), (b"", 0)] {
             let kv = record(value, lease);
             let bytes = kv.encode_to_vec();
             let mut out = BytesMut::new();
@@ -163,8 +165,7 @@ mod tests {
             let head = Head { create: 2, modified: 300, sub: 0, version: 1, lease };
             append_key(&mut out, 2, b"k", &head);
             let without = KeyValue { value: Default::default(), ..kv.clone() };
-            let key = KeyValue { lease: 0, ..without.clone() };
-            assert_eq!(Holder::decode(out.freeze()).unwrap().kvs, [kv, without, key]);
+            assert_eq!(Holder::decode(out.freeze()).unwrap().kvs, [kv, without.clone(), without]);
         }
     }
 }
