@@ -10,11 +10,13 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
-use api::etcdserverpb::{DeleteRangeRequest, PutRequest};
+use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 use bytes::Bytes;
 use engine::{Contents, Error, KeyRange, Reader, SystemBucket};
 use prost::Message;
 use state::auth::Access;
+use state::kv::record::Projection;
+use state::kv::sorted::passes_filters;
 use state::kv::txn::{Path, Step};
 use state::kv::{Op, Operation, Proposal, Txn};
 
@@ -164,12 +166,25 @@ fn read_for(contents: Contents<'_>, op: &Op, responds: bool) -> Result<(), Error
             // A range looks up the records of its keys by itself.
             let keys = contents.range(&KeyRange::from_etcd(delete.key.clone(), delete.range_end.clone()), 0);
             let mut keys = if delete.prev_kv && responds { keys } else { keys.heads_only() };
+            keys = keys.with_record_limit(RANGE_KEYS);
             return (0..RANGE_KEYS).try_for_each(|_| keys.try_next().map(drop));
         }
-        Op::Range(range) => (&range.key, responds && !range.count_only),
-        Op::Txn(_) | Op::Unknown => return Ok(()),
+        Op::Range(range) if responds && !range.count_only => return read_for_range(contents, range),
+        Op::Range(_) | Op::Txn(_) | Op::Unknown => return Ok(()),
     };
     if needs_value && let Some(item) = contents.get(key, 0)? {
+        item.stored_record()?;
+    }
+    Ok(())
+}
+
+/// Reads the first key of a range. Apply reports an invalid revision.
+fn read_for_range(contents: Contents<'_>, range: &RangeRequest) -> Result<(), Error> {
+    if let Ok(at) = contents.check(range.revision)
+        && let Some(item) = contents.get(&range.key, at)?
+        && Projection::of(range) != Projection::Key
+        && passes_filters(range, &item.head)
+    {
         item.stored_record()?;
     }
     Ok(())

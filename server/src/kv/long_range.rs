@@ -6,13 +6,14 @@
 use api::etcdserverpb::{RangeRequest, ResponseHeader};
 use bytes::BytesMut;
 use engine::Contents;
-use state::kv::Failure;
 use state::kv::allowance::check_message_size;
 use state::kv::range::{HEADER, KVS, RangeSummary, effective_revision};
 use state::kv::record::Projection;
 use state::kv::sorted::{
-    Collector, Row, Sorted, is_in_key_order, keys_to_visit, limit_of, passes_filters, range_of, rows_to_keep,
+    Collector, Row, Sorted, is_in_key_order, keys_of, keys_to_visit, limit_of, passes_filters, range_of,
+    rows_to_keep,
 };
+use state::kv::{Failure, has_revision_filters};
 use state::wire;
 use tokio::task::yield_now;
 
@@ -109,21 +110,20 @@ impl<'r, 'v> LongRange<'r, 'v> {
         projection: Projection,
     ) -> Result<Self, Failure> {
         let at = effective_revision(view, request.revision)?;
-        let (mut rows, mut sort_bytes, mut largest_row) = (0, 0, 0);
+        let (mut rows, mut sort_bytes) = (0, 0);
         if !request.count_only && !is_in_key_order(request) {
-            let (mut keys, mut slice) = (view.range(&range_of(request), at).heads_only(), Slice::default());
+            let (mut keys, mut slice) = (keys_of(view, request, at, Projection::Key), Slice::default());
             for _ in 0..keys_to_visit(request) {
                 let Some(item) = keys.try_next()? else { break };
                 if passes_filters(request, &item.head) {
                     rows += 1;
-                    let bytes = Row::bytes(projection, item.key) + Row::compressed_bytes(request, &item)?;
-                    sort_bytes += bytes;
-                    largest_row = largest_row.max(bytes);
+                    sort_bytes += Row::bytes(projection, item.key) + Row::compressed_bytes(request, &item)?;
+                }
+                if rows == rows_to_keep(request) {
+                    break;
                 }
                 slice.visit(0).await;
             }
-            rows = rows_to_keep(request).min(rows);
-            sort_bytes = sort_bytes.min(largest_row.saturating_mul(rows));
         }
         Ok(LongRange {
             view,
@@ -178,9 +178,23 @@ impl<'r, 'v> LongRange<'r, 'v> {
         }
     }
 
+    /// The keys for a pass in key order.
+    fn keys_in_order(&self) -> engine::Range<'v> {
+        keys_of(self.view, self.request, self.at, self.projection).with_record_limit(limit_of(self.request))
+    }
+
+    /// The summary, if a pass in key order can end without looking for another key.
+    fn summary_at_limit(&self) -> Result<Option<RangeSummary>, engine::Error> {
+        if self.keys < limit_of(self.request) || has_revision_filters(self.request) {
+            return Ok(None);
+        }
+        let count = self.count()?;
+        Ok(Some(RangeSummary { more: count > self.keys as i64, count }))
+    }
+
     /// The first pass of `write_in_key_order` for whole records. It needs only their lengths.
     async fn measure_records(&mut self, out: &mut Output<'_>) -> Result<RangeSummary, Failure> {
-        let mut keys = self.view.range(&range_of(self.request), self.at);
+        let mut keys = self.keys_in_order();
         let (mut slice, mut count) = (Slice::default(), 0);
         self.keys = 0;
         while let Some((head, record_bytes)) = keys.try_next_len()? {
@@ -193,6 +207,9 @@ impl<'r, 'v> LongRange<'r, 'v> {
                 out.bytes += wire::bytes_len(record_bytes);
                 check_message_size(out.bytes)?;
             }
+            if let Some(summary) = self.summary_at_limit()? {
+                return Ok(summary);
+            }
             // Verifying an extent reads all of it, so the records still count.
             slice.visit(record_bytes).await;
         }
@@ -204,7 +221,7 @@ impl<'r, 'v> LongRange<'r, 'v> {
         fields: &mut BytesMut,
         out: &mut Output<'_>,
     ) -> Result<RangeSummary, Failure> {
-        let mut keys = self.projection.keys(self.view, &range_of(self.request), self.at);
+        let mut keys = self.keys_in_order();
         let (mut slice, mut count, mut buffer) = (Slice::default(), 0, Vec::new());
         self.keys = 0;
         while let Some(item) = keys.try_next()? {
@@ -220,6 +237,9 @@ impl<'r, 'v> LongRange<'r, 'v> {
                 if !out.try_write(fields, rest) {
                     out.write(fields, rest).await?;
                 }
+            }
+            if let Some(summary) = self.summary_at_limit()? {
+                return Ok(summary);
             }
             slice.visit(record.len()).await;
         }
@@ -255,6 +275,60 @@ impl<'r, 'v> LongRange<'r, 'v> {
         while collector.step()? {
             slice.visit(0).await;
         }
+        while let Some(record_bytes) = collector.read_next_record()? {
+            slice.visit(record_bytes).await;
+        }
         collector.finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use engine::{OsFile, Store, count_pages};
+
+    use super::*;
+
+    #[test]
+    fn both_passes_read_only_the_values_that_they_return() {
+        const VALUE_PAGES: u64 = 17;
+        let dir = tempfile::tempdir().unwrap();
+        let file = OsFile::open(&dir.path().join("db")).unwrap();
+        let mut store = Store::open(Arc::new(file), engine::Options::default()).unwrap();
+        // Each value has its own extent. Only a key's first record has a length that its head tells.
+        for value in [&b"first"[..], &[7; 66_000]] {
+            for key in 0..40 {
+                let mut write = store.begin();
+                write.put(&[b'k', key], value, 0).unwrap();
+                write.finish().unwrap();
+            }
+        }
+        store.checkpoint_now().unwrap();
+        let (view, newest) = (store.reader().view(), store.revision());
+        let all = RangeRequest { key: "k".into(), range_end: "l".into(), ..RangeRequest::default() };
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        for (sort_target, sort_order) in [(0, 0), (0, 2), (1, 1), (2, 2), (3, 2)] {
+            let all = RangeRequest { sort_target, sort_order, ..all.clone() };
+            for (request, values) in [
+                (RangeRequest { limit: 5, ..all.clone() }, 5),
+                (RangeRequest { min_mod_revision: newest, ..all.clone() }, 1),
+                (RangeRequest { max_create_revision: 4, limit: 2, ..all.clone() }, 2),
+                (RangeRequest { keys_only: true, ..all }, 0),
+            ] {
+                store.expire_verifications();
+                let read = count_pages(|| {
+                    runtime.block_on(async {
+                        let mut range = LongRange::new(view.contents(), &request).await.unwrap();
+                        let out = &mut Output::new(None);
+                        range.write(&ResponseHeader::default(), out).await.unwrap();
+                        if is_in_key_order(&request) {
+                            range.write_in_key_order(&mut BytesMut::new(), out).await.unwrap();
+                        }
+                    });
+                });
+                assert_eq!(read.values, values * VALUE_PAGES, "{request:?}");
+            }
+        }
     }
 }

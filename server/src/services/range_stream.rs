@@ -295,7 +295,7 @@ impl Cursor {
         // The start of the next chunk, or of the keys that remain to be counted.
         let mut next = Vec::new();
         let mut buffer = Vec::new();
-        let keys = view.range(&range, at);
+        let keys = view.range(&range, at).with_record_limit(chunk);
         let mut keys = if self.request.keys_only { keys.heads_only() } else { keys };
         while let Some(item) = keys.try_next()? {
             if sent == chunk {

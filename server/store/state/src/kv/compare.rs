@@ -27,7 +27,8 @@ fn evaluate(view: Contents<'_>, compare: &Compare) -> Result<bool, engine::Error
     }
     let range = KeyRange::from_etcd(compare.key.clone(), compare.range_end.clone());
     let mut any = false;
-    let mut keys = view.range(&range, at);
+    let keys = view.range(&range, at);
+    let mut keys = if compare.target == CompareTarget::Value as i32 { keys } else { keys.heads_only() };
     while let Some(item) = keys.try_next()? {
         any = true;
         if !satisfies(&item, compare)? {

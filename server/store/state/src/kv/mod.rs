@@ -48,5 +48,7 @@ pub use secrets::entry_filter;
 pub use sizes::StoreSizes;
 pub use sorted::limit_of;
 pub use txn::{HEADER as TXN_HEADER, Path, RESPONSE_RANGE, RESPONSES, SUCCEEDED, Step, check_revision};
+#[doc(hidden)]
+pub use validate::has_revision_filters;
 pub use validate::{check_delete, check_put, check_range, check_range_stream, check_txn};
 pub use write_reads::WriteReads;

@@ -1,7 +1,7 @@
 //! Range reads in one pass. The response is assembled from stored bytes.
 //!
 //! In the default order nothing is decoded: each record is copied once, from its page into the response. For another
-//! order, or with revision filters, the keys are collected first (`sorted.rs`).
+//! order the keys are collected first (`sorted.rs`).
 
 use api::etcdserverpb::{RangeRequest, ResponseHeader};
 use bytes::BytesMut;
@@ -11,7 +11,7 @@ use grpc::Status;
 use super::allowance::Allowance;
 use super::failure::Failure;
 use super::record::Projection;
-use super::sorted::{Collector, Sorted, is_in_key_order, range_of};
+use super::sorted::{Collector, Sorted, is_in_key_order, keys_of, limit_of, passes_filters, range_of};
 use super::validate::has_revision_filters;
 use crate::wire;
 
@@ -51,7 +51,7 @@ pub fn append_within(
     wire::message(out, HEADER, header);
     let summary = if request.count_only {
         RangeSummary { more: false, count: count(view, request, at)? }
-    } else if is_in_key_order(request) && !has_revision_filters(request) {
+    } else if is_in_key_order(request) {
         append_in_key_order(view, request, at, allowance, out)?
     } else {
         append_sorted(view, request, at, allowance, out)?
@@ -104,34 +104,33 @@ fn append_in_key_order(
         let Some(item) = view.get(&request.key, at)? else {
             return Ok(RangeSummary { more: false, count: 0 });
         };
-        append_key(
-            projection,
-            item.key,
-            &item.head,
-            projection.read_record(&item, &mut buffer)?,
-            allowance,
-            out,
-        )?;
+        if passes_filters(request, &item.head) {
+            let record = projection.read_record(&item, &mut buffer)?;
+            append_key(projection, item.key, &item.head, record, allowance, out)?;
+        }
         return Ok(RangeSummary { more: false, count: 1 });
     }
-    let mut sent = 0;
-    let mut keys = projection.keys(view, &range_of(request), at);
+    let (limit, mut visited, mut sent) = (limit_of(request), 0, 0);
+    let mut keys = keys_of(view, request, at, projection).with_record_limit(limit);
     while let Some(item) = keys.try_next()? {
-        if request.limit > 0 && sent == request.limit {
+        allowance.visit_key()?;
+        visited += 1;
+        if !passes_filters(request, &item.head) {
+            continue;
+        }
+        if sent == limit {
             return Ok(RangeSummary { more: true, count: count(view, request, at)? });
         }
-        allowance.visit_key()?;
-        append_key(
-            projection,
-            item.key,
-            &item.head,
-            projection.read_record(&item, &mut buffer)?,
-            allowance,
-            out,
-        )?;
+        let record = projection.read_record(&item, &mut buffer)?;
+        append_key(projection, item.key, &item.head, record, allowance, out)?;
         sent += 1;
+        // Without filters the count tells whether more keys follow. Finding the next one may read history.
+        if sent == limit && !has_revision_filters(request) {
+            let count = count(view, request, at)?;
+            return Ok(RangeSummary { more: count > visited, count });
+        }
     }
-    Ok(RangeSummary { more: false, count: sent })
+    Ok(RangeSummary { more: false, count: visited })
 }
 
 fn append_sorted(

@@ -1,18 +1,22 @@
-//! Collects the keys of a range that is filtered or not in key order. A record is decoded only to sort by value.
+//! Collects the keys of a range that is not in key order. A record is decoded only to sort by value. In any other
+//! order, only the records that pass the filters and the limit are read.
 
 use std::cmp::Ordering;
-use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 
 use api::etcdserverpb::RangeRequest;
 use api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use engine::{Contents, Head, Item, KeyRange, StoredRecord};
 
 use super::go_sort;
+use super::range::RangeSummary;
 use super::record::Projection;
 use super::validate::{has_revision_filters, is_default_order};
 
 /// The allocator's overhead for a copied key.
 const KEY_OVERHEAD_BYTES: usize = 24;
+/// The rows whose records are read from the device together.
+const PARALLEL_ROWS: usize = 64;
 
 /// A key collected for sorting. Fields that the response does not need are empty.
 pub struct Row<'v> {
@@ -62,6 +66,16 @@ impl<'v> Row<'v> {
         Ok(())
     }
 
+    /// Like [`Row::read`], for a row that has only its head.
+    fn read_by_head(&mut self, view: Contents<'v>) -> Result<(), engine::Error> {
+        let record = view.record_of_head(&self.head)?;
+        match record.plain() {
+            Some(plain) => self.record = plain,
+            None => self.compressed = Some(Box::new(Compressed { record, value: Vec::new() })),
+        }
+        Ok(())
+    }
+
     fn value(&self) -> &[u8] {
         self.compressed.as_ref().map_or(self.value, |compressed| &compressed.value)
     }
@@ -97,13 +111,17 @@ pub struct Sorted<'v> {
 pub struct Collector<'r, 'v> {
     view: Contents<'v>,
     request: &'r RangeRequest,
-    range: KeyRange,
     at: i64,
     projection: Projection,
-    keys: engine::Range<'v>,
+    /// `None` before the first step.
+    keys: Option<engine::Range<'v>>,
     visited: usize,
     decompresses: bool,
-    rows: VecDeque<Row<'v>>,
+    rows: Vec<Row<'v>>,
+    /// Set once the rows are sorted and limited.
+    summary: Option<RangeSummary>,
+    /// The rows at the start that [`Collector::read_next_record`] has completed.
+    read_rows: usize,
     /// The memory of `rows`.
     pub bytes: usize,
 }
@@ -111,19 +129,17 @@ pub struct Collector<'r, 'v> {
 impl<'r, 'v> Collector<'r, 'v> {
     /// Starts collecting the keys of a request at revision `at`.
     pub fn new(view: Contents<'v>, request: &'r RangeRequest, at: i64, projection: Projection) -> Self {
-        let range = range_of(request);
-        let keys = projection.keys(view, &range, at);
-        let rows = VecDeque::new();
         Collector {
             view,
             request,
-            range,
             at,
             projection,
-            keys,
+            keys: None,
             visited: 0,
             decompresses: true,
-            rows,
+            rows: Vec::new(),
+            summary: None,
+            read_rows: 0,
             bytes: 0,
         }
     }
@@ -140,45 +156,102 @@ impl<'r, 'v> Collector<'r, 'v> {
 
     /// Visits the next key. Returns false if there is none.
     pub fn step(&mut self) -> Result<bool, engine::Error> {
-        if self.visited == keys_to_visit(self.request) {
+        if self.has_enough() {
             return Ok(false);
         }
-        let Some(item) = self.keys.try_next()? else { return Ok(false) };
+        let Collector { view, request, at, projection, .. } = *self;
+        let reads_late = self.reads_late();
+        let keys = self.keys.get_or_insert_with(|| {
+            keys_of(view, request, at, if reads_late { Projection::Key } else { projection })
+        });
+        let Some(item) = keys.try_next()? else { return Ok(false) };
         self.visited += 1;
-        if passes_filters(self.request, &item.head) {
-            let key = if self.projection == Projection::Key { item.key.to_vec() } else { Vec::new() };
-            let sorts_by_value = self.request.sort_target == SortTarget::Value as i32;
+        if passes_filters(request, &item.head) {
+            let key = if projection == Projection::Key { item.key.to_vec() } else { Vec::new() };
+            let sorts_by_value = request.sort_target == SortTarget::Value as i32;
             let mut row = Row { key, head: item.head, record: &[], value: &[], compressed: None };
             if self.decompresses {
-                row.record = self.projection.record_of(&item)?;
+                row.record = projection.record_of(&item)?;
                 row.value = if sorts_by_value { item.value()? } else { &[] };
-            } else if sorts_by_value || self.projection != Projection::Key {
+            } else if sorts_by_value || (projection != Projection::Key && !reads_late) {
                 row.read(&item, sorts_by_value)?;
             }
-            if self.rows.len() == rows_to_keep(self.request)
-                && let Some(dropped) = self.rows.pop_front()
-            {
-                self.bytes -= Row::bytes(self.projection, &dropped.key);
-            }
-            self.bytes += Row::bytes(self.projection, item.key) + Row::compressed_bytes(self.request, &item)?;
-            self.rows.push_back(row);
+            self.bytes += Row::bytes(projection, item.key) + Row::compressed_bytes(request, &item)?;
+            self.rows.push(row);
         }
         Ok(true)
     }
 
-    /// Sorts, and applies the limit.
-    pub fn finish(self) -> Result<Sorted<'v>, engine::Error> {
-        let Collector { view, request, range, at, visited, rows, .. } = self;
-        let mut rows = Vec::from(rows);
-        let count = match visited == keys_to_visit(request) {
-            true => view.count(&range, at)?.cast_signed(),
-            false => visited as i64,
-        };
-        sort(request, &mut rows);
-        let more = rows.len() > limit_of(request);
-        rows.truncate(limit_of(request));
-        Ok(Sorted { rows, more, count })
+    /// Does a part of [`Collector::finish`], so that the caller can pause. Returns the bytes that it has read, or `None`
+    /// if no work is left. Call it after the last step.
+    #[doc(hidden)]
+    pub fn read_next_record(&mut self) -> Result<Option<usize>, engine::Error> {
+        self.sort_and_limit()?;
+        if !self.reads_late() || self.read_rows == self.rows.len() {
+            return Ok(None);
+        }
+        if self.read_rows.is_multiple_of(PARALLEL_ROWS) && self.view.is_cold() {
+            let heads = self.rows[self.read_rows..].iter().take(PARALLEL_ROWS).map(|row| row.head);
+            self.view.fetch_each(heads.collect(), |view, head| view.record_of_head(head).map(drop));
+        }
+        let row = &mut self.rows[self.read_rows];
+        row.read_by_head(self.view)?;
+        self.read_rows += 1;
+        Ok(Some(row.record.len()))
     }
+
+    /// Sorts, and applies the limit.
+    pub fn finish(mut self) -> Result<Sorted<'v>, engine::Error> {
+        let RangeSummary { more, count } = self.sort_and_limit()?;
+        while self.read_next_record()?.is_some() {}
+        Ok(Sorted { rows: self.rows, more, count })
+    }
+
+    fn has_enough(&self) -> bool {
+        self.visited == keys_to_visit(self.request) || self.rows.len() == rows_to_keep(self.request)
+    }
+
+    /// Whether the records are read only after the limit is applied.
+    fn reads_late(&self) -> bool {
+        self.request.limit > 0
+            && self.request.sort_target != SortTarget::Value as i32
+            && self.projection != Projection::Key
+            && !self.decompresses
+    }
+
+    fn sort_and_limit(&mut self) -> Result<RangeSummary, engine::Error> {
+        if let Some(summary) = self.summary {
+            return Ok(summary);
+        }
+        let count = match self.has_enough() {
+            true => self.view.count(&range_of(self.request), self.at)?.cast_signed(),
+            false => self.visited as i64,
+        };
+        sort(self.request, &mut self.rows);
+        let more = self.rows.len() > limit_of(self.request);
+        self.rows.truncate(limit_of(self.request));
+        Ok(*self.summary.insert(RangeSummary { more, count }))
+    }
+}
+
+/// The keys that a request visits: in descending key order if it asks for that, and otherwise in ascending order. Records
+/// are prefetched only if the response needs them.
+#[doc(hidden)]
+pub fn keys_of<'v>(
+    view: Contents<'v>,
+    request: &RangeRequest,
+    at: i64,
+    projection: Projection,
+) -> engine::Range<'v> {
+    let keys = projection.keys(view, &range_of(request), at);
+    let mut keys = keys.with_record_limit(keys_to_visit(request).min(rows_to_keep(request)));
+    if has_revision_filters(request) {
+        keys = keys.with_records_in(
+            bounds(request.min_create_revision, request.max_create_revision),
+            bounds(request.min_mod_revision, request.max_mod_revision),
+        );
+    }
+    if is_in_descending_key_order(request) { keys.descending() } else { keys }
 }
 
 /// The keys that a request names.
@@ -201,10 +274,11 @@ pub fn keys_to_visit(request: &RangeRequest) -> usize {
 
 /// In descending key order only the last keys matter. Other orders need all rows, which decide the order of ties.
 pub fn rows_to_keep(request: &RangeRequest) -> usize {
-    match request.sort_target == SortTarget::Key as i32 && request.sort_order == SortOrder::Descend as i32 {
-        true => limit_of(request).saturating_add(1),
-        false => usize::MAX,
-    }
+    if is_in_descending_key_order(request) { limit_of(request).saturating_add(1) } else { usize::MAX }
+}
+
+fn is_in_descending_key_order(request: &RangeRequest) -> bool {
+    request.sort_target == SortTarget::Key as i32 && request.sort_order == SortOrder::Descend as i32
 }
 
 /// Whether the keys can be returned as they are read, without sorting.
@@ -213,13 +287,19 @@ pub fn is_in_key_order(request: &RangeRequest) -> bool {
 }
 
 /// All four bounds are inclusive; 0 is no bound.
+#[inline]
 pub fn passes_filters(request: &RangeRequest, head: &Head) -> bool {
-    let within = |number: i64, min: i64, max: i64| (max == 0 || number <= max) && (min == 0 || number >= min);
-    within(head.modified, request.min_mod_revision, request.max_mod_revision)
-        && within(head.create, request.min_create_revision, request.max_create_revision)
+    bounds(request.min_mod_revision, request.max_mod_revision).contains(&head.modified)
+        && bounds(request.min_create_revision, request.max_create_revision).contains(&head.create)
 }
 
-/// `rows` is in key order. Rows with equal sort keys end up in etcd's order.
+/// A minimum of 0 needs no special case, because revisions are positive.
+#[inline]
+fn bounds(min: i64, max: i64) -> RangeInclusive<i64> {
+    min..=if max == 0 { i64::MAX } else { max }
+}
+
+/// `rows` is in the order of [`keys_of`]. Rows with equal sort keys end up in etcd's order.
 fn sort(request: &RangeRequest, rows: &mut [Row<'_>]) {
     let descending = request.sort_order == SortOrder::Descend as i32;
     let by = |compare: fn(&Row<'_>, &Row<'_>) -> Ordering, rows: &mut [Row<'_>]| match descending {
@@ -227,12 +307,8 @@ fn sort(request: &RangeRequest, rows: &mut [Row<'_>]) {
         true => go_sort::sort(rows, |a, b| compare(b, a).is_lt()),
     };
     match SortTarget::try_from(request.sort_target) {
-        Ok(SortTarget::Key) | Err(_) => {
-            // Keys are never equal.
-            if descending {
-                rows.reverse();
-            }
-        }
+        Err(_) if descending => rows.reverse(),
+        Ok(SortTarget::Key) | Err(_) => {}
         Ok(SortTarget::Version) => by(|a, b| a.head.version.cmp(&b.head.version), rows),
         Ok(SortTarget::Create) => by(|a, b| a.head.create.cmp(&b.head.create), rows),
         Ok(SortTarget::Mod) => by(|a, b| a.head.modified.cmp(&b.head.modified), rows),

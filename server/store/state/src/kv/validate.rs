@@ -111,7 +111,8 @@ pub(super) fn is_default_order(request: &RangeRequest) -> bool {
         || (request.sort_target == SortTarget::Key as i32 && request.sort_order == SortOrder::Ascend as i32)
 }
 
-pub(super) fn has_revision_filters(request: &RangeRequest) -> bool {
+/// Whether the request has a bound on the create or mod revision.
+pub fn has_revision_filters(request: &RangeRequest) -> bool {
     request.min_mod_revision != 0
         || request.max_mod_revision != 0
         || request.min_create_revision != 0
