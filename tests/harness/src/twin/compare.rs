@@ -21,16 +21,10 @@ pub(super) fn mask(request: &Request, response: &mut Response) {
         Response::Range(range) => {
             mask_header(&mut range.header);
             if let Request::Range(request) = request {
-                mask_leases(request, range);
                 normalize_ties(request, range);
             }
         }
-        Response::RangeStream(range, _) => {
-            mask_header(&mut range.header);
-            if let Request::RangeStream(request) = request {
-                mask_leases(request, range);
-            }
-        }
+        Response::RangeStream(range, _) => mask_header(&mut range.header),
         Response::Put(put) => mask_header(&mut put.header),
         Response::DeleteRange(delete) => mask_header(&mut delete.header),
         Response::Txn(txn) => {
@@ -100,7 +94,6 @@ fn mask_txn(request: &TxnRequest, txn: &mut TxnResponse) {
             Some(OpResponse::ResponseRange(range)) => {
                 mask_header(&mut range.header);
                 if let Some(OpRequest::RequestRange(sent)) = sent {
-                    mask_leases(sent, range);
                     normalize_ties(sent, range);
                 }
             }
@@ -117,9 +110,35 @@ fn mask_txn(request: &TxnRequest, txn: &mut TxnResponse) {
 }
 
 /// With `keys_only`, etcd 3.7 omits the leases unless it sorts by value. Graven keeps them.
-fn mask_leases(request: &RangeRequest, range: &mut RangeResponse) {
+pub(super) fn mask_omitted_leases(request: &Request, response: &mut Response) {
+    match (request, response) {
+        (Request::Range(request), Response::Range(range))
+        | (Request::RangeStream(request), Response::RangeStream(range, _)) => {
+            mask_range_leases(request, range)
+        }
+        (Request::Txn(request), Response::Txn(txn)) => mask_txn_leases(request, txn),
+        _ => {}
+    }
+}
+
+fn mask_range_leases(request: &RangeRequest, range: &mut RangeResponse) {
     if request.keys_only && request.sort_target() != SortTarget::Value {
         range.kvs.iter_mut().for_each(|kv| kv.lease = 0);
+    }
+}
+
+fn mask_txn_leases(request: &TxnRequest, txn: &mut TxnResponse) {
+    let sent = if txn.succeeded { &request.success } else { &request.failure };
+    for (sent, op) in sent.iter().zip(&mut txn.responses) {
+        match (&sent.request, &mut op.response) {
+            (Some(OpRequest::RequestRange(sent)), Some(OpResponse::ResponseRange(range))) => {
+                mask_range_leases(sent, range);
+            }
+            (Some(OpRequest::RequestTxn(sent)), Some(OpResponse::ResponseTxn(nested))) => {
+                mask_txn_leases(sent, nested);
+            }
+            _ => {}
+        }
     }
 }
 
@@ -203,7 +222,7 @@ mod tests {
     use api::etcdserverpb::{PutResponse, RangeRequest, RangeResponse, ResponseHeader};
     use api::mvccpb::KeyValue;
 
-    use super::{difference, mask};
+    use super::{difference, mask, mask_omitted_leases};
     use crate::twin::{Request, Response};
 
     fn header(cluster: u64, revision: i64) -> Option<ResponseHeader> {
@@ -238,7 +257,9 @@ mod tests {
             let request = Request::Range(RangeRequest { keys_only, sort_target, ..Default::default() });
             let [without, with] = [0, 7].map(|lease| {
                 let kvs = vec![KeyValue { lease, ..kv("a", 1) }];
-                masked(&request, Response::Range(RangeResponse { kvs, ..Default::default() }))
+                let mut response = Response::Range(RangeResponse { kvs, ..Default::default() });
+                mask_omitted_leases(&request, &mut response);
+                response
             });
             difference(&without, &with).is_some()
         };

@@ -13,7 +13,7 @@ use api::etcdserverpb::{
 use api::mvccpb::Event;
 use test_support::TIMEOUT;
 
-use super::compare::{difference, mask};
+use super::compare::{difference, mask, mask_omitted_leases};
 use super::endpoint::Endpoint;
 use super::generator::{ANY, KnownState, LOG, PRESENT};
 use super::mixer::Mixer;
@@ -191,8 +191,10 @@ impl Run {
         let (reference, subject) =
             tokio::join!(self.reference.response(request), self.subject.response(request));
         let (mut reference, mut subject) = (reference.context("reference")?, subject.context("subject")?);
-        mask(request, &mut reference);
-        mask(request, &mut subject);
+        for response in [&mut reference, &mut subject] {
+            mask(request, response);
+            mask_omitted_leases(request, response);
+        }
         self.plant(&mut subject);
         if let Some(text) = difference(&reference, &subject) {
             bail!("the answers differ\n{text}");
