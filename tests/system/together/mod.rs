@@ -8,6 +8,7 @@
 //! for the data. A seed repeats its requests, except where they follow what the member does in the background.
 
 mod conditions;
+mod costs;
 mod data;
 mod features;
 mod history;
