@@ -109,6 +109,39 @@ fn mask_txn(request: &TxnRequest, txn: &mut TxnResponse) {
     }
 }
 
+/// With `keys_only`, etcd 3.7 omits the leases unless it sorts by value. Graven keeps them.
+pub(super) fn mask_omitted_leases(request: &Request, response: &mut Response) {
+    match (request, response) {
+        (Request::Range(request), Response::Range(range))
+        | (Request::RangeStream(request), Response::RangeStream(range, _)) => {
+            mask_range_leases(request, range)
+        }
+        (Request::Txn(request), Response::Txn(txn)) => mask_txn_leases(request, txn),
+        _ => {}
+    }
+}
+
+fn mask_range_leases(request: &RangeRequest, range: &mut RangeResponse) {
+    if request.keys_only && request.sort_target() != SortTarget::Value {
+        range.kvs.iter_mut().for_each(|kv| kv.lease = 0);
+    }
+}
+
+fn mask_txn_leases(request: &TxnRequest, txn: &mut TxnResponse) {
+    let sent = if txn.succeeded { &request.success } else { &request.failure };
+    for (sent, op) in sent.iter().zip(&mut txn.responses) {
+        match (&sent.request, &mut op.response) {
+            (Some(OpRequest::RequestRange(sent)), Some(OpResponse::ResponseRange(range))) => {
+                mask_range_leases(sent, range);
+            }
+            (Some(OpRequest::RequestTxn(sent)), Some(OpResponse::ResponseTxn(nested))) => {
+                mask_txn_leases(sent, nested);
+            }
+            _ => {}
+        }
+    }
+}
+
 /// The sort key of a range, as bytes with the same order.
 fn sort_key(target: SortTarget, kv: &KeyValue) -> Vec<u8> {
     match target {
@@ -189,7 +222,7 @@ mod tests {
     use api::etcdserverpb::{PutResponse, RangeRequest, RangeResponse, ResponseHeader};
     use api::mvccpb::KeyValue;
 
-    use super::{difference, mask};
+    use super::{difference, mask, mask_omitted_leases};
     use crate::twin::{Request, Response};
 
     fn header(cluster: u64, revision: i64) -> Option<ResponseHeader> {
@@ -216,6 +249,21 @@ mod tests {
         assert!(difference(&response(7, 5), &response(0, 5)).is_some(), "a missing id is a difference");
         let bare = masked(&request, Response::Put(PutResponse::default()));
         assert!(difference(&response(7, 5), &bare).is_some(), "a missing header is a difference");
+    }
+
+    #[test]
+    fn a_lease_may_differ_only_where_etcd_omits_it() {
+        let differs = |keys_only, sort_target| {
+            let request = Request::Range(RangeRequest { keys_only, sort_target, ..Default::default() });
+            let [without, with] = [0, 7].map(|lease| {
+                let kvs = vec![KeyValue { lease, ..kv("a", 1) }];
+                let mut response = Response::Range(RangeResponse { kvs, ..Default::default() });
+                mask_omitted_leases(&request, &mut response);
+                response
+            });
+            difference(&without, &with).is_some()
+        };
+        assert_eq!([differs(true, 0), differs(true, 4), differs(false, 0)], [false, true, true]);
     }
 
     #[test]
