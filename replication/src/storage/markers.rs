@@ -66,6 +66,15 @@ impl Markers {
         self.set.contains(&marker)
     }
 
+    /// The highest term in the markers of an installation at this index; see `raft_core/snapshots.rs`.
+    pub(crate) fn term_of_installation(&self, index: u64) -> Option<u64> {
+        let term = |marker: &MarkerFile| match marker {
+            MarkerFile::Installing(at) if at.index == index => Some(at.term),
+            _ => None,
+        };
+        self.set.iter().filter_map(term).max()
+    }
+
     pub(crate) fn set(&mut self, marker: MarkerFile) -> Result<(), Error> {
         self.create(marker)?;
         if !self.has(marker) {
