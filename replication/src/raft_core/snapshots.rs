@@ -5,11 +5,16 @@
 //! changes nothing. After step two, the marker tells the next start that the state may be ahead of the log, and that
 //! start completes the installation.
 //!
+//! If the log does not have the leader's term yet, a second marker has the snapshot's index with that term. With only
+//! the term of its last entry, the member would take a deposed leader for the current one, and that leader's
+//! uncommitted entries for another history.
+//!
 //! These steps run under raft's lock. The member is silent meanwhile, but it is too far behind to be part of a quorum.
 
 use mutants::fault;
 
 use super::RaftCore;
+use crate::entry::Position;
 use crate::error::Error;
 use crate::membership::Membership;
 use crate::node::ready::{Output, Persist};
@@ -40,7 +45,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         let has_space = snapshot.at.index < self.node.commit()
             || (self.storage.is_idle()
                 && self.storage.wait_for_segment()?
-                && self.markers.try_set(MarkerFile::Installing(snapshot.at))?);
+                && self.mark_installation(term, snapshot.at)?);
         let stepped = match Membership::decode(&snapshot.conf_state) {
             _ if !has_space => Err(DropReason::NoSpace),
             Ok(membership) => self.node.step_snapshot(from, term, snapshot.at, membership),
@@ -53,6 +58,14 @@ impl<S: ReplicatedState> RaftCore<S> {
             Err(why) => self.record_dropped(from, why),
         }
         self.markers.end_installing()
+    }
+
+    /// Returns false if the disk is full. The log is idle, so it has this member's term.
+    fn mark_installation(&mut self, leader_term: u64, at: Position) -> Result<bool, Error> {
+        let is_term_known = leader_term <= self.node.term().max(at.term);
+        Ok((is_term_known
+            || self.markers.try_set(MarkerFile::Installing(Position { term: leader_term, ..at }))?)
+            && self.markers.try_set(MarkerFile::Installing(at))?)
     }
 
     fn install(&mut self, snapshot: Snapshot<S::Received>, mut output: Output) -> Result<(), Error> {

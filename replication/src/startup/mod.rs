@@ -228,7 +228,8 @@ impl Log {
     /// Completes a snapshot installation that a crash interrupted; see `raft_core/snapshots.rs`.
     fn finish_snapshot_install(&mut self, at: Position) -> Result<(), Error> {
         let HardState { term, vote, .. } = self.hard_state;
-        let (term, vote) = if term < at.term { (at.term, 0) } else { (term, vote) };
+        let leader_term = self.markers.term_of_installation(at.index).unwrap_or(at.term);
+        let (term, vote) = if term < leader_term { (leader_term, 0) } else { (term, vote) };
         self.hard_state = HardState { term, vote, commit: at.index };
         (self.before, self.entries, self.unread) = (at, Vec::new(), None);
         let start = wal::Start { index: at.index, term: at.term };

@@ -1,8 +1,10 @@
 //! A follower whose committed entries are not its leader's. The messages without hints are those of an etcd leader.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use fake_disk::{Disk, Fault};
 use replication::MessageKind::{Append, Heartbeat, ReadRequest, ReadResponse};
 use replication::{Config, Error, Membership, Message, Position, ReadGate, Snapshot};
 
@@ -125,4 +127,35 @@ fn a_follower_that_stopped_at_a_snapshot_starts_only_as_a_forced_cluster() {
     assert!(matches!(refused, Some(Error::MarkedDiverged { marker }) if marker.exists()));
     drop(Member::start(&Config { force_new_cluster: Some(Bytes::new()), ..config(dir.path()) }));
     assert_eq!(Member::start(&config(dir.path())).proposals().len(), 6);
+}
+
+/// The leader of term 5 has committed an entry of term 3, in whose place the leader of term 4 still has its own.
+#[test]
+fn after_a_crash_in_an_installation_a_deposed_leader_causes_no_divergence() {
+    let dir = tempfile::tempdir().unwrap();
+    let Config { identity, bootstrap, .. } = config(dir.path());
+    let config = Config { identity, bootstrap, ..support::fake_disk_config(1) };
+    let (at, mut crashes_with_new_state) = (Position { index: 20, term: 3 }, 0);
+    for operation in 0.. {
+        let disk = Disk::default();
+        let mut member = Member::open(&config, Arc::new(disk.clone()), Recorder::default());
+        member.step_with([append(4)]);
+        let conf_state = member.stepper.state().conf_state.clone();
+        let snapshot = Snapshot { at, conf_state: conf_state.clone(), state: Vec::new() };
+        member.stepper.peers.snapshot_received(2, 5, snapshot);
+        disk.stop_at(operation, Fault::Eio);
+        let has_crashed = member.run_until_idle().is_err();
+        if member.stepper.state().at == at {
+            let io = Arc::new(Disk::new(disk.durable_image()));
+            let mut member = Member::open(&config, io, Recorder::from(at, conf_state));
+            let deposed = Message { from: 3, term: 4, index: 20, log_term: 4, commit: 4, ..message(Append) };
+            assert_eq!(difference(&mut member, vec![deposed]), None, "operation {operation}");
+            assert_eq!(member.stepper.status.term(), 5, "operation {operation}");
+            crashes_with_new_state += u32::from(has_crashed);
+        }
+        if !has_crashed {
+            break;
+        }
+    }
+    assert!(crashes_with_new_state > 0);
 }
