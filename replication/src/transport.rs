@@ -7,6 +7,9 @@ use bytes::Bytes;
 use crate::entry::Entry;
 use crate::state_machine::Snapshot;
 
+/// Bytes of entries.
+const MAX_SMALL_MESSAGE_BYTES: usize = 16 << 10;
+
 /// The kinds of messages that peers exchange. The numbers are those of `raftpb.MessageType`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
@@ -109,6 +112,11 @@ impl Message {
 
     pub(crate) fn entry_bytes(&self) -> usize {
         self.entries.iter().map(Entry::size).sum()
+    }
+
+    /// Whether it would be costly to send this message again.
+    pub(crate) fn is_large(&self) -> bool {
+        self.entry_bytes() > MAX_SMALL_MESSAGE_BYTES
     }
 
     pub(crate) fn memory_bytes(&self) -> usize {

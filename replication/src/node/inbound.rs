@@ -62,6 +62,7 @@ impl Node {
                 let stepped = match kind {
                     MessageKind::PreVote | MessageKind::Vote => self.step_vote_request(message),
                     MessageKind::HeartbeatResponse => self.step_heartbeat_response(message),
+                    MessageKind::AppendResponse => self.step_append_response(message),
                     _ => self.raft.step(message),
                 };
                 self.after_input();

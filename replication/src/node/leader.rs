@@ -1,7 +1,10 @@
 //! The leader's tracking of followers beyond raft's own: liveness, retained entries, snapshot backoff, flow control,
 //! and the choice of a transferee.
 
-use super::raft_rs::{EntryType, Progress, ProgressState, RaftError, RaftMessage, SnapshotStatus};
+mod retransmission;
+
+use self::retransmission::LargeProbe;
+use super::raft_rs::{EntryType, Progress, ProgressState, SnapshotStatus};
 use super::{MAX_INFLIGHT_MESSAGES, Node};
 use crate::config::Limits;
 use crate::node::outbox::MAX_MESSAGE_BYTES;
@@ -13,6 +16,9 @@ const IDLE_ELECTION_TIMEOUTS: u64 = 10;
 /// Election timeouts after which entries are no longer retained for a silent or a stuck follower.
 const SILENT_ELECTION_TIMEOUTS: u64 = 3;
 const STUCK_ELECTION_TIMEOUTS: u64 = 10;
+/// Election timeouts for which the disk keeps the entries of a follower whose catch-up after a snapshot, or from the
+/// disk, makes no progress. One append may take that long on a slow link, and a release would make it start over.
+const CATCH_UP_ELECTION_TIMEOUTS: u64 = 300;
 /// A live follower responds to a heartbeat within this many ticks.
 const RESPONSE_TICKS: u64 = 2;
 /// The snapshot backoff doubles at most this many times.
@@ -26,13 +32,16 @@ pub(super) struct Follower {
     matched: u64,
     /// When it last accepted entries, was up to date, or was receiving a snapshot.
     last_progress: u64,
+    /// When its catch-up after a snapshot, or from the disk, last made progress. `None` once it has caught up.
+    last_catch_up: Option<u64>,
     /// Index of the last snapshot delivered to it.
     pub(super) snapshot: u64,
     /// Snapshots sent since it last accepted entries.
     attempts: u32,
     next_snapshot: u64,
-    /// When a heartbeat response last caused a probe to be sent again.
+    /// When a heartbeat response last caused an append although appends were paused.
     last_probe: Option<u64>,
+    large_probe: Option<LargeProbe>,
     /// The last index announced to it. `None` unless it reads notices.
     pub(super) announced: Option<u64>,
 }
@@ -50,7 +59,7 @@ pub(super) struct Retention {
 /// The entries that a follower lacks.
 pub(crate) struct NeededEntries {
     pub(crate) first: u64,
-    /// It receives a snapshot, or has made progress recently.
+    /// It receives a snapshot, has made progress recently, or is in a long catch-up.
     pub(crate) is_live: bool,
 }
 
@@ -78,7 +87,10 @@ impl Node {
     pub fn unreachable(&mut self, member: u64) {
         self.leader_unreachable |= member == self.leadership.leader && member != self.id;
         self.followers.entry(member).and_modify(|follower| follower.unreachable = true);
-        self.raft.report_unreachable(member);
+        // Raft would send the whole window again, although the stream of entries may be intact.
+        if !self.raft.progress(member).is_some_and(|progress| self.has_large_backlog(&progress)) {
+            self.raft.report_unreachable(member);
+        }
         self.on_voter_unreachable(member);
     }
 
@@ -95,6 +107,7 @@ impl Node {
                 // Until the snapshot is installed, the follower appears to need another.
                 follower.next_snapshot += self.raft.election_ticks();
                 follower.snapshot = progress.pending_snapshot;
+                follower.last_catch_up = (progress.matched < progress.pending_snapshot).then_some(self.ticks);
                 SnapshotStatus::Finish
             }
         };
@@ -112,26 +125,14 @@ impl Node {
         (follower.last_response, follower.unreachable) = (now, false);
     }
 
-    /// Raft repeats an unanswered probe, which is a full append, at every heartbeat response. A follower that was paused
-    /// answers the heartbeats of hundreds of reads at once. So only the first response of each tick repeats it.
-    pub(super) fn step_heartbeat_response(&mut self, response: RaftMessage) -> Result<(), RaftError> {
-        let (from, now) = (response.from, self.ticks);
-        if response.term == self.term()
-            && self.raft.progress(from).is_some_and(|progress| progress.awaits_probe)
-            && let Some(follower) = self.followers.get_mut(&from)
-            && follower.last_probe.replace(now) == Some(now)
-        {
-            return self.raft.step_without_probe(response);
-        }
-        self.raft.step(response)
-    }
-
     pub(super) fn tick_followers(&mut self) {
-        let (now, last) = (self.ticks, self.last_index());
+        let (now, last, first_kept) = (self.ticks, self.last_index(), self.raft.store().first_kept());
         self.followers.retain(|id, follower| {
             let Some(progress) = self.raft.progress(*id) else { return false };
             if progress.matched > follower.matched || progress.matched == last {
                 (follower.matched, follower.last_progress, follower.attempts) = (progress.matched, now, 0);
+                let catches_up = follower.last_catch_up.is_some() || progress.matched + 1 < first_kept;
+                follower.last_catch_up = (catches_up && progress.matched < last).then_some(now);
             } else if progress.state == ProgressState::Snapshot {
                 follower.last_progress = now;
             }
@@ -218,8 +219,11 @@ impl Node {
             let live = follower.and_then(|follower| self.live_index(peer.id, follower));
             let last_known = peer.matched.max(follower.map_or(0, |known| known.snapshot));
             let first = live.unwrap_or(last_known) + 1;
+            let is_recent =
+                |tick| self.ticks - tick <= CATCH_UP_ELECTION_TIMEOUTS * self.raft.election_ticks();
+            let catches_up = follower.and_then(|known| known.last_catch_up).is_some_and(is_recent);
             (first >= self.first_available().max(2))
-                .then_some(NeededEntries { first, is_live: live.is_some() })
+                .then_some(NeededEntries { first, is_live: live.is_some() || catches_up })
         })
     }
 

@@ -69,6 +69,7 @@ impl Node {
         self.raft.mut_store().append(entries);
         self.raft.advance_append_async(ready);
         let mut messages = self.outbox.coalesce(messages.into_iter().filter_map(message_from_raft));
+        self.record_probes(&messages);
         for response in messages.iter_mut().filter(|message| message.is_positive_response()) {
             response.encode_hints(Hints::Response { room: None, notice_state: Some(self.notice_state()) });
         }

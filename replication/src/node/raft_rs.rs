@@ -4,6 +4,8 @@
 //! The last two depend on how raft-rs 0.7.0 works inside, so the root manifest pins that version. Before an upgrade,
 //! check each sentence that starts with "Assumes" against the new source.
 
+use std::mem;
+
 use raft::eraftpb::ConfChangeV2;
 pub(super) use raft::eraftpb::{Entry as RaftEntry, EntryType, Message as RaftMessage, MessageType};
 use raft::util::entry_approximate_size;
@@ -34,6 +36,8 @@ pub(super) struct Progress {
     pub(super) pending_snapshot: u64,
     /// A probe was sent, and has no response yet.
     pub(super) awaits_probe: bool,
+    /// As many appends are in flight as flow control allows.
+    pub(super) is_window_full: bool,
 }
 
 /// The ordinary interface, with the names of `RawNode`.
@@ -177,6 +181,7 @@ impl Raft {
             next: progress.next_idx,
             pending_snapshot: progress.pending_snapshot,
             awaits_probe: progress.state == ProgressState::Probe && progress.paused,
+            is_window_full: progress.state == ProgressState::Replicate && progress.ins.full(),
         })
     }
 
@@ -288,18 +293,25 @@ impl Raft {
         raft.become_follower(raft.term, 0);
     }
 
-    /// Steps a heartbeat response from a follower that `awaits_probe`, without sending the probe again. Assumes that in
-    /// the state `Snapshot` raft sends nothing, and still counts the response for reads and as activity.
-    pub(super) fn step_without_probe(&mut self, response: RaftMessage) -> Result<(), RaftError> {
+    /// Steps a heartbeat response without sending an append. Assumes that in the state `Snapshot` raft neither sends
+    /// nor frees a place in the window, and still counts the response for reads and as activity.
+    pub(super) fn step_without_append(&mut self, response: RaftMessage) -> Result<(), RaftError> {
         let from = response.from;
-        if let Some(progress) = self.raw.raft.mut_prs().get_mut(from) {
-            progress.state = ProgressState::Snapshot;
-        }
+        let progress = self.raw.raft.mut_prs().get_mut(from);
+        let before = progress.map(|it| (mem::replace(&mut it.state, ProgressState::Snapshot), it.paused));
         let stepped = self.raw.step(response);
-        if let Some(progress) = self.raw.raft.mut_prs().get_mut(from) {
-            (progress.state, progress.paused) = (ProgressState::Probe, true);
+        if let Some((progress, before)) = self.raw.raft.mut_prs().get_mut(from).zip(before) {
+            (progress.state, progress.paused) = before;
         }
         stepped
+    }
+
+    /// For a follower that `awaits_probe`. Assumes the same as `send_append`.
+    pub(super) fn repeat_probe(&mut self, member: u64) {
+        if let Some(progress) = self.raw.raft.mut_prs().get_mut(member) {
+            progress.resume();
+        }
+        self.raw.raft.send_append(member);
     }
 
     /// Makes raft send a snapshot in place of the entries from `lacked` on, or ends that with `None`. Assumes that raft

@@ -21,6 +21,9 @@ const MAX_WARNED_SENDERS: usize = 32;
 /// Maximum number of messages that wait for a job. Raft repeats the others.
 const MAX_HELD_MESSAGES: usize = 1024;
 
+/// Election timeouts for which committed entries wait for memory before they are dropped.
+const MEMORY_WAIT_ELECTIONS: u64 = 3;
+
 impl<S: ReplicatedState> RaftCore<S> {
     pub(super) fn receive(&mut self, inbox: &mut Inbox) -> Result<(), Error> {
         if let Some(report) = inbox.divergence.take() {
@@ -159,7 +162,8 @@ impl<S: ReplicatedState> RaftCore<S> {
             bytes -= message.entries.pop().map_or(0, |entry| entry.size());
         }
         let unwritten = self.storage.unwritten_bytes() + space::unwritten_cost(&self.node);
-        if unwritten.max(self.apply.bytes) > self.max_backlog_bytes() && !self.storage.is_blocked() {
+        let is_backlogged = unwritten.max(self.apply.bytes) > self.max_backlog_bytes();
+        if (is_backlogged || self.waits_for_memory(message)) && !self.storage.is_blocked() {
             self.awaits_log = true;
             return None;
         }
@@ -185,6 +189,22 @@ impl<S: ReplicatedState> RaftCore<S> {
             self.on_committed_entry_dropped(message.commit);
         }
         Some(())
+    }
+
+    /// A member that catches up applies entries faster than it stores them, so its memory fills again and again. If it
+    /// dropped an append each time, the leader would have to read and send its whole window again.
+    fn waits_for_memory(&mut self, append: &Message) -> bool {
+        if !self.state.is_memory_full {
+            self.awaits_memory_since = None;
+            return false;
+        }
+        let is_committed = append.entries.last().is_some_and(|entry| entry.index <= append.commit);
+        let can_store = self.state.memory_left_on_full_disk.is_none() && !self.log_corrupt;
+        is_committed
+            && can_store
+            && append.is_large()
+            && self.tick - *self.awaits_memory_since.get_or_insert(self.tick)
+                < MEMORY_WAIT_ELECTIONS * self.election_ticks
     }
 
     /// The number of leading entries that fit, each with the part of the reserve that it may use.

@@ -140,6 +140,8 @@ pub(crate) struct RaftCore<S: ReplicatedState> {
     awaits_append: bool,
     /// In this step, an admission to the log has to wait for the log's next job.
     awaits_log: bool,
+    /// The tick since which committed entries from the leader have waited for memory.
+    awaits_memory_since: Option<u64>,
     tick: u64,
     /// Ticks until a proposal without a leader, or a forwarded one, is rejected.
     request_timeout: u64,
@@ -234,6 +236,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             last_proposed: Duration::ZERO,
             awaits_append: false,
             awaits_log: false,
+            awaits_memory_since: None,
             relay: Relay::default(),
             snapshots: Vec::new(),
             members_changed: false,

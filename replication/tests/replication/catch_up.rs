@@ -228,6 +228,20 @@ fn writes_during_a_long_transfer_do_not_make_it_start_over() {
 }
 
 #[test]
+fn a_link_that_is_silent_for_a_while_does_not_make_a_catch_up_start_over() {
+    for (silent_ticks, is_kept) in [(600, true), (3100, false)] {
+        let mut leader = Leader::new(true);
+        let index = leader.begin_transfer();
+        leader.write(600);
+        leader.member.stepper.peers.snapshot_ended(3, 2, SnapshotDelivery::Arrived);
+        leader.member.step_with([from_third(Message { index, ..message(AppendResponse) })]);
+        leader.stop_third();
+        leader.wait(silent_ticks);
+        assert_eq!(leader.serve_third(index).end, index + if is_kept { 601 } else { 1 });
+    }
+}
+
+#[test]
 fn the_log_of_a_transfer_is_bounded() {
     let mut leader = Leader::new(true);
     let index = leader.begin_transfer();

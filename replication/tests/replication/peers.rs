@@ -125,6 +125,28 @@ fn a_follower_with_full_memory_follows_but_accepts_no_entries() {
     assert_eq!(kinds_and_indexes(&member.step_with([append(4)])), [(AppendResponse, 4)]);
 }
 
+#[test]
+fn a_follower_that_catches_up_lets_entries_wait_for_memory_for_a_while() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::start(&config(dir.path()));
+    let large = |index| Message { commit: 99, entries: entry(index, 2, vec![7; 20_000]), ..append(index) };
+    member.stepper.state().is_memory_full = true;
+    assert_eq!(kinds_and_indexes(&member.step_with([large(4), large(5)])), []);
+    member.stepper.state().is_memory_full = false;
+    member.run_ticks(1).unwrap();
+    assert_eq!(member.stepper.status.applied(), 5);
+
+    member.stepper.state().is_memory_full = true;
+    member.step_with([large(6)]);
+    let dropped_after = (0..100).position(|_| {
+        member.run_ticks(1).unwrap();
+        let mut sent: Vec<_> = member.sent.try_iter().collect();
+        sent.extend(member.step_with([message(Heartbeat)]));
+        sent.iter().any(|sent| sent.kind == AppendResponse)
+    });
+    assert_eq!((dropped_after, member.stepper.status.applied()), (Some(29), 5));
+}
+
 /// Such a tail remains if the disk loses the writes that replaced it.
 #[test]
 fn a_heartbeat_commits_no_tail_of_an_earlier_leader() {

@@ -1,5 +1,7 @@
 //! What a leader keeps in memory, and has in flight, for its followers.
 
+use std::collections::VecDeque;
+
 use bytes::Bytes;
 
 use super::*;
@@ -20,12 +22,16 @@ struct Leader {
     third: Third,
     /// The last index that was sent to member 3.
     sent_to_third: u64,
+    /// The appends that are on their way to member 3.
+    link: VecDeque<Message>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
 enum Third {
     Follows,
     OnlyHeartbeats,
+    /// It responds to heartbeats, and its appends are queued in the link.
+    BehindLink,
     Down,
 }
 
@@ -47,7 +53,8 @@ impl Leader {
             membership: Membership { voters: (1..=voters).collect(), ..Membership::default() },
         };
         let (node, limits) = (Node::new(&config, state).unwrap(), Limits::for_memory(256 * MIB));
-        let mut leader = Leader { node, limits, third: Third::Follows, sent_to_third: 0 };
+        let mut leader =
+            Leader { node, limits, third: Third::Follows, sent_to_third: 0, link: VecDeque::new() };
         leader.tick(3 * ELECTION_TICKS);
         assert!(leader.node.applied_in_term());
         leader
@@ -76,6 +83,7 @@ impl Leader {
             (MessageKind::PreVote | MessageKind::Vote, _) if request.to == 3 => return,
             (MessageKind::PreVote, _) => (MessageKind::PreVoteResponse, 0),
             (MessageKind::Vote, _) => (MessageKind::VoteResponse, 0),
+            (MessageKind::Append, Third::BehindLink) => return self.link.push_back(request),
             (MessageKind::Append, Third::Follows) => (MessageKind::AppendResponse, last),
             _ => return,
         };
@@ -245,4 +253,48 @@ fn an_unknown_follower_whose_rejection_points_to_the_disk_gets_a_snapshot_at_onc
         .step(Message { reject: true, index: last, reject_hint: 5, log_term: old_term, ..response })
         .unwrap();
     assert!(leader.node.peers().any(|peer| peer.gets_snapshot));
+}
+
+/// Member 3 catches up with 12 MiB over a link that carries 100 kB a tick. Every `period` ticks it is reported as
+/// unreachable, and `loses` says whether the queued appends are lost then. Returns the mebibytes that were sent.
+fn catch_up_over_slow_link(period: u64, loses: bool) -> u64 {
+    let mut leader = Leader::new(3);
+    let (mut last, term) = (leader.node.last_index(), leader.node.term());
+    leader.third = Third::Down;
+    leader.node.unreachable(3);
+    leader.write(12);
+    leader.third = Third::BehindLink;
+    let (mut credit, mut sent_bytes) = (0, 0);
+    for tick in 1..2000 {
+        leader.tick(1);
+        credit = if leader.link.is_empty() { 0 } else { credit + 100_000 };
+        while let Some(append) = leader.link.pop_front_if(|append| append.entry_bytes() <= credit) {
+            credit -= append.entry_bytes();
+            sent_bytes += append.entry_bytes() as u64;
+            let (reject, end) = (append.index > last, append.index + append.entries.len() as u64);
+            let (index, reject_hint) = if reject { (append.index, last) } else { (end, 0) };
+            last = if reject { last } else { last.max(end) };
+            let response = Message::empty(MessageKind::AppendResponse);
+            leader
+                .node
+                .step(Message { from: 3, to: 1, term, index, reject, reject_hint, ..response })
+                .unwrap();
+            leader.run();
+        }
+        if last == leader.node.last_index() {
+            return (sent_bytes + leader.link.iter().map(|it| it.entry_bytes() as u64).sum::<u64>()) / MIB;
+        }
+        if tick % period == 0 {
+            leader.node.unreachable(3);
+            leader.link.retain(|_| !loses);
+        }
+    }
+    panic!("member 3 is at {last} of {}", leader.node.last_index());
+}
+
+#[test]
+fn entries_cross_a_slow_link_once_and_lost_ones_are_sent_again() {
+    for (period, loses) in [(u64::MAX, false), (7, false), (25, true)] {
+        assert_eq!(catch_up_over_slow_link(period, loses), 12, "every {period} ticks");
+    }
 }
