@@ -38,6 +38,8 @@ use crate::btree::space::reserve::missing_in_holes;
 /// small chunks, because on a device that is limited by bytes each commit waits for the chunk before it.
 const LIGHT_WRITE_BYTES: RangeInclusive<usize> = 128 << 10..=1 << 20;
 const LIGHT_CHUNK_BYTES: usize = 32 << 10;
+/// No commit waits behind the writes of a store that does not serve yet, and a device needs long writes to be fast.
+const BULK_CHUNK_BYTES: usize = 2 << 20;
 
 /// Consecutive pages of at least this length are a long write for [`File::load_written`].
 const LONG_WRITE_BYTES: usize = 1 << 20;
@@ -316,6 +318,8 @@ impl<'a> PageWriter<'a> {
             self.buffer =
                 PageBuffer::new(LIGHT_CHUNK_BYTES).map_err(|e| Error::io("reserve memory", 0, e))?;
             self.syncs_each_chunk = sync_first;
+        } else if self.reads_back_directly() {
+            self.buffer = PageBuffer::new(BULK_CHUNK_BYTES).map_err(|e| Error::io("reserve memory", 0, e))?;
         }
         let written = runs.iter().try_for_each(|run| {
             let slot = run.page.slot().expect("only values of the arena are written");

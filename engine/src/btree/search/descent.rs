@@ -75,6 +75,30 @@ impl Tree {
         Ok((value, Descent { bucket, key, path: Some(RecordedPath { changes, children, found }) }))
     }
 
+    /// Adds a key that is greater than all keys of the bucket, without a search.
+    pub(crate) fn append(
+        &mut self,
+        bucket: Bucket,
+        key: &[u8],
+        value: &[u8],
+        weight: Weight,
+    ) -> Result<(), Error> {
+        let view = self.bucket(bucket);
+        let (mut children, mut found) = ([0; MAX_LEVEL as usize], Err(0));
+        if let Some(mut page) = view.root_page()? {
+            while !page.is_leaf() {
+                let last = page.len() - 1;
+                children[usize::from(page.level()) - 1] =
+                    u16::try_from(last).expect("a page has few children");
+                page = view.child(page, last)?;
+            }
+            found = Err(page.len());
+            debug_assert_eq!(page.search(key), found, "the key is the greatest");
+        }
+        let path = Some(RecordedPath { changes: self.changes[usize::from(bucket.0)], children, found });
+        self.put_with(&Descent { bucket, key, path }, value, weight)
+    }
+
     /// Sets the key of `descent`. Readers see the change after [`Tree::publish`].
     pub(crate) fn put_at(
         &mut self,
