@@ -99,7 +99,10 @@ impl RaftTransport {
             }
         });
         let receive = if stored_bytes.is_some() { receive_stored } else { receive };
-        Ok((receive(&self.0.staging, head, &mut database)?, database.total()))
+        let staging = &self.0.staging;
+        let received =
+            receive(staging, head, &mut database).map_err(|error| staging.explain(error, total_bytes))?;
+        Ok((received, database.total()))
     }
 }
 

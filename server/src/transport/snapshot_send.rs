@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use api::graven::MemberRecord;
 use engine::{StoredForm, View};
-use peers::{Peers, SnapshotHeader};
+use peers::{Peers, SnapshotForm, SnapshotHeader};
 use replication::Snapshot;
 use snapshot::SnapshotWriter;
 use state::cluster::Membership;
@@ -53,6 +53,12 @@ pub(super) fn send(
     let head = SnapshotHeader { from: peers.member_id(), to, term, ..head };
     let form = if matches!(database, Database::Stored(_)) { "stored" } else { "bbolt" };
     tracing::info!(remote_peer_id = %format_args!("{to:x}"), form, total_bytes = bytes, "prepared database snapshot");
+    let (form, secret_prefixes) = match &database {
+        Database::Etcd(_) => (SnapshotForm::Etcd, secret_prefixes),
+        // Nothing is compressed, so the search for secrets is needless.
+        Database::Stored(stored) if stored.is_compressed() => (SnapshotForm::StoredCompressed, &[][..]),
+        Database::Stored(_) => (SnapshotForm::Stored, secret_prefixes),
+    };
     let mut corruption = None;
     let found = &mut corruption;
     let transfer = transfers.begin((head.from, to), bytes, Instant::now());
@@ -61,7 +67,7 @@ pub(super) fn send(
             events::snapshot::progress("sending", to, head.at.index, report);
         }
     });
-    let sent = peers.send_snapshot_with_secrets(&head, move |out| {
+    let sent = peers.send_snapshot_with_secrets(&head, form, move |out| {
         let sink = |bytes: &[u8], is_secret| out.append(bytes, is_secret).map(|()| counted.add(bytes.len()));
         let written = match database {
             Database::Etcd(writer) => writer.write_marking_secrets(secret_prefixes, sink),

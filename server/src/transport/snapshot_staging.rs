@@ -75,6 +75,30 @@ impl StagingDir {
         Ok(Received { store, keep: Box::new(move || staged.replace(&database)) })
     }
 
+    /// Makes the error of a snapshot with `total_bytes` name this directory. A staged store names the database that it
+    /// will replace.
+    pub(super) fn explain(&self, mut error: snapshot::Error, total_bytes: u64) -> snapshot::Error {
+        use engine::Error::{Damaged, Inconsistent, Io, NoSpace};
+        let dir = self.dir.display();
+        match &mut error {
+            snapshot::Error::Store(NoSpace { source, .. } | Io { source, .. })
+            | snapshot::Error::Write(source)
+                if matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) =>
+            {
+                let size = text::byte_size(total_bytes);
+                return snapshot::Error::Target(format!(
+                    "{dir} has no space for a snapshot of {size}: {source}. It needs up to twice that beside the \
+                     current database: free space or enlarge the disk, and the leader sends it again"
+                ));
+            }
+            snapshot::Error::Store(Io { file, .. } | Damaged { file, .. } | Inconsistent { file, .. }) => {
+                *file = format!("the snapshot in {dir}");
+            }
+            _ => {}
+        }
+        error
+    }
+
     fn next_file(&self) -> StagedFile {
         let name = format!("{PREFIX}{}", self.files.fetch_add(1, Ordering::Relaxed));
         StagedFile { disk: Arc::clone(&self.disk), path: self.dir.join(name) }

@@ -177,6 +177,21 @@ fn rejects_an_invalid_snapshot_and_leaves_no_files() {
 }
 
 #[test]
+fn a_snapshot_without_space_names_its_directory_and_the_remedy() {
+    let leader = filled(Store::open(Arc::new(Disk::default().file("db")), FAKE_DISK_OPTIONS).unwrap(), 9);
+    let (disk, (head, file)) = (Disk::default(), sent(&leader));
+    let staging = StagingDir::clear_on(Arc::new(disk.clone()), "member/db".into());
+    disk.configure(|behavior| behavior.full = true);
+    let of_store = receive(&staging, &head, &mut &file[..]).map(drop).unwrap_err();
+    let of_spool = snapshot::Error::Write(std::io::ErrorKind::QuotaExceeded.into());
+    for error in [of_store, of_spool] {
+        let message = staging.explain(error, 3_000_000).to_string();
+        assert!(message.starts_with("member/incoming has no space for a snapshot of 3.0 MB"), "{message}");
+        assert!(message.contains("free space or enlarge the disk"), "{message}");
+    }
+}
+
+#[test]
 fn a_snapshot_that_ends_before_the_members_revision_is_from_another_history() {
     let dir = tempfile::tempdir().unwrap();
     let own = store(&dir.path().join("db"), 5);

@@ -31,6 +31,9 @@ pub(crate) fn check_message(shared: &Shared, peer: &Peer, message: Message) -> R
     }
     match (peer.kind, message.kind) {
         (PeerKind::Member, Heartbeat) => lock(&shared.membership).record_heartbeat(),
+        (PeerKind::Member, MessageKind::AppendResponse) if !message.reject => {
+            peer.set_acknowledged(message.index)
+        }
         (PeerKind::Member, _) | (_, Append | Heartbeat | PreVote | Vote | ReadResponse) => {}
         (PeerKind::Unknown, _) => return Err(Rejection::Unknown),
     }

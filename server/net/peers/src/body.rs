@@ -43,19 +43,21 @@ pub(crate) async fn next(body: &mut Incoming, timeout: Duration) -> Result<Optio
 }
 
 /// Reads a whole body of at most `max_bytes` within `timeout`.
-pub(crate) async fn read_all(
+pub(crate) async fn read_all(body: Incoming, max_bytes: usize, timeout: Duration) -> Result<Bytes, Error> {
+    time::timeout(timeout, read_to_end(body, max_bytes, timeout)).await?
+}
+
+/// Reads a whole body of at most `max_bytes`, however long it takes.
+pub(crate) async fn read_to_end(
     mut body: Incoming,
     max_bytes: usize,
-    timeout: Duration,
+    max_silence: Duration,
 ) -> Result<Bytes, Error> {
     check_size(body.size_hint().lower(), max_bytes)?;
-    let read = async {
-        let mut all = BytesMut::new();
-        while let Some(data) = next(&mut body, timeout).await? {
-            check_size((all.len() + data.len()) as u64, max_bytes)?;
-            all.extend_from_slice(&data);
-        }
-        Ok(all.freeze())
-    };
-    time::timeout(timeout, read).await?
+    let mut all = BytesMut::new();
+    while let Some(data) = next(&mut body, max_silence).await? {
+        check_size((all.len() + data.len()) as u64, max_bytes)?;
+        all.extend_from_slice(&data);
+    }
+    Ok(all.freeze())
 }

@@ -47,6 +47,7 @@ mod stream_writer;
 mod tasks;
 #[cfg(test)]
 mod tests;
+mod timeouts;
 mod transport;
 mod url;
 
@@ -63,7 +64,7 @@ pub use metrics::{Metrics, SnapshotMetrics};
 pub use options::Options;
 pub use server::pages::{PageServer, serve_pages};
 #[doc(hidden)]
-pub use snapshot::SnapshotSink;
+pub use snapshot::{SnapshotForm, SnapshotSink};
 pub use transport::Peers;
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -41,6 +41,11 @@ pub(crate) enum Rejection {
     Certificate,
     #[error("another process with this member ID runs at the member's peer URL")]
     Duplicate,
+    #[error(
+        "the snapshot has the stored form {0}, and this member has other --compression or --uncompressed-prefixes; \
+         the next one will have etcd's format"
+    )]
+    StoredForm(String),
     #[error("too much data is in flight")]
     Busy,
     #[error("too many connections")]
@@ -62,7 +67,11 @@ impl Rejection {
             Rejection::Sender | Rejection::Unknown | Rejection::Path => 404,
             Rejection::Duplicate => DUPLICATE_STATUS,
             Rejection::Gone => 410,
-            Rejection::Version | Rejection::Cluster | Rejection::Receiver | Rejection::Certificate => 412,
+            Rejection::Version
+            | Rejection::Cluster
+            | Rejection::Receiver
+            | Rejection::Certificate
+            | Rejection::StoredForm(_) => 412,
             Rejection::Snapshot(_) => 500,
             Rejection::Busy | Rejection::TooManyConnections => 503,
         };

@@ -38,7 +38,9 @@ pub(crate) struct StreamReader {
     /// The last read filled the buffer, so the socket may have more.
     was_full: bool,
     timeout: Duration,
-    /// Fires no later than the timeout, and is only then moved to the real deadline.
+    /// For the next read; at least `timeout`.
+    pub(crate) max_silence: Duration,
+    /// Fires no later than the timeout, and is only then moved towards the real deadline.
     timer: Pin<Box<Sleep>>,
 }
 
@@ -62,7 +64,18 @@ impl StreamReader {
         let (status, headers, undecoded) = time::timeout(timeout, exchange).await??;
         let body = BodyDecoder::new(&headers).ok_or_else(|| invalid("invalid content length"))?;
         let timer = Box::pin(time::sleep(timeout));
-        Ok(StreamReader { status, headers, wire, body, buffer, undecoded, was_full: false, timeout, timer })
+        Ok(StreamReader {
+            status,
+            headers,
+            wire,
+            body,
+            buffer,
+            undecoded,
+            was_full: false,
+            timeout,
+            max_silence: timeout,
+            timer,
+        })
     }
 
     /// All body bytes of the next read. `None` at the end of the body.
@@ -112,8 +125,8 @@ impl StreamReader {
             }
             loop {
                 ready!(self.timer.as_mut().poll(cx));
-                match self.timeout.checked_sub(started.elapsed()) {
-                    Some(left) => self.timer.set(time::sleep(left)),
+                match self.max_silence.checked_sub(started.elapsed()) {
+                    Some(left) => self.timer.set(time::sleep(left.min(self.timeout))),
                     None => return Poll::Ready(Err(Error::Timeout)),
                 }
             }

@@ -174,13 +174,13 @@ impl Peers {
     }
 
     /// Sends a snapshot, and blocks until the peer has stored it. `database` must not pause for seconds between writes.
-    /// Its writes fail if the receiver is too slow or gone.
+    /// Its writes fail if the receiver is gone or makes no progress.
     pub fn send_snapshot(
         &self,
         head: &SnapshotHeader,
         database: impl FnOnce(&mut dyn io::Write) -> io::Result<()>,
     ) -> Result<(), Error> {
-        self.send_snapshot_with_secrets(head, |out| database(out))
+        self.send_snapshot_with_secrets(head, snapshot::SnapshotForm::Etcd, |out| database(out))
     }
 
     /// Like [`Peers::send_snapshot`], for a `database` that marks its secrets.
@@ -188,9 +188,10 @@ impl Peers {
     pub fn send_snapshot_with_secrets(
         &self,
         head: &SnapshotHeader,
+        form: snapshot::SnapshotForm,
         database: impl FnOnce(&mut snapshot::SnapshotSink<'_>) -> io::Result<()>,
     ) -> Result<(), Error> {
-        snapshot::send(&self.0, head, database)
+        snapshot::send(&self.0, head, form, database)
     }
 
     /// Closes all listeners and connections, and waits for that. Must not be called from a task of the client.

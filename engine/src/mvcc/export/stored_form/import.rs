@@ -149,11 +149,12 @@ impl<R: Read> StoredImport<R> {
             return invalid("an entry exceeds its length");
         };
         self.bytes_left = left;
-        let mut buffer = std::mem::take(&mut self.buffer);
-        buffer.resize(bytes, 0);
+        let mut reused = std::mem::take(&mut self.buffer);
+        reused.resize(bytes.max(reused.len()), 0);
+        let buffer = &mut reused[..bytes];
         buffer[..ENTRY_HEADER_BYTES].copy_from_slice(&header);
         self.stream.read_exact(&mut buffer[ENTRY_HEADER_BYTES..])?;
-        let (key, value) = without_checksum(&buffer)?[ENTRY_HEADER_BYTES..].split_at(key_len);
+        let (key, value) = without_checksum(buffer)?[ENTRY_HEADER_BYTES..].split_at(key_len);
         let (bucket, weight) = (Bucket(bucket), if is_live == 1 { Weight::Live } else { Weight::Dead });
         self.verify(store, bucket, weight, key, value)?;
         if bucket == schema::REVISIONS && weight == AS_APPENDED && key_len + value_len <= MAX_INLINE_BYTES {
@@ -163,9 +164,10 @@ impl<R: Read> StoredImport<R> {
             store.tree.extend_open(rest, &[])?;
             store.tree.close_open(bucket, head)?;
         } else {
-            store.tree.put(bucket, key, value, weight)?;
+            // `verify` has checked the order.
+            store.tree.append(bucket, key, value, weight)?;
         }
-        self.buffer = buffer;
+        self.buffer = reused;
         Ok(true)
     }
 

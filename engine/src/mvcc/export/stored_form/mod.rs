@@ -70,6 +70,12 @@ impl StoredForm {
         self.bytes
     }
 
+    /// Whether compressed values make the stream so short that compressing it again would gain little.
+    #[doc(hidden)]
+    pub fn is_compressed(&self) -> bool {
+        self.bytes < self.view.data_bytes() / 2
+    }
+
     /// Passes verified copies of all entries to `sink`, and tells it which bytes may hold a secret: all that belong to a
     /// key with one of the prefixes, and the system buckets.
     pub fn write<E: From<Error> + From<io::Error>>(
@@ -91,6 +97,7 @@ impl StoredForm {
         let mut emit_entry = |bucket: Bucket, weight: Weight, key: &[u8], value: &[u8]| -> Result<(), E> {
             let has_secret = match bucket {
                 schema::KEYS => is_secret(key),
+                schema::REVISIONS if secret_prefixes.is_empty() => false,
                 schema::REVISIONS => has_key(&parse_extent(revision_of(key)?, value)?, is_secret)?,
                 schema::DROPPED | schema::DICTIONARIES => false,
                 _ => true,

@@ -89,7 +89,9 @@ fn a_copy_equals_its_original_and_continues_like_it() {
         assert_eq!(crate::check(&*file).unwrap().findings, [], "seed {seed}");
         let mut copy = open(&file);
         assert!(export(&copy).0 == stream, "seed {seed}");
-        compressed += u32::from((stream.len() as u64) < original.data_bytes() / 2);
+        let is_compressed = (stream.len() as u64) < original.data_bytes() / 2;
+        assert_eq!(StoredForm::of(original.reader().view()).unwrap().is_compressed(), is_compressed);
+        compressed += u32::from(is_compressed);
         compacting += u32::from(copy.compaction_pending());
         let [expected, found] = [&mut original, &mut copy].map(|store| {
             let mut write = store.begin();

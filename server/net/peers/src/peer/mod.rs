@@ -2,6 +2,7 @@
 
 pub(crate) mod log;
 
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -19,6 +20,7 @@ use crate::headers::hex;
 use crate::lock;
 use crate::metrics::Metrics;
 use crate::stream_writer::StreamWriter;
+use crate::timeouts::{AdaptiveTimeout, MAX_SILENT_TIMEOUTS, Transfer};
 use crate::url::Url;
 
 /// The length of the pipeline's queue, as in etcd.
@@ -52,6 +54,9 @@ pub(crate) struct Peer {
     pub(crate) stream_lines: LogRateLimiter,
     pub(crate) drop_lines: LogRateLimiter,
     pipeline: mpsc::Sender<Message>,
+    /// The index in its last acknowledgment, and whether the current stream to it has had entries.
+    acknowledged: AtomicU64,
+    has_streamed_entries: AtomicBool,
     state: Mutex<State>,
 }
 
@@ -61,6 +66,7 @@ struct State {
     /// Counts failures: a URL is used until it fails, then the next.
     url_index: usize,
     writers: [Option<Arc<StreamWriter>>; 2],
+    append_timeout: AdaptiveTimeout,
     /// The process that writes each open stream from the peer, if it has identified itself.
     processes: [Option<String>; 2],
     active_since: Option<Instant>,
@@ -97,6 +103,8 @@ impl Peer {
             stream_lines: LogRateLimiter::default(),
             drop_lines: LogRateLimiter::default(),
             pipeline,
+            acknowledged: AtomicU64::new(0),
+            has_streamed_entries: AtomicBool::new(false),
             state: Mutex::new(State { urls, ..State::default() }),
         });
         (peer, queued)
@@ -130,7 +138,12 @@ impl Peer {
         if let Some(writer) = for_appends {
             let is_append =
                 |message: &mut Message| message.to == self.id && message.kind == MessageKind::Append;
-            dropped += self.stream(&writer, messages.extract_if(.., is_append));
+            let appends = messages.extract_if(.., is_append).inspect(|append| {
+                if !append.entries.is_empty() {
+                    self.has_streamed_entries.store(true, Ordering::Relaxed);
+                }
+            });
+            dropped += self.stream(&writer, appends);
         }
         let others = messages.extract_if(.., |message| message.to == self.id);
         dropped += match for_others {
@@ -161,6 +174,22 @@ impl Peer {
         dropped
     }
 
+    pub(crate) fn set_acknowledged(&self, index: u64) {
+        self.acknowledged.store(index, Ordering::Relaxed);
+    }
+
+    /// Longer than `configured` if the peer has acknowledged none of the entries of the previous streams.
+    pub(crate) fn write_timeout_of_new_stream(&self, kind: StreamKind, configured: Duration) -> Duration {
+        if kind == StreamKind::Messages {
+            return configured;
+        }
+        let had_entries = self.has_streamed_entries.swap(false, Ordering::Relaxed);
+        let transfer = if had_entries { Transfer::Interrupted } else { Transfer::Idle };
+        let timeout = &mut lock(&self.state).append_timeout;
+        timeout.on_stream_ended(self.acknowledged.load(Ordering::Relaxed), transfer);
+        timeout.get(configured)
+    }
+
     /// Sends over this stream until it ends or is replaced.
     pub(crate) async fn serve(&self, kind: StreamKind, writer: StreamWriter, write_timeout: Duration) {
         let writer = Arc::new(writer);
@@ -172,7 +201,12 @@ impl Peer {
         }
         self.stream_requested.notify_waiters();
         log::stream_established(self, StreamEnd::Writer(kind));
-        let error = writer.run(write_timeout).await;
+        // The buffers of sockets and proxies hide that a slow peer is still reading entries.
+        let max_wait = || match kind == StreamKind::Appends && self.active_since().is_some() {
+            true => write_timeout.saturating_mul(MAX_SILENT_TIMEOUTS),
+            false => write_timeout,
+        };
+        let error = writer.run(max_wait).await;
         lock(&self.state).writers[kind as usize].take_if(|current| Arc::ptr_eq(current, &writer));
         log::stream_ended(self, StreamEnd::Writer(kind), &error);
         self.sent_failures.inc();

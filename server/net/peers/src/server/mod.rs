@@ -25,10 +25,10 @@ use tokio::time::timeout;
 use self::routes::{Caller, Outcome, Stream};
 use crate::codec::StreamKind;
 use crate::handlers::{HttpHandler, Raft};
-use crate::headers;
 use crate::rejection::Rejection;
 use crate::shared::Shared;
 use crate::stream_writer::{MAX_UNSENT_BYTES, StreamWriter};
+use crate::{headers, snapshot};
 
 /// The time limit for a request's headers, as on the client listeners.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -45,7 +45,7 @@ pub(crate) struct Server {
     pub(crate) handler: Arc<dyn HttpHandler>,
     /// In KiB.
     pub(crate) message_budget: Semaphore,
-    pub(crate) snapshot_permit: Arc<Semaphore>,
+    pub(crate) snapshot_slot: snapshot::Slot,
     connections: Arc<Semaphore>,
 }
 
@@ -54,7 +54,7 @@ impl Server {
         let options = &shared.options;
         Server {
             message_budget: Semaphore::new(MAX_CONCURRENT_MESSAGES * (options.max_message_bytes() >> 10)),
-            snapshot_permit: Arc::new(Semaphore::new(1)),
+            snapshot_slot: snapshot::Slot::default(),
             connections: Arc::new(Semaphore::new(options.max_connections.min(Semaphore::MAX_PERMITS))),
             shared,
             raft,
@@ -96,6 +96,10 @@ impl Server {
                 // Raft does not resend forwarded proposals.
                 StreamKind::Messages => MAX_UNSENT_BYTES,
             };
+            let write_timeout = peer.write_timeout_of_new_stream(kind, options.write_timeout);
+            if wire.set_user_timeout(write_timeout).is_err() {
+                return;
+            }
             let blocks = self.shared.stream_compression().filter(|_| accepts_blocks).cloned();
             let mut writer = StreamWriter::new(
                 wire,
@@ -107,7 +111,7 @@ impl Server {
                 &self.shared.process,
             );
             writer.accepts_stored_form = accepts_stored_form;
-            peer.serve(kind, writer, options.write_timeout).await;
+            peer.serve(kind, writer, write_timeout).await;
             self.shared.unreachable(peer.id);
         }
     }

@@ -1,6 +1,7 @@
 //! Routes the requests to a peer URL.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
 use front::http::{HttpRequest, HttpResponse};
@@ -17,12 +18,16 @@ use crate::peer::Peer;
 use crate::rejection::Rejection;
 use crate::stream_writer::Compression;
 use crate::tasks::probe;
+use crate::timeouts::{self, AdaptiveTimeout, MAX_SILENT_TIMEOUTS};
 use crate::{body, headers, snapshot};
 
 const STREAMS: &str = "/raft/stream/";
 
 /// For requests outside `/raft`; etcd's limit for lease requests.
 const MAX_HANDLER_BODY_BYTES: usize = 64 << 10;
+
+/// Of the name of a stored form, in a log line.
+const MAX_FORM_CHARS: usize = 64;
 
 pub(crate) struct Caller {
     pub(crate) secure: bool,
@@ -55,6 +60,11 @@ impl Server {
                 headers: vec![("Allow", "POST".to_owned())],
                 ..HttpResponse::method_not_allowed()
             }),
+            (snapshot::PROGRESS_PATH, "GET") => {
+                let peer =
+                    check_caller(&self.shared, &head.headers, caller.certificate.as_ref(), Access::Post);
+                peer.map(|peer| self.snapshot_slot.progress(peer.id))
+            }
             (path, "GET") if path.starts_with(STREAMS) => match self.stream(caller, &head) {
                 Ok(stream) => return Outcome::Stream(stream),
                 Err(rejection) => Err(rejection),
@@ -107,18 +117,29 @@ impl Server {
 
     async fn receive(&self, caller: &Caller, head: &Parts, body: Incoming) -> Result<(), Rejection> {
         let peer = check_caller(&self.shared, &head.headers, caller.certificate.as_ref(), Access::Post)?;
+        let timeout = self.shared.options.read_timeout;
         if head.uri.path() == snapshot::PATH {
+            // This member may have restarted with other flags since the sender chose the form.
+            let own_form = self.shared.stored_form.get().map(String::as_str);
+            if let Some(form) =
+                headers::text(&head.headers, headers::STORED_FORM).filter(|form| Some(*form) != own_form)
+            {
+                return Err(Rejection::StoredForm(form.chars().take(MAX_FORM_CHARS).collect()));
+            }
             let history = headers::range(&head.headers, headers::HISTORY).unwrap_or_default();
-            let permit =
-                Arc::clone(&self.snapshot_permit).try_acquire_owned().map_err(|_| Rejection::Busy)?;
+            let reception = self.snapshot_slot.take(peer.id, timeout, Instant::now())?;
             let encoding = compression(head, headers::ENCODING);
-            return snapshot::receive(&self.shared, &self.raft, permit, peer, encoding, history, body).await;
+            return snapshot::receive(&self.shared, &self.raft, reception, peer, encoding, history, body)
+                .await;
         }
         let max_bytes = self.shared.options.max_message_bytes();
         let declared = check_size(body.size_hint().upper().unwrap_or(max_bytes as u64), max_bytes)?;
         let kibibytes = u32::try_from(declared >> 10).unwrap_or(u32::MAX);
         let _reservation = self.message_budget.try_acquire_many(kibibytes).map_err(|_| Rejection::Busy)?;
-        let bytes = body::read_all(body, max_bytes, self.shared.options.read_timeout).await?;
+        let read = body::read_to_end(body, max_bytes, timeout.saturating_mul(MAX_SILENT_TIMEOUTS));
+        // No sender waits longer.
+        let limit = timeouts::for_bytes(AdaptiveTimeout::max(timeout), declared);
+        let bytes = tokio::time::timeout(limit, read).await.map_err(Error::from)??;
         peer.received_bytes.inc_by(bytes.len() as u64);
         let dropped = self.raft.deliver(vec![check_message(&self.shared, &peer, message::decode(bytes)?)?]);
         if dropped == 0 { Ok(()) } else { Err(Rejection::Busy) }

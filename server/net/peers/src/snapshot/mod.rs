@@ -5,51 +5,36 @@
 //!
 //! If the peer accepts compression, the body is a series of zstd frames with checksums: one for each chunk, and more
 //! around secrets. If etcd received such a body, it would read an invalid length and reject it.
+//!
+//! A transfer has no time limit and no minimum rate. The receiver gives up after a long silence, and the sender as
+//! `watchdog.rs` describes.
 
 mod compress;
 mod receive;
 mod send;
-
-use std::time::{Duration, Instant};
-
-use crate::error::Error;
+mod slot;
+mod watchdog;
 
 pub(crate) use receive::receive;
 pub use send::SnapshotSink;
 pub(crate) use send::send;
+pub(crate) use slot::Slot;
 
 pub(crate) const PATH: &str = "/raft/snapshot";
+/// Only Graven has it.
+pub(crate) const PROGRESS_PATH: &str = "/raft/snapshot/progress";
 
 /// Chunks buffered between a thread and the connection. They cover one read of the sender's disk, which has 2 MiB.
 const MAX_BUFFERED_CHUNKS: usize = 16;
 
-/// The slowest accepted transfer. Meanwhile the sender holds a view, and the receiver accepts no other snapshot.
-const MIN_BYTES_PER_SECOND: f64 = (256 << 10) as f64;
-
-/// A disk may stall for this many connection timeouts.
-const STALL_TIMEOUTS: u32 = 3;
-
-/// The time left to wait for the other side. Waiting spends it, and transferred bytes earn it back.
-struct TimeBudget {
-    left: Duration,
-    max: Duration,
-}
-
-impl TimeBudget {
-    fn new(timeout: Duration) -> TimeBudget {
-        let max = timeout.saturating_mul(STALL_TIMEOUTS);
-        TimeBudget { left: max, max }
-    }
-
-    async fn wait<T>(&mut self, other_side: impl Future<Output = T>) -> Result<T, Error> {
-        let started = Instant::now();
-        let result = tokio::time::timeout(self.left, other_side).await?;
-        self.left = self.left.saturating_sub(started.elapsed());
-        Ok(result)
-    }
-
-    fn earn(&mut self, bytes: usize) {
-        let earned = Duration::from_secs_f64(bytes as f64 / MIN_BYTES_PER_SECOND);
-        self.left = self.max.min(self.left.saturating_add(earned));
-    }
+/// The form of a snapshot's database.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SnapshotForm {
+    /// etcd's file format.
+    Etcd,
+    /// This member's stored form.
+    Stored,
+    /// The same, if most values are compressed. It has its own checksums, so it is sent as it is.
+    StoredCompressed,
 }

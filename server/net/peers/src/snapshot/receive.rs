@@ -3,13 +3,14 @@
 use std::io::{self, BufRead, Read};
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 
 use bytes::{Buf, Bytes};
 use hyper::body::Incoming;
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::mpsc;
 
-use super::{MAX_BUFFERED_CHUNKS, TimeBudget};
+use super::MAX_BUFFERED_CHUNKS;
+use super::slot::Reception;
 use crate::body::{self, Chunk};
 use crate::codec::{DecodeError, SnapshotHeader, check_size};
 use crate::error::Error;
@@ -18,6 +19,7 @@ use crate::peer::Peer;
 use crate::rejection::Rejection;
 use crate::shared::Shared;
 use crate::stream_writer::Compression;
+use crate::timeouts::MAX_SILENT_TIMEOUTS;
 
 /// As in etcd.
 const MAX_HEADER_BYTES: usize = 64 << 20;
@@ -28,27 +30,28 @@ const MAX_WINDOW_LOG: u32 = 23;
 pub(crate) async fn receive(
     shared: &Arc<Shared>,
     raft: &Arc<dyn Raft>,
-    permit: OwnedSemaphorePermit,
+    reception: Arc<Reception>,
     peer: Arc<Peer>,
     compression: Compression,
     history: Range<u64>,
     mut body: Incoming,
 ) -> Result<(), Rejection> {
-    let mut budget = TimeBudget::new(shared.options.read_timeout);
+    let max_silence = shared.options.read_timeout.saturating_mul(MAX_SILENT_TIMEOUTS);
     let (chunks, received) = mpsc::channel(MAX_BUFFERED_CHUNKS);
-    let decompressed = Arc::new(AtomicUsize::new(0));
-    let (shared, raft, from, count) = (shared.clone(), raft.clone(), peer.clone(), decompressed.clone());
+    let (shared, raft, from, held) = (shared.clone(), raft.clone(), peer.clone(), reception.clone());
     let storing = tokio::task::spawn_blocking(move || {
-        let _permit = permit;
+        let _reception = held;
         shared.metrics.snapshots_received.count(&from.label, || {
-            let body = decompress(BodyReader { chunks: received, current: Some(Bytes::new()) }, compression)?;
-            store(&*raft, (from.id, shared.options.member_id), history, &mut CountingReader { body, count })
+            let mut body =
+                decompress(BodyReader { chunks: received, current: Some(Bytes::new()) }, compression)?;
+            store(&*raft, (from.id, shared.options.member_id), history, &mut body)
         })
     });
+    let received_bytes = &reception.bytes;
     let feeding = async move {
-        while let Some(data) = budget.wait(body::next(&mut body, budget.max)).await?? {
+        while let Some(data) = body::next(&mut body, max_silence).await? {
             peer.received_bytes.inc_by(data.len() as u64);
-            budget.earn(data.len().max(decompressed.swap(0, Ordering::Relaxed)));
+            received_bytes.fetch_add(data.len() as u64, Ordering::Relaxed);
             if chunks.send(Chunk::Data(data)).await.is_err() {
                 break;
             }
@@ -56,7 +59,10 @@ pub(crate) async fn receive(
         let _ = chunks.send(Chunk::End).await;
         Ok::<(), Error>(())
     };
-    let fed = feeding.await;
+    let fed = tokio::select! {
+        fed = feeding => fed,
+        () = reception.superseded.notified() => Err(Error::Broken("a newer snapshot is waiting".to_owned())),
+    };
     let stored = storing.await.map_err(|_| Error::Stopped)?;
     fed?;
     stored
@@ -118,20 +124,6 @@ impl Read for BodyReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let bytes = self.fill_buf()?.read(into)?;
         self.consume(bytes);
-        Ok(bytes)
-    }
-}
-
-/// Counts uncompressed bytes, because a sender's speed is measured by its database.
-struct CountingReader {
-    body: Box<dyn Read>,
-    count: Arc<AtomicUsize>,
-}
-
-impl Read for CountingReader {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let bytes = self.body.read(into)?;
-        self.count.fetch_add(bytes, Ordering::Relaxed);
         Ok(bytes)
     }
 }

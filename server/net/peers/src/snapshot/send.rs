@@ -3,13 +3,14 @@
 use std::io::{self, Write};
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::sync::atomic::Ordering;
 
 use http_body_util::Either;
 use tokio::sync::{mpsc, oneshot};
 
 use super::compress::{CHUNK_BYTES, ChunkCompressor};
-use super::{MAX_BUFFERED_CHUNKS, PATH, TimeBudget};
+use super::watchdog::{Sent, watch};
+use super::{MAX_BUFFERED_CHUNKS, PATH, SnapshotForm};
 use crate::body::{Chunk, ChunkStream};
 use crate::client::{Request, Response};
 use crate::codec::SnapshotHeader;
@@ -20,24 +21,24 @@ use crate::stream_writer::Compression;
 use crate::url::Url;
 use crate::{headers, lock};
 
-/// How long the receiver may take to store the snapshot. No view is held by then.
-const STORE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
-
-/// How often to check meanwhile that the receiver is still connected.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-
 pub(crate) fn send(
     shared: &Arc<Shared>,
     head: &SnapshotHeader,
+    form: SnapshotForm,
     database: impl FnOnce(&mut SnapshotSink<'_>) -> io::Result<()>,
 ) -> Result<(), Error> {
     let peer = lock(&shared.membership).member(head.to).ok_or(Error::Stopped)?;
-    let compression = peer.writer().map_or(Compression::None, |writer| writer.compression);
+    let writer = peer.writer().filter(|_| form != SnapshotForm::StoredCompressed);
+    let compression = writer.map_or(Compression::None, |writer| writer.compression);
     let sent = shared.metrics.snapshots_sent.count(&peer.label, || {
         let ((chunks, produced), (sender, receiver)) =
             (mpsc::channel(MAX_BUFFERED_CHUNKS), oneshot::channel());
         let (transport, to) = (Arc::clone(shared), Arc::clone(&peer));
         let request = request_for(head, compression);
+        let request = match shared.stored_form.get().filter(|_| form != SnapshotForm::Etcd) {
+            Some(name) => request.header(headers::STORED_FORM, name),
+            None => request,
+        };
         shared.spawn(async move {
             let _ = sender.send(to.at_url(|url| post(&transport, &to, url, request, produced)).await);
         });
@@ -143,9 +144,11 @@ async fn post(
         .to(&url)?
         .map(|_| Either::Right(ChunkStream(consumed)));
     let mut connection = shared.client.dial(&url).await?;
+    let sent = Sent::default();
     let response = tokio::select! {
         response = connection.requests.send_request(request) => response?,
-        error = feed_body(peer, produced, body, TimeBudget::new(shared.options.write_timeout)) => return Err(error),
+        error = feed_body(peer, produced, body, &sent) => return Err(error),
+        error = watch(shared, peer, &url, &sent) => return Err(error),
     };
     let response = Response::read(response, shared.options.read_timeout).await?;
     if response.status == 204 { Ok(()) } else { Err(shared.error_from(&response)) }
@@ -156,26 +159,17 @@ async fn feed_body(
     peer: &Peer,
     mut produced: mpsc::Receiver<Chunk>,
     body: mpsc::Sender<Chunk>,
-    mut budget: TimeBudget,
+    sent: &Sent,
 ) -> Error {
     loop {
         let Some(chunk) = produced.recv().await.filter(|_| !peer.is_stopped()) else { return Error::Stopped };
-        let bytes = if let Chunk::Data(data) = &chunk { Some(data.len()) } else { None };
-        match (budget.wait(body.send(chunk)).await, bytes) {
-            (Err(error), _) => return error,
-            (Ok(Ok(())), Some(bytes)) => {
-                budget.earn(bytes);
-                peer.sent_bytes.inc_by(bytes as u64);
-            }
-            // Everything is sent, or the connection reports the error.
-            _ => break,
-        }
+        let bytes = if let Chunk::Data(data) = &chunk { Some(data.len() as u64) } else { None };
+        // Otherwise everything is sent, or the connection reports the error.
+        let (Ok(()), Some(bytes)) = (body.send(chunk).await, bytes) else { break };
+        sent.bytes.fetch_add(bytes, Ordering::Relaxed);
+        peer.sent_bytes.inc_by(bytes);
     }
     produced.close();
-    let (sent, active_since) = (Instant::now(), peer.active_since());
-    // A broken stream means that the receiver is down or partitioned. Give up, so that raft can send again.
-    while sent.elapsed() < STORE_TIMEOUT && (active_since.is_none() || peer.active_since() == active_since) {
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-    Error::Timeout
+    sent.is_complete.store(true, Ordering::Relaxed);
+    std::future::pending().await
 }

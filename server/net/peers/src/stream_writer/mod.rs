@@ -170,14 +170,15 @@ impl StreamWriter {
         lock(&self.state).end(Error::Stopped);
     }
 
-    /// Runs the stream until it ends, and returns the reason.
-    pub(crate) async fn run(&self, timeout: Duration) -> Error {
+    /// Runs the stream until it ends, and returns the reason. The socket may accept nothing for `max_wait`.
+    pub(crate) async fn run(&self, max_wait: impl Fn() -> Duration) -> Error {
         loop {
             if let Ok(why) =
                 time::timeout(LINK_HEARTBEAT_INTERVAL, poll_fn(|cx| lock(&self.state).poll_end(cx))).await
             {
                 return why;
             }
+            let timeout = max_wait();
             let mut state = lock(&self.state);
             if state.is_silent() {
                 return Error::Timeout;

@@ -19,6 +19,7 @@ use crate::peer::log::{self, StreamEnd};
 use crate::rejection::Rejection;
 use crate::shared::{self, Shared};
 use crate::stream_reader::StreamReader;
+use crate::timeouts::{AdaptiveTimeout, Transfer};
 use crate::url::Url;
 use crate::{admission, headers, lock};
 
@@ -33,7 +34,15 @@ const MAX_DELIVERY_BYTES: usize = 256 << 10;
 
 pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>, kind: StreamKind) {
     let Some(raft) = shared.raft().await else { return };
-    let mut reader = Reader { shared: &shared, peer: &peer, raft, kind, was_malformed: false };
+    let mut reader = Reader {
+        shared: &shared,
+        peer: &peer,
+        raft,
+        kind,
+        was_malformed: false,
+        last_entry: 0,
+        within_append: AdaptiveTimeout::default(),
+    };
     let mut quick_dials = 0;
     loop {
         match peer.at_url(|url| reader.open(url)).await {
@@ -65,6 +74,10 @@ struct Reader<'a> {
     kind: StreamKind,
     /// The last stream was malformed. The peer counts as active again only after a valid frame.
     was_malformed: bool,
+    /// The index of the last entry that has arrived.
+    last_entry: u64,
+    /// The timeout while an append has arrived in part.
+    within_append: AdaptiveTimeout,
 }
 
 impl Reader<'_> {
@@ -114,13 +127,21 @@ impl Reader<'_> {
         let options = &self.shared.options;
         let mut decoder = Decoder::new(self.kind, options.max_message_bytes());
         let mut blocks = headers::has_stream_compression(&stream.headers).then(BlockDecoder::default);
-        let mut active = false;
+        let (mut active, mut transfer) = (false, Transfer::Idle);
         log::stream_established(self.peer, StreamEnd::Reader(self.kind));
         self.peer.set_process(self.kind, headers::text(&stream.headers, headers::PROCESS));
         let error = loop {
             if self.kind == StreamKind::Messages && !active && !self.was_malformed {
                 active = true;
                 self.peer.activate();
+            }
+            if self.kind == StreamKind::Appends {
+                let is_partial =
+                    decoder.is_within_frame() || blocks.as_ref().is_some_and(BlockDecoder::is_within_block);
+                (transfer, stream.max_silence) = match is_partial {
+                    true => (Transfer::Interrupted, self.within_append.get(options.read_timeout)),
+                    false => (Transfer::Idle, options.read_timeout),
+                };
             }
             match stream.next().await {
                 Ok(Some(bytes)) => match self.receive(blocks.as_mut(), &mut decoder, bytes) {
@@ -135,6 +156,7 @@ impl Reader<'_> {
                 Err(error) => break error,
             }
         };
+        self.within_append.on_stream_ended(self.last_entry, transfer);
         self.peer.set_process(self.kind, None);
         log::stream_ended(self.peer, StreamEnd::Reader(self.kind), &error);
         if active {
@@ -148,7 +170,7 @@ impl Reader<'_> {
 
     /// Handles the bytes of one read. `blocks` is set if the stream is compressed.
     fn receive(
-        &self,
+        &mut self,
         blocks: Option<&mut BlockDecoder>,
         decoder: &mut Decoder,
         mut bytes: &[u8],
@@ -171,9 +193,11 @@ impl Reader<'_> {
     }
 
     /// Delivers all complete messages in one batch.
-    fn deliver(&self, decoder: &mut Decoder) -> Result<(), DecodeError> {
+    fn deliver(&mut self, decoder: &mut Decoder) -> Result<(), DecodeError> {
         let mut messages = Vec::new();
         let decoded = self.decode(decoder, &mut messages);
+        let last_entry = messages.iter().rev().find_map(|message| message.entries.last());
+        self.last_entry = last_entry.map_or(self.last_entry, |entry| entry.index);
         if !messages.is_empty() && self.raft.deliver(messages) > 0 {
             self.shared.record_rejection(self.peer.id, &Rejection::Busy);
         }

@@ -1,4 +1,4 @@
-//! Snapshots are transferred completely or not at all, and within a time limit.
+//! Snapshots are transferred completely or not at all, however slowly.
 
 use replication::{Membership, Position};
 
@@ -54,7 +54,7 @@ fn the_size_does_not_show_whether_a_guess_of_a_secret_is_right() {
     let sent_bytes = |secret, is_marked| {
         let (one, two) = pair(true);
         let parts = [(&guess[..], false), (secret, is_marked)].repeat(2);
-        let sent = one.peers.send_snapshot_with_secrets(&head(), |out| {
+        let sent = one.peers.send_snapshot_with_secrets(&head(), SnapshotForm::Etcd, |out| {
             parts.iter().try_for_each(|(bytes, is_secret)| out.append(bytes, *is_secret))
         });
         sent.unwrap();
@@ -104,6 +104,71 @@ fn a_stalled_sender_times_out_and_frees_the_slot() {
     for _ in 0..2 {
         assert_eq!(one.raw_request("POST /raft/snapshot", "Content-Length: 100\r\n").0.status, 400);
     }
+}
+
+/// A proxy has taken the start of the snapshot and passes it on slowly, so that only the receiver sees the progress.
+#[test]
+fn a_transfer_is_kept_while_the_receiver_reports_progress() {
+    let one = Member::with(Options { write_timeout: Duration::from_millis(100), ..options(1) });
+    let (two, url) = listen("http");
+    one.add_peer(2, &url);
+    let receiver = std::thread::spawn(move || {
+        let mut transfer = caller(&two, "POST /raft/snapshot");
+        for bytes in 1..=crate::timeouts::MAX_SILENT_TIMEOUTS + 2 {
+            let report = format!("HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{bytes}");
+            // On a loaded machine, the query may have timed out.
+            let _ = caller(&two, "GET /raft/snapshot/progress").write_all(report.as_bytes());
+        }
+        transfer.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").unwrap();
+        transfer
+    });
+    one.peers.send_snapshot(&head(), |out| io::copy(&mut io::repeat(7), out).map(drop)).unwrap();
+    receiver.join().unwrap();
+}
+
+#[test]
+fn a_receiver_reports_its_progress_to_the_sender() {
+    let (one, two) = pair(false);
+    two.add_peer_without_url(3);
+    let progress = |id| two.call(from(id, Request::get("/raft/snapshot/progress")));
+    let sent = one.peers.send_snapshot(&head(), |out| {
+        out.write_all(&[7; 1000])?;
+        out.flush()?;
+        let expected = (200, (8 + head().encode().len() + 1000).to_string());
+        wait_until("the bytes have arrived", || progress(1) == expected);
+        assert_eq!(progress(3).0, 204);
+        Ok(())
+    });
+    assert_eq!((sent.ok(), progress(1).0), (Some(()), 204));
+}
+
+#[test]
+fn only_a_snapshot_in_etcds_format_is_accepted_from_another_stored_form() {
+    for (own_form, form, is_accepted) in [
+        (Some("2-a"), SnapshotForm::Stored, true),
+        (Some("2-b"), SnapshotForm::Stored, false),
+        (None, SnapshotForm::StoredCompressed, false),
+        (Some("2-b"), SnapshotForm::Etcd, true),
+    ] {
+        let (one, two) = pair(false);
+        one.peers.set_stored_form("2-a".to_owned());
+        own_form.into_iter().for_each(|name| two.peers.set_stored_form(name.to_owned()));
+        let sent = one.peers.send_snapshot_with_secrets(&head(), form, |out| out.append(b"data", false));
+        assert_eq!(
+            [sent.is_ok(), two.snapshots.try_recv().is_ok()],
+            [is_accepted; 2],
+            "{own_form:?}, {form:?}"
+        );
+    }
+}
+
+#[test]
+fn compressed_values_are_not_compressed_again() {
+    let ((one, two), database) = (pair(true), vec![7; 100_000]);
+    let form = SnapshotForm::StoredCompressed;
+    one.peers.send_snapshot_with_secrets(&head(), form, |out| out.append(&database, false)).unwrap();
+    assert!(two.snapshots.try_recv().unwrap().1 == Some(database));
+    assert!(one.metrics.sent_bytes.with_label_values(&["2"]).get() > 100_000);
 }
 
 #[test]
