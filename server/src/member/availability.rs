@@ -21,6 +21,12 @@ use crate::logging::events;
 /// text, with which gRPC reports that a request was not sent.
 pub(crate) const NOT_PROPOSED: Status = Status::fixed(Code::Unavailable, "there is no connection available");
 
+/// The error for the reads that a learner serves once it is ready.
+pub(crate) const LEARNER_NOT_READY: Status = Status::fixed(
+    Code::Unavailable,
+    "etcdserver: this learner is not ready: it is receiving the leader's data; use another member",
+);
+
 /// The state is sampled this many times per election timeout.
 const SAMPLES_PER_ELECTION: u32 = 4;
 
@@ -59,6 +65,8 @@ impl Unavailable {
 pub(crate) struct Availability {
     is_removed: AtomicBool,
     is_stalled: AtomicBool,
+    /// A learner accepts clients before it is ready, and serves only its status.
+    is_unready_learner: AtomicBool,
     /// Whether watch streams end: those without `require-leader`, and those with it.
     ends_watches: [AtomicBool; 2],
     /// How often the member has had no leader for a while.
@@ -92,6 +100,14 @@ impl Availability {
     pub(super) fn report_leader_loss(&self) {
         self.leader_losses.fetch_add(1, Ordering::Release);
         self.wake_listeners();
+    }
+
+    pub(crate) fn set_unready_learner(&self, is_unready: bool) {
+        self.is_unready_learner.store(is_unready, Ordering::Release);
+    }
+
+    pub(crate) fn is_unready_learner(&self) -> bool {
+        self.is_unready_learner.load(Ordering::Acquire)
     }
 
     pub(crate) fn is_removed(&self) -> bool {

@@ -31,7 +31,7 @@ mod task_queue;
 
 pub use crate::deprecated::member::*;
 pub(crate) use assembly::{AssembledMember, Assembly, Options, assemble};
-pub(crate) use availability::NOT_PROPOSED;
+pub(crate) use availability::{LEARNER_NOT_READY, NOT_PROPOSED};
 pub(crate) use continuation::Continuations;
 pub(crate) use environment::ServerEnvironment;
 #[cfg(test)]

@@ -13,6 +13,7 @@ struct Running {
     members: (u64, u64),
     /// Tells two transfers between the same members apart.
     number: u64,
+    began: Instant,
     progress: Progress,
     done_bytes: u64,
 }
@@ -31,8 +32,19 @@ impl Transfers {
     pub(crate) fn begin(&self, members: (u64, u64), total_bytes: u64, now: Instant) -> Transfer<'_> {
         let mut running = self.lock();
         let number = running.last().map_or(0, |last| last.number + 1);
-        running.push(Running { members, number, progress: Progress::new(total_bytes, now), done_bytes: 0 });
+        running.push(Running {
+            members,
+            number,
+            began: now,
+            progress: Progress::new(total_bytes, now),
+            done_bytes: 0,
+        });
         Transfer { transfers: self, number }
+    }
+
+    /// When the transfer to `member` began, if one is running.
+    pub(crate) fn receiving_since(&self, member: u64) -> Option<Instant> {
+        self.lock().iter().find(|one| one.members.1 == member).map(|one| one.began)
     }
 
     /// Each with its sender and receiver.

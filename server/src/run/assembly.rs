@@ -58,9 +58,13 @@ impl Assembled {
         self.links.peers.serve(listeners, Arc::new(self.transport.clone()), pages);
     }
 
-    pub(super) fn wait_until_ready(&mut self, config: &Config) -> Result<()> {
+    pub(super) fn wait_until_ready(
+        &mut self,
+        config: &Config,
+        accept_clients: impl FnOnce() -> Result<()>,
+    ) -> Result<()> {
         let first_peers = self.data_dir.locked(&self.data_dir.first_peers_file())?;
-        readiness::wait(config, &self.member, &mut self.links, &first_peers)
+        readiness::wait(config, &self.member, &mut self.links, &first_peers, accept_clients)
     }
 
     pub(super) fn stop(self) -> Result<()> {

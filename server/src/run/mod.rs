@@ -124,7 +124,10 @@ impl Server {
         server.assembled.serve_peers(sockets.take(Audience::Peers, &listener_tls), join);
         server.loops.listen(sockets.take(Audience::Metrics, &listener_tls));
         start_log::now_serving(config, server.assembled.member.member_id);
-        server.assembled.wait_until_ready(config)?;
+        server.assembled.wait_until_ready(config, || {
+            server.loops.listen(sockets.share(Audience::Clients, &listener_tls)?);
+            Ok(())
+        })?;
         if let Some(users) = users {
             users.apply(&server.assembled.member, hosting);
             server.assembled.links.check()?;
@@ -133,6 +136,7 @@ impl Server {
         repair::remove_old_quarantines(&server.assembled.data_dir);
         takeover::keep_version(config, &server.assembled.data_dir);
         server.backup = backup_setup.start(config, &server.assembled.member)?;
+        server.assembled.member.availability.set_unready_learner(false);
         info!("ready to serve client requests");
         events::health::serving_status_changed(None);
         server.loops.listen(sockets.take(Audience::Clients, &listener_tls));

@@ -16,8 +16,8 @@ use super::hosting::Hosting;
 use super::removal::Removal;
 use crate::config::Cluster;
 use crate::config::{Config, MemberSource};
-use crate::descriptors;
 use crate::metrics::Metrics;
+use crate::{Member, descriptors};
 
 /// How long a peer may take to report whether this founder has run before.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
@@ -113,6 +113,13 @@ impl PeerLinks {
         let is_listed = membership.member(identity.member_id).is_some();
         let current = if is_listed { &membership.members } else { &self.first.members };
         duplicate::check(&self.peers, identity, current, name, &self.cluster.peer_urls)
+    }
+
+    /// A member that has not applied its own addition yet knows its role from the list with which it has joined.
+    pub(super) fn is_learner(&self, member: &Member) -> bool {
+        let membership = member.members.get();
+        let joined_as = || self.first.members.iter().find(|known| known.id == member.member_id);
+        membership.member(member.member_id).or_else(joined_as).is_some_and(|known| known.is_learner)
     }
 
     /// Keeps the transport's list of members up to date.

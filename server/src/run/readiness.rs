@@ -1,5 +1,6 @@
 //! Waits until a started member can serve clients. Without a quorum it waits forever, as etcd does. Meanwhile peers,
-//! metrics and probes are served, clients wait in the listen backlog, and a signal exits immediately.
+//! metrics and probes are served, clients wait in the listen backlog, and a signal exits immediately. Only a learner that
+//! receives a snapshot, which may take hours, accepts clients earlier, and tells them its status.
 
 use std::path::Path;
 use std::sync::{Arc, mpsc};
@@ -20,6 +21,9 @@ use crate::tasks::{check_initial_hashes, check_version};
 /// How long a single-member cluster may take, after reading its log, to apply the rest and elect itself.
 const SINGLE_MEMBER_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// A learner whose snapshot arrives sooner lets its clients wait, so that they see no error.
+const EARLY_CLIENTS_DELAY: Duration = Duration::from_secs(2);
+
 /// The polling interval is a tenth of the time waited so far, within these bounds.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -38,7 +42,9 @@ pub(super) fn wait(
     member: &Arc<Member>,
     links: &mut PeerLinks,
     first_peers: &Path,
+    accept_clients: impl FnOnce() -> Result<()>,
 ) -> Result<()> {
+    let mut accept_clients = Some(accept_clients);
     let check_is_due = config.cluster.initial_corrupt_check && !check_hashes_before_raft(config, member)?;
     let (started, timeout) = (Instant::now(), config.cluster.request_timeout());
     let (mut warned, mut has_compared_urls) = (started, false);
@@ -55,6 +61,12 @@ pub(super) fn wait(
             !is_single_member(member) || started.elapsed() < SINGLE_MEMBER_TIMEOUT,
             "{not_ready_reason} after {SINGLE_MEMBER_TIMEOUT:?}"
         );
+        if let Some(accept) =
+            accept_clients.take_if(|_| receives_long_snapshot(member) && links.is_learner(member))
+        {
+            member.availability.set_unready_learner(true);
+            accept()?;
+        }
         if warned.elapsed() > timeout {
             warn!(error = not_ready_reason, "failed to publish local member to cluster through raft");
             warned = Instant::now();
@@ -70,6 +82,14 @@ pub(super) fn wait(
     }
     start_log::published(config, Identity { cluster_id: member.cluster_id, member_id: member.member_id });
     Ok(())
+}
+
+fn receives_long_snapshot(member: &Member) -> bool {
+    member
+        .metrics
+        .transfers
+        .receiving_since(member.member_id)
+        .is_some_and(|began| began.elapsed() >= EARLY_CLIENTS_DELAY)
 }
 
 /// Warns if the cluster lists other peer URLs than the member advertises. It keeps them, because they may come from

@@ -26,6 +26,18 @@ pub(super) fn for_metrics_listener(member: &Arc<Member>, request: &HttpRequest) 
     }
 }
 
+/// A learner that does not know yet whether authentication is on serves only metrics, probes and its version.
+pub(super) fn for_unready_learner(
+    member: &Arc<Member>,
+    options: &HttpOptions,
+    request: &HttpRequest,
+) -> HttpOutcome {
+    match request.path.split('/').nth(1) {
+        Some("metrics" | "health" | "livez" | "readyz" | "version") => for_clients(member, options, request),
+        _ => plain_error(503, &crate::member::LEARNER_NOT_READY.message).into(),
+    }
+}
+
 /// The RPC that a gateway request maps to, if it is allowed.
 pub(super) fn rpc(options: &HttpOptions, head: &HttpRequest) -> Option<GatewayRpc> {
     if !options.gateway || !gateway::is_gateway_path(&head.path) || rejection(options, head).is_some() {

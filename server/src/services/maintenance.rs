@@ -31,6 +31,8 @@ pub(super) fn status(member: &Arc<Member>, call: Call<'_>, _: Admitted<StatusReq
     let leader = member.status.leader();
     let membership = member.members.get();
     let no_leader = (leader == 0).then(|| grpc::NO_LEADER.message.into_owned());
+    let is_unready_learner = member.availability.is_unready_learner();
+    let not_ready = is_unready_learner.then(|| crate::member::LEARNER_NOT_READY.message.into_owned());
     let alarms = member.alarms.get();
     let (file_bytes, in_use_bytes) = member.sizes.uncompressed_file_and_in_use_bytes();
     let response = StatusResponse {
@@ -43,11 +45,11 @@ pub(super) fn status(member: &Arc<Member>, call: Call<'_>, _: Admitted<StatusReq
         raft_applied_index: member.status.applied(),
         errors: no_leader
             .into_iter()
-            .chain(member.unavailable().map(|why| why.to_string()))
+            .chain(not_ready.or_else(|| member.unavailable().map(|why| why.to_string())))
             .chain(alarms.all().iter().map(|alarm| StatusText(alarm).to_string()))
             .collect(),
         db_size_in_use: in_use_bytes.max(MIN_FILE_BYTES).cast_signed(),
-        is_learner: member.status.is_learner(),
+        is_learner: is_unready_learner || member.status.is_learner(),
         storage_version: membership.storage_version().unwrap_or_default(),
         db_size_quota: member.quota.bytes(),
         downgrade_info: Some(DowngradeInfo {

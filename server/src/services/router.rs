@@ -58,6 +58,13 @@ impl Router {
                 | Method::HealthList
                 | Method::HealthWatch
         );
+        if member.availability.is_unready_learner() && call.method != Method::Status {
+            return Err(if for_learners {
+                crate::member::LEARNER_NOT_READY
+            } else {
+                grpc::NOT_SUPPORTED_FOR_LEARNER
+            });
+        }
         if member.status.is_learner() && !for_learners {
             return Err(grpc::NOT_SUPPORTED_FOR_LEARNER);
         }
@@ -236,6 +243,9 @@ impl Services for Router {
     fn http(&self, request: HttpRequest) -> HttpOutcome {
         match request.listener {
             METRICS_TAG => http::for_metrics_listener(&self.member, &request),
+            _ if self.member.availability.is_unready_learner() => {
+                http::for_unready_learner(&self.member, &self.http_options, &request)
+            }
             _ if let Some(response) = self.console_response(&request) => response.into(),
             _ => http::for_clients(&self.member, &self.http_options, &request),
         }

@@ -151,7 +151,11 @@ impl Member {
     pub async fn ready(&self) -> anyhow::Result<()> {
         let client = self.client();
         eventually(&format!("{} is ready", self.name()), async || {
-            ensure!(!self.is_running() || client.status().await?.leader != 0, "it has no leader");
+            if self.is_running() {
+                let status = client.status().await?;
+                ensure!(status.leader != 0, "it has no leader");
+                ensure!(!status.errors.iter().any(|error| error.contains("not ready")), "it is not ready");
+            }
             Ok(())
         })
         .await?;

@@ -119,6 +119,47 @@ async fn with_default_flags_a_follower_that_returns_catches_up_from_the_log_on_d
     bail!("the leader has not read its log");
 }
 
+/// The leader cannot dial the learner, and the test begins a snapshot in its place.
+#[tokio::test]
+async fn a_learner_that_receives_a_snapshot_serves_only_its_status() -> Result<()> {
+    let mut cluster = Plan::of(1).flags(SHORT_LOG).proxied().start().await?;
+    fill(&cluster, 30, 1).await?;
+    let learner = cluster.add(server_binary(), Role::Learner).await?;
+    let client = cluster[0].client();
+    let header = client.status().await?.header.context("no header")?;
+    let (from, to) =
+        (header.member_id, client.members().await?.iter().find(|it| it.is_learner).context("not added")?.id);
+    cluster.network().refuse(0, learner);
+    cluster[learner].start()?;
+    cluster[learner].logs("peer became active").await?;
+
+    // `MsgSnap`, with a snapshot at index 99 of term 1 whose only voter is member 1.
+    let mut head = vec![0x08, 7, 0x4a, 10, 0x12, 8, 0x0a, 2, 0x08, 1, 0x10, 99, 0x18, 1];
+    for (tag, number) in [(2, to), (3, from), (4, header.raft_term)] {
+        prost::encoding::uint64::encode(tag, &number, &mut head);
+    }
+    let url = cluster[learner].flag("--listen-peer-urls").context("no listener")?;
+    let mut transfer = test_support::http::Connection::open(url.trim_start_matches("http://"))?;
+    let request = format!(
+        "POST /raft/snapshot HTTP/1.1\r\nX-Server-From: {from:x}\r\nX-Server-Version: 3.7.1\r\n\
+         X-Etcd-Cluster-ID: {:x}\r\nContent-Length: 99999\r\n\r\n",
+        header.cluster_id
+    );
+    transfer.send([request.as_bytes(), &(head.len() as u64).to_be_bytes(), &head, &[0; 100]].concat())?;
+
+    let client = cluster[learner].client();
+    let status = eventually("the learner responds", async || Ok(client.status().await?)).await?;
+    assert!(status.is_learner && status.errors.concat().contains("learner is not ready"), "{status:?}");
+    assert!(client.get_local("fill/0").await.unwrap_err().message().contains("learner is not ready"));
+    assert!(client.put("key", "value").await.unwrap_err().message().contains("not supported for learner"));
+
+    drop(transfer);
+    cluster.network().heal();
+    cluster[learner].ready().await?;
+    assert_eq!(client.get_local("fill/0").await?.as_deref(), Some("v"));
+    Ok(())
+}
+
 fn has_sent(cluster: &Cluster, form: &str) -> bool {
     cluster.iter().any(|member| member.log().contains(&format!("\"form\":\"{form}\"")))
 }
