@@ -13,10 +13,14 @@ const MAX_BACKOFF: Duration = Duration::from_secs(15);
 const NOTE_INTERVAL: Duration = Duration::from_secs(10);
 /// A request fails when no byte of its response arrives for this long.
 pub(crate) const MAX_SILENCE: Duration = Duration::from_secs(30);
+/// The same limit doubles up to this whenever it ends a response that had begun to arrive.
+pub(crate) const MAX_SILENCE_WITHIN_BODY: Duration = Duration::from_secs(8 * 60);
 /// The kernel's buffers hide an upload's progress, so its response may take longer by its size at this rate.
 const UPLOAD_BYTES_PER_SECOND: u64 = 128 << 10;
 /// The rate is halved after each upload that timed out, down to 2 KiB/s.
 const MAX_UPLOAD_HALVINGS: u32 = 6;
+/// The timeout of a smaller upload says nothing about the rate.
+const MIN_MEASURED_BYTES: usize = 32 << 10;
 
 /// Shared by all requests of one `Remote`.
 #[derive(Debug)]
@@ -67,7 +71,7 @@ impl RetryPolicy {
     }
 
     pub(crate) fn response_timed_out(&self, bytes: usize) {
-        if self.response_timeout(bytes) > MAX_SILENCE {
+        if bytes >= MIN_MEASURED_BYTES {
             self.upload_halvings.fetch_add(1, Ordering::Relaxed);
         }
     }

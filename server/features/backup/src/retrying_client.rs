@@ -17,7 +17,7 @@ use object_store::client::{
 use reqwest::header::{CONTENT_LENGTH, RETRY_AFTER};
 use reqwest::{Method, StatusCode};
 
-use crate::backoff::{MAX_SILENCE, RetryPolicy, Transient, causes};
+use crate::backoff::{MAX_SILENCE, MAX_SILENCE_WITHIN_BODY, RetryPolicy, Transient, causes};
 use crate::object::MAX_OBJECT_BYTES;
 use crate::settings::error_code;
 
@@ -37,6 +37,12 @@ struct RetryingClient {
     has_responded: AtomicBool,
 }
 
+/// What the attempts of one request have received of its response's body.
+struct Download {
+    max_silence: Duration,
+    most_bytes: usize,
+}
+
 enum Failure {
     Transient(Transient),
     Permanent(HttpError),
@@ -53,12 +59,18 @@ impl HttpConnector for RetryingConnector {
 impl HttpService for RetryingClient {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let mut backoff = self.policy.backoff();
+        let mut download = Download { max_silence: MAX_SILENCE, most_bytes: 0 };
         loop {
-            let failure = match self.attempt(request.clone()).await {
+            let most_bytes = download.most_bytes;
+            let failure = match self.attempt(request.clone(), &mut download).await {
                 Ok(response) => return Ok(response),
                 Err(Failure::Permanent(error)) => return Err(error),
                 Err(Failure::Transient(failure)) => failure,
             };
+            // The retry period counts from the last progress.
+            if download.most_bytes > most_bytes {
+                backoff = self.policy.backoff();
+            }
             let period = match self.has_responded.load(Ordering::Relaxed) {
                 true => self.policy.period,
                 false => self.policy.period.min(MAX_FIRST_CONTACT),
@@ -72,7 +84,7 @@ impl HttpService for RetryingClient {
 
 impl RetryingClient {
     /// Sends the request and receives the whole response.
-    async fn attempt(&self, request: HttpRequest) -> Result<HttpResponse, Failure> {
+    async fn attempt(&self, request: HttpRequest, download: &mut Download) -> Result<HttpResponse, Failure> {
         let sent = request.body().content_length();
         let response = self.within(self.policy.response_timeout(sent), self.transport.execute(request)).await;
         let (head, body) = response.inspect_err(|_| self.policy.response_timed_out(sent))??.into_parts();
@@ -84,8 +96,16 @@ impl RetryingClient {
             return Ok(HttpResponse::from_parts(head, body));
         }
         let (mut frames, mut received) = (body.bytes_stream(), Vec::new());
-        while let Some(frame) = self.within(MAX_SILENCE, frames.next()).await? {
+        loop {
+            let next = self.within(download.max_silence, frames.next()).await;
+            if next.is_err() && !received.is_empty() {
+                download.max_silence = MAX_SILENCE_WITHIN_BODY.min(2 * download.max_silence);
+            }
+            let Some(frame) = next? else { break };
             received.extend_from_slice(&frame?);
+            if head.status.is_success() {
+                download.most_bytes = download.most_bytes.max(received.len());
+            }
             if received.len() as u64 > MAX_OBJECT_BYTES {
                 return Err(permanent("the response is larger than any backup object".to_owned()));
             }

@@ -15,6 +15,9 @@ use std::time::{Duration, Instant};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
+/// A snapshot cannot be resumed. After a pause of a slow link, the response to a ping follows megabytes of it.
+const SAVE_KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(120);
+
 pub(crate) struct Session {
     pub(crate) client: Client,
     pub(crate) style: Style,
@@ -40,6 +43,7 @@ impl Session {
             Some((name.into_string().ok()?, value.to_string_lossy().into_owned()))
         });
         let is_watch = invocation.path.command().name() == "watch";
+        let is_save = invocation.path.command().name() == "save";
         let warnings = environment::apply(flags, &inherited, mode, is_watch, variables)?;
         warnings.iter().for_each(|warning| write_err(warning));
         if flags.bool("debug") {
@@ -48,6 +52,9 @@ impl Session {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(Exit::error)?;
         let mut settings = Settings::from_flags(flags, mode, || password::prompt("Password: ", mode))?;
+        if is_save && !flags.is_changed("keepalive-timeout") {
+            settings.keepalive_timeout = SAVE_KEEPALIVE_TIMEOUT;
+        }
         let discovered = discovery::endpoints(flags)?;
         if !discovered.is_empty() {
             settings.endpoints = discovered;

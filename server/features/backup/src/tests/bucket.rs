@@ -53,6 +53,8 @@ pub(super) enum Fault {
     Silence,
     /// The request takes effect, and the response stops after its headers.
     SilentBody,
+    /// The response pauses for this long before each frame but the first.
+    Pauses(Duration),
 }
 
 impl Bucket {
@@ -107,7 +109,10 @@ impl HttpService for Bucket {
         }
         let frames: Vec<Bytes> =
             contents.chunks(FRAME_BYTES).map(|frame| contents.slice_ref(frame)).collect();
-        let frames = stream::iter(frames).then(move |frame| async move {
+        let frames = stream::iter(frames).enumerate().then(move |(number, frame)| async move {
+            if let Some(Fault::Pauses(pause)) = fault.filter(|_| number > 0) {
+                sleep(pause).await;
+            }
             if fault == Some(Fault::SilentBody) {
                 std::future::pending::<()>().await;
             }

@@ -69,6 +69,17 @@ fn a_slow_link_carries_a_backup_and_a_restore() {
 }
 
 #[test]
+fn objects_cross_a_link_that_is_very_slow_or_keeps_pausing() {
+    let (site, mut contents) = (Site::with_bucket(), vec![0; 100_000]);
+    ChaCha8Rng::seed_from_u64(1).fill_bytes(&mut contents);
+    let remote = site.remote();
+    site.bucket().bytes_per_second = Some(2000.0);
+    assert!((0..10).any(|_| remote.put("h/object", &contents).is_ok()));
+    outage(&site, Fault::Pauses(3 * MINUTE), LONG);
+    assert!(remote.get_existing("h/object").unwrap() == contents);
+}
+
+#[test]
 fn a_write_whose_response_is_lost_is_not_repeated() {
     for succeeding in 0..4 {
         let site = Site::with_bucket();
