@@ -289,7 +289,11 @@ fn a_file_that_is_no_whole_snapshot_is_called_what_it_is() {
         }
     }
     assert!(error(b"dear diary", "snapshot restore").contains("is not a snapshot"));
-    assert!(error(&saved[..saved.len() - 1], "snapshot restore").contains("truncated within its hash"));
+    for command in ["snapshot restore", "snapshot status"] {
+        for missing in [1, 31] {
+            assert!(error(&saved[..saved.len() - missing], command).contains("truncated within its hash"));
+        }
+    }
 }
 
 #[test]

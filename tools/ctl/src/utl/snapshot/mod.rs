@@ -42,6 +42,11 @@ fn hash_offset(file: &File) -> io::Result<Option<u64>> {
     Ok((length % MIN_PAGE_BYTES == HASH_BYTES).then(|| length - HASH_BYTES))
 }
 
+/// Whether the file has a part of a hash after its last page.
+fn ends_within_hash(file: &File) -> bool {
+    file.metadata().is_ok_and(|file| (1..HASH_BYTES).contains(&(file.len() % MIN_PAGE_BYTES)))
+}
+
 /// Returns the stored and the computed hash if they differ, and `None` if they match or the file has no hash.
 fn hash_mismatch(file: &File) -> io::Result<Option<(Hash, Hash)>> {
     let Some(end) = hash_offset(file)? else { return Ok(None) };

@@ -19,7 +19,7 @@ use snapshot::{Compacted, SnapshotWriter};
 use text::Progress;
 
 use super::destination::{self, Destination};
-use super::{HASH_BYTES, MIN_PAGE_BYTES, hash_mismatch, hash_offset};
+use super::{ends_within_hash, hash_mismatch, hash_offset};
 use crate::cli::exit::Exit;
 use crate::cli::flags::{Flag, Kind};
 use crate::cli::output::write_err;
@@ -148,14 +148,14 @@ fn restore(snapshot: &Path, skip_hash_check: bool, destination: Destination) -> 
 
 /// Mentions `--skip-hash-check` only for a file that can be restored with it.
 fn missing_hash(path: &Path, file: File) -> String {
-    let extra_bytes = file.metadata().map_or(0, |file| file.len() % MIN_PAGE_BYTES);
+    let is_truncated = ends_within_hash(&file);
     let is_graven_database = || {
         let applied = OsFile::open_read_only(path).map(|file| engine::applied(&file));
         !matches!(applied, Err(_) | Ok(Err(engine::Error::Foreign(_) | engine::Error::Io { .. })))
     };
     match Reader::open(file) {
         Err(error) if !is_graven_database() => format!("{} is not a snapshot: {error}", path.display()),
-        Ok(_) if (1..HASH_BYTES).contains(&extra_bytes) => format!(
+        Ok(_) if is_truncated => format!(
             "{} is truncated within its hash: copy it again, or restore it unverified with --skip-hash-check",
             path.display()
         ),

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 
 use text::byte_size;
 
-use super::hash_mismatch;
 use super::summary::{Summary, summary};
+use super::{ends_within_hash, hash_mismatch};
 use crate::cli::exit::{Code, Exit};
 use crate::cli::output::write_out;
 use crate::cli::table::draw;
@@ -42,10 +42,17 @@ fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     if invocation.mode() == Mode::Native && hash_mismatch(&file).map_err(Exit::error)?.is_some() {
         return Err(Exit::error("the snapshot is corrupt: its SHA-256 does not match the stored hash"));
     }
+    let is_truncated = ends_within_hash(&file);
     let reader = bolt::Reader::open(file).map_err(|error| match (error, invocation.mode()) {
         (bolt::Error::Foreign(_), Mode::Etcd) => Exit::error("invalid database"),
         (error, _) => Exit::error(error),
     })?;
+    if invocation.mode() == Mode::Native && is_truncated {
+        let path = path.display();
+        return Err(Exit::error(format!(
+            "{path} is truncated within its hash: save or copy the snapshot again"
+        )));
+    }
     let summary = summary(&reader).map_err(Exit::error)?;
     write_out(print(&summary).as_bytes());
     Ok(())
