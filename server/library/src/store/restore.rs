@@ -54,7 +54,18 @@ fn failure(error: snapshot::Error, snapshot: &Path, dir: &Path) -> Error {
         snapshot::Error::File(_) if is_io => Error::io(snapshot.to_owned(), &error),
         snapshot::Error::Write(error) => Error::io(dir.to_owned(), &error),
         _ if is_io => Error::io(dir.to_owned(), &error),
-        snapshot::Error::Target(reason) => Error::Unusable { path: dir.to_owned(), reason },
+        snapshot::Error::Target(reason) => {
+            Error::Unusable { path: dir.to_owned(), reason: without_flags(&reason) }
+        }
         _ => Error::Unusable { path: snapshot.to_owned(), reason: error.to_string() },
     }
+}
+
+/// Two messages begin as etcdutl's do, with the name of a flag.
+fn without_flags(reason: &str) -> String {
+    if let Some(rest) = reason.strip_prefix("wal-dir ") {
+        return format!("the log directory {rest}");
+    }
+    let detail = reason.strip_prefix("data-dir ").and_then(|rest| rest.split_once(" could not be read: "));
+    detail.map_or(reason, |(_, detail)| detail).to_owned()
 }

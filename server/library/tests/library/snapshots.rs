@@ -82,6 +82,18 @@ fn a_restored_store_has_keys_history_and_leases_and_takes_writes() {
 }
 
 #[test]
+fn a_rejected_restore_names_the_directories_and_no_flags() {
+    let target = test_support::memory_dir();
+    let [path, used, new, log] = ["backup.db", "used", "new", "log"].map(|name| target.path().join(name));
+    small().open(&used).unwrap().snapshot(&path).unwrap();
+    let message = small().restore(&path, &used).unwrap_err().to_string();
+    assert!(message.starts_with(&format!("cannot open {}: it holds ", used.display())), "{message}");
+    fs::write(&log, "").unwrap();
+    let message = small().wal_dir(&log).restore(&path, &new).unwrap_err().to_string();
+    assert!(message.contains(&format!(": the log directory {log:?} exists")), "{message}");
+}
+
+#[test]
 fn a_restore_rejects_a_corrupt_snapshot_and_creates_nothing() {
     let (_dir, store) = new_store(&small());
     store.put("k", "a value").unwrap();
