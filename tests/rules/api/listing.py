@@ -11,6 +11,7 @@ Listing = dict[str, set[str]]
 JOINED = ("impl ", "literal ", "required ", "field ")
 SEPARATOR = " | "
 PATH = re.compile(r"(?<![\w:])\w+(?:::\w+)+")
+SHARED_RECEIVER = re.compile(r"\((?:&(?=self\b)|self: &'\w+ (?=Self\b))")
 
 
 def describe(workspace: Workspace) -> Listing:
@@ -68,11 +69,15 @@ def breaks(released: Listing, workspace: Workspace) -> list[str]:
             messages.append(f"{path}: missing")
             continue
         comparable = {unordered(fact) for fact in new}
+        is_trait = any(fact.startswith("supertraits") for fact in old)
+        if not is_trait:
+            # Calls of a method with `&mut self` still compile if it takes `&self`. Impls of a trait would not.
+            comparable |= {SHARED_RECEIVER.sub(r"\g<0>mut ", fact) for fact in comparable}
         for fact in sorted(old):
             if not fact.startswith("required ") and unordered(PATH.sub(current_name, fact)) not in comparable:
                 similar = sorted(other for other in new if label(other) == label(fact))
                 messages.append("\n    today: ".join([f"{path}: lost `{fact}`", *similar[:3]]))
-        if any(fact.startswith("supertraits") for fact in old):
+        if is_trait:
             messages += [f"{path}: new `{fact}`" for fact in sorted(new - old) if fact.startswith("required ")]
     return messages
 

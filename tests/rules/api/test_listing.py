@@ -30,11 +30,13 @@ impl Log {
     pub fn open(options: &Options) -> Result<Log> { loop {} }
     #[doc(hidden)] pub fn for_sibling(&self) {}
     pub const fn len(&self) -> usize { 0 }
+    pub fn sync(&mut self) {}
+    pub fn last<'a>(&'a mut self, default: &'a u8) -> &'a u8 { default }
     pub fn each<'a, F: Fn(&'a u8) + Send>(&'a self, visit: F) -> std::io::Result<()> { loop {} }
 }
 impl Iterator for Log { type Item = u8; fn next(&mut self) -> Option<u8> { None } }
 pub type Result<T> = std::result::Result<T, Error>;
-pub trait Sink { fn write(&self, id: Id); fn flush(&self) {} }
+pub trait Sink { fn write(&self, id: Id); fn flush(&self) {} fn reset(&mut self) {} }
 pub const MAX: u32 = 1;
 #[doc(hidden)] #[deprecated] pub type Settings = Options;
 """
@@ -60,6 +62,8 @@ INCOMPATIBLE = [
     ("options: low::Options", "options: low::Status", "high::start: lost"),
     ("Result<T, Error>", "Result<T, Mode>", "lost `fn open("),
     ("+ Send", "+ Send + Sync", "lost `fn each<"),
+    ("fn len(&self)", "fn len(&mut self)", "lost `fn len(&self)"),
+    ("fn reset(&mut self)", "fn reset(&self)", "lost `fn reset(&mut self)`"),
     ("pub const fn len", "pub fn len", "lost `const fn len`"),
     ("pub size: u32", "pub size: u64", "lost `field size: u32`"),
     ("pub size: u32", "pub size: u32, pub more: u8", "lost `literal Self { size }`"),
@@ -83,6 +87,7 @@ INCOMPATIBLE = [
 COMPATIBLE: list[Replacements] = [
     [],
     [("private", "moved")],
+    [("fn sync(&mut self)", "fn sync(&self)"), ("&'a mut self", "&'a self")],
     [("#[doc(hidden)] pub fn for_sibling(&self) {}", ""), ("#[doc(hidden)] pub fn internal() {}", ""),
      ("pub use private::internal as renamed;", "")],
     [("pub const MAX", "pub fn added() {} pub const MAX"), ("bytes: Vec<u8>", "bytes: Vec<u8>, more: u8")],
