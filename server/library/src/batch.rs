@@ -2,9 +2,10 @@
 
 use std::fmt;
 use std::hash::{DefaultHasher, Hasher as _};
+use std::path::{Path, PathBuf};
 
 use crate::operation::Operation;
-use crate::{KeyRange, LeaseId, MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES};
+use crate::{Error, KeyRange, LeaseId, MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES, Result};
 
 /// Puts and deletes that [`Store::write`](crate::Store::write) applies atomically, at one revision.
 ///
@@ -44,6 +45,8 @@ pub struct Batch {
     pub(crate) has_delete: bool,
     /// Whether a deleted range has no end.
     pub(crate) has_unbounded_delete: bool,
+    /// The directory of each store whose keyspaces it uses, and the name of one of those.
+    stores: Vec<(PathBuf, String)>,
 }
 
 impl Batch {
@@ -99,6 +102,18 @@ impl Batch {
         self.key_hashes.clear();
         let Batch { encoded, key_hashes, .. } = std::mem::take(self);
         *self = Batch { encoded, key_hashes, ..Batch::default() };
+    }
+
+    pub(crate) fn add_store(&mut self, dir: &Path, keyspace: &str) {
+        if !self.stores.iter().any(|(path, _)| path == dir) {
+            self.stores.push((dir.to_owned(), keyspace.to_owned()));
+        }
+    }
+
+    /// Fails if the batch uses a keyspace of another store than that in `dir`.
+    pub(crate) fn check_store(&self, dir: &Path) -> Result<()> {
+        let other = self.stores.iter().find(|(path, _)| path != dir).cloned();
+        other.map_or(Ok(()), |(path, keyspace)| Err(Error::WrongStore { keyspace, path }))
     }
 
     /// True only if each operation has one valid key, which no other has. Such a batch needs no further validation.

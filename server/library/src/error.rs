@@ -13,6 +13,8 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Why a call failed. The message is complete: it names the file and the cause.
 ///
+/// It converts to an [`io::Error`] of the nearest kind, which has it as its inner error.
+///
 /// A write that fails has changed nothing, unless the error is [`Error::Io`] or [`Error::Corrupt`]. After those, the
 /// write is either complete or absent when the directory is opened again.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -132,6 +134,14 @@ pub enum Error {
         /// The directory.
         path: PathBuf,
     },
+    /// A transaction, a view or a batch was used with a [`Keyspace`](crate::Keyspace) of another store.
+    #[non_exhaustive]
+    WrongStore {
+        /// The keyspace's name.
+        keyspace: String,
+        /// The directory of the keyspace's store.
+        path: PathBuf,
+    },
 }
 
 impl fmt::Display for Error {
@@ -185,11 +195,40 @@ impl fmt::Display for Error {
                  the fork",
                 path = path.display()
             ),
+            Self::WrongStore { keyspace, path } => write!(
+                f,
+                "the keyspace {keyspace:?} belongs to another store, in {path}; get it from this store with Store::keyspace",
+                path = path.display()
+            ),
         }
     }
 }
 
 impl std::error::Error for Error {}
+
+impl From<Error> for io::Error {
+    fn from(error: Error) -> io::Error {
+        use io::ErrorKind as Kind;
+        let kind = match &error {
+            // Callers retry after these kinds, but the store is poisoned.
+            Error::Io { kind: Kind::Interrupted | Kind::WouldBlock, .. } => Kind::Other,
+            Error::Io { kind, .. } => *kind,
+            Error::Locked { .. } | Error::Conflict => Kind::ResourceBusy,
+            Error::NotFound { .. } | Error::LeaseNotFound | Error::Compacted { .. } => Kind::NotFound,
+            Error::ReadOnly { .. } | Error::InCluster { .. } => Kind::PermissionDenied,
+            Error::Unusable { .. } | Error::Corrupt { .. } => Kind::InvalidData,
+            Error::NoSpace { .. } => Kind::StorageFull,
+            Error::EmptyKey
+            | Error::TooLarge { .. }
+            | Error::TooManyOperations { .. }
+            | Error::InvalidArgument { .. }
+            | Error::FutureRevision { .. }
+            | Error::WrongStore { .. } => Kind::InvalidInput,
+            Error::Rejected { .. } | Error::Closed | Error::Forked { .. } => Kind::Other,
+        };
+        io::Error::new(kind, error)
+    }
+}
 
 // These are not `From` implementations, which would make the internal types part of the API.
 impl Error {

@@ -20,6 +20,10 @@ pub struct Iter<'a> {
     front: End<'a>,
     back: End<'a>,
     is_finished: bool,
+    /// An error to return although it is finished.
+    failure: Option<Error>,
+    /// The length of a keyspace's prefix, which the returned keys do not have.
+    hidden_bytes: usize,
 }
 
 /// One end of the iterator. Its scan begins with its first step.
@@ -45,13 +49,23 @@ impl<'a> Iter<'a> {
             front: End::default(),
             back: End::default(),
             is_finished: false,
+            failure: None,
+            hidden_bytes: 0,
+        }
+    }
+
+    /// For a keyspace: removes its prefix from the keys, or returns only its error.
+    pub(crate) fn without_prefix(self, hidden_bytes: Result<usize>) -> Iter<'a> {
+        match hidden_bytes {
+            Ok(hidden_bytes) => Iter { hidden_bytes, ..self },
+            Err(error) => Iter { is_finished: true, failure: Some(error), ..self },
         }
     }
 
     #[inline]
     fn step<const BACKWARD: bool>(&mut self) -> Option<Result<Entry<'a>>> {
         if self.is_finished {
-            return None;
+            return self.failure.take().map(Err);
         }
         if let Err(error) = self.member.check_process() {
             self.is_finished = true;
@@ -67,7 +81,7 @@ impl<'a> Iter<'a> {
             // Both ends visit the same keys, so they meet at the key that the other returned last.
             Some(Ok(stored)) if stored.key != other.last_key => {
                 end.last_key = stored.key;
-                Some(Ok(Entry::from_stored(stored)))
+                Some(Ok(Entry { key: &stored.key[self.hidden_bytes..], ..Entry::from_stored(stored) }))
             }
             Some(Err(error)) => {
                 self.is_finished = true;

@@ -75,7 +75,9 @@ pub use limits::{MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES};
 pub use options::Options;
 pub use owned_iter::{OwnedEntry, OwnedIter};
 pub use retention::Retention;
-pub use store::{Keyspace, Loader, Store, Transaction, TransactionIter, TransactionKeyspace};
+pub use store::{
+    BatchKeyspace, Keyspace, Loader, Store, Transaction, TransactionIter, TransactionKeyspace, ViewKeyspace,
+};
 pub use view::View;
 pub use watch::{Event, Watcher};
 

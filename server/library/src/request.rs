@@ -1,5 +1,7 @@
 //! Encodes writes as etcd's requests, and validates them by the server's rules.
 
+use std::collections::HashMap;
+
 use api::etcdserverpb::Compare;
 use bytes::Bytes;
 use prost::encoding::message;
@@ -19,6 +21,8 @@ pub(crate) struct ValidRequest {
     kind: fn(&[u8]) -> Request<'_>,
     /// They are checked before the request is written, so the log does not need them.
     conditions: Vec<Compare>,
+    /// Further conditions: the number of keys that each range must have.
+    counts: Vec<(engine::KeyRange, u64)>,
 }
 
 impl ValidRequest {
@@ -35,7 +39,7 @@ impl ValidRequest {
         }
         let mut encoded = Vec::with_capacity(bytes);
         operation.encode_request(&mut encoded);
-        Ok(ValidRequest { encoded: encoded.into(), kind, conditions: Vec::new() })
+        Ok(ValidRequest { encoded: encoded.into(), kind, conditions: Vec::new(), counts: Vec::new() })
     }
 
     pub(crate) fn txn(conditions: &[Condition], batch: &Batch) -> Result<ValidRequest> {
@@ -55,11 +59,22 @@ impl ValidRequest {
         Ok(request)
     }
 
+    pub(crate) fn if_counts(self, counts: HashMap<engine::KeyRange, u64>) -> ValidRequest {
+        ValidRequest { counts: Vec::from_iter(counts), ..self }
+    }
+
     /// Requests are applied in the order of these calls. A false condition makes the response `None`.
     pub(crate) fn submit(self, member: &LocalMember) -> Result<Pending<'_>> {
-        let ValidRequest { encoded, kind, conditions } = self;
-        let check = (!conditions.is_empty()).then(|| -> Check {
-            Box::new(move |contents| kv::all_succeed(contents, &conditions).map(|(all, _)| all))
+        let ValidRequest { encoded, kind, conditions, counts } = self;
+        let check = (!conditions.is_empty() || !counts.is_empty()).then(|| -> Check {
+            Box::new(move |contents| {
+                for (range, count) in &counts {
+                    if contents.count(range, 0)? != *count {
+                        return Ok(false);
+                    }
+                }
+                kv::all_succeed(contents, &conditions).map(|(all, _)| all)
+            })
         });
         member.submit(kind(&encoded), check).map_err(Error::from_member)
     }
@@ -80,7 +95,12 @@ impl ValidRequest {
             true => |bytes| Request::Txn(bytes),
             false => |bytes| Request::TxnWithoutPuts(bytes),
         };
-        Ok(ValidRequest { encoded: Bytes::copy_from_slice(&batch.encoded), kind, conditions })
+        Ok(ValidRequest {
+            encoded: Bytes::copy_from_slice(&batch.encoded),
+            kind,
+            conditions,
+            counts: Vec::new(),
+        })
     }
 
     fn check_txn(&self) -> Result<(), Status> {

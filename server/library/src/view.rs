@@ -47,6 +47,10 @@ impl View {
         &self.view
     }
 
+    pub(crate) fn member(&self) -> &Arc<LocalMember> {
+        &self.member
+    }
+
     /// The revision that this view shows.
     pub fn revision(&self) -> Revision {
         self.revision

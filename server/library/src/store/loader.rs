@@ -1,5 +1,7 @@
 //! Writes any number of keys in large batches.
 
+use state::local;
+
 use super::Store;
 use crate::operation::Operation;
 use crate::request::check_size;
@@ -8,10 +10,17 @@ use crate::{Batch, Error, MAX_BATCH_OPERATIONS, Result, Revision};
 /// Large enough that the sync costs little, and small enough that other writes do not wait long.
 const BATCH_BYTES: usize = 2 << 20;
 
+/// A put may copy a leaf of the tree into memory, however short it is.
+const LEAF_BYTES: usize = 4096;
+/// The copies of a put: in the batch, the request, the log entry, the log's buffer, the history and the tree.
+const COPIES: usize = 6;
+
 // An operation has more than four bytes.
 const _: () = assert!(BATCH_BYTES / 4 <= MAX_BATCH_OPERATIONS);
 
-/// Puts any amount of data, in any order, with bounded memory and few syncs.
+/// Puts any amount of data, in any order, with bounded memory and few syncs. Its batches fit into
+/// [`Options::memory_bytes`](crate::Options::memory_bytes), so a low limit slows down a load, above all in random
+/// order.
 ///
 /// A load is not atomic: it is a series of batches, and readers and watchers see each. After a crash or an error, or if
 /// the loader is dropped, the store has the puts up to some point. To load atomically, fill an unused
@@ -33,6 +42,11 @@ pub struct Loader {
     batch: Batch,
 }
 
+/// Writes wait at half of the memory limit, but a batch that has begun is applied whole. It gets a further quarter.
+pub(super) fn batch_memory_bytes(options: &local::Options) -> usize {
+    options.checkpoints.full().min(options.max_changed_bytes.unwrap_or(usize::MAX)) / 2
+}
+
 /// # Bulk loads
 impl Store {
     /// Begins a load that may exceed [`MAX_WRITE_BYTES`](crate::MAX_WRITE_BYTES).
@@ -50,7 +64,8 @@ impl Loader {
             return Err(Error::EmptyKey);
         }
         check_size(put.txn_len(), 1)?;
-        if self.batch.size_bytes() + put.txn_len() > BATCH_BYTES {
+        let (bytes, puts) = (self.batch.size_bytes() + put.txn_len(), self.batch.len() + 1);
+        if bytes > BATCH_BYTES || COPIES * bytes + LEAF_BYTES * puts > self.store.shared.load_bytes {
             self.flush()?;
         }
         self.batch.push(put);

@@ -24,7 +24,7 @@ use crate::watch::Hub;
 use crate::{
     Batch, Condition, Error, KeyRange, Options, OwnedIter, Result, Revision, View, Watcher, directories,
 };
-pub use keyspace::{Keyspace, TransactionKeyspace};
+pub use keyspace::{BatchKeyspace, Keyspace, TransactionKeyspace, ViewKeyspace};
 pub use loader::Loader;
 use transaction::{Phase, Sequencer};
 pub use transaction::{Transaction, TransactionIter};
@@ -48,6 +48,8 @@ struct Shared {
     /// Absolute, because the working directory may change.
     dir: PathBuf,
     sequencer: Sequencer,
+    /// The memory that one batch of a loader may take.
+    load_bytes: usize,
     /// Removes the directory after the store is closed.
     temporary: OnceLock<files::TemporaryDir>,
 }
@@ -72,6 +74,7 @@ impl Options {
         let (mut options, dir) = (self.for_member()?, directories::absolute(dir.as_ref())?);
         options.wal_dir = options.wal_dir.as_deref().map(directories::absolute).transpose()?;
         directories::check_new(&dir, options.wal_dir.as_deref())?;
+        let load_bytes = loader::batch_memory_bytes(&options);
         let wal_dir = options.wal_dir.clone();
         let may_write = options.mode != OpenMode::ReadOnly;
         // The check removes a stale id from a directory without a log.
@@ -88,6 +91,7 @@ impl Options {
             compactor,
             dir,
             sequencer: Sequencer::default(),
+            load_bytes,
             temporary: OnceLock::new(),
         };
         Ok(Store { shared: Arc::new(shared) })
@@ -225,6 +229,7 @@ impl Store {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn write_if(&self, conditions: impl AsRef<[Condition]>, batch: &Batch) -> Result<Option<Revision>> {
+        batch.check_store(&self.shared.dir)?;
         let response = self.propose(ValidRequest::txn(conditions.as_ref(), batch)?)?;
         let revision = response.map(|response| response.revision());
         Ok(revision.inspect(|revision| self.after_batch(*revision, batch)))

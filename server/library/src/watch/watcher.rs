@@ -17,7 +17,8 @@ use crate::limits::{MAX_QUEUED_BYTES, MAX_QUEUED_CHANGES, SLICE_RECORDS};
 use crate::view::oldest_revision;
 use crate::{Error, Result, Revision};
 
-/// Receives the changes of a range: each exactly once, in order, and only after it is durable.
+/// Receives the changes of a range: each exactly once, in order, and as soon as readers see it. A change is then durable,
+/// unless [`Options::sync_writes`](crate::Options::sync_writes) is off.
 ///
 /// Every method that receives returns all events of the next revision that changed the range, so a batch is never seen
 /// in part. The list is never empty. As an iterator, a watcher blocks, and ends when the store is closed.

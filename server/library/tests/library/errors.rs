@@ -27,6 +27,7 @@ fn assert_every_call_fails(store: &Store, expected: &Error) {
         store.begin().err(),
         store.transaction(|txn| txn.put("k", "v")).err(),
         store.keyspace("k").err(),
+        store.keyspaces().err(),
         store.loader().finish().err(),
         store.watch(..).err(),
         store.watch_after(.., 1).err(),
@@ -85,6 +86,22 @@ fn an_unusable_path_is_named_with_the_cause() {
     fs::write(&database, [b'x'; 1 << 16]).unwrap();
     let message = small().open(&store_dir).unwrap_err().to_string();
     assert!(message.contains(database.to_str().unwrap()) && message.contains("not a graven"), "{message}");
+}
+
+#[test]
+fn an_error_converts_to_an_io_error_that_keeps_it() {
+    let (dir, store) = new_store(&small());
+    let missing = dir.path().join("missing");
+    for (error, kind) in [
+        (small().open(&dir).err(), ErrorKind::ResourceBusy),
+        (small().create_if_missing(false).open(&missing).err(), ErrorKind::NotFound),
+        (store.put("", "").err(), ErrorKind::InvalidInput),
+        (store.snapshot(missing.join("file")).err(), ErrorKind::NotFound),
+        (Store::restore(files::database(dir.path()), &missing).err(), ErrorKind::InvalidData),
+    ] {
+        let converted = std::io::Error::from(error.clone().unwrap());
+        assert_eq!((converted.kind(), converted.downcast().ok()), (kind, error));
+    }
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Keyspaces in reads, writes, batches, transactions and watches.
 
-use graven::{Batch, Condition, Error, KeyRange, Keyspace};
+use graven::{Batch, Condition, Error, KeyRange, Keyspace, Result, Transaction};
 
 use crate::setup::{contents, new_store, small, text};
 
@@ -58,4 +58,68 @@ fn batches_and_transactions_change_several_keyspaces_and_each_watcher_sees_its_o
         let [deleted] = &watcher.recv().unwrap()[..] else { panic!("another keyspace's event") };
         assert_eq!((deleted.key(), deleted.previous().unwrap().key), (&b"2"[..], &b"2"[..]));
     }
+}
+
+#[test]
+fn a_transaction_joins_an_index_with_its_table_and_writes_while_it_iterates() {
+    fn join(txn: &Transaction, index: &Keyspace, table: &Keyspace) -> Result<Vec<Option<Vec<u8>>>> {
+        let (index, table) = (txn.keyspace(index), txn.keyspace(table));
+        index.range(..).map(|pair| table.get(pair?.1)).collect()
+    }
+    let (_dir, store) = new_store(&small());
+    let [emails, users] = ["emails", "users"].map(|name| store.keyspace(name).unwrap());
+    ["a", "c", "d", "e"].iter().for_each(|name| _ = users.put(name, "old").unwrap());
+    let joined = store.transaction(|txn| {
+        for user in txn.keyspace(&users).range(..) {
+            let (name, _) = user?;
+            txn.keyspace(&emails).put([&name[..], b"@"].concat(), &name)?;
+            if name == b"c" {
+                // The iterator has passed only the first, but has copied the others already.
+                txn.keyspace(&users).put("b", "passed")?;
+                txn.keyspace(&users).put("cc", "new")?;
+                txn.keyspace(&users).delete("d")?;
+            }
+        }
+        join(txn, &emails, &users)
+    });
+    assert_eq!(joined.unwrap(), ["old", "old", "new", "old"].map(|value| Some(value.into())));
+}
+
+#[test]
+fn the_keyspaces_that_have_keys_are_listed() {
+    let (_dir, store) = new_store(&small());
+    let others = [&b"/registry/a"[..], b"empty/", b"plain", b"\xff/a"];
+    let in_keyspaces = [&b"a/"[..], b"a/1", b"a/2/3", b"a.b/1", b"a0/1", b"deleted/1"];
+    others.iter().chain(&in_keyspaces).for_each(|key| _ = store.put(key, "").unwrap());
+    store.delete("deleted/1").unwrap();
+    assert_eq!(store.keyspaces().unwrap(), ["a", "a.b", "a0"]);
+}
+
+#[test]
+fn a_keyspace_of_another_store_is_rejected() {
+    let ((_dir, store), (other_dir, other)) = (new_store(&small()), new_store(&small()));
+    let (own, foreign) = (store.keyspace("users").unwrap(), other.keyspace("users").unwrap());
+    let (view, txn, mut batch) = (store.view().unwrap(), store.begin().unwrap(), Batch::new());
+    batch.keyspace(&own).put("a", "");
+    batch.keyspace(&foreign).put("b", "");
+    txn.keyspace(&own).put("a", "").unwrap();
+    let errors = [
+        store.write(&batch).err(),
+        view.keyspace(&foreign).get("a").err(),
+        view.keyspace(&foreign).count(..).err(),
+        view.keyspace(&foreign).range(..).find_map(Result::err),
+        txn.keyspace(&foreign).get("a").err(),
+        txn.keyspace(&foreign).count(..).err(),
+        txn.keyspace(&foreign).range(..).find_map(Result::err),
+        txn.keyspace(&foreign).put("b", "").err(),
+        txn.commit().err(),
+        store.transaction(|txn| txn.keyspace(&foreign).delete_range(..)).err(),
+    ];
+    for error in errors {
+        let is_named = |name: &str, path| name == "users" && path == other_dir.path();
+        assert!(
+            matches!(&error, Some(Error::WrongStore { keyspace, path, .. }) if is_named(keyspace, path.clone()))
+        );
+    }
+    assert_eq!((store.revision(), other.revision()), (Ok(1), Ok(1)));
 }

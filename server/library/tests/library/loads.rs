@@ -25,6 +25,24 @@ fn a_load_exceeds_the_limit_of_a_write_and_continues_after_invalid_puts() {
     assert!(values.eq((0..keys).map(value)));
 }
 
+/// Each put may copy a page of 4 KiB, and writes wait only between batches, at half of the limit.
+#[test]
+fn a_batch_of_a_load_fits_into_the_memory_limit() {
+    const MEMORY_BYTES: usize = 4 << 20;
+    for value_bytes in [0, 20_000] {
+        let (_dir, store) = new_store(&small().memory_bytes(MEMORY_BYTES));
+        let (mut loader, keys) = (store.loader(), 2 * MEMORY_BYTES / (4096 + value_bytes));
+        let mut watcher = store.watch(..).unwrap();
+        (0..keys).for_each(|key| loader.put(key.to_le_bytes(), vec![0; value_bytes]).unwrap());
+        loader.finish().unwrap();
+        let batches: Vec<_> =
+            std::iter::from_fn(|| watcher.try_recv().unwrap()).map(|puts| puts.len()).collect();
+        assert_eq!(batches.iter().sum::<usize>(), keys);
+        let largest_bytes = batches.iter().max().unwrap() * (4096 + value_bytes);
+        assert!((MEMORY_BYTES / 32..=MEMORY_BYTES / 4).contains(&largest_bytes), "{batches:?}");
+    }
+}
+
 #[test]
 fn a_temporary_store_is_private_and_removed_with_its_last_clone() {
     let (store, other) = (Store::temporary().unwrap(), Store::temporary().unwrap());

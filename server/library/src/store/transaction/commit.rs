@@ -7,10 +7,10 @@ use std::sync::Arc;
 use mutants::fault;
 use state::local;
 
-use super::Transaction;
 use super::pending::{Outcome, Pending};
 use super::phases::{InFlight, Phase, Phases};
-use super::turns::Turns;
+use super::turns::{Turn, Turns};
+use super::{State, Transaction};
 use crate::request::ValidRequest;
 use crate::store::Store;
 use crate::{Batch, Condition, Error, Result, Revision};
@@ -58,12 +58,12 @@ impl Store {
 }
 
 pub(super) fn commit(txn: Transaction) -> Result<Revision> {
-    txn.check()?;
+    drop(txn.checked_state()?);
     if txn.pending.is_some() {
         // A closure has swapped it for another, so its turn is over.
         return Err(Error::Conflict);
     }
-    if txn.writes.is_empty() {
+    if !txn.has_writes() {
         return Ok(txn.view.revision());
     }
     let store = txn.store.clone();
@@ -78,7 +78,7 @@ pub(super) fn run<T, E: From<Error>>(
 ) -> Result<T, E> {
     let mut txn = store.begin()?;
     let value = call(&mut txn, body)?;
-    if txn.writes.is_empty() {
+    if !txn.has_writes() {
         return Ok(value);
     }
     let (mut first, mut is_repeated) = (Some((txn, value)), false);
@@ -97,15 +97,11 @@ pub(super) fn run<T, E: From<Error>>(
             turn.remove_finished();
             let mut txn = Transaction { pending: Some(Arc::clone(&turn.values)), ..store.begin()? };
             match call(&mut txn, body) {
-                Ok(value) if !txn.writes.is_empty() => {
+                Ok(value) if txn.has_writes() => {
                     attempt = try_submit(store, txn, &mut turn)?.map(|submitted| (submitted, value));
                 }
                 result => {
-                    // The view may already show the end of a lease, whose pending keys would then outlive the others.
-                    let (seen, has_lease) = (turn.outcomes(), turn.has_lease());
-                    drop((txn, turn));
-                    fault!(TransactionFault::ReturnsPendingRead, return result);
-                    if seen.iter().all(|outcome| matches!(outcome.wait(), Ok(Some(_)))) && !has_lease {
+                    if has_read_one_revision(store, txn, turn)? {
                         return result;
                     }
                     is_repeated = true;
@@ -123,6 +119,24 @@ pub(super) fn run<T, E: From<Error>>(
     }
 }
 
+/// For a run within a turn that commits nothing. Ends the turn, and waits for the writes that were pending in it.
+fn has_read_one_revision(store: &Store, txn: Transaction, turn: Turn<'_, Pending>) -> Result<bool> {
+    let (reads, seen, has_lease) = (txn.into_state().reads, turn.outcomes(), turn.has_lease());
+    drop(turn);
+    fault!(TransactionFault::ReturnsPendingRead, return Ok(true));
+    if seen.is_empty() {
+        return Ok(true);
+    }
+    // The view may already show the end of a lease, whose pending keys would then outlive the others.
+    if has_lease || !seen.iter().all(|outcome| matches!(outcome.wait(), Ok(Some(_)))) {
+        return Ok(false);
+    }
+    // The end of a lease may be queued before a pending write, and be missing from the view.
+    fault!(TransactionFault::IgnoresEndOfLease, return Ok(true));
+    let member = &store.shared.member;
+    reads.have_all_leases(&member.reader().view()).map_err(|error| Error::from_read(member, error))
+}
+
 /// Fails also if the closure has ignored the error of a write.
 fn call<T, E: From<Error>>(
     txn: &mut Transaction,
@@ -131,7 +145,7 @@ fn call<T, E: From<Error>>(
     let _ = IN_CLOSURE.try_with(|running| running.borrow_mut().push(&raw const txn.store.shared.sequencer));
     let _running = InClosure;
     let value = body(txn)?;
-    txn.check()?;
+    drop(txn.checked_state()?);
     Ok(value)
 }
 
@@ -154,10 +168,9 @@ fn try_submit<'s>(
             return Ok(None);
         }
     }
-    let Transaction { writes, reads, pending: seen, .. } = txn;
-    // Otherwise `Pending::add` would copy all values.
-    drop(seen);
-    let (reads, batch) = (reads.into_inner(), writes.to_batch());
+    // This also drops the transaction's pending values. Otherwise `Pending::add` would copy them all.
+    let State { writes, reads, .. } = txn.into_state();
+    let batch = writes.to_batch();
     let read_values = reads.among(&pending.values);
     fault!(TransactionFault::TrustsPendingWrite, let read_values = BTreeMap::new());
     let has_read_values = !read_values.is_empty();
@@ -172,9 +185,15 @@ fn try_submit<'s>(
         Err(Error::TooLarge { .. } | Error::TooManyOperations { .. }) if has_read_values => return Ok(None),
         request => request?,
     };
-    let queued = Some(request.submit(&store.shared.member)?);
+    let counts = reads.counts;
+    fault!(TransactionFault::IgnoresEndOfLease, let counts = Default::default());
+    let queued = match request.if_counts(counts).submit(&store.shared.member) {
+        // The rejected writes may follow from a state that will never exist.
+        Err(_) if is_of_this_turn && has_read_values => return Ok(None),
+        queued => Some(queued?),
+    };
     let mut submitted = Submitted { queued, outcome: Outcome::default(), batch };
-    if writes.has_deleted_range() || writes.bytes > MAX_PENDING_BYTES {
+    if !writes.deleted.is_empty() || writes.bytes > MAX_PENDING_BYTES {
         // The next turn reads these writes from its view, where no earlier pending value may hide them.
         submitted.finish();
         pending.wait_for_all();
@@ -186,7 +205,7 @@ fn try_submit<'s>(
 
 /// Whether all that a transaction has read is unchanged in the newest view and by the pending writes.
 fn is_current(txn: &Transaction, pending: &Pending) -> Result<bool> {
-    let (reads, newest) = (txn.reads.borrow(), txn.store.newest()?);
+    let (reads, newest) = (&txn.state().reads, txn.store.newest()?);
     // A batch is visible shortly before it is finished, so the transaction may have read it from its view.
     for (key, value) in reads.among(&pending.values) {
         if txn.view.get(key)? != value {

@@ -1,6 +1,5 @@
 //! The iterator over a range of a transaction: its own writes, the pending writes and the view, merged.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::iter::FusedIterator;
 
@@ -8,24 +7,28 @@ use bytes::Bytes;
 use engine::End;
 use mutants::fault;
 
-use super::Transaction;
-use crate::key_range::{bounds, successor};
+use super::cursor::{Cursor, first_in};
+use super::range_set::half_open;
+use super::{State, Transaction};
+use crate::key_range::successor;
 use crate::owned_iter::{Side, beyond};
-use crate::{KeyRange, OwnedEntry, OwnedIter, Result};
+use crate::{Error, KeyRange, Result};
 
 /// Copies of the keys and values of a range in a [`Transaction`], in ascending order, or in descending order after
 /// `rev()`. It ends after an error.
 ///
-/// It borrows the transaction. To write what it returns, collect that first.
+/// It borrows the transaction, so meanwhile only a [`TransactionKeyspace`](crate::TransactionKeyspace) can write. The
+/// iterator then sees the writes in the part of its range that it has not reached.
 #[must_use = "iterators are lazy"]
 pub struct TransactionIter<'t> {
     txn: &'t Transaction,
-    stored: OwnedIter,
     whole: engine::KeyRange,
     /// The part that neither side has reached, if any.
     rest: Option<engine::KeyRange>,
-    /// Where the transaction has recorded the part that each side has read.
-    slots: [Option<usize>; 2],
+    /// One for each [`Side`].
+    cursors: [Cursor; 2],
+    /// An error to return first.
+    failure: Option<Error>,
     /// The length of a keyspace's prefix, which the returned keys do not have.
     hidden_bytes: usize,
 }
@@ -34,48 +37,47 @@ type Pair = (Vec<u8>, Vec<u8>);
 
 impl<'t> TransactionIter<'t> {
     pub(super) fn new(txn: &'t Transaction, range: KeyRange) -> TransactionIter<'t> {
-        let whole = range.0.clone();
-        let rest = (!whole.is_empty()).then(|| whole.clone());
-        let stored = txn.view.clone().into_range(range);
-        TransactionIter { txn, stored, whole, rest, slots: [None; 2], hidden_bytes: 0 }
+        let rest = half_open(range.0.clone());
+        let whole = rest.clone().unwrap_or(range.0);
+        let cursors = [Side::Front, Side::Back].map(|side| Cursor::new(rest.clone(), side));
+        TransactionIter { txn, whole, rest, cursors, failure: None, hidden_bytes: 0 }
     }
 
-    pub(in crate::store) fn without_prefix(self, hidden_bytes: usize) -> TransactionIter<'t> {
-        TransactionIter { hidden_bytes, ..self }
+    /// For a keyspace: removes its prefix from the keys, or returns only its error.
+    pub(in crate::store) fn without_prefix(self, hidden_bytes: Result<usize>) -> TransactionIter<'t> {
+        match hidden_bytes {
+            Ok(hidden_bytes) => TransactionIter { hidden_bytes, ..self },
+            Err(error) => TransactionIter { rest: None, failure: Some(error), ..self },
+        }
     }
 
     fn step(&mut self, side: Side) -> Result<Option<Pair>> {
-        while let Some(rest) = self.rest.take() {
-            self.txn.check()?;
-            let own = first_key(&self.txn.writes.keys, &rest, side);
-            let pending = self.txn.pending.as_ref().and_then(|pending| first_key(pending, &rest, side));
-            let stored = self.stored.peek(side)?.map(|entry| &entry.key[..]);
-            let keys = [own, pending, stored].into_iter().flatten();
-            let Some(key) = (if side == Side::Front { keys.min() } else { keys.max() }) else {
-                fault!(TransactionFault::ForgetsEndOfRange, break);
-                self.record(side, self.whole.clone());
-                break;
-            };
-            let (is_stored, mut key) = (stored == Some(key), key.to_vec());
-            let stored = if is_stored { self.stored.pop(side) } else { None };
-            self.rest = beyond(rest, &key, side);
-            self.record(side, self.up_to(&key, side));
-            if let Some(value) = self.value(&key, stored) {
-                key.drain(..self.hidden_bytes);
-                return Ok(Some((key, value)));
-            }
-        }
-        Ok(None)
+        let Some(rest) = self.rest.take() else { return self.failure.take().map_or(Ok(None), Err) };
+        let mut state = self.txn.checked_state()?;
+        let Some((mut key, value)) = self.next_pair(&mut state, &rest, side)? else {
+            fault!(TransactionFault::ForgetsEndOfRange, return Ok(None));
+            record(&mut state, side, self.whole.clone());
+            return Ok(None);
+        };
+        self.rest = beyond(rest, &key, side);
+        record(&mut state, side, self.up_to(&key, side));
+        key.drain(..self.hidden_bytes);
+        Ok(Some((key, value)))
     }
 
-    fn value(&self, key: &[u8], stored: Option<OwnedEntry>) -> Option<Vec<u8>> {
-        let pending = || Some(self.txn.pending.as_ref()?.get(key)?.value.as_deref());
-        if let Some(value) = self.txn.writes.get(key).or_else(pending) {
-            return value.map(<[u8]>::to_vec);
-        }
-        let stored = stored?;
-        self.txn.reads.borrow_mut().add_lease(key, stored.lease);
-        Some(stored.value)
+    /// The nearer of the next own put and the cursor's next key, which are never the same.
+    fn next_pair(&mut self, state: &mut State, rest: &engine::KeyRange, side: Side) -> Result<Option<Pair>> {
+        let cursor = &mut self.cursors[side as usize];
+        let unwritten = cursor.peek(self.txn, state)?.filter(|key| rest.contains(key));
+        let own = first_in(&state.writes.puts, rest, side);
+        let is_nearer =
+            |key: &Vec<u8>| own.is_none_or(|(own, _)| (key[..] < own[..]) == (side == Side::Front));
+        let Some(key) = unwritten.filter(is_nearer) else {
+            return Ok(own.and_then(|(key, put)| Some((key.to_vec(), put.value.as_ref()?.to_vec()))));
+        };
+        let (value, lease) = cursor.pop(self.txn, &key)?.expect("the cursor has just found the key");
+        state.reads.add_lease(&key, lease);
+        Ok(Some((key, value)))
     }
 
     /// The part of the range from one side up to and including `key`.
@@ -86,21 +88,16 @@ impl<'t> TransactionIter<'t> {
             Side::Back => engine::KeyRange { start: Bytes::copy_from_slice(key), end },
         }
     }
-
-    fn record(&mut self, side: Side, range: engine::KeyRange) {
-        fault!(
-            TransactionFault::ForgetsBackwardRange,
-            if side == Side::Back {
-                return;
-            }
-        );
-        self.txn.reads.borrow_mut().set_range(&mut self.slots[side as usize], range);
-    }
 }
 
-fn first_key<'m, V>(map: &'m BTreeMap<Bytes, V>, range: &engine::KeyRange, side: Side) -> Option<&'m [u8]> {
-    let mut keys = map.range::<[u8], _>(bounds(range)).map(|(key, _)| &key[..]);
-    if side == Side::Front { keys.next() } else { keys.next_back() }
+fn record(state: &mut State, side: Side, range: engine::KeyRange) {
+    fault!(
+        TransactionFault::ForgetsBackwardRange,
+        if side == Side::Back {
+            return;
+        }
+    );
+    state.reads.add_range(range);
 }
 
 impl Iterator for TransactionIter<'_> {

@@ -17,20 +17,30 @@
 //!
 //! Two things can still change what a turn has seen: a pending write may be rejected, and a lease may end. So the batch
 //! has a [`Condition`](crate::Condition) for each pending value and each lease that the transaction has read. B submits
-//! "if n = 6, put 7". A result without writes is returned only after the pending writes have succeeded. If
-//! one of them has a lease, the closure runs again without them.
+//! "if n = 6, put 7".
+//!
+//! A result without a commit, also an error, has no such conditions. It is returned only if the pending writes have
+//! succeeded and the leases that it has read still exist then, because it then equals a read at the revision of the last
+//! pending write. Otherwise, and if a pending write has a lease, the closure runs again without them.
 
 mod commit;
+mod count;
+mod cursor;
 mod iter;
 mod pending;
 mod phases;
+mod range_set;
 mod reads;
+#[cfg(test)]
+mod tests;
 mod turns;
 mod writes;
 
-use std::cell::RefCell;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use engine::End;
 
 use super::Store;
 use crate::{Error, KeyRange, LeaseId, Result, Revision, View};
@@ -38,6 +48,7 @@ pub(super) use commit::Sequencer;
 pub use iter::TransactionIter;
 use pending::PendingValues;
 pub(super) use phases::Phase;
+use range_set::{RangeSet, half_open};
 use reads::Reads;
 use writes::Writes;
 
@@ -54,19 +65,29 @@ pub struct Transaction {
     view: View,
     /// Between the view and the own writes. Only in a run within a turn.
     pending: Option<Arc<PendingValues>>,
+    /// A lock rather than a cell, because a `TransactionKeyspace` writes through a shared reference, and is `Send`.
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
     writes: Writes,
-    reads: RefCell<Reads>,
+    reads: Reads,
+    /// Ranges in which an iterator can find only own puts. See `cursor.rs`.
+    skipped: RangeSet,
+    /// The last counted ranges, with their counts after the own writes.
+    counts: Vec<(engine::KeyRange, u64)>,
     failure: Option<Error>,
 }
 
 /// # Transactions
 impl Store {
-    /// Runs a closure as a serializable transaction, and commits it if it returns `Ok`. The writes are durable when this
-    /// returns. If the closure returns `Err` or panics, nothing is written.
+    /// Runs a closure as a serializable transaction, and commits it if it returns `Ok`. The writes are then as durable as
+    /// those of [`Store::put`]. If the closure returns `Err` or panics, nothing is written.
     ///
     /// If another write changes what the closure has read, it runs again, so it should have no other effects. Other
-    /// writes wait during that second run. A further run is rare: a lease is involved, or an earlier write was
-    /// rejected.
+    /// writes wait during that second run. A further run is rare: a lease or a count is involved, or an earlier write
+    /// was rejected. The result that is returned, also an error, is from a run that has read one revision.
     ///
     /// The closure must not wait for a write of another thread, which may be waiting for the closure. A put, delete or
     /// batch on this store from within the closure, other than through its argument, fails with
@@ -106,14 +127,7 @@ impl Store {
     /// # Ok::<(), graven::Error>(())
     /// ```
     pub fn begin(&self) -> Result<Transaction> {
-        Ok(Transaction {
-            store: self.clone(),
-            view: self.view()?,
-            pending: None,
-            writes: Writes::default(),
-            reads: RefCell::default(),
-            failure: None,
-        })
+        Ok(Transaction { store: self.clone(), view: self.view()?, pending: None, state: Mutex::default() })
     }
 }
 
@@ -121,20 +135,18 @@ impl Transaction {
     /// A copy of the value of a key.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>> {
         let key = key.as_ref();
-        self.check()?;
-        if let Some(own) = self.writes.get(key) {
+        let mut state = self.checked_state()?;
+        if let Some(own) = state.writes.get(key) {
             return Ok(own.map(<[u8]>::to_vec));
         }
-        let mut reads = self.reads.borrow_mut();
-        reads.add_key(key);
-        if let Some(pending) = self.pending.as_ref().and_then(|pending| pending.get(key)) {
-            return Ok(pending.value.as_deref().map(<[u8]>::to_vec));
+        state.reads.add_key(key);
+        if let Some(pending) = self.pending_value(key) {
+            return Ok(pending.map(<[u8]>::to_vec));
         }
         // A clone keeps no decompressed value afterward.
         let view = self.view.clone();
         let entry = view.entry(key)?;
-
-        reads.add_lease(key, entry.and_then(|entry| entry.lease));
+        state.reads.add_lease(key, entry.and_then(|entry| entry.lease));
         Ok(entry.map(|entry| entry.value.to_vec()))
     }
 
@@ -151,7 +163,7 @@ impl Transaction {
 
     /// Sets a key, and detaches it from its lease if it has one.
     pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<()> {
-        self.write(|writes| writes.put(key.as_ref(), value.as_ref(), None))
+        self.write_key(key.as_ref(), Some(value.as_ref()), None)
     }
 
     /// Sets a key, and attaches it to a lease. The commit fails if the lease does not exist.
@@ -161,17 +173,17 @@ impl Transaction {
         value: impl AsRef<[u8]>,
         lease: LeaseId,
     ) -> Result<()> {
-        self.write(|writes| writes.put(key.as_ref(), value.as_ref(), Some(lease)))
+        self.write_key(key.as_ref(), Some(value.as_ref()), Some(lease))
     }
 
     /// Deletes a key, if it exists. This does not read the key.
     pub fn delete(&mut self, key: impl AsRef<[u8]>) -> Result<()> {
-        self.write(|writes| writes.delete(key.as_ref()))
+        self.write_key(key.as_ref(), None, None)
     }
 
     /// Deletes the keys that a range has at the commit. This does not read the range.
     pub fn delete_range(&mut self, range: impl Into<KeyRange>) -> Result<()> {
-        self.write(|writes| writes.delete_range(range.into()))
+        self.write_deleted_range(range.into())
     }
 
     /// Applies the writes atomically and durably, and returns the revision after them.
@@ -182,15 +194,73 @@ impl Transaction {
         commit::commit(self)
     }
 
-    fn write(&mut self, change: impl FnOnce(&mut Writes) -> Result<()>) -> Result<()> {
-        self.check()?;
-        change(&mut self.writes).inspect_err(|error| self.failure = Some(error.clone()))
+    pub(super) fn store(&self) -> &Store {
+        &self.store
     }
 
-    fn check(&self) -> Result<()> {
-        self.store.shared.member.check().map_err(Error::from_member)?;
-        self.failure.clone().map_or(Ok(()), Err)
+    /// Puts a key, or deletes it if there is no value.
+    pub(super) fn write_key(&self, key: &[u8], value: Option<&[u8]>, lease: Option<LeaseId>) -> Result<()> {
+        self.write(|state| {
+            if !state.counts.is_empty()
+                && let Some(written) = half_open(engine::KeyRange::single(Bytes::copy_from_slice(key)))
+            {
+                self.update_counts(state, &written, value.is_some().into())?;
+            }
+            state.writes.set(key, value, lease)
+        })
     }
+
+    pub(super) fn write_deleted_range(&self, KeyRange(range): KeyRange) -> Result<()> {
+        if range.end == End::Single {
+            return self.write_key(&range.start, None, None);
+        }
+        self.write(|state| {
+            let Some(range) = half_open(range) else { return Ok(()) };
+            self.update_counts(state, &range, 0)?;
+            state.skipped.insert(range.clone());
+            state.writes.delete_range(range)
+        })
+    }
+
+    /// Counts an error as that of a write, after which the transaction cannot commit.
+    pub(super) fn fail_on_error<T>(&self, result: Result<T>) -> Result<T> {
+        result.or_else(|error| self.write(|_| Err(error)))
+    }
+
+    fn write<T>(&self, change: impl FnOnce(&mut State) -> Result<T>) -> Result<T> {
+        let mut state = self.checked_state()?;
+        change(&mut state).inspect_err(|error| state.failure = Some(error.clone()))
+    }
+
+    /// The value of a key after the pending writes. The outer `None` means that they do not change the key.
+    fn pending_value(&self, key: &[u8]) -> Option<Option<&[u8]>> {
+        Some(self.pending.as_ref()?.get(key)?.value.as_deref())
+    }
+
+    /// Fails if the store is unusable, or if a write has failed.
+    fn checked_state(&self) -> Result<MutexGuard<'_, State>> {
+        self.store.shared.member.check().map_err(Error::from_member)?;
+        let state = self.state();
+        state.failure.clone().map_or(Ok(state), Err)
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn into_state(self) -> State {
+        self.state.into_inner().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn has_writes(&self) -> bool {
+        !self.state().writes.is_empty()
+    }
+}
+
+/// Counts a visited key or range for the tests.
+fn count_step() {
+    #[cfg(test)]
+    tests::STEPS.set(tests::STEPS.get() + 1);
 }
 
 impl fmt::Debug for Transaction {

@@ -33,12 +33,13 @@ pub(super) struct Pending {
 impl Pending {
     /// The writes must have no deleted range.
     pub(super) fn add(&mut self, writes: Writes, outcome: &Outcome) {
-        self.batches.push_back((Arc::clone(outcome), writes.keys.keys().cloned().collect()));
-        let values = Arc::make_mut(&mut self.values);
-        for (key, write) in writes.keys {
+        let (values, mut keys) = (Arc::make_mut(&mut self.values), Vec::new());
+        for (key, write) in writes.into_keys() {
             let has_lease = write.lease.is_some();
+            keys.push(key.clone());
             values.insert(key, PendingValue { value: write.value, has_lease, writer: Arc::clone(outcome) });
         }
+        self.batches.push_back((Arc::clone(outcome), keys));
     }
 
     /// Forgets the finished batches, so a view must be taken after this call. It keeps the order: a rejected batch may

@@ -1,19 +1,23 @@
 //! What a transaction has read, and whether it has changed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use bytes::Bytes;
 use engine::KeyRange;
 use mutants::fault;
 
+use super::count_step;
 use super::pending::PendingValues;
+use super::range_set::RangeSet;
 use crate::key_range::bounds;
 use crate::{Condition, LeaseId};
 
 #[derive(Default)]
 pub(super) struct Reads {
     keys: BTreeSet<Bytes>,
-    ranges: Vec<KeyRange>,
+    ranges: RangeSet,
+    /// The counted ranges, without the own writes. The leases of their keys are unknown.
+    pub(super) counts: HashMap<KeyRange, u64>,
     /// One key for each lease. The end of a lease deletes all its keys at once.
     leases: BTreeMap<LeaseId, Bytes>,
 }
@@ -25,15 +29,14 @@ impl Reads {
         }
     }
 
-    /// Adds a range that is not empty, or replaces the one that an earlier call has put into `slot`.
-    pub(super) fn set_range(&mut self, slot: &mut Option<usize>, range: KeyRange) {
-        match *slot {
-            Some(index) => self.ranges[index] = range,
-            None => {
-                *slot = Some(self.ranges.len());
-                self.ranges.push(range);
-            }
-        }
+    /// The range must be half-open.
+    pub(super) fn add_range(&mut self, range: KeyRange) {
+        self.ranges.insert(range);
+    }
+
+    pub(super) fn add_count(&mut self, range: KeyRange, count: u64) {
+        self.add_range(range.clone());
+        self.counts.insert(range, count);
     }
 
     /// Call it for each key that is read from the view.
@@ -66,10 +69,11 @@ impl Reads {
                 return Ok(false);
             }
         }
-        for range in &self.ranges {
+        for range in self.ranges.iter() {
             // Without a newer key, the range has a subset of its old keys. The count then shows a deletion.
-            let (mut keys, mut count) = (new.range(range, 0).heads_only(), 0);
+            let (mut keys, mut count) = (new.range(&range, 0).heads_only(), 0);
             while let Some(item) = keys.try_next()? {
+                count_step();
                 let is_newer = item.head.modified > old.revision();
                 fault!(TransactionFault::IgnoresPutInRange, let is_newer = false);
                 if is_newer {
@@ -78,7 +82,7 @@ impl Reads {
                 count += 1;
             }
             fault!(TransactionFault::IgnoresDeletionInRange, continue);
-            if count != old.count(range, 0)? {
+            if count != old.count(&range, 0)? {
                 return Ok(false);
             }
         }
@@ -88,8 +92,22 @@ impl Reads {
     /// The pending values of the keys that were read, alone or in a range.
     pub(super) fn among<'p>(&self, pending: &'p PendingValues) -> BTreeMap<&'p [u8], Option<&'p [u8]>> {
         let alone = self.keys.iter().filter_map(|key| pending.get_key_value(key));
-        let in_ranges = self.ranges.iter().flat_map(|range| pending.range::<[u8], _>(bounds(range)));
-        alone.chain(in_ranges).map(|(key, pending)| (&key[..], pending.value.as_deref())).collect()
+        let in_ranges = self.ranges.iter().flat_map(|range| pending.range::<[u8], _>(bounds(&range)));
+        alone
+            .chain(in_ranges)
+            .inspect(|_| count_step())
+            .map(|(key, pending)| (&key[..], pending.value.as_deref()))
+            .collect()
+    }
+
+    /// Whether it is certain that the end of no lease has deleted a key that was read, up to the revision of `view`.
+    pub(super) fn have_all_leases(&self, view: &engine::View) -> Result<bool, engine::Error> {
+        for lease in self.leases.keys() {
+            if view.system_get(engine::SystemBucket::Lease, &lease.get().to_be_bytes())?.is_none() {
+                return Ok(false);
+            }
+        }
+        Ok(self.counts.is_empty())
     }
 
     /// These are true unless a lease of a key that was read has ended.

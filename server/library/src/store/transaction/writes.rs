@@ -1,23 +1,24 @@
 //! The writes of a transaction, in a form that it can read.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 
 use bytes::Bytes;
-use engine::End;
+use engine::{End, KeyRange};
 use mutants::fault;
 
+use super::range_set::RangeSet;
 use crate::key_range::bounds;
 use crate::operation::Operation;
 use crate::request::check_size;
-use crate::{Batch, Error, KeyRange, LeaseId, Result};
+use crate::{Batch, Error, LeaseId, Result};
 
 #[derive(Default)]
 pub(super) struct Writes {
-    /// The last write of each key. They take effect after the deleted ranges.
-    pub(super) keys: BTreeMap<Bytes, Write>,
-    /// The start and the end of each deleted range. They do not overlap, and `None` is no end.
-    deleted: BTreeMap<Bytes, Option<Bytes>>,
+    /// The last write of each key is in one of these two, so that an iterator finds the next put at once. They take
+    /// effect after the deleted ranges.
+    pub(super) puts: BTreeMap<Bytes, Write>,
+    deletions: BTreeMap<Bytes, Write>,
+    pub(super) deleted: RangeSet,
     /// The size of the batch.
     pub(super) bytes: usize,
 }
@@ -30,90 +31,83 @@ pub(super) struct Write {
 
 impl Writes {
     pub(super) fn is_empty(&self) -> bool {
-        self.keys.is_empty() && self.deleted.is_empty()
-    }
-
-    pub(super) fn has_deleted_range(&self) -> bool {
-        !self.deleted.is_empty()
+        self.len() == 0
     }
 
     /// The value of a key after the writes. The outer `None` means that they do not change the key.
     pub(super) fn get(&self, key: &[u8]) -> Option<Option<&[u8]>> {
-        if let Some(write) = self.keys.get(key) {
+        if let Some(write) = self.of_key(key) {
             return Some(write.value.as_deref());
         }
         fault!(TransactionFault::ReadsOwnDeletedRange, return None);
-        let (_, end) = self.deleted.range::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back()?;
-        end.as_ref().is_none_or(|end| key < end).then_some(None)
+        self.deleted.contains(key).then_some(None)
     }
 
-    pub(super) fn put(&mut self, key: &[u8], value: &[u8], lease: Option<LeaseId>) -> Result<()> {
-        self.reserve(key, key_operation(key, Some(value), lease))?;
-        let write = Write { value: Some(Bytes::copy_from_slice(value)), lease };
-        self.keys.insert(Bytes::copy_from_slice(key), write);
-        Ok(())
+    /// The writes of single keys in a range, in no order.
+    pub(super) fn in_range(&self, range: &KeyRange) -> impl Iterator<Item = (&Bytes, &Write)> {
+        self.puts.range::<[u8], _>(bounds(range)).chain(self.deletions.range::<[u8], _>(bounds(range)))
     }
 
-    pub(super) fn delete(&mut self, key: &[u8]) -> Result<()> {
-        self.reserve(key, key_operation(key, None, None))?;
-        self.keys.insert(Bytes::copy_from_slice(key), Write { value: None, lease: None });
-        Ok(())
+    /// The writes of single keys, in no order.
+    pub(super) fn into_keys(self) -> impl Iterator<Item = (Bytes, Write)> {
+        self.puts.into_iter().chain(self.deletions)
     }
 
-    /// After an error the writes must not be used.
-    pub(super) fn delete_range(&mut self, KeyRange(range): KeyRange) -> Result<()> {
-        let (mut start, mut end) = match &range.end {
-            _ if range.is_empty() => return Ok(()),
-            End::Single => return self.delete(&range.start),
-            End::Before(end) => (range.start.clone(), Some(end.clone())),
-            End::Unbounded => (range.start.clone(), None),
+    /// Puts a key, or deletes it if there is no value, unless that exceeds a limit.
+    pub(super) fn set(&mut self, key: &[u8], value: Option<&[u8]>, lease: Option<LeaseId>) -> Result<()> {
+        if key.is_empty() {
+            return Err(Error::EmptyKey);
+        }
+        let replaced = self.of_key(key).map(|write| write.operation(key).txn_len());
+        let bytes =
+            (self.bytes - replaced.unwrap_or(0)).saturating_add(key_operation(key, value, lease).txn_len());
+        check_size(bytes, self.len() + usize::from(replaced.is_none()))?;
+        self.bytes = bytes;
+        let (kind, other) = match value {
+            Some(_) => (&mut self.puts, &mut self.deletions),
+            None => (&mut self.deletions, &mut self.puts),
         };
-        let covered: Vec<_> =
-            self.keys.range::<[u8], _>(bounds(&range)).map(|(key, _)| key.clone()).collect();
-        for (key, write) in covered.iter().filter_map(|key| self.keys.remove_entry(key)) {
-            self.bytes -= write.operation(&key).txn_len();
+        if replaced.is_some() {
+            other.remove(key);
         }
-        while let Some((other_start, other_end)) = self.take_last_touching(&start, end.as_ref()) {
-            self.bytes -= range_operation(&other_start, other_end.as_ref()).txn_len();
-            start = start.min(other_start);
-            end = end.zip(other_end).map(|(one, other)| one.max(other));
+        kind.insert(Bytes::copy_from_slice(key), Write { value: value.map(Bytes::copy_from_slice), lease });
+        Ok(())
+    }
+
+    /// The range must be half-open. After an error the writes must not be used.
+    pub(super) fn delete_range(&mut self, range: KeyRange) -> Result<()> {
+        for writes in [&mut self.puts, &mut self.deletions] {
+            let covered: Vec<_> =
+                writes.range::<[u8], _>(bounds(&range)).map(|(key, _)| key.clone()).collect();
+            for (key, write) in covered.iter().filter_map(|key| writes.remove_entry(key)) {
+                self.bytes -= write.operation(&key).txn_len();
+            }
         }
-        self.bytes += range_operation(&start, end.as_ref()).txn_len();
-        self.deleted.insert(start, end);
-        check_size(self.bytes, self.keys.len() + self.deleted.len())
+        let merged = self.deleted.merge(range, |replaced| self.bytes -= range_operation(&replaced).txn_len());
+        self.bytes += range_operation(&merged).txn_len();
+        check_size(self.bytes, self.len())
     }
 
     pub(super) fn to_batch(&self) -> Batch {
         let mut batch = Batch::new();
-        for (start, end) in &self.deleted {
-            batch.push(range_operation(start, end.as_ref()));
+        for range in self.deleted.iter() {
+            batch.push(range_operation(&range));
         }
-        for (key, write) in &self.keys {
+        let mut writes: Vec<_> = self.puts.iter().chain(&self.deletions).collect();
+        writes.sort_by_key(|(key, _)| *key);
+        for (key, write) in writes {
             batch.push(write.operation(key));
         }
         debug_assert_eq!(batch.size_bytes(), self.bytes);
         batch
     }
 
-    /// Counts a write in place of the key's last one, unless that exceeds a limit.
-    fn reserve(&mut self, key: &[u8], operation: Operation<'_>) -> Result<()> {
-        if key.is_empty() {
-            return Err(Error::EmptyKey);
-        }
-        let replaced = self.keys.get(key).map(|write| write.operation(key).txn_len());
-        let bytes = (self.bytes - replaced.unwrap_or(0)).saturating_add(operation.txn_len());
-        check_size(bytes, self.keys.len() + self.deleted.len() + usize::from(replaced.is_none()))?;
-        self.bytes = bytes;
-        Ok(())
+    fn of_key(&self, key: &[u8]) -> Option<&Write> {
+        self.puts.get(key).or_else(|| self.deletions.get(key))
     }
 
-    /// Removes the last deleted range that overlaps or adjoins this one.
-    fn take_last_touching(&mut self, start: &Bytes, end: Option<&Bytes>) -> Option<(Bytes, Option<Bytes>)> {
-        let up_to_end = (Bound::Unbounded, end.map_or(Bound::Unbounded, Bound::Included));
-        let (other_start, other_end) = self.deleted.range::<Bytes, _>(up_to_end).next_back()?;
-        let touching =
-            other_end.as_ref().is_none_or(|other_end| other_end >= start).then(|| other_start.clone())?;
-        self.deleted.remove_entry(&touching)
+    fn len(&self) -> usize {
+        self.puts.len() + self.deletions.len() + self.deleted.len()
     }
 }
 
@@ -130,6 +124,7 @@ fn key_operation<'a>(key: &'a [u8], value: Option<&'a [u8]>, lease: Option<Lease
     }
 }
 
-fn range_operation<'a>(start: &'a [u8], end: Option<&'a Bytes>) -> Operation<'a> {
-    Operation::Delete { key: start, range_end: end.map_or(b"\0", |end| end) }
+fn range_operation(range: &KeyRange) -> Operation<'_> {
+    let range_end = if let End::Before(end) = &range.end { &end[..] } else { b"\0" };
+    Operation::Delete { key: &range.start, range_end }
 }

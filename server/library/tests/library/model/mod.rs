@@ -1,19 +1,23 @@
-//! Random calls of the whole API, compared with a naive model.
+//! Random calls of the whole API, compared with a naive model. `features.rs` varies the state of the store.
 //!
 //! `GRAVEN_LIBRARY_SEEDS` is the number of seeds, and `GRAVEN_LIBRARY_SEED` is the first.
 
+mod closures;
+mod features;
 mod inputs;
+mod keyspaces;
 mod naive;
 mod transactions;
 
 use std::collections::{BTreeSet, VecDeque};
-use std::path::Path;
+use std::path::PathBuf;
 use std::time::Duration;
 
-use graven::{Batch, Error, Retention, Store, View, Watcher};
+use graven::{Batch, Error, LeaseId, Store, View, Watcher};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
+use features::{Environment, Features};
 use inputs::Inputs;
 use naive::{Model, Range, Record, Write};
 
@@ -33,31 +37,37 @@ fn the_store_agrees_with_the_model() {
     let of_writes = ["condition false", "condition true", "unknown lease"];
     let of_watches = ["events", "previous value", "watch compacted"];
     let of_transactions = ["commit", "commit after a compaction", "conflict", "conflict after a compaction"];
-    let expected = BTreeSet::from_iter(of_writes.into_iter().chain(of_watches).chain(of_transactions));
+    let of_features = ["expiry", "full disk", "keyspace", "second run", "third run"];
+    let expected =
+        BTreeSet::from_iter([&of_writes[..], &of_watches, &of_transactions, &of_features].concat());
     assert_eq!(outcomes, expected, "the seeds do not reach every outcome");
 }
 
-#[expect(clippy::print_stdout, reason = "a failed test shows its seed")]
+#[expect(clippy::print_stdout, reason = "a failed test shows its seed and features")]
 fn run_seed(seed: u64, outcomes: &mut BTreeSet<&'static str>) {
     println!("seed {seed}");
     let dir = test_support::memory_dir();
     let mut test = Test {
         inputs: Inputs(ChaCha8Rng::seed_from_u64(seed)),
         model: Model::new(),
+        environment: Environment::default(),
         views: Vec::new(),
         watches: Vec::new(),
         transactions: Vec::new(),
         outcomes,
     };
-    let mut resumed = Vec::new();
-    for _ in 0..RUNS_PER_SEED {
-        resumed = test.run(dir.path(), resumed);
+    let (mut path, mut resumed) = (dir.path().to_owned(), Vec::new());
+    for run in 0..RUNS_PER_SEED {
+        let features = Features::random(&mut test.inputs.0, run > 0);
+        println!("{features:?}");
+        resumed = test.run(features, &mut path, resumed);
     }
 }
 
 struct Test<'o> {
     inputs: Inputs,
     model: Model,
+    environment: Environment,
     views: Vec<View>,
     watches: Vec<Watch>,
     transactions: Vec<transactions::Open>,
@@ -76,8 +86,14 @@ struct Watch {
 
 impl Test<'_> {
     /// Opens the store, resumes watches, makes random calls and closes it. Returns the watches to resume.
-    fn run(&mut self, dir: &Path, resumed: Vec<(Range, i64)>) -> Vec<(Range, i64)> {
-        let store = crate::setup::small().retention(Retention::All).open(dir).unwrap();
+    fn run(
+        &mut self,
+        features: Features,
+        dir: &mut PathBuf,
+        resumed: Vec<(Range, i64)>,
+    ) -> Vec<(Range, i64)> {
+        let store;
+        (store, self.environment) = features.open(dir);
         self.check_state(&store);
         for (range, after) in resumed {
             self.watch(&store, range, Some(after));
@@ -86,6 +102,7 @@ impl Test<'_> {
             self.step(&store);
         }
         self.transactions.clear();
+        self.environment.wait_for_defragmentation();
         store.close().unwrap();
         for view in std::mem::take(&mut self.views) {
             self.check_view(&view);
@@ -94,7 +111,7 @@ impl Test<'_> {
     }
 
     fn step(&mut self, store: &Store) {
-        match self.inputs.0.random_range(0..130) {
+        match self.inputs.0.random_range(0..140) {
             0..25 => self.write_one(store),
             25..50 => self.write_batch(store),
             50..60 => self.open_view(store),
@@ -110,9 +127,13 @@ impl Test<'_> {
             71..85 if !self.watches.is_empty() => self.receive(),
             85..93 => self.use_lease(store),
             93..95 => self.compact(store),
-            95 if self.inputs.0.random_ratio(1, 4) => store.defragment().unwrap(),
+            95 if self.inputs.0.random_ratio(1, 4) => self.environment.defragment(store),
             96 => store.member().checkpoint().unwrap(),
-            100.. => self.use_transaction(store),
+            100..130 => self.use_transaction(store),
+            130..132 => self.use_closure(store),
+            132..138 => self.use_keyspace(store),
+            138 if self.inputs.0.random_ratio(1, 3) => self.expire_lease(store),
+            139 => self.fill_disk(store),
             _ => self.check_state(store),
         }
     }
@@ -299,12 +320,14 @@ impl Test<'_> {
             2 => assert_eq!(store.keep_alive(lease), known.map(|()| TTL)),
             3 => assert_eq!(store.time_to_live(lease).map(|left| left > TTL / 2), known.map(|()| true)),
             4 | 5 => assert_eq!(store.lease_keys(lease), known.map(|()| keys)),
-            _ => {
-                let deletes: Vec<_> = keys.into_iter().map(|key| Write::Delete(Range::Key(key))).collect();
-                assert_eq!(store.revoke_lease(lease), known.and_then(|()| self.apply(&deletes)));
-                self.model.leases.remove(&lease);
-            }
+            _ => assert_eq!(store.revoke_lease(lease), known.and_then(|()| self.end_lease(lease))),
         }
+    }
+
+    fn end_lease(&mut self, lease: LeaseId) -> graven::Result<i64> {
+        let keys = self.model.lease_keys(lease).into_iter();
+        self.model.leases.remove(&lease);
+        self.apply(&keys.map(|key| Write::Delete(Range::Key(key))).collect::<Vec<_>>())
     }
 
     fn compact(&mut self, store: &Store) {

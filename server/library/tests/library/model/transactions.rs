@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 use std::rc::Rc;
 
-use graven::{Error, Store, Transaction};
+use graven::{Error, Keyspace, Store, Transaction};
 use mutants::TransactionFault;
 use rand::RngExt as _;
 use rand::seq::IteratorRandom as _;
 
 use super::Test;
+use super::keyspaces::prefixed;
 use super::naive::{Key, Range, Write};
 
 pub(super) struct Open {
@@ -22,9 +23,27 @@ pub(super) struct Open {
     reads: Vec<[Range; 2]>,
     /// An empty range has no keys to delete, so deleting it is no write.
     has_writes: bool,
+    /// The ranges that it has counted, with the store's keys.
+    counted: Vec<Range>,
 }
 
 const ALL: Range = Range::Bounds(Bound::Unbounded, Bound::Unbounded);
+
+impl Open {
+    fn count(&self, range: &Range) -> u64 {
+        self.contents.keys().filter(|key| range.contains(key)).count() as u64
+    }
+}
+
+pub(super) fn write_to(txn: &mut Transaction, write: &Write) {
+    match write {
+        Write::Put(key, value, None) => txn.put(key, value),
+        Write::Put(key, value, Some(lease)) => txn.put_with_lease(key, value, *lease),
+        Write::Delete(Range::Key(key)) => txn.delete(key),
+        Write::Delete(range) => txn.delete_range(range.real()),
+    }
+    .unwrap();
+}
 
 impl Test<'_> {
     pub(super) fn use_transaction(&mut self, store: &Store) {
@@ -32,15 +51,17 @@ impl Test<'_> {
             let contents =
                 self.model.now().iter().map(|(key, record)| (key.clone(), record.value.clone())).collect();
             let (real, began) = (store.begin().unwrap(), self.model.revision());
-            let (writes, reads) = Default::default();
-            self.transactions.push(Open { real, began, contents, writes, reads, has_writes: false });
+            let (writes, reads, counted) = Default::default();
+            self.transactions.push(Open { real, began, contents, writes, reads, has_writes: false, counted });
         }
         let mut txn = self.transactions.swap_remove(self.inputs.0.random_range(0..self.transactions.len()));
         for _ in 0..self.inputs.0.random_range(1..5) {
-            match self.inputs.0.random_range(0..4) {
-                0 => self.get_in(&mut txn),
-                1 => self.scan_in(&mut txn),
-                _ => self.write_in(&mut txn),
+            let keyspace = self.keyspace(store);
+            match self.inputs.0.random_range(0..13) {
+                0..3 => self.get_in(&mut txn),
+                3..6 => self.scan_in(&mut txn, keyspace.as_ref()),
+                6 => self.count_in(&mut txn, keyspace.as_ref()),
+                _ => self.write_in(&mut txn, keyspace.as_ref()),
             }
         }
         match self.inputs.0.random_range(0..20) {
@@ -64,11 +85,25 @@ impl Test<'_> {
         }
     }
 
-    fn scan_in(&mut self, txn: &mut Open) {
+    fn count_in(&mut self, txn: &mut Open, keyspace: Option<&Keyspace>) {
         let range = self.inputs.range();
+        let (count, range) = match keyspace {
+            Some(keyspace) => (txn.real.keyspace(keyspace).count(range.real()), range.prefixed()),
+            None => (txn.real.count(range.real()), range),
+        };
+        assert_eq!(count, Ok(txn.count(&range)), "{range:?}");
+        txn.reads.push([range.clone(), ALL]);
+        txn.counted.push(range);
+    }
+
+    fn scan_in(&mut self, txn: &mut Open, keyspace: Option<&Keyspace>) {
+        let (range, within) = (self.inputs.range(), keyspace.map(|keyspace| txn.real.keyspace(keyspace)));
+        let (mut found, range) = match &within {
+            Some(within) => (within.range(range.real()), range.prefixed()),
+            None => (txn.real.range(range.real()), range),
+        };
         let pairs = txn.contents.iter().filter(|(key, _)| range.contains(key));
         let mut expected: VecDeque<_> = pairs.map(|(key, value)| (key.clone(), value.to_vec())).collect();
-        let mut found = txn.real.range(range.real());
         let backward = [0.0, 0.5, 1.0][self.inputs.0.random_range(0..3)];
         for _ in 0..[1, 3, expected.len() + 2][self.inputs.0.random_range(0..3)] {
             let is_backward = self.inputs.0.random_bool(backward);
@@ -76,7 +111,9 @@ impl Test<'_> {
                 true => (found.next_back(), expected.pop_back()),
                 false => (found.next(), expected.pop_front()),
             };
-            assert_eq!(found.map(Result::unwrap), wanted, "{range:?}");
+            let in_store =
+                |(key, value): (Key, _)| (if keyspace.is_some() { prefixed(&key) } else { key }, value);
+            assert_eq!(found.map(Result::unwrap).map(in_store), wanted, "{range:?}");
             let reached = match wanted {
                 None => ALL,
                 Some((key, _)) if is_backward => Range::Bounds(Bound::Included(key), Bound::Unbounded),
@@ -86,21 +123,30 @@ impl Test<'_> {
         }
     }
 
-    fn write_in(&mut self, txn: &mut Open) {
-        let write = self.inputs.write(&self.model);
-        match &write {
-            Write::Put(key, value, None) => txn.real.put(key, value),
-            Write::Put(key, value, Some(lease)) => txn.real.put_with_lease(key, value, *lease),
-            Write::Delete(Range::Key(key)) => txn.real.delete(key),
-            Write::Delete(range) => txn.real.delete_range(range.real()),
+    fn write_in(&mut self, txn: &mut Open, keyspace: Option<&Keyspace>) {
+        let mut write = self.inputs.write(&self.model);
+        if let Some(keyspace) = keyspace {
+            let mut within = txn.real.keyspace(keyspace);
+            match &write {
+                Write::Put(key, value, None) => within.put(key, value),
+                Write::Put(key, value, Some(lease)) => within.put_with_lease(key, value, *lease),
+                Write::Delete(Range::Key(key)) => within.delete(key),
+                Write::Delete(range) => within.delete_range(range.real()),
+            }
+            .unwrap();
+            write = write.prefixed();
+        } else {
+            write_to(&mut txn.real, &write);
         }
-        .unwrap();
         match &write {
             Write::Put(key, value, _) => _ = txn.contents.insert(key.clone(), value.clone()),
             Write::Delete(range) => txn.contents.retain(|key, _| !range.contains(key)),
         }
         txn.has_writes |= !matches!(&write, Write::Delete(range) if range.real() == ("b".."a").into());
         txn.writes.push(write);
+        for range in &txn.counted {
+            assert_eq!(txn.real.count(range.real()), Ok(txn.count(range)), "{range:?}");
+        }
     }
 
     fn commit(&mut self, txn: Open) {
@@ -133,6 +179,8 @@ fn the_model_finds_planted_faults() {
         TransactionFault::IgnoresDeletionInRange,
         TransactionFault::ForgetsEndOfRange,
         TransactionFault::ForgetsBackwardRange,
+        TransactionFault::ReturnsPendingRead,
+        TransactionFault::IgnoresEndOfLease,
     ] {
         mutants::plant_fault(Some(fault.into()));
         let is_found =

@@ -153,6 +153,52 @@ fn a_closure_without_writes_runs_again_after_a_pending_key_with_a_lease() {
     assert_eq!(runs, 3);
 }
 
+/// The queue has the end of a lease, and then a write of `n` = 2. A second run reads `n` and the lease's key, and ends
+/// with `end`. Returns whether its last run has seen both that write and that key.
+fn sees_ended_lease(
+    has_key: impl Fn(&Transaction) -> Result<bool>,
+    end: impl Fn(&mut Transaction) -> Result<()>,
+) -> bool {
+    let (_dir, store, log) = Log::with_store();
+    let lease = store.grant_lease(Duration::from_secs(3600)).unwrap();
+    store.put_with_lease("owner", "", lease).unwrap();
+    let wait_for =
+        |count| test_support::wait_until("it is queued", || store.member().queued_requests() == count);
+    let mut last = (0, false);
+    thread::scope(|scope| {
+        log.while_pending(&store, || {
+            scope.spawn(|| store.revoke_lease(lease).unwrap());
+            wait_for(1);
+            scope.spawn(|| store.transaction(|txn| increment(txn, "n")).unwrap());
+            wait_for(2);
+            let _ = store.transaction(|txn| {
+                last = (number(txn.get("n")?), has_key(txn)?);
+                if last.0 == 0 {
+                    return txn.put("conflict", "");
+                }
+                log.hold(false);
+                end(txn)
+            });
+        })
+    });
+    assert_eq!(last.0, 2);
+    last.1
+}
+
+#[test]
+fn no_result_combines_a_pending_write_with_a_key_whose_lease_has_ended_before_it() {
+    let reads: [fn(&Transaction) -> Result<bool>; 3] = [
+        |txn| txn.get("owner").map(|value| value.is_some()),
+        |txn| txn.prefix("o").next_back().transpose().map(|pair| pair.is_some()),
+        |txn| txn.count("o".."p").map(|count| count == 1),
+    ];
+    let ends: [fn(&mut Transaction) -> Result<()>; 3] =
+        [|_| Ok(()), |_| Err(Error::EmptyKey), |txn| txn.put("k", "")];
+    for (read, end) in reads.into_iter().flat_map(|read| ends.map(|end| (read, end))) {
+        assert_unless_planted(TransactionFault::IgnoresEndOfLease, || !sees_ended_lease(read, end));
+    }
+}
+
 #[test]
 fn a_closure_runs_again_if_a_lease_ends_during_its_turn() {
     assert_unless_planted(TransactionFault::IgnoresEndOfLease, || !commits_after_end_of_lease());

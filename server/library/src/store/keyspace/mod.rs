@@ -1,12 +1,21 @@
 //! Named keyspaces: the keys below a prefix, without that prefix.
 
+mod batch;
+mod transaction;
+mod view;
+
 use std::fmt;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::End;
+use state::local::LocalMember;
 
-use super::{Store, Transaction, TransactionIter};
+use super::Store;
 use crate::{Error, KeyRange, LeaseId, OwnedIter, Result, Revision, Watcher};
+pub use batch::BatchKeyspace;
+pub use transaction::TransactionKeyspace;
+pub use view::ViewKeyspace;
 
 const SEPARATOR: char = '/';
 
@@ -18,7 +27,8 @@ const SEPARATOR: char = '/';
 /// ```
 /// # let store = graven::Store::temporary()?;
 /// let (users, emails) = (store.keyspace("users")?, store.keyspace("emails")?);
-/// store.write(graven::Batch::new().put(users.key("ada"), "Ada").put(emails.key("a@example.org"), "ada"))?;
+/// users.put("ada", "Ada")?;
+/// emails.put("a@example.org", "ada")?;
 ///
 /// store.transaction(|txn| {
 ///     txn.keyspace(&emails).delete("a@example.org")?;
@@ -35,13 +45,6 @@ pub struct Keyspace {
     prefix: String,
 }
 
-/// A [`Keyspace`] within a [`Transaction`]. Its methods are those of the transaction, with the keyspace's keys.
-#[derive(Debug)]
-pub struct TransactionKeyspace<'t> {
-    txn: &'t mut Transaction,
-    keyspace: &'t Keyspace,
-}
-
 /// # Keyspaces
 impl Store {
     /// The keyspace with this name, which must not be empty or contain `/`. Like a clone, it keeps the store open.
@@ -54,6 +57,26 @@ impl Store {
         self.shared.member.check().map_err(Error::from_member)?;
         Ok(Keyspace { store: self.clone(), prefix: format!("{name}{SEPARATOR}") })
     }
+
+    /// The names of the keyspaces that have keys, in order. It takes one lookup for each keyspace, and a step for each key
+    /// without a `/`.
+    pub fn keyspaces(&self) -> Result<Vec<String>> {
+        names(&self.newest()?).map_err(|error| Error::from_read(&self.shared.member, error))
+    }
+}
+
+fn names(view: &engine::View) -> Result<Vec<String>, engine::Error> {
+    let (mut names, mut keys) = (Vec::new(), view.range(&engine::KeyRange::all(), 0).heads_only());
+    while let Some(item) = keys.try_next()? {
+        let separator = item.key.iter().position(|byte| char::from(*byte) == SEPARATOR);
+        // The prefix alone is not a key of the keyspace.
+        let Some(length) = separator.filter(|length| length + 1 < item.key.len()) else { continue };
+        names.extend(str::from_utf8(&item.key[..length]).ok().filter(|_| length > 0).map(str::to_owned));
+        let End::Before(start) = engine::KeyRange::prefix(&item.key[..=length]).end else { break };
+        keys = view.range(&engine::KeyRange { start, end: End::Unbounded }, 0).heads_only();
+    }
+    names.sort_unstable();
+    Ok(names)
 }
 
 impl Keyspace {
@@ -62,8 +85,8 @@ impl Keyspace {
         self.prefix.trim_end_matches(SEPARATOR)
     }
 
-    /// The store's key for a key of this keyspace, for a [`Batch`](crate::Batch), a [`Condition`](crate::Condition), a
-    /// [`View`](crate::View) or a [`Loader`](crate::Loader). An empty key stays empty, so a write rejects it.
+    /// The store's key for a key of this keyspace, for a [`Condition`](crate::Condition) or a
+    /// [`Loader`](crate::Loader). An empty key stays empty, so a write rejects it.
     pub fn key(&self, key: impl AsRef<[u8]>) -> Vec<u8> {
         match key.as_ref() {
             [] => Vec::new(),
@@ -141,59 +164,21 @@ impl Keyspace {
     pub fn watch_after(&self, range: impl Into<KeyRange>, revision: Revision) -> Result<Watcher> {
         Ok(self.store.watch_after(self.key_range(range), revision)?.without_prefix(self.prefix.len()))
     }
+
+    /// The length of the prefix. Fails unless the keyspace belongs to the store of this member.
+    fn prefix_bytes_in(&self, member: &Arc<LocalMember>) -> Result<usize> {
+        if !Arc::ptr_eq(member, &self.store.shared.member) {
+            return Err(Error::WrongStore {
+                keyspace: self.name().into(),
+                path: self.store.shared.dir.clone(),
+            });
+        }
+        Ok(self.prefix.len())
+    }
 }
 
 impl fmt::Debug for Keyspace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Keyspace").field("name", &self.name()).finish_non_exhaustive()
-    }
-}
-
-impl Transaction {
-    /// Reads and writes a keyspace as a part of this transaction. Only the keyspace's name matters, not its store.
-    pub fn keyspace<'t>(&'t mut self, keyspace: &'t Keyspace) -> TransactionKeyspace<'t> {
-        TransactionKeyspace { txn: self, keyspace }
-    }
-}
-
-impl TransactionKeyspace<'_> {
-    /// See [`Transaction::get`].
-    pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>> {
-        self.txn.get(self.keyspace.key(key))
-    }
-
-    /// See [`Transaction::range`].
-    pub fn range(&self, range: impl Into<KeyRange>) -> TransactionIter<'_> {
-        self.txn.range(self.keyspace.key_range(range)).without_prefix(self.keyspace.prefix.len())
-    }
-
-    /// See [`Transaction::prefix`].
-    pub fn prefix(&self, prefix: impl AsRef<[u8]>) -> TransactionIter<'_> {
-        self.range(KeyRange::prefix(prefix))
-    }
-
-    /// See [`Transaction::put`].
-    pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<()> {
-        self.txn.put(self.keyspace.key(key), value)
-    }
-
-    /// See [`Transaction::put_with_lease`].
-    pub fn put_with_lease(
-        &mut self,
-        key: impl AsRef<[u8]>,
-        value: impl AsRef<[u8]>,
-        lease: LeaseId,
-    ) -> Result<()> {
-        self.txn.put_with_lease(self.keyspace.key(key), value, lease)
-    }
-
-    /// See [`Transaction::delete`].
-    pub fn delete(&mut self, key: impl AsRef<[u8]>) -> Result<()> {
-        self.txn.delete(self.keyspace.key(key))
-    }
-
-    /// See [`Transaction::delete_range`].
-    pub fn delete_range(&mut self, range: impl Into<KeyRange>) -> Result<()> {
-        self.txn.delete_range(self.keyspace.key_range(range))
     }
 }

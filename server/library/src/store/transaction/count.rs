@@ -1,0 +1,73 @@
+//! Counts the keys of a range in a transaction, without reading them.
+
+use engine::KeyRange;
+
+use super::range_set::{half_open, intersection};
+use super::writes::Writes;
+use super::{State, Transaction, count_step};
+use crate::key_range::bounds;
+use crate::{Error, Result};
+
+/// Writes keep this many counts up to date, so that repeating a count does not visit all earlier writes again.
+const MAX_CACHED_COUNTS: usize = 8;
+
+impl Transaction {
+    /// The number of keys in a range. The whole range counts as read. The time is logarithmic in the number of stored
+    /// keys, and grows with the transaction's own writes in the range.
+    pub fn count(&self, range: impl Into<crate::KeyRange>) -> Result<u64> {
+        let range = half_open(range.into().0);
+        let mut state = self.checked_state()?;
+        let Some(range) = range else { return Ok(0) };
+        if let Some((_, count)) = state.counts.iter().find(|(counted, _)| *counted == range) {
+            return Ok(*count);
+        }
+        state.reads.add_count(range.clone(), self.count_before_writes(&range)?);
+        let count = self.count_after_writes(&state.writes, &range)?;
+        state.counts.truncate(MAX_CACHED_COUNTS - 1);
+        state.counts.insert(0, (range, count));
+        Ok(count)
+    }
+
+    /// Call it before a write after which the half-open range `written` has `keys` keys.
+    pub(super) fn update_counts(&self, state: &mut State, written: &KeyRange, keys: u64) -> Result<()> {
+        for (range, count) in &mut state.counts {
+            if let Some(part) = intersection(range, written) {
+                *count = *count + keys - self.count_after_writes(&state.writes, &part)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn count_after_writes(&self, writes: &Writes, range: &KeyRange) -> Result<u64> {
+        let mut count = self.count_before_writes(range)?;
+        for deleted in writes.deleted.within(range) {
+            count -= self.count_before_writes(&deleted)?;
+        }
+        for (key, write) in writes.in_range(range) {
+            let existed = match self.pending_value(key) {
+                _ if writes.deleted.contains(key) => false,
+                Some(value) => value.is_some(),
+                None => self.is_stored(key)?,
+            };
+            count = count + u64::from(write.value.is_some()) - u64::from(existed);
+        }
+        Ok(count)
+    }
+
+    /// The count in the view with the pending writes.
+    fn count_before_writes(&self, range: &KeyRange) -> Result<u64> {
+        count_step();
+        let mut count = self.view.count(crate::KeyRange(range.clone()))?;
+        for (key, pending) in self.pending.iter().flat_map(|pending| pending.range::<[u8], _>(bounds(range)))
+        {
+            count = count + u64::from(pending.value.is_some()) - u64::from(self.is_stored(key)?);
+        }
+        Ok(count)
+    }
+
+    fn is_stored(&self, key: &[u8]) -> Result<bool> {
+        count_step();
+        let found = self.view.stored().get(key, 0).map(|item| item.is_some());
+        found.map_err(|error| Error::from_read(&self.store.shared.member, error))
+    }
+}

@@ -1,0 +1,119 @@
+//! Steps through the view and the pending writes, over the keys that the transaction has not written.
+//!
+//! A key that the transaction has deleted or overwritten never becomes visible again. So a cursor records the ranges
+//! that it has skipped, and later cursors seek past them. Each key is then skipped once, however many iterators begin
+//! before it, as when a transaction takes the keys of a queue one by one.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use engine::{End, KeyRange};
+
+use super::range_set::half_open;
+use super::{State, Transaction, count_step};
+use crate::key_range::{bounds, successor};
+use crate::owned_iter::{Side, beyond};
+use crate::{LeaseId, OwnedIter, Result};
+
+pub(super) struct Cursor {
+    side: Side,
+    /// The part of the range that it has not passed, if any.
+    rest: Option<KeyRange>,
+    /// The view's entries in `rest`. It is created when it is needed.
+    stored: Option<OwnedIter>,
+}
+
+impl Cursor {
+    /// The range must be half-open.
+    pub(super) fn new(range: Option<KeyRange>, side: Side) -> Cursor {
+        Cursor { side, rest: range, stored: None }
+    }
+
+    /// The next key that exists and that the transaction has not written.
+    pub(super) fn peek(&mut self, txn: &Transaction, state: &mut State) -> Result<Option<Vec<u8>>> {
+        let Some(from) = self.rest.clone() else { return Ok(None) };
+        let mut has_skipped = false;
+        let found = loop {
+            count_step();
+            if !self.seek_past_skipped(state) {
+                let Some(key) = self.next_key(txn)? else { break None };
+                let is_deleted = txn.pending_value(&key).is_some_and(|value| value.is_none());
+                if !is_deleted && state.writes.get(&key).is_none() {
+                    break Some(key);
+                }
+                self.pop(txn, &key)?;
+            }
+            has_skipped = true;
+        };
+        if has_skipped && let Some(skipped) = half_open(self.before(from, found.as_deref())) {
+            state.skipped.insert(skipped);
+        }
+        Ok(found)
+    }
+
+    /// Passes the next key. Returns its value unless a pending write deletes it, and its lease if it is from the view.
+    pub(super) fn pop(
+        &mut self,
+        txn: &Transaction,
+        key: &[u8],
+    ) -> Result<Option<(Vec<u8>, Option<LeaseId>)>> {
+        let mut entry = None;
+        if let Some(stored) = &mut self.stored
+            && stored.peek(self.side)?.is_some_and(|entry| entry.key == key)
+        {
+            entry = stored.pop(self.side);
+        }
+        self.rest = self.rest.take().and_then(|rest| beyond(rest, key, self.side));
+        Ok(match txn.pending_value(key) {
+            Some(value) => value.map(|value| (value.to_vec(), None)),
+            None => entry.map(|entry| (entry.value, entry.lease)),
+        })
+    }
+
+    /// Returns whether it has moved.
+    fn seek_past_skipped(&mut self, state: &State) -> bool {
+        if !state.skipped.trim(&mut self.rest, self.side) {
+            return false;
+        }
+        self.stored = None;
+        // The skipped range ends at the key that a cursor has found. That may be written by now, and need not be read.
+        let edge = self.rest.as_ref().and_then(|rest| match (self.side, &rest.end) {
+            (Side::Front, _) => Some(rest.start.clone()),
+            (Side::Back, End::Before(end)) => end.strip_suffix(b"\0").map(|key| end.slice(..key.len())),
+            (Side::Back, _) => None,
+        });
+        if let Some(key) = edge.filter(|key| state.writes.get(key).is_some()) {
+            self.rest = self.rest.take().and_then(|rest| beyond(rest, &key, self.side));
+        }
+        true
+    }
+
+    /// The next key of the view or of a pending write.
+    fn next_key(&mut self, txn: &Transaction) -> Result<Option<Vec<u8>>> {
+        let Some(rest) = &self.rest else { return Ok(None) };
+        let open = || txn.view.clone().into_range(crate::KeyRange(rest.clone()));
+        let stored = self.stored.get_or_insert_with(open).peek(self.side)?.map(|entry| &entry.key[..]);
+        let pending = txn.pending.as_ref().and_then(|pending| first_in(pending, rest, self.side));
+        let keys = [stored, pending.map(|(key, _)| &key[..])].into_iter().flatten();
+        Ok(if self.side == Side::Front { keys.min() } else { keys.max() }.map(<[u8]>::to_vec))
+    }
+
+    /// The part of `range` that the cursor passes before it reaches `key`.
+    fn before(&self, range: KeyRange, key: Option<&[u8]>) -> KeyRange {
+        match (key, self.side) {
+            (None, _) => range,
+            (Some(key), Side::Front) => KeyRange { end: End::Before(Bytes::copy_from_slice(key)), ..range },
+            (Some(key), Side::Back) => KeyRange { start: successor(key), ..range },
+        }
+    }
+}
+
+/// The first entry of a range, seen from one side.
+pub(super) fn first_in<'m, V>(
+    map: &'m BTreeMap<Bytes, V>,
+    range: &KeyRange,
+    side: Side,
+) -> Option<(&'m Bytes, &'m V)> {
+    let mut entries = map.range::<[u8], _>(bounds(range));
+    if side == Side::Front { entries.next() } else { entries.next_back() }
+}

@@ -1,0 +1,119 @@
+//! A set of keys, stored as disjoint ranges.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use bytes::Bytes;
+use engine::{End, KeyRange};
+
+use crate::key_range::{bounds, successor};
+use crate::owned_iter::Side;
+
+/// Its arguments must come from [`half_open`].
+#[derive(Default)]
+pub(super) struct RangeSet {
+    /// The end of each range by its start. No two ranges overlap or adjoin.
+    ends: BTreeMap<Bytes, End>,
+}
+
+impl RangeSet {
+    pub(super) fn len(&self) -> usize {
+        self.ends.len()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.ends.is_empty()
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = KeyRange> {
+        self.ends.iter().map(to_range)
+    }
+
+    pub(super) fn contains(&self, key: &[u8]) -> bool {
+        self.last_up_to(Bound::Included(key)).is_some_and(|(_, end)| is_below(key, end))
+    }
+
+    pub(super) fn insert(&mut self, range: KeyRange) {
+        self.merge(range, drop);
+    }
+
+    /// Inserts a range, and returns its union with the ranges that it touches. `replaced` gets each of those.
+    pub(super) fn merge(&mut self, mut range: KeyRange, mut replaced: impl FnMut(KeyRange)) -> KeyRange {
+        while let Some(other) = self.take_last_touching(&range) {
+            range.start = range.start.min(other.start.clone());
+            if !reaches(&range.end, &other.end) {
+                range.end = other.end.clone();
+            }
+            replaced(other);
+        }
+        self.ends.insert(range.start.clone(), range.end.clone());
+        range
+    }
+
+    /// The parts of `range` that are in the set, in descending order.
+    pub(super) fn within(&self, range: &KeyRange) -> impl Iterator<Item = KeyRange> {
+        let earlier = self.ends.range::<[u8], _>((Bound::Unbounded, bounds(range).1));
+        earlier.rev().map_while(|other| intersection(&to_range(other), range))
+    }
+
+    /// If one side of `range` is in the set, removes that part of it and returns true. `None` is the empty range.
+    pub(super) fn trim(&self, range: &mut Option<KeyRange>, side: Side) -> bool {
+        let Some(rest) = range else { return false };
+        let edge = if side == Side::Front { Bound::Included(&rest.start[..]) } else { bounds(rest).1 };
+        match (side, self.last_up_to(edge)) {
+            (Side::Front, Some((_, End::Unbounded))) => *range = None,
+            (Side::Front, Some((_, End::Before(end)))) if *end > rest.start => rest.start = end.clone(),
+            (Side::Back, Some((start, end))) if reaches(end, &rest.end) => {
+                rest.end = End::Before(start.clone());
+            }
+            _ => return false,
+        }
+        range.take_if(|rest| rest.is_empty());
+        true
+    }
+
+    fn last_up_to(&self, start: Bound<&[u8]>) -> Option<(&Bytes, &End)> {
+        self.ends.range::<[u8], _>((Bound::Unbounded, start)).next_back()
+    }
+
+    /// Removes the last range that overlaps or adjoins this one.
+    fn take_last_touching(&mut self, range: &KeyRange) -> Option<KeyRange> {
+        let end = match &range.end {
+            End::Before(end) => Bound::Included(&end[..]),
+            _ => Bound::Unbounded,
+        };
+        let (start, end) = self.last_up_to(end)?;
+        let start = (!matches!(end, End::Before(end) if *end < range.start)).then(|| start.clone())?;
+        self.ends.remove_entry(&start).map(|(start, end)| KeyRange { start, end })
+    }
+}
+
+/// The same keys without [`End::Single`], unless there are none.
+pub(super) fn half_open(range: KeyRange) -> Option<KeyRange> {
+    match range.end {
+        End::Single => Some(KeyRange { end: End::Before(successor(&range.start)), ..range }),
+        _ => (!range.is_empty()).then_some(range),
+    }
+}
+
+/// The keys that two half-open ranges share, unless there are none.
+pub(super) fn intersection(one: &KeyRange, other: &KeyRange) -> Option<KeyRange> {
+    let end = if reaches(&one.end, &other.end) { &other.end } else { &one.end };
+    half_open(KeyRange { start: (&one.start).max(&other.start).clone(), end: end.clone() })
+}
+
+fn to_range((start, end): (&Bytes, &End)) -> KeyRange {
+    KeyRange { start: start.clone(), end: end.clone() }
+}
+
+fn is_below(key: &[u8], end: &End) -> bool {
+    !matches!(end, End::Before(end) if &end[..] <= key)
+}
+
+/// Whether `end` is not below `other`.
+fn reaches(end: &End, other: &End) -> bool {
+    match (end, other) {
+        (End::Before(end), End::Before(other)) => end >= other,
+        _ => *end == End::Unbounded,
+    }
+}

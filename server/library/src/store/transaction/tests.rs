@@ -1,0 +1,114 @@
+//! The work of reads and of the validation is linear, whatever the transaction or the pending ones have written.
+
+use std::cell::Cell;
+use std::sync::Arc;
+
+use super::Transaction;
+use super::pending::{Outcome, Pending};
+use super::writes::Writes;
+use crate::{Batch, KeyRange, Store};
+
+thread_local! {
+    /// The keys and ranges that this thread has visited.
+    pub(super) static STEPS: Cell<u32> = const { Cell::new(0) };
+}
+
+const KEYS: u32 = 400;
+/// Quadratic work would take 200.
+const MAX_STEPS_PER_KEY: u32 = 20;
+
+fn key(number: u32) -> Vec<u8> {
+    format!("queue/{number:05}").into()
+}
+
+/// Runs `work` in a transaction on the keys below `KEYS`, and commits that after another write.
+#[track_caller]
+fn assert_linear(name: &str, work: impl FnOnce(&mut Transaction)) {
+    let dir = test_support::memory_dir();
+    let store = Store::open(&dir).unwrap();
+    let mut batch = Batch::new();
+    (0..KEYS).for_each(|number| _ = batch.put(key(number), ""));
+    store.write(&batch).unwrap();
+    let mut txn = store.begin().unwrap();
+    store.put("other", "").unwrap();
+    STEPS.set(0);
+    work(&mut txn);
+    txn.pending = None;
+    txn.put("result", "").unwrap();
+    txn.commit().unwrap();
+    let steps = STEPS.get();
+    assert!((KEYS / 2..=MAX_STEPS_PER_KEY * KEYS).contains(&steps), "{name}: {steps} steps");
+}
+
+fn first(txn: &Transaction, is_backward: bool) -> Option<Vec<u8>> {
+    let mut queue = txn.prefix("queue/");
+    if is_backward { queue.next_back() } else { queue.next() }.map(|pair| pair.unwrap().0)
+}
+
+/// The key at a position of the queue, seen from one side.
+fn nth(position: u32, is_backward: bool) -> Vec<u8> {
+    key(if is_backward { KEYS - 1 - position } else { position })
+}
+
+#[test]
+fn emptying_a_queue_takes_linear_work() {
+    type Remove = fn(&mut Transaction, &[u8], bool);
+    let removals: [(&str, Remove); 5] = [
+        ("keys", |txn, key, _| txn.delete(key).unwrap()),
+        ("small ranges", |txn, key, _| txn.delete_range(KeyRange::prefix(key)).unwrap()),
+        ("growing ranges", |txn, key, is_backward| match is_backward {
+            true => txn.delete_range(key..b"queue0").unwrap(),
+            false => txn.delete_range(&b"queue/"[..]..=key).unwrap(),
+        }),
+        ("puts between", |txn, key, is_backward| {
+            let urgent = if is_backward { "queue/z" } else { "queue/" };
+            txn.delete(key).and_then(|()| txn.put(urgent, "")).unwrap();
+            assert_eq!(first(txn, is_backward).unwrap(), urgent.as_bytes());
+            txn.delete(urgent).and_then(|()| txn.put([b"done/", key].concat(), "")).unwrap();
+        }),
+        ("counts between", |txn, key, _| {
+            let before = txn.count(KeyRange::prefix("queue/")).unwrap();
+            txn.delete(key).unwrap();
+            assert_eq!(txn.count(KeyRange::prefix("queue/")), Ok(before - 1));
+        }),
+    ];
+    for (name, remove) in removals {
+        for sides in [[false, false], [true, true], [false, true]] {
+            assert_linear(&format!("{name}, backward {sides:?}"), |txn| {
+                let mut taken = [0; 2];
+                for is_backward in sides.into_iter().cycle().take(KEYS as usize) {
+                    let key = first(txn, is_backward).unwrap();
+                    assert_eq!(key, nth(taken[usize::from(is_backward)], is_backward));
+                    taken[usize::from(is_backward)] += 1;
+                    remove(txn, &key, is_backward);
+                }
+                assert_eq!(first(txn, false), None);
+            });
+        }
+    }
+}
+
+#[test]
+fn keys_that_are_overwritten_or_deleted_by_pending_writes_are_skipped_once() {
+    for is_backward in [false, true] {
+        for is_pending in [false, true] {
+            assert_linear(&format!("backward {is_backward}, pending {is_pending}"), |txn| {
+                let (mut pending, mut writes) = (Pending::default(), Writes::default());
+                for position in 0..KEYS / 2 {
+                    match is_pending {
+                        true => writes.set(&nth(position, is_backward), None, None).unwrap(),
+                        false => txn.put(nth(position, is_backward), "new").unwrap(),
+                    }
+                }
+                pending.add(writes, &Outcome::default());
+                txn.pending = Some(Arc::clone(&pending.values));
+                for position in if is_pending { KEYS / 2..KEYS } else { 0..KEYS } {
+                    assert_eq!(first(txn, is_backward), Some(nth(position, is_backward)));
+                    txn.delete(nth(position, is_backward)).unwrap();
+                }
+                let read = txn.state().reads.among(&pending.values).len();
+                assert_eq!(read, if is_pending { KEYS as usize / 2 } else { 0 });
+            });
+        }
+    }
+}

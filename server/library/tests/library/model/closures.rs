@@ -1,0 +1,180 @@
+//! Closures that run again while other transactions and the end of a lease wait for their commit.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::mpsc::{self, Sender};
+use std::thread::{self, Scope};
+
+use graven::{Error, LeaseId, Result, Store, Transaction};
+use rand::RngExt as _;
+use rand::seq::SliceRandom as _;
+use state::local::{Check, Request};
+use test_support::wait_until;
+
+use super::naive::{Key, Range, Record, Write};
+use super::transactions::write_to;
+use super::{TTL, Test};
+
+/// Each queued transaction changes this key, so the first run of a closure has a conflict.
+const CONTENDED: &[u8] = b"contended";
+const RESULT: &[u8] = b"result";
+
+enum Queued {
+    Transaction(Vec<Write>),
+    Revocation(LeaseId),
+}
+
+enum Read {
+    Get(Key),
+    Scan(Range),
+    Count(Range),
+}
+
+/// The values that a read has returned, or their number.
+type Found = Vec<Vec<u8>>;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Ending {
+    Value,
+    Error,
+    Commit,
+}
+
+impl Read {
+    fn real(&self, txn: &Transaction) -> Result<Found> {
+        match self {
+            Read::Get(key) => txn.get(key).map(Vec::from_iter),
+            Read::Scan(range) => txn.range(range.real()).map(|pair| pair.map(|(_, value)| value)).collect(),
+            Read::Count(range) => txn.count(range.real()).map(|count| vec![count.to_be_bytes().into()]),
+        }
+    }
+
+    fn expected(&self, state: &BTreeMap<Key, Record>) -> Found {
+        let values = |range: &Range| -> Found {
+            state
+                .iter()
+                .filter(|(key, _)| range.contains(key))
+                .map(|(_, record)| record.value.to_vec())
+                .collect()
+        };
+        match self {
+            Read::Get(key) => values(&Range::Key(key.clone())),
+            Read::Scan(range) => values(range),
+            Read::Count(range) => vec![(values(range).len() as u64).to_be_bytes().into()],
+        }
+    }
+}
+
+/// Keeps all later requests in the queue, until the result is dropped.
+fn block_commits<'s>(scope: &'s Scope<'s, '_>, store: &'s Store) -> Sender<()> {
+    let ((release, released), (block, blocked)) = (mpsc::channel(), mpsc::channel());
+    let check: Check = Box::new(move |_| {
+        block.send(()).unwrap();
+        Ok(released.recv().is_ok())
+    });
+    scope.spawn(|| store.member().submit(Request::Put(b""), Some(check)).unwrap().wait().unwrap());
+    blocked.recv().unwrap();
+    release
+}
+
+impl Test<'_> {
+    /// What a closure has read in its last run must be one revision, with or without a commit.
+    pub(super) fn use_closure(&mut self, store: &Store) {
+        // The order of the queue is known only while nothing else joins it, and no write waits for memory.
+        if self.environment.has_advanced_clock {
+            return;
+        }
+        let (lease, key) = (store.grant_lease(TTL).unwrap(), self.inputs.key());
+        self.model.leases.insert(lease);
+        let leased = [Write::Put(key.clone(), b"leased"[..].into(), Some(lease))];
+        assert_eq!(store.put_with_lease(&key, "leased", lease), self.apply(&leased));
+        if self.environment.features.has_little_memory {
+            self.environment.wait_for_defragmentation();
+            store.member().checkpoint().unwrap();
+        }
+
+        let (queue, reads, began) = (self.queue(lease), self.reads(key), self.model.revision());
+        let ending = [Ending::Value, Ending::Error, Ending::Commit][self.inputs.0.random_range(0..3)];
+        let (mut found, mut runs) = (Vec::new(), 0);
+        let (result, results) = thread::scope(|scope| {
+            let mut block = Some(block_commits(scope, store));
+            let threads: Vec<_> = queue.iter().map(|queued| submit(scope, store, queued)).collect();
+            let result = store.transaction(|txn| {
+                runs += 1;
+                found = reads.iter().map(|read| read.real(txn)).collect::<Result<_>>()?;
+                block.take_if(|_| runs > 1);
+                match ending {
+                    _ if runs == 1 || ending == Ending::Commit => txn.put(RESULT, ""),
+                    Ending::Error => Err(Error::EmptyKey),
+                    _ => Ok(()),
+                }
+            });
+            (result, threads.into_iter().map(|thread| thread.join().unwrap()).collect::<Vec<_>>())
+        });
+        assert_eq!(result, if ending == Ending::Error { Err(Error::EmptyKey) } else { Ok(()) });
+        for (queued, result) in queue.iter().zip(results) {
+            match queued {
+                Queued::Transaction(writes) => assert_eq!(result, self.apply(writes)),
+                Queued::Revocation(lease) => assert_eq!(result, self.end_lease(*lease)),
+            }
+        }
+        let last = self.model.revision();
+        let mut revisions = if ending == Ending::Commit { last..=last } else { began..=last };
+        let is_found =
+            |revision| reads.iter().map(|read| read.expected(self.model.at(revision))).eq(found.clone());
+        assert!(revisions.any(is_found), "run {runs} has read no revision, and ended with {ending:?}");
+        if ending == Ending::Commit {
+            self.apply(&[Write::Put(RESULT.into(), [].into(), None)]).unwrap();
+        }
+        assert!(runs <= 3, "{runs} runs");
+        self.outcomes.insert(if runs == 2 { "second run" } else { "third run" });
+    }
+
+    /// A transaction that deletes a range would keep the closure from running.
+    fn queue(&mut self, lease: LeaseId) -> Vec<Queued> {
+        let mut queue = Vec::from_iter(self.inputs.0.random_ratio(2, 3).then_some(Queued::Revocation(lease)));
+        for number in 0..self.inputs.0.random_range(1..3) {
+            let unique = format!("{} {number}", self.model.revision());
+            let mut writes = vec![self.inputs.write(&self.model)];
+            writes.retain(|write| matches!(write, Write::Put(..) | Write::Delete(Range::Key(_))));
+            writes.push(Write::Put(CONTENDED.into(), unique.as_bytes().into(), None));
+            queue.push(Queued::Transaction(writes));
+        }
+        queue.shuffle(&mut self.inputs.0);
+        queue
+    }
+
+    fn reads(&mut self, leased: Key) -> [Read; 3] {
+        let from_leased = Range::Bounds(Bound::Included(leased.clone()), Bound::Unbounded);
+        let [of_lease, other] =
+            [(leased, from_leased), (self.inputs.key(), self.inputs.range())].map(|(key, range)| match self
+                .inputs
+                .0
+                .random_range(0..3)
+            {
+                0 => Read::Get(key),
+                1 => Read::Scan(range),
+                _ => Read::Count(range),
+            });
+        [Read::Get(CONTENDED.into()), of_lease, other]
+    }
+}
+
+/// Returns when the request is in the queue.
+fn submit<'s>(
+    scope: &'s Scope<'s, '_>,
+    store: &'s Store,
+    queued: &Queued,
+) -> thread::ScopedJoinHandle<'s, Result<i64>> {
+    let before = store.member().queued_requests();
+    let thread = match queued {
+        Queued::Transaction(writes) => {
+            let mut txn = store.begin().unwrap();
+            writes.iter().for_each(|write| write_to(&mut txn, write));
+            scope.spawn(|| txn.commit())
+        }
+        &Queued::Revocation(lease) => scope.spawn(move || store.revoke_lease(lease)),
+    };
+    wait_until("the request is queued", || store.member().queued_requests() > before);
+    thread
+}

@@ -1,0 +1,160 @@
+//! The state of the store during one run of the model, which the seed chooses.
+//!
+//! A new feature is a field of [`Features`], and a line in `open` or a step.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::thread::{self, JoinHandle};
+
+use fake_disk::FailingFile;
+use graven::{Error, Retention, Store};
+use rand::seq::IteratorRandom as _;
+use rand::{Rng as _, RngExt as _};
+use rand_chacha::ChaCha8Rng;
+use test_support::wait_until;
+
+use super::naive::Write;
+use super::transactions::write_to;
+use super::{TTL, Test};
+use crate::setup::{Clock, small};
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Features {
+    compresses: bool,
+    has_uncompressed_prefix: bool,
+    is_restored: bool,
+    /// Most data is then read from the file, and writes wait for checkpoints.
+    pub(super) has_little_memory: bool,
+    /// The library has no quota, so this is its only limit on size.
+    fills_disk: bool,
+    expires_leases: bool,
+    defragments_meanwhile: bool,
+    pub(super) uses_keyspace: bool,
+}
+
+/// What the steps of a run control besides the store.
+#[derive(Default)]
+pub(super) struct Environment {
+    pub(super) features: Features,
+    clock: Clock,
+    /// The store then writes entries of its own, with the remaining time of its leases.
+    pub(super) has_advanced_clock: bool,
+    file: Option<Arc<FailingFile>>,
+    defragmentation: Option<JoinHandle<graven::Result<()>>>,
+}
+
+impl Features {
+    pub(super) fn random(rng: &mut ChaCha8Rng, store_exists: bool) -> Features {
+        Features {
+            compresses: rng.random_ratio(3, 4),
+            has_uncompressed_prefix: rng.random(),
+            is_restored: store_exists && rng.random_ratio(1, 3),
+            has_little_memory: rng.random_ratio(1, 3),
+            fills_disk: store_exists && rng.random_ratio(1, 4),
+            expires_leases: rng.random(),
+            defragments_meanwhile: rng.random(),
+            uses_keyspace: rng.random(),
+        }
+    }
+
+    /// A restore changes `dir`.
+    pub(super) fn open(self, dir: &mut PathBuf) -> (Store, Environment) {
+        let mut environment = Environment { features: self, ..Environment::default() };
+        let options = if self.expires_leases { environment.clock.options() } else { small() };
+        let mut options = options.retention(Retention::All).compression(self.compresses);
+        if self.has_uncompressed_prefix {
+            options = options.uncompressed_prefix("k").uncompressed_prefix([0xff, 0]);
+        }
+        if self.has_little_memory {
+            options = options.memory_bytes(4 << 20);
+        }
+        if self.is_restored {
+            *dir = restore(&options, dir);
+        }
+        if self.fills_disk {
+            let file = Arc::new(FailingFile::open(&files::database(dir)));
+            options = options.member_options(|member| member.database = Some(file.clone()));
+            environment.file = Some(file);
+        }
+        (options.open(dir).unwrap(), environment)
+    }
+}
+
+fn restore(options: &graven::Options, dir: &Path) -> PathBuf {
+    let (snapshot, restored) = (dir.join("snapshot"), dir.join("restored"));
+    options.open(dir).unwrap().snapshot(&snapshot).unwrap();
+    options.restore(&snapshot, &restored).unwrap().close().unwrap();
+    restored
+}
+
+impl Environment {
+    pub(super) fn defragment(&mut self, store: &Store) {
+        self.wait_for_defragmentation();
+        let store = store.clone();
+        self.defragmentation = Some(thread::spawn(move || store.defragment()));
+        if !self.features.defragments_meanwhile {
+            self.wait_for_defragmentation();
+        }
+    }
+
+    pub(super) fn wait_for_defragmentation(&mut self) {
+        if let Some(thread) = self.defragmentation.take() {
+            thread.join().unwrap().unwrap();
+        }
+    }
+}
+
+impl Test<'_> {
+    /// Lets one lease expire, and keeps the others alive.
+    pub(super) fn expire_lease(&mut self, store: &Store) {
+        let lease = self.model.leases.iter().copied().choose(&mut self.inputs.0);
+        let Some(lease) = lease.filter(|_| self.environment.features.expires_leases) else { return };
+        self.end_lease(lease).unwrap();
+        self.environment.has_advanced_clock = true;
+        for _ in 0..2 {
+            self.environment.clock.advance(TTL.as_secs() * 3 / 5);
+            self.model.leases.iter().for_each(|other| assert_eq!(store.keep_alive(*other), Ok(TTL)));
+        }
+        wait_until("the lease expires", || store.lease_keys(lease) == Err(Error::LeaseNotFound));
+        self.outcomes.insert("expiry");
+    }
+
+    /// Commits transactions until the disk is full, and some more. Each is either applied or rejected whole.
+    pub(super) fn fill_disk(&mut self, store: &Store) {
+        let Some(file) = self.environment.file.take() else { return };
+        self.environment.wait_for_defragmentation();
+        file.max_bytes.store(0, Ordering::SeqCst);
+        let mut noise = vec![0; 200_000];
+        loop {
+            self.inputs.0.fill_bytes(&mut noise);
+            if !self.try_commit(store, &[Write::Put(b"filler".into(), noise[..].into(), None)]) {
+                break;
+            }
+            assert!(matches!(store.member().checkpoint(), Ok(()) | Err(state::local::Error::NoSpace { .. })));
+        }
+        for _ in 0..20 {
+            let writes = [(); 2].map(|()| self.inputs.write(&self.model));
+            self.try_commit(store, &writes);
+            self.check_state(store);
+        }
+        file.max_bytes.store(u64::MAX, Ordering::SeqCst);
+        let emptied = [Write::Put(b"filler".into(), [].into(), None)];
+        wait_until("there is space", || {
+            store.member().checkpoint().is_ok() && self.try_commit(store, &emptied)
+        });
+        self.outcomes.insert("full disk");
+    }
+
+    /// Returns whether there was space.
+    fn try_commit(&mut self, store: &Store, writes: &[Write]) -> bool {
+        let mut txn = store.begin().unwrap();
+        writes.iter().for_each(|write| write_to(&mut txn, write));
+        let result = txn.commit();
+        if matches!(result, Err(Error::NoSpace { .. } | Error::Rejected { .. })) {
+            return false;
+        }
+        assert_eq!(result, self.apply(writes));
+        true
+    }
+}
