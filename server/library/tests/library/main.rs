@@ -14,6 +14,7 @@ mod kills;
 mod leases;
 mod limits;
 mod loads;
+mod manual;
 mod model;
 mod moved_directory;
 mod opening;

@@ -1,0 +1,33 @@
+//! The tables of the manual name every option and every error.
+
+use std::collections::BTreeSet;
+
+const MANUAL: &str = include_str!("../../manual.txt");
+
+/// The names in the first column of the table that has this header.
+fn listed(header: &str) -> BTreeSet<&'static str> {
+    let rows =
+        MANUAL.lines().skip_while(|line| !line.starts_with(header)).take_while(|line| !line.is_empty());
+    rows.flat_map(|row| row.split('|').nth(1).unwrap().split('`').skip(1).step_by(2)).collect()
+}
+
+fn first_word(text: &str) -> &str {
+    text.split(|letter: char| !letter.is_alphanumeric() && letter != '_').next().unwrap()
+}
+
+#[test]
+fn every_option_is_listed() {
+    let items =
+        include_str!("../../src/options.rs").split("\n\n").filter(|item| !item.contains("#[doc(hidden)]"));
+    let functions = items.filter_map(|item| item.split_once("pub fn ")).map(|(_, function)| function);
+    let options = functions.filter(|function| function.contains("mut self")).map(first_word);
+    assert_eq!(listed("| option |"), options.collect());
+}
+
+#[test]
+fn every_error_is_listed() {
+    let lines = include_str!("../../src/error.rs").lines().skip_while(|line| *line != "pub enum Error {");
+    let items = lines.take_while(|line| *line != "}").filter_map(|line| line.strip_prefix("    "));
+    let variants = items.filter(|item| item.starts_with(char::is_uppercase)).map(first_word);
+    assert_eq!(listed("| error |"), variants.collect());
+}
