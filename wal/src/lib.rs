@@ -195,6 +195,8 @@ pub use io::{
 };
 #[cfg(target_os = "linux")]
 pub use io::{RingSync, RingWriter};
+#[doc(hidden)]
+pub use log::UnsyncedEntries;
 pub use log::{Wal, exists, metadata};
 pub use monitor::SyncMonitor;
 pub use options::{Fill, Maintenance, Options, SMALL_SEGMENT_BYTES};

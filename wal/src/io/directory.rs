@@ -5,6 +5,7 @@ use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{self, Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::system;
@@ -13,7 +14,10 @@ use super::system;
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct Directory {
-    file: File,
+    /// With `identity`, it is that of the parent.
+    file: Arc<File>,
+    /// The device and the inode of a directory that is reached through the descriptor of its parent.
+    identity: Option<Identity>,
     path: PathBuf,
     /// The working directory may change.
     absolute: PathBuf,
@@ -21,17 +25,68 @@ pub struct Directory {
     link: Option<PathBuf>,
     /// The writes of earlier processes have ended, and no log has been opened since.
     has_awaited_writes: AtomicBool,
+    saves_descriptors: bool,
+    file_mode: Option<u32>,
 }
+
+type Identity = (u64, u64);
 
 impl Directory {
     /// Opens an existing directory.
     pub fn open(path: &Path) -> io::Result<Directory> {
         let file = File::open(path)?;
         let own = file.metadata()?;
-        let link =
-            system::path_of(&file).filter(|link| fs::metadata(link).is_ok_and(|found| is_same(&found, &own)));
+        let link = system::path_of(&file)
+            .filter(|link| fs::metadata(link).is_ok_and(|found| identity(&found) == identity(&own)));
         let (absolute, has_awaited_writes) = (path::absolute(path)?, AtomicBool::new(false));
-        Ok(Directory { file, path: path.to_owned(), absolute, link, has_awaited_writes })
+        Ok(Directory {
+            file: Arc::new(file),
+            identity: None,
+            path: path.to_owned(),
+            absolute,
+            link,
+            has_awaited_writes,
+            saves_descriptors: false,
+            file_mode: None,
+        })
+    }
+
+    /// For a process with many logs: no descriptor is kept for syncs. If `parent` is the directory above, this one closes
+    /// its own too. It then fails as soon as it is moved out of `parent`.
+    pub fn save_descriptors(&mut self, parent: &Directory) -> io::Result<()> {
+        self.saves_descriptors = true;
+        if let Some(name) = self.path.file_name().filter(|_| self.path.parent() == Some(&parent.path)) {
+            self.identity = Some(self.own_identity()?);
+            self.link = parent.link.as_ref().map(|link| link.join(name));
+            self.file = Arc::clone(&parent.file);
+        }
+        Ok(())
+    }
+
+    pub(super) fn saves_descriptors(&self) -> bool {
+        self.saves_descriptors
+    }
+
+    /// Sets the mode of the log's files, which each gets when it is opened for writing.
+    pub fn set_file_mode(&mut self, mode: Option<u32>) {
+        self.file_mode = mode;
+    }
+
+    pub(super) fn file_mode(&self) -> Option<u32> {
+        self.file_mode
+    }
+
+    pub(super) fn sync(&self) -> io::Result<()> {
+        let path = self.resolve(&self.path)?;
+        if self.identity.is_some() { File::open(path)?.sync_all() } else { self.file.sync_all() }
+    }
+
+    fn own_identity(&self) -> io::Result<Identity> {
+        self.identity.map_or_else(|| self.file.metadata().map(|own| identity(&own)), Ok)
+    }
+
+    fn is_at(&self, path: &Path) -> bool {
+        fs::metadata(path).is_ok_and(|found| self.own_identity().is_ok_and(|own| identity(&found) == own))
     }
 
     /// Like [`await_earlier_writes`](super::await_earlier_writes). The caller has locked the directory and keeps it
@@ -64,8 +119,8 @@ impl Directory {
     /// lives. Other paths are unchanged. Without `/proc`, it can only check that the directory is still at its path.
     pub fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
         match (path.strip_prefix(&self.path), &self.link) {
-            (Ok(rest), Some(link)) => Ok(link.join(rest)),
-            (Ok(rest), None) => self.check().map(|()| self.absolute.join(rest)),
+            (Ok(rest), Some(link)) if self.identity.is_none() || self.is_at(link) => Ok(link.join(rest)),
+            (Ok(rest), _) => self.check().map(|()| self.absolute.join(rest)),
             (Err(_), _) => Ok(path.to_owned()),
         }
     }
@@ -73,9 +128,9 @@ impl Directory {
     /// Fails if the directory was deleted, or if its path leads elsewhere. An error of the disk proves neither.
     pub fn check(&self) -> io::Result<()> {
         use ErrorKind::{NotADirectory, NotFound, StaleNetworkFileHandle};
-        let own = self.file.metadata();
+        let own = self.own_identity();
         let is_gone = match (fs::metadata(&self.absolute), &own) {
-            (Ok(found), Ok(own)) => !is_same(&found, own),
+            (Ok(found), Ok(own)) => identity(&found) != *own,
             (Ok(_), Err(error)) => error.kind() == StaleNetworkFileHandle,
             (Err(error), _) => matches!(error.kind(), NotFound | NotADirectory),
         };
@@ -83,10 +138,8 @@ impl Directory {
             return Ok(());
         }
         let path = self.path.display();
-        let moved_to = self.link.as_ref().and_then(|link| fs::read_link(link).ok());
-        let moved_to = moved_to.filter(|to| {
-            fs::metadata(to).is_ok_and(|found| own.as_ref().is_ok_and(|own| is_same(&found, own)))
-        });
+        let moved_to =
+            self.link.as_ref().and_then(|link| fs::canonicalize(link).ok()).filter(|to| self.is_at(to));
         Err(io::Error::other(match moved_to {
             Some(to) => format!(
                 "{path} was moved to {} while it was in use; it has every acknowledged write: move it back, or use it \
@@ -100,8 +153,8 @@ impl Directory {
     }
 }
 
-fn is_same(one: &Metadata, other: &Metadata) -> bool {
-    (one.dev(), one.ino()) == (other.dev(), other.ino())
+fn identity(metadata: &Metadata) -> Identity {
+    (metadata.dev(), metadata.ino())
 }
 
 #[cfg(test)]
@@ -123,6 +176,22 @@ mod tests {
         assert!(message().contains("data was moved to "));
         fs::remove_dir(&moved).unwrap();
         assert!(message().contains("data was deleted"));
+    }
+
+    #[test]
+    fn without_its_descriptor_it_follows_its_parent_and_no_replacement() {
+        let top = tempfile::tempdir().unwrap();
+        let [member, moved] = ["member", "moved"].map(|name| top.path().join(name));
+        fs::create_dir_all(member.join("wal")).unwrap();
+        let mut log = Directory::open(&member.join("wal")).unwrap();
+        log.save_descriptors(&Directory::open(&member).unwrap()).unwrap();
+        fs::rename(&member, &moved).unwrap();
+        fs::write(log.resolve(&member.join("wal/file")).unwrap(), "").unwrap();
+        assert!(moved.join("wal/file").exists() && log.sync().is_ok());
+        assert!(log.check().unwrap_err().to_string().contains("was moved to"));
+        fs::rename(moved.join("wal"), moved.join("old")).unwrap();
+        fs::create_dir(moved.join("wal")).unwrap();
+        assert!(log.resolve(&member.join("wal/file")).is_err() && log.sync().is_err());
     }
 
     #[test]

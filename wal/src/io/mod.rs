@@ -124,6 +124,9 @@ pub trait Io: Send + Sync + 'static {
     fn for_directory(&self, _directory: &Arc<Directory>) -> Option<Arc<dyn Io>> {
         None
     }
+    /// Closes the descriptors that it keeps only to be faster.
+    #[doc(hidden)]
+    fn close_idle_descriptors(&self) {}
 }
 
 /// One open file. Offsets, lengths and addresses given to `read_at`, `write` and `write_durable` are multiples of 4096.

@@ -156,6 +156,12 @@ impl Io for OsIo {
             }
             Err(error) => return Err(error.into()),
         };
+        if let Some(mode) =
+            self.root.as_ref().and_then(|root| root.file_mode()).filter(|_| access != Access::Read)
+        {
+            // The owner of the directory reports a file system without modes.
+            let _ = rustix::fs::fchmod(&fd, Mode::from_raw_mode(mode as _));
+        }
         let mut fd = Descriptor::new(fd);
         let needs_no_dsync = access == Access::Read || method == Method::Fdatasync;
         let method = if needs_no_dsync || system::has_durable_writes(&fd) {
@@ -185,6 +191,9 @@ impl Io for OsIo {
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        if let Some(root) = self.root.as_ref().filter(|root| root.saves_descriptors() && root.path() == dir) {
+            return root.sync();
+        }
         // Syncs outside the lock, because it may take long.
         let dir = self.directory(&self.resolve(dir)?)?;
         dir.sync_all()
@@ -211,6 +220,10 @@ impl Io for OsIo {
 
     fn for_directory(&self, directory: &Arc<Directory>) -> Option<Arc<dyn Io>> {
         Some(Arc::new(self.clone().with_directory(Arc::clone(directory))))
+    }
+
+    fn close_idle_descriptors(&self) {
+        self.idle_ring.close();
     }
 }
 

@@ -99,6 +99,8 @@ impl IdleRing {
         Self(())
     }
 
+    pub(super) fn close(&self) {}
+
     pub(super) fn begin(
         &self,
         _: Arc<Descriptor>,

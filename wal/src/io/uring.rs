@@ -83,6 +83,14 @@ impl IdleRing {
         }
     }
 
+    /// Closes the ring unless a write has it. The next write sets up another.
+    pub(super) fn close(&self) {
+        let mut slot = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if matches!(*slot, RingSlot::Ring(_)) {
+            *slot = RingSlot::Untried;
+        }
+    }
+
     fn put(&self, ring: Box<IoUring>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = RingSlot::Ring(ring);
     }

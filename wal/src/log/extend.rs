@@ -54,8 +54,9 @@ impl Wal {
         mut next: Preallocated,
         file_bytes: u64,
     ) -> Result<(), Error> {
-        let allocated = next.file.allocate(file_bytes).map_err(|source| ("allocate", source));
-        let extended = allocated.and_then(|()| next.file.sync().map_err(|source| ("sync", source)));
+        let file = next.file.as_mut().expect("a taken segment is open");
+        let allocated = file.allocate(file_bytes).map_err(|source| ("allocate", source));
+        let extended = allocated.and_then(|()| file.sync().map_err(|source| ("sync", source)));
         let Err((operation, source)) = extended else {
             self.maintainer.put(Preallocated { file_bytes, ..next });
             return Ok(());
@@ -66,7 +67,7 @@ impl Wal {
             self.failed = Some(Poison::of(&error));
             return Err(error);
         }
-        if next.file.length().is_ok_and(|length| length == next.file_bytes) {
+        if file.length().is_ok_and(|length| length == next.file_bytes) {
             self.maintainer.put(next);
         } else {
             // The file has a length whose space is not reserved, so a new file replaces it.

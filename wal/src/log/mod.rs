@@ -18,6 +18,7 @@ mod older_entries;
 mod open;
 mod reset;
 mod two_passes;
+mod unsynced;
 
 use std::collections::VecDeque;
 use std::io;
@@ -32,7 +33,7 @@ use crate::batch::{Entry, HardState, Metadata, Position};
 use crate::compression::CompressionFilter;
 use crate::depth::DepthPolicy;
 use crate::error::Error;
-use crate::io::Io;
+use crate::io::{Access, Io};
 use crate::maintenance::{Failure, Maintainer, Preallocated, republish};
 use crate::options::Options;
 use crate::poison::Poison;
@@ -46,6 +47,7 @@ use crate::write::Write;
 
 use in_flight::InFlight;
 pub use open::{exists, metadata};
+pub use unsynced::UnsyncedEntries;
 
 /// A write-ahead log, open for appending. See the crate's documentation.
 ///
@@ -236,6 +238,7 @@ impl Wal {
         // The watchdog for a stalled device sees this wait too.
         self.options.watch.begin((self.options.clock)());
         let taken = self.maintainer.take(id).and_then(|taken| self.republish_adopted(id).map(|()| taken));
+        let taken = taken.and_then(|(next, waited)| Ok((self.open_next_segment(next)?, waited)));
         self.options.watch.end(Duration::ZERO);
         match taken {
             Ok((preallocated, waited)) => {
@@ -249,6 +252,28 @@ impl Wal {
                 Err(error)
             }
         }
+    }
+
+    /// Opens the file if it was closed. After a failure the segment stays ready.
+    fn open_next_segment(&mut self, mut next: Preallocated) -> Result<Preallocated, Failure> {
+        if next.file.is_none() {
+            match self.io.open(&next.path, Access::Write, self.options.method) {
+                Ok(file) => next.file = Some(file),
+                Err(source) => {
+                    let failure = Failure { operation: "open", path: next.path.clone(), source };
+                    self.maintainer.put(next);
+                    return Err(failure);
+                }
+            }
+        }
+        Ok(next)
+    }
+
+    /// Closes the descriptors that an idle log does not need. They are opened again on demand.
+    #[doc(hidden)]
+    pub fn close_idle_descriptors(&mut self) {
+        self.maintainer.close_next_segment();
+        self.io.close_idle_descriptors();
     }
 
     /// After a transient failure the file may have either name, so a new one replaces it.
@@ -296,7 +321,8 @@ impl Wal {
             recycled: preallocated.recycled,
         };
         let before = SegmentEnd { id: self.tail.id, path: self.tail.path.clone(), position: self.tail.end };
-        self.tail.replace(id, preallocated.path, preallocated.file, file_bytes);
+        let file = preallocated.file.expect("a taken segment is open");
+        self.tail.replace(id, preallocated.path, file, file_bytes);
         self.tail.begin(&header);
         self.reset_compression();
         (self.tail_closed, self.tail_has_space) = (false, true);

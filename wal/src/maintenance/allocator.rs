@@ -21,11 +21,12 @@ use crate::stats::NextSegment;
 /// The size of the writes that fill a new file. An append waits for at most one of them.
 const FILL_BYTES: usize = 256 << 10;
 
-/// A segment file, open and ready for its first write.
+/// A segment file that is ready for its first write.
 pub(crate) struct Preallocated {
     pub(crate) id: u64,
     pub(crate) path: PathBuf,
-    pub(crate) file: Box<dyn File>,
+    /// `None` while it is closed.
+    pub(crate) file: Option<Box<dyn File>>,
     pub(crate) file_bytes: u64,
     /// It contains an older segment's bytes instead of zeros.
     pub(crate) recycled: bool,
@@ -143,7 +144,8 @@ impl SegmentAllocator {
         if let Err(failure) = &preallocated {
             self.remember(failure);
         }
-        preallocated
+        // A process may have many logs that grow, and most of them never need their next segment.
+        preallocated.map(|next| if self.may_grow() { Preallocated { file: None, ..next } } else { next })
     }
 
     /// Stops all further work after a failure that a retry could hide.
@@ -190,7 +192,7 @@ impl SegmentAllocator {
             }
         };
         let path = self.publish(&from, id)?;
-        Ok(Preallocated { id, path, file, file_bytes, recycled: false })
+        Ok(Preallocated { id, path, file: Some(file), file_bytes, recycled: false })
     }
 
     /// On a full disk, a released segment that is too short or beyond the limit serves too. If it were removed, the log
@@ -225,7 +227,13 @@ impl SegmentAllocator {
         let path = Name::Segment(id).in_dir(&self.dir);
         let mut file = step("open", &path, self.io.open(&path, Access::Write, self.method))?;
         let keeps = keeps_space(&path, &mut *file)? != Overwriting::Elsewhere;
-        Ok(keeps.then_some(Preallocated { id, path, file, file_bytes: self.segment_bytes, recycled }))
+        Ok(keeps.then_some(Preallocated {
+            id,
+            path,
+            file: Some(file),
+            file_bytes: self.segment_bytes,
+            recycled,
+        }))
     }
 
     /// Like `adopt`, for a file that may be longer. Its end may have no reserved space, if an extension was interrupted.
@@ -235,8 +243,9 @@ impl SegmentAllocator {
         recycled: bool,
     ) -> Result<Option<Preallocated>, Failure> {
         let Some(mut next) = self.adopt(id, recycled)? else { return Ok(None) };
-        let truncated = step("truncate", &next.path, next.file.allocate(next.file_bytes));
-        match truncated.and_then(|()| step(SYNC, &next.path, next.file.sync())) {
+        let file = next.file.as_mut().expect("it was just opened");
+        let truncated = step("truncate", &next.path, file.allocate(next.file_bytes));
+        match truncated.and_then(|()| step(SYNC, &next.path, file.sync())) {
             Err(failure) if failure.is_transient() => Ok(None),
             result => result.map(|()| Some(next)),
         }
@@ -315,7 +324,7 @@ impl SegmentAllocator {
             // The rename may have succeeded. Undo it, or a newly built file would replace the spare.
             let _ = self.io.rename(&Name::Segment(id).in_dir(&self.dir), &from);
         })?;
-        Ok(Some(Preallocated { id, path, file, file_bytes, recycled: true }))
+        Ok(Some(Preallocated { id, path, file: Some(file), file_bytes, recycled: true }))
     }
 
     /// Where segments grow, a longer spare is truncated. A shorter one serves on a full disk, because another program
@@ -518,7 +527,7 @@ mod tests {
         let mut allocator = SegmentAllocator::new(dir.path(), &io, &options, Vec::new(), Vec::new());
         allocator.shared().set_awaited(true);
         let Ok(preallocated) = allocator.preallocate(1) else { panic!("the disk has space") };
-        assert_eq!(preallocated.file.length().unwrap(), BYTES);
+        assert_eq!(preallocated.file.unwrap().length().unwrap(), BYTES);
         let content = std::fs::read(&preallocated.path).unwrap();
         assert!(content.iter().all(|&byte| byte == 0), "the unfilled part reads as zeros");
     }

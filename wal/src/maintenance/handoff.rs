@@ -161,8 +161,8 @@ impl<W: Worker> Handoff<W> {
     }
 
     /// Inspects the next segment, if it can be taken without waiting.
-    pub(crate) fn peek<T>(&self, inspect: impl FnOnce(&W::Ready) -> T) -> Option<T> {
-        lock(&self.shared.state).result.as_ref()?.as_ref().ok().map(inspect)
+    pub(crate) fn peek<T>(&self, inspect: impl FnOnce(&mut W::Ready) -> T) -> Option<T> {
+        lock(&self.shared.state).result.as_mut()?.as_mut().ok().map(inspect)
     }
 
     /// Takes the requested segment. Waits if it is not ready, and for a new attempt if the last one failed.

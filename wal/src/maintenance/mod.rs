@@ -106,6 +106,14 @@ impl Maintainer {
         Err(failure)
     }
 
+    pub(crate) fn close_next_segment(&mut self) {
+        match &mut self.mode {
+            Mode::Inline { next: Next::Ready(next), .. } => next.file = None,
+            Mode::Inline { .. } => {}
+            Mode::Thread(handoff) => drop(handoff.peek(|next| next.file.take())),
+        }
+    }
+
     /// Whether a rotation would find its segment ready.
     pub(crate) fn is_ready(&self) -> bool {
         self.ready_bytes().is_some()
