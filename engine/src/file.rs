@@ -29,8 +29,6 @@ mod unix;
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
-
-use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::io::Errno;
@@ -56,6 +54,11 @@ pub trait File: Send + Sync {
     fn set_len(&self, bytes: u64) -> io::Result<()>;
     /// Maps the file read-only over `reserve` bytes of address space. The file can grow within the map.
     fn map(&self, reserve: u64) -> io::Result<Map>;
+    /// Whether a store reserves all address space that it may ever need when it opens this file.
+    #[doc(hidden)]
+    fn reserves_at_once(&self) -> bool {
+        false
+    }
     /// Reads whole pages from the device, bypassing the page cache if possible. An `Unsupported` error means that the
     /// file can only be read through its map.
     fn read_device_at(&self, _offset: u64, _bytes: &mut [u8]) -> io::Result<()> {
@@ -82,6 +85,8 @@ pub trait File: Send + Sync {
 #[derive(Debug)]
 pub struct OsFile {
     file: std::fs::File,
+    /// `file` is direct, and buffered I/O opens the file again: see [`OsFile::with_one_descriptor`].
+    is_file_direct: bool,
     direct: Option<Direct>,
     /// Whether the map shows direct writes.
     is_coherent: bool,
@@ -93,11 +98,13 @@ pub struct OsFile {
     /// See [`OsFile::with_cache_checks`].
     memory_bytes: Option<u64>,
     uses_huge_pages: bool,
+    reserves_at_once: bool,
 }
 
 #[derive(Debug)]
 struct Direct {
-    file: std::fs::File,
+    /// `None` after [`OsFile::with_one_descriptor`].
+    file: Option<std::fs::File>,
     /// Set once the device has rejected page-aligned direct I/O.
     rejected: AtomicBool,
 }
@@ -108,6 +115,7 @@ impl OsFile {
         let name = "the database".into();
         OsFile {
             file,
+            is_file_direct: false,
             direct: None,
             is_coherent: false,
             name,
@@ -115,6 +123,7 @@ impl OsFile {
             handles_signal: true,
             memory_bytes: None,
             uses_huge_pages: false,
+            reserves_at_once: false,
         }
     }
 
@@ -144,7 +153,29 @@ impl OsFile {
 
     /// Locks the file's pages in memory once they are loaded. Mapping the file fails if the OS rejects the lock.
     pub fn locked(self) -> Self {
-        OsFile { locked: true, ..self }
+        OsFile { locked: true, ..self.reserving_at_once() }
+    }
+
+    /// Has a store reserve the address space for its maximum size, so that no request waits for the page faults of a
+    /// new map. This suits a process that has one store.
+    #[doc(hidden)]
+    pub fn reserving_at_once(self) -> Self {
+        OsFile { reserves_at_once: true, ..self }
+    }
+
+    /// Keeps only the descriptor that checkpoints write to, if the system can open the other one from it. The rare call
+    /// that needs the other one does so.
+    #[doc(hidden)]
+    pub fn with_one_descriptor(mut self) -> Self {
+        let is_direct = self.is_direct();
+        if let Some(direct) = &mut self.direct
+            && system::reopen_with_other_caching(&self.file).is_ok()
+            && let Some(file) = direct.file.take().filter(|_| is_direct)
+        {
+            self.file = file;
+            self.is_file_direct = true;
+        }
+        self
     }
 
     /// Leaves the process's signal handlers alone. By default, mapping the file installs a SIGBUS handler, which names
@@ -180,6 +211,24 @@ impl OsFile {
         let aligned = (bytes.as_ptr() as usize | bytes.len() | offset as usize).is_multiple_of(PAGE_BYTES);
         self.direct.as_ref().filter(|direct| aligned && !direct.rejected.load(Ordering::Relaxed))
     }
+
+    /// Runs `io` directly if `direct` is given and the device accepts that, and else through the page cache.
+    fn transfer(
+        &self,
+        direct: Option<&Direct>,
+        mut io: impl FnMut(&std::fs::File) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let other = || system::reopen_with_other_caching(&self.file);
+        let result = direct.and_then(|direct| {
+            direct.accepts(match &direct.file {
+                Some(file) => io(file),
+                None if self.is_file_direct => io(&self.file),
+                // Without a free descriptor, the page cache must do.
+                None => io(&other().ok()?),
+            })
+        });
+        result.unwrap_or_else(|| if self.is_file_direct { io(&other()?) } else { io(&self.file) })
+    }
 }
 
 /// The alignment that direct I/O needs, in bytes; 0 if the file does not support direct I/O.
@@ -203,7 +252,7 @@ impl Direct {
             let mut page = PageBuffer::new(PAGE_BYTES).ok()?;
             file.read_at(page.fill(PAGE_BYTES), 0).ok()?;
         }
-        Some(Direct { file, rejected: AtomicBool::new(false) })
+        Some(Direct { file: Some(file), rejected: AtomicBool::new(false) })
     }
 
     /// Passes on the result of direct I/O. Returns `None` after EINVAL, which the device reports before it does
@@ -220,8 +269,7 @@ impl Direct {
 impl File for OsFile {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let direct = self.direct_for(bytes, offset).filter(|_| self.is_coherent);
-        let written = direct.and_then(|direct| direct.accepts(direct.file.write_all_at(bytes, offset)));
-        written.unwrap_or_else(|| self.file.write_all_at(bytes, offset))
+        self.transfer(direct, |file| file.write_all_at(bytes, offset))
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -265,10 +313,12 @@ impl File for OsFile {
         })
     }
 
+    fn reserves_at_once(&self) -> bool {
+        self.reserves_at_once
+    }
+
     fn read_device_at(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
-        let direct = self.direct_for(bytes, offset);
-        let read = direct.and_then(|direct| direct.accepts(direct.file.read_exact_at(bytes, offset)));
-        read.unwrap_or_else(|| self.file.read_exact_at(bytes, offset))
+        self.transfer(self.direct_for(bytes, offset), |file| file.read_exact_at(bytes, offset))
     }
 
     fn writes_directly(&self) -> bool {
@@ -276,10 +326,11 @@ impl File for OsFile {
     }
 
     fn load_written(&self, offset: u64, is_long_write: bool) {
-        static MEMORY_BYTES: LazyLock<u64> = LazyLock::new(crate::memory::process_memory);
         if self.uses_huge_pages
             && self.is_direct()
-            && self.len().is_ok_and(|len| offset + HUGE_PAGE_BYTES <= len && len < *MEMORY_BYTES / 2)
+            && self
+                .len()
+                .is_ok_and(|len| offset + HUGE_PAGE_BYTES <= len && len < crate::memory::process_memory() / 2)
         {
             // After a failure, page faults load what is needed.
             let _ = system::load(&self.file, offset, is_long_write);
@@ -348,11 +399,30 @@ mod tests {
             let opened = OsFile::open(&dir.path().join("db")).unwrap();
             // A write to this direct descriptor would fail.
             let read_only = std::fs::File::open(dir.path().join("db")).unwrap();
-            let direct = Some(Direct { file: read_only, rejected: AtomicBool::new(false) });
+            let direct = Some(Direct { file: Some(read_only), rejected: AtomicBool::new(false) });
             let file = OsFile { direct, is_coherent: is_coherent(file_system), ..opened };
             file.write_at(0, page(7).filled()).unwrap();
             assert_eq!(file.map(1 << 20).unwrap().page(0), page(7).filled());
             assert!(!file.writes_directly(), "{file_system:x?}");
+        }
+    }
+
+    #[test]
+    fn one_descriptor_serves_direct_and_buffered_io() {
+        for is_coherent in [true, false] {
+            let dir = tempfile::tempdir().unwrap();
+            let opened = OsFile::open(&dir.path().join("db")).unwrap();
+            let file =
+                OsFile { is_coherent: is_coherent && opened.is_coherent, ..opened }.with_one_descriptor();
+            assert!(file.direct.as_ref().is_none_or(|direct| direct.file.is_none()));
+            assert_eq!(file.is_file_direct, file.is_direct());
+            file.write_at(0, page(7).filled()).unwrap();
+            file.write_at(1, &[8]).unwrap();
+            let (mut found, mut bytes) = (page(0), [0; 3]);
+            file.read_device_at(0, found.fill(PAGE_BYTES)).unwrap();
+            file.read_device_at(0, &mut bytes).unwrap();
+            let map = file.map(1 << 20).unwrap();
+            assert_eq!([&found.filled()[..3], &bytes, &map.page(0)[..3]], [[7, 8, 7]; 3]);
         }
     }
 

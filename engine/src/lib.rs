@@ -1,5 +1,8 @@
 //! The storage engine: a copy-on-write B+tree in one file, and MVCC on top of it.
 
+#[cfg(not(target_pointer_width = "64"))]
+compile_error!("Graven needs a 64-bit target, because it maps its whole database into the address space");
+
 mod btree;
 #[rustfmt::skip]
 mod deprecated;

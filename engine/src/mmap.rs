@@ -1,8 +1,10 @@
 //! Shared memory whose safety rests on rules instead of types. This is the only unsafe code in the crate.
 //!
-//! The *map* shows the file, read-only, in address space that is reserved once. The *arena* holds dirty pages. Both
-//! return `&[u8]`, and the bytes never change while such a reference lives, because
+//! The *map* shows the file, read-only. The *arena* holds dirty pages. Both return `&[u8]`, and the bytes never move or
+//! change while such a reference lives, because
 //!
+//! - a map grows by mapping the whole file again. Its older mappings stay until no thread can refer to them
+//!   (`btree::address_space`). An arena grows by segments, which stay as long as the arena;
 //! - a file page is written only while it is free, and it becomes free only when no durable state and no pinned view
 //!   can reach it (`btree::space::epochs`);
 //! - an arena page is written only through the single [`ArenaWriter`], and only while its birth epoch is unpublished,
@@ -16,28 +18,75 @@
 
 use std::io;
 use std::ops::Range;
-use std::sync::atomic::{AtomicPtr, AtomicU8, AtomicUsize, Ordering};
-use std::sync::{Arc, Once};
+use std::sync::atomic::{AtomicPtr, AtomicU8, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
 
-use memmap2::{Advice, MmapMut, MmapOptions, MmapRaw, UncheckedAdvice};
+use memmap2::{MmapMut, MmapOptions, MmapRaw, UncheckedAdvice};
 use rustix::mm::MprotectFlags;
 
 use crate::limits::PAGE_BYTES;
 
 pub(crate) type PageBytes = [u8; PAGE_BYTES];
 
-/// A file mapped read-only over address space reserved once.
-#[derive(Debug)]
-pub struct Map {
-    map: MmapRaw,
-    /// The map's index in the SIGBUS handler's table, if it is registered.
-    watched: Option<usize>,
-    /// The memory of the process with its page cache. Without it, [`Map::is_cached`] does not ask the kernel.
-    memory_bytes: Option<u64>,
+/// The address space of all mappings of files in this process.
+static MAPPED_BYTES: AtomicU64 = AtomicU64::new(0);
+
+pub(crate) fn mapped_bytes_of_process() -> u64 {
+    MAPPED_BYTES.load(Ordering::Relaxed)
 }
 
-impl Drop for Map {
+/// A file mapped read-only.
+#[derive(Debug)]
+pub struct Map {
+    /// The last of `mappings`.
+    map: Newest,
+    /// Each one is longer than the one before.
+    mappings: Mutex<Vec<Mapping>>,
+    /// The memory of the process with its page cache. While it is 0, [`Map::is_cached`] does not ask the kernel.
+    memory_bytes: AtomicU64,
+}
+
+/// The address and the length of a map's newest mapping. The address is stored first, so a thread that has read a length
+/// then reads the address of a mapping that is at least that long.
+#[derive(Debug)]
+struct Newest {
+    start: AtomicPtr<u8>,
+    len: AtomicUsize,
+}
+
+impl Newest {
+    #[inline]
+    fn len(&self) -> usize {
+        self.len.load(Ordering::Acquire)
+    }
+
+    #[inline]
+    fn as_mut_ptr(&self) -> *mut u8 {
+        self.start.load(Ordering::Acquire)
+    }
+
+    /// `advice` is one of the `MADV_` constants of `libc`.
+    fn advise_range(&self, advice: libc::c_int, offset: usize, bytes: usize) -> io::Result<()> {
+        let end = offset.saturating_add(bytes).min(self.len());
+        let start = offset.min(end) / rustix::param::page_size() * rustix::param::page_size();
+        // SAFETY: the range lies in the mapping. That is shared and read-only, so no advice changes its contents.
+        match unsafe { libc::madvise(self.as_mut_ptr().wrapping_add(start).cast(), end - start, advice) } {
+            0 => Ok(()),
+            _ => Err(io::Error::last_os_error()),
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Mapping {
+    raw: MmapRaw,
+    /// The index in the SIGBUS handler's table, if it is registered.
+    watched: Option<usize>,
+}
+
+impl Drop for Mapping {
     fn drop(&mut self) {
+        MAPPED_BYTES.fetch_sub(self.raw.len() as u64, Ordering::Relaxed);
         if let Some(index) = self.watched {
             // Clear the length first, because the handler skips maps of length zero.
             WATCHED[index].len.store(0, Ordering::Release);
@@ -50,23 +99,55 @@ impl Map {
     /// Maps `file` over `reserve` bytes. The file may be shorter; pages beyond its end are never touched.
     pub fn of_file(file: &std::fs::File, reserve: u64) -> io::Result<Self> {
         let reserve = usize::try_from(reserve).map_err(io::Error::other)?;
+        let raw = MmapOptions::new().len(reserve).map_raw_read_only(file)?;
+        MAPPED_BYTES.fetch_add(raw.len() as u64, Ordering::Relaxed);
         Ok(Map {
-            map: MmapOptions::new().len(reserve).map_raw_read_only(file)?,
-            watched: None,
-            memory_bytes: None,
+            map: Newest { start: raw.as_mut_ptr().into(), len: raw.len().into() },
+            mappings: Mutex::new(vec![Mapping { raw, watched: None }]),
+            memory_bytes: AtomicU64::new(0),
         })
     }
 
-    /// Registers the map with the SIGBUS handler, which prints the page and the file to stderr before the process dies.
-    /// Reading a mapped page raises SIGBUS if the device fails or another process has truncated the file.
-    pub(crate) fn watched(mut self, name: &str) -> Self {
+    fn mappings(&self) -> MutexGuard<'_, Vec<Mapping>> {
+        self.mappings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Continues with a longer map of the same file. Existing references stay valid.
+    pub(crate) fn grow(&self, longer: Map) {
+        let mut mappings = self.mappings();
+        assert!(longer.reserved() > self.reserved(), "a map never shrinks");
+        self.map.start.store(longer.map.as_mut_ptr(), Ordering::Release);
+        self.map.len.store(longer.map.len(), Ordering::Release);
+        for old in mappings.iter() {
+            // Frees the page tables. If that fails, they are freed with the mapping.
+            // SAFETY: the mapping is shared and read-only, so the next access reads the same bytes from the file.
+            let _ = unsafe { old.raw.unchecked_advise(UncheckedAdvice::DontNeed) };
+        }
+        mappings.append(&mut longer.mappings());
+    }
+
+    /// Unmaps the mappings shorter than `bytes`, which was once the result of [`Map::reserved`]. The caller guarantees
+    /// that no reference from before that time is left: see the module docs.
+    pub(crate) fn unmap_shorter_than(&self, bytes: u64) {
+        assert!(bytes <= self.reserved(), "the newest mapping stays");
+        self.mappings().retain(|mapping| mapping.raw.len() as u64 >= bytes);
+    }
+
+    /// The address space of all mappings of this map.
+    pub(crate) fn mapped_bytes(&self) -> u64 {
+        self.mappings().iter().map(|mapping| mapping.raw.len() as u64).sum()
+    }
+
+    /// Registers a new map with the SIGBUS handler, which prints the page and the file to stderr before the process
+    /// dies. Reading a mapped page raises SIGBUS if the device fails or another process has truncated the file.
+    pub(crate) fn watched(self, name: &str) -> Self {
         static HANDLER: Once = Once::new();
         HANDLER.call_once(install_handler);
-        let start = self.map.as_ptr() as usize;
-        self.watched = WATCHED.iter().position(|index| {
+        let start = self.map.as_mut_ptr() as usize;
+        let watched = WATCHED.iter().position(|index| {
             index.start.compare_exchange(0, start, Ordering::AcqRel, Ordering::Acquire).is_ok()
         });
-        if let Some(index) = self.watched {
+        if let Some(index) = watched {
             // Leaked, because the handler may be reading it. A process opens few databases.
             let name: &'static mut [u8] = Box::leak(name.as_bytes().into());
             WATCHED[index].name_len.store(0, Ordering::Release);
@@ -74,10 +155,12 @@ impl Map {
             WATCHED[index].name_len.store(name.len(), Ordering::Release);
             WATCHED[index].len.store(self.map.len(), Ordering::Release);
         }
+        self.mappings()[0].watched = watched;
         self
     }
 
-    /// The size of the reserved address space, not of the file.
+    /// The length of the newest mapping, not of the file.
+    #[inline]
     pub(crate) fn reserved(&self) -> u64 {
         self.map.len() as u64
     }
@@ -89,13 +172,13 @@ impl Map {
         assert!(end <= self.reserved(), "the file never grows beyond its map");
         // SAFETY: the range lies in the map (asserted) and in the file (checked by the caller; the file is never
         // truncated below a page that a view can reach). The bytes do not change while referenced: see the module docs.
-        unsafe { std::slice::from_raw_parts(self.map.as_ptr().add(offset as usize), bytes) }
+        unsafe { std::slice::from_raw_parts(self.map.as_mut_ptr().add(offset as usize), bytes) }
     }
 
     /// Starts an asynchronous read into the page cache. This is only a hint.
     pub(crate) fn prefetch(&self, offset: u64, bytes: usize) {
         let Ok(offset) = usize::try_from(offset) else { return };
-        if self.map.advise_range(Advice::WillNeed, offset, bytes).is_err() {
+        if self.map.advise_range(libc::MADV_WILLNEED, offset, bytes).is_err() {
             // The later access is only slower.
         }
     }
@@ -109,25 +192,29 @@ impl Map {
     }
 
     /// Removes the mapped pages of the range from the page cache. This is only a hint, and needs Linux 5.4.
+    #[cfg(target_os = "linux")]
     pub(crate) fn evict(&self, offset: u64, bytes: usize) {
         let end = (offset as usize + bytes).min(self.map.len());
         let range = aligned_range(offset as usize..end, rustix::param::page_size());
-        let address = self.map.as_mut_ptr().wrapping_add(range.start);
-        // SAFETY: the range is empty or lies in the map. The next access reads the same bytes from the file.
-        let _ = unsafe { rustix::mm::madvise(address.cast(), range.len(), rustix::mm::Advice::LinuxPageOut) };
+        let _ = self.map.advise_range(libc::MADV_PAGEOUT, range.start, range.len());
     }
 
-    pub(crate) fn enable_cache_checks(&mut self, memory_bytes: u64) {
-        self.memory_bytes = Some(memory_bytes);
+    #[cfg(not(target_os = "linux"))]
+    pub(crate) fn evict(&self, _offset: u64, _bytes: usize) {}
+
+    /// Also changes the memory of a map that checks the cache already.
+    pub(crate) fn enable_cache_checks(&self, memory_bytes: u64) {
+        self.memory_bytes.store(memory_bytes.max(1), Ordering::Relaxed);
     }
 
+    #[inline]
     pub(crate) fn memory_bytes(&self) -> Option<u64> {
-        self.memory_bytes
+        Some(self.memory_bytes.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
     }
 
     #[inline]
     pub(crate) fn checks_cache(&self) -> bool {
-        self.memory_bytes.is_some()
+        self.memory_bytes().is_some()
     }
 
     /// Whether the bytes can be read without waiting for the device. Also true if that is unknown.
@@ -148,7 +235,7 @@ impl Map {
     pub(crate) fn populate(&self, offset: u64, bytes: usize) {
         #[cfg(all(target_os = "linux", not(feature = "portable")))]
         if usize::try_from(offset)
-            .is_ok_and(|at| self.map.advise_range(Advice::PopulateRead, at, bytes).is_ok())
+            .is_ok_and(|at| self.map.advise_range(libc::MADV_POPULATE_READ, at, bytes).is_ok())
         {
             return;
         }
@@ -361,18 +448,33 @@ pub(crate) fn machine_memory() -> Option<u64> {
     u64::try_from(pages).ok()?.checked_mul(rustix::param::page_size() as u64)
 }
 
-/// Anonymous memory for dirty pages, addressed by slot number.
+/// The slots of one entry of an arena's table: 4 MiB. A segment consists of whole groups, except at the arena's end.
+const GROUP_SLOTS: u32 = 1024;
+
+/// Anonymous memory for dirty pages, addressed by slot number. It consists of *segments*, each one mapping.
 #[derive(Debug)]
 pub(crate) struct Arena {
-    map: MmapRaw,
+    /// By group of slots: its segment.
+    table: Box<[Segment]>,
+    mappings: Mutex<Vec<MmapRaw>>,
+    max_slots: u32,
     accounting: Accounting,
     /// The page size of the OS: usually 4 KiB, up to 64 KiB on some machines.
     system_page: usize,
 }
 
+/// All zeros until the segment is mapped. `end` is stored last.
+#[derive(Debug)]
+struct Segment {
+    /// The address that slot 0 would have if the segment began with it.
+    origin: AtomicPtr<u8>,
+    /// The offset from `origin` at which the segment ends.
+    end: AtomicUsize,
+}
+
 impl Arena {
-    /// Reserves address space. Memory is allocated page by page when slots are first written. If the OS rejects
-    /// `reserve`, the size is halved repeatedly, down to 64 MiB.
+    /// Reserves all address space at once. Memory is allocated page by page when slots are first written. If the OS
+    /// rejects `reserve`, the size is halved repeatedly, down to 64 MiB.
     pub(crate) fn reserve(reserve: usize) -> io::Result<(Arc<Arena>, ArenaWriter)> {
         Arena::reserve_as(Accounting::of_system(), reserve)
     }
@@ -385,54 +487,100 @@ impl Arena {
                 Err(_) => reserve /= 2,
             }
         };
-        let arena = Arc::new(Arena { map, accounting, system_page: rustix::param::page_size() });
-        let writer = ArenaWriter { arena: Arc::clone(&arena), writable: 0, births: Vec::new(), epoch: 1 };
-        Ok((arena, writer))
+        let mut writer = ArenaWriter::new(Arena::unmapped(accounting, reserve));
+        writer.add_segment(map);
+        Ok((Arc::clone(&writer.arena), writer))
     }
 
+    /// Reserves address space as the writer grows, up to `max_bytes`.
+    pub(crate) fn on_demand(max_bytes: usize) -> (Arc<Arena>, ArenaWriter) {
+        let writer = ArenaWriter::new(Arena::unmapped(Accounting::of_system(), max_bytes));
+        (Arc::clone(&writer.arena), writer)
+    }
+
+    fn unmapped(accounting: Accounting, max_bytes: usize) -> Arena {
+        let max_slots = u32::try_from(max_bytes / PAGE_BYTES).unwrap_or(u32::MAX).min(1 << 31);
+        // SAFETY: all zeros is a valid `Segment`. The allocator need not touch such memory.
+        let table = unsafe { Box::new_zeroed_slice(max_slots.div_ceil(GROUP_SLOTS) as usize).assume_init() };
+        Arena {
+            table,
+            mappings: Mutex::default(),
+            max_slots,
+            accounting,
+            system_page: rustix::param::page_size(),
+        }
+    }
+
+    /// The most slots that the arena can have.
     pub(crate) fn slots(&self) -> u32 {
-        u32::try_from(self.map.len() / PAGE_BYTES).unwrap_or(u32::MAX).min(1 << 31)
+        self.max_slots
+    }
+
+    /// The address of `slot`, if `bytes` bytes from there on lie in one segment.
+    #[inline]
+    fn find(&self, slot: u32, bytes: usize) -> Option<*mut u8> {
+        let (segment, offset) = (self.table.get((slot / GROUP_SLOTS) as usize)?, slot as usize * PAGE_BYTES);
+        (offset.checked_add(bytes)? <= segment.end.load(Ordering::Acquire))
+            .then(|| segment.origin.load(Ordering::Relaxed).wrapping_add(offset))
+    }
+
+    #[inline]
+    fn address(&self, slot: u32, bytes: usize) -> *mut u8 {
+        self.find(slot, bytes).unwrap_or_else(|| panic!("slot {slot} is in the arena"))
+    }
+
+    #[inline]
+    pub(crate) fn is_mapped(&self, slot: u32) -> bool {
+        self.find(slot, PAGE_BYTES).is_some()
     }
 
     /// `pages` consecutive slots as one slice.
+    #[inline]
     pub(crate) fn run(&self, slot: u32, pages: u32) -> &[u8] {
-        assert!(u64::from(slot) + u64::from(pages) <= u64::from(self.slots()), "slot {slot} is in the arena");
-        let (offset, len) = (slot as usize * PAGE_BYTES, pages as usize * PAGE_BYTES);
-        // SAFETY: in bounds (asserted); anonymous memory reads as zeros before it is first written. The bytes do not
-        // change while referenced: see the module docs.
-        unsafe { std::slice::from_raw_parts(self.map.as_ptr().add(offset), len) }
+        self.part(slot, 0..pages as usize * PAGE_BYTES)
     }
 
     /// Part of the run that starts at `slot`. For an open run, the caller must request only bytes that were written
     /// before its state was published: see the module docs.
+    #[inline]
     pub(crate) fn part(&self, slot: u32, bytes: Range<usize>) -> &[u8] {
-        let start = slot as usize * PAGE_BYTES + bytes.start;
-        let end = slot as usize * PAGE_BYTES + bytes.end;
-        assert!(start <= end && end <= self.map.len(), "slot {slot} is in the arena");
-        // SAFETY: in bounds (asserted). The bytes do not change while referenced: those of an open run are written
-        // once, before they are published (see the module docs).
-        unsafe { std::slice::from_raw_parts(self.map.as_ptr().add(start), end - start) }
+        assert!(bytes.start <= bytes.end, "the range is not reversed");
+        let address = self.address(slot, bytes.end.max(1));
+        // SAFETY: in one segment (checked by `address`); anonymous memory reads as zeros before it is first written.
+        // The bytes do not change while referenced: those of an open run are written once, before they are published
+        // (see the module docs).
+        unsafe { std::slice::from_raw_parts(address.add(bytes.start), bytes.end - bytes.start) }
     }
 
+    #[inline]
     pub(crate) fn page(&self, slot: u32) -> &PageBytes {
         self.run(slot, 1).first_chunk().expect("the run is one page long")
     }
 
-    /// Backs slots with memory, so that writing them causes no page fault. Their contents do not change, so they may be
-    /// in use. This is only a hint, and needs Linux 5.14.
+    /// Backs slots of one segment with memory, so that writing them causes no page fault. Their contents do not change,
+    /// so they may be in use. This is only a hint, and needs Linux 5.14.
+    #[cfg(all(target_os = "linux", not(feature = "portable")))]
     pub(crate) fn populate(&self, slots: Range<u32>) {
-        let bytes = slots.start as usize * PAGE_BYTES..(slots.end as usize * PAGE_BYTES).min(self.map.len());
-        if !bytes.is_empty() {
-            #[cfg(all(target_os = "linux", not(feature = "portable")))]
-            let _ = self.map.advise_range(Advice::PopulateWrite, bytes.start, bytes.len());
+        let (bytes, before) =
+            (slots.len() * PAGE_BYTES, slots.start as usize * PAGE_BYTES % self.system_page);
+        if let Some(address) = self.find(slots.start, bytes).filter(|_| bytes > 0) {
+            let start = address.wrapping_sub(before).cast();
+            // SAFETY: the range lies in one segment, and the advice does not change its contents.
+            let _ =
+                unsafe { rustix::mm::madvise(start, before + bytes, rustix::mm::Advice::LinuxPopulateWrite) };
         }
     }
+
+    #[cfg(any(not(target_os = "linux"), feature = "portable"))]
+    pub(crate) fn populate(&self, _slots: Range<u32>) {}
 }
 
 /// The only handle that can write to an [`Arena`].
 #[derive(Debug)]
 pub(crate) struct ArenaWriter {
     arena: Arc<Arena>,
+    /// The slots that have address space.
+    mapped: u32,
     /// With strict accounting: the length of the prefix that was made writable.
     writable: usize,
     /// By slot: the epoch in which it was allocated, or [`FREE`].
@@ -445,6 +593,40 @@ pub(crate) struct ArenaWriter {
 const FREE: u64 = u64::MAX;
 
 impl ArenaWriter {
+    fn new(arena: Arena) -> ArenaWriter {
+        ArenaWriter { arena: Arc::new(arena), mapped: 0, writable: 0, births: Vec::new(), epoch: 1 }
+    }
+
+    /// The end of the last segment.
+    pub(crate) fn mapped_slots(&self) -> u32 {
+        self.mapped
+    }
+
+    /// Maps a segment of at least `slots` slots, which must fit into the arena. If the OS allows it, the arena grows by
+    /// half, and by room for two such runs.
+    pub(crate) fn map_segment(&mut self, slots: u32) -> io::Result<()> {
+        let map = |slots: u32| {
+            let slots = slots.next_multiple_of(GROUP_SLOTS).min(self.arena.max_slots - self.mapped);
+            self.arena.accounting.map(slots as usize * PAGE_BYTES)
+        };
+        let map = map((2 * slots).max(self.mapped / 2)).or_else(|_| map(slots))?;
+        self.add_segment(map);
+        Ok(())
+    }
+
+    fn add_segment(&mut self, map: MmapRaw) {
+        assert!(self.mapped.is_multiple_of(GROUP_SLOTS), "only the last segment ends within a group");
+        let end = (self.mapped as usize + map.len() / PAGE_BYTES).min(self.arena.max_slots as usize) as u32;
+        let origin = map.as_mut_ptr().wrapping_sub(self.mapped as usize * PAGE_BYTES);
+        for group in self.mapped / GROUP_SLOTS..end.div_ceil(GROUP_SLOTS) {
+            let segment = &self.arena.table[group as usize];
+            segment.origin.store(origin, Ordering::Relaxed);
+            segment.end.store(end as usize * PAGE_BYTES, Ordering::Release);
+        }
+        self.arena.mappings.lock().unwrap_or_else(PoisonError::into_inner).push(map);
+        self.mapped = end;
+    }
+
     pub(crate) fn epoch(&self) -> u64 {
         self.epoch
     }
@@ -459,14 +641,16 @@ impl ArenaWriter {
         self.births[slot as usize]
     }
 
-    /// Makes the first `slots` slots usable. Fails if the OS cannot commit the memory.
+    /// Makes the first `slots` slots usable. The new ones must be in one segment. Fails if the OS cannot commit the
+    /// memory.
     pub(crate) fn grow(&mut self, slots: u32) -> io::Result<()> {
-        let end =
-            (slots as usize * PAGE_BYTES).next_multiple_of(self.arena.system_page).min(self.arena.map.len());
+        let end = (slots as usize * PAGE_BYTES).next_multiple_of(self.arena.system_page);
+        let end = end.min(self.mapped as usize * PAGE_BYTES);
         if self.arena.accounting == Accounting::Written || end <= self.writable {
             return Ok(());
         }
-        let (start, bytes) = (self.arena.map.as_mut_ptr().wrapping_add(self.writable), end - self.writable);
+        let bytes = end - self.writable;
+        let start = self.arena.address((self.writable / PAGE_BYTES) as u32, bytes);
         // SAFETY: the range consists of whole OS pages within the map. They stay readable and keep their contents.
         unsafe { rustix::mm::mprotect(start.cast(), bytes, MprotectFlags::READ | MprotectFlags::WRITE)? };
         self.writable = end;
@@ -506,17 +690,13 @@ impl ArenaWriter {
     /// Like [`ArenaWriter::page_mut`], for consecutive slots.
     pub(crate) fn run_mut(&mut self, slot: u32, pages: u32) -> &mut [u8] {
         let (start, end) = (slot as usize, slot as usize + pages as usize);
-        assert!(end <= self.arena.slots() as usize, "slot {slot} is in the arena");
+        let bytes = pages as usize * PAGE_BYTES;
+        let address = self.arena.address(slot, bytes.max(1));
         let unpublished = self.births[start..end].iter().all(|birth| *birth == self.epoch);
         assert!(unpublished, "slot {slot} may be seen by a view");
         // SAFETY: in bounds (asserted). The slots were allocated in the unpublished epoch (asserted), so all references
         // to them come from this writer, which is borrowed mutably.
-        unsafe {
-            std::slice::from_raw_parts_mut(
-                self.arena.map.as_mut_ptr().add(start * PAGE_BYTES),
-                (end - start) * PAGE_BYTES,
-            )
-        }
+        unsafe { std::slice::from_raw_parts_mut(address, bytes) }
     }
 
     /// Returns the memory of free slots to the OS; their contents are lost. If OS pages are larger than slots, a page
@@ -529,11 +709,13 @@ impl ArenaWriter {
         if aligned.is_empty() {
             return Ok(());
         }
+        let address = self.arena.address((aligned.start / PAGE_BYTES) as u32, aligned.len());
         // SAFETY: nothing refers to free slots (asserted), and a newly allocated slot is written before it is read. The
         // OS drops whole OS pages. The map and the range are aligned to them, and the range lies within the free slots,
         // so no neighboring slot is affected.
-        unsafe {
-            self.arena.map.unchecked_advise_range(UncheckedAdvice::DontNeed, aligned.start, aligned.len())
+        match unsafe { libc::madvise(address.cast(), aligned.len(), libc::MADV_DONTNEED) } {
+            0 => Ok(()),
+            _ => Err(io::Error::last_os_error()),
         }
     }
 }
@@ -575,7 +757,7 @@ impl ArenaWriter {
     /// Opens a run that was allocated in the epoch being built. Its first `head` bytes are written on close.
     pub(crate) fn open(&mut self, slot: u32, pages: u32, head: usize) -> OpenRun {
         let end = pages as usize * PAGE_BYTES;
-        assert!(head <= end && slot as usize * PAGE_BYTES + end <= self.arena.map.len());
+        assert!(head <= end && self.arena.find(slot, end).is_some());
         let births = &self.births[slot as usize..(slot + pages) as usize];
         assert!(births.iter().all(|birth| *birth == self.epoch), "slot {slot} may be seen by a view");
         OpenRun { slot, pages, head, gap: head..end }
@@ -615,7 +797,7 @@ impl ArenaWriter {
         // head, so no state includes them, and readers access only the ranges of their state ([`Arena::part`]). The
         // writer's own references borrow from the tree that owns this writer. So nothing refers to the bytes.
         unsafe {
-            let to = self.arena.map.as_mut_ptr().add(run.slot as usize * PAGE_BYTES + at);
+            let to = self.arena.address(run.slot, run.pages as usize * PAGE_BYTES).add(at);
             std::ptr::copy_nonoverlapping(bytes.as_ptr(), to, bytes.len());
         }
     }

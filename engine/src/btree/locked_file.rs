@@ -10,6 +10,7 @@ use crate::error::Error;
 use crate::file::File;
 use crate::limits::PAGE_BYTES;
 
+use super::address_space::grow_map;
 use super::shared::Shared;
 
 /// Upper bound of the proportional growth step of the file: 64 MiB.
@@ -54,6 +55,7 @@ impl<'a> LockedFile<'a> {
     fn extend(&self, end: u64) -> Result<u64, Error> {
         let bytes = end * PAGE_BYTES as u64;
         let wanted = (end - self.shared.file_pages()) * PAGE_BYTES as u64;
+        grow_map(self.file, &self.shared.map, bytes, self.shared.max_pages() * PAGE_BYTES as u64)?;
         self.file.set_len(bytes).map_err(|e| Error::growing(self.shared.name(), bytes, wanted, e))?;
         self.shared.set_file_pages(end);
         Ok(end)

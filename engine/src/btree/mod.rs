@@ -157,6 +157,7 @@
 //! So only a read can use a corrupt page, until the next expiry. It may then return wrong bytes or an error, but it does
 //! not panic. The first corrupt page that any thread finds is recorded for the writer. Arena pages have no checksums.
 
+mod address_space;
 mod balance;
 mod cache;
 mod check;
@@ -174,12 +175,7 @@ mod tests;
 mod tree;
 mod verified;
 
-use rustix::io::Errno;
-
-use crate::error::Error;
-use crate::file::File;
-use crate::limits::{PAGE_BYTES, USER_META_BYTES};
-use crate::mmap::{Map, within_limit};
+use crate::limits::USER_META_BYTES;
 
 pub(crate) use cache::read_ahead::DefragmentReadAhead;
 pub use cache::read_mode::NotCached;
@@ -223,11 +219,11 @@ pub(crate) enum Weight {
 
 #[derive(Clone, Debug)]
 pub(crate) struct TreeOptions {
-    /// Address space reserved for the file, in bytes; the file cannot grow beyond.
+    /// The most address space for the file, in bytes; the file cannot grow beyond.
     pub(crate) reserve_bytes: u64,
     /// The minimum growth step of the file, in bytes. A larger file grows by a sixteenth of its length.
     pub(crate) grow_bytes: u64,
-    /// Address space reserved for the arena, in bytes.
+    /// The most address space for the arena, in bytes.
     pub(crate) memory_bytes: usize,
 }
 
@@ -235,34 +231,4 @@ impl Default for TreeOptions {
     fn default() -> Self {
         TreeOptions { reserve_bytes: 256 << 30, grow_bytes: 1 << 20, memory_bytes: 64 << 30 }
     }
-}
-
-/// The operation that an error names if the process cannot reserve the minimum address space.
-const NO_ADDRESS_SPACE: &str = "reserve address space (ulimit -v)";
-
-/// Address space that is kept for file growth if the OS allows it: 1 GiB.
-const MIN_GROWTH_BYTES: u64 = 1 << 30;
-
-/// Maps a file of `len` bytes over `reserve` bytes of address space, but at most half of the process's limit. Retries
-/// with half the size after ENOMEM. The file cannot grow beyond the map.
-fn map_for_growth(file: &dyn File, reserve: u64, len: u64) -> Result<Map, Error> {
-    let mut reserve = within_limit(reserve, 2).max(len);
-    loop {
-        match file.map(reserve) {
-            Err(e) if Errno::from_io_error(&e) == Some(Errno::NOMEM) && reserve > len => {
-                let half = if reserve / 2 > len + MIN_GROWTH_BYTES {
-                    reserve / 2
-                } else {
-                    len + (reserve - len) / 2
-                };
-                reserve = (half / PAGE_BYTES as u64 * PAGE_BYTES as u64).max(len);
-            }
-            mapped => return mapped.map_err(|e| Error::io(NO_ADDRESS_SPACE, 0, e)),
-        }
-    }
-}
-
-/// Address space for the arena: at most an eighth of the process's limit.
-fn arena_reserve_bytes(memory_bytes: usize) -> usize {
-    usize::try_from(within_limit(memory_bytes as u64, 8)).unwrap_or(memory_bytes)
 }

@@ -8,7 +8,7 @@ use mutants::fault;
 
 use crate::error::Error;
 use crate::file::File;
-use crate::limits::PAGE_BYTES;
+use crate::limits::{MAX_PAGES, PAGE_BYTES};
 use crate::mmap::{Arena, Map, PageBytes, prefetch};
 
 use super::cache::page_cache::{DeviceReads, PageRange};
@@ -37,6 +37,7 @@ pub(crate) struct Shared {
     arena: Arc<Arena>,
     /// The length of the file in pages. Every page that a state or a view refers to is always below it.
     file_pages: AtomicU64,
+    max_pages: u64,
     pub(super) verified: Verified,
     pub(super) reads: Box<DeviceReads>,
     pub(super) scan_pages: Box<ScanPages>,
@@ -63,7 +64,8 @@ impl std::fmt::Debug for Device {
 
 impl Shared {
     pub(crate) fn new(map: Map, arena: Arc<Arena>, file_pages: u64, name: String) -> Self {
-        let verified = Verified::new(map.reserved() / PAGE_BYTES as u64);
+        let max_pages = (map.reserved() / PAGE_BYTES as u64).min(MAX_PAGES);
+        let verified = Verified::new(max_pages);
         let file_pages = AtomicU64::new(file_pages);
         let (poisoned, metas) = (AtomicBool::new(false), Default::default());
         let (corruption, growth) = (OnceLock::new(), Growth::default());
@@ -72,6 +74,7 @@ impl Shared {
             map,
             arena,
             file_pages,
+            max_pages,
             verified,
             reads,
             scan_pages: Box::default(),
@@ -82,6 +85,19 @@ impl Shared {
             device: None,
             metas,
             growth,
+        }
+    }
+
+    /// Lets the file and its map grow to `max_bytes`.
+    pub(super) fn growing_to(self, max_bytes: u64) -> Self {
+        let max_pages = (max_bytes / PAGE_BYTES as u64).min(MAX_PAGES);
+        Shared { max_pages, verified: Verified::new(max_pages), ..self }
+    }
+
+    /// Follows a change of the process's memory, if reads check the page cache.
+    pub(crate) fn set_process_memory(&self, bytes: u64) {
+        if self.map.memory_bytes().is_some_and(|known| known != bytes) {
+            self.map.enable_cache_checks(bytes);
         }
     }
 
@@ -123,7 +139,7 @@ impl Shared {
         Error::corrupt(page, reason).with_file_name(&self.name)
     }
 
-    /// The bytes by which the file can grow, on its disk and within its map. See [`File::available_bytes`].
+    /// The bytes by which the file can grow, on its disk and within its maximum length. See [`File::available_bytes`].
     pub(super) fn available_bytes(&self) -> Option<u64> {
         let in_map = self.max_pages().saturating_sub(self.file_pages()) * PAGE_BYTES as u64;
         Some(self.device.as_ref()?.0.available_bytes()?.min(in_map))
@@ -133,9 +149,9 @@ impl Shared {
         self.file_pages.load(Ordering::Acquire)
     }
 
-    /// The maximum length of the file in pages, which the size of the map limits.
+    /// The maximum length of the file in pages, which the address space limits.
     pub(crate) fn max_pages(&self) -> u64 {
-        (self.map.reserved() / PAGE_BYTES as u64).min(crate::limits::MAX_PAGES)
+        self.max_pages
     }
 
     /// Called after the file has grown, and before it is truncated.
@@ -486,7 +502,7 @@ impl Shared {
     #[inline]
     fn unverified_start(&self, page: Ref, bytes: usize) -> &[u8] {
         match page.slot() {
-            Some(slot) if slot < self.arena.slots() => self.arena.part(slot, 0..bytes),
+            Some(slot) if self.arena.is_mapped(slot) => self.arena.part(slot, 0..bytes),
             None if u64::from(page.0) < self.file_pages() => &self.map.page(page.0)[..bytes],
             _ => &[],
         }

@@ -8,9 +8,10 @@ use mutants::fault;
 use crate::error::Error;
 use crate::file::File;
 use crate::limits::{MAX_INLINE_BYTES, MAX_KEY_BYTES, MAX_VALUE_BYTES, PAGE_BYTES};
-use crate::mmap::{Arena, PageBuffer};
+use crate::mmap::PageBuffer;
 use crate::schema::{BUCKETS, Bucket};
 
+use super::address_space::{self, MapGrowth};
 use super::checkpoint::ReturnSlot;
 use super::checkpoint::early_values::EarlyValues;
 use super::checkpoint::meta::{self, FileState, Meta, Root, Roots};
@@ -25,7 +26,7 @@ use super::space::defragment::Defragmenter;
 use super::space::epochs::Epochs;
 use super::space::freelist::{Space, read_map};
 use super::tail::OpenValue;
-use super::{NO_ADDRESS_SPACE, TreeOptions, UserMeta, Weight};
+use super::{TreeOptions, UserMeta, Weight};
 
 /// The single writer's working state.
 pub(crate) struct Tree {
@@ -33,6 +34,7 @@ pub(crate) struct Tree {
     pub(super) file: Arc<dyn File>,
     pub(super) options: TreeOptions,
     pub(super) pages: Epochs,
+    pub(super) map_growth: MapGrowth,
     pub(super) roots: Roots,
     pub(super) meta: UserMeta,
     pub(super) durable: Meta,
@@ -98,12 +100,11 @@ impl Tree {
         if needs_sync {
             file.sync().map_err(|e| Error::io("sync", 0, e))?;
         }
-        let map = super::map_for_growth(&*file, options.reserve_bytes, len)?;
+        let (map, max_bytes) = address_space::map_file(&*file, &options, len)?;
         let metas = meta::read_from_device(&*file, &map, len)?;
         let found = meta::select(len, |slot| metas[slot as usize])?;
-        let reserve = super::arena_reserve_bytes(options.memory_bytes);
-        let (arena, writer) = Arena::reserve(reserve).map_err(|e| Error::io(NO_ADDRESS_SPACE, 0, e))?;
-        let shared = Shared::new(map, arena, len / PAGE_BYTES as u64, file.describe());
+        let ((arena, writer), map_growth) = (address_space::arena(&*file, &options)?, MapGrowth::new(&map));
+        let shared = Shared::new(map, arena, len / PAGE_BYTES as u64, file.describe()).growing_to(max_bytes);
         let shared = Arc::new(shared.with_device(&file));
         let (durable, other_meta) = match found {
             FileState::New => (create(&*file, &shared)?, None),
@@ -139,6 +140,7 @@ impl Tree {
             file,
             options,
             pages,
+            map_growth,
             roots,
             meta,
             durable,
@@ -163,6 +165,10 @@ impl Tree {
             changes: [0; BUCKETS],
             retired_file_run: false,
         })
+    }
+
+    pub(crate) fn set_process_memory(&self, bytes: u64) {
+        self.shared.set_process_memory(bytes);
     }
 
     pub(crate) fn get(&self, bucket: Bucket, key: &[u8]) -> Result<Option<&[u8]>, Error> {

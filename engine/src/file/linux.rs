@@ -2,9 +2,10 @@
 
 use std::fs::File;
 use std::io;
+use std::os::fd::AsRawFd as _;
 
 use memmap2::{Advice, MmapOptions};
-use rustix::fs::{AtFlags, FallocateFlags, IFlags, OFlags, StatxFlags};
+use rustix::fs::{AtFlags, FallocateFlags, IFlags, Mode, OFlags, StatxFlags};
 use rustix::io::{Errno, retry_on_intr};
 
 use super::Alignment;
@@ -48,6 +49,14 @@ pub(super) fn alignment(file: &File) -> Option<Alignment> {
     let reported = rustix::fs::statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN).ok()?;
     let known = StatxFlags::from_bits_retain(reported.stx_mask).contains(StatxFlags::DIOALIGN);
     known.then_some(Alignment { memory: reported.stx_dio_mem_align, offset: reported.stx_dio_offset_align })
+}
+
+/// Opens the same file with `O_DIRECT` if `file` lacks it, and else without. This needs `/proc`.
+pub(super) fn reopen_with_other_caching(file: &File) -> io::Result<File> {
+    let flags = rustix::fs::fcntl_getfl(file)? & (OFlags::RWMODE | OFlags::DIRECT);
+    let path = format!("/proc/self/fd/{}", file.as_raw_fd());
+    Ok(retry_on_intr(|| rustix::fs::open(&path, (flags ^ OFlags::DIRECT) | OFlags::CLOEXEC, Mode::empty()))?
+        .into())
 }
 
 /// Lengthens the file from `len` to `bytes`, and reserves the space if the file system can.

@@ -25,6 +25,10 @@ pub(super) fn alignment(_: &File) -> Option<Alignment> {
     None
 }
 
+pub(super) fn reopen_with_other_caching(_: &File) -> io::Result<File> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 /// Writes zeros, which reserves the space unless the file system copies on write. The length changes in one step, so
 /// that it is always a whole number of pages.
 pub(super) fn grow(file: &File, len: u64, bytes: u64) -> io::Result<()> {

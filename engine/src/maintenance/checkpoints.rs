@@ -196,6 +196,10 @@ impl Schedule {
         &self.policy
     }
 
+    pub(super) fn set_dirty_bytes(&mut self, bytes: usize) {
+        self.policy.dirty_bytes = bytes;
+    }
+
     /// Lowers the policy's threshold, so that checkpoints begin well before `full` dirty bytes.
     pub(super) fn limit_to(&mut self, full: usize) {
         self.policy.dirty_bytes = self.policy.dirty_bytes.min(full / 4);

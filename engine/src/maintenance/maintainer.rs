@@ -154,6 +154,12 @@ impl Maintainer {
         Arc::clone(&self.rate)
     }
 
+    /// Replaces [`CheckpointPolicy::dirty_bytes`].
+    #[doc(hidden)]
+    pub fn set_dirty_bytes(&mut self, bytes: usize) {
+        self.schedule.set_dirty_bytes(bytes);
+    }
+
     /// The memory pressure at `bytes` bytes in memory.
     pub fn load(&self, bytes: usize) -> MemoryPressure {
         self.schedule.policy().load(bytes)

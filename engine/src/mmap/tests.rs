@@ -26,9 +26,10 @@ fn aligned_range_covers_exactly_the_whole_os_pages() {
 #[test]
 fn release_keeps_neighboring_slots() {
     for system in SYSTEM_PAGES.into_iter().filter(|page| page.is_multiple_of(rustix::param::page_size())) {
-        let map = MmapRaw::from(MmapOptions::new().len(1 << 20).map_anon().unwrap());
-        let arena = Arc::new(Arena { map, accounting: Accounting::Written, system_page: system });
-        let mut writer = ArenaWriter { arena: Arc::clone(&arena), writable: 0, births: Vec::new(), epoch: 1 };
+        let mut writer =
+            ArenaWriter::new(Arena { system_page: system, ..Arena::unmapped(Accounting::Written, 1 << 20) });
+        writer.map_segment(128).unwrap();
+        let arena = Arc::clone(&writer.arena);
         writer.take(0, 128);
         writer.run_mut(0, 128).fill(7);
         writer.free(5, 100);
@@ -50,7 +51,8 @@ fn release_keeps_neighboring_slots() {
 
 /// The writable bytes of the arena, which strict accounting counts as committed.
 fn committed(arena: &Arena) -> usize {
-    let (start, end) = (arena.map.as_ptr() as usize, arena.map.as_ptr() as usize + arena.map.len());
+    let start = arena.address(0, 1) as usize;
+    let end = start + arena.slots() as usize * PAGE_BYTES;
     let maps = std::fs::read_to_string("/proc/self/maps").unwrap();
     let lines = maps.lines().filter_map(|line| {
         let (range, rest) = line.split_once(' ')?;
@@ -66,7 +68,7 @@ fn committed(arena: &Arena) -> usize {
 #[test]
 fn strict_accounting_commits_memory_on_demand() {
     let (arena, mut writer) = Arena::reserve_as(Accounting::Writable, 8 << 30).unwrap();
-    assert_eq!((arena.map.len(), committed(&arena)), (8 << 30, 0));
+    assert_eq!((arena.slots() as usize * PAGE_BYTES, committed(&arena)), (8 << 30, 0));
     for slots in [1024, 1024, 2048, 5000] {
         writer.grow(slots).unwrap();
         assert_eq!(committed(&arena), slots as usize * PAGE_BYTES);
@@ -78,4 +80,27 @@ fn strict_accounting_commits_memory_on_demand() {
     assert!(
         arena.run(0, 100).iter().all(|byte| *byte == 7) && arena.run(100, 4900).iter().all(|byte| *byte == 0)
     );
+}
+
+#[test]
+fn an_arena_grows_by_segments_and_its_pages_do_not_move() {
+    for accounting in [Accounting::Written, Accounting::Writable] {
+        let mut writer = ArenaWriter::new(Arena::unmapped(accounting, 100 << 20));
+        let (arena, mut pages) = (Arc::clone(&writer.arena), Vec::new());
+        while writer.mapped_slots() < arena.slots() {
+            let first = writer.mapped_slots();
+            assert!(!arena.is_mapped(first));
+            writer.map_segment(1).unwrap();
+            let end = writer.mapped_slots();
+            assert!(end <= first + first / 2 + GROUP_SLOTS, "from {first} to {end}");
+            assert!(first == 0 || arena.find(first - 1, 2 * PAGE_BYTES).is_none(), "a run spans segments");
+            writer.grow(end).unwrap();
+            for slot in [first, end - 1] {
+                writer.take(slot, 1);
+                writer.page_mut(slot)[..4].copy_from_slice(&slot.to_le_bytes());
+                pages.push((slot, arena.page(slot)));
+            }
+        }
+        assert!(pages.len() > 10 && pages.iter().all(|(slot, page)| page[..4] == slot.to_le_bytes()));
+    }
 }

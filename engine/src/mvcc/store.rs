@@ -22,7 +22,7 @@ use crate::schema;
 /// Options of a store.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Address space reserved for the file, in bytes; the file can't grow beyond.
+    /// The most address space for the file, in bytes; the file can't grow beyond.
     pub reserve_bytes: u64,
     /// The file grows in steps of this many bytes.
     pub grow_bytes: u64,
@@ -357,6 +357,12 @@ impl Store {
     #[doc(hidden)]
     pub fn max_dirty_bytes(&self) -> usize {
         self.tree.arena_bytes() / 4
+    }
+
+    /// Follows a change of the process's memory: see [`OsFile::with_cache_checks`](crate::OsFile::with_cache_checks).
+    #[doc(hidden)]
+    pub fn set_process_memory(&self, bytes: u64) {
+        self.tree.set_process_memory(bytes);
     }
 
     /// Whether the views of readers pin their whole share of the reserved address space.

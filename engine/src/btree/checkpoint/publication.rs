@@ -22,6 +22,7 @@ use crate::btree::tree::Tree;
 impl Tree {
     /// Makes all changes visible to new readers and returns that state.
     pub(crate) fn publish(&mut self) -> ReadTxn {
+        self.observe_map_growth();
         let newest = self.pages.newest();
         let outdated = newest.epoch < self.swapped_epoch;
         if outdated || !self.is_published() {
@@ -50,6 +51,7 @@ impl Tree {
             self.pages.sweep();
         }
         self.pages.release(RELEASE_SLOTS_AT_PUBLISH);
+        self.unmap_outgrown();
         ReadTxn { view: Arc::clone(self.pages.newest()) }
     }
 

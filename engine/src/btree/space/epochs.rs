@@ -18,6 +18,7 @@ use crate::error::Error;
 use crate::mmap::{ArenaWriter, PageBytes};
 
 use super::freelist::Space;
+use crate::btree::address_space::NO_ADDRESS_SPACE;
 use crate::btree::page::Ref;
 use crate::btree::search::read::View;
 
@@ -54,6 +55,8 @@ pub(crate) struct Epochs {
     /// The free slots that are still backed by physical memory.
     resident: Space,
     max_slots: u32,
+    /// The first slot of each later segment of the arena is never free, so that no run spans two segments.
+    separators: u64,
     /// By slot: whether it was retired.
     retired: Vec<bool>,
     /// Arena pages that are reachable from the working state.
@@ -115,6 +118,7 @@ impl Epochs {
             slots: Space::new(0),
             resident: Space::new(0),
             max_slots,
+            separators: 0,
             retired: Vec::new(),
             dirty: 0,
             pins: vec![Pin::new(view)],
@@ -146,6 +150,11 @@ impl Epochs {
 
     pub(crate) fn newest(&self) -> &Arc<View> {
         &self.pins.last().expect("the newest view is never dropped").view
+    }
+
+    /// The number of published views that still exist, and the epoch of the oldest.
+    pub(crate) fn views(&self) -> (usize, u64) {
+        (self.pins.len(), self.pins[0].view.epoch)
     }
 
     /// Older views that a reader still holds, oldest first.
@@ -231,17 +240,23 @@ impl Epochs {
         }
     }
 
-    /// Adds at least `pages` free slots.
+    /// Adds free slots for a run of `pages`, or else the rest of the arena's last segment.
     fn grow(&mut self, pages: u32) -> Result<(), Error> {
         let old = self.slots.pages() as u32;
-        let more = SLOTS_STEP.max(pages).min(self.max_slots - old);
-        if more == 0 || (more < pages) {
+        let needs_segment = old == self.arena.mapped_slots();
+        let separator = u32::from(needs_segment && old > 0);
+        if self.max_slots - old < pages + separator {
             let (found, limit) = (u64::from(old) + u64::from(pages), u64::from(self.max_slots));
             return Err(Error::Limit { what: "pages changed since the last checkpoint", found, limit });
         }
+        if needs_segment {
+            self.arena.map_segment(pages + separator).map_err(|e| Error::io(NO_ADDRESS_SPACE, 0, e))?;
+        }
+        let more = SLOTS_STEP.max(pages + separator).min(self.arena.mapped_slots() - old);
         self.arena.grow(old + more).map_err(|e| Error::io("commit memory for changes", 0, e))?;
         self.slots.extend(u64::from(old + more));
-        self.slots.free(old, more);
+        self.slots.free(old + separator, more - separator);
+        self.separators += u64::from(separator);
         self.resident.extend(u64::from(old + more));
         self.retired.resize((old + more) as usize, false);
         Ok(())
@@ -443,7 +458,7 @@ impl Epochs {
 
     /// Allocated arena pages: the dirty pages, and retired ones that views still pin.
     pub(crate) fn slots_in_use(&self) -> u64 {
-        self.slots.pages() - self.slots.free_pages()
+        self.slots.pages() - self.slots.free_pages() - self.separators
     }
 
     /// File pages that the working state refers to, without those that a running checkpoint allocates.

@@ -7,8 +7,9 @@ use mutants::EngineFault;
 use rand::RngExt;
 
 use super::{Model, assert_intact, change, dump, env_size, memory_file, open, plant, random, user_meta};
-use crate::btree::ReadTxn;
+use crate::btree::{ReadTxn, Tree, TreeOptions, Weight};
 use crate::file::File;
+use crate::schema::KEYS;
 
 /// A run with `ReuseUnderReader` has no checkpoints. One that reads reused pages makes the writer free pages of its own
 /// tree, and copying a page onto itself aborts the process.
@@ -113,4 +114,28 @@ fn reuse_under_a_reader_is_found() {
     run(1, 250, Checkpoints::Off).unwrap();
     plant(EngineFault::ReuseUnderReader);
     run(1, 250, Checkpoints::Off).expect_err("a page reused under a view must be found");
+}
+
+#[test]
+fn a_view_keeps_its_references_while_the_map_grows_and_then_gives_the_old_mappings_back() {
+    let mut tree = Tree::open(Arc::new(memory_file()), TreeOptions::default()).unwrap();
+    let value = |key: u8| vec![key; 512 << 10];
+    let store = |tree: &mut Tree, key: u8| {
+        tree.put(KEYS, &[key], &value(key), Weight::Live).unwrap();
+        super::checkpoint(tree).unwrap();
+        tree.publish()
+    };
+    let view = store(&mut tree, 0);
+    let (borrowed, first_bytes) = (view.bucket(KEYS).get(&[0]).unwrap().unwrap(), tree.shared.map.reserved());
+    (1..24).for_each(|key| drop(store(&mut tree, key)));
+    let shared = Arc::downgrade(&tree.shared);
+    let lengths =
+        || shared.upgrade().map(|shared| (shared.map.reserved(), shared.map.mapped_bytes())).unwrap();
+    let (newest, all) = lengths();
+    assert!(first_bytes <= 4 << 20 && newest <= 2 * tree.file_bytes() && all > newest, "{newest} {all}");
+    assert!(borrowed == value(0));
+    drop(view);
+    let view = tree.publish();
+    assert_eq!(lengths(), (newest, newest));
+    assert!((0..24).all(|key| view.bucket(KEYS).get(&[key]).unwrap().unwrap() == value(key)));
 }
