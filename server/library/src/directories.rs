@@ -8,7 +8,7 @@ use std::{fs, io};
 use crate::{Error, Result};
 
 /// In `member/` and in a separate log directory. With its dot, it does not count as a part of a member's state.
-const ID_FILE: &str = ".store-id";
+pub(crate) const ID_FILE: &str = ".store-id";
 
 /// The working directory may change while the store is open.
 pub(crate) fn absolute(path: &Path) -> Result<PathBuf> {

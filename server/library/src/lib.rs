@@ -45,6 +45,7 @@ mod condition;
 mod directories;
 mod entry;
 mod error;
+mod file_modes;
 mod iter;
 mod key_range;
 mod last_write;

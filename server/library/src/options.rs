@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use state::local::{self, AutoCompaction, OpenMode};
 
-use crate::{Error, Result, Retention};
+use crate::{Error, Result, Retention, file_modes};
 
 /// Less would mean a checkpoint for every few writes.
 const MIN_MEMORY_BYTES: usize = 4 << 20;
@@ -69,9 +69,9 @@ impl Options {
 
     /// Whether a write of keys waits until it is durable, which is the default.
     ///
-    /// Otherwise it returns as soon as it is visible, and a crash or a kill may lose it. The store then has all writes up
-    /// to some revision, and none after that. Writes become durable about every 100 ms, and by
-    /// [`Store::sync`](crate::Store::sync) and by closing.
+    /// Otherwise it returns once it is visible and the kernel has it. It survives any end of the program, but a crash
+    /// of the machine may lose it. The store then has all writes up to some revision, and none after that. Writes become
+    /// durable about every 100 ms, and by [`Store::sync`](crate::Store::sync) and by closing.
     ///
     /// ```
     /// # let dir = tempfile::tempdir()?;
@@ -87,8 +87,26 @@ impl Options {
         self
     }
 
+    /// Whether a write that is not [synced](Options::sync_writes) stays in the program's memory until it becomes durable.
+    /// That saves a system call, but an exit without closing the store, or a kill, may then lose it too. It is off by
+    /// default.
+    pub fn buffer_writes(mut self, buffers: bool) -> Options {
+        self.member.buffers_writes = buffers;
+        self
+    }
+
+    /// Sets the mode of the store's files and snapshots, such as `0o640`, whatever the umask is. `member/` and the
+    /// directories that opening creates get it too, and may be searched by those who may read.
+    ///
+    /// By default new files have `0o600`, new directories `0o700`, and existing ones keep their modes.
+    pub fn file_mode(mut self, mode: u32) -> Options {
+        self.member.file_mode = Some(mode);
+        self
+    }
+
     /// Limits the memory of changes that wait for a checkpoint, to at least 4 MiB. Writes that add data wait at half of
-    /// it, and all others at the limit. By default it is an eighth of the machine's memory, from 128 MiB to 2 GiB.
+    /// it, and all others at the limit. By default it is an eighth of the machine's memory or of the cgroup's
+    /// current limit, from 128 MiB to 2 GiB.
     ///
     /// The limit does not count writes in progress, what views and watchers hold, or the page cache.
     pub fn memory_bytes(mut self, bytes: usize) -> Options {
@@ -140,6 +158,7 @@ impl Options {
             (false, true) => OpenMode::Create,
             (false, false) => OpenMode::Existing,
         };
+        member.file_mode.into_iter().try_for_each(file_modes::check)?;
         if let Some(bytes) = self.memory_bytes {
             if bytes < MIN_MEMORY_BYTES {
                 let reason = format!("the memory must be at least {MIN_MEMORY_BYTES} bytes, not {bytes}");
@@ -173,6 +192,8 @@ impl fmt::Debug for Options {
             .field("create_if_missing", &self.creates)
             .field("read_only", &self.is_read_only)
             .field("sync_writes", &self.member.syncs_writes)
+            .field("buffer_writes", &self.member.buffers_writes)
+            .field("file_mode", &self.member.file_mode.map(|mode| format!("{mode:#o}")))
             .field("memory_bytes", &self.memory_bytes)
             .field("wal_dir", &self.member.wal_dir)
             .field("compression", &self.member.compression.is_enabled())

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{BufWriter, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -33,6 +33,10 @@ pub(crate) fn save(member: &LocalMember, path: &Path) -> Result<Revision> {
 }
 
 fn write(member: &LocalMember, file: File) -> Result<Revision, snapshot::Error> {
+    member
+        .file_mode()
+        .into_iter()
+        .try_for_each(|mode| file.set_permissions(fs::Permissions::from_mode(mode)))?;
     let writer = SnapshotWriter::for_client(member.reader().view(), || true)?;
     let (mut out, hash) = writer.write_hashed(BufWriter::with_capacity(WRITE_BYTES, file))?;
     out.write_all(&hash)?;

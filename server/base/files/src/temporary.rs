@@ -1,9 +1,9 @@
 //! Temporary data directories, and the removal of those whose process has ended.
 //!
 //! A value in a `static` is never dropped, and neither is one of a killed process. So the owner locks its directory, and
-//! each new one removes those that are not locked.
+//! each new one removes those that are not locked. An open store locks `member/` anyway, so that lock can take over.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, DirBuilder, File, TryLockError};
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
@@ -13,12 +13,14 @@ const PREFIX: &str = "graven-temporary-";
 /// An empty file that the owner creates after it has locked the directory. Its name ends with that of the directory, so
 /// a copy under another name is never removed.
 const MARKER_PREFIX: &str = ".remove-";
+/// The marker of a directory whose lock is that of its `member/`. Earlier releases leave such a directory alone.
+const STORE_MARKER_PREFIX: &str = ".remove-store-";
 
 /// A private directory that is removed when this is dropped.
 #[derive(Debug)]
 pub struct TemporaryDir {
     path: PathBuf,
-    _lock: File,
+    lock: Option<File>,
     /// The child of a `fork` has another id, and must leave the directory to its parent.
     process: u32,
 }
@@ -31,13 +33,22 @@ impl TemporaryDir {
         DirBuilder::new().mode(0o700).create(&path)?;
         let lock = File::open(&path).inspect_err(|_| _ = fs::remove_dir(&path))?;
         let (user, is_locked) = (lock.metadata().map(|own| own.uid()), lock.try_lock().is_ok());
-        let dir = TemporaryDir { path, _lock: lock, process };
+        let dir = TemporaryDir { path, lock: Some(lock), process };
         // On a file system that cannot lock a directory, only dropping removes it.
         if is_locked {
-            File::create_new(marker(&dir.path))?;
+            File::create_new(marker(&dir.path, MARKER_PREFIX))?;
             remove_abandoned(&parent, user?);
         }
         Ok(dir)
+    }
+
+    /// Closes the descriptor of the directory's own lock, if a store has locked `member/`. The caller keeps that lock.
+    pub fn rely_on_store_lock(&mut self) {
+        let [own, of_store] = [MARKER_PREFIX, STORE_MARKER_PREFIX].map(|prefix| marker(&self.path, prefix));
+        let is_locked = |member: File| matches!(member.try_lock(), Err(TryLockError::WouldBlock));
+        if File::open(crate::member(&self.path)).is_ok_and(is_locked) && fs::rename(own, of_store).is_ok() {
+            self.lock = None;
+        }
     }
 
     /// An absolute path.
@@ -54,8 +65,8 @@ impl Drop for TemporaryDir {
     }
 }
 
-fn marker(dir: &Path) -> PathBuf {
-    dir.join(format!("{MARKER_PREFIX}{}", dir.file_name().unwrap_or_default().display()))
+fn marker(dir: &Path, prefix: &str) -> PathBuf {
+    dir.join(format!("{prefix}{}", dir.file_name().unwrap_or_default().display()))
 }
 
 /// Errors are ignored, because the caller does not depend on this.
@@ -64,13 +75,21 @@ fn remove_abandoned(parent: &Path, user: u32) {
         // The metadata is that of a symbolic link itself.
         if entry.file_name().as_encoded_bytes().starts_with(PREFIX.as_bytes())
             && entry.metadata().is_ok_and(|found| found.is_dir() && found.uid() == user)
-            && marker(&entry.path()).exists()
-            && let Ok(lock) = File::open(entry.path())
-            && lock.try_lock().is_ok()
+            && is_abandoned(&entry.path())
         {
             let _ = fs::remove_dir_all(entry.path());
         }
     }
+}
+
+/// The owner renames the marker before it releases the first lock, so the marker is checked again under the lock.
+fn is_abandoned(dir: &Path) -> bool {
+    [(MARKER_PREFIX, dir.to_owned()), (STORE_MARKER_PREFIX, crate::member(dir))].iter().any(
+        |(prefix, locked)| {
+            let is_marked = || marker(dir, prefix).exists();
+            is_marked() && File::open(locked).is_ok_and(|lock| lock.try_lock().is_ok() && is_marked())
+        },
+    )
 }
 
 #[cfg(test)]
@@ -94,5 +113,20 @@ mod tests {
         assert!(paths[0].exists() && !paths[1].exists() && kept.exists());
         drop(used);
         assert_eq!(fs::read_dir(&parent).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn the_lock_of_a_store_takes_over() {
+        let parent = tempfile::tempdir().unwrap();
+        let mut dir = TemporaryDir::new_in(parent.path()).unwrap();
+        fs::create_dir(crate::member(dir.path())).unwrap();
+        dir.rely_on_store_lock();
+        assert!(dir.lock.is_some(), "no store has locked it");
+        let store = File::open(crate::member(dir.path())).unwrap();
+        store.try_lock().unwrap();
+        dir.rely_on_store_lock();
+        assert!(dir.lock.is_none() && !is_abandoned(dir.path()));
+        drop(store);
+        assert!(is_abandoned(dir.path()));
     }
 }

@@ -2,20 +2,23 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use engine::ChangeKind;
+use state::local::DeletionPolicy;
 
 use super::{RECORD_OVERHEAD_BYTES, STEPS, StepCounter};
 use crate::Revision;
 use crate::view::oldest_revision;
+use crate::watch::Hub;
 
 /// The time that watchers get to read a large deletion from the history, before it is compacted.
 const WATCHER_DELAY: Duration = Duration::from_secs(10);
 
 pub(crate) struct Deletions {
     keep: u64,
+    hub: Arc<Hub>,
     counter: StepCounter,
     history: Mutex<History>,
     /// Compactions that wait for watchers, and since when.
@@ -35,15 +38,16 @@ struct History {
 }
 
 impl Deletions {
-    pub(super) fn new(keep: u64, step: u64, opened_at: Revision) -> Deletions {
-        Deletions {
+    pub(super) fn new(keep: u64, step: u64, opened_at: Revision, hub: &Arc<Hub>) -> Arc<Deletions> {
+        Arc::new(Deletions {
             keep,
+            hub: Arc::clone(hub),
             counter: StepCounter::new(step, opened_at),
             history: Mutex::default(),
             due: Mutex::default(),
             has_due: AtomicBool::new(false),
             has_freed: AtomicBool::new(false),
-        }
+        })
     }
 
     /// Counts a revision that may have deleted keys. After each step it counts all deletions in the history, which
@@ -65,16 +69,27 @@ impl Deletions {
     }
 
     /// The revision to compact at now, if any.
-    pub(super) fn take_due(&self, has_watchers: impl FnOnce() -> bool) -> Option<Revision> {
+    pub(super) fn take_due(&self) -> Option<Revision> {
+        self.due_target().inspect(|target| self.remove_due(*target))
+    }
+
+    /// Like [`Deletions::take_due`], without the delay for watchers.
+    pub(super) fn take_all(&self) -> Option<Revision> {
+        lock(&self.due).drain(..).map(|(target, _)| target).max()
+    }
+
+    fn due_target(&self) -> Option<Revision> {
         if !self.has_due.load(Ordering::Relaxed) {
             return None;
         }
-        let delay = if has_watchers() { WATCHER_DELAY } else { Duration::ZERO };
+        let delay = if self.hub.has_watchers() { WATCHER_DELAY } else { Duration::ZERO };
+        lock(&self.due).iter().filter(|(_, since)| since.elapsed() >= delay).map(|(target, _)| *target).max()
+    }
+
+    fn remove_due(&self, compacted: Revision) {
         let mut due = lock(&self.due);
-        let ready = std::iter::from_fn(|| due.pop_front_if(|(_, since)| since.elapsed() >= delay));
-        let target = ready.map(|(target, _)| target).max();
+        due.retain(|(target, _)| *target > compacted);
         self.has_due.store(!due.is_empty(), Ordering::Relaxed);
-        target
     }
 
     /// The first revision after which at most `keep` bytes were deleted, unless that is the oldest one.
@@ -102,6 +117,25 @@ impl Deletions {
             (total, target) = (total - bytes, Some(revision));
         }
         Ok(target)
+    }
+}
+
+impl DeletionPolicy for Deletions {
+    fn run(
+        &self,
+        reader: &engine::Reader,
+        expired: &[Revision],
+        compact: &dyn Fn(Revision),
+    ) -> Result<Option<Duration>, engine::Error> {
+        expired.iter().try_for_each(|revision| self.count(&reader.view(), *revision))?;
+        // It stays due meanwhile, so that a write that finds it due does not return before the compaction.
+        if let Some(target) = self.due_target() {
+            if target > oldest_revision(&reader.view()) {
+                compact(target);
+            }
+            self.remove_due(target);
+        }
+        Ok(lock(&self.due).front().map(|(_, since)| WATCHER_DELAY.saturating_sub(since.elapsed())))
     }
 }
 

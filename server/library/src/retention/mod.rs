@@ -2,11 +2,13 @@
 //!
 //! The server's rules count time from the start of the process, so they never compact in a program that runs for
 //! seconds, and they let a fast writer fill the disk between two checks. The rules by size and by revisions are
-//! therefore driven by writes: the write that passes a threshold also compacts.
+//! therefore driven by writes: the write that passes a threshold also compacts. Only the store's own thread can do that
+//! for the keys of expired leases, and for deletions that have waited for watchers.
 
 mod deletions;
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -14,6 +16,7 @@ use state::local::LocalMember;
 
 use crate::Revision;
 use crate::view::oldest_revision;
+use crate::watch::Hub;
 use deletions::Deletions;
 
 /// The history may exceed its limit by this fraction before it is compacted.
@@ -62,7 +65,7 @@ impl Default for Retention {
 /// Applies the rules that writes drive.
 pub(crate) struct Compactor {
     rule: Rule,
-    deletions: Option<Deletions>,
+    deletions: Option<Arc<Deletions>>,
     opened_at: Revision,
 }
 
@@ -74,19 +77,19 @@ enum Rule {
 }
 
 impl Compactor {
-    pub(crate) fn new(retention: Retention, member: &LocalMember) -> Compactor {
+    pub(crate) fn new(retention: Retention, member: &LocalMember, hub: &Arc<Hub>) -> Compactor {
         let view = member.reader().view();
         let opened_at = view.revision();
         let (rule, deletions) = match retention {
             Retention::All | Retention::Period(_) => (Rule::Off, None),
             Retention::None => {
                 let written = StepCounter::new(NO_HISTORY_STEP_BYTES, opened_at);
-                (Rule::NoHistory { written }, Some(Deletions::new(0, NO_HISTORY_STEP_BYTES, opened_at)))
+                (Rule::NoHistory { written }, Some(Deletions::new(0, NO_HISTORY_STEP_BYTES, opened_at, hub)))
             }
             Retention::Bytes(keep) => {
                 let step = (keep / STEPS).max(MIN_STEP_BYTES);
                 let written = StepCounter::new(step, opened_at);
-                (Rule::BySize { keep, written }, Some(Deletions::new(keep, step, opened_at)))
+                (Rule::BySize { keep, written }, Some(Deletions::new(keep, step, opened_at, hub)))
             }
             Retention::Revisions(keep) => {
                 let keep = i64::try_from(keep).unwrap_or(i64::MAX);
@@ -94,6 +97,7 @@ impl Compactor {
                 (Rule::ByRevisions { keep, due_at: AtomicI64::new(due_at) }, None)
             }
         };
+        deletions.iter().for_each(|deletions| member.set_deletion_policy(deletions.clone()));
         Compactor { rule, deletions, opened_at }
     }
 
@@ -108,13 +112,7 @@ impl Compactor {
 
     /// Compacts if that is due. The write has succeeded, so an error here is not its error: a storage failure poisons
     /// the store, and any other compaction is repeated after the next step.
-    pub(crate) fn after_write(
-        &self,
-        member: &LocalMember,
-        revision: Revision,
-        bytes: usize,
-        has_watchers: impl FnOnce() -> bool,
-    ) {
+    pub(crate) fn after_write(&self, member: &LocalMember, revision: Revision, bytes: usize) {
         let bytes = bytes as u64 + RECORD_OVERHEAD_BYTES;
         let by_rule = match &self.rule {
             Rule::NoHistory { written } if written.passes_step(bytes) => Some(revision),
@@ -129,7 +127,7 @@ impl Compactor {
             }
             _ => None,
         };
-        let by_deletions = self.deletions.as_ref().and_then(|deletions| deletions.take_due(has_watchers));
+        let by_deletions = self.deletions.as_ref().and_then(|deletions| deletions.take_due());
         compact(member, by_rule.max(by_deletions));
     }
 
@@ -139,7 +137,7 @@ impl Compactor {
         let revision = member.reader().view().revision();
         match self.rule {
             Rule::NoHistory { .. } if revision > self.opened_at => compact(member, Some(revision)),
-            _ if deletions.has_freed.load(Ordering::Relaxed) => compact(member, deletions.take_due(|| false)),
+            _ if deletions.has_freed.load(Ordering::Relaxed) => compact(member, deletions.take_all()),
             _ => return,
         }
         if member.wait_for_compaction().and_then(|()| member.checkpoint()).is_ok() {

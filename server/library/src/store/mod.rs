@@ -16,6 +16,7 @@ use api::etcdserverpb::DeleteRangeResponse;
 use prost::Message as _;
 use state::local::{LocalMember, OpenMode, Response};
 
+use crate::file_modes::FileModes;
 use crate::operation::Operation;
 use crate::request::ValidRequest;
 use crate::retention::Compactor;
@@ -77,10 +78,12 @@ impl Options {
         // The check removes a stale id from a directory without a log.
         let mut checked = wal_dir.iter().filter(|wal_dir| may_write || !files::log_files(wal_dir).is_empty());
         checked.try_for_each(|wal_dir| directories::check_log_owner(&dir, wal_dir))?;
+        let modes = FileModes::plan(&dir, &options);
         let hub = Arc::new(Hub::default());
         let member = LocalMember::open(&dir, options, hub.clone()).map_err(Error::from_member)?;
         wal_dir.iter().filter(|_| may_write).for_each(|wal_dir| directories::record_log_owner(&dir, wal_dir));
-        let compactor = Compactor::new(self.retention, &member);
+        modes.apply()?;
+        let compactor = Compactor::new(self.retention, &member, &hub);
         hub.opened_at(member.reader().view().revision());
         let shared = Shared {
             member: Arc::new(member),
@@ -265,8 +268,7 @@ impl Store {
     }
 
     fn after_write(&self, revision: Revision, bytes: usize) {
-        let Shared { member, compactor, hub, .. } = &*self.shared;
-        compactor.after_write(member, revision, bytes, || hub.has_watchers());
+        self.shared.compactor.after_write(&self.shared.member, revision, bytes);
     }
 }
 

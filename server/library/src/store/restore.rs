@@ -3,23 +3,35 @@
 use std::fs::File;
 use std::io;
 use std::path::Path;
+use std::{panic, thread};
+
+use state::local::check_platform;
 
 use super::Store;
+use crate::file_modes::FileModes;
 use crate::{Error, Options, Result, directories};
+
+const STACK_BYTES: usize = 2 << 20;
 
 impl Options {
     /// Like [`Store::restore`], with these options.
     pub fn restore(&self, snapshot: impl AsRef<Path>, dir: impl AsRef<Path>) -> Result<Store> {
         self.check_creates()?;
         let (snapshot, dir) = (snapshot.as_ref(), directories::absolute(dir.as_ref())?);
-        let wal_dir = self.for_member()?.wal_dir.as_deref().map(directories::absolute).transpose()?;
-        directories::check_new(&dir, wal_dir.as_deref())?;
+        let mut member = self.for_member()?;
+        member.wal_dir = member.wal_dir.as_deref().map(directories::absolute).transpose()?;
+        let (wal_dir, modes) = (member.wal_dir.as_deref(), FileModes::plan(&dir, &member));
+        directories::check_new(&dir, wal_dir)?;
+        for dir in wal_dir.into_iter().chain([&*dir]) {
+            check_platform(dir, member.mode).map_err(Error::from_member)?;
+        }
         let file = File::open(snapshot).map_err(|error| Error::io(snapshot.to_owned(), &error))?;
         wal_dir.iter().for_each(|wal_dir| directories::forget_log_owner(wal_dir));
-        match snapshot::restore_sole_member(file, &dir, wal_dir.as_deref()) {
-            Ok(_) => self.open(dir),
-            Err(error) => Err(failure(error, snapshot, &dir)),
-        }
+        let restore = || snapshot::restore_sole_member(file, &dir, wal_dir);
+        let restored = on_own_stack(restore).map_err(|error| Error::io(dir.clone(), &error))?;
+        restored.map_err(|error| failure(error, snapshot, &dir))?;
+        let store = self.open(dir)?;
+        modes.apply().map(|()| store)
     }
 }
 
@@ -44,6 +56,17 @@ impl Store {
     pub fn restore(snapshot: impl AsRef<Path>, dir: impl AsRef<Path>) -> Result<Store> {
         Options::new().restore(snapshot, dir)
     }
+}
+
+/// A restore moves the store and the log through several frames, and the caller's stack may be small.
+fn on_own_stack<T: Send>(call: impl FnOnce() -> T + Send) -> io::Result<T> {
+    thread::scope(|scope| {
+        let builder = thread::Builder::new().name("graven-restore".into()).stack_size(STACK_BYTES);
+        Ok(builder
+            .spawn_scoped(scope, call)?
+            .join()
+            .unwrap_or_else(|panicked| panic::resume_unwind(panicked)))
+    })
 }
 
 fn failure(error: snapshot::Error, snapshot: &Path, dir: &Path) -> Error {

@@ -17,8 +17,9 @@ impl Options {
             });
         }
         let parent = std::env::temp_dir();
-        let dir = TemporaryDir::new_in(&parent).map_err(|error| Error::io(parent, &error))?;
+        let mut dir = TemporaryDir::new_in(&parent).map_err(|error| Error::io(parent, &error))?;
         let store = self.open(dir.path())?;
+        dir.rely_on_store_lock();
         store.shared.temporary.get_or_init(|| dir);
         Ok(store)
     }

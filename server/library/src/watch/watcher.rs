@@ -4,12 +4,11 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::iter::FusedIterator;
 use std::sync::Arc;
-use std::task::{Context, Poll, Wake, Waker};
-use std::thread::{self, Thread};
+use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use state::local::LocalMember;
+use state::local::{LocalMember, Parker};
 
 use super::Event;
 use super::hub::{Hub, Next, QueuedChange, Unread, WatchId};
@@ -157,15 +156,15 @@ impl Watcher {
     }
 
     fn recv_until(&mut self, deadline: Option<Instant>) -> Result<Option<Vec<Event>>> {
-        let waker = Waker::from(Arc::new(Unpark(thread::current())));
+        let parker = Arc::<Parker>::default();
+        let waker = Waker::from(Arc::clone(&parker));
         loop {
             let step = self.step(Some(&waker))?;
             match (step, deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()))) {
                 (Step::Events(events), _) => return Ok(Some(events)),
                 (_, Some(Duration::ZERO)) => return Ok(None),
                 (Step::Again, _) => {}
-                (Step::Wait, Some(left)) => thread::park_timeout(left),
-                (Step::Wait, None) => thread::park(),
+                (Step::Wait, left) => parker.park(left),
             }
         }
     }
@@ -287,13 +286,5 @@ impl fmt::Debug for Watcher {
             .field("range", &self.range)
             .field("revision", &self.revision())
             .finish_non_exhaustive()
-    }
-}
-
-struct Unpark(Thread);
-
-impl Wake for Unpark {
-    fn wake(self: Arc<Self>) {
-        self.0.unpark();
     }
 }

@@ -1,16 +1,35 @@
-//! The library leaves its process alone, also when real files fail.
+//! The library leaves its process alone, also when real files fail, and assumes little about it.
+
+mod call_sites;
+mod exits;
+mod resources;
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
+use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use graven::Error;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use test_support::{assert_process_unchanged, memory_dir};
+use test_support::{Process, assert_process_unchanged, child_argument, child_command, memory_dir};
 
 use crate::disk_faults::assert_poisoned;
 use crate::workload;
+
+/// Runs `body` in a process of its own, with an empty directory. `test` is the caller's name below this module.
+fn in_own_process(test: &str, body: impl FnOnce(&Path)) {
+    if let Some(dir) = child_argument() {
+        return body(Path::new(&dir));
+    }
+    let dir = memory_dir();
+    let mut command = child_command(&format!("host_process::{test}"), dir.path());
+    // The allocator's share of the address space would depend on the number of cores.
+    let child = Process::spawn(command.env("MALLOC_ARENA_MAX", "2")).unwrap();
+    let status = child.wait().unwrap();
+    assert!(status.success() && child.log().contains("1 passed"), "{status}: {}", child.log());
+    print!("{}", child.log());
+}
 
 #[test]
 fn a_failed_write_is_returned() {

@@ -199,6 +199,12 @@ impl<'d> Stored<'d> {
         Stored { options: engine::Options { grow_bytes: 16 << 10, ..self.options }, ..self }
     }
 
+    /// Moves the unsynced writes that a program with the library has left to the log. Call it before the log is opened.
+    #[doc(hidden)]
+    pub fn recover_unsynced(&self, options: &wal::Options) -> Result<(), StorageError> {
+        crate::unsynced::recover(self.data_dir, self.has_log.then_some((&self.io, options)))
+    }
+
     /// Reads the headers of the log, or creates it.
     pub fn begin_log(&self, config: &replication::Config) -> Result<LogOpener, StorageError> {
         LogOpener::begin(config, Arc::clone(&self.io), self.applied).map_err(StorageError::Log)

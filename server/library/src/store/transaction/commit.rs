@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::mem::ManuallyDrop;
 use std::sync::Arc;
 
 use mutants::fault;
@@ -19,8 +20,9 @@ use crate::{Batch, Condition, Error, Result, Revision};
 const MAX_PENDING_BYTES: usize = 1 << 20;
 
 thread_local! {
-    /// The sequencers for which this thread is running a closure. They are only compared.
-    static IN_CLOSURE: RefCell<Vec<*const Sequencer>> = const { RefCell::new(Vec::new()) };
+    /// The sequencers for which this thread is running a closure. They are only compared. The variable has no
+    /// destructor, so that it also serves the destructors of others. An empty list has no memory.
+    static IN_CLOSURE: ManuallyDrop<RefCell<Vec<*const Sequencer>>> = const { ManuallyDrop::new(RefCell::new(Vec::new())) };
 }
 
 /// Orders the writes of a store.
@@ -46,9 +48,8 @@ impl Store {
         // In the child of a `fork`, the locks may be held forever.
         self.shared.member.check().map_err(Error::from_member)?;
         let sequencer = &self.shared.sequencer;
-        // In a second run this write would wait for itself. It fails in the first too, so that a test finds it. The
-        // variable is gone if the destructor of another one writes.
-        if IN_CLOSURE.try_with(|running| running.borrow().contains(&&raw const *sequencer)) == Ok(true) {
+        // In a second run this write would wait for itself. It fails in the first too, so that a test finds it.
+        if IN_CLOSURE.with(|running| running.borrow().contains(&&raw const *sequencer)) {
             let reason =
                 "the closure of a transaction must write through its argument, not through the store";
             return Err(Error::InvalidArgument { reason: reason.into() });
@@ -128,7 +129,7 @@ fn call<T, E: From<Error>>(
     txn: &mut Transaction,
     body: &mut impl FnMut(&mut Transaction) -> Result<T, E>,
 ) -> Result<T, E> {
-    let _ = IN_CLOSURE.try_with(|running| running.borrow_mut().push(&raw const txn.store.shared.sequencer));
+    IN_CLOSURE.with(|running| running.borrow_mut().push(&raw const txn.store.shared.sequencer));
     let _running = InClosure;
     let value = body(txn)?;
     txn.check()?;
@@ -137,7 +138,11 @@ fn call<T, E: From<Error>>(
 
 impl Drop for InClosure {
     fn drop(&mut self) {
-        let _ = IN_CLOSURE.try_with(|running| running.borrow_mut().pop());
+        IN_CLOSURE.with(|running| {
+            let mut running = running.borrow_mut();
+            running.pop();
+            running.shrink_to_fit();
+        });
     }
 }
 

@@ -5,8 +5,9 @@
 
 use std::collections::VecDeque;
 use std::ops::{Deref, DerefMut};
-use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::thread::{self, Thread};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use state::local::Parker;
 
 /// The turns that other threads may take ahead of the first waiting one.
 const MAX_OVERTAKES: u32 = 32;
@@ -21,7 +22,7 @@ pub(super) struct Turns<T> {
 #[derive(Default)]
 struct Queue {
     is_taken: bool,
-    waiting: VecDeque<Thread>,
+    waiting: VecDeque<Arc<Parker>>,
     overtakes: u32,
 }
 
@@ -38,10 +39,11 @@ impl<T> Turns<T> {
     pub(super) fn take(&self) -> Turn<'_, T> {
         let mut queue = lock(&self.queue);
         if !queue.try_take() {
-            queue.waiting.push_back(thread::current());
-            while !queue.try_take_as_first() {
+            let parker = Arc::<Parker>::default();
+            queue.waiting.push_back(Arc::clone(&parker));
+            while !queue.try_take_as_first(&parker) {
                 drop(queue);
-                thread::park();
+                parker.park(None);
                 queue = lock(&self.queue);
             }
         }
@@ -62,9 +64,8 @@ impl Queue {
     }
 
     /// For a waiting thread.
-    fn try_take_as_first(&mut self) -> bool {
-        if self.is_taken || self.waiting.pop_front_if(|first| first.id() == thread::current().id()).is_none()
-        {
+    fn try_take_as_first(&mut self, own: &Arc<Parker>) -> bool {
+        if self.is_taken || self.waiting.pop_front_if(|first| Arc::ptr_eq(first, own)).is_none() {
             return false;
         }
         self.overtakes = 0;
@@ -79,8 +80,8 @@ impl Drop for PassOn<'_> {
         queue.is_taken = false;
         let first = queue.waiting.front().cloned();
         drop(queue);
-        if let Some(thread) = first {
-            thread.unpark();
+        if let Some(parker) = first {
+            parker.unpark();
         }
     }
 }
@@ -106,6 +107,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 #[cfg(test)]
 mod tests {
+    use std::thread;
+
     use super::*;
 
     #[test]
@@ -124,14 +127,15 @@ mod tests {
 
     #[test]
     fn a_waiting_thread_is_overtaken_a_limited_number_of_times() {
-        let mut queue = Queue { waiting: [thread::current()].into(), ..Queue::default() };
+        let own = Arc::<Parker>::default();
+        let mut queue = Queue { waiting: [Arc::clone(&own)].into(), ..Queue::default() };
         for _ in 0..MAX_OVERTAKES {
             assert!(queue.try_take());
-            assert!(!queue.try_take() && !queue.try_take_as_first());
+            assert!(!queue.try_take() && !queue.try_take_as_first(&own));
             queue.is_taken = false;
         }
         assert!(!queue.try_take());
-        assert!(queue.try_take_as_first());
+        assert!(queue.try_take_as_first(&own));
         queue.is_taken = false;
         assert!(queue.try_take());
     }

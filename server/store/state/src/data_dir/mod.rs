@@ -11,6 +11,7 @@
 //!   member/learner-limits the `--max-learners` with which etcd's entries were applied
 //!   member/reported-version, member/snap, member/replaced/   after a takeover of etcd's directory (see `convert`)
 //!   member/revision-times when revisions were applied; safe to delete
+//!   member/unsynced      writes of the library that are not yet in the log (see `unsynced`)
 //!   member/wal/          WAL segments (unless --wal-dir is set)
 //! ```
 //!
@@ -237,6 +238,14 @@ impl DataDir {
         };
         data_dir.check().map_err(failed("use data directory", path))?;
         Ok(data_dir)
+    }
+
+    /// For a process with many stores: keeps fewer descriptors, and gives the log's files `file_mode`.
+    pub(crate) fn for_library(mut self, file_mode: Option<u32>) -> Result<Self, DataDirError> {
+        let log = Arc::get_mut(&mut self.wal).expect("the directory was just opened");
+        log.set_file_mode(file_mode);
+        log.save_descriptors(&self.member).map_err(failed("open", log.path()))?;
+        Ok(self)
     }
 
     /// Fails if `member/`, the log's directory or the database is no longer at its path. The error names it.

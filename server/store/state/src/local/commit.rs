@@ -164,7 +164,8 @@ impl Committer {
             self.admit(requests, now)?;
         }
         let Committer { log, machine, group, shared, .. } = self;
-        if group.must_write {
+        // If the kernel does not take the entries, such as on a full disk, the log has reserved space for them.
+        if group.must_write || log.write_unsynced().is_err() {
             let applies_early = log.unwritten_bytes() >= MIN_EARLY_APPLY_BYTES
                 && !group.unapplied.is_empty()
                 && !group.has_late_entry
@@ -326,6 +327,9 @@ impl Committer {
             self.with_log(Log::shrink)?;
         } else if idle >= self.tick && self.log.needs_seal() {
             self.with_log(Log::seal)?;
+        }
+        if idle >= self.tick {
+            self.log.close_idle_descriptors();
         }
         if now >= self.last_stats + self.tick || idle >= self.tick {
             self.last_stats = now;

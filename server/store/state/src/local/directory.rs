@@ -6,7 +6,7 @@ use std::sync::Arc;
 use replication::MarkerFile;
 
 use super::failures::{Paths, io_error};
-use super::{AccessError, Error, OpenMode, Options, membership};
+use super::{AccessError, Error, OpenMode, Options, check_platform, membership};
 use crate::data_dir::{DataDir, DataDirError};
 
 /// The entries of `member/` that exist while the server moves files.
@@ -23,6 +23,8 @@ const SELF_REPAIR: &str =
 
 /// Creates the directory if the options allow that. A rejected directory is unchanged.
 pub(super) fn lock(paths: &Paths, options: &Options) -> Result<DataDir, Error> {
+    check_platform(&paths.dir, options.mode)?;
+    options.wal_dir.iter().try_for_each(|dir| check_platform(dir, options.mode))?;
     let member = files::member(&paths.dir);
     for (name, reason) in UNFINISHED {
         if exists(&member.join(name)) {
@@ -43,7 +45,8 @@ pub(super) fn lock(paths: &Paths, options: &Options) -> Result<DataDir, Error> {
             DataDir::open_on(Arc::clone(&options.disk), &paths.dir, wal_dir)
         }
     };
-    let data_dir = locked.map_err(|cause| error(paths, cause))?;
+    let data_dir =
+        locked.and_then(|dir| dir.for_library(options.file_mode)).map_err(|cause| error(paths, cause))?;
     let recovering = MarkerFile::Recovering.name();
     if options.wal_io.list(&paths.log).map_err(io_error(&paths.log))?.contains(&recovering) {
         return Err(unusable(paths.log.join(recovering), SELF_REPAIR));

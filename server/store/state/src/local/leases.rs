@@ -7,9 +7,9 @@ use api::etcdserverpb::{LeaseCheckpoint, LeaseCheckpointRequest, LeaseRevokeRequ
 use prost::Message;
 use replication::SpaceEffect;
 
-use super::Error;
 use super::propose::Proposals;
 use super::request::{EncodedRequest, Origin};
+use super::{Error, Response};
 use crate::kv::Operation;
 use crate::lease::{CheckpointMode, Grant, Lessor, Renewal, RevocationPacer};
 use crate::status;
@@ -113,8 +113,11 @@ impl Leases {
             pacer.proposed(now, keys);
             let (request, lessor) =
                 (LeaseRevokeRequest { id: expired.id }.encode_to_vec(), Arc::clone(&self.lessor));
-            let done =
-                move |result: Result<_, Error>| lessor.revocation_ended(revocation_outcome(result.map(drop)));
+            let shared = Arc::clone(&self.proposals.shared);
+            let done = move |result: Result<Response, Error>| {
+                let result = result.map(|response| shared.add_expired(response.revision()));
+                lessor.revocation_ended(revocation_outcome(result));
+            };
             let request = EncodedRequest::new(Operation::LeaseRevoke, &request).of(Origin::Task);
             if let Err(error) = self.proposals.propose_then(request, done) {
                 self.lessor.revocation_ended(revocation_outcome(Err(error)));

@@ -7,6 +7,7 @@ use replication::{EntryKind, Position, SoleLog, SpaceEffect};
 
 use super::Error;
 use super::shared::Shared;
+use crate::unsynced::UnsyncedFile;
 
 /// A larger group would only delay its first request.
 const MAX_GROUP_BYTES: u64 = 1 << 20;
@@ -25,12 +26,15 @@ pub(super) struct Log {
     unwritten_bytes: u64,
     /// When the oldest of them was added.
     unwritten_since: Option<Instant>,
+    /// Has a copy of them, if their requests return before the write and are not buffered.
+    unsynced: Option<UnsyncedFile>,
     needs_seal: bool,
     is_small: bool,
 }
 
 impl Log {
-    pub(super) fn new(log: SoleLog, member_id: u64) -> Log {
+    pub(super) fn new(mut log: SoleLog, member_id: u64, unsynced: Option<UnsyncedFile>) -> Log {
+        log.wal.close_idle_descriptors();
         Log {
             wal: log.wal,
             member_id,
@@ -38,6 +42,7 @@ impl Log {
             unwritten: Vec::new(),
             unwritten_bytes: 0,
             unwritten_since: None,
+            unsynced,
             needs_seal: false,
             is_small: true,
         }
@@ -89,6 +94,11 @@ impl Log {
         at
     }
 
+    /// Gives the unwritten entries to the kernel, unless writes are buffered. After an error they must be written.
+    pub(super) fn write_unsynced(&mut self) -> std::io::Result<()> {
+        self.unsynced.as_mut().map_or(Ok(()), |file| file.write(&self.wal, &self.unwritten, self.member_id))
+    }
+
     /// Makes the unwritten entries durable with one write, and calls `meanwhile` while the device works, if it is given.
     /// The call is repeated while it returns true and the device still works.
     ///
@@ -119,6 +129,7 @@ impl Log {
             }
             written = self.wal.append(&batch);
         }
+        self.unsynced.iter_mut().for_each(UnsyncedFile::clear);
         self.unwritten.clear();
         self.unwritten_bytes = 0;
         self.unwritten_since = None;
@@ -151,6 +162,11 @@ impl Log {
         unless_full(self.wal.await_idle()).map(drop)
     }
 
+    pub(super) fn close_idle_descriptors(&mut self) {
+        self.wal.close_idle_descriptors();
+        self.unsynced.iter_mut().for_each(UnsyncedFile::close_if_empty);
+    }
+
     pub(super) fn release_spares(&mut self) {
         self.wal.trim_spares();
     }
@@ -178,7 +194,9 @@ impl Log {
         self.wal.stats()
     }
 
+    /// All entries are written.
     pub(super) fn close(self) -> Result<(), wal::Error> {
+        self.unsynced.into_iter().for_each(UnsyncedFile::remove);
         unless_full(self.wal.close()).map(drop)
     }
 }

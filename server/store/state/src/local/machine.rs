@@ -20,6 +20,7 @@ use crate::data_dir::DataDir;
 use crate::kv::{Failure, Proposal, StoreSizes};
 use crate::lease::Lessor;
 use crate::maintenance::{self, LONG_VIEW_THRESHOLD, Maintainer, ScrubParts, Worker};
+use crate::memory::MemoryFollower;
 use crate::status::Status;
 
 pub(super) struct Machine {
@@ -58,6 +59,10 @@ impl Machine {
                 timer.set_now()
             });
         maintainer.full_bytes = maintainer.full_bytes.min(options.max_changed_bytes.unwrap_or(usize::MAX));
+        if options.has_default_memory_limit() {
+            let read_memory = Arc::clone(&options.read_memory);
+            maintainer.follow_memory(MemoryFollower::new(move || read_memory()).with_checkpoints());
+        }
         let parts = apply::Parts {
             cluster_id: identity.cluster_id,
             member_id: identity.member_id,

@@ -15,8 +15,8 @@ use super::propose::Proposals;
 use super::request::Origin;
 use super::shared::Shared;
 use super::{
-    AccessError, ChangeSink, Check, Error, LeaseTime, MaintenanceStatus, Options, Pending, Recovery, Request,
-    Response, open, tasks,
+    AccessError, ChangeSink, Check, DeletionPolicy, Error, LeaseTime, MaintenanceStatus, Options, Pending,
+    Recovery, Request, Response, open, tasks,
 };
 use crate::apply::Caller;
 use crate::data_dir::DataDir;
@@ -34,6 +34,7 @@ pub struct LocalMember {
     /// It stays locked after `close`, because a view that is still read maps the database.
     pub(super) data_dir: Arc<DataDir>,
     pub(super) fork: ForkDetector,
+    pub(super) file_mode: Option<u32>,
 }
 
 impl LocalMember {
@@ -156,6 +157,18 @@ impl LocalMember {
     pub fn compact(&self, revision: i64) -> Result<(), Error> {
         self.check_process()?;
         tasks::compact(&self.proposals, revision, Origin::Caller)
+    }
+
+    /// Only the first call counts.
+    #[doc(hidden)]
+    pub fn set_deletion_policy(&self, policy: Arc<dyn DeletionPolicy>) {
+        self.shared.deletion_policy.get_or_init(|| policy);
+    }
+
+    /// See [`Options::file_mode`].
+    #[doc(hidden)]
+    pub fn file_mode(&self) -> Option<u32> {
+        self.file_mode
     }
 
     /// Waits until the records of all earlier compactions are removed.

@@ -13,7 +13,8 @@
 //!
 //! A caller that waits for its request commits all queued ones on its own thread, unless another is doing so
 //! (`queue.rs`, `commit.rs`). A write is acknowledged only when its entry is durable, applied and published. Without
-//! [`Options::syncs_writes`], the entry is written later, in order, and before any checkpoint that contains it.
+//! [`Options::syncs_writes`], the entry is appended to the log later, in order, and before any checkpoint that contains
+//! it. Until then the kernel has it in another file (`unsynced`).
 //!
 //! The thread `graven-store` does the work that no caller brings, and sleeps while there is none (`tasks.rs`).
 //!
@@ -39,6 +40,8 @@ mod member;
 mod membership;
 mod open;
 mod options;
+mod parker;
+mod platform;
 mod progress;
 mod propose;
 mod queue;
@@ -57,6 +60,10 @@ pub use leases::LeaseTime;
 pub use member::LocalMember;
 pub use open::Recovery;
 pub use options::{MaintenanceStep, Observer, OpenMode, Options};
+#[doc(hidden)]
+pub use parker::Parker;
+#[doc(hidden)]
+pub use platform::check_platform;
 pub use propose::Pending;
 pub use request::{Check, Request, Response};
 pub use shared::MaintenanceStatus;
@@ -70,6 +77,19 @@ pub trait ChangeSink: Send + Sync {
     /// Called once, when the member is poisoned or closed ([`Error::Closed`]). Only after a failed read may a batch that
     /// was in flight still follow.
     fn ended(&self, error: &Error);
+}
+
+/// The compactions that deletions cause while no caller writes. The thread `graven-store` calls it.
+#[doc(hidden)]
+pub trait DeletionPolicy: Send + Sync {
+    /// `expired` has the revisions at which leases have expired since the last call. Calls `compact` if that is due, and
+    /// returns the time until it may be due again.
+    fn run(
+        &self,
+        reader: &engine::Reader,
+        expired: &[i64],
+        compact: &dyn Fn(i64),
+    ) -> Result<Option<std::time::Duration>, engine::Error>;
 }
 
 /// For a member without watches.

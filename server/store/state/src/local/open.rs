@@ -28,6 +28,7 @@ use crate::data_dir::DataDir;
 use crate::kv::{Header, RequestIds, entry_filter};
 use crate::lease::Lessor;
 use crate::storage::{self, DatabaseFile, StorageError, Stored};
+use crate::unsynced::UnsyncedFile;
 use crate::wal_method;
 
 const STACK_BYTES: usize = 2 << 20;
@@ -111,7 +112,9 @@ fn open_here(
         let mut log = replay(&config, opener, &mut machine, &shared, &data_dir, &options.compression)?;
         log.wal.grow_segments(options.wal.segment_bytes);
         let entries = log.replayed;
-        let log = Log::new(log, identity.member_id);
+        let unsynced = (!options.syncs_writes && !options.buffers_writes)
+            .then(|| UnsyncedFile::new(Arc::clone(&data_dir), options.file_mode));
+        let log = Log::new(log, identity.member_id, unsynced);
         // Only for the term in responses. A leader's first entry would add an election timeout to every lease.
         let leadership = Leadership { leader: identity.member_id, term: log.term(), is_leader: false };
         machine.state_mut().leadership_changed(leadership);
@@ -143,6 +146,7 @@ fn open_here(
         tasks: Mutex::default(),
         data_dir,
         fork: ForkDetector::default(),
+        file_mode: options.file_mode,
     };
     Ok((member, tasks))
 }
@@ -164,6 +168,9 @@ fn open_files(
         directory::reject_joiner(paths)?;
     }
     let mut config = replication_config(paths, data_dir, options, default_identity());
+    if options.mode != OpenMode::ReadOnly {
+        stored.recover_unsynced(&config.wal).map_err(failed)?;
+    }
     let mut opener = stored.begin_log(&config).map_err(failed)?;
     // A server that was killed right after it created its log has left its own identity, and no first entry.
     if opener.identity() != config.identity {
@@ -199,7 +206,7 @@ fn open_files(
 }
 
 fn configure_file(file: OsFile) -> OsFile {
-    file.without_signal_handler().with_huge_pages()
+    file.without_signal_handler().with_huge_pages().with_one_descriptor()
 }
 
 /// The ids of a server with the default flags.

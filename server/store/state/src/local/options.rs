@@ -75,6 +75,15 @@ pub struct Options {
     /// Whether a put, a delete or a transaction is durable when it returns.
     #[doc(hidden)]
     pub syncs_writes: bool,
+    /// Whether a write that is not synced returns before the kernel has it.
+    #[doc(hidden)]
+    pub buffers_writes: bool,
+    /// The mode of the files that the member creates while it is open, instead of 0600.
+    #[doc(hidden)]
+    pub file_mode: Option<u32>,
+    /// Returns the memory of the process, which the default of [`Options::checkpoints`] follows.
+    #[doc(hidden)]
+    pub read_memory: Arc<dyn Fn() -> u64 + Send + Sync>,
     /// What opening may do.
     #[doc(hidden)]
     pub mode: OpenMode,
@@ -115,6 +124,9 @@ impl Default for Options {
             tick: Duration::from_millis(100),
             polls: true,
             syncs_writes: true,
+            buffers_writes: false,
+            file_mode: None,
+            read_memory: Arc::new(memory::bytes),
             mode: OpenMode::Create,
             max_changed_bytes: None,
             log_monitor: None,
@@ -129,6 +141,11 @@ impl Default for Options {
 }
 
 impl Options {
+    pub(super) fn has_default_memory_limit(&self) -> bool {
+        self.max_changed_bytes.is_none()
+            && self.checkpoints.dirty_bytes == CheckpointPolicy::dirty_bytes_for(self.process_memory)
+    }
+
     pub(super) fn check(&self) -> Result<(), Error> {
         let (request, segment, min_segment) =
             (self.max_request_bytes, self.wal.segment_bytes, min_segment_bytes(0));

@@ -8,7 +8,6 @@ use std::collections::VecDeque;
 use std::mem;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread;
 use std::time::Duration;
 
 use super::Error;
@@ -67,7 +66,7 @@ impl Queue {
                 Some(committer) => self.run_round(state, committer, MIN_DELAY_AFTER_CALLER),
                 None => {
                     drop(state);
-                    thread::park();
+                    slot.parker.park(None);
                 }
             }
         }
@@ -141,7 +140,7 @@ impl Queue {
         let has_work = state.wants_step || state.requests.iter().any(|request| request.is_detached);
         drop(state);
         match next {
-            Some(thread) => thread.unpark(),
+            Some(slot) => slot.parker.unpark(),
             None if has_work => self.shared.timer.set_now(),
             None => {}
         }

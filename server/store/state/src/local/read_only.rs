@@ -4,15 +4,18 @@ use std::io;
 use std::sync::Arc;
 
 use engine::{File, Map, OsFile};
-use replication::LogOpener;
+use replication::{Apply as _, LogOpener, Position};
 
 use super::failures::{Paths, io_error};
 use super::machine::Machine;
+use super::platform::is_unsupported;
 use super::shared::Shared;
 use super::{Error, Options, directory, membership};
+use crate::apply::Caller;
 use crate::cluster::Membership;
 use crate::data_dir::DataDir;
 use crate::storage::StorageError;
+use crate::unsynced;
 
 /// Rejects writes, whatever the file below allows.
 struct ReadOnlyFile(Arc<dyn File>);
@@ -26,7 +29,9 @@ impl File for ReadOnlyFile {
     fn sync(&self) -> io::Result<()> {
         use io::ErrorKind::{InvalidInput, ReadOnlyFilesystem};
         self.0.sync().or_else(|error| {
-            matches!(error.kind(), InvalidInput | ReadOnlyFilesystem).then_some(()).ok_or(error)
+            (matches!(error.kind(), InvalidInput | ReadOnlyFilesystem) || is_unsupported(&error))
+                .then_some(())
+                .ok_or(error)
         })
     }
 
@@ -69,7 +74,9 @@ pub(super) fn database(paths: &Paths, data_dir: &DataDir, options: &Options) -> 
         }
         _ => io_error(&paths.database)(error),
     })?;
-    Ok(Arc::new(ReadOnlyFile(Arc::new(file.without_signal_handler().named(&paths.database)))))
+    Ok(Arc::new(ReadOnlyFile(Arc::new(
+        file.without_signal_handler().with_one_descriptor().named(&paths.database),
+    ))))
 }
 
 /// Returns the number of requests and membership changes. The member's reader keeps the state.
@@ -83,6 +90,7 @@ pub(super) fn replay(
     let entries = opener.apply_without_writing(&mut machine);
     shared.check()?;
     let entries = entries.map_err(|error| paths.of_storage(StorageError::of_log(error, data_dir)))?;
+    let entries = entries + apply_unsynced(&mut machine, paths, data_dir)?;
     let store = machine.state().store();
     // A crash right after the log was created has left no entry, and no member.
     if store.applied().index > 0 {
@@ -90,4 +98,17 @@ pub(super) fn replay(
         membership::check_sole(paths, members, &[], id)?;
     }
     Ok(entries)
+}
+
+/// Returns the number of entries. The whole log is applied.
+fn apply_unsynced(machine: &mut Machine, paths: &Paths, data_dir: &DataDir) -> Result<u64, Error> {
+    let Some(file) = unsynced::read(data_dir).map_err(|error| paths.of_storage(error))? else { return Ok(0) };
+    let Position { index, term } = machine.last_applied();
+    let entries = wal::UnsyncedEntries::decode(file, wal::Position { index, term }).entries;
+    for entry in &entries {
+        let at = Position { index: entry.index, term: entry.term };
+        machine.apply(at, entry.data.clone(), Caller::None).map(drop)?;
+    }
+    machine.publish()?;
+    Ok(entries.len() as u64)
 }

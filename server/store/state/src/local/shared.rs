@@ -9,7 +9,7 @@ use replication::SpaceEffect;
 use super::expiry::Expiry;
 use super::failures::Paths;
 use super::timer::Timer;
-use super::{ChangeSink, Error};
+use super::{ChangeSink, DeletionPolicy, Error};
 use crate::apply::StateMachine;
 
 /// Callers wait while the queue has this much. Only those that do not wait for their responses can fill it.
@@ -55,6 +55,9 @@ pub(super) struct Shared {
     pub(super) reader: engine::Reader,
     pub(super) expiry: Expiry,
     pub(super) sink: Arc<dyn ChangeSink>,
+    pub(super) deletion_policy: OnceLock<Arc<dyn DeletionPolicy>>,
+    /// The revisions of expired leases, until `graven-store` takes them.
+    expired: Mutex<Vec<i64>>,
     failure: OnceLock<Error>,
     is_closing: AtomicBool,
     has_ended_sink: AtomicBool,
@@ -88,6 +91,8 @@ impl Shared {
             reader: store.reader(),
             expiry: Expiry::new(),
             sink,
+            deletion_policy: OnceLock::new(),
+            expired: Mutex::default(),
             failure: OnceLock::new(),
             is_closing: AtomicBool::new(false),
             has_ended_sink: AtomicBool::new(false),
@@ -197,6 +202,18 @@ impl Shared {
 
     fn published(&self) -> MutexGuard<'_, Published> {
         self.published.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn add_expired(&self, revision: i64) {
+        self.expired.lock().unwrap_or_else(PoisonError::into_inner).push(revision);
+        self.timer.set_now();
+    }
+
+    /// A lease without keys has no revision of its own, and repeats the one before.
+    pub(super) fn take_expired(&self) -> Vec<i64> {
+        let mut revisions = std::mem::take(&mut *self.expired.lock().unwrap_or_else(PoisonError::into_inner));
+        revisions.dedup();
+        revisions
     }
 
     pub(super) fn log_stats(&self) -> Option<wal::Stats> {

@@ -90,7 +90,8 @@ impl Tasks {
             let now = self.leases.lessor.now();
             self.checkpoint_leases(now);
             self.compact(now);
-            sleep = self.time_to_next_task(has_more);
+            let deletions = self.compact_deletions();
+            sleep = self.time_to_next_task(has_more).into_iter().chain(deletions).min();
         }
     }
 
@@ -117,6 +118,15 @@ impl Tasks {
         if let Err(error) = self.leases.checkpoint() {
             tracing::debug!(%error, "failed to checkpoint leases");
         }
+    }
+
+    /// Returns the time until the next call is needed. A compaction that fails is repeated after later deletions.
+    fn compact_deletions(&self) -> Option<Duration> {
+        let shared = &self.proposals.shared;
+        let expired = shared.take_expired();
+        let compact = |revision| _ = compact(&self.proposals, revision, Origin::Task);
+        let next = shared.deletion_policy.get()?.run(&shared.reader, &expired, &compact);
+        next.map_err(|error| shared.read_failed(error)).ok()?
     }
 
     fn compact(&mut self, now: Instant) {

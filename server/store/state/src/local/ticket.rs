@@ -3,9 +3,8 @@
 //! A poisoned member drops its tickets. A dropped ticket completes itself, so that no caller waits forever.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread::{self, Thread};
 
-use super::{Error, Response};
+use super::{Error, Parker, Response};
 use crate::status::Status;
 
 pub(super) enum Outcome {
@@ -28,12 +27,15 @@ enum Caller {
 
 /// A blocked thread has a slot of its own, so a group wakes only its own callers.
 #[derive(Default)]
-pub(super) struct Slot(Mutex<SlotState>);
+pub(super) struct Slot {
+    state: Mutex<SlotState>,
+    pub(super) parker: Parker,
+}
 
 #[derive(Default)]
 struct SlotState {
     outcome: Option<Outcome>,
-    waiter: Option<Thread>,
+    is_awaited: bool,
 }
 
 impl Ticket {
@@ -46,10 +48,10 @@ impl Ticket {
         Ticket(Some(Caller::Callback(Box::new(done))))
     }
 
-    /// The thread that waits for this ticket.
-    pub(super) fn waiter(&self) -> Option<Thread> {
+    /// The slot of this ticket, if a thread waits for it.
+    pub(super) fn waiter(&self) -> Option<Arc<Slot>> {
         match &self.0 {
-            Some(Caller::Thread(slot)) => slot.state().waiter.clone(),
+            Some(Caller::Thread(slot)) if slot.state().is_awaited => Some(Arc::clone(slot)),
             _ => None,
         }
     }
@@ -66,11 +68,8 @@ impl Ticket {
     fn deliver(&mut self, outcome: Outcome) {
         match self.0.take() {
             Some(Caller::Thread(slot)) => {
-                let mut state = slot.state();
-                state.outcome = Some(outcome);
-                let waiter = state.waiter.take();
-                drop(state);
-                waiter.inspect(|waiter| waiter.unpark());
+                slot.state().outcome = Some(outcome);
+                slot.parker.unpark();
             }
             Some(Caller::Callback(done)) => done(outcome),
             None => {}
@@ -85,14 +84,14 @@ impl Drop for Ticket {
 }
 
 impl Slot {
-    /// Without an outcome, the current thread is unparked when there is one.
+    /// Without an outcome, the parker is unparked when there is one.
     pub(super) fn poll(&self) -> Option<Outcome> {
         let mut state = self.state();
-        state.waiter.get_or_insert_with(thread::current);
+        state.is_awaited = true;
         state.outcome.take()
     }
 
     fn state(&self) -> MutexGuard<'_, SlotState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -22,6 +22,7 @@ use super::scrub::{Corruption, ScrubParts, Scrubber};
 use crate::events;
 use crate::kv::{CompactionHashes, StoreSizes};
 use crate::lease::Clock;
+use crate::memory::MemoryFollower;
 use crate::space::DatabaseSpace;
 
 /// What a [`Maintainer`] does, and when.
@@ -59,6 +60,7 @@ pub struct Maintainer {
     held_checkpoint: Option<(u64, BackgroundWrite)>,
     /// The dirty bytes at which writes are rejected. The simulation lowers it.
     pub full_bytes: usize,
+    memory_follower: Option<MemoryFollower>,
     compacted_records: u64,
     space: DatabaseSpace,
     /// Replaces the threads in a simulation.
@@ -129,6 +131,7 @@ impl Maintainer {
             log_durable: u64::MAX,
             held_checkpoint: None,
             full_bytes: checkpoints.full(),
+            memory_follower: None,
             compacted_records: 0,
             space: DatabaseSpace::default(),
             #[cfg(feature = "testing")]
@@ -188,6 +191,23 @@ impl Maintainer {
         self.background.is_hashing()
     }
 
+    /// From now on, the limits that depend on the memory of the process follow its changes.
+    #[doc(hidden)]
+    pub fn follow_memory(&mut self, follower: MemoryFollower) {
+        self.memory_follower = Some(follower);
+    }
+
+    fn adjust_to_memory(&mut self, store: &Store, now: Instant) {
+        let Some(follower) = &mut self.memory_follower else { return };
+        let Some(bytes) = follower.poll(now) else { return };
+        store.set_process_memory(bytes);
+        if follower.sets_checkpoints {
+            let dirty_bytes = CheckpointPolicy::dirty_bytes_for(bytes);
+            self.engine.set_dirty_bytes(dirty_bytes);
+            self.full_bytes = CheckpointPolicy { dirty_bytes, ..CheckpointPolicy::default() }.full();
+        }
+    }
+
     /// The dirty bytes at which writes are rejected.
     fn limit(&self, store: &Store) -> usize {
         self.full_bytes.min(store.max_dirty_bytes())
@@ -232,6 +252,7 @@ impl Maintainer {
             }
         }
         let now = (self.clock)();
+        self.adjust_to_memory(store, now);
         let lacks_address_space = store.checkpoint_backlog().dirty_bytes / 2 >= store.max_dirty_bytes();
         self.background.observe_removal(store.compaction_pending(), || (self.clock)());
         let given = MaintenanceInput {
