@@ -101,6 +101,17 @@ impl Limits {
         }
     }
 
+    /// These limits, as far as `memory` bytes allow them.
+    pub(crate) fn within_memory(&self, memory: u64) -> Limits {
+        let allowed = Limits::for_memory(memory).with_proposal_bytes(self.proposal_bytes);
+        Limits {
+            pending_bytes: self.pending_bytes.min(allowed.pending_bytes),
+            catch_up_bytes: self.catch_up_bytes.min(allowed.catch_up_bytes),
+            lag_bytes: self.lag_bytes.min(allowed.lag_bytes),
+            ..*self
+        }
+    }
+
     /// Sets the maximum size of a proposal, and raises `pending_bytes` so that two such proposals fit, up to its default.
     #[doc(hidden)]
     #[must_use]

@@ -148,6 +148,8 @@ pub(crate) struct Queue<T> {
     /// Proposals are only forwarded, so a worker would have no job.
     forwards: AtomicBool,
     limits: Limits,
+    /// The memory of the process, if it was reported; else 0.
+    memory_bytes: AtomicU64,
     pending: AtomicUsize,
     pending_bytes: AtomicUsize,
     rejected: AtomicU64,
@@ -166,10 +168,19 @@ impl<T> Queue<T> {
             runner: OnceLock::new(),
             forwards: AtomicBool::new(false),
             limits,
+            memory_bytes: AtomicU64::new(0),
             pending: AtomicUsize::new(0),
             pending_bytes: AtomicUsize::new(0),
             rejected: AtomicU64::new(0),
             low_space: AtomicBool::new(false),
+        }
+    }
+
+    /// The configured limits, lowered to the memory that the process has now.
+    pub(crate) fn current_limits(&self) -> Limits {
+        match self.memory_bytes.load(Ordering::Relaxed) {
+            0 => self.limits.clone(),
+            memory => self.limits.within_memory(memory),
         }
     }
 
@@ -258,7 +269,7 @@ impl<T> Queue<T> {
         }
         let count = self.pending.fetch_add(1, Ordering::Relaxed);
         let waiting = self.pending_bytes.fetch_add(bytes, Ordering::Relaxed);
-        let max_bytes = self.limits.pending_bytes_for(bytes, waiting);
+        let max_bytes = self.current_limits().pending_bytes_for(bytes, waiting);
         if count >= self.limits.pending || waiting.saturating_add(bytes) > max_bytes {
             self.release(1, bytes);
             self.rejected.fetch_add(1, Ordering::Relaxed);

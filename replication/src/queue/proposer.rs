@@ -32,6 +32,12 @@ impl<T> Proposer<T> {
         Proposer { queue }
     }
 
+    /// Reports the memory of the process. The [`Limits`](crate::Limits) follow it, but never exceed the configured ones.
+    #[doc(hidden)]
+    pub fn set_process_memory(&self, bytes: u64) {
+        self.queue.memory_bytes.store(bytes, std::sync::atomic::Ordering::Relaxed);
+    }
+
     /// Proposes opaque bytes. They are copied once, into the buffer that the log writes from.
     pub fn propose(&self, proposal: impl Buf, ticket: T, effect: SpaceEffect) -> Result<(), Rejected<T>> {
         self.queue.propose(proposal, ticket, effect, Wake::Worker)

@@ -346,6 +346,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         fault!(Mutant::ReadBeforeApplied, let applied = self.node.commit());
         self.reads.published(applied);
         if mem::take(&mut self.needs_trim) {
+            self.limits = self.queue.current_limits();
             self.node.trim(&self.limits);
             if self.apply.committed.is_empty() {
                 self.apply.committed.shrink_to(1024);

@@ -99,6 +99,10 @@ impl Applier {
         self.machine.open_learner_limits(file)
     }
 
+    pub(crate) fn follow_memory(&mut self, follower: state::memory::MemoryFollower) {
+        self.machine.maintainer_mut().follow_memory(follower);
+    }
+
     pub(crate) fn take_background_thread(&mut self) -> Option<std::thread::JoinHandle<()>> {
         self.machine.maintainer_mut().take_background_thread()
     }

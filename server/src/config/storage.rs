@@ -34,6 +34,8 @@ pub struct Storage {
     pub segment_bytes: u64,
     /// The dirty bytes in memory that trigger a checkpoint.
     pub checkpoint_bytes: usize,
+    /// Whether they were not set, and follow the memory.
+    pub checkpoint_bytes_is_default: bool,
     /// Whether the database is locked in memory.
     pub lock_memory: bool,
     /// Whether to defragment automatically.
@@ -86,6 +88,7 @@ impl Storage {
                 0 => CheckpointPolicy::dirty_bytes_for(memory::bytes()),
                 bytes => usize::try_from(bytes).unwrap_or(usize::MAX),
             },
+            checkpoint_bytes_is_default: flags.uint("checkpoint-bytes") == 0,
             lock_memory: flags.bool("memory-mlock"),
             auto_defragment: flags.bool("auto-defragment"),
             scrub_interval: nonzero(flags.duration("scrub-interval")),

@@ -67,6 +67,7 @@ area! {
     renamed {}
     from options {
         adopt_etcd_data: options.adopt_etcd_data,
+        checkpoint_bytes_is_default: false,
         compression: state::compression::Compression::of_flags(!options.skip_compression, options.uncompressed_prefixes.unwrap_or("")),
     }
 }

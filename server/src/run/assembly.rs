@@ -1,6 +1,6 @@
 //! Assembles a server's member (`member/assembly.rs`) from its files and configuration, and starts its threads.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use anyhow::{Context, Result};
@@ -125,6 +125,12 @@ pub(super) fn assemble(
             handles.members.allow_outdated_etcd();
         }
         hosting.register(|resources| resources.background_thread = machine.take_background_thread());
+        let proposer = Arc::<OnceLock<_>>::default();
+        machine.follow_memory(super::memory_limit::follower(
+            config,
+            Arc::clone(&handles.budget),
+            Arc::clone(&proposer),
+        ));
         let reject_duplicate = || {
             links
                 .reject_duplicate(&handles.members, &config.name)
@@ -154,6 +160,7 @@ pub(super) fn assemble(
         let driver =
             replication::start_with(replication, log, machine, Box::new(links.guard(transport.clone())))
                 .map_err(|error| add_paths(error, &data_dir))?;
+        proposer.get_or_init(|| driver.proposer().clone());
         transport.connect(driver.peers().clone(), handles.reader.clone());
         let raft = RaftHandles::of(&driver, log_watch.clone());
         Ok((Raft { driver, transport, peers_file }, raft))

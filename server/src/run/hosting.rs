@@ -90,7 +90,7 @@ impl Hosting {
     /// Configures a database file, opened or received. Another program's signals are not the member's to handle.
     pub(super) fn file_setup(&self, config: &Config) -> fn(OsFile) -> OsFile {
         match (self.is_embedded(), config.storage.lock_memory) {
-            (false, false) => with_cache_checks,
+            (false, false) => |file| with_cache_checks(file).reserving_at_once(),
             (false, true) => OsFile::locked,
             (true, false) => |file| with_cache_checks(file).without_signal_handler(),
             (true, true) => |file| file.locked().without_signal_handler(),

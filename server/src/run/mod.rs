@@ -10,6 +10,7 @@ mod duplicate;
 mod embedded;
 mod hosting;
 mod listener_tls;
+mod memory_limit;
 mod peer_links;
 mod quota;
 mod readiness;

@@ -61,6 +61,7 @@ pub(super) fn open(
         &metrics.wal_probe_median_seconds,
         Instant::now,
     );
+    stored.recover_unsynced(&replication.wal)?;
     let opener = stored.begin_log(&replication)?;
     repair::check_identity(&data_dir, opener.identity())?;
     let (store, mut opener) = stored.open_database(opener)?;

@@ -13,7 +13,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::future::poll_fn;
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 use std::time::Instant;
@@ -32,6 +32,8 @@ pub const OVERDRAFT_FACTOR: usize = 4;
 #[derive(Debug)]
 pub struct MemoryBudget {
     limit: AtomicUsize,
+    /// The limit has replaced `Options::unsent_bytes`.
+    has_changed: AtomicBool,
     unsent: AtomicUsize,
     reserved: AtomicUsize,
     /// A total of its own: see `request_bytes.rs`.
@@ -54,6 +56,7 @@ impl Default for MemoryBudget {
     fn default() -> MemoryBudget {
         MemoryBudget {
             limit: Options::default().unsent_bytes.into(),
+            has_changed: AtomicBool::new(false),
             unsent: AtomicUsize::new(0),
             reserved: AtomicUsize::new(0),
             requests: AtomicUsize::new(0),
@@ -69,6 +72,19 @@ impl MemoryBudget {
     /// Sets the limit, which should equal `Options::unsent_bytes`.
     pub fn set_limit(&self, bytes: usize) {
         self.limit.store(bytes, SeqCst);
+    }
+
+    /// Changes the limit of a running server, also for the unsent bytes of its connections.
+    #[doc(hidden)]
+    pub fn change_limit(&self, bytes: usize) {
+        if self.limit.swap(bytes, SeqCst) != bytes {
+            self.has_changed.store(true, SeqCst);
+            self.wake_first(lock(&self.queue));
+        }
+    }
+
+    pub(crate) fn changed_limit(&self) -> Option<usize> {
+        self.has_changed.load(SeqCst).then(|| self.limit())
     }
 
     /// The bytes in use at which claims wait.

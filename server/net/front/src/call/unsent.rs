@@ -59,7 +59,11 @@ impl UnsentBytes {
     }
 
     fn is_full(&self) -> bool {
-        self.budget.unsent_bytes() >= self.limit
+        self.budget.unsent_bytes() >= self.limit()
+    }
+
+    fn limit(&self) -> usize {
+        self.budget.changed_limit().unwrap_or(self.limit)
     }
 
     /// Whether a response, or a connection's backlog, of this size is too large right now.
@@ -88,6 +92,17 @@ impl Drop for UnsentBytes {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn follows_a_change_of_the_limit() {
+        let budget = Arc::<MemoryBudget>::default();
+        let unsent = UnsentBytes::new(budget.clone(), budget.limit());
+        unsent.set(2 * REPORT_STEP);
+        for (limit, is_full) in [(REPORT_STEP, true), (3 * REPORT_STEP, false)] {
+            budget.change_limit(limit);
+            assert_eq!(unsent.should_reject(REPORT_STEP), is_full);
+        }
+    }
 
     #[test]
     fn updates_the_total_in_steps() {
