@@ -32,7 +32,6 @@ pub mod space;
 pub mod storage;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
-mod unsynced;
 pub mod wal_method;
 pub mod watch_index;
 pub mod wire;

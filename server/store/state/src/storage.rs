@@ -9,6 +9,8 @@
 
 #![expect(clippy::result_large_err, reason = "these functions run once, at the start")]
 
+pub(crate) mod unsynced;
+
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -202,7 +204,7 @@ impl<'d> Stored<'d> {
     /// Moves the unsynced writes that a program with the library has left to the log. Call it before the log is opened.
     #[doc(hidden)]
     pub fn recover_unsynced(&self, options: &wal::Options) -> Result<(), StorageError> {
-        crate::unsynced::recover(self.data_dir, self.has_log.then_some((&self.io, options)))
+        unsynced::recover(self.data_dir, self.has_log.then_some((&self.io, options)))
     }
 
     /// Reads the headers of the log, or creates it.

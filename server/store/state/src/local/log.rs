@@ -7,7 +7,7 @@ use replication::{EntryKind, Position, SoleLog, SpaceEffect};
 
 use super::Error;
 use super::shared::Shared;
-use crate::unsynced::UnsyncedFile;
+use crate::storage::unsynced::UnsyncedFile;
 
 /// A larger group would only delay its first request.
 const MAX_GROUP_BYTES: u64 = 1 << 20;

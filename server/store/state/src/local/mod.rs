@@ -14,7 +14,7 @@
 //! A caller that waits for its request commits all queued ones on its own thread, unless another is doing so
 //! (`queue.rs`, `commit.rs`). A write is acknowledged only when its entry is durable, applied and published. Without
 //! [`Options::syncs_writes`], the entry is appended to the log later, in order, and before any checkpoint that contains
-//! it. Until then the kernel has it in another file (`unsynced`).
+//! it. Until then the kernel has it in another file (`storage::unsynced`).
 //!
 //! The thread `graven-store` does the work that no caller brings, and sleeps while there is none (`tasks.rs`).
 //!

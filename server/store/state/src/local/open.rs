@@ -27,8 +27,8 @@ use crate::compression::Compression;
 use crate::data_dir::DataDir;
 use crate::kv::{Header, RequestIds, entry_filter};
 use crate::lease::Lessor;
+use crate::storage::unsynced::UnsyncedFile;
 use crate::storage::{self, DatabaseFile, StorageError, Stored};
-use crate::unsynced::UnsyncedFile;
 use crate::wal_method;
 
 const STACK_BYTES: usize = 2 << 20;

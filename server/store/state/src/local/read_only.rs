@@ -14,8 +14,7 @@ use super::{Error, Options, directory, membership};
 use crate::apply::Caller;
 use crate::cluster::Membership;
 use crate::data_dir::DataDir;
-use crate::storage::StorageError;
-use crate::unsynced;
+use crate::storage::{StorageError, unsynced};
 
 /// Rejects writes, whatever the file below allows.
 struct ReadOnlyFile(Arc<dyn File>);

@@ -5,6 +5,7 @@ mod faults;
 mod full_disk;
 mod leases;
 mod maintenance;
+mod memory;
 mod writes;
 
 use std::path::Path;

@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::StorageError;
 use crate::data_dir::DataDir;
-use crate::storage::StorageError;
 
 /// A larger buffer is freed after its write.
 const MAX_BUFFER_BYTES: usize = 64 << 10;
