@@ -197,7 +197,7 @@ pub use io::{
 #[cfg(target_os = "linux")]
 pub use io::{RingSync, RingWriter};
 #[doc(hidden)]
-pub use log::Erasure;
+pub use log::{Erasure, UnsyncedEntries};
 pub use log::{Wal, exists, metadata};
 pub use monitor::SyncMonitor;
 pub use options::{Fill, Maintenance, Options, SMALL_SEGMENT_BYTES};

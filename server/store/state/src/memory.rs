@@ -1,6 +1,40 @@
-//! The memory available to this process.
+//! The memory available to this process. A cgroup's limit may change at any time, as when Kubernetes resizes a pod.
+
+use std::time::{Duration, Instant};
+
+/// The least time between two readings of the limit.
+const READ_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The memory of the machine in bytes, or the cgroup limit if that is lower.
 pub fn bytes() -> u64 {
     engine::process_memory()
+}
+
+/// Reads the memory again during steps of maintenance. So it needs no timer, and an idle store stays asleep.
+#[doc(hidden)]
+pub struct MemoryFollower {
+    read: Box<dyn FnMut() -> u64 + Send>,
+    next_read: Option<Instant>,
+    pub(crate) sets_checkpoints: bool,
+}
+
+impl MemoryFollower {
+    /// `read` returns the memory in bytes, and may adjust the caller's own limits to it.
+    pub fn new(read: impl FnMut() -> u64 + Send + 'static) -> MemoryFollower {
+        MemoryFollower { read: Box::new(read), next_read: None, sets_checkpoints: false }
+    }
+
+    /// The limit for changes follows the memory too.
+    #[must_use]
+    pub fn with_checkpoints(self) -> MemoryFollower {
+        MemoryFollower { sets_checkpoints: true, ..self }
+    }
+
+    /// The memory, if a reading is due.
+    pub(crate) fn poll(&mut self, now: Instant) -> Option<u64> {
+        self.next_read.is_none_or(|due| now >= due).then(|| {
+            self.next_read = Some(now + READ_INTERVAL);
+            (self.read)()
+        })
+    }
 }

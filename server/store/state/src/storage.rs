@@ -9,6 +9,8 @@
 
 #![expect(clippy::result_large_err, reason = "these functions run once, at the start")]
 
+pub(crate) mod unsynced;
+
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -197,6 +199,12 @@ impl<'d> Stored<'d> {
     #[must_use]
     pub fn with_small_growth(self) -> Stored<'d> {
         Stored { options: engine::Options { grow_bytes: 16 << 10, ..self.options }, ..self }
+    }
+
+    /// Moves the unsynced writes that a program with the library has left to the log. Call it before the log is opened.
+    #[doc(hidden)]
+    pub fn recover_unsynced(&self, options: &wal::Options) -> Result<(), StorageError> {
+        unsynced::recover(self.data_dir, self.has_log.then_some((&self.io, options)))
     }
 
     /// Reads the headers of the log, or creates it.
