@@ -195,9 +195,7 @@ impl Map {
     pub(crate) fn unmap(&self, offset: u64, bytes: usize) {
         let end = (offset as usize + bytes).min(self.map.len());
         let range = aligned_range(offset as usize..end, rustix::param::page_size());
-        // SAFETY: the range is empty or lies in the map, which is shared. The next access reads the same bytes from the file.
-        let _ =
-            unsafe { self.map.unchecked_advise_range(UncheckedAdvice::DontNeed, range.start, range.len()) };
+        let _ = self.map.advise_range(libc::MADV_DONTNEED, range.start, range.len());
     }
 
     /// Also changes the memory of a map that checks the cache already.
