@@ -10,8 +10,8 @@ use tokio::sync::Notify;
 use crate::lock;
 use crate::rejection::Rejection;
 
-/// After this many timeouts, another request aborts a transfer.
-const PROTECTED_TIMEOUTS: u32 = 3;
+/// A member whose requests have been rejected for this many timeouts aborts the transfer in progress.
+const MAX_REJECTED_TIMEOUTS: u32 = 3;
 
 #[derive(Default)]
 pub(crate) struct Slot(Mutex<Weak<Reception>>);
@@ -19,14 +19,15 @@ pub(crate) struct Slot(Mutex<Weak<Reception>>);
 /// The slot is free again when this is dropped.
 pub(crate) struct Reception {
     from: u64,
-    began: Instant,
+    /// The member that was rejected last, and since when.
+    waiting: Mutex<Option<(u64, Instant)>>,
     pub(super) bytes: AtomicU64,
     pub(super) superseded: Notify,
 }
 
 impl Slot {
-    /// A leader sends one snapshot at a time. So a second request means that the first sender has given up or was
-    /// deposed, and its slow or silent transfer must not block the retry of that request.
+    /// A leader sends one snapshot at a time. So one that keeps asking means that the first sender has given up or
+    /// was deposed, and that slow or silent transfer must not block it. A deposed leader does not keep asking.
     pub(crate) fn take(
         &self,
         from: u64,
@@ -35,12 +36,20 @@ impl Slot {
     ) -> Result<Arc<Reception>, Rejection> {
         let mut current = lock(&self.0);
         if let Some(reception) = current.upgrade() {
-            if now - reception.began >= timeout.saturating_mul(PROTECTED_TIMEOUTS) {
+            let mut waiting = lock(&reception.waiting);
+            waiting.take_if(|(member, _)| *member != from);
+            let (_, since) = *waiting.get_or_insert((from, now));
+            if now - since >= timeout.saturating_mul(MAX_REJECTED_TIMEOUTS) {
                 reception.superseded.notify_one();
             }
             return Err(Rejection::Busy);
         }
-        let reception = Arc::new(Reception { from, began: now, bytes: 0.into(), superseded: Notify::new() });
+        let reception = Arc::new(Reception {
+            from,
+            waiting: Mutex::default(),
+            bytes: 0.into(),
+            superseded: Notify::new(),
+        });
         *current = Arc::downgrade(&reception);
         Ok(reception)
     }
@@ -62,17 +71,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_later_request_supersedes_a_long_transfer() {
+    fn only_a_member_that_keeps_asking_supersedes_a_transfer() {
         let (slot, start) = (Slot::default(), Instant::now());
         let take =
             |from, seconds| slot.take(from, Duration::from_secs(5), start + Duration::from_secs(seconds));
         let first = take(1, 0).unwrap();
-        for (seconds, is_superseded) in [(14, false), (15, true)] {
-            assert!(matches!(take(2, seconds), Err(Rejection::Busy)));
+        for (from, seconds, is_superseded) in
+            [(3, 100, false), (2, 200, false), (2, 214, false), (2, 215, true)]
+        {
+            assert!(matches!(take(from, seconds), Err(Rejection::Busy)));
             let polled = pin!(first.superseded.notified()).poll(&mut Context::from_waker(Waker::noop()));
             assert_eq!(polled.is_ready(), is_superseded);
         }
         drop(first);
-        assert!(take(2, 16).is_ok());
+        assert!(take(2, 216).is_ok());
     }
 }
