@@ -376,6 +376,7 @@ impl Committer {
         } else {
             Err("no space for a checkpoint".to_owned())
         };
+        self.log.close_idle_descriptors();
         self.machine.state_mut().maintainer_mut().log_erased(result);
         Ok(())
     }

@@ -35,6 +35,7 @@ pub fn erase_log(dir: &Path, wal_dir: Option<&Path>) -> Result<usize, Error> {
     config.wal.segment_bytes = segment_bytes(&paths.log);
     config.wal.upkeep = wal::Maintenance::Inline;
     config.wal.fill = wal::Fill::Allocate;
+    stored.recover_unsynced(&config.wal).map_err(failed)?;
     let opener = stored.begin_log(&config).map_err(failed)?;
     let (store, mut opener) = stored.open_database(opener).map_err(failed)?;
     if !directory::has_peer_file(&paths) {

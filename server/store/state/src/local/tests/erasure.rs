@@ -72,3 +72,17 @@ fn a_killed_member_is_erased_with_the_deletions_that_only_its_log_has() {
     assert!(store.erase_offline(Instant::now()).unwrap());
     assert_erased_and_complete(dir.path());
 }
+
+#[test]
+fn unsynced_writes_are_stored_before_the_log_is_erased() {
+    let dir = tempfile::tempdir().unwrap();
+    let unsynced = Options { syncs_writes: false, tick: Duration::from_secs(3600), ..options() };
+    let member = try_open(dir.path(), unsynced).unwrap();
+    put(&member, "key", b"value").unwrap();
+    kill(member);
+    let file = files::member(dir.path()).join("unsynced");
+    assert_ne!(file.metadata().unwrap().len(), 0);
+    assert_eq!(crate::local::erase_log(dir.path(), None).unwrap(), 0);
+    assert!(!file.exists());
+    assert_eq!(get(&open(dir.path()), "key").unwrap(), b"value");
+}
