@@ -229,6 +229,14 @@ async fn a_write_counts_with_the_values_that_it_keeps_and_returns() {
     assert!(kv.txn(txn(vec![touch("quota")])).await.unwrap_err().message().contains("space exceeded"));
 }
 
+#[test]
+fn a_write_that_returns_a_large_value_passes_a_read_limit_and_the_quota() {
+    let server = &Server::start(&["--quota-backend-bytes=200000", "--auto-compaction-before-quota"]).unwrap();
+    let put = format!("put k {} --prev-kv", "x".repeat(110_000));
+    ctl(server, "limit set k --read-bytes 1GB");
+    (0..2).for_each(|_| _ = ctl(server, &put));
+}
+
 #[tokio::test]
 async fn doctor_tells_one_list_from_repeated_ones() {
     let server = &Server::start(&[]).unwrap();

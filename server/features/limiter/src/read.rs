@@ -255,7 +255,7 @@ impl LimitedRead {
         let Some(page) = self.page.as_ref().filter(|_| !self.is_stream && self.continues.is_none()) else {
             return;
         };
-        let is_new = self.stage == Stage::Arrived && self.waiter.bytes == 0;
+        let is_new = self.waiter.number == 0;
         let origins: &[_] = if is_new { &[Origin::Here, Origin::Peer] } else { &[Origin::Peer] };
         self.continues = lock(&self.limiter.lists).take_for(page, origins);
         if let Some(record) = &self.continues {

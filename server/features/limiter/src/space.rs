@@ -105,6 +105,10 @@ impl Space {
 
     pub(crate) fn record_change(&mut self, key: &[u8], change: Size) {
         self.used += change;
+        // The bytes of a scan may be estimates.
+        if self.used.keys == 0 {
+            self.used.bytes = 0;
+        }
         self.unreserved = Size::default();
         if !self.reservations.is_empty()
             && let Some((reserved, ..)) = self.reservations.remove(key)
