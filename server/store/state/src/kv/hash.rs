@@ -153,7 +153,7 @@ impl CompactionHashes {
 }
 
 /// Runs a walk to its end, and moves on to newer views unless they are compacted beyond `max_compact`. `None` if a
-/// snapshot replaces the store.
+/// snapshot replaces the store, or if the store needs the pages of the older view.
 fn finish(
     walk: &mut HashWalk,
     view: &mut View,
@@ -167,6 +167,8 @@ fn finish(
         let Some(newer) = reader.view_after(view) else { return Ok(None) };
         if newer.compact_revision() <= max_compact {
             *view = newer;
+        } else if view.is_expired() {
+            return Ok(None);
         }
     }
 }

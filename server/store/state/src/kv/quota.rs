@@ -17,7 +17,7 @@ const KEY_BYTES: u64 = 256;
 
 const LEASE_BYTES: u64 = 64;
 
-/// The most keys that one range deletion counts for [`QuotaCost::net_cost`].
+/// The most keys that the deletions of a transaction count for [`QuotaCost::net_cost`].
 const MAX_DELETED_KEYS: usize = 1024;
 
 /// A checkpoint for the sake of the quota must free this fraction of it, and [`MIN_FREED_BYTES`].
@@ -122,9 +122,12 @@ impl QuotaCost for Txn {
 
     /// It evaluates no compare, because the quota is checked before the permissions.
     fn net_cost(&self, view: Contents<'_>) -> Result<u64, engine::Error> {
-        let of = |op: &Op| match op {
+        let mut keys_left = MAX_DELETED_KEYS;
+        let mut of = |op: &Op| match op {
             Op::Put(put) => Ok(put.cost().cast_signed() - replaced_bytes(view, put)?.cast_signed()),
-            Op::DeleteRange(delete) => deleted_bytes(view, delete).map(|bytes| -bytes.cast_signed()),
+            Op::DeleteRange(delete) => {
+                deleted_bytes(view, delete, &mut keys_left).map(|bytes| -bytes.cast_signed())
+            }
             Op::Range(_) | Op::Txn(_) | Op::Unknown => Ok(0),
         };
         let mut failure = None;
@@ -152,11 +155,16 @@ fn replaced_bytes(view: Contents<'_>, put: &PutRequest) -> Result<u64, engine::E
     Ok(KEY_BYTES + (put.key.len() + value_bytes) as u64)
 }
 
-fn deleted_bytes(view: Contents<'_>, delete: &DeleteRangeRequest) -> Result<u64, engine::Error> {
+fn deleted_bytes(
+    view: Contents<'_>,
+    delete: &DeleteRangeRequest,
+    keys_left: &mut usize,
+) -> Result<u64, engine::Error> {
     let mut items = view.range(&KeyRange::from_etcd(delete.key.clone(), delete.range_end.clone()), 0);
     let mut bytes = 0;
-    for _ in 0..MAX_DELETED_KEYS {
+    while *keys_left > 0 {
         let Some(item) = items.try_next()? else { break };
+        *keys_left -= 1;
         bytes += (item.key.len() + item.value_len()?) as u64;
     }
     Ok(bytes)
