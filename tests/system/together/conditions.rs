@@ -14,7 +14,7 @@ use super::data::{self, OBJECT_BYTES, OBJECT_COUNT, OBJECTS, SECRETS};
 use super::history;
 use super::model::COMPACTED;
 use super::requests::{MAX_OPS, put};
-use super::run::{Run, block_on};
+use super::run::{Run, block_on, spawn};
 use crate::library::directory::publish_peer_url;
 use crate::library::releases::{numbers, unpack};
 use crate::page_cache::evict_all;
@@ -135,12 +135,10 @@ pub(crate) fn amid_compaction(run: &mut Run) -> Result<bool> {
         run.put_all((0..MAX_OPS).map(|n| put(data::key("churn/", n), "")))?;
     }
     let (revision, mut kv) = (run.model.revision - 2, run.clients().kv);
-    let call = block_on(async {
+    let call = {
         let mut kv = kv.clone();
-        tokio::spawn(
-            async move { kv.compact(CompactionRequest { revision, physical: true }).await.map(drop) },
-        )
-    });
+        spawn(async move { kv.compact(CompactionRequest { revision, physical: true }).await.map(drop) })
+    };
     let older = RangeRequest { key: "churn/".into(), revision: revision - 1, ..RangeRequest::default() };
     while block_on(kv.range(older.clone())).is_ok() && !call.is_finished() {}
     run.model.compacted = run.model.compacted.max(revision);
@@ -154,9 +152,7 @@ pub(crate) fn amid_compaction(run: &mut Run) -> Result<bool> {
 
 pub(crate) fn amid_defragmentation(run: &mut Run) -> Result<bool> {
     let mut maintenance = run.clients().maintenance;
-    let call = block_on(async {
-        tokio::spawn(async move { maintenance.defragment(DefragmentRequest {}).await.map(drop) })
-    });
+    let call = spawn(async move { maintenance.defragment(DefragmentRequest {}).await.map(drop) });
     while !call.is_finished() && run.metric("etcd_disk_defrag_inflight")? == 0 {
         block_on(run.clients().maintenance.status(StatusRequest {}))?;
     }

@@ -32,10 +32,18 @@ const MAX_EXTRA_ROUNDS: usize = 100;
 /// Below `--max-request-bytes`.
 const MAX_TXN_BYTES: usize = 256 << 10;
 
-/// Runs a future on the thread's runtime. Spawned tasks make progress only meanwhile.
+thread_local!(static RUNTIME: Runtime = Builder::new_current_thread().enable_all().build().unwrap());
+
+/// Runs a future on the thread's runtime.
 pub(crate) fn block_on<F: Future>(future: F) -> F::Output {
-    thread_local!(static RUNTIME: Runtime = Builder::new_current_thread().enable_all().build().unwrap());
     RUNTIME.with(|runtime| runtime.block_on(future))
+}
+
+/// Starts a task, which makes progress only during [`block_on`].
+pub(crate) fn spawn<F: Future<Output: Send> + Send + 'static>(
+    future: F,
+) -> tokio::task::JoinHandle<F::Output> {
+    RUNTIME.with(|runtime| runtime.spawn(future))
 }
 
 /// Surrounds each request. Its last argument sends the request and returns the response.

@@ -28,7 +28,6 @@ fn in_own_process(test: &str, body: impl FnOnce(&Path)) {
     let child = Process::spawn(command.env("MALLOC_ARENA_MAX", "2")).unwrap();
     let status = child.wait().unwrap();
     assert!(status.success() && child.log().contains("1 passed"), "{status}: {}", child.log());
-    print!("{}", child.log());
 }
 
 #[test]
