@@ -379,3 +379,24 @@ fn restore_and_defrag_log_what_etcdutl_logs() {
     let bytes = fs::metadata(dir.path().join("a/member/db")).unwrap().len();
     assert_eq!(lines[1].1["current-db-size-bytes"], bytes);
 }
+
+#[test]
+fn defrag_removes_a_received_snapshot_and_names_the_copies_that_it_keeps() {
+    let dir = tempfile::tempdir().unwrap();
+    save_in(dir.path(), two_hundred_keys(&dir.path().join("db")));
+    let run = |line: &str| run_line(&line.replace("DIR", dir.path().to_str().unwrap()));
+    assert_eq!(run("snapshot restore DIR/saved --skip-hash-check --data-dir DIR/a --wal-dir DIR/log").2, 0);
+    let [incoming, kept @ ..] = ["a/member/incoming", "a/set-aside", "a/member/damaged.1", "log/replaced"]
+        .map(|name| dir.path().join(name));
+    kept.iter().chain([&incoming]).for_each(|path| fs::create_dir_all(path.join("1")).unwrap());
+
+    let (_, err, code) = run("defrag --data-dir DIR/a --wal-dir DIR/a");
+    assert!(code == 1 && err.contains("holds no log") && incoming.exists(), "{err}");
+    let (_, err, code) = run("defrag --data-dir DIR/a");
+    assert!(code == 0 && err.contains("give --wal-dir") && !incoming.exists(), "{err}");
+    let (_, err, code) = run("defrag --data-dir DIR/a --wal-dir DIR/log");
+    assert!(
+        code == 0 && kept.iter().all(|path| path.exists() && err.contains(path.to_str().unwrap())),
+        "{err}"
+    );
+}
