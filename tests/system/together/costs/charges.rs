@@ -72,9 +72,9 @@ impl<'m> Charges<'m> {
         self.add(row, &[("paths", Pages::default()), ("changes", changes), ("replaced", replaced)]);
     }
 
-    /// A row for measuring all keys.
-    pub(super) fn add_measurement(&mut self, row: &'static str) {
-        let range = self.range(b"\0", b"\0", self.start);
+    /// A row for measuring the keys of a range.
+    pub(super) fn add_measurement(&mut self, row: &'static str, keys: &RangeRequest) {
+        let range = self.range(&keys.key, &keys.range_end, self.start);
         let pairs = self.versions.windows(2).filter(|pair| pair[0].key == pair[1].key);
         let rewritten = Pages::of_scattered(pairs.map(|pair| pair[1]));
         self.add(row, &[("paths", Pages::default()), ("range", range), ("rewritten", rewritten)]);
