@@ -12,8 +12,10 @@ use crate::{Error, Result};
 const MAX_CACHED_COUNTS: usize = 8;
 
 impl Transaction {
-    /// The number of keys in a range. The whole range counts as read. The time is logarithmic in the number of stored
-    /// keys, and grows with the transaction's own writes in the range.
+    /// The number of keys in a range. The time is logarithmic in the number of stored keys, and grows with the
+    /// transaction's own writes in the range.
+    ///
+    /// The whole range counts as read. So after any other write, the commit checks each of its keys while writes wait.
     pub fn count(&self, range: impl Into<crate::KeyRange>) -> Result<u64> {
         let range = half_open(range.into().0);
         let mut state = self.checked_state()?;
