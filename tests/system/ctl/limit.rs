@@ -225,7 +225,9 @@ async fn a_write_counts_with_the_values_that_it_keeps_and_returns() {
         kv.txn(request.clone()).await.unwrap();
         assert!(kv.txn(request).await.unwrap_err().message().contains("limit exceeded"), "{limit}");
     }
-    assert!(is_limited(server, "put prev v --prev-kv") && !is_limited(server, "del range --prev-kv"));
+    let rejection = kv.put(PutRequest { prev_kv: true, ..put("prev") }).await.unwrap_err();
+    assert!(rejection.message().contains("limit exceeded"), "{rejection}");
+    assert!(!is_limited(server, "del range --prev-kv"));
     assert!(kv.txn(txn(vec![touch("quota")])).await.unwrap_err().message().contains("space exceeded"));
 }
 
