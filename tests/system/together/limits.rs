@@ -229,7 +229,12 @@ pub(crate) fn limit_reads(run: &mut Run) -> Result<bool> {
 /// Lists more than the rate allows at once. The list must end, and must have waited.
 pub(crate) fn exceed_reads(run: &mut Run) -> Result<bool> {
     let started = Instant::now();
-    let pages = run.list(RangeRequest { limit: PAGE_KEYS, ..prefix(LISTED) })?;
+    let range = RangeRequest { limit: PAGE_KEYS, ..prefix(LISTED) };
+    let Some(pages) = run.list(range.clone())? else {
+        // After a compaction has ended a list, the next attempt does not wait.
+        while run.list(range.clone())?.is_none() {}
+        return Ok(false);
+    };
     let before_last: usize = pages.iter().rev().skip(1).sum();
     let excess = before_last.saturating_sub(READ_BYTES_PER_SECOND);
     let wait = Duration::from_secs_f64(excess as f64 / READ_BYTES_PER_SECOND as f64);

@@ -282,18 +282,18 @@ impl Run {
     }
 
     /// Lists a range at one revision as Kubernetes does, with a random request after each page. Returns the bytes of
-    /// the values of each page. Only a compaction may end the list early.
-    pub(crate) fn list(&mut self, mut range: RangeRequest) -> Result<Vec<usize>> {
+    /// the values of each page, or `None` if a compaction has ended the list.
+    pub(crate) fn list(&mut self, mut range: RangeRequest) -> Result<Option<Vec<usize>>> {
         let mut pages = Vec::new();
         while let Response::Range(page) = self.send(&Request::Range(range.clone()))? {
             pages.push(value_bytes(&page));
-            let Some(last) = page.kvs.last().filter(|_| page.more) else { break };
+            let Some(last) = page.kvs.last().filter(|_| page.more) else { return Ok(Some(pages)) };
             range.key = [&last.key[..], b"\0"].concat().into();
             if range.revision == 0 {
                 range.revision = page.header.unwrap_or_default().revision;
             }
             self.random_requests(1)?;
         }
-        Ok(pages)
+        Ok(None)
     }
 }
