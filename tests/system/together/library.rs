@@ -55,7 +55,12 @@ pub(crate) fn use_library(run: &mut Run) -> Result<bool> {
 
 /// Runs the operations of some random requests in one transaction, which commits or returns an error.
 fn random_transaction(run: &mut Run, store: &Store) -> Result<()> {
-    let ops: Vec<_> = (0..8).flat_map(|_| operations(run.requests.next(&run.model))).collect();
+    let mut ops: Vec<_> = (0..8).flat_map(|_| operations(run.requests.next(&run.model))).collect();
+    // Few random deletions have both a range and keys in it.
+    let object = run.rng.below(data::OBJECT_COUNT * run.size);
+    let (key, range_end) = (data::key(OBJECTS, object), data::key(OBJECTS, object + 1));
+    let deletion = Op::RequestDeleteRange(DeleteRangeRequest { key, range_end, prev_kv: false });
+    ops.insert(run.rng.below(ops.len() + 1), deletion);
     let (commits, mut writes) = (!run.rng.one_in(3), Writes::new());
     let mut checked = Ok(());
     let result = store.transaction(|txn| {
@@ -125,10 +130,13 @@ fn execute(op: &Op, txn: &mut Transaction, model: &Model, writes: &mut Writes) -
         }
         Op::RequestTxn(_) => unreachable!("the operations are flat"),
     };
-    let found =
+    let pairs =
         txn.range(key_range(start, end)).map(|pair| pair.map(|(key, value)| (key.into(), value.into())));
-    let expected: Vec<_> = visible(start, end, model, writes).into_iter().collect();
-    match difference(&expected, &found.collect::<Result<_, _>>()?) {
+    let pairs = pairs.collect::<Result<Vec<(Bytes, Bytes)>, _>>()?;
+    let found = (txn.get(start)?.map(Bytes::from), txn.count(key_range(start, end))? as usize, pairs);
+    let pairs = Vec::from_iter(visible(start, end, model, writes));
+    let expected = (visible(start, &[], model, writes).into_values().next(), pairs.len(), pairs);
+    match difference(&expected, &found) {
         Some(difference) => {
             bail!("a transaction (subject) differs from the model (reference):\n{difference}")
         }
