@@ -97,7 +97,7 @@ pub(super) fn has_peer_file(paths: &Paths) -> bool {
     peer_files(paths).any(|file| exists(&file))
 }
 
-fn peer_files(paths: &Paths) -> impl Iterator<Item = PathBuf> {
+pub(super) fn peer_files(paths: &Paths) -> impl Iterator<Item = PathBuf> {
     [files::first_peers(&paths.dir), files::member(&paths.dir).join("peers")].into_iter()
 }
 

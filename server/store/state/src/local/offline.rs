@@ -11,7 +11,7 @@ use super::machine::Machine;
 use super::open::replication_config;
 use super::shared::Shared;
 use super::{Error, Options, directory};
-use crate::cluster::ClusterOptions;
+use crate::cluster::{ClusterOptions, json};
 use crate::data_dir::DataDir;
 use crate::lease::Lessor;
 use crate::maintenance::ErasureFailure;
@@ -37,6 +37,7 @@ pub fn erase_log(dir: &Path, wal_dir: Option<&Path>) -> Result<usize, Error> {
     config.wal.fill = wal::Fill::Allocate;
     stored.recover_unsynced(&config.wal).map_err(failed)?;
     let opener = stored.begin_log(&config).map_err(failed)?;
+    reject_foreign_log(&paths, opener.identity())?;
     let (store, mut opener) = stored.open_database(opener).map_err(failed)?;
     if !directory::has_peer_file(&paths) {
         opener = storage::reject_foreign_database(&store, opener, &data_dir).map_err(failed)?;
@@ -71,6 +72,29 @@ pub fn erase_log(dir: &Path, wal_dir: Option<&Path>) -> Result<usize, Error> {
         }
         (_, remaining) => Ok(remaining),
     }
+}
+
+/// The log of a peer continues this database too, and that peer still needs its entries.
+fn reject_foreign_log(paths: &Paths, of_log: Identity) -> Result<(), Error> {
+    let identity_in = |file: &Path| {
+        let text = std::fs::read(file).ok()?;
+        Some(Identity {
+            cluster_id: json::field(&text, "cluster_id")?,
+            member_id: json::field(&text, "member_id")?,
+        })
+    };
+    for path in directory::peer_files(paths) {
+        if let Some(own) = identity_in(&path).filter(|own| *own != of_log) {
+            let reason = format!(
+                "it is of member {:x}, and the log in {} of member {:x}; give this member's own --wal-dir",
+                own.member_id,
+                paths.log.display(),
+                of_log.member_id
+            );
+            return Err(Error::Unusable { path, reason });
+        }
+    }
+    Ok(())
 }
 
 /// The length of the log's segments, so that the member finds its next one preallocated. A single one may be longer.
