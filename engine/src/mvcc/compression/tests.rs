@@ -372,7 +372,7 @@ fn a_long_history_that_does_not_compress_is_probed_once_and_to_its_end() {
             fixture.put_all("key/", |number| random(round * KEYS + number, VALUE_BYTES));
         }
         if ends_with_pods {
-            fixture.put_all("pod/", |number| similar(1, number));
+            fixture.put_all("pod/", |number| number.to_be_bytes().repeat(VALUE_BYTES / 8));
         }
         fixture.settle();
         let file = Arc::clone(&fixture.file);
