@@ -72,6 +72,13 @@ impl<'m> Charges<'m> {
         self.add(row, &[("paths", Pages::default()), ("changes", changes), ("replaced", replaced)]);
     }
 
+    pub(super) fn add_start(&mut self) {
+        // Compaction may have dropped the newest versions of the model, so any one may be the last.
+        let one =
+            Pages::of_scattered(self.versions.iter().copied().max_by_key(|kv| kv.key.len() + kv.value.len()));
+        self.add("start, without replaying the log", &[("paths", Pages::default()), ("one", one)]);
+    }
+
     /// A row for measuring the keys of a range.
     pub(super) fn add_measurement(&mut self, row: &'static str, keys: &RangeRequest) {
         let range = self.range(&keys.key, &keys.range_end, self.start);

@@ -101,6 +101,10 @@ impl Machine {
                 || self.state.is_compacting()
                 || self.state.maintainer().is_defragmenting();
             self.state.publish_batch(|_| ())?;
+            // This machine has no log.
+            if self.state.maintainer_mut().take_log_erasure_request() {
+                self.state.maintainer_mut().log_erased(Ok(()));
+            }
             idle = if is_busy { 0 } else { idle + 1 };
             if idle == 3 {
                 return Ok(());

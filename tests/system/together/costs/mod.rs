@@ -80,8 +80,7 @@ impl Costs {
         let mut machine = None;
         let read = count_pages(|| machine = Some(Machine::start(&run.member().data_dir())));
         let mut costs = Costs { machine: machine.context("it has run")??, run, table: Table::of_manual() };
-        let paths = [("paths", Pages::default())];
-        costs.check(read, 0, |charges| charges.add("start, without replaying the log", &paths))?;
+        costs.check(read, 0, |charges| charges.add_start())?;
         Ok(costs)
     }
 
