@@ -101,7 +101,8 @@ fn a_database_fits_the_address_space_limit() {
         }
     }
     let dir = tempfile::tempdir().unwrap();
-    let output = run(&dir.path().join("db"), 1 << 20);
+    // Not even the shortest map fits.
+    let output = run(&dir.path().join("db"), 0);
     let printed = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success() && printed.contains("address space"), "{output:?}");
 }
