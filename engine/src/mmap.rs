@@ -198,6 +198,15 @@ impl Map {
         let _ = self.map.advise_range(libc::MADV_DONTNEED, range.start, range.len());
     }
 
+    /// Makes a page fault read only its own page. This is only a hint.
+    pub(crate) fn disable_read_ahead(&self) {
+        let _ = self.map.advise_range(libc::MADV_RANDOM, 0, usize::MAX);
+    }
+
+    pub(crate) fn enable_read_ahead(&self) {
+        let _ = self.map.advise_range(libc::MADV_NORMAL, 0, usize::MAX);
+    }
+
     /// Also changes the memory of a map that checks the cache already.
     pub(crate) fn enable_cache_checks(&self, memory_bytes: u64) {
         self.memory_bytes.store(memory_bytes.max(1), Ordering::Relaxed);

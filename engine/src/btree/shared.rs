@@ -199,7 +199,7 @@ impl Shared {
         fault!(EngineFault::VerificationNeverExpires, return);
         self.verified.expire();
         self.reads.end_period();
-        self.scan_pages.end_period(self.verified.fresh());
+        self.scan_pages.end_period(self.verified.fresh(), &self.map);
     }
 
     /// Whether a page can be used without verification. In a poisoned tree every visit verifies, because the OS may

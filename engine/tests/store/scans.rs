@@ -249,3 +249,21 @@ fn pages_that_a_scan_loads_but_never_reads_are_evicted_too() {
     let cached = cached_keys(&store).len();
     assert!(cached <= MAX_ADDED_KEYS, "{cached} keys are cached");
 }
+
+#[test]
+fn the_read_ahead_of_the_kernel_is_off_only_during_scans() {
+    let database = Database::new();
+    let store = database.open_uncached(MEMORY_BYTES);
+    let directory = database.0.parent().unwrap().file_name().unwrap().to_str().unwrap();
+    let is_off = || {
+        let maps = std::fs::read_to_string("/proc/self/smaps").unwrap();
+        let mut lines = maps.lines().skip_while(|line| !line.contains(directory));
+        lines.find(|line| line.starts_with("VmFlags:")).unwrap().contains(" rr")
+    };
+    assert!(!is_off());
+    list(&store.reader().view());
+    for expected in [true, false] {
+        store.expire_verifications();
+        assert_eq!(is_off(), expected);
+    }
+}

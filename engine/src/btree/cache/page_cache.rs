@@ -5,7 +5,7 @@
 //! other pages, so all verifications also expire after every [`EXPIRY_BYTES`] of them.
 //!
 //! The reader's [`OnMiss`] decides what happens to a missing page. Reads are started with `MADV_WILLNEED`, which needs
-//! neither threads nor io_uring, and reads exactly its range. The map itself has no advice, so all other faults keep the
+//! neither threads nor io_uring, and reads exactly its range. Outside of scans the map has no advice, so other faults keep the
 //! kernel's read-ahead, unless the file exceeds the memory. `scan_pages` limits the memory that scans take.
 //!
 //! All of this is off unless the file was opened with `OsFile::with_cache_checks`. A wrong guess only costs time.

@@ -5,6 +5,9 @@
 //! then reuses its own memory. Pages that were already cached never enter the queue, and a page that is still being
 //! read some seconds after it entered stays cached.
 //!
+//! The kernel's read-ahead would load pages that are in no queue, so it is off while scans run. It is on otherwise,
+//! because without it the kernel also ignores which mapped pages are in use when it needs memory.
+//!
 //! The page cache may have units of several pages. A range then counts, and is evicted, with the rest of its units.
 //!
 //! Defragmentation also reads back what it has moved, so those runs are queued too.
@@ -17,6 +20,7 @@ use crate::btree::shared::Shared;
 use crate::btree::verified::Trust;
 use crate::file::File;
 use crate::limits::{EXTENT_MAX_BYTES, PAGE_BYTES};
+use crate::mmap::Map;
 
 /// Scans together keep this fraction of the memory, and at least twice the read-ahead of one.
 const MEMORY_DIVISOR: u64 = 8;
@@ -38,6 +42,8 @@ struct Queue {
     bytes: u64,
     /// The periods until written runs no longer count as moved.
     moving_periods: u8,
+    /// The periods until the kernel's read-ahead is on again.
+    scanning_periods: u8,
 }
 
 /// A period is the lifetime of verifications.
@@ -54,9 +60,13 @@ impl ScanPages {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(in crate::btree) fn end_period(&self, from_now: Trust) {
+    pub(in crate::btree) fn end_period(&self, from_now: Trust, map: &Map) {
         let mut queue = self.queue();
         queue.moving_periods = queue.moving_periods.saturating_sub(1);
+        if queue.scanning_periods == 1 {
+            map.enable_read_ahead();
+        }
+        queue.scanning_periods = queue.scanning_periods.saturating_sub(1);
         for (_, age) in queue.ranges.iter_mut().rev() {
             *age = match age {
                 Age::ThisPeriod => Age::LastPeriod,
@@ -97,6 +107,10 @@ impl Shared {
             .unit_pages
             .get_or_init(|| file.cache_unit_bytes().div_ceil(PAGE_BYTES as u64) as u32);
         let mut queue = self.scan_pages.queue();
+        // Once in each period, because the map may have grown.
+        if std::mem::replace(&mut queue.scanning_periods, 2) < 2 {
+            self.map.disable_read_ahead();
+        }
         queue.ranges.push_back((range, Age::ThisPeriod));
         queue.bytes += range.whole_units(unit).bytes() as u64;
         while (queue.bytes > max_bytes || queue.ranges.len() >= MAX_RANGES)
