@@ -34,6 +34,9 @@ const MAX_TXN_BYTES: usize = 256 << 10;
 
 thread_local!(static RUNTIME: Runtime = Builder::new_current_thread().enable_all().build().unwrap());
 
+/// As in etcd, a new leader adds its election timeout to each lease.
+const MAX_LEASE_EXTENSION_SECS: i64 = 15;
+
 /// Runs a future on the thread's runtime.
 pub(crate) fn block_on<F: Future>(future: F) -> F::Output {
     RUNTIME.with(|runtime| runtime.block_on(future))
@@ -250,6 +253,11 @@ impl Run {
             quota::follow_compactions(self)?;
         }
         let (mut expected, mut masked) = (self.model.apply(request), response.clone());
+        if let Response::LeaseTimeToLive(lease) = &mut masked
+            && lease.ttl <= lease.granted_ttl + MAX_LEASE_EXTENSION_SECS
+        {
+            lease.ttl = lease.ttl.min(lease.granted_ttl);
+        }
         mask(request, &mut expected);
         mask(request, &mut masked);
         if let Some(difference) = difference(&expected, &masked) {
