@@ -72,18 +72,18 @@ impl Wal {
     pub fn erase(&mut self, stored: u64, later: &[Entry]) -> Result<Erasure, Error> {
         self.begin_erasure();
         for _ in 0..MAX_STEPS {
-            match self.continue_erasure(stored + 1)? {
-                Erasure::Pending if self.is_erasure_blocked(stored + 1) => {
-                    let start = Start { index: stored, term: self.terms.at(stored) };
-                    let hard_state = self.hard_state.unwrap_or_default();
-                    let hard_state = HardState { commit: hard_state.commit.max(stored), ..hard_state };
-                    match self.reset(start, later, hard_state) {
-                        Err(error) if !error.is_fatal() => {
-                            return Ok(self.end_erasure(Erasure::Failed(error.to_string())));
-                        }
-                        result => result?,
+            // The later entries move along with each rotation, so that a full disk can reuse their old segment.
+            let must_rotate = self.first_clean.is_some_and(|first_clean| self.tail.id < first_clean);
+            if (must_rotate && !later.is_empty()) || self.is_erasure_blocked(stored + 1) {
+                match self.move_to_next_segment(stored, later) {
+                    Err(error) if !error.is_fatal() => {
+                        return Ok(self.end_erasure(Erasure::Failed(error.to_string())));
                     }
+                    result => result?,
                 }
+                continue;
+            }
+            match self.continue_erasure(stored + 1)? {
                 Erasure::Pending => self.maintainer.await_idle(),
                 ended => return Ok(ended),
             }
@@ -98,13 +98,22 @@ impl Wal {
         outcome
     }
 
+    fn move_to_next_segment(&mut self, stored: u64, later: &[Entry]) -> Result<(), Error> {
+        self.release_now(stored + 1)?;
+        let start = Start { index: stored, term: self.terms.at(stored) };
+        let hard_state = self.hard_state.unwrap_or_default();
+        self.reset(start, later, HardState { commit: hard_state.commit.max(stored), ..hard_state })
+    }
+
+    /// On a full disk, a released segment becomes the next one.
+    fn release_now(&mut self, before: u64) -> Result<(), Error> {
+        self.release_before(before)?;
+        if self.released.is_empty() { Ok(()) } else { self.seal() }
+    }
+
     fn leave_old_segments(&mut self, first_clean: u64, stored: u64) -> Result<(), Error> {
         loop {
-            // On a full disk, a released segment becomes the next one.
-            self.release_before(stored)?;
-            if !self.released.is_empty() {
-                self.seal()?;
-            }
+            self.release_now(stored)?;
             if self.tail.id >= first_clean {
                 return Ok(());
             }
