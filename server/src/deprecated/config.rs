@@ -67,6 +67,7 @@ area! {
     renamed {}
     from options {
         adopt_etcd_data: options.adopt_etcd_data,
+        // The program may have set the field, so it keeps its value when the memory changes.
         checkpoint_bytes_is_default: false,
         compression: state::compression::Compression::of_flags(!options.skip_compression, options.uncompressed_prefixes.unwrap_or("")),
     }
@@ -208,7 +209,9 @@ mod tests {
         for line in lines {
             let flags = flags(line);
             let converted = Config::from_flags(&flags).unwrap().current(StartOptions::from_flags(&flags));
-            assert_eq!(converted, MemberConfig::from_flags(&flags).unwrap(), "{line}");
+            let mut expected = MemberConfig::from_flags(&flags).unwrap();
+            expected.storage.checkpoint_bytes_is_default = false;
+            assert_eq!(converted, expected, "{line}");
         }
     }
 
