@@ -400,3 +400,20 @@ fn defrag_removes_a_received_snapshot_and_names_the_copies_that_it_keeps() {
         "{err}"
     );
 }
+
+/// Only root can have another user's directory. For anyone else, the owner is the caller.
+#[test]
+fn defrag_leaves_the_new_log_to_the_owner_of_the_database() {
+    use std::os::unix::fs::{MetadataExt as _, chown};
+    let dir = tempfile::tempdir().unwrap();
+    save_in(dir.path(), two_hundred_keys(&dir.path().join("db")));
+    let run = |line: &str| run_line(&line.replace("DIR", dir.path().to_str().unwrap()));
+    assert_eq!(run("snapshot restore DIR/saved --skip-hash-check --data-dir DIR/a").2, 0);
+    let caller = rustix::process::geteuid();
+    let owner = if caller.is_root() { 65534 } else { caller.as_raw() };
+    chown(dir.path().join("a/member/db"), Some(owner), None).unwrap();
+    assert_eq!(run("defrag --data-dir DIR/a").2, 0);
+    let log = fs::read_dir(dir.path().join("a/member/wal")).unwrap();
+    let owners: Vec<_> = log.map(|file| file.unwrap().metadata().unwrap().uid()).collect();
+    assert!(!owners.is_empty() && owners.iter().all(|found| *found == owner), "{owners:?}");
+}

@@ -1,5 +1,6 @@
 //! The `defrag` command: erases deleted data from the log and the database, and shrinks the database.
 
+use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
@@ -58,8 +59,12 @@ fn defragment(data_dir: &Path, wal_dir: Option<&Path>, timeout: LockTimeout) -> 
     log::info("defragmenting", &size_fields(&dir.database, &before));
     // The log is first, because it may have deletions and compactions that the database lacks. It takes the locks
     // itself.
+    let database = dir.database.clone();
     drop(dir);
     let erased_log = has_log.then(|| state::local::erase_log(data_dir, wal_dir));
+    for dir in [&files::member(data_dir), &log_dir].into_iter().filter(|_| has_log) {
+        give_to_owner(dir, &database).map_err(|error| path_error(dir, &error))?;
+    }
     if let Some(Err(error)) = &erased_log
         && !matches!(error, state::local::Error::NoSpace { .. } | state::local::Error::Io { .. })
     {
@@ -94,6 +99,19 @@ fn defragment(data_dir: &Path, wal_dir: Option<&Path>, timeout: LockTimeout) -> 
 fn open(database: &Path) -> Result<Store, String> {
     let file = OsFile::open(database).map_err(|error| path_error(database, &error))?;
     Store::open(Arc::new(file), Options::default()).map_err(|error| error.to_string())
+}
+
+/// Gives root's files in `dir` to the owner of the database, so that a service's user can open the new segments.
+fn give_to_owner(dir: &Path, database: &Path) -> std::io::Result<()> {
+    let owner = std::fs::metadata(database)?;
+    for entry in std::fs::read_dir(dir)? {
+        let entry = entry?;
+        let found = entry.metadata()?;
+        if found.is_file() && found.uid() == 0 && owner.uid() != 0 && rustix::process::geteuid().is_root() {
+            lchown(entry.path(), Some(owner.uid()), Some(owner.gid()))?;
+        }
+    }
+    Ok(())
 }
 
 /// A member that was killed during a transfer has left them, and would remove them at its next start.
