@@ -107,7 +107,7 @@ impl Defragmentation {
     }
 
     fn dead_percent(&self) -> u8 {
-        fault!(EngineFault::KeepsDroppedRecords, return DEAD_PERCENT);
+        fault!(ErasureFault::KeepsDroppedRecords, return DEAD_PERCENT);
         if self.erased.is_some() { 0 } else { DEAD_PERCENT }
     }
 
@@ -190,7 +190,7 @@ impl Defragmentation {
         if self.erased.is_none() {
             return begin_moving(store);
         }
-        fault!(EngineFault::KeepsDictionaries, return Ok(begin_cleaning(store)));
+        fault!(ErasureFault::KeepsDictionaries, return Ok(begin_cleaning(store)));
         store.rewrite_values()?;
         Ok(if store.is_rewriting_values() { Stage::Rewrite } else { begin_cleaning(store) })
     }

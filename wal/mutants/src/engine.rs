@@ -81,16 +81,6 @@ pub enum EngineFault {
     LeakWithoutSpace,
     /// The file is truncated while one meta page still describes the longer file.
     TruncatesTooEarly,
-    /// A requested defragmentation repacks only sparse extents.
-    KeepsDroppedRecords,
-    /// A requested defragmentation does not replace the dictionaries.
-    KeepsDictionaries,
-    /// A requested defragmentation does not clear the unused parts of live pages.
-    KeepsUnusedBytes,
-    /// A requested defragmentation does not replace the separators that came from deleted keys.
-    KeepsSeparators,
-    /// A requested defragmentation does not overwrite the free pages.
-    KeepsFreePages,
     /// Not a bug: labels of long keys are only four apart, so that small tests have to relabel keys.
     DenseLabels,
 }

@@ -6,6 +6,7 @@
 mod backup;
 mod driver;
 mod engine;
+mod erasure;
 mod failover;
 mod historical;
 mod operator;
@@ -16,6 +17,8 @@ mod wal;
 pub use backup::BackupFault;
 pub use driver::DriverFault;
 pub use engine::EngineFault;
+#[doc(hidden)]
+pub use erasure::ErasureFault;
 pub use failover::FailoverFault;
 pub use historical::{MUTANTS, Mutant};
 pub use operator::OperatorFault;
@@ -33,6 +36,14 @@ pub use wal::WalFault;
 /// ```
 #[macro_export]
 macro_rules! fault {
+    (ErasureFault :: $name:ident, let $variable:ident = $wrong:expr) => {
+        let $variable = if $crate::ErasureFault::$name.is_planted() { $wrong } else { $variable };
+    };
+    (ErasureFault :: $name:ident, $wrong:expr) => {
+        if $crate::ErasureFault::$name.is_planted() {
+            $wrong;
+        }
+    };
     ($set:ident :: $name:ident, let $variable:ident = $wrong:expr) => {
         let $variable = if $crate::mutated($crate::$set::$name) { $wrong } else { $variable };
     };

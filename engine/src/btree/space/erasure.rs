@@ -126,7 +126,7 @@ impl Tree {
         free.extend(file_pages);
         free.free(mapped as u32, file_pages.saturating_sub(mapped) as u32);
         self.checkpoint_wanted = true;
-        fault!(EngineFault::KeepsFreePages, return);
+        fault!(ErasureFault::KeepsFreePages, return);
         self.pages.unerased.pinned = self.pages.pending_free().clone();
         self.pages.unerased.free = free;
     }
@@ -171,8 +171,8 @@ impl Tree {
     /// Cleans the path to the leaf that covers `key`. Returns the separator after that leaf.
     pub(super) fn clean_path(&mut self, bucket: Bucket, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
         let LeafPath { has_old_bytes, separator, next } = self.examine_path(bucket, key)?;
-        fault!(EngineFault::KeepsUnusedBytes, let has_old_bytes = false);
-        fault!(EngineFault::KeepsSeparators, let separator = None);
+        fault!(ErasureFault::KeepsUnusedBytes, let has_old_bytes = false);
+        fault!(ErasureFault::KeepsSeparators, let separator = None);
         if has_old_bytes || separator.is_some() {
             let leaf = self.descend(bucket, key)?;
             self.changes[usize::from(bucket.0)] += 1;

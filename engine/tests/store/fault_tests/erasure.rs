@@ -7,13 +7,13 @@ use std::time::Instant;
 
 use engine::{KeyRange, Store, SystemBucket};
 use fake_disk::{Disk, Image, Sampling, crash_points};
-use mutants::EngineFault;
+use mutants::ErasureFault;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::full_disk::Driver;
 use super::script::options;
-use crate::campaign::{Campaign, assert_all_found, on_all_cores, smoke_or};
+use crate::campaign::{on_all_cores, smoke_or};
 use crate::crash_loop::ImageLoader;
 
 /// It is in everything that gets deleted, and in nothing else.
@@ -222,13 +222,16 @@ fn erase_beside_writes(seed: u64) -> Result<(), String> {
 
 #[test]
 fn no_mark_remains_and_the_search_finds_each_part_that_is_left_out() {
-    use EngineFault::{
+    use ErasureFault::{
         KeepsDictionaries, KeepsDroppedRecords, KeepsFreePages, KeepsSeparators, KeepsUnusedBytes,
     };
     on_all_cores(0..smoke_or(2, 400), erase_beside_writes).unwrap();
-    let campaign: Campaign = || erase_beside_writes(0);
-    let faults = [KeepsDroppedRecords, KeepsDictionaries, KeepsUnusedBytes, KeepsSeparators, KeepsFreePages];
-    assert_all_found(&faults.map(|fault| (fault, "erasure", campaign)));
+    for fault in [KeepsDroppedRecords, KeepsDictionaries, KeepsUnusedBytes, KeepsSeparators, KeepsFreePages] {
+        fault.plant();
+        // A check that panics has found it too.
+        let result = std::panic::catch_unwind(|| erase_beside_writes(0));
+        assert!(!matches!(result, Ok(Ok(()))), "{fault:?} was not found");
+    }
 }
 
 #[test]
