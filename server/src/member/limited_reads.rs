@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Poll, Waker};
 use std::time::Instant;
 
@@ -14,7 +14,6 @@ use front::grpc::{CallId, Code, Frame, Outcome, Status, Timeout};
 use limiter::{LimitedRead, Turn};
 use tokio::sync::oneshot;
 
-use super::limited_writes::ExpectedResponse;
 use crate::Member;
 
 /// Stands in for a response that was discarded. [`Member::postpone`] keeps it from the client.
@@ -28,11 +27,9 @@ type Retry = Box<dyn Fn(&Arc<Member>, Arc<LimitedCall>) + Send + Sync>;
 
 /// A unary call that returns keys under a limit.
 pub(crate) struct LimitedCall {
-    pub(super) id: CallId,
+    id: CallId,
     read: Mutex<LimitedRead>,
     retry: Retry,
-    /// For a write, once it is known.
-    pub(super) expected: OnceLock<ExpectedResponse>,
     waiting_calls: WaitingCalls,
     has_waited: AtomicBool,
 }
@@ -57,7 +54,7 @@ impl LimitedCall {
         lock(&self.read)
     }
 
-    pub(super) fn retry(self: Arc<Self>, member: &Arc<Member>) {
+    fn retry(self: Arc<Self>, member: &Arc<Member>) {
         (self.retry)(member, Arc::clone(&self));
     }
 }
@@ -80,7 +77,6 @@ impl Member {
             id,
             read: Mutex::new(read),
             retry,
-            expected: OnceLock::new(),
             waiting_calls: self.waiting_calls.clone(),
             has_waited: AtomicBool::new(false),
         })
@@ -89,11 +85,6 @@ impl Member {
     /// `None` if the read may run now.
     pub(super) fn admit_read(self: &Arc<Self>, call: &Arc<LimitedCall>) -> Option<Outcome> {
         let turn = call.read().poll(self.now(), Waker::noop());
-        self.outcome_of(call, turn)
-    }
-
-    /// `None` for [`Turn::Now`].
-    pub(super) fn outcome_of(self: &Arc<Self>, call: &Arc<LimitedCall>, turn: Turn) -> Option<Outcome> {
         match turn {
             Turn::Now => None,
             Turn::Wait(_) => Some(Outcome::Pending(self.wait_and_retry(call))),

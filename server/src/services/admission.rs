@@ -141,7 +141,7 @@ impl Admission<'_> {
                     member.catch_up().await?;
                     member.make_room(member.quota_cost(&request), request).await
                 };
-                retry_after(self.member, &self.call, self.request, Attempt::AfterQuota, self.resumed, wait)
+                retry_after(self.member, &self.call, self.request, Attempt::AfterQuota, wait)
             }
             Ok(request) => self.admit(request, check, access, handler),
             Err(status) => status.into(),

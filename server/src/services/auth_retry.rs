@@ -14,7 +14,6 @@ use super::admission::{Admission, Attempt};
 use super::router::dispatch;
 use crate::Member;
 use crate::limits::MAINTENANCE_TIMEOUT;
-use crate::member::ReadLimits;
 
 /// The limit of what a stream may send while the member catches up.
 const MAX_BUFFERED_BYTES: usize = 4 << 20;
@@ -32,7 +31,7 @@ pub(super) fn lags_behind_token(member: &Member, metadata: &Metadata) -> bool {
 
 /// Catches up, then admits the call again.
 pub(super) fn retry_after_catch_up(member: &Arc<Member>, call: &Call<'_>, request: Bytes) -> Outcome {
-    retry_after(member, call, request, Attempt::Last, None, async |member| member.catch_up().await)
+    retry_after(member, call, request, Attempt::Last, async |member| member.catch_up().await)
 }
 
 /// Admits the call again once `wait` has succeeded.
@@ -41,10 +40,9 @@ pub(super) fn retry_after<F: Future<Output = Result<(), Status>> + Send + 'stati
     call: &Call<'_>,
     request: Bytes,
     attempt: Attempt,
-    resumed: ReadLimits,
     wait: impl FnOnce(Arc<Member>) -> F,
 ) -> Outcome {
-    let (id, retry) = (call.id, retry_of(call, request, attempt, resumed));
+    let (id, retry) = (call.id, retry_of(call, request, attempt));
     let wait = wait(Arc::clone(member));
     let owned = Arc::clone(member);
     member.tasks.spawn_for_call(id, async move {
@@ -65,7 +63,7 @@ pub(super) fn retry_after_fetch(
     attempt: Attempt,
     fetch: impl FnOnce(&engine::Reader) + Send + 'static,
 ) -> Outcome {
-    let (owned, id, retry) = (Arc::clone(member), call.id, retry_of(call, request, attempt, None));
+    let (owned, id, retry) = (Arc::clone(member), call.id, retry_of(call, request, attempt));
     member.fetch.suspend(id);
     member.fetch.run(Some(id), move || {
         fetch(&owned.reader);
@@ -78,12 +76,7 @@ pub(super) fn retry_after_fetch(
     pending(member, call.method)
 }
 
-fn retry_of(
-    call: &Call<'_>,
-    request: Bytes,
-    attempt: Attempt,
-    resumed: ReadLimits,
-) -> impl FnOnce(&Arc<Member>) + Send + use<> {
+fn retry_of(call: &Call<'_>, request: Bytes, attempt: Attempt) -> impl FnOnce(&Arc<Member>) + Send + use<> {
     let Call { method, id, address, now: received_at, .. } = *call;
     let (metadata, common_name) = (call.metadata.clone(), call.common_name.map(str::to_owned));
     move |member: &Arc<Member>| {
@@ -93,7 +86,9 @@ fn retry_of(
         let now = if matches!(attempt, Attempt::AfterFetch(_)) { received_at } else { member.now() };
         let (laps, buffer) = (&CallTimer::default(), &mut BytesMut::new());
         let call = Call { method, id, metadata, common_name, address, now, alone: false, laps, buffer };
-        if let Outcome::Ready(response) = dispatch(Admission { member, call, request, attempt, resumed }) {
+        if let Outcome::Ready(response) =
+            dispatch(Admission { member, call, request, attempt, resumed: None })
+        {
             member.completions.complete(id, response);
         }
     }

@@ -28,10 +28,6 @@ pub(super) fn range(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<Ran
 
 pub(super) fn put(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<PutRequest>) -> Outcome {
     tracing_spans::begin(call.metadata, "put", || tracing_spans::put(&admitted.request));
-    let admitted = match read_limits::admit_write(member, &call, admitted) {
-        Ok(admitted) => admitted,
-        Err(outcome) => return outcome,
-    };
     if let Err(status) = member.admit_write(&call, &admitted.caller, &admitted.request) {
         return status.into();
     }
@@ -44,22 +40,21 @@ pub(super) fn delete_range(
     admitted: Admitted<DeleteRangeRequest>,
 ) -> Outcome {
     tracing_spans::begin(call.metadata, "delete_range", || tracing_spans::delete_range(&admitted.request));
-    if let Err(failure) = admitted.request.check_room(|| member.reader.view()) {
+    let Admitted { request, bytes, caller, .. } = admitted;
+    if let Err(failure) = request.check_room(|| member.reader.view()) {
         return member.status_of(failure).into();
     }
-    let Admitted { request, bytes, caller, .. } = match read_limits::admit_write(member, &call, admitted) {
-        Ok(admitted) => admitted,
-        Err(outcome) => return outcome,
-    };
     let (operation, bytes) = (Operation::DeleteRange, request.canonical(&bytes));
     member.propose_within_budget(call, caller, (operation, operation.space_effect()), request, &bytes)
 }
 
 pub(super) fn txn(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<Txn>) -> Outcome {
-    let Admitted { request, bytes, .. } = &admitted;
-    tracing_spans::begin(call.metadata, "txn", || tracing_spans::txn(bytes, request.is_read_only()));
+    let limits =
+        if admitted.request.is_read_only() { read_limits::of_read(member, &call, &admitted) } else { None };
+    let Admitted { request, bytes, caller, .. } = admitted;
+    tracing_spans::begin(call.metadata, "txn", || tracing_spans::txn(&bytes, request.is_read_only()));
     if !request.is_read_only() {
-        if let Err(status) = check_kept_keys(request)
+        if let Err(status) = check_kept_keys(&request)
             && member.members.may_have_etcd(member.member_id)
         {
             return status.into();
@@ -74,11 +69,6 @@ pub(super) fn txn(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<Txn>)
         if let Err(failure) = request.check_room(|| member.reader.view()) {
             return member.status_of(failure).into();
         }
-        let Admitted { request, bytes, caller, .. } = match read_limits::admit_write(member, &call, admitted)
-        {
-            Ok(admitted) => admitted,
-            Err(outcome) => return outcome,
-        };
         if let Err(status) = member.admit_write(&call, &caller, &request) {
             return status.into();
         }
@@ -86,8 +76,6 @@ pub(super) fn txn(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<Txn>)
         let space_effect = if request.may_put() { SpaceEffect::Needs } else { SpaceEffect::Frees };
         return member.propose_within_budget(call, caller, (Operation::Txn, space_effect), request, &bytes);
     }
-    let limits = read_limits::of_read(member, &call, &admitted);
-    let Admitted { request, caller, .. } = admitted;
     member.read_keys(
         call,
         (Request::ReadonlyTxn, consistency(request.is_serializable())),

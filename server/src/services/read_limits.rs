@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use api::etcdserverpb::RangeRequest;
 use bytes::{Bytes, BytesMut};
-use front::grpc::{Call, CallId, CallTimer, Outcome};
+use front::grpc::{Call, CallTimer, Outcome};
 use limiter::Read;
 
 use super::admission::{Admission, Admitted, Attempt};
 use super::router::dispatch;
 use crate::Member;
 use crate::kv::KeyRead;
-use crate::member::{LimitedCall, ReadLimits, ReturnsKeys};
+use crate::member::{LimitedCall, ReadLimits};
 
 /// The limits of a range or a read-only transaction.
 #[inline]
@@ -20,24 +20,6 @@ pub(super) fn of_read(member: &Member, call: &Call<'_>, admitted: &Admitted<impl
         return None;
     }
     find(member, call, admitted, &Vec::from_iter(admitted.request.all_ranges()))
-}
-
-/// Counts the keys that a write returns. An error is the outcome of a write that must not be proposed now.
-#[inline]
-pub(super) fn admit_write<Q: ReturnsKeys>(
-    member: &Arc<Member>,
-    call: &Call<'_>,
-    admitted: Admitted<Q>,
-) -> Result<Admitted<Q>, Outcome> {
-    // A call without an id has no event loop to resume on.
-    if !member.limiter.is_active() || call.id == CallId::none() {
-        return Ok(admitted);
-    }
-    let ranges = admitted.request.possible_ranges();
-    let Some(limits) = find(member, call, &admitted, &Vec::from_iter(&ranges)) else { return Ok(admitted) };
-    // A write that another limit rejects returns nothing.
-    member.check_write(call, &admitted.caller, &admitted.request)?;
-    Ok(Admitted { request: member.admit_returned_keys(limits, admitted.request)?, ..admitted })
 }
 
 fn find<Q>(member: &Member, call: &Call<'_>, admitted: &Admitted<Q>, ranges: &[&RangeRequest]) -> ReadLimits {

@@ -203,7 +203,7 @@ async fn a_list_ends_within_its_deadlines_and_later_reads_wait_for_its_debt() {
 }
 
 #[tokio::test]
-async fn a_write_counts_with_the_values_that_it_keeps_and_returns() {
+async fn a_write_counts_with_the_values_that_it_keeps_but_not_those_that_it_returns() {
     let server = &Server::start(&["--quota-backend-bytes=1000000"]).unwrap();
     let mut kv = Clients::connect(&server.endpoint()).await.unwrap().kv;
     let put = |key: &'static str| PutRequest { key: key.into(), ..Default::default() };
@@ -216,17 +216,14 @@ async fn a_write_counts_with_the_values_that_it_keeps_and_returns() {
     };
     let touch = |key| Request::RequestPut(PutRequest { ignore_value: true, ..put(key) });
     let range = Request::RequestRange(RangeRequest { key: "range".into(), ..Default::default() });
-    for (limit, request) in [
-        ("kept --write-bytes 10", txn(vec![Request::RequestTxn(txn(vec![touch("kept")]))])),
-        ("prev --read-bytes 10", txn(vec![Request::RequestPut(PutRequest { prev_kv: true, ..put("prev") })])),
-        ("range --read-bytes 10", txn(vec![Request::RequestPut(put("other")), range])),
-    ] {
-        ctl(server, &format!("limit set {limit}"));
-        kv.txn(request.clone()).await.unwrap();
-        assert!(kv.txn(request).await.unwrap_err().message().contains("limit exceeded"), "{limit}");
-    }
-    let rejection = kv.put(PutRequest { prev_kv: true, ..put("prev") }).await.unwrap_err();
-    assert!(rejection.message().contains("limit exceeded"), "{rejection}");
+    ctl(server, "limit set kept --write-bytes 10");
+    let nested = txn(vec![Request::RequestTxn(txn(vec![touch("kept")]))]);
+    kv.txn(nested.clone()).await.unwrap();
+    assert!(kv.txn(nested).await.unwrap_err().message().contains("limit exceeded"));
+    // A limit on reads never stops a write.
+    ctl(server, "limit set prev --read-bytes 0");
+    ctl(server, "limit set range --read-bytes 0");
+    kv.txn(txn(vec![Request::RequestPut(PutRequest { prev_kv: true, ..put("prev") }), range])).await.unwrap();
     assert!(!is_limited(server, "del range --prev-kv"));
     assert!(kv.txn(txn(vec![touch("quota")])).await.unwrap_err().message().contains("space exceeded"));
 }

@@ -187,8 +187,8 @@ impl LimitedRead {
         Ok(Turn::Now)
     }
 
-    /// Counts a response that is sent in any case.
-    pub fn count(&mut self, bytes: usize, now: Instant) {
+    /// Takes the bytes from each rate.
+    fn count(&mut self, bytes: usize, now: Instant) {
         self.rates.iter_mut().for_each(|rate| rate.take(bytes, now));
     }
 
