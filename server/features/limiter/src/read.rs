@@ -188,7 +188,7 @@ impl LimitedRead {
     }
 
     /// Takes the bytes from each rate.
-    fn count(&mut self, bytes: usize, now: Instant) {
+    pub(crate) fn count(&mut self, bytes: usize, now: Instant) {
         self.rates.iter_mut().for_each(|rate| rate.take(bytes, now));
     }
 
