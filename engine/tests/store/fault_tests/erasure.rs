@@ -228,9 +228,7 @@ fn no_mark_remains_and_the_search_finds_each_part_that_is_left_out() {
     on_all_cores(0..smoke_or(2, 400), erase_beside_writes).unwrap();
     for fault in [KeepsDroppedRecords, KeepsDictionaries, KeepsUnusedBytes, KeepsSeparators, KeepsFreePages] {
         fault.plant();
-        // A check that panics has found it too.
-        let result = std::panic::catch_unwind(|| erase_beside_writes(0));
-        assert!(!matches!(result, Ok(Ok(()))), "{fault:?} was not found");
+        assert!(erase_beside_writes(0).is_err(), "{fault:?} was not found");
     }
 }
 
