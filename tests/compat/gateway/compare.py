@@ -206,7 +206,7 @@ def drop_leases(request, response):
         for kv in response.get("kvs", []):
             kv.pop("lease", None)
     branch = request.get("success" if response.get("succeeded") else "failure") or []
-    for op, result in zip(branch, response.get("responses", [])):
+    for op, result in zip(branch, response.get("responses", []), strict=False):
         for kind in ("range", "txn"):
             if f"response_{kind}" in result:
                 drop_leases(field(op, f"request_{kind}"), result[f"response_{kind}"])

@@ -106,26 +106,6 @@ fn a_stalled_sender_times_out_and_frees_the_slot() {
     }
 }
 
-/// A proxy has taken the start of the snapshot and passes it on slowly, so that only the receiver sees the progress.
-#[test]
-fn a_transfer_is_kept_while_the_receiver_reports_progress() {
-    let one = Member::with(Options { write_timeout: Duration::from_millis(100), ..options(1) });
-    let (two, url) = listen("http");
-    one.add_peer(2, &url);
-    let receiver = std::thread::spawn(move || {
-        let mut transfer = caller(&two, "POST /raft/snapshot");
-        for bytes in 1..=crate::timeouts::MAX_SILENT_TIMEOUTS + 2 {
-            let report = format!("HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{bytes}");
-            // On a loaded machine, the query may have timed out.
-            let _ = caller(&two, "GET /raft/snapshot/progress").write_all(report.as_bytes());
-        }
-        transfer.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").unwrap();
-        transfer
-    });
-    one.peers.send_snapshot(&head(), |out| io::copy(&mut io::repeat(7), out).map(drop)).unwrap();
-    receiver.join().unwrap();
-}
-
 #[test]
 fn a_receiver_reports_its_progress_to_the_sender() {
     let (one, two) = pair(false);
@@ -193,4 +173,29 @@ fn rejects_invalid_snapshot_headers() {
         assert!(text.contains(why), "{text}, not {why}");
     }
     assert!(two.snapshots.try_recv().is_err());
+}
+
+mod timed {
+    use super::*;
+
+    /// A proxy has taken the start of the snapshot and passes it on slowly, so that only the receiver sees the progress.
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn a_transfer_is_kept_while_the_receiver_reports_progress() {
+        let one = Member::with(Options { write_timeout: Duration::from_millis(100), ..options(1) });
+        let (two, url) = listen("http");
+        one.add_peer(2, &url);
+        let receiver = std::thread::spawn(move || {
+            let mut transfer = caller(&two, "POST /raft/snapshot");
+            for bytes in 1..=crate::timeouts::MAX_SILENT_TIMEOUTS + 2 {
+                let report = format!("HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{bytes}");
+                // On a loaded machine, the query may have timed out.
+                let _ = caller(&two, "GET /raft/snapshot/progress").write_all(report.as_bytes());
+            }
+            transfer.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").unwrap();
+            transfer
+        });
+        one.peers.send_snapshot(&head(), |out| io::copy(&mut io::repeat(7), out).map(drop)).unwrap();
+        receiver.join().unwrap();
+    }
 }

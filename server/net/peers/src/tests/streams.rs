@@ -178,39 +178,50 @@ fn a_stream_that_falls_silent_is_closed() {
     assert_eq!(one.metrics.disconnected.with_label_values(&["1", "2"]).get(), 1);
 }
 
-/// The link pauses for five timeouts within each append. A stream that it has interrupted begins that append again.
-#[test]
-fn an_append_crosses_a_link_that_keeps_pausing() {
-    let timeout = Duration::from_millis(40);
-    let (one, (two, url)) = (Member::with(Options { read_timeout: timeout, ..options(1) }), listen("http"));
-    one.add_peer(2, &url);
-    let sent = Message { from: 2, to: 1, ..append(1, 1, 1000) };
-    let response =
-        [CHUNKED.as_bytes(), &chunk(&framed(StreamKind::Appends, std::slice::from_ref(&sent)))].concat();
-    let (start, rest) = response.split_at(response.len() - 500);
-    let arrived = (0..50).find_map(|_| {
-        let mut stream = caller(&two, "GET /raft/stream/msgapp/1");
-        stream.write_all(start).ok()?;
-        stream.set_read_timeout(Some(5 * timeout)).unwrap();
-        stream.read(&mut [0]).err().filter(|error| error.kind() == io::ErrorKind::WouldBlock)?;
-        stream.write_all(rest).ok()?;
-        one.messages.recv_timeout(TIMEOUT / 10).ok()
-    });
-    assert!(arrived == Some(sent));
-}
+mod timed {
+    use super::*;
 
-#[test]
-fn a_large_message_crosses_a_slow_pipeline() {
-    let timeout = Duration::from_millis(40);
-    let (one, (two, url)) = (Member::with(Options { write_timeout: timeout, ..options(1) }), listen("http"));
-    one.add_peer(2, &url);
-    let is_still_waiting = (0..50).any(|_| {
-        one.peers.send(vec![append(1, 1, 5000)]);
-        let mut request = caller(&two, "POST /raft ");
-        request.set_read_timeout(Some(5 * timeout)).unwrap();
-        let waited =
-            request.read_to_end(&mut Vec::new()).is_err_and(|it| it.kind() == io::ErrorKind::WouldBlock);
-        waited || one.unreachable.recv_timeout(TIMEOUT).is_err()
-    });
-    assert!(is_still_waiting && one.unreachable.try_recv().is_err());
+    /// The link pauses for five timeouts within each append. A stream that it has interrupted begins that append again.
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn an_append_crosses_a_link_that_keeps_pausing() {
+        let timeout = Duration::from_millis(40);
+        let (one, (two, url)) =
+            (Member::with(Options { read_timeout: timeout, ..options(1) }), listen("http"));
+        one.add_peer(2, &url);
+        let sent = Message { from: 2, to: 1, ..append(1, 1, 1000) };
+        let response =
+            [CHUNKED.as_bytes(), &chunk(&framed(StreamKind::Appends, std::slice::from_ref(&sent)))].concat();
+        let (start, rest) = response.split_at(response.len() - 500);
+        let arrived = (0..50).find_map(|_| {
+            let mut stream = caller(&two, "GET /raft/stream/msgapp/1");
+            stream.write_all(start).ok()?;
+            stream.set_read_timeout(Some(5 * timeout)).unwrap();
+            stream.read(&mut [0]).err().filter(|error| error.kind() == io::ErrorKind::WouldBlock)?;
+            stream.write_all(rest).ok()?;
+            one.messages.recv_timeout(TIMEOUT / 10).ok()
+        });
+        assert!(arrived == Some(sent));
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn a_large_message_crosses_a_slow_pipeline() {
+        let timeout = Duration::from_millis(40);
+        let (one, (two, url)) =
+            (Member::with(Options { write_timeout: timeout, ..options(1) }), listen("http"));
+        one.add_peer(2, &url);
+        let is_still_waiting = (0..50).any(|_| {
+            one.peers.send(vec![append(1, 1, 5000)]);
+            let mut request = caller(&two, "POST /raft ");
+            request.set_read_timeout(Some(5 * timeout)).unwrap();
+            let waited =
+                request.read_to_end(&mut Vec::new()).is_err_and(|it| it.kind() == io::ErrorKind::WouldBlock);
+            if !waited {
+                one.unreachable.recv_timeout(TIMEOUT).unwrap();
+            }
+            waited && one.unreachable.try_recv().is_err()
+        });
+        assert!(is_still_waiting);
+    }
 }
