@@ -1,7 +1,7 @@
 //! The file `member/unsynced`: the writes that the library has acknowledged and not yet appended to the log.
 //!
 //! The kernel has them, so only a crash of the machine loses them. The file is emptied after each append, and removed
-//! when the store is closed. Whoever next opens the directory for writing moves what is left to the log.
+//! when the store is closed. After a crash, recovery appends its remaining entries to the log.
 //! [`wal::UnsyncedEntries`] has the format.
 
 use std::fs::{self, File, Permissions};
