@@ -159,15 +159,15 @@ fn judge(options: &Options, cluster: &Cluster, samples: &[Vec<u64>]) -> anyhow::
         let page = MetricsPage::get(member.endpoint())?;
         let sum = |name: &str| page.sum(&[name]);
         requests += sum("grpc_server_msg_received_total");
-        let medians = verdict::medians(samples)?;
+        let quartiles = verdict::quartiles(samples)?;
         println!(
             "{}: {:.2?} MiB of heap in use in the thirds after the warm-up; {} changes of leader, {:.0} s of CPU time",
             member.name(),
-            medians.map(mib),
+            quartiles.map(mib),
             sum("etcd_server_leader_changes_seen_total"),
             sum("process_cpu_seconds_total"),
         );
-        rising.extend((!verdict::is_flat(medians)).then(|| member.name()));
+        rising.extend((!verdict::is_flat(quartiles)).then(|| member.name()));
     }
     let rate = requests / 60.0 / f64::from(options.minutes);
     println!("{requests} requests, {rate:.0} a second");

@@ -6,13 +6,14 @@ use anyhow::ensure;
 const MAX_RISE_BYTES: u64 = 1 << 20;
 const MIN_SAMPLES: usize = 9;
 
-/// The medians of the first, the middle and the last third. A median ignores what is briefly in flight.
-pub(super) fn medians(samples: &[u64]) -> anyhow::Result<[u64; 3]> {
+/// The lower quartiles of the first, the middle and the last third. A leak raises them as it raises every sample. What
+/// a member holds only briefly, or only as the leader, does not.
+pub(super) fn quartiles(samples: &[u64]) -> anyhow::Result<[u64; 3]> {
     ensure!(samples.len() >= MIN_SAMPLES, "only {} samples follow the warm-up", samples.len());
     Ok([0, 1, 2].map(|n| {
         let mut third = samples[n * samples.len() / 3..(n + 1) * samples.len() / 3].to_vec();
         third.sort_unstable();
-        third[third.len() / 2]
+        third[third.len() / 4]
     }))
 }
 
@@ -27,12 +28,19 @@ mod tests {
     /// 50 minutes of samples around 20 MiB, with a sawtooth of 4 MiB and rare peaks.
     fn series(added: impl Fn(u64) -> u64) -> [u64; 3] {
         let noise = |n: u64| ((n % 5) << 20) + if n % 37 == 36 { 50 << 20 } else { 0 };
-        medians(&(0..300).map(|n| (20 << 20) + noise(n) + added(n)).collect::<Vec<_>>()).unwrap()
+        quartiles(&(0..300).map(|n| (20 << 20) + noise(n) + added(n)).collect::<Vec<_>>()).unwrap()
     }
 
     #[test]
     fn noise_is_flat() {
         assert!(is_flat(series(|_| 0)));
+    }
+
+    #[test]
+    fn a_member_that_leads_more_often_near_the_end_is_flat() {
+        let leads = |n: u64| n / 3 % 5 < if n < 200 { 1 } else { 3 };
+        let samples: Vec<_> = (0..300).map(|n| (20 + 5 * u64::from(leads(n))) << 20).collect();
+        assert!(is_flat(quartiles(&samples).unwrap()));
     }
 
     #[test]
@@ -47,6 +55,6 @@ mod tests {
 
     #[test]
     fn too_few_samples_give_no_verdict() {
-        assert!(medians(&[1; MIN_SAMPLES - 1]).is_err());
+        assert!(quartiles(&[1; MIN_SAMPLES - 1]).is_err());
     }
 }
