@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 /// Shared counters and gauges. Each is read independently of the others. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -46,8 +47,20 @@ impl fmt::Display for Lag {
 
 impl std::error::Error for Lag {}
 
+/// The CPU time of a serial stage; see `driver/cpu_time.rs`.
+#[derive(Debug, Default)]
+#[repr(align(64))]
+pub(crate) struct StageTime {
+    pub(crate) total_nanos: AtomicU64,
+    /// Of the recent sections; 0 before the first.
+    pub(crate) mean_nanos: AtomicU64,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Cells {
+    pub(crate) raft_time: StageTime,
+    pub(crate) log_time: StageTime,
+    pub(crate) apply_time: StageTime,
     pub(crate) member_id: AtomicU64,
     pub(crate) cluster_id: AtomicU64,
     pub(crate) term: AtomicU64,
@@ -117,6 +130,14 @@ impl Status {
     /// Counters of the write-ahead log, as of the last tick.
     pub fn wal(&self) -> Option<wal::Stats> {
         self.wal_cell().clone()
+    }
+
+    /// The estimated CPU time of the stages that the driver's threads run one at a time: `raft` (under its lock), `log`
+    /// (writing it) and `apply` (with its maintenance). It stays zero for a `Stepper`.
+    pub fn stage_cpu_times(&self) -> Vec<(&'static str, Duration)> {
+        let Cells { raft_time, log_time, apply_time, .. } = self.cells();
+        let total = |time: &StageTime| Duration::from_nanos(time.total_nanos.load(Ordering::Relaxed));
+        vec![("raft", total(raft_time)), ("log", total(log_time)), ("apply", total(apply_time))]
     }
 
     /// This member's ID.

@@ -5,7 +5,9 @@
 use std::io;
 pub(crate) use std::sync::{Mutex, MutexGuard};
 pub(crate) use std::thread::{JoinHandle, Thread, current, park, park_timeout};
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+use rustix::time::{ClockId, clock_gettime};
 
 pub(crate) fn spawn<R: Send + 'static>(
     name: String,
@@ -17,4 +19,8 @@ pub(crate) fn spawn<R: Send + 'static>(
 #[inline]
 pub(crate) fn now() -> Instant {
     Instant::now()
+}
+
+pub(crate) fn thread_cpu_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).expect("CPU time is not negative")
 }

@@ -7,12 +7,14 @@
 //! A caller may take a worker's place, which saves two wake-ups (`InlineRunner`). It either steps raft and runs no job,
 //! or runs only the write and the apply of one small proposal.
 
+use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use mutants::fault;
 
+use super::cpu_time::Sample;
 use crate::apply_stage::ApplyStage;
 use crate::due::Due;
 use crate::error::Error;
@@ -20,6 +22,7 @@ use crate::queue::handoff::Request;
 use crate::queue::{Hold, InlineRunner, Inputs, Queue};
 use crate::raft_core::RaftCore;
 use crate::state_machine::{RejectReason, ReplicatedState};
+use crate::status::Status;
 use crate::storage::job::LogWrite;
 use crate::sync::{self, Mutex, MutexGuard, Thread};
 
@@ -35,6 +38,27 @@ pub(super) struct Pool<S: ReplicatedState> {
     /// The driver's own thread, which is told when the member fails or stops.
     timer: Thread,
     is_detached: bool,
+    status: Status,
+}
+
+/// Raft's lock. The time for which it is held is the stage `raft`.
+pub(super) struct Locked<'p, S: ReplicatedState> {
+    _sample: Option<Sample<'p>>,
+    slot: MutexGuard<'p, Slot<S>>,
+}
+
+impl<S: ReplicatedState> Deref for Locked<'_, S> {
+    type Target = Slot<S>;
+
+    fn deref(&self) -> &Slot<S> {
+        &self.slot
+    }
+}
+
+impl<S: ReplicatedState> DerefMut for Locked<'_, S> {
+    fn deref_mut(&mut self) -> &mut Slot<S> {
+        &mut self.slot
+    }
 }
 
 /// The state behind raft's lock.
@@ -78,15 +102,19 @@ impl<S: ReplicatedState> Jobs<S> {
         self.write.is_none() && self.apply.is_none()
     }
 
-    fn apply(&mut self) {
+    fn apply(&mut self, status: &Status) {
         if let Some(stage) = &mut self.apply {
+            let _sample = Sample::start(&status.cells().apply_time);
             stage.run(&mut || self.write.iter_mut().for_each(LogWrite::poll));
         }
     }
 
-    fn run(&mut self) {
-        self.apply();
-        self.write.iter_mut().for_each(LogWrite::run);
+    fn run(&mut self, status: &Status) {
+        self.apply(status);
+        if let Some(write) = &mut self.write {
+            let _sample = if write.is_read() { None } else { Sample::start(&status.cells().log_time) };
+            write.run();
+        }
     }
 }
 
@@ -111,6 +139,7 @@ impl<S: ReplicatedState> Pool<S> {
             started: sync::now(),
             timer: sync::current(),
             is_detached: core.state.is_detached(),
+            status: core.status.clone(),
             slot: Mutex::new(Slot {
                 core: Some(core),
                 taken: Inputs::default(),
@@ -127,12 +156,16 @@ impl<S: ReplicatedState> Pool<S> {
     }
 
     /// After a panic the member is halted, and the core is only dropped.
-    pub(super) fn lock(&self) -> MutexGuard<'_, Slot<S>> {
-        self.slot.lock().unwrap_or_else(|poisoned| {
+    pub(super) fn lock(&self) -> Locked<'_, S> {
+        self.locked(self.slot.lock().unwrap_or_else(|poisoned| {
             let mut slot = PoisonError::into_inner(poisoned);
             self.halt(&mut slot, Error::DriverEnded);
             slot
-        })
+        }))
+    }
+
+    fn locked<'p>(&'p self, slot: MutexGuard<'p, Slot<S>>) -> Locked<'p, S> {
+        Locked { _sample: Sample::start(&self.status.cells().raft_time), slot }
     }
 
     pub(super) fn halt(&self, slot: &mut Slot<S>, error: Error) {
@@ -164,7 +197,7 @@ impl<S: ReplicatedState> Pool<S> {
     }
 
     /// Unlocks raft, and wakes the thread that has to go on.
-    pub(super) fn leave(&self, slot: MutexGuard<'_, Slot<S>>, postpones_apply: bool) {
+    pub(super) fn leave(&self, slot: Locked<'_, S>, postpones_apply: bool) {
         let wakeup = self.queue.leave(Some(slot.request(postpones_apply)));
         drop(slot);
         fault!(DriverFault::SkipsWakeup, return);
@@ -172,15 +205,15 @@ impl<S: ReplicatedState> Pool<S> {
     }
 
     /// Runs the jobs outside the lock, steps raft with their results, and returns with the lock.
-    fn run<'p>(&'p self, mut slot: MutexGuard<'p, Slot<S>>, mut jobs: Jobs<S>) -> MutexGuard<'p, Slot<S>> {
+    fn run<'p>(&'p self, mut slot: Locked<'p, S>, mut jobs: Jobs<S>) -> Locked<'p, S> {
         if !self.is_detached {
             // Any step may call this state machine, so it must stay under the lock; see `raft_core/state.rs`.
-            jobs.apply();
+            jobs.apply(&self.status);
             self.complete(&mut slot, Jobs::new(None, jobs.apply.take()));
         }
         if !jobs.is_empty() {
             self.leave(slot, jobs.postpones_apply);
-            jobs.run();
+            jobs.run(&self.status);
             self.queue.enter();
             slot = self.lock();
             self.complete(&mut slot, jobs);
@@ -241,8 +274,8 @@ impl<S: ReplicatedState> Pool<S> {
     }
 
     /// For a caller that is active but must not wait for the lock.
-    fn try_lock(&self) -> Option<MutexGuard<'_, Slot<S>>> {
-        let slot = self.slot.try_lock().ok();
+    fn try_lock(&self) -> Option<Locked<'_, S>> {
+        let slot = self.slot.try_lock().ok().map(|slot| self.locked(slot));
         if slot.is_none() {
             fault!(DriverFault::CallerStaysActive, return None);
             self.queue.leave(None).send();

@@ -23,6 +23,7 @@ const MAX_SWITCHES: usize = 200_000;
 
 thread_local! {
     static NOW: Cell<Instant> = Cell::new(Instant::now());
+    static CPU_TIME: Cell<Duration> = const { Cell::new(Duration::ZERO) };
     static WAITING_FOR_TICK: RefCell<Vec<Thread>> = const { RefCell::new(Vec::new()) };
     static WAITING_FOR_IDLE: Cell<Option<TaskId>> = const { Cell::new(None) };
 }
@@ -63,6 +64,16 @@ pub(crate) fn spawn<R: Send + 'static>(
 
 pub(crate) fn now() -> Instant {
     NOW.get()
+}
+
+/// Reading it takes time, as a system call does.
+pub(crate) fn thread_cpu_time() -> Duration {
+    spend_cpu_time(Duration::from_nanos(300));
+    CPU_TIME.get()
+}
+
+pub(crate) fn spend_cpu_time(duration: Duration) {
+    CPU_TIME.set(CPU_TIME.get() + duration);
 }
 
 pub(crate) fn park_timeout(timeout: Duration) {
