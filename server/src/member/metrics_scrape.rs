@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::Member;
 use crate::config::FeatureGate;
-use crate::metrics::{init_for_member, init_for_peer, render_limits, render_wal_sync};
+use crate::metrics::{StageTimes, init_for_member, init_for_peer, render_limits, render_wal_sync};
 
 impl Member {
     /// Registers the callbacks that sample the member's state at each scrape.
@@ -30,6 +30,8 @@ impl Member {
                 render_wal_sync(&wal.sync_latency, text);
             }
         });
+        let (workers, stages) = (status.clone(), StageTimes::default());
+        metrics.on_render(move |text| stages.render(&workers.stage_cpu_times(), text));
         self.show_budget();
         self.show_device_reads();
         let (limiter, clock) = (Arc::clone(&self.limiter), Arc::clone(&self.clock));

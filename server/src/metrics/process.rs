@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::fs;
+use std::path::Path;
+use std::time::Duration;
 
 use rustix::process::{Resource, getrlimit};
 
@@ -18,7 +20,7 @@ pub(super) fn render(out: &mut String) {
         gauge("process_max_fds", "gauge", "Maximum number of open file descriptors.", files);
         gauge("process_open_fds", "gauge", "Number of open file descriptors.", open);
     }
-    let Some(stat) = Stat::read() else { return };
+    let Some(stat) = Stat::read(Path::new("/proc/self/stat")) else { return };
     let ticks = rustix::param::clock_ticks_per_second() as f64;
     gauge(
         "process_cpu_seconds_total",
@@ -63,7 +65,28 @@ fn network_bytes() -> Option<(u64, u64)> {
     Some((found.get("InOctets")?.parse().ok()?, found.get("OutOctets")?.parse().ok()?))
 }
 
+/// The CPU time of a running thread.
+pub(super) struct ThreadTime {
+    /// The thread's id and start time, because ids are reused.
+    pub(super) id: (u64, u64),
+    /// At most the first 15 bytes.
+    pub(super) name: String,
+    pub(super) cpu: Duration,
+}
+
+/// The threads of this process. Empty if they cannot be read.
+pub(super) fn thread_times() -> Vec<ThreadTime> {
+    let read = |entry: fs::DirEntry| {
+        let stat = Stat::read(&entry.path().join("stat"))?;
+        let micros = stat.cpu_ticks * 1_000_000 / rustix::param::clock_ticks_per_second();
+        let id = (entry.file_name().to_str()?.parse().ok()?, stat.start_ticks);
+        Some(ThreadTime { id, name: stat.name, cpu: Duration::from_micros(micros) })
+    };
+    fs::read_dir("/proc/self/task").into_iter().flatten().flatten().filter_map(read).collect()
+}
+
 struct Stat {
+    name: String,
     cpu_ticks: u64,
     start_ticks: u64,
     virtual_bytes: u64,
@@ -71,12 +94,14 @@ struct Stat {
 }
 
 impl Stat {
-    fn read() -> Option<Stat> {
-        let text = fs::read_to_string("/proc/self/stat").ok()?;
+    fn read(path: &Path) -> Option<Stat> {
+        let text = fs::read_to_string(path).ok()?;
         // The second field is the name in parentheses, which may contain anything. The third starts after the last `)`.
-        let fields: Vec<&str> = text[text.rfind(')')? + 1..].split_whitespace().collect();
+        let (name, rest) = text.split_once('(')?.1.rsplit_once(')')?;
+        let fields: Vec<&str> = rest.split_whitespace().collect();
         let field = |number: usize| fields.get(number - 3)?.parse::<u64>().ok();
         Some(Stat {
+            name: name.to_owned(),
             cpu_ticks: field(14)? + field(15)?,
             start_ticks: field(22)?,
             virtual_bytes: field(23)?,
