@@ -126,6 +126,9 @@ pub use node::validate::DropReason;
 #[cfg(feature = "raft")]
 pub use node::{InitialState, Node, NodeConfig, Placement};
 #[cfg(feature = "raft")]
+#[doc(hidden)]
+pub use queue::buffer::ProposalBuffer;
+#[cfg(feature = "raft")]
 pub use queue::peer_inbox::PeerInbox;
 #[cfg(feature = "raft")]
 pub use queue::proposer::{Proposer, Rejected};
@@ -141,6 +144,8 @@ pub use state_machine::{
     Apply, Detached, Inspect, Leadership, Maintain, Maintenance, Progress, RejectReason, ReplicatedState,
     Snapshot, Snapshots, SpaceEffect,
 };
+#[doc(hidden)]
+pub use state_machine::{ConcurrentWork, Prepared};
 pub use status::{Lag, PeerProgress, Status};
 #[cfg(feature = "raft")]
 pub use stepper::Stepper;
@@ -149,6 +154,6 @@ pub use storage::job::LogWrite;
 pub use storage::markers::MarkerFile;
 #[cfg(feature = "raft")]
 #[doc(hidden)]
-pub use transport::DiskCatchUp;
+pub use transport::{DiskCatchUp, Flush};
 #[cfg(feature = "raft")]
 pub use transport::{Message, MessageKind, NoPeers, SnapshotDelivery, Transport};

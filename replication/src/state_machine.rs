@@ -1,10 +1,13 @@
 //! The traits that the replicated state machine implements, and the values passed to them.
 
+use std::any::Any;
 use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::entry::Position;
+use crate::entry::{Entry, Position};
 use crate::error::Error;
 use crate::membership::MembershipChange;
 
@@ -171,6 +174,37 @@ pub trait Apply {
 
     /// Makes everything applied since the last call visible, then responds to the callers.
     fn publish_batch(&mut self, progress: Progress);
+
+    /// The work that other threads may do before and after apply. Called once, at the start.
+    #[doc(hidden)]
+    fn concurrent_work(&self) -> Option<Arc<dyn ConcurrentWork>> {
+        None
+    }
+
+    /// A result of [`ConcurrentWork::prepare`]. Its first entry is applied next. The others may follow in later batches,
+    /// or be replaced by another leader's, so use each part only at the index and term of its entry.
+    #[doc(hidden)]
+    fn offer_prepared(&mut self, _prepared: Prepared) {}
+
+    /// Like `publish_batch`, but may leave responses and events to [`ConcurrentWork::finish`], which the driver calls
+    /// soon. Any method may be called before that, and must keep them in order. `publish_batch` also finishes them.
+    #[doc(hidden)]
+    fn publish_unfinished(&mut self, progress: Progress) {
+        self.publish_batch(progress);
+    }
+}
+
+/// The result of [`ConcurrentWork::prepare`]. Only the state machine knows its type.
+pub type Prepared = Box<dyn Any + Send>;
+
+/// The work of a state machine that need not wait for apply. Any threads call it, also at once, outside raft's lock.
+pub trait ConcurrentWork: Send + Sync {
+    /// Makes it faster to apply these consecutive entries, and changes nothing visible. They may be of any kind, and may
+    /// never commit. Apply does not wait for the result.
+    fn prepare(&self, entries: &[Entry]) -> Option<Prepared>;
+
+    /// Sends what [`Apply::publish_unfinished`] has left, in order. On return, all that was left before the call is sent.
+    fn finish(&self);
 }
 
 /// Examines proposals and membership changes without applying them.
@@ -239,6 +273,14 @@ pub trait Maintain {
     /// Runs one step of compaction or checkpointing, after each batch and each tick. Only this method may change the
     /// stored state, and it is not called until the whole log has been verified.
     fn run_maintenance(&mut self) -> Maintenance;
+
+    /// For how long `run_maintenance` has nothing to do, unless entries are applied or
+    /// [`Proposer::request_maintenance`](crate::Proposer::request_maintenance) is called. Called after it. An idle member
+    /// skips the maintenance of the ticks in this time.
+    #[doc(hidden)]
+    fn maintenance_delay(&self) -> Duration {
+        Duration::ZERO
+    }
 
     /// The log is durable up to `index`. Called before `run_maintenance`, and at a stop. A state with a higher applied
     /// index must not be stored yet: after a crash it would be ahead of the log.

@@ -151,11 +151,25 @@ pub trait Transport<V>: Send + 'static {
     /// Reports the IDs of all members, including learners and this one, after a membership change is published.
     fn members(&mut self, ids: &[u64]);
 
+    /// With `Some`, `send` may only queue the messages: the driver calls [`Flush::flush`] after it. Called once, at the
+    /// start, before any `send`.
+    #[doc(hidden)]
+    fn flusher(&mut self) -> Option<Arc<dyn Flush>> {
+        None
+    }
+
     /// Whether and how far followers are served from the log on disk. Called once, at the start.
     #[doc(hidden)]
     fn disk_catch_up(&self) -> Option<DiskCatchUp> {
         None
     }
+}
+
+/// The part of a transport that runs outside raft's lock.
+pub trait Flush: Send + Sync {
+    /// Sends what [`Transport::send`] has queued. Several threads may call it at once, event loops too, so it must not
+    /// block.
+    fn flush(&self);
 }
 
 /// Limits the log that a leader keeps on disk for a follower, beyond what its own state needs.

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 
 use crate::entry::ENTRY_OVERHEAD;
 use crate::state_machine::SpaceEffect;
@@ -33,20 +33,30 @@ pub(crate) struct ProposalBatch<T> {
     frees: Vec<u32>,
     /// If set, the proposals may be appended only in this term.
     term: Option<u64>,
+    /// The state machine is known to accept all of the proposals.
+    pub(crate) is_validated: bool,
 }
 
 impl<T> ProposalBatch<T> {
     /// `callers` must be empty; its allocation is reused.
     pub(crate) fn new(capacity: usize, callers: VecDeque<Caller<T>>, term: Option<u64>) -> ProposalBatch<T> {
-        ProposalBatch { data: BytesMut::with_capacity(capacity), callers, frees: Vec::new(), term }
+        let data = BytesMut::with_capacity(capacity);
+        ProposalBatch { data, callers, frees: Vec::new(), term, is_validated: false }
     }
 
-    pub(crate) fn push(&mut self, proposal: impl Buf, ticket: T, effect: SpaceEffect) {
+    pub(crate) fn push(&mut self, mut proposal: impl Buf, ticket: T, effect: SpaceEffect) {
         let length = proposal.remaining();
         if effect == SpaceEffect::Frees {
             self.frees.push(self.callers.len() as u32);
         }
-        self.data.put(proposal);
+        self.data.reserve(length);
+        // Unlike `put`, this is inlined.
+        while proposal.has_remaining() {
+            let chunk = proposal.chunk();
+            self.data.extend_from_slice(chunk);
+            let copied = chunk.len();
+            proposal.advance(copied);
+        }
         self.callers.push_back(Caller::new(ticket, length));
     }
 
@@ -57,6 +67,11 @@ impl<T> ProposalBatch<T> {
     /// Bytes of the proposals, as reserved in the queue.
     pub(crate) fn bytes(&self) -> usize {
         self.data.len()
+    }
+
+    /// Bytes that can be added without a new allocation.
+    pub(crate) fn spare_bytes(&self) -> usize {
+        self.data.capacity() - self.data.len()
     }
 
     /// Bytes that the log needs for them.

@@ -1,8 +1,9 @@
 //! The single queue into raft.
 //!
-//! Proposals are copied on arrival into the buffer that the log writes from. `handoff.rs` decides which thread takes
-//! them.
+//! Proposals are copied on arrival into the buffer that the log writes from. An event loop does that without a lock
+//! (`buffer.rs`). `handoff.rs` decides which thread takes them.
 
+pub(crate) mod buffer;
 pub(crate) mod handoff;
 pub(crate) mod peer_inbox;
 pub(crate) mod proposer;
@@ -107,6 +108,7 @@ impl<T> Inputs<T> {
         if let Some(last) = self.proposals.back_mut()
             && last.size() + bytes <= batch_bytes
             && last.term() == term
+            && !last.is_validated
         {
             return last.push(proposal, ticket, effect);
         }

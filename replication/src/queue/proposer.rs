@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Buf;
 
 use crate::membership::MembershipChange;
+use crate::queue::buffer::ProposalBuffer;
 use crate::queue::handoff::Wake;
 use crate::queue::{Admission, LARGE_PROPOSAL_BYTES, Queue};
 use crate::state_machine::{RejectReason, SpaceEffect};
@@ -41,6 +42,19 @@ impl<T> Proposer<T> {
     /// Proposes opaque bytes. They are copied once, into the buffer that the log writes from.
     pub fn propose(&self, proposal: impl Buf, ticket: T, effect: SpaceEffect) -> Result<(), Rejected<T>> {
         self.queue.propose(proposal, ticket, effect, Wake::Worker)
+    }
+
+    /// An empty buffer for `propose_all`. Keep it for the next turn.
+    #[doc(hidden)]
+    pub fn buffer(&self) -> ProposalBuffer<T> {
+        ProposalBuffer::new(self.queue.limits.batch_bytes)
+    }
+
+    /// Like `propose` for each proposal of the buffer, in order, but with one lock and one update of the counters.
+    /// `reject` gets those that are not queued. The buffer is empty afterwards.
+    #[doc(hidden)]
+    pub fn propose_all(&self, buffer: &mut ProposalBuffer<T>, reject: impl FnMut(Rejected<T>)) {
+        self.queue.propose_all(buffer, reject);
     }
 
     /// Like `propose`, but never forwarded: fails with `NotLeader` unless this member still leads in `term`.

@@ -110,7 +110,7 @@ impl<S: ReplicatedState> RaftCore<S> {
     fn reject_unknown(&mut self, batch: ProposalBatch<S::Ticket>) -> Option<ProposalBatch<S::Ticket>> {
         let state = self.state.inspect();
         let is_known = |proposal: &[u8]| !proposal.is_empty() && state.request_id(proposal).is_some();
-        if batch.proposals().all(is_known) {
+        if batch.is_validated || batch.proposals().all(is_known) {
             return Some(batch);
         }
         let (kept, removed, bytes) = batch.retain(|proposal, _, _| is_known(proposal));

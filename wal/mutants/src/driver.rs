@@ -18,4 +18,6 @@ pub enum DriverFault {
     LosesStateMachine,
     /// A step takes the queued batches of proposals in reverse order.
     ReversesBatches,
+    /// An event loop hands over its proposals, and wakes no worker.
+    BufferWakesNoWorker,
 }

@@ -1,0 +1,180 @@
+//! Proposals that one thread collects without a lock, and hands over together.
+
+use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
+use std::{fmt, mem};
+
+use bytes::Buf;
+use mutants::fault;
+
+use super::handoff::Wake;
+use super::proposer::Rejected;
+use super::{INITIAL_BATCH_BYTES, Queue};
+use crate::entry::ENTRY_OVERHEAD;
+use crate::proposals::batch::ProposalBatch;
+use crate::state_machine::SpaceEffect;
+
+/// The size of a batch, unless one proposal is larger. The allocator maps much larger buffers anew each time.
+const MAX_BUFFER_BYTES: usize = 96 << 10;
+
+/// The proposals of one turn of an event loop, for [`Proposer::propose_all`](crate::Proposer::propose_all). Its bytes
+/// count against no limit until then.
+pub struct ProposalBuffer<T> {
+    batches: Vec<ProposalBatch<T>>,
+    count: usize,
+    bytes: usize,
+    largest: usize,
+    /// The bytes of the previous turn, which predict those of this one.
+    previous_bytes: usize,
+    /// `Limits::batch_bytes`.
+    max_batch_bytes: usize,
+}
+
+impl<T> ProposalBuffer<T> {
+    pub(super) fn new(max_batch_bytes: usize) -> ProposalBuffer<T> {
+        ProposalBuffer {
+            batches: Vec::new(),
+            count: 0,
+            bytes: 0,
+            largest: 0,
+            previous_bytes: 0,
+            max_batch_bytes,
+        }
+    }
+
+    /// Copies a proposal into the buffer that the log writes from. The driver does not validate it, so
+    /// [`Inspect::request_id`](crate::Inspect::request_id) must accept it.
+    #[inline]
+    pub fn push(&mut self, proposal: impl Buf, ticket: T, effect: SpaceEffect) {
+        let bytes = proposal.remaining();
+        let fits = |last: &ProposalBatch<T>| {
+            bytes <= last.spare_bytes() && last.size() + bytes + ENTRY_OVERHEAD <= self.max_batch_bytes
+        };
+        if !self.batches.last().is_some_and(fits) {
+            self.start_batch(bytes);
+        }
+        self.batches.last_mut().expect("there is one now").push(proposal, ticket, effect);
+        self.count += 1;
+        self.bytes += bytes;
+        self.largest = self.largest.max(bytes);
+    }
+
+    /// A full batch does not grow, because that would copy it.
+    fn start_batch(&mut self, bytes: usize) {
+        let expected = (self.previous_bytes + self.previous_bytes / 4).saturating_sub(self.bytes);
+        let capacity = expected.max(self.bytes).clamp(INITIAL_BATCH_BYTES, MAX_BUFFER_BYTES).max(bytes);
+        let callers = VecDeque::with_capacity(capacity / bytes.max(256));
+        let mut batch = ProposalBatch::new(capacity, callers, None);
+        batch.is_validated = true;
+        self.batches.push(batch);
+    }
+
+    /// Whether it has no proposal.
+    pub fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
+    /// The bytes of its proposals.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+}
+
+impl<T> fmt::Debug for ProposalBuffer<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ProposalBuffer").field("count", &self.count).finish_non_exhaustive()
+    }
+}
+
+impl<T> Queue<T> {
+    pub(super) fn propose_all(&self, buffer: &mut ProposalBuffer<T>, mut reject: impl FnMut(Rejected<T>)) {
+        if buffer.is_empty() {
+            return;
+        }
+        buffer.previous_bytes = mem::take(&mut buffer.bytes);
+        let (count, largest) = (mem::take(&mut buffer.count), mem::take(&mut buffer.largest));
+        let batches = &mut buffer.batches;
+        if !self.reserve_all(count, buffer.previous_bytes, largest) {
+            let admit = |batch| self.reserve_each(batch, &mut reject);
+            *batches = mem::take(batches).into_iter().filter_map(admit).collect();
+        }
+        let wake = if self.forwards.load(Ordering::Relaxed) { Wake::Caller } else { Wake::Worker };
+        fault!(DriverFault::BufferWakesNoWorker, let wake = Wake::Deferred);
+        let Err(why) = self.put(wake, |inputs| inputs.proposals.extend(batches.drain(..))) else { return };
+        for caller in batches.drain(..).flat_map(ProposalBatch::into_callers) {
+            reject(self.cancel_reservation(caller.length(), Some(caller.ticket), why));
+        }
+    }
+
+    /// Succeeds only if `reserve` would accept each of the proposals.
+    fn reserve_all(&self, count: usize, bytes: usize, largest: usize) -> bool {
+        if largest > self.limits.proposal_bytes || self.is_low_on_space() {
+            return false;
+        }
+        let pending = self.pending.fetch_add(count, Ordering::Relaxed) + count;
+        let waiting = self.pending_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        let max_bytes = self.current_limits().pending_bytes_for(largest, waiting);
+        let fits = pending <= self.limits.pending && waiting <= max_bytes;
+        if !fits {
+            self.release(count, bytes);
+        }
+        fits
+    }
+
+    /// Returns the proposals that are within the limits.
+    fn reserve_each(
+        &self,
+        batch: ProposalBatch<T>,
+        reject: &mut impl FnMut(Rejected<T>),
+    ) -> Option<ProposalBatch<T>> {
+        let mut reasons = Vec::new();
+        let (kept, removed, _) = batch.retain(|proposal, effect, _| {
+            self.reserve(proposal.len(), effect).map_err(|why| reasons.push(why)).is_ok()
+        });
+        removed.into_iter().zip(reasons).for_each(|(ticket, why)| reject(Rejected { ticket, why }));
+        kept
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Limits;
+    use crate::driver::tests::scheduler;
+    use crate::queue::Inputs;
+    use crate::state_machine::RejectReason;
+
+    /// Hands over proposals of these sizes. Returns the rejections, and the number of proposals in each queued batch.
+    fn turn(
+        queue: &Queue<usize>,
+        buffer: &mut ProposalBuffer<usize>,
+        sizes: &[usize],
+    ) -> (Vec<(usize, RejectReason)>, Vec<usize>) {
+        for (ticket, size) in sizes.iter().enumerate() {
+            buffer.push(&vec![1; *size][..], ticket, SpaceEffect::Needs);
+        }
+        let (mut rejections, mut taken) = (Vec::new(), Inputs::default());
+        queue.propose_all(buffer, |Rejected { ticket, why }| rejections.push((ticket, why)));
+        queue.take(&mut taken);
+        assert!(buffer.is_empty());
+        (rejections, taken.proposals.iter().map(ProposalBatch::count).collect())
+    }
+
+    #[test]
+    fn a_turn_like_the_previous_one_is_one_batch_and_each_proposal_is_held_to_the_limits() {
+        use RejectReason::{Stopped, TooLarge, TooMany};
+        let test = || {
+            let queue = Queue::new(Limits { pending: 102, proposal_bytes: 1000, ..Limits::default() });
+            let buffer = &mut ProposalBuffer::new(1 << 20);
+            turn(&queue, buffer, &[300; 50]);
+            assert_eq!(turn(&queue, buffer, &[300; 50]), (vec![], vec![50]));
+            let rejections = vec![(1, TooLarge), (3, TooMany)];
+            assert_eq!(turn(&queue, buffer, &[10, 1001, 10, 10]), (rejections, vec![2]));
+            queue.release(102, 100 * 300 + 20);
+            queue.close(Stopped);
+            assert_eq!(turn(&queue, buffer, &[10, 10]), (vec![(0, Stopped), (1, Stopped)], vec![]));
+            assert_eq!((queue.pending(), queue.pending_bytes.load(Ordering::Relaxed)), (0, 0));
+        };
+        scheduler::run(0, test).unwrap();
+    }
+}
