@@ -1,6 +1,6 @@
 //! Builds messages with gRPC's prefix, a flag byte and a four-byte length, in a reusable buffer (an arena).
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 
 /// The size of the compression flag and the length.
 pub const PREFIX_BYTES: usize = 5;
@@ -23,8 +23,8 @@ pub fn begin(arena: &mut BytesMut) {
 #[inline]
 pub fn finish(arena: &mut BytesMut, tail_bytes: usize) -> Bytes {
     let length = arena.len() - PREFIX_BYTES + tail_bytes;
-    let mut prefix = &mut arena[1..PREFIX_BYTES];
-    prefix.put_u32(u32::try_from(length).expect("a message is shorter than 4 GiB"));
+    let length = u32::try_from(length).expect("a message is shorter than 4 GiB");
+    arena[1..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
     take(arena)
 }
 

@@ -2,6 +2,8 @@
 
 pub mod errors;
 pub mod framing;
+#[doc(hidden)]
+pub mod header;
 mod status;
 
 pub use errors::*;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use grpc::framing::{self, PREFIX_BYTES};
+use grpc::header::Header;
 use prost::Message;
 
 use super::budget::Reservation;
@@ -12,17 +13,39 @@ use super::pieces::{PieceSource, Pieces};
 use grpc::Status;
 
 /// A framed message, ready to be sent. Cloning shares the bytes.
-///
-/// `head` holds the prefix and the receiver's own bytes. `tail` can be shared among many receivers without a copy, as
-/// the events of a watch response are.
 #[derive(Clone, Debug, Default)]
 pub struct Frame {
-    head: Bytes,
-    tail: Bytes,
+    body: Body,
     /// The message, if it follows in pieces. Boxed to keep the usual frame small.
     pieces: Option<Box<Pieces>>,
     /// Counts the frame until a connection takes it and counts it as unsent.
     reservation: Option<Arc<Reservation>>,
+}
+
+#[derive(Clone, Debug)]
+enum Body {
+    /// `head` holds the prefix and the receiver's own bytes. `tail` can be shared among many receivers without a copy,
+    /// as the events of a watch response are.
+    Encoded { head: Bytes, tail: Bytes },
+    /// The only field of the message, and the size on the wire.
+    Header(Header, usize),
+}
+
+impl Default for Body {
+    #[inline]
+    fn default() -> Body {
+        Body::Encoded { head: Bytes::new(), tail: Bytes::new() }
+    }
+}
+
+impl Body {
+    #[inline]
+    fn into_parts(self) -> (Bytes, Bytes) {
+        match self {
+            Body::Encoded { head, tail } => (head, tail),
+            Body::Header(header, _) => (Bytes::copy_from_slice(header.encode().with_prefix()), Bytes::new()),
+        }
+    }
 }
 
 impl Frame {
@@ -34,7 +57,19 @@ impl Frame {
     /// A message that already begins with its prefix.
     #[inline]
     pub fn with_prefix(head: Bytes) -> Frame {
-        Frame { head, tail: Bytes::new(), pieces: None, reservation: None }
+        Frame::of(Body::Encoded { head, tail: Bytes::new() })
+    }
+
+    /// A response that has only a header, as that of a put. It allocates nothing, and its loop encodes it.
+    #[doc(hidden)]
+    #[inline]
+    pub fn header_only(header: Header) -> Frame {
+        Frame::of(Body::Header(header, PREFIX_BYTES + header.encoded_len()))
+    }
+
+    #[inline]
+    fn of(body: Body) -> Frame {
+        Frame { body, pieces: None, reservation: None }
     }
 
     /// A response to a unary call whose message of `length` bytes comes from `source` while it is sent. Clones share
@@ -42,12 +77,7 @@ impl Frame {
     pub fn in_pieces(length: usize, source: Arc<dyn PieceSource>) -> Frame {
         let mut head = BytesMut::with_capacity(PREFIX_BYTES);
         put_prefix(&mut head, length);
-        Frame {
-            head: head.freeze(),
-            tail: Bytes::new(),
-            pieces: Some(Box::new(Pieces::new(length, source))),
-            reservation: None,
-        }
+        Frame { pieces: Some(Box::new(Pieces::new(length, source))), ..Frame::with_prefix(head.freeze()) }
     }
 
     /// Whether the frame was made by `in_pieces`. Then `message` is empty.
@@ -94,7 +124,11 @@ impl Frame {
     /// The size on the wire, including the prefix.
     #[inline]
     pub fn len(&self) -> usize {
-        self.head.len() + self.tail.len() + self.pieces.as_ref().map_or(0, |pieces| pieces.remaining())
+        let body = match &self.body {
+            Body::Encoded { head, tail } => head.len() + tail.len(),
+            Body::Header(_, bytes) => *bytes,
+        };
+        body + self.pieces.as_ref().map_or(0, |pieces| pieces.remaining())
     }
 
     /// Always false, because a frame has a prefix.
@@ -105,20 +139,35 @@ impl Frame {
 
     /// The message without its prefix. Copies if the frame has a tail, so avoid it on hot paths.
     pub fn message(&self) -> Bytes {
-        if self.tail.is_empty() {
-            return self.head.slice(PREFIX_BYTES..);
+        let (head, tail) = self.body.clone().into_parts();
+        if tail.is_empty() {
+            return head.slice(PREFIX_BYTES..);
         }
-        [&self.head[PREFIX_BYTES..], &self.tail[..]].concat().into()
+        [&head[PREFIX_BYTES..], &tail[..]].concat().into()
+    }
+
+    /// Passes the bytes with their prefix to `send`, and returns its result. False if they are in several parts.
+    #[inline]
+    pub(crate) fn send_contiguous(&self, send: impl FnOnce(&[u8]) -> bool) -> bool {
+        let encoded;
+        send(match &self.body {
+            Body::Encoded { head, tail } if tail.is_empty() && self.pieces.is_none() => &head[..],
+            Body::Encoded { .. } => return false,
+            Body::Header(header, _) => {
+                encoded = header.encode();
+                encoded.with_prefix()
+            }
+        })
     }
 
     pub(crate) fn into_parts(self) -> (Bytes, Bytes) {
-        (self.head, self.tail)
+        self.body.into_parts()
     }
 
     /// Like `into_parts`, but the reservation lasts until the frame is dropped.
     #[inline]
     pub(crate) fn take_parts(&mut self) -> (Bytes, Bytes) {
-        (std::mem::take(&mut self.head), std::mem::take(&mut self.tail))
+        std::mem::take(&mut self.body).into_parts()
     }
 }
 
@@ -155,7 +204,7 @@ impl FrameBuilder<'_> {
     /// Completes the frame with `tail`, which is shared and not copied.
     #[inline]
     pub fn finish_with(self, tail: Bytes) -> Frame {
-        Frame { head: framing::finish(self.buffer, tail.len()), tail, pieces: None, reservation: None }
+        Frame::of(Body::Encoded { head: framing::finish(self.buffer, tail.len()), tail })
     }
 }
 
@@ -178,6 +227,25 @@ mod tests {
             assert_eq!(builder.finish().len(), PREFIX_BYTES + size);
             assert!(arena.capacity() <= 64 << 10, "{} bytes after a message of {size}", arena.capacity());
             assert!(arena.capacity() >= 15 << 10, "the next messages need no allocation");
+        }
+    }
+
+    #[test]
+    fn a_header_is_encoded_as_prost_does() {
+        use api::etcdserverpb::{PutResponse, ResponseHeader};
+
+        let values = [0, 1, 127, 128, 1 << 56, 1 << 63, u64::MAX];
+        for number in 0..values.len().pow(4) {
+            let [cluster_id, member_id, revision, raft_term] =
+                [0, 1, 2, 3].map(|digit| values[number / values.len().pow(digit) % values.len()]);
+            let revision = revision.cast_signed();
+            let header = Some(ResponseHeader { cluster_id, member_id, revision, raft_term });
+            let expected = framing::encode(&PutResponse { header, prev_kv: None }, &mut BytesMut::new());
+            let header = Header { cluster_id, member_id, revision, raft_term };
+            let frame = Frame::header_only(header);
+            assert_eq!((frame.len(), frame.message()), (expected.len(), expected.slice(PREFIX_BYTES..)));
+            assert_eq!(header.encode()[..], expected[PREFIX_BYTES..]);
+            assert!(frame.send_contiguous(|bytes| bytes == &expected[..]), "{header:?}");
         }
     }
 

@@ -76,6 +76,26 @@ impl Connection {
         head: &Head,
         result: Result<Frame, Status>,
     ) {
+        if let Ok(frame) = &result
+            && head.subtype.is_empty()
+            && frame.send_contiguous(|bytes| self.protocol.send_small_response(key.stream, bytes))
+        {
+            self.count_unsent();
+            active.count_response(&self.event_loop, frame);
+            return active.end(&self.event_loop, &Status::OK, self.turn.latest());
+        }
+        self.respond_in_steps(key, active, head, result);
+    }
+
+    /// For an error, or a response that is large or must wait for flow control.
+    #[inline(never)]
+    fn respond_in_steps(
+        &mut self,
+        key: CallKey,
+        active: ActiveCall,
+        head: &Head,
+        result: Result<Frame, Status>,
+    ) {
         match result.and_then(|frame| self.unsent.admit(frame)) {
             Ok(mut frame) => {
                 active.count_response(&self.event_loop, &frame);

@@ -83,7 +83,7 @@ impl Encoder {
     }
 
     /// Appends a HEADERS frame, and CONTINUATION frames if the block needs them.
-    #[inline]
+    #[inline(always)]
     pub(super) fn write(&mut self, stream: u32, block: &Block, flags: u8, out: &mut Vec<u8>) {
         match (block, self.indexed) {
             (Block::Grpc, [Some(content_type), _]) => {

@@ -53,6 +53,22 @@ impl Connection {
         }
     }
 
+    /// Sends a whole successful gRPC response: headers, one message and trailers. Does nothing and returns false unless
+    /// the message is small and flow control allows it now.
+    #[doc(hidden)]
+    #[inline]
+    pub fn send_small_response(&mut self, key: StreamKey, message: &[u8]) -> bool {
+        if message.len() >= MIN_SHARED_BYTES || !self.skip_queue(key, message.len()) {
+            return false;
+        }
+        self.encoder.write(key.id(), &Block::Grpc, 0, self.output.frames());
+        self.count_response_frame(0);
+        frame::write(kind::DATA, 0, key.id(), message, self.output.frames());
+        self.write_end(key, Some(&Block::GrpcOk));
+        self.release(key, usize::MAX);
+        true
+    }
+
     /// Whether `length` bytes may enter the output at once, in one frame. If so, they count as sent.
     #[inline]
     fn skip_queue(&mut self, key: StreamKey, length: usize) -> bool {

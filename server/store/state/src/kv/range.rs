@@ -7,6 +7,7 @@ use api::etcdserverpb::{RangeRequest, ResponseHeader};
 use bytes::BytesMut;
 use engine::{Contents, Head};
 use grpc::Status;
+use grpc::header::Header;
 
 use super::allowance::Allowance;
 use super::failure::Failure;
@@ -48,7 +49,8 @@ pub fn append_within(
     if at < view.revision() && !request.range_end.is_empty() {
         allowance.scan()?;
     }
-    wire::message(out, HEADER, header);
+    let ResponseHeader { cluster_id, member_id, revision, raft_term } = *header;
+    out.extend_from_slice(&Header { cluster_id, member_id, revision, raft_term }.encode());
     let summary = if request.count_only {
         RangeSummary { more: false, count: count(view, request, at)? }
     } else if is_in_key_order(request) {
