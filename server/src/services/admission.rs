@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::ops::Deref;
 use std::sync::Arc;
 
+use api::DecodeFlat;
 use bytes::Bytes;
 use engine::{Reader, View};
 use front::grpc::{Call, CallId, Frame, Metadata, Outcome, Status, Stream, StreamOut};
@@ -26,23 +27,31 @@ const MAX_FETCHES: u8 = 64;
 /// A write that waits for its pages is not yet counted as pending. So a larger one is proposed at once.
 const MAX_FETCHED_WRITE_BYTES: usize = 128 << 10;
 
-/// `Kind` is inferred. It only keeps the two implementations apart, because [`Txn`] is a type of another crate.
+/// `Kind` selects the decoder. It is inferred for a message that has only one.
 pub(super) trait Decode<Kind = Generated>: Sized {
-    fn decode(bytes: Bytes) -> Result<Self, Status>;
+    fn decode(bytes: &Bytes) -> Result<Self, Status>;
 }
 
 pub(super) enum Generated {}
 pub(super) enum Flat {}
+pub(super) enum Nested {}
 
 impl<M: Message + Default> Decode for M {
-    fn decode(bytes: Bytes) -> Result<M, Status> {
-        <M as Message>::decode(bytes).map_err(|error| Status::undecodable(&error))
+    fn decode(bytes: &Bytes) -> Result<M, Status> {
+        <M as Message>::decode(bytes.clone()).map_err(|error| Status::undecodable(&error))
     }
 }
 
-impl Decode<Flat> for Txn {
-    fn decode(bytes: Bytes) -> Result<Txn, Status> {
-        Txn::decode_request(bytes).map_err(Status::from)
+impl<M: DecodeFlat> Decode<Flat> for M {
+    #[inline]
+    fn decode(bytes: &Bytes) -> Result<M, Status> {
+        M::decode_flat(bytes).map_err(|error| Status::undecodable(&error))
+    }
+}
+
+impl Decode<Nested> for Txn {
+    fn decode(bytes: &Bytes) -> Result<Txn, Status> {
+        Txn::decode_request(bytes.clone()).map_err(Status::from)
     }
 }
 
@@ -112,7 +121,7 @@ impl Admission<'_> {
         access: impl FnOnce(&M) -> Access<'_>,
         handler: impl FnOnce(&Arc<Member>, Call<'_>, Admitted<M>) -> Outcome,
     ) -> Outcome {
-        match M::decode(self.request.clone()) {
+        match M::decode(&self.request) {
             Ok(request) => self.admit(request, check, access, handler),
             Err(status) => status.into(),
         }
@@ -126,7 +135,7 @@ impl Admission<'_> {
         access: impl FnOnce(&M) -> Access<'_>,
         handler: impl FnOnce(&Arc<Member>, Call<'_>, Admitted<M>) -> Outcome,
     ) -> Outcome {
-        match M::decode(self.request.clone()) {
+        match M::decode(&self.request) {
             Ok(request)
                 if !self.member.quota.has_capacity(self.member.quota_cost(&request))
                     && self.attempt != Attempt::AfterQuota =>
@@ -335,7 +344,7 @@ where
     H: Handler<M>,
 {
     fn message(&mut self, message: Bytes, out: &mut StreamOut<'_>) {
-        let request = match M::decode(message) {
+        let request = match M::decode(&message) {
             Ok(request) => request,
             Err(status) => return out.finish(status),
         };

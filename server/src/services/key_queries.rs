@@ -26,7 +26,7 @@ pub(super) struct KeyHistory {
 }
 
 impl Decode for KeyHistory {
-    fn decode(bytes: Bytes) -> Result<KeyHistory, Status> {
+    fn decode(bytes: &Bytes) -> Result<KeyHistory, Status> {
         let request = <HistoryRequest as Decode>::decode(bytes)?;
         Ok(KeyHistory { read: RangeRequest { key: request.key.clone(), ..RangeRequest::default() }, request })
     }

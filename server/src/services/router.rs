@@ -16,7 +16,7 @@ use front::loops::LoopId;
 use state::auth::{Access, check_role_add};
 use state::kv::{check_delete, check_put, check_range, check_range_stream, check_txn};
 
-use super::admission::{Admission, Attempt, Decode, StreamAdmission, no_validation};
+use super::admission::{Admission, Attempt, Decode, Flat, StreamAdmission, no_validation};
 use super::auth::{check_password_change, check_user_add};
 use super::auth_retry::{BufferedStream, lags_behind_token};
 use super::cluster::check_member_add;
@@ -127,10 +127,10 @@ pub(super) fn dispatch(admission: Admission<'_>) -> Outcome {
     }
     let max_ops = admission.member.limits.max_txn_ops;
     match admission.call.method {
-        Method::Range => admission.admit_unary(check_range, |r| Access::Range(r), kv::range),
-        Method::Put => admission.admit_with_quota(check_put, |r| Access::Put(r), kv::put),
+        Method::Range => admission.admit_unary::<_, Flat>(check_range, |r| Access::Range(r), kv::range),
+        Method::Put => admission.admit_with_quota::<_, Flat>(check_put, |r| Access::Put(r), kv::put),
         Method::DeleteRange => {
-            admission.admit_unary(check_delete, |r| Access::DeleteRange(r), kv::delete_range)
+            admission.admit_unary::<_, Flat>(check_delete, |r| Access::DeleteRange(r), kv::delete_range)
         }
         Method::Txn => admission.admit_with_quota(|r| check_txn(r, max_ops), |r| Access::Txn(r), kv::txn),
         Method::Compact => admission.admit_unary(no_validation, |_| Access::Admin, kv::compact),

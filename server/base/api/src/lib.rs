@@ -9,10 +9,13 @@
 
 #[macro_use]
 mod deprecated;
+mod flat;
 #[macro_use]
 mod macros;
 pub mod schema;
 
+#[doc(hidden)]
+pub use flat::DecodeFlat;
 #[doc(hidden)]
 pub use macros::name_field_in_error;
 

@@ -185,3 +185,31 @@ fn bytes_are_slices_of_the_buffer_they_were_decoded_from() {
     assert_eq!(put.value, "value");
     assert!(buffer.as_ptr_range().contains(&put.value.as_ptr()));
 }
+
+/// Every field number with every wire type, and varints of every length: alone, after other fields, and truncated.
+#[test]
+fn flat_requests_are_decoded_as_prost_does() {
+    fn compare<M: api::DecodeFlat + PartialEq + std::fmt::Debug>(bytes: &Bytes) {
+        assert_eq!(M::decode_flat(bytes).ok(), M::decode(bytes.clone()).ok(), "{bytes:x?}");
+    }
+    let long = (0..=10).flat_map(|length| [1, 2].map(|last| [vec![0xff; length], vec![last, 8, 1]].concat()));
+    let values: Vec<Vec<u8>> =
+        long.chain([vec![0], vec![0x81, 0, 7], vec![0x80, 0x80, 0x80, 0x80, 0x10]]).collect();
+    for key in (0..16 << 3).chain(64 << 3..65 << 3).chain([1 << 35 | 0x0a]) {
+        for (before, value) in [&b""[..], b"\x0a\x01k\x20\x05", b"\x3a\x01v"]
+            .into_iter()
+            .flat_map(|before| values.iter().map(move |value| (before, value)))
+        {
+            let mut bytes = before.to_vec();
+            prost::encoding::encode_varint(key, &mut bytes);
+            bytes.extend_from_slice(value);
+            let bytes = Bytes::from(bytes);
+            for part in (before.len()..=bytes.len()).map(|end| bytes.slice(..end)) {
+                compare::<pb::RangeRequest>(&part);
+                compare::<pb::PutRequest>(&part);
+                compare::<pb::DeleteRangeRequest>(&part);
+                compare::<pb::Compare>(&part);
+            }
+        }
+    }
+}
