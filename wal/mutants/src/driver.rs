@@ -20,4 +20,8 @@ pub enum DriverFault {
     ReversesBatches,
     /// An event loop hands over its proposals, and wakes no worker.
     BufferWakesNoWorker,
+    /// A write of the log encodes its frame without waiting for the previous frame.
+    EncodesFramesOutOfOrder,
+    /// A thread stops flushing a stream, although messages were queued meanwhile.
+    LeavesQueuedMessages,
 }
