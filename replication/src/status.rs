@@ -56,21 +56,28 @@ pub(crate) struct StageTime {
     pub(crate) mean_nanos: AtomicU64,
 }
 
+/// The aligned times separate the cells that each request reads from those that each batch writes.
 #[derive(Debug, Default)]
+#[repr(C)]
 pub(crate) struct Cells {
-    pub(crate) raft_time: StageTime,
-    pub(crate) log_time: StageTime,
-    pub(crate) apply_time: StageTime,
     pub(crate) member_id: AtomicU64,
     pub(crate) cluster_id: AtomicU64,
     pub(crate) term: AtomicU64,
     pub(crate) leader: AtomicU64,
+    pub(crate) apply_backlog: AtomicU64,
+    pub(crate) last_index_at_start: AtomicU64,
     pub(crate) expects_leader: AtomicBool,
     pub(crate) is_learner: AtomicBool,
+    pub(crate) is_recovering: AtomicBool,
+    pub(crate) is_out_of_space: AtomicBool,
+    /// A `Lag`, or 0.
+    lag: AtomicU8,
+    pub(crate) raft_time: StageTime,
+    pub(crate) log_time: StageTime,
+    pub(crate) apply_time: StageTime,
     pub(crate) commit: AtomicU64,
     pub(crate) applied: AtomicU64,
     pub(crate) applied_term: AtomicU64,
-    pub(crate) apply_backlog: AtomicU64,
     pub(crate) leader_changes: AtomicU64,
     pub(crate) proposals_applied: AtomicU64,
     pub(crate) proposals_pending: AtomicU64,
@@ -81,14 +88,25 @@ pub(crate) struct Cells {
     pub(crate) reads_pending: AtomicU64,
     pub(crate) messages_dropped: AtomicU64,
     pub(crate) last_index: AtomicU64,
-    pub(crate) last_index_at_start: AtomicU64,
-    pub(crate) is_recovering: AtomicBool,
     pub(crate) successor: AtomicU64,
-    pub(crate) is_out_of_space: AtomicBool,
-    /// A `Lag`, or 0.
-    lag: AtomicU8,
     peers: Mutex<Vec<PeerProgress>>,
     wal: Mutex<Option<wal::Stats>>,
+}
+
+/// Writes only a new value, so that the readers keep the cell in their caches.
+#[inline]
+pub(crate) fn set_flag(cell: &AtomicBool, value: bool) {
+    if cell.load(Ordering::Relaxed) != value {
+        cell.store(value, Ordering::Release);
+    }
+}
+
+/// Like `set_flag`.
+#[inline]
+pub(crate) fn set_number(cell: &AtomicU64, value: u64) {
+    if cell.load(Ordering::Relaxed) != value {
+        cell.store(value, Ordering::Release);
+    }
 }
 
 impl Status {
@@ -117,12 +135,14 @@ impl Status {
     }
 
     /// Set while this member cannot keep up with its leader. It then rejects all proposals and linearizable reads.
+    #[inline]
     pub fn lag(&self) -> Option<Lag> {
         let lag = self.cells.lag.load(Ordering::Relaxed);
         [Lag::DiskFull, Lag::Slow].into_iter().find(|known| *known as u8 == lag)
     }
 
     /// Whether the leader rejects proposals that need space, because no quorum has any left.
+    #[inline]
     pub fn is_out_of_space(&self) -> bool {
         self.cells.is_out_of_space.load(Ordering::Relaxed)
     }
@@ -141,48 +161,57 @@ impl Status {
     }
 
     /// This member's ID.
+    #[inline]
     pub fn member_id(&self) -> u64 {
         self.cells.member_id.load(Ordering::Relaxed)
     }
 
     /// The cluster ID.
+    #[inline]
     pub fn cluster_id(&self) -> u64 {
         self.cells.cluster_id.load(Ordering::Relaxed)
     }
 
     /// Current term.
+    #[inline]
     pub fn term(&self) -> u64 {
         self.cells.term.load(Ordering::Acquire)
     }
 
     /// Member ID of the leader; 0 if there is none.
+    #[inline]
     pub fn leader(&self) -> u64 {
         self.cells.leader.load(Ordering::Acquire)
     }
 
     /// Whether this member has a leader, or lost it to an election less than half an election timeout ago.
+    #[inline]
     pub fn expects_leader(&self) -> bool {
         self.cells.expects_leader.load(Ordering::Acquire)
     }
 
     /// Whether this member leads.
+    #[inline]
     pub fn is_leader(&self) -> bool {
         let leader = self.leader();
         leader != 0 && leader == self.member_id()
     }
 
     /// Whether this member is a learner.
+    #[inline]
     pub fn is_learner(&self) -> bool {
         self.cells.is_learner.load(Ordering::Acquire)
     }
 
     /// Whether this member lacks data that it may have acknowledged. Its state may be older than one it has served.
+    #[inline]
     pub fn is_recovering(&self) -> bool {
         self.cells.is_recovering.load(Ordering::Acquire)
     }
 
     /// Whether the applied index has reached the end of the log that this member started with.
     #[doc(hidden)]
+    #[inline]
     pub fn has_applied_initial_log(&self) -> bool {
         self.applied() >= self.cells.last_index_at_start.load(Ordering::Relaxed)
     }
@@ -211,11 +240,13 @@ impl Status {
     }
 
     /// Commit index.
+    #[inline]
     pub fn commit(&self) -> u64 {
         self.cells.commit.load(Ordering::Acquire)
     }
 
     /// The applied index of the published state.
+    #[inline]
     pub fn applied(&self) -> u64 {
         self.cells.applied.load(Ordering::Acquire)
     }
@@ -226,6 +257,7 @@ impl Status {
     }
 
     /// Committed entries that wait to be applied, if they are more than one batch; otherwise 0.
+    #[inline]
     pub fn apply_backlog(&self) -> u64 {
         self.cells.apply_backlog.load(Ordering::Relaxed)
     }
@@ -274,5 +306,17 @@ impl Status {
     /// Linearizable reads that wait for a read index.
     pub fn reads_pending(&self) -> u64 {
         self.cells.reads_pending.load(Ordering::Relaxed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::mem::offset_of;
+
+    use super::*;
+
+    #[test]
+    fn the_cells_that_requests_read_have_their_own_cache_line() {
+        assert!(align_of::<Cells>() == 64 && offset_of!(Cells, raft_time) == 64);
     }
 }

@@ -25,6 +25,7 @@ use crate::queue::peer_inbox::{Inbox, InboxSink};
 use crate::queue::proposer::Rejected;
 use crate::read_index::gate::{ReadCallback, ReadQueue};
 use crate::state_machine::{RejectReason, SpaceEffect};
+use crate::status::set_flag;
 
 /// Inputs queued since the last step.
 pub(crate) struct Inputs<T> {
@@ -212,10 +213,7 @@ impl<T> Queue<T> {
     }
 
     pub(crate) fn set_forwards(&self, forwards: bool) {
-        // Callers read it for every proposal, so avoid needless writes.
-        if self.forwards.load(Ordering::Relaxed) != forwards {
-            self.forwards.store(forwards, Ordering::Relaxed);
-        }
+        set_flag(&self.forwards, forwards);
     }
 
     pub(crate) fn propose(

@@ -13,6 +13,7 @@ use crate::error::Error;
 use crate::format_v1;
 use crate::membership::MembershipChange;
 use crate::state_machine::{Inspect, Leadership, Maintenance, Progress, ReplicatedState};
+use crate::status::set_flag;
 use crate::storage::job::NewLog;
 
 /// About a dozen puts. Fewer are applied faster than an asynchronous write can be started and awaited.
@@ -202,10 +203,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         if publishes {
             let at = self.apply.started;
             let progress = Progress { commit: self.node.commit(), applied: at.index, term: self.node.term() };
-            self.status
-                .cells()
-                .is_learner
-                .store(self.node.membership().learners.contains(&self.id), Ordering::Release);
+            set_flag(&self.status.cells().is_learner, self.node.membership().learners.contains(&self.id));
             (batch.publish, self.apply.publishing) = (Some((progress, at.term)), Some(at));
         }
         if may_maintain && !self.is_stopping && (mem::take(&mut self.apply.needs_maintenance) || publishes) {

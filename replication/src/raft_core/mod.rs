@@ -58,7 +58,7 @@ use crate::read_index::gate::LocalReads;
 use crate::read_index::pending::PendingReads;
 use crate::startup::Log;
 use crate::state_machine::{Leadership, RejectReason, ReplicatedState};
-use crate::status::Status;
+use crate::status::{Status, set_flag, set_number};
 use crate::storage::Storage;
 use crate::storage::markers::{MarkerFile, Markers};
 use crate::storage::space::SpaceBudget;
@@ -434,13 +434,13 @@ impl<S: ReplicatedState> RaftCore<S> {
             cells.successor.store(self.node.successor().unwrap_or(0), Ordering::Release);
         }
         cells.last_index.store(self.node.last_index(), Ordering::Release);
-        cells.is_recovering.store(self.node.is_recovering(), Ordering::Release);
-        cells.term.store(self.node.term(), Ordering::Release);
-        cells.expects_leader.store(self.expects_leader(), Ordering::Release);
-        cells.leader.store(self.leadership.leader, Ordering::Release);
+        set_flag(&cells.is_recovering, self.node.is_recovering());
+        set_number(&cells.term, self.node.term());
+        set_flag(&cells.expects_leader, self.expects_leader());
+        set_number(&cells.leader, self.leadership.leader);
         cells.commit.store(self.node.commit(), Ordering::Release);
         let is_backlog = self.apply.bytes > self.limits.committed_bytes_per_turn;
-        cells.apply_backlog.store(if is_backlog { self.apply.len() as u64 } else { 0 }, Ordering::Relaxed);
+        set_number(&cells.apply_backlog, if is_backlog { self.apply.len() as u64 } else { 0 });
         cells.proposals_pending.store(self.queue.pending() as u64, Ordering::Relaxed);
         cells.proposals_failed.store(self.failed + self.queue.rejected_count(), Ordering::Relaxed);
         self.queue.set_forwards(!self.node.is_leader());

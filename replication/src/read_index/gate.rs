@@ -31,6 +31,7 @@ impl Reads {
     }
 
     /// Starts one linearizable read.
+    #[inline]
     pub fn read_index(&self) -> ReadGate {
         if self.local.permitted() {
             ReadGate::Now
@@ -82,6 +83,7 @@ pub(crate) trait ReadQueue: Send + Sync {
 pub(crate) struct LocalReads(AtomicBool);
 
 impl LocalReads {
+    #[inline]
     pub(crate) fn permitted(&self) -> bool {
         self.0.load(Ordering::Acquire)
     }
