@@ -310,6 +310,17 @@ impl Maintainer {
         if self.reading { Some(Duration::ZERO) } else { self.next_step.delay(max_backoff) }
     }
 
+    /// Like [`Maintainer::time_to_next_step`], for an owner that polls while any work is in progress, and that relies on
+    /// the steps to expire verifications. Zero: poll.
+    #[doc(hidden)]
+    pub fn idle_time(&self, now: Instant) -> Duration {
+        if self.writing {
+            return Duration::ZERO;
+        }
+        let expires_in = (self.expired + VERIFICATION_LIFETIME).saturating_duration_since(now);
+        self.time_to_next_step(Duration::ZERO).map_or(expires_in, |delay| delay.min(expires_in))
+    }
+
     fn has_unfinished_work(&self, store: &Store) -> bool {
         self.swapping
             || self.release

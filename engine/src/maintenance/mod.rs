@@ -14,6 +14,7 @@ mod disk_space;
 mod maintainer;
 mod next_step;
 mod offline;
+mod on_demand;
 mod pacer;
 mod slices;
 mod writer;
@@ -28,6 +29,8 @@ pub use maintainer::{
     BackgroundWriteOutcome, Maintainer, MaintenanceInput, MaintenanceOutput, TimedSlice,
     VERIFICATION_LIFETIME,
 };
+#[doc(hidden)]
+pub use on_demand::{OnDemandThread, ThreadWork};
 pub use pacer::Pacer;
 pub use slices::SliceKind;
 pub use writer::{BackgroundWriter, WriterEvent};

@@ -3,13 +3,17 @@
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
-use std::sync::{Arc, OnceLock};
-use std::thread::{self, JoinHandle};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::thread::{self, ThreadId};
 use std::time::{Duration, Instant};
 
 use super::pacer::{CHECKPOINT_RATE, Pacer};
+use super::{OnDemandThread, ThreadWork};
 use crate::error::Error;
 use crate::mvcc::{BackgroundWrite, BackgroundWriteDone};
+
+/// A thread that was started on demand ends after this time without a write.
+const MAX_IDLE: Duration = Duration::from_secs(3);
 
 /// A progress event from the background writer's thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,14 +29,11 @@ pub enum WriterEvent {
 /// Runs one background write at a time. On drop it finishes the current write without a rate limit, because the file
 /// must not be reopened while it is being written.
 pub struct BackgroundWriter {
-    name: String,
     jobs: Option<Sender<BackgroundWrite>>,
     done: Receiver<Result<BackgroundWriteDone, Error>>,
     /// Bytes per second.
     rate: Arc<AtomicU64>,
-    /// `None` once the thread has it.
-    worker: Option<Worker>,
-    thread: Option<JoinHandle<()>>,
+    thread: OnDemandThread<Worker>,
     running: bool,
     on_done: Arc<OnceLock<Box<dyn Fn() + Send + Sync>>>,
 }
@@ -42,22 +43,34 @@ struct Worker {
     work: Receiver<BackgroundWrite>,
     report: Sender<Result<BackgroundWriteDone, Error>>,
     rate: Arc<AtomicU64>,
-    prepare: Option<Box<dyn FnOnce() + Send>>,
+    /// A write that was taken from the queue.
+    next: Option<BackgroundWrite>,
+    prepare: Box<dyn Fn() + Send>,
+    /// The last thread that has called `prepare`.
+    prepared: Option<ThreadId>,
     notify: Box<dyn Fn(WriterEvent) + Send>,
     on_done: Arc<OnceLock<Box<dyn Fn() + Send + Sync>>>,
 }
 
-impl Worker {
-    fn run(mut self) {
-        while let Ok(writing) = self.work.recv() {
+impl ThreadWork for Worker {
+    fn run(&mut self, max_idle: Duration) {
+        while let Some(writing) = self.next.take().or_else(|| self.work.recv_timeout(max_idle).ok()) {
             // `prepare` may lower the priority. On a busy machine, a drop would then wait long for an unused thread.
-            if let Some(prepare) = self.prepare.take() {
-                prepare();
+            let id = thread::current().id();
+            if self.prepared.replace(id) != Some(id) {
+                (self.prepare)();
             }
             self.run_one(writing);
         }
     }
 
+    fn has_job(&mut self) -> bool {
+        self.next = self.next.take().or_else(|| self.work.try_recv().ok());
+        self.next.is_some()
+    }
+}
+
+impl Worker {
     fn run_one(&self, writing: BackgroundWrite) {
         let (begun, is_checkpoint) = (Instant::now(), matches!(writing, BackgroundWrite::Checkpoint(_)));
         let result = write(writing, &self.rate, &self.notify);
@@ -79,18 +92,34 @@ impl BackgroundWriter {
         prepare: impl FnOnce() + Send + 'static,
         notify: impl Fn(WriterEvent) + Send + 'static,
     ) -> io::Result<BackgroundWriter> {
-        let mut writer = BackgroundWriter::on_demand(name, rate, prepare, notify);
-        writer.start_thread()?;
+        let prepare = Mutex::new(Some(prepare));
+        let prepare_once = move || {
+            if let Some(prepare) = prepare.lock().unwrap_or_else(PoisonError::into_inner).take() {
+                prepare();
+            }
+        };
+        let mut writer = BackgroundWriter::new(name, Duration::MAX, rate, prepare_once, notify);
+        writer.thread.start()?;
         Ok(writer)
     }
 
-    /// Like [`BackgroundWriter::start`], but the first write starts the thread. While that fails, writes run on the
-    /// thread that begins them.
+    /// Like [`BackgroundWriter::start`], but a write starts the thread, which ends when it is idle. Each new thread calls
+    /// `prepare`. While no thread can be started, writes run on the thread that begins them.
     #[doc(hidden)]
     pub fn on_demand(
         name: &str,
         rate: Arc<AtomicU64>,
-        prepare: impl FnOnce() + Send + 'static,
+        prepare: impl Fn() + Send + 'static,
+        notify: impl Fn(WriterEvent) + Send + 'static,
+    ) -> BackgroundWriter {
+        BackgroundWriter::new(name, MAX_IDLE, rate, prepare, notify)
+    }
+
+    fn new(
+        name: &str,
+        max_idle: Duration,
+        rate: Arc<AtomicU64>,
+        prepare: impl Fn() + Send + 'static,
         notify: impl Fn(WriterEvent) + Send + 'static,
     ) -> BackgroundWriter {
         let ((jobs, work), (report, done), on_done) = (channel(), channel(), Arc::default());
@@ -98,26 +127,14 @@ impl BackgroundWriter {
             work,
             report,
             rate: Arc::clone(&rate),
-            prepare: Some(Box::new(prepare)),
+            next: None,
+            prepare: Box::new(prepare),
+            prepared: None,
             notify: Box::new(notify),
             on_done: Arc::clone(&on_done),
         };
-        let (name, jobs, worker) = (name.to_owned(), Some(jobs), Some(worker));
-        BackgroundWriter { name, jobs, done, rate, worker, thread: None, running: false, on_done }
-    }
-
-    /// Starts the thread, unless it exists.
-    #[doc(hidden)]
-    pub fn start_thread(&mut self) -> io::Result<()> {
-        if self.worker.is_none() {
-            return Ok(());
-        }
-        // A failed spawn drops its closure, so the worker is sent afterward.
-        let (sender, receiver) = channel::<Worker>();
-        let run = move || receiver.into_iter().for_each(Worker::run);
-        self.thread = Some(thread::Builder::new().name(self.name.clone()).spawn(run)?);
-        self.worker.take().into_iter().try_for_each(|worker| sender.send(worker)).expect("the thread waits");
-        Ok(())
+        let thread = OnDemandThread::new(name, max_idle, worker, || ());
+        BackgroundWriter { jobs: Some(jobs), done, rate, thread, running: false, on_done }
     }
 
     /// Has the thread call `wake` whenever [`BackgroundWriter::finished`] has a new result. Only the first call counts.
@@ -129,11 +146,12 @@ impl BackgroundWriter {
     /// Starts a write that a maintenance step has returned.
     pub fn begin(&mut self, writing: BackgroundWrite) {
         self.running = true;
-        if let (Err(_), Some(worker)) = (self.start_thread(), &self.worker) {
-            return worker.run_one(writing);
-        }
         let jobs = self.jobs.as_ref().expect("the queue exists until drop");
-        jobs.send(writing).expect("the writer thread runs until its queue is dropped");
+        jobs.send(writing).expect("the writer panicked: nothing can be stored");
+        if self.thread.start().is_err() {
+            self.thread
+                .if_stopped(|worker| worker.work.try_iter().for_each(|writing| worker.run_one(writing)));
+        }
     }
 
     /// The result of the write if it has finished, returned once.
@@ -160,10 +178,7 @@ impl Drop for BackgroundWriter {
     fn drop(&mut self) {
         self.rate.store(u64::MAX, Ordering::Relaxed);
         drop(self.jobs.take());
-        if let Some(thread) = self.thread.take() {
-            // The thread has already reported its own panic.
-            let _ = thread.join();
-        }
+        self.thread.join();
     }
 }
 

@@ -134,6 +134,23 @@ fn an_owner_that_sleeps_as_long_as_it_may_misses_no_work() {
 }
 
 #[test]
+fn an_idle_store_needs_steps_only_to_expire_verifications() {
+    let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(10));
+    fixture.step();
+    assert_eq!(fixture.maintainer.idle_time(fixture.now), Duration::ZERO);
+    fixture.until_idle();
+    for _ in 0..3 {
+        fixture.now += fixture.maintainer.idle_time(fixture.now);
+        fixture.step();
+        let idle_time = fixture.maintainer.idle_time(fixture.now);
+        assert!(
+            (VERIFICATION_LIFETIME * 9 / 10..=VERIFICATION_LIFETIME).contains(&idle_time),
+            "{idle_time:?}"
+        );
+    }
+}
+
+#[test]
 fn work_that_cannot_continue_is_polled_with_backoff() {
     let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(10));
     fixture.until_idle();

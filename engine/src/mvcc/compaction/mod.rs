@@ -108,6 +108,11 @@ impl Store {
         Ok(())
     }
 
+    /// Call it for each extent that is removed, continued or gets dropped records.
+    pub(in crate::mvcc) fn extent_changed(&mut self, first: Revision) {
+        self.compressor.extent_changed(first);
+    }
+
     /// Whether the last compaction still has records to drop or extents to repack.
     pub fn compaction_pending(&self) -> bool {
         self.state.compaction_pending()

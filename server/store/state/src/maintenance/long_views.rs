@@ -28,6 +28,11 @@ impl LongViews {
         LongViews { seen: BTreeMap::new(), next: now, long }
     }
 
+    /// Whether the last check found an old view.
+    pub(super) fn has_views(&self) -> bool {
+        !self.seen.is_empty()
+    }
+
     pub(super) fn is_due(&self, now: Instant) -> bool {
         now >= self.next
     }

@@ -79,10 +79,7 @@ impl Maintainer {
         memory: Arc<MemoryPressure>,
         observer: Arc<dyn Observer>,
     ) -> io::Result<Maintainer> {
-        let mut maintainer =
-            Maintainer::with_background(options, clock, memory, observer, Background::start()?);
-        maintainer.writer.start_thread()?;
-        Ok(maintainer)
+        Ok(Maintainer::with_background(options, clock, memory, observer, Background::start()?))
     }
 
     /// The first write starts the writer thread, which calls `wake` after each one. The caller runs the worker.
@@ -318,6 +315,19 @@ impl Maintainer {
         } else {
             self.engine.time_to_next_step(max_backoff)
         }
+    }
+
+    /// For how long no iteration is needed after the last one, unless entries are applied or a thread calls `wake`.
+    #[doc(hidden)]
+    pub fn maintenance_delay(&self) -> Duration {
+        let is_busy = self.holds_checkpoint()
+            || self.is_hashing()
+            || self.is_defragmenting()
+            || self.defragmented.is_some()
+            || self.scrubber.is_some()
+            || self.log_corruption.is_some()
+            || self.long_views.has_views();
+        if is_busy { Duration::ZERO } else { self.engine.idle_time((self.clock)()) }
     }
 
     /// See [`engine::Maintainer::memory_read_ahead`].
