@@ -29,6 +29,7 @@ mod config;
 #[doc(hidden)]
 #[rustfmt::skip]
 mod deprecated;
+mod activity;
 mod arch;
 mod descriptors;
 mod fetch;

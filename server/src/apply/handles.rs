@@ -16,6 +16,7 @@ use state::lease::{Clock, Lessor};
 use state::maintenance::{self, Events, MemoryPressure};
 
 use super::TaskNotifier;
+use crate::activity::Activity;
 use crate::auth::Authorizer;
 use crate::fetch::FetchThreads;
 use crate::maintenance::{DefragmentRequests, Maintainer};
@@ -50,6 +51,7 @@ pub(crate) struct Handles {
     pub(crate) authorizer: Arc<Authorizer>,
     /// Tells tasks the results of their proposals, and changes of leadership.
     pub(crate) notifier: Arc<TaskNotifier>,
+    pub(crate) activity: Arc<Activity>,
     /// Hashes computed at compactions, for `HashKV`.
     pub(crate) hashes: Arc<CompactionHashes>,
     /// The result of this member's last auto-compaction.
@@ -90,6 +92,7 @@ impl Handles {
             alarms: Alarms::default(),
             authorizer,
             notifier: Arc::default(),
+            activity: Arc::default(),
             hashes: Arc::default(),
             compactions: Arc::default(),
             defragments: Arc::new(DefragmentRequests::new(completions.clone())),

@@ -278,6 +278,7 @@ impl Apply for Applier {
             return;
         }
         if std::mem::take(&mut self.is_in_batch) {
+            self.handles.activity.record();
             self.handles.lessor.batch_ended();
         }
         let published = match self.machine.publish_batch(|changes| self.changes.publish(changes)) {

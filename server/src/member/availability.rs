@@ -11,7 +11,6 @@ use std::time::Duration;
 use front::grpc::{self, Code, Status, StreamWaker};
 use replication::Lag;
 use state::cluster::Membership;
-use tokio::time::sleep;
 
 use super::LogDisk;
 use crate::Member;
@@ -138,6 +137,7 @@ impl Member {
     /// Fails the requests in progress and all later ones. Does not block.
     pub(crate) fn on_removed(&self) {
         self.availability.is_removed.store(true, Ordering::Relaxed);
+        self.activity.record();
         self.proposer.report_removal();
     }
 
@@ -153,7 +153,15 @@ impl Member {
         let election = self.members.options().election;
         let mut unavailable_since = None;
         loop {
-            sleep(election / SAMPLES_PER_ELECTION).await;
+            let interval = election / SAMPLES_PER_ELECTION;
+            // A stall and a lag take several samples to develop, and these show their start.
+            let is_waiting =
+                !self.log_disk.stall_duration().is_zero() || self.status.applied() < self.status.commit();
+            if is_waiting || unavailable_since.is_some() {
+                self.sleep(interval).await;
+            } else {
+                self.next_poll(interval, self.idle_interval_with_peers().max(interval)).await;
+            }
             availability.is_stalled.store(is_stalled(&self.members.get(), &self.log_disk), Ordering::Relaxed);
             let unavailable = self.unavailable();
             let mut has_changed = unavailable.is_some() != unavailable_since.is_some();

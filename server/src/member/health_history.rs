@@ -11,6 +11,7 @@ use diagnosis::{Counters, FailureCounts};
 use front::tls::{Endpoint, Tls};
 use tokio::sync::Semaphore;
 
+use super::IDLE_INTERVAL;
 use super::health_settings::fixed_details;
 use crate::Member;
 use crate::config::flag_table::DEFAULT_PEER_URL;
@@ -140,7 +141,7 @@ impl Readings {
 }
 
 impl Member {
-    /// Reads the counters every second, until the member stops.
+    /// Reads the counters every second, or less often while the member is idle, until it stops.
     pub(crate) fn start_health_history(self: &Arc<Self>, config: &Config) {
         let peer_urls = config.cluster.peer_urls.iter();
         self.health.settings.get_or_init(|| HealthSettings {
@@ -160,16 +161,26 @@ impl Member {
                 let (now, failures) = (member.now(), member.failure_counts());
                 member.health.readings().record(now, counters, member.status.term());
                 member.health.readings().failures.push_back((now, failures));
+                if member.activity.is_idle() {
+                    // Meanwhile `graven-datadir` detects pauses.
+                    member.next_poll(Duration::ZERO, IDLE_INTERVAL).await;
+                    continue;
+                }
                 while member.elapsed(now) < INTERVAL {
                     let before = member.now();
                     member.sleep(STEP).await;
-                    let delay = member.elapsed(before).saturating_sub(STEP);
-                    if delay >= STEP {
-                        member.health.readings().pauses.push_back((member.now(), delay));
-                    }
+                    member.record_delay(member.elapsed(before).saturating_sub(STEP));
                 }
             }
         });
+    }
+
+    /// A sleep has ended `delay` too late. A pause counts as activity, so that short steps measure the next ones.
+    pub(crate) fn record_delay(&self, delay: Duration) {
+        if delay >= STEP {
+            self.health.readings().pauses.push_back((self.now(), delay));
+            self.activity.record();
+        }
     }
 
     /// `None` before the first reading.

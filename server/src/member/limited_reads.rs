@@ -148,6 +148,8 @@ impl Member {
     ) -> Result<(), Status> {
         let mut timer = None;
         poll_fn(|context| {
+            // The peers need the report of a call that is admitted long after it arrived.
+            self.activity.record();
             loop {
                 match poll(self.now(), context.waker()) {
                     Turn::Now => return Poll::Ready(Ok(())),

@@ -7,6 +7,7 @@ mod continuation;
 mod environment;
 mod health_history;
 mod health_settings;
+mod idle;
 #[cfg(test)]
 mod install_tests;
 mod key_reads;
@@ -37,6 +38,7 @@ pub(crate) use continuation::Continuations;
 pub(crate) use environment::ServerEnvironment;
 #[cfg(test)]
 pub(crate) use environment::{BoxFuture, Environment};
+pub(crate) use idle::IDLE_INTERVAL;
 pub(crate) use key_reads::Consistency;
 pub(crate) use lease_renewal::{EXPIRING, RenewResult, WAITS_HEADER};
 pub(crate) use limit_checks::Puts;

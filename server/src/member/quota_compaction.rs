@@ -18,6 +18,7 @@ use front::grpc::{self, Status};
 use state::kv::{Operation, QuotaCost};
 use tokio::sync::{Mutex, oneshot};
 
+use super::IDLE_INTERVAL;
 use crate::Member;
 
 const START_PERCENT: u64 = 90;
@@ -109,7 +110,10 @@ impl Member {
         let start = quota / 100 * START_PERCENT;
         let mut next_at = start;
         loop {
-            self.sleep(CHECK_INTERVAL).await;
+            // Above the threshold, a compaction may be in progress or may have failed.
+            let idle_interval =
+                if self.sizes.data_bytes() < next_at { IDLE_INTERVAL } else { CHECK_INTERVAL };
+            self.next_poll(CHECK_INTERVAL, idle_interval).await;
             let used = self.sizes.data_bytes();
             // After an error, the next write or check tries again.
             if !self.compacts_before_quota() || used < start {

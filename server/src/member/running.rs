@@ -41,6 +41,8 @@ pub(crate) struct Member {
     pub(crate) log_disk: LogDisk,
     pub(crate) hub: Arc<Hub>,
     pub(crate) environment: Box<dyn Environment>,
+    /// The polls of an idle member count from this time.
+    pub(super) created: Instant,
     pub(crate) tasks: TaskQueue,
     pub(crate) continuations: Continuations,
     pub(super) read_threads: ReadThreads,
@@ -107,6 +109,7 @@ impl Member {
             status: raft.status,
             log_disk: LogDisk::new(raft.log_writes, Arc::clone(&handles.clock)),
             hub,
+            created: environment.now(),
             environment,
             tasks: TaskQueue::new(),
             continuations: Continuations::new(inbox),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use replication::{ReadGate, Reads};
 use state::data_dir::DataDir;
 
@@ -14,7 +14,7 @@ use crate::config::Config;
 const REVISION_TIMES: &str = "revision-times";
 
 /// Call this before clients connect, and drop the result before `data_dir`.
-pub(super) fn start(config: &Config, member: &Member, data_dir: &DataDir) -> Result<usage::Recorder> {
+pub(super) fn start(config: &Config, member: &Member, data_dir: &DataDir) -> Result<usage::Recording> {
     let accounts = Arc::clone(&member.metrics.accounts);
     if !config.clients.count_requests {
         accounts.stop_counting_requests();
@@ -23,8 +23,9 @@ pub(super) fn start(config: &Config, member: &Member, data_dir: &DataDir) -> Res
     let file = (path, [member.cluster_id, member.member_id]);
     let reads = member.reads.clone();
     let read_index = Box::new(move || start_read_index(&reads));
-    usage::Recorder::with_read_index(accounts, member.reader.clone(), file, read_index)
-        .context("cannot start the thread of the accounts")
+    let activity = Arc::clone(&member.activity);
+    let last_idle = Box::new(move || activity.last_idle_ms());
+    Ok(usage::Recording::open(accounts, member.reader.clone(), file, read_index, last_idle))
 }
 
 /// Starts a ReadIndex request that confirms the time of a revision. `None` if the member needs no confirmation.

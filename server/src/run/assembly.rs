@@ -43,7 +43,6 @@ pub(super) struct Assembled {
     driver: Driver<Applier>,
     _watchdog: Option<Watchdog>,
     _peers_file: PeersFileWriter,
-    _accounts: usage::Recorder,
     _directory_check: DirectoryCheck,
     pub(super) data_dir: Arc<DataDir>,
 }
@@ -95,7 +94,7 @@ pub(super) fn assemble(
     let Opened { data_dir, io, replication, store, opener, first } = opened;
     let data_dir = Arc::new(data_dir);
     hosting.register(|resources| resources.data_dir = Some(Arc::clone(&data_dir)));
-    let _directory_check = DirectoryCheck::start(Arc::clone(&data_dir), hosting.fail_stop())?;
+    let directory_check = DirectoryCheck::start(Arc::clone(&data_dir), hosting.fail_stop())?;
     let links = PeerLinks::new(config, first, client, &metrics, hosting);
     links.peers.limit_unsent_entries(replication.limits.unsent_bytes() as usize);
     let log_watch = replication.wal.watch.clone();
@@ -177,7 +176,7 @@ pub(super) fn assemble(
     links.removal.attach(&member);
     hosting.register(|resources| resources.member = Some(Arc::clone(&member)));
     let watchdog = start_watchdog(config, &member, log_watch, database_writes)?;
-    let _accounts = super::accounts::start(config, &member, &data_dir)?;
+    directory_check.attach(&member, super::accounts::start(config, &member, &data_dir)?);
     let attributes =
         Attributes { name: config.name.clone(), client_urls: config.clients.advertise_urls.clone() };
     if config.compact_before_quota {
@@ -196,8 +195,7 @@ pub(super) fn assemble(
             driver: raft.driver,
             _watchdog: watchdog,
             _peers_file: raft.peers_file,
-            _accounts,
-            _directory_check,
+            _directory_check: directory_check,
             data_dir,
         },
         loops,

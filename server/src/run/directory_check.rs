@@ -1,17 +1,23 @@
-//! The thread `graven-datadir`, which stops a member whose directory was moved or deleted.
+//! The thread `graven-datadir`, which stops a member whose directory was moved or deleted. It also advances the
+//! accounts, whose file is in that directory.
+//!
+//! It has the only short timer of an idle member, so it detects that member's pauses too.
 
 use std::io;
-use std::sync::Arc;
-use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use state::data_dir::DataDir;
+use usage::Recording;
 
+use crate::Member;
 use crate::apply::FailStop;
 
-const INTERVAL: Duration = Duration::from_millis(100);
+const INTERVAL: Duration = Recording::TICK;
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A part of the data directory is no longer at its path.
 #[derive(Debug, thiserror::Error)]
@@ -20,31 +26,80 @@ pub(super) struct DirectoryGone(pub(super) io::Error);
 
 /// Dropping it ends the thread.
 pub(super) struct DirectoryCheck {
-    stop: mpsc::Sender<()>,
+    is_stopped: Arc<AtomicBool>,
+    attach: mpsc::Sender<Attached>,
     thread: Option<JoinHandle<()>>,
+}
+
+/// What the thread gets once the log is replayed.
+struct Attached {
+    recording: Recording,
+    member: Arc<Member>,
 }
 
 impl DirectoryCheck {
     pub(super) fn start(data_dir: Arc<DataDir>, fail_stop: FailStop) -> Result<DirectoryCheck> {
         data_dir.check()?;
-        let (stop, stopped) = mpsc::channel();
+        let (is_stopped, (attach, inbox)) = (Arc::new(AtomicBool::new(false)), mpsc::channel());
+        let stopped = Arc::clone(&is_stopped);
         let run = move || {
-            while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
+            let mut attached: Option<Attached> = None;
+            while !stopped.load(Ordering::Acquire) {
                 if let Err(error) = data_dir.check() {
                     return fail_stop(&DirectoryGone(error));
+                }
+                attached = attached.or_else(|| inbox.try_recv().ok());
+                match &mut attached {
+                    Some(attached) => attached.step_and_sleep(&stopped),
+                    None => thread::park_timeout(INTERVAL),
                 }
             }
         };
         let thread = thread::Builder::new().name("graven-datadir".into()).spawn(run);
         let thread = thread.context("cannot start the thread that checks the data directory")?;
-        Ok(DirectoryCheck { stop, thread: Some(thread) })
+        Ok(DirectoryCheck { is_stopped, attach, thread: Some(thread) })
+    }
+
+    /// From now on the thread advances the accounts, and wakes less often while `member` is idle.
+    pub(super) fn attach(&self, member: &Arc<Member>, recording: Recording) {
+        self.thread.iter().for_each(|thread| member.activity.register(thread.thread().clone()));
+        // The thread may have ended already, and has then reported why.
+        let _ = self.attach.send(Attached { recording, member: Arc::clone(member) });
+    }
+}
+
+impl Attached {
+    fn step_and_sleep(&mut self, stopped: &AtomicBool) {
+        let activity = &self.member.activity;
+        self.recording.step();
+        if !activity.is_idle() {
+            return thread::park_timeout(INTERVAL);
+        }
+        let mut left = IDLE_INTERVAL;
+        if self.recording.is_confirming() {
+            self.sleep_while_idle(INTERVAL, stopped);
+            self.recording.take_confirmation();
+            left -= INTERVAL;
+        }
+        self.sleep_while_idle(left, stopped);
+    }
+
+    fn sleep_while_idle(&self, time: Duration, stopped: &AtomicBool) {
+        if self.member.activity.is_idle() && !stopped.load(Ordering::Acquire) {
+            let started = Instant::now();
+            thread::park_timeout(time);
+            self.member.record_delay(started.elapsed().saturating_sub(time));
+        }
     }
 }
 
 impl Drop for DirectoryCheck {
     fn drop(&mut self) {
-        // The thread may have ended already, and has then reported why.
-        let _ = self.stop.send(());
-        let _ = self.thread.take().map(JoinHandle::join);
+        self.is_stopped.store(true, Ordering::Release);
+        if let Some(thread) = self.thread.take() {
+            thread.thread().unpark();
+            // The thread has already reported its panic.
+            let _ = thread.join();
+        }
     }
 }

@@ -49,6 +49,7 @@ impl Router {
     /// The checks of etcd's gRPC interceptors.
     fn admit(&self, call: &Call<'_>) -> Result<(), Status> {
         let member = &self.member;
+        member.activity.record();
         let for_learners = matches!(
             call.method,
             Method::Range

@@ -120,7 +120,7 @@ impl Tasks {
     /// Runs the tasks until they all wait.
     pub(super) fn run(&mut self, member: &Member) {
         let now = member.lessor.now();
-        if now >= self.next_step {
+        if now >= self.next_step && !self.local.can_rest(member, now) {
             self.next_step = now + self.local.step(member, now);
         }
         while self.woken.0.swap(false, Ordering::Relaxed) {

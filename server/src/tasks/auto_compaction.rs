@@ -26,6 +26,11 @@ impl AutoCompactor {
         AutoCompactor(Compactor::new(retention, now, member.reader.view().revision()))
     }
 
+    /// Zero while a compaction is in flight.
+    pub(super) fn time_to_next_check(&self, now: Instant) -> Duration {
+        self.0.as_ref().map_or(IDLE, |compactor| compactor.time_to_next_check(now).unwrap_or_default())
+    }
+
     /// Proposes a compaction if one is due, and returns the time until the next check.
     pub(super) fn step(&mut self, member: &Member, now: Instant) -> Duration {
         let Some(compactor) = &mut self.0 else { return IDLE };

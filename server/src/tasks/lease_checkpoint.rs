@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::etcdserverpb::{LeaseCheckpoint, LeaseCheckpointRequest};
 use peers::{Request, Response};
@@ -11,11 +12,14 @@ use tokio::sync::watch;
 
 use super::versions::PeerKinds;
 use crate::Member;
+use crate::member::IDLE_INTERVAL;
 
 /// The maximum number of checkpoints in one entry, as in etcd.
 const MAX_CHECKPOINTS: usize = 1000;
 /// An upper bound of one checkpoint's encoded size.
 const CHECKPOINT_BYTES: usize = 32;
+/// The checkpoints of a lease with this much time left are at least [`IDLE_INTERVAL`] apart.
+const LONG_TTL: Duration = Duration::from_secs(500);
 
 /// On the leader, proposes checkpoints of the remaining TTLs.
 pub(super) async fn checkpoint_leases(member: &Member, peer_kinds: &PeerKinds) {
@@ -23,7 +27,11 @@ pub(super) async fn checkpoint_leases(member: &Member, peer_kinds: &PeerKinds) {
     let mut added = watch_added_members(member);
     loop {
         // A new member may be etcd, and may be the leader in less than an interval.
-        member.within(checkpoint_interval(0), added.changed()).await;
+        tokio::select! {
+            biased;
+            _ = added.changed() => {}
+            () = next_pass(member) => {}
+        }
         if !member.status.is_leader() {
             clear_checkpoints_under_etcd(member, peer_kinds).await;
             continue;
@@ -36,6 +44,16 @@ pub(super) async fn checkpoint_leases(member: &Member, peer_kinds: &PeerKinds) {
         }
         (last, before) = (now, Some((term, wanted)));
         update_checkpoints(member, wanted, term).await;
+    }
+}
+
+async fn next_pass(member: &Member) {
+    let (lessor, interval) = (&member.lessor, checkpoint_interval(0));
+    let has_only_long_leases = || lessor.time_to_next_expiry().is_some_and(|time| time > LONG_TTL);
+    if lessor.count() == 0 || (member.is_sole_member() && has_only_long_leases()) {
+        member.next_poll(interval, IDLE_INTERVAL).await;
+    } else {
+        member.sleep(interval).await;
     }
 }
 

@@ -32,10 +32,11 @@ pub(crate) async fn maintain_limits(member: &Arc<Member>) {
     let mut measurement = None;
     let mut swept_at = member.now();
     loop {
+        let idle_interval = if measurement.is_some() { INTERVAL } else { member.idle_interval_with_peers() };
         tokio::select! {
             biased;
             () = member.authorizer.limits_changed.notified() => member.load_limits(),
-            () = member.sleep(INTERVAL), if member.limiter.is_active() => {}
+            () = member.next_poll(INTERVAL, idle_interval), if member.limiter.is_active() => {}
         }
         if is_done(&mut measurement) {
             measurement = measure(member, &mut swept_at);
@@ -96,6 +97,10 @@ impl Peer {
 /// Each peer has one request in flight, so a slow one delays no other.
 fn report(member: &Arc<Member>, peers: &mut BTreeMap<u64, Peer>) {
     let reports = member.limiter.take_reports();
+    // A long stream uses its limit without further calls.
+    if !reports.is_empty() {
+        member.activity.record();
+    }
     let membership = member.members.get();
     peers.retain(|id, _| membership.member(*id).is_some());
     // Reports name keys. A connected peer receives all data anyway, but anybody may listen at the URL of another one.

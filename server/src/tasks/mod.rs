@@ -1,7 +1,7 @@
 //! A member's background tasks, on two threads.
 //!
 //! - `graven-leases` runs the tasks that never wait (`LocalTasks`): `lease_expiry` with token cleanup,
-//!   `auto_compaction` and the NOSPACE alarm.
+//!   `auto_compaction` and the NOSPACE alarm. An idle member ends this thread (`lease_thread`).
 //!
 //! - `graven-cluster` runs the tasks that wait for the log or for peers (`run_cluster_tasks`): `publish`, `versions`,
 //!   `lease_checkpoint` and `corruption_check`. It also runs leader-loss detection, `limit_counters`, and the futures
@@ -16,6 +16,7 @@ mod corruption_check;
 mod descriptor_usage;
 mod lease_checkpoint;
 mod lease_expiry;
+mod lease_thread;
 mod limit_counters;
 mod publish;
 mod versions;
@@ -30,6 +31,7 @@ use tokio::sync::oneshot;
 
 use crate::Member;
 use crate::config::AutoCompaction;
+use crate::member::IDLE_INTERVAL;
 use auto_compaction::AutoCompactor;
 pub(crate) use compaction_checksums::{CHECKSUM_PATH, local_checksum};
 pub use corruption_check::StartupCheckError;
@@ -38,6 +40,7 @@ use corruption_check::{monitor_compaction_hashes, monitor_hashes};
 use lease_checkpoint::checkpoint_leases;
 pub(crate) use lease_checkpoint::{clear_checkpoints_before_stop, clear_checkpoints_before_transfer};
 use lease_expiry::LeaseExpiry;
+use lease_thread::LeaseThread;
 pub(crate) use limit_counters::{LIMIT_REPORT_PATH, maintain_limits};
 use publish::{promote_itself, publish};
 use versions::{PeerKinds, monitor_downgrade, monitor_versions};
@@ -46,7 +49,6 @@ pub(crate) use versions::{check_version, set_downgrade};
 /// The running background tasks. Dropping this stops them.
 pub struct BackgroundTasks {
     lessor: Arc<Lessor>,
-    thread: Option<JoinHandle<()>>,
     _cluster_thread: ClusterThread,
 }
 
@@ -58,25 +60,14 @@ impl BackgroundTasks {
         retention: AutoCompaction,
     ) -> std::io::Result<BackgroundTasks> {
         let lessor = Arc::clone(&member.lessor);
-        let mut local_tasks = LocalTasks::new(&member, retention, lessor.now());
-        let cluster_thread = ClusterThread::start(Arc::clone(&member), attributes)?;
-        let thread = thread::Builder::new().name("graven-leases".into()).spawn(move || {
-            let mut pause = Duration::ZERO;
-            while member.lessor.wait(pause) {
-                pause = local_tasks.step(&member, member.lessor.now());
-            }
-        })?;
-        Ok(BackgroundTasks { lessor, thread: Some(thread), _cluster_thread: cluster_thread })
+        let leases = LeaseThread::new(LocalTasks::new(&member, retention, lessor.now()));
+        Ok(BackgroundTasks { lessor, _cluster_thread: ClusterThread::start(member, attributes, leases)? })
     }
 }
 
 impl Drop for BackgroundTasks {
     fn drop(&mut self) {
         self.lessor.close();
-        if let Some(thread) = self.thread.take() {
-            // The thread has already reported its panic.
-            let _ = thread.join();
-        }
     }
 }
 
@@ -99,13 +90,27 @@ impl LocalTasks {
         }
         next_revocation.min(self.compactor.step(member, now))
     }
+
+    /// Whether no step is needed for well over [`IDLE_INTERVAL`], unless the member becomes active.
+    pub(crate) fn can_rest(&self, member: &Member, now: Instant) -> bool {
+        let is_distant = |time: Duration| time > 2 * IDLE_INTERVAL;
+        // A new leader gets the deadlines only once it has applied an entry of its term.
+        member.activity.is_idle()
+            && member.status.is_leader() == member.lessor.is_primary()
+            && member.lessor.time_to_next_expiry().is_none_or(is_distant)
+            && is_distant(self.compactor.time_to_next_check(now))
+    }
 }
 
 /// The thread `graven-cluster`. Dropping this cancels all its tasks.
 struct ClusterThread(Option<(oneshot::Sender<()>, JoinHandle<()>)>);
 
 impl ClusterThread {
-    fn start(member: Arc<Member>, attributes: Attributes) -> std::io::Result<ClusterThread> {
+    fn start(
+        member: Arc<Member>,
+        attributes: Attributes,
+        mut leases: LeaseThread,
+    ) -> std::io::Result<ClusterThread> {
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_all().thread_name("graven-hash").build()?;
         let (stop, stopped) = oneshot::channel();
@@ -119,6 +124,7 @@ impl ClusterThread {
             runtime.block_on(async {
                 tokio::select! {
                     () = run_periodic_tasks(&member, attributes) => {}
+                    () = leases.run_on_demand(&member) => {}
                     _ = stopped => {}
                 }
             });
@@ -147,6 +153,7 @@ pub(crate) async fn run_cluster_tasks(member: &Arc<Member>, attributes: Attribut
             publish(member, attributes).await;
             promote_itself(member).await;
         },
+        member.track_activity(),
         monitor_versions(member, &peer_kinds),
         monitor_downgrade(member, &peer_kinds),
         checkpoint_leases(member, &peer_kinds),

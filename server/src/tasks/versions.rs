@@ -53,6 +53,9 @@ pub(super) async fn monitor_versions(member: &Member, peer_kinds: &PeerKinds) {
         }
         let is_decided = member.members.get().version() > Some(Version::PROVISIONAL);
         member.within(if is_decided { INTERVAL } else { UNDECIDED_INTERVAL }, leadership.changed()).await;
+        if is_decided && member.is_sole_member() {
+            member.activity.resumed().await;
+        }
     }
 }
 
@@ -86,6 +89,9 @@ async fn decide_version(member: &Member, peer_kinds: &PeerKinds) -> Result<(), S
 
 pub(super) async fn monitor_downgrade(member: &Member, peer_kinds: &PeerKinds) {
     loop {
+        if member.members.get().downgrade.is_none() {
+            member.activity.resumed().await;
+        }
         next_leader_tick(member, member.members.options().downgrade_check).await;
         let Some(target) = member.members.get().downgrade.clone() else { continue };
         let reported = reported_versions(member, peer_kinds).await;

@@ -3,6 +3,7 @@
 //! Production code marks each site with [`fault!`], on a line of its own. A test switches one fault on for its thread.
 //! Only dev-dependencies enable the feature `planting`; without it every site is dead code and is compiled away.
 
+mod activity;
 mod backup;
 mod driver;
 mod engine;
@@ -14,6 +15,8 @@ mod replay;
 mod transaction;
 mod wal;
 
+#[doc(hidden)]
+pub use activity::ActivityFault;
 pub use backup::BackupFault;
 pub use driver::DriverFault;
 pub use engine::EngineFault;

@@ -2,6 +2,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Instant;
@@ -21,6 +22,9 @@ use crate::traffic::Traffic;
 
 const DEFAULT_SLOW_REQUESTS: usize = 20;
 
+/// Returns the last completed period in which the member applied nothing, in milliseconds since 1970.
+pub(crate) type LastIdle = Box<dyn Fn() -> Range<i64> + Send>;
+
 /// Everything but space. The responses have no header. They need neither a disk nor a quorum, but may take milliseconds.
 pub struct Accounts {
     created: Instant,
@@ -28,8 +32,8 @@ pub struct Accounts {
     pub(crate) clients: Clients,
     pub(crate) traffic: Traffic,
     pub(crate) times: Mutex<RevisionTimes>,
-    /// Set while a `Recorder` runs.
-    pub(crate) sampler: Mutex<Option<Sampler>>,
+    /// Set while a `Recording` exists.
+    pub(crate) sampler: Mutex<Option<(Sampler, LastIdle)>>,
     /// Newest first.
     slow: Mutex<VecDeque<(RequestKey, pb::SlowRequest)>>,
 }
@@ -127,6 +131,21 @@ impl Accounts {
         self.clients.tick(age_ms);
     }
 
+    /// Whether a mark waits for its ReadIndex request.
+    pub(crate) fn is_confirming(&self) -> bool {
+        lock(&self.sampler).as_ref().is_some_and(|(sampler, _)| sampler.is_pending())
+    }
+
+    /// Records that mark if it is confirmed, and starts no other request.
+    pub(crate) fn take_confirmation(&self, reader: &Reader) {
+        let mut times = lock(&self.times);
+        if let Some((sampler, _)) = lock(&self.sampler).as_mut()
+            && let (Some(mark), _) = sampler.take_response(|| Mark::now(reader))
+        {
+            times.observe(mark, self.age_ms());
+        }
+    }
+
     fn observe_revision(&self, reader: &Reader) -> (MutexGuard<'_, RevisionTimes>, Mark) {
         let mut times = lock(&self.times);
         let mut now = Mark::now(reader);
@@ -134,8 +153,9 @@ impl Accounts {
             now = Mark::now(reader);
             now
         };
-        if let Some(mark) = lock(&self.sampler).as_mut().and_then(|sampler| sampler.sample(read)) {
-            times.observe(mark, self.age_ms());
+        if let Some((sampler, last_idle)) = lock(&self.sampler).as_mut() {
+            let marks = [sampler.end_of_idle(&last_idle()), sampler.sample(read)];
+            marks.into_iter().flatten().for_each(|mark| times.observe(mark, self.age_ms()));
         }
         (times, now)
     }

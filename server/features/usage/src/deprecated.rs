@@ -2,11 +2,19 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread::{self, JoinHandle};
 
 use engine::Reader;
 
-use crate::{Accounts, Recorder};
+use crate::{Accounts, Recording};
+
+/// A thread that advances the accounts. Dropping it saves the times and ends the thread.
+pub struct Recorder {
+    stop: mpsc::Sender<()>,
+    thread: Option<JoinHandle<()>>,
+}
 
 impl Recorder {
     /// Loads the times of revisions from the file, if the member with this cluster id and member id wrote them. Times are
@@ -23,6 +31,21 @@ impl Recorder {
     ) -> io::Result<Recorder> {
         // A closed channel reports a failed read.
         let read_index = move || (!is_current()).then(|| mpsc::channel().1);
-        Recorder::with_read_index(accounts, reader, file, Box::new(read_index))
+        let mut recording = Recording::open(accounts, reader, file, Box::new(read_index), Box::new(|| 0..0));
+        let (stop, stopped) = mpsc::channel();
+        let thread = thread::Builder::new().name("graven-accounts".to_owned()).spawn(move || {
+            while stopped.recv_timeout(Recording::TICK) == Err(RecvTimeoutError::Timeout) {
+                recording.step();
+            }
+        })?;
+        Ok(Recorder { stop, thread: Some(thread) })
+    }
+}
+
+impl Drop for Recorder {
+    fn drop(&mut self) {
+        // Either fails only if the thread has panicked, which it has reported.
+        let _ = self.stop.send(());
+        let _ = self.thread.take().map(JoinHandle::join);
     }
 }

@@ -4,7 +4,7 @@
 //!   event loops --observer--> counters of each connection -----> clients      exact
 //!               \-----------> samples of requests -------------> traffic      exact at low rates
 //!   warnings about slow requests ------------------------------> slow
-//!   the thread graven-accounts: reads the revision and clock --> times        also in a file
+//!   the thread graven-datadir: reads the revision and clock ---> times        also in a file
 //!   the thread graven-usage: reads the store on demand --------> space        exact
 //! ```
 //!
@@ -17,7 +17,7 @@ mod limits;
 mod lock;
 mod observer;
 mod prefix;
-mod recorder;
+mod recording;
 mod request_key;
 mod scope;
 mod space;
@@ -26,9 +26,11 @@ mod traffic;
 
 pub use accounts::Accounts;
 pub use clients::{ConnectionId, Watchers};
+pub use deprecated::Recorder;
 pub use limits::{check_clients, check_space, check_times, check_traffic};
 pub use observer::note_user;
-pub use recorder::Recorder;
+#[doc(hidden)]
+pub use recording::Recording;
 pub use request_key::RequestKey;
 pub use scope::Scope;
 pub use space::{SpaceWorker, count_children};

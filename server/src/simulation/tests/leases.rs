@@ -132,3 +132,23 @@ fn a_pass_of_checkpoints_ends_when_a_member_turns_out_to_be_etcd() -> Result {
     }
     Ok(())
 }
+
+#[test]
+fn a_lease_expires_on_time_in_an_idle_cluster() -> Result {
+    for voters in [1, 3] {
+        let mut cluster = cluster(voters);
+        cluster.run_until_idle();
+        let leader = cluster.leader();
+        let member = Arc::clone(&cluster.world.process(leader).member);
+        // With the longer TTL, the task of expiry rests between the grant and the deadline.
+        for ttl in [2, 24] {
+            cluster.run_until("an idle leader", |_| member.activity.is_idle());
+            cluster.grant(voters, ttl)?;
+            let deadline = cluster.world.now + ttl.unsigned_abs() * 1000;
+            cluster.run_for(ttl.unsigned_abs() * 1000 - 1000);
+            cluster.run_until("the expiry", |_| member.lessor.count() == 0);
+            assert!(cluster.world.now.abs_diff(deadline) < 1000, "{} for {deadline}", cluster.world.now);
+        }
+    }
+    Ok(())
+}

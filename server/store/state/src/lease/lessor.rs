@@ -109,7 +109,8 @@ impl Lessor {
     }
 
     /// The time until a lease expires, or its revocation is retried.
-    pub(crate) fn time_to_next_expiry(&self) -> Option<Duration> {
+    #[doc(hidden)]
+    pub fn time_to_next_expiry(&self) -> Option<Duration> {
         let next = self.state().deadlines.next_check()?;
         Some(next.saturating_duration_since((self.clock)()))
     }
