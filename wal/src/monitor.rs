@@ -1,14 +1,15 @@
 //! Exposes to other threads whether a sync is stalled, the slowest sync, and how far the log is durable. Other writers
 //! can use it for their syncs too.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::thread::Thread;
 use std::time::{Duration, Instant};
 
 use crate::depth::MAX_WRITES_IN_FLIGHT;
 
 /// A log's sync progress, shared by all clones. Pass one in [`crate::Options::watch`] and keep a clone. It costs an
-/// append a few atomic operations, and no system call or lock.
+/// append a few atomic operations, and no system call or lock unless a watchdog sleeps.
 #[derive(Clone, Debug, Default)]
 pub struct SyncMonitor(Arc<Cells>);
 
@@ -28,6 +29,9 @@ struct Cells {
     /// The bytes of all frames before and after compression, without padding.
     uncompressed_bytes: AtomicU64,
     stored_bytes: AtomicU64,
+    /// The thread that the next sync unparks.
+    watchdog: Mutex<Option<Thread>>,
+    is_watchdog_parked: AtomicBool,
 }
 
 /// The slot of [`SyncMonitor::begin`].
@@ -66,6 +70,14 @@ impl SyncMonitor {
         Duration::from_nanos(self.0.slowest.swap(0, Ordering::Relaxed))
     }
 
+    /// Makes the next sync unpark `thread`, unless a later [`SyncMonitor::in_flight`] already sees that it has begun.
+    #[doc(hidden)]
+    pub fn unpark_at_next_write(&self, thread: Thread) {
+        *self.0.watchdog.lock().unwrap_or_else(PoisonError::into_inner) = Some(thread);
+        self.0.is_watchdog_parked.store(true, Ordering::SeqCst);
+        fence(Ordering::SeqCst);
+    }
+
     /// Records the start of a sync.
     pub fn begin(&self, now: Instant) {
         self.occupy(SINGLE_SLOT, now);
@@ -97,7 +109,11 @@ impl SyncMonitor {
     fn occupy(&self, slot: usize, now: Instant) {
         let base = *self.0.base.get_or_init(|| now);
         let began = nanos(now.saturating_duration_since(base)).saturating_add(1);
-        self.0.began[slot].store(began, Ordering::Release);
+        self.0.began[slot].store(began, Ordering::SeqCst);
+        let is_parked = &self.0.is_watchdog_parked;
+        if is_parked.load(Ordering::SeqCst) && is_parked.swap(false, Ordering::SeqCst) {
+            self.0.watchdog.lock().unwrap_or_else(PoisonError::into_inner).iter().for_each(Thread::unpark);
+        }
     }
 
     fn record_latency(&self, latency: Duration) {

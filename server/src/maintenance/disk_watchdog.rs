@@ -3,6 +3,8 @@
 //! A hung log write blocks its thread, so this separate thread polls the write in flight several times a second.
 //! The rest of the machine may be healthy while the cluster needs another leader, which is what [`OnStall`] is for. A
 //! hung database write blocks nothing until memory is full. The log and the database may be on different disks.
+//!
+//! After a second without writes the thread parks, and the next write unparks it.
 
 use std::io;
 use std::sync::Arc;
@@ -12,6 +14,8 @@ use std::time::Duration;
 
 use prometheus::IntCounter;
 use state::lease::Clock;
+
+use crate::activity::QUIET_PERIOD;
 
 /// Which writes are watched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,11 +69,25 @@ impl Watchdog {
         let stopped = Arc::clone(&stop);
         let thread = thread::Builder::new().name("graven-watchdog".into()).spawn(move || {
             let mut watched: Vec<_> = watched.into_iter().map(|one| (one, Detector::new(limit))).collect();
+            let (interval, mut quiet_for) = (limit.clamp(CHECKS.0, CHECKS.1), Duration::ZERO);
             while !stopped.load(Ordering::Acquire) {
-                thread::park_timeout(limit.clamp(CHECKS.0, CHECKS.1));
+                if quiet_for > QUIET_PERIOD {
+                    thread::park();
+                    quiet_for = Duration::ZERO;
+                    continue;
+                }
+                thread::park_timeout(interval);
+                quiet_for += interval;
                 for (WatchedDisk { writes, watch, stalls }, detector) in &mut watched {
-                    let seen = detector.poll(watch.in_flight(clock()), watch.take_slowest());
-                    for stall in seen.into_iter().flatten() {
+                    // Before the poll, which sees every write that has begun too early to unpark this thread.
+                    if quiet_for > QUIET_PERIOD {
+                        watch.unpark_at_next_write(thread::current());
+                    }
+                    let (in_flight, slowest) = (watch.in_flight(clock()), watch.take_slowest());
+                    if in_flight.is_some() || !slowest.is_zero() {
+                        quiet_for = Duration::ZERO;
+                    }
+                    for stall in detector.poll(in_flight, slowest).into_iter().flatten() {
                         report(*writes, stall, limit);
                         if let Stall::Over(_) = stall {
                             stalls.inc();
@@ -138,6 +156,7 @@ impl Detector {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::AtomicUsize;
     use std::sync::mpsc::{Receiver, Sender, channel};
     use std::sync::{Mutex, PoisonError};
     use std::time::Instant;
@@ -204,6 +223,32 @@ mod tests {
         while let Stall::Lasting(_) = next() {}
         drop(watchdog);
         assert_eq!((stalls.get(), others.get()), (1, 0));
+    }
+
+    /// The clock begins a write of the log during one of the last four polls. The very last one is of the database, so
+    /// only the write itself can keep the watchdog from parking.
+    #[test]
+    fn a_write_that_begins_while_the_watchdog_parks_is_reported() {
+        let limit = QUIET_PERIOD / 4;
+        let watchdogs = (6..10).map(|write_at| {
+            let disks = [wal::SyncMonitor::default(), wal::SyncMonitor::default()];
+            let (polls, log) = (AtomicUsize::new(0), disks[0].clone());
+            let clock: Clock = Arc::new(move || {
+                if polls.fetch_add(1, Ordering::Relaxed) == write_at {
+                    log.begin(Instant::now());
+                }
+                Instant::now()
+            });
+            let watched = [Writes::Log, Writes::Database].into_iter().zip(disks).map(|(writes, watch)| {
+                WatchedDisk { writes, watch, stalls: IntCounter::new("stalls", "for the test").unwrap() }
+            });
+            let (sender, reports) = channel();
+            let on_stall: OnStall = Arc::new(move |writes, _| _ = sender.send(writes));
+            (Watchdog::start(watched.collect(), limit, clock, on_stall).unwrap(), reports)
+        });
+        for (_watchdog, reports) in watchdogs.collect::<Vec<_>>() {
+            assert_eq!(reports.recv_timeout(TIMEOUT), Ok(Writes::Log));
+        }
     }
 
     const fn ms(millis: u64) -> Duration {
