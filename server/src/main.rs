@@ -90,7 +90,7 @@ fn run(flags: &Flags, config: &MemberConfig) -> Result<Option<i32>> {
     let server = Server::open(config)?;
     manager.ready();
     manager.watch(server.liveness_probe()).context("cannot start the systemd watchdog thread")?;
-    let signal = signals.wait(server.removal()).context("cannot start the removal thread")?;
+    let signal = signals.wait(&server.removal());
     manager.stopping();
     server.stop()?;
     Ok(signal)
@@ -144,13 +144,19 @@ impl StopSignals {
     }
 
     /// Waits for the signal that starts a graceful shutdown. `None` if the member is removed first.
-    fn wait(&mut self, removal: Removal) -> io::Result<Option<i32>> {
-        let waiting = self.signals.handle();
-        std::thread::Builder::new().name("graven-removal".into()).spawn(move || {
-            removal.wait();
-            waiting.close();
-        })?;
-        Ok(self.next())
+    fn wait(&mut self, removal: &Removal) -> Option<i32> {
+        let (waiting, removed) = (self.signals.handle(), removal.clone());
+        removal.on_removed(move || {
+            let handle = waiting.clone();
+            let stop = move || {
+                removed.wait();
+                handle.close();
+            };
+            if std::thread::Builder::new().name("graven-removal".into()).spawn(stop).is_err() {
+                waiting.close();
+            }
+        });
+        self.next()
     }
 
     fn next(&mut self) -> Option<i32> {

@@ -150,7 +150,7 @@ pub(super) fn assemble(
             log.compress(filter);
         }
         decision.keep();
-        let peers_file = PeersFileWriter::start(&data_dir, identity, &handles.members)?;
+        let peers_file = PeersFileWriter::start(&data_dir, identity, &handles.members);
         let transport = RaftTransport::new(
             links.peers.clone(),
             config.storage.compression.uncompressed_prefixes().to_vec(),

@@ -1,6 +1,7 @@
 //! Stops a member that was removed from its cluster.
 
-use std::sync::{Arc, OnceLock, Weak};
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use tracing::warn;
@@ -21,7 +22,30 @@ pub struct Removed;
 pub struct Removal {
     removed: Arc<OnceLock<Removed>>,
     member: Arc<OnceLock<Weak<Member>>>,
+    observers: Arc<Observers>,
     hosting: Hosting,
+}
+
+type Observer = Box<dyn FnOnce() + Send>;
+
+#[derive(Default)]
+struct Observers(Mutex<Vec<Observer>>);
+
+impl Observers {
+    fn lock(&self) -> MutexGuard<'_, Vec<Observer>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn call(&self) {
+        let observers = std::mem::take(&mut *self.lock());
+        observers.into_iter().for_each(|observer| observer());
+    }
+}
+
+impl fmt::Debug for Observers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Observers").finish_non_exhaustive()
+    }
 }
 
 // Each value in the fields is set once, so a panic cannot leave them half changed.
@@ -39,6 +63,15 @@ impl Removal {
         std::thread::sleep(SHUTDOWN_GRACE);
     }
 
+    /// Calls `observer` once the member is removed, at once if it already is. The observer must not block.
+    #[doc(hidden)]
+    pub fn on_removed(&self, observer: impl FnOnce() + Send + 'static) {
+        self.observers.lock().push(Box::new(observer));
+        if self.check().is_err() {
+            self.observers.call();
+        }
+    }
+
     pub(super) fn announce(&self) {
         self.removed.get_or_init(|| {
             warn!(error = %Removed, "server error");
@@ -50,6 +83,7 @@ impl Removal {
             member.on_removed();
         }
         self.hosting.on_removed();
+        self.observers.call();
     }
 
     /// Lets `member` reject its clients once it is removed. A member that is removed before this call never serves any.
@@ -59,5 +93,22 @@ impl Removal {
 
     pub(super) fn check(&self) -> Result<(), Removed> {
         self.removed.get().copied().map_or(Ok(()), Err)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn observers_are_called_once_whether_they_come_before_or_after_the_removal() {
+        let (removal, (sender, calls)) = (Removal::default(), std::sync::mpsc::channel());
+        let early = sender.clone();
+        removal.on_removed(move || early.send("early").unwrap());
+        assert!(calls.try_recv().is_err());
+        removal.announce();
+        removal.on_removed(move || sender.send("late").unwrap());
+        removal.announce();
+        assert_eq!(calls.try_iter().collect::<Vec<_>>(), ["early", "late"]);
     }
 }
