@@ -1,11 +1,12 @@
 //! Buffers the effects of recent entries until they are known to be stored.
 //!
-//! The only backup code in the apply stage: a clock read and a copy per entry, and a short lock per batch.
+//! The only backup code in the apply stage: a clock read and a copy per entry, and two short locks per batch.
 //! The times of buffered points are uptimes, which become history times when the entries are uploaded.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::{self, Thread};
 
 use engine::{Reader, Store, StoreEvent, View};
 
@@ -32,6 +33,8 @@ pub struct ChangeBuffer {
     recent: Arc<Mutex<Entries>>,
     is_live: Arc<AtomicBool>,
     is_uploading: Arc<AtomicBool>,
+    /// The thread that the next batch unparks.
+    parked: Arc<Mutex<Option<Thread>>>,
 }
 
 /// Consecutive entries. Clones share their bytes.
@@ -81,6 +84,7 @@ impl ChangeBuffer {
             recent: Arc::default(),
             is_live: Arc::default(),
             is_uploading: Arc::default(),
+            parked: Arc::default(),
         };
         let mut recorder = Recorder {
             buffer: buffer.clone(),
@@ -107,6 +111,15 @@ impl ChangeBuffer {
     /// The apply stage blocks while this lock is held.
     pub(crate) fn recent(&self) -> MutexGuard<'_, Entries> {
         self.recent.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Makes the next batch unpark the current thread. Check the entries after this call, and then park.
+    pub(crate) fn unpark_at_next_batch(&self) {
+        *self.parked.lock().unwrap_or_else(PoisonError::into_inner) = Some(thread::current());
+    }
+
+    fn unpark(&self) {
+        self.parked.lock().unwrap_or_else(PoisonError::into_inner).take().iter().for_each(Thread::unpark);
     }
 
     /// Drops the earlier segments if they leave little room. A follower needs new entries to adopt a history.
@@ -238,7 +251,10 @@ impl Recorder {
             }
             StoreEvent::System(bucket, key, value) => self.add(Effect::System(bucket, key, value)),
             StoreEvent::Compaction(revision) => self.add(Effect::Compact(revision)),
-            StoreEvent::BatchEnd if self.is_open => self.close_batch(),
+            StoreEvent::BatchEnd if self.is_open => {
+                self.close_batch();
+                self.buffer.unpark();
+            }
             StoreEvent::BatchEnd => {}
         }
     }

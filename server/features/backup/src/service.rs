@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::{Receiver, channel};
-use std::thread;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel, sync_channel};
+use std::thread::{self, Thread};
 use std::time::Duration;
 
 use tracing::{info, warn};
@@ -21,6 +21,9 @@ use crate::shipper::Shipper;
 
 /// How often the threads check for due work.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
+/// After this many polls without new entries, the interval grows to a twentieth of the maximum lag, up to the limit.
+const POLLS_BEFORE_IDLE: u32 = 40;
+const MAX_IDLE_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a stopping member waits for its last entries to be stored.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 /// The next round repeats a failed upload of the log, so its requests are retried only briefly.
@@ -41,6 +44,7 @@ pub struct Prepared {
 /// A running backup. Dropping it uploads the remaining entries, for at most a few seconds.
 pub struct Backup {
     shared: Arc<Shared>,
+    shipping: Thread,
     ended: Receiver<()>,
 }
 
@@ -73,16 +77,22 @@ impl Prepared {
         info!(url = %options.location, encrypted, max_lag = ?options.max_lag, "continuous backup is on; this member writes it only while it leads");
         let shared = Arc::new(Shared::new(options, member, buffer));
         let (running, ended) = channel();
-        let backup = Backup { shared: Arc::clone(&shared), ended };
+        let (poll, polls) = sync_channel(1);
         let mut shipper = Shipper::new(Arc::clone(&shared), for_log);
         let mut checkpointer = Checkpointer::new(Arc::clone(&shared), for_checkpoints);
+        let own = Arc::clone(&shared);
         let shipping = thread::Builder::new().name("graven-backup".into()).spawn(move || {
-            while !shared.is_stopping.load(Ordering::Relaxed) {
+            let mut pace = Pace::default();
+            while !own.is_stopping.load(Ordering::Relaxed) {
                 shipper.poll();
-                thread::park_timeout(POLL_INTERVAL);
+                // One poll that waits is enough.
+                let _ = poll.try_send(());
+                thread::park_timeout(pace.next_interval(&own.buffer, own.options.max_lag));
             }
-            shared.report(Task::Log, shipper.finish().err().as_ref());
+            own.report(Task::Log, shipper.finish().err().as_ref());
+            drop(poll);
         })?;
+        let backup = Backup { shared, shipping: shipping.thread().clone(), ended };
         thread::Builder::new().name("graven-archive".into()).spawn(move || {
             let _running = running;
             // If this is not permitted, the thread keeps its priority.
@@ -92,13 +102,39 @@ impl Prepared {
                     CHECKPOINTER_NICENESS,
                 );
             }
-            while !shipping.is_finished() {
+            // The timeout is for a long upload of the other thread.
+            while polls.recv_timeout(2 * MAX_IDLE_INTERVAL) != Err(RecvTimeoutError::Disconnected) {
                 checkpointer.poll();
-                thread::park_timeout(POLL_INTERVAL);
             }
             checkpointer.poll();
         })?;
         Ok(backup)
+    }
+}
+
+/// Slows the polls down while the member applies nothing.
+#[derive(Default)]
+struct Pace {
+    index: u64,
+    polls_without_entries: u32,
+}
+
+impl Pace {
+    /// After a long interval is returned, the next batch unparks the current thread.
+    fn next_interval(&mut self, buffer: &ChangeBuffer, max_lag: Duration) -> Duration {
+        let is_idle = self.polls_without_entries >= POLLS_BEFORE_IDLE;
+        if is_idle {
+            buffer.unpark_at_next_batch();
+        }
+        let index = buffer.recent().end().index;
+        if std::mem::replace(&mut self.index, index) != index {
+            self.polls_without_entries = 0;
+        } else if is_idle {
+            return (max_lag / 20).clamp(POLL_INTERVAL, MAX_IDLE_INTERVAL);
+        } else {
+            self.polls_without_entries += 1;
+        }
+        POLL_INTERVAL
     }
 }
 
@@ -120,7 +156,8 @@ impl Backup {
 impl Drop for Backup {
     fn drop(&mut self) {
         self.shared.is_stopping.store(true, Ordering::Relaxed);
-        if self.ended.recv_timeout(SHUTDOWN_GRACE) == Err(std::sync::mpsc::RecvTimeoutError::Timeout) {
+        self.shipping.unpark();
+        if self.ended.recv_timeout(SHUTDOWN_GRACE) == Err(RecvTimeoutError::Timeout) {
             warn!(waited = ?SHUTDOWN_GRACE, "stopping before the backup has finished writing");
         }
     }
