@@ -10,6 +10,7 @@ mod bootstrap;
 mod copies;
 mod corruption;
 mod forwarding;
+mod idle;
 mod leader_transfer;
 mod limits;
 mod log_lines;
