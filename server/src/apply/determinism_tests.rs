@@ -1,18 +1,22 @@
 //! Random requests give every member the same state and responses.
 
-use api::etcdserverpb::compare::TargetUnion;
+use api::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::*;
 use bytes::Bytes;
+use engine::Change;
+use front::grpc::CallId;
+use mutants::ApplyFault;
 use prost::Message;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use replication::Maintain;
+use replication::{Apply, Entry, Maintain, Progress};
 use state::kv::Operation;
 use state::lease::ExpiredLease;
 
 use super::Ticket;
-use super::test_fixture::Fixture;
+use super::metrics_tests::counts;
+use super::test_fixture::{Fixture, ProposalResult};
 use super::tests::op;
 
 /// A random request of any kind, valid or not.
@@ -144,5 +148,123 @@ fn same_entries_give_same_state_and_responses() {
         assert_eq!(a.lessor.list().len(), silent.lessor.list().len());
         assert_eq!(a.events(), b.events());
         assert_eq!(b.view().hash_all().unwrap(), silent.view().hash_all().unwrap());
+    }
+}
+
+/// A put, or a transaction of single keys. Half of the keys are those of `random_request`.
+fn random_simple_write(random: &mut ChaCha8Rng, revision: i64) -> (Operation, Vec<u8>) {
+    let key = |random: &mut ChaCha8Rng| match random.random_bool(0.5) {
+        true => Bytes::from(vec![b'a' + random.random_range(0..8)]),
+        false => Bytes::from(format!("{:03}/{:100}", random.random_range(0..400), "")),
+    };
+    let put = |random: &mut ChaCha8Rng| PutRequest {
+        key: key(random),
+        value: vec![random.random(); random.random_range(0..200)].into(),
+        lease: if random.random_bool(0.1) { random.random_range(1..5) } else { 0 },
+        ..PutRequest::default()
+    };
+    if random.random_bool(0.4) {
+        return (Operation::Put, put(random).encode_to_vec());
+    }
+    let operation = |random: &mut ChaCha8Rng| {
+        op(match random.random_range(0..8) {
+            0 => Request::RequestRange(RangeRequest { key: key(random), ..Default::default() }),
+            1 => Request::RequestDeleteRange(DeleteRangeRequest { key: key(random), ..Default::default() }),
+            _ => Request::RequestPut(put(random)),
+        })
+    };
+    let compare = |random: &mut ChaCha8Rng| {
+        let (small, recent) = (random.random_range(0..3), revision - random.random_range(0..20));
+        let (target, operand) = match random.random_range(0..4) {
+            0 => (CompareTarget::Version, TargetUnion::Version(small)),
+            1 => (CompareTarget::Create, TargetUnion::CreateRevision(recent)),
+            2 => (CompareTarget::Mod, TargetUnion::ModRevision(recent)),
+            _ => (CompareTarget::Lease, TargetUnion::Lease(small)),
+        };
+        let (result, target, target_union) = (random.random_range(0..4), target as i32, Some(operand));
+        Compare { key: key(random), result, target, target_union, ..Compare::default() }
+    };
+    let compare = (0..random.random_range(0..3)).map(|_| compare(random)).collect();
+    let success = (0..random.random_range(0..4)).map(|_| operation(random)).collect();
+    let failure = (0..random.random_range(0..2)).map(|_| operation(random)).collect();
+    (Operation::Txn, TxnRequest { compare, success, failure }.encode_to_vec())
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Mode {
+    /// An unknown field makes each write take the general path.
+    General,
+    WithoutHints,
+    WithHints,
+    /// The hints are of other entries, of too few, or of an older view.
+    WithWrongHints,
+}
+
+/// The responses, the events, the hash and the counted operations of the same requests.
+fn results(seed: u64, mode: Mode) -> (Vec<(CallId, ProposalResult)>, Vec<Change>, u64, [u64; 5]) {
+    println!("seed {seed}, {mode:?}");
+    let (mut random, mut fixture) = (ChaCha8Rng::seed_from_u64(seed), Fixture::new());
+    let work = fixture.machine.concurrent_work().unwrap();
+    let mut batches: Vec<Vec<Entry>> = Vec::new();
+    for round in 0..40 {
+        let request = |_| {
+            let make = if random.random_bool(0.9) { random_simple_write } else { random_request };
+            let (operation, mut request) = make(&mut random, round * 20);
+            if mode == Mode::General && matches!(operation, Operation::Put | Operation::Txn) {
+                request.extend_from_slice(b"\x78\x01");
+            }
+            (operation, request)
+        };
+        batches.push(fixture.entries(&(0..30).map(request).collect::<Vec<_>>()));
+    }
+    let mut stale = None;
+    for (round, entries) in batches.iter().enumerate() {
+        let next = &batches[(round + 1) % batches.len()];
+        let hints = match (mode, round % 3) {
+            (Mode::General | Mode::WithoutHints, _) => None,
+            (Mode::WithHints, _) => work.prepare(entries),
+            (Mode::WithWrongHints, 0) => work.prepare(next),
+            (Mode::WithWrongHints, 1) => work.prepare(&entries[..entries.len() / 2]),
+            (Mode::WithWrongHints, _) => stale.take(),
+        };
+        stale = if mode == Mode::WithWrongHints { work.prepare(next) } else { None };
+        if let Some(hints) = hints {
+            fixture.machine.offer_prepared(hints);
+        }
+        fixture.apply_entries(entries.clone(), |_| ());
+        if mode == Mode::General {
+            fixture.machine.publish_batch(Progress::default());
+        } else {
+            fixture.machine.publish_unfinished(Progress::default());
+        }
+        if random.random_bool(0.3) {
+            work.finish();
+        }
+        if round % 15 == 13 {
+            fixture.machine.log_durable(fixture.at.index);
+            fixture.machine.checkpoint_before_stop().unwrap();
+        }
+    }
+    let responses = fixture.end_batch();
+    (responses, fixture.events(), fixture.view().hash_kv(0).unwrap().hash.into(), counts(&fixture))
+}
+
+#[test]
+fn simple_writes_with_any_hints_have_the_results_of_the_general_path() {
+    let rounds: u64 = std::env::var("GRAVEN_APPLY_SEEDS").map_or(3, |text| text.parse().unwrap());
+    for seed in 0..rounds {
+        let expected = results(seed, Mode::General);
+        for mode in [Mode::WithoutHints, Mode::WithHints, Mode::WithWrongHints] {
+            assert!(results(seed, mode) == expected, "seed {seed}, {mode:?}");
+        }
+    }
+}
+
+#[test]
+fn finds_simple_writes_with_other_results() {
+    let expected = results(0, Mode::General);
+    for fault in [ApplyFault::ComparesPublishedView, ApplyFault::SkipsLeaseCheck] {
+        fault.plant();
+        assert!(results(0, Mode::WithHints) != expected, "{fault:?}");
     }
 }

@@ -1,15 +1,16 @@
 //! The state machine as raft sees it in a server. It responds to the local callers of each batch.
 
 use std::cell::Cell;
+use std::mem;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
-use engine::{Applied, Contents, Store, View};
-use front::grpc::{self, Frame, Status};
-use front::loops::CompletionBatch;
+use engine::{Applied, Contents, Store, View, WriteHints};
+use front::grpc::{self, CallId, Frame, Status};
 use replication::{
-    Apply, Detached, Inspect, Leadership, Maintain, Maintenance, MembershipChange, Position, Progress,
+    Apply, ConcurrentWork, Detached, Inspect, Leadership, Maintain, Maintenance, MembershipChange, Position, Prepared, Progress,
     RejectReason, Snapshot, Snapshots, SpaceEffect,
 };
 use state::apply::{
@@ -18,20 +19,22 @@ use state::apply::{
 use state::cluster;
 use state::kv::Failure;
 
+use super::concurrent_work::ApplyWork;
+use super::finisher::{Batch, Finisher, Response};
 use super::host::ServerHost;
 use super::inspector::Inspector;
 use super::log_writes::LogWrites;
 use super::prefetch::Prefetcher;
-use super::stopwatch::Stopwatch;
+use super::stopwatch::{AppliedWrite, Stopwatch};
 use super::{ChangeSink, Handles, InternalProposal, InternalTicket, Ticket, Waiter};
 use crate::maintenance::{DefragmentCalls, Maintainer};
 
 /// A member's replicated state machine.
 pub struct Applier {
     machine: StateMachine,
-    changes: Box<dyn ChangeSink>,
-    /// Results for tasks, held back until the batch is published.
-    results: Vec<(u64, Result<(), Status>)>,
+    /// Held back until the batch is published.
+    batch: Batch,
+    finisher: Arc<Finisher>,
     inspector: Inspector,
     /// Raft has a copy of the inspector, and reports the leadership to it sooner.
     is_detached: Cell<bool>,
@@ -39,9 +42,8 @@ pub struct Applier {
     is_in_batch: bool,
     stopwatch: Stopwatch,
     defragment_calls: DefragmentCalls,
-    responses: CompletionBatch,
     /// Callers that wait for the physical compaction to finish.
-    compacting: Vec<Ticket>,
+    compacting: Vec<CallId>,
     failed: Cell<bool>,
     /// Must be the last field, so that [`Handles::fail_stop`] is dropped after everything that reads the database.
     handles: Handles,
@@ -75,19 +77,13 @@ impl Applier {
         };
         Ok(Applier {
             machine: StateMachine::new(store, parts)?,
-            changes,
-            results: Vec::new(),
-            stopwatch: Stopwatch::new(
-                Arc::clone(&handles.clock),
-                Arc::clone(&handles.metrics),
-                handles.completions.clone(),
-                log_writes,
-            ),
+            batch: Batch::default(),
+            finisher: Arc::new(Finisher::new(handles, changes)),
+            stopwatch: Stopwatch::new(handles, log_writes),
             inspector,
             is_detached: Cell::new(false),
             is_in_batch: false,
             defragment_calls: maintainer.defragment_calls,
-            responses: handles.completions.batch(),
             compacting: Vec::new(),
             failed: Cell::new(false),
             handles: handles.clone(),
@@ -122,12 +118,61 @@ impl Applier {
         if self.failed.get() { Ok(()) } else { self.machine.checkpoint_before_stop() }
     }
 
+    /// Applies a proposal that is no simple write.
+    fn apply_general(&mut self, at: Position, proposal: Bytes, waiter: Option<Waiter>, started: Instant) {
+        let ticket = waiter.map(|waiter| waiter.ticket);
+        let (request, result) =
+            match self.machine.apply(at, proposal, ticket.map_or(Caller::None, Ticket::for_apply)) {
+                Ok(applied) => applied,
+                Err(error) => return self.fail(&error),
+            };
+        self.stopwatch.applied(started, &request, &result, waiter);
+        match (result, ticket) {
+            (Err(Failure::Storage(error)), ticket) => self.fail_request(ticket, &error),
+            (Err(Failure::Rejected(status)) | Ok(ApplyResult::TooLarge(status)), Some(ticket)) => {
+                self.response(ticket, Err(status));
+            }
+            (Ok(ApplyResult::AfterCompaction), Some(ticket)) => self.compacting.extend(ticket.caller()),
+            (Ok(ApplyResult::Done(Some(response))), Some(ticket)) => {
+                self.response(ticket, Ok(Frame::with_prefix(response)));
+            }
+            (Ok(_), Some(InternalTicket(internal))) => {
+                if internal == InternalProposal::ExpireLease {
+                    self.handles.metrics.debugging_server_lease_expired_total.inc();
+                }
+                self.finish_internal(internal, Ok(()));
+            }
+            (Ok(_), Some(ticket @ Ticket::OverQuota(_))) => self.response(ticket, Err(grpc::NO_SPACE)),
+            _ => {}
+        }
+    }
+
+    /// Makes the batch visible, and collects what is left to do. False after a failure.
+    fn publish_view(&mut self) -> bool {
+        if self.failed.get() {
+            return false;
+        }
+        if mem::take(&mut self.is_in_batch) {
+            self.handles.activity.record();
+            self.handles.lessor.batch_ended();
+        }
+        self.stopwatch.end_batch(&mut self.batch.times);
+        let published = self.machine.publish_batch(|changes| mem::swap(changes, &mut self.batch.changes));
+        let Ok(published) = published.inspect_err(|error| self.fail(error)) else { return false };
+        if published.executed.has_puts() {
+            self.handles.quota.note_added();
+        }
+        self.batch.permissions_revoked = published.permissions_revoked;
+        self.batch.executed = published.executed;
+        true
+    }
+
     fn response(&mut self, ticket: Ticket, response: Result<Frame, Status>) {
         match ticket {
             Ticket::Call(id) | Ticket::Login { call: id, .. } => {
-                self.responses.push(id, self.handles.budget.hand_over(id, response))
+                self.batch.responses.push((id, Response::Encoded(self.handles.budget.hand_over(id, response))))
             }
-            Ticket::OverQuota(id) => self.responses.push(id, Err(grpc::NO_SPACE)),
+            Ticket::OverQuota(id) => self.batch.responses.push((id, Response::Encoded(Err(grpc::NO_SPACE)))),
             InternalTicket(internal) => self.finish_internal(internal, response.map(drop)),
         }
     }
@@ -136,14 +181,22 @@ impl Applier {
         match internal {
             InternalProposal::ExpireLease => self.handles.lessor.revocation_ended(outcome),
             InternalProposal::Compact => self.handles.compactions.set(outcome),
-            InternalProposal::Awaited(id) => self.results.push((id, outcome)),
+            InternalProposal::Awaited(id) => self.batch.results.push((id, outcome)),
             InternalProposal::NoSpace => {}
         }
+    }
+
+    fn fail_request(&mut self, ticket: Option<Ticket>, error: &engine::Error) {
+        if let Some(id) = ticket.and_then(Ticket::caller) {
+            self.batch.responses.push((id, Response::Encoded(Err(corruption_status(error)))));
+        }
+        self.fail(error);
     }
 
     /// Storage is corrupt, or an entry cannot be applied: stop applying and responding.
     fn fail(&self, error: &(dyn std::error::Error + 'static)) {
         if !self.failed.replace(true) {
+            self.finisher.finish();
             tracing::error!(%error, "the state can't be trusted any more, stopping");
             (self.handles.fail_stop)(error);
         }
@@ -167,7 +220,23 @@ impl Apply for Applier {
     }
 
     fn prepare(&mut self, proposals: &mut dyn Iterator<Item = (&Bytes, bool)>) {
-        self.inspector.prefetcher.finish(proposals);
+        let mut count = 0;
+        let mut proposals = proposals.inspect(|(proposal, _)| count += usize::from(!proposal.is_empty()));
+        self.inspector.prefetcher.finish(proposals.by_ref());
+        proposals.for_each(drop);
+        self.stopwatch.announce(count);
+    }
+
+    fn concurrent_work(&self) -> Option<Arc<dyn ConcurrentWork>> {
+        Some(Arc::new(ApplyWork { reader: self.store().reader(), finisher: Arc::clone(&self.finisher) }))
+    }
+
+    fn offer_prepared(&mut self, prepared: Prepared) {
+        if !self.failed.get()
+            && let Ok(hints) = prepared.downcast::<WriteHints>()
+        {
+            self.machine.offer_hints(*hints);
+        }
     }
 
     fn apply_proposal(&mut self, at: Position, proposal: Bytes, waiter: Option<Waiter>) {
@@ -176,41 +245,30 @@ impl Apply for Applier {
         }
         let has_peers = || self.handles.members.get().members.len() > 1;
         let started = self.stopwatch.begin(at.index, has_peers);
-        if !std::mem::replace(&mut self.is_in_batch, true)
+        if !mem::replace(&mut self.is_in_batch, true)
             && self.machine.leadership().is_leader
             && has_peers()
         {
             self.handles.lessor.batch_started(started);
         }
         let ticket = waiter.map(|waiter| waiter.ticket);
-        let (request, result) =
-            match self.machine.apply(at, proposal, ticket.map_or(Caller::None, Ticket::for_apply)) {
-                Ok(applied) => applied,
-                Err(error) => return self.fail(&error),
-            };
-        self.stopwatch.applied(started, request, &result, waiter);
-        match (result, ticket) {
-            (Err(Failure::Storage(error)), ticket) => {
-                if let Some(id) = ticket.and_then(Ticket::caller) {
-                    self.responses.push(id, Err(corruption_status(&error)));
+        let applied = match ticket {
+            None => self.machine.apply_simple(at, &proposal, Caller::None),
+            Some(Ticket::Call(_)) => self.machine.apply_simple(at, &proposal, Caller::Request),
+            Some(_) => Ok(None),
+        };
+        match applied {
+            Ok(Some(response)) => {
+                if let Some(Ticket::Call(id)) = ticket {
+                    self.batch.responses.push((id, Response::Simple(response)));
                 }
-                self.fail(&error);
+                self.stopwatch.applied_simple(started, AppliedWrite { entry: proposal, response, waiter });
             }
-            (Err(Failure::Rejected(status)) | Ok(ApplyResult::TooLarge(status)), Some(ticket)) => {
-                self.response(ticket, Err(status));
+            Ok(None) => {
+                let started = self.stopwatch.end_group().unwrap_or(started);
+                self.apply_general(at, proposal, waiter, started);
             }
-            (Ok(ApplyResult::AfterCompaction), Some(ticket)) => self.compacting.push(ticket),
-            (Ok(ApplyResult::Done(Some(response))), Some(ticket)) => {
-                self.response(ticket, Ok(Frame::with_prefix(response)));
-            }
-            (Ok(_), Some(InternalTicket(internal))) => {
-                if internal == InternalProposal::ExpireLease {
-                    self.handles.metrics.debugging_server_lease_expired_total.inc();
-                }
-                self.finish_internal(internal, Ok(()));
-            }
-            (Ok(_), Some(Ticket::OverQuota(id))) => self.responses.push(id, Err(grpc::NO_SPACE)),
-            _ => {}
+            Err(error) => self.fail_request(ticket, &error),
         }
     }
 
@@ -243,7 +301,7 @@ impl Apply for Applier {
     fn reject(&mut self, waiter: Waiter, why: RejectReason) {
         let was_proposed =
             matches!(why, RejectReason::Overwritten | RejectReason::LeaderChanged | RejectReason::Stopped);
-        self.stopwatch.rejected(&waiter, was_proposed);
+        self.finisher.rejected(&waiter, was_proposed);
         match waiter.ticket {
             // Bypass the batch: a rejection may come without one, and the batch is not published yet.
             Ticket::Call(id) | Ticket::Login { call: id, .. } => {
@@ -274,27 +332,15 @@ impl Apply for Applier {
     }
 
     fn publish_batch(&mut self, _progress: Progress) {
-        if self.failed.get() {
-            return;
+        if self.publish_view() {
+            self.finisher.finish_with(&mut self.batch);
         }
-        if std::mem::take(&mut self.is_in_batch) {
-            self.handles.activity.record();
-            self.handles.lessor.batch_ended();
+    }
+
+    fn publish_unfinished(&mut self, _progress: Progress) {
+        if self.publish_view() {
+            self.finisher.push(&mut self.batch);
         }
-        let published = match self.machine.publish_batch(|changes| self.changes.publish(changes)) {
-            Ok(published) => published,
-            Err(error) => return self.fail(&error),
-        };
-        if published.permissions_revoked {
-            self.changes.permissions_changed();
-        }
-        if published.executed.has_puts() {
-            self.handles.quota.note_added();
-        }
-        self.handles.metrics.report_executed(published.executed);
-        self.responses.flush();
-        self.results.drain(..).for_each(|(id, result)| self.handles.notifier.complete(id, result));
-        self.stopwatch.responded();
     }
 }
 
@@ -334,8 +380,7 @@ impl Snapshots for Applier {
         if let Err(error) = self.machine.install_snapshot(snapshot) {
             return self.fail(&error);
         }
-        self.changes.installed(self.store().revision());
-        self.changes.permissions_changed();
+        self.finisher.installed(self.store().revision());
     }
 }
 
@@ -355,11 +400,11 @@ impl Maintain for Applier {
             self.defragment_calls.ended(run, self.machine.maintainer().erasure_failure());
         }
         if !self.compacting.is_empty() && !self.machine.is_compacting() {
-            for ticket in std::mem::take(&mut self.compacting) {
+            self.finisher.finish();
+            for id in mem::take(&mut self.compacting) {
                 let frame = Frame::with_prefix(self.machine.compaction_response());
-                self.response(ticket, Ok(frame));
+                self.handles.completions.complete(id, self.handles.budget.hand_over(id, Ok(frame)));
             }
-            self.responses.flush();
         }
         maintenance
     }
@@ -394,6 +439,7 @@ impl Maintain for Applier {
     }
 
     fn storage_failed(&mut self, error: &replication::Error) {
+        self.finisher.finish();
         self.failed.set(true);
         tracing::error!(%error, "the log failed, stopping");
     }

@@ -23,7 +23,7 @@ fn put_op(request: PutRequest) -> RequestOp {
 }
 
 /// Ranges, puts, deletes, transactions and bytes put.
-fn counts(fixture: &Fixture) -> [u64; 5] {
+pub(super) fn counts(fixture: &Fixture) -> [u64; 5] {
     let metrics = &fixture.metrics;
     [
         metrics.mvcc_range_total.get(),

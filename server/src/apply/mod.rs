@@ -2,6 +2,8 @@
 //! watchers, and its counts and times to the metrics.
 
 mod change_sink;
+mod concurrent_work;
+mod finisher;
 mod handles;
 mod host;
 mod inspector;
@@ -9,6 +11,7 @@ mod log_writes;
 mod machine;
 mod notifier;
 mod prefetch;
+mod request_times;
 mod stopwatch;
 mod ticket;
 
@@ -22,6 +25,8 @@ mod checkpoint_tests;
 mod determinism_tests;
 #[cfg(test)]
 mod etcd_entry_tests;
+#[cfg(test)]
+mod finisher_tests;
 #[cfg(test)]
 mod metrics_tests;
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Test harness: a state machine without a log or sockets.
 
+use std::cell::Cell;
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -9,7 +10,7 @@ use engine::{Change, OsFile, Store, View};
 use front::grpc::{CallId, Status};
 use front::loops::{Loops, PreparedLoops};
 use prost::Message;
-use replication::{Apply, Identity, Leadership, Maintain, Position, Progress};
+use replication::{Apply, Entry, EntryKind, Identity, Leadership, Maintain, Position, Progress};
 use state::cluster::ClusterOptions;
 use state::kv::{Header, Operation, Proposal, Quota, StoreSizes};
 use state::lease::Clock;
@@ -19,6 +20,11 @@ use super::{Applier, ChangeSink, Dependencies, Handles, Ticket, Waiter};
 use crate::auth::Authorizer;
 use crate::config::Auth;
 use crate::metrics::Metrics;
+
+thread_local! {
+    /// How often this thread has read the clock of a fixture.
+    pub(super) static CLOCK_READS: Cell<usize> = const { Cell::new(0) };
+}
 
 #[derive(Clone, Default)]
 pub(crate) struct Events(Arc<Mutex<Vec<Change>>>);
@@ -85,7 +91,10 @@ impl Fixture {
         let store = Store::open(file, engine::Options::default()).unwrap();
         let now = Arc::new(Mutex::new(Instant::now()));
         let time = now.clone();
-        let clock: Clock = Arc::new(move || *time.lock().unwrap());
+        let clock: Clock = Arc::new(move || {
+            CLOCK_READS.set(CLOCK_READS.get() + 1);
+            *time.lock().unwrap()
+        });
         let loops = Loops::prepare(1);
         let events = Events::default();
         let sizes = Arc::<StoreSizes>::default();
@@ -150,6 +159,28 @@ impl Fixture {
         let proposal = wrapped.copy_to_bytes(wrapped.remaining());
         let waiter = ticket.map(|ticket| self.waiter(ticket, operation));
         self.machine.apply_proposal(self.at, proposal, waiter);
+    }
+
+    /// Entries for [`Fixture::apply_entries`], which assigns their indexes again.
+    pub(super) fn entries(&self, requests: &[(Operation, Vec<u8>)]) -> Vec<Entry> {
+        let entry = |((operation, request), index): (&(Operation, Vec<u8>), u64)| {
+            let mut wrapped = Proposal::wrap(index, *operation, request);
+            let data = wrapped.copy_to_bytes(wrapped.remaining());
+            Entry { index, term: self.at.term, kind: EntryKind::Proposal, data }
+        };
+        requests.iter().zip(self.at.index + 1..).map(entry).collect()
+    }
+
+    /// Announces entries as the driver does, and applies each with a caller. `before_each` sees its index in `at`.
+    pub(super) fn apply_entries(&mut self, entries: Vec<Entry>, before_each: impl Fn(&Fixture)) {
+        self.machine.prepare(&mut entries.iter().map(|entry| (&entry.data, true)));
+        for entry in entries {
+            self.at.index += 1;
+            before_each(self);
+            let (call, operation) = (self.call(), Proposal::decode(entry.data.clone()).unwrap().operation);
+            let waiter = self.waiter(Ticket::Call(call), operation);
+            self.machine.apply_proposal(self.at, entry.data, Some(waiter));
+        }
     }
 
     /// A waiter whose request arrived just now.

@@ -288,7 +288,7 @@ mod tests {
         metrics.mvcc_put_total.inc_by(3);
         metrics.server_proposals_applied_total.set(9);
         metrics.disk_wal_fsync_duration_seconds.observe(0.003);
-        metrics.applying().apply(Request::Put, true, Duration::from_millis(100));
+        metrics.applying().apply(Request::Put, true, Duration::from_millis(100), 1);
         metrics.on_scrape(|families| families.debugging_mvcc_keys_total.set(42));
         let text = metrics.render();
         let mut names: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")).collect();

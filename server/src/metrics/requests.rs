@@ -49,8 +49,8 @@ impl Times {
         self.requests.0[kind as usize][usize::from(success)].add(took, count);
     }
 
-    pub(crate) fn apply(&self, kind: Request, success: bool, took: Duration) {
-        self.applies.0[kind as usize][usize::from(success)].add(took, 1);
+    pub(crate) fn apply(&self, kind: Request, success: bool, took: Duration, count: u64) {
+        self.applies.0[kind as usize][usize::from(success)].add(took, count);
     }
 
     pub(crate) fn range(&self, success: bool, took: Duration) {

@@ -7,7 +7,7 @@ use api::etcdserverpb::RangeRequest;
 use bytes::Bytes;
 use engine::{SystemBucket, View};
 use front::grpc::CallId;
-use replication::{
+use replication::{ConcurrentWork, Prepared, 
     Apply, Detached, Inspect, Leadership, Maintain, Maintenance, Membership, MembershipChange, Position,
     Progress, RejectReason, Snapshot, Snapshots, SpaceEffect,
 };
@@ -89,6 +89,17 @@ impl Observed {
 
     pub(super) fn view(&self) -> View {
         self.machine.store().reader().view()
+    }
+
+    fn published(&mut self, progress: Progress) {
+        if self.port.has_stopped() {
+            return;
+        }
+        assert_eq!(self.view().applied().index, progress.applied, "the state shown has another index");
+        if !self.unpublished.is_empty() {
+            self.seen.append(&mut self.unpublished);
+            self.show();
+        }
     }
 
     fn show(&mut self) {
@@ -214,14 +225,20 @@ impl Apply for Observed {
 
     fn publish_batch(&mut self, progress: Progress) {
         self.machine.publish_batch(progress);
-        if self.port.has_stopped() {
-            return;
-        }
-        assert_eq!(self.view().applied().index, progress.applied, "the state shown has another index");
-        if !self.unpublished.is_empty() {
-            self.seen.append(&mut self.unpublished);
-            self.show();
-        }
+        self.published(progress);
+    }
+
+    fn concurrent_work(&self) -> Option<Arc<dyn ConcurrentWork>> {
+        self.machine.concurrent_work()
+    }
+
+    fn offer_prepared(&mut self, prepared: Prepared) {
+        self.machine.offer_prepared(prepared);
+    }
+
+    fn publish_unfinished(&mut self, progress: Progress) {
+        self.machine.publish_unfinished(progress);
+        self.published(progress);
     }
 }
 

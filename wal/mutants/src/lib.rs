@@ -4,6 +4,7 @@
 //! Only dev-dependencies enable the feature `planting`; without it every site is dead code and is compiled away.
 
 mod activity;
+mod apply;
 mod backup;
 mod driver;
 mod engine;
@@ -17,6 +18,8 @@ mod wal;
 
 #[doc(hidden)]
 pub use activity::ActivityFault;
+#[doc(hidden)]
+pub use apply::ApplyFault;
 pub use backup::BackupFault;
 pub use driver::DriverFault;
 pub use engine::EngineFault;
@@ -39,6 +42,14 @@ pub use wal::WalFault;
 /// ```
 #[macro_export]
 macro_rules! fault {
+    (ApplyFault :: $name:ident, let $variable:ident = $wrong:expr) => {
+        let $variable = if $crate::ApplyFault::$name.is_planted() { $wrong } else { $variable };
+    };
+    (ApplyFault :: $name:ident, $wrong:expr) => {
+        if $crate::ApplyFault::$name.is_planted() {
+            $wrong;
+        }
+    };
     (ErasureFault :: $name:ident, let $variable:ident = $wrong:expr) => {
         let $variable = if $crate::ErasureFault::$name.is_planted() { $wrong } else { $variable };
     };

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use replication::{Inspect, SpaceEffect};
 
 use crate::cluster::{Members, Version};
-use crate::kv::{Operation, Proposal, Txn};
+use crate::kv::{Operation, Proposal, SimpleWrite, Txn};
 
 /// Examines proposals on any thread.
 #[derive(Clone)]
@@ -18,6 +18,11 @@ impl Inspect for ProposalInspector {
     }
 
     fn space_effect(&self, proposal: &[u8]) -> SpaceEffect {
+        match SimpleWrite::decode(proposal) {
+            Some(SimpleWrite::Txn(txn)) if txn.success.puts + txn.failure.puts == 0 => return SpaceEffect::Frees,
+            Some(_) => return SpaceEffect::Needs,
+            None => {}
+        }
         Proposal::decode(Bytes::copy_from_slice(proposal))
             .map_or(SpaceEffect::Needs, |proposal| proposal.space_effect())
     }
@@ -26,7 +31,7 @@ impl Inspect for ProposalInspector {
     /// lease operations change the lessor, and a range may take so long that the log write would look like a disk
     /// stall.
     fn can_apply_early(&self, proposal: &Bytes) -> bool {
-        if Proposal::is_put(proposal) {
+        if Proposal::is_put(proposal) || SimpleWrite::decode(proposal).is_some() {
             return true;
         }
         let found = Proposal::decode(proposal.clone()).ok();

@@ -8,7 +8,7 @@ use api::etcdserverpb::{
     LeaseRevokeResponse, PutRequest, ResponseHeader,
 };
 use bytes::{Bytes, BytesMut};
-use engine::{Applied, Change, CompactError, Store, View};
+use engine::{Applied, Change, CompactError, Store, View, WriteHints};
 use grpc::{Code, framing};
 use mutants::fault;
 use replication::{Leadership, Maintenance, MembershipChange, Position, Snapshot};
@@ -18,12 +18,13 @@ use super::auth::{AuthApplier, Entry, is_auth_operation};
 use super::errors::{ApplyError, InstallError, decode, undecodable};
 use super::membership::MembershipApplier;
 use super::response_writer::{ApplyResult, ResponseWriter};
-use super::{Host, Received, delete, divergence, lease, put, txn};
+use super::simple_write::CheckedWrite;
+use super::{Host, Received, SimpleResponse, delete, divergence, lease, put, txn};
 use crate::alarm::{ActiveAlarms, Alarms};
 use crate::auth::{Access, AuthPolicy};
 use crate::cluster::{self, Members, Membership};
 use crate::events::snapshot::Installation;
-use crate::kv::{CompactionHashes, Failure, Operation, Proposal, ProposalDecodeError, StoreSizes, Txn};
+use crate::kv::{CompactionHashes, Failure, Operation, Proposal, ProposalDecodeError, SimpleWrite, StoreSizes, Txn};
 use crate::lease::{ExpiredLease, Grant, Lessor};
 use crate::maintenance::{self, Maintainer};
 use crate::metrics::{Executed, Operations};
@@ -201,6 +202,35 @@ impl StateMachine {
         }
         fault!(Mutant::RefusalKeepsIndex, result.iter().for_each(|_| self.advance(at)));
         Ok((request, result))
+    }
+
+    /// Applies an entry like [`StateMachine::apply`], but faster, if it is a simple write that needs no permission and
+    /// succeeds. With `None` nothing has changed, and `apply` must be called.
+    #[doc(hidden)]
+    pub fn apply_simple(
+        &mut self,
+        at: Position,
+        entry: &[u8],
+        caller: Caller,
+    ) -> Result<Option<SimpleResponse>, engine::Error> {
+        if self.auth.is_on() || !self.alarms.active().all().is_empty() {
+            return Ok(None);
+        }
+        let Some(write) = SimpleWrite::decode(entry) else { return Ok(None) };
+        let host = (caller != Caller::None).then_some(&*self.host);
+        let Some(write) = CheckedWrite::of(&self.store, &write, host)? else { return Ok(None) };
+        self.advance(at);
+        fault!(Mutant::IndexStoredEarly, _ = self.store.checkpoint_now());
+        let revision = write.execute(&mut self.store, &mut self.executed, &mut self.changes)?;
+        let ResponseHeader { cluster_id, member_id, raft_term, .. } = self.header;
+        let header = grpc::header::Header { cluster_id, member_id, revision, raft_term };
+        Ok(Some(SimpleResponse { header, kind: write.response_kind() }))
+    }
+
+    /// Takes the result of [`prepare_writes`](super::prepare_writes) for the next entries.
+    #[doc(hidden)]
+    pub fn offer_hints(&mut self, hints: WriteHints) {
+        self.store.offer_hints(hints);
     }
 
     /// Whether a committed membership change is valid.

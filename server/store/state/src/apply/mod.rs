@@ -27,6 +27,12 @@
 //!   run_maintenance ── one slice between batches (`crate::maintenance`)
 //! ```
 //!
+//! Steps 2 and 3 need no access to the store, so a server runs them beside the next batch.
+//!
+//! Most entries are simple writes (`kv/simple_write.rs`). They are applied from slices of the entry, and their responses
+//! are encoded in step 3. Another thread may have looked up their keys before (`prepare_writes`); the engine validates
+//! these hints, so no result depends on them.
+//!
 //! # Crash safety
 //!
 //! The applied index advances with every entry, even if the request fails, and becomes durable in the same meta page as
@@ -50,6 +56,8 @@ mod membership;
 mod put;
 mod received_snapshot;
 mod response_writer;
+mod simple_response;
+mod simple_write;
 mod txn;
 mod txn_responses;
 
@@ -62,3 +70,7 @@ pub use lease::stored as stored_leases;
 pub use machine::{Caller, Parts, Published, StateMachine};
 pub use received_snapshot::Received;
 pub use response_writer::{ApplyResult, corruption_status};
+#[doc(hidden)]
+pub use simple_response::SimpleResponse;
+#[doc(hidden)]
+pub use simple_write::prepare_writes;

@@ -17,7 +17,7 @@ use crate::metrics::{Executed, Operations};
 use crate::wire;
 
 // Fields of ResponseOp.
-const RESPONSE_PUT: u32 = 2;
+pub(super) const RESPONSE_PUT: u32 = 2;
 const RESPONSE_DELETE_RANGE: u32 = 3;
 
 /// Evaluates the compares, validates the chosen branches, then executes them. etcd uses a read transaction and a write

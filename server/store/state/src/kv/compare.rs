@@ -95,11 +95,14 @@ fn number_order(head: &Head, compare: &Compare) -> Option<Ordering> {
 
 /// An unknown operator always matches.
 fn matches_result(order: Ordering, compare: &Compare) -> bool {
-    match CompareResult::try_from(compare.result) {
-        Ok(CompareResult::Equal) => order.is_eq(),
-        Ok(CompareResult::NotEqual) => order.is_ne(),
-        Ok(CompareResult::Greater) => order.is_gt(),
-        Ok(CompareResult::Less) => order.is_lt(),
-        Err(_) => true,
+    CompareResult::try_from(compare.result).ok().is_none_or(|result| satisfies_result(order, result))
+}
+
+pub(super) fn satisfies_result(order: Ordering, result: CompareResult) -> bool {
+    match result {
+        CompareResult::Equal => order.is_eq(),
+        CompareResult::NotEqual => order.is_ne(),
+        CompareResult::Greater => order.is_gt(),
+        CompareResult::Less => order.is_lt(),
     }
 }

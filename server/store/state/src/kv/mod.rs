@@ -5,6 +5,7 @@ mod canonical;
 mod compare;
 mod describe;
 mod failure;
+mod fields;
 mod flat_txn;
 pub mod go_sort;
 mod hash;
@@ -15,6 +16,7 @@ mod quota;
 pub mod range;
 pub mod record;
 mod secrets;
+mod simple_write;
 mod sizes;
 pub mod sorted;
 pub mod txn;
@@ -45,6 +47,7 @@ pub use range::{
 pub use record::{append_key, append_record};
 #[doc(hidden)]
 pub use secrets::entry_filter;
+pub(crate) use simple_write::{Branch, SimpleOp, SimplePut, SimpleTxn, SimpleWrite};
 pub use sizes::StoreSizes;
 pub use sorted::limit_of;
 pub use txn::{HEADER as TXN_HEADER, Path, RESPONSE_RANGE, RESPONSES, SUCCEEDED, Step, check_revision};

@@ -18,6 +18,7 @@ use prost::encoding::{
 use replication::SpaceEffect;
 
 use super::Txn;
+use super::fields::Fields;
 use super::v2::V2Request;
 use crate::metrics::Request;
 
@@ -213,12 +214,14 @@ impl Proposal {
     }
 
     /// Detects a put by its first byte: [`Proposal::wrap`] writes the request first.
+    #[inline]
     pub fn is_put(bytes: &[u8]) -> bool {
         const KEY: u8 = (Operation::Put as u8) << 3 | WireType::LengthDelimited as u8;
         bytes.first() == Some(&KEY)
     }
 
     /// Whether this is a v2 API request, which etcd 3.5 writes and etcd 3.7 cannot read.
+    #[inline]
     pub fn is_v2(bytes: &[u8]) -> bool {
         V2Request::of(bytes).is_some()
     }
@@ -226,6 +229,11 @@ impl Proposal {
     /// Returns the id of a proposal that may enter the log: it has exactly one request, of an operation that every
     /// member knows.
     pub fn identify(bytes: &[u8]) -> Option<u64> {
+        if let Some((_, _, header)) = Proposal::split_key_write(bytes) {
+            let mut fields = Fields(header);
+            let only_id = fields.number(1).and_then(|id| fields.end(id));
+            return only_id.or_else(|| Header::decode(header).ok().map(|header| header.id));
+        }
         if let Some(request) = V2Request::of(bytes) {
             let id = request.id;
             return request.translate().is_ok().then_some(id);
@@ -262,8 +270,23 @@ impl Proposal {
         }
     }
 
+    /// The operation, the request and the header of a put, a transaction or a deletion, as [`Proposal::wrap`] and etcd
+    /// encode them.
+    #[inline]
+    pub(super) fn split_key_write(bytes: &[u8]) -> Option<(Operation, &[u8], &[u8])> {
+        let mut fields = Fields(bytes);
+        let (operation, request) = [Operation::Put, Operation::Txn, Operation::DeleteRange]
+            .into_iter()
+            .find_map(|operation| Some((operation, fields.bytes(operation as u32)?)))?;
+        let header = fields.bytes(HEADER)?;
+        fields.end((operation, request, header))
+    }
+
     /// The operation and the request of an entry that has exactly one, and nothing unknown.
     pub(super) fn sole_request(bytes: &[u8]) -> Option<(Operation, &[u8])> {
+        if let Some((operation, request, _)) = Proposal::split_key_write(bytes) {
+            return Some((operation, request));
+        }
         let parts = Parts::of(bytes).ok().filter(|parts| parts.unknown.is_none())?;
         parts.request.map(|(operation, position)| (operation, &bytes[position]))
     }

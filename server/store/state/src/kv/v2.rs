@@ -20,6 +20,7 @@ api::message!(V2Request { 1 => id: uint64, 2 => method: string, 3 => path: bytes
 
 impl V2Request {
     /// Decodes a v2 entry. It starts with its id, and has its method in a field that v3 requests do not use.
+    #[inline]
     pub(super) fn of(entry: &[u8]) -> Option<V2Request> {
         if entry.first() != Some(&0x08) {
             return None;

@@ -1,0 +1,125 @@
+//! Batches are finished in order at any time after they are published, and simple writes share clock reads.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use api::etcdserverpb::PutResponse;
+use engine::Change;
+use front::grpc::Status;
+use mutants::ApplyFault;
+use prost::Message;
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+use replication::{Apply, Progress};
+use state::kv::Operation;
+use tokio::sync::oneshot;
+
+use super::ChangeSink;
+use super::finisher::{Batch, Finisher, MAX_QUEUED_BATCHES};
+use super::test_fixture::{CLOCK_READS, Fixture};
+use super::tests::put;
+
+#[derive(Default)]
+struct Observations {
+    /// The response to the write of each revision.
+    responses: HashMap<i64, oneshot::Receiver<Result<(), Status>>>,
+    /// Of events and snapshots.
+    revisions: Vec<i64>,
+    has_early_response: bool,
+}
+
+impl ChangeSink for Arc<Mutex<Observations>> {
+    fn publish(&self, changes: &mut Vec<Change>) {
+        let mut seen = self.lock().unwrap();
+        for revision in changes.iter().map(|change| change.revision.main) {
+            let has_response = seen.responses.get_mut(&revision).unwrap().try_recv().is_ok();
+            seen.has_early_response |= has_response;
+            seen.revisions.push(revision);
+        }
+    }
+
+    fn installed(&self, revision: i64) {
+        self.lock().unwrap().revisions.push(revision);
+    }
+}
+
+/// Runs the steps of apply and of other workers in a random order. Each holds the sender's lock, so none can overlap.
+fn finishes_in_order(seed: u64) -> bool {
+    println!("seed {seed}");
+    let (mut random, mut fixture) = (ChaCha8Rng::seed_from_u64(seed), Fixture::new());
+    fixture.done::<PutResponse>(Operation::Put, &put("a", "1"));
+    let mut change = fixture.events().remove(0);
+    let observations = Arc::new(Mutex::new(Observations::default()));
+    let finisher = Finisher::new(&fixture.handles, Box::new(Arc::clone(&observations)));
+    let mut batch = Batch::default();
+    for revision in 1..=500_i64 {
+        if random.random_bool(0.05) {
+            finisher.installed(revision);
+            continue;
+        }
+        let id = revision.cast_unsigned();
+        observations.lock().unwrap().responses.insert(revision, fixture.notifier.expect(id));
+        change.revision.main = revision;
+        batch.changes.push(change.clone());
+        batch.results.push((id, Ok(())));
+        if random.random_bool(0.1) { finisher.finish_with(&mut batch) } else { finisher.push(&mut batch) }
+        assert!(observations.lock().unwrap().revisions.len() + MAX_QUEUED_BATCHES >= revision as usize);
+        if random.random_bool(0.2) {
+            finisher.finish();
+        }
+    }
+    finisher.finish();
+    let mut seen = observations.lock().unwrap();
+    seen.revisions.iter().copied().eq(1..=500)
+        && !seen.has_early_response
+        && seen.responses.values_mut().all(|response| response.try_recv().is_ok())
+}
+
+#[test]
+fn events_and_responses_keep_their_order_whenever_batches_are_finished() {
+    assert!((0..4).all(finishes_in_order));
+}
+
+#[test]
+fn finds_batches_that_are_finished_out_of_order() {
+    use ApplyFault::{FinishesNewestFirst, RespondsBeforeEvents, SnapshotOvertakesEvents};
+    for fault in [FinishesNewestFirst, RespondsBeforeEvents, SnapshotOvertakesEvents] {
+        fault.plant();
+        assert!(!finishes_in_order(0), "{fault:?}");
+    }
+}
+
+fn puts(count: usize) -> Vec<(Operation, Vec<u8>)> {
+    (0..count).map(|key| (Operation::Put, put(&key.to_string(), "v").encode_to_vec())).collect()
+}
+
+#[test]
+fn an_unfinished_batch_is_visible_but_has_sent_nothing() {
+    let mut fixture = Fixture::new();
+    let entries = fixture.entries(&puts(20));
+    fixture.apply_entries(entries, |_| ());
+    fixture.machine.publish_unfinished(Progress::default());
+    assert_eq!((fixture.view().revision(), fixture.events().len(), fixture.responses().len()), (21, 0, 0));
+    fixture.machine.concurrent_work().unwrap().finish();
+    assert_eq!((fixture.events().len(), fixture.responses().len()), (20, 20));
+}
+
+#[test]
+fn simple_writes_share_clock_reads_until_they_are_slow() {
+    let mut fixture = Fixture::new();
+    let mut clock_reads = |pause| {
+        let (entries, before) = (fixture.entries(&puts(64)), CLOCK_READS.get());
+        let stalled = entries[30].index;
+        fixture.apply_entries(entries, |fixture| {
+            if fixture.at.index == stalled {
+                fixture.pass(pause);
+            }
+        });
+        assert_eq!(fixture.end_batch().len(), 64);
+        (CLOCK_READS.get() - before, fixture.metrics.server_slow_apply_total.get())
+    };
+    assert!(matches!(clock_reads(Duration::ZERO), (..8, 0)));
+    assert!(matches!(clock_reads(Duration::from_secs(1)), (..8, 1)));
+    assert!(matches!(clock_reads(Duration::ZERO), (64.., 1)));
+}

@@ -1,0 +1,151 @@
+//! Applies simple writes (`kv/simple_write.rs`), with the same result as `put.rs` and `txn.rs`.
+//!
+//! A write that would be rejected, or whose response contains more than revisions, is left to those.
+
+use engine::{Change, Error, Reader, Store, Write, WriteHints};
+use mutants::fault;
+
+use super::Host;
+use super::put::lease_exists;
+use super::simple_response::{MAX_PUT_RESPONSE_BYTES, ResponseKind};
+use crate::kv::{Branch, SimpleOp, SimplePut, SimpleTxn, SimpleWrite, max_message_bytes};
+use crate::metrics::{Executed, Operations};
+
+/// A lookup of fewer keys has too few cache misses to overlap.
+const MIN_HINTED_KEYS: usize = 4;
+/// The engine ignores further keys.
+const MAX_HINTED_KEYS: usize = 1024;
+
+/// Looks up the keys of the simple writes among `entries`, for [`offer_hints`](super::StateMachine::offer_hints). It runs
+/// on any thread, and takes no further entry once it has enough keys. `None` if there are too few.
+#[doc(hidden)]
+pub fn prepare_writes<'e>(reader: &Reader, entries: impl Iterator<Item = &'e [u8]>) -> Option<WriteHints> {
+    let mut keys = Vec::with_capacity(entries.size_hint().1.unwrap_or(0).min(MAX_HINTED_KEYS));
+    for write in entries.filter_map(SimpleWrite::decode) {
+        match write {
+            SimpleWrite::Put(put) => keys.push(put.key),
+            SimpleWrite::Txn(txn) => {
+                let changed = txn.success.operations().filter_map(SimpleOp::changed_key);
+                keys.extend(changed.take(MAX_HINTED_KEYS - keys.len()));
+            }
+        }
+        if keys.len() == MAX_HINTED_KEYS {
+            break;
+        }
+    }
+    (keys.len() >= MIN_HINTED_KEYS).then(|| reader.prepare_writes(keys))
+}
+
+/// A simple write whose checks have passed.
+pub(super) enum CheckedWrite<'e> {
+    Put(SimplePut<'e>),
+    Txn { branch: Branch<'e>, succeeded: bool, compared: u64 },
+}
+
+impl<'e> CheckedWrite<'e> {
+    /// `host` is given if a caller waits for the response. `None`: the general path must apply the write.
+    #[inline]
+    pub(super) fn of(
+        store: &Store,
+        write: &SimpleWrite<'e>,
+        host: Option<&dyn Host>,
+    ) -> Result<Option<CheckedWrite<'e>>, Error> {
+        match write {
+            SimpleWrite::Put(put) => Ok(has_valid_lease(store, put)?.then_some(CheckedWrite::Put(*put))),
+            SimpleWrite::Txn(txn) => CheckedWrite::of_txn(store, txn, host),
+        }
+    }
+
+    fn of_txn(
+        store: &Store,
+        txn: &SimpleTxn<'e>,
+        host: Option<&dyn Host>,
+    ) -> Result<Option<CheckedWrite<'e>>, Error> {
+        let (mut succeeded, mut compared) = (true, 0);
+        for compare in txn.compares() {
+            compared += 1;
+            let head = store.contents().get(compare.key, 0)?.map(|item| item.head);
+            fault!(ApplyFault::ComparesPublishedView, let head = published_head(store, compare.key)?);
+            if !compare.succeeds(head) {
+                succeeded = false;
+                break;
+            }
+        }
+        let branch = if succeeded { txn.success } else { txn.failure };
+        if branch.has_range || host.is_some_and(|host| !has_simple_response(&branch, host)) {
+            return Ok(None);
+        }
+        if branch.has_lease {
+            for op in branch.operations() {
+                if let SimpleOp::Put(put) = op
+                    && !has_valid_lease(store, &put)?
+                {
+                    return Ok(None);
+                }
+            }
+        }
+        Ok(Some(CheckedWrite::Txn { branch, succeeded, compared }))
+    }
+
+    /// Returns the revision for the response.
+    #[inline]
+    pub(super) fn execute(
+        &self,
+        store: &mut Store,
+        executed: &mut Executed,
+        changes: &mut Vec<Change>,
+    ) -> Result<i64, Error> {
+        let (mut write, mut counted) = (store.begin(), Operations::default());
+        match self {
+            CheckedWrite::Put(put) => execute_put(&mut write, put, &mut counted)?,
+            CheckedWrite::Txn { branch, compared, .. } => {
+                executed.add(Operations { ranges: *compared, ..Operations::default() });
+                for op in branch.operations() {
+                    match op {
+                        SimpleOp::Put(put) => execute_put(&mut write, &put, &mut counted)?,
+                        SimpleOp::Delete { key } => {
+                            counted.deletes += 1;
+                            write.delete(key)?;
+                        }
+                        SimpleOp::Range => unreachable!("a checked branch has no range"),
+                    }
+                }
+            }
+        }
+        executed.add(counted);
+        write.finish_into(changes)
+    }
+
+    #[inline]
+    pub(super) fn response_kind(&self) -> ResponseKind {
+        match *self {
+            CheckedWrite::Put(_) => ResponseKind::Put,
+            CheckedWrite::Txn { branch, succeeded, .. } => ResponseKind::Txn { succeeded, puts: branch.puts },
+        }
+    }
+}
+
+#[inline]
+fn execute_put(write: &mut Write<'_>, put: &SimplePut<'_>, counted: &mut Operations) -> Result<(), Error> {
+    counted.puts += 1;
+    counted.put_bytes += (put.key.len() + put.value.len()) as u64;
+    write.put(put.key, put.value, put.lease).map(drop)
+}
+
+#[inline]
+fn has_valid_lease(store: &Store, put: &SimplePut<'_>) -> Result<bool, Error> {
+    fault!(ApplyFault::SkipsLeaseCheck, return Ok(true));
+    Ok(put.lease == 0 || lease_exists(store.contents(), put.lease)?)
+}
+
+/// The limits on a response apply from its second operation on.
+fn has_simple_response(branch: &Branch<'_>, host: &dyn Host) -> bool {
+    let fits = || branch.puts * MAX_PUT_RESPONSE_BYTES <= host.response_limit().min(max_message_bytes());
+    !branch.has_delete && (branch.puts <= 1 || fits())
+}
+
+fn published_head(store: &Store, key: &[u8]) -> Result<Option<engine::Head>, Error> {
+    let view = store.reader().view();
+    let head = view.contents().get(key, 0)?.map(|item| item.head);
+    Ok(head)
+}

@@ -1,0 +1,288 @@
+//! The most frequent writes, decoded as slices of their entry.
+//!
+//! A simple write is a put without options other than a lease, or a transaction without nesting whose compares test a
+//! number of one key, and whose operations are such puts, or deletions and reads of one key without options. Only the
+//! usual encoding is accepted. Every other entry is left to the general decoder, which also reports the errors.
+//!
+//! Decoding takes no allocation and no atomic operation. So each thread that needs an entry's keys decodes it again,
+//! which costs less than fetching the result from another core.
+
+use std::iter::from_fn;
+
+use api::etcdserverpb::compare::{CompareResult, CompareTarget};
+use engine::Head;
+
+use super::fields::Fields;
+use super::flat_txn::{COMPARE, DELETE_RANGE, FAILURE, PUT, RANGE, SUCCESS};
+use super::{Operation, Proposal};
+
+// Fields of PutRequest. The key is also the first field of RangeRequest and DeleteRangeRequest.
+const KEY: u32 = 1;
+const VALUE: u32 = 2;
+const LEASE: u32 = 3;
+
+// Fields of Compare.
+const RESULT: u32 = 1;
+const TARGET: u32 = 2;
+const COMPARED_KEY: u32 = 3;
+const VERSION: u32 = 4;
+const CREATE_REVISION: u32 = 5;
+const MOD_REVISION: u32 = 6;
+const COMPARED_LEASE: u32 = 8;
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum SimpleWrite<'e> {
+    Put(SimplePut<'e>),
+    Txn(SimpleTxn<'e>),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SimplePut<'e> {
+    pub(crate) key: &'e [u8],
+    pub(crate) value: &'e [u8],
+    pub(crate) lease: i64,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SimpleTxn<'e> {
+    /// The whole request, which starts with its compares.
+    request: Fields<'e>,
+    pub(crate) success: Branch<'e>,
+    pub(crate) failure: Branch<'e>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SimpleCompare<'e> {
+    pub(crate) key: &'e [u8],
+    target: CompareTarget,
+    result: CompareResult,
+    operand: i64,
+}
+
+/// The operations of one branch of a transaction.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Branch<'e> {
+    /// The rest of the request, from the first operation on.
+    start: Fields<'e>,
+    field: u32,
+    pub(crate) puts: usize,
+    pub(crate) has_lease: bool,
+    pub(crate) has_delete: bool,
+    pub(crate) has_range: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum SimpleOp<'e> {
+    Put(SimplePut<'e>),
+    Delete { key: &'e [u8] },
+    Range,
+}
+
+impl<'e> SimpleWrite<'e> {
+    /// `None` if the entry is not a simple write.
+    #[inline]
+    pub(crate) fn decode(entry: &'e [u8]) -> Option<SimpleWrite<'e>> {
+        match Proposal::split_key_write(entry)? {
+            (Operation::Put, request, _) => SimplePut::decode(request).map(SimpleWrite::Put),
+            (Operation::Txn, request, _) => SimpleTxn::decode(request).map(SimpleWrite::Txn),
+            _ => None,
+        }
+    }
+}
+
+impl<'e> SimplePut<'e> {
+    #[inline]
+    fn decode(request: &'e [u8]) -> Option<SimplePut<'e>> {
+        let mut fields = Fields(request);
+        let key = fields.bytes(KEY)?;
+        let value = fields.bytes(VALUE).unwrap_or_default();
+        let lease = fields.number(LEASE).unwrap_or(0).cast_signed();
+        fields.end(SimplePut { key, value, lease })
+    }
+}
+
+impl<'e> SimpleTxn<'e> {
+    fn decode(request: &'e [u8]) -> Option<SimpleTxn<'e>> {
+        let mut fields = Fields(request);
+        while let Some(compare) = fields.bytes(COMPARE) {
+            SimpleCompare::decode(compare)?;
+        }
+        let success = Branch::decode(&mut fields, SUCCESS)?;
+        let failure = Branch::decode(&mut fields, FAILURE)?;
+        fields.end(SimpleTxn { request: Fields(request), success, failure })
+    }
+
+    pub(crate) fn compares(&self) -> impl Iterator<Item = SimpleCompare<'e>> + use<'e> {
+        let mut fields = self.request;
+        from_fn(move || SimpleCompare::decode(fields.bytes(COMPARE)?))
+    }
+}
+
+impl<'e> SimpleCompare<'e> {
+    fn decode(compare: &'e [u8]) -> Option<SimpleCompare<'e>> {
+        let mut fields = Fields(compare);
+        let mut enumeration = |field| i32::try_from(fields.number(field).unwrap_or(0)).ok();
+        let result = CompareResult::try_from(enumeration(RESULT)?).ok()?;
+        let target = CompareTarget::try_from(enumeration(TARGET)?).ok()?;
+        let key = fields.bytes(COMPARED_KEY)?;
+        let operand_field = match target {
+            CompareTarget::Version => VERSION,
+            CompareTarget::Create => CREATE_REVISION,
+            CompareTarget::Mod => MOD_REVISION,
+            CompareTarget::Lease => COMPARED_LEASE,
+            CompareTarget::Value => return None,
+        };
+        let operand = fields.number(operand_field).unwrap_or(0).cast_signed();
+        fields.end(SimpleCompare { key, target, result, operand })
+    }
+
+    /// A missing key has 0 for all numbers.
+    pub(crate) fn succeeds(&self, head: Option<Head>) -> bool {
+        let head = head.unwrap_or_default();
+        let number = match self.target {
+            CompareTarget::Version => head.version,
+            CompareTarget::Create => head.create,
+            CompareTarget::Mod => head.modified,
+            CompareTarget::Lease => head.lease,
+            CompareTarget::Value => unreachable!("a simple compare tests a number"),
+        };
+        super::compare::satisfies_result(number.cmp(&self.operand), self.result)
+    }
+}
+
+impl<'e> Branch<'e> {
+    fn decode(fields: &mut Fields<'e>, field: u32) -> Option<Branch<'e>> {
+        let mut branch =
+            Branch { start: *fields, field, puts: 0, has_lease: false, has_delete: false, has_range: false };
+        while let Some(op) = fields.bytes(field) {
+            match SimpleOp::decode(op)? {
+                SimpleOp::Put(put) => {
+                    branch.puts += 1;
+                    branch.has_lease |= put.lease != 0;
+                }
+                SimpleOp::Delete { .. } => branch.has_delete = true,
+                SimpleOp::Range => branch.has_range = true,
+            }
+        }
+        Some(branch)
+    }
+
+    pub(crate) fn operations(&self) -> impl Iterator<Item = SimpleOp<'e>> + use<'e> {
+        let (mut fields, field) = (self.start, self.field);
+        from_fn(move || SimpleOp::decode(fields.bytes(field)?))
+    }
+}
+
+impl<'e> SimpleOp<'e> {
+    #[inline]
+    pub(crate) fn changed_key(self) -> Option<&'e [u8]> {
+        match self {
+            SimpleOp::Put(SimplePut { key, .. }) | SimpleOp::Delete { key } => Some(key),
+            SimpleOp::Range => None,
+        }
+    }
+
+    #[inline]
+    fn decode(op: &'e [u8]) -> Option<SimpleOp<'e>> {
+        let mut fields = Fields(op);
+        let op = if let Some(put) = fields.bytes(PUT) {
+            SimpleOp::Put(SimplePut::decode(put)?)
+        } else if let Some(delete) = fields.bytes(DELETE_RANGE) {
+            SimpleOp::Delete { key: only_key(delete)? }
+        } else {
+            only_key(fields.bytes(RANGE)?)?;
+            SimpleOp::Range
+        };
+        fields.end(op)
+    }
+}
+
+/// The key of a request that has no other field.
+fn only_key(request: &[u8]) -> Option<&[u8]> {
+    let mut fields = Fields(request);
+    let key = fields.bytes(KEY)?;
+    fields.end(key)
+}
+
+#[cfg(test)]
+mod tests {
+    use api::etcdserverpb::compare::TargetUnion;
+    use api::etcdserverpb::request_op::Request;
+    use api::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
+    use bytes::{Buf, Bytes};
+    use prost::Message;
+
+    use super::*;
+
+    fn put_request(put: SimplePut<'_>) -> PutRequest {
+        let (key, value) = (Bytes::copy_from_slice(put.key), Bytes::copy_from_slice(put.value));
+        PutRequest { key, value, lease: put.lease, ..PutRequest::default() }
+    }
+
+    fn assert_same_branch(branch: &Branch<'_>, expected: &[RequestOp]) {
+        assert_eq!(branch.operations().count(), expected.len());
+        for (op, expected) in branch.operations().zip(expected) {
+            match (op, expected.request.clone().unwrap()) {
+                (SimpleOp::Put(put), Request::RequestPut(expected)) => assert_eq!(put_request(put), expected),
+                (SimpleOp::Delete { key }, Request::RequestDeleteRange(expected)) => {
+                    assert_eq!(DeleteRangeRequest { key: key.to_vec().into(), ..Default::default() }, expected);
+                }
+                (SimpleOp::Range, Request::RequestRange(range)) => assert!(range.range_end.is_empty()),
+                other => panic!("{other:?}"),
+            }
+        }
+    }
+
+    /// Returns whether the entry is a simple write.
+    fn compare_with_prost(entry: &[u8]) -> bool {
+        let Some(write) = SimpleWrite::decode(entry) else { return false };
+        let Proposal { operation, body } = Proposal::decode(Bytes::copy_from_slice(entry)).unwrap();
+        match write {
+            SimpleWrite::Put(put) => {
+                assert_eq!((operation, PutRequest::decode(body).unwrap()), (Operation::Put, put_request(put)));
+            }
+            SimpleWrite::Txn(txn) => {
+                let expected = TxnRequest::decode(body).unwrap();
+                assert_eq!((operation, expected.compare.len()), (Operation::Txn, txn.compares().count()));
+                for (compare, expected) in txn.compares().zip(&expected.compare) {
+                    let found = (compare.key, compare.target as i32, compare.result as i32);
+                    assert_eq!(found, (&expected.key[..], expected.target, expected.result));
+                }
+                assert_same_branch(&txn.success, &expected.success);
+                assert_same_branch(&txn.failure, &expected.failure);
+            }
+        }
+        true
+    }
+
+    #[test]
+    fn a_simple_write_is_what_prost_decodes_after_any_change_of_a_byte() {
+        let op = |request| RequestOp { request: Some(request) };
+        let put = PutRequest { key: "k".into(), value: "v".into(), lease: -1, ..Default::default() };
+        let compare = Compare {
+            key: "k".into(),
+            target: CompareTarget::Mod as i32,
+            target_union: Some(TargetUnion::ModRevision(300)),
+            ..Default::default()
+        };
+        let delete = DeleteRangeRequest { key: "d".into(), ..Default::default() };
+        let txn = TxnRequest {
+            compare: vec![compare],
+            success: vec![op(Request::RequestPut(put.clone())), op(Request::RequestDeleteRange(delete))],
+            failure: vec![op(Request::RequestRange(RangeRequest { key: "k".into(), ..Default::default() }))],
+        };
+        for (operation, request) in [(Operation::Put, put.encode_to_vec()), (Operation::Txn, txn.encode_to_vec())] {
+            let mut wrapped = Proposal::wrap(7, operation, &request);
+            let entry = wrapped.copy_to_bytes(wrapped.remaining());
+            assert!(compare_with_prost(&entry), "{operation:?}");
+            for at in 0..entry.len() {
+                assert!(!compare_with_prost(&entry[..at]));
+                let mut changed = entry.to_vec();
+                for byte in 0..=u8::MAX {
+                    changed[at] = byte;
+                    compare_with_prost(&changed);
+                }
+            }
+        }
+    }
+}
