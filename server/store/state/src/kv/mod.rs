@@ -22,6 +22,7 @@ pub mod sorted;
 pub mod txn;
 mod v2;
 mod validate;
+mod wrapped;
 mod write_reads;
 
 #[cfg(test)]

@@ -5,25 +5,28 @@
 //! here may enter the log.
 
 use std::fmt;
-use std::io::Cursor;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use bytes::{Buf, BufMut as _, Bytes};
-use prost::encoding::{
-    DecodeContext, WireType, decode_key, decode_varint, encode_key, encode_varint, skip_field,
-};
+use bytes::{Buf, Bytes};
+use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use replication::SpaceEffect;
 
 use super::Txn;
 use super::fields::Fields;
 use super::v2::V2Request;
+use super::wrapped::Wrapped;
 use crate::metrics::Request;
 
 /// The header's field number in `InternalRaftRequest`.
-const HEADER: u32 = 100;
+pub(super) const HEADER: u32 = 100;
+
+// Fields of RequestHeader.
+pub(super) const ID: u32 = 1;
+pub(super) const USERNAME: u32 = 2;
+pub(super) const AUTH_REVISION: u32 = 3;
 
 macro_rules! operations {
     ($($(#[$doc:meta])* $name:ident = $field:literal;)*) => {
@@ -159,13 +162,13 @@ impl<'a> Header<'a> {
         let mut header = Header::default();
         while !bytes.is_empty() {
             match decode_key(&mut bytes)? {
-                (1, WireType::Varint) => header.id = decode_varint(&mut bytes)?,
-                (2, WireType::LengthDelimited) => {
+                (ID, WireType::Varint) => header.id = decode_varint(&mut bytes)?,
+                (USERNAME, WireType::LengthDelimited) => {
                     let name = take_delimited(&mut bytes)?;
                     header.username =
                         std::str::from_utf8(name).map_err(|_| ProposalDecodeError::Malformed)?;
                 }
-                (3, WireType::Varint) => header.auth_revision = decode_varint(&mut bytes)?,
+                (AUTH_REVISION, WireType::Varint) => header.auth_revision = decode_varint(&mut bytes)?,
                 (field, wire_type) => skip_field(wire_type, field, &mut bytes, DecodeContext::default())?,
             }
         }
@@ -184,33 +187,13 @@ pub struct Proposal {
 
 impl Proposal {
     /// Wraps `request`, without copying it.
+    #[inline]
     pub fn wrap<'a, H: Into<Header<'a>>>(
         header: H,
         operation: Operation,
         request: &'a [u8],
     ) -> impl Buf + use<'a, H> {
-        let Header { id, username, auth_revision } = header.into();
-        let mut key = HeaderBuf::default();
-        key.field(operation as u32, request.len());
-        let (mut name, mut revision) = (HeaderBuf::default(), HeaderBuf::default());
-        if auth_revision != 0 {
-            revision.number(3, auth_revision);
-        }
-        name.number(1, id);
-        if !username.is_empty() {
-            name.field(2, username.len());
-        }
-        let mut head = HeaderBuf::default();
-        head.field(HEADER, name.length + username.len() + revision.length);
-        head.append(&name);
-        // Fields are written in numeric order.
-        let nothing = (HeaderBuf::default(), "", HeaderBuf::default());
-        let header = (head, username, revision);
-        let (before, after) = if (operation as u32) < HEADER { (nothing, header) } else { (header, nothing) };
-        let parts = |(head, name, revision): (HeaderBuf, &'a str, HeaderBuf)| {
-            head.into_buf().chain(name.as_bytes()).chain(revision.into_buf())
-        };
-        parts(before).chain(key.into_buf()).chain(request).chain(parts(after))
+        Wrapped::new(header.into(), operation, request)
     }
 
     /// Detects a put by its first byte: [`Proposal::wrap`] writes the request first.
@@ -231,7 +214,7 @@ impl Proposal {
     pub fn identify(bytes: &[u8]) -> Option<u64> {
         if let Some((_, _, header)) = Proposal::split_key_write(bytes) {
             let mut fields = Fields(header);
-            let only_id = fields.number(1).and_then(|id| fields.end(id));
+            let only_id = fields.number(ID).and_then(|id| fields.end(id));
             return only_id.or_else(|| Header::decode(header).ok().map(|header| header.id));
         }
         if let Some(request) = V2Request::of(bytes) {
@@ -337,44 +320,6 @@ pub(super) fn take_delimited<'a>(bytes: &mut &'a [u8]) -> Result<&'a [u8], Propo
     bytes.split_off(..length).ok_or(ProposalDecodeError::Malformed)
 }
 
-/// A stack buffer for the keys, lengths and numbers of a header.
-#[derive(Clone, Copy, Default)]
-struct HeaderBuf {
-    bytes: [u8; 32],
-    length: usize,
-}
-
-impl HeaderBuf {
-    fn put(&mut self, write: impl FnOnce(&mut &mut [u8])) {
-        let mut rest = &mut self.bytes[self.length..];
-        write(&mut rest);
-        self.length = 32 - rest.len();
-    }
-
-    /// Writes the key and length of a field whose contents follow.
-    fn field(&mut self, field: u32, length: usize) {
-        self.put(|out| {
-            encode_key(field, WireType::LengthDelimited, out);
-            encode_varint(length as u64, out);
-        });
-    }
-
-    fn number(&mut self, field: u32, number: u64) {
-        self.put(|out| {
-            encode_key(field, WireType::Varint, out);
-            encode_varint(number, out);
-        });
-    }
-
-    fn append(&mut self, other: &HeaderBuf) {
-        self.put(|out| out.put_slice(&other.bytes[..other.length]));
-    }
-
-    fn into_buf(self) -> impl Buf {
-        Cursor::new(self.bytes).take(self.length)
-    }
-}
-
 /// Why an entry cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProposalDecodeError {
@@ -435,6 +380,14 @@ impl RequestIds {
         self.prefix | (suffix & (u64::MAX >> 16))
     }
 
+    /// The ids of `count` calls of [`RequestIds::next`]. There are fewer, or none, where the counter wraps around.
+    #[doc(hidden)]
+    pub fn next_block(&self, count: u64) -> Range<u64> {
+        const LAST: u64 = u64::MAX >> 16;
+        let first = self.suffix.fetch_add(count, Ordering::Relaxed).wrapping_add(1) & LAST;
+        (self.prefix | first)..(self.prefix | first.saturating_add(count).min(LAST))
+    }
+
     /// The next positive id, for a lease.
     pub fn next_lease(&self) -> i64 {
         loop {
@@ -453,6 +406,7 @@ mod tests {
         DeleteRangeRequest, InternalRaftRequest, LeaseGrantRequest, PutRequest, RequestHeader,
     };
     use prost::Message;
+    use prost::encoding::{encode_key, encode_varint};
 
     fn wrapped<'a>(header: impl Into<Header<'a>>, operation: Operation, request: &'a [u8]) -> Bytes {
         let mut wrapped = Proposal::wrap(header, operation, request);
@@ -479,6 +433,21 @@ mod tests {
             assert_eq!(Proposal::identify(&bytes), Some(u64::MAX));
             let back = Proposal::decode(bytes).unwrap();
             assert_eq!((back.operation, &back.body[..]), (Operation::Put, &request[..]));
+        }
+    }
+
+    #[test]
+    fn a_proposal_can_be_read_in_steps_of_any_size() {
+        let header = Header { id: u64::MAX, username: "root", auth_revision: u64::MAX };
+        for (header, operation) in [(header, Operation::Put), (header, Operation::AuthRoleAdd), (7.into(), Operation::Put)] {
+            let whole = wrapped(header, operation, b"\x0a\x01k");
+            assert_eq!(Proposal::header(&whole), Ok(header));
+            assert_eq!(Proposal::decode(whole.clone()).unwrap().body[..], b"\x0a\x01k"[..]);
+            for skipped in 0..=whole.len() {
+                let mut rest = Proposal::wrap(header, operation, b"\x0a\x01k");
+                rest.advance(skipped);
+                assert_eq!(rest.copy_to_bytes(rest.remaining()), whole.slice(skipped..));
+            }
         }
     }
 
@@ -558,6 +527,8 @@ mod tests {
         let first = ids.next();
         assert_eq!(first, (0xdef0 << 48) | (5 << 8) | 1);
         assert_eq!(ids.next(), first + 1);
+        assert_eq!(ids.next_block(3), first + 2..first + 5);
+        assert_eq!(ids.next(), first + 5);
         assert!(ids.next_lease() > 0);
     }
 }
