@@ -27,6 +27,16 @@ impl<'m> Fields<'m> {
         Some(contents)
     }
 
+    /// Decodes the next fields with this number, up to the first that `decode` rejects.
+    #[inline]
+    pub(super) fn append_repeated<T>(&mut self, field: u32, list: &mut Vec<T>, decode: impl Fn(&[u8]) -> Option<T>) {
+        let mut next = *self;
+        while let Some(item) = next.bytes(field).and_then(&decode) {
+            list.push(item);
+            *self = next;
+        }
+    }
+
     /// Returns `value` if the whole message was read.
     #[inline]
     pub(super) fn end<T>(self, value: T) -> Option<T> {

@@ -11,11 +11,14 @@
 
 use std::collections::VecDeque;
 
+use api::DecodeFlat;
 use api::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RangeRequest};
 use bytes::{Buf, Bytes};
 use grpc::{Code, Status};
 use prost::DecodeError;
 use prost::encoding::{DecodeContext, WireType, decode_key, message, skip_field};
+
+use super::fields::Fields;
 
 // Fields of TxnRequest.
 pub(super) const COMPARE: u32 = 1;
@@ -119,6 +122,30 @@ impl Part {
     pub fn operations(&self) -> impl Iterator<Item = &Op> {
         self.success.iter().chain(&self.failure)
     }
+
+    /// Reads the start of a `TxnRequest` quickly, and returns its length. It stops at a nested transaction, an error or
+    /// an unusual encoding.
+    fn read_usual_fields(&mut self, request: &Bytes) -> usize {
+        let mut fields = Fields(request);
+        let compare = |compare: &[u8]| Compare::decode_part(request, compare).ok();
+        fields.append_repeated(COMPARE, &mut self.compare, compare);
+        fields.append_repeated(SUCCESS, &mut self.success, |op| usual_operation(request, op));
+        fields.append_repeated(FAILURE, &mut self.failure, |op| usual_operation(request, op));
+        request.len() - fields.0.len()
+    }
+}
+
+/// A `RequestOp` within `request` that has one field, which is not a transaction.
+fn usual_operation(request: &Bytes, op: &[u8]) -> Option<Op> {
+    let mut fields = Fields(op);
+    let op = if let Some(put) = fields.bytes(PUT) {
+        Op::Put(PutRequest::decode_part(request, put).ok()?)
+    } else if let Some(range) = fields.bytes(RANGE) {
+        Op::Range(RangeRequest::decode_part(request, range).ok()?)
+    } else {
+        Op::DeleteRange(DeleteRangeRequest::decode_part(request, fields.bytes(DELETE_RANGE)?).ok()?)
+    };
+    fields.end(op)
 }
 
 /// A nested transaction that is not decoded yet.
@@ -160,6 +187,10 @@ impl Decoder {
 
     /// Reads a `TxnRequest` into its part.
     fn part(&mut self, part: usize, level: usize, mut bytes: Bytes) -> Result<(), Undecodable> {
+        if self.check_level(level + 2).is_ok() {
+            let read = self.parts[part].read_usual_fields(&bytes);
+            bytes.advance(read);
+        }
         while bytes.has_remaining() {
             let (field, wire_type) = decode_key(&mut bytes)?;
             match field {
