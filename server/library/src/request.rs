@@ -1,5 +1,6 @@
 //! Encodes writes as etcd's requests, and validates them by the server's rules.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 
 use api::etcdserverpb::Compare;
@@ -16,8 +17,8 @@ use crate::{Batch, Condition, Error, MAX_BATCH_OPERATIONS, MAX_WRITE_BYTES, Resu
 const VALID_ENCODING: &str = "the request was just encoded";
 
 /// An encoded request that a server would accept, apart from its size.
-pub(crate) struct ValidRequest {
-    encoded: Bytes,
+pub(crate) struct ValidRequest<'b> {
+    encoded: Cow<'b, [u8]>,
     kind: fn(&[u8]) -> Request<'_>,
     /// They are checked before the request is written, so the log does not need them.
     conditions: Vec<Compare>,
@@ -25,8 +26,8 @@ pub(crate) struct ValidRequest {
     counts: Vec<(engine::KeyRange, u64)>,
 }
 
-impl ValidRequest {
-    pub(crate) fn single(operation: Operation<'_>) -> Result<ValidRequest> {
+impl<'b> ValidRequest<'b> {
+    pub(crate) fn single(operation: Operation<'_>) -> Result<ValidRequest<'b>> {
         let bytes = operation.request_len();
         check_size(bytes, 1)?;
         let (key, kind): (_, fn(&[u8]) -> Request<'_>) = match operation {
@@ -42,7 +43,7 @@ impl ValidRequest {
         Ok(ValidRequest { encoded: encoded.into(), kind, conditions: Vec::new(), counts: Vec::new() })
     }
 
-    pub(crate) fn txn(conditions: &[Condition], batch: &Batch) -> Result<ValidRequest> {
+    pub(crate) fn txn(conditions: &[Condition], batch: &'b Batch) -> Result<ValidRequest<'b>> {
         let request = ValidRequest::encode_txn(conditions, batch)?;
         if batch.has_distinct_keys() {
             debug_assert_eq!(request.check_txn(), Ok(()));
@@ -54,12 +55,13 @@ impl ValidRequest {
             Ok(()) if batch.has_unbounded_delete && batch.has_put => {}
             checked => return checked.map(|()| request).map_err(rejection),
         }
-        let request = ValidRequest { encoded: keep_last_writes(request.encoded), ..request };
+        let encoded = Vec::from(keep_last_writes(Bytes::copy_from_slice(&request.encoded))).into();
+        let request = ValidRequest { encoded, ..request };
         request.check_txn().map_err(rejection)?;
         Ok(request)
     }
 
-    pub(crate) fn if_counts(self, counts: HashMap<engine::KeyRange, u64>) -> ValidRequest {
+    pub(crate) fn if_counts(self, counts: HashMap<engine::KeyRange, u64>) -> ValidRequest<'b> {
         ValidRequest { counts: Vec::from_iter(counts), ..self }
     }
 
@@ -83,7 +85,7 @@ impl ValidRequest {
         self.encoded.len()
     }
 
-    fn encode_txn(conditions: &[Condition], batch: &Batch) -> Result<ValidRequest> {
+    fn encode_txn(conditions: &[Condition], batch: &'b Batch) -> Result<ValidRequest<'b>> {
         let compares = conditions.iter().map(|condition| message::encoded_len(COMPARE, &condition.0));
         let bytes = compares.fold(batch.size_bytes(), usize::saturating_add);
         check_size(bytes, batch.len().max(conditions.len()))?;
@@ -96,7 +98,7 @@ impl ValidRequest {
             false => |bytes| Request::TxnWithoutPuts(bytes),
         };
         Ok(ValidRequest {
-            encoded: Bytes::copy_from_slice(&batch.encoded),
+            encoded: Cow::Borrowed(&batch.encoded[..]),
             kind,
             conditions,
             counts: Vec::new(),
@@ -104,7 +106,7 @@ impl ValidRequest {
     }
 
     fn check_txn(&self) -> Result<(), Status> {
-        let txn = Txn::decode_request(self.encoded.clone()).expect(VALID_ENCODING);
+        let txn = Txn::decode_request(Bytes::copy_from_slice(&self.encoded)).expect(VALID_ENCODING);
         // `check_size` has limited the operations, before any range was split.
         kv::check_txn(&txn, usize::MAX)
     }

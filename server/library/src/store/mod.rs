@@ -260,7 +260,7 @@ impl Store {
         Ok(response)
     }
 
-    fn propose(&self, request: ValidRequest) -> Result<Option<Response>> {
+    fn propose(&self, request: ValidRequest<'_>) -> Result<Option<Response>> {
         let _in_flight = self.begin_write(Phase::Direct)?;
         request.submit(&self.shared.member)?.wait().map_err(Error::from_member)
     }

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use grpc::framing::PREFIX_BYTES;
 use replication::{
     Apply, Identity, Inspect, Leadership, Maintain, Maintenance, MembershipChange, Position, RejectReason,
@@ -22,6 +22,11 @@ use crate::lease::Lessor;
 use crate::maintenance::{self, LONG_VIEW_THRESHOLD, Maintainer, ScrubParts, Worker};
 use crate::memory::MemoryFollower;
 use crate::status::Status;
+
+/// The leaves of this many puts stay in the CPU's cache until they are applied.
+const MAX_PREPARED_ENTRIES: usize = 256;
+/// Enough for the response to a put, or to a transaction of one put.
+const USUAL_RESPONSE_BYTES: usize = 80;
 
 pub(super) struct Machine {
     state: Box<StateMachine>,
@@ -94,19 +99,38 @@ impl Machine {
         &mut self.state
     }
 
+    /// Looks up the keys of the next entries together, which overlaps their cache misses. Returns how many entries that
+    /// covers: at least one, if there is any.
+    pub(super) fn prepare<'e>(&mut self, entries: impl Iterator<Item = &'e [u8]>) -> usize {
+        let mut count = 0;
+        let entries = entries.take(MAX_PREPARED_ENTRIES).inspect(|_| count += 1);
+        if let Some(hints) = apply::prepare_writes(&self.shared.reader, entries) {
+            self.state.offer_hints(hints);
+        }
+        count
+    }
+
     /// The inner error is the state machine's response.
     pub(super) fn apply(
         &mut self,
         at: Position,
-        entry: Bytes,
+        entry: &Bytes,
         caller: Caller,
     ) -> Result<Result<Response, Status>, Error> {
         let paths = &self.shared.paths;
+        let simple = self.state.apply_simple(at, entry, caller).map_err(|error| paths.of_engine(error))?;
+        if let Some(response) = simple {
+            let encoded = match caller {
+                Caller::None => Bytes::new(),
+                _ => response.encode(&mut BytesMut::with_capacity(USUAL_RESPONSE_BYTES)).slice(PREFIX_BYTES..),
+            };
+            return Ok(Ok(Response { encoded, revision: self.state.store().revision() }));
+        }
         let unusable = |unknown: apply::ApplyError| Error::Unusable {
             path: paths.log.clone(),
             reason: unknown.to_string(),
         };
-        let encoded = match self.state.apply(at, entry, caller).map_err(unusable)?.1 {
+        let encoded = match self.state.apply(at, entry.clone(), caller).map_err(unusable)?.1 {
             Ok(ApplyResult::Done(Some(framed))) => framed.slice(PREFIX_BYTES..),
             Ok(ApplyResult::Done(None) | ApplyResult::AfterCompaction) => Bytes::new(),
             Ok(ApplyResult::TooLarge(status)) | Err(Failure::Rejected(status)) => return Ok(Err(status)),
@@ -189,7 +213,7 @@ impl Apply for Machine {
     }
 
     fn apply_proposal(&mut self, at: Position, proposal: Bytes, _: Option<Infallible>) {
-        self.replay(|machine| machine.apply(at, proposal, Caller::None).map(drop));
+        self.replay(|machine| machine.apply(at, &proposal, Caller::None).map(drop));
     }
 
     fn apply_conf_change(

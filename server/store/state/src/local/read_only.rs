@@ -106,7 +106,7 @@ fn apply_unsynced(machine: &mut Machine, paths: &Paths, data_dir: &DataDir) -> R
     let entries = wal::UnsyncedEntries::decode(file, wal::Position { index, term }).entries;
     for entry in &entries {
         let at = Position { index: entry.index, term: entry.term };
-        machine.apply(at, entry.data.clone(), Caller::None).map(drop)?;
+        machine.apply(at, &entry.data, Caller::None).map(drop)?;
     }
     machine.publish()?;
     Ok(entries.len() as u64)
