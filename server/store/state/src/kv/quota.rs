@@ -4,12 +4,14 @@
 //! pages until the next checkpoint. So the quota is compared with the size of the data, which is less than etcd's file
 //! for the same data.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use api::etcdserverpb::{DeleteRangeRequest, LeaseGrantRequest, PutRequest};
 use engine::{CheckpointBacklog, Contents, KeyRange};
 
+use super::flat_txn::Part;
 use super::{Op, StoreSizes, Txn};
 
 /// The overhead of a key, beyond its name and value.
@@ -117,35 +119,65 @@ impl QuotaCost for LeaseGrantRequest {
 impl QuotaCost for Txn {
     /// The cost of the costlier branch, including nested transactions.
     fn cost(&self) -> u64 {
-        costlier_branch(self, |op| if let Op::Put(put) = op { put.cost().cast_signed() } else { 0 })
+        costlier_branch(self, |_, op| if let Op::Put(put) = op { put.cost().cast_signed() } else { 0 })
     }
 
     /// It evaluates no compare, because the quota is checked before the permissions.
     fn net_cost(&self, view: Contents<'_>) -> Result<u64, engine::Error> {
-        let mut keys_left = MAX_DELETED_KEYS;
-        let mut of = |op: &Op| match op {
+        let mut deletions = Deletions::of(self);
+        let mut of = |side: Side, op: &Op| match op {
             Op::Put(put) => Ok(put.cost().cast_signed() - replaced_bytes(view, put)?.cast_signed()),
             Op::DeleteRange(delete) => {
-                deleted_bytes(view, delete, &mut keys_left).map(|bytes| -bytes.cast_signed())
+                deletions.freed_bytes(view, side, delete).map(|bytes| -bytes.cast_signed())
             }
             Op::Range(_) | Op::Txn(_) | Op::Unknown => Ok(0),
         };
         let mut failure = None;
-        let cost = costlier_branch(self, |op| of(op).map_err(|error| failure = Some(error)).unwrap_or(0));
+        let cost = costlier_branch(self, |side, op| of(side, op).map_err(|error| failure = Some(error)).unwrap_or(0));
         failure.map_or(Ok(cost), Err)
     }
 }
 
-/// The highest sum of `cost` over the operations that can run together, or 0.
-fn costlier_branch(txn: &Txn, mut cost: impl FnMut(&Op) -> i64) -> u64 {
-    let mut costs = vec![0; txn.parts().len()];
-    // Go backward, because a nested transaction comes after its parent.
-    for (at, part) in txn.parts().iter().enumerate().rev() {
-        let mut of = |op: &Op| if let Op::Txn(nested) = op { costs[*nested] } else { cost(op) };
-        let mut branch = |ops: &[Op]| ops.iter().map(&mut of).sum::<i64>();
-        costs[at] = branch(&part.success).max(branch(&part.failure));
+/// The branch of the outermost transaction in which an operation is, at any depth.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Side {
+    Success,
+    Failure,
+}
+
+/// The sides of the two branches of each part.
+fn sides(txn: &Txn) -> Vec<[Side; 2]> {
+    let mut sides = vec![[Side::Success, Side::Failure]; txn.parts().len()];
+    for (at, part) in txn.parts().iter().enumerate() {
+        for (side, ops) in sides[at].into_iter().zip([&part.success, &part.failure]) {
+            for op in ops {
+                if let Op::Txn(nested) = op {
+                    sides[*nested] = [side; 2];
+                }
+            }
+        }
     }
-    costs[0].max(0).unsigned_abs()
+    sides
+}
+
+/// The highest sum of `cost` over the operations that can run together, or 0.
+fn costlier_branch(txn: &Txn, mut cost: impl FnMut(Side, &Op) -> i64) -> u64 {
+    // Without nesting, nothing is allocated.
+    let (sides, mut costs) = match txn.parts().len() {
+        1 => (Vec::new(), Vec::new()),
+        parts => (sides(txn), vec![0; parts]),
+    };
+    let mut of_part = |part: &Part, [success, failure]: [Side; 2], costs: &[i64]| {
+        let mut branch = |side: Side, ops: &[Op]| -> i64 {
+            ops.iter().map(|op| if let Op::Txn(nested) = op { costs[*nested] } else { cost(side, op) }).sum()
+        };
+        branch(success, &part.success).max(branch(failure, &part.failure))
+    };
+    // Go backward, because a nested transaction comes after its parent.
+    for (at, part) in txn.parts().iter().enumerate().skip(1).rev() {
+        costs[at] = of_part(part, sides[at], &costs);
+    }
+    of_part(txn.outermost(), [Side::Success, Side::Failure], &costs).max(0).unsigned_abs()
 }
 
 /// The cost of the put whose record `put` replaces, without a value that it keeps.
@@ -155,19 +187,39 @@ fn replaced_bytes(view: Contents<'_>, put: &PutRequest) -> Result<u64, engine::E
     Ok(KEY_BYTES + (put.key.len() + value_bytes) as u64)
 }
 
-fn deleted_bytes(
-    view: Contents<'_>,
-    delete: &DeleteRangeRequest,
-    keys_left: &mut usize,
-) -> Result<u64, engine::Error> {
-    let mut items = view.range(&KeyRange::from_etcd(delete.key.clone(), delete.range_end.clone()), 0);
-    let mut bytes = 0;
-    while *keys_left > 0 {
-        let Some(item) = items.try_next()? else { break };
-        *keys_left -= 1;
-        bytes += (item.key.len() + item.value_len()?) as u64;
+/// Counts the bytes that the deletions of a transaction free. Deletions may overlap each other, and one without an upper
+/// end may overlap a put. So each key counts once on each side.
+struct Deletions {
+    counted: HashSet<(Side, Vec<u8>)>,
+    keys_left: usize,
+}
+
+impl Deletions {
+    fn of(txn: &Txn) -> Deletions {
+        let mut counted = HashSet::new();
+        if txn.operations().any(|op| matches!(op, Op::DeleteRange(_))) {
+            for (part, sides) in txn.parts().iter().zip(sides(txn)) {
+                for (side, ops) in sides.into_iter().zip([&part.success, &part.failure]) {
+                    let put_key = |op: &Op| if let Op::Put(put) = op { Some((side, put.key.to_vec())) } else { None };
+                    counted.extend(ops.iter().filter_map(put_key));
+                }
+            }
+        }
+        Deletions { counted, keys_left: MAX_DELETED_KEYS }
     }
-    Ok(bytes)
+
+    fn freed_bytes(&mut self, view: Contents<'_>, side: Side, delete: &DeleteRangeRequest) -> Result<u64, engine::Error> {
+        let mut items = view.range(&KeyRange::from_etcd(delete.key.clone(), delete.range_end.clone()), 0);
+        let mut bytes = 0;
+        while self.keys_left > 0 {
+            let Some(item) = items.try_next()? else { break };
+            self.keys_left -= 1;
+            if self.counted.insert((side, item.key.to_vec())) {
+                bytes += (item.key.len() + item.value_len()?) as u64;
+            }
+        }
+        Ok(bytes)
+    }
 }
 
 #[cfg(test)]
@@ -306,6 +358,45 @@ mod tests {
         assert_eq!(net(vec![delete, put(1600)], vec![]), 97);
         let new = PutRequest { key: "new".into(), value: "value".into(), ..Default::default() };
         assert_eq!(new.net_cost(view.contents()).unwrap(), new.cost());
+    }
+
+    fn delete(key: &'static str, range_end: &'static str) -> RequestOp {
+        let (key, range_end) = (key.into(), range_end.into());
+        op(Request::RequestDeleteRange(DeleteRangeRequest { key, range_end, prev_kv: false }))
+    }
+
+    fn net_cost(limited: &Limited, success: Vec<RequestOp>, failure: Vec<RequestOp>) -> u64 {
+        let txn = crate::testing::flat(&TxnRequest { success, failure, ..Default::default() });
+        txn.net_cost(limited.store.contents()).unwrap()
+    }
+
+    #[test]
+    fn a_key_that_a_txn_removes_several_times_counts_once() {
+        let mut limited = Limited::new(1 << 20);
+        assert!(limited.put(b"k", 1000) && limited.put(b"d", 499));
+        let once = vec![delete("d", ""), put(3000)];
+        assert_eq!(net_cost(&limited, once.clone(), once.clone()), 1500, "each branch deletes it");
+        let nested = op(Request::RequestTxn(TxnRequest {
+            success: vec![delete("d", "")],
+            failure: vec![delete("c", "e")],
+            ..Default::default()
+        }));
+        for again in [delete("d", ""), delete("a", "e"), delete("a", "\0")] {
+            assert_eq!(net_cost(&limited, [vec![again], once.clone()].concat(), vec![]), 1500);
+        }
+        assert!(net_cost(&limited, vec![], [vec![nested], once].concat()) >= 1500);
+    }
+
+    #[test]
+    fn the_deletions_of_a_txn_read_a_bounded_number_of_keys() {
+        let mut limited = Limited::new(1 << 30);
+        for prefix in ["a", "b"] {
+            assert!((0..MAX_DELETED_KEYS).all(|key| limited.put(format!("{prefix}{key:04}").as_bytes(), 5)));
+        }
+        let (whole, freed) = (cost(vec![put(100_000)], vec![]), 10 * MAX_DELETED_KEYS as u64);
+        for deletions in [vec![delete("a", "c")], vec![delete("a", "b"), delete("b", "c")]] {
+            assert_eq!(net_cost(&limited, [deletions, vec![put(100_000)]].concat(), vec![]), whole - freed);
+        }
     }
 
     #[test]
