@@ -97,12 +97,7 @@ impl<'b> ValidRequest<'b> {
             true => |bytes| Request::Txn(bytes),
             false => |bytes| Request::TxnWithoutPuts(bytes),
         };
-        Ok(ValidRequest {
-            encoded: Cow::Borrowed(&batch.encoded[..]),
-            kind,
-            conditions,
-            counts: Vec::new(),
-        })
+        Ok(ValidRequest { encoded: Cow::Borrowed(&batch.encoded[..]), kind, conditions, counts: Vec::new() })
     }
 
     fn check_txn(&self) -> Result<(), Status> {

@@ -63,7 +63,11 @@ fn finishes_in_order(seed: u64) -> bool {
         change.revision.main = revision;
         batch.changes.push(change.clone());
         batch.results.push((id, Ok(())));
-        if random.random_bool(0.1) { finisher.finish_with(&mut batch) } else { finisher.push(&mut batch) }
+        if random.random_bool(0.1) {
+            finisher.finish_with(&mut batch)
+        } else {
+            finisher.push(&mut batch)
+        }
         assert!(observations.lock().unwrap().revisions.len() + MAX_QUEUED_BATCHES >= revision as usize);
         if random.random_bool(0.2) {
             finisher.finish();

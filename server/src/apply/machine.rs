@@ -4,14 +4,14 @@ use std::cell::Cell;
 use std::mem;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use engine::{Applied, Contents, Store, View, WriteHints};
 use front::grpc::{self, CallId, Frame, Status};
 use replication::{
-    Apply, ConcurrentWork, Detached, Inspect, Leadership, Maintain, Maintenance, MembershipChange, Position, Prepared, Progress,
-    RejectReason, Snapshot, Snapshots, SpaceEffect,
+    Apply, ConcurrentWork, Detached, Inspect, Leadership, Maintain, Maintenance, MembershipChange, Position,
+    Prepared, Progress, RejectReason, Snapshot, Snapshots, SpaceEffect,
 };
 use state::apply::{
     ApplyResult, Caller, ProposalInspector, Received, StateMachine, corruption_status, rejection,
@@ -169,9 +169,10 @@ impl Applier {
 
     fn response(&mut self, ticket: Ticket, response: Result<Frame, Status>) {
         match ticket {
-            Ticket::Call(id) | Ticket::Login { call: id, .. } => {
-                self.batch.responses.push((id, Response::Encoded(self.handles.budget.hand_over(id, response))))
-            }
+            Ticket::Call(id) | Ticket::Login { call: id, .. } => self
+                .batch
+                .responses
+                .push((id, Response::Encoded(self.handles.budget.hand_over(id, response)))),
             Ticket::OverQuota(id) => self.batch.responses.push((id, Response::Encoded(Err(grpc::NO_SPACE)))),
             InternalTicket(internal) => self.finish_internal(internal, response.map(drop)),
         }
@@ -245,10 +246,7 @@ impl Apply for Applier {
         }
         let has_peers = || self.handles.members.get().members.len() > 1;
         let started = self.stopwatch.begin(at.index, has_peers);
-        if !mem::replace(&mut self.is_in_batch, true)
-            && self.machine.leadership().is_leader
-            && has_peers()
-        {
+        if !mem::replace(&mut self.is_in_batch, true) && self.machine.leadership().is_leader && has_peers() {
             self.handles.lessor.batch_started(started);
         }
         let ticket = waiter.map(|waiter| waiter.ticket);
@@ -407,6 +405,14 @@ impl Maintain for Applier {
             }
         }
         maintenance
+    }
+
+    fn maintenance_delay(&self) -> Duration {
+        if self.compacting.is_empty() {
+            self.machine.maintainer().maintenance_delay()
+        } else {
+            Duration::ZERO
+        }
     }
 
     /// A replay waits while this is true, and nothing is stored after a failure.

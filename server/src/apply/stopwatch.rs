@@ -221,7 +221,8 @@ impl Stopwatch {
         }
         if let Some(waiter) = waiter.filter(|waiter| self.is_slowest(waiter, now)) {
             let response = response_of(result).ok().flatten();
-            let stats = RequestStats::of_proposal(proposal.operation, proposal.body.clone(), response.as_ref());
+            let stats =
+                RequestStats::of_proposal(proposal.operation, proposal.body.clone(), response.as_ref());
             self.batch.slowest = Some(SlowRequest { group: WaiterGroup::of(&waiter), ended: now, stats });
         }
     }

@@ -2,14 +2,15 @@
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::etcdserverpb::RangeRequest;
 use bytes::Bytes;
 use engine::{SystemBucket, View};
 use front::grpc::CallId;
-use replication::{ConcurrentWork, Prepared, 
-    Apply, Detached, Inspect, Leadership, Maintain, Maintenance, Membership, MembershipChange, Position,
-    Progress, RejectReason, Snapshot, Snapshots, SpaceEffect,
+use replication::{
+    Apply, ConcurrentWork, Detached, Inspect, Leadership, Maintain, Maintenance, Membership,
+    MembershipChange, Position, Prepared, Progress, RejectReason, Snapshot, Snapshots, SpaceEffect,
 };
 use state::apply::Received;
 use state::auth::Access;
@@ -285,6 +286,10 @@ impl Maintain for Observed {
         }
         let release_before = Some(self.machine.store().durable_applied().index + 1);
         Maintenance { log_damaged: true, release_before, ..maintenance }
+    }
+
+    fn maintenance_delay(&self) -> Duration {
+        if self.reports_log_corruption { Duration::ZERO } else { self.machine.maintenance_delay() }
     }
 
     fn is_memory_full(&self) -> bool {

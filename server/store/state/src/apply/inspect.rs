@@ -19,7 +19,9 @@ impl Inspect for ProposalInspector {
 
     fn space_effect(&self, proposal: &[u8]) -> SpaceEffect {
         match SimpleWrite::decode(proposal) {
-            Some(SimpleWrite::Txn(txn)) if txn.success.puts + txn.failure.puts == 0 => return SpaceEffect::Frees,
+            Some(SimpleWrite::Txn(txn)) if txn.success.puts + txn.failure.puts == 0 => {
+                return SpaceEffect::Frees;
+            }
             Some(_) => return SpaceEffect::Needs,
             None => {}
         }

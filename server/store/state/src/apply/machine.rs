@@ -24,7 +24,9 @@ use crate::alarm::{ActiveAlarms, Alarms};
 use crate::auth::{Access, AuthPolicy};
 use crate::cluster::{self, Members, Membership};
 use crate::events::snapshot::Installation;
-use crate::kv::{CompactionHashes, Failure, Operation, Proposal, ProposalDecodeError, SimpleWrite, StoreSizes, Txn};
+use crate::kv::{
+    CompactionHashes, Failure, Operation, Proposal, ProposalDecodeError, SimpleWrite, StoreSizes, Txn,
+};
 use crate::lease::{ExpiredLease, Grant, Lessor};
 use crate::maintenance::{self, Maintainer};
 use crate::metrics::{Executed, Operations};

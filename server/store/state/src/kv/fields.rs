@@ -29,7 +29,12 @@ impl<'m> Fields<'m> {
 
     /// Decodes the next fields with this number, up to the first that `decode` rejects.
     #[inline]
-    pub(super) fn append_repeated<T>(&mut self, field: u32, list: &mut Vec<T>, decode: impl Fn(&[u8]) -> Option<T>) {
+    pub(super) fn append_repeated<T>(
+        &mut self,
+        field: u32,
+        list: &mut Vec<T>,
+        decode: impl Fn(&[u8]) -> Option<T>,
+    ) {
         let mut next = *self;
         while let Some(item) = next.bytes(field).and_then(&decode) {
             list.push(item);

@@ -439,7 +439,9 @@ mod tests {
     #[test]
     fn a_proposal_can_be_read_in_steps_of_any_size() {
         let header = Header { id: u64::MAX, username: "root", auth_revision: u64::MAX };
-        for (header, operation) in [(header, Operation::Put), (header, Operation::AuthRoleAdd), (7.into(), Operation::Put)] {
+        for (header, operation) in
+            [(header, Operation::Put), (header, Operation::AuthRoleAdd), (7.into(), Operation::Put)]
+        {
             let whole = wrapped(header, operation, b"\x0a\x01k");
             assert_eq!(Proposal::header(&whole), Ok(header));
             assert_eq!(Proposal::decode(whole.clone()).unwrap().body[..], b"\x0a\x01k"[..]);

@@ -133,7 +133,9 @@ impl QuotaCost for Txn {
             Op::Range(_) | Op::Txn(_) | Op::Unknown => Ok(0),
         };
         let mut failure = None;
-        let cost = costlier_branch(self, |side, op| of(side, op).map_err(|error| failure = Some(error)).unwrap_or(0));
+        let cost = costlier_branch(self, |side, op| {
+            of(side, op).map_err(|error| failure = Some(error)).unwrap_or(0)
+        });
         failure.map_or(Ok(cost), Err)
     }
 }
@@ -200,7 +202,8 @@ impl Deletions {
         if txn.operations().any(|op| matches!(op, Op::DeleteRange(_))) {
             for (part, sides) in txn.parts().iter().zip(sides(txn)) {
                 for (side, ops) in sides.into_iter().zip([&part.success, &part.failure]) {
-                    let put_key = |op: &Op| if let Op::Put(put) = op { Some((side, put.key.to_vec())) } else { None };
+                    let put_key =
+                        |op: &Op| if let Op::Put(put) = op { Some((side, put.key.to_vec())) } else { None };
                     counted.extend(ops.iter().filter_map(put_key));
                 }
             }
@@ -208,7 +211,12 @@ impl Deletions {
         Deletions { counted, keys_left: MAX_DELETED_KEYS }
     }
 
-    fn freed_bytes(&mut self, view: Contents<'_>, side: Side, delete: &DeleteRangeRequest) -> Result<u64, engine::Error> {
+    fn freed_bytes(
+        &mut self,
+        view: Contents<'_>,
+        side: Side,
+        delete: &DeleteRangeRequest,
+    ) -> Result<u64, engine::Error> {
         let mut items = view.range(&KeyRange::from_etcd(delete.key.clone(), delete.range_end.clone()), 0);
         let mut bytes = 0;
         while self.keys_left > 0 {

@@ -225,7 +225,10 @@ mod tests {
             match (op, expected.request.clone().unwrap()) {
                 (SimpleOp::Put(put), Request::RequestPut(expected)) => assert_eq!(put_request(put), expected),
                 (SimpleOp::Delete { key }, Request::RequestDeleteRange(expected)) => {
-                    assert_eq!(DeleteRangeRequest { key: key.to_vec().into(), ..Default::default() }, expected);
+                    assert_eq!(
+                        DeleteRangeRequest { key: key.to_vec().into(), ..Default::default() },
+                        expected
+                    );
                 }
                 (SimpleOp::Range, Request::RequestRange(range)) => assert!(range.range_end.is_empty()),
                 other => panic!("{other:?}"),
@@ -239,7 +242,10 @@ mod tests {
         let Proposal { operation, body } = Proposal::decode(Bytes::copy_from_slice(entry)).unwrap();
         match write {
             SimpleWrite::Put(put) => {
-                assert_eq!((operation, PutRequest::decode(body).unwrap()), (Operation::Put, put_request(put)));
+                assert_eq!(
+                    (operation, PutRequest::decode(body).unwrap()),
+                    (Operation::Put, put_request(put))
+                );
             }
             SimpleWrite::Txn(txn) => {
                 let expected = TxnRequest::decode(body).unwrap();
@@ -271,7 +277,9 @@ mod tests {
             success: vec![op(Request::RequestPut(put.clone())), op(Request::RequestDeleteRange(delete))],
             failure: vec![op(Request::RequestRange(RangeRequest { key: "k".into(), ..Default::default() }))],
         };
-        for (operation, request) in [(Operation::Put, put.encode_to_vec()), (Operation::Txn, txn.encode_to_vec())] {
+        for (operation, request) in
+            [(Operation::Put, put.encode_to_vec()), (Operation::Txn, txn.encode_to_vec())]
+        {
             let mut wrapped = Proposal::wrap(7, operation, &request);
             let entry = wrapped.copy_to_bytes(wrapped.remaining());
             assert!(compare_with_prost(&entry), "{operation:?}");

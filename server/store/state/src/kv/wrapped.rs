@@ -21,7 +21,8 @@ pub(super) struct Wrapped<'a> {
 impl<'a> Wrapped<'a> {
     #[inline]
     pub(super) fn new(header: Header<'a>, operation: Operation, request: &'a [u8]) -> Wrapped<'a> {
-        let mut wrapped = Wrapped { framing: [0; MAX_FRAMING_BYTES], start: 0, end: 0, slices: [(0, &[]); 2] };
+        let mut wrapped =
+            Wrapped { framing: [0; MAX_FRAMING_BYTES], start: 0, end: 0, slices: [(0, &[][..]); 2] };
         // Fields are written in numeric order.
         wrapped.slices = if (operation as u32) < HEADER {
             [wrapped.slice(operation as u32, request), wrapped.header(header)]

@@ -122,7 +122,9 @@ impl Machine {
         if let Some(response) = simple {
             let encoded = match caller {
                 Caller::None => Bytes::new(),
-                _ => response.encode(&mut BytesMut::with_capacity(USUAL_RESPONSE_BYTES)).slice(PREFIX_BYTES..),
+                _ => {
+                    response.encode(&mut BytesMut::with_capacity(USUAL_RESPONSE_BYTES)).slice(PREFIX_BYTES..)
+                }
             };
             return Ok(Ok(Response { encoded, revision: self.state.store().revision() }));
         }
