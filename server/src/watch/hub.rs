@@ -17,7 +17,7 @@ use super::fetch::HistoryFetch;
 use super::stream::WatchStream;
 use super::watcher::Watcher;
 use crate::fetch::FetchThreads;
-use state::watch_index::Index;
+use state::watch_index::{FoldedMultiply, Index};
 
 /// The hub's settings.
 #[derive(Clone, Copy, Debug)]
@@ -77,12 +77,14 @@ struct LoopSlot {
     state: Mutex<LoopState>,
 }
 
+type Streams = HashMap<u64, StreamState, FoldedMultiply>;
+
 #[derive(Default)]
 pub(super) struct LoopState {
     /// All events up to this revision have been routed to this loop's streams.
     pub(super) seen: i64,
     pub(super) index: Index<(u64, i64)>,
-    pub(super) streams: HashMap<u64, StreamState>,
+    pub(super) streams: Streams,
     /// Streams with a pending progress notification, and the revision that `seen` must reach first.
     pub(super) await_progress: BTreeMap<u64, i64>,
     /// The streams that the current batch affects. Empty between batches; kept for its capacity.
@@ -91,7 +93,7 @@ pub(super) struct LoopState {
 
 pub(super) struct StreamState {
     pub(super) waker: StreamWaker,
-    pub(super) watchers: BTreeMap<i64, Watcher>,
+    pub(super) watchers: HashMap<i64, Watcher, FoldedMultiply>,
     /// The ids of the watchers that are not `synced`. With this and `starts`, a request visits no synced watcher.
     pub(super) unsynced: BTreeSet<i64>,
     /// The start revision and id of each watcher that has one.
@@ -249,7 +251,7 @@ impl Hub {
         let id = waker.loop_id();
         let stream = StreamState {
             waker,
-            watchers: BTreeMap::new(),
+            watchers: HashMap::default(),
             unsynced: BTreeSet::new(),
             starts: BTreeSet::new(),
             compacted: BTreeSet::new(),
@@ -307,7 +309,7 @@ impl Hub {
     }
 }
 
-fn wake_awaiting(await_progress: &mut BTreeMap<u64, i64>, streams: &HashMap<u64, StreamState>, seen: i64) {
+fn wake_awaiting(await_progress: &mut BTreeMap<u64, i64>, streams: &Streams, seen: i64) {
     await_progress.retain(|number, from| {
         let Some(stream) = streams.get(number) else { return false };
         let waits = *from > seen;
@@ -335,6 +337,9 @@ impl StreamState {
 
     pub(super) fn remove(&mut self, watch_id: i64) -> Option<Watcher> {
         let watcher = self.watchers.remove(&watch_id)?;
+        if self.watchers.len() < self.watchers.capacity() / 4 {
+            self.watchers.shrink_to(2 * self.watchers.len());
+        }
         self.unsynced.remove(&watch_id);
         self.starts.remove(&(watcher.start, watch_id));
         Some(watcher)

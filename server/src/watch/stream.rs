@@ -89,12 +89,13 @@ impl WatchStream {
         out: &mut StreamOut<'_>,
     ) {
         let hub = self.hub.clone();
-        let rejected: Vec<(i64, String)> = {
+        let mut rejected: Vec<(i64, String)> = {
             let state = hub.state(self.id);
             let stream = state.streams.get(&self.number).expect("the stream is registered while it lives");
             let rejection = |(id, watcher): (&i64, &Watcher)| Some((*id, may(&watcher.range).err()?));
             stream.watchers.iter().filter_map(rejection).collect()
         };
+        rejected.sort_unstable();
         for (watch_id, cancel_reason) in rejected {
             remove(&hub, self.id, self.number, watch_id);
             let header = Some((hub.header)(hub.reader.view().revision()));
@@ -273,10 +274,17 @@ impl WatchStream {
             notify(NO_WATCHER, out);
         }
         if ticks {
+            let mut quiet = Vec::new();
             for (watch_id, watcher) in &mut stream.watchers {
                 let active = std::mem::take(&mut watcher.active);
-                if watcher.progress && watcher.synced && !active && seen >= watcher.start && out.ready() {
-                    notify(*watch_id, out);
+                if watcher.progress && watcher.synced && !active && seen >= watcher.start {
+                    quiet.push(*watch_id);
+                }
+            }
+            quiet.sort_unstable();
+            for watch_id in quiet {
+                if out.ready() {
+                    notify(watch_id, out);
                 }
             }
             let wanted = stream.watchers.values().any(|w| w.progress);

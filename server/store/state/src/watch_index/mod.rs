@@ -4,6 +4,7 @@
 //! watchers on a few prefixes. Memory is linear in the watchers, and registering or unregistering one takes logarithmic
 //! time, however they overlap.
 
+mod hasher;
 mod interval_tree;
 
 use std::collections::HashMap;
@@ -12,12 +13,14 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use engine::{End, KeyRange};
 
+#[doc(hidden)]
+pub use hasher::FoldedMultiply;
 use interval_tree::{Interval, IntervalTree, Limit};
 
 /// Watchers by key or range. `T` identifies a watcher.
 #[derive(Debug)]
 pub struct Index<T> {
-    exact: HashMap<Bytes, Group<T>>,
+    exact: HashMap<Bytes, Group<T>, FoldedMultiply>,
     ranges: IntervalTree<Group<T>>,
     last: Registration,
 }
@@ -29,7 +32,7 @@ pub struct Registration(u64);
 
 impl<T> Default for Index<T> {
     fn default() -> Self {
-        Self { exact: HashMap::new(), ranges: IntervalTree::new(), last: Registration::default() }
+        Self { exact: HashMap::default(), ranges: IntervalTree::new(), last: Registration::default() }
     }
 }
 
