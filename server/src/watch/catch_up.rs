@@ -12,9 +12,9 @@ use mutants::fault;
 use super::candidates::{Candidates, StreamIndex};
 use super::events::StoredEvent;
 use super::fetch::HistoryFetch;
-use super::hub::{Hub, StreamState};
-use super::response;
-use super::stream::send_events;
+use super::hub::Hub;
+use super::response::{self, send_events};
+use super::stream_state::StreamState;
 use super::watcher::Watcher;
 use state::watch_index::Index;
 
@@ -31,13 +31,6 @@ const SLICE_REVISIONS: usize = 1000;
 
 /// Events are encoded, and then copied into their response.
 pub(super) const COPIES: usize = 2;
-
-pub(super) struct CaughtUp {
-    /// All watchers of the stream are synced.
-    pub(super) done: bool,
-    /// The number of watchers canceled because their history is compacted.
-    pub(super) canceled: usize,
-}
 
 /// The events of one slice, which are still in the store.
 struct Selection<'v> {
@@ -65,11 +58,11 @@ pub(super) fn slice(
     index: &mut Index<(u64, i64)>,
     claim: Option<(Claim, usize)>,
     out: &mut StreamOut<'_>,
-) -> Result<CaughtUp, engine::Error> {
+) -> Result<(), engine::Error> {
     let view = hub.reader.view();
-    let canceled = cancel_compacted(hub, view.compact_revision(), stream, index, out);
+    cancel_compacted(hub, view.compact_revision(), stream, index, out);
     if !out.ready() || stream.is_fetching() {
-        return Ok(CaughtUp { done: false, canceled });
+        return Ok(());
     }
     let current = view.revision();
     // Selecting a large revision is expensive, so a stream that waits does not repeat it at each wake.
@@ -77,14 +70,14 @@ pub(super) fn slice(
     if let Some((mut claim, bytes)) = claim {
         let Poll::Ready(result) = claim.poll_with_overdraft(bytes, &stream.waker.clone().into()) else {
             stream.claim = Some((claim, bytes));
-            return Ok(CaughtUp { done: false, canceled });
+            return Ok(());
         };
         earlier = result.ok().map(|granted| (granted, bytes.max(max_slice_bytes(&hub.budget))));
     }
     let Some(selection) =
         select_or_fetch(hub, view.contents(), stream, StreamIndex { index, stream: number })?
     else {
-        return Ok(CaughtUp { done: false, canceled });
+        return Ok(());
     };
     // The watchers may have changed during the wait.
     let mut reservation = earlier.and_then(|(granted, bytes)| (selection.bytes <= bytes).then_some(granted));
@@ -104,11 +97,11 @@ pub(super) fn slice(
                     WatchResponse { header, watch_id, cancel_reason, ..Default::default() },
                     out,
                 );
-                return Ok(CaughtUp { done: false, canceled: canceled + 1 });
+                return Ok(());
             }
             Poll::Pending => {
                 stream.claim = Some((claim, selection.bytes));
-                return Ok(CaughtUp { done: false, canceled });
+                return Ok(());
             }
         }
     }
@@ -128,7 +121,7 @@ pub(super) fn slice(
         }
         !watcher.synced
     });
-    Ok(CaughtUp { done: stream.unsynced.is_empty(), canceled })
+    Ok(())
 }
 
 fn max_slice_bytes(budget: &MemoryBudget) -> usize {
@@ -268,7 +261,7 @@ fn send(
             };
             stream.sent_revision = stream.sent_revision.max(current);
             send_events(&header, *watch_id, &parts, limit, out);
-            hub.counters.events.fetch_add(events.len() as u64, Ordering::Relaxed);
+            hub.count_events(stream.loop_id, events.len());
             watcher.active = true;
         }
         watcher.next = watcher.next.max(selection.reached + 1);
@@ -283,7 +276,7 @@ fn cancel_compacted(
     stream: &mut StreamState,
     index: &mut Index<(u64, i64)>,
     out: &mut StreamOut<'_>,
-) -> usize {
+) {
     fault!(
         Mutant::CompactionNotTold,
         stream.watchers.values_mut().filter(|_| !out.ready()).for_each(|w| w.next = w.next.max(compacted))
@@ -297,7 +290,6 @@ fn cancel_compacted(
             WatchResponse { header, watch_id: *watch_id, compact_revision: compacted, ..Default::default() };
         cancel(hub, stream, index, reply, out);
     }
-    lost.len()
 }
 
 /// Removes the unsynced watcher that `reply` names, and tells the client.
@@ -310,6 +302,7 @@ fn cancel(
 ) {
     let watcher = stream.remove(reply.watch_id).expect("the caller has just found it");
     index.unregister(&watcher.range, watcher.registration);
+    hub.forget(stream.loop_id, &watcher.range);
     hub.counters.lagging.fetch_sub(1, Ordering::Relaxed);
     let frame = response::plain(&WatchResponse { canceled: true, ..reply }, out.buffer());
     out.send(frame);

@@ -1,125 +1,134 @@
-//! Events from apply to the watchers. Each is encoded once and shared by all its watchers.
+//! Events from apply to the watchers. A loop encodes an event once, and shares it among its watchers.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
-use api::mvccpb::KeyValue;
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use engine::{Change, ChangeKind, ChangeRef, Contents, StoredRecord, View};
 use prost::Message;
 use state::wire;
 
+const EVENTS_FIELD: u32 = 11; // WatchResponse.events
+const TYPE_FIELD: u32 = 1; // Event.type
+const KV_FIELD: u32 = 2; // Event.kv
+const PREV_KV_FIELD: u32 = 3; // Event.prev_kv
+
+/// A larger event gets an allocation of its own, instead of a part of the loop's arena.
+const MAX_IN_ARENA_BYTES: usize = 2 << 10;
+
 /// The events of one applied batch, in revision order.
 #[derive(Debug)]
 pub struct EventBatch {
-    events: Vec<WatchEvent>,
+    changes: Vec<Change>,
 }
 
 impl EventBatch {
     /// `None` if there are no changes, so a batch always has a first and a last revision.
     pub fn new(changes: impl Iterator<Item = Change>) -> Option<EventBatch> {
-        let events: Vec<_> = changes.map(WatchEvent::new).collect();
-        debug_assert!(events.is_sorted_by_key(|event| event.revision));
-        (!events.is_empty()).then_some(EventBatch { events })
+        let changes: Vec<_> = changes.collect();
+        debug_assert!(changes.is_sorted_by_key(|change| change.revision.main));
+        (!changes.is_empty()).then_some(EventBatch { changes })
     }
 
-    pub(super) fn events(&self) -> &[WatchEvent] {
-        &self.events
+    pub(super) fn changes(&self) -> &[Change] {
+        &self.changes
     }
 
     /// Main revision of the first event.
     pub fn first(&self) -> i64 {
-        self.events[0].revision()
+        self.changes[0].revision.main
     }
 
     /// Main revision of the last event.
     pub fn last(&self) -> i64 {
-        self.events[self.events.len() - 1].revision()
+        self.changes[self.changes.len() - 1].revision.main
     }
 }
 
-#[derive(Debug)]
-pub(super) struct WatchEvent {
-    revision: i64,
-    delete: bool,
-    key: Bytes,
-    record: Bytes,
-    /// Whether the key may have existed before. Only the history can confirm it.
-    may_have_previous: bool,
-    plain: OnceLock<Bytes>,
-    /// With the previous key-value; falls back to `plain` where there is none.
-    with_previous: OnceLock<Bytes>,
+/// One loop's reference to a batch, with the events that this loop has encoded. The loop only reads the shared batch.
+pub(super) struct LoopBatch {
+    shared: Arc<EventBatch>,
+    plain: Encodings,
+    with_previous: Encodings,
 }
 
-const EVENTS_TAG: u8 = 11 << 3 | 2; // WatchResponse.events
-const TYPE_TAG: u8 = 1 << 3; // Event.type
-const KV_TAG: u8 = 2 << 3 | 2; // Event.kv
-const PREV_KV_TAG: u8 = 3 << 3 | 2; // Event.prev_kv
-const DELETE: u8 = 1;
+/// A place for each event of a batch, allocated at the first use.
+#[derive(Default)]
+struct Encodings(OnceLock<Box<[OnceLock<Bytes>]>>);
 
-impl WatchEvent {
-    fn new(change: Change) -> WatchEvent {
-        WatchEvent {
-            revision: change.revision.main,
-            delete: change.kind == ChangeKind::Delete,
-            key: change.key,
-            record: change.record,
-            may_have_previous: change.prev.is_some(),
-            plain: OnceLock::new(),
-            with_previous: OnceLock::new(),
-        }
+impl Encodings {
+    fn of(&self, batch: &EventBatch, at: u32) -> &OnceLock<Bytes> {
+        &self.0.get_or_init(|| batch.changes.iter().map(|_| OnceLock::new()).collect())[at as usize]
+    }
+}
+
+impl LoopBatch {
+    pub(super) fn new(shared: Arc<EventBatch>) -> LoopBatch {
+        LoopBatch { shared, plain: Encodings::default(), with_previous: Encodings::default() }
     }
 
-    pub(super) fn revision(&self) -> i64 {
-        self.revision
-    }
-
-    pub(super) fn key(&self) -> &Bytes {
-        &self.key
-    }
-
-    pub(super) fn is_delete(&self) -> bool {
-        self.delete
+    pub(super) fn changes(&self) -> &[Change] {
+        self.shared.changes()
     }
 
     /// The event as a field of WatchResponse, tag and length included.
-    pub(super) fn encoded(&self) -> Bytes {
-        self.plain.get_or_init(|| encode(self.delete, &self.record, None)).clone()
+    pub(super) fn encoded(&self, at: u32, arena: &mut BytesMut) -> Bytes {
+        let change = &self.changes()[at as usize];
+        self.plain.of(&self.shared, at).get_or_init(|| encode_change(change, None, arena)).clone()
     }
 
-    /// Like `encoded`, with the previous key-value if there is one and it is not compacted.
-    pub(super) fn encoded_with_previous(&self, view: Contents<'_>) -> Result<Bytes, engine::Error> {
-        if let Some(done) = self.with_previous.get() {
-            return Ok(done.clone());
-        }
-        let mut buffer = Vec::new();
-        let encoded = match self.previous(view, &mut buffer)? {
-            Some(record) => encode(self.delete, &self.record, Some(record)),
-            None => self.encoded(),
-        };
-        Ok(self.with_previous.get_or_init(|| encoded).clone())
-    }
-
-    /// The previous key-value; `None` for a new key, or if that revision is compacted.
-    fn previous<'v>(
+    /// Like `encoded`, with the previous key-value if there is one and it is not compacted. `None` if that is not
+    /// cached. Calls `view` only if it needs to read.
+    pub(super) fn encoded_with_previous<'v>(
         &self,
-        view: Contents<'v>,
-        buffer: &'v mut Vec<u8>,
-    ) -> Result<Option<&'v [u8]>, engine::Error> {
-        let before = self.revision - 1;
-        if !self.may_have_previous || before < view.compact_revision() || self.begins_a_generation() {
-            return Ok(None);
+        at: u32,
+        view: impl FnOnce() -> Contents<'v>,
+        arena: &mut BytesMut,
+    ) -> Result<Option<Bytes>, engine::Error> {
+        let change = &self.changes()[at as usize];
+        if change.prev.is_none() {
+            return Ok(Some(self.encoded(at, arena)));
         }
-        match view.get(&self.key, before)? {
-            Some(item) => item.read_record(buffer).map(Some),
-            None => Ok(None),
+        let place = self.with_previous.of(&self.shared, at);
+        if let Some(encoded) = place.get() {
+            return Ok(Some(encoded.clone()));
         }
+        let encoded = view().if_cached(|view| -> Result<Bytes, engine::Error> {
+            let mut buffer = Vec::new();
+            let previous = match previous_record(change, view)? {
+                Some(record) => Some(view.read_record(record, &mut buffer)?),
+                None => None,
+            };
+            Ok(encode_change(change, previous, arena))
+        });
+        Ok(encoded.ok().transpose()?.map(|encoded| place.get_or_init(|| encoded).clone()))
     }
+}
 
-    /// etcd's IsCreate. Such a put has no previous key-value even if the same transaction deleted one.
-    fn begins_a_generation(&self) -> bool {
-        let created = |kv: KeyValue| kv.create_revision == self.revision;
-        !self.delete && KeyValue::decode(self.record.clone()).is_ok_and(created)
+/// The key's record at the revision before the change; `None` for a new key, or if that revision is compacted.
+fn previous_record<'v>(
+    change: &Change,
+    view: Contents<'v>,
+) -> Result<Option<StoredRecord<'v>>, engine::Error> {
+    let revision = change.revision.main;
+    match &change.prev {
+        None => Ok(None),
+        Some(_) if revision <= view.compact_revision() => Ok(None),
+        Some(head) if head.modified < revision => view.record_of_head(head).map(Some),
+        // The same transaction has changed the key before. etcd's IsCreate: if it has also created the key, a put has
+        // no previous key-value.
+        Some(head) if head.create == revision && change.kind == ChangeKind::Put => Ok(None),
+        Some(_) => view.get(&change.key, revision - 1)?.map(|item| item.stored_record()).transpose(),
     }
+}
+
+fn encode_change(change: &Change, previous: Option<&[u8]>, arena: &mut BytesMut) -> Bytes {
+    let delete = change.kind == ChangeKind::Delete;
+    if change.record.len() + previous.map_or(0, <[u8]>::len) > MAX_IN_ARENA_BYTES {
+        return encode(delete, &change.record, previous);
+    }
+    arena.clear();
+    append(delete, &change.record, previous, arena);
+    arena.split().freeze()
 }
 
 /// An event in the history, which is neither copied nor decompressed before it is encoded.
@@ -189,24 +198,19 @@ fn event_length(delete: bool, record_len: usize, previous_len: Option<usize>) ->
 }
 
 fn encode(delete: bool, record: &[u8], previous: Option<&[u8]>) -> Bytes {
-    let length = event_length(delete, record.len(), previous.map(<[u8]>::len));
-    let mut out = BytesMut::with_capacity(wire::bytes_len(length));
-    out.put_u8(EVENTS_TAG);
-    put_varint(&mut out, length);
-    if delete {
-        out.put_slice(&[TYPE_TAG, DELETE]);
-    }
-    out.put_u8(KV_TAG);
-    put_varint(&mut out, record.len());
-    out.put_slice(record);
-    if let Some(previous) = previous {
-        out.put_u8(PREV_KV_TAG);
-        put_varint(&mut out, previous.len());
-        out.put_slice(previous);
-    }
+    let mut out = BytesMut::new();
+    append(delete, record, previous, &mut out);
     out.freeze()
 }
 
-fn put_varint(out: &mut BytesMut, number: usize) {
-    wire::varint(out, number as u64);
+fn append(delete: bool, record: &[u8], previous: Option<&[u8]>, out: &mut BytesMut) {
+    let length = event_length(delete, record.len(), previous.map(<[u8]>::len));
+    out.reserve(wire::bytes_len(length));
+    wire::begin_bytes(out, EVENTS_FIELD, length);
+    // The type of a deletion is 1, and that of a put 0.
+    wire::bool(out, TYPE_FIELD, delete);
+    wire::bytes(out, KV_FIELD, record);
+    if let Some(previous) = previous {
+        wire::bytes(out, PREV_KV_FIELD, previous);
+    }
 }

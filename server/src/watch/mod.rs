@@ -26,16 +26,17 @@
 //!
 //! The same happens if a previous value is not in the page cache. `catch_up` then waits for `fetch`.
 //!
-//! A loop's watchers are accessed only on that loop's thread. An event is encoded once, and shared by its watchers on
-//! all loops.
+//! A loop's watchers are accessed only on that loop's thread. A batch is posted only to the loops that may watch one of
+//! its keys (`router`). Each of them holds one reference to it, and encodes an event once for all its watchers, so
+//! loops write nothing that they share for an event or a delivery.
 //!
 //! # Why no event is lost or duplicated
 //!
-//! A new watcher first registers with its loop, and then reads the current revision R. Every batch after R is posted to
-//! the loop, because the apply stage checks for registered loops after it publishes. A batch up to R may arrive too,
-//! and is skipped because its revision is below the cursor. The same comparison makes the switch from unsynced to
-//! synced safe: the watcher has read history up to some view's revision, and posts up to that revision are below its
-//! cursor.
+//! A new watcher first registers its range with the router, and then reads the current revision R. Every batch after R
+//! with a key in that range is posted to the loop, because the apply stage routes after it publishes. A batch up to R
+//! may arrive too, and is skipped because its revision is below the cursor. The same comparison makes the switch from
+//! unsynced to synced safe: the watcher has read history up to some view's revision, and posts up to that revision are
+//! below its cursor.
 //!
 //! When a snapshot replaces the state, no batch contains its changes. The loops are notified in order with the batches.
 //! Every watcher whose cursor, or whose loop's last seen revision, is below the new revision becomes unsynced.
@@ -43,18 +44,24 @@
 //! # Why progress notifications are monotonic
 //!
 //! A progress notification promises that no event up to its revision is still to come. It names the revision of the
-//! last post, and is sent after all posted events. It waits while an earlier response has a higher revision, which is
-//! possible because history is read from the store, ahead of the posts.
+//! last post, or of a later batch that was not for this loop, and is sent after all posted events. It waits while an
+//! earlier response has a higher revision, which is possible because history is read from the store, ahead of the
+//! posts.
 
 mod candidates;
 mod catch_up;
+mod delivery;
 mod events;
 mod fetch;
+mod filter;
 mod hub;
+mod progress;
 #[cfg(test)]
 mod random_tests;
 mod response;
+mod router;
 mod stream;
+mod stream_state;
 #[cfg(test)]
 mod test_harness;
 #[cfg(test)]

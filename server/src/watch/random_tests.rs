@@ -6,11 +6,13 @@ use std::time::Duration;
 use api::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use api::mvccpb::event::EventType;
 use bytes::Bytes;
+use front::loops::LoopId;
+use mutants::WatchFault;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::test_harness::Harness;
-use super::tests::{progress, request};
+use super::tests::{cancel, progress, request};
 
 /// Revision, key, whether it is a deletion.
 type Event = (i64, Bytes, bool);
@@ -169,6 +171,76 @@ fn run(seed: u64) -> Client {
         }
     }
     client
+}
+
+const LOOPS: usize = 16;
+const LOOP_SEEDS: u64 = 16;
+
+#[test]
+fn progress_neither_overtakes_nor_stalls_on_many_loops() {
+    (0..LOOP_SEEDS).for_each(run_on_many_loops);
+}
+
+#[test]
+fn planted_faults_of_routing_are_found() {
+    use WatchFault::{ClearsSharedBucket, IgnoresQueuedBatch, LeavesLoopWaiting};
+    for fault in [IgnoresQueuedBatch, LeavesLoopWaiting, ClearsSharedBucket] {
+        let run = std::thread::spawn(move || {
+            fault.plant();
+            (0..LOOP_SEEDS).for_each(run_on_many_loops);
+        });
+        assert!(run.join().is_err(), "{fault:?} was not found");
+    }
+}
+
+/// The seed orders the steps of the apply stage and of each loop. Each loop has one stream.
+fn run_on_many_loops(seed: u64) {
+    println!("seed {seed}");
+    let mut rng = ChaCha8Rng::seed_from_u64(seed);
+    let mut h = Harness::with_loops(usize::MAX, LOOPS);
+    let streams: Vec<_> = (0..LOOPS).map(|_| h.open()).collect();
+    let mut client = Client::default();
+    for step in 1..300 {
+        let stream = rng.random_range(0..LOOPS);
+        match rng.random_range(0..12) {
+            0 => watch(&mut rng, &mut h, stream, step, &mut client),
+            1 => {
+                // A second watcher of the same range comes and goes.
+                for (_, watcher) in client.watchers.range((stream, 0)..(stream + 1, 0)) {
+                    let twin =
+                        WatchCreateRequest { watch_id: -2, start_revision: 0, ..watcher.create.clone() };
+                    h.request(stream, &request(twin));
+                    h.request(stream, &cancel(-2));
+                }
+                let responses = h.responses(stream);
+                responses.iter().filter(|r| r.watch_id != -2).for_each(|r| client.receive(stream, r));
+            }
+            2 | 3 => {
+                h.put_all(&some_keys(&mut rng, 0.3), b"x");
+                h.make_visible();
+            }
+            4 | 5 => _ = h.route(),
+            6 | 7 => h.hub.deliver_posts(LoopId(stream as u16)),
+            8 => h.wake(stream),
+            9 => streams.iter().for_each(|stream| h.request(*stream, &progress())),
+            10 => h.now += Duration::from_secs(661),
+            _ => {
+                h.publish();
+                h.turn();
+                for at in 0..LOOPS {
+                    assert!(
+                        h.hub.state(LoopId(at as u16)).await_progress.is_empty(),
+                        "loop {at} still waits"
+                    );
+                }
+            }
+        }
+        receive(&mut h, &streams, &mut client);
+    }
+    h.publish();
+    h.turn();
+    receive(&mut h, &streams, &mut client);
+    client.check();
 }
 
 fn receive(h: &mut Harness, streams: &[usize], client: &mut Client) {

@@ -2,20 +2,52 @@
 
 use api::etcdserverpb::{ResponseHeader, WatchResponse};
 use bytes::{BufMut, Bytes, BytesMut};
-use front::grpc::Frame;
+use front::grpc::{Frame, StreamOut};
 use prost::Message;
+use state::wire;
 
+/// Watch id of a response that belongs to no watcher.
+pub(super) const NO_WATCHER: i64 = -1;
+
+const HEADER_FIELD: u32 = 1;
+const WATCH_ID_FIELD: u32 = 2;
 const FRAGMENT_FIELD: [u8; 2] = [7 << 3, 1];
 
 pub(super) fn plain(response: &WatchResponse, buffer: &mut BytesMut) -> Frame {
     Frame::encode(response, buffer)
 }
 
+/// Sends events, each already a tagged field, in one response or in fragments of less than `limit` bytes.
+pub(super) fn send_events(
+    header: &ResponseHeader,
+    watch_id: i64,
+    events: &[Bytes],
+    limit: Option<usize>,
+    out: &mut StreamOut<'_>,
+) {
+    let mut frames = Vec::new();
+    with_events(header, watch_id, events, limit, out.buffer(), |frame| frames.push(frame));
+    frames.into_iter().for_each(|frame| out.send(frame));
+}
+
+/// The usual response, without an allocation.
+pub(super) fn with_event(
+    header: &ResponseHeader,
+    watch_id: i64,
+    event: Bytes,
+    buffer: &mut BytesMut,
+) -> Frame {
+    let mut frame = Frame::build(buffer);
+    wire::message(frame.buffer(), HEADER_FIELD, header);
+    wire::int64(frame.buffer(), WATCH_ID_FIELD, watch_id);
+    frame.finish_with(event)
+}
+
 /// Sends a response with events, each already a tagged field. With a `limit` it is split into fragments.
 ///
 /// A fragment ends before the event that would bring it to `limit` bytes. A single event is never split. All fragments
 /// but the last have `fragment` set.
-pub(super) fn with_events(
+fn with_events(
     header: &ResponseHeader,
     watch_id: i64,
     events: &[Bytes],
@@ -84,7 +116,7 @@ fn encode_fragment(head: &WatchResponse, fragment: bool, events: &[Bytes], buffe
     if fragment {
         frame.buffer().put_slice(&FRAGMENT_FIELD);
     }
-    // The common case is one event: shared, not copied.
+    // A single event is shared, not copied.
     match events {
         [one] => frame.finish_with(one.clone()),
         many => {
@@ -112,6 +144,18 @@ mod tests {
         let (mut frames, mut arena) = (Vec::new(), BytesMut::new());
         with_events(&header, 4, events, limit, &mut arena, |frame| frames.push(frame));
         frames.iter().map(|f| WatchResponse::decode(f.message()).expect("a watch response")).collect()
+    }
+
+    #[test]
+    fn one_event_has_the_bytes_of_prost() {
+        for (watch_id, revision) in [(0, 0), (-7, i64::MAX), (300, 9)] {
+            let header = ResponseHeader { revision, cluster_id: u64::MAX, ..ResponseHeader::default() };
+            let (parsed, encoded) = event(10);
+            let expected =
+                WatchResponse { header: Some(header), watch_id, events: vec![parsed], ..Default::default() };
+            let frame = with_event(&header, watch_id, encoded, &mut BytesMut::new());
+            assert_eq!(frame.message(), expected.encode_to_vec());
+        }
     }
 
     #[test]

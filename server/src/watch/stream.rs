@@ -2,25 +2,23 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
 
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use bytes::Bytes;
-use engine::{KeyRange, View};
-use front::grpc::{Code, LARGE_RESPONSE_BYTES, Status, StreamOut};
+use engine::KeyRange;
+use front::grpc::{Code, Status, StreamOut};
 use front::loops::LoopId;
 use mutants::fault;
 use spans::{Span, Value};
 
 use super::catch_up;
-use super::hub::{Delivery, Hub, LoopState, StreamState};
-use super::response;
+use super::delivery::deliver;
+use super::hub::{Hub, LoopState};
+use super::progress::Progress;
+use super::response::{self, NO_WATCHER};
 use super::watcher::Watcher;
 use crate::limits::MAX_WATCHERS;
-
-/// Watch id of a response that belongs to no watcher.
-const NO_WATCHER: i64 = -1;
 
 /// The stream is closed if the client leaves more responses unread. Events do not count, because they wait in the
 /// store.
@@ -40,13 +38,14 @@ pub(crate) struct WatchStream {
     number: u64,
     next_auto_id: i64,
     unread_responses: usize,
-    next_tick: Option<Instant>,
+    progress: Progress,
     span: Option<Span>,
 }
 
 impl WatchStream {
     pub(super) fn new(hub: Arc<Hub>, id: LoopId, number: u64) -> WatchStream {
-        WatchStream { hub, id, number, next_auto_id: 0, unread_responses: 0, next_tick: None, span: None }
+        let progress = Progress::new(hub.options.progress_interval, number);
+        WatchStream { hub, id, number, next_auto_id: 0, unread_responses: 0, progress, span: None }
     }
 
     /// Gives each watcher a child span of `span`.
@@ -107,7 +106,8 @@ impl WatchStream {
 
     fn create(&mut self, request: &WatchCreateRequest, out: &mut StreamOut<'_>) {
         let hub = self.hub.clone();
-        hub.expect_events(self.id);
+        let range = watched_range(request);
+        hub.expect_events(self.id, &range);
         let view = hub.reader.view();
         let current = view.revision();
         let mut state = hub.state(self.id);
@@ -115,7 +115,7 @@ impl WatchStream {
             // This loop had no watchers, so earlier batches were not posted and are not needed.
             state.seen = state.seen.max(current);
         }
-        let accepted = self.accept(request, current, &mut state);
+        let accepted = self.accept(request, &range, current, &mut state);
         drop(state);
         let mut reply = WatchResponse {
             header: Some((hub.header)(current)),
@@ -126,20 +126,21 @@ impl WatchStream {
         match accepted {
             Ok(watch_id) => reply.watch_id = watch_id,
             Err(reason) => {
-                hub.forget(self.id, 1);
+                hub.forget(self.id, &range);
                 reply.canceled = true;
                 reply.cancel_reason = reason.to_owned();
             }
         }
         self.reply(&reply, out);
-        if request.progress_notify && self.next_tick.is_none() {
-            self.next_tick = Some(out.now() + self.tick_interval());
+        if request.progress_notify {
+            self.progress.start_ticks(out.now());
         }
     }
 
     fn accept(
         &mut self,
         request: &WatchCreateRequest,
+        range: &KeyRange,
         current: i64,
         state: &mut LoopState,
     ) -> Result<i64, &'static str> {
@@ -150,7 +151,6 @@ impl WatchStream {
         if request.start_revision < 0 {
             return Err(COMPACTED);
         }
-        let range = watched_range(request);
         if range.is_empty() {
             return Err(EMPTY_RANGE);
         }
@@ -166,7 +166,7 @@ impl WatchStream {
             id if stream.knows(id) => return Err(DUPLICATE_ID),
             id => id,
         };
-        let mut watcher = Watcher::new(range, request, current);
+        let mut watcher = Watcher::new(range.clone(), request, current);
         watcher.span = self.span.as_ref().map(|span| describe(span, request));
         if !watcher.synced {
             self.hub.counters.lagging.fetch_add(1, Ordering::Relaxed);
@@ -203,100 +203,38 @@ impl WatchStream {
 
     /// Like `advance`, but reads history only if at most `max_unsynced` watchers need it.
     fn run(&mut self, max_unsynced: usize, out: &mut StreamOut<'_>) {
-        let hub = self.hub.clone();
+        let hub = &*self.hub;
         let mut state = hub.state(self.id);
         let LoopState { seen, streams, index, await_progress, .. } = &mut *state;
         let stream = streams.get_mut(&self.number).expect("the stream is registered while it lives");
         // Only a slice that still waits puts it back, because it blocks all later claims.
         let claim = stream.claim.take();
-        fault!(Mutant::ProgressOvertakes, self.progress(&hub, stream, *seen, out));
-        if let Err(error) = deliver(&hub, stream, out) {
+        fault!(Mutant::ProgressOvertakes, self.progress.send(hub, stream, seen, out));
+        if let Err(error) = deliver(hub, stream, out) {
             return close_with_error(&error, out);
         }
-        let mut pending_progress = self.progress(&hub, stream, *seen, out);
+        let mut pending_progress = self.progress.send(hub, stream, seen, out);
         let mut behind = false;
         if stream.unsynced.len() > max_unsynced {
             stream.claim = claim;
             behind = true;
         } else if !stream.unsynced.is_empty() {
-            match catch_up::slice(&hub, self.number, stream, index, claim, out) {
-                Ok(caught_up) => {
-                    behind = !caught_up.done && stream.claim.is_none() && !stream.is_fetching();
-                    hub.forget(self.id, caught_up.canceled);
-                }
-                Err(error) => return close_with_error(&error, out),
+            if let Err(error) = catch_up::slice(hub, self.number, stream, index, claim, out) {
+                return close_with_error(&error, out);
             }
-            pending_progress = self.progress(&hub, stream, *seen, out);
+            behind = !stream.unsynced.is_empty() && stream.claim.is_none() && !stream.is_fetching();
+            pending_progress = self.progress.send(hub, stream, seen, out);
         }
-        if let Some(from) = pending_progress {
-            await_progress.insert(self.number, from);
+        match pending_progress {
+            Some(from) => hub.await_revision(self.id, &mut state, self.number, from),
+            None => _ = await_progress.remove(&self.number),
         }
         drop(state);
         if behind && out.ready() {
             out.wake_at(out.now());
-        } else if let Some(at) = self.next_tick.filter(|at| *at > out.now()) {
+        } else if let Some(at) = self.progress.next_tick().filter(|at| *at > out.now()) {
             out.wake_at(at);
         }
-    }
-
-    /// Sends requested and periodic progress notifications.
-    ///
-    /// A notification names the revision up to which this loop has seen all events. It follows `deliver`, so synced
-    /// watchers have received their events up to there. But history is read from the store, ahead of the posts, so a
-    /// response may already have named a higher revision. The notification must not go backward, so it then waits, and
-    /// this returns the revision that it waits for.
-    fn progress(
-        &mut self,
-        hub: &Hub,
-        stream: &mut StreamState,
-        seen: i64,
-        out: &mut StreamOut<'_>,
-    ) -> Option<i64> {
-        // A watcher that became unsynced after the request must catch up first.
-        let progress_requested_at = stream.progress_requested_at.filter(|at| stream.is_synced_at(*at));
-        let ticks = self.next_tick.is_some_and(|at| at <= out.now());
-        if progress_requested_at.is_none() && !ticks {
-            return None;
-        }
-        let from = stream.sent_revision.max(progress_requested_at.unwrap_or(0));
-        if seen < from {
-            return Some(from);
-        }
-        stream.sent_revision = seen;
-        let header = Some((hub.header)(seen));
-        let notify = |watch_id, out: &mut StreamOut<'_>| {
-            let reply = WatchResponse { header, watch_id, ..WatchResponse::default() };
-            let frame = response::plain(&reply, out.buffer());
-            out.send(frame);
-        };
-        if progress_requested_at.is_some() {
-            stream.progress_requested_at = None;
-            notify(NO_WATCHER, out);
-        }
-        if ticks {
-            let mut quiet = Vec::new();
-            for (watch_id, watcher) in &mut stream.watchers {
-                let active = std::mem::take(&mut watcher.active);
-                if watcher.progress && watcher.synced && !active && seen >= watcher.start {
-                    quiet.push(*watch_id);
-                }
-            }
-            quiet.sort_unstable();
-            for watch_id in quiet {
-                if out.ready() {
-                    notify(watch_id, out);
-                }
-            }
-            let wanted = stream.watchers.values().any(|w| w.progress);
-            self.next_tick = wanted.then(|| out.now() + self.tick_interval());
-        }
-        None
-    }
-
-    /// The interval plus up to 10% of jitter for each stream, so that streams do not all tick together.
-    fn tick_interval(&self) -> std::time::Duration {
-        let interval = self.hub.options.progress_interval;
-        interval + interval / 1000 * (self.number.wrapping_mul(37) % 100) as u32
     }
 
     fn reply(&mut self, reply: &WatchResponse, out: &mut StreamOut<'_>) {
@@ -323,81 +261,6 @@ fn watched_range(request: &WatchCreateRequest) -> KeyRange {
 fn close_with_error(error: &engine::Error, out: &mut StreamOut<'_>) {
     tracing::error!(%error, "watch can not read history");
     out.finish(Status::new(Code::DataLoss, format!("etcdserver: {error}")));
-}
-
-/// Sends the events posted since the stream last ran. Under backpressure or without memory a watcher becomes unsynced:
-/// it keeps its cursor, and reads the events from history later.
-fn deliver(hub: &Hub, stream: &mut StreamState, out: &mut StreamOut<'_>) -> Result<(), engine::Error> {
-    if stream.deliveries.is_empty() {
-        return Ok(());
-    }
-    let mut view: Option<View> = None;
-    let mut events = Vec::new();
-    let mut deliveries = std::mem::take(&mut stream.deliveries);
-    for delivery in deliveries.drain(..) {
-        let Some(watcher) = stream.watchers.get_mut(&delivery.watch_id) else { continue };
-        if !watcher.synced || delivery.revision < watcher.next {
-            continue;
-        }
-        if !out.ready() || !encode_events(hub, &delivery, watcher, &mut view, &mut events)? {
-            watcher.synced = false;
-            watcher.next = delivery.revision;
-            stream.unsynced.insert(delivery.watch_id);
-            hub.counters.lagging.fetch_add(1, Ordering::Relaxed);
-            continue;
-        }
-        let limit = watcher.fragment.then_some(hub.options.fragment_bytes);
-        let header = (hub.header)(delivery.revision);
-        stream.sent_revision = stream.sent_revision.max(delivery.revision);
-        send_events(&header, delivery.watch_id, &events, limit, out);
-        hub.counters.events.fetch_add(events.len() as u64, Ordering::Relaxed);
-        watcher.active = true;
-        watcher.next = delivery.revision + 1;
-    }
-    stream.deliveries = deliveries;
-    Ok(())
-}
-
-/// Fills `events` for one delivery. Returns false if the budget has no room for them, or a previous value is not cached.
-fn encode_events(
-    hub: &Hub,
-    delivery: &Delivery,
-    watcher: &Watcher,
-    view: &mut Option<View>,
-    events: &mut Vec<Bytes>,
-) -> Result<bool, engine::Error> {
-    events.clear();
-    let mut bytes = 0;
-    for event in delivery.events() {
-        let encoded = match watcher.previous {
-            false => event.encoded(),
-            true => {
-                let view = view.get_or_insert_with(|| hub.reader.view());
-                let Ok(encoded) = view.contents().if_cached(|view| event.encoded_with_previous(view)) else {
-                    return Ok(false);
-                };
-                encoded?
-            }
-        };
-        bytes += encoded.len();
-        if bytes >= LARGE_RESPONSE_BYTES && !hub.budget.has_room(catch_up::COPIES * bytes) {
-            return Ok(false);
-        }
-        events.push(encoded);
-    }
-    Ok(true)
-}
-
-pub(super) fn send_events(
-    header: &api::etcdserverpb::ResponseHeader,
-    watch_id: i64,
-    events: &[Bytes],
-    limit: Option<usize>,
-    out: &mut StreamOut<'_>,
-) {
-    let mut frames = Vec::new();
-    response::with_events(header, watch_id, events, limit, out.buffer(), |frame| frames.push(frame));
-    frames.into_iter().for_each(|frame| out.send(frame));
 }
 
 /// A watcher's span, with etcd's attributes.
@@ -427,7 +290,7 @@ fn remove(hub: &Hub, id: LoopId, number: u64, watch_id: i64) -> bool {
         hub.counters.lagging.fetch_sub(1, Ordering::Relaxed);
     }
     drop(state);
-    hub.forget(id, 1);
+    hub.forget(id, &watcher.range);
     true
 }
 
@@ -439,6 +302,7 @@ impl Drop for WatchStream {
         await_progress.remove(&self.number);
         for watcher in stream.watchers.values() {
             index.unregister(&watcher.range, watcher.registration);
+            self.hub.forget(self.id, &watcher.range);
         }
         drop(state);
         if stream.is_fetching() {
@@ -446,6 +310,5 @@ impl Drop for WatchStream {
         }
         self.hub.counters.lagging.fetch_sub(stream.unsynced.len() as i64, Ordering::Relaxed);
         self.hub.counters.streams.fetch_sub(1, Ordering::Relaxed);
-        self.hub.forget(self.id, stream.watchers.len());
     }
 }

@@ -1,4 +1,4 @@
-//! Test harness: a store, a hub with one event loop, and watch streams, all stepped manually.
+//! Test harness: a store, a hub with its event loops, and watch streams, all stepped manually.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,7 +20,9 @@ pub(super) struct Harness {
     pub(super) store: Store,
     pub(super) hub: Arc<Hub>,
     pub(super) now: Instant,
-    posts: VecDeque<EventBatch>,
+    loops: usize,
+    /// Batches that readers see, and that the hub has not got yet.
+    unrouted: VecDeque<EventBatch>,
     batch: Vec<engine::Change>,
     /// Every event since the last `take_log`: revision, key, whether it is a deletion.
     log: Vec<(i64, bytes::Bytes, bool)>,
@@ -37,17 +39,23 @@ struct Client {
 
 impl Harness {
     pub(super) fn new(fragment_bytes: usize) -> Harness {
+        Harness::with_loops(fragment_bytes, 1)
+    }
+
+    /// New streams go to the loops in turn.
+    pub(super) fn with_loops(fragment_bytes: usize, loops: usize) -> Harness {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let file = OsFile::open(&dir.path().join("db")).expect("a file");
         let store = Store::open(Arc::new(file), engine::Options::default()).expect("a store");
         let header = Box::new(|revision| ResponseHeader { revision, ..ResponseHeader::default() });
         let options = WatchOptions { progress_interval: Duration::from_secs(600), fragment_bytes };
-        let hub = Arc::new(Hub::new(store.reader(), Loops::prepare(1).inbox(), header, options));
+        let hub = Arc::new(Hub::new(store.reader(), Loops::prepare(loops).inbox(), header, options));
         Harness {
             store,
             hub,
             now: Instant::now(),
-            posts: VecDeque::new(),
+            loops,
+            unrouted: VecDeque::new(),
             batch: Vec::new(),
             log: Vec::new(),
             streams: Vec::new(),
@@ -57,7 +65,7 @@ impl Harness {
 
     pub(super) fn open(&mut self) -> usize {
         let end = FakeStreamClient::new(BOUND);
-        let stream = self.hub.open(end.waker());
+        let stream = self.hub.open_on(LoopId((self.streams.len() % self.loops) as u16), end.waker());
         self.streams.push(Client { stream, end, stalled: false });
         self.streams.len() - 1
     }
@@ -116,15 +124,22 @@ impl Harness {
 
     /// Ends the apply stage's batch.
     pub(super) fn publish(&mut self) {
-        self.store.publish();
-        if let Some(batch) = EventBatch::new(self.batch.drain(..))
-            && self.hub.expects_events(LoopId(0))
-        {
-            self.posts.push_back(batch);
-        }
+        self.make_visible();
+        while self.route() {}
     }
 
-    /// Processes the loop's inbox, and runs the streams that were woken.
+    /// The first half of `publish`: readers see the batch.
+    pub(super) fn make_visible(&mut self) {
+        self.store.publish();
+        self.unrouted.extend(EventBatch::new(self.batch.drain(..)));
+    }
+
+    /// The second half of `publish`, for one batch. Returns whether there was one.
+    pub(super) fn route(&mut self) -> bool {
+        self.unrouted.pop_front().map(|batch| self.hub.publish(batch)).is_some()
+    }
+
+    /// Processes the loops' inboxes, and runs the streams that were woken.
     pub(super) fn turn(&mut self) {
         self.post();
         for at in 0..self.streams.len() {
@@ -132,11 +147,9 @@ impl Harness {
         }
     }
 
-    /// Processes the loop's inbox without running any stream.
+    /// Processes the loops' inboxes without running any stream.
     pub(super) fn post(&mut self) {
-        while let Some(batch) = self.posts.pop_front() {
-            self.hub.on_batch(LoopId(0), &Arc::new(batch));
-        }
+        (0..self.loops).for_each(|at| self.hub.deliver_posts(LoopId(at as u16)));
     }
 
     /// Runs a stream whose timer has fired, without processing the inbox.

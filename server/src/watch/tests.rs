@@ -6,6 +6,7 @@ use api::etcdserverpb::{
 };
 use api::mvccpb::event::EventType;
 use bytes::Bytes;
+use front::loops::LoopId;
 use std::time::Duration;
 
 use super::test_harness::Harness;
@@ -19,7 +20,7 @@ pub(super) fn request(create: WatchCreateRequest) -> WatchRequest {
     WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
 }
 
-fn cancel(watch_id: i64) -> WatchRequest {
+pub(super) fn cancel(watch_id: i64) -> WatchRequest {
     WatchRequest { request_union: Some(RequestUnion::CancelRequest(WatchCancelRequest { watch_id })) }
 }
 
@@ -346,7 +347,7 @@ fn closing_leaves_nothing_behind() {
     for counter in [&counters.streams, &counters.watchers, &counters.lagging] {
         assert_eq!(counter.load(std::sync::atomic::Ordering::Relaxed), 0);
     }
-    assert!(!h.hub.expects_events(front::loops::LoopId(0)));
+    assert!(!h.hub.has_watchers());
 }
 
 #[test]
@@ -376,6 +377,60 @@ fn a_post_wakes_only_the_streams_it_concerns() {
     harness.publish();
     harness.post();
     assert_eq!(harness.woken(), [9]);
+}
+
+#[test]
+fn a_batch_is_posted_only_to_the_loops_that_watch_its_keys() {
+    let mut h = Harness::with_loops(usize::MAX, 70);
+    for at in 0..70 {
+        let stream = h.open();
+        let prefix =
+            WatchCreateRequest { range_end: format!("/{at:02}0").into(), ..create(&format!("/{at:02}/")) };
+        h.request(stream, &request(if at % 2 == 0 { prefix } else { create(&format!("/{at:02}/k")) }));
+    }
+    h.request(8, &cancel(0));
+    h.request(8, &request(create("other")));
+    h.put_all(&[b"/02/k", b"/03/k", b"/05/other", b"/08/k", b"/66/k"], b"1");
+    h.publish();
+    let posts = |at: &u16| {
+        let mut posts = 0;
+        h.hub.router.drain(LoopId(*at), |_| posts += 1);
+        posts
+    };
+    assert_eq!(Vec::from_iter((0..70).filter(|at| posts(at) > 0)), [2, 3, 66]);
+    h.request(9, &progress());
+    assert_eq!(lines(&h.responses(9)), ["#0 r1 created", "#-1 r2"]);
+}
+
+#[test]
+fn a_snapshot_does_not_repeat_the_history_that_a_loop_has_skipped() {
+    let mut h = Harness::new(usize::MAX);
+    let s = h.open();
+    h.request(s, &request(create("a")));
+    (0..3).for_each(|_| h.put(b"b", b"1"));
+    h.compact(4);
+    step(&mut h);
+    h.put(b"a", b"1");
+    h.make_visible();
+    h.hub.installed(5);
+    h.turn();
+    assert_eq!(lines(&h.responses(s)), ["#0 r1 created", "#0 r5 a=1@5v1"]);
+}
+
+#[test]
+fn the_previous_value_is_that_before_the_transaction() {
+    let mut h = Harness::with_loops(usize::MAX, 2);
+    for s in [h.open(), h.open()] {
+        h.request(s, &request(WatchCreateRequest { prev_kv: true, ..create("a") }));
+    }
+    h.put_all(&[b"a", b"a"], b"1");
+    h.put_all(&[b"a", b"a"], b"2");
+    h.delete(&[b"a"]);
+    step(&mut h);
+    let expected =
+        ["#0 r2 a=1@2v1 a=1@2v2", "#0 r3 a=2@3v3(was 1@2) a=2@3v4(was 1@2)", "#0 r4 -a@4(was 2@3)"];
+    (0..2).for_each(|s| assert_eq!(lines(&h.responses(s))[1..], expected));
+    assert_eq!(h.hub.counters().events.load(std::sync::atomic::Ordering::Relaxed), 10);
 }
 
 #[test]

@@ -15,6 +15,7 @@ mod operator;
 mod replay;
 mod transaction;
 mod wal;
+mod watch;
 
 #[doc(hidden)]
 pub use activity::ActivityFault;
@@ -33,6 +34,8 @@ pub use planting::{plant, plant_fault, planted_fault};
 pub use replay::ReplayFault;
 pub use transaction::TransactionFault;
 pub use wal::WalFault;
+#[doc(hidden)]
+pub use watch::WatchFault;
 
 /// Runs a wrong statement if the fault is planted in this thread. The second form replaces a variable's value.
 ///

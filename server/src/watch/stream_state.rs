@@ -1,0 +1,159 @@
+//! The part of a stream that its loop's posts change: its watchers, and the events that are queued for them.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+use engine::ChangeKind;
+use front::grpc::{Claim, StreamWaker};
+use front::loops::LoopId;
+use mutants::fault;
+use state::watch_index::FoldedMultiply;
+
+use super::events::LoopBatch;
+use super::fetch::HistoryFetch;
+use super::watcher::Watcher;
+
+pub(super) struct StreamState {
+    pub(super) loop_id: LoopId,
+    pub(super) waker: StreamWaker,
+    pub(super) watchers: HashMap<i64, Watcher, FoldedMultiply>,
+    /// The ids of the watchers that are not `synced`. With this and `starts`, a request visits no synced watcher.
+    pub(super) unsynced: BTreeSet<i64>,
+    /// The start revision and id of each watcher that has one.
+    starts: BTreeSet<(i64, i64)>,
+    /// The ids of watchers canceled by a compaction. As in etcd, an id stays in use until the client cancels it too,
+    /// and until then the stream ignores progress requests.
+    pub(super) compacted: BTreeSet<i64>,
+    pub(super) deliveries: Vec<Delivery>,
+    pub(super) is_affected: bool,
+    /// The highest revision in any response of this stream.
+    pub(super) sent_revision: i64,
+    /// The store's revision at the pending progress request.
+    pub(super) progress_requested_at: Option<i64>,
+    /// The stream's place in the queue for memory and the size of its next slice of history, while that waits.
+    pub(super) claim: Option<(Claim, usize)>,
+    /// The last load of history from the device.
+    pub(super) fetch: Option<HistoryFetch>,
+}
+
+/// The events of one revision for one watcher, queued until its stream runs.
+pub(super) struct Delivery {
+    pub(super) watch_id: i64,
+    pub(super) revision: i64,
+    pub(super) batch: Arc<LoopBatch>,
+    first: u32,
+    more: Vec<u32>,
+}
+
+impl Delivery {
+    /// The positions of the events in the batch.
+    pub(super) fn events(&self) -> impl Iterator<Item = u32> {
+        std::iter::once(self.first).chain(self.more.iter().copied())
+    }
+}
+
+impl StreamState {
+    pub(super) fn new(loop_id: LoopId, waker: StreamWaker) -> StreamState {
+        StreamState {
+            loop_id,
+            waker,
+            watchers: HashMap::default(),
+            unsynced: BTreeSet::new(),
+            starts: BTreeSet::new(),
+            compacted: BTreeSet::new(),
+            deliveries: Vec::new(),
+            is_affected: false,
+            sent_revision: 0,
+            progress_requested_at: None,
+            claim: None,
+            fetch: None,
+        }
+    }
+
+    pub(super) fn is_fetching(&self) -> bool {
+        self.fetch.as_ref().is_some_and(|fetch| fetch.until().is_none())
+    }
+
+    pub(super) fn insert(&mut self, watch_id: i64, watcher: Watcher) {
+        if !watcher.synced {
+            self.unsynced.insert(watch_id);
+        }
+        if watcher.start != 0 {
+            self.starts.insert((watcher.start, watch_id));
+        }
+        self.watchers.insert(watch_id, watcher);
+    }
+
+    pub(super) fn remove(&mut self, watch_id: i64) -> Option<Watcher> {
+        let watcher = self.watchers.remove(&watch_id)?;
+        if self.watchers.len() < self.watchers.capacity() / 4 {
+            self.watchers.shrink_to(2 * self.watchers.len());
+        }
+        self.unsynced.remove(&watch_id);
+        self.starts.remove(&(watcher.start, watch_id));
+        Some(watcher)
+    }
+
+    pub(super) fn unsynced_watchers(&self) -> impl Iterator<Item = (i64, &Watcher)> {
+        self.unsynced.iter().map(|watch_id| (*watch_id, &self.watchers[watch_id]))
+    }
+
+    pub(super) fn knows(&self, watch_id: i64) -> bool {
+        self.watchers.contains_key(&watch_id) || self.compacted.contains(&watch_id)
+    }
+
+    /// Whether every watcher is synced at `current`, so that a progress request can be served.
+    pub(super) fn is_synced_at(&self, current: i64) -> bool {
+        let have_started = self.starts.last().is_none_or(|(start, _)| *start <= current);
+        self.compacted.is_empty() && !self.watchers.is_empty() && self.unsynced.is_empty() && have_started
+    }
+
+    /// Marks synced watchers as unsynced if they miss events between `seen` and `current`, and returns their count.
+    /// Queued deliveries are dropped and read again from history.
+    pub(super) fn fall_behind(&mut self, seen: i64, current: i64) -> i64 {
+        let StreamState { watchers, unsynced, deliveries, .. } = self;
+        let mut lagging = 0;
+        let mut lag_from = |watch_id: i64, watcher: &mut Watcher, next: i64| {
+            watcher.synced = false;
+            watcher.next = next;
+            unsynced.insert(watch_id);
+            lagging += 1;
+        };
+        // A watcher's first delivery is its oldest. After that it is unsynced.
+        for Delivery { watch_id, revision, .. } in deliveries.drain(..) {
+            let watcher = watchers.get_mut(&watch_id);
+            if let Some(watcher) = watcher.filter(|watcher| watcher.synced && revision >= watcher.next) {
+                lag_from(watch_id, watcher, revision);
+            }
+        }
+        for (watch_id, watcher) in watchers.iter_mut().filter(|(_, watcher)| watcher.synced) {
+            let next = watcher.next.max(seen + 1);
+            fault!(Mutant::HistoryRepeated, let next = watcher.start);
+            if next <= current {
+                lag_from(*watch_id, watcher, next);
+            }
+        }
+        lagging
+    }
+
+    /// Queues an event for a watcher. Returns whether the watcher accepts it.
+    pub(super) fn note(&mut self, watch_id: i64, batch: &Arc<LoopBatch>, at: u32) -> bool {
+        let Some(watcher) = self.watchers.get_mut(&watch_id) else { return false };
+        let change = &batch.changes()[at as usize];
+        let revision = change.revision.main;
+        if !watcher.synced || !watcher.accepts(revision, change.kind == ChangeKind::Delete) {
+            return false;
+        }
+        let known =
+            watcher.open.filter(|(of, _)| *of == revision).and_then(|(_, at)| self.deliveries.get_mut(at));
+        if let Some(delivery) = known.filter(|d| d.watch_id == watch_id && d.revision == revision) {
+            delivery.more.push(at);
+            fault!(Mutant::EventsDoubled, delivery.more.push(at));
+            return true;
+        }
+        watcher.open = Some((revision, self.deliveries.len()));
+        let batch = batch.clone();
+        self.deliveries.push(Delivery { watch_id, revision, batch, first: at, more: Vec::new() });
+        true
+    }
+}
