@@ -1,17 +1,19 @@
 //! The state machine as raft sees it in a server. It responds to the local callers of each batch.
 
+mod maintenance;
+
 use std::cell::Cell;
 use std::mem;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
 use engine::{Applied, Contents, Store, View, WriteHints};
 use front::grpc::{self, CallId, Frame, Status};
 use replication::{
-    Apply, ConcurrentWork, Detached, Inspect, Leadership, Maintain, Maintenance, MembershipChange, Position,
-    Prepared, Progress, RejectReason, Snapshot, Snapshots, SpaceEffect,
+    Apply, ConcurrentWork, Detached, Inspect, Leadership, MembershipChange, Position, Prepared, Progress,
+    RejectReason, Snapshot, Snapshots, SpaceEffect,
 };
 use state::apply::{
     ApplyResult, Caller, ProposalInspector, Received, StateMachine, corruption_status, rejection,
@@ -379,74 +381,5 @@ impl Snapshots for Applier {
             return self.fail(&error);
         }
         self.finisher.installed(self.store().revision());
-    }
-}
-
-impl Maintain for Applier {
-    fn run_maintenance(&mut self) -> Maintenance {
-        if self.failed.get() {
-            return Maintenance::default();
-        }
-        self.defragment_calls.poll(self.machine.maintainer_mut());
-        let maintenance = self
-            .machine
-            .run_maintenance(|store| self.handles.quota.wants_checkpoint(store.checkpoint_backlog()));
-        let Ok(maintenance) = maintenance.inspect_err(|error| self.fail(error)) else {
-            return Maintenance::default();
-        };
-        if let Some(run) = self.machine.maintainer_mut().take_defragmented() {
-            self.defragment_calls.ended(run, self.machine.maintainer().erasure_failure());
-        }
-        if !self.compacting.is_empty() && !self.machine.is_compacting() {
-            self.finisher.finish();
-            for id in mem::take(&mut self.compacting) {
-                let frame = Frame::with_prefix(self.machine.compaction_response());
-                self.handles.completions.complete(id, self.handles.budget.hand_over(id, Ok(frame)));
-            }
-        }
-        maintenance
-    }
-
-    fn maintenance_delay(&self) -> Duration {
-        if self.compacting.is_empty() {
-            self.machine.maintainer().maintenance_delay()
-        } else {
-            Duration::ZERO
-        }
-    }
-
-    /// A replay waits while this is true, and nothing is stored after a failure.
-    fn is_memory_full(&self) -> bool {
-        !self.failed.get() && self.machine.maintainer().is_full(self.store())
-    }
-
-    fn is_memory_exhausted(&self) -> bool {
-        !self.failed.get() && self.machine.maintainer().is_exhausted(self.store())
-    }
-
-    fn memory_left_on_full_disk(&self) -> Option<u64> {
-        self.machine.maintainer().memory_left_on_full_disk(self.store())
-    }
-
-    fn log_durable(&mut self, index: u64) {
-        self.machine.maintainer_mut().log_durable(index);
-    }
-
-    fn log_restarted(&mut self) {
-        self.machine.maintainer_mut().log_restarted();
-    }
-
-    fn take_log_erasure_request(&mut self) -> bool {
-        self.machine.maintainer_mut().take_log_erasure_request()
-    }
-
-    fn log_erased(&mut self, result: Result<(), String>) {
-        self.machine.maintainer_mut().log_erased(result);
-    }
-
-    fn storage_failed(&mut self, error: &replication::Error) {
-        self.finisher.finish();
-        self.failed.set(true);
-        tracing::error!(%error, "the log failed, stopping");
     }
 }
