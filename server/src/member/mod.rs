@@ -20,6 +20,7 @@ mod log_disk;
 mod membership;
 mod metrics_scrape;
 mod peer_requests;
+mod proposal_batches;
 mod propose;
 mod quota_alarm;
 mod quota_compaction;

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //!   services        validate and authorize the request
-//!   here            apply backpressure, wrap it in an `InternalRaftRequest`, queue it with a `Waiter`
+//!   here            apply backpressure, wrap it in an `InternalRaftRequest`, queue it with a `Waiter`,
+//!                   together with the others of its event loop (`proposal_batches.rs`)
 //!   replication     the leader appends it to the log. A follower keeps the waiter under the proposal id and
 //!                   forwards the proposal as a raft message (`crate::transport`)
 //!   apply           every member applies the committed entry. The member that has the waiter responds
@@ -102,30 +103,39 @@ impl Member {
             self.metrics.refused_for_memory_total.inc();
             return Err(grpc::REQUEST_TOO_MANY_REQUESTS);
         }
-        // etcd's metrics include requests that are rejected here, and count an oversized one as a success.
         let id = waiter.ticket.caller().unwrap_or_default();
-        let record_metrics = |success| {
-            let cells = self.metrics.of_loop(id.loop_id());
-            cells.request(waiter.kind, success, self.elapsed(waiter.since), 1);
-        };
-        let proposal = Proposal::wrap(caller.header(self.ids.next()), operation, request);
+        let mut batch = if may_run_inline { None } else { self.batches.open(id.loop_id()) };
+        let proposal_id = batch.as_mut().map_or_else(|| self.ids.next(), |batch| self.next_id_in(batch));
+        let proposal = Proposal::wrap(caller.header(proposal_id), operation, request);
         if proposal.remaining() > self.limits.max_request_bytes {
-            record_metrics(true);
+            // etcd's metrics count an oversized request as a success.
+            self.record_rejection(&waiter, true);
             return Err(grpc::REQUEST_TOO_LARGE);
         }
         if let Some(work) = span.and_then(Span::operation) {
             work.event("Send raft proposal", self.now());
             self.metrics.traced.add(id, work.clone());
         }
-        let proposed = match may_run_inline {
-            true => self.proposer.propose_without_wake(proposal, waiter, space_effect),
-            false => self.proposer.propose(proposal, waiter, space_effect),
+        let proposed = match &mut batch {
+            Some(batch) => self.propose_in(batch, proposal, waiter, space_effect),
+            None if may_run_inline => self.proposer.propose_without_wake(proposal, waiter, space_effect),
+            None => self.proposer.propose(proposal, waiter, space_effect),
         };
-        proposed.map_err(|rejected| {
-            self.metrics.traced.take(id);
-            record_metrics(false);
-            rejection(rejected.why)
-        })
+        proposed.map_err(|rejected| self.not_queued(&rejected))
+    }
+
+    /// The error for a call whose proposal raft's queue has rejected. Call it on the caller's event loop.
+    #[cold]
+    pub(super) fn not_queued(&self, rejected: &Rejected<Waiter>) -> Status {
+        self.metrics.traced.take(rejected.ticket.ticket.caller().unwrap_or_default());
+        self.record_rejection(&rejected.ticket, false);
+        rejection(rejected.why)
+    }
+
+    #[cold]
+    fn record_rejection(&self, waiter: &Waiter, success: bool) {
+        let cells = self.metrics.of_loop(waiter.ticket.caller().unwrap_or_default().loop_id());
+        cells.request(waiter.kind, success, self.elapsed(waiter.since), 1);
     }
 
     /// Proposes a request of the member itself, and waits until its effect is published. With a `term`, the proposal

@@ -16,6 +16,7 @@ use super::environment::Environment;
 use super::health_history::HealthHistory;
 use super::limited_reads::WaitingCalls;
 use super::peer_requests::ForwardLimiter;
+use super::proposal_batches::ProposalBatches;
 use super::quota_compaction::QuotaCompaction;
 use super::read_threads::ReadThreads;
 use super::small_writes::SmallWriteReserve;
@@ -35,6 +36,7 @@ pub(crate) struct Member {
     /// Generates ids for proposals and leases.
     pub(crate) ids: RequestIds,
     pub(crate) proposer: Proposer<Waiter>,
+    pub(super) batches: ProposalBatches,
     /// Makes ReadIndex requests.
     pub(crate) reads: Reads,
     pub(crate) status: replication::Status,
@@ -104,6 +106,7 @@ impl Member {
             quota_compaction: QuotaCompaction::default(),
             small_writes: SmallWriteReserve::default(),
             ids: RequestIds::new(handles.member_id, environment.unix_time()),
+            batches: ProposalBatches::new(inbox.loops(), &raft.proposer),
             proposer: raft.proposer,
             reads: raft.reads,
             status: raft.status,

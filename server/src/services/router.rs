@@ -199,6 +199,14 @@ pub(super) fn dispatch(admission: Admission<'_>) -> Outcome {
 }
 
 impl Services for Router {
+    fn begin_batch(&self, id: LoopId) {
+        self.member.begin_batch(id);
+    }
+
+    fn end_batch(&self, id: LoopId) {
+        self.member.end_batch(id);
+    }
+
     fn work_alone(&self, here: bool) -> bool {
         self.member.proposer.run_inline_or_wake(here)
     }
@@ -224,6 +232,7 @@ impl Services for Router {
         self.member.cancel_long_read(id);
         self.member.cancel_wait(id);
         if method != Method::Range {
+            self.member.flush_batch(id.loop_id());
             self.member.abandon(id);
         }
     }

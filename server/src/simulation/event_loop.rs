@@ -33,6 +33,8 @@ pub(super) fn is_rpc(call: CallId) -> bool {
 #[derive(Default)]
 pub(super) struct Rpcs {
     sent: u32,
+    /// The event loops do not end their batches of writes, as if they were still busy with other connections.
+    pub(super) keeps_batches_open: bool,
     open: BTreeMap<u128, OpenRpc>,
     results: BTreeMap<u128, Result<Frame, Status>>,
 }
@@ -165,6 +167,7 @@ impl World {
             self.oracle.submit_rpc(proposal);
             self.wake(id);
         }
+        router.begin_batch(LoopId(0));
         for call in calls {
             let rpc = self.rpcs.open.get_mut(&call.to_bits()).unwrap();
             let (result, proposals) = match rpc.phase {
@@ -179,6 +182,9 @@ impl World {
                 self.process(id).calls.insert(request, call);
                 self.wake(id);
             }
+        }
+        if !self.rpcs.keeps_batches_open {
+            router.end_batch(LoopId(0));
         }
     }
 

@@ -78,6 +78,12 @@ impl From<&Client> for Client {
 #[must_use]
 pub(super) struct Pending<R>(CallId, PhantomData<R>);
 
+impl<R> Pending<R> {
+    pub(super) fn call(&self) -> CallId {
+        self.0
+    }
+}
+
 pub(super) fn put_request(key: &str, value: &str) -> PutRequest {
     PutRequest { key: key.to_owned().into(), value: value.to_owned().into(), ..PutRequest::default() }
 }

@@ -6,7 +6,7 @@ use front::grpc;
 
 use super::Result;
 use crate::simulation::scenario::{Scenario, cluster};
-use crate::simulation::scenario_clients::{Rpc, put_request};
+use crate::simulation::scenario_clients::{Rpc, get_request, put_request};
 
 /// Twice the `--max-request-bytes` of simulated members.
 const TOO_MANY_BYTES: usize = 8192;
@@ -48,4 +48,45 @@ fn a_name_that_is_too_long_for_etcd_is_not_proposed() {
     }
     cluster.run_until_idle();
     assert_eq!(cluster.status(1).last_index(), last_index);
+}
+
+#[test]
+fn the_writes_of_a_batch_are_queued_together_and_in_order() -> Result {
+    let cluster = &mut cluster(1);
+    cluster.run_until_idle();
+    cluster.world.rpcs.keeps_batches_open = true;
+    let [first, second] = ["a", "b"].map(|key| cluster.send(1, put_request(key, "")));
+    let last_index = cluster.status(1).last_index();
+    cluster.run_for(500);
+    assert_eq!(cluster.status(1).last_index(), last_index);
+    cluster.world.rpcs.keeps_batches_open = false;
+    let third = cluster.send(1, put_request("c", ""));
+    let revisions = [cluster.wait(first)?, cluster.wait(second)?, cluster.wait(third)?];
+    assert_eq!(revisions.map(|response| response.header.unwrap().revision), [2, 3, 4]);
+    Ok(())
+}
+
+/// The planted fault is a cancellation that reaches raft's queue before the batch.
+#[test]
+fn a_write_that_is_abandoned_within_its_batch_is_not_proposed() -> Result {
+    for is_planted in [false, true] {
+        let cluster = &mut cluster(3);
+        let [_, follower, _] = cluster.leader_first();
+        cluster.partition(&[follower]);
+        cluster.run_until("no leader", |cluster| cluster.status(follower).leader() == 0);
+        cluster.world.rpcs.keeps_batches_open = true;
+        let abandoned = cluster.send(follower, put_request("key", ""));
+        if is_planted {
+            cluster.world.process(follower).member.abandon(abandoned.call());
+            cluster.run_for(500);
+        } else {
+            cluster.abandon(abandoned);
+        }
+        cluster.world.rpcs.keeps_batches_open = false;
+        cluster.heal();
+        cluster.run_until("a leader", |cluster| cluster.status(follower).leader() != 0);
+        cluster.call(follower, put_request("other", ""))?;
+        assert_eq!(cluster.call(follower, get_request("key"))?.count, i64::from(is_planted));
+    }
+    Ok(())
 }

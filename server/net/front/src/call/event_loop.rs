@@ -8,6 +8,7 @@ use std::time::Instant;
 use bytes::BytesMut;
 use tokio::sync::Notify;
 
+use super::batch::Batch;
 use super::counters::{Counters, GrpcShard};
 use super::inbox::{Completion, Inbox, InboxContents, InboxItem, LoopId};
 use super::method::Method;
@@ -33,6 +34,7 @@ pub(crate) struct EventLoop {
     generation: Cell<u32>,
     next_loop: Cell<usize>,
     pub(crate) single_client: SingleClientDetector,
+    pub(super) batch: Batch,
     open: Cell<usize>,
     stop_deadline: Cell<Option<Instant>>,
     stop_notify: Notify,
@@ -70,6 +72,7 @@ impl EventLoop {
             generation: Cell::new(0),
             next_loop: Cell::new(0),
             single_client: SingleClientDetector::default(),
+            batch: Batch::default(),
             open: Cell::new(0),
             stop_deadline: Cell::new(None),
             stop_notify: Notify::new(),

@@ -13,6 +13,7 @@
 //!
 //! Start with `service.rs` (the interface) and `lifecycle.rs` (how a transport uses it).
 
+mod batch;
 mod budget;
 mod client_addresses;
 mod counters;

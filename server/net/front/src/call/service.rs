@@ -44,6 +44,19 @@ pub trait Services: Send + Sync + 'static {
     /// Handles a unary call. `request` is the protobuf message, whose size is already checked.
     fn unary(&self, call: Call<'_>, request: Bytes) -> Outcome;
 
+    /// Loop `id` is about to pass writes to `unary`. The service may collect their work until `end_batch`, which follows
+    /// before the loop waits for input. See `call/batch.rs`.
+    #[doc(hidden)]
+    fn begin_batch(&self, id: LoopId) {
+        let _ = id;
+    }
+
+    /// The service must start the work that it has collected since `begin_batch`.
+    #[doc(hidden)]
+    fn end_batch(&self, id: LoopId) {
+        let _ = id;
+    }
+
     /// Called at the end of an iteration in which `Call::alone` was set (see `call/single_client.rs`). If `here` is
     /// true, the call is still alone and its queued work may run on this thread. Otherwise the service must wake the
     /// thread that does the work. Returns whether the work ran: its completion is then in the inbox.

@@ -128,10 +128,12 @@ impl Connection {
     fn take_turn(&mut self, buffers: &mut Buffers, cx: &mut Context<'_>) -> Result<Remaining, End> {
         self.event_loop.deliver();
         self.turn = TimeSlice::start();
+        self.event_loop.end_batch_if_due(self.turn.now);
         self.check_timeouts()?;
         self.handle_events();
         let was_over = self.turn.renew();
         let input = self.handle_input(buffers, cx);
+        self.event_loop.end_batch_soon();
         self.work_alone();
         let input = input?;
         // Responses that became ready meanwhile share the write.
@@ -192,6 +194,8 @@ impl Connection {
         if self.mailbox.wakes.borrow().is_empty() {
             return;
         }
+        // Streams may send for a whole turn.
+        self.event_loop.end_batch();
         let mut wakes = self.mailbox.wakes.take();
         let last = wakes.iter().position(|id| {
             self.on_wake(*id);
@@ -221,6 +225,7 @@ impl Connection {
                     }
                 }
                 self.turn.count_frame(before - rest.len());
+                self.event_loop.end_batch_if_due(self.turn.latest());
                 if self.turn.is_over() || !self.protocol.wants_input() {
                     self.socket.put_back(input.slice_ref(rest));
                     return Ok(Remaining::Work);

@@ -8,7 +8,7 @@ use super::connection::Connection;
 use super::heads::{Head, Request};
 use super::response;
 use super::slots::{Pending, Reading, State};
-use crate::call::{ActiveCall, CallTimer, Code, Dispatch, Frame, PREFIX_BYTES, Status, UnaryOutcome};
+use crate::call::{ActiveCall, CallTimer, Code, Dispatch, Frame, Method, PREFIX_BYTES, Status, UnaryOutcome};
 
 /// The client ended its side without a complete message. grpc-go returns its reader's error.
 pub(super) const NO_MESSAGE: Status = Status::fixed(Code::Unknown, "EOF");
@@ -44,6 +44,9 @@ impl Connection {
             && event_loop.has_one_connection()
             && event_loop.single_client.is_single_client(connection);
         self.has_inline_work |= alone;
+        if !alone && matches!(method, Method::Put | Method::Txn | Method::DeleteRange) {
+            event_loop.begin_batch(self.turn.latest());
+        }
         let timer = CallTimer::after(self.turn.timed_until);
         let (active, outcome) = request.with_metadata(|metadata| {
             let call = Dispatch { event_loop, origin, method, id: key.id, metadata, now };

@@ -75,6 +75,7 @@ async fn run(config: WorkerConfig, inbox: Arc<Inbox>) {
             }
         })
     });
+    spawn_local(event_loop.clone().end_batches());
     let buffers = Rc::new(SharedBuffers::default());
     loop {
         event_loop.deliver();
@@ -93,7 +94,7 @@ async fn run(config: WorkerConfig, inbox: Arc<Inbox>) {
                 accepting.iter().for_each(|task| task.abort());
                 let hard_deadline = deadline + SHUTDOWN_GRACE;
                 if event_loop.open_connections() == 0 || Instant::now() >= hard_deadline {
-                    return;
+                    return event_loop.end_batch();
                 }
                 // Wakes when a connection closes or at the deadline. The next round checks both.
                 let _ = timeout_at(hard_deadline.into(), inbox.notified()).await;

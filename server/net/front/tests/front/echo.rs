@@ -1,6 +1,7 @@
 //! Echo services, so that the tests exercise only the front end.
 
 use std::any::Any;
+use std::collections::HashMap;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -71,6 +72,7 @@ impl Server {
             posts: PostQueue::new(&inbox),
             events: sender,
             driver: Mutex::new(Driver::start(completions.clone())),
+            batches: Mutex::default(),
             calls: AtomicUsize::new(0),
             inline_calls: AtomicUsize::new(0),
             flooded: Arc::default(),
@@ -139,6 +141,8 @@ pub(crate) struct Echo {
     pub(crate) posts: PostQueue<usize>,
     events: UnboundedSender<Event>,
     driver: Mutex<Driver>,
+    /// The puts of each loop's open batch.
+    batches: Mutex<HashMap<LoopId, Vec<(CallId, Bytes)>>>,
     /// Unary calls that reached the service.
     pub(crate) calls: AtomicUsize,
     /// How often work could have run inline on the loop's thread.
@@ -167,7 +171,10 @@ impl Services for Echo {
             Method::Range => raw(&request, call.buffer).into(),
             // Completed by another thread.
             Method::Put => {
-                self.driver.lock().unwrap().0.send((call.id, request)).expect("the driver runs");
+                match self.batches.lock().unwrap().get_mut(&call.id.loop_id()) {
+                    Some(batch) => batch.push((call.id, request)),
+                    None => self.driver.lock().unwrap().0.send((call.id, request)).expect("the driver runs"),
+                }
                 later(Duration::from_secs(60))
             }
             // Never completes.
@@ -221,6 +228,15 @@ impl Services for Echo {
             },
             method => Status::new(Code::Unknown, format!("{method:?}")).into(),
         }
+    }
+
+    fn begin_batch(&self, id: LoopId) {
+        assert!(self.batches.lock().unwrap().insert(id, Vec::new()).is_none(), "one batch at a time");
+    }
+
+    fn end_batch(&self, id: LoopId) {
+        let batch = self.batches.lock().unwrap().remove(&id).expect("an open batch");
+        batch.into_iter().for_each(|put| self.driver.lock().unwrap().0.send(put).expect("the driver runs"));
     }
 
     fn work_alone(&self, here: bool) -> bool {

@@ -1,0 +1,142 @@
+//! The writes that a loop receives in one round over its ready connections reach the services' queue together.
+//!
+//! The first write begins a batch (`Services::begin_batch`), and wakes a task that ends it. That task runs after the
+//! connections that are ready now, so no write waits for input that has not arrived. The batch ends earlier if the loop
+//! has no other connection, before streams send, and after `MAX_DELAY`.
+
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+use super::event_loop::EventLoop;
+use super::wakers::ConnectionWaker;
+
+const MAX_DELAY: Duration = Duration::from_micros(100);
+
+#[derive(Default)]
+pub(super) struct Batch {
+    /// `None` while no batch is open.
+    deadline: Cell<Option<Instant>>,
+    task: ConnectionWaker,
+}
+
+impl EventLoop {
+    /// Does nothing if a batch is open. The connection must call `end_batch_soon` in the same turn.
+    #[inline]
+    pub(crate) fn begin_batch(&self, now: Instant) {
+        if self.batch.deadline.get().is_none() {
+            self.batch.deadline.set(Some(now + MAX_DELAY));
+            self.services.begin_batch(self.id);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn end_batch(&self) {
+        if self.batch.deadline.take().is_some() {
+            self.services.end_batch(self.id);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn end_batch_if_due(&self, now: Instant) {
+        if self.batch.deadline.get().is_some_and(|deadline| deadline <= now) {
+            self.end_batch();
+        }
+    }
+
+    /// A connection has handled its input.
+    #[inline]
+    pub(crate) fn end_batch_soon(&self) {
+        if self.has_one_connection() {
+            self.end_batch();
+        } else if self.batch.deadline.get().is_some() {
+            self.batch.task.wake_connection();
+        }
+    }
+
+    /// The task that `end_batch_soon` wakes.
+    pub(crate) async fn end_batches(self: Rc<Self>) {
+        poll_fn(|cx| {
+            self.end_batch();
+            self.batch.task.wait(cx.waker());
+            Poll::Pending
+        })
+        .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, Mutex};
+
+    use bytes::Bytes;
+    use tokio::task::{LocalSet, spawn_local, yield_now};
+
+    use super::*;
+    use crate::call::{
+        Call, Counters, HttpOutcome, HttpRequest, LoopId, Outcome, Services, Status, Stream, StreamWaker,
+    };
+
+    /// Has a bracket for each begin and end of a batch.
+    #[derive(Default)]
+    struct Brackets(Mutex<String>);
+
+    impl Services for Brackets {
+        fn begin_batch(&self, _: LoopId) {
+            self.0.lock().unwrap().push('[');
+        }
+
+        fn end_batch(&self, _: LoopId) {
+            self.0.lock().unwrap().push(']');
+        }
+
+        fn unary(&self, _: Call<'_>, _: Bytes) -> Outcome {
+            unreachable!()
+        }
+
+        fn open_stream(&self, _: Call<'_>, _: StreamWaker) -> Result<Box<dyn Stream>, Status> {
+            unreachable!()
+        }
+
+        fn http(&self, _: HttpRequest) -> HttpOutcome {
+            unreachable!()
+        }
+    }
+
+    /// Each connection is ready, and has one write at this many microseconds.
+    async fn round(times: &[u64]) -> String {
+        let (services, counters) = (Arc::<Brackets>::default(), Arc::new(Counters::new(1)));
+        let event_loop =
+            Rc::new(EventLoop::new(LoopId(0), Arc::default(), services.clone(), Arc::default(), counters));
+        let _connections: Vec<_> = times.iter().map(|_| event_loop.track_connection()).collect();
+        spawn_local(event_loop.clone().end_batches());
+        let start = Instant::now();
+        let turns = times.iter().map(|micros| {
+            let (event_loop, services) = (event_loop.clone(), services.clone());
+            let now = start + Duration::from_micros(*micros);
+            spawn_local(async move {
+                event_loop.end_batch_if_due(now);
+                event_loop.begin_batch(now);
+                services.0.lock().unwrap().push('w');
+                event_loop.end_batch_soon();
+                services.0.lock().unwrap().push('.');
+            })
+        });
+        for turn in turns.collect::<Vec<_>>() {
+            turn.await.unwrap();
+        }
+        yield_now().await;
+        std::mem::take(&mut *services.0.lock().unwrap())
+    }
+
+    #[tokio::test]
+    async fn ready_connections_share_a_batch_for_a_limited_time() {
+        for (times, expected) in
+            [(&[0][..], "[w]."), (&[0, 10, 99], "[w.w.w.]"), (&[0, 100, 110], "[w.][w.w.]")]
+        {
+            assert_eq!(LocalSet::new().run_until(round(times)).await, expected);
+        }
+    }
+}
