@@ -127,9 +127,10 @@ impl LivenessProbe {
     fn check(&mut self) -> bool {
         let is_alive = Arc::strong_count(&self.probe) == 1;
         if is_alive {
-            for at in 0..self.continuations.loops() {
+            let loops = (0..self.continuations.loops()).map(|at| LoopId(at as u16));
+            for id in loops.filter(|id| !self.continuations.is_deferred(*id)) {
                 let probe = Arc::clone(&self.probe);
-                self.continuations.post(LoopId(at as u16), move |_| drop(probe));
+                self.continuations.post(id, move |_| drop(probe));
             }
         }
         is_alive

@@ -36,6 +36,11 @@ impl Continuations {
         self.loops
     }
 
+    /// Whether the loop has not started, because it has had no connection.
+    pub(crate) fn is_deferred(&self, id: LoopId) -> bool {
+        self.queue.is_deferred(id)
+    }
+
     /// Runs `rest` on a loop. It gets the member as its argument, because the member owns the queue.
     pub(crate) fn post(&self, to: LoopId, rest: impl FnOnce(&Arc<Member>) + Send + 'static) {
         self.queue.post(to, Continuation::Run(Box::new(rest)));

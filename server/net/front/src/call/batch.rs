@@ -110,7 +110,11 @@ mod tests {
         let (services, counters) = (Arc::<Brackets>::default(), Arc::new(Counters::new(1)));
         let event_loop =
             Rc::new(EventLoop::new(LoopId(0), Arc::default(), services.clone(), Arc::default(), counters));
-        let _connections: Vec<_> = times.iter().map(|_| event_loop.track_connection()).collect();
+        let _connections: Vec<_> = times
+            .iter()
+            .inspect(|_| event_loop.inbox.connection_assigned())
+            .map(|_| event_loop.track_connection())
+            .collect();
         spawn_local(event_loop.clone().end_batches());
         let start = Instant::now();
         let turns = times.iter().map(|micros| {

@@ -32,7 +32,6 @@ pub(crate) struct EventLoop {
     spare: RefCell<InboxContents>,
     new_connections: RefCell<Vec<IncomingConnection>>,
     generation: Cell<u32>,
-    next_loop: Cell<usize>,
     pub(crate) single_client: SingleClientDetector,
     pub(super) batch: Batch,
     open: Cell<usize>,
@@ -70,7 +69,6 @@ impl EventLoop {
             spare: RefCell::default(),
             new_connections: RefCell::default(),
             generation: Cell::new(0),
-            next_loop: Cell::new(0),
             single_client: SingleClientDetector::default(),
             batch: Batch::default(),
             open: Cell::new(0),
@@ -89,12 +87,6 @@ impl EventLoop {
         let next = self.generation.get().wrapping_add(1);
         self.generation.set(next);
         next
-    }
-
-    pub(crate) fn next_round_robin(&self, count: usize) -> usize {
-        let next_loop = self.next_loop.get();
-        self.next_loop.set((next_loop + 1) % count);
-        next_loop
     }
 
     /// Counts idle connections too.
@@ -237,6 +229,7 @@ pub(crate) struct ConnectionGuard(Rc<EventLoop>);
 impl Drop for ConnectionGuard {
     fn drop(&mut self) {
         self.0.open.set(self.0.open.get() - 1);
+        self.0.inbox.connection_ended();
         self.0.counters.connection_closed();
         if self.0.is_stopping() {
             self.0.inbox.wake_loop();

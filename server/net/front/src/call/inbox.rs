@@ -5,7 +5,7 @@
 //! sequentially consistent operations, so at least one sees the other's write.
 
 use std::any::Any;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
@@ -57,6 +57,10 @@ pub(crate) struct Inbox {
     /// The loop is parked or about to park, so a sender must wake it.
     parked: AtomicBool,
     notify: Notify,
+    /// The loop's thread has not started, and will only for a connection.
+    is_deferred: AtomicBool,
+    /// Includes those that are still in `contents`.
+    connections: AtomicUsize,
     pub(crate) clients: ClientAddresses,
 }
 
@@ -106,6 +110,30 @@ impl Inbox {
         let mut contents = self.lock();
         self.non_empty.store(false, Ordering::SeqCst);
         std::mem::swap(&mut *contents, spare);
+    }
+
+    pub(crate) fn defer_start(&self) {
+        self.is_deferred.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_started(&self) {
+        self.is_deferred.store(false, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_deferred(&self) -> bool {
+        self.is_deferred.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn has_connections(&self) -> bool {
+        self.connections.load(Ordering::Relaxed) > 0
+    }
+
+    pub(crate) fn connection_assigned(&self) {
+        self.connections.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn connection_ended(&self) {
+        self.connections.fetch_sub(1, Ordering::Relaxed);
     }
 
     pub(crate) async fn notified(&self) {

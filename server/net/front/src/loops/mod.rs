@@ -1,21 +1,22 @@
 //! The threads that own the connections, and the handles through which other threads reach them.
 //!
 //! Each loop is one OS thread with a current-thread runtime, by default one per core. A connection stays on one loop.
-//! Loop 0 also accepts connections and assigns them round-robin. Other threads reach a loop only with results of
+//! Loop 0 also accepts connections and assigns them (`threads.rs`). Other threads reach a loop only with results of
 //! pending calls ([`Completions`]), items for the services ([`PostQueue`]) and stream wakes
 //! ([`crate::grpc::StreamWaker`]).
 
 use std::io;
-use std::sync::Arc;
-use std::thread::JoinHandle;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc;
 
+use self::threads::LoopThreads;
 use crate::call::{CallId, Completion, Counters, Frame, Inbox, InboxItem, Services, Status};
 
 mod post;
 mod sniff;
+mod threads;
 mod worker;
 
 pub use post::{LoopInbox, PostQueue};
@@ -41,6 +42,13 @@ impl PreparedLoops {
         LoopInbox { inboxes: self.inboxes.clone() }
     }
 
+    /// Makes each loop but the first start with its first connection.
+    #[doc(hidden)]
+    pub fn on_demand(self) -> PreparedLoops {
+        self.inboxes[1..].iter().for_each(|inbox| inbox.defer_start());
+        self
+    }
+
     /// Starts the threads and accepts connections.
     pub fn start(
         self,
@@ -49,30 +57,20 @@ impl PreparedLoops {
         services: Arc<dyn Services>,
         counters: Arc<Counters>,
     ) -> io::Result<Loops> {
-        let options = Arc::new(options);
+        let count = self.inboxes.iter().filter(|inbox| !inbox.is_deferred()).count();
+        let (options, state) = (Arc::new(options), Mutex::default());
+        let threads = Arc::new(LoopThreads { inboxes: self.inboxes, options, services, counters, state });
         let (sender, receiver) = mpsc::unbounded_channel();
-        let mut loops = Loops { inboxes: self.inboxes.clone(), threads: Vec::new(), listeners: sender };
+        let loops = Loops { threads, listeners: sender };
         loops.listen(listeners);
-        let mut listeners = Some(receiver);
-        for index in 0..self.inboxes.len() {
-            let config = worker::WorkerConfig {
-                id: LoopId(index as u16),
-                inboxes: self.inboxes.clone(),
-                options: options.clone(),
-                listeners: listeners.take(),
-                services: services.clone(),
-                counters: counters.clone(),
-            };
-            loops.threads.push(worker::start(config)?);
-        }
+        loops.threads.start(count, receiver)?;
         Ok(loops)
     }
 }
 
 /// The running loops. Dropping this stops them without a grace period.
 pub struct Loops {
-    inboxes: Arc<[Arc<Inbox>]>,
-    threads: Vec<JoinHandle<()>>,
+    threads: Arc<LoopThreads>,
     listeners: mpsc::UnboundedSender<Listener>,
 }
 
@@ -103,10 +101,11 @@ impl Loops {
     }
 
     fn stop_by(&mut self, deadline: Instant) {
-        for inbox in self.inboxes.iter() {
+        let threads = self.threads.close();
+        for inbox in &self.threads.inboxes[..threads.len()] {
             inbox.send(InboxItem::Stop(deadline));
         }
-        for thread in self.threads.drain(..) {
+        for thread in threads {
             if thread.join().is_err() {
                 tracing::error!("a network loop panicked");
             }

@@ -56,6 +56,12 @@ impl<P> PostQueue<P> {
         }
     }
 
+    /// Whether the loop starts on demand, and has not had a connection yet. A post does not start it.
+    #[doc(hidden)]
+    pub fn is_deferred(&self, id: LoopId) -> bool {
+        self.queues.get(id.index()).is_some_and(|queue| queue.inbox.is_deferred())
+    }
+
     /// Passes the items queued for loop `id` to `handle`, oldest first. `handle` may post: the next drain gets those
     /// items.
     pub fn drain(&self, id: LoopId, handle: impl FnMut(P)) {

@@ -12,37 +12,33 @@ use tokio::task::{JoinSet, spawn_local};
 use tokio::time::timeout_at;
 
 use super::sniff;
-use crate::call::{Counters, EventLoop, Inbox, InboxItem, LoopId, Options, Services};
+use super::threads::LoopThreads;
+use crate::call::{EventLoop, LoopId};
 use crate::http2::SharedBuffers;
 use crate::listener::{Acceptor, Listener};
 
 /// Time for connections to flush after the grace period.
 const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
 
-pub(crate) struct WorkerConfig {
-    pub(crate) id: LoopId,
-    pub(crate) inboxes: Arc<[Arc<Inbox>]>,
-    pub(crate) options: Arc<Options>,
-    /// Set for the loop that accepts.
-    pub(crate) listeners: Option<UnboundedReceiver<Listener>>,
-    pub(crate) services: Arc<dyn Services>,
-    pub(crate) counters: Arc<Counters>,
-}
-
-pub(crate) fn start(config: WorkerConfig) -> io::Result<JoinHandle<()>> {
-    let inbox = config.inboxes[config.id.index()].clone();
+/// `listeners` is set for the loop that accepts.
+pub(super) fn start(
+    id: LoopId,
+    shared: Arc<LoopThreads>,
+    listeners: Option<UnboundedReceiver<Listener>>,
+) -> io::Result<JoinHandle<()>> {
+    let inbox = shared.inboxes[id.index()].clone();
     let (parking, unparked) = (inbox.clone(), inbox.clone());
     let mut builder = Builder::new_current_thread();
     builder.enable_io().enable_time();
     builder.on_thread_park(move || parking.before_park()).on_thread_unpark(move || unparked.after_unpark());
-    let name = format!("loop-{}", config.id.0);
+    let name = format!("loop-{}", id.0);
     let (started_sender, started) = std::sync::mpsc::sync_channel(1);
     let thread = std::thread::Builder::new().name(name).spawn(move || {
         // The runtime is built here because it is not `Send`.
         match builder.build_local(LocalOptions::default()) {
             Ok(runtime) => {
                 let _ = started_sender.send(Ok(()));
-                runtime.block_on(run(config, inbox));
+                runtime.block_on(run(id, shared, listeners));
             }
             Err(error) => {
                 let _ = started_sender.send(Err(error));
@@ -56,22 +52,19 @@ pub(crate) fn start(config: WorkerConfig) -> io::Result<JoinHandle<()>> {
     }
 }
 
-async fn run(config: WorkerConfig, inbox: Arc<Inbox>) {
-    let event_loop = Rc::new(EventLoop::new(
-        config.id,
-        inbox.clone(),
-        config.services.clone(),
-        config.options,
-        config.counters,
-    ));
-    config.services.on_loop_start(config.id);
-    let accepting = config.listeners.map(|mut listeners| {
-        let (event_loop, inboxes) = (event_loop.clone(), config.inboxes.clone());
+async fn run(id: LoopId, shared: Arc<LoopThreads>, listeners: Option<UnboundedReceiver<Listener>>) {
+    let LoopThreads { inboxes, options, services, counters, .. } = &*shared;
+    let inbox = &inboxes[id.index()];
+    let event_loop =
+        Rc::new(EventLoop::new(id, inbox.clone(), services.clone(), options.clone(), counters.clone()));
+    services.on_loop_start(id);
+    let accepting = listeners.map(|mut listeners| {
+        let (event_loop, shared) = (event_loop.clone(), shared.clone());
         spawn_local(async move {
             // Aborting this task drops the set, which aborts the accept tasks.
             let mut tasks = JoinSet::new();
             while let Some(listener) = listeners.recv().await {
-                tasks.spawn_local(accept(event_loop.clone(), inboxes.clone(), listener));
+                tasks.spawn_local(accept(event_loop.clone(), shared.clone(), listener));
             }
         })
     });
@@ -83,6 +76,7 @@ async fn run(config: WorkerConfig, inbox: Arc<Inbox>) {
             if event_loop.is_stopping()
                 || event_loop.counters.connections() >= event_loop.options.max_connections
             {
+                inbox.connection_ended();
                 continue;
             }
             let guard = event_loop.track_connection();
@@ -103,11 +97,10 @@ async fn run(config: WorkerConfig, inbox: Arc<Inbox>) {
     }
 }
 
-/// Accepts connections until shutdown, and assigns them to the loops round-robin.
-async fn accept(event_loop: Rc<EventLoop>, inboxes: Arc<[Arc<Inbox>]>, listener: Listener) {
+/// Accepts connections until shutdown, and assigns them to the loops.
+async fn accept(event_loop: Rc<EventLoop>, shared: Arc<LoopThreads>, listener: Listener) {
     let Some(acceptor) = Acceptor::open(listener) else { return };
     while !event_loop.is_stopping() {
-        let incoming = acceptor.next().await;
-        inboxes[event_loop.next_round_robin(inboxes.len())].send(InboxItem::Connection(incoming));
+        shared.assign(acceptor.next().await);
     }
 }

@@ -84,6 +84,23 @@ async fn many_connections_on_both_loops() {
     assert_eq!(loops, [LoopId(0), LoopId(1)]);
 }
 
+#[tokio::test]
+async fn a_loop_starts_only_when_all_others_have_connections() {
+    use front::loops::{Loops, Protocols, Security};
+
+    let prepared = Loops::prepare(16).on_demand();
+    let mut server = Server::with_loops(prepared, Security::Plain, |_| {}, Protocols::EVERYTHING);
+    let mut clients = Vec::new();
+    for number in 0..20 {
+        let mut client = Client::open(server.address).await;
+        let call = client.call(HOLD, b"", true).await;
+        assert_eq!(server.held().await.loop_id(), LoopId(number % 16));
+        assert_eq!(server.echo.started.lock().unwrap().len(), usize::from(number + 1).min(16));
+        assert_eq!(server.echo.posts.is_deferred(LoopId(15)), number < 15);
+        clients.push((client, call));
+    }
+}
+
 /// Sends 100 sequential puts, and returns how many could have run inline.
 async fn count_inline_puts(server: &Server, client: &mut Client) -> usize {
     let before = server.echo.inline_calls.load(Ordering::SeqCst);

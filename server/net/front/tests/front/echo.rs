@@ -15,7 +15,8 @@ use front::grpc::{
 };
 use front::http::{GatewayRpc, HttpOutcome, HttpRequest, HttpResponse};
 use front::loops::{
-    CompletionBatch, Completions, Listener, LoopId, LoopInbox, Loops, Options, PostQueue, Protocols, Security,
+    CompletionBatch, Completions, Listener, LoopId, LoopInbox, Loops, Options, PostQueue, PreparedLoops,
+    Protocols, Security,
 };
 use prost::Message;
 use test_support::{MetricsPage, Port, until};
@@ -61,12 +62,20 @@ impl Server {
         adjust: impl FnOnce(&mut Options),
         serves: Protocols,
     ) -> Server {
+        Server::with_loops(Loops::prepare(2), security, adjust, serves)
+    }
+
+    pub(crate) fn with_loops(
+        prepared: PreparedLoops,
+        security: Security,
+        adjust: impl FnOnce(&mut Options),
+        serves: Protocols,
+    ) -> Server {
         let port = Port::reserve().expect("a port");
         let address = port.address();
         let socket = TcpListener::bind(address).expect("the reserved port");
-        let prepared = Loops::prepare(2);
         let (completions, inbox) = (prepared.completions(), prepared.inbox());
-        let counters = Arc::new(Counters::new(2));
+        let counters = Arc::new(Counters::new(inbox.loops()));
         let (sender, events) = unbounded_channel();
         let echo = Arc::new(Echo {
             posts: PostQueue::new(&inbox),
