@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use front::grpc::CallId;
 use state::maintenance::priority;
@@ -14,17 +15,18 @@ const MAX_THREADS: usize = 64;
 const STACK_BYTES: usize = 512 << 10;
 /// Below the event loops, so that requests for cached keys come first.
 const NICENESS: i32 = 5;
+/// A fetch thread or a read thread ends after this long without work.
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Stands for a connection in the jobs that belong to no call.
 const NO_CONNECTION: u64 = u64::MAX;
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// The threads start on demand, and end when this is dropped.
-#[derive(Default)]
+/// The threads start on demand, and end when they are idle or this is dropped.
 pub(crate) struct FetchThreads(Arc<Shared>);
 
-#[derive(Default)]
 struct Shared {
+    idle_timeout: Duration,
     state: Mutex<State>,
     has_work: Condvar,
 }
@@ -39,7 +41,17 @@ struct State {
     is_closed: bool,
 }
 
+impl Default for FetchThreads {
+    fn default() -> FetchThreads {
+        FetchThreads::new(IDLE_TIMEOUT)
+    }
+}
+
 impl FetchThreads {
+    fn new(idle_timeout: Duration) -> FetchThreads {
+        FetchThreads(Arc::new(Shared { idle_timeout, state: Mutex::default(), has_work: Condvar::new() }))
+    }
+
     /// Queues `job`. A call has at most one job in the queue.
     pub(crate) fn run(&self, call: Option<CallId>, job: impl FnOnce() + Send + 'static) {
         let mut state = self.0.state();
@@ -120,7 +132,16 @@ impl Shared {
         let mut state = self.state();
         while !state.is_closed {
             let Some(job) = state.queue.pop() else {
-                state = self.has_work.wait(state).unwrap_or_else(PoisonError::into_inner);
+                let wait;
+                (state, wait) = self
+                    .has_work
+                    .wait_timeout(state, self.idle_timeout)
+                    .unwrap_or_else(PoisonError::into_inner);
+                if wait.timed_out() && state.queue.jobs.is_empty() {
+                    return state
+                        .threads
+                        .retain(|thread| thread.thread().id() != std::thread::current().id());
+                }
                 continue;
             };
             state.running += 1;
@@ -197,6 +218,21 @@ mod tests {
         threads.suspend(call);
         threads.cancel(call);
         assert!(!threads.resume(call));
+    }
+
+    #[test]
+    fn idle_threads_end_and_no_job_is_left_behind() {
+        let (threads, (finish, finished)) = (FetchThreads::new(Duration::ZERO), mpsc::channel());
+        for _ in 0..100 {
+            let finish = finish.clone();
+            threads.run(None, move || finish.send(()).unwrap());
+            finished.recv_timeout(test_support::TIMEOUT).unwrap();
+        }
+        let started = std::time::Instant::now();
+        while !threads.0.state().threads.is_empty() {
+            assert!(started.elapsed() < test_support::TIMEOUT, "a thread is left");
+            std::thread::yield_now();
+        }
     }
 
     #[test]

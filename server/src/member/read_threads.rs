@@ -10,6 +10,7 @@ use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use bytes::BytesMut;
 use front::grpc::{CallId, Code, Frame, LARGE_RESPONSE_BYTES, Outcome, Status};
@@ -19,6 +20,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::LocalSet;
 
 use crate::Member;
+use crate::fetch::IDLE_TIMEOUT;
 
 const MAX_READS_PER_CONNECTION: usize = 16;
 /// One sort occupies its thread, so there are at least two.
@@ -37,12 +39,12 @@ pub(crate) enum Start {
 
 type Job = Box<dyn FnOnce() -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 
-/// The threads start on demand, and end when this is dropped.
-#[derive(Default)]
-pub(super) struct ReadThreads(Mutex<State>);
+/// The threads start on demand, and end when they are idle or this is dropped.
+pub(super) struct ReadThreads(Arc<Mutex<State>>);
 
-#[derive(Default)]
 struct State {
+    this: Weak<Mutex<State>>,
+    idle_timeout: Duration,
     threads: Vec<Thread>,
     /// The calls that have no result yet. A message cancels the read.
     calls: HashMap<CallId, oneshot::Sender<()>>,
@@ -56,15 +58,38 @@ struct Thread {
     handle: JoinHandle<()>,
 }
 
+impl Default for ReadThreads {
+    fn default() -> ReadThreads {
+        ReadThreads::new(IDLE_TIMEOUT)
+    }
+}
+
+impl ReadThreads {
+    fn new(idle_timeout: Duration) -> ReadThreads {
+        ReadThreads(Arc::new_cyclic(|this| {
+            let (threads, calls, connections) = Default::default();
+            Mutex::new(State { this: this.clone(), idle_timeout, threads, calls, connections })
+        }))
+    }
+}
+
+fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 impl Thread {
-    fn start() -> io::Result<Thread> {
+    fn start(state: Weak<Mutex<State>>, idle_timeout: Duration) -> io::Result<Thread> {
         let (jobs, mut queued) = mpsc::unbounded_channel::<Job>();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
         let handle = std::thread::Builder::new().name("graven-read".to_owned()).spawn(move || {
             priority::lower(NICENESS);
             LocalSet::new().block_on(&runtime, async {
-                while let Some(job) = queued.recv().await {
-                    tokio::task::spawn_local(job());
+                loop {
+                    match tokio::time::timeout(idle_timeout, queued.recv()).await {
+                        Ok(Some(job)) => drop(tokio::task::spawn_local(job())),
+                        Ok(None) => return,
+                        Err(_) => state.upgrade().iter().for_each(|state| lock(state).end_thread_if_idle()),
+                    }
                 }
             });
         })?;
@@ -79,13 +104,19 @@ impl Thread {
 impl State {
     fn least_busy_thread(&mut self, max_threads: usize) -> io::Result<&Thread> {
         if self.threads.len() < max_threads && self.threads.iter().all(|thread| thread.reads() > 0) {
-            match Thread::start() {
+            match Thread::start(self.this.clone(), self.idle_timeout) {
                 Ok(thread) => self.threads.push(thread),
                 Err(error) if self.threads.is_empty() => return Err(error),
                 Err(_) => {}
             }
         }
         Ok(self.threads.iter().min_by_key(|thread| thread.reads()).expect("a thread was started"))
+    }
+
+    /// Drops the sender of the calling thread, unless it has a read.
+    fn end_thread_if_idle(&mut self) {
+        let caller = std::thread::current().id();
+        self.threads.retain(|thread| thread.handle.thread().id() != caller || thread.reads() > 0);
     }
 
     fn permits_of(&mut self, id: CallId) -> Arc<Semaphore> {
@@ -215,6 +246,34 @@ impl Member {
     }
 
     fn read_threads(&self) -> MutexGuard<'_, State> {
-        self.read_threads.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.read_threads.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_thread_ends_only_without_reads() {
+        let threads = ReadThreads::new(Duration::from_millis(1));
+        let (finish, finished) = std::sync::mpsc::channel();
+        {
+            let mut state = lock(&threads.0);
+            let thread = state.least_busy_thread(1).unwrap();
+            let load = Arc::clone(&thread.load);
+            let read = async move {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+                finish.send(()).unwrap();
+                drop(load);
+            };
+            assert!(thread.jobs.send(Box::new(move || Box::pin(read))).is_ok());
+        }
+        finished.recv_timeout(test_support::TIMEOUT).unwrap();
+        let started = std::time::Instant::now();
+        while !lock(&threads.0).threads.is_empty() {
+            assert!(started.elapsed() < test_support::TIMEOUT, "the thread is left");
+            std::thread::yield_now();
+        }
     }
 }
