@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use api::etcdserverpb::RangeRequest;
 use bytes::{Bytes, BytesMut};
 use front::grpc::{Call, CallTimer, Outcome};
 use limiter::Read;
@@ -19,13 +18,22 @@ pub(super) fn of_read(member: &Member, call: &Call<'_>, admitted: &Admitted<impl
     if !member.limiter.is_active() {
         return None;
     }
-    find(member, call, admitted, &Vec::from_iter(admitted.request.all_ranges()))
-}
-
-fn find<Q>(member: &Member, call: &Call<'_>, admitted: &Admitted<Q>, ranges: &[&RangeRequest]) -> ReadLimits {
-    if admitted.resumed.is_some() || ranges.is_empty() {
+    if admitted.resumed.is_some() {
         return admitted.resumed.clone();
     }
+    // Only a transaction with several ranges needs a list.
+    let mut all = admitted.request.all_ranges();
+    let (first, list);
+    let ranges = match (all.next()?, all.next()) {
+        (only, None) => {
+            first = [only];
+            &first[..]
+        }
+        (one, Some(other)) => {
+            list = Vec::from_iter([one, other].into_iter().chain(all));
+            &list[..]
+        }
+    };
     let read = Read {
         client: member.client_limit(&admitted.caller, call.common_name),
         reader: &member.reader,
