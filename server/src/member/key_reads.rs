@@ -55,6 +55,7 @@ struct Pass {
     response: Result<Frame, Failure>,
     counted: Operations,
     revision: i64,
+    thread: Thread,
 }
 
 /// Why a pass has no result.
@@ -172,16 +173,15 @@ impl Member {
         thread: Thread,
         buffer: &mut BytesMut,
     ) -> Result<Result<Frame, Status>, Restart> {
-        let Pass { response, counted, revision } =
-            self.read_in_one_pass(read, thread, Allowance::for_loop(), buffer)?;
-        let response = match response {
+        let pass = self.read_in_one_pass(read, thread, Allowance::for_loop(), buffer)?;
+        let response = match pass.response {
             Ok(frame) if frame.len() >= PARKED_RESPONSE_BYTES => {
                 let reservation = self.budget.overdraw(frame.len()).ok_or(Restart::TooLarge)?;
                 Ok(frame.with_reservation(reservation))
             }
             response => response,
         };
-        Ok(self.conclude(read, Pass { response, counted, revision }))
+        Ok(self.conclude(read, Pass { response, ..pass }))
     }
 
     /// For a response that needs no wait for memory: a small one, or one large value.
@@ -224,7 +224,7 @@ impl Member {
         if allowance.is_exceeded() {
             Err(Restart::TooLarge)
         } else {
-            Ok(Pass { response, counted, revision: view.revision() })
+            Ok(Pass { response, counted, revision: view.revision(), thread })
         }
     }
 
@@ -232,9 +232,12 @@ impl Member {
     fn conclude<Q: KeyRead>(
         &self,
         read: &Read<Q>,
-        Pass { response, counted, revision }: Pass,
+        Pass { response, counted, revision, thread }: Pass,
     ) -> Result<Frame, Status> {
-        self.metrics.report_operations(counted);
+        match thread {
+            Thread::EventLoop => self.metrics.of_loop(read.call.id.loop_id()).reads.count(counted),
+            Thread::Worker => self.metrics.report_operations(counted),
+        }
         let frame = response.map_err(|failure| self.status_of(failure))?;
         self.authorizer.confirm(&read.caller)?;
         self.admit_response(&read.limits, frame.len(), revision)?;

@@ -77,10 +77,9 @@ impl Member {
         times: ReadTimes,
     ) {
         let Some(kind) = caller.kind else { return };
-        let slow_apply = self.metrics.read(caller.id.loop_id(), kind, response.is_ok(), times);
-        if slow_apply.is_some()
-            || times.ended.duration_since(caller.received_at) > self.metrics.slow_request()
-        {
+        let (whole, read) = (times.ended - times.received_at, times.ended - times.started);
+        let slow_apply = self.metrics.read(caller.id.loop_id(), kind, response.is_ok(), (whole, read));
+        if slow_apply.is_some() || whole > self.metrics.slow_request() {
             self.warn_of_read(caller.id, kind, request, (response.as_ref(), outline), times, slow_apply);
         }
     }

@@ -21,6 +21,7 @@ impl<const FIRST: u64, const N: usize> Default for Latencies<FIRST, N> {
 
 impl<const FIRST: u64, const N: usize> Latencies<FIRST, N> {
     /// Records `count` observations of this duration. Call it only on the owning thread.
+    #[inline]
     pub(super) fn add(&self, took: Duration, count: u64) {
         let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
         // Upper bounds are inclusive.
@@ -32,7 +33,8 @@ impl<const FIRST: u64, const N: usize> Latencies<FIRST, N> {
 }
 
 /// One writer: no locked instruction needed.
-fn add(cell: &AtomicU64, count: u64) {
+#[inline]
+pub(super) fn add(cell: &AtomicU64, count: u64) {
     cell.store(cell.load(Ordering::Relaxed).wrapping_add(count), Ordering::Relaxed);
 }
 

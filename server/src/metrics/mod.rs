@@ -131,32 +131,14 @@ impl Metrics {
         &self.times[self.times.len() - 1]
     }
 
-    /// Records a read on an event loop. Returns its duration if it was slow.
-    pub(crate) fn read(
-        &self,
-        at: LoopId,
-        kind: Request,
-        success: bool,
-        times: ReadTimes,
-    ) -> Option<Duration> {
-        let ReadTimes { received_at, started, ended } = times;
-        let (whole, read) = (ended.duration_since(received_at), ended.duration_since(started));
-        let cells = self.of_loop(at);
-        // etcd times a read-only transaction from when its read index arrives.
-        let counted = if kind == Request::ReadonlyTxn { read } else { whole };
-        if kind == Request::Range {
-            cells.range(success, read);
-        }
-        cells.request(kind, success, counted, 1);
-        self.note_apply(counted).then_some(counted)
-    }
-
     /// The histograms of an event loop. Use them only on its thread.
+    #[inline]
     pub(crate) fn of_loop(&self, at: LoopId) -> &Times {
         &self.times[at.index().min(self.times.len() - 2)]
     }
 
     /// Counts a slow apply, and returns whether this one was slow.
+    #[inline]
     pub(crate) fn note_apply(&self, took: Duration) -> bool {
         let slow = took > self.slow_apply;
         if slow {
@@ -183,6 +165,7 @@ impl Metrics {
 
     /// Samples the gauges of `on_scrape`.
     pub(crate) fn refresh(&self) {
+        self.times.iter().for_each(|times| times.reads.report(&self.families));
         for refresh in &*self.refresh.lock().unwrap_or_else(PoisonError::into_inner) {
             refresh(&self.families);
         }

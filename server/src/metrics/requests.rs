@@ -5,9 +5,12 @@
 
 use std::time::{Duration, Instant};
 
+use front::loops::LoopId;
 pub use state::metrics::Request;
 
+use super::Metrics;
 use super::latencies::{self, Latencies};
+use super::operations::LoopReads;
 
 const KINDS: usize = Request::ALL.len();
 
@@ -18,13 +21,14 @@ type Part = Latencies<100_000, 21>;
 /// Index 0 for failures, 1 for successes.
 type BySuccess<L> = [L; 2];
 
-/// One thread's histograms, on their own cache lines.
+/// One thread's histograms and counters, on their own cache lines.
 #[derive(Default)]
 #[repr(align(128))]
 pub(crate) struct Times {
     requests: Box<PerKind<Whole>>,
     applies: Box<PerKind<Part>>,
     ranges: BySuccess<Part>,
+    pub(crate) reads: LoopReads,
 }
 
 struct PerKind<L>([BySuccess<L>; KINDS]);
@@ -43,8 +47,31 @@ pub(crate) struct ReadTimes {
     pub(crate) ended: Instant,
 }
 
+impl Metrics {
+    /// Records a read on an event loop: the time since it arrived, and since it started. Returns its duration if it was
+    /// slow.
+    #[inline]
+    pub(crate) fn read(
+        &self,
+        at: LoopId,
+        kind: Request,
+        success: bool,
+        (whole, read): (Duration, Duration),
+    ) -> Option<Duration> {
+        let cells = self.of_loop(at);
+        // etcd times a read-only transaction from when its read index arrives.
+        let counted = if kind == Request::ReadonlyTxn { read } else { whole };
+        if kind == Request::Range {
+            cells.range(success, read);
+        }
+        cells.request(kind, success, counted, 1);
+        self.note_apply(counted).then_some(counted)
+    }
+}
+
 /// Call these only on the owning thread.
 impl Times {
+    #[inline]
     pub(crate) fn request(&self, kind: Request, success: bool, took: Duration, count: u64) {
         self.requests.0[kind as usize][usize::from(success)].add(took, count);
     }
@@ -53,6 +80,7 @@ impl Times {
         self.applies.0[kind as usize][usize::from(success)].add(took, count);
     }
 
+    #[inline]
     pub(crate) fn range(&self, success: bool, took: Duration) {
         self.ranges[usize::from(success)].add(took, 1);
     }
