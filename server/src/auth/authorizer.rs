@@ -150,6 +150,11 @@ impl Authorizer {
         })
     }
 
+    #[inline]
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.is_on.load(Ordering::Acquire)
+    }
+
     pub(crate) fn policy(&self) -> Arc<AuthPolicy> {
         self.policy.load_full()
     }
@@ -244,6 +249,7 @@ impl Authorizer {
     }
 
     /// Call this when a read's response is ready: the data may be newer than the policy that allowed the read.
+    #[inline]
     pub(crate) fn confirm(&self, caller: &Caller) -> Result<(), Status> {
         match &caller.0 {
             Some(Identified { by: Evidence::Nothing, .. }) => Ok(()),

@@ -3,7 +3,7 @@
 
 use std::marker::PhantomData;
 use std::net::IpAddr;
-use std::ops::Deref;
+use std::ops::{ControlFlow, Deref};
 use std::sync::Arc;
 
 use api::DecodeFlat;
@@ -173,6 +173,7 @@ impl Admission<'_> {
         Ok(())
     }
 
+    #[inline]
     fn admit<M>(
         self,
         request: M,
@@ -180,12 +181,36 @@ impl Admission<'_> {
         access: impl FnOnce(&M) -> Access<'_>,
         handler: impl FnOnce(&Arc<Member>, Call<'_>, Admitted<M>) -> Outcome,
     ) -> Outcome {
-        let Admission { member, call, request: bytes, attempt, resumed } = self;
         if let Err(status) = check(&request) {
             return status.into();
         }
-        let access = access(&request);
-        let credentials = Credentials::of(&call);
+        let (access, mut caller) = (access(&request), Caller::default());
+        if !self.needs_no_checks(access) {
+            match self.authorize(access) {
+                ControlFlow::Continue(known) => caller = known,
+                ControlFlow::Break(outcome) => return outcome,
+            }
+        }
+        let Admission { member, call, request: bytes, resumed, .. } = self;
+        handler(member, call, Admitted { request, bytes, caller, resumed })
+    }
+
+    /// Whether `authorize` would admit an anonymous caller without reading anything.
+    #[inline]
+    fn needs_no_checks(&self, access: Access<'_>) -> bool {
+        !self.member.authorizer.is_enabled()
+            && self.call.metadata.token().is_none()
+            && match access {
+                Access::Range(_) => true,
+                Access::Put(_) => !self.member.reader.is_cold(),
+                _ => false,
+            }
+    }
+
+    /// Breaks if the call is rejected, or is admitted again after a wait.
+    fn authorize(&self, access: Access<'_>) -> ControlFlow<Outcome, Caller> {
+        let Admission { member, ref call, request: ref bytes, attempt, .. } = *self;
+        let credentials = Credentials::of(call);
         let cached = member.reader.if_cached(|view| {
             member
                 .authorizer
@@ -197,7 +222,7 @@ impl Admission<'_> {
             (Err(not_cached), Some(next)) => {
                 let mut pages = not_cached.pages();
                 let fetch = move |reader: &Reader| while reader.view().warm_up(&mut pages) {};
-                return retry_after_fetch(member, &call, bytes, next, fetch);
+                return ControlFlow::Break(retry_after_fetch(member, call, bytes.clone(), next, fetch));
             }
             (Err(_), None) => member.authorizer.admit(credentials, access, &member.reader),
         };
@@ -208,7 +233,7 @@ impl Admission<'_> {
             Err(_) => may_lag(member) || lags_behind_token(member, call.metadata),
         };
         if may_be_stale && !matches!(attempt, Attempt::Last | Attempt::AfterQuota) {
-            return retry_after_catch_up(member, &call, bytes);
+            return ControlFlow::Break(retry_after_catch_up(member, call, bytes.clone()));
         }
         if admitted.is_ok()
             && attempt == Attempt::First
@@ -218,19 +243,25 @@ impl Admission<'_> {
         {
             let body = bytes.clone();
             let fetch = move |reader: &Reader| fetch_write(reader, operation, body);
-            return retry_after_fetch(member, &call, bytes, Attempt::AfterFetch(1), fetch);
+            return ControlFlow::Break(retry_after_fetch(
+                member,
+                call,
+                bytes.clone(),
+                Attempt::AfterFetch(1),
+                fetch,
+            ));
         }
         match admitted {
             Ok(caller) => {
                 if caller.is_authenticated() {
                     usage::note_user(call.id, caller.name());
                 }
-                handler(member, call, Admitted { request, bytes, caller, resumed })
+                ControlFlow::Continue(caller)
             }
             Err(status) => {
                 let method = call.metadata.extension().unwrap_or(call.method.name());
                 member.authorizer.log_denial(credentials, method, call.address, &status);
-                alarm_error_or(member, call.method, bytes, status).into()
+                ControlFlow::Break(alarm_error_or(member, call.method, bytes.clone(), status).into())
             }
         }
     }

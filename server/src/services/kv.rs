@@ -16,6 +16,7 @@ use crate::limits::MAINTENANCE_TIMEOUT;
 use crate::member::Consistency;
 use crate::metrics::Request;
 
+#[inline]
 pub(super) fn range(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<RangeRequest>) -> Outcome {
     let limits = read_limits::of_read(member, &call, &admitted);
     let Admitted { request, caller, .. } = admitted;
@@ -26,6 +27,7 @@ pub(super) fn range(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<Ran
     member.read_keys(call, (Request::Range, consistency(request.serializable)), request, caller, limits)
 }
 
+#[inline]
 pub(super) fn put(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<PutRequest>) -> Outcome {
     tracing_spans::begin(call.metadata, "put", || tracing_spans::put(&admitted.request));
     if let Err(status) = member.admit_write(&call, &admitted.caller, &admitted.request) {
