@@ -19,19 +19,21 @@ pub(super) struct CallKey {
 }
 
 impl Connection {
-    /// The slices of `event` point into `input`.
+    /// The slices of `event` point into `input`. `rest` follows them, and loses the frames that are handled with it.
     #[inline]
-    pub(super) fn on_event(&mut self, event: Event<'_>, input: &Bytes, fields: &Fields) {
+    pub(super) fn on_event(&mut self, event: Event<'_>, input: &Bytes, rest: &mut &[u8], fields: &Fields) {
         let stream = match event {
             Event::Handled => return,
             Event::Reset { stream } => return self.cancel(stream),
             Event::Request { stream, end_stream } => {
-                self.on_request(stream, fields, end_stream);
+                if let Some(head) = self.on_request(stream, fields, end_stream) {
+                    self.open(stream, head, end_stream, input, rest);
+                }
                 stream
             }
             Event::RepeatedRequest { stream, head, end_stream } => {
                 let head = self.heads.remembered[head].clone().expect("only remembered heads are repeated");
-                self.open(stream, head, end_stream);
+                self.open(stream, head, end_stream, input, rest);
                 stream
             }
             Event::Data { stream, data, end_stream } => {
@@ -46,13 +48,14 @@ impl Connection {
         }
     }
 
-    fn on_request(&mut self, stream: StreamKey, fields: &Fields, end_stream: bool) {
+    /// Returns the head of a valid gRPC call, and handles any other request.
+    fn on_request(&mut self, stream: StreamKey, fields: &Fields, end_stream: bool) -> Option<TimedHead> {
         match self.heads.parse(fields, &self.event_loop, &self.origin) {
             Ok(head) => {
                 if let Some(number) = self.protocol.remember_head() {
                     self.heads.remembered[number] = Some(head.clone());
                 }
-                self.open(stream, head, end_stream);
+                return Some(head);
             }
             Err(_) if self.origin.serves.http && plain_http::is_plain_http(fields) => {
                 let key = self.key(stream, self.event_loop.next_generation());
@@ -62,13 +65,30 @@ impl Connection {
                 response::reject(&mut self.protocol, stream, b"", rejection.http, &rejection.status)
             }
         }
+        None
     }
 
     #[inline]
-    fn open(&mut self, stream: StreamKey, head: TimedHead, end_stream: bool) {
+    fn open(
+        &mut self,
+        stream: StreamKey,
+        head: TimedHead,
+        end_stream: bool,
+        input: &Bytes,
+        rest: &mut &[u8],
+    ) {
         let request = Request::start(head, &self.event_loop, &self.origin, self.turn.now);
         let key = self.key(stream, self.event_loop.next_generation());
         let can_start = request.head.runs_as_stream || end_stream;
+        let max = self.event_loop.options.max_receive_bytes;
+        // Usually the whole message follows at once, and the call needs no slot until it is pending.
+        if !can_start
+            && !self.must_wait()
+            && let Some(message) =
+                self.protocol.receive_data_if(stream, rest, |data| Deframer::first_plain_message(data, max))
+        {
+            return self.dispatch(key, request, input.slice_ref(message));
+        }
         let reading = Reading { request, body: None, has_ended: end_stream, is_waiting: false };
         if can_start { self.start_or_wait(key, reading) } else { self.put(key, State::Reading(reading)) }
     }

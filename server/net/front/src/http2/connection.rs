@@ -217,7 +217,7 @@ impl Connection {
             while !rest.is_empty() {
                 let before = rest.len();
                 match self.protocol.receive(&mut rest, &mut buffers.fields, self.turn.now) {
-                    Ok(Some(event)) => self.on_event(event, &input, &buffers.fields),
+                    Ok(Some(event)) => self.on_event(event, &input, &mut rest, &buffers.fields),
                     Ok(None) => self.socket.put_back_incomplete(std::mem::take(&mut rest)),
                     Err(error) => {
                         tracing::debug!(%error, "closing the connection with GOAWAY");

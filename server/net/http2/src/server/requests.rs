@@ -49,6 +49,43 @@ impl Connection {
         self.release_connection_window(bytes);
     }
 
+    /// Like [`Connection::receive`], but only for a valid DATA frame of this stream whose payload `accept` takes.
+    /// Otherwise nothing changes. A caller can so handle a request together with its headers.
+    #[doc(hidden)]
+    #[inline]
+    pub fn receive_data_if<'i, R>(
+        &mut self,
+        key: StreamKey,
+        input: &mut &'i [u8],
+        accept: impl FnOnce(&'i [u8]) -> Option<R>,
+    ) -> Option<R> {
+        let mut rest = *input;
+        let frame = Frame::take(&mut rest, frame::DEFAULT_FRAME_BYTES).ok()??;
+        let (stream, length) = (self.streams.get_mut(key)?, frame.payload.len() as u32);
+        let is_plain =
+            frame.kind == kind::DATA && frame.stream == key.id() && !frame.has(flag::PADDED) && length > 0;
+        let is_expected = !stream.remote_closed
+            && stream.response == Response::Open
+            && stream.expected_bytes.is_none()
+            && self.partial_block.is_none();
+        if !(is_plain
+            && is_expected
+            && stream.receive_window.allows(length)
+            && self.receive_window.allows(length))
+        {
+            return None;
+        }
+        let accepted = accept(frame.payload)?;
+        stream.receive_window.take(length);
+        self.receive_window.take(length);
+        stream.held += length;
+        stream.remote_closed = frame.has(flag::END_STREAM);
+        self.floods.progress();
+        self.release(key, 0);
+        *input = rest;
+        Some(accepted)
+    }
+
     #[inline]
     pub(super) fn on_headers(
         &mut self,

@@ -13,6 +13,11 @@ impl ReceiveWindow {
         ReceiveWindow { available: size, released: 0 }
     }
 
+    #[inline]
+    pub(super) fn allows(&self, bytes: u32) -> bool {
+        bytes <= self.available
+    }
+
     /// Returns false if the client has exceeded the window.
     #[inline]
     pub(super) fn take(&mut self, bytes: u32) -> bool {

@@ -12,4 +12,5 @@ mod hpack;
 mod random_encoder;
 mod shared_connection;
 mod transcript;
+mod unary;
 mod wire;
