@@ -1,6 +1,7 @@
 //! The request headers that a connection's calls share. A client sends the same ones with nearly every call of a method,
 //! so a call allocates nothing for them.
 
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -20,8 +21,8 @@ const RECENT_HEADS: usize = 4;
 pub(super) struct Head {
     pub(super) method: Method,
     pub(super) runs_as_stream: bool,
-    /// Has no deadline and no span.
-    metadata: Metadata,
+    /// Has no span, and the deadline of the latest call.
+    metadata: RefCell<Metadata>,
     /// The encoding of request messages. Responses are not compressed.
     pub(super) encoding: Encoding,
     /// The text after `application/grpc+`, which the response repeats.
@@ -96,14 +97,14 @@ impl Head {
             shares_frames: limits_small_frames(parsed.user_agent),
             client: ClientCounter::new(&metadata, &event_loop.counters, event_loop.id)?,
             bytes: values.into_iter().flatten().chain(traced).map(<[u8]>::len).sum(),
-            metadata,
+            metadata: metadata.into(),
             trace,
         })
     }
 
     fn matches(&self, parsed: &ParsedHead<'_>) -> bool {
         let same = |known: &Option<HeaderValue>, value| known.as_ref().map(HeaderValue::as_bytes) == value;
-        let metadata = &self.metadata;
+        let metadata = self.metadata.borrow();
         (self.method, self.encoding, &*self.subtype) == (parsed.method, parsed.encoding, parsed.subtype)
             && (metadata.require_leader, metadata.from_gateway)
                 == (parsed.require_leader, parsed.from_gateway)
@@ -143,12 +144,15 @@ impl Request {
 
     #[inline]
     pub(super) fn with_metadata<R>(&self, run: impl FnOnce(&Metadata) -> R) -> R {
+        let mut shared = self.head.metadata.borrow_mut();
         let own;
-        run(if self.deadline.is_none() && self.span.is_none() {
-            &self.head.metadata
-        } else {
-            own = Metadata { deadline: self.deadline, span: self.span.clone(), ..self.head.metadata.clone() };
-            &own
+        shared.deadline = self.deadline;
+        run(match &self.span {
+            None => &*shared,
+            Some(span) => {
+                own = Metadata { span: Some(span.clone()), ..shared.clone() };
+                &own
+            }
         })
     }
 }
