@@ -23,6 +23,7 @@ mod put_load;
 mod recording;
 mod report;
 mod server;
+mod stages;
 mod storage;
 
 pub use cli::{definition, run};
@@ -30,3 +31,5 @@ pub use etcd_check::{CheckError, CheckRequest, EtcdCheck};
 pub use login::Login;
 pub use preset::read_local_metrics;
 pub use put_load::{PutFigures, PutLoad};
+#[doc(hidden)]
+pub use stages::{Stage, StageTotals, Stages};

@@ -8,6 +8,7 @@ use super::bytes::ReplayBytes;
 use super::failover::Failover;
 use super::parity::{Durability, ParitySample, Verdict};
 use crate::load::{Ending, FailureCount};
+use crate::stages::Stages;
 
 pub(crate) const KIND: &str = "compare";
 /// The kinds of requests that the loads of a comparison send.
@@ -120,6 +121,9 @@ pub(super) struct Load {
     pub(super) written_bytes: Option<f64>,
     pub(super) rss_anon_bytes: f64,
     pub(super) rss_file_bytes: f64,
+    /// The serial stages of a Graven's leader.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) stages: Option<Stages>,
     pub(super) failed: u64,
     pub(super) latency: Latencies,
 }
@@ -179,6 +183,8 @@ pub(super) struct Sample {
     pub(super) failures: Vec<FailureCount>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) context_switches: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) stages: Option<Stages>,
     pub(super) cpu_seconds: f64,
     pub(super) client_cpu_us: f64,
     pub(super) written_bytes: Option<u64>,
@@ -278,6 +284,7 @@ pub(super) fn load_of(samples: &[(&Sample, f64)], first: Option<&Load>) -> Load 
             .then(|| median(&|sample| sample.written_bytes.unwrap_or(0) as f64 / sample.puts as f64)),
         rss_anon_bytes: median(&|sample| sample.rss_anon_bytes as f64),
         rss_file_bytes: median(&|sample| sample.rss_file_bytes as f64),
+        stages: Stages::median(&Vec::from_iter(samples.iter().filter_map(|sample| sample.stages.as_ref()))),
         failed: samples.iter().flat_map(|sample| &sample.failures).map(|failure| failure.count).sum(),
         latency,
     }
@@ -337,6 +344,7 @@ mod tests {
             puts: 100,
             latency,
             failures: vec![FailureCount { what: "late".to_owned(), count: 2 }],
+            stages: None,
             cpu_seconds,
             client_cpu_us: 2.0,
             written_bytes: Some(5_000),

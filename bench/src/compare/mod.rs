@@ -299,9 +299,8 @@ impl crate::document::Document for Document {
         print_line(self.machine.line());
         print_line(table::baseline(self));
         let loads = Some(table::loads(self)).filter(|table| !table.is_empty());
-        for table in
-            [loads, table::kinds(self), bytes::table(self), failover::table(self)].into_iter().flatten()
-        {
+        let others = [table::kinds, table::stages, bytes::table, failover::table].map(|table| table(self));
+        for table in [loads].into_iter().chain(others).flatten() {
             print_line(table);
             print_line("");
         }

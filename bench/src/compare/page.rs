@@ -30,6 +30,7 @@ pub(super) fn page(document: &Document) -> Page {
     );
     let mut sections = Vec::new();
     sections.extend(table::kinds(document).map(|kinds| Section::new("kinds", "Reads and puts").with(kinds)));
+    sections.extend(table::stages(document).map(|table| Section::new("stages", "Serial stages").with(table)));
     sections.extend(bytes::table(document).map(|table| Section::new("bytes", "Bytes").with(table)));
     sections.extend(
         failover::table(document).map(|table| Section::new("failover", "Failures of the leader").with(table)),

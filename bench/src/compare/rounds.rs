@@ -25,6 +25,7 @@ use crate::error::{Error, Result};
 use crate::load::{self, Distribution, End, KeyFormat, Kind, Pace, Plan, ReplayLoad};
 use crate::process::{ContextSwitches, usage_of_all};
 use crate::server::{Cluster, MemberAddresses, Reaper, Relay, Server};
+use crate::stages::StageMeter;
 
 /// The length of each idle window and each put window of the parity check.
 const PARITY_WINDOW: Duration = Duration::from_millis(250);
@@ -254,6 +255,8 @@ impl Rounds<'_> {
     }
 
     fn sample(&self, server: &mut Cluster, name: &str, plan: &Plan) -> Result<(Sample, load::Results)> {
+        let leader = server.leader(self.stop)?;
+        let meter = StageMeter::start(&server.target(&[leader]));
         let processes = server.processes();
         let (before, switches_before) = (usage_of_all(&processes), ContextSwitches::of_all(&processes));
         let found = self.measure(server, plan)?;
@@ -276,6 +279,7 @@ impl Rounds<'_> {
                 .collect(),
             latency: results.latency.clone(),
             failures: results.failures.clone(),
+            stages: meter.and_then(StageMeter::finish),
             cpu_seconds: (after.cpu_seconds - before.cpu_seconds).max(0.0),
             context_switches: Some(switches.since(&switches_before)),
             client_cpu_us: results.client_cpu_us,

@@ -105,6 +105,18 @@ pub(super) fn kinds(document: &Document) -> Option<Table> {
     (!table.is_empty()).then_some(table)
 }
 
+/// The serial stages of each Graven's leader. `None` if no server reports them.
+pub(super) fn stages(document: &Document) -> Option<Table> {
+    let mut table =
+        Table::new(["load", "server", "serial CPU per write", "writes"].map(|name| (name, Align::Left)));
+    for (server, load) in each(document) {
+        if let Some(stages) = &load.stages {
+            table.row([name_of(load), server.name.clone(), stages.times(), stages.limit()]);
+        }
+    }
+    (!table.is_empty()).then_some(table)
+}
+
 /// A warning for each load during which the leadership moved, because its clients were then placed differently.
 pub(super) fn leader_changes(document: &Document) -> impl Iterator<Item = String> {
     each(document).filter(|(_, load)| load.leader_changes > 0).map(|(server, load)| {

@@ -12,6 +12,7 @@ use super::process::ProcessMonitor;
 use super::snapshot::SnapshotPart;
 use super::stats::{EMPTY_READS, Stats, Streamed};
 use crate::document::{FORMAT, VERSION};
+use crate::stages::Stages;
 
 pub(crate) const KIND: &str = "load";
 
@@ -126,6 +127,9 @@ pub(crate) struct Results {
     pub(crate) streamed: Option<StreamedResults>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) verified: Option<Verified>,
+    /// The serial stages of a Graven, including the warm-up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) stages: Option<Stages>,
 }
 
 impl Results {
@@ -333,6 +337,7 @@ impl Document {
                     .collect(),
                 streamed: stats.streamed.map(StreamedResults::new),
                 verified: None,
+                stages: None,
             },
         }
     }

@@ -28,6 +28,7 @@ use super::workload::{self, RequestSource};
 use crate::client::{Client, find_leader, log_in};
 use crate::document::{Document as _, write_json, write_log, write_page};
 use crate::error::{Error, Result};
+use crate::stages::StageMeter;
 
 /// How often the server's process is sampled.
 const MONITOR_INTERVAL: Duration = Duration::from_millis(500);
@@ -81,6 +82,8 @@ fn measure_as(stage: Option<&str>, plan: &Plan, stop: &Stop, progress: &mut Prog
         Kind::Snapshot(_) => snapshot::probe(&plan.target)?,
         _ => {}
     }
+    // The callers of `measure` count the server's CPU time around this call, so they read its metrics themselves.
+    let meter = stage.and_then(|_| StageMeter::start(&plan.target));
     if let Some(stage) = stage {
         progress.stage(stage);
     }
@@ -88,6 +91,7 @@ fn measure_as(stage: Option<&str>, plan: &Plan, stop: &Stop, progress: &mut Prog
     let all = load(&plan, stop, progress)?;
     let pauses = Some(pause_monitor.pauses()).filter(|pauses| pauses.warning().is_some());
     let LoadResult { stats, ending, cpu, process, started } = all;
+    let stages = meter.filter(|_| ending == driver::Ending::Done).and_then(StageMeter::finish);
     let verified = match &plan.kind {
         Kind::Stm(load) if load.verify && !matches!(ending, driver::Ending::Lost(_)) => {
             Some(stm::verify(&plan, *load, &stats)?)
@@ -102,6 +106,7 @@ fn measure_as(stage: Option<&str>, plan: &Plan, stop: &Stop, progress: &mut Prog
     };
     let mut document = Document::new(&plan, version, started, ending, &stats, cpu, process);
     document.results.verified = verified;
+    document.results.stages = stages;
     document.pauses = pauses;
     Ok(document)
 }

@@ -65,6 +65,10 @@ pub(super) fn process(document: &Document) -> Option<String> {
 /// One line for each result that is specific to the load.
 pub(super) fn others(results: &Results) -> Vec<String> {
     let mut lines = Vec::new();
+    if let Some(stages) = &results.stages {
+        lines.push(format!("serial CPU per write: {}", stages.times()));
+        lines.push(format!("writes: {}", stages.limit()));
+    }
     if let Some(streamed) = &results.streamed {
         lines.push(format!(
             "streamed: {} in {}, {}/s",

@@ -33,6 +33,10 @@ pub fn read_local_metrics(port: u16) -> io::Result<String> {
 }
 
 pub(crate) fn read_metrics(target: &Target) -> io::Result<String> {
+    read_metrics_within(target, TIMEOUT)
+}
+
+pub(crate) fn read_metrics_within(target: &Target, timeout: Duration) -> io::Result<String> {
     let endpoint = target.endpoint(0);
     let stream = TcpStream::connect(&*dial::resolve(&endpoint.to_string())?)?;
     stream.set_nonblocking(true)?;
@@ -49,7 +53,7 @@ pub(crate) fn read_metrics(target: &Target) -> io::Result<String> {
     };
     let run = || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        runtime.block_on(async { tokio::time::timeout(TIMEOUT, get).await })?
+        runtime.block_on(async { tokio::time::timeout(timeout, get).await })?
     };
     // The caller's thread may belong to another runtime.
     let page = thread::scope(|scope| scope.spawn(run).join()).expect("the request does not panic")?;

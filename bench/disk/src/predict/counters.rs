@@ -3,10 +3,11 @@
 use std::net::SocketAddr;
 use std::time::Instant;
 
+use bench::StageTotals;
 use measure::{Error, Result};
 
 /// Totals since the member started.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct Counters {
     /// The time of the scrape.
     pub(super) at: Instant,
@@ -16,6 +17,7 @@ pub(super) struct Counters {
     /// Their total duration in seconds.
     pub(super) syncing: f64,
     pub(super) cpu: f64,
+    pub(super) stages: Option<StageTotals>,
 }
 
 impl Counters {
@@ -34,6 +36,7 @@ impl Counters {
             syncs: value("graven_wal_sync_duration_seconds_count")?,
             syncing: value("graven_wal_sync_duration_seconds_sum")?,
             cpu: value("process_cpu_seconds_total")?,
+            stages: StageTotals::parse(page),
         })
     }
 }

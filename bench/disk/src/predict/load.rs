@@ -42,6 +42,8 @@ pub(super) fn run(
         server_cpu_us: figures.server_cpu_us,
         client_cpu_us: figures.client_cpu_us,
         others_cpu: others,
+        stages: after.stages.zip(before.stages).and_then(|(after, before)| after.since(&before)),
+        cpus: std::thread::available_parallelism().ok().map(usize::from),
     };
     Ok((puts, figures.connections))
 }

@@ -10,6 +10,7 @@
 //!
 //! Clients and server share this machine. Remote clients would free CPU for the server but add a round trip.
 
+mod bottleneck;
 mod counters;
 mod cpu_usage;
 mod load;
@@ -20,6 +21,7 @@ mod sustained;
 
 use std::time::Duration;
 
+use bench::Stages;
 use measure::{Latencies, Progress, Result, WalMethod};
 use serde::{Deserialize, Serialize};
 
@@ -91,6 +93,12 @@ pub(crate) struct Puts {
     /// The share of this machine's CPU that other processes used.
     #[serde(default)]
     pub(crate) others_cpu: f64,
+    /// The CPU time per put of the member's serial stages.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) stages: Option<Stages>,
+    /// The number of CPUs that the member and the client could use.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) cpus: Option<usize>,
 }
 
 impl Prediction {

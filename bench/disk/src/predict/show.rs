@@ -4,7 +4,7 @@ use measure::report::{Curve, Figure, Percentiles, Picture, Section};
 use measure::units::{micros, number, percent, rounded};
 use measure::{Align, Table};
 
-use super::{Prediction, Puts};
+use super::{Prediction, Puts, bottleneck};
 use crate::terminal::counted;
 
 pub(crate) fn table(prediction: &Prediction) -> String {
@@ -56,6 +56,7 @@ fn lines(prediction: &Prediction) -> Vec<String> {
         prediction.method,
         if connections == 1 { "one connection".to_owned() } else { format!("{connections} connections") }
     )];
+    lines.extend(prediction.puts.last().into_iter().flat_map(bottleneck::lines));
     lines.extend(prediction.puts.iter().filter_map(uneven));
     let others = prediction.puts.iter().map(|one| one.others_cpu).fold(0.0, f64::max);
     if others > MAX_OTHERS_CPU {
@@ -105,8 +106,7 @@ pub(crate) fn section(prediction: &Prediction) -> Option<Section> {
     let mut section = Section::new("prediction", title);
     if prediction.connections.is_some() {
         section = section.with("A member ran on this disk in a separate process, under the load of graven-bench put. Each client sends \
-             its next put when the previous one completes. Clients and server share this machine. If the disk is \
-             almost never idle, it is the bottleneck. If it is almost always idle, the CPU is.");
+             its next put when the previous one completes. Clients and server share this machine.");
     }
     section = section.with(puts(prediction));
     let curves: Vec<Curve> = prediction
