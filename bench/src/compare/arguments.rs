@@ -102,6 +102,9 @@ pub(crate) struct Arguments {
     /// Replay this many whole copies, instead of for --duration.
     #[arg(long, value_name = "COUNT", requires = "replay", conflicts_with = "duration", value_parser = clap::value_parser!(u32).range(1..))]
     pub(super) copies: Option<u32>,
+    /// The time between two compactions in the load sustained.
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "10s")]
+    pub(super) compact_every: Duration,
     /// How often the leader fails in leader-killed and leader-frozen, in each round.
     #[arg(long, value_name = "COUNT", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(super) failures: u32,
@@ -112,7 +115,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "10s")]
     pub(super) request_timeout: Duration,
     /// The client counts to run each load with. Each client has one request in flight.
-    #[arg(long, value_name = "COUNT,...", value_delimiter = ',', default_value = "1,64,256", default_value_if("replay", ArgPredicate::IsPresent, "64"), value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    #[arg(long, value_name = "COUNT,...", value_delimiter = ',', default_value = "1,64,256", default_value_if("replay", ArgPredicate::IsPresent, "64"), default_value_if("loads", "sustained", "256"), value_parser = clap::value_parser!(u32).range(1..=100_000))]
     clients: Vec<u32>,
     /// How many clients share a connection.
     #[arg(long, value_name = "COUNT", default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=10_000))]
@@ -122,13 +125,13 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "PER_SECOND", value_parser = rate, conflicts_with_all = ["clients", "clients_per_connection"])]
     pub(super) rate: Option<f64>,
     /// The warm-up time of each load, which is not measured.
-    #[arg(long, value_name = "TIME", value_parser = parse_duration_or_zero, default_value = "1s")]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration_or_zero, default_value = "1s", default_value_if("loads", "sustained", "0"))]
     pub(super) warm_up: Duration,
     /// The measured time of each load.
-    #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "5s")]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "5s", default_value_if("loads", "sustained", "100s"))]
     pub(super) duration: Duration,
-    /// The number of keys. All are written before the measurement.
-    #[arg(long, value_name = "COUNT", default_value_t = 20_000, value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
+    /// The number of keys. All are written before the measurement, except for the load sustained.
+    #[arg(long, value_name = "COUNT", default_value_t = 20_000, default_value_if("loads", "sustained", "5000000"), value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     pub(super) key_space: u64,
     /// The size of a random value, a range of sizes (64-1024), or `pods` for generated pods of 3 to 20 KB.
     #[arg(long, value_name = "BYTES", default_value = "256")]
@@ -176,6 +179,9 @@ pub(super) enum Workload {
     List,
     /// Puts to at most 10,000 keys, each of which has three watchers with prev-kv. Each event counts as a request.
     Watch,
+    /// Puts to an empty store that is compacted regularly. It runs alone, by default for 100 s without a warm-up, with
+    /// 256 clients on 5,000,000 keys.
+    Sustained,
 }
 
 impl Workload {
@@ -193,6 +199,7 @@ impl Workload {
             Workload::LeaderFrozen => "leader-frozen",
             Workload::List => "list",
             Workload::Watch => "watch",
+            Workload::Sustained => "sustained",
         }
     }
 
@@ -212,7 +219,9 @@ impl Workload {
                 let watchers = watched_keys * WATCHERS_PER_KEY;
                 Kind::Watch(WatchOptions { streams: WATCHERS_PER_KEY, watchers, watched_keys, prev_kv: true })
             }
-            Workload::Put | Workload::LeaderKilled | Workload::LeaderFrozen => Kind::Put,
+            Workload::Put | Workload::Sustained | Workload::LeaderKilled | Workload::LeaderFrozen => {
+                Kind::Put
+            }
             Workload::Range | Workload::RangeFollowers => Kind::Range(ReadOptions::default()),
             Workload::RangeSerializable => {
                 Kind::Range(ReadOptions { serializable: true, ..ReadOptions::default() })
@@ -265,6 +274,12 @@ impl Arguments {
         if self.replay.is_some() && self.clients.len() > 1 {
             return Err(Error::Usage(
                 "--replay needs an empty store: give one number as --clients".to_owned(),
+            ));
+        }
+        if self.is_sustained() && (self.loads.len() > 1 || self.client_counts().len() > 1) {
+            return Err(Error::Usage(
+                "--loads sustained needs an empty store: give no other load, and one number as --clients"
+                    .to_owned(),
             ));
         }
         if self.loads.contains(&Workload::Watch) && self.value_size.min < STAMP_BYTES {
@@ -342,6 +357,10 @@ impl Arguments {
     /// The sync latency of each member. Empty without simulated disks.
     pub(super) fn sync_latencies(&self) -> Vec<Duration> {
         self.sync_latency.iter().copied().cycle().take(self.members.into()).collect()
+    }
+
+    pub(super) fn is_sustained(&self) -> bool {
+        self.loads.contains(&Workload::Sustained)
     }
 
     pub(super) fn has_member_disks(&self) -> bool {

@@ -36,6 +36,8 @@ pub(super) struct Substitutions<'a> {
     /// The directory of the certificates, which all members share.
     pub(super) certificates: &'a Path,
     pub(super) addresses: MemberAddresses,
+    /// The quota that `{flags}` sets, unless the command has its own.
+    pub(super) quota_bytes: Option<u64>,
 }
 
 impl Command {
@@ -97,11 +99,16 @@ impl Command {
     /// The shell command, with all placeholders replaced.
     pub(super) fn expand(&self, substitutions: &Substitutions<'_>) -> String {
         let file = |name| substitutions.certificates.join(name).display().to_string();
+        let mut flags = substitutions.addresses.flags(substitutions.dir).join(" ");
+        if let Some(bytes) = substitutions.quota_bytes.filter(|_| !self.line.contains("quota-backend-bytes"))
+        {
+            flags.push_str(&format!(" --quota-backend-bytes={bytes}"));
+        }
         self.line
             .replace("{cacert}", &file(CA_CERTIFICATE))
             .replace("{cert}", &file(CERTIFICATE))
             .replace("{key}", &file(KEY))
-            .replace("{flags}", &substitutions.addresses.flags(substitutions.dir).join(" "))
+            .replace("{flags}", &flags)
             .replace("{name}", &substitutions.addresses.name)
             .replace("{initial-cluster}", &substitutions.addresses.all)
             .replace("{dir}", &substitutions.dir.display().to_string())
@@ -183,6 +190,7 @@ mod tests {
             dir,
             certificates: dir,
             addresses: MemberAddresses { client: 5, peer: 6, ..MemberAddresses::default() },
+            quota_bytes: Some(9),
         }
     }
 
@@ -198,6 +206,13 @@ mod tests {
         assert_eq!(command.name, "etcd");
         let expand = command.expand(&substitutions());
         assert_eq!(expand, "x=1 bin/etcd --data-dir /t/d --l http://127.0.0.1:5 --p 6 --c 5 ${HOME}");
+    }
+
+    #[test]
+    fn flags_set_the_quota_unless_the_command_does() {
+        let expand = |line| Command::parse('a', line, None).unwrap().expand(&substitutions());
+        assert!(expand("etcd {flags}").ends_with(" --quota-backend-bytes=9"));
+        assert!(!expand("etcd --quota-backend-bytes 7 {flags}").contains("=9"));
     }
 
     #[test]

@@ -124,6 +124,12 @@ pub(super) struct Load {
     /// The serial stages of a Graven's leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) stages: Option<Stages>,
+    /// The compactions during the load `sustained`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) compactions: Option<f64>,
+    /// Its puts in the worst ten seconds, as a fraction of those in the first ten.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) worst_fraction: Option<f64>,
     pub(super) failed: u64,
     pub(super) latency: Latencies,
 }
@@ -185,6 +191,10 @@ pub(super) struct Sample {
     pub(super) context_switches: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) stages: Option<Stages>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) compactions: Option<u32>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) worst_fraction: Option<f64>,
     pub(super) cpu_seconds: f64,
     pub(super) client_cpu_us: f64,
     pub(super) written_bytes: Option<u64>,
@@ -256,6 +266,9 @@ pub(super) fn load_of(samples: &[(&Sample, f64)], first: Option<&Load>) -> Load 
         let values: Vec<f64> = samples.iter().map(|sample| of(sample)).collect();
         median(&values).unwrap_or_default()
     };
+    let median_of_some = |of: fn(&Sample) -> Option<f64>| {
+        measure::median(&Vec::from_iter(samples.iter().filter_map(|sample| of(sample))))
+    };
     let per_second = median(&|sample| sample.per_second);
     let rates = || samples.iter().map(|sample| sample.per_second);
     let mut latency = Latencies::new();
@@ -285,6 +298,8 @@ pub(super) fn load_of(samples: &[(&Sample, f64)], first: Option<&Load>) -> Load 
         rss_anon_bytes: median(&|sample| sample.rss_anon_bytes as f64),
         rss_file_bytes: median(&|sample| sample.rss_file_bytes as f64),
         stages: Stages::median(&Vec::from_iter(samples.iter().filter_map(|sample| sample.stages.as_ref()))),
+        compactions: median_of_some(|sample| sample.compactions.map(f64::from)),
+        worst_fraction: median_of_some(|sample| sample.worst_fraction),
         failed: samples.iter().flat_map(|sample| &sample.failures).map(|failure| failure.count).sum(),
         latency,
     }
@@ -345,6 +360,8 @@ mod tests {
             latency,
             failures: vec![FailureCount { what: "late".to_owned(), count: 2 }],
             stages: None,
+            compactions: None,
+            worst_fraction: None,
             cpu_seconds,
             client_cpu_us: 2.0,
             written_bytes: Some(5_000),

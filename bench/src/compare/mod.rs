@@ -24,6 +24,7 @@ mod page;
 mod parity;
 mod placement;
 mod rounds;
+mod sustained;
 mod table;
 
 use std::cell::Cell;
@@ -299,7 +300,8 @@ impl crate::document::Document for Document {
         print_line(self.machine.line());
         print_line(table::baseline(self));
         let loads = Some(table::loads(self)).filter(|table| !table.is_empty());
-        let others = [table::kinds, table::stages, bytes::table, failover::table].map(|table| table(self));
+        let others = [table::kinds, sustained::table, table::stages, bytes::table, failover::table]
+            .map(|table| table(self));
         for table in [loads].into_iter().chain(others).flatten() {
             print_line(table);
             print_line("");

@@ -7,7 +7,7 @@ use measure::report::{
 use measure::{Tone, units};
 
 use super::document::{Document, KindLatency, Load, Server};
-use super::{bytes, failover, table};
+use super::{bytes, failover, sustained, table};
 
 /// A page with the ratios, the charts and the conditions of the measurement.
 pub(super) fn page(document: &Document) -> Page {
@@ -29,6 +29,9 @@ pub(super) fn page(document: &Document) -> Page {
         units::seconds(settings.warm_up_seconds)
     );
     let mut sections = Vec::new();
+    sections.extend(
+        sustained::table(document).map(|table| Section::new("compacted", "With compaction").with(table)),
+    );
     sections.extend(table::kinds(document).map(|kinds| Section::new("kinds", "Reads and puts").with(kinds)));
     sections.extend(table::stages(document).map(|table| Section::new("stages", "Serial stages").with(table)));
     sections.extend(bytes::table(document).map(|table| Section::new("bytes", "Bytes").with(table)));

@@ -18,7 +18,7 @@ use super::disks::{Disks, quorum_probe};
 use super::document::{KindSample, Placement, RoundResult, Sample};
 use super::parity::ParitySample;
 use super::placement::all_except;
-use super::{certificates, failover};
+use super::{certificates, failover, sustained};
 use crate::calls::{CallResult, CallSource, NextCall, drive};
 use crate::client::{Client, Method, Target};
 use crate::error::{Error, Result};
@@ -71,7 +71,9 @@ impl Rounds<'_> {
             bytes = Some(counted);
             &[][..]
         } else {
-            self.fill(&mut server, leader)?;
+            if !self.arguments.is_sustained() {
+                self.fill(&mut server, leader)?;
+            }
             &self.arguments.loads
         };
         for workload in loads {
@@ -118,6 +120,7 @@ impl Rounds<'_> {
 
     fn start(&self, command: &Command, reserved: &[MemberAddresses], certificates: &Path) -> Result<Cluster> {
         let tls = if command.uses_tls() { Some(certificates::make(certificates)?.config()?) } else { None };
+        let quota_bytes = self.arguments.is_sustained().then_some(sustained::QUOTA_BYTES);
         let mut members = Vec::new();
         for (member, addresses) in reserved.iter().cloned().enumerate() {
             let (dir, target) = (
@@ -125,7 +128,12 @@ impl Rounds<'_> {
                 Target::local(addresses.client, tls.clone()),
             );
             let mut shell = process::Command::new("/bin/sh");
-            shell.arg("-c").arg(command.expand(&Substitutions { dir: dir.path(), certificates, addresses }));
+            shell.arg("-c").arg(command.expand(&Substitutions {
+                dir: dir.path(),
+                certificates,
+                addresses,
+                quota_bytes,
+            }));
             members.push(Server::spawn(shell, &command.flag, &command.name, target, dir, &self.reaper)?);
         }
         Cluster::form(members, self.stop)
@@ -199,10 +207,25 @@ impl Rounds<'_> {
             // The warm-up is a separate load, so that the server's resource usage can be read after it.
             self.measure(server, &Plan { end: End::After(self.arguments.warm_up), ..plan.clone() })?;
         }
-        let (mut sample, _) = self.sample(server, workload.name(), &plan)?;
+        let mut sample = match workload {
+            Workload::Sustained => self.sustained(server, &plan)?,
+            _ => self.sample(server, workload.name(), &plan)?.0,
+        };
         sample.placement = self.placement(server, &members, leader, slow)?;
         set_latency(None)?;
         Ok(sample)
+    }
+
+    fn sustained(&self, server: &mut Cluster, plan: &Plan) -> Result<Sample> {
+        let load = || self.sample(server, Workload::Sustained.name(), plan);
+        let (measured, compactions) =
+            sustained::with_compactions(&plan.target, self.arguments.compact_every, load);
+        let (sample, results) = measured?;
+        let compactions =
+            compactions.map_err(|error| Error::Runtime(format!("{}: {error}", server.first().name)))?;
+        let puts = results.kinds.first().map(|kind| &kind.timeline);
+        let worst_fraction = puts.and_then(|puts| sustained::worst_fraction(puts, self.arguments.duration));
+        Ok(Sample { compactions: Some(compactions), worst_fraction, ..sample })
     }
 
     fn replay(
@@ -280,6 +303,8 @@ impl Rounds<'_> {
             latency: results.latency.clone(),
             failures: results.failures.clone(),
             stages: meter.and_then(StageMeter::finish),
+            compactions: None,
+            worst_fraction: None,
             cpu_seconds: (after.cpu_seconds - before.cpu_seconds).max(0.0),
             context_switches: Some(switches.since(&switches_before)),
             client_cpu_us: results.client_cpu_us,

@@ -82,6 +82,18 @@ fn lists_and_watches_generated_pods() {
 }
 
 #[test]
+fn a_sustained_load_starts_empty_and_runs_alone() {
+    let (dir, graven) = (memory_dir(), graven_command());
+    let more = "--rounds 1 --retries 0 --loads sustained --clients 4 --compact-every 20ms";
+    let more: Vec<&str> = more.split(' ').collect();
+    let (document, output) = crate::measured(compare_for("200ms", dir.path(), &graven, &graven, &more), 0);
+    assert_eq!(document["settings"]["key_space"], 5_000_000);
+    assert!(document["servers"][0]["loads"][0]["compactions"].is_number(), "{document}");
+    assert!(text(&output.stdout).contains("worst 10 s, of the first"));
+    assert_rejected(dir.path(), &graven, &graven, &["--loads", "sustained,put"], "needs an empty store");
+}
+
+#[test]
 fn names_the_server_and_the_load_of_a_pause() {
     let (dir, out, fake) = (memory_dir(), memory_dir(), fake_process::command(None));
     let (log, more) =
