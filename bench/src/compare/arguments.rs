@@ -8,6 +8,7 @@ use clap::{Args, ValueEnum};
 use measure::check_outputs_beside;
 
 use super::command::{Command, check_dir, make_names_unique};
+use super::cores::Cores;
 use super::placement::ClientsAt;
 use crate::error::{Error, Result};
 use crate::load::{
@@ -31,8 +32,8 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "CMD")]
     a: String,
     /// The command that starts the second server.
-    #[arg(long, value_name = "CMD")]
-    b: String,
+    #[arg(long, value_name = "CMD", required_unless_present = "cores")]
+    b: Option<String>,
     /// The command that starts a third server.
     #[arg(long, value_name = "CMD")]
     c: Option<String>,
@@ -55,6 +56,10 @@ pub(crate) struct Arguments {
     /// The number of members per server. CPU, context switches, memory and bytes written are summed over all members.
     #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=9))]
     pub(super) members: u8,
+    /// Measure each server on these numbers of cores, with the client on the other cores. Without numbers: 1, 2, 4
+    /// and so on up to half of the cores, and all of them.
+    #[arg(long, value_name = "COUNT,...", value_delimiter = ',', num_args = 0..=1, value_parser = clap::value_parser!(u16).range(1..))]
+    cores: Option<Vec<u16>>,
     /// A directory on the disk to use. Each server gets a new subdirectory in every round.
     #[arg(long, default_value = ".")]
     pub(super) dir: PathBuf,
@@ -249,7 +254,7 @@ impl Arguments {
     pub(super) fn commands(&self) -> Result<Vec<Command>> {
         let given = [
             ('a', Some(&self.a), &self.name_a),
-            ('b', Some(&self.b), &self.name_b),
+            ('b', self.b.as_ref(), &self.name_b),
             ('c', self.c.as_ref(), &self.name_c),
             ('d', self.d.as_ref(), &self.name_d),
         ];
@@ -299,7 +304,17 @@ impl Arguments {
         if let Some(clients) = self.clients.iter().find(|clients| twice(clients)) {
             return Err(Error::Usage(format!("--clients has {clients} twice; give each number once")));
         }
-        Ok(commands)
+        self.on_cores(commands)
+    }
+
+    /// With `--cores`, repeats each command for each number of cores.
+    fn on_cores(&self, commands: Vec<Command>) -> Result<Vec<Command>> {
+        let Some(counts) = &self.cores else { return Ok(commands) };
+        if let Some(load) = self.loads.iter().find(|load| load.is_failover()) {
+            return Err(Error::Usage(format!("--cores cannot be used with --loads {}", load.name())));
+        }
+        let all = Cores::for_counts(counts)?;
+        Ok(commands.iter().flat_map(|command| all.iter().map(move |cores| command.on(cores))).collect())
     }
 
     /// Checks the flags that depend on the number of members.

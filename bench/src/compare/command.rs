@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use super::certificates::{CA_CERTIFICATE, CERTIFICATE, KEY};
+use super::cores::Cores;
 use crate::error::{Error, Result};
 use crate::server::MemberAddresses;
 
@@ -29,6 +30,7 @@ pub(super) struct Command {
     pub(super) flag: String,
     pub(super) name: String,
     line: String,
+    pub(super) cores: Option<Cores>,
 }
 
 pub(super) struct Substitutions<'a> {
@@ -75,7 +77,16 @@ impl Command {
             Some(name) => name.to_owned(),
             None => program(line).unwrap_or_else(|| letter.to_string()),
         };
-        Ok(Command { flag, name, line: line.to_owned() })
+        Ok(Command { flag, name, line: line.to_owned(), cores: None })
+    }
+
+    /// The same command, confined to some cores.
+    pub(super) fn on(&self, cores: &Cores) -> Command {
+        Command {
+            name: format!("{} ({})", self.name, cores.label()),
+            cores: Some(cores.clone()),
+            ..self.clone()
+        }
     }
 
     /// Whether several members started with this command form a cluster.

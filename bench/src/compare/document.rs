@@ -78,6 +78,9 @@ pub(super) struct Settings {
 pub(super) struct Server {
     pub(super) name: String,
     pub(super) command: String,
+    /// With `--cores`: the number of CPUs of all members together.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) cores: Option<usize>,
     pub(super) version: String,
     pub(super) durability: Durability,
     /// The number of rounds in which the disk baseline was stable. The medians cover these rounds.

@@ -16,6 +16,7 @@ mod arguments;
 mod bytes;
 mod certificates;
 mod command;
+mod cores;
 mod disks;
 mod document;
 mod failover;
@@ -84,6 +85,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         progress,
         replay: replay.as_ref(),
         load_count: Cell::new(0),
+        client_threads: 1,
     };
     let mut turns = Vec::new();
     let mut versions = vec![String::new(); commands.len()];
@@ -285,6 +287,7 @@ fn servers(
         servers.push(Server {
             name: command.name.clone(),
             command: command.line().to_owned(),
+            cores: command.cores.as_ref().map(|cores| cores.server.len()),
             version: version.clone(),
             durability: parity::judge(&parity, cache, fastest_us),
             quiet_rounds: if is_disturbed { 0 } else { counted.len() },

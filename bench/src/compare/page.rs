@@ -15,9 +15,11 @@ pub(super) fn page(document: &Document) -> Page {
     let settings = &document.settings;
     let members = settings.members.map(|members| format!("{members} members each, ")).unwrap_or_default();
     let disks = if document.member_sync_us.is_empty() { "one disk" } else { "a disk for each member" };
+    let has_cores = document.servers.iter().any(|server| server.cores.is_some());
+    let threads = if has_cores { "up to two threads for each core of the server" } else { "one thread" };
     let mut client = match settings.rate {
-        Some(rate) => format!("one thread, open loop at {} requests/s", units::number(rate)),
-        None => format!("one thread, {} clients per connection", settings.clients_per_connection),
+        Some(rate) => format!("{threads}, open loop at {} requests/s", units::number(rate)),
+        None => format!("{threads}, {} clients per connection", settings.clients_per_connection),
     };
     if let Some(members) = &settings.clients_at {
         client.push_str(&format!(", members: {members}"));

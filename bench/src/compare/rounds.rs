@@ -14,6 +14,7 @@ use prost::Message;
 use super::arguments::{Arguments, KEY_BYTES, Workload};
 use super::bytes::{Meter, ReplayBytes};
 use super::command::{Command, Substitutions};
+use super::cores::Affinity;
 use super::disks::{Disks, quorum_probe};
 use super::document::{KindSample, Placement, RoundResult, Sample};
 use super::parity::ParitySample;
@@ -45,11 +46,14 @@ pub(super) struct Rounds<'a> {
     pub(super) replay: Option<&'a ReplayLoad>,
     /// The loads so far in this turn, including the fill and the warm-ups.
     pub(super) load_count: Cell<u64>,
+    /// The most threads that a load may use in this turn.
+    pub(super) client_threads: usize,
 }
 
 impl Rounds<'_> {
     /// Measures one server in a new directory. Also returns the version that it reports.
     pub(super) fn turn(&mut self, round: u32, command: &Command) -> Result<(RoundResult, String)> {
+        self.client_threads = command.cores.as_ref().map_or(1, |cores| cores.client_threads);
         let stage =
             |what: &str| format!("round {round} of {}, {}: {what}", self.arguments.rounds, command.name);
         self.progress.stage(&stage("durability check and fill"));
@@ -60,7 +64,11 @@ impl Rounds<'_> {
         let mut addresses = MemberAddresses::reserve(self.arguments.members)?;
         let relays = self.arguments.round_trip.map(|time| MemberAddresses::add_relays(&mut addresses, time));
         let relays = relays.transpose()?.unwrap_or_default();
+        let cores = command.cores.as_ref();
+        let affinity = cores.map(|cores| Affinity::set(&cores.server)).transpose()?;
         let mut server = self.start(command, &addresses, certificates.path())?;
+        drop(affinity);
+        let affinity = cores.map(|cores| Affinity::set(&cores.client)).transpose()?;
         let leader = self.leader(&mut server)?;
         let parity = self.parity(&mut server, leader, if round == 1 { PARITY_SAMPLES } else { 1 })?;
         let (mut samples, mut failovers, mut bytes) = (Vec::new(), Vec::new(), None);
@@ -94,6 +102,7 @@ impl Rounds<'_> {
         server.check()?;
         let version = server.first().version.clone();
         drop(server);
+        drop(affinity);
         self.disks.cool_down(self.stop)?;
         let before = quorum_probe(&probes);
         let after = quorum_probe(&self.disks.probe(self.arguments.probe, self.stop)?);
@@ -269,9 +278,12 @@ impl Rounds<'_> {
 
     fn paced_plan(&self, server: &Cluster, kind: Kind, clients: u32, members: &[usize]) -> Plan {
         let rate = self.arguments.rate;
+        let connections = self.arguments.connections(clients, members.len());
+        let is_divisible = matches!(kind, Kind::Put | Kind::Range(_) | Kind::Mixed { .. });
         Plan {
             clients: clients as usize,
-            connections: self.arguments.connections(clients, members.len()),
+            connections,
+            threads: if is_divisible { self.client_threads.min(connections) } else { 1 },
             pace: rate.map_or(Pace::Closed, |per_second| Pace::Open { per_second, is_fixed: false }),
             ..self.plan(server.target(members), kind)
         }

@@ -94,6 +94,18 @@ fn a_sustained_load_starts_empty_and_runs_alone() {
 }
 
 #[test]
+fn confines_a_single_server_to_a_number_of_cores() {
+    let dir = memory_dir();
+    let server = format!("test $(nproc) = 1 && {}", graven_command());
+    let more = "--cores 1 --name-a one --rounds 1 --retries 0 --loads put --clients 16 --key-space 100";
+    let mut command = command(&["compare", "--a", &server, "--warm-up", "0", "--probe", "50ms"]);
+    command.args(more.split(' ')).args(["--duration", "200ms", "--dir"]).arg(dir.path());
+    let (document, _) = crate::measured(command, 0);
+    assert_eq!(document["servers"][0]["cores"], 1);
+    check_load(&document["servers"][0]["loads"][0]);
+}
+
+#[test]
 fn names_the_server_and_the_load_of_a_pause() {
     let (dir, out, fake) = (memory_dir(), memory_dir(), fake_process::command(None));
     let (log, more) =
