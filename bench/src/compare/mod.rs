@@ -25,6 +25,7 @@ mod page;
 mod parity;
 mod placement;
 mod rounds;
+mod sequential_puts;
 mod sustained;
 mod table;
 

@@ -6,10 +6,8 @@ use std::process;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use api::etcdserverpb::PutRequest;
 use measure::machine::Counters;
-use measure::{Latencies, Progress, Stop, units};
-use prost::Message;
+use measure::{Progress, Stop, units};
 
 use super::arguments::{Arguments, KEY_BYTES, Workload};
 use super::bytes::{Meter, ReplayBytes};
@@ -19,9 +17,10 @@ use super::disks::{Disks, quorum_probe};
 use super::document::{KindSample, Placement, RoundResult, Sample};
 use super::parity::ParitySample;
 use super::placement::all_except;
+use super::sequential_puts::SequentialPuts;
 use super::{certificates, failover, sustained};
-use crate::calls::{CallResult, CallSource, NextCall, drive};
-use crate::client::{Client, Method, Target};
+use crate::calls::drive;
+use crate::client::{Client, Target};
 use crate::error::{Error, Result};
 use crate::load::{self, Distribution, End, KeyFormat, Kind, Pace, Plan, ReplayLoad};
 use crate::process::{ContextSwitches, usage_of_all};
@@ -390,40 +389,6 @@ fn check_reserve(free: u64) -> Result<()> {
         )));
     }
     Ok(())
-}
-
-/// Sends one put at a time until a deadline.
-struct SequentialPuts {
-    until: Instant,
-    request: Vec<u8>,
-    latencies: Latencies,
-    failed: Option<String>,
-}
-
-impl SequentialPuts {
-    fn new(until: Instant) -> SequentialPuts {
-        let (key, value) = (b"graven-bench/parity".to_vec().into(), vec![b'v'; 256].into());
-        let request = PutRequest { key, value, ..PutRequest::default() }.encode_to_vec();
-        SequentialPuts { until, request, latencies: Latencies::new(), failed: None }
-    }
-}
-
-impl CallSource for SequentialPuts {
-    fn next(&mut self, _: usize, now: Instant, message: &mut Vec<u8>) -> Result<NextCall> {
-        if now >= self.until || self.failed.is_some() {
-            return Ok(NextCall::End);
-        }
-        message.extend_from_slice(&self.request);
-        Ok(NextCall::Call(Method::Put))
-    }
-
-    fn done(&mut self, done: CallResult<'_>) -> Result<()> {
-        match done.response {
-            Ok(_) => self.latencies.record(done.at.saturating_duration_since(done.sent)),
-            Err(failure) => self.failed = Some(failure.to_string()),
-        }
-        Ok(())
-    }
 }
 
 #[cfg(test)]
