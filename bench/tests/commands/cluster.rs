@@ -32,10 +32,12 @@ fn a_local_cluster_serves_its_endpoints_and_cleans_up() {
     let endpoints = BufReader::new(cluster.stdout.take().unwrap()).lines().next();
     let endpoints = endpoints.expect("the cluster does not start").unwrap();
     // A load rejects endpoints of different clusters, so its success shows that the members formed one.
-    let put = command(&["put", "--total", "3", "--endpoints", &endpoints]).output().unwrap();
+    let put =
+        command(&["put", "--total", "300", "--clients", "4", "--endpoints", &endpoints]).output().unwrap();
     send_ctrl_c(&cluster);
     assert!(cluster.wait().unwrap().success());
     assert!(put.status.success(), "{}", text(&put.stderr));
+    assert!(text(&put.stdout).contains(" a second, limited by stage "), "{}", text(&put.stdout));
     assert_eq!((endpoints.split(',').count(), entries(dir.path()).len()), (3, 0));
 }
 
