@@ -116,7 +116,10 @@ pub(super) fn alarm(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<Ala
 /// Defragments this member only, as in etcd. Unlike etcd, it keeps serving meanwhile.
 pub(super) fn defragment(member: &Arc<Member>, call: Call<'_>, _: Admitted<DefragmentRequest>) -> Outcome {
     match member.defragments.enqueue(call.id, call.now) {
-        Ok(()) => Outcome::Pending(Timeout { limit: MAINTENANCE_TIMEOUT, late: grpc::TIMEOUT }),
+        Ok(()) => {
+            member.proposer.request_maintenance();
+            Outcome::Pending(Timeout { limit: MAINTENANCE_TIMEOUT, late: grpc::TIMEOUT })
+        }
         Err(status) => status.into(),
     }
 }
