@@ -116,7 +116,7 @@ impl Store {
         }
         let (records, directory) = (records.to_vec(), directory.to_vec());
         fault!(EngineFault::ContinuedAsAppended, let weight = AS_APPENDED);
-        self.compressor.extent_changed(first);
+        self.extent_changed(first);
         // The old records keep their offsets, so the extent keeps its weight.
         self.tree.open_at(first.to_key(), TAIL_PAGES as u32, HEAD_BYTES, weight)?;
         self.tree.extend_open(&records, &directory)?;
