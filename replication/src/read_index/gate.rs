@@ -30,6 +30,13 @@ impl Reads {
         Reads { local, queue }
     }
 
+    /// Whether `read_index` would return [`ReadGate::Now`]. It updates no reference count.
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_local(&self) -> bool {
+        self.local.permitted()
+    }
+
     /// Starts one linearizable read.
     #[inline]
     pub fn read_index(&self) -> ReadGate {

@@ -14,7 +14,6 @@ use std::time::Instant;
 
 use bytes::BytesMut;
 use front::grpc::{Call, CallTimer, Frame, Outcome, Status};
-use replication::ReadGate;
 use state::kv::{Allowance, Failure};
 
 use super::limited_reads::ReadLimits;
@@ -96,13 +95,9 @@ impl Member {
             caller,
             limits,
         };
-        if consistency == Consistency::Linearizable
-            && let ReadGate::Wait(waiter) = self.reads.read_index()
-        {
+        if consistency == Consistency::Linearizable && !self.can_read_locally() {
             let caller = read.call;
-            return Outcome::Pending(
-                self.park(waiter, caller, |member, buffer| member.read_parked(read, buffer)),
-            );
+            return Outcome::Pending(self.park(caller, |member, buffer| member.read_parked(read, buffer)));
         }
         let started = call.laps.begin();
         match self.read_short(&read, Thread::EventLoop, Allowance::for_loop(), call.buffer) {

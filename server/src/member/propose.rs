@@ -3,7 +3,7 @@
 //! ```text
 //!   services        validate and authorize the request
 //!   here            apply backpressure, wrap it in an `InternalRaftRequest`, queue it with a `Waiter`,
-//!                   together with the others of its event loop (`proposal_batches.rs`)
+//!                   together with the others of its event loop (`loop_batches.rs`)
 //!   replication     the leader appends it to the log. A follower keeps the waiter under the proposal id and
 //!                   forwards the proposal as a raft message (`crate::transport`)
 //!   apply           every member applies the committed entry. The member that has the waiter responds

@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use front::grpc::{self, Call, CallId, CallTimer, Frame, Outcome, Status, Timeout};
-use replication::{ReadGate, ReadWaiter, RejectReason};
+use front::loops::LoopId;
+use replication::{ReadGate, RejectReason};
 use state::apply::rejection;
 use tokio::sync::oneshot;
 
@@ -35,8 +36,9 @@ pub(crate) struct ReadCaller {
 
 impl Member {
     /// Whether a linearizable read needs no ReadIndex request: this is the only member, and it is up to date.
+    #[inline]
     pub(crate) fn can_read_locally(&self) -> bool {
-        matches!(self.reads.read_index(), ReadGate::Now)
+        self.reads.is_local()
     }
 
     /// ReadIndex for async tasks: waits until this member has published every write that was acknowledged before the
@@ -122,50 +124,53 @@ impl Member {
         call: Call<'_>,
         read: fn(&Member, &mut BytesMut) -> Frame,
     ) -> Outcome {
-        match self.reads.read_index() {
-            ReadGate::Now => read(self, call.buffer).into(),
-            ReadGate::Wait(waiter) => {
-                let caller = ReadCaller { id: call.id, kind: None, received_at: call.now };
-                let parked =
-                    move |member: &Arc<Member>, buffer: &mut BytesMut| Some(Ok(read(member, buffer)));
-                Outcome::Pending(self.park(waiter, caller, parked))
-            }
+        if self.can_read_locally() {
+            return read(self, call.buffer).into();
         }
+        let caller = ReadCaller { id: call.id, kind: None, received_at: call.now };
+        Outcome::Pending(self.park(caller, move |member, buffer| Some(Ok(read(member, buffer)))))
     }
 
     /// For callers that run the read themselves. `None`: read now. Otherwise wait for an empty completion.
     pub(crate) fn wait_for_read_index(self: &Arc<Self>, id: CallId) -> Option<Timeout> {
-        match self.reads.read_index() {
-            ReadGate::Now => None,
-            ReadGate::Wait(waiter) => {
-                let nothing =
-                    |_: &Arc<Member>, buffer: &mut BytesMut| Some(Ok(Frame::build(buffer).finish()));
-                let caller = ReadCaller { id, kind: None, received_at: self.now() };
-                Some(self.park(waiter, caller, nothing))
-            }
+        if self.can_read_locally() {
+            return None;
         }
+        let caller = ReadCaller { id, kind: None, received_at: self.now() };
+        Some(self.park(caller, |_, buffer| Some(Ok(Frame::build(buffer).finish()))))
     }
 
     /// Runs `read` on the caller's event loop after the ReadIndex request. It returns `None` if it completes the call
     /// later.
     pub(super) fn park(
         &self,
-        waiter: ReadWaiter,
         caller: ReadCaller,
         read: impl FnOnce(&Arc<Member>, &mut BytesMut) -> Option<Result<Frame, Status>> + Send + 'static,
     ) -> Timeout {
-        let (continuations, loop_id) = (self.continuations.clone(), caller.id.loop_id());
+        let loop_id = caller.id.loop_id();
         let parked: ParkedRead = Box::new(move |member, result, buffer| {
             member.run_parked_read(caller, result, |member| read(member, buffer));
         });
-        let finish = move |result| continuations.post_read(loop_id, parked, result);
         match self.unavailable() {
-            None => waiter.then(move |result| finish(result.map(drop).map_err(read_rejection))),
+            None => self.queue_read(loop_id, parked),
             // Clients retry a read-only transaction like a write.
-            Some(_) if caller.kind == Some(Request::ReadonlyTxn) => finish(Err(NOT_PROPOSED)),
-            Some(why) => finish(Err(why.status())),
+            Some(_) if caller.kind == Some(Request::ReadonlyTxn) => {
+                self.continuations.post_read(loop_id, parked, Err(NOT_PROPOSED));
+            }
+            Some(why) => self.continuations.post_read(loop_id, parked, Err(why.status())),
         }
         self.request_timeout()
+    }
+
+    pub(super) fn request_read_index(&self, loop_id: LoopId, parked: ParkedRead) {
+        let continuations = self.continuations.clone();
+        let finish = move |result| continuations.post_read(loop_id, parked, result);
+        match self.reads.read_index() {
+            ReadGate::Now => finish(Ok(())),
+            ReadGate::Wait(waiter) => {
+                waiter.then(move |result| finish(result.map(drop).map_err(read_rejection)))
+            }
+        }
     }
 
     fn run_parked_read(

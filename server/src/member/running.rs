@@ -15,8 +15,8 @@ use super::availability::Availability;
 use super::environment::Environment;
 use super::health_history::HealthHistory;
 use super::limited_reads::WaitingCalls;
+use super::loop_batches::LoopBatches;
 use super::peer_requests::ForwardLimiter;
-use super::proposal_batches::ProposalBatches;
 use super::quota_compaction::QuotaCompaction;
 use super::read_threads::ReadThreads;
 use super::small_writes::SmallWriteReserve;
@@ -36,7 +36,7 @@ pub(crate) struct Member {
     /// Generates ids for proposals and leases.
     pub(crate) ids: RequestIds,
     pub(crate) proposer: Proposer<Waiter>,
-    pub(super) batches: ProposalBatches,
+    pub(super) batches: LoopBatches,
     /// Makes ReadIndex requests.
     pub(crate) reads: Reads,
     pub(crate) status: replication::Status,
@@ -106,7 +106,7 @@ impl Member {
             quota_compaction: QuotaCompaction::default(),
             small_writes: SmallWriteReserve::default(),
             ids: RequestIds::new(handles.member_id, environment.unix_time()),
-            batches: ProposalBatches::new(inbox.loops(), &raft.proposer),
+            batches: LoopBatches::new(inbox.loops(), &raft.proposer),
             proposer: raft.proposer,
             reads: raft.reads,
             status: raft.status,

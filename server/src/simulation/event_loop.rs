@@ -33,7 +33,7 @@ pub(super) fn is_rpc(call: CallId) -> bool {
 #[derive(Default)]
 pub(super) struct Rpcs {
     sent: u32,
-    /// The event loops do not end their batches of writes, as if they were still busy with other connections.
+    /// The event loops do not end their batches, as if they were still busy with other connections.
     pub(super) keeps_batches_open: bool,
     open: BTreeMap<u128, OpenRpc>,
     results: BTreeMap<u128, Result<Frame, Status>>,

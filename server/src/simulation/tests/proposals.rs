@@ -90,3 +90,21 @@ fn a_write_that_is_abandoned_within_its_batch_is_not_proposed() -> Result {
     }
     Ok(())
 }
+
+#[test]
+fn the_reads_of_a_batch_wait_for_a_read_index_from_after_the_last_one() -> Result {
+    let cluster = &mut cluster(3);
+    let [leader, follower, _] = cluster.leader_first();
+    cluster.run_until_idle();
+    cluster.world.rpcs.keeps_batches_open = true;
+    let first = cluster.send(follower, get_request("key"));
+    cluster.run_for(200);
+    assert!(!cluster.has_result(&first));
+    let put = cluster.send(leader, put_request("key", ""));
+    cluster.world.process(leader).member.end_batch(front::loops::LoopId(0));
+    cluster.wait(put)?;
+    cluster.world.rpcs.keeps_batches_open = false;
+    let second = cluster.send(follower, get_request("key"));
+    assert_eq!([cluster.wait(first)?.count, cluster.wait(second)?.count], [1, 1]);
+    Ok(())
+}

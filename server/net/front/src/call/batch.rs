@@ -1,16 +1,19 @@
-//! The writes that a loop receives in one round over its ready connections reach the services' queue together.
+//! The writes that a loop receives in one round over its ready connections reach the services' queue together. So do
+//! ranges, as long as they wait for another thread.
 //!
-//! The first write begins a batch (`Services::begin_batch`), and wakes a task that ends it. That task runs after the
-//! connections that are ready now, so no write waits for input that has not arrived. The batch ends earlier if the loop
-//! has no other connection, before streams send, and after `MAX_DELAY`.
+//! The first call begins a batch (`Services::begin_batch`), and wakes a task that ends it. That task runs after the
+//! connections that are ready now, so no call waits for input that has not arrived. The batch ends earlier if the loop
+//! has no other connection, before work of unknown length, and after `MAX_DELAY`.
 
 use std::cell::Cell;
 use std::future::poll_fn;
+use std::pin::pin;
 use std::rc::Rc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use super::event_loop::EventLoop;
+use super::method::Method;
 use super::wakers::ConnectionWaker;
 
 const MAX_DELAY: Duration = Duration::from_micros(100);
@@ -20,9 +23,26 @@ pub(super) struct Batch {
     /// `None` while no batch is open.
     deadline: Cell<Option<Instant>>,
     task: ConnectionWaker,
+    /// The last range was not completed at once.
+    do_ranges_wait: Cell<bool>,
 }
 
 impl EventLoop {
+    #[inline]
+    pub(crate) fn is_batched(&self, method: Method) -> bool {
+        match method {
+            Method::Range => self.batch.do_ranges_wait.get(),
+            method => matches!(method, Method::Put | Method::Txn | Method::DeleteRange),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn record_outcome(&self, method: Method, is_pending: bool) {
+        if method == Method::Range {
+            self.batch.do_ranges_wait.set(is_pending);
+        }
+    }
+
     /// Does nothing if a batch is open. The connection must call `end_batch_soon` in the same turn.
     #[inline]
     pub(crate) fn begin_batch(&self, now: Instant) {
@@ -54,6 +74,16 @@ impl EventLoop {
         } else if self.batch.deadline.get().is_some() {
             self.batch.task.wake_connection();
         }
+    }
+
+    /// Runs a task that may take long, such as a handshake. No batch is open while it is polled.
+    pub(crate) async fn outside_of_batches<F: Future>(&self, task: F) -> F::Output {
+        let mut task = pin!(task);
+        poll_fn(|cx| {
+            self.end_batch();
+            task.as_mut().poll(cx)
+        })
+        .await
     }
 
     /// The task that `end_batch_soon` wakes.

@@ -168,6 +168,7 @@ impl EventLoop {
             // Checked after the inbox was taken, so that no completion or wake overtakes an earlier post.
             let has_posts = self.inbox.take_post_signal();
             if has_posts {
+                self.end_batch();
                 self.services.drain_posts_with_arena(self.id, &mut self.arena.borrow_mut());
             }
             let mut contents = match contents {

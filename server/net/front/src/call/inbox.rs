@@ -79,6 +79,15 @@ impl Inbox {
         self.wake_if_parked();
     }
 
+    pub(crate) fn complete_one(&self, completion: Completion) {
+        {
+            let mut contents = self.lock();
+            contents.completions.push(completion);
+            self.non_empty.store(true, Ordering::SeqCst);
+        }
+        self.wake_if_parked();
+    }
+
     pub(crate) fn send(&self, item: InboxItem) {
         {
             let mut contents = self.lock();

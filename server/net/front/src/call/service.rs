@@ -44,7 +44,7 @@ pub trait Services: Send + Sync + 'static {
     /// Handles a unary call. `request` is the protobuf message, whose size is already checked.
     fn unary(&self, call: Call<'_>, request: Bytes) -> Outcome;
 
-    /// Loop `id` is about to pass writes to `unary`. The service may collect their work until `end_batch`, which follows
+    /// Loop `id` is about to pass calls to `unary`. The service may collect their work until `end_batch`, which follows
     /// before the loop waits for input. See `call/batch.rs`.
     #[doc(hidden)]
     fn begin_batch(&self, id: LoopId) {

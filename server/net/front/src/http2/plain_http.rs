@@ -84,7 +84,9 @@ impl Connection {
         if let Some(request) = call.request.take() {
             let exchange = Exchange { pipe: call.pipe.clone(), mailbox: self.mailbox.clone(), id: key.id };
             let task = serve(self.event_loop.clone(), self.origin.clone(), request, exchange);
-            call.task = Some(tokio::task::spawn_local(task));
+            let (event_loop, task) = (self.event_loop.clone(), Box::pin(task));
+            call.task =
+                Some(tokio::task::spawn_local(async move { event_loop.outside_of_batches(task).await }));
         }
         self.put(key, State::Plain(call));
     }

@@ -8,7 +8,7 @@ use super::connection::Connection;
 use super::heads::{Head, Request};
 use super::response;
 use super::slots::{Pending, Reading, State};
-use crate::call::{ActiveCall, CallTimer, Code, Dispatch, Frame, Method, PREFIX_BYTES, Status, UnaryOutcome};
+use crate::call::{ActiveCall, CallTimer, Code, Dispatch, Frame, PREFIX_BYTES, Status, UnaryOutcome};
 
 /// The client ended its side without a complete message. grpc-go returns its reader's error.
 pub(super) const NO_MESSAGE: Status = Status::fixed(Code::Unknown, "EOF");
@@ -44,7 +44,7 @@ impl Connection {
             && event_loop.has_one_connection()
             && event_loop.single_client.is_single_client(connection);
         self.has_inline_work |= alone;
-        if !alone && matches!(method, Method::Put | Method::Txn | Method::DeleteRange) {
+        if !alone && event_loop.is_batched(method) {
             event_loop.begin_batch(self.turn.latest());
         }
         let timer = CallTimer::after(self.turn.timed_until);
@@ -56,6 +56,7 @@ impl Connection {
         });
         let is_pending = matches!(outcome, UnaryOutcome::Pending(_));
         event_loop.single_client.record_call(connection, is_only_call && is_pending);
+        event_loop.record_outcome(method, is_pending);
         match timer.ended() {
             Some(ended) => self.turn.reached(ended),
             None if is_pending => self.turn.count_queued_call(),

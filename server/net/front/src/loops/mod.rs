@@ -143,7 +143,7 @@ impl Completions {
     /// Sends a single result.
     pub fn complete(&self, id: CallId, result: Result<Frame, Status>) {
         if let Some(inbox) = self.inboxes.get(id.loop_id.index()) {
-            inbox.complete(&mut vec![(id, result)]);
+            inbox.complete_one((id, result));
         }
     }
 }

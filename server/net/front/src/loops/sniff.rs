@@ -31,7 +31,8 @@ pub(crate) async fn serve(
     let serves = incoming.serves;
     let head_timeout = event_loop.options.head_timeout;
     let deadline = Instant::now() + head_timeout;
-    let opened = incoming.open(event_loop.shortage_after(deadline, Wait::Head)).await;
+    let opened =
+        event_loop.outside_of_batches(incoming.open(event_loop.shortage_after(deadline, Wait::Head))).await;
     let Some(Established { stream, common_name }) = opened else { return };
     let deadline = Instant::now() + head_timeout;
     let (stream, first) =
@@ -50,7 +51,8 @@ pub(crate) async fn serve(
             Box::pin(http2::serve(event_loop, buffers, stream, first, deadline, origin)).await;
         }
     } else if serves.http {
-        Box::pin(http1::serve(event_loop, stream, first, deadline, origin)).await;
+        let connection = Box::pin(http1::serve(event_loop.clone(), stream, first, deadline, origin));
+        event_loop.outside_of_batches(connection).await;
     }
     drop(guard);
 }

@@ -1,7 +1,8 @@
-//! The proposals of an event loop's batch, which reach raft's queue together (`front/src/call/batch.rs`).
+//! The proposals and the linearizable reads of an event loop's batch, which reach raft's queue together
+//! (`front/src/call/batch.rs`). Outside of a batch, each is queued at once.
 //!
-//! Outside of a batch, a proposal is queued at once. Anything else that a loop adds to the queue follows the proposals
-//! that it has collected, so their order stays.
+//! A large proposal or a cancellation follows the proposals that its loop has collected, so their order stays. The reads
+//! of a batch wait for one read index, which is requested after the last of them has arrived.
 
 use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -10,6 +11,7 @@ use bytes::Buf;
 use front::loops::LoopId;
 use replication::{ProposalBuffer, Proposer, Rejected, SpaceEffect};
 
+use super::continuation::ParkedRead;
 use crate::Member;
 use crate::apply::Waiter;
 
@@ -19,8 +21,10 @@ const MAX_COLLECTED_BYTES: usize = 256 << 10;
 const MAX_PROPOSAL_BYTES: usize = 16 << 10;
 /// Each of several loops takes this many proposal ids at a time.
 const ID_BLOCK: u64 = 256;
+/// Raft's limit counts the reads of a batch as one. So only this many reads of a loop wait in batches.
+const MAX_BATCHED_READS: usize = 1024;
 
-pub(super) struct ProposalBatches(Box<[LoopBatch]>);
+pub(super) struct LoopBatches(Box<[LoopBatch]>);
 
 /// Only its loop locks it.
 #[repr(align(128))]
@@ -30,13 +34,23 @@ pub(super) struct Batch {
     is_open: bool,
     proposals: ProposalBuffer<Waiter>,
     ids: Range<u64>,
+    reads: Vec<ParkedRead>,
+    /// Those in `reads`, and those of earlier batches that still wait.
+    batched_reads: usize,
 }
 
-impl ProposalBatches {
-    pub(super) fn new(loops: usize, proposer: &Proposer<Waiter>) -> ProposalBatches {
-        let batch =
-            |_| LoopBatch(Mutex::new(Batch { is_open: false, proposals: proposer.buffer(), ids: 0..0 }));
-        ProposalBatches((0..loops).map(batch).collect())
+impl LoopBatches {
+    pub(super) fn new(loops: usize, proposer: &Proposer<Waiter>) -> LoopBatches {
+        let batch = |_| {
+            LoopBatch(Mutex::new(Batch {
+                is_open: false,
+                proposals: proposer.buffer(),
+                ids: 0..0,
+                reads: Vec::new(),
+                batched_reads: 0,
+            }))
+        };
+        LoopBatches((0..loops).map(batch).collect())
     }
 
     #[inline]
@@ -62,6 +76,21 @@ impl Member {
         if let Some(mut batch) = self.batches.open(id) {
             batch.is_open = false;
             self.hand_over(&mut batch);
+            if !batch.reads.is_empty() {
+                let next = Vec::with_capacity(batch.reads.len());
+                self.request_read_index(id, all_reads(id, std::mem::replace(&mut batch.reads, next)));
+            }
+        }
+    }
+
+    /// Runs `read` on the loop after a ReadIndex request.
+    pub(super) fn queue_read(&self, id: LoopId, read: ParkedRead) {
+        match self.batches.open(id).filter(|batch| batch.batched_reads < MAX_BATCHED_READS) {
+            Some(mut batch) => {
+                batch.batched_reads += 1;
+                batch.reads.push(read);
+            }
+            None => self.request_read_index(id, read),
         }
     }
 
@@ -106,4 +135,13 @@ impl Member {
             self.completions.complete(id, Err(self.not_queued(&rejected)));
         });
     }
+}
+
+fn all_reads(id: LoopId, reads: Vec<ParkedRead>) -> ParkedRead {
+    Box::new(move |member, result, buffer| {
+        if let Some(mut batch) = member.batches.lock(id) {
+            batch.batched_reads -= reads.len();
+        }
+        reads.into_iter().for_each(|read| read(member, result.clone(), buffer));
+    })
 }
