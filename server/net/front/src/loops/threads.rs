@@ -24,6 +24,7 @@ pub(super) struct State {
     threads: Vec<JoinHandle<()>>,
     /// The loop after the one that got the last connection.
     next: usize,
+    has_warned: bool,
     is_stopping: bool,
 }
 
@@ -58,8 +59,9 @@ impl LoopThreads {
         let unused = self.inboxes.iter().position(|inbox| !inbox.has_connections());
         if unused == Some(state.threads.len())
             && let Err(error) = self.start_next(&mut state, None)
+            && !std::mem::replace(&mut state.has_warned, true)
         {
-            tracing::debug!(%error, "cannot start another event loop");
+            tracing::warn!(%error, "cannot start another event loop");
         }
         let running = state.threads.len();
         let chosen = unused.filter(|unused| *unused < running).unwrap_or(state.next % running);
