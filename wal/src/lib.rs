@@ -10,7 +10,8 @@
 //! * [`Wal::begin`] starts that write and [`Wal::finish`] waits for it, so the caller can work in between. Nothing is
 //!   acknowledged before `finish` returns `Ok`.
 //! * [`Wal::prepare`] hands the write to the caller, so that several can be in flight. [`Wal::complete`] takes them
-//!   back in any order, and acknowledges a batch once it and all earlier ones are durable.
+//!   back in any order, and acknowledges a batch once it and all earlier ones are durable. Such a write also encodes
+//!   its frame, unless that is short (`encoding.rs`).
 //! * [`Wal::open`] recovers every acknowledged batch unchanged, or fails with an error that names the file, the offset
 //!   and the expected contents. It never drops acknowledged data silently.
 //! * A torn write, which was never acknowledged, is discarded with all later ones and reported
@@ -157,6 +158,7 @@ mod compression;
 #[rustfmt::skip]
 mod deprecated;
 mod depth;
+mod encoding;
 mod error;
 mod inspect;
 mod io;

@@ -3,12 +3,11 @@
 use std::io;
 use std::path::PathBuf;
 
+use crate::encoding::{Encoded, Usage};
 use crate::io::{Access, AlignedBuffer, EffectiveMethod, File, Io, Method};
-use crate::segment::frame::{self, FrameHeader};
 use crate::segment::header::SegmentHeader;
-use crate::segment::payload::Payload;
-use crate::segment::sector::{BLOCK, BLOCK_LANES, LANE, LaneWriter, SECTOR, lane_bytes, offset_of};
-use crate::write::{Encoded, Finished, Timer, Write};
+use crate::segment::sector::{BLOCK, BLOCK_LANES, LANE, LaneWriter, block_offset, lane_bytes, offset_of};
+use crate::write::{Finished, Frame, Timer, Write};
 
 /// The initial buffer size. A larger batch grows the buffer.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -26,17 +25,15 @@ pub(crate) struct Tail {
     pub(crate) method: EffectiveMethod,
     /// No write of this segment has returned yet. The first one may change the method.
     is_method_tentative: bool,
-    /// Starts with the block that contains `end`. `None` while the newest frame's write has it.
+    /// Starts with the block that contains `usage.end`. `None` while the newest frame's write has it.
     buffer: Option<AlignedBuffer>,
     spare_buffers: Vec<AlignedBuffer>,
     /// The number of frames since the buffers were trimmed, and the most bytes that one of them needed.
     recent_frames: (u32, usize),
-    /// Position after the last frame, which may be in flight.
-    pub(crate) end: u64,
-    /// Lane bytes of the file.
-    capacity: u64,
-    /// The bytes that compression has saved in this segment. They count as used: see `segment/payload.rs`.
-    saved_bytes: u64,
+    /// After the last frame that is known to be encoded. It may be in flight.
+    pub(crate) usage: Usage,
+    /// The most that the frames after that one will use; 0 if there are none.
+    pub(crate) deferred_bytes: u64,
 }
 
 impl Tail {
@@ -50,25 +47,22 @@ impl Tail {
             buffer: Some(AlignedBuffer::new(BUFFER_BYTES.min(file_bytes as usize))),
             spare_buffers: Vec::new(),
             recent_frames: (0, 0),
-            end: 0,
-            saved_bytes: 0,
-            capacity: lane_bytes(file_bytes),
+            usage: Usage { end: 0, saved_bytes: 0, capacity: lane_bytes(file_bytes) },
+            deferred_bytes: 0,
         }
     }
 
     /// Continues after existing frames. `restore` fills the buffer with their last, partial block.
     pub(crate) fn resume(&mut self, end: u64, saved_bytes: u64, restore: impl FnOnce(&mut AlignedBuffer)) {
         restore(self.buffer.as_mut().expect("no write is in flight"));
-        self.end = end;
-        self.saved_bytes = saved_bytes;
+        self.usage = Usage { end, saved_bytes, ..self.usage };
     }
 
     /// Switches to another file, and keeps the buffers. No write may be in flight.
     pub(crate) fn replace(&mut self, id: u64, path: PathBuf, file: Box<dyn File>, file_bytes: u64) {
         (self.method, self.is_method_tentative) = (file.chosen(), true);
         (self.id, self.path, self.files) = (id, path, vec![file]);
-        (self.end, self.capacity) = (0, lane_bytes(file_bytes));
-        self.saved_bytes = 0;
+        self.usage = Usage { end: 0, saved_bytes: 0, capacity: lane_bytes(file_bytes) };
     }
 
     /// Makes sure that an open file is free for one more write.
@@ -85,46 +79,31 @@ impl Tail {
     }
 
     pub(crate) fn fits(&self, frame_bytes: u64) -> bool {
-        self.used_bytes() + frame_bytes <= self.capacity
-    }
-
-    fn used_bytes(&self) -> u64 {
-        frame::start_at(self.end) + self.saved_bytes
+        frame_bytes <= self.remaining()
     }
 
     /// The file bytes that a segment with frames like these leaves unwritten, if they grow by half. `None` until a
     /// sixteenth of this segment is used.
     pub(crate) fn expected_unused_bytes(&self, segment_bytes: u64) -> Option<u64> {
-        let used = self.used_bytes();
-        (used > self.capacity / 16).then(|| {
-            let written = u128::from(segment_bytes) * u128::from(self.end + self.end / 2) / u128::from(used);
+        let (used, end) = (self.usage.used_bytes(), self.usage.end);
+        (used > self.usage.capacity / 16).then(|| {
+            let written = u128::from(segment_bytes) * u128::from(end + end / 2) / u128::from(used);
             segment_bytes.saturating_sub(written as u64)
         })
     }
 
-    /// Whether the next write shares no block with earlier ones.
-    pub(crate) fn is_at_block_boundary(&self) -> bool {
-        self.end.is_multiple_of(BLOCK_LANES)
+    /// Whether a frame may extend into the last eighth of the segment if it is padded.
+    pub(crate) fn is_near_end(&self, frame_bytes: u64) -> bool {
+        self.usage.reaches_last_eighth(self.deferred_bytes + frame_bytes + self.usage.padding(frame_bytes))
     }
 
-    /// The padding with which a frame that fits ends at a block boundary.
-    pub(crate) fn padding(&self, frame_bytes: u64) -> u32 {
-        let end = frame::start_at(self.end) + frame_bytes;
-        (end.next_multiple_of(BLOCK_LANES) - end) as u32
-    }
-
-    /// Whether a frame would extend into the last eighth of the segment.
-    pub(crate) fn reaches_last_eighth(&self, frame_bytes: u64) -> bool {
-        self.used_bytes() + frame_bytes > self.capacity / 8 * 7
-    }
-
-    /// Lane bytes that further frames may take, before compression.
+    /// Lane bytes that further frames can certainly take, before compression.
     pub(crate) fn remaining(&self) -> u64 {
-        self.capacity.saturating_sub(self.used_bytes())
+        self.usage.capacity.saturating_sub(self.usage.used_bytes() + self.deferred_bytes)
     }
 
     pub(crate) fn file_bytes(&self) -> u64 {
-        self.capacity / BLOCK_LANES * BLOCK as u64
+        self.usage.capacity / BLOCK_LANES * BLOCK as u64
     }
 
     pub(crate) fn max_frame_bytes(file_bytes: u64) -> u64 {
@@ -133,33 +112,19 @@ impl Tail {
 
     /// Encodes the segment header into the buffer; it is written with the next frame.
     pub(crate) fn begin(&mut self, header: &SegmentHeader) -> Encoded {
-        debug_assert_eq!(self.end, 0);
+        debug_assert_eq!(self.usage.end, 0);
         let buffer = self.buffer.get_or_insert_with(|| AlignedBuffer::new(BLOCK));
         let mut lanes = LaneWriter::new(buffer.as_mut(), self.id, 0, 0);
         lanes.put(&header.encode());
         let bytes = lanes.finish(0);
-        self.end = LANE as u64;
-        Encoded { offset: 0, bytes, checksum: header.previous_checksum, previous_end: 0, end: self.end }
+        self.usage.end = LANE as u64;
+        Encoded { offset: 0, bytes, checksum: header.previous_checksum, previous_end: 0, usage: self.usage }
     }
 
-    /// Encodes a frame into the buffer, and moves past it.
-    pub(crate) fn encode(&mut self, header: &FrameHeader, payload: &Payload<'_>) -> Encoded {
-        let (previous_end, offset) = (self.end, block_offset(self.end));
-        let position = frame::start_at(previous_end);
-        self.end = position + header.frame_bytes();
-        assert!(self.end <= self.capacity, "the caller checked that the frame fits");
-        let needed = (offset_of(self.end) - offset) as usize + SECTOR;
-        self.trim_buffers(needed);
-        let buffer = self
-            .buffer
-            .get_or_insert_with(|| self.spare_buffers.pop().unwrap_or_else(|| AlignedBuffer::new(BLOCK)));
-        buffer.grow(needed);
-        let mut lanes = LaneWriter::new(buffer.as_mut(), self.id, offset, previous_end);
-        lanes.zero_until(position);
-        let checksum = header.write(&mut lanes, position, payload);
-        self.saved_bytes += payload.saved_bytes();
-        let bytes = lanes.finish(previous_end);
-        Encoded { offset, bytes, checksum, previous_end, end: self.end }
+    /// Lends a buffer for the next frame, which may have to grow it.
+    pub(crate) fn take_buffer(&mut self, frame_bytes: u64) -> AlignedBuffer {
+        self.trim_buffers(offset_of(frame_bytes) as usize + 2 * BLOCK);
+        self.buffer.take().or_else(|| self.spare_buffers.pop()).unwrap_or_else(|| AlignedBuffer::new(BLOCK))
     }
 
     /// Frees the memory of an earlier burst. Call it for each frame, with the bytes that the frame needs.
@@ -184,10 +149,9 @@ impl Tail {
         }
     }
 
-    /// Lends the buffer and an open file to the write of the frame that was just encoded.
-    pub(crate) fn lend(&mut self, encoded: Encoded, timer: Timer) -> Write {
-        let file = self.files.pop().expect("a file was reserved");
-        Write::new(file, self.buffer.take().expect("a frame was encoded"), encoded, timer)
+    /// Lends an open file to the write of a frame.
+    pub(crate) fn lend(&mut self, frame: Frame, timer: Timer) -> Write {
+        Write::new(self.files.pop().expect("a file was reserved"), frame, timer)
     }
 
     /// Takes back a write's file and buffer, and returns its result. Keeps the newest frame's last block for the next
@@ -198,8 +162,8 @@ impl Tail {
             self.method = file.chosen();
         }
         self.files.push(file);
-        if encoded.end == self.end {
-            let last_block = (block_offset(self.end) - encoded.offset) as usize;
+        if encoded.usage.end == self.usage.end && self.deferred_bytes == 0 {
+            let last_block = (block_offset(self.usage.end) - encoded.offset) as usize;
             if result.is_ok() && (1..encoded.bytes).contains(&last_block) {
                 buffer.as_mut().copy_within(last_block..last_block + BLOCK, 0);
             }
@@ -209,11 +173,6 @@ impl Tail {
         }
         result
     }
-}
-
-/// The file offset of the block that contains a position.
-fn block_offset(position: u64) -> u64 {
-    position / BLOCK_LANES * BLOCK as u64
 }
 
 #[cfg(test)]

@@ -2,10 +2,12 @@
 
 use std::io;
 use std::mem;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mutants::fault;
 
+use crate::encoding::{DeferredFrame, Encoded};
 use crate::io::{AlignedBuffer, AsyncWrite, File};
 use crate::monitor::MonitoredWrite;
 use crate::options::Options;
@@ -17,11 +19,15 @@ use crate::options::Options;
 pub struct Write {
     /// No other write in flight uses this open file.
     file: Box<dyn File>,
-    /// Empty while the state is `Started`.
-    buffer: AlignedBuffer,
-    encoded: Encoded,
+    frame: Frame,
     state: State,
     timer: Timer,
+}
+
+pub(crate) enum Frame {
+    Deferred(Arc<DeferredFrame>),
+    /// The buffer is empty while the state is `Started`.
+    Encoded(Encoded, AlignedBuffer),
 }
 
 /// Measures a write until it is first seen to be complete.
@@ -55,18 +61,6 @@ enum State {
     Ended(io::Result<usize>),
 }
 
-/// Describes the frame in a write's buffer.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Encoded {
-    /// File offset and length of the write.
-    pub(crate) offset: u64,
-    pub(crate) bytes: usize,
-    pub(crate) checksum: u32,
-    /// The positions after the previous frame and after this one.
-    pub(crate) previous_end: u64,
-    pub(crate) end: u64,
-}
-
 /// The parts of a write that has run.
 pub(crate) struct Finished {
     pub(crate) file: Box<dyn File>,
@@ -78,19 +72,35 @@ pub(crate) struct Finished {
 }
 
 impl Write {
-    pub(crate) fn new(file: Box<dyn File>, buffer: AlignedBuffer, encoded: Encoded, timer: Timer) -> Self {
-        Self { file, buffer, encoded, state: State::Prepared, timer }
+    pub(crate) fn new(file: Box<dyn File>, frame: Frame, timer: Timer) -> Self {
+        Self { file, frame, state: State::Prepared, timer }
+    }
+
+    /// Encodes the frame, unless that is done. [`Write::start`] and [`Write::wait`] do so too.
+    #[doc(hidden)]
+    pub fn encode(&mut self) {
+        if let Frame::Deferred(frame) = &self.frame {
+            self.frame = Frame::Encoded(frame.encode(), frame.take_buffer());
+            // The latency is that of the device.
+            self.timer.started = (self.timer.clock)();
+        }
+    }
+
+    /// Whether [`Write::start`] is expected to succeed. Encodes nothing.
+    #[doc(hidden)]
+    pub fn can_start(&self) -> bool {
+        self.file.can_begin_durable()
     }
 
     /// Starts the write without blocking if the system supports that, and returns whether it did. Call [`Write::wait`]
     /// afterwards in either case, on the same thread: the kernel may cancel the writes of a thread that exits.
     pub fn start(&mut self) -> bool {
         fault!(Mutant::LogNotSynced, return false);
-        if matches!(self.state, State::Prepared) {
-            let Encoded { offset, bytes, .. } = self.encoded;
-            match self.file.begin_durable(offset, mem::take(&mut self.buffer), bytes) {
+        self.encode();
+        if let (State::Prepared, Frame::Encoded(encoded, buffer)) = (&self.state, &mut self.frame) {
+            match self.file.begin_durable(encoded.offset, mem::take(buffer), encoded.bytes) {
                 Ok(started) => self.state = State::Started(started),
-                Err(buffer) => self.buffer = buffer,
+                Err(returned) => *buffer = returned,
             }
         }
         matches!(self.state, State::Started(_))
@@ -110,11 +120,15 @@ impl Write {
 
     /// Performs the write, or waits for the started one. [`Wal::complete`](crate::Wal::complete) reports the result.
     pub fn wait(&mut self) {
+        self.encode();
+        let Frame::Encoded(encoded, buffer) = &mut self.frame else { unreachable!("the frame was encoded") };
         let written = match mem::replace(&mut self.state, State::Prepared) {
-            State::Prepared => self.write_blocking(),
+            State::Prepared => {
+                write_blocking(&mut *self.file, encoded.offset, &buffer.as_ref()[..encoded.bytes])
+            }
             State::Started(started) => {
                 let written;
-                (self.buffer, written) = started.finish();
+                (*buffer, written) = started.finish();
                 written
             }
             State::Ended(written) => written,
@@ -123,16 +137,12 @@ impl Write {
         self.timer.stop();
     }
 
-    fn write_blocking(&mut self) -> io::Result<usize> {
-        let bytes = &self.buffer.as_ref()[..self.encoded.bytes];
-        fault!(Mutant::LogNotSynced, return self.file.write(self.encoded.offset, bytes));
-        self.file.write_durable(self.encoded.offset, bytes)
-    }
-
     /// Waits for the write if necessary.
     pub(crate) fn finish(mut self) -> Finished {
         self.wait();
-        let Self { file, buffer, encoded, state: State::Ended(written), mut timer } = self else {
+        let Self { file, frame: Frame::Encoded(encoded, buffer), state: State::Ended(written), mut timer } =
+            self
+        else {
             unreachable!("the write was awaited")
         };
         let result = written.and_then(|written| match written == encoded.bytes {
@@ -144,4 +154,9 @@ impl Write {
         });
         Finished { file, buffer, encoded, result, latency: timer.stop() }
     }
+}
+
+fn write_blocking(file: &mut dyn File, offset: u64, bytes: &[u8]) -> io::Result<usize> {
+    fault!(Mutant::LogNotSynced, return file.write(offset, bytes));
+    file.write_durable(offset, bytes)
 }

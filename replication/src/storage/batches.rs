@@ -1,6 +1,7 @@
 //! Raft's outputs on their way to the log, cut and merged into batches of one write each.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use mutants::fault;
 
@@ -11,7 +12,8 @@ use crate::node::ready::{HardState, Persist};
 pub(crate) struct Batch {
     /// The first output that is not durable without this batch.
     output: u64,
-    pub(crate) entries: Vec<wal::Entry>,
+    /// Shared with its write.
+    pub(crate) entries: Arc<Vec<wal::Entry>>,
     hard_state: Option<HardState>,
     pub(crate) bytes: usize,
     /// It replaces entries of an earlier batch.
@@ -55,21 +57,34 @@ impl Batches {
             return;
         }
         let hard_state = self.take_hard_state();
-        let mut left = persist.entries.len();
-        for entry in persist.entries {
-            let (size, index) = (entry.size(), entry.index);
+        let mut entries = persist.entries.into_iter().peekable();
+        while let Some(first) = entries.next() {
+            let (first_index, first_bytes) = (first.index, first.size());
+            let truncates = first_index <= self.last_index;
             let continues = |batch: &Batch| {
-                batch.last_index().is_none_or(|last| last + 1 == index && batch.bytes + size <= max_bytes)
+                batch
+                    .last_index()
+                    .is_none_or(|last| last + 1 == first_index && batch.bytes + first_bytes <= max_bytes)
             };
-            let truncates = index <= std::mem::replace(&mut self.last_index, index);
-            let batch = self.open_batch(output, continues, left);
+            let batch = self.open_batch(output, continues, entries.len() + 1);
+            let list = Arc::make_mut(&mut batch.entries);
+            list.push(to_wal(first));
+            let (mut index, mut bytes) = (first_index, first_bytes);
+            while let Some(entry) = entries
+                .next_if(|entry| entry.index == index + 1 && batch.bytes + bytes + entry.size() <= max_bytes)
+            {
+                index = entry.index;
+                bytes += entry.size();
+                list.push(to_wal(entry));
+            }
             batch.truncates |= truncates;
             // Term and vote must never lag behind the entries, and the commit index must never be ahead of them.
             let clamped = hard_state.map(|whole| HardState { commit: whole.commit.min(index), ..whole });
             batch.hard_state = clamped.or(batch.hard_state);
-            batch.entries.push(to_wal(entry));
-            batch.bytes += size;
-            (self.bytes, self.queued_bytes, left) = (self.bytes + size, self.queued_bytes + size, left - 1);
+            batch.bytes += bytes;
+            self.bytes += bytes;
+            self.queued_bytes += bytes;
+            self.last_index = index;
         }
         if hard_state.is_some() {
             self.open_batch(output, |_| true, 0).hard_state = hard_state;
@@ -79,7 +94,7 @@ impl Batches {
     /// The last batch if it has not started and `accepts`; otherwise a new one.
     fn open_batch(&mut self, output: u64, accepts: impl Fn(&Batch) -> bool, capacity: usize) -> &mut Batch {
         if !self.has_queued() || !self.batches.back().is_some_and(accepts) {
-            let entries = Vec::with_capacity(capacity);
+            let entries = Arc::new(Vec::with_capacity(capacity));
             self.batches.push_back(Batch { output, entries, hard_state: None, bytes: 0, truncates: false });
         }
         self.batches.back_mut().expect("there is one now")
@@ -118,7 +133,7 @@ impl Batches {
     /// Starts the next batch, and returns a copy for another thread.
     pub(super) fn start_copy(&mut self) -> Batch {
         let next = &self.batches[self.started];
-        let copy = Batch { entries: next.entries.clone(), ..*next };
+        let copy = Batch { entries: Arc::clone(&next.entries), ..*next };
         self.start_next();
         copy
     }

@@ -1,4 +1,4 @@
-//! The log's work that waits for the disk. It runs outside raft's lock.
+//! The log's work that encodes frames or waits for the disk. It runs outside raft's lock.
 
 use std::fmt;
 
@@ -62,6 +62,21 @@ impl LogWrite {
             Job::Read(read) => read.run(),
             Job::Exclusive { wal, task, result } => *result = Some(task.run(wal)),
         }
+    }
+
+    /// Copies, compresses and checksums the entries, which the log does for one write at a time. `start` and `run` do
+    /// so too if necessary.
+    #[doc(hidden)]
+    pub fn encode(&mut self) {
+        if let Job::Write(write) = &mut self.job {
+            write.encode();
+        }
+    }
+
+    /// Whether `start` is expected to succeed. Unlike that, it is cheap enough for raft's lock.
+    #[doc(hidden)]
+    pub fn can_start(&self) -> bool {
+        matches!(&self.job, Job::Write(write) if write.can_start())
     }
 
     /// Starts the write if that is possible without waiting. `run` follows on the same thread.

@@ -142,7 +142,7 @@ impl Storage {
         let has_segment = space::cost(batch.bytes) <= wal.headroom() && batch.bytes <= self.append_bytes;
         self.written_since_tick = true;
         if has_segment && !self.must_retry {
-            match wal.prepare(&batch.to_wal()) {
+            match wal.prepare_shared(&batch.entries, batch.to_wal().hard_state) {
                 Ok(Some(write)) => {
                     self.batches.start_next();
                     return Ok(Some(LogWrite { job: Job::Write(write), last_index }));
@@ -301,6 +301,15 @@ impl Storage {
             self.seal();
         }
         self.retry_erasure();
+    }
+
+    /// Whether ticks have any effect before the next write, release or erasure.
+    pub(crate) fn needs_tick(&self) -> bool {
+        let is_settled =
+            self.is_idle() && !self.needs_seal && !self.written_since_tick && self.idle_ticks >= IDLE_TICKS;
+        let has_segment =
+            || self.wal.as_ref().is_some_and(|wal| wal.next_segment() == wal::NextSegment::Ready);
+        !is_settled || self.is_erasing() || self.is_blocked() || !has_segment()
     }
 
     /// Asks an idle log to persist the commit index and to seal itself. No caller depends on its success.

@@ -58,8 +58,12 @@ fn an_idle_log_releases_its_extra_spare_segments() {
     // The first tick sees the writes, and the second seals the log.
     (0..IDLE_TICKS).for_each(|_| tick(&mut storage));
     assert!(spares() > kept, "{} spares", spares());
+    assert!(storage.needs_tick());
     tick(&mut storage);
     assert_eq!(spares(), kept);
+    assert!(!storage.needs_tick());
+    put(&mut storage, 1).unwrap();
+    assert!(storage.needs_tick());
 }
 
 /// Neither a failed seal nor a failed restart may stop the member. Both are retried.

@@ -147,6 +147,11 @@ pub trait File: Send {
     ) -> Result<Box<dyn AsyncWrite>, AlignedBuffer> {
         Err(buffer)
     }
+    /// Whether `begin_durable` is expected to start a write.
+    #[doc(hidden)]
+    fn can_begin_durable(&self) -> bool {
+        false
+    }
     /// Writes; durable after the next `sync`.
     fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<usize>;
     /// Makes everything written durable.

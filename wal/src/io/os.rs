@@ -240,6 +240,13 @@ struct OsFile {
 }
 
 impl OsFile {
+    /// A file's first write is synchronous: it detects what the kernel and the device support.
+    fn ring_for_async_write(&self) -> Option<&IdleRing> {
+        self.idle_ring
+            .as_ref()
+            .filter(|_| self.written && matches!(self.method, Method::DirectDsync | Method::Ring))
+    }
+
     fn write_once(&mut self, offset: u64, bytes: &[u8]) -> io::Result<usize> {
         write_all(bytes.len(), |from| {
             let (offset, bytes) = (offset + from as u64, &bytes[from..]);
@@ -342,13 +349,14 @@ impl File for OsFile {
         buffer: AlignedBuffer,
         bytes: usize,
     ) -> Result<Box<dyn AsyncWrite>, AlignedBuffer> {
-        match &self.idle_ring {
-            // A file's first write is synchronous: it detects what the kernel and the device support.
-            Some(idle_ring) if self.written && matches!(self.method, Method::DirectDsync | Method::Ring) => {
-                Ok(Box::new(idle_ring.begin(Arc::clone(&self.fd), offset, buffer, bytes)?))
-            }
-            _ => Err(buffer),
+        match self.ring_for_async_write() {
+            Some(idle_ring) => Ok(Box::new(idle_ring.begin(Arc::clone(&self.fd), offset, buffer, bytes)?)),
+            None => Err(buffer),
         }
+    }
+
+    fn can_begin_durable(&self) -> bool {
+        self.ring_for_async_write().is_some_and(IdleRing::is_available)
     }
 
     fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<usize> {

@@ -99,6 +99,10 @@ impl IdleRing {
         Self(())
     }
 
+    pub(super) fn is_available(&self) -> bool {
+        false
+    }
+
     pub(super) fn close(&self) {}
 
     pub(super) fn begin(

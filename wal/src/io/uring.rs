@@ -74,6 +74,10 @@ impl IdleRing {
         Self(Arc::new(Mutex::new(RingSlot::Unavailable)))
     }
 
+    pub(super) fn is_available(&self) -> bool {
+        !matches!(*self.0.lock().unwrap_or_else(PoisonError::into_inner), RingSlot::Unavailable)
+    }
+
     fn take(&self) -> Option<Box<IoUring>> {
         let mut slot = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match std::mem::replace(&mut *slot, RingSlot::Unavailable) {

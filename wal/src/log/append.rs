@@ -1,7 +1,8 @@
 //! Appends one batch at a time, and retries it in the next segment if the disk is full.
 
 use super::Wal;
-use super::in_flight::{Concurrency, Content, is_out_of_space};
+use super::in_flight::is_out_of_space;
+use super::prepare::Content;
 use crate::batch::Batch;
 use crate::error::Error;
 
@@ -35,7 +36,7 @@ impl Wal {
         if batch.entries.is_empty() && batch.hard_state.is_none() {
             return Ok(());
         }
-        let mut write = self.encode(&self.content_of(batch)?, Concurrency::Exclusive)?;
+        let mut write = self.encode_exclusive(&self.content_of(batch)?)?;
         if !write.start() {
             write.wait();
         }
@@ -103,7 +104,7 @@ impl Wal {
     pub(super) fn write(&mut self, content: &Content<'_>) -> Result<(), Error> {
         let mut segments = 1;
         loop {
-            let write = self.encode(content, Concurrency::Exclusive)?;
+            let write = self.encode_exclusive(content)?;
             match self.complete(write) {
                 Err(Error::NoSegment { .. }) if segments < MAX_SEGMENT_ATTEMPTS => segments += 1,
                 completed => return completed.map(drop),

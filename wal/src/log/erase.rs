@@ -10,7 +10,7 @@
 //! These are ordinary rotations and releases, so a crash at any point is harmless. It ends the erasure.
 
 use super::Wal;
-use super::in_flight::Content;
+use super::prepare::Content;
 use crate::batch::{Entry, HardState, Start};
 use crate::error::Error;
 use crate::segment::name::Name;

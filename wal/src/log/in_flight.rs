@@ -1,96 +1,74 @@
-//! The writes in flight: prepares frames in order, and takes their writes back in any order.
+//! The writes in flight: takes them back in any order.
 //!
 //! The fields of [`Wal`] describe the durable frames, and its queue the later ones. A frame leaves the queue when it
 //! and all earlier ones are written.
 
 use std::io;
-use std::mem;
+use std::sync::Arc;
 use std::time::Duration;
 
 use mutants::fault;
 
-use super::{SegmentEnd, Wal, check_consecutive};
-use crate::batch::{Batch, Entry, HardState, Position};
-use crate::compression::CompressedBlock;
+use super::{SegmentEnd, Wal};
+use crate::batch::{HardState, Position};
 use crate::depth::{DepthPolicy, Overlap, WriteDepth};
+use crate::encoding::{DeferredFrame, Encoded};
 use crate::error::Error;
 use crate::poison::Poison;
-use crate::segment::frame::{self, FrameHeader, PADDED_FRAME_BYTES};
-use crate::segment::payload::Payload;
-use crate::segment::sector::offset_of;
-use crate::terms::runs;
-use crate::write::{Encoded, Finished, Timer, Write};
+use crate::segment::frame::FrameHeader;
+use crate::segment::sector::{BLOCK_LANES, offset_of};
+use crate::write::{Finished, Write};
 
 /// A frame that is not yet reported as durable.
 pub(super) struct InFlight {
+    /// As planned: its length and its previous checksum may differ from the stored ones.
     pub(super) header: FrameHeader,
     pub(super) hard_state: Option<HardState>,
     /// The first entry of each new term in the frame.
-    runs: Vec<Position>,
-    encoded: Encoded,
+    pub(super) runs: Vec<Position>,
+    pub(super) encoding: Encoding,
     /// If the frame starts a segment: the end of the previous one.
     pub(super) previous_segment: Option<SegmentEnd>,
-    overlap: Overlap,
+    pub(super) overlap: Overlap,
     /// Its write was taken back.
-    returned: bool,
+    pub(super) returned: bool,
 }
 
-/// The contents of a frame.
-#[derive(Clone, Copy)]
-pub(super) struct Content<'a> {
-    pub(super) before: Position,
-    pub(super) entries: &'a [Entry],
-    pub(super) hard_state: Option<HardState>,
-    pub(super) seal: bool,
-}
-
-/// Whether another write may begin during a frame's write.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Concurrency {
-    Exclusive,
-    Shared,
-}
-
-impl Content<'_> {
-    pub(super) fn seal(before: Position) -> Self {
-        Content { before, entries: &[], hard_state: None, seal: true }
-    }
+/// What the log knows about the stored form of a frame. The deferred frames are always the newest ones.
+pub(super) enum Encoding {
+    Deferred { frame: Arc<DeferredFrame>, max_used_bytes: u64, pads_for_overlap: bool },
+    Done(Encoded),
 }
 
 impl InFlight {
     /// The log's last entry, if the frame has entries.
-    fn last(&self) -> Option<Position> {
+    pub(super) fn last(&self) -> Option<Position> {
         let index = self.header.before.index + u64::from(self.header.entries);
         (self.header.entries > 0).then(|| Position { index, term: self.term_at(index) })
     }
 
-    fn term_at(&self, index: u64) -> u64 {
+    pub(super) fn encoded(&self) -> Option<Encoded> {
+        if let Encoding::Done(encoded) = self.encoding { Some(encoded) } else { None }
+    }
+
+    pub(super) fn deferred(&self) -> Option<&Arc<DeferredFrame>> {
+        if let Encoding::Deferred { frame, .. } = &self.encoding { Some(frame) } else { None }
+    }
+
+    /// Whether the next write certainly shares no block with this one.
+    pub(super) fn ends_at_block_boundary(&self) -> bool {
+        match self.encoding {
+            Encoding::Deferred { pads_for_overlap, .. } => pads_for_overlap,
+            Encoding::Done(encoded) => encoded.usage.end.is_multiple_of(BLOCK_LANES),
+        }
+    }
+
+    pub(super) fn term_at(&self, index: u64) -> u64 {
         self.runs.iter().rfind(|run| run.index <= index).unwrap_or(&self.header.before).term
     }
 }
 
 impl Wal {
-    /// Encodes a batch as the next frame, after all prepared ones, whose entries it may replace. The caller runs the
-    /// write and passes it to [`Wal::complete`]. Until that reports the batch as durable, [`Wal::last_index`] and
-    /// [`Wal::hard_state`] do not include it.
-    ///
-    /// Returns `None` if the batch must wait for a write in flight; call again after the next `complete`. With none in
-    /// flight, it may wait for a segment and fail as [`Wal::append`] does. After an error the batch is not in the log.
-    pub fn prepare(&mut self, batch: &Batch<'_>) -> Result<Option<Write>, Error> {
-        self.check_usable()?;
-        let content = self.content_of(batch)?;
-        if !self.in_flight.is_empty() {
-            let bytes = self.next_header(&content).frame_bytes();
-            self.check_frame_size(bytes)?;
-            self.depth.record_demand();
-            // Without another file descriptor, the batch waits for one that is in use.
-            if !self.can_overlap(bytes) || self.tail.reserve_file(&*self.io, self.options.method).is_err() {
-                return Ok(None);
-            }
-        }
-        self.encode(&content, Concurrency::Shared).map(Some)
-    }
-
     /// Takes back a write that has run, in any order. Returns how many prepared batches, oldest first, have become
     /// durable through this call: 0 while an earlier one is in flight.
     ///
@@ -132,141 +110,21 @@ impl Wal {
         self.in_flight.iter().map(|frame| frame.header.before.index + 1).fold(self.first_index(), u64::min)
     }
 
-    /// Checks that the batch can follow the prepared ones.
-    pub(super) fn content_of<'a>(&self, batch: &Batch<'a>) -> Result<Content<'a>, Error> {
-        let mut before = self.in_flight.iter().rev().find_map(InFlight::last).unwrap_or(self.last);
-        if let Some(first) = batch.entries.first() {
-            let (lowest, highest) = (self.lowest_replaceable_index(), before.index + 1);
-            if first.index < lowest || first.index > highest {
-                return Err(Error::Order { found: first.index, lowest, highest });
-            }
-            check_consecutive(first.index, batch.entries)?;
-            let index = first.index - 1;
-            let newest_with_index = self
-                .in_flight
-                .iter()
-                .rfind(|frame| frame.header.entries > 0 && frame.header.before.index < index);
-            let term = newest_with_index.map_or_else(|| self.terms.at(index), |frame| frame.term_at(index));
-            before = Position { index, term };
+    /// Takes the results of the frames that writes have encoded meanwhile.
+    pub(super) fn collect_encoded(&mut self) {
+        for in_flight in &mut self.in_flight {
+            let Encoding::Deferred { frame, max_used_bytes, .. } = &in_flight.encoding else { continue };
+            let Some(encoded) = frame.encoded() else { break };
+            self.tail.usage = encoded.usage;
+            self.tail.deferred_bytes -= max_used_bytes;
+            in_flight.encoding = Encoding::Done(encoded);
         }
-        Ok(Content { before, entries: batch.entries, hard_state: batch.hard_state, seal: false })
-    }
-
-    /// Whether a frame can be written during those in flight. Recovery relies on the last two conditions.
-    fn can_overlap(&self, frame_bytes: u64) -> bool {
-        let starts_own_block = self.tail.is_at_block_boundary();
-        fault!(WalFault::SharesBlocks, let starts_own_block = true);
-        self.in_flight.len() < self.depth.depth()
-            && self.out_of_space.is_none()
-            && self.tail.fits(frame_bytes)
-            && starts_own_block
-            && self.in_flight.iter().all(|frame| frame.previous_segment.is_none())
-    }
-
-    fn next_header(&self, content: &Content<'_>) -> FrameHeader {
-        let sequence = self.sequence + self.in_flight.len() as u64 + 1;
-        let watermark = self.sequence;
-        fault!(WalFault::OverstatesWatermark, let watermark = sequence - 1);
-        FrameHeader {
-            has_hard_state: content.hard_state.is_some(),
-            seal: content.seal,
-            is_compressed: false,
-            begins_context: false,
-            length: match content.seal {
-                true => frame::SEAL_BYTES,
-                false => Payload::plain(content.hard_state, content.entries).length(),
-            },
-            entries: content.entries.len() as u32,
-            segment: self.tail.id,
-            sequence,
-            watermark,
-            oldest: self.segments[0].id,
-            before: content.before,
-            previous: self.in_flight.back().map_or(self.checksum, |frame| frame.encoded.checksum),
-        }
-    }
-
-    /// Encodes the next frame. Rotates first if it does not fit.
-    pub(super) fn encode(&mut self, content: &Content<'_>, concurrency: Concurrency) -> Result<Write, Error> {
-        let mut header = self.next_header(content);
-        let bytes = header.frame_bytes();
-        self.check_frame_size(bytes)?;
-        let mut previous_segment = None;
-        if self.tail_closed || !self.tail.fits(bytes) {
-            self.extend_next_segment(bytes)?;
-            previous_segment = Some(self.rotate()?);
-            header.segment = self.tail.id;
-        }
-        if self.replaces_log {
-            header.oldest = self.tail.id;
-        }
-        let encoded = self.encode_in_tail(&mut header, content, concurrency);
-        let overlap = match self.in_flight.front_mut() {
-            None => Overlap::Alone,
-            Some(oldest) => {
-                if oldest.overlap == Overlap::Alone {
-                    oldest.overlap = Overlap::Leading;
-                }
-                Overlap::Following
-            }
-        };
-        self.in_flight.push_back(InFlight {
-            header,
-            hard_state: content.hard_state,
-            runs: runs(content.entries).skip_while(|run| run.term == content.before.term).collect(),
-            encoded,
-            previous_segment,
-            overlap,
-            returned: false,
-        });
-        Ok(self.tail.lend(encoded, Timer::start(&self.options, header.sequence)))
-    }
-
-    /// Compresses, pads and encodes a frame that fits into the tail uncompressed, and completes its header.
-    fn encode_in_tail(
-        &mut self,
-        header: &mut FrameHeader,
-        content: &Content<'_>,
-        concurrency: Concurrency,
-    ) -> Encoded {
-        let (plain, plain_bytes) =
-            (Payload::plain(content.hard_state, content.entries), header.frame_bytes());
-        let mut payloads = mem::take(&mut self.payloads);
-        let mut payload = payloads.encode(plain);
-        let mut is_block_dropped = false;
-        if let Some(CompressedBlock { begins_context, .. }) = payload.block {
-            let compressed =
-                FrameHeader { is_compressed: true, begins_context, length: payload.length(), ..*header };
-            // Incompressible data grows by a few bytes.
-            is_block_dropped = !self.tail.fits(compressed.frame_bytes());
-            if is_block_dropped { payload = plain } else { *header = compressed }
-        }
-        self.options.watch.count_frame(plain_bytes, header.frame_bytes());
-        header.length += self.padding(header.frame_bytes(), concurrency);
-        let encoded = self.tail.encode(header, &payload);
-        if is_block_dropped {
-            payloads.reset();
-        }
-        self.payloads = payloads;
-        encoded
-    }
-
-    /// Pads long frames, and those that another write may overlap. On a full disk the rest of this segment may be the
-    /// only space left, so its last eighth is padded only for concurrent writes, and only if the next one is ready.
-    fn padding(&self, frame_bytes: u64, concurrency: Concurrency) -> u32 {
-        let padding = self.tail.padding(frame_bytes);
-        let is_near_end = self.tail.reaches_last_eighth(frame_bytes + u64::from(padding));
-        let for_length = frame_bytes >= PADDED_FRAME_BYTES && !is_near_end;
-        let for_overlap = concurrency == Concurrency::Shared
-            && self.depth.wants_padding()
-            && if is_near_end { self.maintainer.is_ready() } else { !self.maintainer.is_out_of_space() };
-        fault!(WalFault::SharesBlocks, let for_overlap = false);
-        if for_length || for_overlap { padding } else { 0 }
     }
 
     pub(super) fn complete_finished(&mut self, write: Finished) -> Result<usize, Error> {
+        self.collect_encoded();
         let offset = write.encoded.offset;
-        let frame = self.in_flight.iter_mut().find(|frame| frame.encoded == write.encoded);
+        let frame = self.in_flight.iter_mut().find(|frame| frame.encoded() == Some(write.encoded));
         let frame = frame.expect("this log prepared the write");
         frame.returned = true;
         let (latency, overlap) = (write.latency, frame.overlap);
@@ -296,7 +154,7 @@ impl Wal {
     /// After a failure, returns to the end of the durable frames. Fails if a write lacked space.
     fn forget_in_flight(&mut self) -> Result<(), Error> {
         let first = self.in_flight.drain(..).next().expect("a write has failed");
-        self.tail.end = first.encoded.previous_end;
+        self.tail.usage.end = first.encoded().expect("all writes have returned").previous_end;
         fault!(WalFault::ContinuesAfterFailure, self.failed = None);
         let Some(source) = self.out_of_space.take().filter(|_| self.failed.is_none()) else { return Ok(()) };
         let path = self.tail.path.clone();
@@ -319,8 +177,8 @@ impl Wal {
     }
 
     fn record_durable(&mut self, frame: InFlight) {
-        let last = frame.last();
-        let InFlight { header, hard_state, runs, encoded, previous_segment, .. } = frame;
+        let (last, encoded) = (frame.last(), frame.encoded().expect("a durable frame was encoded"));
+        let InFlight { header, hard_state, runs, previous_segment, .. } = frame;
         (self.sequence, self.checksum, self.sealed) = (header.sequence, encoded.checksum, header.seal);
         self.hard_state = hard_state.or(self.hard_state);
         if let Some(last) = last {
@@ -334,7 +192,7 @@ impl Wal {
         self.counters.batches += u64::from(!header.seal);
         self.counters.entries += u64::from(header.entries);
         self.options.watch.set_durable(self.sequence);
-        self.maintainer.set_used_bytes(offset_of(encoded.end));
+        self.maintainer.set_used_bytes(offset_of(encoded.usage.end));
         if let Some(bytes) = self.tail.expected_unused_bytes(self.maintainer.wanted_bytes()) {
             self.maintainer.set_unused_bytes(bytes);
         }

@@ -17,6 +17,7 @@ mod grow;
 mod in_flight;
 mod older_entries;
 mod open;
+mod prepare;
 mod reset;
 mod two_passes;
 mod unsynced;
@@ -33,6 +34,7 @@ use mutants::fault;
 use crate::batch::{Entry, HardState, Metadata, Position};
 use crate::compression::CompressionFilter;
 use crate::depth::DepthPolicy;
+use crate::encoding::FrameEncoder;
 use crate::error::Error;
 use crate::io::{Access, Io};
 use crate::maintenance::{Failure, Maintainer, Preallocated, republish};
@@ -40,8 +42,8 @@ use crate::options::Options;
 use crate::poison::Poison;
 use crate::recovery::SegmentInfo;
 use crate::segment::header::SegmentHeader;
-use crate::segment::payload::PayloadEncoder;
 use crate::stats::{Histogram, NextSegment, Stats};
+use crate::sync::lock;
 use crate::tail::Tail;
 use crate::terms::Terms;
 use crate::write::Write;
@@ -95,7 +97,7 @@ pub struct Wal {
     in_flight: VecDeque<InFlight>,
     /// The write that [`Wal::begin`] started, and its entries for a retry.
     begun: Option<(Write, Vec<Entry>)>,
-    payloads: PayloadEncoder,
+    encoder: Arc<FrameEncoder>,
     /// The error of a frame in flight whose write failed for lack of space.
     out_of_space: Option<io::Error>,
     depth: DepthPolicy,
@@ -126,7 +128,7 @@ impl Wal {
     /// From now on, compresses the entries whose data `filter` accepts. Releases without compression cannot read such a
     /// log. A segment holds as many entries as without compression, but fewer of its bytes are written.
     pub fn compress(&mut self, filter: CompressionFilter) {
-        self.payloads.filter = Some(filter);
+        lock(&self.encoder.payloads).filter = Some(filter);
     }
 
     /// Releases the segments whose entries are all before `index`. They are recycled once the next frame or seal has
@@ -299,7 +301,7 @@ impl Wal {
         fault!(WalFault::OverwritesFailedFrame, self.tail_closed = previous_segment.is_some());
         if let Some(SegmentEnd { id, path, position }) = previous_segment {
             let unstarted = mem::replace(&mut self.tail.id, id);
-            (self.tail.path, self.tail.end) = (path, position);
+            (self.tail.path, self.tail.usage.end) = (path, position);
             self.segments.pop_back();
             self.maintainer.release([unstarted]);
             self.maintainer.request(unstarted);
@@ -318,14 +320,15 @@ impl Wal {
             start: self.last,
             sequence: self.sequence + 1,
             oldest: self.segments[0].id,
-            previous_end: self.tail.end,
+            previous_end: self.tail.usage.end,
             previous_checksum: self.checksum,
             hard_state: self.hard_state,
             metadata: self.metadata.clone(),
             bare: false,
             recycled: preallocated.recycled,
         };
-        let before = SegmentEnd { id: self.tail.id, path: self.tail.path.clone(), position: self.tail.end };
+        let before =
+            SegmentEnd { id: self.tail.id, path: self.tail.path.clone(), position: self.tail.usage.end };
         let file = preallocated.file.expect("a taken segment is open");
         self.tail.replace(id, preallocated.path, file, file_bytes);
         self.tail.begin(&header);
@@ -343,7 +346,7 @@ impl Wal {
                 return;
             }
         );
-        self.payloads.reset();
+        lock(&self.encoder.payloads).reset();
     }
 }
 

@@ -10,6 +10,7 @@ use mutants::fault;
 use super::{Counters, Wal, fatal};
 use crate::batch::{Metadata, Start};
 use crate::depth::{DepthPolicy, WriteDepth};
+use crate::encoding::FrameEncoder;
 use crate::error::Error;
 use crate::io::{Access, Io, Overwriting};
 use crate::maintenance::{Maintainer, SegmentAllocator};
@@ -19,11 +20,10 @@ use crate::recovery::read_ahead::{BatchConsumer, RecoveredBatch};
 use crate::recovery::{Keep, RecoveredState, Recovery, SegmentInfo, is_open, restore_block};
 use crate::segment::header::{MAX_METADATA, SegmentHeader};
 use crate::segment::name::Name;
-use crate::segment::payload::PayloadEncoder;
 use crate::segment::sector::{BLOCK, offset_of};
 use crate::tail::Tail;
 use crate::terms::Terms;
-use crate::write::Timer;
+use crate::write::{Frame, Timer};
 
 /// Whether a directory contains a log, valid or not.
 pub fn exists(dir: &Path, io: &dyn Io) -> io::Result<bool> {
@@ -72,8 +72,8 @@ impl Wal {
             bare: true,
             recycled: false,
         };
-        let encoded = tail.begin(&header);
-        let write = tail.lend(encoded, Timer::start(&options, 0)).finish();
+        let frame = Frame::Encoded(tail.begin(&header), tail.take_buffer(0));
+        let write = tail.lend(frame, Timer::start(&options, 0)).finish();
         tail.take_back(write).map_err(|source| failed_io("write", &tail.path, source))?;
         tail.path = allocator.publish(&tail.path, 1).map_err(fatal)?;
         let maintainer = Maintainer::start(allocator, options.upkeep)
@@ -84,6 +84,7 @@ impl Wal {
             metadata,
             grown_segment_bytes: None,
             max_segment_bytes: options.segment_bytes,
+            encoder: FrameEncoder::new(&options.watch),
             options,
             tail,
             tail_closed: false,
@@ -103,7 +104,6 @@ impl Wal {
             replaces_log: false,
             in_flight: VecDeque::new(),
             begun: None,
-            payloads: PayloadEncoder::default(),
             out_of_space: None,
             depth: DepthPolicy::new(WriteDepth::Fixed(1)),
             failed: None,
@@ -217,6 +217,7 @@ impl Wal {
             metadata: state.metadata.clone(),
             grown_segment_bytes: None,
             max_segment_bytes: options.segment_bytes,
+            encoder: FrameEncoder::new(&options.watch),
             options,
             tail,
             tail_closed,
@@ -236,7 +237,6 @@ impl Wal {
             replaces_log: false,
             in_flight: VecDeque::new(),
             begun: None,
-            payloads: PayloadEncoder::default(),
             out_of_space: None,
             depth: DepthPolicy::new(WriteDepth::Fixed(1)),
             failed: None,

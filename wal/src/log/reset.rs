@@ -2,7 +2,7 @@
 
 use std::mem;
 
-use super::in_flight::Content;
+use super::prepare::Content;
 use super::{Wal, check_consecutive};
 use crate::batch::{Entry, HardState, Start};
 use crate::error::Error;

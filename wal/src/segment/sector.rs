@@ -51,6 +51,11 @@ pub(crate) fn offset_of(position: u64) -> u64 {
     position / LANE as u64 * SECTOR as u64 + position % LANE as u64
 }
 
+/// The file offset of the block that contains a position.
+pub(crate) fn block_offset(position: u64) -> u64 {
+    position / BLOCK_LANES * BLOCK as u64
+}
+
 /// Lane bytes in a file of this length.
 pub(crate) fn lane_bytes(file_bytes: u64) -> u64 {
     file_bytes / SECTOR as u64 * LANE as u64

@@ -1,19 +1,20 @@
 //! Several writes in flight: the order of completion, failures, and what recovery makes of them.
 
 use std::cell::Cell;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use fake_disk::{Disk, Fault, Op, SECTOR};
-use mutants::WalFault;
+use mutants::{DriverFault, WalFault};
 use wal::{
     Batch, Entry, Error, MAX_WRITES_IN_FLIGHT, Method, Options, OsIo, Scrub, Start, Wal, Write, WriteDepth,
     inspect,
 };
 
 use crate::crash::must_find;
-use crate::support::{append, create, dir, entry, metadata, open, options};
+use crate::support::{append, compress, contents, create, dir, entry, metadata, open, options, similar_data};
 
 const BLOCK: usize = 4096;
 const SEGMENT: u64 = 16 * BLOCK as u64;
@@ -150,6 +151,62 @@ fn planted_faults_are_found() {
             Ok(())
         });
     }
+}
+
+fn similar_entries() -> Vec<Entry> {
+    let sizes = [3000, 20_000, 10, 5000, 2001, 9000];
+    (1..)
+        .zip(sizes)
+        .map(|(index, bytes)| Entry { index, term: 1, kind: 2, data: similar_data(index, bytes).into() })
+        .collect()
+}
+
+#[test]
+fn a_long_frame_is_encoded_by_its_write() {
+    let (mut wal, filtered) = (log(&Disk::default(), &options(SEGMENT)), Arc::new(AtomicUsize::new(0)));
+    let calls = Arc::clone(&filtered);
+    wal.compress(Arc::new(move |_| calls.fetch_add(1, Ordering::Relaxed) < usize::MAX));
+    let mut write = try_prepare(&mut wal, &similar_entries()).unwrap();
+    let headroom = wal.headroom();
+    assert_eq!(filtered.load(Ordering::Relaxed), 0);
+    write.encode();
+    assert_eq!(filtered.load(Ordering::Relaxed), 6);
+    assert_eq!(wal.complete(write).unwrap(), 1);
+    assert!(wal.headroom() >= headroom);
+}
+
+#[test]
+fn the_files_do_not_depend_on_when_and_where_frames_are_encoded() {
+    let files = |encode: &dyn Fn(&mut Write), run: &dyn Fn(&mut Vec<Write>)| {
+        let (disk, options) = (Disk::default(), options(4 * SEGMENT));
+        let mut wal = log(&disk, &options);
+        compress(&mut wal);
+        let mut writes = Vec::new();
+        for batch in similar_entries().chunks(1) {
+            let mut write = try_prepare(&mut wal, batch).unwrap();
+            encode(&mut write);
+            writes.push(write);
+        }
+        run(&mut writes);
+        assert_eq!(writes.into_iter().map(|write| wal.complete(write).unwrap()).sum::<usize>(), 6);
+        assert!(open(&disk, &options).unwrap().1.entries == similar_entries());
+        contents(&disk)
+    };
+    let expected = files(&Write::encode, &|_| {});
+    let reversed = |_| match files(&|_| {}, &|writes| writes.reverse()) == expected {
+        true => Ok(()),
+        false => Err("the files differ".to_owned()),
+    };
+    reversed(0).unwrap();
+    must_find(DriverFault::EncodesFramesOutOfOrder, 1, reversed);
+    let on_threads = |writes: &mut Vec<Write>| {
+        thread::scope(|scope| {
+            for write in writes.iter_mut().rev() {
+                scope.spawn(|| write.encode());
+            }
+        })
+    };
+    assert!((0..20).all(|_| files(&|_| {}, &on_threads) == expected));
 }
 
 /// Six frames in blocks 0 to 5. Only the last has a watermark, which covers the first three.

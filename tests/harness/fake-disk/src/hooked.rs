@@ -139,6 +139,10 @@ impl File for HookedFile {
         self.write_as(Operation::WriteDurable, offset, bytes)
     }
 
+    fn can_begin_durable(&self) -> bool {
+        self.io.async_writes
+    }
+
     fn begin_durable(
         &mut self,
         offset: u64,

@@ -97,6 +97,10 @@ impl File for LogFile {
     }
 
     /// From now on a power cut may leave any sector of the write. It takes effect, or fails, when the log waits for it.
+    fn can_begin_durable(&self) -> bool {
+        self.is_direct && !self.file.disk.lock().behavior.blocking_writes
+    }
+
     fn begin_durable(
         &mut self,
         offset: u64,

@@ -52,7 +52,8 @@ impl Workload {
         with.append(&entries, hard_state);
         self.expected.in_flight.push(with.clone());
         self.record_expected();
-        if self.rng.random_bool(0.8) {
+        // Otherwise its frame may still have to be encoded when the next one is prepared.
+        if self.rng.random_bool(0.7) {
             write.start();
         }
         in_flight.models.push_back(with);

@@ -233,4 +233,5 @@ fn planted_faults_with_several_writes_in_flight_are_found() {
     for fault in [WalFault::CompletesOutOfOrder, WalFault::SharesBlocks, WalFault::OverstatesWatermark] {
         must_find(fault, 10, |seed| run(OVERLAPPING + seed));
     }
+    must_find(mutants::DriverFault::EncodesFramesOutOfOrder, 40, |seed| run(OVERLAPPING + seed));
 }

@@ -1,0 +1,200 @@
+//! Encodes frames: copies and compresses their entries, and computes their checksums.
+//!
+//! A frame needs three results of the previous one: its end, its checksum and its compression context. So frames are
+//! encoded in order, but without access to the log. A write first encodes the earlier frames whose own writes have not
+//! done so yet. Therefore writes can run in any order, and none waits for a thread that has not begun.
+
+use std::mem;
+use std::sync::{Arc, Mutex, OnceLock};
+
+use mutants::fault;
+
+use crate::batch::{Entry, HardState};
+use crate::compression::CompressedBlock;
+use crate::io::AlignedBuffer;
+use crate::monitor::SyncMonitor;
+use crate::segment::frame::{self, FrameHeader, PADDED_FRAME_BYTES};
+use crate::segment::payload::{Payload, PayloadEncoder};
+use crate::segment::sector::{BLOCK_LANES, LaneWriter, SECTOR, block_offset, offset_of};
+use crate::sync::lock;
+
+/// How much of a segment is used.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Usage {
+    /// Position after the last frame.
+    pub(crate) end: u64,
+    /// The bytes that compression has saved. They count as used: see `segment/payload.rs`.
+    pub(crate) saved_bytes: u64,
+    /// Lane bytes of the file.
+    pub(crate) capacity: u64,
+}
+
+impl Usage {
+    pub(crate) fn used_bytes(self) -> u64 {
+        frame::start_at(self.end) + self.saved_bytes
+    }
+
+    /// The padding with which a frame that fits ends at a block boundary.
+    pub(crate) fn padding(self, frame_bytes: u64) -> u64 {
+        let end = frame::start_at(self.end) + frame_bytes;
+        end.next_multiple_of(BLOCK_LANES) - end
+    }
+
+    /// Whether so many more bytes would extend into the last eighth of the segment.
+    pub(crate) fn reaches_last_eighth(self, bytes: u64) -> bool {
+        self.used_bytes() + bytes > self.capacity / 8 * 7
+    }
+}
+
+/// Describes the frame in a write's buffer.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Encoded {
+    /// File offset and length of the write.
+    pub(crate) offset: u64,
+    pub(crate) bytes: usize,
+    pub(crate) checksum: u32,
+    /// The position after the previous frame.
+    pub(crate) previous_end: u64,
+    /// With this frame.
+    pub(crate) usage: Usage,
+}
+
+/// What the log decides about a frame. The frame must fit into the segment uncompressed.
+pub(crate) struct FramePlan {
+    /// As without compression and padding.
+    pub(crate) header: FrameHeader,
+    pub(crate) hard_state: Option<HardState>,
+    /// Another write may overlap this one, so the frame must end at a block boundary.
+    pub(crate) pads_for_overlap: bool,
+}
+
+/// The state that all frames of a log share.
+pub(crate) struct FrameEncoder {
+    pub(crate) payloads: Mutex<PayloadEncoder>,
+    monitor: SyncMonitor,
+}
+
+impl FramePlan {
+    /// The most by which the frame increases [`Usage::used_bytes`].
+    pub(crate) fn max_used_bytes(&self) -> u64 {
+        let bytes = self.header.frame_bytes();
+        // zstd adds less than this to incompressible data, and the next header may have to skip the rest of a sector.
+        let bytes = bytes + bytes / 256 + 2 * frame::HEADER as u64;
+        bytes + if self.pads_for_overlap || bytes >= PADDED_FRAME_BYTES { BLOCK_LANES } else { 0 }
+    }
+
+    /// Pads long frames too. On a full disk the rest of this segment may be the only space left, so its last eighth is
+    /// padded only for concurrent writes.
+    fn padding(&self, usage: Usage, frame_bytes: u64) -> u32 {
+        let padding = usage.padding(frame_bytes);
+        let for_length =
+            frame_bytes >= PADDED_FRAME_BYTES && !usage.reaches_last_eighth(frame_bytes + padding);
+        if for_length || self.pads_for_overlap { padding as u32 } else { 0 }
+    }
+}
+
+impl FrameEncoder {
+    pub(crate) fn new(monitor: &SyncMonitor) -> Arc<Self> {
+        Arc::new(Self { payloads: Mutex::default(), monitor: monitor.clone() })
+    }
+
+    /// Compresses, pads and encodes a frame. `buffer` starts with the block that contains `usage.end`.
+    pub(crate) fn encode(
+        &self,
+        plan: &FramePlan,
+        entries: &[Entry],
+        usage: Usage,
+        buffer: &mut AlignedBuffer,
+    ) -> Encoded {
+        let (mut header, plain) = (plan.header, Payload::plain(plan.hard_state, entries));
+        let mut payloads = lock(&self.payloads);
+        let mut payload = payloads.encode(plain);
+        let mut is_block_dropped = false;
+        if let Some(CompressedBlock { begins_context, .. }) = payload.block {
+            let compressed =
+                FrameHeader { is_compressed: true, begins_context, length: payload.length(), ..header };
+            // Incompressible data grows by a few bytes.
+            is_block_dropped = usage.used_bytes() + compressed.frame_bytes() > usage.capacity;
+            if is_block_dropped { payload = plain } else { header = compressed }
+        }
+        self.monitor.count_frame(plan.header.frame_bytes(), header.frame_bytes());
+        header.length += plan.padding(usage, header.frame_bytes());
+        let encoded = write_frame(&header, &payload, usage, buffer);
+        if is_block_dropped {
+            payloads.reset();
+        }
+        encoded
+    }
+}
+
+fn write_frame(
+    header: &FrameHeader,
+    payload: &Payload<'_>,
+    usage: Usage,
+    buffer: &mut AlignedBuffer,
+) -> Encoded {
+    let (previous_end, offset) = (usage.end, block_offset(usage.end));
+    let position = frame::start_at(previous_end);
+    let end = position + header.frame_bytes();
+    assert!(end <= usage.capacity, "the log checked that the frame fits");
+    buffer.grow((offset_of(end) - offset) as usize + SECTOR);
+    let mut lanes = LaneWriter::new(buffer.as_mut(), header.segment, offset, previous_end);
+    lanes.zero_until(position);
+    let checksum = header.write(&mut lanes, position, payload);
+    let bytes = lanes.finish(previous_end);
+    let usage = Usage { end, saved_bytes: usage.saved_bytes + payload.saved_bytes(), ..usage };
+    Encoded { offset, bytes, checksum, previous_end, usage }
+}
+
+/// A frame that its own write encodes, or a later one.
+pub(crate) struct DeferredFrame {
+    /// Taken by the thread that encodes it.
+    input: Mutex<Option<DeferredInput>>,
+    buffer: Mutex<AlignedBuffer>,
+    encoded: OnceLock<Encoded>,
+}
+
+pub(crate) struct DeferredInput {
+    pub(crate) encoder: Arc<FrameEncoder>,
+    pub(crate) plan: FramePlan,
+    pub(crate) entries: Arc<Vec<Entry>>,
+    /// After the frames that the log knows to be encoded.
+    pub(crate) usage: Usage,
+    /// The previous frame, if it is not among those. Its results replace `usage` and the header's previous checksum.
+    pub(crate) previous: Option<Arc<DeferredFrame>>,
+}
+
+impl DeferredFrame {
+    pub(crate) fn new(input: DeferredInput, buffer: AlignedBuffer) -> Arc<Self> {
+        Arc::new(Self {
+            input: Mutex::new(Some(input)),
+            buffer: Mutex::new(buffer),
+            encoded: OnceLock::new(),
+        })
+    }
+
+    /// Encodes this frame and the earlier ones, or waits for a thread that is doing so.
+    pub(crate) fn encode(&self) -> Encoded {
+        *self.encoded.get_or_init(|| {
+            let input = lock(&self.input).take().expect("no thread has panicked while it encoded the frame");
+            let DeferredInput { encoder, mut plan, entries, mut usage, previous } = input;
+            fault!(DriverFault::EncodesFramesOutOfOrder, let previous = previous.filter(|it| it.encoded().is_some()));
+            if let Some(previous) = previous {
+                let previous = previous.encode();
+                usage = previous.usage;
+                plan.header.previous = previous.checksum;
+            }
+            encoder.encode(&plan, &entries, usage, &mut lock(&self.buffer))
+        })
+    }
+
+    /// Does not wait.
+    pub(crate) fn encoded(&self) -> Option<Encoded> {
+        self.encoded.get().copied()
+    }
+
+    /// For the frame's own write, after `encode`.
+    pub(crate) fn take_buffer(&self) -> AlignedBuffer {
+        mem::take(&mut lock(&self.buffer))
+    }
+}
