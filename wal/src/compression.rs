@@ -17,6 +17,9 @@ const HASH_LOG: u32 = 15;
 
 const MIN_OUTPUT_BYTES: usize = 64 << 10;
 
+/// A block counts as incompressible if it shrinks by less than this fraction. Keys and framing alone save up to a sixth
+/// on short random or encrypted values, and base64 text shrinks by a quarter.
+const MIN_SAVING_DIVISOR: usize = 5;
 /// After incompressible blocks, up to this multiple of a block's size is skipped, and at most `MAX_SKIPPED_BYTES`.
 const MAX_BACKOFF: usize = 128;
 const MAX_SKIPPED_BYTES: usize = 32 << 20;
@@ -68,7 +71,7 @@ impl Compressor {
         let before = std::mem::take(&mut self.context_bytes);
         let bytes = self.run(parts, before == 0)?;
         self.context_bytes = before + bytes;
-        if self.output.len() > bytes - bytes / 8 {
+        if self.output.len() > bytes - bytes / MIN_SAVING_DIVISOR {
             self.bytes_to_skip = bytes.saturating_mul(self.backoff).min(MAX_SKIPPED_BYTES);
             self.backoff = (2 * self.backoff).clamp(1, MAX_BACKOFF);
         } else {
@@ -176,6 +179,20 @@ mod tests {
         assert!((0..=MAX_BACKOFF).any(|_| !compressor.skips(block.len())));
         compressor.compress(once(&[7; 4096][..])).unwrap();
         assert!(!compressor.skips(block.len()));
+    }
+
+    #[test]
+    fn random_values_with_plain_headers_are_mostly_skipped() {
+        let (mut rng, mut compressor) = (ChaCha8Rng::seed_from_u64(1), Compressor::default());
+        let (mut records, mut tried) = ([[b'k'; 56 + 256]; 32], 0);
+        for _ in 0..2000 {
+            if !compressor.skips(size_of_val(&records)) {
+                records.iter_mut().for_each(|record| rng.fill_bytes(&mut record[56..]));
+                compressor.compress(once(records.as_flattened())).unwrap();
+                tried += 1;
+            }
+        }
+        assert!(tried < 30, "{tried}");
     }
 
     #[test]
