@@ -84,6 +84,11 @@ impl DepthPolicy {
         self.depth
     }
 
+    /// Whether decisions may depend on the clock.
+    pub(crate) fn is_adaptive(&self) -> bool {
+        self.setting == WriteDepth::Adaptive
+    }
+
     /// The median of the last few writes; zero before the first.
     pub(crate) fn typical_latency(&self) -> Duration {
         self.recent.median()

@@ -6,6 +6,7 @@
 
 use std::mem;
 use std::sync::{Arc, Mutex, OnceLock};
+use std::time::{Duration, Instant};
 
 use mutants::fault;
 
@@ -13,6 +14,7 @@ use crate::batch::{Entry, HardState};
 use crate::compression::CompressedBlock;
 use crate::io::AlignedBuffer;
 use crate::monitor::SyncMonitor;
+use crate::options::Options;
 use crate::segment::frame::{self, FrameHeader, PADDED_FRAME_BYTES};
 use crate::segment::payload::{Payload, PayloadEncoder};
 use crate::segment::sector::{BLOCK_LANES, LaneWriter, SECTOR, block_offset, offset_of};
@@ -57,6 +59,8 @@ pub(crate) struct Encoded {
     pub(crate) previous_end: u64,
     /// With this frame.
     pub(crate) usage: Usage,
+    /// Set if the frame is compressed.
+    pub(crate) compression_time: Option<Duration>,
 }
 
 /// What the log decides about a frame. The frame must fit into the segment uncompressed.
@@ -66,12 +70,14 @@ pub(crate) struct FramePlan {
     pub(crate) hard_state: Option<HardState>,
     /// Another write may overlap this one, so the frame must end at a block boundary.
     pub(crate) pads_for_overlap: bool,
+    pub(crate) may_compress: bool,
 }
 
 /// The state that all frames of a log share.
 pub(crate) struct FrameEncoder {
     pub(crate) payloads: Mutex<PayloadEncoder>,
     monitor: SyncMonitor,
+    clock: fn() -> Instant,
 }
 
 impl FramePlan {
@@ -94,8 +100,8 @@ impl FramePlan {
 }
 
 impl FrameEncoder {
-    pub(crate) fn new(monitor: &SyncMonitor) -> Arc<Self> {
-        Arc::new(Self { payloads: Mutex::default(), monitor: monitor.clone() })
+    pub(crate) fn new(options: &Options) -> Arc<Self> {
+        Arc::new(Self { payloads: Mutex::default(), monitor: options.watch.clone(), clock: options.clock })
     }
 
     /// Compresses, pads and encodes a frame. `buffer` starts with the block that contains `usage.end`.
@@ -108,7 +114,10 @@ impl FrameEncoder {
     ) -> Encoded {
         let (mut header, plain) = (plan.header, Payload::plain(plan.hard_state, entries));
         let mut payloads = lock(&self.payloads);
-        let mut payload = payloads.encode(plain);
+        let started = (plan.may_compress && payloads.filter.is_some()).then(self.clock);
+        let mut payload = if plan.may_compress { payloads.encode(plain) } else { plain };
+        let compression_time =
+            payload.block.and(started).map(|started| (self.clock)().saturating_duration_since(started));
         let mut is_block_dropped = false;
         if let Some(CompressedBlock { begins_context, .. }) = payload.block {
             let compressed =
@@ -123,7 +132,7 @@ impl FrameEncoder {
         if is_block_dropped {
             payloads.reset();
         }
-        encoded
+        Encoded { compression_time, ..encoded }
     }
 }
 
@@ -143,7 +152,7 @@ fn write_frame(
     let checksum = header.write(&mut lanes, position, payload);
     let bytes = lanes.finish(previous_end);
     let usage = Usage { end, saved_bytes: usage.saved_bytes + payload.saved_bytes(), ..usage };
-    Encoded { offset, bytes, checksum, previous_end, usage }
+    Encoded { offset, bytes, checksum, previous_end, usage, compression_time: None }
 }
 
 /// A frame that its own write encodes, or a later one.

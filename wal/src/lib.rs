@@ -76,7 +76,8 @@
 //! `segment/sector.rs`, `segment/header.rs` and `segment/frame.rs`.
 //!
 //! After [`Wal::compress`], the data of entries is compressed across frames (`segment/payload.rs`). Checksums and stamps
-//! cover the stored bytes, and a frame is decompressed only after its checksum is verified.
+//! cover the stored bytes, and a frame is decompressed only after its checksum is verified. With
+//! [`WriteDepth::Adaptive`], compression is skipped while the device is faster (`compression_policy.rs`).
 //!
 //! # Several writes in flight
 //!
@@ -155,6 +156,7 @@
 
 mod batch;
 mod compression;
+mod compression_policy;
 #[rustfmt::skip]
 mod deprecated;
 mod depth;
@@ -185,6 +187,8 @@ pub use batch::append_cost;
 pub use batch::{Batch, Entry, HardState, Metadata, Position, Start};
 #[doc(hidden)]
 pub use compression::{CompressedBlock, CompressionFilter, Compressor, Decompressor};
+#[doc(hidden)]
+pub use compression_policy::CompressionPolicy;
 pub use deprecated::*;
 pub use depth::{MAX_WRITES_IN_FLIGHT, WriteDepth};
 pub use error::{Corruption, Error, Evidence};

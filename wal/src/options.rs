@@ -23,7 +23,8 @@ pub struct Options {
     /// The minimum number of released segments kept for reuse. A log that grows longer between two releases keeps as
     /// many as it used, until [`Wal::trim_spares`](crate::Wal::trim_spares), because a recycled segment needs no zeros.
     pub spares: usize,
-    /// The clock for sync latencies, the log's only use of time. An adaptive write depth depends on them.
+    /// The clock for the times of syncs and compression, the log's only use of time. With an adaptive write depth, the
+    /// depth and the use of compression depend on them.
     pub clock: fn() -> Instant,
     /// Exposes the log's progress to other threads; keep a clone.
     pub watch: SyncMonitor,

@@ -118,7 +118,14 @@ impl Tail {
         lanes.put(&header.encode());
         let bytes = lanes.finish(0);
         self.usage.end = LANE as u64;
-        Encoded { offset: 0, bytes, checksum: header.previous_checksum, previous_end: 0, usage: self.usage }
+        Encoded {
+            offset: 0,
+            bytes,
+            checksum: header.previous_checksum,
+            previous_end: 0,
+            usage: self.usage,
+            compression_time: None,
+        }
     }
 
     /// Lends a buffer for the next frame, which may have to grow it.

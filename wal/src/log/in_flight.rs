@@ -95,7 +95,8 @@ impl Wal {
         self.depth.depth()
     }
 
-    /// Sets how many writes [`Wal::prepare`] allows in flight. The default is `WriteDepth::Fixed(1)`.
+    /// Sets how many writes [`Wal::prepare`] allows in flight. The default is `WriteDepth::Fixed(1)`. With an adaptive
+    /// depth, the log also skips compression while the device is faster than that.
     pub fn set_write_depth(&mut self, depth: WriteDepth) {
         self.depth = DepthPolicy::new(depth);
     }
@@ -128,12 +129,16 @@ impl Wal {
         let frame = frame.expect("this log prepared the write");
         frame.returned = true;
         let (latency, overlap) = (write.latency, frame.overlap);
+        let (plain_bytes, compression_time) = (frame.header.frame_bytes(), write.encoded.compression_time);
         let mut result = self.failed.as_ref().map_or(Ok(()), |failed| Err(failed.repeat()));
         match self.tail.take_back(write) {
             _ if result.is_err() => {}
             Ok(()) => {
                 self.counters.latency.record(latency);
                 self.depth.record(latency, overlap);
+                if self.depth.is_adaptive() {
+                    self.compression.record(plain_bytes, compression_time, latency);
+                }
             }
             Err(source) if is_out_of_space(&source) => self.out_of_space = Some(source),
             Err(source) => {

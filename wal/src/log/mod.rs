@@ -33,6 +33,7 @@ use mutants::fault;
 
 use crate::batch::{Entry, HardState, Metadata, Position};
 use crate::compression::CompressionFilter;
+use crate::compression_policy::CompressionPolicy;
 use crate::depth::DepthPolicy;
 use crate::encoding::FrameEncoder;
 use crate::error::Error;
@@ -98,6 +99,7 @@ pub struct Wal {
     /// The write that [`Wal::begin`] started, and its entries for a retry.
     begun: Option<(Write, Vec<Entry>)>,
     encoder: Arc<FrameEncoder>,
+    compression: CompressionPolicy,
     /// The error of a frame in flight whose write failed for lack of space.
     out_of_space: Option<io::Error>,
     depth: DepthPolicy,

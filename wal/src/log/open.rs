@@ -9,6 +9,7 @@ use mutants::fault;
 
 use super::{Counters, Wal, fatal};
 use crate::batch::{Metadata, Start};
+use crate::compression_policy::CompressionPolicy;
 use crate::depth::{DepthPolicy, WriteDepth};
 use crate::encoding::FrameEncoder;
 use crate::error::Error;
@@ -24,6 +25,9 @@ use crate::segment::sector::{BLOCK, offset_of};
 use crate::tail::Tail;
 use crate::terms::Terms;
 use crate::write::{Frame, Timer};
+
+/// Compression also saves wear, so the log keeps it while it takes less than this share of a write's time.
+const MIN_COMPRESSION_SHARE: f64 = 0.25;
 
 /// Whether a directory contains a log, valid or not.
 pub fn exists(dir: &Path, io: &dyn Io) -> io::Result<bool> {
@@ -84,7 +88,8 @@ impl Wal {
             metadata,
             grown_segment_bytes: None,
             max_segment_bytes: options.segment_bytes,
-            encoder: FrameEncoder::new(&options.watch),
+            encoder: FrameEncoder::new(&options),
+            compression: CompressionPolicy::new(MIN_COMPRESSION_SHARE),
             options,
             tail,
             tail_closed: false,
@@ -217,7 +222,8 @@ impl Wal {
             metadata: state.metadata.clone(),
             grown_segment_bytes: None,
             max_segment_bytes: options.segment_bytes,
-            encoder: FrameEncoder::new(&options.watch),
+            encoder: FrameEncoder::new(&options),
+            compression: CompressionPolicy::new(MIN_COMPRESSION_SHARE),
             options,
             tail,
             tail_closed,

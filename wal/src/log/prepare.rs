@@ -15,7 +15,7 @@ use crate::segment::payload::Payload;
 use crate::terms::runs;
 use crate::write::{Frame, Timer, Write};
 
-/// Encoding a frame of up to this length takes no longer than deferring it.
+/// Encoding a frame of up to this length takes no longer than deferring it. It is never compressed.
 const MAX_SHORT_FRAME_BYTES: u64 = 1 << 10;
 
 /// The contents of a frame.
@@ -174,7 +174,8 @@ impl Wal {
         let pads_for_overlap =
             concurrency == Concurrency::Shared && self.depth.wants_padding() && self.may_pad(bytes);
         fault!(WalFault::SharesBlocks, let pads_for_overlap = false);
-        Ok((FramePlan { header, hard_state, pads_for_overlap }, previous_segment))
+        let may_compress = bytes > MAX_SHORT_FRAME_BYTES && !self.compression.skips();
+        Ok((FramePlan { header, hard_state, pads_for_overlap, may_compress }, previous_segment))
     }
 
     /// On a full disk the rest of this segment may be the only space left, so its last eighth is padded only if the

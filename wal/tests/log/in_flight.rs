@@ -370,6 +370,34 @@ fn adapts_to_a_slow_device_and_pads_only_on_demand() {
 }
 
 #[test]
+fn compression_is_skipped_while_the_device_is_faster() {
+    let compressed_frames = |depth, plain_write_millis| {
+        let (disk, options) = (Disk::default(), Options { clock, ..options(1 << 20) });
+        let mut wal = log(&disk, &options);
+        wal.set_write_depth(depth);
+        wal.compress(Arc::new(|_| {
+            advance_clock(2);
+            true
+        }));
+        let entries = Vec::from_iter((1..=100).map(|index| Entry { index, ..entry(3, 1, 2000) }));
+        let is_compressed = |batch: &&[Entry]| {
+            let (mut write, before) = (try_prepare(&mut wal, batch).unwrap(), clock());
+            write.encode();
+            let is_compressed = clock() > before;
+            advance_clock(if is_compressed { 1 } else { plain_write_millis });
+            wal.complete(write).unwrap();
+            is_compressed
+        };
+        let frames = entries.chunks(1).filter(is_compressed).count();
+        assert!(open(&disk, &options).unwrap().1.entries == entries);
+        frames
+    };
+    assert_eq!(compressed_frames(WriteDepth::Adaptive, 2), 32);
+    assert_eq!(compressed_frames(WriteDepth::Adaptive, 10), 98);
+    assert_eq!(compressed_frames(WriteDepth::Fixed(1), 2), 100);
+}
+
+#[test]
 fn threads_write_real_files_with_every_method() {
     for (_, method) in Method::NAMES {
         let (dir, io) = (tempfile::tempdir().unwrap(), Arc::new(OsIo::new()));
