@@ -13,7 +13,7 @@ const GROWTH_FACTOR: u64 = 4;
 
 impl Wal {
     /// From now on, each segment is four times as long as the previous one, up to `max_bytes` and 1 GiB. On a full disk
-    /// it may have the configured length instead. The maintenance thread exists only while it has work.
+    /// it may have the configured length instead.
     ///
     /// Implies [`Wal::allow_longer_segments`]. Only [`Wal::reserve`] tells whether a batch fits.
     pub fn grow_segments(&mut self, max_bytes: u64) {

@@ -21,7 +21,7 @@ use shared::Shared;
 use crate::options::Maintenance;
 use crate::stats::NextSegment;
 
-/// Runs the maintenance, on its thread or inline.
+/// Runs the maintenance inline, or on a thread that exists only while it has work.
 pub(crate) struct Maintainer {
     mode: Mode,
     shared: Arc<Shared>,
@@ -47,6 +47,9 @@ impl Maintainer {
             Maintenance::Thread if allocator.may_stay_idle() => Mode::Thread(Handoff::on_demand(allocator)),
             Maintenance::Thread => Mode::Thread(Handoff::start(allocator)?),
         };
+        if let Mode::Thread(handoff) = &mode {
+            handoff.exit_when_idle();
+        }
         Ok(Self { mode, shared })
     }
 
@@ -128,12 +131,9 @@ impl Maintainer {
         }
     }
 
-    /// From now on, segments have the length of [`Maintainer::set_wanted_bytes`], and the thread exits when it is idle.
+    /// From now on, segments have the length of [`Maintainer::set_wanted_bytes`].
     pub(crate) fn allow_growth(&mut self, max_bytes: u64) {
         self.shared.set_max_bytes(max_bytes);
-        if let Mode::Thread(handoff) = &self.mode {
-            handoff.exit_when_idle();
-        }
     }
 
     /// Sets the length of the segments that are preallocated from now on.
