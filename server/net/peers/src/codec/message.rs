@@ -1,9 +1,11 @@
 //! `raftpb.Message` and `raftpb.Entry`.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use replication::{Entry, EntryKind, Message, MessageKind};
 
-use super::fields::{self, bytes_size, number_size, put_bytes, put_length, put_number};
+use super::fields::{self, FieldBuffer, bytes_size, number_size};
 use super::{DecodeError, MAX_ENTRIES, Output, check_size};
 
 fn leading_numbers(message: &Message) -> [u64; 6] {
@@ -19,37 +21,47 @@ pub(super) fn size(message: &Message) -> usize {
 
 /// Zero fields are written too, as older etcd versions do.
 pub(crate) fn encode(message: &Message, out: &mut impl Output) {
+    let mut leading = FieldBuffer::new();
     for (tag, number) in (1..).zip(leading_numbers(message)) {
-        put_number(out.buffer(), tag, number);
+        leading.put_number(tag, number);
     }
+    out.buffer().extend_from_slice(leading.as_slice());
     for entry in &message.entries {
-        put_length(out.buffer(), 7, entry_size(entry));
-        encode_entry(entry, out);
+        let mut prefix = FieldBuffer::new();
+        prefix.put_length(7, entry_size(entry));
+        encode_entry(entry, &mut prefix, out);
     }
-    let out = out.buffer();
-    put_number(out, 8, message.commit);
-    put_number(out, 10, message.reject.into());
-    put_number(out, 11, message.reject_hint);
-    put_bytes(out, 12, &message.context);
+    let mut trailing = FieldBuffer::new();
+    trailing.put_number(8, message.commit);
+    trailing.put_number(10, message.reject.into());
+    trailing.put_number(11, message.reject_hint);
+    if !message.context.is_empty() {
+        trailing.put_length(12, message.context.len());
+    }
+    out.buffer().extend_from_slice(trailing.as_slice());
+    out.buffer().extend_from_slice(&message.context);
 }
 
 pub(super) fn entry_size(entry: &Entry) -> usize {
     number_size(0) + number_size(entry.term) + number_size(entry.index) + bytes_size(&entry.data)
 }
 
-pub(super) fn encode_entry(entry: &Entry, out: &mut impl Output) {
+/// `fields` has the entry's length, in the form that precedes it.
+pub(super) fn encode_entry(entry: &Entry, fields: &mut FieldBuffer, out: &mut impl Output) {
     assert!(!entry.kind.is_format_v1(), "entries of log format 1 are never sent");
-    let buffer = out.buffer();
-    put_number(buffer, 1, (entry.kind == EntryKind::Membership).into());
-    put_number(buffer, 2, entry.term);
-    put_number(buffer, 3, entry.index);
-    if !entry.data.is_empty() {
-        put_length(buffer, 4, entry.data.len());
-        out.put_data(&entry.data);
+    fields.put_number(1, (entry.kind == EntryKind::Membership).into());
+    fields.put_number(2, entry.term);
+    fields.put_number(3, entry.index);
+    if entry.data.is_empty() {
+        return out.buffer().extend_from_slice(fields.as_slice());
     }
+    fields.put_length(4, entry.data.len());
+    out.buffer().extend_from_slice(fields.as_slice());
+    out.put_data(&entry.data);
 }
 
-pub(crate) fn decode(mut rest: Bytes) -> Result<Message, DecodeError> {
+pub(crate) fn decode(frame: Bytes) -> Result<Message, DecodeError> {
+    let mut rest = &frame[..];
     let (mut number, mut message) = (0, Message::empty(MessageKind::Heartbeat));
     while let Some((tag, value)) = fields::next(&mut rest)? {
         match tag {
@@ -61,12 +73,14 @@ pub(crate) fn decode(mut rest: Bytes) -> Result<Message, DecodeError> {
             6 => message.index = value.number()?,
             7 => {
                 check_size(message.entries.len() as u64 + 1, MAX_ENTRIES)?;
-                message.entries.push(decode_entry(value.bytes()?)?);
+                let encoded = value.bytes()?;
+                let (entry, data) = decode_entry(encoded)?;
+                message.entries.push(Entry { data: frame.slice_ref(&encoded[data]), ..entry });
             }
             8 => message.commit = value.number()?,
             10 => message.reject = value.number()? != 0,
             11 => message.reject_hint = value.number()?,
-            12 => message.context = value.bytes()?,
+            12 => message.context = frame.slice_ref(value.bytes()?),
             _ => {}
         }
     }
@@ -74,7 +88,9 @@ pub(crate) fn decode(mut rest: Bytes) -> Result<Message, DecodeError> {
     Ok(message)
 }
 
-pub(super) fn decode_entry(mut rest: Bytes) -> Result<Entry, DecodeError> {
+/// Returns the entry without its data, and where that is in `encoded`.
+pub(super) fn decode_entry(encoded: &[u8]) -> Result<(Entry, Range<usize>), DecodeError> {
+    let (mut rest, mut data) = (encoded, 0..0);
     let mut entry = Entry { index: 0, term: 0, kind: EntryKind::Proposal, data: Bytes::new() };
     while let Some((tag, value)) = fields::next(&mut rest)? {
         match tag {
@@ -87,9 +103,12 @@ pub(super) fn decode_entry(mut rest: Bytes) -> Result<Entry, DecodeError> {
             }
             2 => entry.term = value.number()?,
             3 => entry.index = value.number()?,
-            4 => entry.data = value.bytes()?,
+            4 => {
+                let end = encoded.len() - rest.len();
+                data = end - value.bytes()?.len()..end;
+            }
             _ => {}
         }
     }
-    Ok(entry)
+    Ok((entry, data))
 }

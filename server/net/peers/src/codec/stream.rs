@@ -8,8 +8,9 @@
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use replication::{Message, MessageKind, Position};
+use replication::{Entry, Message, MessageKind, Position};
 
+use super::fields::FieldBuffer;
 use super::{DecodeError, MAX_ENTRIES, Output, check_size, message};
 
 const LINK_HEARTBEAT: u8 = 0;
@@ -74,8 +75,9 @@ impl Encoder {
                 out.buffer().put_u8(CONTINUED);
                 out.buffer().put_u64(message.entries.len() as u64);
                 for entry in &message.entries {
-                    out.buffer().put_u64(message::entry_size(entry) as u64);
-                    message::encode_entry(entry, out);
+                    let mut prefix = FieldBuffer::new();
+                    prefix.put_big_endian(message::entry_size(entry) as u64);
+                    message::encode_entry(entry, &mut prefix, out);
                 }
                 return out.buffer().put_u64(message.commit);
             }
@@ -178,7 +180,8 @@ impl Decoder {
                     let Some(count) = number_at(&self.buffer, 1) else { return Ok(None) };
                     let count = check_size(count, MAX_ENTRIES)?;
                     let orphan = DecodeError::Contradiction("a continuation without a previous frame");
-                    let message = self.continuation.take().ok_or(orphan)?;
+                    let mut message = self.continuation.take().ok_or(orphan)?;
+                    message.entries.reserve_exact(count.min(self.buffer.len() / size_of::<Entry>()));
                     self.buffer.advance(1 + U64_BYTES);
                     self.partial = Some(PartialFrame { message, count, bytes_left: self.max_bytes });
                 }
@@ -187,9 +190,12 @@ impl Decoder {
         }
         let partial = self.partial.as_mut().expect("the loop exits with a partial frame");
         while partial.message.entries.len() < partial.count {
-            let Some(entry) = take_frame(&mut self.buffer, 0, partial.bytes_left)? else { return Ok(None) };
-            partial.bytes_left -= entry.len();
-            partial.message.entries.push(message::decode_entry(entry)?);
+            let Some(length) = frame_length(&self.buffer, 0, partial.bytes_left)? else { return Ok(None) };
+            partial.bytes_left -= length;
+            let (entry, data) = message::decode_entry(&self.buffer[U64_BYTES..U64_BYTES + length])?;
+            self.buffer.advance(U64_BYTES + data.start);
+            partial.message.entries.push(Entry { data: self.buffer.split_to(data.len()).freeze(), ..entry });
+            self.buffer.advance(length - data.end);
         }
         let Ok(commit) = self.buffer.try_get_u64() else { return Ok(None) };
         Ok(self.partial.take().map(|partial| Message { commit, ..partial.message }))
@@ -200,13 +206,16 @@ fn number_at(bytes: &[u8], offset: usize) -> Option<u64> {
     Some(u64::from_be_bytes(*bytes.get(offset..)?.first_chunk()?))
 }
 
-/// Once a whole length-prefixed frame at `offset` has arrived, consumes and returns it.
-fn take_frame(buffer: &mut BytesMut, offset: usize, max_bytes: usize) -> Result<Option<Bytes>, DecodeError> {
+/// Once a whole length-prefixed frame at `offset` has arrived, returns its length.
+fn frame_length(buffer: &[u8], offset: usize, max_bytes: usize) -> Result<Option<usize>, DecodeError> {
     let Some(length) = number_at(buffer, offset) else { return Ok(None) };
     let length = check_size(length, max_bytes)?;
-    if buffer.len() - offset - U64_BYTES < length {
-        return Ok(None);
-    }
+    Ok(Some(length).filter(|length| buffer.len() - offset - U64_BYTES >= *length))
+}
+
+/// Consumes and returns such a frame.
+fn take_frame(buffer: &mut BytesMut, offset: usize, max_bytes: usize) -> Result<Option<Bytes>, DecodeError> {
+    let Some(length) = frame_length(buffer, offset, max_bytes)? else { return Ok(None) };
     buffer.advance(offset + U64_BYTES);
     Ok(Some(buffer.split_to(length).freeze()))
 }
