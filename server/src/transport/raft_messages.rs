@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use engine::{OsFile, Reader, StoredForm, View};
 use peers::{Peers, SnapshotHeader};
-use replication::{DiskCatchUp, Message, Snapshot, SnapshotDelivery, Transport};
+use replication::{DiskCatchUp, Flush, Message, Snapshot, SnapshotDelivery, Transport};
 use state::apply::Received;
 use text::Counted;
 use tracing::warn;
@@ -108,7 +108,11 @@ impl RaftTransport {
 
 impl Transport<View> for RaftTransport {
     fn send(&mut self, messages: Vec<Message>) {
-        self.0.peers.send(messages);
+        self.0.peers.queue(messages);
+    }
+
+    fn flusher(&mut self) -> Option<Arc<dyn Flush>> {
+        Some(Arc::new(self.0.peers.clone()))
     }
 
     fn send_snapshot(&mut self, to: u64, term: u64, snapshot: Snapshot<View>) {

@@ -3,11 +3,11 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
-use std::{fmt, io, mem};
+use std::{fmt, io, mem, thread};
 
 use front::loops::Listener;
 use prometheus::GaugeVec;
-use replication::{Message, MessageKind};
+use replication::{Flush, Message, MessageKind};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
@@ -25,6 +25,12 @@ use crate::shared::Shared;
 use crate::stream_writer::{MAX_UNSENT_BYTES, StreamCompression};
 use crate::{duplicate, lock, snapshot, tasks};
 
+/// On fewer cores, a handoff to a stream's thread costs more than it gains.
+const MIN_CORES_FOR_STREAM_THREADS: usize = 4;
+
+/// Encoding and writing this much takes about as long as waking a thread.
+const MAX_INLINE_BYTES: usize = 32 << 10;
+
 /// The transport of one member. Cheap to clone; it runs until [`Peers::stop`].
 #[derive(Clone)]
 pub struct Peers(Arc<Shared>);
@@ -32,7 +38,14 @@ pub struct Peers(Arc<Shared>);
 impl Peers {
     /// Creates a transport without peers.
     pub fn new(client: Client, options: Options, metrics: Metrics) -> Peers {
+        let cores = thread::available_parallelism().map_or(1, usize::from);
         Peers(Arc::new(Shared {
+            unflushed: Mutex::default(),
+            max_inline_bytes: if cores < MIN_CORES_FOR_STREAM_THREADS {
+                usize::MAX
+            } else {
+                MAX_INLINE_BYTES
+            },
             client,
             label: hex(options.member_id),
             process: duplicate::new_process_id(options.member_id),
@@ -205,13 +218,20 @@ impl Peers {
 
     /// Sends messages without blocking, from any thread or runtime, also inside [`Raft::deliver`]. Drops are reported
     /// to [`Raft::unreachable`] before this returns.
-    pub fn send(&self, mut messages: Vec<Message>) {
+    pub fn send(&self, messages: Vec<Message>) {
+        self.queue(messages);
+        self.flush_streams(usize::MAX);
+    }
+
+    /// The first part of [`Peers::send`], which only fixes the order of the messages. [`Flush::flush`] must follow.
+    #[doc(hidden)]
+    pub fn queue(&self, mut messages: Vec<Message>) {
         if messages.iter().any(|message| message.kind == MessageKind::Heartbeat) {
             lock(&self.0.membership).record_heartbeat();
         }
         while let Some(to) = messages.first().map(|message| message.to) {
             let peer = lock(&self.0.membership).any_peer(to);
-            match peer.map(|peer| peer.send(&mut messages)) {
+            match peer.map(|peer| peer.queue(&mut messages, &self.0.unflushed)) {
                 Some(true) => {}
                 Some(false) => self.0.unreachable(to),
                 None => messages.retain(|message| message.to != to),
@@ -219,9 +239,24 @@ impl Peers {
         }
     }
 
+    pub(crate) fn flush_streams(&self, max_inline_bytes: usize) {
+        // One at a time, so that another thread can take the next stream meanwhile. Later ones have their own caller.
+        let streams = lock(&self.0.unflushed).len();
+        for _ in 0..streams {
+            let Some(writer) = lock(&self.0.unflushed).pop_front() else { return };
+            writer.flush(max_inline_bytes);
+        }
+    }
+
     #[cfg(test)]
     pub(crate) fn has_both_streams_to(&self, id: u64) -> bool {
         lock(&self.0.membership).member(id).is_some_and(|peer| peer.has_both_writers())
+    }
+}
+
+impl Flush for Peers {
+    fn flush(&self) {
+        self.flush_streams(self.0.max_inline_bytes);
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod log;
 
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -31,6 +32,9 @@ const RESERVED_FOR_PROPOSALS: usize = 1024;
 
 /// The metric label for non-members. IDs invented by callers must not create series.
 pub(crate) const UNKNOWN_LABEL: &str = "0";
+
+/// The streams with queued messages for which no flush has begun.
+pub(crate) type UnflushedStreams = Mutex<VecDeque<Arc<StreamWriter>>>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PeerKind {
@@ -129,9 +133,9 @@ impl Peer {
         lock(&self.state).stopped
     }
 
-    /// Takes this peer's messages out of `messages`. Sends them over a stream if one is open, else over the pipeline.
+    /// Takes this peer's messages out of `messages`. Queues them for a stream if one is open, else for the pipeline.
     /// Returns false if any was dropped.
-    pub(crate) fn send(&self, messages: &mut Vec<Message>) -> bool {
+    pub(crate) fn queue(&self, messages: &mut Vec<Message>, unflushed: &UnflushedStreams) -> bool {
         let writers = lock(&self.state).writers.clone();
         let [for_appends, for_others] = writers.map(|writer| writer.filter(|writer| writer.is_open()));
         let mut dropped = 0;
@@ -143,12 +147,14 @@ impl Peer {
                     self.has_streamed_entries.store(true, Ordering::Relaxed);
                 }
             });
-            dropped += self.stream(&writer, appends);
+            dropped += queue_for_stream(writer, appends, unflushed);
         }
         let others = messages.extract_if(.., |message| message.to == self.id);
         dropped += match for_others {
-            Some(writer) => self.stream(&writer, others),
-            None => others.map(|message| self.queue(message)).filter(|is_queued| !is_queued).count(),
+            Some(writer) => queue_for_stream(writer, others, unflushed),
+            None => {
+                others.map(|message| self.queue_for_pipeline(message)).filter(|is_queued| !is_queued).count()
+            }
         };
         self.sent_failures.inc_by(dropped as u64);
         if dropped > 0 {
@@ -158,20 +164,10 @@ impl Peer {
     }
 
     /// Returns false if the pipeline's queue has no place for the message.
-    fn queue(&self, message: Message) -> bool {
+    fn queue_for_pipeline(&self, message: Message) -> bool {
         let has_place =
             message.kind == MessageKind::Propose || self.pipeline.capacity() > RESERVED_FOR_PROPOSALS;
         has_place && self.pipeline.try_send(message).is_ok()
-    }
-
-    fn stream(&self, writer: &StreamWriter, messages: impl Iterator<Item = Message>) -> usize {
-        let mut messages = messages.peekable();
-        if messages.peek().is_none() {
-            return 0;
-        }
-        let (bytes, dropped) = writer.send(messages);
-        self.sent_bytes.inc_by(bytes as u64);
-        dropped
     }
 
     pub(crate) fn set_acknowledged(&self, index: u64) {
@@ -207,6 +203,7 @@ impl Peer {
             false => write_timeout,
         };
         let error = writer.run(max_wait).await;
+        writer.close();
         lock(&self.state).writers[kind as usize].take_if(|current| Arc::ptr_eq(current, &writer));
         log::stream_ended(self, StreamEnd::Writer(kind), &error);
         self.sent_failures.inc();
@@ -306,4 +303,17 @@ impl Peer {
             self.metrics.disconnected.with_label_values(&labels).inc_by(since.is_none().into());
         }
     }
+}
+
+/// Returns the number of messages that were dropped.
+fn queue_for_stream(
+    writer: Arc<StreamWriter>,
+    messages: impl Iterator<Item = Message>,
+    unflushed: &UnflushedStreams,
+) -> usize {
+    let mut messages = messages.peekable();
+    if messages.peek().is_some() && writer.queue(&mut messages) {
+        lock(unflushed).push_back(writer);
+    }
+    messages.count()
 }

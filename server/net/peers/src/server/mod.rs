@@ -104,12 +104,13 @@ impl Server {
             let mut writer = StreamWriter::new(
                 wire,
                 kind,
-                compression,
                 blocks,
                 max_unsent_bytes,
                 options,
                 &self.shared.process,
+                peer.sent_bytes.clone(),
             );
+            writer.compression = compression;
             writer.accepts_stored_form = accepts_stored_form;
             peer.serve(kind, writer, write_timeout).await;
             self.shared.unreachable(peer.id);

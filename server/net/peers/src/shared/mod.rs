@@ -16,7 +16,7 @@ use crate::lock;
 use crate::membership::Membership;
 use crate::metrics::Metrics;
 use crate::options::Options;
-use crate::peer::UNKNOWN_LABEL;
+use crate::peer::{UNKNOWN_LABEL, UnflushedStreams};
 use crate::rejection::{DUPLICATE_STATUS, LogLimiter, Rejection, Topic};
 use crate::stream_writer::StreamCompression;
 
@@ -25,6 +25,9 @@ pub(crate) struct Shared {
     pub(crate) options: Options,
     /// The limit of each `msgapp` stream.
     pub(crate) max_unsent_entry_bytes: AtomicUsize,
+    pub(crate) unflushed: UnflushedStreams,
+    /// A flush for raft leaves more bytes than this to the stream's own thread.
+    pub(crate) max_inline_bytes: usize,
     /// This member's ID, for metrics and logs.
     pub(crate) label: String,
     /// This process's [`PROCESS`](crate::headers::PROCESS) header.

@@ -1,29 +1,35 @@
 //! Writes a stream that a peer has requested, as an endless chunked response.
 //!
-//! The messages of one call are encoded into one chunk. If nothing is queued, the caller's thread writes it with one
-//! non-blocking system call, without waking another thread. The connection's task writes the rest.
+//! Under its lock, raft only queues messages (`queue.rs`). A flush then encodes them into one chunk (`chunks.rs`). If
+//! nothing is unsent, the flushing thread writes that with one non-blocking system call, without waking another thread.
+//! The connection's task writes the rest (`socket.rs`).
 //!
-//! Every write passes the task's waker to the socket. So while bytes are unsent, the task is either scheduled or waits
-//! for the socket, and later calls only add to the queue.
+//! A caller may leave large messages to the stream's own thread, so that it can go on with its other streams and the
+//! log. That thread starts on demand, and ends when it is idle.
+//!
+//! The locks are taken in the order encoder, socket, state. Raft needs only the last, which is never held for long.
 
+mod chunks;
+mod queue;
+mod socket;
 mod unsent;
 
 use std::future::poll_fn;
-use std::io::{self, IoSlice};
-use std::pin::{Pin, pin};
-use std::sync::Mutex;
-use std::task::{Context, Poll, Waker, ready};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use front::NetStream;
 use prometheus::IntCounter;
 use replication::Message;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::task::coop::unconstrained;
 use tokio::time;
 
-use self::unsent::{MIN_SHARED_BYTES, Unsent};
-use crate::codec::{BlockEncoder, Encoder, Output, StreamKind};
+use self::chunks::ChunkEncoder;
+pub(crate) use self::chunks::StreamCompression;
+use self::queue::{Flusher, SendQueue};
+use self::socket::Socket;
+use self::unsent::Unsent;
+use crate::codec::{Output, StreamKind};
 use crate::error::Error;
 use crate::headers::{CLUSTER, PROCESS, STREAM_COMPRESSION, VERSION, ZSTD};
 use crate::lock;
@@ -39,11 +45,13 @@ const MAX_SILENCE: Duration = Duration::from_secs(4);
 /// Backpressure: beyond this many unsent bytes, messages are dropped.
 pub(crate) const MAX_UNSENT_BYTES: usize = 64 << 20;
 
-/// Bytes per write. Raft waits while its caller copies or encrypts them, or while the task does and holds the lock.
-const MAX_WRITE_BYTES: usize = 256 << 10;
+/// A caller has work of its own, so it encodes at most this many chunks while other threads keep adding messages.
+const MAX_CALLER_CHUNKS: usize = 4;
 
-/// Enough for a write in which shared data and its framing alternate.
-const MAX_WRITE_SLICES: usize = 2 * (MAX_WRITE_BYTES / MIN_SHARED_BYTES) + 1;
+/// The writes of a chunk by the stream's thread. The connection's task must wait for them.
+const MAX_THREAD_WRITES: usize = 8;
+
+const THREAD_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The snapshot compression that a peer accepts. Valid for the lifetime of the stream that declared it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,211 +60,200 @@ pub(crate) enum Compression {
     Zstd,
 }
 
-/// How this member compresses the streams that it writes.
-#[derive(Clone)]
-pub(crate) struct StreamCompression {
-    pub(crate) filter: wal::CompressionFilter,
-    pub(crate) uncompressed_bytes: IntCounter,
-    pub(crate) sent_bytes: IntCounter,
-}
-
 pub(crate) struct StreamWriter {
     pub(crate) compression: Compression,
     /// The peer has named the same stored form as this member.
     pub(crate) accepts_stored_form: bool,
-    max_unsent_bytes: usize,
+    sent_bytes: IntCounter,
+    link_heartbeat: Vec<u8>,
+    encoder: Mutex<ChunkEncoder>,
+    socket: Mutex<Socket>,
     state: Mutex<State>,
+    /// Wakes the stream's thread.
+    thread_work: Condvar,
 }
 
 struct State {
-    wire: NetStream,
-    encoder: Encoder,
-    /// Set if the stream is compressed.
-    blocks: Option<(BlockEncoder, StreamCompression)>,
-    unsent: Unsent,
+    queue: SendQueue,
     /// When the socket last accepted bytes.
     progress: Instant,
-    task: Waker,
-    ended: Option<Error>,
+    has_thread: bool,
+    is_closed: bool,
 }
 
 impl StreamWriter {
     pub(crate) fn new(
         wire: NetStream,
         kind: StreamKind,
-        compression: Compression,
         blocks: Option<StreamCompression>,
         max_unsent_bytes: usize,
         options: &Options,
         process: &str,
+        sent_bytes: IntCounter,
     ) -> StreamWriter {
         let agreement =
             if blocks.is_some() { format!("{STREAM_COMPRESSION}: {ZSTD}\r\n") } else { String::new() };
-        let blocks = blocks.map(|settings| (BlockEncoder::new(settings.filter.clone()), settings));
         let head = format!(
             "HTTP/1.1 200 OK\r\n{CLUSTER}: {:x}\r\n{VERSION}: {}\r\n{PROCESS}: {process}\r\n\
              {agreement}Transfer-Encoding: chunked\r\n\r\n",
             options.cluster_id, options.version
         );
-        let (encoder, mut unsent, task) = (Encoder::new(kind), Unsent::default(), Waker::noop().clone());
+        let (mut encoder, mut unsent) = (ChunkEncoder::new(kind, blocks), Unsent::default());
         unsent.buffer().extend_from_slice(head.as_bytes());
+        let queue = SendQueue::new(max_unsent_bytes);
         StreamWriter {
-            compression,
+            compression: Compression::None,
             accepts_stored_form: false,
-            max_unsent_bytes,
-            state: Mutex::new(State {
-                wire,
-                encoder,
-                blocks,
-                unsent,
-                progress: Instant::now(),
-                task,
-                ended: None,
-            }),
+            sent_bytes,
+            link_heartbeat: encoder.link_heartbeat(),
+            encoder: Mutex::new(encoder),
+            socket: Mutex::new(Socket::new(wire, unsent)),
+            state: Mutex::new(State { queue, progress: Instant::now(), has_thread: false, is_closed: false }),
+            thread_work: Condvar::new(),
         }
     }
 
-    /// Never blocks, and works on any thread. Returns the number of bytes accepted and of messages dropped.
-    pub(crate) fn send(&self, mut messages: impl Iterator<Item = Message>) -> (usize, usize) {
+    /// Takes messages up to the stream's limit. Returns whether the caller must call `flush`.
+    pub(crate) fn queue(&self, messages: &mut impl Iterator<Item = Message>) -> bool {
+        lock(&self.state).queue.push(messages)
+    }
+
+    /// Sends the queued messages, unless another thread is doing so. The stream's thread does it if they exceed
+    /// `max_inline_bytes`. Never blocks, and works on any thread.
+    pub(crate) fn flush(self: &Arc<Self>, max_inline_bytes: usize) {
         let mut state = lock(&self.state);
-        let State { encoder, blocks, unsent, .. } = &mut *state;
-        let before = unsent.len();
-        unsent.push_chunk(|out| {
-            let start = out.len();
-            let mut encode_plain = |out: &mut Unsent| {
-                let start = out.len();
-                while out.len() < self.max_unsent_bytes
-                    && let Some(message) = messages.next()
-                {
-                    encoder.encode_to(&message, out);
-                }
-                out.len() - start
-            };
-            let Some((blocks, settings)) = blocks else {
-                encode_plain(out);
-                return;
-            };
-            let frame_bytes = if blocks.is_backing_off() {
-                blocks.plain_block(out, encode_plain)
-            } else {
-                let mut output = blocks.output(out);
-                while output.out.len() + output.buffer().len() < self.max_unsent_bytes
-                    && let Some(message) = messages.next()
-                {
-                    encoder.encode_to(&message, &mut output);
-                }
-                output.finish()
-            };
-            settings.uncompressed_bytes.inc_by(frame_bytes as u64);
-            settings.sent_bytes.inc_by((out.len() - start) as u64);
-        });
-        let bytes = unsent.len() - before;
-        if before == 0 {
-            state.write_for_task();
+        if !state.queue.begin_flush() {
+            return;
         }
-        (bytes, messages.count())
+        for chunks in 0.. {
+            let is_for_thread = state.queue.queued_bytes() > max_inline_bytes || chunks >= MAX_CALLER_CHUNKS;
+            if is_for_thread && self.start_thread(&mut state) {
+                state.queue.flusher = Flusher::Thread;
+                drop(state);
+                return self.thread_work.notify_one();
+            }
+            state = self.send_queued(state, 1);
+            if !state.queue.continues_flush() {
+                return;
+            }
+        }
+    }
+
+    /// Returns false if the system has no thread for it.
+    fn start_thread(self: &Arc<Self>, state: &mut State) -> bool {
+        if !state.has_thread {
+            let (writer, builder) =
+                (Arc::clone(self), thread::Builder::new().name("graven-stream".to_owned()));
+            state.has_thread = builder.spawn(move || writer.run_thread()).is_ok();
+        }
+        state.has_thread
+    }
+
+    fn run_thread(&self) {
+        let mut state = lock(&self.state);
+        loop {
+            let is_idle = |state: &mut State| state.queue.flusher != Flusher::Thread && !state.is_closed;
+            let waited = self.thread_work.wait_timeout_while(state, THREAD_IDLE_TIMEOUT, is_idle);
+            state = waited.unwrap_or_else(PoisonError::into_inner).0;
+            if state.queue.flusher != Flusher::Thread {
+                state.has_thread = false;
+                return;
+            }
+            state = self.send_queued(state, MAX_THREAD_WRITES);
+            state.queue.continues_flush();
+        }
+    }
+
+    /// Unlocks the state while it encodes and writes.
+    fn send_queued<'a>(
+        &'a self,
+        mut state: MutexGuard<'a, State>,
+        max_writes: usize,
+    ) -> MutexGuard<'a, State> {
+        let messages = state.queue.take();
+        drop(state);
+        let mut encoder = lock(&self.encoder);
+        encoder.encode(&messages);
+        self.sent_bytes.inc_by(encoder.chunk.len() as u64);
+        let mut socket = lock(&self.socket);
+        let failure = socket.send(&mut encoder.chunk, max_writes).err();
+        drop((encoder, messages));
+        let has_failed = failure.is_some();
+        if let Some(error) = failure {
+            socket.end(error.into());
+        }
+        let mut state = self.update_state(&socket);
+        state.is_closed |= has_failed;
+        state
+    }
+
+    fn update_state(&self, socket: &Socket) -> MutexGuard<'_, State> {
+        let mut state = lock(&self.state);
+        state.queue.unsent_bytes = socket.unsent.len();
+        state.progress = socket.progress;
+        state
     }
 
     /// Whether the peer still reads this stream, as far as this end knows.
     pub(crate) fn is_open(&self) -> bool {
-        let mut state = lock(&self.state);
-        if state.is_silent() {
-            state.end(Error::Timeout);
+        let state = lock(&self.state);
+        if state.is_closed || !state.is_silent() {
+            return !state.is_closed;
         }
-        state.ended.is_none()
+        drop(state);
+        self.end(Error::Timeout);
+        false
     }
 
     pub(crate) fn close(&self) {
-        lock(&self.state).end(Error::Stopped);
+        self.end(Error::Stopped);
     }
 
-    /// Runs the stream until it ends, and returns the reason. The socket may accept nothing for `max_wait`.
+    fn end(&self, why: Error) {
+        lock(&self.socket).end(why);
+        let mut state = lock(&self.state);
+        state.is_closed = true;
+        state.queue.clear();
+        self.thread_work.notify_one();
+    }
+
+    /// Runs the stream until it ends, and returns the reason. The socket may accept nothing for `max_wait`. Call
+    /// `close` afterwards.
     pub(crate) async fn run(&self, max_wait: impl Fn() -> Duration) -> Error {
         loop {
-            if let Ok(why) =
-                time::timeout(LINK_HEARTBEAT_INTERVAL, poll_fn(|cx| lock(&self.state).poll_end(cx))).await
-            {
+            let ended = poll_fn(|cx| {
+                let mut socket = lock(&self.socket);
+                let ended = socket.poll_end(cx);
+                drop(self.update_state(&socket));
+                ended
+            });
+            if let Ok(why) = time::timeout(LINK_HEARTBEAT_INTERVAL, ended).await {
                 return why;
             }
-            let timeout = max_wait();
-            let mut state = lock(&self.state);
-            if state.is_silent() {
-                return Error::Timeout;
-            } else if state.unsent.is_empty() {
-                // Release the memory of a burst.
-                let State { encoder, blocks, unsent, .. } = &mut *state;
-                *unsent = Unsent::default();
-                unsent.push_chunk(|out| match blocks {
-                    None => encoder.link_heartbeat(out.buffer()),
-                    Some((blocks, _)) => {
-                        blocks.release_memory();
-                        let mut output = blocks.output(out);
-                        encoder.link_heartbeat(output.buffer());
-                        output.finish();
-                    }
-                });
-            } else if state.progress.elapsed() > timeout {
+            if !self.keep_alive(max_wait()) {
                 return Error::Timeout;
             }
         }
+    }
+
+    /// Queues a link heartbeat and frees the memory of a burst, if nothing is unsent. Returns false after a timeout.
+    fn keep_alive(&self, max_wait: Duration) -> bool {
+        if let Ok(mut encoder) = self.encoder.try_lock() {
+            encoder.release_memory();
+        }
+        let mut socket = lock(&self.socket);
+        let silence = socket.progress.elapsed();
+        if !socket.unsent.is_empty() {
+            return silence <= max_wait;
+        }
+        socket.unsent = Unsent::default();
+        socket.unsent.push_chunk(|out| out.buffer().extend_from_slice(&self.link_heartbeat));
+        silence <= MAX_SILENCE
     }
 }
 
 impl State {
     fn is_silent(&self) -> bool {
-        self.unsent.is_empty() && self.progress.elapsed() > MAX_SILENCE
-    }
-
-    /// Writes once, in place of the connection's task.
-    fn write_for_task(&mut self) {
-        let task = self.task.clone();
-        // The caller may be a task that has used up its budget, for which tokio would not even try the write.
-        let written =
-            pin!(unconstrained(poll_fn(|cx| self.poll_write(cx)))).poll(&mut Context::from_waker(&task));
-        if let Poll::Ready(Err(error)) = written {
-            self.end(error.into());
-        }
-    }
-
-    fn end(&mut self, why: Error) {
-        self.ended = Some(why);
-        self.task.wake_by_ref();
-    }
-
-    fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if !self.unsent.is_empty() {
-            let wire = Pin::new(&mut self.wire);
-            let written = match self.unsent.as_slice(MAX_WRITE_BYTES) {
-                Some(slice) => wire.poll_write(cx, slice),
-                None => {
-                    let mut slices = [IoSlice::new(&[]); MAX_WRITE_SLICES];
-                    let count = self.unsent.fill(&mut slices, MAX_WRITE_BYTES);
-                    wire.poll_write_vectored(cx, &slices[..count])
-                }
-            };
-            match ready!(written)? {
-                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                written => self.unsent.advance(written),
-            }
-            self.progress = Instant::now();
-        }
-        if !self.unsent.is_empty() {
-            cx.waker().wake_by_ref();
-            return Poll::Pending;
-        }
-        Pin::new(&mut self.wire).poll_flush(cx)
-    }
-
-    fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<Error> {
-        self.task.clone_from(cx.waker());
-        if let Poll::Ready(Err(error)) = self.poll_write(cx) {
-            return Poll::Ready(error.into());
-        }
-        if let Some(why) = self.ended.take() {
-            return Poll::Ready(why);
-        }
-        // The peer sends nothing on this connection, so a completed read means that it is gone.
-        let gone = ready!(Pin::new(&mut self.wire).poll_read(cx, &mut ReadBuf::new(&mut [0])));
-        Poll::Ready(gone.err().unwrap_or(io::ErrorKind::UnexpectedEof.into()).into())
+        self.queue.unsent_bytes == 0 && self.progress.elapsed() > MAX_SILENCE
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::io::{IoSlice, Write};
-use std::iter;
+use std::{iter, mem};
 
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -48,6 +48,18 @@ impl Unsent {
         }
         write!(&mut self.copied[header..header + 8], "{length:08x}").expect("a chunk is far below 4 GiB");
         self.copied.extend_from_slice(b"\r\n");
+    }
+
+    /// Moves all bytes of `other` to the end.
+    pub(super) fn append(&mut self, other: &mut Unsent) {
+        if self.is_empty() {
+            return mem::swap(self, other);
+        }
+        let (end, start) = (self.copied_sent + self.copied.len() as u64, other.copied_sent);
+        self.shared.extend(other.shared.drain(..).map(|(at, data)| (end + (at - start), data)));
+        self.shared_bytes += mem::take(&mut other.shared_bytes);
+        self.copied.extend_from_slice(&other.copied);
+        other.copied.clear();
     }
 
     /// The first bytes, at most `max_bytes`, if none of the queue is shared.
@@ -133,9 +145,11 @@ mod tests {
         let chunks: [&[usize]; 5] = [&[1], &[large, large + 1, 3], &[], &[large - 1, large], &[2, large]];
         for bytes in (1..40).chain(large - 20..large + 20).chain([usize::MAX]) {
             let (mut unsent, mut expected, mut written) = (Unsent::default(), Vec::new(), Vec::new());
+            let mut chunk = Unsent::default();
             for sizes in chunks {
                 let parts: Vec<_> = sizes.iter().map(|size| data(*size)).collect();
-                unsent.push_chunk(|out| parts.iter().for_each(|part| out.put_data(part)));
+                chunk.push_chunk(|out| parts.iter().for_each(|part| out.put_data(part)));
+                unsent.append(&mut chunk);
                 if !parts.is_empty() {
                     let all = parts.concat();
                     expected.extend([format!("{:08x}\r\n", all.len()).as_bytes(), &all, b"\r\n"].concat());

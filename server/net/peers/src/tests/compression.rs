@@ -73,6 +73,35 @@ fn random_data_is_mostly_sent_without_the_filter_and_compression_resumes_after_i
 }
 
 #[test]
+fn a_stream_that_is_being_compressed_delays_no_caller_and_no_other_stream() {
+    let [one, two, three] = [1, 2, 3].map(Member::start);
+    let ((report, filtering), (resume, resumed)) = (channel(), channel::<()>());
+    let resumed = std::sync::Mutex::new(resumed);
+    let filter: wal::CompressionFilter = Arc::new(move |data| {
+        if data.len() > 1000 {
+            report.send(()).unwrap();
+            resumed.lock().unwrap().recv_timeout(TIMEOUT).unwrap();
+        }
+        true
+    });
+    let [before, after] = [(); 2].map(|()| IntCounter::new("a", "a").unwrap());
+    one.peers.set_compression(Some(filter), before, after);
+    for other in [&two, &three] {
+        set_compression(other, true);
+        one.connect_to(other);
+        wait_until("both streams are open", || one.peers.has_both_streams_to(other.peers.member_id()));
+    }
+    one.peers.queue(vec![append(0, 1, 5000)]);
+    one.peers.flush_streams(1000);
+    filtering.recv_timeout(TIMEOUT).unwrap();
+    let others = [Message { to: 3, ..append(0, 1, 10) }, message(MessageKind::Heartbeat, 1, 2)];
+    one.peers.send([&[append(1, 1, 10)][..], &others[..]].concat());
+    assert_eq!([three.next_message(), two.next_message()], others);
+    resume.send(()).unwrap();
+    assert_eq!([two.next_message().index, two.next_message().index], [0, 1]);
+}
+
+#[test]
 fn the_stored_form_is_used_only_if_both_ends_name_the_same() {
     for names in
         [[Some("a"), Some("a")], [Some("a"), Some("b")], [Some("a"), None], [None, Some("a")], [None, None]]

@@ -62,6 +62,32 @@ fn the_caller_writes_even_from_a_task_without_budget_in_another_runtime() {
 }
 
 #[test]
+fn queueing_encodes_nothing_and_the_order_holds_whichever_thread_flushes() {
+    with_each_security(|one, two| {
+        let sent_bytes = || one.metrics.sent_bytes.with_label_values(&["2"]).get();
+        let before = sent_bytes();
+        one.peers.queue(vec![append(0, 1, 100_000)]);
+        assert_eq!(sent_bytes(), before);
+        let last_index = std::sync::Mutex::new(0);
+        std::thread::scope(|scope| {
+            for thread in 0..16 {
+                let (peers, last_index) = (&one.peers, &last_index);
+                scope.spawn(move || {
+                    for round in 0..10 {
+                        let mut index = last_index.lock().unwrap();
+                        *index += 1;
+                        peers.queue(vec![append(*index, 1, [10, 9000][(thread + round) % 2])]);
+                        drop(index);
+                        peers.flush_streams(1000);
+                    }
+                });
+            }
+        });
+        (0..=160).for_each(|index| assert_eq!(two.next_message().index, index));
+    });
+}
+
+#[test]
 fn raft_may_send_while_it_is_delivered_to() {
     with_each_security(|one, two| {
         let peers = two.peers.clone();
