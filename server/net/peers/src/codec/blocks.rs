@@ -37,6 +37,8 @@ pub(crate) struct BlockEncoder {
     compressor: Compressor,
     /// Bytes that may be compressed, and are in no block yet.
     pending: BytesMut,
+    /// The number of compressed blocks so far.
+    pub(crate) compressed_blocks: u64,
 }
 
 /// Takes frames, and writes them to `out` as blocks. The last block is written by [`BlockOutput::finish`].
@@ -48,7 +50,12 @@ pub(crate) struct BlockOutput<'a, O> {
 
 impl BlockEncoder {
     pub(crate) fn new(filter: CompressionFilter) -> BlockEncoder {
-        BlockEncoder { filter, compressor: Compressor::default(), pending: BytesMut::new() }
+        BlockEncoder {
+            filter,
+            compressor: Compressor::default(),
+            pending: BytesMut::new(),
+            compressed_blocks: 0,
+        }
     }
 
     /// Frees the buffer of a burst, and keeps the context.
@@ -93,11 +100,13 @@ impl<O: Output> BlockOutput<'_, O> {
     }
 
     fn flush(&mut self) {
-        let (BlockEncoder { compressor, pending, .. }, out) = (&mut *self.encoder, self.out.buffer());
+        let (BlockEncoder { compressor, pending, compressed_blocks, .. }, out) =
+            (&mut *self.encoder, self.out.buffer());
         for part in pending.chunks(MAX_BLOCK_BYTES) {
             let is_plain = part.len() < MIN_COMPRESSED_BYTES || compressor.skips(part.len());
             match if is_plain { None } else { compressor.compress(std::iter::once(part)) } {
                 Some(block) => {
+                    *compressed_blocks += 1;
                     put_header(out, if block.begins_context { BEGINS } else { CONTINUES }, block.bytes.len());
                     out.put_u32(part.len() as u32);
                     out.extend_from_slice(block.bytes);
@@ -149,12 +158,19 @@ pub(crate) struct BlockDecoder {
     /// The bytes of a plain block that have not arrived.
     plain_bytes_left: usize,
     decompressed: Vec<u8>,
+    /// The bytes of the plain blocks since the last compressed one.
+    plain_run_bytes: usize,
 }
 
 impl BlockDecoder {
     /// Whether a block has partly arrived.
     pub(crate) fn is_within_block(&self) -> bool {
         !self.partial.is_empty() || self.plain_bytes_left > 0
+    }
+
+    /// Whether the sender has compressed nothing for a while.
+    pub(crate) fn is_sender_skipping(&self) -> bool {
+        self.plain_run_bytes > MAX_BLOCK_BYTES
     }
 
     /// Consumes `input` up to the next bytes of frames, and returns those. `None` once `input` is empty.
@@ -180,6 +196,7 @@ impl BlockDecoder {
         }
         let (plain, rest) = input.split_at(self.plain_bytes_left.min(input.len()));
         self.plain_bytes_left -= plain.len();
+        self.plain_run_bytes = self.plain_run_bytes.saturating_add(plain.len());
         *input = rest;
         Ok(Some(plain).filter(|plain| !plain.is_empty()))
     }
@@ -193,6 +210,7 @@ impl BlockDecoder {
         let length = check_size(block.get_u32().into(), MAX_BLOCK_BYTES)?;
         let decompressed = self.decompressor.decompress(block, kind == BEGINS, length);
         self.decompressed = decompressed.map_err(DecodeError::Contradiction)?;
+        self.plain_run_bytes = 0;
         self.partial.shrink_to(KEPT_BYTES.max(4 * self.partial.len()));
         self.partial.clear();
         Ok(Some(&self.decompressed))

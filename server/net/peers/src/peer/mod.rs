@@ -172,6 +172,16 @@ impl Peer {
 
     pub(crate) fn set_acknowledged(&self, index: u64) {
         self.acknowledged.store(index, Ordering::Relaxed);
+        if let Some(writer) = &lock(&self.state).writers[StreamKind::Appends as usize] {
+            writer.on_acknowledged(index);
+        }
+    }
+
+    /// Proposals that are forwarded to this peer are compressed only while it compresses its appends.
+    pub(crate) fn set_skips_compression(&self, skips: bool) {
+        if let Some(writer) = &lock(&self.state).writers[StreamKind::Messages as usize] {
+            writer.set_peer_skipping(skips);
+        }
     }
 
     /// Longer than `configured` if the peer has acknowledged none of the entries of the previous streams.

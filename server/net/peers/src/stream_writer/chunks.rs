@@ -28,9 +28,10 @@ impl ChunkEncoder {
         ChunkEncoder { encoder: Encoder::new(kind), blocks, chunk: Unsent::default() }
     }
 
-    /// Appends to `chunk`.
-    pub(super) fn encode(&mut self, messages: &[Message]) {
+    /// Appends to `chunk`. Returns whether it has compressed any part.
+    pub(super) fn encode(&mut self, messages: &[Message], skips_compression: bool) -> bool {
         let ChunkEncoder { encoder, blocks, chunk } = self;
+        let mut is_compressed = false;
         chunk.push_chunk(|out| {
             let start = out.len();
             let mut encode_plain = |out: &mut Unsent| {
@@ -42,7 +43,8 @@ impl ChunkEncoder {
                 encode_plain(out);
                 return;
             };
-            let frame_bytes = if blocks.is_backing_off() {
+            let compressed_blocks = blocks.compressed_blocks;
+            let frame_bytes = if skips_compression || blocks.is_backing_off() {
                 blocks.plain_block(out, encode_plain)
             } else {
                 let mut output = blocks.output(out);
@@ -51,7 +53,9 @@ impl ChunkEncoder {
             };
             settings.uncompressed_bytes.inc_by(frame_bytes as u64);
             settings.sent_bytes.inc_by((out.len() - start) as u64);
+            is_compressed = blocks.compressed_blocks > compressed_blocks;
         });
+        is_compressed
     }
 
     /// The contents of a chunk that carries no message. It is valid between any two chunks.

@@ -1,6 +1,7 @@
 //! Writes a stream that a peer has requested, as an endless chunked response.
 //!
-//! Under its lock, raft only queues messages (`queue.rs`). A flush then encodes them into one chunk (`chunks.rs`). If
+//! Under its lock, raft only queues messages (`queue.rs`). A flush then encodes them into one chunk (`chunks.rs`), which
+//! is compressed unless the link is faster than that (`link_speed.rs`). If
 //! nothing is unsent, the flushing thread writes that with one non-blocking system call, without waking another thread.
 //! The connection's task writes the rest (`socket.rs`).
 //!
@@ -10,6 +11,7 @@
 //! The locks are taken in the order encoder, socket, state. Raft needs only the last, which is never held for long.
 
 mod chunks;
+mod link_speed;
 mod queue;
 mod socket;
 mod unsent;
@@ -26,6 +28,7 @@ use tokio::time;
 
 use self::chunks::ChunkEncoder;
 pub(crate) use self::chunks::StreamCompression;
+use self::link_speed::{LinkSpeed, SentChunk};
 use self::queue::{Flusher, SendQueue};
 use self::socket::Socket;
 use self::unsent::Unsent;
@@ -51,6 +54,9 @@ const MAX_CALLER_CHUNKS: usize = 4;
 /// The writes of a chunk by the stream's thread. The connection's task must wait for them.
 const MAX_THREAD_WRITES: usize = 8;
 
+/// Smaller chunks are not compressed.
+const MIN_MEASURED_BYTES: usize = 512;
+
 const THREAD_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The snapshot compression that a peer accepts. Valid for the lifetime of the stream that declared it.
@@ -64,6 +70,8 @@ pub(crate) struct StreamWriter {
     pub(crate) compression: Compression,
     /// The peer has named the same stored form as this member.
     pub(crate) accepts_stored_form: bool,
+    /// It carries appends, and may compress them.
+    measures_link: bool,
     sent_bytes: IntCounter,
     link_heartbeat: Vec<u8>,
     encoder: Mutex<ChunkEncoder>,
@@ -75,6 +83,7 @@ pub(crate) struct StreamWriter {
 
 struct State {
     queue: SendQueue,
+    link: LinkSpeed,
     /// When the socket last accepted bytes.
     progress: Instant,
     has_thread: bool,
@@ -98,17 +107,25 @@ impl StreamWriter {
              {agreement}Transfer-Encoding: chunked\r\n\r\n",
             options.cluster_id, options.version
         );
+        let measures_link = kind == StreamKind::Appends && blocks.is_some();
         let (mut encoder, mut unsent) = (ChunkEncoder::new(kind, blocks), Unsent::default());
         unsent.buffer().extend_from_slice(head.as_bytes());
         let queue = SendQueue::new(max_unsent_bytes);
         StreamWriter {
             compression: Compression::None,
             accepts_stored_form: false,
+            measures_link,
             sent_bytes,
             link_heartbeat: encoder.link_heartbeat(),
             encoder: Mutex::new(encoder),
             socket: Mutex::new(Socket::new(wire, unsent)),
-            state: Mutex::new(State { queue, progress: Instant::now(), has_thread: false, is_closed: false }),
+            state: Mutex::new(State {
+                queue,
+                link: LinkSpeed::new(),
+                progress: Instant::now(),
+                has_thread: false,
+                is_closed: false,
+            }),
             thread_work: Condvar::new(),
         }
     }
@@ -170,10 +187,19 @@ impl StreamWriter {
         mut state: MutexGuard<'a, State>,
         max_writes: usize,
     ) -> MutexGuard<'a, State> {
+        let (bytes, skips_compression) = (state.queue.queued_bytes(), state.link.skips_compression());
         let messages = state.queue.take();
         drop(state);
+        let last_entry = messages.iter().rev().find_map(|message| message.entries.last());
+        let is_measured = self.measures_link && bytes >= MIN_MEASURED_BYTES;
+        let measured = last_entry.filter(|_| is_measured).map(|entry| (entry.index, Instant::now()));
         let mut encoder = lock(&self.encoder);
-        encoder.encode(&messages);
+        let is_compressed = encoder.encode(&messages, skips_compression);
+        if let Some((last_index, started)) = measured {
+            let sent = Instant::now();
+            let compression_time = is_compressed.then(|| sent - started);
+            lock(&self.state).link.on_sent(SentChunk { last_index, bytes, compression_time, sent });
+        }
         self.sent_bytes.inc_by(encoder.chunk.len() as u64);
         let mut socket = lock(&self.socket);
         let failure = socket.send(&mut encoder.chunk, max_writes).err();
@@ -192,6 +218,18 @@ impl StreamWriter {
         state.queue.unsent_bytes = socket.unsent.len();
         state.progress = socket.progress;
         state
+    }
+
+    /// The peer has the entries up to `index`.
+    pub(crate) fn on_acknowledged(&self, index: u64) {
+        if self.measures_link {
+            lock(&self.state).link.on_acknowledged(index, Instant::now());
+        }
+    }
+
+    /// Whether the peer skips the compression of the entries that it sends to this member.
+    pub(crate) fn set_peer_skipping(&self, is_skipping: bool) {
+        lock(&self.state).link.is_peer_skipping = is_skipping;
     }
 
     /// Whether the peer still reads this stream, as far as this end knows.

@@ -189,6 +189,9 @@ impl Reader<'_> {
                 self.deliver(decoder)?;
             }
         }
+        if self.kind == StreamKind::Appends {
+            self.peer.set_skips_compression(blocks.is_sender_skipping());
+        }
         self.deliver(decoder)
     }
 

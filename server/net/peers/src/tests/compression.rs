@@ -73,6 +73,28 @@ fn random_data_is_mostly_sent_without_the_filter_and_compression_resumes_after_i
 }
 
 #[test]
+fn forwarded_proposals_are_compressed_only_while_the_appends_are() {
+    let (one, two) = (Member::start(1), Member::start(2));
+    set_compression(&one, true);
+    let [_, forwarded] = set_compression(&two, true);
+    one.connect_to(&two);
+    wait_until("all streams are open", || {
+        one.peers.has_both_streams_to(2) && two.peers.has_both_streams_to(1)
+    });
+    let proposal = Message { entries: append(0, 1, 50_000).entries, ..message(MessageKind::Propose, 2, 1) };
+    for (index, start, is_compressed) in [(0, "secret", false), (1, "public", true)] {
+        let mut sent = append(index, 1, 0);
+        sent.entries[0].data = start.repeat(100_000).into();
+        one.peers.send(vec![sent.clone()]);
+        assert!(two.next_message() == sent);
+        let before = forwarded.get();
+        two.peers.send(vec![proposal.clone()]);
+        assert!(one.next_message() == proposal);
+        assert_eq!(forwarded.get() - before < 1000, is_compressed, "{start}");
+    }
+}
+
+#[test]
 fn a_stream_that_is_being_compressed_delays_no_caller_and_no_other_stream() {
     let [one, two, three] = [1, 2, 3].map(Member::start);
     let ((report, filtering), (resume, resumed)) = (channel(), channel::<()>());
