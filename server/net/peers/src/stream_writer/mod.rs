@@ -17,7 +17,7 @@ mod socket;
 mod unsent;
 
 use std::future::poll_fn;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -40,6 +40,9 @@ use crate::options::Options;
 
 /// A third of the shortest read timeout.
 const LINK_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(1600);
+
+/// A stream that has written within this time needs no link heartbeat. Raft's own heartbeats are more frequent.
+const MIN_SILENCE: Duration = Duration::from_millis(300);
 
 /// Only a paused process is silent for this long. The peer has given up the stream or is about to, which a write does
 /// not show, and raft would not resend a forwarded proposal.
@@ -265,7 +268,7 @@ impl StreamWriter {
                 drop(self.update_state(&socket));
                 ended
             });
-            if let Ok(why) = time::timeout(LINK_HEARTBEAT_INTERVAL, ended).await {
+            if let Ok(why) = time::timeout_at(next_heartbeat(Instant::now()).into(), ended).await {
                 return why;
             }
             if !self.keep_alive(max_wait()) {
@@ -285,7 +288,9 @@ impl StreamWriter {
             return silence <= max_wait;
         }
         socket.unsent = Unsent::default();
-        socket.unsent.push_chunk(|out| out.buffer().extend_from_slice(&self.link_heartbeat));
+        if silence >= MIN_SILENCE {
+            socket.unsent.push_chunk(|out| out.buffer().extend_from_slice(&self.link_heartbeat));
+        }
         silence <= MAX_SILENCE
     }
 }
@@ -293,5 +298,28 @@ impl StreamWriter {
 impl State {
     fn is_silent(&self) -> bool {
         self.queue.unsent_bytes == 0 && self.progress.elapsed() > MAX_SILENCE
+    }
+}
+
+/// The same for all streams, so that their link heartbeats share one wake-up.
+fn next_heartbeat(now: Instant) -> Instant {
+    static FIRST: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let past = now.saturating_duration_since(*FIRST).as_nanos() % LINK_HEARTBEAT_INTERVAL.as_nanos();
+    now.max(*FIRST) + (LINK_HEARTBEAT_INTERVAL - Duration::from_nanos(past as u64))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_streams_have_their_link_heartbeats_at_the_same_times() {
+        let first = next_heartbeat(Instant::now());
+        for millis in [0, 1, 1599] {
+            assert_eq!(
+                next_heartbeat(first + Duration::from_millis(millis)),
+                first + LINK_HEARTBEAT_INTERVAL
+            );
+        }
     }
 }
