@@ -75,8 +75,8 @@
 //! segment id and the sector number, which shows whether this segment wrote the sector. The formats are documented in
 //! `segment/sector.rs`, `segment/header.rs` and `segment/frame.rs`.
 //!
-//! After [`Wal::compress`], the data of entries is compressed across frames (`segment/payload.rs`). Checksums and stamps
-//! cover the stored bytes, and a frame is decompressed only after its checksum is verified. With
+//! After [`Wal::compress`], the data of entries is compressed across frames (`segment/payload.rs`). Checksums and
+//! stamps cover the stored bytes, and a frame is decompressed only after its checksum is verified. With
 //! [`WriteDepth::Adaptive`], compression is skipped while the device is faster (`compression_policy.rs`).
 //!
 //! # Several writes in flight

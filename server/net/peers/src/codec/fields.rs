@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn varints_equal_those_of_prost() {
-        for number in (0..64).flat_map(|bits| [(1 << bits) - 1, 1 << bits]).chain([u64::MAX]) {
+        for number in (0..64).flat_map(|bits| [(1u64 << bits) - 1, 1u64 << bits]).chain([u64::MAX]) {
             let (mut fields, mut expected) = (FieldBuffer::new(), Vec::new());
             fields.put_varint(number);
             prost::encoding::encode_varint(number, &mut expected);

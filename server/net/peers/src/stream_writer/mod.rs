@@ -1,9 +1,9 @@
 //! Writes a stream that a peer has requested, as an endless chunked response.
 //!
-//! Under its lock, raft only queues messages (`queue.rs`). A flush then encodes them into one chunk (`chunks.rs`), which
-//! is compressed unless the link is faster than that (`link_speed.rs`). If
-//! nothing is unsent, the flushing thread writes that with one non-blocking system call, without waking another thread.
-//! The connection's task writes the rest (`socket.rs`).
+//! Under its lock, raft only queues messages (`queue.rs`). A flush then encodes them into one chunk (`chunks.rs`),
+//! which is compressed unless the link is faster than that (`link_speed.rs`). If nothing is unsent, the flushing thread
+//! writes that with one non-blocking system call, without waking another thread. The connection's task writes the rest
+//! (`socket.rs`).
 //!
 //! A caller may leave large messages to the stream's own thread, so that it can go on with its other streams and the
 //! log. That thread starts on demand, and ends when it is idle.
