@@ -76,9 +76,18 @@ impl Write {
         Self { file, frame, state: State::Prepared, timer }
     }
 
-    /// Encodes the frame, unless that is done. [`Write::start`] and [`Write::wait`] do so too.
+    /// Encodes the frame, unless that is done; [`Write::start`] and [`Write::wait`] do so too. The latency of a write
+    /// that has not begun counts from here.
     #[doc(hidden)]
     pub fn encode(&mut self) {
+        match (&self.frame, &self.state) {
+            (Frame::Deferred(_), _) => self.encode_deferred(),
+            (Frame::Encoded(..), State::Prepared) => self.timer.started = (self.timer.clock)(),
+            (Frame::Encoded(..), _) => {}
+        }
+    }
+
+    fn encode_deferred(&mut self) {
         if let Frame::Deferred(frame) = &self.frame {
             self.frame = Frame::Encoded(frame.encode(), frame.take_buffer());
             // The latency is that of the device.
@@ -96,7 +105,7 @@ impl Write {
     /// afterwards in either case, on the same thread: the kernel may cancel the writes of a thread that exits.
     pub fn start(&mut self) -> bool {
         fault!(Mutant::LogNotSynced, return false);
-        self.encode();
+        self.encode_deferred();
         if let (State::Prepared, Frame::Encoded(encoded, buffer)) = (&self.state, &mut self.frame) {
             match self.file.begin_durable(encoded.offset, mem::take(buffer), encoded.bytes) {
                 Ok(started) => self.state = State::Started(started),
@@ -120,7 +129,7 @@ impl Write {
 
     /// Performs the write, or waits for the started one. [`Wal::complete`](crate::Wal::complete) reports the result.
     pub fn wait(&mut self) {
-        self.encode();
+        self.encode_deferred();
         let Frame::Encoded(encoded, buffer) = &mut self.frame else { unreachable!("the frame was encoded") };
         let written = match mem::replace(&mut self.state, State::Prepared) {
             State::Prepared => {

@@ -57,6 +57,7 @@ impl LogWrite {
 
     /// Does the work, and returns when the disk has finished.
     pub fn run(&mut self) {
+        self.encode();
         match &mut self.job {
             Job::Write(write) => write.wait(),
             Job::Read(read) => read.run(),
@@ -64,10 +65,8 @@ impl LogWrite {
         }
     }
 
-    /// Copies, compresses and checksums the entries, which the log does for one write at a time. `start` and `run` do
-    /// so too if necessary.
-    #[doc(hidden)]
-    pub fn encode(&mut self) {
+    /// Copies, compresses and checksums the entries. The write's latency excludes that, and the thread's earlier work.
+    fn encode(&mut self) {
         if let Job::Write(write) = &mut self.job {
             write.encode();
         }
@@ -81,6 +80,7 @@ impl LogWrite {
 
     /// Starts the write if that is possible without waiting. `run` follows on the same thread.
     pub fn start(&mut self) -> bool {
+        self.encode();
         match &mut self.job {
             Job::Write(write) => write.start(),
             Job::Read(_) | Job::Exclusive { .. } => false,

@@ -337,6 +337,18 @@ fn the_monitor_shows_the_oldest_write() {
 }
 
 #[test]
+fn the_latency_counts_from_the_encoding() {
+    for bytes in [10, 5000] {
+        let mut wal = log(&Disk::default(), &Options { clock, ..options(SEGMENT) });
+        let mut write = try_prepare(&mut wal, &[entry(1, 1, bytes)]).unwrap();
+        advance_clock(100);
+        write.encode();
+        advance_clock(1);
+        assert_eq!((wal.complete(write).unwrap(), wal.write_latency().as_millis()), (1, 1));
+    }
+}
+
+#[test]
 fn a_poll_ends_the_measurement_of_a_started_write() {
     let (disk, options) = (Disk::default(), Options { clock, ..options(SEGMENT) });
     disk.configure(|behavior| behavior.polls_per_write = Some(1));
