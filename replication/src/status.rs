@@ -75,6 +75,7 @@ pub(crate) struct Cells {
     pub(crate) raft_time: StageTime,
     pub(crate) log_time: StageTime,
     pub(crate) apply_time: StageTime,
+    pub(crate) send_time: StageTime,
     pub(crate) commit: AtomicU64,
     pub(crate) applied: AtomicU64,
     pub(crate) applied_term: AtomicU64,
@@ -153,11 +154,17 @@ impl Status {
     }
 
     /// The estimated CPU time of the stages that the driver's threads run one at a time: `raft` (under its lock), `log`
-    /// (writing it) and `apply` (with its maintenance). It stays zero for a `Stepper`.
+    /// (encoding and writing it), `apply` (with its maintenance) and `send` (messages to peers). It
+    /// stays zero for a `Stepper`.
     pub fn stage_cpu_times(&self) -> Vec<(&'static str, Duration)> {
-        let Cells { raft_time, log_time, apply_time, .. } = self.cells();
+        let Cells { raft_time, log_time, apply_time, send_time, .. } = self.cells();
         let total = |time: &StageTime| Duration::from_nanos(time.total_nanos.load(Ordering::Relaxed));
-        vec![("raft", total(raft_time)), ("log", total(log_time)), ("apply", total(apply_time))]
+        vec![
+            ("raft", total(raft_time)),
+            ("log", total(log_time)),
+            ("apply", total(apply_time)),
+            ("send", total(send_time)),
+        ]
     }
 
     /// This member's ID.

@@ -103,6 +103,7 @@ impl<S: ReplicatedState> Stepper<S> {
         self.core.state.read_memory_state();
         self.core.queue.take(&mut self.taken);
         self.core.step(&mut self.taken, self.now, ticked)?;
+        self.core.flush_now();
         Ok(self.core.request().due != Due::Never)
     }
 

@@ -3,6 +3,7 @@
 //! Its own thread runs no job: it ticks, keeps deadlines, and stops the member.
 
 mod cpu_time;
+mod jobs;
 mod pool;
 #[cfg(test)]
 pub(crate) mod tests;

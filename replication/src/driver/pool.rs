@@ -7,6 +7,7 @@
 //! A caller may take a worker's place, which saves two wake-ups (`InlineRunner`). It either steps raft and runs no job,
 //! or runs only the write and the apply of one small proposal.
 
+use std::mem;
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, PoisonError};
 use std::thread;
@@ -15,7 +16,7 @@ use std::time::{Duration, Instant};
 use mutants::fault;
 
 use super::cpu_time::Sample;
-use crate::apply_stage::ApplyStage;
+use super::jobs::Jobs;
 use crate::due::Due;
 use crate::error::Error;
 use crate::queue::handoff::Request;
@@ -23,13 +24,11 @@ use crate::queue::{Hold, InlineRunner, Inputs, Queue};
 use crate::raft_core::RaftCore;
 use crate::state_machine::{RejectReason, ReplicatedState};
 use crate::status::Status;
-use crate::storage::job::LogWrite;
 use crate::sync::{self, Mutex, MutexGuard, Thread};
+use crate::transport::Flush;
 
 /// One for each write in flight, one for apply, and one that is always free for raft.
 pub(super) const WORKERS: usize = wal::MAX_WRITES_IN_FLIGHT + 2;
-/// Work that no caller waits for may wait for a write of this duration.
-const SHORT_WRITE: Duration = Duration::from_micros(500);
 
 pub(super) struct Pool<S: ReplicatedState> {
     slot: Mutex<Slot<S>>,
@@ -39,6 +38,7 @@ pub(super) struct Pool<S: ReplicatedState> {
     timer: Thread,
     is_detached: bool,
     status: Status,
+    flusher: Option<Arc<dyn Flush>>,
 }
 
 /// Raft's lock. The time for which it is held is the stage `raft`.
@@ -74,14 +74,6 @@ pub(super) struct Slot<S: ReplicatedState> {
     is_apply_postponed: bool,
 }
 
-/// The jobs of one thread. With both, the write has started and the stage runs while the disk is busy.
-struct Jobs<S: ReplicatedState> {
-    write: Option<LogWrite>,
-    apply: Option<Box<ApplyStage<S>>>,
-    /// The apply stage has work, which this thread does after the write.
-    postpones_apply: bool,
-}
-
 /// Halts the member if a thread panics while it has a job, which would never come back.
 struct HaltOnPanic<'p, S: ReplicatedState>(&'p Pool<S>);
 
@@ -89,31 +81,6 @@ impl<S: ReplicatedState> Drop for HaltOnPanic<'_, S> {
     fn drop(&mut self) {
         if thread::panicking() {
             self.0.halt(&mut self.0.lock(), Error::DriverEnded);
-        }
-    }
-}
-
-impl<S: ReplicatedState> Jobs<S> {
-    fn new(write: Option<LogWrite>, apply: Option<Box<ApplyStage<S>>>) -> Jobs<S> {
-        Jobs { write, apply, postpones_apply: false }
-    }
-
-    fn is_empty(&self) -> bool {
-        self.write.is_none() && self.apply.is_none()
-    }
-
-    fn apply(&mut self, status: &Status) {
-        if let Some(stage) = &mut self.apply {
-            let _sample = Sample::start(&status.cells().apply_time);
-            stage.run(&mut || self.write.iter_mut().for_each(LogWrite::poll));
-        }
-    }
-
-    fn run(&mut self, status: &Status) {
-        self.apply(status);
-        if let Some(write) = &mut self.write {
-            let _sample = if write.is_read() { None } else { Sample::start(&status.cells().log_time) };
-            write.run();
         }
     }
 }
@@ -140,6 +107,7 @@ impl<S: ReplicatedState> Pool<S> {
             timer: sync::current(),
             is_detached: core.state.is_detached(),
             status: core.status.clone(),
+            flusher: core.flusher.clone(),
             slot: Mutex::new(Slot {
                 core: Some(core),
                 taken: Inputs::default(),
@@ -171,7 +139,7 @@ impl<S: ReplicatedState> Pool<S> {
     pub(super) fn halt(&self, slot: &mut Slot<S>, error: Error) {
         self.queue.close(RejectReason::Stopped);
         slot.core.iter().for_each(|core| core.local_reads.permit(false));
-        if !std::mem::replace(&mut slot.is_halted, true) {
+        if !mem::replace(&mut slot.is_halted, true) {
             slot.failure = Some(error);
             self.timer.unpark();
         }
@@ -196,24 +164,31 @@ impl<S: ReplicatedState> Pool<S> {
         });
     }
 
-    /// Unlocks raft, and wakes the thread that has to go on.
-    pub(super) fn leave(&self, slot: Locked<'_, S>, postpones_apply: bool) {
+    /// Unlocks raft, wakes the thread that has to go on, and sends the messages of this thread's steps.
+    pub(super) fn leave(&self, mut slot: Locked<'_, S>, postpones_apply: bool) {
+        let needs_flush = slot.core.as_mut().is_some_and(|core| mem::take(&mut core.needs_flush));
         let wakeup = self.queue.leave(Some(slot.request(postpones_apply)));
         drop(slot);
         fault!(DriverFault::SkipsWakeup, return);
         wakeup.send();
+        fault!(DriverFault::SkipsFlush, return);
+        if let Some(flusher) = self.flusher.as_ref().filter(|_| needs_flush) {
+            let _sample = Sample::start(&self.status.cells().send_time);
+            flusher.flush();
+        }
     }
 
     /// Runs the jobs outside the lock, steps raft with their results, and returns with the lock.
     fn run<'p>(&'p self, mut slot: Locked<'p, S>, mut jobs: Jobs<S>) -> Locked<'p, S> {
         if !self.is_detached {
             // Any step may call this state machine, so it must stay under the lock; see `raft_core/state.rs`.
-            jobs.apply(&self.status);
+            slot.core.iter_mut().filter(|_| jobs.apply.is_some()).for_each(RaftCore::flush_now);
+            jobs.apply(self.status.cells());
             self.complete(&mut slot, Jobs::new(None, jobs.apply.take()));
         }
         if !jobs.is_empty() {
             self.leave(slot, jobs.postpones_apply);
-            jobs.run(&self.status);
+            jobs.run(self.status.cells());
             self.queue.enter();
             slot = self.lock();
             self.complete(&mut slot, jobs);
@@ -240,7 +215,7 @@ impl<S: ReplicatedState> Pool<S> {
     /// `None` if a worker has nothing to do, or the member is halted.
     fn next_jobs(&self, slot: &mut Slot<S>) -> Option<Jobs<S>> {
         let mut is_postponed = slot.is_apply_postponed;
-        let jobs = self.with_core(slot, |core, _| take_jobs(core, &mut is_postponed));
+        let jobs = self.with_core(slot, |core, _| Jobs::take(core, &mut is_postponed));
         slot.is_apply_postponed = is_postponed;
         jobs.filter(|jobs| !jobs.is_empty())
     }
@@ -261,9 +236,17 @@ impl<S: ReplicatedState> Pool<S> {
             if slot.core.as_ref().is_some_and(|core| core.is_stopping) {
                 self.timer.unpark();
             }
-            let idle = self.queue.become_idle(worker, slot.request(false));
-            // Also without a pause: the timer and the end of a job need the lock.
-            drop(slot);
+            let idle = if slot.core.as_ref().is_some_and(|core| core.needs_flush) {
+                // Other threads step raft meanwhile, and none waits for this one.
+                self.leave(slot, false);
+                self.queue.enter();
+                self.queue.become_idle(worker, None)
+            } else {
+                let idle = self.queue.become_idle(worker, Some(slot.request(false)));
+                // Also without a pause: the timer and the end of a job need the lock.
+                drop(slot);
+                idle
+            };
             if let Some(wakeup) = idle {
                 wakeup.send();
                 if !self.queue.wait(worker) {
@@ -282,27 +265,6 @@ impl<S: ReplicatedState> Pool<S> {
         }
         slot
     }
-}
-
-/// The log's job comes first, because a quorum may wait for it. Apply goes to another thread, unless sharing this one
-/// delays no request.
-fn take_jobs<S: ReplicatedState>(core: &mut RaftCore<S>, is_postponed: &mut bool) -> Result<Jobs<S>, Error> {
-    if core.can_install() {
-        core.install_snapshot()?;
-    }
-    let Some(mut write) = core.take_write()? else {
-        *is_postponed = false;
-        return Ok(Jobs::new(None, core.take_apply(None)?));
-    };
-    let Some(demand) = core.apply_demand().filter(|demand| demand.is_short && !write.is_read()) else {
-        return Ok(Jobs::new(Some(write), None));
-    };
-    if core.shares_thread && core.is_only_member() && write.start() {
-        return Ok(Jobs::new(Some(write), core.take_apply(None)?));
-    }
-    let is_short_write = core.storage.write_latency().is_some_and(|latency| latency < SHORT_WRITE);
-    *is_postponed = is_short_write && !demand.is_awaited && !*is_postponed;
-    Ok(Jobs { write: Some(write), apply: None, postpones_apply: *is_postponed })
 }
 
 impl<S: ReplicatedState> InlineRunner for Pool<S> {
@@ -329,7 +291,7 @@ impl<S: ReplicatedState> InlineRunner for Pool<S> {
             return false;
         };
         let index = write.last_index.unwrap_or_default();
-        slot = self.run(slot, Jobs { write: Some(write), apply: None, postpones_apply: true });
+        slot = self.run(slot, Jobs { postpones_apply: true, ..Jobs::new(Some(write), None) });
         // If a worker has taken the stage meanwhile, for maintenance, it also applies the entry.
         let stage = self.with_core(&mut slot, |core, _| core.take_apply(Some(index))).flatten();
         slot = self.run(slot, Jobs::new(None, stage));

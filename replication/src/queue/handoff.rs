@@ -148,9 +148,9 @@ impl<G: Input, C: Copy> Handoff<G, C> {
     }
 
     /// Like `leave`, for a worker without a job, which then calls `wait`. It stays active and gets `None` if a step is due.
-    pub(crate) fn become_idle(&self, worker: usize, request: Request<G::Hold>) -> Option<Wakeup> {
+    pub(crate) fn become_idle(&self, worker: usize, request: Option<Request<G::Hold>>) -> Option<Wakeup> {
         let mut shared = self.shared();
-        shared.request = request;
+        shared.request = request.unwrap_or(shared.request);
         if shared.due() == Due::Now {
             return None;
         }

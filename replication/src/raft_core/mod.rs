@@ -62,7 +62,7 @@ use crate::status::{Status, set_flag, set_number};
 use crate::storage::Storage;
 use crate::storage::markers::{MarkerFile, Markers};
 use crate::storage::space::SpaceBudget;
-use crate::transport::{Message, Transport};
+use crate::transport::{Flush, Message, Transport};
 
 /// The callers of proposals that are staged in the node.
 struct Staged<T> {
@@ -89,6 +89,9 @@ pub(crate) struct RaftCore<S: ReplicatedState> {
     pub(crate) state: State<S>,
     apply: ApplyQueue<S::Ticket>,
     transport: Box<dyn Transport<S::View>>,
+    pub(crate) flusher: Option<Arc<dyn Flush>>,
+    /// The transport has queued messages. The thread that holds raft's lock flushes them when it has unlocked.
+    pub(crate) needs_flush: bool,
     pub(crate) queue: Arc<Queue<S::Ticket>>,
     pub(crate) local_reads: Arc<LocalReads>,
     pub(crate) received_snapshot: Arc<SnapshotSlot<S::Received>>,
@@ -171,7 +174,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         config: &Config,
         log: Log,
         state: S,
-        transport: Box<dyn Transport<S::View>>,
+        mut transport: Box<dyn Transport<S::View>>,
     ) -> Result<RaftCore<S>, Error> {
         let limits = config.limits.clone();
         let identity = log.identity;
@@ -208,6 +211,8 @@ impl<S: ReplicatedState> RaftCore<S> {
             markers,
             state: State::new(state, Arc::clone(&queue), status.clone()),
             apply: ApplyQueue::new(applied),
+            flusher: transport.flusher(),
+            needs_flush: false,
             transport,
             queue,
             local_reads: Arc::default(),
@@ -400,6 +405,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.reject_callers(RejectReason::Stopped);
         self.deferred.reset(&mut self.outgoing);
         self.flush_messages();
+        self.flush_now();
         if self.is_ahead_of_commit() {
             self.storage.flush()?;
             self.report_durable();

@@ -152,5 +152,13 @@ impl<S: ReplicatedState> RaftCore<S> {
             message.encode_hints(hints);
         }
         self.transport.send(messages);
+        self.needs_flush = self.flusher.is_some();
+    }
+
+    /// For a thread that will not unlock raft soon.
+    pub(crate) fn flush_now(&mut self) {
+        if mem::take(&mut self.needs_flush) {
+            self.flusher.iter().for_each(|flusher| flusher.flush());
+        }
     }
 }

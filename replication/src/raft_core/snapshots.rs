@@ -40,6 +40,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         let Some(ReceivedSnapshot { from, term, snapshot }) = self.snapshot_to_install.take() else {
             return Ok(());
         };
+        self.flush_now();
         self.compare_snapshot(from, term, snapshot.at)?;
         // Raft only responds to a snapshot of committed entries, so that one needs no disk.
         let has_space = snapshot.at.index < self.node.commit()

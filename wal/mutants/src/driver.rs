@@ -24,4 +24,6 @@ pub enum DriverFault {
     EncodesFramesOutOfOrder,
     /// A thread stops flushing a stream, although messages were queued meanwhile.
     LeavesQueuedMessages,
+    /// A thread unlocks raft, and does not flush the messages that its step has queued.
+    SkipsFlush,
 }

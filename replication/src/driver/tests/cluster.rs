@@ -1,8 +1,10 @@
 //! Real drivers on fake disks, connected in memory, and their callers.
 
-use std::io;
+use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
+use std::{io, mem};
 
 use bytes::Bytes;
 use fake_disk::{Hooked, Operation, Outcome};
@@ -10,8 +12,8 @@ use fake_disk::{Hooked, Operation, Outcome};
 use super::history::{History, Inspector, Machine, RequestId};
 use super::scheduler;
 use crate::{
-    Bootstrap, Config, Driver, Identity, InitialMember, LogOpener, Message, MessageKind, PeerInbox, Proposer,
-    ReadGate, Reads, RejectReason, Snapshot, SpaceEffect, Stepper, Transport,
+    Bootstrap, Config, Driver, Flush, Identity, InitialMember, LogOpener, Message, MessageKind, PeerInbox,
+    Proposer, ReadGate, Reads, RejectReason, Snapshot, SpaceEffect, Stepper, Transport,
 };
 
 /// Everything that decides which thread runs which job.
@@ -24,6 +26,7 @@ pub(super) struct Setup {
     pub(super) shares_thread: bool,
     pub(super) applies_early: bool,
     pub(super) is_detached: bool,
+    pub(super) has_flusher: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,16 +53,48 @@ pub(super) struct Cluster {
     pub(super) devices: Vec<Arc<Mutex<Device>>>,
 }
 
-/// Delivers on the sender's thread, which may then step the receiver too.
-#[derive(Clone, Default)]
-struct Network(Arc<OnceLock<Vec<PeerInbox<()>>>>);
+/// One member's transport. It delivers on the sender's thread, which may then step the receiver too.
+#[derive(Clone)]
+struct Network {
+    inboxes: Arc<OnceLock<Vec<PeerInbox<()>>>>,
+    /// The queued messages, and whether a thread is flushing them. No thread switch occurs under this lock.
+    queue: Arc<Mutex<(VecDeque<Message>, bool)>>,
+    history: Arc<History>,
+    has_flusher: bool,
+}
+
+impl Network {
+    fn next_message(&self) -> Option<Message> {
+        let (messages, is_flushing) = &mut *self.queue.lock().unwrap();
+        *is_flushing = !messages.is_empty();
+        messages.pop_front()
+    }
+}
+
+impl Flush for Network {
+    fn flush(&self) {
+        if mem::replace(&mut self.queue.lock().unwrap().1, true) {
+            return;
+        }
+        let inboxes = self.inboxes.get().expect("no member sends before the election");
+        while let Some(message) = self.next_message() {
+            let has_entries = message.kind == MessageKind::Append && !message.entries.is_empty();
+            self.history.appends.fetch_add(u64::from(has_entries), Ordering::Relaxed);
+            inboxes[message.to as usize - 1].deliver(vec![message]);
+        }
+    }
+}
 
 impl Transport<()> for Network {
     fn send(&mut self, messages: Vec<Message>) {
-        let inboxes = self.0.get().expect("no member sends before the election");
-        for message in messages {
-            inboxes[message.to as usize - 1].deliver(vec![message]);
+        self.queue.lock().unwrap().0.extend(messages);
+        if !self.has_flusher {
+            self.flush();
         }
+    }
+
+    fn flusher(&mut self) -> Option<Arc<dyn Flush>> {
+        self.has_flusher.then(|| Arc::new(self.clone()) as _)
     }
 
     fn send_snapshot(&mut self, _: u64, _: u64, _: Snapshot<()>) {}
@@ -73,10 +108,16 @@ impl Cluster {
         let history = Arc::new(History::new(setup.members));
         let devices = (0..setup.members).map(|_| Arc::default()).collect();
         let mut cluster = Cluster { history, drivers: Vec::new(), devices };
-        let network = Network::default();
+        let inboxes = Arc::<OnceLock<Vec<PeerInbox<()>>>>::default();
+        let network = || Network {
+            inboxes: Arc::clone(&inboxes),
+            queue: Arc::default(),
+            history: Arc::clone(&cluster.history),
+            has_flusher: setup.has_flusher,
+        };
         cluster.drivers =
-            (0..setup.members).map(|member| cluster.start_member(member, setup, &network)).collect();
-        network.0.get_or_init(|| cluster.drivers.iter().map(|driver| driver.peers().clone()).collect());
+            (0..setup.members).map(|member| cluster.start_member(member, setup, network())).collect();
+        inboxes.get_or_init(|| cluster.drivers.iter().map(|driver| driver.peers().clone()).collect());
         if setup.members > 1 {
             scheduler::wait_until_idle();
             let campaign = Message { from: 2, to: 1, term: 1, ..Message::empty(MessageKind::TimeoutNow) };
@@ -86,7 +127,7 @@ impl Cluster {
         cluster
     }
 
-    fn start_member(&self, member: usize, setup: Setup, network: &Network) -> Driver<Machine> {
+    fn start_member(&self, member: usize, setup: Setup, network: Network) -> Driver<Machine> {
         let identity = Identity { cluster_id: 1, member_id: member as u64 + 1 };
         let members = (1..=setup.members as u64).map(|id| InitialMember { id, context: Bytes::new() });
         let history = Arc::clone(&self.history);
@@ -108,7 +149,7 @@ impl Cluster {
         let mut machine = Machine::new(Arc::clone(&self.history), member, inspector, setup.is_detached);
         let opener = LogOpener::begin(&config, Arc::new(io), Default::default()).unwrap();
         let log = opener.replay(&mut machine).unwrap();
-        let mut stepper = Stepper::new(&config, log, machine, Box::new(network.clone())).unwrap();
+        let mut stepper = Stepper::new(&config, log, machine, Box::new(network)).unwrap();
         stepper.set_write_depth(setup.write_depth);
         stepper.core.shares_thread = setup.shares_thread;
         Driver::spawn(config, stepper).unwrap()

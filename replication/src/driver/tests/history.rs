@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
 use fake_disk::Disk;
@@ -20,6 +21,8 @@ pub(super) struct History {
     events: Mutex<Events>,
     changed: Condvar,
     pub(super) disks: Vec<Disk>,
+    /// The messages with entries that leaders have sent.
+    pub(super) appends: AtomicU64,
 }
 
 #[derive(Default)]
@@ -60,7 +63,7 @@ impl History {
     pub(super) fn new(members: usize) -> History {
         let events = Events { members: vec![MemberEvents::default(); members], ..Events::default() };
         let disks = (0..members).map(|_| Disk::default()).collect();
-        History { events: Mutex::new(events), changed: Condvar::new(), disks }
+        History { events: Mutex::new(events), changed: Condvar::new(), disks, appends: AtomicU64::new(0) }
     }
 
     pub(super) fn events(&self) -> MutexGuard<'_, Events> {

@@ -68,7 +68,7 @@ fn a_seed_repeats_its_run() {
 /// The tests above pass with the same seeds, so only the fault can cause a failure.
 #[test]
 fn planted_faults_are_found() {
-    let faults: [(Fault, usize); 9] = [
+    let faults: [(Fault, usize); _] = [
         (DriverFault::SkipsWakeup.into(), 1),
         (DriverFault::OverlooksJob.into(), 1),
         (DriverFault::CallerStaysActive.into(), 1),
@@ -76,6 +76,7 @@ fn planted_faults_are_found() {
         (DriverFault::SkipsTimerWakeup.into(), 1),
         (DriverFault::LosesStateMachine.into(), 1),
         (DriverFault::ReversesBatches.into(), 1),
+        (DriverFault::SkipsFlush.into(), 3),
         (Mutant::AnsweredBeforeDurable.into(), 1),
         (Mutant::LogNotSynced.into(), 3),
     ];
@@ -102,6 +103,7 @@ fn with_idle_member(test: fn(&Cluster, &Caller) -> Result<(), String>) {
         shares_thread: true,
         applies_early: true,
         is_detached: true,
+        has_flusher: true,
     };
     for seed in 0..20 {
         let run = move || {

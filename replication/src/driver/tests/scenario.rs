@@ -56,6 +56,7 @@ impl Scenario {
             shares_thread: random.random(),
             applies_early: random.random_bool(0.8),
             is_detached: random.random_bool(0.85),
+            has_flusher: random.random_bool(0.8),
         };
         let callers = (0..random.random_range(1..=3)).map(|caller| random_requests(random, caller)).collect();
         let ticks = if random.random() { 0 } else { random.random_range(1..=3) };
