@@ -3,6 +3,7 @@
 //! The raft core fills the batch (`raft_core/apply.rs`) and lends the whole stage to a worker, which runs it outside
 //! raft's lock. So a slow entry delays later entries, but no heartbeat, acknowledgment or write.
 
+use std::collections::VecDeque;
 use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,13 +14,31 @@ use crate::entry::{Entry, EntryKind, Position};
 use crate::error::Error;
 use crate::format_v1::BatchV1;
 use crate::membership::MembershipChange;
+use crate::preparation::{MIN_PREPARED_ENTRIES, Preparation, position, prepare_next};
 use crate::queue::Queue;
 use crate::startup::replay::{PREPARE_ENTRIES, prepare};
-use crate::state_machine::{Leadership, Maintenance, Progress, RejectReason, ReplicatedState};
+use crate::state_machine::{
+    ConcurrentWork, Leadership, Maintenance, Progress, RejectReason, ReplicatedState,
+};
 use crate::status::Status;
 
 /// Entries between two calls of `poll`.
 const POLL_ENTRIES: usize = 8;
+
+/// The thread that runs the stage.
+pub(crate) trait StageThread {
+    /// Called every few entries.
+    fn poll(&mut self) {}
+
+    /// Runs work that another thread could do.
+    fn run_concurrent(&mut self, work: &mut dyn FnMut()) {
+        work();
+    }
+}
+
+/// A thread that measures nothing, and has no write to poll.
+impl StageThread for () {}
+
 pub(crate) struct ApplyStage<S: ReplicatedState> {
     pub(crate) state: S,
     pub(crate) batch: ApplyBatch<S::Ticket>,
@@ -27,6 +46,9 @@ pub(crate) struct ApplyStage<S: ReplicatedState> {
     pub(crate) result: Result<Option<Maintenance>, Error>,
     /// Its maintenance has asked for an erasure of the log.
     pub(crate) erases_log: bool,
+    pub(crate) work: Option<Arc<dyn ConcurrentWork>>,
+    /// The entries before this index have been prepared, or need not be.
+    prepared_before: u64,
     queue: Arc<Queue<S::Ticket>>,
     status: Status,
 }
@@ -45,13 +67,30 @@ pub(crate) struct Notices<T> {
 pub(crate) struct ApplyBatch<T> {
     pub(crate) notices: Notices<T>,
     pub(crate) change: Option<AppliedChange<T>>,
-    pub(crate) committed: Vec<(Entry, Option<T>)>,
+    /// For `committed` and `early`.
+    pub(crate) preparations: VecDeque<Arc<Preparation>>,
+    pub(crate) committed: Entries<T>,
     /// The progress to publish, and the term of the last applied entry.
     pub(crate) publish: Option<(Progress, u64)>,
+    pub(crate) finishing: Finishing,
     /// Run maintenance. The log is durable up to this index.
     pub(crate) maintain: Option<u64>,
     /// Entries that the only voter is still writing. A later batch publishes them.
-    pub(crate) early: Vec<(Entry, Option<T>)>,
+    pub(crate) early: Entries<T>,
+}
+
+/// Consecutive entries, and for each the ticket of its caller.
+pub(crate) struct Entries<T> {
+    pub(crate) entries: Vec<Entry>,
+    pub(crate) tickets: Vec<Option<T>>,
+}
+
+/// Who sends the responses and events of a published batch; see [`ConcurrentWork::finish`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Finishing {
+    WithPublish,
+    SameThread,
+    OtherWorker,
 }
 
 /// A membership change that raft has applied already.
@@ -74,16 +113,23 @@ impl<T> Default for Notices<T> {
     }
 }
 
+impl<T> Default for Entries<T> {
+    fn default() -> Self {
+        Entries { entries: Vec::new(), tickets: Vec::new() }
+    }
+}
+
 impl<T> Default for ApplyBatch<T> {
     fn default() -> Self {
-        let (committed, early) = (Vec::new(), Vec::new());
         ApplyBatch {
             notices: Notices::default(),
             change: None,
-            committed,
+            preparations: VecDeque::new(),
+            committed: Entries::default(),
             publish: None,
+            finishing: Finishing::WithPublish,
             maintain: None,
-            early,
+            early: Entries::default(),
         }
     }
 }
@@ -103,18 +149,27 @@ impl<T> Notices<T> {
 
 impl<S: ReplicatedState> ApplyStage<S> {
     pub(crate) fn new(state: S, queue: Arc<Queue<S::Ticket>>, status: Status) -> ApplyStage<S> {
-        ApplyStage { state, batch: ApplyBatch::default(), result: Ok(None), erases_log: false, queue, status }
+        ApplyStage {
+            work: state.concurrent_work(),
+            state,
+            batch: ApplyBatch::default(),
+            result: Ok(None),
+            erases_log: false,
+            prepared_before: 0,
+            queue,
+            status,
+        }
     }
 
-    /// Handles the batch. Calls `poll` every few entries.
-    pub(crate) fn run(&mut self, poll: &mut dyn FnMut()) {
-        self.result = self.try_run(poll);
+    /// Handles the batch.
+    pub(crate) fn run(&mut self, thread: &mut dyn StageThread) {
+        self.result = self.try_run(thread);
+        self.batch.preparations.clear();
         self.erases_log = matches!(self.result, Ok(Some(_))) && self.state.take_log_erasure_request();
     }
 
-    fn try_run(&mut self, poll: &mut dyn FnMut()) -> Result<Option<Maintenance>, Error> {
-        let ApplyStage { state, batch, queue, status, .. } = self;
-        let notices = &mut batch.notices;
+    fn try_run(&mut self, thread: &mut dyn StageThread) -> Result<Option<Maintenance>, Error> {
+        let ApplyStage { state, batch: ApplyBatch { notices, change, .. }, status, .. } = self;
         notices.leaderships.drain(..).for_each(|leadership| state.leadership_changed(leadership));
         if mem::take(&mut notices.log_restarted) {
             state.log_restarted();
@@ -122,68 +177,99 @@ impl<S: ReplicatedState> ApplyStage<S> {
         if let Some(result) = notices.log_erased.take() {
             state.log_erased(result);
         }
-        let mut proposals = 0;
-        if let Some(AppliedChange { at, change, conf_state, ticket }) = batch.change.take() {
+        if let Some(AppliedChange { at, change, conf_state, ticket }) = change.take() {
             state.apply_conf_change(at, change, conf_state, ticket);
-            proposals += 1;
+            status.cells().proposals_applied.fetch_add(1, Ordering::Relaxed);
         }
-        proposals += apply_all(state, &mut batch.committed, poll)?;
+        let committed = mem::take(&mut self.batch.committed);
+        self.batch.committed = self.apply_all(committed, thread)?;
         // A caller that has its response can propose again at once, so its reservation must end first.
-        let (count, bytes) = mem::take(&mut notices.released);
-        queue.release(count, bytes);
-        notices.rejections.drain(..).for_each(|(ticket, why)| state.reject(ticket, why));
-        let cells = status.cells();
-        cells.proposals_applied.fetch_add(proposals, Ordering::Relaxed);
-        if let Some((progress, term)) = batch.publish.take() {
-            state.publish_batch(progress);
-            cells.applied_term.store(term, Ordering::Release);
-            cells.applied.store(progress.applied, Ordering::Release);
-        }
-        let maintenance = batch.maintain.take().map(|durable| {
-            state.log_durable(durable);
-            state.run_maintenance()
+        let (count, bytes) = mem::take(&mut self.batch.notices.released);
+        self.queue.release(count, bytes);
+        self.batch.notices.rejections.drain(..).for_each(|(ticket, why)| self.state.reject(ticket, why));
+        self.publish(thread);
+        let maintenance = self.batch.maintain.take().map(|durable| {
+            self.state.log_durable(durable);
+            self.state.run_maintenance()
         });
-        let early = apply_all(state, &mut batch.early, poll)?;
-        cells.proposals_applied.fetch_add(early, Ordering::Relaxed);
-        fault!(Mutant::AnsweredBeforeDurable, publish_all(state));
+        let early = mem::take(&mut self.batch.early);
+        self.batch.early = self.apply_all(early, thread)?;
+        fault!(Mutant::AnsweredBeforeDurable, publish_all(&mut self.state));
         Ok(maintenance)
+    }
+
+    fn publish(&mut self, thread: &mut dyn StageThread) {
+        let Some((progress, term)) = self.batch.publish.take() else { return };
+        let work = self.work.as_deref().filter(|_| self.batch.finishing != Finishing::WithPublish);
+        match work {
+            Some(_) => self.state.publish_unfinished(progress),
+            None => self.state.publish_batch(progress),
+        }
+        self.status.cells().applied_term.store(term, Ordering::Release);
+        self.status.cells().applied.store(progress.applied, Ordering::Release);
+        let Some(work) = work else { return };
+        if self.batch.finishing == Finishing::SameThread || !self.queue.request_finishing() {
+            thread.run_concurrent(&mut || work.finish());
+        }
+    }
+
+    /// Returns the empty lists, for their allocations.
+    fn apply_all(
+        &mut self,
+        mut lists: Entries<S::Ticket>,
+        thread: &mut dyn StageThread,
+    ) -> Result<Entries<S::Ticket>, Error> {
+        let mut proposals = 0;
+        let (mut entries, mut tickets) = (lists.entries.drain(..), lists.tickets.drain(..));
+        for number in 0..entries.len() {
+            if number % PREPARE_ENTRIES == 0 {
+                let has_tickets = tickets.as_slice().iter().map(Option::is_some);
+                prepare(&mut self.state, entries.as_slice().iter().zip(has_tickets));
+            }
+            if entries.as_slice()[0].index >= self.prepared_before {
+                self.offer_prepared(entries.as_slice(), thread);
+            }
+            let (Some(entry), Some(ticket)) = (entries.next(), tickets.next()) else { break };
+            if number % POLL_ENTRIES == 0 {
+                thread.poll();
+            }
+            let at = position(&entry);
+            if entry.kind == EntryKind::FormerProposals {
+                // These entries predate this process, so no caller waits for them.
+                for proposal in BatchV1::decode(entry.data)? {
+                    self.state.apply_proposal(at, proposal, None);
+                    proposals += 1;
+                }
+            } else if entry.data.is_empty() {
+                self.state.apply_empty(at);
+            } else {
+                self.state.apply_proposal(at, entry.data, ticket);
+                proposals += 1;
+            }
+        }
+        drop((entries, tickets));
+        self.status.cells().proposals_applied.fetch_add(proposals, Ordering::Relaxed);
+        Ok(lists)
+    }
+
+    /// `entries` are the next ones to apply.
+    fn offer_prepared(&mut self, entries: &[Entry], thread: &mut dyn StageThread) {
+        let preparations = &mut self.batch.preparations;
+        let mut next = (None, entries.len());
+        if let Some(work) = self.work.as_deref()
+            && (entries.len() >= MIN_PREPARED_ENTRIES || !preparations.is_empty())
+        {
+            thread.run_concurrent(&mut || next = prepare_next(work, entries, preparations));
+        }
+        let (prepared, count) = next;
+        self.prepared_before = entries[0].index + count as u64;
+        if let Some(prepared) = prepared {
+            self.state.offer_prepared(prepared);
+        }
     }
 }
 
 fn publish_all<S: ReplicatedState>(state: &mut S) {
     let Position { index, term } = state.last_applied();
     state.publish_batch(Progress { commit: index, applied: index, term });
-}
-
-/// Returns the number of proposals.
-fn apply_all<S: ReplicatedState>(
-    state: &mut S,
-    entries: &mut Vec<(Entry, Option<S::Ticket>)>,
-    poll: &mut dyn FnMut(),
-) -> Result<u64, Error> {
-    let mut proposals = 0;
-    let mut entries = entries.drain(..);
-    for number in 0..entries.len() {
-        if number % PREPARE_ENTRIES == 0 {
-            prepare(state, entries.as_slice().iter().map(|(entry, ticket)| (entry, ticket.is_some())));
-        }
-        let Some((entry, ticket)) = entries.next() else { break };
-        if number % POLL_ENTRIES == 0 {
-            poll();
-        }
-        let at = Position { index: entry.index, term: entry.term };
-        if entry.kind == EntryKind::FormerProposals {
-            // These entries predate this process, so no caller waits for them.
-            for proposal in BatchV1::decode(entry.data)? {
-                state.apply_proposal(at, proposal, None);
-                proposals += 1;
-            }
-        } else if entry.data.is_empty() {
-            state.apply_empty(at);
-        } else {
-            state.apply_proposal(at, entry.data, ticket);
-            proposals += 1;
-        }
-    }
-    Ok(proposals)
 }

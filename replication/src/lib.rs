@@ -19,6 +19,7 @@
 //! | writing entries | `raft_core/persist.rs`, `storage/` |
 //! | committing at a follower | `node/announce.rs` |
 //! | applying entries | `raft_core/apply.rs`, `apply_stage.rs` |
+//! | preparing entries and finishing batches beside apply | `raft_core/concurrent.rs`, `preparation.rs` |
 //! | linearizable reads (ReadIndex) | `read_index/` |
 //! | replacing a lost leader | `node/election.rs` |
 //! | serving followers from the log on disk | `raft_core/catch_up.rs`, `node/stored.rs`, `storage/reads.rs` |
@@ -84,6 +85,8 @@ mod storage {
 mod membership;
 #[cfg(feature = "raft")]
 mod node;
+#[cfg(feature = "raft")]
+mod preparation;
 #[cfg(feature = "raft")]
 mod proposals;
 #[cfg(feature = "raft")]

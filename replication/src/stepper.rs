@@ -150,7 +150,7 @@ impl<S: ReplicatedState> Stepper<S> {
 
     /// Applies and publishes the batch that `start_apply` took.
     pub fn run_apply(&mut self) {
-        self.applying.as_mut().expect("a batch was started").run(&mut || {});
+        self.applying.as_mut().expect("a batch was started").run(&mut ());
     }
 
     /// Reports the batch to raft. Returns whether the stage has more to do.

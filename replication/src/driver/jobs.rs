@@ -3,27 +3,36 @@
 use std::time::Duration;
 
 use super::cpu_time::Sample;
-use crate::apply_stage::ApplyStage;
+use crate::apply_stage::{ApplyStage, StageThread};
 use crate::error::Error;
 use crate::raft_core::RaftCore;
+use crate::raft_core::concurrent::ConcurrentJob;
 use crate::state_machine::ReplicatedState;
-use crate::status::Cells;
+use crate::status::{Cells, StageTime};
 use crate::storage::job::LogWrite;
 
 /// Work that no caller waits for may wait for a write of this duration.
 const SHORT_WRITE: Duration = Duration::from_micros(500);
 
+/// Whether work that need not wait for the apply stage gets other threads.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cores {
+    Few,
+    Spare,
+}
+
 /// The jobs of one thread. With a write and the apply stage, that runs while the disk is busy.
 pub(super) struct Jobs<S: ReplicatedState> {
     pub(super) write: Option<LogWrite>,
     pub(super) apply: Option<Box<ApplyStage<S>>>,
+    pub(super) concurrent: Option<ConcurrentJob>,
     /// The apply stage has work, which this thread does after the write.
     pub(super) postpones_apply: bool,
 }
 
 impl<S: ReplicatedState> Jobs<S> {
     pub(super) fn new(write: Option<LogWrite>, apply: Option<Box<ApplyStage<S>>>) -> Jobs<S> {
-        Jobs { write, apply, postpones_apply: false }
+        Jobs { write, apply, concurrent: None, postpones_apply: false }
     }
 
     /// The log's job comes first, because a quorum may wait for it. Apply goes to another thread, unless sharing this one
@@ -34,7 +43,9 @@ impl<S: ReplicatedState> Jobs<S> {
         }
         let Some(write) = core.take_write()? else {
             *is_postponed = false;
-            return Ok(Jobs::new(None, core.take_apply(None)?));
+            let apply = core.take_apply(None)?;
+            let concurrent = if apply.is_none() { core.concurrent.take_job() } else { None };
+            return Ok(Jobs { concurrent, ..Jobs::new(None, apply) });
         };
         let Some(demand) = core.apply_demand().filter(|demand| demand.is_short && !write.is_read()) else {
             return Ok(Jobs::new(Some(write), None));
@@ -48,24 +59,51 @@ impl<S: ReplicatedState> Jobs<S> {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.write.is_none() && self.apply.is_none()
+        self.write.is_none() && self.apply.is_none() && self.concurrent.is_none()
     }
 
-    pub(super) fn apply(&mut self, cells: &Cells) {
+    pub(super) fn apply(&mut self, cells: &Cells, cores: Cores) {
         let Some(stage) = &mut self.apply else { return };
         if let Some(write) = &mut self.write {
             let _sample = Sample::start(&cells.log_time);
             write.start();
         }
-        let _sample = Sample::start(&cells.apply_time);
-        stage.run(&mut || self.write.iter_mut().for_each(LogWrite::poll));
+        let time = &cells.apply_time;
+        stage.run(&mut ApplyThread { write: self.write.as_mut(), time, sample: Sample::start(time), cores });
     }
 
-    pub(super) fn run(&mut self, cells: &Cells) {
-        self.apply(cells);
+    pub(super) fn run(&mut self, cells: &Cells, cores: Cores) {
+        self.concurrent.iter().for_each(ConcurrentJob::run);
+        self.apply(cells, cores);
         if let Some(write) = &mut self.write {
             let _sample = if write.is_read() { None } else { Sample::start(&cells.log_time) };
             write.run();
         }
+    }
+}
+
+struct ApplyThread<'j> {
+    write: Option<&'j mut LogWrite>,
+    time: &'j StageTime,
+    sample: Option<Sample<'j>>,
+    cores: Cores,
+}
+
+impl StageThread for ApplyThread<'_> {
+    fn poll(&mut self) {
+        if let Some(write) = &mut self.write {
+            write.poll();
+        }
+    }
+
+    /// The work is no part of the stage's CPU time if more cores would give it another thread.
+    fn run_concurrent(&mut self, work: &mut dyn FnMut()) {
+        if self.cores == Cores::Spare {
+            return work();
+        }
+        drop(self.sample.take());
+        work();
+        self.poll();
+        self.sample = Sample::start(self.time);
     }
 }

@@ -16,19 +16,20 @@ use std::time::{Duration, Instant};
 use mutants::fault;
 
 use super::cpu_time::Sample;
-use super::jobs::Jobs;
+use super::jobs::{Cores, Jobs};
 use crate::due::Due;
 use crate::error::Error;
 use crate::queue::handoff::Request;
 use crate::queue::{Hold, InlineRunner, Inputs, Queue};
 use crate::raft_core::RaftCore;
+use crate::raft_core::concurrent::MAX_PREPARING;
 use crate::state_machine::{RejectReason, ReplicatedState};
 use crate::status::Status;
 use crate::sync::{self, Mutex, MutexGuard, Thread};
 use crate::transport::Flush;
 
-/// One for each write in flight, one for apply, and one that is always free for raft.
-pub(super) const WORKERS: usize = wal::MAX_WRITES_IN_FLIGHT + 2;
+/// One for each write in flight, one for apply, those before and after it, and one that is always free for raft.
+pub(super) const WORKERS: usize = wal::MAX_WRITES_IN_FLIGHT + 1 + (MAX_PREPARING + 1) + 1;
 
 pub(super) struct Pool<S: ReplicatedState> {
     slot: Mutex<Slot<S>>,
@@ -37,6 +38,7 @@ pub(super) struct Pool<S: ReplicatedState> {
     /// The driver's own thread, which is told when the member fails or stops.
     timer: Thread,
     is_detached: bool,
+    cores: Cores,
     status: Status,
     flusher: Option<Arc<dyn Flush>>,
 }
@@ -92,6 +94,7 @@ impl<S: ReplicatedState> Slot<S> {
         let has_job = core.storage.has_job()
             || core.has_read()
             || core.can_install()
+            || core.concurrent.has_job()
             || (!postpones_apply && core.has_apply_job());
         fault!(DriverFault::OverlooksJob, let has_job = false);
         if has_job { Request { due: Due::Now, ..request } } else { request }
@@ -100,8 +103,13 @@ impl<S: ReplicatedState> Slot<S> {
 
 impl<S: ReplicatedState> Pool<S> {
     /// Call it on the driver's thread.
-    pub(super) fn new(core: RaftCore<S>) -> Pool<S> {
+    pub(super) fn new(mut core: RaftCore<S>) -> Pool<S> {
+        let cores = if core.shares_thread || !core.state.is_detached() { Cores::Few } else { Cores::Spare };
+        if cores == Cores::Spare {
+            core.enable_concurrent_jobs();
+        }
         Pool {
+            cores,
             queue: Arc::clone(&core.queue),
             started: sync::now(),
             timer: sync::current(),
@@ -183,12 +191,12 @@ impl<S: ReplicatedState> Pool<S> {
         if !self.is_detached {
             // Any step may call this state machine, so it must stay under the lock; see `raft_core/state.rs`.
             slot.core.iter_mut().filter(|_| jobs.apply.is_some()).for_each(RaftCore::flush_now);
-            jobs.apply(self.status.cells());
+            jobs.apply(self.status.cells(), self.cores);
             self.complete(&mut slot, Jobs::new(None, jobs.apply.take()));
         }
         if !jobs.is_empty() {
             self.leave(slot, jobs.postpones_apply);
-            jobs.run(self.status.cells());
+            jobs.run(self.status.cells(), self.cores);
             self.queue.enter();
             slot = self.lock();
             self.complete(&mut slot, jobs);
@@ -197,12 +205,13 @@ impl<S: ReplicatedState> Pool<S> {
         slot
     }
 
-    fn complete(&self, slot: &mut Slot<S>, Jobs { write, mut apply, .. }: Jobs<S>) {
+    fn complete(&self, slot: &mut Slot<S>, Jobs { write, mut apply, concurrent, .. }: Jobs<S>) {
         self.with_core(slot, |core, _| {
             apply.take().map_or(Ok(()), |stage| core.complete_apply(stage))?;
             write.map_or(Ok(()), |write| core.complete_write(write))
         });
         let Some(core) = &mut slot.core else { return };
+        concurrent.iter().for_each(|job| core.concurrent.complete(job));
         fault!(DriverFault::LosesStateMachine, apply = None);
         // A halted member still returns its state machine.
         apply.into_iter().for_each(|stage| core.state.put_back(stage));

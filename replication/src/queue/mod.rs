@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Buf;
+use mutants::fault;
 
 use crate::config::Limits;
 use crate::due::Due;
@@ -39,6 +40,8 @@ pub(crate) struct Inputs<T> {
     /// This member was removed from its cluster.
     pub(crate) is_removed: bool,
     pub(crate) wants_maintenance: bool,
+    /// The apply stage has left a published batch to another worker.
+    pub(crate) wants_finishing: bool,
     /// Empty lists whose allocations are reused.
     pub(crate) spare_callers: Vec<VecDeque<Caller<T>>>,
 }
@@ -67,6 +70,7 @@ impl<T> Default for Inputs<T> {
             canceled: Vec::new(),
             is_removed: false,
             wants_maintenance: false,
+            wants_finishing: false,
             spare_callers: Vec::new(),
         }
     }
@@ -92,7 +96,8 @@ impl<T> Inputs<T> {
     /// Whether there is anything but proposals and reads.
     fn has_events(&self) -> bool {
         let has_command = self.transfer_to.is_some() || self.is_removed || !self.canceled.is_empty();
-        has_command || self.wants_maintenance || !self.changes.is_empty() || !self.inbox.is_empty()
+        let wants_job = self.wants_maintenance || self.wants_finishing;
+        has_command || wants_job || !self.changes.is_empty() || !self.inbox.is_empty()
     }
 
     /// The entry size, if the only input is one small proposal.
@@ -329,6 +334,12 @@ impl<T> Queue<T> {
 
     pub(crate) fn request_maintenance(&self) {
         let _ = self.push_and_wake(|inputs| inputs.wants_maintenance = true);
+    }
+
+    /// Returns false if the queue is closed.
+    pub(crate) fn request_finishing(&self) -> bool {
+        fault!(DriverFault::LosesFinishing, return true);
+        self.push_and_wake(|inputs| inputs.wants_finishing = true).is_ok()
     }
 
     /// Runs a `Wake::Deferred` proposal on this thread and returns true, or gets it a step.

@@ -100,6 +100,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             self.quorum_space.forget_followers();
         }
         self.deferred.reset(&mut self.outgoing);
+        self.concurrent.forget_preparations();
         self.prepare_for_leader(leadership);
         self.leadership = leadership;
         // A task that is woken by the announcement reads the status.
@@ -184,7 +185,8 @@ impl<S: ReplicatedState> RaftCore<S> {
         {
             bytes += entry.data.len() as u64;
             let ticket = self.take_ticket(&entry, None);
-            batch.committed.push((entry, ticket));
+            batch.committed.entries.push(entry);
+            batch.committed.tickets.push(ticket);
         }
         self.apply.needs_publish |= !self.apply.notices.is_empty();
         mem::swap(&mut batch.notices, &mut self.apply.notices);
@@ -194,6 +196,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         if only_up_to.is_none() && self.apply.committed.is_empty() {
             self.plan_early(&mut batch);
         }
+        self.concurrent.lend_up_to(self.apply.started.index, &mut batch.preparations);
         *self.state.batch() = batch;
         Ok(Some(self.state.borrow()))
     }
@@ -204,6 +207,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             let at = self.apply.started;
             let progress = Progress { commit: self.node.commit(), applied: at.index, term: self.node.term() };
             set_flag(&self.status.cells().is_learner, self.node.membership().learners.contains(&self.id));
+            batch.finishing = self.plan_finishing();
             (batch.publish, self.apply.publishing) = (Some((progress, at.term)), Some(at));
         }
         if may_maintain && !self.is_stopping && (mem::take(&mut self.apply.needs_maintenance) || publishes) {
@@ -216,10 +220,8 @@ impl<S: ReplicatedState> RaftCore<S> {
         let inspect = self.state.inspect();
         let entries =
             self.node.read_entries(first, count).take_while(|entry| can_apply_early(inspect, entry));
-        batch.early.extend(entries.map(|entry| (entry, None)));
-        for (entry, ticket) in &mut batch.early {
-            *ticket = self.take_ticket(entry, None);
-        }
+        batch.early.entries.extend(entries);
+        batch.early.tickets.extend(batch.early.entries.iter().map(|entry| self.take_ticket(entry, None)));
     }
 
     /// The index up to which entries are both committed and durable here. It never decreases.
@@ -292,6 +294,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             self.storage.begin_erasure();
         }
         self.state.put_back(stage);
+        self.concurrent.skip_up_to(self.apply.started.index);
         (self.apply.stalled_ticks, self.apply.is_running_short) = (0, false);
         let maintenance = result?;
         self.applied = self.apply.publishing.take().unwrap_or(self.applied);

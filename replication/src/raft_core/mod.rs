@@ -2,7 +2,7 @@
 //!
 //! One step takes peer messages (`messages`), proposes (`propose`, `forward`, `batching`), starts a ReadIndex request,
 //! handles the node's outputs (`persist`) and sends (`deferred`). It leaves jobs for the log (`persist`) and for the
-//! state machine (`apply`, `snapshots`), whose results come back before a later step. `resend` carries requests across
+//! state machine (`apply`, `concurrent`, `snapshots`), whose results come back before a later step. `resend` carries requests across
 //! a change of leader. `reject` fails requests that cannot complete, `lag` all requests of a member that cannot keep
 //! up, and `cancel` those whose callers have left. `divergence` stops a member whose history is not the leader's.
 //! `catch_up` serves followers from the log on disk.
@@ -12,6 +12,7 @@ mod apply;
 mod batching;
 mod cancel;
 mod catch_up;
+pub(crate) mod concurrent;
 mod deferred;
 mod distance;
 mod divergence;
@@ -36,6 +37,7 @@ use std::time::Duration;
 
 use self::apply::ApplyQueue;
 use self::catch_up::CatchUp;
+use self::concurrent::ConcurrentJobs;
 use self::deferred::DeferredMessages;
 use self::distance::Distances;
 use self::lag::LagTracker;
@@ -88,6 +90,7 @@ pub(crate) struct RaftCore<S: ReplicatedState> {
     markers: Markers,
     pub(crate) state: State<S>,
     apply: ApplyQueue<S::Ticket>,
+    pub(crate) concurrent: ConcurrentJobs,
     transport: Box<dyn Transport<S::View>>,
     pub(crate) flusher: Option<Arc<dyn Flush>>,
     /// The transport has queued messages. The thread that holds raft's lock flushes them when it has unlocked.
@@ -211,6 +214,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             markers,
             state: State::new(state, Arc::clone(&queue), status.clone()),
             apply: ApplyQueue::new(applied),
+            concurrent: ConcurrentJobs::default(),
             flusher: transport.flusher(),
             needs_flush: false,
             transport,
@@ -334,6 +338,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.changes.extend(inputs.changes.drain(..).map(|(change, ticket)| (tick, change, ticket)));
         self.is_removed |= mem::take(&mut inputs.is_removed);
         self.apply.needs_maintenance |= mem::take(&mut inputs.wants_maintenance);
+        self.concurrent.wants_finishing |= mem::take(&mut inputs.wants_finishing);
         if let Some(why) = self.unavailable() {
             self.waiting.extend(inputs.proposals.drain(..).map(|batch| (tick, batch)));
             self.reject_callers(why);
@@ -394,7 +399,8 @@ impl<S: ReplicatedState> RaftCore<S> {
     pub(crate) fn is_idle(&self) -> bool {
         let is_log_idle = !self.storage.has_job() && !self.storage.has_jobs_in_flight();
         let is_log_idle = is_log_idle && !self.has_read() && !self.storage.is_reading();
-        let is_apply_idle = !self.state.is_borrowed() && !self.has_apply_work();
+        let is_apply_idle =
+            !self.state.is_borrowed() && !self.has_apply_work() && self.concurrent.is_finished();
         is_log_idle && is_apply_idle && !self.can_install() && self.request().due != Due::Now
     }
 
@@ -427,7 +433,7 @@ impl<S: ReplicatedState> RaftCore<S> {
     /// Runs the next batch of the apply stage on this thread.
     pub(crate) fn apply_now(&mut self) -> Result<(), Error> {
         let Some(mut stage) = self.take_apply(None)? else { return Ok(()) };
-        stage.run(&mut || {});
+        stage.run(&mut ());
         self.complete_apply(stage)
     }
 

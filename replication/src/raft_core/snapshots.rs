@@ -101,7 +101,7 @@ impl<S: ReplicatedState> RaftCore<S> {
     /// Runs the apply stage on this thread, without new entries or maintenance.
     fn publish_now(&mut self) -> Result<(), Error> {
         let Some(mut stage) = self.take_apply(Some(0))? else { return Ok(()) };
-        stage.run(&mut || {});
+        stage.run(&mut ());
         self.complete_apply(stage)
     }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::apply_stage::{ApplyBatch, ApplyStage};
 use crate::entry::{Entry, EntryKind};
 use crate::queue::Queue;
-use crate::state_machine::{Detached, Inspect, Leadership, ReplicatedState};
+use crate::state_machine::{ConcurrentWork, Detached, Inspect, Leadership, ReplicatedState};
 use crate::status::Status;
 
 pub(crate) struct State<S: ReplicatedState> {
@@ -46,6 +46,10 @@ impl<S: ReplicatedState> State<S> {
 
     pub(crate) fn machine(&mut self) -> &mut S {
         &mut self.stage.as_mut().expect("no worker has the state machine").state
+    }
+
+    pub(super) fn concurrent_work(&self) -> Option<Arc<dyn ConcurrentWork>> {
+        self.stage.as_ref().expect("no worker has the state machine").work.clone()
     }
 
     pub(super) fn batch(&mut self) -> &mut ApplyBatch<S::Ticket> {

@@ -26,4 +26,8 @@ pub enum DriverFault {
     LeavesQueuedMessages,
     /// A thread unlocks raft, and does not flush the messages that its step has queued.
     SkipsFlush,
+    /// The apply stage offers the next prepared result, whichever entries it is for.
+    OffersOtherPreparation,
+    /// The apply stage leaves a published batch to another worker, and does not ask for one.
+    LosesFinishing,
 }

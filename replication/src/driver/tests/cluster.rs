@@ -195,6 +195,8 @@ pub(super) enum Route {
     EventLoop,
     /// An event loop that has found a second call by the end of its iteration.
     BusyEventLoop,
+    /// An event loop that hands over the proposals of a turn together.
+    Buffer,
     /// The deprecated adapter.
     ProposeAndWork,
 }
@@ -215,6 +217,7 @@ impl Caller {
             Route::EventLoop | Route::BusyEventLoop => {
                 self.proposer.propose_without_wake(data, id, SpaceEffect::Frees)
             }
+            Route::Buffer => unreachable!("`propose_all` takes these"),
             #[expect(deprecated, reason = "released programs use it")]
             Route::ProposeAndWork => self.proposer.propose_and_work(data, id, SpaceEffect::Frees),
         };
@@ -222,6 +225,19 @@ impl Caller {
         self.history.events().accepted.insert(id, self.member);
         let is_event_loop = matches!(route, Route::EventLoop | Route::BusyEventLoop);
         Ok(is_event_loop && self.proposer.run_inline_or_wake(route == Route::EventLoop))
+    }
+
+    /// Takes the ID and the size of each proposal, and responds to those that are rejected.
+    pub(super) fn propose_all(&self, proposals: &[(RequestId, usize)]) {
+        let (mut buffer, mut rejections) = (self.proposer.buffer(), Vec::new());
+        proposals.iter().for_each(|&(id, bytes)| buffer.push(&vec![id; bytes][..], id, SpaceEffect::Frees));
+        self.proposer.propose_all(&mut buffer, |rejected| rejections.push(rejected));
+        for &(id, _) in proposals {
+            match rejections.iter().find(|rejected| rejected.ticket == id) {
+                Some(rejected) => self.history.respond(id, Err(rejected.why)),
+                None => _ = self.history.events().accepted.insert(id, self.member),
+            }
+        }
     }
 
     /// A linearizable read, which must see everything that any caller has seen before.

@@ -1,16 +1,17 @@
 //! What the members did and what the callers saw, and the state machine that records it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
 use fake_disk::Disk;
 use shuttle::sync::{Condvar, Mutex, MutexGuard};
+use shuttle::thread::{self, ThreadId};
 
 use crate::{
-    Apply, Detached, Error, Inspect, Leadership, Maintain, Maintenance, MembershipChange, Position, Progress,
-    RejectReason, Snapshot, Snapshots,
+    Apply, ConcurrentWork, Detached, Entry, Error, Inspect, Leadership, Maintain, Maintenance,
+    MembershipChange, Position, Prepared, Progress, RejectReason, Snapshot, Snapshots,
 };
 
 /// Identifies a request. It is the ticket of a proposal, and every byte of its data.
@@ -33,6 +34,10 @@ pub(super) struct Events {
     pub(super) members: Vec<MemberEvents>,
     /// Proposals that were applied before they were durable.
     pub(super) applied_early: u64,
+    /// Results of `prepare` that another thread than the one that applies their entries has made.
+    pub(super) prepared_elsewhere: u64,
+    /// Calls of `finish` that have sent the responses of another thread's batch.
+    pub(super) finished_elsewhere: u64,
     pub(super) violations: Vec<String>,
     /// All members have stopped, so no caller waits any longer.
     pub(super) has_ended: bool,
@@ -71,8 +76,7 @@ impl History {
     }
 
     pub(super) fn respond(&self, id: RequestId, result: Result<u64, RejectReason>) {
-        let is_inline =
-            !shuttle::thread::current().name().is_some_and(|name| name.starts_with("replication"));
+        let is_inline = !thread::current().name().is_some_and(|name| name.starts_with("replication"));
         let mut events = self.events();
         if let Some(first) = events.responses.insert(id, Response { result, is_inline }) {
             events.violations.push(format!("request {id} got {result:?} after {first:?}"));
@@ -111,7 +115,41 @@ pub(super) struct Machine {
     is_detached: bool,
     applied: Position,
     conf_state: Vec<u8>,
-    responses: Vec<(RequestId, Result<u64, RejectReason>)>,
+    responses: Responses,
+    work: Arc<Work>,
+    /// The position of the entry that was offered as the next one.
+    offered: Option<Position>,
+}
+
+type Responses = Vec<(RequestId, Result<u64, RejectReason>)>;
+
+/// The machine's concurrent work.
+struct Work {
+    history: Arc<History>,
+    member: usize,
+    /// The responses of each published batch, and the thread that has published it.
+    unfinished: Mutex<VecDeque<(Responses, ThreadId)>>,
+}
+
+impl ConcurrentWork for Work {
+    fn prepare(&self, entries: &[Entry]) -> Option<Prepared> {
+        thread::yield_now();
+        let first = Position { index: entries[0].index, term: entries[0].term };
+        Some(Box::new((first, thread::current().id())))
+    }
+
+    fn finish(&self) {
+        let mut unfinished = self.unfinished.lock().unwrap();
+        while let Some((responses, publisher)) = unfinished.pop_front() {
+            let mut events = self.history.events();
+            events.finished_elsewhere += u64::from(publisher != thread::current().id());
+            if events.members[self.member].has_failed {
+                events.violations.push(format!("{responses:?} are sent after the failure"));
+            }
+            drop(events);
+            responses.into_iter().for_each(|(id, result)| self.history.respond(id, result));
+        }
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -127,6 +165,12 @@ impl Machine {
         is_detached: bool,
     ) -> Machine {
         Machine {
+            work: Arc::new(Work {
+                history: Arc::clone(&history),
+                member,
+                unfinished: Mutex::new(VecDeque::new()),
+            }),
+            offered: None,
             history,
             member,
             inspector,
@@ -155,6 +199,9 @@ impl Apply for Machine {
         if ticket.is_some_and(|ticket| ticket != id) {
             events.violations.push(format!("proposal {id} has the ticket {ticket:?}"));
         }
+        if let Some(offered) = self.offered.take().filter(|offered| *offered != at) {
+            events.violations.push(format!("{at:?} is applied with what was prepared for {offered:?}"));
+        }
         events.applied_early += u64::from(!self.history.is_durable(&mut events, id));
         events.members[self.member].unpublished.push(id);
         self.responses.extend(ticket.map(|ticket| (ticket, Ok(at.index))));
@@ -173,6 +220,7 @@ impl Apply for Machine {
     }
 
     fn apply_empty(&mut self, at: Position) {
+        self.offered = None;
         self.applied = at;
     }
 
@@ -186,7 +234,22 @@ impl Apply for Machine {
 
     fn leadership_changed(&mut self, _: Leadership) {}
 
+    fn concurrent_work(&self) -> Option<Arc<dyn ConcurrentWork>> {
+        Some(Arc::clone(&self.work) as _)
+    }
+
+    fn offer_prepared(&mut self, prepared: Prepared) {
+        let (first, preparer) = *prepared.downcast::<(Position, ThreadId)>().unwrap();
+        self.offered = Some(first);
+        self.history.events().prepared_elsewhere += u64::from(preparer != thread::current().id());
+    }
+
     fn publish_batch(&mut self, progress: Progress) {
+        self.publish_unfinished(progress);
+        self.work.finish();
+    }
+
+    fn publish_unfinished(&mut self, progress: Progress) {
         let mut events = self.history.events();
         if events.members[self.member].has_failed {
             events.violations.push(format!("{progress:?} is published after the failure"));
@@ -199,7 +262,8 @@ impl Apply for Machine {
         }
         events.members[self.member].published_index = progress.applied;
         drop(events);
-        self.responses.drain(..).for_each(|(id, result)| self.history.respond(id, result));
+        let batch = (std::mem::take(&mut self.responses), thread::current().id());
+        self.work.unfinished.lock().unwrap().push_back(batch);
     }
 }
 
@@ -244,7 +308,7 @@ impl Snapshots for Machine {
 
 impl Maintain for Machine {
     fn run_maintenance(&mut self) -> Maintenance {
-        shuttle::thread::yield_now();
+        thread::yield_now();
         Maintenance::default()
     }
 

@@ -26,15 +26,20 @@ use crate::simulation::check;
 
 const SINGLE_MEMBER_SEEDS: u64 = 2000;
 const THREE_MEMBER_SEEDS: u64 = 300;
+const MANY_LOOPS_SEEDS: u64 = 60;
 
 /// Runs the selected seeds. Returns how many runs took each rare path, unless the selection is too small to tell.
-fn explore(members: usize, default_seeds: u64) -> Option<BTreeMap<&'static str, u64>> {
+fn explore(
+    draw: fn(u64, usize) -> Scenario,
+    members: usize,
+    default_seeds: u64,
+) -> Option<BTreeMap<&'static str, u64>> {
     let number = |name| std::env::var(name).ok().map(|value| value.parse::<u64>().unwrap());
     let first = number("GRAVEN_SIM_FIRST").unwrap_or(0);
     let count = number("GRAVEN_SIM_SEEDS").unwrap_or(default_seeds);
     let mut runs_by_path = BTreeMap::new();
     for seed in first..first + count {
-        let scenario = Scenario::random(seed, members);
+        let scenario = draw(seed, members);
         match scenario.run(seed) {
             Ok(paths) => paths.into_iter().for_each(|path| *runs_by_path.entry(path).or_default() += 1),
             Err(why) => panic!("GRAVEN_SIM_FIRST={seed} GRAVEN_SIM_SEEDS=1: {why}\n{scenario:?}"),
@@ -46,17 +51,39 @@ fn explore(members: usize, default_seeds: u64) -> Option<BTreeMap<&'static str, 
 
 #[test]
 fn schedules_of_a_single_member() {
-    let paths = explore(1, SINGLE_MEMBER_SEEDS);
+    let paths = explore(Scenario::random, 1, SINGLE_MEMBER_SEEDS);
     assert!(paths.is_none_or(|paths| paths.len() == 8), "every rare path is taken");
 }
 
 #[test]
 fn schedules_of_three_members() {
-    if let Some(paths) = explore(3, THREE_MEMBER_SEEDS) {
+    if let Some(paths) = explore(Scenario::random, 3, THREE_MEMBER_SEEDS) {
         assert!(paths.contains_key("several writes are in flight") && paths.contains_key("a write fails"));
         assert!(!paths.contains_key("an event loop completes a proposal"), "it would wait for the peers");
         assert!(!paths.contains_key("an entry is applied early"), "another leader could replace it");
     }
+}
+
+#[test]
+fn schedules_of_sixteen_event_loops() {
+    if let Some(paths) = explore(Scenario::with_many_loops, 1, MANY_LOOPS_SEEDS) {
+        assert!(paths.contains_key("another worker prepares entries"));
+        assert!(paths.contains_key("another worker finishes a batch"));
+    }
+    explore(Scenario::with_many_loops, 3, MANY_LOOPS_SEEDS / 4);
+}
+
+#[test]
+fn planted_faults_of_many_event_loops_are_found() {
+    use DriverFault::{BufferWakesNoWorker, LosesFinishing, OffersOtherPreparation};
+    let is_missed = |fault: &DriverFault| {
+        plant_fault(Some((*fault).into()));
+        (0..5 * MANY_LOOPS_SEEDS).all(|seed| Scenario::with_many_loops(seed, 1).run(seed).is_ok())
+    };
+    let missed: Vec<_> =
+        [BufferWakesNoWorker, LosesFinishing, OffersOtherPreparation].into_iter().filter(is_missed).collect();
+    plant_fault(None);
+    assert_eq!(missed, []);
 }
 
 #[test]

@@ -16,6 +16,8 @@ use crate::{RejectReason, Status};
 /// No other part of the log has eight equal bytes of this value or the following ones.
 pub(super) const FIRST_ID: RequestId = 100;
 const MAX_REQUESTS_PER_CALLER: u8 = 5;
+const EVENT_LOOPS: u8 = 16;
+const REQUESTS_PER_LOOP: u8 = 9;
 
 #[derive(Clone, Debug)]
 pub(super) struct Scenario {
@@ -70,6 +72,25 @@ impl Scenario {
             stops_after: random.random_bool(0.4).then(|| random.random_range(0..100)),
             is_killed: random.random_bool(0.15),
         }
+    }
+
+    /// Like `random`, with many event loops, whose batches are large enough to be prepared and finished by other workers.
+    pub(super) fn with_many_loops(seed: u64, members: usize) -> Scenario {
+        let random = &mut ChaCha8Rng::seed_from_u64(seed);
+        let mut request = |id| Request {
+            id,
+            route: *[None, Some(Route::Worker)]
+                .choose(random)
+                .filter(|_| random.random_bool(0.1))
+                .unwrap_or(&Some(Route::Buffer)),
+            bytes: *[40, 400].choose(random).unwrap(),
+            is_awaited: random.random_bool(0.1),
+        };
+        let first_ids = (0..EVENT_LOOPS).map(|number| FIRST_ID + number * REQUESTS_PER_LOOP);
+        let callers =
+            first_ids.map(|first| (first..first + REQUESTS_PER_LOOP).map(&mut request).collect()).collect();
+        let scenario = Scenario::random(seed, members);
+        Scenario { callers, stops_after: scenario.stops_after.map(|yields| 5 * yields), ..scenario }
     }
 
     pub(super) fn run(&self, seed: u64) -> Result<Coverage, String> {
@@ -230,7 +251,12 @@ impl Scenario {
                 self.fault.is_none() && requests().any(|request| !events.accepted.contains_key(&request.id)),
             ),
         ];
-        paths.into_iter().filter(|(_, is_taken)| *is_taken).map(|(path, _)| path).collect()
+        let concurrent = [
+            ("another worker prepares entries", events.prepared_elsewhere > 0),
+            ("another worker finishes a batch", events.finished_elsewhere > 0),
+        ];
+        let concurrent = concurrent.into_iter().filter(|_| self.callers.len() == usize::from(EVENT_LOOPS));
+        paths.into_iter().chain(concurrent).filter(|(_, is_taken)| *is_taken).map(|(path, _)| path).collect()
     }
 }
 
@@ -250,7 +276,18 @@ fn random_requests(random: &mut ChaCha8Rng, caller: u8) -> Vec<Request> {
 }
 
 fn send_requests(caller: &Caller, requests: &[Request]) {
-    for &Request { id, route, bytes, is_awaited } in requests {
+    let mut turn = Vec::new();
+    for (number, &Request { id, route, bytes, is_awaited }) in requests.iter().enumerate() {
+        if route == Some(Route::Buffer) {
+            turn.push((id, bytes));
+            if is_awaited || requests.get(number + 1).is_none_or(|next| next.route != route) {
+                caller.propose_all(&std::mem::take(&mut turn));
+            }
+            if is_awaited {
+                caller.history.wait_for_response(id);
+            }
+            continue;
+        }
         match route.map(|route| caller.propose(id, bytes, route)) {
             None => caller.read(id),
             Some(Ok(_)) => {}
