@@ -1,6 +1,6 @@
 //! The driver, which runs the raft core of one member on a pool of workers (`pool.rs`).
 //!
-//! Its own thread runs no job: it ticks, keeps deadlines, and stops the member.
+//! Its own thread runs no job: it ticks, keeps deadlines, starts and ends workers, and stops the member.
 
 mod cpu_time;
 mod jobs;
@@ -8,13 +8,15 @@ mod pool;
 #[cfg(test)]
 pub(crate) mod tests;
 mod ticker;
+mod workers;
 
 use std::fmt;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use self::pool::{Pool, WORKERS};
+use self::pool::{MAX_WORKERS, Pool};
 use self::ticker::Ticker;
+use self::workers::Workers;
 use crate::config::{Config, FailStop};
 use crate::error::Error;
 use crate::queue::peer_inbox::PeerInbox;
@@ -86,10 +88,10 @@ impl<S: ReplicatedState> Driver<S> {
         let thread = spawn("replication".to_owned(), move || {
             let status = core.status.clone();
             let pool = Arc::new(Pool::new(core));
-            let mut timer = Timer { pool, workers: Vec::new(), stop: timer_stop, status };
-            if let Err(error) = timer.start_workers() {
-                timer.pool.halt(&mut timer.pool.lock(), error);
-            }
+            let runner: Weak<Pool<S>> = Arc::downgrade(&pool);
+            pool.queue.set_max_workers(MAX_WORKERS);
+            pool.queue.set_runner(runner);
+            let timer = Timer { pool, workers: Workers::default(), stop: timer_stop, status };
             timer.run(config.tick, &config.fail_stop)
         })?;
         Ok(Driver { proposer, reads, peers, status, stop, thread: Some(thread) })
@@ -145,22 +147,12 @@ impl<S: ReplicatedState> fmt::Debug for Driver<S> {
 /// The driver's own thread.
 struct Timer<S: ReplicatedState> {
     pool: Arc<Pool<S>>,
-    workers: Vec<JoinHandle<()>>,
+    workers: Workers,
     stop: Arc<OnceLock<Stop>>,
     status: Status,
 }
 
 impl<S: ReplicatedState> Timer<S> {
-    fn start_workers(&mut self) -> Result<(), Error> {
-        for worker in 0..WORKERS {
-            let pool = Arc::clone(&self.pool);
-            self.workers.push(spawn(format!("replication-{worker}"), move || pool.work(worker))?);
-        }
-        let pool: Weak<Pool<S>> = Arc::downgrade(&self.pool);
-        self.pool.queue.set_runner(pool);
-        Ok(())
-    }
-
     fn run(mut self, tick: Duration, fail_stop: &FailStop) -> Result<S, Error> {
         let pool = Arc::clone(&self.pool);
         let result = self.run_until_stopped(tick);
@@ -182,10 +174,13 @@ impl<S: ReplicatedState> Timer<S> {
     }
 
     /// Returns with the member halted.
-    fn run_until_stopped(&self, tick: Duration) -> Result<(), Error> {
-        let pool = &*self.pool;
+    fn run_until_stopped(&mut self, tick: Duration) -> Result<(), Error> {
+        let pool = &self.pool;
         let mut clock = Ticker::new(tick);
         loop {
+            if let Err(error) = self.workers.start_requested(pool) {
+                pool.halt(&mut pool.lock(), error);
+            }
             let stop = self.stop.get().copied();
             if stop.is_some() {
                 pool.queue.close(RejectReason::Stopped);
@@ -194,7 +189,8 @@ impl<S: ReplicatedState> Timer<S> {
             let mut slot = pool.lock();
             slot.is_halted |= stop == Some(Stop::Immediate);
             slot.core.iter_mut().for_each(|core| core.is_stopping = stop.is_some());
-            pool.step(&mut slot, clock.poll(sync::now(), &self.status));
+            let ticked = clock.poll(sync::now(), &self.status);
+            pool.step(&mut slot, ticked);
             if slot.is_halted {
                 return slot.failure.take().map_or(Ok(()), Err);
             }
@@ -203,7 +199,11 @@ impl<S: ReplicatedState> Timer<S> {
                 slot.is_halted = true;
                 return finished;
             }
+            let has_peers = slot.core.as_ref().is_some_and(|core| !core.is_only_member());
             pool.leave(slot, false);
+            if ticked {
+                self.workers.end_idle(pool, has_peers);
+            }
             let wakes = pool.queue.arm_timer(clock.due - pool.started);
             sync::park_timeout(wakes.saturating_sub(pool.elapsed()));
         }
@@ -216,8 +216,7 @@ impl<S: ReplicatedState> Timer<S> {
         slot.core.iter().for_each(|core| core.local_reads.permit(false));
         drop(slot);
         self.pool.queue.end();
-        // A worker has already reported its panic.
-        self.workers.drain(..).for_each(|worker| _ = worker.join());
+        self.workers.join_all();
     }
 }
 

@@ -29,7 +29,7 @@ use crate::sync::{self, Mutex, MutexGuard, Thread};
 use crate::transport::Flush;
 
 /// One for each write in flight, one for apply, those before and after it, and one that is always free for raft.
-pub(super) const WORKERS: usize = wal::MAX_WRITES_IN_FLIGHT + 1 + (MAX_PREPARING + 1) + 1;
+pub(super) const MAX_WORKERS: usize = wal::MAX_WRITES_IN_FLIGHT + 1 + (MAX_PREPARING + 1) + 1;
 
 pub(super) struct Pool<S: ReplicatedState> {
     slot: Mutex<Slot<S>>,
@@ -229,10 +229,9 @@ impl<S: ReplicatedState> Pool<S> {
         jobs.filter(|jobs| !jobs.is_empty())
     }
 
-    /// The loop of a worker.
+    /// The loop of a worker, which is active when it starts.
     pub(super) fn work(&self, worker: usize) {
         let _guard = HaltOnPanic(self);
-        self.queue.enter();
         loop {
             let mut slot = self.lock();
             self.step(&mut slot, false);

@@ -3,16 +3,17 @@
 //! A thread is *active* from `enter` to `leave`: it will look at the inputs before it goes away. A caller that adds an
 //! input while no thread is active wakes a worker, or becomes active itself. The last thread to leave does the same for
 //! inputs that came meanwhile. One lock covers the inputs and the count, so a wake-up is never lost and never sent while
-//! a thread is active.
+//! a thread is active. If no worker is idle, the timer thread starts one, which counts as active from the request on.
 //!
 //! Raft can ask for some inputs to be *held*: they wake no thread, because another step follows soon and takes them as
 //! one batch. If that step is not certain, the hold has a deadline, which the timer thread keeps.
 
-use std::mem;
 use std::time::Duration;
+use std::{iter, mem};
 
 use mutants::fault;
 
+use super::idle_workers::{IdleWorkers, WorkerState};
 use crate::due::Due;
 use crate::sync::{Mutex, MutexGuard, Thread, current, park};
 
@@ -40,15 +41,16 @@ pub(crate) struct Request<H> {
     pub(crate) due: Due,
 }
 
-/// The thread to wake. It is returned so that the caller can first release raft's lock.
+/// The threads to wake. They are returned so that the caller can first release raft's lock.
 #[must_use]
-pub(crate) struct Wakeup(Option<Thread>);
+pub(crate) struct Wakeup {
+    worker: Option<Thread>,
+    timer: Option<Thread>,
+}
 
 impl Wakeup {
     pub(crate) fn send(self) {
-        if let Some(thread) = self.0 {
-            thread.unpark();
-        }
+        self.worker.iter().chain(&self.timer).for_each(Thread::unpark);
     }
 }
 
@@ -61,8 +63,7 @@ struct Shared<G: Input, C> {
     inputs: G,
     request: Request<G::Hold>,
     active: usize,
-    /// The last one is woken first, because its caches are warm.
-    idle: Vec<(usize, Thread)>,
+    workers: IdleWorkers,
     /// The timer thread while it sleeps, and when it wakes up by itself.
     timer: Option<(Thread, Duration)>,
     closed: Option<C>,
@@ -74,15 +75,17 @@ impl<G: Input, C> Shared<G, C> {
         self.inputs.due(self.request.hold).min(self.request.due)
     }
 
-    /// Makes sure that the next step takes place in time. If no worker is idle, one is about to enter.
+    /// Makes sure that the next step takes place in time. If no worker is idle and none may start, one is about to enter.
     fn schedule(&mut self) -> Wakeup {
-        fault!(DriverFault::MissesDeadline, self.timer = None);
-        Wakeup(match self.due() {
-            _ if self.active > 0 => None,
-            Due::Now => self.idle.pop().map(|(_, thread)| thread).inspect(|_| self.active += 1),
-            Due::At(time) => self.timer.take_if(|(_, wakes)| time < *wakes).map(|(thread, _)| thread),
-            Due::Never => None,
-        })
+        let due = if self.active > 0 { Due::Never } else { self.due() };
+        let worker = if due == Due::Now { self.workers.pop() } else { None };
+        let starts_worker = due == Due::Now && worker.is_none() && self.workers.request();
+        self.active += usize::from(worker.is_some() || starts_worker);
+        fault!(DriverFault::StartsNoWorker, let starts_worker = false);
+        fault!(DriverFault::MissesDeadline, let due = Due::Never);
+        let is_late = |wakes: Duration| matches!(due, Due::At(time) if time < wakes);
+        let timer = self.timer.take_if(|(_, wakes)| starts_worker || is_late(*wakes));
+        Wakeup { worker, timer: timer.map(|(thread, _)| thread) }
     }
 }
 
@@ -92,7 +95,7 @@ impl<G: Input, C: Copy> Handoff<G, C> {
             inputs: G::default(),
             request: Request::default(),
             active: 0,
-            idle: Vec::new(),
+            workers: IdleWorkers::default(),
             timer: None,
             closed: None,
             has_ended: false,
@@ -155,26 +158,54 @@ impl<G: Input, C: Copy> Handoff<G, C> {
             return None;
         }
         shared.active -= 1;
-        shared.idle.push((worker, current()));
+        shared.workers.push(worker, current());
         Some(shared.schedule())
     }
 
     /// Parks an idle worker until it is active again. Returns false if it must exit instead.
     pub(crate) fn wait(&self, worker: usize) -> bool {
         loop {
-            let shared = self.shared();
-            if shared.has_ended || shared.idle.iter().all(|(idle, _)| *idle != worker) {
-                return !shared.has_ended;
+            let mut shared = self.shared();
+            let state = shared.workers.take_state(worker);
+            if shared.has_ended || state != WorkerState::Idle {
+                return !shared.has_ended && state == WorkerState::Active;
             }
             drop(shared);
             park();
         }
     }
 
+    /// Until this is called, no worker is requested.
+    pub(crate) fn set_max_workers(&self, count: usize) {
+        self.shared().workers.max_count = count;
+    }
+
+    /// The number of workers that the timer thread must start now. They are active already.
+    pub(crate) fn take_requested_workers(&self) -> usize {
+        mem::take(&mut self.shared().workers.requested)
+    }
+
+    /// Leaves in place of a requested worker.
+    pub(crate) fn worker_not_started(&self) -> Wakeup {
+        let mut shared = self.shared();
+        shared.workers.count -= 1;
+        shared.workers.is_start_blocked = true;
+        shared.active -= 1;
+        shared.schedule()
+    }
+
+    /// Lets the workers exit that have been idle since the last call, as far as `min_count` remain. Returns them.
+    pub(crate) fn end_idle_workers(&self, min_count: usize) -> Vec<usize> {
+        let ended = self.shared().workers.end_unused(min_count);
+        ended.iter().for_each(|(_, thread)| thread.unpark());
+        ended.into_iter().map(|(worker, _)| worker).collect()
+    }
+
     /// Registers the timer thread, and returns until when it may park: `latest`, or an earlier deadline.
     pub(crate) fn arm_timer(&self, latest: Duration) -> Duration {
         let mut shared = self.shared();
         let wakes = match shared.due() {
+            _ if shared.workers.requested > 0 => Duration::ZERO,
             Due::At(time) => time.min(latest),
             Due::Now | Due::Never => latest,
         };
@@ -191,10 +222,11 @@ impl<G: Input, C: Copy> Handoff<G, C> {
     pub(crate) fn end(&self) {
         let mut shared = self.shared();
         shared.has_ended = true;
-        let (left, idle) = (mem::take(&mut shared.inputs), mem::take(&mut shared.idle));
+        let left = mem::take(&mut shared.inputs);
+        let idle: Vec<_> = iter::from_fn(|| shared.workers.pop()).collect();
         // Destructors may run arbitrary code, so drop outside the lock.
         drop(shared);
         drop(left);
-        idle.into_iter().for_each(|(_, thread)| thread.unpark());
+        idle.iter().for_each(Thread::unpark);
     }
 }

@@ -5,6 +5,7 @@
 
 pub(crate) mod buffer;
 pub(crate) mod handoff;
+mod idle_workers;
 pub(crate) mod peer_inbox;
 pub(crate) mod proposer;
 

@@ -30,4 +30,6 @@ pub enum DriverFault {
     OffersOtherPreparation,
     /// The apply stage leaves a published batch to another worker, and does not ask for one.
     LosesFinishing,
+    /// The timer is not woken to start a worker that was requested.
+    StartsNoWorker,
 }

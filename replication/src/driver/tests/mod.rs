@@ -104,6 +104,7 @@ fn planted_faults_are_found() {
         (DriverFault::LosesStateMachine.into(), 1),
         (DriverFault::ReversesBatches.into(), 1),
         (DriverFault::SkipsFlush.into(), 3),
+        (DriverFault::StartsNoWorker.into(), 1),
         (Mutant::AnsweredBeforeDurable.into(), 1),
         (Mutant::LogNotSynced.into(), 3),
     ];
@@ -140,6 +141,28 @@ fn with_idle_member(test: fn(&Cluster, &Caller) -> Result<(), String>) {
         };
         scheduler::run(seed, run).flatten().unwrap_or_else(|why| panic!("seed {seed}: {why}"));
     }
+}
+
+fn tick_times(count: u32) {
+    for _ in 0..count {
+        scheduler::tick();
+        scheduler::wait_until_idle();
+    }
+}
+
+#[test]
+fn an_idle_member_keeps_one_worker() {
+    with_idle_member(|_, caller| {
+        for ids in [FIRST_ID..FIRST_ID + 8, FIRST_ID + 8..FIRST_ID + 16] {
+            for id in ids.clone() {
+                check!(caller.propose(id, 40, Route::Worker).is_ok(), "proposal {id} is rejected");
+            }
+            ids.for_each(|id| caller.history.wait_for_response(id));
+            tick_times(12);
+            check!(scheduler::threads() == 2, "{} threads with the timer", scheduler::threads());
+        }
+        Ok(())
+    });
 }
 
 fn has_inline_response(caller: &Caller, id: u8) -> bool {

@@ -24,6 +24,7 @@ const MAX_SWITCHES: usize = 200_000;
 thread_local! {
     static NOW: Cell<Instant> = Cell::new(Instant::now());
     static CPU_TIME: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+    static THREADS: Cell<usize> = const { Cell::new(0) };
     static WAITING_FOR_TICK: RefCell<Vec<Thread>> = const { RefCell::new(Vec::new()) };
     static WAITING_FOR_IDLE: Cell<Option<TaskId>> = const { Cell::new(None) };
 }
@@ -35,6 +36,7 @@ pub(crate) fn run<R: Send + 'static>(
 ) -> Result<R, String> {
     WAITING_FOR_TICK.take();
     WAITING_FOR_IDLE.take();
+    THREADS.take();
     let mut config = shuttle::Config::new();
     config.stack_size = 1 << 20;
     config.max_steps = shuttle::MaxSteps::FailAfter(MAX_SWITCHES);
@@ -59,7 +61,17 @@ pub(crate) fn spawn<R: Send + 'static>(
     name: String,
     run: impl FnOnce() -> R + Send + 'static,
 ) -> io::Result<JoinHandle<R>> {
-    shuttle::thread::Builder::new().name(name).spawn(run)
+    THREADS.set(THREADS.get() + 1);
+    shuttle::thread::Builder::new().name(name).spawn(move || {
+        let result = run();
+        THREADS.set(THREADS.get() - 1);
+        result
+    })
+}
+
+/// The number of the drivers' threads that have not ended.
+pub(super) fn threads() -> usize {
+    THREADS.get()
 }
 
 pub(crate) fn now() -> Instant {
