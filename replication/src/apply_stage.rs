@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use mutants::fault;
 
@@ -46,6 +47,8 @@ pub(crate) struct ApplyStage<S: ReplicatedState> {
     pub(crate) result: Result<Option<Maintenance>, Error>,
     /// Its maintenance has asked for an erasure of the log.
     pub(crate) erases_log: bool,
+    /// Set if the last run had maintenance.
+    pub(crate) maintenance_delay: Option<Duration>,
     pub(crate) work: Option<Arc<dyn ConcurrentWork>>,
     /// The entries before this index have been prepared, or need not be.
     prepared_before: u64,
@@ -155,6 +158,7 @@ impl<S: ReplicatedState> ApplyStage<S> {
             batch: ApplyBatch::default(),
             result: Ok(None),
             erases_log: false,
+            maintenance_delay: None,
             prepared_before: 0,
             queue,
             status,
@@ -165,7 +169,9 @@ impl<S: ReplicatedState> ApplyStage<S> {
     pub(crate) fn run(&mut self, thread: &mut dyn StageThread) {
         self.result = self.try_run(thread);
         self.batch.preparations.clear();
-        self.erases_log = matches!(self.result, Ok(Some(_))) && self.state.take_log_erasure_request();
+        let has_maintained = matches!(self.result, Ok(Some(_)));
+        self.erases_log = has_maintained && self.state.take_log_erasure_request();
+        self.maintenance_delay = has_maintained.then(|| self.state.maintenance_delay());
     }
 
     fn try_run(&mut self, thread: &mut dyn StageThread) -> Result<Option<Maintenance>, Error> {

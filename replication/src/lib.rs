@@ -25,6 +25,7 @@
 //! | serving followers from the log on disk | `raft_core/catch_up.rs`, `node/stored.rs`, `storage/reads.rs` |
 //! | snapshots, leader transfer | `raft_core/snapshots.rs`, `raft_core/leader_transfer.rs` |
 //! | full disks, members that cannot keep up | `storage/space.rs`, `raft_core/quorum_space.rs`, `raft_core/lag.rs` |
+//! | an idle member | `raft_core/idle.rs`, `driver/workers.rs` |
 //! | bootstrap and replay | `startup/` |
 //!
 //! Invariants, which make a crash at any point harmless:

@@ -270,7 +270,7 @@ pub trait Snapshots {
 
 /// Stores the state, and receives notifications about the log.
 pub trait Maintain {
-    /// Runs one step of compaction or checkpointing, after each batch and each tick. Only this method may change the
+    /// Runs one step of compaction or checkpointing, after each batch and most ticks. Only this method may change the
     /// stored state, and it is not called until the whole log has been verified.
     fn run_maintenance(&mut self) -> Maintenance;
 

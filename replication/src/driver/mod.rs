@@ -177,6 +177,7 @@ impl<S: ReplicatedState> Timer<S> {
     fn run_until_stopped(&mut self, tick: Duration) -> Result<(), Error> {
         let pool = &self.pool;
         let mut clock = Ticker::new(tick);
+        let mut skipped = 0;
         loop {
             if let Err(error) = self.workers.start_requested(pool) {
                 pool.halt(&mut pool.lock(), error);
@@ -189,6 +190,7 @@ impl<S: ReplicatedState> Timer<S> {
             let mut slot = pool.lock();
             slot.is_halted |= stop == Some(Stop::Immediate);
             slot.core.iter_mut().for_each(|core| core.is_stopping = stop.is_some());
+            slot.core.iter_mut().for_each(|core| core.skip_ticks(skipped));
             let ticked = clock.poll(sync::now(), &self.status);
             pool.step(&mut slot, ticked);
             if slot.is_halted {
@@ -204,8 +206,9 @@ impl<S: ReplicatedState> Timer<S> {
             if ticked {
                 self.workers.end_idle(pool, has_peers);
             }
-            let wakes = pool.queue.arm_timer(clock.due - pool.started);
-            sync::park_timeout(wakes.saturating_sub(pool.elapsed()));
+            let sleep = pool.queue.arm_timer(clock.due - pool.started, tick);
+            sync::park_timeout(sleep.until.saturating_sub(pool.elapsed()));
+            skipped = clock.skip(sync::now(), sleep.idle_ticks);
         }
     }
 

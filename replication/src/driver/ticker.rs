@@ -17,6 +17,14 @@ impl Ticker {
         Ticker { interval, due: sync::now() + interval }
     }
 
+    /// Leaves out up to `max_count` ticks that are due, and returns their number.
+    pub(super) fn skip(&mut self, now: Instant, max_count: u32) -> u32 {
+        let Some(late) = now.checked_duration_since(self.due) else { return 0 };
+        let count = (late.as_nanos() / self.interval.as_nanos().max(1) + 1).min(max_count.into()) as u32;
+        self.due += self.interval * count;
+        count
+    }
+
     /// Whether a tick is due. Returns at most one tick per call.
     pub(super) fn poll(&mut self, now: Instant, status: &Status) -> bool {
         let Some(late) = now.checked_duration_since(self.due) else { return false };
@@ -49,5 +57,7 @@ mod tests {
         assert_eq!(due, [false, true, false, true, true, false, true]);
         assert_eq!(status.late_heartbeats(), 2);
         assert_eq!(ticks.due, at(1200));
+        assert_eq!([1199, 1450, 1450, 9000].map(|millis| ticks.skip(at(millis), 5)), [0, 3, 0, 5]);
+        assert_eq!(ticks.due, at(2000));
     }
 }

@@ -39,6 +39,16 @@ pub(crate) struct Request<H> {
     pub(crate) hold: H,
     /// The next step, apart from inputs.
     pub(crate) due: Due,
+    /// The coming ticks that the timer may skip.
+    pub(crate) idle_ticks: u32,
+}
+
+/// For how long the timer thread parks.
+#[derive(Clone, Copy)]
+pub(crate) struct Sleep {
+    pub(crate) until: Duration,
+    /// The ticks that it may skip meanwhile.
+    pub(crate) idle_ticks: u32,
 }
 
 /// The threads to wake. They are returned so that the caller can first release raft's lock.
@@ -64,8 +74,8 @@ struct Shared<G: Input, C> {
     request: Request<G::Hold>,
     active: usize,
     workers: IdleWorkers,
-    /// The timer thread while it sleeps, and when it wakes up by itself.
-    timer: Option<(Thread, Duration)>,
+    /// The timer thread while it sleeps.
+    timer: Option<(Thread, Sleep)>,
     closed: Option<C>,
     has_ended: bool,
 }
@@ -83,8 +93,12 @@ impl<G: Input, C> Shared<G, C> {
         self.active += usize::from(worker.is_some() || starts_worker);
         fault!(DriverFault::StartsNoWorker, let starts_worker = false);
         fault!(DriverFault::MissesDeadline, let due = Due::Never);
-        let is_late = |wakes: Duration| matches!(due, Due::At(time) if time < wakes);
-        let timer = self.timer.take_if(|(_, wakes)| starts_worker || is_late(*wakes));
+        let idle_ticks = self.request.idle_ticks;
+        fault!(DriverFault::TicksStayOff, let idle_ticks = u32::MAX);
+        let is_too_long = |sleep: Sleep| {
+            idle_ticks < sleep.idle_ticks || matches!(due, Due::At(time) if time < sleep.until)
+        };
+        let timer = self.timer.take_if(|(_, sleep)| starts_worker || is_too_long(*sleep));
         Wakeup { worker, timer: timer.map(|(thread, _)| thread) }
     }
 }
@@ -201,16 +215,20 @@ impl<G: Input, C: Copy> Handoff<G, C> {
         ended.into_iter().map(|(worker, _)| worker).collect()
     }
 
-    /// Registers the timer thread, and returns until when it may park: `latest`, or an earlier deadline.
-    pub(crate) fn arm_timer(&self, latest: Duration) -> Duration {
+    /// Registers the timer thread. It may park until the next tick that raft needs, or an earlier deadline.
+    pub(crate) fn arm_timer(&self, next_tick: Duration, interval: Duration) -> Sleep {
         let mut shared = self.shared();
-        let wakes = match shared.due() {
+        // Only a tick ends idle workers.
+        let idle_ticks = if shared.workers.count > 1 { 0 } else { shared.request.idle_ticks };
+        let latest = next_tick + interval * idle_ticks;
+        let until = match shared.due() {
             _ if shared.workers.requested > 0 => Duration::ZERO,
             Due::At(time) => time.min(latest),
             Due::Now | Due::Never => latest,
         };
-        shared.timer = Some((current(), wakes));
-        wakes
+        let sleep = Sleep { until, idle_ticks };
+        shared.timer = Some((current(), sleep));
+        sleep
     }
 
     /// Rejects further inputs. Inputs already queued can still be taken.

@@ -37,7 +37,7 @@ pub(super) struct ApplyQueue<T> {
     pub(super) publishing: Option<Position>,
     /// The running batch shares its thread with the log, and ends soon.
     pub(super) is_running_short: bool,
-    /// Ticks since a batch last ended. Every tick asks for one.
+    /// Ticks since a batch last ended. Every tick asks for one, unless the member is idle.
     pub(super) stalled_ticks: u64,
 }
 
@@ -213,6 +213,9 @@ impl<S: ReplicatedState> RaftCore<S> {
         if may_maintain && !self.is_stopping && (mem::take(&mut self.apply.needs_maintenance) || publishes) {
             batch.maintain = Some(self.durable_commit());
         }
+        if publishes || batch.maintain.is_some() {
+            self.idle.on_batch(batch.maintain);
+        }
     }
 
     fn plan_early(&mut self, batch: &mut ApplyBatch<S::Ticket>) {
@@ -290,6 +293,9 @@ impl<S: ReplicatedState> RaftCore<S> {
     /// Takes back the stage after it has run. The next step completes the reads that waited for it.
     pub(crate) fn complete_apply(&mut self, mut stage: Box<ApplyStage<S>>) -> Result<(), Error> {
         let result = mem::replace(&mut stage.result, Ok(None));
+        if let Some(delay) = stage.maintenance_delay.take() {
+            self.idle.on_maintenance(delay);
+        }
         if mem::take(&mut stage.erases_log) {
             self.storage.begin_erasure();
         }

@@ -53,7 +53,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             self.deferred.due(self.now)
         };
         let hold = Hold { proposals, reads: self.reads.due(self.now) };
-        Request { hold, due: due.min(self.read_index_due()) }
+        Request { hold, due: due.min(self.read_index_due()), idle_ticks: self.idle_ticks() }
     }
 
     /// When the queued reads get their ReadIndex request.

@@ -5,7 +5,7 @@
 //! state machine (`apply`, `concurrent`, `snapshots`), whose results come back before a later step. `resend` carries requests across
 //! a change of leader. `reject` fails requests that cannot complete, `lag` all requests of a member that cannot keep
 //! up, and `cancel` those whose callers have left. `divergence` stops a member whose history is not the leader's.
-//! `catch_up` serves followers from the log on disk.
+//! `catch_up` serves followers from the log on disk, and `idle` skips ticks without work.
 //! Every step ends with the assertions in `invariants`.
 
 mod apply;
@@ -17,6 +17,7 @@ mod deferred;
 mod distance;
 mod divergence;
 mod forward;
+mod idle;
 mod invariants;
 mod lag;
 mod leader_transfer;
@@ -40,6 +41,7 @@ use self::catch_up::CatchUp;
 use self::concurrent::ConcurrentJobs;
 use self::deferred::DeferredMessages;
 use self::distance::Distances;
+use self::idle::IdleTimer;
 use self::lag::LagTracker;
 use self::leader_transfer::TransferTimers;
 use self::quorum_space::QuorumSpace;
@@ -82,6 +84,7 @@ pub(crate) struct RaftCore<S: ReplicatedState> {
     space: SpaceBudget,
     quorum_space: QuorumSpace,
     lag: LagTracker,
+    idle: IdleTimer,
     /// `None` if followers are served only from memory.
     catch_up: Option<CatchUp>,
     transfers: TransferTimers,
@@ -207,6 +210,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             space: SpaceBudget::new(config.wal.segment_bytes, election_ticks),
             quorum_space: QuorumSpace::default(),
             lag: LagTracker::default(),
+            idle: IdleTimer::new(config.tick),
             catch_up: transport.disk_catch_up().map(|limits| CatchUp::new(limits, config)),
             transfers: TransferTimers::default(),
             node,
@@ -290,7 +294,7 @@ impl<S: ReplicatedState> RaftCore<S> {
     ) -> Result<(), Error> {
         self.now = now;
         if ticked {
-            self.on_tick();
+            self.on_tick()?;
         }
         if ticked || !inputs.is_empty() {
             self.storage.retry();
@@ -324,6 +328,9 @@ impl<S: ReplicatedState> RaftCore<S> {
             tracing::info!(index = self.applied.index, "recovered all acknowledged entries; voting again");
         }
         self.status.cells().reads_pending.store(self.reads.len() as u64, Ordering::Relaxed);
+        if self.idle_ticks() > 0 {
+            self.publish_log_stats();
+        }
         self.assert_invariants(inputs);
         Ok(())
     }
@@ -345,15 +352,15 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
     }
 
-    fn on_tick(&mut self) {
+    fn on_tick(&mut self) -> Result<(), Error> {
         self.tick += 1;
         self.node.tick();
         self.storage.tick();
         self.space.tick();
         self.deferred.tick();
         self.distances.tick(|member| self.node.membership().voters.contains(&member));
-        self.apply.stalled_ticks += 1;
-        (self.apply.needs_maintenance, self.needs_trim) = (true, true);
+        self.maintain_unless_idle()?;
+        self.needs_trim = true;
         self.update_space_state();
         self.measure_lag();
         self.publish_log_stats();
@@ -365,6 +372,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.transfer_if_stalled();
         self.transfer_if_unwritable();
         self.step_down_if_commit_is_blocked();
+        Ok(())
     }
 
     fn publish_log_stats(&self) {

@@ -32,4 +32,6 @@ pub enum DriverFault {
     LosesFinishing,
     /// The timer is not woken to start a worker that was requested.
     StartsNoWorker,
+    /// The timer of an idle member is not woken when work comes.
+    TicksStayOff,
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::time::Duration;
 
 use bytes::Bytes;
 use fake_disk::Disk;
@@ -52,6 +53,9 @@ pub(super) struct MemberEvents {
     pub(super) unpublished: Vec<RequestId>,
     /// The state machine knows that storage has failed.
     pub(super) has_failed: bool,
+    pub(super) maintenance_runs: u64,
+    /// What `maintenance_delay` returns.
+    pub(super) maintenance_delay: Duration,
     /// Calls of `Config::fail_stop`.
     pub(super) fail_stops: u32,
 }
@@ -309,7 +313,12 @@ impl Snapshots for Machine {
 impl Maintain for Machine {
     fn run_maintenance(&mut self) -> Maintenance {
         thread::yield_now();
+        self.history.events().members[self.member].maintenance_runs += 1;
         Maintenance::default()
+    }
+
+    fn maintenance_delay(&self) -> Duration {
+        self.history.events().members[self.member].maintenance_delay
     }
 
     fn storage_failed(&mut self, _: &Error) {

@@ -121,25 +121,33 @@ fn planted_faults_are_found() {
     assert_eq!(missed, []);
 }
 
-/// Runs `test` on an idle single member, under several schedules.
-fn with_idle_member(test: fn(&Cluster, &Caller) -> Result<(), String>) {
-    let setup = Setup {
-        members: 1,
-        write_depth: 1,
-        write_latency: Duration::ZERO,
-        has_async_writes: true,
-        shares_thread: true,
-        applies_early: true,
-        is_detached: true,
-        has_flusher: true,
+const IDLE_MEMBER: Setup = Setup {
+    members: 1,
+    write_depth: 1,
+    write_latency: Duration::ZERO,
+    has_async_writes: true,
+    shares_thread: true,
+    applies_early: true,
+    is_detached: true,
+    has_flusher: true,
+};
+
+/// Gets a caller of the first member, which leads.
+type IdleTest = fn(&Cluster, &Caller) -> Result<(), String>;
+
+fn run_idle(setup: Setup, seed: u64, test: IdleTest) -> Result<(), String> {
+    let run = move || {
+        let cluster = Cluster::start(setup);
+        scheduler::wait_until_idle();
+        test(&cluster, &cluster.caller(0))
     };
+    scheduler::run(seed, run).flatten()
+}
+
+/// Runs `test` on an idle single member, under several schedules.
+fn with_idle_member(test: IdleTest) {
     for seed in 0..20 {
-        let run = move || {
-            let cluster = Cluster::start(setup);
-            scheduler::wait_until_idle();
-            test(&cluster, &cluster.caller(0))
-        };
-        scheduler::run(seed, run).flatten().unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+        run_idle(IDLE_MEMBER, seed, test).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
     }
 }
 
@@ -162,6 +170,52 @@ fn an_idle_member_keeps_one_worker() {
             check!(scheduler::threads() == 2, "{} threads with the timer", scheduler::threads());
         }
         Ok(())
+    });
+}
+
+fn ticks_stop_until_work_comes(_: &Cluster, caller: &Caller) -> Result<(), String> {
+    let runs = || caller.history.events().members[0].maintenance_runs;
+    caller.history.events().members[0].maintenance_delay = Duration::MAX;
+    for (id, route) in (FIRST_ID..).zip([Route::Worker, Route::EventLoop]) {
+        let before = runs();
+        tick_times(110);
+        check!(runs() <= before + 2, "{} runs of maintenance", runs() - before);
+        check!(scheduler::ticking_timers() == 0, "the timer ticks without work");
+        check!(caller.propose(id, 40, route).is_ok(), "the proposal is rejected");
+        scheduler::wait_until_idle();
+        check!(scheduler::ticking_timers() == 1, "no tick will seal the log");
+    }
+    Ok(())
+}
+
+#[test]
+fn an_idle_single_member_does_not_tick() {
+    with_idle_member(ticks_stop_until_work_comes);
+    plant_fault(Some(DriverFault::TicksStayOff.into()));
+    let is_found = (0..20).any(|seed| run_idle(IDLE_MEMBER, seed, ticks_stop_until_work_comes).is_err());
+    plant_fault(None);
+    assert!(is_found);
+}
+
+#[test]
+fn the_ticks_of_an_idle_cluster_run_no_maintenance_before_it_is_due() {
+    let test = |cluster: &Cluster, _: &Caller| {
+        let runs =
+            || Vec::from_iter(cluster.history.events().members.iter().map(|member| member.maintenance_runs));
+        cluster
+            .history
+            .events()
+            .members
+            .iter_mut()
+            .for_each(|member| member.maintenance_delay = 9 * scheduler::TICK);
+        tick_times(1);
+        let before = runs();
+        tick_times(30);
+        check!(runs().into_iter().eq(before.iter().map(|runs| runs + 3)), "{before:?}, then {:?}", runs());
+        Ok(())
+    };
+    (0..5).for_each(|seed| {
+        assert_eq!(run_idle(Setup { members: 3, ..IDLE_MEMBER }, seed, test), Ok(()), "seed {seed}")
     });
 }
 

@@ -92,6 +92,10 @@ pub(crate) fn park_timeout(timeout: Duration) {
     if timeout < TICK / 2 {
         return sleep(timeout);
     }
+    if timeout > 2 * TICK {
+        // The timer skips ticks.
+        return park();
+    }
     WAITING_FOR_TICK.with_borrow_mut(|threads| threads.push(current()));
     park();
     WAITING_FOR_TICK.with_borrow_mut(|threads| threads.retain(|thread| thread.id() != current().id()));
@@ -108,6 +112,11 @@ pub(super) fn sleep(duration: Duration) {
 pub(super) fn tick() {
     NOW.set(now() + TICK);
     WAITING_FOR_TICK.take().iter().for_each(Thread::unpark);
+}
+
+/// The number of timers that the next tick wakes.
+pub(super) fn ticking_timers() -> usize {
+    WAITING_FOR_TICK.with_borrow(Vec::len)
 }
 
 /// Returns when every other thread is blocked or has ended. Only one thread may use it.
