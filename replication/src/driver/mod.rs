@@ -175,41 +175,57 @@ impl<S: ReplicatedState> Timer<S> {
 
     /// Returns with the member halted.
     fn run_until_stopped(&mut self, tick: Duration) -> Result<(), Error> {
-        let pool = &self.pool;
+        let pool = Arc::clone(&self.pool);
         let mut clock = Ticker::new(tick);
-        let mut skipped = 0;
+        let (mut skipped, mut must_step) = (0, true);
         loop {
-            if let Err(error) = self.workers.start_requested(pool) {
+            if let Err(error) = self.workers.start_requested(&pool) {
                 pool.halt(&mut pool.lock(), error);
             }
-            let stop = self.stop.get().copied();
-            if stop.is_some() {
-                pool.queue.close(RejectReason::Stopped);
-            }
-            pool.queue.enter();
-            let mut slot = pool.lock();
-            slot.is_halted |= stop == Some(Stop::Immediate);
-            slot.core.iter_mut().for_each(|core| core.is_stopping = stop.is_some());
-            slot.core.iter_mut().for_each(|core| core.skip_ticks(skipped));
-            let ticked = clock.poll(sync::now(), &self.status);
-            pool.step(&mut slot, ticked);
-            if slot.is_halted {
-                return slot.failure.take().map_or(Ok(()), Err);
-            }
-            if let Some(core) = slot.core.as_mut().filter(|core| core.is_stopping && core.is_idle()) {
-                let finished = core.finish();
-                slot.is_halted = true;
-                return finished;
-            }
-            let has_peers = slot.core.as_ref().is_some_and(|core| !core.is_only_member());
-            pool.leave(slot, false);
-            if ticked {
-                self.workers.end_idle(pool, has_peers);
+            // Under load, most deadlines have moved on by the time the timer wakes up.
+            if (must_step || self.stop.get().is_some() || pool.queue.needs_timer(pool.elapsed()))
+                && let Some(result) = self.step(&mut clock, skipped)
+            {
+                return result;
             }
             let sleep = pool.queue.arm_timer(clock.due - pool.started, tick);
             sync::park_timeout(sleep.until.saturating_sub(pool.elapsed()));
-            skipped = clock.skip(sync::now(), sleep.idle_ticks);
+            let now = sync::now();
+            skipped = clock.skip(now, sleep.idle_ticks);
+            must_step = skipped > 0 || clock.due <= now;
         }
+    }
+
+    /// Steps raft, after `skipped` ticks were left out. Returns the member's result if it has halted.
+    fn step(&mut self, clock: &mut Ticker, skipped: u32) -> Option<Result<(), Error>> {
+        let pool = &*self.pool;
+        let stop = self.stop.get().copied();
+        if stop.is_some() {
+            pool.queue.close(RejectReason::Stopped);
+        }
+        pool.queue.enter();
+        let mut slot = pool.lock();
+        slot.is_halted |= stop == Some(Stop::Immediate);
+        if let Some(core) = &mut slot.core {
+            core.is_stopping = stop.is_some();
+            core.skip_ticks(skipped);
+        }
+        let ticked = clock.poll(sync::now(), &self.status);
+        pool.step(&mut slot, ticked);
+        if slot.is_halted {
+            return Some(slot.failure.take().map_or(Ok(()), Err));
+        }
+        if let Some(core) = slot.core.as_mut().filter(|core| core.is_stopping && core.is_idle()) {
+            let finished = core.finish();
+            slot.is_halted = true;
+            return Some(finished);
+        }
+        let has_peers = slot.core.as_ref().is_some_and(|core| !core.is_only_member());
+        pool.leave(slot, false);
+        if ticked {
+            self.workers.end_idle(pool, has_peers);
+        }
+        None
     }
 
     fn join_workers(&mut self) {

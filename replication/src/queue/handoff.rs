@@ -215,6 +215,12 @@ impl<G: Input, C: Copy> Handoff<G, C> {
         ended.into_iter().map(|(worker, _)| worker).collect()
     }
 
+    /// Whether the timer thread must step raft although no tick is due: a deadline has come, or the member stops.
+    pub(crate) fn needs_timer(&self, now: Duration) -> bool {
+        let shared = self.shared();
+        shared.closed.is_some() || matches!(shared.due(), Due::At(time) if time <= now)
+    }
+
     /// Registers the timer thread. It may park until the next tick that raft needs, or an earlier deadline.
     pub(crate) fn arm_timer(&self, next_tick: Duration, interval: Duration) -> Sleep {
         let mut shared = self.shared();
