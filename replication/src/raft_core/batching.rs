@@ -12,6 +12,8 @@ use crate::state_machine::ReplicatedState;
 /// In a cluster, proposals wait at most this long after the previous batch. So neither a leader's slow disk nor a long
 /// round trip delays them.
 const MAX_HOLD: Duration = Duration::from_millis(1);
+/// With few cores, proposals also wait for the commit of this many entries. Fewer are not a sign of load.
+const MIN_UNCOMMITTED_TO_HOLD: u64 = 8;
 
 impl<S: ReplicatedState> RaftCore<S> {
     /// When waiting proposals may be appended or forwarded. With `Never`, the end of a job brings the next step.
@@ -24,7 +26,10 @@ impl<S: ReplicatedState> RaftCore<S> {
             let is_busy = self.storage.is_busy() || self.apply.is_running_short;
             return if is_busy { Due::Never } else { Due::Now };
         } else {
-            self.storage.is_busy() && self.node.commit() < self.node.last_index()
+            // On few cores, the messages and writes of another batch cost more than their overlap saves.
+            let uncommitted = self.node.last_index() - self.node.commit();
+            let is_loaded = self.shares_thread && uncommitted >= MIN_UNCOMMITTED_TO_HOLD;
+            is_loaded || (uncommitted > 0 && self.storage.is_busy())
         };
         let deadline = self.last_proposed + MAX_HOLD;
         if is_busy && self.now < deadline && !self.is_stopping { Due::At(deadline) } else { Due::Now }

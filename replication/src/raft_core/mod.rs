@@ -160,7 +160,7 @@ pub(crate) struct RaftCore<S: ReplicatedState> {
     last_leader_tick: u64,
     /// Until this tick, requests wait for the election that has just begun.
     election_ends: u64,
-    /// There are few cores, so the only voter writes and applies on one thread.
+    /// There are few cores. So the only voter writes and applies on one thread, and a leader sends fewer messages.
     pub(crate) shares_thread: bool,
     /// No further input comes, and no maintenance runs.
     pub(crate) is_stopping: bool,

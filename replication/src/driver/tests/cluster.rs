@@ -73,13 +73,13 @@ impl Network {
 
 impl Flush for Network {
     fn flush(&self) {
-        if mem::replace(&mut self.queue.lock().unwrap().1, true) {
+        if self.history.is_network_paused.load(Ordering::Relaxed)
+            || mem::replace(&mut self.queue.lock().unwrap().1, true)
+        {
             return;
         }
         let inboxes = self.inboxes.get().expect("no member sends before the election");
         while let Some(message) = self.next_message() {
-            let has_entries = message.kind == MessageKind::Append && !message.entries.is_empty();
-            self.history.appends.fetch_add(u64::from(has_entries), Ordering::Relaxed);
             inboxes[message.to as usize - 1].deliver(vec![message]);
         }
     }
@@ -87,6 +87,9 @@ impl Flush for Network {
 
 impl Transport<()> for Network {
     fn send(&mut self, messages: Vec<Message>) {
+        let has_entries =
+            |message: &&Message| message.kind == MessageKind::Append && !message.entries.is_empty();
+        self.history.appends.fetch_add(messages.iter().filter(has_entries).count() as u64, Ordering::Relaxed);
         self.queue.lock().unwrap().0.extend(messages);
         if !self.has_flusher {
             self.flush();

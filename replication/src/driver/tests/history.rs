@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,6 +25,8 @@ pub(super) struct History {
     pub(super) disks: Vec<Disk>,
     /// The messages with entries that leaders have sent.
     pub(super) appends: AtomicU64,
+    /// No message is delivered.
+    pub(super) is_network_paused: AtomicBool,
 }
 
 #[derive(Default)]
@@ -72,7 +74,13 @@ impl History {
     pub(super) fn new(members: usize) -> History {
         let events = Events { members: vec![MemberEvents::default(); members], ..Events::default() };
         let disks = (0..members).map(|_| Disk::default()).collect();
-        History { events: Mutex::new(events), changed: Condvar::new(), disks, appends: AtomicU64::new(0) }
+        History {
+            events: Mutex::new(events),
+            changed: Condvar::new(),
+            disks,
+            appends: AtomicU64::new(0),
+            is_network_paused: AtomicBool::new(false),
+        }
     }
 
     pub(super) fn events(&self) -> MutexGuard<'_, Events> {

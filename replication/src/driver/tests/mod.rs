@@ -16,6 +16,7 @@ mod scenario;
 pub(crate) mod scheduler;
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use mutants::{DriverFault, Fault, Mutant, plant_fault};
@@ -199,7 +200,7 @@ fn an_idle_single_member_does_not_tick() {
 
 #[test]
 fn the_ticks_of_an_idle_cluster_run_no_maintenance_before_it_is_due() {
-    let test = |cluster: &Cluster, _: &Caller| {
+    with_idle_cluster(|cluster, _| {
         let runs =
             || Vec::from_iter(cluster.history.events().members.iter().map(|member| member.maintenance_runs));
         cluster
@@ -213,9 +214,6 @@ fn the_ticks_of_an_idle_cluster_run_no_maintenance_before_it_is_due() {
         tick_times(30);
         check!(runs().into_iter().eq(before.iter().map(|runs| runs + 3)), "{before:?}, then {:?}", runs());
         Ok(())
-    };
-    (0..5).for_each(|seed| {
-        assert_eq!(run_idle(Setup { members: 3, ..IDLE_MEMBER }, seed, test), Ok(()), "seed {seed}")
     });
 }
 
@@ -267,6 +265,29 @@ fn propose_and_work_completes_a_small_proposal_inline_and_leaves_a_large_one_to_
             scheduler::wait_until_idle();
             check!(caller.history.events().responses[&id].result.is_ok(), "{bytes} bytes have failed");
         }
+        Ok(())
+    });
+}
+
+/// Runs `test` on an idle cluster of three, under several schedules.
+fn with_idle_cluster(test: IdleTest) {
+    for seed in 0..5 {
+        let setup = Setup { members: 3, ..IDLE_MEMBER };
+        run_idle(setup, seed, test).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+    }
+}
+
+#[test]
+fn on_few_cores_proposals_wait_for_the_commit_of_a_large_batch() {
+    with_idle_cluster(|cluster, caller| {
+        cluster.history.is_network_paused.store(true, Ordering::Relaxed);
+        caller.propose_all(&Vec::from_iter((FIRST_ID..FIRST_ID + 8).map(|id| (id, 40))));
+        scheduler::wait_until_idle();
+        let (start, before) = (scheduler::now(), cluster.drivers[0].status().last_index());
+        check!(caller.propose(FIRST_ID + 8, 40, Route::Worker).is_ok(), "the proposal is rejected");
+        scheduler::wait_until_idle();
+        check!(cluster.drivers[0].status().last_index() == before + 1, "the proposal waits forever");
+        check!(scheduler::now() > start, "the proposal has not waited");
         Ok(())
     });
 }
