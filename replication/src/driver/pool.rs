@@ -4,8 +4,8 @@
 //! arrive meanwhile get another thread. So one client's write stays on one thread from its entry to its response, while
 //! under load, or beside a slow disk or a slow entry, log, raft and apply run side by side.
 //!
-//! A caller may take a worker's place, which saves two wake-ups (`InlineRunner`). It either steps raft and runs no job,
-//! or runs only the write and the apply of one small proposal.
+//! A caller may take a worker's place, which saves two wake-ups (`InlineRunner`). It steps raft, and runs no job but
+//! the apply of one small proposal, and on a single member its write.
 
 use std::mem;
 use std::ops::{Deref, DerefMut};
@@ -277,10 +277,13 @@ impl<S: ReplicatedState> Pool<S> {
 
 impl<S: ReplicatedState> InlineRunner for Pool<S> {
     fn step(&self) {
-        if let Some(mut slot) = self.try_lock() {
-            Pool::step(self, &mut slot, false);
-            self.leave(slot, false);
+        let _guard = (!thread::panicking()).then(|| HaltOnPanic(self));
+        let Some(mut slot) = self.try_lock() else { return };
+        Pool::step(self, &mut slot, false);
+        if let Some(stage) = self.with_core(&mut slot, |core, _| core.take_inline_apply()).flatten() {
+            slot = self.run(slot, Jobs::new(None, Some(stage)));
         }
+        self.leave(slot, false);
     }
 
     fn complete_proposal(&self) -> bool {
@@ -289,8 +292,11 @@ impl<S: ReplicatedState> InlineRunner for Pool<S> {
         let Some(mut slot) = self.try_lock() else { return false };
         let write = self.with_core(&mut slot, |core, taken| {
             self.queue.take(taken);
-            let is_allowed =
-                taken.single_small_proposal().is_some_and(|bytes| core.can_complete_inline(bytes));
+            let bytes = taken.single_small_proposal();
+            let is_allowed = bytes.is_some_and(|bytes| core.can_complete_inline(bytes));
+            if bytes.is_some() {
+                core.expect_inline_apply();
+            }
             core.step(taken, self.elapsed(), false)?;
             if is_allowed { core.take_write() } else { Ok(None) }
         });

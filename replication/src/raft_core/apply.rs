@@ -37,6 +37,8 @@ pub(super) struct ApplyQueue<T> {
     pub(super) publishing: Option<Position>,
     /// The running batch shares its thread with the log, and ends soon.
     pub(super) is_running_short: bool,
+    /// The entry that a caller of raft may apply; see `expect_inline_apply`.
+    inline_index: u64,
     /// Ticks since a batch last ended. Every tick asks for one, unless the member is idle.
     pub(super) stalled_ticks: u64,
 }
@@ -62,6 +64,7 @@ impl<T> ApplyQueue<T> {
             needs_maintenance: false,
             publishing: None,
             is_running_short: false,
+            inline_index: 0,
             stalled_ticks: 0,
         }
     }
@@ -199,6 +202,30 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.concurrent.lend_up_to(self.apply.started.index, &mut batch.preparations);
         *self.state.batch() = batch;
         Ok(Some(self.state.borrow()))
+    }
+
+    /// The next proposal is small, and its caller would apply it on its own thread. On a leader with peers, the thread
+    /// that commits it does so instead.
+    pub(crate) fn expect_inline_apply(&mut self) {
+        if self.node.is_leader()
+            && !self.node.is_sole_voter()
+            && self.waiting.is_empty()
+            && self.relay.bytes() == 0
+        {
+            self.apply.inline_index = self.node.last_index() + 1;
+        }
+    }
+
+    /// Lends the stage if that entry is all it has to do.
+    pub(crate) fn take_inline_apply(&mut self) -> Result<Option<Box<ApplyStage<S>>>, Error> {
+        let index = self.apply.inline_index;
+        let is_only_work = index == self.apply.started.index + 1
+            && self.apply.len() == 1
+            && self.apply.notices.is_empty()
+            && self.node.is_leader()
+            && self.state.is_detached()
+            && self.apply_demand().is_some_and(|demand| demand.is_short);
+        if is_only_work { self.take_apply(Some(index)) } else { Ok(None) }
     }
 
     fn plan_publish(&mut self, batch: &mut ApplyBatch<S::Ticket>, may_maintain: bool) {

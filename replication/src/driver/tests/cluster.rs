@@ -80,7 +80,10 @@ impl Flush for Network {
         }
         let inboxes = self.inboxes.get().expect("no member sends before the election");
         while let Some(message) = self.next_message() {
+            let thread = shuttle::thread::current().id();
+            self.history.delivering.lock().unwrap().push(thread);
             inboxes[message.to as usize - 1].deliver(vec![message]);
+            self.history.delivering.lock().unwrap().retain(|delivering| *delivering != thread);
         }
     }
 }

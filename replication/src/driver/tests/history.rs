@@ -25,6 +25,8 @@ pub(super) struct History {
     pub(super) disks: Vec<Disk>,
     /// The messages with entries that leaders have sent.
     pub(super) appends: AtomicU64,
+    /// The threads that are delivering a message. No thread switch occurs under this lock.
+    pub(super) delivering: std::sync::Mutex<Vec<ThreadId>>,
     /// No message is delivered.
     pub(super) is_network_paused: AtomicBool,
 }
@@ -68,6 +70,8 @@ pub(super) struct Response {
     pub(super) result: Result<u64, RejectReason>,
     /// A caller's thread has sent it.
     pub(super) is_inline: bool,
+    /// The thread that has delivered a peer's message has sent it.
+    pub(super) is_from_delivery: bool,
 }
 
 impl History {
@@ -79,6 +83,7 @@ impl History {
             changed: Condvar::new(),
             disks,
             appends: AtomicU64::new(0),
+            delivering: std::sync::Mutex::default(),
             is_network_paused: AtomicBool::new(false),
         }
     }
@@ -89,8 +94,9 @@ impl History {
 
     pub(super) fn respond(&self, id: RequestId, result: Result<u64, RejectReason>) {
         let is_inline = !thread::current().name().is_some_and(|name| name.starts_with("replication"));
+        let is_from_delivery = self.delivering.lock().unwrap().contains(&thread::current().id());
         let mut events = self.events();
-        if let Some(first) = events.responses.insert(id, Response { result, is_inline }) {
+        if let Some(first) = events.responses.insert(id, Response { result, is_inline, is_from_delivery }) {
             events.violations.push(format!("request {id} got {result:?} after {first:?}"));
         }
         self.changed.notify_all();
