@@ -4,6 +4,8 @@
 //!   next one, unless the follower has a caller that waits for that index.
 //! - ReadIndex needs only a quorum. While its requests follow each other closely, the heartbeats go to the followers that
 //!   responded first, and to the others only if these are late.
+//! - So does a commit. While small appends follow each other closely, a leader with few cores merges those for the
+//!   followers that acknowledge last. Each merged append ends with the newest entry, so a faster follower takes over.
 //!
 //! A deferred message is sent after `MAX_DELAY` at the latest. To raft, that is a slow network.
 
@@ -16,6 +18,8 @@ use crate::transport::{Message, MessageKind};
 /// A message follows another closely if it comes within this time.
 const CLOSE: Duration = Duration::from_millis(1);
 const MAX_DELAY: Duration = Duration::from_millis(2);
+/// Entries are deferred only after this many close appends in a row, which a low rate rarely has.
+const MIN_CLOSE_APPENDS: u32 = 8;
 
 /// Empty unless this member leads.
 #[derive(Default)]
@@ -29,6 +33,10 @@ pub(super) struct DeferredMessages {
     last_confirmed: Option<Duration>,
     /// The voters that have confirmed ReadIndex requests, the latest first.
     responders: Vec<u64>,
+    /// Voters with the last index that they have acknowledged: the highest first, and among equal ones the earliest.
+    acks: Vec<(u64, u64)>,
+    /// The last commit has waited for a follower, and not for the leader's own write.
+    is_log_ahead: bool,
     last_deferred: Option<Duration>,
     /// This step has a tick.
     is_tick: bool,
@@ -37,10 +45,13 @@ pub(super) struct DeferredMessages {
 #[derive(Default)]
 struct Follower {
     /// The deferred messages, each with its deadline.
-    commit: Option<(Duration, Message)>,
+    append: Option<(Duration, Message)>,
     heartbeat: Option<(Duration, Message)>,
     /// The last index and the commit index of the last append in this tick.
     last_append: Option<(u64, u64)>,
+    /// When entries were last ready for it, and how many times in a row they came closely after others.
+    last_entries: Option<Duration>,
+    close_appends: u32,
     /// Its callers wait for entries up to this index. 0 once it has been sent that commit index.
     awaited: u64,
 }
@@ -72,6 +83,19 @@ impl DeferredMessages {
         self.responders.truncate(quorum - 1);
     }
 
+    /// The voter has acknowledged `index`. The leader's log is durable up to `durable`.
+    pub(super) fn on_ack(&mut self, member: u64, index: u64, durable: u64, quorum: usize) {
+        if self.acks.iter().any(|(voter, acked)| *voter == member && *acked >= index) {
+            return;
+        }
+        self.acks.retain(|(voter, _)| *voter != member);
+        let place = self.acks.partition_point(|(_, acked)| *acked >= index);
+        self.acks.insert(place, (member, index));
+        if place + 2 == quorum {
+            self.is_log_ahead = durable >= index;
+        }
+    }
+
     /// No ReadIndex request waits for heartbeats any more.
     pub(super) fn on_confirmed(&mut self, now: Duration) {
         self.last_confirmed = Some(now);
@@ -79,7 +103,13 @@ impl DeferredMessages {
     }
 
     /// Passes a leader's message on to `out`, defers it, or drops it.
-    pub(super) fn route(&mut self, message: Message, now: Duration, quorum: usize, out: &mut Vec<Message>) {
+    pub(super) fn route(
+        &mut self,
+        mut message: Message,
+        now: Duration,
+        quorum: usize,
+        out: &mut Vec<Message>,
+    ) {
         let is_close = |then: Option<Duration>| then.is_some_and(|then| now < then + CLOSE);
         let follower = self.followers.entry(message.to).or_default();
         let defer = |slot: &mut Option<(Duration, Message)>, message| {
@@ -92,19 +122,33 @@ impl DeferredMessages {
             if message.commit.min(end.0) >= follower.awaited {
                 follower.awaited = 0;
             }
-            if !message.entries.is_empty() {
+            let has_new_entries = !message.entries.is_empty();
+            if has_new_entries {
                 self.append_follows = is_close(self.last_commit);
+                let follows = is_close(follower.last_entries.replace(now));
+                follower.close_appends = if follows { follower.close_appends.saturating_add(1) } else { 0 };
             } else if is_repeated {
                 // Raft sends one after every response to a heartbeat while entries are in flight.
                 return;
             } else {
                 self.last_commit = Some(now);
-                if self.append_follows && !is_awaited {
-                    self.last_deferred = Some(now);
-                    return defer(&mut follower.commit, message);
-                }
             }
-            follower.commit = None;
+            let deadline = follower.append.as_ref().map_or(now + MAX_DELAY, |(deadline, _)| *deadline);
+            follower.merge_into(&mut message, out);
+            let may_wait = if message.entries.is_empty() {
+                self.append_follows
+            } else {
+                let is_needless = self.acks.iter().skip(quorum - 1).any(|(voter, _)| *voter == message.to);
+                // New entries take the others along shortly before their deadline, which saves the timer a step.
+                let is_due = has_new_entries && now + CLOSE / 2 >= deadline;
+                let is_steady = follower.close_appends >= MIN_CLOSE_APPENDS;
+                is_needless && self.is_log_ahead && is_steady && !is_due && !message.is_large()
+            };
+            if may_wait && !is_awaited {
+                self.last_deferred = Some(now);
+                follower.append = Some((deadline, message));
+                return;
+            }
         } else if message.kind == MessageKind::Heartbeat {
             let is_needless = self.responders.len() + 1 >= quorum && !self.responders.contains(&message.to);
             if !message.context.is_empty() && !self.is_tick && is_needless && is_close(self.last_confirmed) {
@@ -113,7 +157,7 @@ impl DeferredMessages {
             }
             follower.heartbeat = None;
         } else {
-            out.extend(follower.commit.take().map(|(_, commit)| commit));
+            out.extend(follower.append.take().map(|(_, append)| append));
         }
         out.push(message);
     }
@@ -122,9 +166,9 @@ impl DeferredMessages {
     pub(super) fn flush(&mut self, now: Duration, out: &mut Vec<Message>) {
         self.is_tick = false;
         for follower in self.followers.values_mut() {
-            if let Some((_, commit)) = follower.commit.take_if(|(deadline, _)| *deadline <= now) {
+            if let Some((_, append)) = follower.append.take_if(|(deadline, _)| *deadline <= now) {
                 self.append_follows = false;
-                out.push(commit);
+                out.push(append);
             }
             out.extend(
                 follower.heartbeat.take_if(|(deadline, _)| *deadline <= now).map(|(_, heartbeat)| heartbeat),
@@ -145,8 +189,24 @@ impl DeferredMessages {
 }
 
 impl Follower {
+    /// Moves the deferred entries to the front of `next`, or to `out` if that does not continue them.
+    fn merge_into(&mut self, next: &mut Message, out: &mut Vec<Message>) {
+        let Some((_, mut earlier)) = self.append.take().filter(|(_, earlier)| !earlier.entries.is_empty())
+        else {
+            return;
+        };
+        let is_continued =
+            earlier.term == next.term && earlier.index + earlier.entries.len() as u64 == next.index;
+        if is_continued && !next.is_large() {
+            earlier.entries.append(&mut next.entries);
+            *next = Message { commit: next.commit, ..earlier };
+        } else {
+            out.push(earlier);
+        }
+    }
+
     fn deadline(&self) -> Option<Duration> {
-        self.commit.iter().chain(&self.heartbeat).map(|(deadline, _)| *deadline).min()
+        self.append.iter().chain(&self.heartbeat).map(|(deadline, _)| *deadline).min()
     }
 }
 
@@ -207,6 +267,30 @@ mod tests {
         assert_eq!(route(&mut deferred, append(3, 0, 3), 800), 0);
         let read = Message { to: 2, ..Message::empty(MessageKind::ReadResponse) };
         assert_eq!(route(&mut deferred, read, 900), 2);
+    }
+
+    /// Routes 40 appends to member 2 at this interval, after `first` has acknowledged before the other follower. Returns
+    /// the number of messages, which have all entries in order.
+    fn appends_sent(first: u64, durable: u64, micros: u64) -> usize {
+        let (mut deferred, mut out) = (DeferredMessages::default(), Vec::new());
+        [first, 5 - first].into_iter().for_each(|member| deferred.on_ack(member, 1, durable, 2));
+        for index in 1..=40 {
+            deferred.route(append(index, 1, index), at(index * micros), 2, &mut out);
+            assert!(deferred.due(at(index * micros)) > Due::At(at(index * micros)), "a deadline has passed");
+        }
+        deferred.flush(at(40 * micros) + MAX_DELAY, &mut out);
+        assert!(out.iter().flat_map(|message| &message.entries).map(|entry| entry.index).eq(2..=41));
+        assert!(out.iter().all(|message| message.index + 1 == message.entries[0].index));
+        assert_eq!(out.last().unwrap().commit, 40);
+        out.len()
+    }
+
+    #[test]
+    fn close_appends_are_merged_for_a_follower_that_no_commit_waits_for() {
+        assert_eq!(appends_sent(3, 1, 300), 8 + 6);
+        assert_eq!(appends_sent(2, 1, 300), 40, "it is the faster follower");
+        assert_eq!(appends_sent(3, 0, 300), 40, "the leader's disk is slow");
+        assert_eq!(appends_sent(3, 1, 1000), 40, "the rate is low");
     }
 
     #[test]

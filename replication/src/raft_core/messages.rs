@@ -131,6 +131,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         let (from, term, commit) = (message.from, message.term, hints.leader_commit(&message));
         let confirms_read = message.kind == MessageKind::HeartbeatResponse && !message.context.is_empty();
         let has_entries = message.kind == MessageKind::Append && !message.entries.is_empty();
+        let acked = message.is_ack().then_some(message.index);
         let is_awaited = self.node.awaits_heartbeats();
         self.distances.on_received(&message, self.now);
         self.node.step_decoded(message, hints)?;
@@ -140,6 +141,13 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.awaits_append &= !has_entries;
         if confirms_read && is_awaited && self.node.membership().voters.contains(&from) {
             self.deferred.on_response(from, self.node.quorum());
+        }
+        if let Some(index) = acked
+            && self.shares_thread
+            && self.node.is_leader()
+            && self.node.membership().voters.contains(&from)
+        {
+            self.deferred.on_ack(from, index, self.node.durable_index(), self.node.quorum());
         }
         if let Hints::Response { room, .. } = *hints {
             self.record_room(from, room.unwrap_or(UNLIMITED));

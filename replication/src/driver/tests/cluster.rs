@@ -90,9 +90,6 @@ impl Flush for Network {
 
 impl Transport<()> for Network {
     fn send(&mut self, messages: Vec<Message>) {
-        let has_entries =
-            |message: &&Message| message.kind == MessageKind::Append && !message.entries.is_empty();
-        self.history.appends.fetch_add(messages.iter().filter(has_entries).count() as u64, Ordering::Relaxed);
         self.queue.lock().unwrap().0.extend(messages);
         if !self.has_flusher {
             self.flush();

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,8 +23,6 @@ pub(super) struct History {
     events: Mutex<Events>,
     changed: Condvar,
     pub(super) disks: Vec<Disk>,
-    /// The messages with entries that leaders have sent.
-    pub(super) appends: AtomicU64,
     /// The threads that are delivering a message. No thread switch occurs under this lock.
     pub(super) delivering: std::sync::Mutex<Vec<ThreadId>>,
     /// No message is delivered.
@@ -82,7 +80,7 @@ impl History {
             events: Mutex::new(events),
             changed: Condvar::new(),
             disks,
-            appends: AtomicU64::new(0),
+
             delivering: std::sync::Mutex::default(),
             is_network_paused: AtomicBool::new(false),
         }

@@ -308,3 +308,18 @@ fn the_thread_that_commits_the_proposal_of_a_single_client_applies_it() {
         Ok(())
     });
 }
+
+#[test]
+fn a_follower_whose_appends_are_merged_gets_all_entries() {
+    with_idle_cluster(|cluster, caller| {
+        for id in FIRST_ID..FIRST_ID + 60 {
+            check!(caller.propose(id, 40, Route::Worker).is_ok(), "proposal {id} is rejected");
+            caller.history.wait_for_response(id);
+        }
+        scheduler::wait_until_idle();
+        let events = cluster.history.events();
+        check!(events.violations.is_empty(), "{:?}", events.violations);
+        check!(events.members.iter().all(|member| member.published.len() == 60), "a member lacks entries");
+        Ok(())
+    });
+}
