@@ -52,6 +52,7 @@ pub(crate) struct ApplyStage<S: ReplicatedState> {
     pub(crate) work: Option<Arc<dyn ConcurrentWork>>,
     /// The entries before this index have been prepared, or need not be.
     prepared_before: u64,
+    min_prepared: usize,
     queue: Arc<Queue<S::Ticket>>,
     status: Status,
 }
@@ -160,8 +161,18 @@ impl<S: ReplicatedState> ApplyStage<S> {
             erases_log: false,
             maintenance_delay: None,
             prepared_before: 0,
+            min_prepared: MIN_PREPARED_ENTRIES,
             queue,
             status,
+        }
+    }
+
+    /// The batches of a simulation are small. So that it takes all paths, every other one is treated like a large one.
+    pub(crate) fn vary_for_simulation(&mut self) {
+        let is_large = self.prepared_before.is_multiple_of(2);
+        self.min_prepared = if is_large { 1 } else { MIN_PREPARED_ENTRIES };
+        if is_large {
+            self.batch.finishing = Finishing::SameThread;
         }
     }
 
@@ -263,9 +274,10 @@ impl<S: ReplicatedState> ApplyStage<S> {
         let preparations = &mut self.batch.preparations;
         let mut next = (None, entries.len());
         if let Some(work) = self.work.as_deref()
-            && (entries.len() >= MIN_PREPARED_ENTRIES || !preparations.is_empty())
+            && (entries.len() >= self.min_prepared || !preparations.is_empty())
         {
-            thread.run_concurrent(&mut || next = prepare_next(work, entries, preparations));
+            thread
+                .run_concurrent(&mut || next = prepare_next(work, entries, preparations, self.min_prepared));
         }
         let (prepared, count) = next;
         self.prepared_before = entries[0].index + count as u64;

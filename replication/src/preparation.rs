@@ -50,11 +50,13 @@ impl Preparation {
 }
 
 /// Prepares the first of `entries`, or takes what a worker has prepared for them, without waiting for it. Returns the
-/// result, and the number of entries that it stands for. `started` is in log order.
+/// result, and the number of entries that it stands for. `started` is in log order. Fewer than `min_count` other
+/// entries are not prepared.
 pub(crate) fn prepare_next(
     work: &dyn ConcurrentWork,
     entries: &[Entry],
     started: &mut VecDeque<Arc<Preparation>>,
+    min_count: usize,
 ) -> (Option<Prepared>, usize) {
     let next = position(&entries[0]);
     let is_next = |preparation: &mut Arc<Preparation>| {
@@ -70,7 +72,7 @@ pub(crate) fn prepare_next(
     let before_started =
         started.front().map_or(usize::MAX, |front| (front.first.index - next.index) as usize);
     let count = entries.len().min(MAX_PREPARED_ENTRIES).min(before_started);
-    (if count < MIN_PREPARED_ENTRIES { None } else { work.prepare(&entries[..count]) }, count)
+    (if count < min_count { None } else { work.prepare(&entries[..count]) }, count)
 }
 
 pub(crate) fn position(entry: &Entry) -> Position {

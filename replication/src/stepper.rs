@@ -145,6 +145,7 @@ impl<S: ReplicatedState> Stepper<S> {
             self.core.install_snapshot()?;
         }
         self.applying = self.core.take_apply(None)?;
+        self.applying.iter_mut().for_each(|stage| stage.vary_for_simulation());
         Ok(self.applying.is_some())
     }
 
