@@ -13,7 +13,7 @@ use crate::state_machine::{ConcurrentWork, ReplicatedState};
 /// Workers that prepare entries at once. One more may finish batches.
 pub(crate) const MAX_PREPARING: usize = 4;
 /// Limits the memory of results that wait for their entries to commit.
-const MAX_PREPARATIONS: usize = 64;
+const MAX_PREPARATIONS: usize = 8;
 /// A smaller batch is finished faster than another thread is woken.
 const MIN_UNFINISHED_ENTRIES: u64 = 16;
 
