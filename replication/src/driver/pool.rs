@@ -294,10 +294,10 @@ impl<S: ReplicatedState> InlineRunner for Pool<S> {
             self.queue.take(taken);
             let bytes = taken.single_small_proposal();
             let is_allowed = bytes.is_some_and(|bytes| core.can_complete_inline(bytes));
-            if bytes.is_some() {
-                core.expect_inline_apply();
+            match bytes {
+                Some(_) => core.step_single_proposal(taken, self.elapsed())?,
+                None => core.step(taken, self.elapsed(), false)?,
             }
-            core.step(taken, self.elapsed(), false)?;
             if is_allowed { core.take_write() } else { Ok(None) }
         });
         let Some(write) = write.flatten() else {

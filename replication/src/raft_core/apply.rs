@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::mem;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use mutants::fault;
 
@@ -12,6 +13,7 @@ use crate::entry::{Entry, EntryKind, Position};
 use crate::error::Error;
 use crate::format_v1;
 use crate::membership::MembershipChange;
+use crate::queue::Inputs;
 use crate::state_machine::{Inspect, Leadership, Maintenance, Progress, ReplicatedState};
 use crate::status::set_flag;
 use crate::storage::job::NewLog;
@@ -37,7 +39,7 @@ pub(super) struct ApplyQueue<T> {
     pub(super) publishing: Option<Position>,
     /// The running batch shares its thread with the log, and ends soon.
     pub(super) is_running_short: bool,
-    /// The entry that a caller of raft may apply; see `expect_inline_apply`.
+    /// The entry that a caller of raft may apply; see `step_single_proposal`.
     inline_index: u64,
     /// Ticks since a batch last ended. Every tick asks for one, unless the member is idle.
     pub(super) stalled_ticks: u64,
@@ -104,6 +106,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
         self.deferred.reset(&mut self.outgoing);
         self.concurrent.forget_preparations();
+        self.apply.inline_index = 0;
         self.prepare_for_leader(leadership);
         self.leadership = leadership;
         // A task that is woken by the announcement reads the status.
@@ -204,16 +207,20 @@ impl<S: ReplicatedState> RaftCore<S> {
         Ok(Some(self.state.borrow()))
     }
 
-    /// The next proposal is small, and its caller would apply it on its own thread. On a leader with peers, the thread
-    /// that commits it does so instead.
-    pub(crate) fn expect_inline_apply(&mut self) {
-        if self.node.is_leader()
-            && !self.node.is_sole_voter()
-            && self.waiting.is_empty()
-            && self.relay.bytes() == 0
-        {
-            self.apply.inline_index = self.node.last_index() + 1;
+    /// Like `step`, for inputs that are one small proposal, which its caller would apply on its own thread. If a leader
+    /// with peers appends it now, the thread that commits it does so instead.
+    pub(crate) fn step_single_proposal(
+        &mut self,
+        inputs: &mut Inputs<S::Ticket>,
+        now: Duration,
+    ) -> Result<(), Error> {
+        let is_alone = self.waiting.is_empty() && self.changes.is_empty() && self.relay.bytes() == 0;
+        let next = self.node.last_index() + 1;
+        self.step(inputs, now, false)?;
+        if is_alone && self.node.last_index() == next && self.node.is_leader() && !self.node.is_sole_voter() {
+            self.apply.inline_index = next;
         }
+        Ok(())
     }
 
     /// Lends the stage if that entry is all it has to do.
