@@ -336,9 +336,9 @@ impl File for OsFile {
     fn load_written(&self, offset: u64, is_long_write: bool) {
         if self.uses_huge_pages
             && self.is_direct()
-            && self
-                .len()
-                .is_ok_and(|len| offset + HUGE_PAGE_BYTES <= len && len < crate::memory::process_memory() / 2)
+            && self.len().is_ok_and(|len| {
+                offset + HUGE_PAGE_BYTES <= len && len < crate::memory::last_process_memory() / 2
+            })
         {
             // After a failure, page faults load what is needed.
             let _ = system::load(&self.file, offset, is_long_write);

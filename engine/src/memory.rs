@@ -2,15 +2,28 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// For a system that does not report its memory.
 const ASSUMED_BYTES: u64 = 1 << 30;
+
+static LAST_BYTES: AtomicU64 = AtomicU64::new(0);
 
 /// The memory of the machine in bytes, or the cgroup limit if that is lower.
 #[doc(hidden)]
 pub fn process_memory() -> u64 {
     let machine = crate::mmap::machine_memory().unwrap_or(ASSUMED_BYTES);
-    limit(Path::new("/")).map_or(machine, |limit| limit.min(machine))
+    let bytes = limit(Path::new("/")).map_or(machine, |limit| limit.min(machine));
+    LAST_BYTES.store(bytes, Ordering::Relaxed);
+    bytes
+}
+
+/// The last result of [`process_memory`], which reads several files. A busy member calls that every second.
+pub(crate) fn last_process_memory() -> u64 {
+    match LAST_BYTES.load(Ordering::Relaxed) {
+        0 => process_memory(),
+        bytes => bytes,
+    }
 }
 
 /// The lowest memory limit of this process's cgroups; `None` if there is none or it is unreadable.
