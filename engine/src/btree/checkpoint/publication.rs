@@ -55,6 +55,11 @@ impl Tree {
         ReadTxn { view: Arc::clone(self.pages.newest()) }
     }
 
+    /// The epoch of the next view. Changes from now on are in no view of an earlier one.
+    pub(crate) fn epoch(&self) -> u64 {
+        self.pages.epoch()
+    }
+
     /// Whether the working state has no unpublished changes.
     pub(crate) fn is_published(&self) -> bool {
         let newest = self.pages.newest();

@@ -10,11 +10,14 @@
 //!
 //! The scan is in revision order, so of a key's older records only the direct predecessor can still exist. The scan
 //! position is part of the state in the meta page. After a crash, the scan resumes from the last checkpoint, where it
-//! matches the tree. Visiting a record again has no effect. `old_records.rs` changes the order for large files.
+//! matches the tree. Visiting a record again has no effect. With read-ahead, `old_records.rs` changes the order, and a
+//! background thread does most of the work (`prepared.rs`).
 
 pub(super) mod defragment;
+mod drops;
 mod freed_bytes;
 pub(super) mod old_records;
+mod prepared;
 pub(super) mod read_ahead;
 pub(super) mod repack;
 mod sparse_extents;
@@ -24,14 +27,11 @@ use std::fmt;
 use mutants::fault;
 
 use self::old_records::OldRecords;
-use super::compression::Usage;
 use super::{Revision, Store, StoreEvent};
-use crate::btree::Weight;
 use crate::error::Error;
 use crate::limits::EXTENT_MAX_BYTES;
-use crate::mvcc::layout::extent::{AS_APPENDED, HEAD_BYTES};
+use crate::mvcc::layout::record::Record;
 use crate::mvcc::read::contents::{decode_head, inconsistent};
-use crate::mvcc::read::records;
 use crate::schema;
 
 /// Why a compaction is rejected.
@@ -69,6 +69,8 @@ pub(super) const DEAD_PERCENT: u8 = 50;
 const RECORD_BYTES: usize = 256;
 /// The bytes copied per slice, plus at most one extent: about 100 us.
 const MAX_SLICE_BYTES: usize = 256 << 10;
+/// Installing a prepared group takes this fraction of the time of repacking it, at most.
+const PREPARED_COST_DIVISOR: usize = 2;
 /// The bytes of records scanned per slice, plus at most one record. Verifying them takes about 100 us.
 const MAX_SCAN_BYTES: usize = 1 << 20;
 
@@ -76,6 +78,8 @@ const MAX_SCAN_BYTES: usize = 1 << 20;
 #[derive(Default)]
 struct ScanResult {
     visited: usize,
+    /// The bytes of the visited records.
+    bytes: usize,
     /// The bytes of the visited records that the state counts as recent.
     recent_bytes: u64,
     obsolete: Vec<Revision>,
@@ -105,12 +109,14 @@ impl Store {
         self.notify(StoreEvent::Compaction(revision));
         self.read_ahead.scan.restart();
         self.read_ahead.sweep.restart();
+        self.read_ahead.prepared.groups.clear();
         Ok(())
     }
 
     /// Call it for each extent that is removed, continued or gets dropped records.
     pub(in crate::mvcc) fn extent_changed(&mut self, first: Revision) {
         self.compressor.extent_changed(first);
+        self.read_ahead.changes.record(first, self.tree.epoch());
     }
 
     /// Whether the last compaction still has records to drop or extents to repack.
@@ -126,25 +132,14 @@ impl Store {
     /// Scans up to `max_records` records and drops the obsolete ones. After the scan, repacks the extents that are more
     /// than half empty.
     pub fn compact_slice(&mut self, max_records: usize) -> Result<Slice, Error> {
-        if !self.read_ahead.old_records.remaining().is_empty() {
+        if self.read_ahead.old_records.next(self.state.scan).is_some() {
             return Ok(Slice { removed: self.drop_old_records(max_records)?, done: false });
         }
         let (mut removed, mut left) = (0, max_records);
         if self.state.scan_pending() {
             let mut found = ScanResult::default();
-            let scan = self.visit(max_records, &mut found)?;
+            removed = self.scan(self.read_ahead.scan.end(), max_records, &mut found)?;
             left -= found.visited;
-            let recent_bytes = found.recent_bytes;
-            removed = self.drop_records(found)?;
-            // Advance only now, so that a failed slice is scanned again.
-            self.state.scan = scan;
-            if self.state.compressed {
-                self.state.recent.advance(scan, recent_bytes);
-            }
-            if !self.state.scan_pending() {
-                self.state.sweep = Revision::default();
-                self.read_ahead.old_records = OldRecords::default();
-            }
         }
         if left > 0 && !self.state.scan_pending() && self.state.sweep != Revision::END {
             let (bytes, to) = ((left * RECORD_BYTES).min(MAX_SLICE_BYTES), self.read_ahead.sweep.end());
@@ -155,47 +150,107 @@ impl Store {
 
     /// Repacks the sparse extents that start before `to`, until about `max_bytes` are copied.
     fn sweep(&mut self, to: Revision, max_bytes: usize) -> Result<(), Error> {
-        let Some(listed) =
-            self.read_ahead.sparse.list(self.state.sweep, max_bytes.div_ceil(EXTENT_MAX_BYTES))
-        else {
+        if !self.read_ahead.sparse.is_complete() {
             (self.state.sweep, _) = self.repack_from(self.state.sweep, to, DEAD_PERCENT, max_bytes)?;
             return Ok(());
-        };
-        for first in listed.into_iter().take_while(|first| *first < to) {
-            self.repack_from(first, Revision::new(first.main, first.sub + 1), DEAD_PERCENT, max_bytes)?;
+        }
+        let mut spent = 0;
+        while spent < max_bytes
+            && let Some(first) = self.read_ahead.sparse.first().filter(|first| *first < to)
+        {
+            if let Some(group) = self.take_prepared_group(first) {
+                spent += group.cost() / PREPARED_COST_DIVISOR;
+                self.replace(&group)?;
+            } else {
+                spent += EXTENT_MAX_BYTES;
+                self.repack_from(first, Revision::new(first.main, first.sub + 1), DEAD_PERCENT, max_bytes)?;
+            }
             self.read_ahead.sparse.remove(first);
         }
         self.state.sweep = self.read_ahead.sparse.first().unwrap_or(Revision::END);
+        if self.state.sweep == Revision::END {
+            self.read_ahead.prepared.groups.clear();
+        }
         Ok(())
     }
 
+    /// Continues with the range of the list. A prepared extent counts as one record.
     fn drop_old_records(&mut self, max_records: usize) -> Result<usize, Error> {
-        let (remaining, to) = (self.read_ahead.old_records.remaining(), self.read_ahead.old.end());
-        let obsolete: Vec<_> =
-            remaining.iter().copied().take(max_records).take_while(|old| *old < to).collect();
-        let count = obsolete.len();
-        let removed = self.drop_records(ScanResult { obsolete, ..ScanResult::default() })?;
-        self.read_ahead.old_records.advance(count);
+        let (mut removed, mut left, to) = (0, max_records, self.read_ahead.old.end());
+        let mut bytes = 0;
+        while left > 0
+            && bytes < MAX_SCAN_BYTES
+            && self.read_ahead.old_records.next(self.state.scan).is_some_and(|next| next < to)
+        {
+            if let Some(prepared) = self.take_prepared_extent() {
+                removed += self.install_extent(prepared)?;
+                left -= 1;
+                continue;
+            }
+            // Work on the working state, up to the next prepared extent.
+            let (old, prepared) = (&self.read_ahead.old_records, self.read_ahead.prepared.extents.front());
+            let count = prepared.map_or(left, |prepared| left.min(prepared.listed.start - old.position()));
+            let passed = old.remaining().iter().take(count).take_while(|old| **old < self.state.scan.min(to));
+            let obsolete: Vec<_> = passed.copied().collect();
+            if obsolete.is_empty() {
+                let next = prepared
+                    .and_then(|prepared| prepared.scanned.as_ref())
+                    .map(|scanned| scanned.range.start);
+                let end = next.filter(|next| *next > self.state.scan).unwrap_or(to).min(old.range().end);
+                let mut found = ScanResult::default();
+                removed += self.scan(end, left, &mut found)?;
+                left -= found.visited.max(1);
+                bytes += found.bytes;
+                continue;
+            }
+            removed += self.drop_sorted(&obsolete)?;
+            self.read_ahead.old_records.advance(obsolete.len());
+            left -= obsolete.len();
+        }
+        if self.read_ahead.old_records.next(self.state.scan).is_none() {
+            self.read_ahead.set_old_records(OldRecords::default());
+        }
         Ok(removed)
     }
 
+    /// Scans up to `max_records` records before `to`. Returns the number of records dropped.
+    fn scan(&mut self, to: Revision, max_records: usize, found: &mut ScanResult) -> Result<usize, Error> {
+        let scan = self.visit(to, max_records, found)?;
+        let removed = self.drop_records(found)?;
+        // Advance only now, so that a failed slice is scanned again.
+        self.advance_scan(scan, found.recent_bytes);
+        Ok(removed)
+    }
+
+    fn advance_scan(&mut self, to: Revision, recent_bytes: u64) {
+        self.state.scan = to;
+        if self.state.compressed {
+            self.state.recent.advance(to, recent_bytes);
+        }
+        if !self.state.scan_pending() {
+            self.state.sweep = Revision::default();
+            self.read_ahead.set_old_records(OldRecords::default());
+        }
+    }
+
     /// Scans the next records and returns the new scan position.
-    fn visit(&self, max_records: usize, found: &mut ScanResult) -> Result<Revision, Error> {
+    fn visit(&self, to: Revision, max_records: usize, found: &mut ScanResult) -> Result<Revision, Error> {
         let compact = self.state.compact;
         let contents = self.contents();
         let mut records = contents.records(self.state.scan);
         let mut scan = self.state.scan;
-        let (to, mut bytes) = (self.read_ahead.scan.end(), 0);
         for _ in 0..max_records {
-            if scan >= to || bytes >= MAX_SCAN_BYTES {
+            if scan >= to || found.bytes >= MAX_SCAN_BYTES {
                 break;
             }
             let Some(record) = records.try_next()?.filter(|record| record.revision.main <= compact) else {
                 return Ok(Revision::new(compact + 1, 0));
             };
             let revision = record.revision;
-            let malformed = || inconsistent(format_args!("the record of revision {revision:?} is malformed"));
-            let previous = record.previous().transpose().map_err(|_| malformed())?;
+            if revision >= to {
+                return Ok(to);
+            }
+            let previous = previous_of(&record)?;
             found
                 .obsolete
                 .extend(previous.filter(|old| !self.read_ahead.old_records.has_dropped(revision, *old)));
@@ -203,7 +258,7 @@ impl Store {
             fault!(EngineFault::DropsNewestTombstone, let obsolete = true);
             fault!(Mutant::TombstoneCompacted, let obsolete = true);
             if record.is_tombstone() && obsolete {
-                let entry = contents.tree_key_of(record.key().ok_or_else(malformed)?)?;
+                let entry = contents.tree_key_of(record.key().ok_or_else(|| malformed(revision))?)?;
                 found.entries.extend(entry.map(|entry| (revision, entry)));
                 found.obsolete.push(revision);
             }
@@ -211,28 +266,17 @@ impl Store {
             if let Some(recent) = contents.recent() {
                 found.recent_bytes += recent.bytes_of(&record)?;
             }
-            bytes += record.event().len();
+            found.bytes += record.event().len();
             scan = Revision::new(revision.main, revision.sub + 1);
         }
         Ok(scan)
     }
 
-    fn drop_records(&mut self, found: ScanResult) -> Result<usize, Error> {
-        let mut obsolete = found.obsolete;
+    fn drop_records(&mut self, found: &mut ScanResult) -> Result<usize, Error> {
         // Sorting groups the records by extent.
-        obsolete.sort_unstable();
-        if let (Some(last), Some(tail)) = (obsolete.last(), self.tail)
-            && *last >= tail.first
-        {
-            self.close_tail()?;
-        }
-        let (mut removed, mut rest) = (0, &obsolete[..]);
-        while let Some(next) = rest.first() {
-            let (dropped, done) = self.drop_in_extent(*next, rest)?;
-            removed += dropped;
-            rest = &rest[done..];
-        }
-        for (revision, entry) in found.entries {
+        found.obsolete.sort_unstable();
+        let removed = self.drop_sorted(&found.obsolete)?;
+        for (revision, entry) in found.entries.drain(..) {
             let head = match self.tree.get(schema::KEYS, &entry)? {
                 Some(bytes) => Some(decode_head(&entry, bytes)?),
                 None => None,
@@ -243,66 +287,12 @@ impl Store {
         }
         Ok(removed)
     }
+}
 
-    /// Drops the revisions in `obsolete` that share an extent with `next`, the first of them. Returns the number of
-    /// records dropped and the number of revisions consumed. None of them is in the open extent.
-    fn drop_in_extent(&mut self, next: Revision, obsolete: &[Revision]) -> Result<(usize, usize), Error> {
-        let contents = self.contents();
-        let bucket = contents.bucket(schema::REVISIONS);
-        let Some(found) = bucket.floor(next.to_number())? else { return Ok((0, 1)) };
-        let has_compressed = contents.has_compressed_values() && found.weight() != AS_APPENDED;
-        if found.value().len() > EXTENT_MAX_BYTES && !has_compressed {
-            // The extent is one plain record, so it need not be read and verified.
-            let (first, bytes) = (records::first_of(found)?, found.value().len() - HEAD_BYTES);
-            if first == next {
-                self.compressor.extent_changed(first);
-                self.state.history_bytes = self.state.history_bytes.saturating_sub(bytes as u64);
-                self.tree.delete(schema::REVISIONS, &first.to_key())?;
-            }
-            return Ok((usize::from(first == next), 1));
-        }
-        let extent = records::extent(bucket, found)?;
-        let first = extent.first;
-        let last = extent.last().ok_or_else(|| inconsistent(format_args!("{first:?} is malformed")))?;
-        let here = obsolete.partition_point(|revision| *revision <= last).max(1);
-        let mut dropped = contents.dropped(first)?.unwrap_or_default();
-        let before = dropped.clone();
-        let (mut saved, mut usage) = (0, Usage::default());
-        for revision in &obsolete[..here] {
-            if let Some(index) = extent.find(*revision)
-                && dropped.add(index, extent.record_bytes(index))
-                && has_compressed
-            {
-                saved += records::record_in(&extent, index)?.as_stored().saved_bytes()? as u64;
-            }
-        }
-        let (removed, all) = (dropped.records - before.records, dropped.records as usize == extent.len());
-        if removed == 0 {
-            return Ok((0, here));
-        }
-        let bytes = found.value().len().saturating_sub(HEAD_BYTES) as u64;
-        let is_sparse = u64::from(dropped.bytes) * 100 > bytes * u64::from(DEAD_PERCENT);
-        if all && has_compressed {
-            usage.count_extent(&extent, -1)?;
-        }
-        self.compressor.extent_changed(first);
-        self.state.saved_bytes = self.state.saved_bytes.saturating_sub(saved);
-        self.state.history_bytes =
-            self.state.history_bytes.saturating_sub(u64::from(dropped.bytes - before.bytes) + saved);
-        if all {
-            self.read_ahead.sparse.remove(first);
-            self.update_references(&usage)?;
-            self.state.update_dropped_bytes(first, before.bytes, 0)?;
-            self.tree.delete(schema::REVISIONS, &first.to_key())?;
-            self.tree.delete(schema::DROPPED, &first.to_key())?;
-        } else {
-            fault!(EngineFault::BitmapLost, return Ok((removed as usize, here)));
-            if is_sparse {
-                self.read_ahead.sparse.insert(first);
-            }
-            self.state.update_dropped_bytes(first, before.bytes, dropped.bytes)?;
-            self.tree.put(schema::DROPPED, &first.to_key(), &dropped.encode(), Weight::Live)?;
-        }
-        Ok((removed as usize, here))
-    }
+fn previous_of(record: &Record<'_>) -> Result<Option<Revision>, Error> {
+    record.previous().transpose().map_err(|_| malformed(record.revision))
+}
+
+fn malformed(revision: Revision) -> Error {
+    inconsistent(format_args!("the record of revision {revision:?} is malformed"))
 }

@@ -1,15 +1,17 @@
-//! Drops old records in the order of their revisions, in a file that exceeds the memory.
+//! The list of obsolete records, with which a compaction drops them in the order of their revisions.
 //!
 //! A compaction's scan drops the previous record of each record that it visits. Those lie anywhere in the history, and
-//! each costs a read of its whole extent. So the same extents would be read many times, in random order. Instead the
-//! scan proceeds in ranges, and each range takes three steps:
+//! each costs a descent and the verification of its whole extent, or even a read from the device. So with read-ahead
+//! the scan proceeds in ranges, and each range takes two steps:
 //!
-//! 1. The read-ahead lists the previous records that are older than the range, and sorts them.
-//! 2. Slices drop them, which reads each extent once.
-//! 3. The scan visits the range, and skips them.
+//! 1. The read-ahead lists the previous records of all records in the range, and sorts them.
+//! 2. Slices drop them, one extent after the other (`prepared.rs`). Within the range the scan advances with them.
 //!
-//! The scan has passed all listed records, so it has nothing left to learn from them. The list is only in memory. After
-//! a crash the range starts again, and dropping a record twice has no effect.
+//! A previous record is older than its successor. So once all listed records before a revision are dropped, the scan
+//! may skip the records before it, except for tombstones. No record is dropped before the scan passes it. The list is
+//! only in memory. After a crash a new range starts at the scan, and dropping a record twice has no effect.
+//!
+//! A range ends before the compact revision, so a later compaction neither changes it nor scans it again.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -20,10 +22,12 @@ use crate::mvcc::{Revision, View};
 
 /// A list has one record for this many bytes of the page cache that scans may fill. It then takes a 128th of the memory.
 const SCAN_BYTES_PER_RECORD: u64 = 256;
+/// The same, for bytes of the memory.
+const MEMORY_BYTES_PER_RECORD: u64 = 128 * size_of::<Revision>() as u64;
 /// Limits a list to 32 MiB.
 const MAX_RECORDS: u64 = 1 << 21;
 
-/// The records before a range that the records in that range have replaced.
+/// The records that the records in a range have replaced.
 #[derive(Clone, Debug, Default)]
 pub(in crate::mvcc) struct OldRecords {
     range: Range<Revision>,
@@ -32,86 +36,107 @@ pub(in crate::mvcc) struct OldRecords {
 
 #[derive(Clone, Debug, Default)]
 enum Stage {
+    #[default]
+    Unused,
     /// The range still grows, and its records have `range_bytes`. Each read-ahead adds one part.
     Listing {
         parts: Vec<Arc<[Revision]>>,
         range_bytes: u64,
     },
     Dropping {
-        sorted: Arc<[Revision]>,
+        sorted: Arc<Vec<Revision>>,
         dropped: usize,
     },
-    #[default]
-    Dropped,
 }
 
 impl OldRecords {
     /// An empty list for a range that starts at the scan's position.
-    pub(in crate::mvcc) fn starting_at(scan: Revision) -> OldRecords {
+    pub(super) fn starting_at(scan: Revision) -> OldRecords {
         OldRecords { range: scan..scan, stage: Stage::Listing { parts: Vec::new(), range_bytes: 0 } }
     }
 
-    pub(in crate::mvcc) fn range_end(&self) -> Revision {
-        self.range.end
+    pub(super) fn range(&self) -> &Range<Revision> {
+        &self.range
     }
 
-    pub(in crate::mvcc) fn is_listing(&self) -> bool {
+    pub(super) fn is_listing(&self) -> bool {
         matches!(self.stage, Stage::Listing { .. })
     }
 
-    /// The listed records that are not dropped yet, in order. Empty while the list is incomplete.
-    pub(in crate::mvcc) fn remaining(&self) -> &[Revision] {
+    /// The listed records, in order. Empty while the list is incomplete.
+    pub(super) fn sorted(&self) -> &[Revision] {
         match &self.stage {
-            Stage::Dropping { sorted, dropped } => &sorted[*dropped..],
-            Stage::Listing { .. } | Stage::Dropped => &[],
+            Stage::Dropping { sorted, .. } => sorted,
+            Stage::Unused | Stage::Listing { .. } => &[],
         }
     }
 
+    /// The number of listed records that are dropped.
+    pub(super) fn position(&self) -> usize {
+        if let Stage::Dropping { dropped, .. } = self.stage { dropped } else { 0 }
+    }
+
+    pub(super) fn remaining(&self) -> &[Revision] {
+        &self.sorted()[self.position()..]
+    }
+
     /// The first `count` of the remaining records are dropped.
-    pub(in crate::mvcc) fn advance(&mut self, count: usize) {
-        if count == self.remaining().len() {
-            self.stage = Stage::Dropped;
-        } else if let Stage::Dropping { dropped, .. } = &mut self.stage {
+    pub(super) fn advance(&mut self, count: usize) {
+        if let Stage::Dropping { dropped, .. } = &mut self.stage {
             *dropped += count;
         }
     }
 
-    /// Whether `previous`, which the record of `revision` has replaced, is already dropped.
-    pub(in crate::mvcc) fn has_dropped(&self, revision: Revision, previous: Revision) -> bool {
-        matches!(self.stage, Stage::Dropped) && self.range.contains(&revision) && previous < self.range.start
+    /// The next revision to drop or to scan. `None` if the list is incomplete, or its range is finished.
+    pub(super) fn next(&self, scan: Revision) -> Option<Revision> {
+        let next = self.remaining().first().map_or(scan, |first| scan.min(*first));
+        (matches!(self.stage, Stage::Dropping { .. }) && next < self.range.end).then_some(next)
     }
 
-    /// Extends the range by about `max_bytes` of records, up to the revision `compact`. This blocks on I/O.
-    pub(in crate::mvcc) fn list(&mut self, view: &View, compact: i64, max_bytes: usize) -> Result<(), Error> {
+    /// Whether `previous`, which the record of `revision` has replaced, is already dropped.
+    pub(super) fn has_dropped(&self, revision: Revision, previous: Revision) -> bool {
+        matches!(self.stage, Stage::Dropping { .. })
+            && self.range.contains(&revision)
+            && self.remaining().first().is_none_or(|first| previous < *first)
+    }
+
+    /// Extends the range by about `max_bytes` of records before the revision `compact`. This blocks on I/O.
+    pub(super) fn list(&mut self, view: &View, compact: i64, max_bytes: usize) -> Result<(), Error> {
         let Stage::Listing { parts, range_bytes } = &mut self.stage else { return Ok(()) };
         // The scan relies on the list, so the range must not cover records that this view lacks.
-        let compact = compact.min(view.revision());
-        let mut records = view.contents().records(self.range.end);
+        let end = Revision::new(compact.min(view.revision() + 1), 0);
+        let (max_records, mut listed) = (max_records(view), parts.iter().map(|part| part.len() as u64).sum());
+        let mut records = view.contents().verifying().records(self.range.end);
         let (mut part, mut bytes) = (Vec::new(), 0);
-        while bytes < max_bytes.max(1) {
-            let Some(record) = records.try_next()?.filter(|record| record.revision.main <= compact) else {
-                self.range.end = self.range.end.max(Revision::new(compact + 1, 0));
+        while bytes < max_bytes.max(1) && max_records > listed {
+            let Some(record) = records.try_next()?.filter(|record| record.revision < end) else {
+                self.range.end = self.range.end.max(end);
                 break;
             };
-            // The scan reports a bad link.
-            let previous = record.previous().and_then(Result::ok);
-            part.extend(previous.filter(|previous| *previous < self.range.start));
+            if let Some(previous) = super::previous_of(&record)? {
+                part.push(previous);
+                listed += 1;
+            }
             bytes += record.event().len();
             self.range.end = Revision::new(record.revision.main, record.revision.sub + 1);
         }
         parts.push(part.into());
         *range_bytes += bytes as u64;
-        let scan_bytes = view.txn().view.shared.max_scan_bytes().unwrap_or(0);
-        let listed = parts.iter().map(|part| part.len() as u64).sum::<u64>();
-        // The range is read twice, which does not pay if it mostly creates keys.
+        // The range is read twice. If it mostly creates keys, that is cheapest while it is still cached.
         let is_sparse = listed * (EXTENT_MIN_BYTES as u64) < *range_bytes;
-        let is_full = listed >= (scan_bytes / SCAN_BYTES_PER_RECORD).min(MAX_RECORDS);
-        if is_sparse || is_full || self.range.end.main > compact {
+        if is_sparse || listed >= max_records || self.range.end >= end {
             let mut sorted = std::mem::take(parts).concat();
-            sorted.sort_unstable();
-            self.stage = Stage::Dropping { sorted: sorted.into(), dropped: 0 };
-            self.advance(0);
+            sorted.sort_unstable_by_key(|revision| revision.to_number());
+            self.stage = Stage::Dropping { sorted: Arc::new(sorted), dropped: 0 };
         }
         Ok(())
     }
+}
+
+fn max_records(view: &View) -> u64 {
+    let records = match view.txn().view.shared.max_scan_bytes() {
+        Some(scan_bytes) => scan_bytes / SCAN_BYTES_PER_RECORD,
+        None => crate::memory::last_process_memory() / MEMORY_BYTES_PER_RECORD,
+    };
+    records.clamp(1, MAX_RECORDS)
 }

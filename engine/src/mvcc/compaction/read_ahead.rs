@@ -12,12 +12,15 @@
 //!
 //! The read-ahead follows the same rules as the slices, on a view of nearly the same state. A page that it misses only
 //! slows a slice down, and an unneeded read is harmless. It runs at most two ranges ahead of the slices. A slice still
-//! verifies the checksums of what it uses, in memory. Only the list of `old_records.rs` is more than a hint.
+//! verifies the checksums of what it reads, in memory. For compaction the read-ahead also lists the obsolete records
+//! (`old_records.rs`), and prepares the changes (`prepared.rs`).
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use super::DEAD_PERCENT;
 use super::old_records::OldRecords;
+use super::prepared::{ExtentChanges, Preparation, PreparedExtent, PreparedGroup, PreparedWork};
 use super::sparse_extents::SparseExtents;
 use crate::btree::DefragmentReadAhead;
 use crate::error::Error;
@@ -26,9 +29,11 @@ use crate::mvcc::layout::record::Record;
 use crate::mvcc::{Contents, Revision, Store, View};
 
 /// The extents that are read from the device together.
-const BATCH: usize = 32;
+pub(super) const BATCH: usize = 32;
 /// The most sparse extents that one read-ahead gets.
 const MAX_LISTED: usize = 256;
+/// Limits the repacked extents of one read-ahead, which stay in memory.
+const MAX_PREPARED_BYTES: usize = 4 << 20;
 
 /// A request to read what the next slices will visit.
 #[derive(Clone, Debug)]
@@ -39,9 +44,9 @@ pub struct ReadAhead {
 #[derive(Clone, Debug)]
 enum Target {
     ListOld { round: u64, compact: i64, old: OldRecords },
-    DropOld { round: u64, old: OldRecords, next: Revision },
-    Scan { round: u64, compact: i64, old: OldRecords, next: Revision },
-    Sweep { round: u64, next: Revision, listed: Option<Vec<Revision>> },
+    DropOld { round: u64, old: OldRecords, next: Revision, prepared: Vec<PreparedExtent> },
+    Scan { round: u64, compact: i64, next: Revision },
+    Sweep { round: u64, next: Revision, listed: Option<Vec<Revision>>, prepared: Vec<PreparedGroup> },
     Repack { round: u64, percent: u8, next: Revision },
     Move(DefragmentReadAhead),
     Memory { free_slots: Range<u32> },
@@ -52,6 +57,8 @@ enum Target {
 pub(in crate::mvcc) struct ReadAheadWindows {
     pub(in crate::mvcc) old_records: OldRecords,
     pub(in crate::mvcc) sparse: SparseExtents,
+    pub(in crate::mvcc) prepared: PreparedWork,
+    pub(in crate::mvcc) changes: ExtentChanges,
     pub(in crate::mvcc) old: ReadAheadWindow,
     pub(in crate::mvcc) scan: ReadAheadWindow,
     pub(in crate::mvcc) sweep: ReadAheadWindow,
@@ -59,6 +66,13 @@ pub(in crate::mvcc) struct ReadAheadWindows {
 }
 
 impl ReadAheadWindows {
+    /// Replaces the list. All read-ahead for the previous one is ignored.
+    pub(super) fn set_old_records(&mut self, old_records: OldRecords) {
+        self.old_records = old_records;
+        self.old.restart();
+        self.prepared.extents = Default::default();
+    }
+
     fn each(&mut self) -> [&mut ReadAheadWindow; 4] {
         [&mut self.old, &mut self.scan, &mut self.sweep, &mut self.pack]
     }
@@ -91,10 +105,13 @@ impl ReadAheadWindow {
         (self.bounded && at >= self.from && self.to != Revision::END).then(|| (self.round, self.to.max(at)))
     }
 
-    fn extend(&mut self, round: u64, to: Revision) {
-        if self.bounded && round == self.round && to > self.to {
+    /// Returns false if the read-ahead is outdated.
+    fn extend(&mut self, round: u64, to: Revision) -> bool {
+        let is_new = self.bounded && round == self.round && to > self.to;
+        if is_new {
             self.from = std::mem::replace(&mut self.to, to);
         }
+        is_new
     }
 }
 
@@ -122,7 +139,8 @@ impl Store {
         } else {
             let (round, next) =
                 self.read_ahead.sweep.ahead(state.sweep).filter(|_| state.sweep != Revision::END)?;
-            Target::Sweep { round, next, listed: self.read_ahead.sparse.list(next, MAX_LISTED) }
+            let listed = self.read_ahead.sparse.list(next, MAX_LISTED);
+            Target::Sweep { round, next, listed, prepared: Vec::new() }
         };
         Some(ReadAhead { target })
     }
@@ -130,15 +148,17 @@ impl Store {
     fn next_scan_target(&self) -> Option<Target> {
         let (windows, scan, compact) = (&self.read_ahead, self.state.scan, self.state.compact);
         let old = &windows.old_records;
-        if let Some(first) = old.remaining().first() {
-            let (round, next) = windows.old.ahead(*first)?;
-            return Some(Target::DropOld { round, old: old.clone(), next });
+        if let Some(at) = old.next(scan) {
+            let (round, next) = windows.old.ahead(at)?;
+            return Some(Target::DropOld { round, old: old.clone(), next, prepared: Vec::new() });
         }
         let (round, next) = windows.scan.ahead(scan)?;
+        // On a full disk, the order of the scan frees the extents of deleted keys soonest.
+        let uses_list = self.tree.disk_state().can_grow() || self.contents().exceeds_memory();
         if old.is_listing() {
             Some(Target::ListOld { round: windows.old.round, compact, old: old.clone() })
-        } else if next < old.range_end() || !self.contents().exceeds_memory() {
-            Some(Target::Scan { round, compact, old: old.clone(), next })
+        } else if next.main >= compact || !uses_list {
+            Some(Target::Scan { round, compact, next })
         } else {
             // The next range starts when the scan has reached it.
             (scan >= next).then(|| Target::ListOld {
@@ -151,8 +171,8 @@ impl Store {
 
     /// Whether compaction must wait for more read-ahead.
     pub fn compaction_awaits_read_ahead(&self) -> bool {
-        if let Some(first) = self.read_ahead.old_records.remaining().first() {
-            return *first >= self.read_ahead.old.end();
+        if let Some(next) = self.read_ahead.old_records.next(self.state.scan) {
+            return next >= self.read_ahead.old.end();
         }
         match self.state.scan_pending() {
             true => self.state.scan >= self.read_ahead.scan.end(),
@@ -204,14 +224,21 @@ impl Store {
         match ahead.target {
             Target::ListOld { round, old, .. } => {
                 if round == self.read_ahead.old.round && self.state.scan_pending() {
-                    self.read_ahead.old.restart();
-                    self.read_ahead.old_records = old;
+                    self.read_ahead.set_old_records(old);
                 }
             }
-            Target::DropOld { round, next, .. } => self.read_ahead.old.extend(round, next),
-            Target::Scan { round, next, .. } => self.read_ahead.scan.extend(round, next),
-            Target::Sweep { round, next, .. } => self.read_ahead.sweep.extend(round, next),
-            Target::Repack { round, next, .. } => self.read_ahead.pack.extend(round, next),
+            Target::DropOld { round, next, prepared, .. } => {
+                if self.read_ahead.old.extend(round, next) {
+                    self.read_ahead.prepared.extents.extend(prepared);
+                }
+            }
+            Target::Scan { round, next, .. } => _ = self.read_ahead.scan.extend(round, next),
+            Target::Sweep { round, next, prepared, .. } => {
+                if self.read_ahead.sweep.extend(round, next) && self.compaction_is_repacking() {
+                    self.read_ahead.prepared.groups.extend(prepared);
+                }
+            }
+            Target::Repack { round, next, .. } => _ = self.read_ahead.pack.extend(round, next),
             Target::Move(ahead) => self.tree.defragment_finish_read_ahead(ahead),
             Target::Memory { .. } => {}
         }
@@ -246,14 +273,12 @@ impl ReadAhead {
         let max_bytes = shared.max_scan_bytes().map_or(max_bytes, |limit| max_bytes.min(limit as usize / 4));
         match &mut self.target {
             Target::ListOld { compact, old, .. } => old.list(view, *compact, max_bytes)?,
-            Target::DropOld { old, next, .. } => {
-                *next = view.read_ahead_old(old.remaining(), *next, max_bytes)?
+            Target::DropOld { old, next, prepared, .. } => {
+                (*prepared, *next) = Preparation::run(view, old, *next, max_bytes)?
             }
-            Target::Scan { compact, old, next, .. } => {
-                *next = view.read_ahead_scan(*next, *compact, old, max_bytes)?
-            }
-            Target::Sweep { next, listed: Some(listed), .. } => {
-                *next = view.read_ahead_listed(listed, max_bytes)?
+            Target::Scan { compact, next, .. } => *next = view.read_ahead_scan(*next, *compact, max_bytes)?,
+            Target::Sweep { next, listed: Some(listed), prepared, .. } => {
+                *next = view.repack_listed(listed, max_bytes.min(MAX_PREPARED_BYTES), prepared)?
             }
             Target::Sweep { next, .. } => *next = view.read_ahead_repack(*next, DEAD_PERCENT, max_bytes)?,
             Target::Repack { percent, next, .. } => {
@@ -267,40 +292,11 @@ impl ReadAhead {
 }
 
 impl View {
-    /// Reads the extents of the `sorted` records from `from` on. Returns the start of the next range.
-    fn read_ahead_old(
-        &self,
-        sorted: &[Revision],
-        from: Revision,
-        max_bytes: usize,
-    ) -> Result<Revision, Error> {
-        let contents = self.contents();
-        let (mut bytes, mut last) = (0, None);
-        for batch in sorted[sorted.partition_point(|old| *old < from)..].chunks(BATCH) {
-            if bytes >= max_bytes.max(1) {
-                return Ok(batch[0]);
-            }
-            contents
-                .fetch_each(batch.to_vec(), |contents, old| contents.read_to_drop(*old, &mut None).map(drop));
-            for old in batch {
-                bytes += contents.read_to_drop(*old, &mut last)?;
-            }
-        }
-        Ok(Revision::END)
-    }
-
     /// Reads what a compaction scan visits from `from` on: the records, and the extents and heads that they make
-    /// obsolete. Stops at the end of the range of `old`. Returns the start of the next range.
-    fn read_ahead_scan(
-        &self,
-        from: Revision,
-        compact: i64,
-        old: &OldRecords,
-        max_bytes: usize,
-    ) -> Result<Revision, Error> {
+    /// obsolete. Returns the start of the next range.
+    fn read_ahead_scan(&self, from: Revision, compact: i64, max_bytes: usize) -> Result<Revision, Error> {
         let contents = self.contents();
-        let end = Some(old.range_end()).filter(|end| *end > from).unwrap_or(Revision::END);
-        let is_visited = |record: &Record<'_>| record.revision.main <= compact && record.revision < end;
+        let is_visited = |record: &Record<'_>| record.revision.main <= compact;
         let mut records = contents.records(from);
         let (mut bytes, mut next, mut last) = (0, from, None);
         loop {
@@ -317,28 +313,33 @@ impl View {
             // The replaced records lie anywhere in the file.
             if contents.is_cold() {
                 contents.fetch_each(batch.iter().collect(), |contents, record| {
-                    contents.read_obsolete(record, old, &mut None).map(drop)
+                    contents.read_obsolete(record, &mut None).map(drop)
                 });
             }
             for record in &batch {
                 if bytes >= max_bytes {
                     return Ok(next);
                 }
-                bytes += record.event().len() + contents.read_obsolete(record, old, &mut last)?;
+                bytes += record.event().len() + contents.read_obsolete(record, &mut last)?;
                 next = Revision::new(record.revision.main, record.revision.sub + 1);
             }
             if bytes >= max_bytes {
                 return Ok(next);
             }
             if is_last {
-                return Ok(end);
+                return Ok(Revision::END);
             }
         }
     }
 
-    /// Like [`View::read_ahead_repack`], for the next [`MAX_LISTED`] sparse extents, or the last ones.
-    fn read_ahead_listed(&self, listed: &[Revision], max_bytes: usize) -> Result<Revision, Error> {
-        let contents = self.contents();
+    /// Repacks the next [`MAX_LISTED`] sparse extents, or the last ones. Returns the start of the next range.
+    fn repack_listed(
+        &self,
+        listed: &[Revision],
+        max_bytes: usize,
+        prepared: &mut Vec<PreparedGroup>,
+    ) -> Result<Revision, Error> {
+        let (contents, epoch) = (self.contents().verifying(), self.txn().view.epoch);
         let (mut bytes, mut next) = (0, Revision::default());
         for batch in listed.chunks(BATCH) {
             if contents.is_cold() {
@@ -352,6 +353,11 @@ impl View {
                 if contents.next_dropped(*first, DEAD_PERCENT)? == Some((*first, true)) {
                     let group = contents.gather(*first, crate::mvcc::layout::extent::Length::Normal)?;
                     (bytes, next) = (bytes + group.cost(), next.max(group.end()));
+                    prepared.extend(group.finish().map(|group| PreparedGroup {
+                        first: *first,
+                        epoch,
+                        group: Arc::new(group),
+                    }));
                 }
                 if bytes >= max_bytes {
                     return Ok(next);
@@ -402,16 +408,10 @@ impl Contents<'_> {
     }
 
     /// Reads what compaction changes because of `record`, and returns the cost in bytes. `last` is the last extent read.
-    fn read_obsolete(
-        &self,
-        record: &Record<'_>,
-        old: &OldRecords,
-        last: &mut Option<Revision>,
-    ) -> Result<usize, Error> {
+    fn read_obsolete(&self, record: &Record<'_>, last: &mut Option<Revision>) -> Result<usize, Error> {
         let mut bytes = 0;
         // The slice reports a bad link.
         let before = record.previous().and_then(Result::ok);
-        let before = before.filter(|before| !old.has_dropped(record.revision, *before));
         for revision in before.into_iter().chain(record.is_tombstone().then_some(record.revision)) {
             bytes += self.read_to_drop(revision, last)?;
         }
@@ -423,7 +423,11 @@ impl Contents<'_> {
     }
 
     /// Like [`Contents::read_obsolete`], for dropping one record.
-    fn read_to_drop(&self, revision: Revision, last: &mut Option<Revision>) -> Result<usize, Error> {
+    pub(super) fn read_to_drop(
+        &self,
+        revision: Revision,
+        last: &mut Option<Revision>,
+    ) -> Result<usize, Error> {
         let Some(extent) = self.extent_of(revision)? else { return Ok(0) };
         extent.find(revision);
         self.dropped(extent.first)?;

@@ -72,6 +72,11 @@ impl Group {
         self.old.push((first, dropped));
     }
 
+    /// The keys of the extents that are removed.
+    pub(super) fn old_extents(&self) -> impl Iterator<Item = Revision> {
+        self.old.iter().map(|(first, _)| *first)
+    }
+
     pub(in crate::mvcc) fn removes(&self, first: Revision) -> bool {
         self.old.binary_search_by_key(&first, |(first, _)| *first).is_ok()
     }
@@ -179,7 +184,7 @@ impl Store {
             let group = self.contents().gather(first, self.extent_length())?;
             next = group.end();
             spent += group.cost();
-            removed += self.replace(group)?;
+            removed += self.replace(&group)?;
         }
         Ok((next, removed))
     }
@@ -213,14 +218,15 @@ impl Store {
     }
 
     /// Replaces the old extents with the new ones. Returns the number of dropped records removed.
-    pub(in crate::mvcc) fn replace(&mut self, group: Group) -> Result<usize, Error> {
+    pub(in crate::mvcc) fn replace(&mut self, group: &Group) -> Result<usize, Error> {
         let mut removed = 0;
         self.update_references(&group.usage)?;
         self.state.saved_bytes = self.state.saved_bytes.saturating_add_signed(group.saved_bytes);
-        for (first, dropped) in group.old {
-            self.compressor.extent_changed(first);
-            if let Some(dropped) = &dropped {
-                self.state.update_dropped_bytes(first, dropped.bytes, 0)?;
+        for (first, dropped) in &group.old {
+            self.extent_changed(*first);
+            self.read_ahead.sparse.remove(*first);
+            if let Some(dropped) = dropped {
+                self.state.update_dropped_bytes(*first, dropped.bytes, 0)?;
             }
             self.tree.delete(schema::REVISIONS, &first.to_key())?;
             if let Some(dropped) = dropped {
@@ -230,8 +236,8 @@ impl Store {
         }
         let weight = REPACKED;
         fault!(EngineFault::RepackedAsAppended, let weight = crate::mvcc::layout::extent::AS_APPENDED);
-        for (first, bytes) in group.new {
-            self.tree.put(schema::REVISIONS, &first.to_key(), &bytes, weight)?;
+        for (first, bytes) in &group.new {
+            self.tree.put(schema::REVISIONS, &first.to_key(), bytes, weight)?;
         }
         Ok(removed)
     }

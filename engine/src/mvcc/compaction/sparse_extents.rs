@@ -33,6 +33,10 @@ impl SparseExtents {
         }
     }
 
+    pub(super) fn is_complete(&self) -> bool {
+        self.0.is_some()
+    }
+
     pub(super) fn first(&self) -> Option<Revision> {
         self.0.as_ref()?.first().copied()
     }

@@ -39,7 +39,7 @@ pub(crate) fn check_entry(key: &[u8], value: &[u8]) -> Result<(), String> {
 }
 
 /// A change of the references to each dictionary.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Usage(BTreeMap<u64, i64>);
 
 impl Usage {

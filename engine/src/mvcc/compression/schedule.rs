@@ -118,7 +118,7 @@ struct Running {
 }
 
 impl Compressor {
-    /// Call it for each extent that is removed, continued or gets dropped records.
+    /// See [`Store::extent_changed`].
     pub(crate) fn extent_changed(&mut self, first: Revision) {
         if let Some(running) = self.running.as_mut().filter(|running| running.extents.contains(&first))
             && !running.changed.contains(&first)
@@ -392,7 +392,7 @@ impl Store {
             if is_needed {
                 self.put_dictionary(dictionary, content)?;
             }
-            self.replace(group)?;
+            self.replace(&group)?;
             has_adopted = true;
         }
         // There may be room after the dirty pages are written, so the job is repeated once.

@@ -1,0 +1,276 @@
+//! Work of a compaction that a background thread has done in a view, so that a slice only installs the result.
+//!
+//! A result is a hint. It is valid if none of its extents has changed since that view. Otherwise the slice discards
+//! it, and does the same work on the working state. A view for this work verifies every page that it reads.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::ops::Range;
+use std::sync::Arc;
+
+use mutants::fault;
+
+use super::drops::ExtentDrop;
+use super::old_records::OldRecords;
+use super::read_ahead::BATCH;
+use super::repack::Group;
+use crate::error::Error;
+use crate::limits::PAGE_BYTES;
+use crate::mvcc::layout::extent::Length;
+use crate::mvcc::layout::record::Record;
+use crate::mvcc::read::data_bytes::Recent;
+use crate::mvcc::{Contents, Revision, Store, View};
+
+/// A few hundred extents change while a result is on its way.
+const SLOT_BITS: u32 = 14;
+
+/// By the hash of an extent's key: the last epoch in which it has changed. A collision only discards a result.
+#[derive(Debug)]
+pub(in crate::mvcc) struct ExtentChanges(Vec<u64>);
+
+impl Default for ExtentChanges {
+    fn default() -> ExtentChanges {
+        ExtentChanges(vec![0; 1 << SLOT_BITS])
+    }
+}
+
+impl ExtentChanges {
+    pub(super) fn record(&mut self, first: Revision, epoch: u64) {
+        self.0[slot(first)] = epoch;
+    }
+
+    /// Whether the view of `epoch` has the extent in its current state.
+    fn is_current(&self, first: Revision, epoch: u64) -> bool {
+        self.0[slot(first)] <= epoch
+    }
+}
+
+fn slot(first: Revision) -> usize {
+    let number = first.main as u64 ^ (first.sub as u64).rotate_left(32);
+    (number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - SLOT_BITS)) as usize
+}
+
+/// The part of a list of old records that lies in one extent.
+#[derive(Clone, Debug)]
+pub(super) struct PreparedExtent {
+    epoch: u64,
+    /// Positions in the sorted list.
+    pub(super) listed: Range<usize>,
+    /// `None` if the slice must find the change itself.
+    change: Option<ExtentDrop>,
+    /// Set if the scan has yet to pass the extent.
+    pub(super) scanned: Option<ScannedRecords>,
+}
+
+/// Records without a tombstone. Their previous records are listed, so the scan has nothing to learn from them.
+#[derive(Clone, Debug)]
+pub(super) struct ScannedRecords {
+    pub(super) range: Range<Revision>,
+    /// Before compression.
+    bytes: u64,
+}
+
+/// Extents that were repacked in the view of `epoch`.
+#[derive(Clone)]
+pub(super) struct PreparedGroup {
+    pub(super) first: Revision,
+    pub(super) epoch: u64,
+    pub(super) group: Arc<Group>,
+}
+
+impl fmt::Debug for PreparedGroup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PreparedGroup").field("first", &self.first).finish_non_exhaustive()
+    }
+}
+
+/// The results that no slice has reached yet, in the order of their revisions.
+#[derive(Debug, Default)]
+pub(in crate::mvcc) struct PreparedWork {
+    pub(super) extents: VecDeque<PreparedExtent>,
+    pub(super) groups: VecDeque<PreparedGroup>,
+}
+
+impl Store {
+    /// Removes the result for the position of the list and of the scan, if there is one, and all earlier ones.
+    pub(super) fn take_prepared_extent(&mut self) -> Option<PreparedExtent> {
+        let (position, scan) = (self.read_ahead.old_records.position(), self.state.scan);
+        let recent_from = self.contents().recent().map(|recent| recent.from);
+        let queue = &mut self.read_ahead.prepared.extents;
+        while let Some(next) = queue.front() {
+            let range = next.scanned.as_ref().map(|scanned| &scanned.range);
+            let is_partly_recent =
+                range.zip(recent_from).is_some_and(|(range, from)| range.start < from && from < range.end);
+            if next.listed.start < position
+                || range.is_some_and(|range| range.start < scan)
+                || is_partly_recent
+            {
+                queue.pop_front();
+            } else if next.listed.start == position && range.is_none_or(|range| range.start == scan) {
+                return queue.pop_front();
+            } else {
+                break;
+            }
+        }
+        None
+    }
+
+    /// Drops the listed records of an extent, and moves the scan past it. Returns the number of records dropped.
+    pub(super) fn install_extent(&mut self, prepared: PreparedExtent) -> Result<usize, Error> {
+        let PreparedExtent { epoch, listed, change, scanned } = prepared;
+        let is_current = |change: &ExtentDrop| {
+            fault!(CompactionFault::StaleDropAdopted, return true);
+            self.read_ahead.changes.is_current(change.first, epoch)
+        };
+        let removed = match change.filter(is_current) {
+            Some(change) => self.apply_drop(change)?,
+            None => {
+                let obsolete = self.read_ahead.old_records.remaining()[..listed.len()].to_vec();
+                self.drop_sorted(&obsolete)?
+            }
+        };
+        self.read_ahead.old_records.advance(listed.len());
+        if let Some(ScannedRecords { range, bytes }) = scanned {
+            let recent_bytes = if self.state.recent.from < range.end { bytes } else { 0 };
+            self.advance_scan(range.end, recent_bytes);
+        }
+        Ok(removed)
+    }
+
+    /// Removes the group that starts with the extent `first`, and all earlier ones. Returns it if it is valid.
+    pub(super) fn take_prepared_group(&mut self, first: Revision) -> Option<Arc<Group>> {
+        let queue = &mut self.read_ahead.prepared.groups;
+        let count = queue.partition_point(|prepared| prepared.first <= first);
+        let PreparedGroup { epoch, group, .. } =
+            queue.drain(..count).find(|prepared| prepared.first == first)?;
+        let is_current = group.old_extents().all(|first| self.read_ahead.changes.is_current(first, epoch));
+        fault!(CompactionFault::StaleRepackAdopted, let is_current = true);
+        (is_current && self.extent_length() == Length::Normal).then_some(group)
+    }
+}
+
+/// Prepares the extents of one read-ahead.
+pub(super) struct Preparation<'v> {
+    contents: Contents<'v>,
+    epoch: u64,
+    old: &'v OldRecords,
+    /// The next position in the list.
+    position: usize,
+    bytes_left: usize,
+    extents: Vec<PreparedExtent>,
+}
+
+impl<'v> Preparation<'v> {
+    /// Reads about `max_bytes` from `from` on. Returns the results, and the start of the next read-ahead.
+    pub(super) fn run(
+        view: &'v View,
+        old: &'v OldRecords,
+        from: Revision,
+        max_bytes: usize,
+    ) -> Result<(Vec<PreparedExtent>, Revision), Error> {
+        let mut preparation = Preparation {
+            contents: view.contents().verifying(),
+            epoch: view.txn().view.epoch,
+            old,
+            position: old.sorted().partition_point(|listed| *listed < from),
+            bytes_left: max_bytes.max(1),
+            extents: Vec::new(),
+        };
+        let next = match preparation.before_range()? {
+            Some(next) => next,
+            None => preparation.in_range(from.max(old.range().start))?,
+        };
+        Ok((preparation.extents, next))
+    }
+
+    /// Returns the revision at which it has stopped, or `None` at the range.
+    fn before_range(&mut self) -> Result<Option<Revision>, Error> {
+        let (sorted, start) = (self.old.sorted(), self.old.range().start);
+        let older = &sorted[..sorted.partition_point(|listed| *listed < start)];
+        let mut fetched = 0;
+        while let Some(rest @ [next, ..]) = older.get(self.position..) {
+            if self.bytes_left == 0 {
+                return Ok(Some(*next));
+            }
+            if self.position >= fetched && self.contents.is_cold() {
+                fetched = self.position + BATCH;
+                let batch = rest.iter().copied().take(BATCH).collect();
+                self.contents
+                    .fetch_each(batch, |contents, old| contents.read_to_drop(*old, &mut None).map(drop));
+            }
+            let (change, count) = self.prepare_drop(rest)?;
+            let bytes = change.as_ref().map_or(0, |change| change.extent_bytes);
+            self.bytes_left = self.bytes_left.saturating_sub(bytes.max(PAGE_BYTES));
+            self.push(count, change, None);
+        }
+        Ok(None)
+    }
+
+    /// Returns the revision at which it has stopped, or [`Revision::END`] after the range.
+    fn in_range(&mut self, mut from: Revision) -> Result<Revision, Error> {
+        let (sorted, end) = (self.old.sorted(), self.old.range().end);
+        let mut records = self.contents.records(from);
+        let mut next = records.try_next()?;
+        while let Some(first) = next.map(|record| record.revision).filter(|first| *first < end) {
+            if self.bytes_left == 0 {
+                return Ok(from);
+            }
+            let last =
+                self.contents.extent_of(first)?.and_then(|extent| extent.last()).unwrap_or(first).max(first);
+            let (mut scanned, mut tombstones) = (ScannedRecords { range: from..from, bytes: 0 }, Vec::new());
+            while let Some(record) = next.filter(|record| record.revision <= last && record.revision < end) {
+                scanned.range.end = Revision::new(record.revision.main, record.revision.sub + 1);
+                scanned.bytes += Recent::NONE.bytes_of(&record)?;
+                self.bytes_left = self.bytes_left.saturating_sub(record.event().len());
+                tombstones.extend(record.is_tombstone().then_some(record));
+                next = records.try_next()?;
+            }
+            from = scanned.range.end;
+            let rest = &sorted[self.position..];
+            let listed = &rest[..rest.iter().take_while(|listed| **listed < from).count()];
+            fault!(CompactionFault::SkipsTombstones, tombstones.clear());
+            if tombstones.is_empty() {
+                let (change, count) = self.prepare_drop(listed)?;
+                self.push(listed.len(), change.filter(|_| count == listed.len()), Some(scanned));
+            } else {
+                // The slices scan this extent themselves.
+                self.read_heads(&tombstones)?;
+                self.position += listed.len();
+            }
+        }
+        Ok(Revision::END)
+    }
+
+    /// Like [`Contents::prepare_drop`], for any list. It also reads what the slice reads to apply the change.
+    fn prepare_drop(&self, obsolete: &[Revision]) -> Result<(Option<ExtentDrop>, usize), Error> {
+        let open = self.contents.open_extent().map_or(Revision::END, |open| open.first);
+        if obsolete.first().is_none_or(|first| *first >= open) {
+            return Ok((None, obsolete.len()));
+        }
+        let (change, count) = self.contents.prepare_drop(obsolete)?;
+        if change.as_ref().is_some_and(ExtentDrop::removes_extent) {
+            self.contents.extent_of(obsolete[0])?;
+        }
+        Ok((change, count))
+    }
+
+    fn read_heads(&mut self, tombstones: &[Record<'_>]) -> Result<(), Error> {
+        let contents = self.contents.trusting();
+        let read = |contents: Contents<'v>, key: &&[u8]| contents.head(key).map(drop);
+        for batch in tombstones.chunks(BATCH) {
+            let keys: Vec<&[u8]> = batch.iter().filter_map(|record| record.key()).collect();
+            if contents.is_cold() {
+                contents.fetch_each(keys.clone(), read);
+            }
+            keys.iter().try_for_each(|key| read(contents, key))?;
+        }
+        self.bytes_left = self.bytes_left.saturating_sub(tombstones.len() * PAGE_BYTES);
+        Ok(())
+    }
+
+    fn push(&mut self, count: usize, change: Option<ExtentDrop>, scanned: Option<ScannedRecords>) {
+        let listed = self.position..self.position + count;
+        self.position = listed.end;
+        self.extents.push(PreparedExtent { epoch: self.epoch, listed, change, scanned });
+    }
+}

@@ -1,0 +1,125 @@
+//! Compaction with work that the read-ahead has prepared: its cost for the writer, and results that come too late.
+
+use std::sync::Arc;
+
+use mutants::CompactionFault;
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+
+use super::memory_file;
+use crate::{Compression, Options, Store, count_pages};
+
+fn open() -> Store {
+    Store::open(Arc::new(memory_file()), Options::default()).unwrap()
+}
+
+fn put(store: &mut Store, key: u32, bytes: usize) {
+    let mut write = store.begin();
+    write.put(&key.to_be_bytes(), &vec![key as u8; bytes], 0).unwrap();
+    write.finish().unwrap();
+}
+
+fn read_ahead(store: &mut Store, max_bytes: usize) {
+    if let Some(ahead) = store.compaction_read_ahead() {
+        store.finish_read_ahead(ahead.read(&store.reader().view(), max_bytes).unwrap());
+    }
+}
+
+#[test]
+fn slices_read_few_extents_and_the_file_levels_off() {
+    const KEYS: u32 = 10_000;
+    let (mut store, rng) = (open(), &mut ChaCha8Rng::seed_from_u64(1));
+    store.require_read_ahead();
+    (0..KEYS).for_each(|key| put(&mut store, key, 256));
+    let mut in_use = Vec::new();
+    for round in 0..8 {
+        (0..KEYS / 2).for_each(|_| put(&mut store, rng.random_range(0..KEYS), 256));
+        store.compact(store.revision()).unwrap();
+        store.checkpoint_now().unwrap();
+        let (mut removed, mut verified) = (0, 0);
+        while store.compaction_pending() {
+            store.publish();
+            read_ahead(&mut store, 1 << 20);
+            let (slice, pages) = count_pages(|| store.compact_slice(1024).unwrap());
+            removed += slice.removed;
+            verified += pages.verified;
+        }
+        // Without prepared work, the slices verify about one page for each record.
+        assert!(
+            removed == KEYS as usize / 2 && verified < 500,
+            "round {round}: {verified} pages for {removed}"
+        );
+        store.checkpoint_now().unwrap();
+        in_use.push(store.sizes().in_use_bytes);
+    }
+    assert!(in_use.iter().all(|bytes| *bytes < 2 * store.data_bytes()), "{in_use:?}");
+    assert_eq!(store.contents().audit().unwrap(), [""; 0]);
+}
+
+/// Changes keys and compacts, while other work changes the extents that the read-ahead has seen. The changes depend
+/// only on the seed. Returns the records dropped, the hash and the bytes of the data.
+fn compact_beside_changes(seed: u64, uses_read_ahead: bool) -> (usize, u32, u64) {
+    let (mut store, mut removed) = (open(), 0);
+    let [changes, order] = &mut [seed, !seed].map(ChaCha8Rng::seed_from_u64);
+    store.set_compression(Some(Compression { min_batch_bytes: 20_000, ..Compression::except([""; 0]) }));
+    if uses_read_ahead {
+        store.require_read_ahead();
+    }
+    for round in 0..8 {
+        for _ in 0..300 {
+            let key: u32 = changes.random_range(0..250);
+            if changes.random_bool(0.02) {
+                let mut write = store.begin();
+                write.delete(&key.to_be_bytes()).unwrap();
+                write.finish().unwrap();
+            } else {
+                put(&mut store, key, changes.random_range(300..1500));
+            }
+        }
+        store.compact(store.revision() - changes.random_range(0..50)).unwrap();
+        // Some compactions arrive before the previous one has ended.
+        let max_steps = if round % 3 == 0 { order.random_range(0..30) } else { usize::MAX };
+        for _ in 0..max_steps {
+            if !store.compaction_pending() {
+                break;
+            }
+            store.publish();
+            read_ahead(&mut store, order.random_range(1..300_000));
+            match order.random_range(0..16) {
+                0 => store.checkpoint_now().unwrap(),
+                1 | 2 => {
+                    if let Some(write) = store.begin_extents(60_000) {
+                        store.end_extents(write.run(&mut |_| ()).unwrap()).unwrap();
+                    }
+                }
+                3 => store.rewrite_values().unwrap(),
+                _ => removed += store.compact_slice(order.random_range(1..20)).unwrap().removed,
+            }
+        }
+        assert_eq!(store.contents().audit().unwrap(), [""; 0], "seed {seed}, round {round}");
+    }
+    (removed, store.contents().hash_all().unwrap(), store.data_bytes())
+}
+
+fn compare_with_plain_slices() {
+    for seed in 0..6 {
+        assert_eq!(compact_beside_changes(seed, true), compact_beside_changes(seed, false), "seed {seed}");
+    }
+}
+
+#[test]
+fn outdated_results_are_discarded() {
+    compare_with_plain_slices();
+}
+
+#[test]
+fn planted_faults_are_found() {
+    use CompactionFault::{SkipsTombstones, StaleDropAdopted, StaleRepackAdopted};
+    for fault in [StaleDropAdopted, StaleRepackAdopted, SkipsTombstones] {
+        let run = std::thread::spawn(move || {
+            fault.plant();
+            compare_with_plain_slices();
+        });
+        assert!(run.join().is_err(), "{fault:?} was not found");
+    }
+}
