@@ -16,7 +16,8 @@ pub(crate) struct Space {
     levels: Vec<Vec<u64>>,
     pages: u64,
     free: u64,
-    /// By length: the lowest page at which a free run of that length can start. The last index covers longer runs too.
+    /// By length: the lowest page at which a free run of that length can start. It ascends, and the last index covers
+    /// longer runs too.
     runs_from: [usize; MAX_INDEXED_RUN + 1],
 }
 
@@ -111,11 +112,15 @@ impl Space {
 
     /// Updates `runs_from` for the free run that the newly freed pages are part of.
     fn index_run(&mut self, first: usize, pages: usize) {
-        let start = self.run_start(first, first.saturating_sub(MAX_INDEXED_RUN));
+        let lowest_start = first.saturating_sub(MAX_INDEXED_RUN);
+        if self.runs_from[MAX_INDEXED_RUN] <= lowest_start {
+            return;
+        }
+        let start = self.run_start(first, lowest_start);
         let end = self.run_end(first + pages, first + pages + MAX_INDEXED_RUN);
         let max_len = (end - start).min(MAX_INDEXED_RUN);
-        for from in &mut self.runs_from[..=max_len] {
-            *from = start.min(*from);
+        for from in self.runs_from[..=max_len].iter_mut().rev().take_while(|from| **from > start) {
+            *from = start;
         }
     }
 
