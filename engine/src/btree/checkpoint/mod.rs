@@ -22,6 +22,7 @@ use crate::error::Error;
 use crate::file::File;
 use crate::limits::{HUGE_PAGE_BYTES, PAGE_BYTES, TRUNCATE_BYTES, WRITE_BYTES};
 use crate::mmap::{PageBuffer, PageBytes};
+use crate::schema::BUCKETS;
 
 use self::meta::{Meta, Root, Roots};
 use super::edit::{put_u32, put_u64, seal, set_child, set_run};
@@ -110,6 +111,8 @@ pub(crate) struct CheckpointDone {
     pub(crate) placed: Vec<Placement>,
     /// By arena slot: the file page (0 if not written) and its checksum.
     pub(crate) locations: Vec<(u32, u32)>,
+    /// By bucket: whether a large value was written.
+    pub(crate) has_runs: [bool; BUCKETS],
 }
 
 /// Where an arena page or run was written in the file.
@@ -200,8 +203,9 @@ impl Checkpoint {
         for placed in &placed {
             locations[placed.slot as usize] = (placed.page, placed.checksum);
         }
+        let has_runs = writer.has_runs;
         let space = self.borrowed.into_space();
-        Ok(CheckpointDone { txn: self.txn, space, meta, map, placed, locations })
+        Ok(CheckpointDone { txn: self.txn, space, meta, map, placed, locations, has_runs })
     }
 }
 
@@ -261,6 +265,8 @@ pub(super) struct PageWriter<'a> {
     /// The pages allocated so far, to be freed on abort.
     allocated: Vec<(u32, u32)>,
     placed: Vec<Placement>,
+    /// See [`CheckpointDone::has_runs`].
+    has_runs: [bool; BUCKETS],
     pace: PaceFn<'a>,
     /// Start reading each chunk back while later chunks are written.
     pub(super) overlap_read_back: bool,
@@ -293,6 +299,7 @@ impl<'a> PageWriter<'a> {
             buffer_at: 0,
             allocated,
             placed,
+            has_runs: [false; BUCKETS],
             pace,
             overlap_read_back: false,
             syncs_each_chunk: false,
@@ -382,6 +389,7 @@ impl<'a> PageWriter<'a> {
             if page.is_leaf() {
                 let Some(run) = page.run(index) else { continue };
                 let Some(slot) = run.page.slot() else { continue };
+                self.has_runs[usize::from(page.bucket())] = true;
                 let (page, checksum) = self.write_run(slot, run)?;
                 set_run(&mut bytes, index, RunRef { page, checksum, len: run.len });
             } else {

@@ -22,6 +22,7 @@ use std::sync::Arc;
 use mutants::fault;
 
 use crate::error::Error;
+use crate::schema::BUCKETS;
 
 use super::meta::Root;
 use super::{CheckpointDone, Placement};
@@ -38,6 +39,8 @@ pub(crate) struct Swap {
     locations: Vec<(u32, u32)>,
     /// The placed pages that are not yet retired.
     placed: Vec<Placement>,
+    /// By bucket: whether a leaf may refer to a placed run. Otherwise the walk need not read the leaves.
+    has_runs: [bool; BUCKETS],
     bucket: usize,
     /// The key at which the walk resumes in `bucket`.
     position: Option<Vec<u8>>,
@@ -65,14 +68,14 @@ impl Tree {
     /// Completes a checkpoint and starts its swap, which [`Tree::swap_slice`] continues. The state is now durable, and
     /// the pages that it no longer contains become free. The next checkpoint can start after the last slice.
     pub(crate) fn swap_begin(&mut self, done: CheckpointDone) {
-        let CheckpointDone { txn, space, meta, map, placed, locations } = done;
+        let CheckpointDone { txn, space, meta, map, placed, locations, has_runs } = done;
         assert!(self.swap.is_none() && self.write_in_progress, "one checkpoint at a time");
         self.pages.return_space(space, meta.generation);
         self.durable_epoch = txn.view.epoch;
         self.durable = meta;
         self.checkpoint_wanted = false;
         self.durable_map = map;
-        self.swap = Some(Swap { txn, locations, placed, bucket: 0, position: None });
+        self.swap = Some(Swap { txn, locations, placed, has_runs, bucket: 0, position: None });
     }
 
     /// Swaps references in up to `max_pages` pages, or retires swapped slots at a similar cost. Returns whether work
@@ -104,7 +107,7 @@ impl Tree {
         let mut stopped_at = None;
         if let Some(slot) = root.page.slot() {
             let from = swap.position.take();
-            let visited = self.swap_below(slot, swap, from.as_deref(), budget)?;
+            let visited = self.swap_below(slot, root.level, swap, from.as_deref(), budget)?;
             let Visited { page, checksum, .. } = visited;
             self.roots[swap.bucket] = Root { page, checksum, ..root };
             stopped_at = visited.stopped_at;
@@ -123,6 +126,7 @@ impl Tree {
     fn swap_below(
         &mut self,
         slot: u32,
+        level: u8,
         swap: &Swap,
         from: Option<&[u8]>,
         budget: &mut usize,
@@ -131,6 +135,9 @@ impl Tree {
             return Ok(Visited { page, checksum, stopped_at: None });
         }
         *budget = budget.saturating_sub(1);
+        if level == 0 && !swap.has_runs[swap.bucket] {
+            return Ok(Visited { page: Ref::arena(slot), checksum: 0, stopped_at: None });
+        }
         let mut slot = slot;
         let page = self.arena_page(slot);
         if page.is_leaf() {
@@ -152,7 +159,7 @@ impl Tree {
             if let Some(below) = child.page.slot() {
                 // Only the first child can be partly before the position.
                 let from = from.filter(|_| index == first);
-                let visited = self.swap_below(below, swap, from, budget)?;
+                let visited = self.swap_below(below, level - 1, swap, from, budget)?;
                 let Visited { page, checksum, .. } = visited;
                 if page != child.page {
                     slot = self.private_copy(slot)?;
