@@ -89,7 +89,7 @@ impl Contents<'_> {
     /// Starts an incremental [`Contents::hash_kv`].
     pub fn hash_begin(&self, at: i64) -> Result<HashWalk, Error> {
         let revision = if at <= 0 { self.revision() } else { at };
-        let any_kept = self.verifying().count(&KeyRange::all(), revision)? > 0;
+        let any_kept = self.verifying().has_keys_at(revision)?;
         self.walk(revision, any_kept)
     }
 
@@ -98,7 +98,7 @@ impl Contents<'_> {
     pub fn hash_begin_at_compaction(&self, at: i64) -> Result<HashWalk, Error> {
         // In this case etcd's set of kept revisions includes a tombstone exactly at `at`.
         let contents = self.verifying();
-        let any_kept = contents.count(&KeyRange::all(), at)? > 0 || contents.has_tombstone_at(at)?;
+        let any_kept = contents.has_keys_at(at)? || contents.has_tombstone_at(at)?;
         Ok(HashWalk { nothing_dropped: true, ..self.walk(at, any_kept)? })
     }
 
@@ -124,6 +124,17 @@ impl Contents<'_> {
         let (walk, compact) = (self.walk(changes.revision, true)?, changes.compact_revision);
         let bump = walk.bump.filter(|bump| bump.main <= compact);
         Ok(HashWalk { compact, bump, nothing_dropped: true, changes: Some((changes.hash, bytes)), ..walk })
+    }
+
+    /// Whether any key exists at a revision. Unlike a count, it stops at the first one.
+    #[doc(hidden)]
+    pub fn has_keys_at(&self, at: i64) -> Result<bool, Error> {
+        let all = KeyRange::all();
+        if self.is_latest(at) {
+            return Ok(self.count(&all, at)? > 0);
+        }
+        let mut keys = self.range(&all, at);
+        Ok(keys.try_next()?.is_some())
     }
 
     fn walk(&self, revision: i64, any_kept: bool) -> Result<HashWalk, Error> {

@@ -17,6 +17,8 @@ const EMPTY_HASH: u32 = 1_084_519_789;
 /// A compaction hashes the whole store at once if that has at most this many bytes, and this multiple of the changes.
 const SMALL_STORE_BYTES: u64 = 4 << 20;
 const CHANGES_FACTOR: u64 = 3;
+/// But not with more keys than this, because each older record costs a lookup of its key.
+const MAX_KEYS: u64 = 1 << 18;
 
 /// The hashes of recent compactions. `HashKV` at exactly such a revision returns that hash, so members are comparable
 /// regardless of how many records they have removed.
@@ -71,8 +73,9 @@ impl CompactionHashes {
         let mut view = before;
         let Some(changes) = finish(&mut walk, &mut view, reader, i64::MAX)? else { return Ok(()) };
         let changed_bytes = walk.hashed_bytes();
-        let is_cheap =
-            changes.compact_revision < 0 || store_bytes <= SMALL_STORE_BYTES + CHANGES_FACTOR * changed_bytes;
+        let is_cheap = changes.compact_revision < 0
+            || (store_bytes <= SMALL_STORE_BYTES + CHANGES_FACTOR * changed_bytes
+                && view.contents().count(&KeyRange::all(), 0)? <= MAX_KEYS);
         if complete.is_none() && is_cheap {
             let mut walk = view.contents().hash_begin_before_changes(changes, changed_bytes)?;
             complete = finish(&mut walk, &mut view, reader, i64::MAX)?;
@@ -174,7 +177,7 @@ fn finish(
 }
 
 fn is_empty_at(view: &View, revision: i64) -> Result<bool, engine::Error> {
-    Ok(view.contents().count(&KeyRange::all(), revision)? == 0)
+    Ok(!view.contents().has_keys_at(revision)?)
 }
 
 /// The hash of a member that has since compacted at the view's revision, if it may differ from the view's own. See
