@@ -21,7 +21,7 @@ use super::checkpoints::{CheckpointPolicy, EXTENTS_BYTES, MemoryPressure, Schedu
 use super::defragmenter::{DefragmentFinished, DefragmentStarted, Defragmenter};
 use super::disk_space::{self, GrowthSchedule};
 use super::next_step::NextStep;
-use super::pacer::CHECKPOINT_RATE;
+use super::pacer::{CHECKPOINT_RATE, Inflow};
 use super::slices::{SliceKind, SliceScheduler};
 use crate::error::Error;
 use crate::mvcc::{BackgroundWrite, BackgroundWriteDone, ReadAhead, Slice, Store};
@@ -40,6 +40,7 @@ pub struct Maintainer {
     defragmenter: Defragmenter,
     growth: GrowthSchedule,
     rate: Arc<AtomicU64>,
+    inflow: Inflow,
     /// When the verifications of pages last expired.
     expired: Instant,
     writing: bool,
@@ -139,6 +140,7 @@ impl Maintainer {
             defragmenter: Defragmenter::new(auto),
             growth: GrowthSchedule::new(now),
             rate: Arc::new(AtomicU64::new(CHECKPOINT_RATE)),
+            inflow: Inflow::default(),
             expired: now,
             writing: false,
             reading: false,
@@ -152,7 +154,8 @@ impl Maintainer {
         }
     }
 
-    /// The checkpoint rate in bytes per second, updated by every step: see [`CheckpointPolicy::rate`].
+    /// The checkpoint rate in bytes per second, updated by every step: [`CheckpointPolicy::rate`], or more if new
+    /// records need that.
     pub fn rate(&self) -> Arc<AtomicU64> {
         Arc::clone(&self.rate)
     }
@@ -280,7 +283,8 @@ impl Maintainer {
         store.tree.prefers_short_file = self.is_defragmenting();
         let dirty_bytes = store.checkpoint_backlog().dirty_bytes;
         output.memory = self.memory_pressure(store);
-        self.rate.store(self.schedule.policy().rate(dirty_bytes), Ordering::Relaxed);
+        let needed_rate = self.inflow.needed_rate(store.appended_bytes(), now);
+        self.rate.store(self.schedule.policy().rate(dirty_bytes).max(needed_rate), Ordering::Relaxed);
         let holds_compaction = holds_compaction || self.slices.is_compaction_ahead(now);
         if let Some(budget) = self.slices.budget(now, self.load(dirty_bytes) >= MemoryPressure::Urgent) {
             self.run_slices(store, now, budget, holds_compaction, clock, &mut output)?;

@@ -11,6 +11,32 @@ pub(super) const CHECKPOINT_RATE: u64 = 100 << 20;
 /// The maximum burst after a stall, as time at the normal rate.
 const MAX_BURST: Duration = Duration::from_millis(50);
 
+/// A background write may be this many times as fast as new records arrive. The writer reads back what it writes,
+/// also stores repacked extents and the tree, and must catch up after each checkpoint.
+const INFLOW_FACTOR: u64 = 4;
+const INFLOW_PERIOD: Duration = Duration::from_millis(250);
+
+/// Measures how fast new records arrive.
+#[derive(Debug, Default)]
+pub(super) struct Inflow {
+    /// The start of the current period, and the bytes that were appended until then.
+    start: Option<(Instant, u64)>,
+    bytes_a_second: u64,
+}
+
+impl Inflow {
+    /// The write rate that keeps up with the last period, in bytes per second. `appended` counts all records.
+    pub(super) fn needed_rate(&mut self, appended: u64, now: Instant) -> u64 {
+        let (since, before) = *self.start.get_or_insert((now, appended));
+        let elapsed = now.saturating_duration_since(since);
+        if elapsed >= INFLOW_PERIOD {
+            self.bytes_a_second = (appended.saturating_sub(before) as f64 / elapsed.as_secs_f64()) as u64;
+            self.start = Some((now, appended));
+        }
+        self.bytes_a_second.saturating_mul(INFLOW_FACTOR)
+    }
+}
+
 /// A rate limiter that computes how long to sleep.
 #[derive(Debug)]
 pub struct Pacer {
@@ -44,6 +70,18 @@ mod tests {
     use super::*;
 
     const CHUNK: u64 = 256 << 10;
+
+    #[test]
+    fn the_needed_rate_follows_the_new_records() {
+        let (mut inflow, mut now, mut appended) = (Inflow::default(), Instant::now(), 1 << 40);
+        assert_eq!(inflow.needed_rate(appended, now), 0);
+        for bytes in [1 << 20, 300 << 20, 0] {
+            now += Duration::from_secs(1);
+            appended += bytes;
+            assert_eq!(inflow.needed_rate(appended, now), INFLOW_FACTOR * bytes);
+            assert_eq!(inflow.needed_rate(appended, now + INFLOW_PERIOD / 2), INFLOW_FACTOR * bytes);
+        }
+    }
 
     #[test]
     fn limits_chunks_to_the_rate() {

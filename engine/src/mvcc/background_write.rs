@@ -107,6 +107,11 @@ impl Store {
         (early.is_some() || compression.is_some()).then_some(ExtentWrite { early, compression })
     }
 
+    /// The bytes of all records since the store was opened.
+    pub(crate) fn appended_bytes(&self) -> u64 {
+        self.appended
+    }
+
     /// Like [`Store::begin_extents`], without waiting for compression.
     pub(crate) fn begin_extents_as_they_are(&mut self, bytes: usize) -> Option<ExtentWrite> {
         self.tree.begin_early_except(bytes, |_, _| false).map(ExtentWrite::of)
