@@ -33,6 +33,9 @@ pub const VERIFICATION_LIFETIME: Duration = Duration::from_secs(5);
 /// A checkpoint that is due waits for at most this many batches of compression, which shrink what it writes.
 const MAX_POSTPONEMENTS: u32 = 32;
 
+/// A compaction is overdue once as many revisions were added since its start as it covers, but at least this many.
+const MIN_OVERDUE_REVISIONS: i64 = 100_000;
+
 /// The maintenance state of one store.
 pub struct Maintainer {
     schedule: Schedule,
@@ -55,6 +58,8 @@ pub struct Maintainer {
     compacted: Option<(Slice, TimedSlice)>,
     /// The time until a checkpoint is due, as of the last step. `None` also during a write or a swap.
     checkpoint_in: Option<Duration>,
+    /// The revision at which the pending compaction is overdue.
+    overdue_at: Option<i64>,
     next_step: NextStep,
     /// As of the last step.
     is_erasing: bool,
@@ -149,6 +154,7 @@ impl Maintainer {
             postponed: 0,
             compacted: None,
             checkpoint_in: None,
+            overdue_at: None,
             next_step: NextStep::After(Duration::ZERO),
             is_erasing: false,
         }
@@ -169,6 +175,12 @@ impl Maintainer {
     /// The memory pressure at `bytes` bytes in memory.
     pub fn load(&self, bytes: usize) -> MemoryPressure {
         self.schedule.policy().load(bytes)
+    }
+
+    /// Whether history grows faster than compaction removes it. Compaction then gets more time than its share.
+    #[doc(hidden)]
+    pub fn is_compaction_overdue(&self, store: &Store) -> bool {
+        self.overdue_at.is_some_and(|revision| store.revision() >= revision)
     }
 
     /// Whether the last checkpoint ran out of space.
@@ -285,8 +297,14 @@ impl Maintainer {
         output.memory = self.memory_pressure(store);
         let needed_rate = self.inflow.needed_rate(store.appended_bytes(), now);
         self.rate.store(self.schedule.policy().rate(dirty_bytes).max(needed_rate), Ordering::Relaxed);
-        let holds_compaction = holds_compaction || self.slices.is_compaction_ahead(now);
-        if let Some(budget) = self.slices.budget(now, self.load(dirty_bytes) >= MemoryPressure::Urgent) {
+        self.overdue_at = store.compaction_pending().then(|| {
+            self.overdue_at
+                .unwrap_or(store.revision() + store.revisions_to_compact().max(MIN_OVERDUE_REVISIONS))
+        });
+        let is_overdue = self.is_compaction_overdue(store);
+        let holds_compaction = holds_compaction || (!is_overdue && self.slices.is_compaction_ahead(now));
+        let is_pressed = is_overdue || self.load(dirty_bytes) >= MemoryPressure::Urgent;
+        if let Some(budget) = self.slices.budget(now, is_pressed) {
             self.run_slices(store, now, budget, holds_compaction, clock, &mut output)?;
         }
         if self.is_erasing {
@@ -366,11 +384,20 @@ impl Maintainer {
                 output.again = true;
                 break;
             }
-            let full = self.slice(kind, store, now, output)?;
-            output.again |= full;
-            let ended = clock();
-            output.slices.push(TimedSlice { work: kind, began: now, ended });
+            let mut full = self.slice(kind, store, now, output)?;
+            let mut ended = clock();
             self.slices.took(kind, ended.saturating_duration_since(now), budget, full);
+            // A batch can add more history than the largest slice removes.
+            while kind == SliceKind::Compact
+                && self.is_compaction_overdue(store)
+                && ended.saturating_duration_since(begun) < budget
+                && self.is_wanted(kind, store, ended)
+            {
+                full = self.slice(kind, store, ended, output)?;
+                ended = clock();
+            }
+            output.again |= full;
+            output.slices.push(TimedSlice { work: kind, began: now, ended });
             now = ended;
         }
         self.slices.ended(now, now.saturating_duration_since(begun));

@@ -99,8 +99,8 @@ impl SliceScheduler {
         now.saturating_duration_since(self.busy_at) >= IDLE_AFTER
     }
 
-    /// The time budget of this step; `None` during a pause. `pressed` means that memory is short, which skips the
-    /// pause.
+    /// The time budget of this step; `None` during a pause. `pressed` means that memory is short or compaction is
+    /// overdue, which skips the pause.
     pub(super) fn budget(&self, now: Instant, pressed: bool) -> Option<Duration> {
         if pressed || self.is_idle(now) {
             return Some(IDLE_BUDGET);

@@ -201,6 +201,23 @@ fn compaction_during_a_wait_publishes_nothing_and_replaces_that_of_the_steps() {
 }
 
 #[test]
+fn an_overdue_compaction_runs_in_every_step() {
+    let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(300));
+    fixture.compact();
+    fixture.step();
+    assert!(!fixture.maintainer.is_compaction_overdue(&fixture.store));
+    fixture.store.state.revision += MIN_OVERDUE_REVISIONS;
+    for index in 1..=10 {
+        fixture.store.set_applied(Applied { index, ..fixture.store.applied() });
+        let may_run = !fixture.store.compaction_awaits_read_ahead();
+        assert!(fixture.step().compacted.is_some() || !may_run, "step {index}");
+        assert!(fixture.maintainer.is_compaction_overdue(&fixture.store));
+    }
+    fixture.until_idle();
+    assert!(!fixture.maintainer.is_compaction_overdue(&fixture.store));
+}
+
+#[test]
 fn memory_is_populated_only_on_request_and_only_a_little_ahead() {
     let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(10));
     let Fixture { store, maintainer, .. } = &mut fixture;

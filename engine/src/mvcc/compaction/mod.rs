@@ -124,6 +124,11 @@ impl Store {
         self.state.compaction_pending()
     }
 
+    /// The revisions that the scan has yet to pass.
+    pub(crate) fn revisions_to_compact(&self) -> i64 {
+        (self.state.compact - self.state.scan.main).max(0)
+    }
+
     /// Whether only the repacking of extents remains of the last compaction.
     pub fn compaction_is_repacking(&self) -> bool {
         !self.state.scan_pending() && self.state.compaction_pending()
