@@ -36,6 +36,13 @@ impl BackgroundWrite {
         }
     }
 
+    /// Lets compression use up to this many threads, the caller's included.
+    pub(crate) fn set_max_threads(&mut self, threads: usize) {
+        if let BackgroundWrite::Extents(ExtentWrite { compression: Some(job), .. }) = self {
+            job.max_threads = threads;
+        }
+    }
+
     /// Performs the write. `pace` and the errors are as in [`Checkpoint::run`].
     pub fn run(self, pace: &mut dyn FnMut(u64)) -> Result<BackgroundWriteDone, Error> {
         match self {

@@ -37,7 +37,10 @@ const MAX_STEP: usize = 17;
 const _: () = assert!(MAX_DICTIONARY_BYTES.is_power_of_two() && MAX_DICTIONARY_BYTES <= 1 << 24);
 
 /// A dictionary with its index. It passes from one job to the next.
+#[derive(Clone)]
 pub(super) struct Encoder {
+    /// No value joins the dictionary.
+    is_fixed: bool,
     dictionary: Vec<u8>,
     /// By hash: the two newest offsets in the dictionary.
     index: Vec<[u32; 2]>,
@@ -61,12 +64,18 @@ struct Match {
 impl Encoder {
     pub(super) fn new() -> Encoder {
         Encoder {
+            is_fixed: false,
             dictionary: Vec::new(),
             index: vec![[0; 2]; 1 << INDEX_BITS],
             recent: vec![0; 1 << RECENT_BITS],
             miss_counts: vec![(0, 0); 1 << MISS_BITS],
             misses: Vec::new(),
         }
+    }
+
+    /// A copy for another thread. What it encodes can be decoded with any later state of this dictionary.
+    pub(super) fn fixed_copy(&self) -> Encoder {
+        Encoder { is_fixed: true, ..self.clone() }
     }
 
     pub(super) fn dictionary(&self) -> &[u8] {
@@ -92,7 +101,8 @@ impl Encoder {
         self.write_sequences(text, start, out);
         let value = &text[start..];
         let sample = &value[..value.len().min(MAX_SAMPLE_BYTES)];
-        if self.count_misses() * 100 >= sample.len() * MIN_GAIN_PERCENT
+        if !self.is_fixed
+            && self.count_misses() * 100 >= sample.len() * MIN_GAIN_PERCENT
             && !Encoder::is_full(self.dictionary.len())
         {
             self.misses.iter().for_each(|(hash, _)| self.miss_counts[slot(*hash, MISS_BITS)] = (0, 0));

@@ -1,6 +1,10 @@
 //! The background work of compression: reading a batch of extents from a view, and building their replacements.
+//!
+//! A large batch of new history is split among several threads. Only the first part adds samples to the dictionary. The
+//! others use it as it was at the start of the job.
 
 use std::ops::Range;
+use std::thread;
 
 use super::Compression;
 use super::encoder::Encoder;
@@ -19,6 +23,9 @@ use crate::schema;
 const PROBE_BYTES: usize = 4 << 10;
 const PROBE_EXTENTS: usize = 16;
 
+/// A thread gets at least this many extents, which take much longer than its start.
+const MIN_PART_EXTENTS: usize = 16;
+
 /// A batch of extents to compress, or to decompress if there are no settings.
 pub(crate) struct Job {
     pub(super) number: u64,
@@ -35,6 +42,8 @@ pub(crate) struct Job {
     pub(super) only_old_dictionaries: bool,
     /// The encoder of the previous job.
     pub(super) encoder: Option<Box<Encoder>>,
+    /// Includes the thread that runs the job.
+    pub(in crate::mvcc) max_threads: usize,
 }
 
 pub(crate) struct JobDone {
@@ -46,6 +55,9 @@ pub(crate) struct JobDone {
     pub(super) dictionary: u64,
     pub(super) encoder: Option<Box<Encoder>>,
 }
+
+/// See [`JobDone::groups`] and [`JobDone::last`].
+type Encoded = (Vec<Group>, Revision);
 
 impl Job {
     pub(crate) fn run(mut self, pace: &mut dyn FnMut(u64)) -> Result<JobDone, Error> {
@@ -60,23 +72,67 @@ impl Job {
         if !self.is_worthwhile(&contents, pace)? {
             return Ok(done);
         }
-        let mut output = Output::default();
-        if let Some(settings) = &self.settings {
+        if self.settings.is_some() {
             let encoder = done.encoder.get_or_insert_with(|| Box::new(Encoder::new()));
             done.dictionary = self.choose_dictionary(&contents, encoder)?;
-            output.compression = Some((settings, FieldWriter::new(encoder, done.dictionary)));
         }
+        let encoder = done.encoder.as_deref_mut().map(|encoder| (encoder, done.dictionary));
+        let parts = self.max_threads.min(self.extents.len() / MIN_PART_EXTENTS);
+        (done.groups, done.last) = match encoder {
+            Some((encoder, id)) if parts > 1 && !self.is_rewrite && !encoder.dictionary().is_empty() => {
+                self.encode_in_parallel(parts, encoder, id)?
+            }
+            encoder => self.encode(&self.extents, encoder, pace)?,
+        };
+        Ok(done)
+    }
+
+    /// Like [`Job::encode`], for all extents. The results after a part that has stopped early are discarded.
+    fn encode_in_parallel(&self, parts: usize, encoder: &mut Encoder, id: u64) -> Result<Encoded, Error> {
+        let parts: Vec<_> = self.extents.chunks(self.extents.len().div_ceil(parts)).collect();
+        thread::scope(|scope| {
+            let spawn = |part| {
+                let mut encoder = encoder.fixed_copy();
+                let encode = move || self.encode(part, Some((&mut encoder, id)), &mut |_| ());
+                thread::Builder::new().name("graven-compress".into()).spawn_scoped(scope, encode).ok()
+            };
+            // A later job takes the parts for which no thread can be started.
+            let threads: Vec<_> = parts[1..].iter().copied().map_while(spawn).collect();
+            let (mut groups, mut last) = self.encode(parts[0], Some((encoder, id)), &mut |_| ())?;
+            for (previous, thread) in parts.iter().zip(threads) {
+                let encoded = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+                if previous.last().is_some_and(|first| last < *first) {
+                    break;
+                }
+                groups.extend(encoded.0);
+                last = encoded.1;
+            }
+            Ok((groups, last))
+        })
+    }
+
+    /// Builds the replacements of consecutive extents, until the batch or the dictionary is full. `encoder` comes with
+    /// the id of its dictionary.
+    fn encode(
+        &self,
+        extents: &[Revision],
+        encoder: Option<(&mut Encoder, u64)>,
+        pace: &mut dyn FnMut(usize),
+    ) -> Result<Encoded, Error> {
+        let (contents, mut last) = (self.view.contents().verifying(), extents[0]);
+        let writer = encoder.map(|(encoder, id)| FieldWriter::new(encoder, id));
+        let mut output = Output { compression: self.settings.as_ref().zip(writer), ..Output::default() };
         // The cursor returns verified copies.
         let mut cursor = contents.copying_cursor(schema::REVISIONS);
-        cursor.seek(&self.extents[0].to_key())?;
-        for _ in &self.extents {
+        cursor.seek(&extents[0].to_key())?;
+        for _ in extents {
             cursor.load()?;
             let extent = parse_extent(revision_of(cursor.key())?, cursor.value())?;
             if self.only_old_dictionaries && !names_dictionary_before(&extent, self.min_dictionary)? {
                 output.end_group();
-                done.last = extent.first;
+                last = extent.first;
             } else {
-                done.last = output.add(&contents, &extent)?;
+                last = output.add(&contents, &extent)?;
             }
             pace(extent.bytes());
             if output.plain_bytes >= self.max_bytes || output.is_dictionary_full() {
@@ -85,8 +141,7 @@ impl Job {
             cursor.next()?;
         }
         output.end_group();
-        done.groups = output.groups;
-        Ok(done)
+        Ok((output.groups, last))
     }
 
     /// Whether the batch may have compressed records, or a sample of its values compresses.

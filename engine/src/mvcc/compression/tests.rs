@@ -147,6 +147,41 @@ fn random_values_are_left_as_they_are() {
     assert_eq!((fixture.format(), fixture.store.saved_bytes()), (3, 0));
 }
 
+#[test]
+fn compression_resumes_after_encrypted_values() {
+    let mut fixture = Fixture::new(settings());
+    fixture
+        .put_all("pod/", |number| [&b"k8s:enc:aescbc:v1:key1:"[..], &random(number, VALUE_BYTES)].concat());
+    let done = fixture.store.begin_compression(usize::MAX).unwrap().run(&mut |_| ()).unwrap();
+    assert!(done.groups.is_empty() && done.encoder.is_none(), "the probe ends the job");
+    fixture.store.end_compression(done).unwrap();
+    assert_eq!(fixture.store.compressor.waiting_from(), None, "new extents are written at once");
+    for _ in 0..8 {
+        fixture.put_all("pod/", |number| similar(1, number));
+    }
+    fixture.settle();
+    assert!(fixture.is_compressed("pod/100"));
+}
+
+#[test]
+fn only_the_first_part_of_a_parallel_job_extends_the_dictionary() {
+    let mut fixture = Fixture::new(settings());
+    fixture.put_all("pod/", |number| similar(1, number));
+    fixture.settle();
+    for (prefix, kind) in [("a/", 2), ("b/", 1), ("c/", 1), ("d/", 1), ("e/", 3), ("f/", 1)] {
+        fixture.put_all(prefix, |number| similar(kind, number));
+    }
+    let hash = fixture.store.contents().hash_all().unwrap();
+    let job = Job { max_threads: 3, ..fixture.store.begin_compression(usize::MAX).unwrap() };
+    fixture.store.end_compression(job.run(&mut |_| ()).unwrap()).unwrap();
+    let compressed =
+        ["a/100", "b/100", "c/100", "d/100", "e/100", "f/100"].map(|key| fixture.is_compressed(key));
+    assert_eq!(compressed, [true, true, true, true, false, true]);
+    assert_eq!(fixture.store.contents().hash_all().unwrap(), hash);
+    fixture.store.publish();
+    fixture.settle();
+}
+
 fn secrets_stay_apart() -> bool {
     let mut fixture = Fixture::new(settings());
     fixture.put_all("secret/", |number| similar(7, number));
