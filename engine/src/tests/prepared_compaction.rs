@@ -40,13 +40,12 @@ fn slices_read_few_extents_and_the_file_levels_off() {
         while store.compaction_pending() {
             store.publish();
             read_ahead(&mut store, 1 << 20);
-            let (slice, pages) = count_pages(|| store.compact_slice(1024).unwrap());
-            removed += slice.removed;
-            verified += pages.verified;
+            store.expire_verifications();
+            verified += count_pages(|| removed += store.compact_slice(1024).unwrap().removed).values;
         }
-        // Without prepared work, the slices verify about one page for each record.
+        // The extents have more than 1,000 pages.
         assert!(
-            removed == KEYS as usize / 2 && verified < 500,
+            removed == KEYS as usize / 2 && verified < 100,
             "round {round}: {verified} pages for {removed}"
         );
         store.checkpoint_now().unwrap();

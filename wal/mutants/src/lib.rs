@@ -6,6 +6,7 @@
 mod activity;
 mod apply;
 mod backup;
+mod compaction;
 mod driver;
 mod engine;
 mod erasure;
@@ -22,6 +23,8 @@ pub use activity::ActivityFault;
 #[doc(hidden)]
 pub use apply::ApplyFault;
 pub use backup::BackupFault;
+#[doc(hidden)]
+pub use compaction::CompactionFault;
 pub use driver::DriverFault;
 pub use engine::EngineFault;
 #[doc(hidden)]
@@ -50,6 +53,14 @@ macro_rules! fault {
     };
     (ApplyFault :: $name:ident, $wrong:expr) => {
         if $crate::ApplyFault::$name.is_planted() {
+            $wrong;
+        }
+    };
+    (CompactionFault :: $name:ident, let $variable:ident = $wrong:expr) => {
+        let $variable = if $crate::CompactionFault::$name.is_planted() { $wrong } else { $variable };
+    };
+    (CompactionFault :: $name:ident, $wrong:expr) => {
+        if $crate::CompactionFault::$name.is_planted() {
             $wrong;
         }
     };
