@@ -18,7 +18,7 @@ pub struct Maintainer {
 }
 
 impl Maintainer {
-    /// Starts the writer and background threads.
+    /// The writer and background threads start when they have work.
     pub(crate) fn spawn(
         options: Options,
         clock: &Clock,

@@ -2,14 +2,16 @@
 //!
 //! It is separate from the writer thread, so that a long hash never delays a checkpoint. A member that computes no
 //! hashes may run the [`Worker`] on a thread that it has anyway.
+//!
+//! On busy cores a low priority may not keep up with the writes, and a thread cannot raise its priority again. So a
+//! second thread, with the normal priority, takes the jobs while a compaction is overdue. Both exist only while needed.
 
-use std::io;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
 use std::sync::{Arc, OnceLock};
-use std::thread::{self, JoinHandle};
+use std::thread;
 use std::time::{Duration, Instant};
 
-use engine::{READ_AHEAD_BYTES, ReadAhead, Reader, View};
+use engine::{OnDemandThread, READ_AHEAD_BYTES, ReadAhead, Reader, ThreadWork, View};
 
 use super::priority;
 use super::scrub::{Corruption, Scrubber};
@@ -27,19 +29,31 @@ enum Done {
     Damaged(Corruption, Box<Scrubber>),
 }
 
-/// The handle to the thread. The thread only reads, and exits some time after this is dropped.
-pub(super) struct Background {
+type OnDone = Arc<OnceLock<Box<dyn Fn() + Send + Sync>>>;
+
+/// The jobs and the results of one [`Worker`].
+struct Queue {
     jobs: Sender<Job>,
     done: Receiver<Done>,
+    /// `None` if the owner runs the worker.
+    thread: Option<OnDemandThread<ThreadWorker>>,
+}
+
+/// The handle to the threads. They only read, and exit some time after this is dropped.
+pub(super) struct Background {
+    /// That of the low priority, and then that of the normal one.
+    queues: Vec<Queue>,
+    pub(super) is_compaction_overdue: bool,
+    /// A drop waits until the threads have ended, which may take as long as a hash.
+    pub(super) joins_on_drop: bool,
     hashing: bool,
     /// The hash to compute next.
     waiting: Option<Job>,
     /// Since when compacted records have been waiting for their removal.
     pending_since: Option<Instant>,
     skips_hashes: bool,
-    thread: Option<JoinHandle<()>>,
-    /// The thread calls it after each job.
-    pub(super) on_done: Arc<OnceLock<Box<dyn Fn() + Send + Sync>>>,
+    /// A thread calls it after each job, and when it ends.
+    pub(super) on_done: OnDone,
 }
 
 /// A finished job that the maintainer must handle.
@@ -57,53 +71,90 @@ const COLD_READ_AHEAD_BYTES: usize = 1 << 20;
 /// A read that has stalled causes no longer pause than this.
 const MAX_PAUSE: Duration = Duration::from_millis(100);
 
-/// Longer than any member runs.
-const FOREVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+/// A thread ends after this time without a job, unless a slice of scrubbing is due sooner.
+const MAX_IDLE: Duration = Duration::from_secs(2);
+
+impl Queue {
+    fn without_thread() -> (Queue, Worker) {
+        let ((jobs, work), (report, done)) = (channel(), channel());
+        (
+            Queue { jobs, done, thread: None },
+            Worker { work, next: None, report, scrubber: None, seen_revision: 0 },
+        )
+    }
+
+    fn with_thread(name: &str, niceness: Option<i32>, on_done: &OnDone) -> Queue {
+        let (queue, worker) = Queue::without_thread();
+        let (work, on_end) =
+            (ThreadWorker { worker, niceness, on_done: Arc::clone(on_done) }, Arc::clone(on_done));
+        // The maintainer must learn when to start the thread again for scrubbing.
+        let on_end = move || _ = on_end.get().inspect(|wake| wake());
+        Queue { thread: Some(OnDemandThread::new(name, MAX_IDLE, work, on_end)), ..queue }
+    }
+
+    /// After a failure, [`Background::start_if_due`] retries.
+    fn start(&mut self) {
+        if let Some(Err(error)) = self.thread.as_mut().map(OnDemandThread::start) {
+            tracing::debug!(%error, "could not start a background thread");
+        }
+    }
+
+    /// The time until a thread that is not running has work.
+    fn start_delay(&self) -> Option<Duration> {
+        let delay = |work: &mut ThreadWorker| work.has_job().then_some(Duration::ZERO).or(work.worker.wait());
+        self.thread.as_ref()?.if_stopped(delay)?
+    }
+}
+
+impl Drop for Background {
+    fn drop(&mut self) {
+        if self.joins_on_drop {
+            // Dropping the queues ends the threads.
+            let threads: Vec<_> = self.queues.drain(..).filter_map(|queue| queue.thread).collect();
+            threads.into_iter().for_each(|mut thread| thread.join());
+        }
+    }
+}
 
 impl Background {
-    pub(super) fn start() -> io::Result<Background> {
-        let (background, mut worker) = Background::without_thread();
-        let on_done = Arc::clone(&background.on_done);
-        let thread = thread::Builder::new().name("graven-background".into()).spawn(move || {
-            priority::lower(priority::BACKGROUND);
-            while let Some(had_job) = worker.run_one(worker.wait().unwrap_or(FOREVER)) {
-                if let Some(wake) = on_done.get().filter(|_| had_job) {
-                    wake();
-                }
-            }
-        })?;
-        Ok(Background { thread: Some(thread), ..background })
+    pub(super) fn with_threads() -> Background {
+        let on_done = OnDone::default();
+        let queues = vec![
+            Queue::with_thread("graven-background", Some(priority::BACKGROUND), &on_done),
+            Queue::with_thread("graven-compact", None, &on_done),
+        ];
+        Background::new(queues, on_done)
     }
 
     pub(super) fn without_thread() -> (Background, Worker) {
-        let (jobs, work) = channel();
-        let (report, done) = channel();
-        (Background::with(jobs, done), Worker { work, report, scrubber: None, seen_revision: 0 })
+        let (queue, worker) = Queue::without_thread();
+        (Background::new(vec![queue], OnDone::default()), worker)
     }
 
-    /// Waits until the thread has ended, which may take as long as a hash.
-    pub(super) fn join(self) {
-        let Background { jobs, done, thread, .. } = self;
-        drop((jobs, done));
-        // The thread only reads, so its panic changes nothing at a stop.
-        thread.map(JoinHandle::join);
-    }
-
-    pub(super) fn take_thread(&mut self) -> Option<JoinHandle<()>> {
-        self.thread.take()
-    }
-
-    fn with(jobs: Sender<Job>, done: Receiver<Done>) -> Background {
+    fn new(queues: Vec<Queue>, on_done: OnDone) -> Background {
         Background {
-            jobs,
-            done,
+            queues,
+            is_compaction_overdue: false,
+            joins_on_drop: false,
             hashing: false,
             waiting: None,
             pending_since: None,
             skips_hashes: false,
-            thread: None,
-            on_done: Arc::default(),
+            on_done,
         }
+    }
+
+    /// The time until [`Background::start_if_due`] has work, unless a thread ends.
+    pub(super) fn start_delay(&self) -> Option<Duration> {
+        self.queues.iter().filter_map(Queue::start_delay).min()
+    }
+
+    /// Call it in each step.
+    pub(super) fn start_if_due(&mut self) {
+        self.queues
+            .iter_mut()
+            .filter(|queue| queue.start_delay() == Some(Duration::ZERO))
+            .for_each(Queue::start);
     }
 
     /// Computes the hash at a compaction. No record may be removed until it is done. At most one hash is queued: if
@@ -139,17 +190,21 @@ impl Background {
     }
 
     /// Reads ahead the pages that the next slices need, one range at a time.
-    pub(super) fn warm(&self, ahead: ReadAhead, reader: Reader) {
+    pub(super) fn warm(&mut self, ahead: ReadAhead, reader: Reader) {
         self.submit(Job::Warm { ahead, reader });
     }
 
     /// Starts scrubbing, which continues until it finds corruption.
-    pub(super) fn scrub(&self, scrubber: Box<Scrubber>) {
+    pub(super) fn scrub(&mut self, scrubber: Box<Scrubber>) {
         self.submit(Job::Scrub(scrubber));
     }
 
-    fn submit(&self, job: Job) {
-        self.jobs.send(job).unwrap_or_else(|_| panic!("the background thread panicked"));
+    fn submit(&mut self, job: Job) {
+        let is_urgent = self.is_compaction_overdue && !matches!(job, Job::Scrub(_));
+        let index = if is_urgent { self.queues.len() - 1 } else { 0 };
+        let queue = &mut self.queues[index];
+        queue.jobs.send(job).unwrap_or_else(|_| panic!("the background thread panicked"));
+        queue.start();
     }
 
     pub(super) fn is_hashing(&self) -> bool {
@@ -159,7 +214,9 @@ impl Background {
     /// Collects finished jobs, up to the first that the caller must handle.
     pub(super) fn collect(&mut self) -> Result<Option<Completion>, engine::Error> {
         loop {
-            match self.done.try_recv() {
+            let mut results = self.queues.iter().map(|queue| queue.done.try_recv());
+            let result = results.find(|result| !matches!(result, Err(TryRecvError::Empty)));
+            match result.unwrap_or(Err(TryRecvError::Empty)) {
                 Ok(Done::Hash(done)) => {
                     done?;
                     match self.waiting.take() {
@@ -178,9 +235,45 @@ impl Background {
     }
 }
 
+/// A [`Worker`] on a thread of its own.
+struct ThreadWorker {
+    worker: Worker,
+    niceness: Option<i32>,
+    on_done: OnDone,
+}
+
+impl ThreadWork for ThreadWorker {
+    fn run(&mut self, max_idle: Duration) {
+        if let Some(niceness) = self.niceness {
+            priority::lower(niceness);
+        }
+        // After a slice of scrubbing, no job is expected.
+        let mut linger = Duration::ZERO;
+        loop {
+            let slice_in = self.worker.wait().filter(|wait| *wait <= max_idle);
+            match self.worker.run_one(slice_in.unwrap_or(linger)) {
+                Some(true) => {
+                    self.on_done.get().inspect(|wake| wake());
+                    linger = max_idle;
+                }
+                Some(false) if slice_in.is_some() => {}
+                Some(false) | None => return,
+            }
+        }
+    }
+
+    fn has_job(&mut self) -> bool {
+        let Worker { work, next, .. } = &mut self.worker;
+        *next = next.take().or_else(|| work.try_recv().ok());
+        next.is_some()
+    }
+}
+
 /// Runs the jobs, and scrubs while there is none.
 pub(crate) struct Worker {
     work: Receiver<Job>,
+    /// A job that was taken from the queue.
+    next: Option<Job>,
     report: Sender<Done>,
     scrubber: Option<Box<Scrubber>>,
     /// The store's revision at the last read-ahead of a compaction.
@@ -196,7 +289,7 @@ impl Worker {
     /// Runs a job that arrives within `timeout`, or else a slice that is due. Returns whether it has taken a job or has a
     /// result for the maintainer, and `None` once that is dropped.
     pub(crate) fn run_one(&mut self, timeout: Duration) -> Option<bool> {
-        let done = match self.work.recv_timeout(timeout) {
+        let done = match self.next.take().map_or_else(|| self.work.recv_timeout(timeout), Ok) {
             Ok(Job::Hash { before, reader, revision, hashes }) => {
                 Done::Hash(hashes.compute(before, &reader, revision))
             }
@@ -243,79 +336,4 @@ impl Worker {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn at_most_one_hash_is_queued() {
-        let dir = tempfile::tempdir().unwrap();
-        let file = engine::OsFile::open(&dir.path().join("db")).unwrap();
-        let mut store = engine::Store::open(Arc::new(file), engine::Options::default()).unwrap();
-        let (jobs, work) = channel();
-        let (report, done) = channel();
-        let mut background = Background::with(jobs, done);
-        for revision in 1..=100 {
-            let mut write = store.begin();
-            write.put(b"key", b"value", 0).unwrap();
-            write.finish().unwrap();
-            store.publish();
-            let reader = store.reader();
-            background.hash(reader.view(), reader, revision, Arc::default());
-        }
-        assert!(store.held_views().count() <= 2);
-        let submitted = || match work.try_recv() {
-            Ok(Job::Hash { revision, .. }) => Some(revision),
-            _ => None,
-        };
-        assert_eq!((submitted(), submitted()), (Some(1), None));
-        for (expected, hashing) in [(Some(100), true), (None, false)] {
-            report.send(Done::Hash(Ok(()))).unwrap();
-            assert!(background.collect().unwrap().is_none());
-            assert_eq!((submitted(), background.is_hashing()), (expected, hashing));
-        }
-    }
-
-    #[test]
-    fn only_the_compaction_of_a_large_file_beside_writes_pauses() {
-        for (memory_bytes, beside_writes, alone) in [
-            (1 << 30, (READ_AHEAD_BYTES, false), (READ_AHEAD_BYTES, false)),
-            (4096, (COLD_READ_AHEAD_BYTES, true), (COLD_READ_AHEAD_BYTES, false)),
-        ] {
-            let dir = tempfile::tempdir().unwrap();
-            let file = engine::OsFile::open(&dir.path().join("db")).unwrap().with_cache_checks(memory_bytes);
-            let mut store = engine::Store::open(Arc::new(file), engine::Options::default()).unwrap();
-            let mut write = store.begin();
-            write.put(b"key", b"value", 0).unwrap();
-            write.finish().unwrap();
-            store.require_read_ahead();
-            store.compact(store.revision()).unwrap();
-            store.publish();
-            let (view, (_, mut worker)) = (store.reader().view(), Background::without_thread());
-            let (compaction, repacking) =
-                (store.compaction_read_ahead().unwrap(), store.repack_read_ahead(5).unwrap());
-            assert_eq!(worker.pace(&repacking, &view), (READ_AHEAD_BYTES, false));
-            assert_eq!(worker.pace(&compaction, &view), beside_writes);
-            assert_eq!(worker.pace(&compaction, &view), alone);
-        }
-    }
-
-    #[test]
-    fn slow_hashes_do_not_delay_the_removal_forever() {
-        let dir = tempfile::tempdir().unwrap();
-        let file = engine::OsFile::open(&dir.path().join("db")).unwrap();
-        let store = engine::Store::open(Arc::new(file), engine::Options::default()).unwrap();
-        let ((jobs, _work), (report, done)) = (channel(), channel());
-        let (mut background, start) = (Background::with(jobs, done), Instant::now());
-        let compact = |background: &mut Background, is_pending, elapsed: Duration| {
-            background.observe_removal(is_pending, || start + elapsed);
-            background.hash(store.reader().view(), store.reader(), 1, Arc::default());
-        };
-        for elapsed in [Duration::ZERO, MAX_REMOVAL_DELAY / 2, MAX_REMOVAL_DELAY] {
-            compact(&mut background, true, elapsed);
-        }
-        report.send(Done::Hash(Ok(()))).unwrap();
-        assert!(background.collect().unwrap().is_none() && !background.is_hashing());
-        compact(&mut background, false, 2 * MAX_REMOVAL_DELAY);
-        assert!(background.is_hashing());
-    }
-}
+mod tests;

@@ -71,7 +71,7 @@ pub struct Maintainer {
 }
 
 impl Maintainer {
-    /// Starts the writer and background threads.
+    /// The writer and background threads start when they have work.
     #[doc(hidden)]
     pub fn spawn(
         options: Options,
@@ -79,7 +79,7 @@ impl Maintainer {
         memory: Arc<MemoryPressure>,
         observer: Arc<dyn Observer>,
     ) -> io::Result<Maintainer> {
-        Ok(Maintainer::with_background(options, clock, memory, observer, Background::start()?))
+        Ok(Maintainer::with_background(options, clock, memory, observer, Background::with_threads()))
     }
 
     /// The first write starts the writer thread, which calls `wake` after each one. The caller runs the worker.
@@ -189,13 +189,15 @@ impl Maintainer {
     }
 
     /// Ends the threads and waits for them. Dropping does not wait for the one that only reads.
-    pub fn join(self) {
-        self.background.join();
+    pub fn join(mut self) {
+        self.background.joins_on_drop = true;
     }
 
-    /// The thread that only reads, for a caller that must join it however this is dropped. It ends after that.
+    /// For a caller that must outlive the threads that only read, however this is dropped. Those threads come and go, so
+    /// this returns none, and makes the drop wait for them.
     pub fn take_background_thread(&mut self) -> Option<std::thread::JoinHandle<()>> {
-        self.background.take_thread()
+        self.background.joins_on_drop = true;
+        None
     }
 
     /// Computes the hash at a compaction in the background. Compacted records stay until it is done.
@@ -266,6 +268,8 @@ impl Maintainer {
         if let Some(scrubber) = self.scrubber.take() {
             self.background.scrub(scrubber);
         }
+        self.background.start_if_due();
+        self.background.is_compaction_overdue = self.engine.is_compaction_overdue(store);
         let mut read = None;
         while let Some(completion) = self.background.collect()? {
             match completion {
@@ -327,7 +331,8 @@ impl Maintainer {
             || self.scrubber.is_some()
             || self.log_corruption.is_some()
             || self.long_views.has_views();
-        if is_busy { Duration::ZERO } else { self.engine.idle_time((self.clock)()) }
+        let idle_time = if is_busy { Duration::ZERO } else { self.engine.idle_time((self.clock)()) };
+        self.background.start_delay().map_or(idle_time, |delay| delay.min(idle_time))
     }
 
     /// See [`engine::Maintainer::memory_read_ahead`].

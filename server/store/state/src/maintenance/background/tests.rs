@@ -1,0 +1,100 @@
+//! Which jobs reach the background threads, and how they are paced.
+
+use super::*;
+
+impl Background {
+    fn with(jobs: Sender<Job>, done: Receiver<Done>) -> Background {
+        Background::new(vec![Queue { jobs, done, thread: None }], OnDone::default())
+    }
+}
+
+#[test]
+fn a_job_starts_the_thread_whose_priority_it_needs() {
+    let file = engine::OsFile::new(fake_disk::memory_file());
+    let mut store = engine::Store::open(Arc::new(file), engine::Options::default()).unwrap();
+    store.require_read_ahead();
+    for (is_overdue, name) in [(false, "graven-background"), (true, "graven-compact")] {
+        let (mut background, (wake, woken)) = (Background::with_threads(), channel());
+        background.on_done.get_or_init(|| Box::new(move || _ = wake.send(thread::current())));
+        let mut threads = background.queues.iter().flat_map(|queue| &queue.thread);
+        assert!(threads.all(|thread| thread.if_stopped(|_| ()).is_some()));
+        background.is_compaction_overdue = is_overdue;
+        background.joins_on_drop = true;
+        background.warm(store.repack_read_ahead(5).unwrap(), store.reader());
+        assert_eq!(woken.recv().unwrap().name(), Some(name));
+        assert!(matches!(background.collect(), Ok(Some(Completion::Warmed(_)))));
+    }
+}
+
+#[test]
+fn at_most_one_hash_is_queued() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = engine::OsFile::open(&dir.path().join("db")).unwrap();
+    let mut store = engine::Store::open(Arc::new(file), engine::Options::default()).unwrap();
+    let (jobs, work) = channel();
+    let (report, done) = channel();
+    let mut background = Background::with(jobs, done);
+    for revision in 1..=100 {
+        let mut write = store.begin();
+        write.put(b"key", b"value", 0).unwrap();
+        write.finish().unwrap();
+        store.publish();
+        let reader = store.reader();
+        background.hash(reader.view(), reader, revision, Arc::default());
+    }
+    assert!(store.held_views().count() <= 2);
+    let submitted = || match work.try_recv() {
+        Ok(Job::Hash { revision, .. }) => Some(revision),
+        _ => None,
+    };
+    assert_eq!((submitted(), submitted()), (Some(1), None));
+    for (expected, hashing) in [(Some(100), true), (None, false)] {
+        report.send(Done::Hash(Ok(()))).unwrap();
+        assert!(background.collect().unwrap().is_none());
+        assert_eq!((submitted(), background.is_hashing()), (expected, hashing));
+    }
+}
+
+#[test]
+fn only_the_compaction_of_a_large_file_beside_writes_pauses() {
+    for (memory_bytes, beside_writes, alone) in [
+        (1 << 30, (READ_AHEAD_BYTES, false), (READ_AHEAD_BYTES, false)),
+        (4096, (COLD_READ_AHEAD_BYTES, true), (COLD_READ_AHEAD_BYTES, false)),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let file = engine::OsFile::open(&dir.path().join("db")).unwrap().with_cache_checks(memory_bytes);
+        let mut store = engine::Store::open(Arc::new(file), engine::Options::default()).unwrap();
+        let mut write = store.begin();
+        write.put(b"key", b"value", 0).unwrap();
+        write.finish().unwrap();
+        store.require_read_ahead();
+        store.compact(store.revision()).unwrap();
+        store.publish();
+        let (view, (_, mut worker)) = (store.reader().view(), Background::without_thread());
+        let (compaction, repacking) =
+            (store.compaction_read_ahead().unwrap(), store.repack_read_ahead(5).unwrap());
+        assert_eq!(worker.pace(&repacking, &view), (READ_AHEAD_BYTES, false));
+        assert_eq!(worker.pace(&compaction, &view), beside_writes);
+        assert_eq!(worker.pace(&compaction, &view), alone);
+    }
+}
+
+#[test]
+fn slow_hashes_do_not_delay_the_removal_forever() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = engine::OsFile::open(&dir.path().join("db")).unwrap();
+    let store = engine::Store::open(Arc::new(file), engine::Options::default()).unwrap();
+    let ((jobs, _work), (report, done)) = (channel(), channel());
+    let (mut background, start) = (Background::with(jobs, done), Instant::now());
+    let compact = |background: &mut Background, is_pending, elapsed: Duration| {
+        background.observe_removal(is_pending, || start + elapsed);
+        background.hash(store.reader().view(), store.reader(), 1, Arc::default());
+    };
+    for elapsed in [Duration::ZERO, MAX_REMOVAL_DELAY / 2, MAX_REMOVAL_DELAY] {
+        compact(&mut background, true, elapsed);
+    }
+    report.send(Done::Hash(Ok(()))).unwrap();
+    assert!(background.collect().unwrap().is_none() && !background.is_hashing());
+    compact(&mut background, false, 2 * MAX_REMOVAL_DELAY);
+    assert!(background.is_hashing());
+}
