@@ -95,6 +95,8 @@ pub(super) struct Scrubber {
 struct Pass {
     started: Instant,
     pace: Pacer,
+    /// At the start of the pass.
+    log_bytes: u64,
     bytes: u64,
     phase: Phase,
 }
@@ -137,16 +139,16 @@ impl Scrubber {
         let parts = &mut self.parts;
         let pass = match &mut self.pass {
             Some(pass) => pass,
-            none => {
-                let stored = parts.sizes.file_bytes() + parts.log.log_bytes().map_err(ScrubError::Log)?;
-                none.insert(Pass {
-                    started: now,
-                    pace: Pacer::new(rate(stored, parts.interval), now),
-                    bytes: 0,
-                    phase: Phase::Engine(ScrubCursor::default()),
-                })
-            }
+            none => none.insert(Pass {
+                started: now,
+                pace: Pacer::new(0, now),
+                log_bytes: parts.log.log_bytes().map_err(ScrubError::Log)?,
+                bytes: 0,
+                phase: Phase::Engine(ScrubCursor::default()),
+            }),
         };
+        // The store may grow during the pass.
+        pass.pace.set_rate(rate((parts.sizes.file_bytes() + pass.log_bytes).max(pass.bytes), parts.interval));
         let (bytes, done) = match &mut pass.phase {
             Phase::Engine(cursor) => {
                 let progress =
