@@ -1,9 +1,11 @@
 //! A thread that exists only while it has work.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
+
+static BEFORE_END: OnceLock<fn()> = OnceLock::new();
 
 /// The work of an [`OnDemandThread`]. It owns the receiving end of a queue.
 #[doc(hidden)]
@@ -34,6 +36,13 @@ struct State<W> {
     is_running: bool,
 }
 
+impl OnDemandThread<()> {
+    /// Every such thread of the process calls `hook` just before it ends. Only the first hook is kept.
+    pub fn before_each_ends(hook: fn()) {
+        BEFORE_END.get_or_init(|| hook);
+    }
+}
+
 fn lock<W>(state: &Mutex<State<W>>) -> MutexGuard<'_, State<W>> {
     state.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -58,6 +67,7 @@ impl<W: ThreadWork> OnDemandThread<W> {
             previous.map(JoinHandle::join);
             run(&shared, max_idle);
             on_end();
+            BEFORE_END.get().into_iter().for_each(|hook| hook());
         })?);
         state.is_running = true;
         Ok(())
