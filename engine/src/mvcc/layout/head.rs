@@ -14,16 +14,17 @@
 //! (`extent.rs`). The skip pointers lead to the newest record of every level (`record.rs`), so the head has all the
 //! links that a put needs for its new record.
 
-use bytes::BufMut;
-
 use super::extent::Location;
-use super::varint;
+use super::varint::{self, Fields};
 use crate::mvcc::Revision;
 
 /// A record whose ordinal is a multiple of `SKIP_WIDTH ^ level` belongs to that level.
 pub(crate) const SKIP_WIDTH: u64 = 16;
 /// Skip levels above level 0. No key reaches `16 ^ 7` records.
 pub(crate) const SKIP_LEVELS: usize = 7;
+
+/// The maximum size of a head: flags, lease, offset, six numbers and the skip pointers.
+const MAX_BYTES: usize = 1 + 8 + 2 + (6 + 2 * SKIP_LEVELS) * 10;
 
 const DELETED: u8 = 1;
 const LEASED: u8 = 2;
@@ -102,27 +103,29 @@ impl StoredHead {
         Revision::new(self.head.modified, self.head.sub)
     }
 
-    pub(crate) fn encode(&self, out: &mut impl BufMut) {
+    pub(crate) fn encode(&self, into: &mut Vec<u8>) {
         let head = &self.head;
         let leased = head.lease != 0;
         let flags = if self.deleted { DELETED } else { 0 } | if leased { LEASED } else { 0 };
-        out.put_u8(flags | self.skips.count << LEVELS_SHIFT);
-        varint::put(out, head.modified as u64);
-        varint::put(out, head.sub as u64);
+        let mut out = Fields::<MAX_BYTES>::new();
+        out.byte(flags | self.skips.count << LEVELS_SHIFT);
+        out.varint(head.modified as u64);
+        out.varint(head.sub as u64);
         if !self.deleted {
-            varint::put(out, (head.modified - head.create) as u64);
-            varint::put(out, head.version as u64);
+            out.varint((head.modified - head.create) as u64);
+            out.varint(head.version as u64);
         }
         if leased {
-            out.put_i64_le(head.lease);
+            out.array(head.lease.to_le_bytes());
         }
-        out.put_u16_le(self.location.offset);
-        varint::put(out, self.location.len.into());
-        varint::put(out, self.ordinal);
+        out.array(self.location.offset.to_le_bytes());
+        out.varint(self.location.len.into());
+        out.varint(self.ordinal);
         for pointer in self.skips.as_slice() {
-            varint::put(out, (head.modified - pointer.main) as u64);
-            varint::put(out, pointer.sub as u64);
+            out.varint((head.modified - pointer.main) as u64);
+            out.varint(pointer.sub as u64);
         }
+        into.extend_from_slice(out.as_slice());
     }
 
     /// `None` if the bytes are malformed.

@@ -16,10 +16,10 @@
 //! 0. A search for an old revision follows the highest level that does not overshoot, then the next lower one, with at
 //! most 15 steps per level.
 
-use bytes::{BufMut, BytesMut};
+use bytes::BytesMut;
 
 use super::head::{Head, SKIP_LEVELS, Skips};
-use super::varint;
+use super::varint::{self, Fields};
 use crate::mvcc::{Revision, StoredRecord};
 
 const TOMBSTONE: u8 = 1;
@@ -37,8 +37,12 @@ const LEASE: u8 = 0x30;
 /// Stands in the place of `VALUE`: see `compression`.
 pub(crate) const COMPRESSED_VALUE: u8 = 0x3a;
 
-/// The maximum size of a record without key and value: flags, eight pointers, six tags, lengths and numbers.
-pub(crate) const OVERHEAD_BYTES: usize = 1 + (1 + SKIP_LEVELS) * 20 + 6 + 6 * 10;
+/// The maximum size of the flags and eight pointers.
+const LINKS_BYTES: usize = 1 + (1 + SKIP_LEVELS) * 20;
+/// The maximum size of a tag with its number or length.
+const FIELD_BYTES: usize = 11;
+/// The maximum size of a record without key and value.
+pub(crate) const OVERHEAD_BYTES: usize = LINKS_BYTES + 6 * FIELD_BYTES;
 
 /// The links from a new record to the earlier records of its key.
 pub(crate) struct Links<'a> {
@@ -58,52 +62,58 @@ pub(crate) fn encode_put(
     key: &[u8],
     value: &[u8],
 ) -> usize {
-    let start = out.len();
-    encode_links(out, links, head, if head.version == 1 { CREATES } else { 0 });
-    let event = out.len() - start;
-    put_bytes(out, KEY, key);
-    put_number(out, CREATE, head.create);
-    put_number(out, MOD, head.modified);
-    put_number(out, VERSION, head.version);
-    put_bytes(out, VALUE, value);
-    put_number(out, LEASE, head.lease);
+    let event = encode_key(out, links, head, if head.version == 1 { CREATES } else { 0 }, key);
+    let mut fields = Fields::<{ 4 * FIELD_BYTES }>::new();
+    put_number(&mut fields, CREATE, head.create);
+    put_number(&mut fields, MOD, head.modified);
+    put_number(&mut fields, VERSION, head.version);
+    put_number(&mut fields, VALUE, value.len() as i64);
+    out.extend_from_slice(fields.as_slice());
+    out.extend_from_slice(value);
+    if head.lease != 0 {
+        append_number(out, LEASE, head.lease);
+    }
     event
 }
 
 /// Appends the record of a deletion. Returns the offset of the event in the record.
 pub(crate) fn encode_tombstone(out: &mut BytesMut, links: &Links<'_>, head: &Head, key: &[u8]) -> usize {
-    let start = out.len();
-    encode_links(out, links, head, TOMBSTONE);
-    let event = out.len() - start;
-    put_bytes(out, KEY, key);
-    put_number(out, MOD, head.modified);
+    let event = encode_key(out, links, head, TOMBSTONE, key);
+    append_number(out, MOD, head.modified);
     event
 }
 
-fn encode_links(out: &mut BytesMut, links: &Links<'_>, head: &Head, flags: u8) {
+/// Appends a record up to the end of its key. Returns the offset of the event in the record.
+#[inline]
+fn encode_key(out: &mut BytesMut, links: &Links<'_>, head: &Head, flags: u8, key: &[u8]) -> usize {
     let skips = links.skips.as_slice();
     let previous = if links.previous.is_some() { HAS_PREVIOUS } else { 0 };
-    out.put_u8(flags | previous | (skips.len() as u8) << LEVELS_SHIFT);
+    let mut fields = Fields::<{ LINKS_BYTES + FIELD_BYTES }>::new();
+    fields.byte(flags | previous | (skips.len() as u8) << LEVELS_SHIFT);
     for pointer in links.previous.iter().chain(skips) {
-        varint::put(out, (head.modified - pointer.main) as u64);
-        varint::put(out, pointer.sub as u64);
+        fields.varint((head.modified - pointer.main) as u64);
+        fields.varint(pointer.sub as u64);
     }
+    let event = fields.as_slice().len();
+    put_number(&mut fields, KEY, key.len() as i64);
+    out.extend_from_slice(fields.as_slice());
+    out.extend_from_slice(key);
+    event
 }
 
-/// Empty and zero fields are omitted, as in proto3.
-fn put_bytes(out: &mut BytesMut, tag: u8, bytes: &[u8]) {
-    if !bytes.is_empty() {
-        out.put_u8(tag);
-        varint::put(out, bytes.len() as u64);
-        out.put_slice(bytes);
-    }
-}
-
-fn put_number(out: &mut BytesMut, tag: u8, number: i64) {
+/// A number, or the length of the bytes that follow. Zero and empty fields are omitted, as in proto3.
+#[inline(always)]
+fn put_number<const N: usize>(fields: &mut Fields<N>, tag: u8, number: i64) {
     if number != 0 {
-        out.put_u8(tag);
-        varint::put(out, number as u64);
+        fields.byte(tag);
+        fields.varint(number as u64);
     }
+}
+
+fn append_number(out: &mut BytesMut, tag: u8, number: i64) {
+    let mut fields = Fields::<FIELD_BYTES>::new();
+    put_number(&mut fields, tag, number);
+    out.extend_from_slice(fields.as_slice());
 }
 
 /// An encoded event, and the key and the value in it.
