@@ -5,7 +5,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, Guard};
 use bytes::Bytes;
 
 use super::contents::{Contents, Item, RevisionError};
@@ -25,7 +25,8 @@ use crate::mvcc::{
 /// A compressed value that is read as a slice of the view stays in memory until this `View` is dropped. A clone starts
 /// without these copies. [`Item::read_record`] and [`Changes::try_next`] read any amount with bounded memory.
 pub struct View {
-    published: Arc<Published>,
+    /// A guard writes only to memory of its thread, unlike a reference count. The next publish turns it into a count.
+    published: Guard<Arc<Published>>,
     pub(in crate::mvcc) retained: Retained,
     pub(crate) mode: ReadMode,
     pub(crate) misses: Misses,
@@ -33,7 +34,7 @@ pub struct View {
 
 impl Clone for View {
     fn clone(&self) -> View {
-        View::of(Arc::clone(&self.published))
+        View::of(Guard::from_inner(Arc::clone(&self.published)))
     }
 }
 
@@ -44,11 +45,11 @@ struct Published {
 
 impl View {
     pub(crate) fn new(txn: ReadTxn, state: State) -> View {
-        View::of(Arc::new(Published { txn, state }))
+        View::of(Guard::from_inner(Arc::new(Published { txn, state })))
     }
 
     #[inline]
-    fn of(published: Arc<Published>) -> View {
+    fn of(published: Guard<Arc<Published>>) -> View {
         View {
             published,
             retained: Retained::default(),
@@ -226,12 +227,13 @@ pub struct Reader {
 
 impl Reader {
     pub(crate) fn new(view: View) -> Reader {
-        Reader { newest: Arc::new(ArcSwap::new(view.published)) }
+        Reader { newest: Arc::new(ArcSwap::new(Guard::into_inner(view.published))) }
     }
 
     /// The newest published view.
+    #[inline]
     pub fn view(&self) -> View {
-        View::of(self.newest.load_full())
+        View::of(self.newest.load())
     }
 
     /// Like [`Contents::if_cached`], for a `read` that seldom needs the store. The view is taken at its first use.
@@ -254,6 +256,7 @@ impl Reader {
 
     /// [`Contents::is_cold`], without the cost of a view.
     #[doc(hidden)]
+    #[inline]
     pub fn is_cold(&self) -> bool {
         self.newest.load().txn.view.shared.is_cold()
     }
@@ -272,6 +275,26 @@ impl Reader {
     }
 
     pub(crate) fn publish(&self, view: View) {
-        self.newest.store(view.published);
+        self.newest.store(Guard::into_inner(view.published));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Options, Store};
+
+    #[test]
+    fn a_view_changes_no_shared_count_and_still_pins_its_state() {
+        let mut store = Store::open(Arc::new(crate::tests::memory_file()), Options::default()).unwrap();
+        let view = store.reader().view();
+        assert_eq!(Arc::strong_count(&view.published), 1, "only the reader counts");
+        let mut write = store.begin();
+        write.put(b"k", b"v", 0).unwrap();
+        write.finish().unwrap();
+        store.publish();
+        assert_eq!(store.held_views().count(), 1);
+        drop(view);
+        assert_eq!(store.held_views().count(), 0);
     }
 }
