@@ -13,7 +13,8 @@
 //! - an arena run that grows while views see it is written only through an [`OpenRun`], and only in its gap: the bytes
 //!   not written since the run was allocated. Each byte is written once. A view gets only the ranges that were written
 //!   when it was published, and reads only those through [`Arena::part`];
-//! - an arena page is freed only by [`ArenaWriter::free`], under the same rule as a file page.
+//! - the writer can lend a free slot. Only the owner of its [`LentSlot`] uses it, until the writer takes it back;
+//! - an arena page is freed or reused only by [`ArenaWriter`], under the same rule as a file page.
 #![allow(unsafe_code, reason = "memory maps; every block has a safety comment")]
 
 use std::io;
@@ -569,6 +570,22 @@ impl Arena {
         self.run(slot, 1).first_chunk().expect("the run is one page long")
     }
 
+    /// The writable page of a slot that the writer of this arena has lent.
+    #[inline]
+    pub(crate) fn lent_page_mut<'a>(&'a self, lent: &'a mut LentSlot) -> &'a mut PageBytes {
+        assert_eq!(lent.arena, std::ptr::from_ref(self).addr(), "slot {} is of this arena", lent.slot);
+        // SAFETY: in one segment (checked by `address`). No state refers to a lent slot, the writer neither allocates
+        // nor releases it, and its only handle is borrowed mutably.
+        unsafe { &mut *self.address(lent.slot, PAGE_BYTES).cast() }
+    }
+
+    /// Prefetches lines of any slot or run into the CPU cache, also of one that another thread is writing.
+    #[inline]
+    pub(crate) fn prefetch(&self, slot: u32, offsets: impl Iterator<Item = usize>) {
+        let Some(start) = self.find(slot, PAGE_BYTES) else { return };
+        offsets.for_each(|offset| prefetch_line(start.wrapping_add(offset)));
+    }
+
     /// Backs slots of one segment with memory, so that writing them causes no page fault. Their contents do not change,
     /// so they may be in use. This is only a hint, and needs Linux 5.14.
     #[cfg(all(target_os = "linux", not(feature = "portable")))]
@@ -603,6 +620,22 @@ pub(crate) struct ArenaWriter {
 
 /// The birth epoch of a free slot.
 const FREE: u64 = u64::MAX;
+/// The birth epoch of a lent slot.
+const LENT: u64 = u64::MAX - 1;
+
+/// The only handle of a slot that the writer has lent to another thread.
+#[derive(Debug)]
+pub(crate) struct LentSlot {
+    slot: u32,
+    /// The address of its arena.
+    arena: usize,
+}
+
+impl LentSlot {
+    pub(crate) fn slot(&self) -> u32 {
+        self.slot
+    }
+}
 
 impl ArenaWriter {
     fn new(arena: Arena) -> ArenaWriter {
@@ -681,6 +714,34 @@ impl ArenaWriter {
         }
     }
 
+    /// Allocates a slot again, with its contents, in the epoch being built. The caller guarantees the same as for
+    /// [`ArenaWriter::free`].
+    #[inline]
+    pub(crate) fn reuse(&mut self, slot: u32) {
+        assert!(self.birth(slot) < self.epoch, "slot {slot} was published");
+        self.births[slot as usize] = self.epoch;
+    }
+
+    /// Lends a free slot.
+    pub(crate) fn lend(&mut self, slot: u32) -> LentSlot {
+        self.take(slot, 1);
+        self.births[slot as usize] = LENT;
+        LentSlot { slot, arena: Arc::as_ptr(&self.arena).addr() }
+    }
+
+    /// Takes back a lent slot with its contents, as allocated in the epoch being built.
+    pub(crate) fn adopt(&mut self, lent: LentSlot) -> u32 {
+        let LentSlot { slot, arena } = lent;
+        assert!(arena == Arc::as_ptr(&self.arena).addr() && self.birth(slot) == LENT, "slot {slot} was lent");
+        self.births[slot as usize] = self.epoch;
+        slot
+    }
+
+    #[inline]
+    pub(crate) fn prefetch_birth(&self, slot: u32) {
+        prefetch_line(self.births.as_ptr().wrapping_add(slot as usize).cast());
+    }
+
     /// Frees slots. The caller guarantees that no view reaches them: see the module docs.
     pub(crate) fn free(&mut self, slot: u32, pages: u32) {
         for slot in slot..slot + pages {
@@ -695,11 +756,13 @@ impl ArenaWriter {
     }
 
     /// The writable page in `slot`. Panics unless the slot was allocated in the epoch being built.
+    #[inline]
     pub(crate) fn page_mut(&mut self, slot: u32) -> &mut PageBytes {
         self.run_mut(slot, 1).first_chunk_mut().expect("the run is one page long")
     }
 
     /// Like [`ArenaWriter::page_mut`], for consecutive slots.
+    #[inline]
     pub(crate) fn run_mut(&mut self, slot: u32, pages: u32) -> &mut [u8] {
         let (start, end) = (slot as usize, slot as usize + pages as usize);
         let bytes = pages as usize * PAGE_BYTES;
@@ -781,6 +844,10 @@ impl ArenaWriter {
         assert!(bytes.len() <= run.gap.len(), "the gap of the run at slot {} is too small", run.slot);
         run.gap.start += bytes.len();
         self.write_once(run, at, bytes);
+        // The next append is probably about as long, and would wait for these cache lines.
+        let next = run.gap.start;
+        let end = run.gap.end.min(next + bytes.len().min(MAX_PREFETCH_BYTES) + LINE_BYTES);
+        self.arena.prefetch(run.slot, (next..end).step_by(LINE_BYTES));
     }
 
     /// Writes the last bytes of the gap.
@@ -858,6 +925,8 @@ impl ForkDetector {
 }
 
 const LINE_BYTES: usize = 64;
+/// The most bytes to prefetch for the next append. The CPU's own prefetcher covers longer copies.
+const MAX_PREFETCH_BYTES: usize = 512;
 
 /// Prefetches bytes into the CPU cache.
 #[inline]

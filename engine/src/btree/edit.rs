@@ -4,6 +4,7 @@ use crate::limits::PAGE_BYTES;
 use crate::mmap::PageBytes;
 
 use super::page::{Child, HEADER_BYTES, Kind, Page, Ref, RunRef, SLOT_BYTES, checksum, hint};
+use super::space::previous_copies::Lines;
 
 /// An entry to be written into a page. The key is in two parts, as its source page stored it.
 #[derive(Clone, Copy)]
@@ -253,29 +254,50 @@ pub(crate) fn remove_child(bytes: &mut PageBytes, index: usize) {
     }
 }
 
-/// Replaces the fixed part and the value of an entry. Returns false, without a change, if they do not fit.
-pub(crate) fn replace(bytes: &mut PageBytes, index: usize, key: &[u8], fixed: &[u8], value: &[u8]) -> bool {
+/// Sets an entry of a leaf at the place that a search has `found`. Returns the changed lines, or `None` without a change
+/// if the entry does not fit.
+#[inline]
+pub(crate) fn put(
+    bytes: &mut PageBytes,
+    found: Result<usize, usize>,
+    key: &[u8],
+    word: [u8; 2],
+    value: &[u8],
+) -> Option<Lines> {
+    let (page, Ok(index) | Err(index)) = (Page::new(bytes), found);
+    let may_compact =
+        page.heap_start() - page.slots_end() < SLOT_BYTES + 2 + word.len() + key.len() + value.len();
+    if found.is_ok() {
+        let (_, old) = page.body(index);
+        if old.len() == value.len() {
+            let at = page.cell_at(index);
+            let end = at + page.cell_len(index);
+            bytes[at + 2..at + 4].copy_from_slice(&word);
+            bytes[end - value.len()..end].copy_from_slice(value);
+            return Some(Lines::NONE.with(at..end));
+        }
+        if page.used() - old.len() + value.len() > PAGE_BYTES {
+            return None;
+        }
+        remove(bytes, index);
+    }
+    if !insert(bytes, index, key, &word, value) {
+        assert!(found.is_err(), "the space was checked above");
+        return None;
+    }
     let page = Page::new(bytes);
-    let (_, old) = page.body(index);
-    if old.len() == value.len() {
-        let at = page.cell_at(index);
-        let end = at + page.cell_len(index);
-        bytes[at + 2..at + 2 + fixed.len()].copy_from_slice(fixed);
-        bytes[end - value.len()..end].copy_from_slice(value);
-        return true;
-    }
-    if page.used() - old.len() + value.len() > PAGE_BYTES {
-        return false;
-    }
-    remove(bytes, index);
-    let inserted = insert(bytes, index, key, fixed, value);
-    assert!(inserted, "the space was checked above");
-    true
+    let (slots_end, cell) = (page.slots_end(), page.cell_at(index));
+    let moved_slots = slots_end - (page.len() - index) * SLOT_BYTES..slots_end;
+    let lines = Lines::NONE.with(0..HEADER_BYTES).with(moved_slots).with(cell..cell + page.cell_len(index));
+    Some(if may_compact { Lines::ALL } else { lines })
 }
 
-pub(crate) fn set_child(bytes: &mut PageBytes, index: usize, child: Child) {
+/// Returns the changed lines.
+#[inline]
+pub(crate) fn set_child(bytes: &mut PageBytes, index: usize, child: Child) -> Lines {
     let at = Page::new(bytes).cell_at(index) + 2;
     bytes[at..at + 16].copy_from_slice(&child_bytes(child));
+    Lines::NONE.with(at..at + 16)
 }
 
 pub(crate) fn set_run(bytes: &mut PageBytes, index: usize, run: RunRef) {

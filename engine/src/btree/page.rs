@@ -3,6 +3,8 @@
 use std::cmp::Ordering;
 use std::hint::select_unpredictable;
 
+use mutants::HintFault;
+
 use crate::limits::{MAX_KEY_BYTES, MAX_LEVEL, PAGE_BYTES};
 use crate::mmap::PageBytes;
 
@@ -314,6 +316,7 @@ impl<'a> Page<'a> {
         if word & VALUE_DEAD == 0 { Weight::Live } else { Weight::Dead }
     }
 
+    #[inline]
     pub(crate) fn child(self, index: usize) -> Child {
         let at = self.cell_at(index) + 2;
         let (page, checksum) = (Ref(self.u32(at)), self.u32(at + 4));
@@ -330,20 +333,34 @@ impl<'a> Page<'a> {
     }
 
     /// In a leaf: the index of `key`, or its insertion point.
+    #[inline]
     pub(crate) fn search(self, key: &[u8]) -> Result<usize, usize> {
+        self.search_near(key, None)
+    }
+
+    /// [`Page::search`], which is faster if `guess` is the number of keys that are not above `key`.
+    #[inline]
+    pub(crate) fn search_near(self, key: &[u8], guess: Option<usize>) -> Result<usize, usize> {
         let suffix = match self.strip(key) {
             Ok(suffix) => suffix,
             Err(Ordering::Less) => return Err(0),
             Err(_) => return Err(self.len()),
         };
-        let after = self.upper_bound(suffix, 0);
+        let after = self.upper_bound_near(suffix, 0, guess);
         if after > 0 && self.suffix(after - 1) == suffix { Ok(after - 1) } else { Err(after) }
     }
 
     /// In a branch: the index of the child that covers `key`.
+    #[inline]
     pub(crate) fn child_for(self, key: &[u8]) -> usize {
+        self.child_near(key, None)
+    }
+
+    /// [`Page::child_for`], which is faster if `guess` is one more than the result.
+    #[inline]
+    pub(crate) fn child_near(self, key: &[u8], guess: Option<usize>) -> usize {
         match self.strip(key) {
-            Ok(suffix) => self.upper_bound(suffix, 1) - 1,
+            Ok(suffix) => self.upper_bound_near(suffix, 1, guess) - 1,
             Err(Ordering::Less) => 0,
             Err(_) => self.len().saturating_sub(1),
         }
@@ -437,6 +454,21 @@ impl<'a> Page<'a> {
             Some((head, suffix)) if head == prefix => Ok(suffix),
             _ => Err(key.cmp(prefix)),
         }
+    }
+
+    #[inline(always)]
+    fn upper_bound_near(self, suffix: &[u8], from: usize, guess: Option<usize>) -> usize {
+        let guess = guess.filter(|guess| (from..=self.len()).contains(guess));
+        let is_right = |guess: &usize| {
+            let (wanted, slots) = (hint(suffix), HEADER_BYTES + self.prefix_len());
+            let above = |index: usize| match self.hint_at(slots, index).cmp(&wanted) {
+                Ordering::Equal => self.suffix(index) > suffix,
+                other => other == Ordering::Greater,
+            };
+            HintFault::TrustsIndex.is_planted()
+                || ((*guess == from || !above(guess - 1)) && (*guess == self.len() || above(*guess)))
+        };
+        guess.filter(is_right).unwrap_or_else(|| self.upper_bound(suffix, from))
     }
 
     /// The first index from `from` on whose suffix is greater than `suffix`.

@@ -16,6 +16,7 @@ use super::cache::read_mode::{Misses, ReadContext, ReadMode};
 use super::cache::scan_pages::ScanPages;
 use super::page::{self, Kind, Page, RUN_HEADER_BYTES, Ref, RunRef, Value, u32_at};
 use super::space::disk_state::Growth;
+use super::space::slot_pool::SlotPool;
 use super::verified::{Trust, Verified};
 
 /// The bytes that [`Shared::first_bytes`] returns: one cache line, which includes the value's header.
@@ -35,6 +36,7 @@ pub(crate) struct ExpectedPage {
 pub(crate) struct Shared {
     pub(super) map: Map,
     arena: Arc<Arena>,
+    pub(super) slot_pool: Arc<SlotPool>,
     /// The length of the file in pages. Every page that a state or a view refers to is always below it.
     file_pages: AtomicU64,
     max_pages: u64,
@@ -72,6 +74,7 @@ impl Shared {
         let reads = Box::new(DeviceReads::new());
         Shared {
             map,
+            slot_pool: Arc::default(),
             arena,
             file_pages,
             max_pages,

@@ -19,6 +19,7 @@ use super::checkpoint::swap::Swap;
 use super::edit::{self, Entry, Shape, build, entry, put_u32, run_bytes, set_child};
 use super::page::{Child, Page, RUN_HEADER_BYTES, Ref, RunRef, VALUE_DEAD, VALUE_IN_RUN, run_pages};
 use super::search::descent::Descent;
+use super::search::hints::Hints;
 use super::search::read::{BucketView, View};
 use super::search::run_table::RunTables;
 use super::shared::{ExpectedPage, Shared};
@@ -71,6 +72,9 @@ pub(crate) struct Tree {
     pub(super) open: Option<OpenValue>,
     /// The branches from the root to the current leaf. A field, so that the allocation is reused.
     pub(super) path: Vec<Step>,
+    /// Counts the descents, each of which replaces `path`.
+    pub(super) descents: u64,
+    pub(super) hints: Hints,
     /// By bucket: the number of puts and deletes.
     pub(super) changes: [u64; BUCKETS],
     /// A run in the file was retired since the last publish, so the next view must not use the existing run tables.
@@ -162,6 +166,8 @@ impl Tree {
             other_meta,
             open: None,
             path: Vec::new(),
+            descents: 0,
+            hints: Hints::default(),
             changes: [0; BUCKETS],
             retired_file_run: false,
         })
@@ -231,23 +237,27 @@ impl Tree {
             word |= VALUE_DEAD;
         }
         let fixed = word.to_le_bytes();
-        let leaf = self.descend_with(descent)?;
+        let leaf = match descent.private_leaf(self) {
+            Some(leaf) => leaf,
+            None => self.descend_with(descent)?,
+        };
         let Descent { bucket, key, .. } = *descent;
         self.changes[usize::from(bucket.0)] += 1;
         let page = self.arena_page(leaf);
         let (found, last) = (descent.index_in(page), page.len());
         let added = i64::from(weight == Weight::Live);
-        let (index, fitted, delta) = match found {
+        let (index, delta) = match found {
             Ok(index) => {
                 let delta = added - i64::from(page.weight(index) == Weight::Live);
                 let old = page.run(index);
                 if let Some(old) = old {
                     self.retire_run(old)?;
                 }
-                (index, edit::replace(self.pages.page_mut(leaf), index, key, &fixed, value), delta)
+                (index, delta)
             }
-            Err(index) => (index, edit::insert(self.pages.page_mut(leaf), index, key, &fixed, value), added),
+            Err(index) => (index, added),
         };
+        let fitted = self.pages.edit(leaf, |bytes| edit::put(bytes, found, key, fixed, value));
         self.add_to_counts(bucket, delta);
         if fitted {
             return Ok(());
@@ -288,6 +298,7 @@ impl Tree {
     }
 
     /// An arena page. It borrows the whole tree, which prevents writes while it is in use.
+    #[inline]
     pub(super) fn arena_page(&self, slot: u32) -> Page<'_> {
         Page::new(self.shared.arena().page(slot))
     }
@@ -299,18 +310,22 @@ impl Tree {
             if self.pages.is_private(slot) {
                 return Ok(slot);
             }
-            let copy = self.pages.alloc(1)?;
-            self.pages.page_mut(copy).copy_from_slice(self.shared.arena().page(slot));
-            self.pages.retire_slots(slot, 1);
-            return Ok(copy);
+            return self.pages.replace(slot, self.shared.arena().page(slot));
         }
         self.shared.cpu_prefetch(expect.page, PAGE_BYTES);
         let copy = self.pages.alloc(1)?;
         let copied = self.shared.copy_page(expect, self.pages.page_mut(copy), self.shared.context());
         copied.inspect_err(|_| self.pages.retire_slots(copy, 1))?;
-        let generation = self.arena_page(copy).generation();
-        self.pages.retire_file(expect.page.0, 1, generation);
+        self.retire_copied(expect.page, copy);
         Ok(copy)
+    }
+
+    /// Retires a page that the slot `copy` replaces.
+    pub(super) fn retire_copied(&mut self, page: Ref, copy: u32) {
+        match page.slot() {
+            Some(slot) => self.pages.retire_copied(slot, copy),
+            None => self.pages.retire_file(page.0, 1, self.arena_page(copy).generation()),
+        }
     }
 
     /// Descends to the leaf for `key`, makes every page on the path private, and fills `path`.
@@ -318,9 +333,10 @@ impl Tree {
         self.descend_with(&Descent::unknown(bucket, key))
     }
 
-    fn descend_with(&mut self, descent: &Descent<'_>) -> Result<u32, Error> {
+    pub(super) fn descend_with(&mut self, descent: &Descent<'_>) -> Result<u32, Error> {
         let bucket = descent.bucket;
         self.path.clear();
+        self.descents += 1;
         let root = self.roots[usize::from(bucket.0)];
         let mut slot = if root.page.is_none() {
             let slot = self.pages.alloc(1)?;
@@ -336,10 +352,15 @@ impl Tree {
             let page = self.arena_page(slot);
             let index = descent.child_of(page);
             let Child { page, checksum, count } = page.child(index);
-            let below = self.copy_on_write(ExpectedPage { page, checksum, bucket: bucket.0, level })?;
+            let expect = ExpectedPage { page, checksum, bucket: bucket.0, level };
+            let hint = descent.hint.as_ref().filter(|_| level == 0);
+            let below = match hint.and_then(|hint| self.adopt_copy(hint, expect)) {
+                Some(copy) => copy,
+                None => self.copy_on_write(expect)?,
+            };
             let child = Child { page: Ref::arena(below), checksum: 0, count };
             if page != child.page {
-                set_child(self.pages.page_mut(slot), index, child);
+                self.pages.edit(slot, |bytes| Some(set_child(bytes, index, child)));
             }
             self.path.push(Step { slot, index });
             slot = below;
@@ -362,9 +383,14 @@ impl Tree {
         let root = &mut self.roots[usize::from(bucket.0)];
         root.count = root.count.wrapping_add_signed(delta);
         for step in &self.path {
-            let bytes = self.pages.page_mut(step.slot);
-            let child = Page::new(bytes).child(step.index);
-            set_child(bytes, step.index, Child { count: child.count.wrapping_add_signed(delta), ..child });
+            self.pages.edit(step.slot, |bytes| {
+                let child = Page::new(bytes).child(step.index);
+                Some(set_child(
+                    bytes,
+                    step.index,
+                    Child { count: child.count.wrapping_add_signed(delta), ..child },
+                ))
+            });
         }
     }
 

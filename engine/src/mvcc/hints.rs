@@ -1,24 +1,43 @@
-//! Hints for writes: the lookups of a batch of keys, made before the writer needs them.
+//! Hints for writes: the lookups of a batch of keys, made before the writer needs them (`btree::search::hints`).
 
+use super::layout::long_keys::is_long;
 use super::{Reader, Store};
+use crate::btree::Hints;
+use crate::schema;
 
-/// The result of [`Reader::prepare_writes`]. Hints never change the result of a write, only its cost.
+/// Fewer keys are not worth the allocations.
+const MIN_KEYS: usize = 4;
+const MAX_KEYS: usize = 1024;
+/// The leaves of a smaller store change so often that copies would be outdated, and the writer copies them cheaply
+/// (`btree::space::previous_copies`). Tests use hints in small stores too.
+const MIN_STORED_KEYS: u64 = if cfg!(debug_assertions) { 0 } else { 100_000 };
+
+/// The result of [`Reader::prepare_writes`]. Hints never change the result of a write, only its cost. They pin no view.
 #[doc(hidden)]
 #[derive(Debug, Default)]
-pub struct WriteHints {}
+pub struct WriteHints(Hints);
 
 impl Reader {
-    /// Looks up the keys that a batch will put, delete or compare, in the order of their first use. It runs on any
-    /// thread, never fails and changes nothing visible.
+    /// Finds and copies the leaves of the first 1,024 keys that a batch will put or delete, in the order of their use.
+    /// It runs on any thread, never fails and changes nothing visible.
     #[doc(hidden)]
     pub fn prepare_writes<'k>(&self, keys: impl IntoIterator<Item = &'k [u8]>) -> WriteHints {
-        keys.into_iter().for_each(drop);
-        WriteHints {}
+        let view = self.view();
+        if view.txn().bucket(schema::KEYS).root.count < MIN_STORED_KEYS {
+            return WriteHints::default();
+        }
+        let keys: Vec<_> = keys.into_iter().filter(|key| !is_long(key)).take(MAX_KEYS).collect();
+        if keys.len() < MIN_KEYS {
+            return WriteHints::default();
+        }
+        WriteHints(view.txn().prepare(schema::KEYS, &keys))
     }
 }
 
 impl Store {
     /// Replaces the hints that the writer's puts, deletes and lookups use until the next [`Store::publish`].
     #[doc(hidden)]
-    pub fn offer_hints(&mut self, _hints: WriteHints) {}
+    pub fn offer_hints(&mut self, hints: WriteHints) {
+        self.tree.offer_hints(hints.0);
+    }
 }

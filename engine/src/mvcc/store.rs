@@ -236,6 +236,7 @@ impl Store {
         self.tree.set_meta(state.encode());
         self.published = self.state;
         self.reader.publish(View::new(self.tree.publish(), self.state));
+        self.tree.after_publish();
     }
 
     /// Sets a key of a system bucket.

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use mutants::fault;
 
 use super::layout::extent::{DIR_ENTRY_BYTES, HEAD_BYTES};
@@ -121,7 +121,8 @@ impl<'s> Write<'s> {
             return Err(Error::Limit { what: "length of key and value", found, limit });
         }
         let entry = self.entry(key)?;
-        let (stored, descent) = self.stored(&entry)?;
+        let (bytes, descent) = self.store.tree.find_for_put(schema::KEYS, &entry)?;
+        let stored = bytes.map(|bytes| decode_head(&entry, bytes)).transpose()?;
         let prev = existing(&stored);
         let head = next(prev, self.next_revision());
         self.begin_change()?;
@@ -223,18 +224,19 @@ impl<'s> Write<'s> {
             Some(value) => record::encode_put(&mut store.record_buffer, &links, &head, key, value),
             None => record::encode_tombstone(&mut store.record_buffer, &links, &head, key),
         };
-        let bytes = store.record_buffer.split().freeze();
+        let mut record = store.record_buffer.split().freeze();
+        // The key is the event's first field, after its tag and length. The slice is taken before the changes of the
+        // tree, because its atomic operation would wait for their stores.
+        let key_at = event + 1 + super::layout::varint::length(key.len() as u64);
+        let key = if key.is_empty() { Bytes::new() } else { record.slice(key_at..key_at + key.len()) };
         let revision = next.revision();
-        next.location = store.append_record(revision, &bytes)?;
+        next.location = store.append_record(revision, &record)?;
+        record.advance(event);
 
         store.scratch.clear();
         next.encode(&mut store.scratch);
         store.tree.put_at(descent, &store.scratch, weight)?;
 
-        let record = bytes.slice(event..);
-        // The key is the event's first field, after its tag and length.
-        let prefix = 1 + super::layout::varint::length(key.len() as u64);
-        let key = if key.is_empty() { Bytes::new() } else { record.slice(prefix..prefix + key.len()) };
         let prev = existing(&stored);
         let change = Change { revision, kind, key, record, lease: head.lease, prev };
         store.notify(StoreEvent::Change(&change));

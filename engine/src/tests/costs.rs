@@ -1,5 +1,6 @@
 //! Costs in machine-independent units: pages read, and bytes per write.
 
+use std::cell::Cell;
 use std::io;
 use std::sync::Arc;
 
@@ -8,7 +9,7 @@ use fake_disk::{Disk, DiskFile, Image, Op};
 
 use super::memory_file;
 use super::read_ahead::verifying;
-use crate::limits::{TRUNCATE_BYTES, WRITE_BYTES};
+use crate::limits::{PAGE_BYTES, TRUNCATE_BYTES, WRITE_BYTES};
 use crate::maintenance::Defragmentation;
 
 const KEYS: u64 = 100_000;
@@ -25,6 +26,60 @@ fn put(store: &mut Store, numbers: impl Iterator<Item = u64>, value: &[u8]) {
         write.finish().unwrap();
     }
     store.publish();
+}
+
+thread_local! {
+    static COPIED_BYTES: Cell<usize> = const { Cell::new(0) };
+}
+
+/// The writer copies bytes of a page in memory.
+pub(crate) fn on_copy(bytes: usize) {
+    COPIED_BYTES.set(COPIED_BYTES.get() + bytes);
+}
+
+fn copied_bytes(action: impl FnOnce()) -> usize {
+    COPIED_BYTES.set(0);
+    action();
+    COPIED_BYTES.get()
+}
+
+#[test]
+fn a_page_that_changes_often_is_copied_only_in_part() {
+    let mut store = Store::open(Arc::new(memory_file()), OPTIONS).unwrap();
+    put(&mut store, 0..2_000, b"value");
+    let mut round =
+        || (0..2_000).step_by(400).for_each(|number| put(&mut store, number..number + 1, b"again"));
+    (0..4).for_each(|_| round());
+    let bytes = copied_bytes(round);
+    assert!(bytes < PAGE_BYTES, "{bytes} bytes for five puts");
+}
+
+#[test]
+fn with_hints_the_writer_neither_copies_nor_verifies_leaves() {
+    let mut store = Store::open(Arc::new(memory_file()), OPTIONS).unwrap();
+    put(&mut store, 0..10_000, b"value");
+    let numbers = |first: u64| (first..10_000).step_by(1_000);
+    for (first, is_in_file) in [(0, false), (500, true)] {
+        if is_in_file {
+            store.checkpoint_now().unwrap();
+        }
+        let keys: Vec<_> = numbers(first).map(key).collect();
+        let prepare = |store: &Store| store.reader().prepare_writes(keys.iter().map(Vec::as_slice));
+        // The first request makes the writer lend slots, which do not count as memory in use.
+        drop(prepare(&store));
+        put(&mut store, 9_999..10_000, b"the root is in memory");
+        assert_eq!(store.memory_bytes(), store.checkpoint_backlog().dirty_bytes as u64);
+        let hints = prepare(&store);
+        store.offer_hints(hints);
+        let mut bytes = 0;
+        let pages = count_pages(|| {
+            bytes = copied_bytes(|| {
+                assert!(store.contents().get(&keys[0], 0).unwrap().is_some());
+                put(&mut store, numbers(first), b"again");
+            });
+        });
+        assert!(bytes <= PAGE_BYTES && pages.index == 0, "{bytes} bytes, {pages:?}");
+    }
 }
 
 /// A count needs one descent per bound, and a page of results needs only its own keys. The cost is the number of pages

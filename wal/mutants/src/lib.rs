@@ -11,6 +11,7 @@ mod driver;
 mod engine;
 mod erasure;
 mod failover;
+mod hint;
 mod historical;
 mod operator;
 mod replay;
@@ -30,6 +31,8 @@ pub use engine::EngineFault;
 #[doc(hidden)]
 pub use erasure::ErasureFault;
 pub use failover::FailoverFault;
+#[doc(hidden)]
+pub use hint::HintFault;
 pub use historical::{MUTANTS, Mutant};
 pub use operator::OperatorFault;
 #[cfg(feature = "planting")]

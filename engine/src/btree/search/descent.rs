@@ -3,10 +3,13 @@
 //! A put usually follows a lookup of the same key, and both visit the same pages. The lookup records the child index in
 //! each branch and the index in the leaf, and the put reuses them. The path is valid until the next put or delete in
 //! the bucket; after that the put searches again. Copying a page or swapping its reference does not change any index.
+//!
+//! If the put is certain, the lookup already makes the pages private. A file page is then verified only once, as a copy.
 
 use mutants::fault;
 
-use super::read::SEARCHED_BYTES;
+use super::hints::PathHint;
+use super::read::{BucketView, SEARCHED_BYTES};
 use crate::btree::Weight;
 use crate::btree::page::{Page, Value};
 use crate::btree::tree::Tree;
@@ -17,7 +20,16 @@ use crate::schema::Bucket;
 pub(crate) struct Descent<'k> {
     pub(in crate::btree) bucket: Bucket,
     pub(in crate::btree) key: &'k [u8],
+    pub(in crate::btree) hint: Option<PathHint>,
     path: Option<RecordedPath>,
+}
+
+/// A private leaf. The tree's `path` leads to it until the next descent or publish.
+#[derive(Clone, Copy)]
+struct PrivateLeaf {
+    slot: u32,
+    descents: u64,
+    epoch: u64,
 }
 
 struct RecordedPath {
@@ -27,24 +39,36 @@ struct RecordedPath {
     children: [u16; MAX_LEVEL as usize],
     /// The search result in the leaf.
     found: Result<usize, usize>,
+    private: Option<PrivateLeaf>,
 }
 
 impl<'k> Descent<'k> {
     pub(in crate::btree) fn unknown(bucket: Bucket, key: &'k [u8]) -> Descent<'k> {
-        Descent { bucket, key, path: None }
+        Descent { bucket, key, hint: None, path: None }
+    }
+
+    #[inline]
+    pub(in crate::btree) fn private_leaf(&self, tree: &Tree) -> Option<u32> {
+        let leaf = self.path.as_ref()?.private?;
+        ((leaf.descents, leaf.epoch) == (tree.descents, tree.pages.epoch())).then_some(leaf.slot)
+    }
+
+    #[inline]
+    fn guess(&self, page: Page<'_>) -> Option<usize> {
+        self.hint.as_ref()?.guess(page)
     }
 
     pub(in crate::btree) fn child_of(&self, branch: Page<'_>) -> usize {
         match &self.path {
             Some(path) => usize::from(path.children[usize::from(branch.level()) - 1]),
-            None => branch.child_for(self.key),
+            None => branch.child_near(self.key, self.guess(branch)),
         }
     }
 
     pub(in crate::btree) fn index_in(&self, leaf: Page<'_>) -> Result<usize, usize> {
         match &self.path {
             Some(path) => path.found,
-            None => leaf.search(self.key),
+            None => leaf.search_near(self.key, self.guess(leaf)),
         }
     }
 }
@@ -56,23 +80,70 @@ impl Tree {
         bucket: Bucket,
         key: &'k [u8],
     ) -> Result<(Option<&'t [u8]>, Descent<'k>), Error> {
-        let view = self.bucket(bucket);
+        self.find_in(self.bucket(bucket), key)
+    }
+
+    /// [`Tree::find`] in a bucket of this tree's working state.
+    pub(crate) fn find_in<'t, 'k>(
+        &'t self,
+        view: BucketView<'t>,
+        key: &'k [u8],
+    ) -> Result<(Option<&'t [u8]>, Descent<'k>), Error> {
+        let bucket = view.bucket;
+        let mut descent = Descent { bucket, key, hint: self.hint_for(bucket, key), path: None };
         let mut children = [0; MAX_LEVEL as usize];
         let (mut found, mut value) = (Err(0), None);
         if let Some(mut page) = view.root_page()? {
             while !page.is_leaf() {
-                let (index, below) = (page.child_for(key), usize::from(page.level()) - 1);
+                let (index, below) = (descent.child_of(page), usize::from(page.level()) - 1);
                 children[below] = u16::try_from(index).expect("a page has few children");
-                // The put will copy the leaf, so prefetch all of it.
-                let bytes = if below == 0 { PAGE_BYTES } else { SEARCHED_BYTES };
-                page = view.child_with_prefetch(page, index, bytes)?;
+                let hint = descent.hint.as_ref().filter(|_| below == 0);
+                page = match hint.and_then(|hint| self.prepared_copy(hint, view.expected_child(page, index)))
+                {
+                    Some(copy) => self.arena_page(copy),
+                    // The put will copy the leaf, so prefetch all of it.
+                    None if below == 0 => view.child_with_prefetch(page, index, PAGE_BYTES)?,
+                    None => view.child_with_prefetch(page, index, SEARCHED_BYTES)?,
+                };
             }
-            found = page.search(key);
+            found = descent.index_in(page);
             value = found.ok().map(|index| page.value(index));
         }
         let value = value.map(|value: Value<'t>| view.value(value)).transpose()?;
         let changes = self.changes[usize::from(bucket.0)];
-        Ok((value, Descent { bucket, key, path: Some(RecordedPath { changes, children, found }) }))
+        descent.path = Some(RecordedPath { changes, children, found, private: None });
+        Ok((value, descent))
+    }
+
+    /// [`Tree::find`] for a key that will be put.
+    #[inline]
+    pub(crate) fn find_for_put<'t, 'k>(
+        &'t mut self,
+        bucket: Bucket,
+        key: &'k [u8],
+    ) -> Result<(Option<&'t [u8]>, Descent<'k>), Error> {
+        // The descent would add an empty leaf, which is invalid if the put fails.
+        if self.roots[usize::from(bucket.0)].page.is_none() {
+            return self.find(bucket, key);
+        }
+        self.check_usable()?;
+        let mut descent = Descent { bucket, key, hint: self.hint_for(bucket, key), path: None };
+        let slot = self.descend_with(&descent)?;
+        let mut children = [0; MAX_LEVEL as usize];
+        for (child, step) in children.iter_mut().zip(self.path.iter().rev()) {
+            *child = u16::try_from(step.index).expect("a page has few children");
+        }
+        let leaf = self.arena_page(slot);
+        let found = descent.index_in(leaf);
+        let value = match found.map(|index| leaf.value(index)) {
+            Ok(Value::Inline(bytes)) => Some(bytes),
+            Ok(run) => Some(self.bucket(bucket).value(run)?),
+            Err(_) => None,
+        };
+        let private = Some(PrivateLeaf { slot, descents: self.descents, epoch: self.pages.epoch() });
+        descent.path =
+            Some(RecordedPath { changes: self.changes[usize::from(bucket.0)], children, found, private });
+        Ok((value, descent))
     }
 
     /// Adds a key that is greater than all keys of the bucket, without a search.
@@ -95,11 +166,17 @@ impl Tree {
             found = Err(page.len());
             debug_assert_eq!(page.search(key), found, "the key is the greatest");
         }
-        let path = Some(RecordedPath { changes: self.changes[usize::from(bucket.0)], children, found });
-        self.put_with(&Descent { bucket, key, path }, value, weight)
+        let path = Some(RecordedPath {
+            changes: self.changes[usize::from(bucket.0)],
+            children,
+            found,
+            private: None,
+        });
+        self.put_with(&Descent { bucket, key, hint: None, path }, value, weight)
     }
 
     /// Sets the key of `descent`. Readers see the change after [`Tree::publish`].
+    #[inline]
     pub(crate) fn put_at(
         &mut self,
         mut descent: Descent<'_>,
@@ -108,7 +185,7 @@ impl Tree {
     ) -> Result<(), Error> {
         let changes = self.changes[usize::from(descent.bucket.0)];
         fault!(EngineFault::StaleDescent, return self.put_with(&descent, value, weight));
-        descent.path = descent.path.filter(|path| path.changes == changes);
+        descent.path.take_if(|path| path.changes != changes);
         self.put_with(&descent, value, weight)
     }
 }

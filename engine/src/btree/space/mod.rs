@@ -7,4 +7,6 @@ pub(super) mod disk_state;
 pub(super) mod epochs;
 pub(super) mod erasure;
 pub(super) mod freelist;
+pub(super) mod previous_copies;
 pub(super) mod reserve;
+pub(super) mod slot_pool;

@@ -3,6 +3,7 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
+use mutants::HintFault;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
@@ -10,7 +11,7 @@ use super::{
     Model, assert_intact, change, checkpoint, dump, memory_file, open, random, random_key, random_value,
     user_meta, weight,
 };
-use crate::btree::{ReadTxn, Tree, Weight};
+use crate::btree::{Hints, ReadTxn, Tree, Weight};
 use crate::file::File;
 use crate::schema::{self, Bucket};
 use crate::tests::campaign::{on_all_cores, scaled, smoke_or};
@@ -22,10 +23,17 @@ fn run(seed: u64, steps: u64, keys: u64) {
     let mut model = Model::new();
     let mut number = 0;
     let mut old: Vec<(ReadTxn, Model)> = Vec::new();
+    let mut prepared = Vec::new();
     for step in 0..steps {
         match random.random_range(0..1000) {
             0..600 => change(random, &mut tree, &mut model, keys).unwrap(),
-            600..900 => put_at(random, &mut tree, &mut model, keys),
+            600..880 => put_at(random, &mut tree, &mut model, keys),
+            880..890 => prepared.push(prepare(random, &mut tree, keys)),
+            890..900 if prepared.is_empty() => {}
+            890..900 => {
+                let batch = prepared.swap_remove(random.random_range(0..prepared.len()));
+                change_with_hints(random, &mut tree, &mut model, batch);
+            }
             900..940 => point(random, &tree, &model, keys),
             940..960 => range(random, &tree, &model, keys),
             960..985 => {
@@ -99,7 +107,8 @@ fn run(seed: u64, steps: u64, keys: u64) {
 fn put_at(random: &mut ChaCha8Rng, tree: &mut Tree, model: &mut Model, keys: u64) {
     let (bucket, key) = (Bucket(random.random_range(0..3)), random_key(random, keys));
     let (value, live) = (random_value(random), random.random_range(0..4) > 0);
-    let (found, descent) = tree.find(bucket, &key).unwrap();
+    let lookup = if random.random() { tree.find(bucket, &key) } else { tree.find_for_put(bucket, &key) };
+    let (found, descent) = lookup.unwrap();
     let expected = model.get(&(bucket.0, key.clone())).map(|(value, _)| value.as_slice());
     assert_eq!(found, expected, "the value found by the lookup");
     for _ in 0..[0, 0, 0, 1, 5][random.random_range(0..5)] {
@@ -110,6 +119,48 @@ fn put_at(random: &mut ChaCha8Rng, tree: &mut Tree, model: &mut Model, keys: u64
     }
     tree.put_at(descent, &value, weight(live)).unwrap();
     model.insert((bucket.0, key), (value, live));
+}
+
+/// Keys with their hints, which are used after any number of other steps.
+struct Prepared {
+    bucket: Bucket,
+    keys: Vec<Vec<u8>>,
+    hints: Hints,
+}
+
+fn prepare(random: &mut ChaCha8Rng, tree: &mut Tree, keys: u64) -> Prepared {
+    let bucket = Bucket(random.random_range(0..3));
+    let keys: Vec<_> = (0..random.random_range(1..24)).map(|_| random_key(random, keys)).collect();
+    let txn = tree.publish();
+    tree.after_publish();
+    let mut hints = txn.prepare(bucket, &keys.iter().map(Vec::as_slice).collect::<Vec<_>>());
+    if random.random_range(0..4) == 0 {
+        hints.give_to_wrong_keys();
+    }
+    Prepared { bucket, keys, hints }
+}
+
+/// Reads, puts, deletes or skips each key. The unused hints stay for the following steps.
+fn change_with_hints(random: &mut ChaCha8Rng, tree: &mut Tree, model: &mut Model, batch: Prepared) {
+    let Prepared { bucket, keys, hints } = batch;
+    tree.offer_hints(hints);
+    for key in keys {
+        let entry = (bucket.0, key.clone());
+        let expected = model.get(&entry).map(|(value, _)| value.as_slice());
+        let (found, descent) = match random.random_range(0..8) {
+            0 => continue,
+            1..4 => tree.find(bucket, &key).unwrap(),
+            _ => tree.find_for_put(bucket, &key).unwrap(),
+        };
+        assert_eq!(found, expected, "the value found with a hint");
+        if random.random_range(0..8) == 0 {
+            assert_eq!(tree.delete(bucket, &key).unwrap(), model.remove(&entry).is_some());
+        } else {
+            let (value, live) = (random_value(random), random.random_range(0..4) > 0);
+            tree.put_at(descent, &value, weight(live)).unwrap();
+            model.insert(entry, (value, live));
+        }
+    }
 }
 
 fn point(random: &mut ChaCha8Rng, tree: &Tree, model: &Model, keys: u64) {
@@ -171,6 +222,17 @@ fn agrees_with_a_map() {
     })
     .unwrap();
     println!("{seeds} seeds, {} operations", seeds * length);
+}
+
+#[test]
+fn every_planted_fault_of_the_hints_is_found() {
+    for fault in [HintFault::TrustsIndex, HintFault::IgnoresSource, HintFault::IgnoresReuse] {
+        let runs = std::thread::spawn(move || {
+            fault.plant();
+            (0..20).for_each(|seed| run(seed, 4000, 200));
+        });
+        assert!(runs.join().is_err(), "{fault:?}");
+    }
 }
 
 #[test]

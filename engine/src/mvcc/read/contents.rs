@@ -218,7 +218,10 @@ impl<'v> Contents<'v> {
     }
 
     pub(crate) fn lookup(&self, bucket: Bucket, key: &[u8]) -> Result<Option<&'v [u8]>, Error> {
-        self.bucket(bucket).get(key)
+        match self.source {
+            Source::Writer(tree, _) if tree.has_hints() => Ok(tree.find_in(self.bucket(bucket), key)?.0),
+            _ => self.bucket(bucket).get(key),
+        }
     }
 
     pub(crate) fn cursor(&self, bucket: Bucket) -> Cursor<'v> {

@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 
 use engine::{
     Applied, BackgroundWrite, BackgroundWriteDone, Contents, Error, KeyRange, Options, OsFile, Store, View,
-    Write,
+    Write, WriteHints,
 };
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -66,6 +66,8 @@ pub(crate) struct Run {
     keys: Vec<Vec<u8>>,
     shape: Shape,
     rng: ChaCha8Rng,
+    /// Hints for all keys from earlier states, also from before a restart.
+    old_hints: Vec<WriteHints>,
     /// The number of store calls that changed something or were compared with the model.
     pub(crate) operations: u64,
     /// The number of published views that had compressed values.
@@ -97,6 +99,7 @@ impl Run {
             keys,
             shape,
             rng,
+            old_hints: Vec::new(),
             operations: 0,
             compressed_views: 0,
         }
@@ -259,7 +262,27 @@ impl Run {
         Ok(())
     }
 
+    /// Offers no hints, hints for these operations, or old ones.
+    fn offer_hints(&mut self, ops: &[Op]) {
+        let reader = self.store.reader();
+        let all = self.keys.iter().map(Vec::as_slice);
+        let own = ops.iter().filter_map(|op| match op {
+            Op::Put { key, .. } | Op::Delete(key) => Some(key.as_slice()),
+            Op::DeleteRange(_) => None,
+        });
+        match self.log.len() % 8 {
+            0..3 => self.store.offer_hints(reader.prepare_writes(own.chain(all.take(4)))),
+            3 => self.old_hints.push(reader.prepare_writes(all)),
+            4 if self.old_hints.len() > 4 => {
+                let index = self.operations as usize % self.old_hints.len();
+                self.store.offer_hints(self.old_hints.swap_remove(index));
+            }
+            _ => {}
+        }
+    }
+
     fn apply_write(&mut self, ops: &[Op]) -> Check {
+        self.offer_hints(ops);
         let main = self.model.revision + 1;
         let before = self.model.records.len();
         let mut write = self.store.begin();

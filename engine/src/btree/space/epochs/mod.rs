@@ -8,18 +8,19 @@
 //! When a view is dropped or a checkpoint ends, many pages become reclaimable at once. They are queued and processed
 //! incrementally, so the work of a publish stays proportional to the batch before it.
 
-use std::ops::Range;
+mod slots;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use mutants::fault;
 
-use crate::error::Error;
-use crate::mmap::{ArenaWriter, PageBytes};
+use crate::mmap::ArenaWriter;
 
 use super::erasure::Unerased;
 use super::freelist::Space;
-use crate::btree::address_space::NO_ADDRESS_SPACE;
+use super::previous_copies::PreviousCopies;
+use super::slot_pool::SlotPool;
 use crate::btree::page::Ref;
 use crate::btree::search::read::View;
 
@@ -32,9 +33,13 @@ pub(crate) struct Garbage {
     birth: u64,
     /// The first epoch that does not see it.
     retired: u64,
+    /// The slot that replaces it, if it may be kept as the previous copy of that.
+    copy: Option<u32>,
 }
 
 struct Pin {
+    /// The epoch of `view`, whose own cache line readers write.
+    epoch: u64,
     view: Arc<View>,
     garbage: Vec<Garbage>,
     /// Total pages in `garbage`.
@@ -45,7 +50,7 @@ struct Pin {
 
 impl Pin {
     fn new(view: Arc<View>) -> Pin {
-        Pin { view, garbage: Vec::new(), garbage_pages: 0, garbage_slots: 0 }
+        Pin { epoch: view.epoch, view, garbage: Vec::new(), garbage_pages: 0, garbage_slots: 0 }
     }
 }
 
@@ -55,6 +60,17 @@ pub(crate) struct Epochs {
     slots: Space,
     /// The free slots that are still backed by physical memory.
     resident: Space,
+    /// Single slots that were just freed and are in neither of these sets. They are still in the CPU cache.
+    recent: Vec<u32>,
+    /// Its slots count as free too.
+    previous: PreviousCopies,
+    /// The arena pages that were copied in the last published epoch and in this one.
+    copies: [u64; 2],
+    pool: Arc<SlotPool>,
+    /// The slots that are lent, in the pool or not. Like `recent`, they count as free.
+    lent: usize,
+    /// The length to which the pool is refilled.
+    pool_target: usize,
     max_slots: u32,
     /// The first slot of each later segment of the arena is never free, so that no run spans two segments.
     separators: u64,
@@ -93,17 +109,11 @@ pub(crate) struct Epochs {
     corrupt_page: Option<u32>,
     /// Pairs of a generation and the first epoch that refers to its pages.
     generations: Vec<(u64, u64)>,
+    /// That epoch of the newest generation.
+    generation_epoch: u64,
     pub(in crate::btree) unerased: Box<Unerased>,
 }
 
-/// Slots by which the arena grows.
-const SLOTS_STEP: u32 = 1024;
-/// Free slots that stay resident for later puts.
-const RESIDENT_SLOTS: u64 = 4096;
-/// Below this many of them, more are populated.
-const MIN_POPULATED_SLOTS: u64 = 2048;
-// Otherwise the next publish would release them.
-const _: () = assert!(MIN_POPULATED_SLOTS + SLOTS_STEP as u64 <= RESIDENT_SLOTS);
 /// Slots whose memory is released per step (25 us) and per publish (6 us).
 pub(crate) const RELEASE_SLOTS: u32 = 256;
 pub(crate) const RELEASE_SLOTS_AT_PUBLISH: u32 = 64;
@@ -119,6 +129,12 @@ impl Epochs {
             arena,
             slots: Space::new(0),
             resident: Space::new(0),
+            recent: Vec::new(),
+            previous: PreviousCopies::default(),
+            copies: [0; 2],
+            pool: Arc::clone(&view.shared.slot_pool),
+            lent: 0,
+            pool_target: 0,
             max_slots,
             separators: 0,
             retired: Vec::new(),
@@ -138,6 +154,7 @@ impl Epochs {
             retired_unpublished: Vec::new(),
             corrupt_page: None,
             generations: Vec::new(),
+            generation_epoch: 0,
             unerased: Box::default(),
         }
     }
@@ -207,83 +224,17 @@ impl Epochs {
         }
     }
 
-    /// Whether the slot is unpublished, so that only the writer can see it.
-    pub(crate) fn is_private(&self, slot: u32) -> bool {
-        self.arena.birth(slot) == self.arena.epoch()
-    }
-
-    pub(crate) fn page_mut(&mut self, slot: u32) -> &mut PageBytes {
-        self.arena.page_mut(slot)
-    }
-
-    pub(crate) fn run_mut(&mut self, slot: u32, pages: u32) -> &mut [u8] {
-        self.arena.run_mut(slot, pages)
-    }
-
-    pub(crate) fn arena(&mut self) -> &mut ArenaWriter {
-        &mut self.arena
-    }
-
-    /// Allocates consecutive slots for the epoch being built.
-    pub(crate) fn alloc(&mut self, pages: u32) -> Result<u32, Error> {
-        loop {
-            let slot = if pages == 1 { self.slots.alloc() } else { self.slots.alloc_run(pages) };
-            if let Some(slot) = slot {
-                for slot in slot..slot + pages {
-                    if self.resident.is_free(slot) {
-                        self.resident.take(slot, 1);
-                    }
-                    self.retired[slot as usize] = false;
-                }
-                self.arena.take(slot, pages);
-                self.dirty += pages as usize;
-                return Ok(slot);
-            }
-            self.grow(pages)?;
-        }
-    }
-
-    /// Adds free slots for a run of `pages`, or else the rest of the arena's last segment.
-    fn grow(&mut self, pages: u32) -> Result<(), Error> {
-        let old = self.slots.pages() as u32;
-        let needs_segment = old == self.arena.mapped_slots();
-        let separator = u32::from(needs_segment && old > 0);
-        if self.max_slots - old < pages + separator {
-            let (found, limit) = (u64::from(old) + u64::from(pages), u64::from(self.max_slots));
-            return Err(Error::Limit { what: "pages changed since the last checkpoint", found, limit });
-        }
-        if needs_segment {
-            self.arena.map_segment(pages + separator).map_err(|e| Error::io(NO_ADDRESS_SPACE, 0, e))?;
-        }
-        let more = SLOTS_STEP.max(pages + separator).min(self.arena.mapped_slots() - old);
-        self.arena.grow(old + more).map_err(|e| Error::io("commit memory for changes", 0, e))?;
-        self.slots.extend(u64::from(old + more));
-        self.slots.free(old + separator, more - separator);
-        self.separators += u64::from(separator);
-        self.resident.extend(u64::from(old + more));
-        self.retired.resize((old + more) as usize, false);
-        Ok(())
-    }
-
-    /// If many slots are in use and few free ones have memory: the next slots without it. They count as resident from
-    /// now on, so [`Epochs::release`] covers them.
-    pub(crate) fn slots_to_populate(&mut self) -> Option<Range<u32>> {
-        if self.slots_in_use() < RESIDENT_SLOTS || self.resident.free_pages() >= MIN_POPULATED_SLOTS {
-            return None;
-        }
-        if self.slots.free_pages() == self.resident.free_pages() {
-            // The allocation that needs these slots reports the error.
-            self.grow(1).ok()?;
-        }
-        let (first, pages) =
-            self.slots.first_run(self.slots.first_free_except(&self.resident)?, SLOTS_STEP)?;
-        let pages = self.resident.first_run(first, 1).map_or(pages, |(next, _)| pages.min(next - first));
-        self.resident.free(first, pages);
-        Some(first..first + pages)
-    }
-
     /// Retires arena slots that the working state no longer refers to.
     pub(crate) fn retire_slots(&mut self, slot: u32, pages: u32) {
+        let garbage = self.mark_retired(slot, pages);
+        self.park(garbage);
+    }
+
+    #[inline]
+    fn mark_retired(&mut self, slot: u32, pages: u32) -> Garbage {
+        if let Some(previous) = self.previous.remove(slot) {
+            self.free_slots(previous.slot, 1);
+        }
         if self.retired[slot as usize] {
             panic!("slot {slot} is retired only once");
         }
@@ -291,7 +242,7 @@ impl Epochs {
         self.dirty -= pages as usize;
         self.newly_retired += pages as usize;
         let (birth, retired) = (self.arena.birth(slot), self.arena.epoch());
-        self.park(Garbage { page: Ref::arena(slot), pages, birth, retired });
+        Garbage { page: Ref::arena(slot), pages, birth, retired, copy: None }
     }
 
     /// Whether a slot that a view still pins was retired.
@@ -303,7 +254,7 @@ impl Epochs {
     pub(crate) fn retire_file(&mut self, page: u32, pages: u32, generation: u64) {
         let known = self.generations.iter().find(|(known, _)| *known == generation);
         let birth = known.map_or(0, |(_, epoch)| *epoch);
-        let garbage = Garbage { page: Ref(page), pages, birth, retired: self.arena.epoch() };
+        let garbage = Garbage { page: Ref(page), pages, birth, retired: self.arena.epoch(), copy: None };
         fault!(EngineFault::ReuseBeforeDurable, return self.park(garbage));
         self.retired_unpublished.push((page, pages));
         self.newly_retired += pages as usize;
@@ -324,7 +275,7 @@ impl Epochs {
     pub(crate) fn retire_unreferenced(&mut self, page: u32, pages: u32, epoch: u64) {
         let retired = epoch + 1;
         self.add_pending_free(page, pages);
-        self.awaits_checkpoint(Garbage { page: Ref(page), pages, birth: retired, retired });
+        self.awaits_checkpoint(Garbage { page: Ref(page), pages, birth: retired, retired, copy: None });
     }
 
     /// A corrupt free map or reference can retire a page twice. The first such page is recorded for
@@ -341,11 +292,12 @@ impl Epochs {
         self.corrupt_page
     }
 
+    #[inline]
     fn park(&mut self, garbage: Garbage) {
         fault!(EngineFault::ReuseUnderReader, return self.free(garbage));
-        let seen_by = self.pins.partition_point(|pin| pin.view.epoch < garbage.retired);
+        let seen_by = self.pins.partition_point(|pin| pin.epoch < garbage.retired);
         match self.pins[..seen_by].last_mut() {
-            Some(pin) if pin.view.epoch >= garbage.birth => {
+            Some(pin) if pin.epoch >= garbage.birth => {
                 pin.garbage_pages += u64::from(garbage.pages);
                 pin.garbage_slots += garbage.page.slot().map_or(0, |_| u64::from(garbage.pages));
                 pin.garbage.push(garbage);
@@ -355,12 +307,9 @@ impl Epochs {
     }
 
     fn free(&mut self, garbage: Garbage) {
-        match (garbage.page.slot(), &mut self.space) {
-            (Some(slot), _) => {
-                self.arena.free(slot, garbage.pages);
-                self.slots.free(slot, garbage.pages);
-                self.resident.free(slot, garbage.pages);
-            }
+        match (garbage.page.slot(), &self.space) {
+            (Some(slot), _) if garbage.copy.is_some_and(|copy| self.previous.keep(copy, slot)) => {}
+            (Some(slot), _) => self.free_slots(slot, garbage.pages),
             (None, Some(_)) => self.free_file(garbage.page.0, garbage.pages),
             (None, None) => self.freed.push((garbage.page.0, garbage.pages)),
         }
@@ -389,26 +338,40 @@ impl Epochs {
     /// Pins a view of the epoch being built and begins the next one.
     pub(crate) fn publish(&mut self, view: Arc<View>) {
         assert_eq!(view.epoch, self.epoch(), "views are published in order");
-        self.pins.push(Pin::new(view));
+        let mut pin = Pin::new(view);
+        // The next epoch probably retires as many pages.
+        pin.garbage.reserve(self.newly_retired.min(RECLAIM_PAGES));
+        self.pins.push(pin);
         self.arena.publish();
+        self.copies = [self.copies[1], 0];
         for (page, pages) in std::mem::take(&mut self.retired_unpublished) {
             self.add_pending_free(page, pages);
         }
-        self.sweep();
+        self.sweep_views();
     }
 
     /// Drops views without readers and frees the pages that only they pinned, with bounded work. Returns whether work
     /// remains.
     pub(crate) fn sweep(&mut self) -> bool {
+        self.sweep_views();
+        // Their memory can now be released.
+        for slot in self.recent.drain(..) {
+            self.slots.free(slot, 1);
+            self.resident.free(slot, 1);
+        }
+        self.is_reclaiming()
+    }
+
+    pub(crate) fn sweep_views(&mut self) {
         let from = self.sweep_at.min(self.pins.len() - 1);
         let to = (from + SWEEP_VIEWS).min(self.pins.len() - 1);
         // `get_mut` succeeds only for the last holder, and synchronizes with the reads of the earlier holders.
         let unheld = |pin: &mut Pin| Arc::get_mut(&mut pin.view).is_some();
-        let mut gone = Vec::new();
         let mut kept = 0;
         for at in from..to {
             if unheld(&mut self.pins[at]) {
-                gone.push(std::mem::take(&mut self.pins[at].garbage));
+                let garbage = std::mem::take(&mut self.pins[at].garbage);
+                self.to_reclaim.extend((!garbage.is_empty()).then_some(garbage));
             } else {
                 self.pins.swap(from + kept, at);
                 kept += 1;
@@ -417,14 +380,12 @@ impl Epochs {
         self.pins.drain(from + kept..to);
         // Wrap around before the newest view: readers release it only after the next publish.
         self.sweep_at = if from + kept + 1 < self.pins.len() { from + kept } else { 0 };
-        self.to_reclaim.extend(gone.into_iter().filter(|garbage| !garbage.is_empty()));
         let budget = RECLAIM_PAGES + 2 * std::mem::take(&mut self.newly_retired);
         self.reclaim(budget);
         let oldest = self.pins[0].view.epoch;
         let outdated = self.generations.partition_point(|(_, epoch)| *epoch <= oldest);
         // An unknown generation counts as older than every view, which is true of these.
         self.generations.drain(..outdated);
-        self.is_reclaiming()
     }
 
     /// Whether a sweep has pages to free or recheck.
@@ -448,21 +409,6 @@ impl Epochs {
                 None => drop(self.to_reclaim.pop()),
             }
         }
-    }
-
-    /// Returns the memory of up to `max` free slots to the OS. Returns whether more may remain. Memory that the OS
-    /// rejects stays available for later puts.
-    pub(crate) fn release(&mut self, max: u32) -> bool {
-        let used = self.slots.pages() - self.slots.free_pages();
-        let from = u32::try_from(used + RESIDENT_SLOTS).expect("slots have 31 bits");
-        let Some((slot, pages)) = self.resident.first_run(from, max) else { return false };
-        self.resident.take(slot, pages);
-        self.arena.release(slot, pages).is_ok()
-    }
-
-    /// Allocated arena pages: the dirty pages, and retired ones that views still pin.
-    pub(crate) fn slots_in_use(&self) -> u64 {
-        self.slots.pages() - self.slots.free_pages() - self.separators
     }
 
     /// File pages that the working state refers to, without those that a running checkpoint allocates.
@@ -544,7 +490,10 @@ impl Epochs {
     pub(crate) fn return_space(&mut self, space: Space, generation: u64) {
         self.allocated_pages = space.pages() - space.free_pages();
         self.space = Some(space);
-        self.generations.push((generation, self.arena.epoch()));
+        self.generation_epoch = self.arena.epoch();
+        self.generations.push((generation, self.generation_epoch));
+        // A checkpoint follows the last write, so an idle store lends nothing.
+        self.empty_pool();
         self.to_reclaim.push(std::mem::take(&mut self.freed_by_checkpoint));
     }
 }

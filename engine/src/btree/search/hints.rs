@@ -1,0 +1,340 @@
+//! Hints: the searches and the leaf copies for a batch of changes, made in a published state by any thread.
+//!
+//! Most of the cost of a random put is in cache misses, in the copy of its leaf and in the checksum of that copy.
+//! [`ReadTxn::prepare`] searches many keys level by level, so that their misses overlap. It then copies each leaf into
+//! a slot that the writer has lent (`slot_pool`), and verifies the copy.
+//!
+//! The working state may have changed since, so the writer validates everything:
+//!
+//! - An index is a guess, which the writer compares with the two neighboring keys of its own page.
+//! - A copy replaces a leaf only if the writer's own branch refers to the source of the copy, and the source was not
+//!   reused. A slot was reused if it was allocated after the state was published. A file page gets into the tree only
+//!   through a checkpoint, so it was not reused unless one has completed since.
+//!
+//! So hints pin no view, and they may be of any age, for other keys or of another tree.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use mutants::HintFault;
+
+use super::read::{BucketView, ReadTxn, SEARCHED_BYTES};
+use crate::btree::cache::read_mode::{Misses, OnMiss, ReadContext, ReadMode};
+use crate::btree::page::{HEADER_BYTES, Page, Ref, SLOT_BYTES};
+use crate::btree::shared::{ExpectedPage, Shared};
+use crate::btree::space::previous_copies::Lines;
+use crate::btree::space::slot_pool::SlotPool;
+use crate::btree::tree::Tree;
+use crate::limits::PAGE_BYTES;
+use crate::mmap::LentSlot;
+use crate::schema::Bucket;
+
+/// The levels that have a guess. The pages above them are searched.
+const LEVELS: usize = 6;
+/// The searches whose cache misses overlap.
+const INTERLEAVED_KEYS: usize = 16;
+/// The fewest leaves of that many keys for which hints are made.
+const MIN_LEAVES: usize = 3;
+/// The usual length of a cell.
+const CELL_BYTES: usize = 32;
+/// The writer prefetches for the hint that is this far ahead.
+const PREFETCH_DISTANCE: usize = 4;
+
+#[derive(Debug, Default)]
+pub(crate) struct Hints {
+    /// It identifies the tree, and gets the unused slots back.
+    pool: Option<Arc<SlotPool>>,
+    bucket: u8,
+    /// The epoch of the state that was searched.
+    epoch: u64,
+    /// By key, in the order of their use.
+    fingerprints: Vec<u32>,
+    paths: Vec<PathHint>,
+    leaves: Vec<Leaf>,
+    /// The index after the key that was used last. Only the writer's thread uses it.
+    next: AtomicUsize,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(in crate::btree) struct PathHint {
+    /// By level: the number of entries that are not above the key.
+    bounds: [u16; LEVELS],
+    /// The index in [`Hints::leaves`].
+    leaf: u16,
+    /// For prefetching: the branch above the leaf, and the lines that the writer reads in it and in the leaf.
+    parent: Ref,
+    parent_lines: Lines,
+    leaf_lines: Lines,
+}
+
+#[derive(Debug)]
+struct Leaf {
+    source: ExpectedPage,
+    /// `None` if no copy was made, or the writer has taken it.
+    copy: Option<LentSlot>,
+}
+
+impl PathHint {
+    const NONE: PathHint = PathHint {
+        bounds: [0; LEVELS],
+        leaf: u16::MAX,
+        parent: Ref::NONE,
+        parent_lines: Lines::NONE,
+        leaf_lines: Lines::NONE,
+    };
+
+    /// The argument of [`Page::search_near`] and [`Page::child_near`].
+    #[inline]
+    pub(in crate::btree) fn guess(&self, page: Page<'_>) -> Option<usize> {
+        self.bounds.get(usize::from(page.level())).map(|bound| usize::from(*bound))
+    }
+
+    fn set_bound(&mut self, level: u8, bound: usize) {
+        if let Some(known) = self.bounds.get_mut(usize::from(level)) {
+            *known = bound as u16;
+        }
+    }
+}
+
+impl ReadTxn {
+    /// Hints for changes of `keys`, in this order. A key whose pages cannot be read gets a useless hint.
+    pub(crate) fn prepare(&self, bucket: Bucket, keys: &[&[u8]]) -> Hints {
+        assert!(keys.len() < usize::from(u16::MAX), "the index of a leaf has 16 bits");
+        let (shared, misses) = (&self.view.shared, Misses::default());
+        let view = BucketView { context: context(shared, &misses), ..self.bucket(bucket) };
+        let Ok(Some(root)) = view.root_page() else { return Hints::default() };
+        if root.is_leaf() {
+            return Hints::default();
+        }
+        let mut hints = Hints {
+            pool: Some(Arc::clone(&shared.slot_pool)),
+            bucket: bucket.0,
+            epoch: self.view.epoch,
+            fingerprints: keys.iter().map(|key| fingerprint(key)).collect(),
+            paths: vec![PathHint::NONE; keys.len()],
+            leaves: Vec::with_capacity(keys.len()),
+            next: AtomicUsize::new(0),
+        };
+        if !hints.find_leaves(view, root, keys) {
+            return Hints::default();
+        }
+        hints.copy_leaves(view, keys);
+        hints
+    }
+}
+
+impl Hints {
+    /// Returns false if the first keys are in so few leaves that the writer finds them in its CPU cache.
+    fn find_leaves<'t>(&mut self, view: BucketView<'t>, root: Page<'t>, keys: &[&[u8]]) -> bool {
+        // A hash table of indexes in `leaves`. A collision only costs a second copy.
+        let mut known = vec![u16::MAX; (8 * keys.len()).next_power_of_two()];
+        for (keys, paths) in keys.chunks(INTERLEAVED_KEYS).zip(self.paths.chunks_mut(INTERLEAVED_KEYS)) {
+            let mut below = [None::<ExpectedPage>; INTERLEAVED_KEYS];
+            for level in (1..=root.level()).rev() {
+                for ((key, path), below) in keys.iter().zip(&mut *paths).zip(&mut below) {
+                    let branch = match below.take() {
+                        None if level == root.level() => root,
+                        None => continue,
+                        Some(expect) => {
+                            let Ok(branch) = view.shared.page(expect, view.trust, view.context) else {
+                                continue;
+                            };
+                            path.parent = expect.page;
+                            branch
+                        }
+                    };
+                    let index = branch.child_for(key);
+                    path.set_bound(level, index + 1);
+                    let child = view.expected_child(branch, index);
+                    if level > 1 {
+                        view.shared.cpu_prefetch(child.page, SEARCHED_BYTES);
+                    } else {
+                        path.parent_lines = lines_around(branch, index + 1);
+                    }
+                    *below = Some(child);
+                }
+            }
+            for (path, source) in paths.iter_mut().zip(below) {
+                let Some(source) = source else { continue };
+                let at = (source.page.0.wrapping_mul(0x9e37_79b9) >> 12) as usize & (known.len() - 1);
+                if self.leaves.get(usize::from(known[at])).is_none_or(|leaf| leaf.source.page != source.page)
+                {
+                    known[at] = self.leaves.len() as u16;
+                    self.leaves.push(Leaf { source, copy: None });
+                }
+                path.leaf = known[at];
+            }
+            if keys.len() == INTERLEAVED_KEYS && self.leaves.len() < MIN_LEAVES {
+                return false;
+            }
+        }
+        true
+    }
+
+    fn copy_leaves(&mut self, view: BucketView<'_>, keys: &[&[u8]]) {
+        let (shared, arena) = (view.shared, view.shared.arena());
+        let mut slots = shared.slot_pool.take(self.leaves.len());
+        // The leaves are in the order of their first keys.
+        let mut visited = 0;
+        for (key, path) in keys.iter().zip(&mut self.paths) {
+            if usize::from(path.leaf) == visited {
+                visited += 1;
+                let leaf = &mut self.leaves[visited - 1];
+                if let Some(mut slot) = slots.pop() {
+                    match shared.copy_page(
+                        leaf.source,
+                        arena.lent_page_mut(&mut slot),
+                        context(shared, view.context.misses),
+                    ) {
+                        Ok(()) => leaf.copy = Some(slot),
+                        Err(_) => slots.push(slot),
+                    }
+                }
+            }
+            let copy = self.leaves.get(usize::from(path.leaf)).and_then(|leaf| leaf.copy.as_ref());
+            let Some(leaf) = copy.map(|copy| Page::new(arena.page(copy.slot()))) else { continue };
+            let bound = leaf.search(key).map_or_else(|index| index, |index| index + 1);
+            path.set_bound(0, bound);
+            path.leaf_lines = lines_around(leaf, bound);
+        }
+        if !slots.is_empty() {
+            shared.slot_pool.slots().append(&mut slots);
+        }
+    }
+
+    #[cfg(test)]
+    pub(in crate::btree) fn give_to_wrong_keys(&mut self) {
+        self.paths.reverse();
+    }
+
+    /// The index of the hint for `key`. It is usually the next one, or the last one again.
+    #[inline]
+    fn position(&self, key: &[u8]) -> Option<usize> {
+        let (wanted, next) = (fingerprint(key), self.next.load(Ordering::Relaxed));
+        let from = next.saturating_sub(1);
+        let later = &self.fingerprints[from..];
+        if later.get(1) == Some(&wanted) {
+            return Some(from + 1);
+        }
+        // `contains` compares several at once, and most keys that get here have no hint.
+        later.contains(&wanted).then(|| from + later.iter().take_while(|other| **other != wanted).count())
+    }
+}
+
+impl Drop for Hints {
+    fn drop(&mut self) {
+        if let Some(pool) = &self.pool {
+            pool.slots().extend(self.leaves.drain(..).filter_map(|leaf| leaf.copy));
+        }
+    }
+}
+
+impl Tree {
+    /// Replaces the hints for the lookups and changes of the writer.
+    pub(crate) fn offer_hints(&mut self, hints: Hints) {
+        let is_own = hints.pool.as_ref().is_some_and(|pool| Arc::ptr_eq(pool, &self.shared.slot_pool));
+        self.hints = if is_own { hints } else { Hints::default() };
+        if is_own {
+            (0..PREFETCH_DISTANCE).for_each(|index| self.prefetch_hint(index));
+        }
+    }
+
+    /// Call it once readers get the newest view. It drops the hints, and lends as many slots as the next ones may need.
+    pub(crate) fn after_publish(&mut self) {
+        // The view before is usually unused now, and its slots are still in the CPU cache.
+        self.pages.sweep_views();
+        if self.hints.pool.is_some() {
+            self.hints = Hints::default();
+        }
+        self.pages.refill_pool();
+    }
+
+    #[inline]
+    pub(crate) fn has_hints(&self) -> bool {
+        self.hints.pool.is_some()
+    }
+
+    #[inline]
+    pub(in crate::btree) fn hint_for(&self, bucket: Bucket, key: &[u8]) -> Option<PathHint> {
+        if !self.has_hints() || self.hints.bucket != bucket.0 {
+            return None;
+        }
+        let index = self.hints.position(key)?;
+        if self.hints.next.load(Ordering::Relaxed) != index + 1 {
+            self.hints.next.store(index + 1, Ordering::Relaxed);
+            self.prefetch_hint(index + PREFETCH_DISTANCE);
+        }
+        Some(self.hints.paths[index])
+    }
+
+    fn prefetch_hint(&self, index: usize) {
+        let Some(path) = self.hints.paths.get(index) else { return };
+        let arena = self.shared.arena();
+        let prefetch = |slot, lines: Lines| arena.prefetch(slot, lines.offsets());
+        if let Some(Leaf { source, copy: Some(copy) }) = self.hints.leaves.get(usize::from(path.leaf)) {
+            prefetch(copy.slot(), path.leaf_lines);
+            if let Some(slot) = source.page.slot() {
+                self.pages.prefetch_slot_state(slot);
+            }
+        }
+        if let Some(parent) = path.parent.slot()
+            && let Some((previous, changed)) = self.pages.previous_copy(parent)
+            && changed != Lines::ALL
+        {
+            prefetch(parent, changed);
+            prefetch(previous, changed);
+            prefetch(previous, path.parent_lines);
+        }
+    }
+
+    /// The slot of a verified copy of the leaf `expect`, if the hint has one.
+    #[inline]
+    pub(in crate::btree) fn prepared_copy(&self, hint: &PathHint, expect: ExpectedPage) -> Option<u32> {
+        let Leaf { source, copy } = self.hints.leaves.get(usize::from(hint.leaf))?;
+        let is_same = (source.page, source.checksum, source.bucket, source.level)
+            == (expect.page, expect.checksum, expect.bucket, expect.level);
+        let is_same = is_same || (HintFault::IgnoresSource.is_planted() && expect.level == 0);
+        let copy = copy.as_ref().filter(|_| is_same)?;
+        let is_current = self.pages.is_unchanged_since(expect.page, self.hints.epoch);
+        (is_current || HintFault::IgnoresReuse.is_planted()).then(|| copy.slot())
+    }
+
+    /// Like [`Tree::copy_on_write`], if the hint has a copy.
+    #[inline]
+    pub(in crate::btree) fn adopt_copy(&mut self, hint: &PathHint, expect: ExpectedPage) -> Option<u32> {
+        self.prepared_copy(hint, expect)?;
+        let copy = self.pages.adopt(self.hints.leaves[usize::from(hint.leaf)].copy.take()?);
+        self.retire_copied(expect.page, copy);
+        Some(copy)
+    }
+}
+
+/// While pages are missing, their keys get no hints. Other threads load these pages in parallel.
+fn context<'m>(shared: &Shared, misses: &'m Misses) -> ReadContext<'m> {
+    let on_miss = if shared.is_cold() { OnMiss::Fail } else { OnMiss::Fault };
+    ReadContext { mode: ReadMode { on_miss, is_scan: false }, misses }
+}
+
+/// The lines with the header, and with the entries on both sides of `bound`.
+#[inline]
+fn lines_around(page: Page<'_>, bound: usize) -> Lines {
+    // A mapped page may have become corrupt.
+    let within = |at: usize, bytes: usize| at.min(PAGE_BYTES - 1)..(at + bytes).min(PAGE_BYTES);
+    let (slots, before) = (HEADER_BYTES + page.prefix_len(), bound.saturating_sub(1));
+    let lines = Lines::NONE.with(within(0, slots)).with(within(slots + before * SLOT_BYTES, 2 * SLOT_BYTES));
+    let cells = (before..page.len().min(bound + 1)).map(|index| within(page.cell_at(index), CELL_BYTES));
+    cells.fold(lines, Lines::with)
+}
+
+/// Keys with the same fingerprint only get each other's hints.
+#[inline]
+fn fingerprint(key: &[u8]) -> u32 {
+    let mix = |hash: u64, word: u64| (hash.rotate_left(29) ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let (words, rest) = key.as_chunks::<8>();
+    let last = match key.last_chunk::<8>() {
+        Some(last) => u64::from_be_bytes(*last),
+        None => rest.iter().fold(0, |word, byte| word << 8 | u64::from(*byte)),
+    };
+    let hash = words.iter().fold(key.len() as u64, |hash, word| mix(hash, u64::from_be_bytes(*word)));
+    (mix(hash, last) >> 32) as u32
+}

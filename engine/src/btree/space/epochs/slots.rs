@@ -1,0 +1,238 @@
+//! Arena slots: allocating, lending, copying and releasing them.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::{Epochs, Garbage};
+use crate::btree::address_space::NO_ADDRESS_SPACE;
+use crate::btree::page::Ref;
+use crate::btree::space::previous_copies::{self, Lines};
+use crate::error::Error;
+use crate::mmap::{ArenaWriter, LentSlot, PageBytes, prefetch_line};
+
+/// Slots by which the arena grows.
+const SLOTS_STEP: u32 = 1024;
+/// Free slots that stay resident for later puts.
+const RESIDENT_SLOTS: u64 = 4096;
+/// Below this many of them, more are populated.
+const MIN_POPULATED_SLOTS: u64 = 2048;
+// Otherwise the next publish would release them.
+const _: () = assert!(MIN_POPULATED_SLOTS + SLOTS_STEP as u64 <= RESIDENT_SLOTS);
+/// The most slots that are recently freed, and the most that are lent.
+const MAX_RECENT_SLOTS: usize = 1024;
+const MAX_LENT_SLOTS: usize = 2048;
+
+impl Epochs {
+    /// Whether the slot is unpublished, so that only the writer can see it.
+    pub(crate) fn is_private(&self, slot: u32) -> bool {
+        self.arena.birth(slot) == self.arena.epoch()
+    }
+
+    #[inline]
+    pub(crate) fn page_mut(&mut self, slot: u32) -> &mut PageBytes {
+        self.previous.record_change(slot, Lines::ALL);
+        self.arena.page_mut(slot)
+    }
+
+    /// Like [`Epochs::page_mut`], for a small change. `edit` returns the lines that it has changed, if any.
+    #[inline]
+    pub(crate) fn edit(&mut self, slot: u32, edit: impl FnOnce(&mut PageBytes) -> Option<Lines>) -> bool {
+        let Some(lines) = edit(self.arena.page_mut(slot)) else { return false };
+        self.previous.record_change(slot, lines);
+        true
+    }
+
+    /// Copies the published page in `slot`, whose bytes are `from`, to a private slot, and retires it.
+    #[inline]
+    pub(crate) fn replace(&mut self, slot: u32, from: &PageBytes) -> Result<u32, Error> {
+        let (copy, lines) = match self.previous.remove(slot) {
+            Some(previous) => {
+                self.arena.reuse(previous.slot);
+                self.retired[previous.slot as usize] = false;
+                self.dirty += 1;
+                (previous.slot, previous.changed)
+            }
+            None => (self.alloc(1)?, Lines::ALL),
+        };
+        lines.copy(from, self.arena.page_mut(copy));
+        debug_assert!(self.arena.page_mut(copy) == from, "all changed lines of slot {slot} were recorded");
+        self.retire_copied(slot, copy);
+        Ok(copy)
+    }
+
+    /// Retires a published slot of which the private slot `copy` is an exact copy.
+    #[inline]
+    pub(crate) fn retire_copied(&mut self, slot: u32, copy: u32) {
+        let garbage = self.mark_retired(slot, 1);
+        self.copies[1] += 1;
+        // A page that changes seldom would only evict the entries of others.
+        let copies_since = (garbage.retired - garbage.birth).saturating_mul(self.copies[0]);
+        if copies_since > previous_copies::ENTRIES as u64 {
+            return self.park(garbage);
+        }
+        if let Some(evicted) = self.previous.insert(copy, slot) {
+            self.free_slots(evicted, 1);
+        }
+        self.park(Garbage { copy: Some(copy), ..garbage });
+    }
+
+    /// The slot to which [`Epochs::replace`] would copy only some lines of `slot`, and these lines.
+    #[inline]
+    pub(crate) fn previous_copy(&self, slot: u32) -> Option<(u32, Lines)> {
+        self.previous
+            .get(slot)
+            .filter(|previous| previous.is_kept)
+            .map(|previous| (previous.slot, previous.changed))
+    }
+
+    pub(crate) fn run_mut(&mut self, slot: u32, pages: u32) -> &mut [u8] {
+        self.arena.run_mut(slot, pages)
+    }
+
+    pub(crate) fn arena(&mut self) -> &mut ArenaWriter {
+        &mut self.arena
+    }
+
+    /// Allocates consecutive slots for the epoch being built.
+    pub(crate) fn alloc(&mut self, pages: u32) -> Result<u32, Error> {
+        let slot = self.take_free(pages)?;
+        self.retired[slot as usize..][..pages as usize].fill(false);
+        self.arena.take(slot, pages);
+        self.dirty += pages as usize;
+        Ok(slot)
+    }
+
+    #[inline]
+    fn take_free(&mut self, pages: u32) -> Result<u32, Error> {
+        if pages == 1
+            && let Some(slot) = self.recent.pop()
+        {
+            return Ok(slot);
+        }
+        loop {
+            let slot = if pages == 1 { self.slots.alloc() } else { self.slots.alloc_run(pages) };
+            if let Some(slot) = slot {
+                for slot in slot..slot + pages {
+                    if self.resident.is_free(slot) {
+                        self.resident.take(slot, 1);
+                    }
+                }
+                return Ok(slot);
+            }
+            self.grow(pages)?;
+        }
+    }
+
+    /// Lends slots, if some were requested since the last call.
+    pub(crate) fn refill_pool(&mut self) {
+        let requested = self.pool.take_requested();
+        if requested == 0 {
+            return;
+        }
+        self.pool_target = (2 * requested).max(self.pool_target - self.pool_target / 16);
+        let pool = Arc::clone(&self.pool);
+        let mut slots = pool.slots();
+        while slots.len() < self.pool_target && self.lent < MAX_LENT_SLOTS.min(self.max_slots as usize / 16) {
+            // The allocation that needs these slots reports the error.
+            let Ok(slot) = self.take_free(1) else { return };
+            slots.push(self.arena.lend(slot));
+            self.lent += 1;
+        }
+    }
+
+    /// Allocates a lent slot with its contents.
+    pub(crate) fn adopt(&mut self, lent: LentSlot) -> u32 {
+        let slot = self.arena.adopt(lent);
+        self.retired[slot as usize] = false;
+        self.lent -= 1;
+        self.dirty += 1;
+        slot
+    }
+
+    pub(super) fn empty_pool(&mut self) {
+        let slots = std::mem::take(&mut *self.pool.slots());
+        for lent in slots {
+            let slot = self.adopt(lent);
+            self.retire_slots(slot, 1);
+        }
+        self.pool_target = 0;
+    }
+
+    /// Whether a page of the working state has the same contents as in the view of `epoch`, if that has the page too.
+    #[inline]
+    pub(crate) fn is_unchanged_since(&self, page: Ref, epoch: u64) -> bool {
+        page.slot().map_or(self.generation_epoch, |slot| self.arena.birth(slot)) <= epoch
+    }
+
+    /// Prefetches what [`Epochs::retire_slots`] reads.
+    #[inline]
+    pub(crate) fn prefetch_slot_state(&self, slot: u32) {
+        self.arena.prefetch_birth(slot);
+        prefetch_line(self.retired.as_ptr().wrapping_add(slot as usize).cast());
+    }
+
+    /// Adds free slots for a run of `pages`, or else the rest of the arena's last segment.
+    fn grow(&mut self, pages: u32) -> Result<(), Error> {
+        let old = self.slots.pages() as u32;
+        let needs_segment = old == self.arena.mapped_slots();
+        let separator = u32::from(needs_segment && old > 0);
+        if self.max_slots - old < pages + separator {
+            let (found, limit) = (u64::from(old) + u64::from(pages), u64::from(self.max_slots));
+            return Err(Error::Limit { what: "pages changed since the last checkpoint", found, limit });
+        }
+        if needs_segment {
+            self.arena.map_segment(pages + separator).map_err(|e| Error::io(NO_ADDRESS_SPACE, 0, e))?;
+        }
+        let more = SLOTS_STEP.max(pages + separator).min(self.arena.mapped_slots() - old);
+        self.arena.grow(old + more).map_err(|e| Error::io("commit memory for changes", 0, e))?;
+        self.slots.extend(u64::from(old + more));
+        self.slots.free(old + separator, more - separator);
+        self.separators += u64::from(separator);
+        self.resident.extend(u64::from(old + more));
+        self.retired.resize((old + more) as usize, false);
+        Ok(())
+    }
+
+    /// If many slots are in use and few free ones have memory: the next slots without it. They count as resident from
+    /// now on, so [`Epochs::release`] covers them.
+    pub(crate) fn slots_to_populate(&mut self) -> Option<Range<u32>> {
+        if self.slots_in_use() < RESIDENT_SLOTS || self.resident.free_pages() >= MIN_POPULATED_SLOTS {
+            return None;
+        }
+        if self.slots.free_pages() == self.resident.free_pages() {
+            // The allocation that needs these slots reports the error.
+            self.grow(1).ok()?;
+        }
+        let (first, pages) =
+            self.slots.first_run(self.slots.first_free_except(&self.resident)?, SLOTS_STEP)?;
+        let pages = self.resident.first_run(first, 1).map_or(pages, |(next, _)| pages.min(next - first));
+        self.resident.free(first, pages);
+        Some(first..first + pages)
+    }
+
+    #[inline]
+    pub(super) fn free_slots(&mut self, slot: u32, pages: u32) {
+        self.arena.free(slot, pages);
+        if pages == 1 && self.recent.len() < MAX_RECENT_SLOTS {
+            return self.recent.push(slot);
+        }
+        self.slots.free(slot, pages);
+        self.resident.free(slot, pages);
+    }
+
+    /// Returns the memory of up to `max` free slots to the OS. Returns whether more may remain. Memory that the OS
+    /// rejects stays available for later puts.
+    pub(crate) fn release(&mut self, max: u32) -> bool {
+        let used = self.slots.pages() - self.slots.free_pages();
+        let from = u32::try_from(used + RESIDENT_SLOTS).expect("slots have 31 bits");
+        let Some((slot, pages)) = self.resident.first_run(from, max) else { return false };
+        self.resident.take(slot, pages);
+        self.arena.release(slot, pages).is_ok()
+    }
+
+    /// Allocated arena pages: the dirty pages, and retired ones that views still pin.
+    pub(crate) fn slots_in_use(&self) -> u64 {
+        let spare = self.recent.len() + self.previous.kept() + self.lent;
+        self.slots.pages() - self.slots.free_pages() - self.separators - spare as u64
+    }
+}

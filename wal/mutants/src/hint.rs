@@ -1,0 +1,37 @@
+//! Faults of the engine's hints for writes. They have their own switch, because the released [`Fault`](crate::Fault)
+//! is exhaustive.
+
+/// A validation of a hint that is left out.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HintFault {
+    /// The index in a page is used without a comparison of keys.
+    TrustsIndex,
+    /// The copy of a leaf is used although the tree has another leaf there.
+    IgnoresSource,
+    /// The copy of a leaf is used although the slot of its source was reused.
+    IgnoresReuse,
+}
+
+#[cfg(feature = "planting")]
+thread_local! {
+    static PLANTED: std::cell::Cell<Option<HintFault>> = const { std::cell::Cell::new(None) };
+}
+
+impl HintFault {
+    /// Plants it in this thread, replacing the previous one.
+    #[cfg(feature = "planting")]
+    pub fn plant(self) {
+        PLANTED.set(Some(self));
+    }
+
+    /// Whether it is planted in this thread.
+    #[inline(always)]
+    pub fn is_planted(self) -> bool {
+        #[cfg(feature = "planting")]
+        let planted = PLANTED.get();
+        #[cfg(not(feature = "planting"))]
+        let planted = None;
+        planted == Some(self)
+    }
+}
