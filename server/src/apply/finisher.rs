@@ -26,6 +26,8 @@ const MAX_KEPT: usize = 4096;
 
 /// Small, because one response that a slow client has not read keeps its whole chunk alive.
 const ARENA_CHUNK: usize = 4 << 10;
+/// A call that has no connection names the highest possible loop.
+const MAX_ARENAS: usize = 64;
 
 /// What is left to do for a batch after its view is published.
 #[derive(Default)]
@@ -166,7 +168,7 @@ impl Sender {
     }
 
     fn arena(&mut self, id: CallId) -> &mut BytesMut {
-        let at = id.loop_id().index();
+        let at = id.loop_id().index() % MAX_ARENAS;
         if self.arenas.len() <= at {
             self.arenas.resize_with(at + 1, || BytesMut::with_capacity(ARENA_CHUNK));
         }

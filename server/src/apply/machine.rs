@@ -120,7 +120,7 @@ impl Applier {
         if self.failed.get() { Ok(()) } else { self.machine.checkpoint_before_stop() }
     }
 
-    /// Applies a proposal that is no simple write.
+    /// Applies a proposal that is not a simple write.
     fn apply_general(&mut self, at: Position, proposal: Bytes, waiter: Option<Waiter>, started: Instant) {
         let ticket = waiter.map(|waiter| waiter.ticket);
         let (request, result) =
