@@ -11,29 +11,11 @@ use super::simple_response::{MAX_PUT_RESPONSE_BYTES, ResponseKind};
 use crate::kv::{Branch, SimpleOp, SimplePut, SimpleTxn, SimpleWrite, max_message_bytes};
 use crate::metrics::{Executed, Operations};
 
-/// A lookup of fewer keys has too few cache misses to overlap.
-const MIN_HINTED_KEYS: usize = 4;
-/// The engine ignores further keys.
-const MAX_HINTED_KEYS: usize = 1024;
-
 /// Looks up the keys of the simple writes among `entries`, for [`offer_hints`](super::StateMachine::offer_hints). It runs
-/// on any thread, and takes no further entry once it has enough keys. `None` if there are too few.
+/// on any thread. It decodes only as many entries as the engine takes keys: none, if hints would not help.
 #[doc(hidden)]
-pub fn prepare_writes<'e>(reader: &Reader, entries: impl Iterator<Item = &'e [u8]>) -> Option<WriteHints> {
-    let mut keys = Vec::with_capacity(entries.size_hint().1.unwrap_or(0).min(MAX_HINTED_KEYS));
-    for write in entries.filter_map(SimpleWrite::decode) {
-        match write {
-            SimpleWrite::Put(put) => keys.push(put.key),
-            SimpleWrite::Txn(txn) => {
-                let changed = txn.success.operations().filter_map(SimpleOp::changed_key);
-                keys.extend(changed.take(MAX_HINTED_KEYS - keys.len()));
-            }
-        }
-        if keys.len() == MAX_HINTED_KEYS {
-            break;
-        }
-    }
-    (keys.len() >= MIN_HINTED_KEYS).then(|| reader.prepare_writes(keys))
+pub fn prepare_writes<'e>(reader: &Reader, entries: impl Iterator<Item = &'e [u8]>) -> WriteHints {
+    reader.prepare_writes(entries.filter_map(SimpleWrite::decode).flat_map(SimpleWrite::changed_keys))
 }
 
 /// A simple write whose checks have passed.

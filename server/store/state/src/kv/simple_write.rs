@@ -88,6 +88,16 @@ impl<'e> SimpleWrite<'e> {
             _ => None,
         }
     }
+
+    /// The keys that it changes if its compares succeed.
+    #[inline]
+    pub(crate) fn changed_keys(self) -> impl Iterator<Item = &'e [u8]> {
+        let (mut put_key, mut operations) = match self {
+            SimpleWrite::Put(put) => (Some(put.key), None),
+            SimpleWrite::Txn(txn) => (None, Some(txn.success.operations())),
+        };
+        from_fn(move || put_key.take().or_else(|| operations.as_mut()?.find_map(SimpleOp::changed_key)))
+    }
 }
 
 impl<'e> SimplePut<'e> {
@@ -175,7 +185,7 @@ impl<'e> Branch<'e> {
 
 impl<'e> SimpleOp<'e> {
     #[inline]
-    pub(crate) fn changed_key(self) -> Option<&'e [u8]> {
+    fn changed_key(self) -> Option<&'e [u8]> {
         match self {
             SimpleOp::Put(SimplePut { key, .. }) | SimpleOp::Delete { key } => Some(key),
             SimpleOp::Range => None,

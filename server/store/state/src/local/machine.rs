@@ -100,14 +100,12 @@ impl Machine {
     }
 
     /// Looks up the keys of the next entries together, which overlaps their cache misses. Returns how many entries that
-    /// covers: at least one, if there is any.
+    /// covers, which is at least one.
     pub(super) fn prepare<'e>(&mut self, entries: impl Iterator<Item = &'e [u8]>) -> usize {
         let mut count = 0;
         let entries = entries.take(MAX_PREPARED_ENTRIES).inspect(|_| count += 1);
-        if let Some(hints) = apply::prepare_writes(&self.shared.reader, entries) {
-            self.state.offer_hints(hints);
-        }
-        count
+        self.state.offer_hints(apply::prepare_writes(&self.shared.reader, entries));
+        if count == 0 { MAX_PREPARED_ENTRIES } else { count }
     }
 
     /// The inner error is the state machine's response.
