@@ -206,19 +206,22 @@ impl StateMachine {
         Ok((request, result))
     }
 
-    /// Applies an entry like [`StateMachine::apply`], but faster, if it is a simple write that needs no permission and
-    /// succeeds. With `None` nothing has changed, and `apply` must be called.
+    /// Applies an entry like [`StateMachine::apply`], but faster, if it is a simple write that succeeds.
+    /// With `None` nothing has changed, and `apply` must be called.
     #[doc(hidden)]
     pub fn apply_simple(
         &mut self,
         at: Position,
-        entry: &[u8],
+        entry: &Bytes,
         caller: Caller,
     ) -> Result<Option<SimpleResponse>, engine::Error> {
-        if self.auth.is_on() || !self.alarms.active().all().is_empty() {
+        if !self.alarms.active().all().is_empty() {
             return Ok(None);
         }
         let Some(write) = SimpleWrite::decode(entry) else { return Ok(None) };
+        if self.auth.is_on() && !self.is_permitted(entry, &write)? {
+            return Ok(None);
+        }
         let host = (caller != Caller::None).then_some(&*self.host);
         let Some(write) = CheckedWrite::of(&self.store, &write, host)? else { return Ok(None) };
         self.advance(at);
@@ -352,6 +355,17 @@ impl StateMachine {
             tracing::warn!(index, "skipping writes of the v2 API; their keys remain only on etcd members");
         }
         Proposal { operation: Operation::Range, body: Bytes::new() }
+    }
+
+    /// False for a transaction, whose permissions only the general path checks.
+    fn is_permitted(&self, entry: &Bytes, write: &SimpleWrite<'_>) -> Result<bool, engine::Error> {
+        let SimpleWrite::Put(put) = write else { return Ok(false) };
+        let request = PutRequest { key: entry.slice_ref(put.key), lease: put.lease, ..PutRequest::default() };
+        match self.auth.authorize(Some(&entry[..]), Access::Put(&request), self.store.contents()) {
+            Ok(()) => Ok(true),
+            Err(Failure::Rejected(_)) => Ok(false),
+            Err(Failure::Storage(error)) => Err(error),
+        }
     }
 
     /// `raw_entry` is the entry with its header, if authentication is enabled.
