@@ -409,12 +409,7 @@ impl Committer {
 
 impl Group {
     fn apply(&mut self, machine: &mut Machine) -> Result<(), Error> {
-        let mut prepared = 0;
         while let Some((at, entry, _)) = self.unapplied.front() {
-            if prepared == 0 {
-                prepared = machine.prepare(self.unapplied.iter().map(|(_, entry, _)| &entry.data[..]));
-            }
-            prepared -= 1;
             let result = machine.apply(*at, &entry.data, entry.caller)?;
             let (_, _, ticket) = self.unapplied.pop_front().expect("it is still there");
             self.finished.push((ticket, Outcome::Applied(result)));

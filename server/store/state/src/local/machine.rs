@@ -23,8 +23,6 @@ use crate::maintenance::{self, LONG_VIEW_THRESHOLD, Maintainer, ScrubParts, Work
 use crate::memory::MemoryFollower;
 use crate::status::Status;
 
-/// The leaves of this many puts stay in the CPU's cache until they are applied.
-const MAX_PREPARED_ENTRIES: usize = 256;
 /// Enough for the response to a put, or to a transaction of one put.
 const USUAL_RESPONSE_BYTES: usize = 80;
 
@@ -97,15 +95,6 @@ impl Machine {
 
     pub(super) fn state_mut(&mut self) -> &mut StateMachine {
         &mut self.state
-    }
-
-    /// Looks up the keys of the next entries together, which overlaps their cache misses. Returns how many entries that
-    /// covers, which is at least one.
-    pub(super) fn prepare<'e>(&mut self, entries: impl Iterator<Item = &'e [u8]>) -> usize {
-        let mut count = 0;
-        let entries = entries.take(MAX_PREPARED_ENTRIES).inspect(|_| count += 1);
-        self.state.offer_hints(apply::prepare_writes(&self.shared.reader, entries));
-        if count == 0 { MAX_PREPARED_ENTRIES } else { count }
     }
 
     /// The inner error is the state machine's response.
