@@ -148,7 +148,7 @@ impl Request {
         let own;
         shared.deadline = self.deadline;
         run(match &self.span {
-            None => &*shared,
+            None => &shared,
             Some(span) => {
                 own = Metadata { span: Some(span.clone()), ..shared.clone() };
                 &own
