@@ -5,7 +5,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::Member;
 use crate::config::FeatureGate;
-use crate::metrics::{StageTimes, init_for_member, init_for_peer, render_limits, render_wal_sync};
+use crate::metrics::{
+    count_ending_threads, init_for_member, init_for_peer, render_limits, render_stages, render_wal_sync,
+};
 
 impl Member {
     /// Registers the callbacks that sample the member's state at each scrape.
@@ -30,8 +32,9 @@ impl Member {
                 render_wal_sync(&wal.sync_latency, text);
             }
         });
-        let (workers, stages) = (status.clone(), StageTimes::default());
-        metrics.on_render(move |text| stages.render(&workers.stage_cpu_times(), text));
+        count_ending_threads();
+        let workers = status.clone();
+        metrics.on_render(move |text| render_stages(&workers.stage_cpu_times(), text));
         self.show_budget();
         self.show_device_reads();
         let (limiter, clock) = (Arc::clone(&self.limiter), Arc::clone(&self.clock));

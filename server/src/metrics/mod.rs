@@ -33,7 +33,7 @@ pub(crate) use process::open_and_max_files;
 pub(crate) use registry::gauge_series;
 pub use requests::Request;
 pub(crate) use requests::{ReadTimes, Times};
-pub(crate) use stages::StageTimes;
+pub(crate) use stages::{count_ending_threads, render_stages};
 pub(crate) use transfers::Transfers;
 pub(crate) use wal_sync::render as render_wal_sync;
 

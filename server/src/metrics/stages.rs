@@ -1,11 +1,11 @@
 //! `graven_stage_cpu_seconds_total`: the CPU time of each serial stage of a write.
 //!
 //! Replication counts the stages that move between its workers. The other stages are single threads, whose CPU time
-//! the kernel counts, so they cost nothing between scrapes.
+//! the kernel counts, and that is read at each scrape and when such a thread ends.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{LazyLock, Mutex, PoisonError};
 use std::time::Duration;
 
 use super::process::{ThreadTime, thread_times};
@@ -13,41 +13,49 @@ use super::process::{ThreadTime, thread_times};
 const NAME: &str = "graven_stage_cpu_seconds_total";
 
 /// Each stage that is a thread, and the thread's name as the kernel truncates it.
-const THREADS: [(&str, &str); 3] =
-    [("writer", "graven-writer"), ("background", "graven-backgrou"), ("peers", "graven-peers")];
+const THREADS: [(&str, &str); 4] = [
+    ("writer", "graven-writer"),
+    ("background", "graven-backgrou"),
+    ("compact", "graven-compact"),
+    ("peers", "graven-peers"),
+];
 
-/// Writes the family, and keeps its counters from falling when a thread ends.
-#[derive(Default)]
-pub(crate) struct StageTimes {
-    threads: Mutex<ThreadTotals>,
-}
+/// Like the `process_*` metrics, it covers all members of the process.
+static TOTALS: LazyLock<Mutex<ThreadTotals>> = LazyLock::new(Mutex::default);
 
 #[derive(Default)]
 struct ThreadTotals {
-    /// In the order of [`THREADS`]. A thread that has ended counts up to the last scrape that saw it.
+    /// In the order of [`THREADS`].
     totals: [Duration; THREADS.len()],
-    /// The threads at the last scrape.
+    /// The threads at the last update.
     last: BTreeMap<(u64, u64), Duration>,
 }
 
-impl StageTimes {
-    /// `of_workers` are the stages of replication.
-    pub(crate) fn render(&self, of_workers: &[(&'static str, Duration)], out: &mut String) {
-        let mut threads = self.threads.lock().unwrap_or_else(PoisonError::into_inner);
-        threads.update(&thread_times());
-        let of_threads = THREADS.iter().zip(threads.totals).map(|((stage, _), total)| (*stage, total));
-        let help = "CPU time of each stage of a write that only one core can run at a time.";
-        let _ = writeln!(out, "# HELP {NAME} {help}\n# TYPE {NAME} counter");
-        for (stage, total) in of_workers.iter().copied().chain(of_threads) {
-            let _ = writeln!(out, "{NAME}{{stage=\"{stage}\"}} {}", total.as_secs_f64());
-        }
+/// From now on, a thread that starts and ends between two scrapes is counted too.
+pub(crate) fn count_ending_threads() {
+    engine::OnDemandThread::before_each_ends(|| _ = thread_totals());
+}
+
+fn thread_totals() -> [Duration; THREADS.len()] {
+    let mut threads = TOTALS.lock().unwrap_or_else(PoisonError::into_inner);
+    threads.update(&thread_times());
+    threads.totals
+}
+
+/// `of_workers` are the stages of replication.
+pub(crate) fn render_stages(of_workers: &[(&'static str, Duration)], out: &mut String) {
+    let of_threads = THREADS.iter().zip(thread_totals()).map(|((stage, _), total)| (*stage, total));
+    let help = "CPU time of each stage of a write that only one core can run at a time.";
+    let _ = writeln!(out, "# HELP {NAME} {help}\n# TYPE {NAME} counter");
+    for (stage, total) in of_workers.iter().copied().chain(of_threads) {
+        let _ = writeln!(out, "{NAME}{{stage=\"{stage}\"}} {}", total.as_secs_f64());
     }
 }
 
 impl ThreadTotals {
     fn update(&mut self, threads: &[ThreadTime]) {
         if threads.is_empty() {
-            // They could not be read. Without `last`, the next scrape would count them twice.
+            // They could not be read. Without `last`, the next update would count them twice.
             return;
         }
         let last = std::mem::take(&mut self.last);
@@ -81,7 +89,7 @@ mod tests {
         threads.update(&[thread(2, "graven-writer", 3), thread(3, "graven-peers", 1)]);
         threads.update(&[thread(1, "loop-0", 9)]);
         threads.update(&[thread(4, "graven-writer", 1)]);
-        assert_eq!(threads.totals.map(|total| total.as_secs()), [4, 0, 1]);
+        assert_eq!(threads.totals.map(|total| total.as_secs()), [4, 0, 0, 1]);
     }
 
     #[test]
@@ -93,7 +101,7 @@ mod tests {
     #[test]
     fn every_stage_has_a_series() {
         let mut text = String::new();
-        StageTimes::default().render(&[("apply", Duration::from_millis(1500))], &mut text);
+        render_stages(&[("apply", Duration::from_millis(1500))], &mut text);
         assert!(text.contains("\ngraven_stage_cpu_seconds_total{stage=\"apply\"} 1.5\n"), "{text}");
         assert_eq!(text.lines().count(), 2 + 1 + THREADS.len());
     }

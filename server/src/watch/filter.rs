@@ -20,11 +20,11 @@ const MAX_PREFIX_BYTES: usize = 32;
 /// The bit of `lengths` that stands for whole keys.
 const WHOLE_KEY: usize = 63;
 
-/// The caller orders changes and searches with fences.
+/// The router's fences order `add` and `find`.
 pub(super) struct Filter {
     /// Allocated with the first watcher.
     buckets: OnceLock<Box<[AtomicU64]>>,
-    /// A bit for each length of a prefix that was ever added.
+    /// A bit for each length of a prefix that was ever added. There are at most 13, so they are never cleared.
     lengths: AtomicU64,
     /// For each loop, the number of its watchers in each bucket.
     counts: Box<[Mutex<HashMap<usize, u32>>]>,

@@ -5,7 +5,7 @@
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WatchFault {
-    /// A loop takes over the routed revision although a batch still waits in its queue.
+    /// A loop advances to the routed revision although a batch still waits in its queue.
     IgnoresQueuedBatch,
     /// A loop that waits for a revision is not woken by a batch that it does not get.
     LeavesLoopWaiting,
