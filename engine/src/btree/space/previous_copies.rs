@@ -12,7 +12,7 @@ use crate::limits::PAGE_BYTES;
 use crate::mmap::PageBytes;
 
 /// The most slots that are kept: 16 MiB.
-pub(super) const ENTRIES: usize = 4096;
+const ENTRIES: usize = 4096;
 const LINE_BYTES: usize = PAGE_BYTES / u64::BITS as usize;
 
 /// A set of the cache lines of a page.

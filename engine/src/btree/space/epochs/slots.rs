@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use super::{Epochs, Garbage};
 use crate::btree::address_space::NO_ADDRESS_SPACE;
-use crate::btree::page::Ref;
-use crate::btree::space::previous_copies::{self, Lines};
+use crate::btree::page::{Page, Ref};
+use crate::btree::space::previous_copies::Lines;
 use crate::error::Error;
 use crate::mmap::{ArenaWriter, LentSlot, PageBytes, prefetch_line};
 
@@ -21,6 +21,9 @@ const _: () = assert!(MIN_POPULATED_SLOTS + SLOTS_STEP as u64 <= RESIDENT_SLOTS)
 /// The most slots that are recently freed, and the most that are lent.
 const MAX_RECENT_SLOTS: usize = 1024;
 const MAX_LENT_SLOTS: usize = 2048;
+/// A leaf keeps its previous copy if at most this many pages were copied between its last two changes. Other leaves
+/// would only evict the entries of branches.
+const MAX_COPIES_BETWEEN: u64 = 1024;
 
 impl Epochs {
     /// Whether the slot is unpublished, so that only the writer can see it.
@@ -65,9 +68,9 @@ impl Epochs {
     pub(crate) fn retire_copied(&mut self, slot: u32, copy: u32) {
         let garbage = self.mark_retired(slot, 1);
         self.copies[1] += 1;
-        // A page that changes seldom would only evict the entries of others.
         let copies_since = (garbage.retired - garbage.birth).saturating_mul(self.copies[0]);
-        if copies_since > previous_copies::ENTRIES as u64 {
+        let is_seldom = copies_since > MAX_COPIES_BETWEEN && Page::new(self.arena.page_mut(copy)).is_leaf();
+        if is_seldom || self.previous.kept() >= self.max_slots as usize / 16 {
             return self.park(garbage);
         }
         if let Some(evicted) = self.previous.insert(copy, slot) {
@@ -85,10 +88,12 @@ impl Epochs {
             .map(|previous| (previous.slot, previous.changed))
     }
 
+    /// Not for leaves and branches, whose changes must be recorded.
     pub(crate) fn run_mut(&mut self, slot: u32, pages: u32) -> &mut [u8] {
         self.arena.run_mut(slot, pages)
     }
 
+    /// For the open value. See [`Epochs::run_mut`].
     pub(crate) fn arena(&mut self) -> &mut ArenaWriter {
         &mut self.arena
     }
