@@ -82,6 +82,7 @@ impl Handles {
         membership: ClusterOptions,
     ) -> Handles {
         let Dependencies { identity, authorizer, sizes, quota, metrics, clock, fail_stop } = dependencies;
+        let notifier = Arc::<TaskNotifier>::default();
         Handles {
             cluster_id: identity.cluster_id,
             member_id: identity.member_id,
@@ -91,8 +92,8 @@ impl Handles {
             members: Members::new(membership),
             alarms: Alarms::default(),
             authorizer,
-            notifier: Arc::default(),
-            activity: Arc::default(),
+            activity: Arc::clone(&notifier.activity),
+            notifier,
             hashes: Arc::default(),
             compactions: Arc::default(),
             defragments: Arc::new(DefragmentRequests::new(completions.clone())),

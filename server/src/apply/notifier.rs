@@ -1,11 +1,13 @@
 //! Notifies the member's own tasks of the results of their proposals, and of leadership changes.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use front::grpc::Status;
 use replication::Leadership;
 use tokio::sync::{oneshot, watch};
+
+use crate::activity::Activity;
 
 type ProposalResult = Result<(), Status>;
 
@@ -14,6 +16,8 @@ type ProposalResult = Result<(), Status>;
 pub struct TaskNotifier {
     pending: Mutex<HashMap<u64, oneshot::Sender<ProposalResult>>>,
     leadership: watch::Sender<Leadership>,
+    /// It is here because a state machine and a member that are built separately share only their released parts.
+    pub(crate) activity: Arc<Activity>,
 }
 
 impl TaskNotifier {

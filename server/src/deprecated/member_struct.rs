@@ -164,6 +164,7 @@ impl Member {
             members: self.members.clone(),
             alarms: self.alarms.clone(),
             authorizer: Arc::clone(&self.rights),
+            activity: Arc::clone(&self.peering.notifier.activity),
             notifier: Arc::clone(&self.peering.notifier),
             hashes: Arc::clone(&self.hashes),
             compactions: Arc::clone(&self.compactions),

@@ -69,6 +69,7 @@ impl Applier {
             members: parts.members,
             alarms: parts.alarms,
             authorizer: parts.rights,
+            activity: Arc::clone(&parts.notices.activity),
             notifier: parts.notices,
             hashes: parts.hashes,
             compactions: parts.compactions,
