@@ -33,6 +33,12 @@ pub(super) struct Sent {
     database: Vec<u8>,
 }
 
+impl Sent {
+    pub(super) fn bytes(&self) -> usize {
+        self.database.len()
+    }
+}
+
 /// A snapshot from etcd does not state where its history is.
 pub(super) fn save(snapshot: Snapshot<View>, as_etcd: bool) -> Result<Sent> {
     let (head, saving) = transport::prepare(snapshot)?;

@@ -42,6 +42,7 @@ mod request;
 mod rpc_checks;
 mod scenario;
 mod scenario_clients;
+mod slow_link;
 mod stages;
 mod task_checks;
 mod tasks;

@@ -8,6 +8,7 @@ use replication::{Message, MessageKind, Snapshot, SnapshotDelivery};
 
 use super::database;
 use super::plan::{ELECTION, Kind, Millis};
+use super::slow_link::SlowLink;
 use super::world::{Event, World};
 
 #[derive(Default)]
@@ -21,6 +22,7 @@ pub(super) struct Network {
     pub(super) drops_appends: bool,
     /// No follower asks for notices, so none gets one, as under an etcd leader.
     pub(super) drops_notice_requests: bool,
+    pub(super) slow_link: Option<SlowLink>,
 }
 
 impl World {
@@ -55,6 +57,16 @@ impl World {
                 let delay = self.rng.random_range(0..longest);
                 self.after(delay, Event::Message(message.clone()));
             }
+        } else if let Some(link) =
+            self.network.slow_link.as_mut().filter(|it| [from, to].contains(&it.member))
+        {
+            let passed = match message.kind {
+                MessageKind::Append => {
+                    link.queue(self.now, message.entries.iter().map(|it| it.data.len()).sum())
+                }
+                _ => link.pass(self.now),
+            };
+            self.after(passed - self.now + self.network.distance, Event::Message(message));
         } else {
             let arrival = self.network.arrival.entry((from, to)).or_default();
             *arrival = (self.now + self.network.distance + self.rng.random_range(0..self.settings.latency))
@@ -106,7 +118,11 @@ impl World {
             kind => database::save(snapshot, kind == 0),
         };
         match saved {
-            Ok(snapshot) => self.after(delay, Event::Snapshot { from, to, term, snapshot }),
+            Ok(snapshot) => {
+                let link = self.network.slow_link.as_mut().filter(|link| link.member == to);
+                let delay = link.map_or(delay, |link| link.queue(self.now, snapshot.bytes()) - self.now);
+                self.after(delay, Event::Snapshot { from, to, term, snapshot });
+            }
             // The member stops in its next step.
             Err(error) => {
                 assert!(self.host(from).has_flipped_bit(), "member {from} sends no snapshot: {error:#}");

@@ -7,11 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, Weak};
+use std::time::Duration;
 use std::{fs, thread};
 
 use rustix::net::{AddressFamily, SocketFlags, SocketType, netlink, socket_with};
 
-/// The links between members, which are identified by their numbers. Clients are never cut off.
+/// Stands for all clients that use [`Network::proxy_for_clients`], where the number of a member is expected.
+pub const CLIENTS: usize = usize::MAX;
+
+/// The links between members, which are identified by their numbers. Clients are cut off only behind their own proxy.
 #[derive(Debug, Default)]
 pub struct Network(Arc<Shared>);
 
@@ -27,6 +31,8 @@ struct State {
     cuts: BTreeSet<(usize, usize)>,
     /// Pairs of caller and callee.
     refusals: BTreeSet<(usize, usize)>,
+    /// The limit for each direction of each connection.
+    bytes_per_second: Option<u32>,
     pids: BTreeMap<usize, u32>,
     listeners: BTreeMap<usize, TcpListener>,
     links: Vec<Weak<Link>>,
@@ -85,6 +91,16 @@ impl Network {
     /// Closes every connection between members. The delayed bytes are lost.
     pub fn reset(&self) {
         self.0.state().links.drain(..).filter_map(|link| link.upgrade()).for_each(|link| link.close());
+    }
+
+    /// Limits each direction of each connection to this rate.
+    pub fn limit_rate(&self, bytes_per_second: u32) {
+        self.0.state().bytes_per_second = Some(bytes_per_second);
+    }
+
+    /// Opens a proxy in front of a client port, and returns its address. Isolating [`CLIENTS`] cuts it.
+    pub fn proxy_for_clients(&self, target: SocketAddr) -> io::Result<SocketAddr> {
+        self.proxy(CLIENTS, target)
     }
 
     pub(crate) fn register(&self, member: usize, pid: u32) {
@@ -164,6 +180,8 @@ impl Shared {
                 return to.shutdown(Shutdown::Write);
             }
             to.write_all(&buffer[..length])?;
+            let rate = self.state().bytes_per_second;
+            rate.inspect(|rate| thread::sleep(Duration::from_secs(length as u64) / *rate));
         }
     }
 

@@ -6,6 +6,7 @@
 mod abandoned_calls;
 mod auto_join;
 mod backups;
+mod bad_links;
 mod bootstrap;
 mod copies;
 mod corruption;

@@ -1,6 +1,7 @@
 //! Scenarios, by subject. `simulation/scenario.rs` shows how to write one.
 
 mod auth;
+mod bad_links;
 mod corruption;
 mod disks;
 mod distance;
