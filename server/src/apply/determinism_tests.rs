@@ -201,7 +201,9 @@ enum Mode {
 }
 
 /// The responses, the events, the hash and the counted operations of the same requests.
-fn results(seed: u64, mode: Mode) -> (Vec<(CallId, ProposalResult)>, Vec<Change>, u64, [u64; 5]) {
+type Results = (Vec<(CallId, ProposalResult)>, Vec<Change>, u64, [u64; 5]);
+
+fn results(seed: u64, mode: Mode) -> Results {
     println!("seed {seed}, {mode:?}");
     let (mut random, mut fixture) = (ChaCha8Rng::seed_from_u64(seed), Fixture::new());
     let work = fixture.machine.concurrent_work().unwrap();
