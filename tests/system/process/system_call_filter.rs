@@ -46,6 +46,8 @@ fn a_member_leaves_out_only_the_calls_that_would_kill_it() {
         let dir = memory_dir();
         let mut command = graven(&dir.path().join("data"));
         command.arg("--wal-sync-method=ring").arg("--backup-url").arg(dir.path().join("backup"));
+        // The background reader exists only while it has work.
+        command.arg("--scrub-interval=1s");
         let mut member = start_filtered(command, calls);
         let line = member.line(WITHOUT);
         assert!(line.contains(name) && line.contains("SIGSYS"), "{line}");
