@@ -22,6 +22,7 @@ mod process;
 mod put_load;
 mod recording;
 mod report;
+mod scrape;
 mod server;
 mod stages;
 mod storage;
@@ -29,7 +30,7 @@ mod storage;
 pub use cli::{definition, run};
 pub use etcd_check::{CheckError, CheckRequest, EtcdCheck};
 pub use login::Login;
-pub use preset::read_local_metrics;
 pub use put_load::{PutFigures, PutLoad};
+pub use scrape::read_local_metrics;
 #[doc(hidden)]
 pub use stages::{Stage, StageTotals, Stages};

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use text::Series;
 
 use crate::client::Target;
-use crate::preset::read_metrics_within;
+use crate::scrape::read_metrics_within;
 
 const STAGE_SECONDS: &str = "graven_stage_cpu_seconds_total";
 /// The applied index. Each write is one entry.

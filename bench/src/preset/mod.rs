@@ -17,6 +17,4 @@ pub(crate) use clean::slow_call;
 pub(crate) use config::CheckConfig;
 pub(crate) use datascale::{check as check_datascale, run as run_datascale};
 pub(crate) use document::{DATASCALE, Document, PERF};
-pub use memory::read_local_metrics;
-pub(crate) use memory::{read_metrics, read_metrics_within};
 pub(crate) use perf::{check as check_perf, run as run_perf};
