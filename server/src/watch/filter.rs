@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use engine::{End, KeyRange};
-use mutants::WatchFault;
+use mutants::fault;
 use state::watch_index::FoldedMultiply;
 
 /// The bits of a bucket.
@@ -51,7 +51,9 @@ impl Filter {
         let mut counts = self.counts(at);
         let count = counts.get_mut(&bucket).expect("the watcher was added");
         *count -= 1;
-        if *count == 0 || WatchFault::ClearsSharedBucket.is_planted() {
+        let is_last = *count == 0;
+        fault!(WatchFault::ClearsSharedBucket, let is_last = true);
+        if is_last {
             self.buckets()[bucket].fetch_and(!(1 << at), Ordering::Relaxed);
         }
     }

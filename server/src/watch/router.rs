@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering, fence};
 
 use engine::KeyRange;
 use front::loops::{LoopId, LoopInbox, PostQueue};
-use mutants::WatchFault;
+use mutants::fault;
 
 use super::events::EventBatch;
 use super::filter::{Filter, MAX_LOOPS};
@@ -78,7 +78,9 @@ impl Router {
         // Pairs with the fence in `set_waiting`.
         fence(Ordering::SeqCst);
         for (id, route) in self.watching() {
-            if route.is_waiting.load(Ordering::Relaxed) && !WatchFault::LeavesLoopWaiting.is_planted() {
+            let is_waiting = route.is_waiting.load(Ordering::Relaxed);
+            fault!(WatchFault::LeavesLoopWaiting, let is_waiting = false);
+            if is_waiting {
                 self.queue.post(id, Post::Routed);
             }
         }
@@ -129,7 +131,8 @@ impl Router {
     pub(super) fn advance(&self, id: LoopId, seen: i64) -> i64 {
         let routed = self.routed.0.load(Ordering::Acquire);
         let has_queued = self.routes[id.index()].posted.0.load(Ordering::Relaxed) > seen;
-        if has_queued && !WatchFault::IgnoresQueuedBatch.is_planted() { seen } else { seen.max(routed) }
+        fault!(WatchFault::IgnoresQueuedBatch, let has_queued = false);
+        if has_queued { seen } else { seen.max(routed) }
     }
 
     pub(super) fn is_waiting(&self, id: LoopId) -> bool {

@@ -75,6 +75,9 @@ macro_rules! fault {
             $wrong;
         }
     };
+    (WatchFault :: $name:ident, let $variable:ident = $wrong:expr) => {
+        let $variable = if $crate::WatchFault::$name.is_planted() { $wrong } else { $variable };
+    };
     ($set:ident :: $name:ident, let $variable:ident = $wrong:expr) => {
         let $variable = if $crate::mutated($crate::$set::$name) { $wrong } else { $variable };
     };

@@ -25,7 +25,7 @@ impl WatchFault {
         PLANTED.set(Some(self));
     }
 
-    /// Whether it is planted in this thread. Always false in the product.
+    /// Whether it is planted in this thread. Production code uses [`fault!`](crate::fault) instead.
     #[inline(always)]
     pub fn is_planted(self) -> bool {
         #[cfg(feature = "planting")]
