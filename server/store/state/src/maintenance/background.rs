@@ -7,7 +7,7 @@
 //! second thread, with the normal priority, takes the jobs while a compaction is overdue. Both exist only while needed.
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Once, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -95,7 +95,10 @@ impl Queue {
     /// After a failure, [`Background::start_if_due`] retries.
     fn start(&mut self) {
         if let Some(Err(error)) = self.thread.as_mut().map(OnDemandThread::start) {
-            tracing::debug!(%error, "could not start a background thread");
+            static WARNING: Once = Once::new();
+            WARNING.call_once(
+                || tracing::warn!(%error, "could not start a thread; compaction and scrubbing wait for it"),
+            );
         }
     }
 
