@@ -90,12 +90,19 @@ mod timed {
         }
         let dir = memory_dir();
         let mut command = graven(&dir.path().join("data"));
-        command.args(["--auto-tls", "--listen-client-urls", "http://127.0.0.1:0,https://127.0.0.1:0"]);
+        command.args([
+            "--auto-tls",
+            "--listen-client-urls",
+            "http://127.0.0.1:0,https://127.0.0.1:0",
+            "--loops=2",
+        ]);
         let mut member = Member::start(command);
         let plain = address_in(&member.line("serving client traffic insecurely"));
         let secure = address_in(&member.line("serving client traffic securely"));
-        let good = Client::connect(plain).await;
+        // Each loop opens its descriptors with its first connection.
+        let (good, other) = (Client::connect(plain).await, Client::connect(plain).await);
         good.put("k", "before").await.unwrap();
+        other.put("k", "before").await.unwrap();
         let (files, held) = (member.open_files(), member.resident_bytes());
 
         let (mut client_processes, mut max, mut more) = (Vec::new(), 0, 0);
