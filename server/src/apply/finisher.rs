@@ -1,8 +1,8 @@
 //! Finishes published batches outside the apply stage: posts their events, encodes and sends their responses, and
 //! records their metrics.
 //!
-//! Batches wait in a queue. A thread takes them only while it holds the lock of the [`Sender`], so they are finished one
-//! at a time and in order, whichever threads call. Apply takes that lock too for all that must follow the queued batches.
+//! Batches wait in a queue. A thread takes them only while it holds the lock of the [`Sender`], so they are finished
+//! one at a time and in order. Apply takes that lock too, for all that must follow the queued batches.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -133,7 +133,7 @@ impl Finisher {
 }
 
 impl Sender {
-    /// Events precede responses, so that no progress notification that a client asks for after its write overtakes them.
+    /// Events precede responses, so that no progress notification that follows a response overtakes them.
     fn send(&mut self, batch: &mut Batch, handles: &Handles) {
         fault!(ApplyFault::RespondsBeforeEvents, self.respond(batch, handles));
         if !batch.changes.is_empty() {

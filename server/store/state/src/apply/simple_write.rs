@@ -11,8 +11,8 @@ use super::simple_response::{MAX_PUT_RESPONSE_BYTES, ResponseKind};
 use crate::kv::{Branch, SimpleOp, SimplePut, SimpleTxn, SimpleWrite, max_message_bytes};
 use crate::metrics::{Executed, Operations};
 
-/// Looks up the keys of the simple writes among `entries`, for [`offer_hints`](super::StateMachine::offer_hints). It runs
-/// on any thread. It decodes only as many entries as the engine takes keys: none, if hints would not help.
+/// Looks up the keys of the simple writes among `entries`, for [`super::StateMachine::offer_hints`]. It runs on any
+/// thread. It decodes only as many entries as the engine takes keys: none, if hints would not help.
 #[doc(hidden)]
 pub fn prepare_writes<'e>(reader: &Reader, entries: impl Iterator<Item = &'e [u8]>) -> WriteHints {
     reader.prepare_writes(entries.filter_map(SimpleWrite::decode).flat_map(SimpleWrite::changed_keys))

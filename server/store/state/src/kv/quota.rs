@@ -189,8 +189,8 @@ fn replaced_bytes(view: Contents<'_>, put: &PutRequest) -> Result<u64, engine::E
     Ok(KEY_BYTES + (put.key.len() + value_bytes) as u64)
 }
 
-/// Counts the bytes that the deletions of a transaction free. Deletions may overlap each other, and one without an upper
-/// end may overlap a put. So each key counts once on each side.
+/// Counts the bytes that the deletions of a transaction free. Deletions may overlap each other, and one without an
+/// upper end may overlap a put. So each key counts once on each side.
 struct Deletions {
     counted: HashSet<(Side, Vec<u8>)>,
     keys_left: usize,
