@@ -35,6 +35,11 @@ pub(crate) trait StageThread {
     fn run_concurrent(&mut self, work: &mut dyn FnMut()) {
         work();
     }
+
+    /// Like `run_concurrent`, for [`ConcurrentWork::finish`].
+    fn finish(&mut self, work: &dyn ConcurrentWork) {
+        work.finish();
+    }
 }
 
 /// A thread that measures nothing, and has no write to poll.
@@ -226,7 +231,7 @@ impl<S: ReplicatedState> ApplyStage<S> {
         self.status.cells().applied.store(progress.applied, Ordering::Release);
         let Some(work) = work else { return };
         if self.batch.finishing == Finishing::SameThread || !self.queue.request_finishing() {
-            thread.run_concurrent(&mut || work.finish());
+            thread.finish(work);
         }
     }
 

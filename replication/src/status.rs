@@ -75,6 +75,7 @@ pub(crate) struct Cells {
     pub(crate) raft_time: StageTime,
     pub(crate) log_time: StageTime,
     pub(crate) apply_time: StageTime,
+    pub(crate) finish_time: StageTime,
     pub(crate) send_time: StageTime,
     pub(crate) commit: AtomicU64,
     pub(crate) applied: AtomicU64,
@@ -153,17 +154,18 @@ impl Status {
         self.wal_cell().clone()
     }
 
-    /// The estimated CPU time of the stages that the driver's threads run one at a time: `raft` (under its lock), `log`
-    /// (encoding and writing it), `apply` (with its maintenance) and `send` (messages to peers). It
-    /// stays zero for a `Stepper`.
+    /// The estimated CPU time of the serial stages on the driver's threads: `raft` (under its lock), `log` (encoding and
+    /// writing it), `apply` (with its maintenance), `finish` (the responses and events of large batches) and `send`
+    /// (messages to peers). `log` and `send` include the parts that can overlap. All stay zero for a `Stepper`.
     pub fn stage_cpu_times(&self) -> Vec<(&'static str, Duration)> {
-        let Cells { raft_time, log_time, apply_time, send_time, .. } = self.cells();
+        let cells = self.cells();
         let total = |time: &StageTime| Duration::from_nanos(time.total_nanos.load(Ordering::Relaxed));
         vec![
-            ("raft", total(raft_time)),
-            ("log", total(log_time)),
-            ("apply", total(apply_time)),
-            ("send", total(send_time)),
+            ("raft", total(&cells.raft_time)),
+            ("log", total(&cells.log_time)),
+            ("apply", total(&cells.apply_time)),
+            ("finish", total(&cells.finish_time)),
+            ("send", total(&cells.send_time)),
         ]
     }
 

@@ -7,8 +7,8 @@ use crate::apply_stage::{ApplyStage, StageThread};
 use crate::error::Error;
 use crate::raft_core::RaftCore;
 use crate::raft_core::concurrent::ConcurrentJob;
-use crate::state_machine::ReplicatedState;
-use crate::status::{Cells, StageTime};
+use crate::state_machine::{ConcurrentWork, ReplicatedState};
+use crate::status::Cells;
 use crate::storage::job::LogWrite;
 
 /// Work that no caller waits for may wait for a write of this duration.
@@ -68,12 +68,15 @@ impl<S: ReplicatedState> Jobs<S> {
             let _sample = Sample::start(&cells.log_time);
             write.start();
         }
-        let time = &cells.apply_time;
-        stage.run(&mut ApplyThread { write: self.write.as_mut(), time, sample: Sample::start(time), cores });
+        let sample = Sample::start(&cells.apply_time);
+        stage.run(&mut ApplyThread { write: self.write.as_mut(), cells, sample, cores });
     }
 
     pub(super) fn run(&mut self, cells: &Cells, cores: Cores) {
-        self.concurrent.iter().for_each(ConcurrentJob::run);
+        if let Some(job) = &self.concurrent {
+            let _sample = if job.is_finishing() { Sample::start(&cells.finish_time) } else { None };
+            job.run();
+        }
         self.apply(cells, cores);
         if let Some(write) = &mut self.write {
             let _sample = if write.is_read() { None } else { Sample::start(&cells.log_time) };
@@ -84,7 +87,7 @@ impl<S: ReplicatedState> Jobs<S> {
 
 struct ApplyThread<'j> {
     write: Option<&'j mut LogWrite>,
-    time: &'j StageTime,
+    cells: &'j Cells,
     sample: Option<Sample<'j>>,
     cores: Cores,
 }
@@ -104,6 +107,14 @@ impl StageThread for ApplyThread<'_> {
         drop(self.sample.take());
         work();
         self.poll();
-        self.sample = Sample::start(self.time);
+        self.sample = Sample::start(&self.cells.apply_time);
+    }
+
+    fn finish(&mut self, work: &dyn ConcurrentWork) {
+        let cells = self.cells;
+        self.run_concurrent(&mut || {
+            let _sample = Sample::start(&cells.finish_time);
+            work.finish();
+        });
     }
 }

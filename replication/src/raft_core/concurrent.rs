@@ -37,6 +37,10 @@ pub(crate) struct ConcurrentJob {
 }
 
 impl ConcurrentJob {
+    pub(crate) fn is_finishing(&self) -> bool {
+        self.preparation.is_none()
+    }
+
     pub(crate) fn run(&self) {
         match &self.preparation {
             Some(preparation) => preparation.run(&*self.work),
