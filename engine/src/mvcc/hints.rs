@@ -10,7 +10,7 @@ const MIN_KEYS: usize = 4;
 const MAX_KEYS: usize = 1024;
 /// The leaves of a smaller store change so often that copies would be outdated, and the writer copies them cheaply
 /// (`btree::space::previous_copies`). Tests use hints in small stores too.
-const MIN_STORED_KEYS: u64 = if cfg!(debug_assertions) { 1 } else { 100_000 };
+const MIN_STORED_KEYS: u64 = if cfg!(any(test, debug_assertions)) { 1 } else { 100_000 };
 
 /// The result of [`Reader::prepare_writes`]. Hints never change the result of a write, only its cost. They pin no view.
 #[doc(hidden)]

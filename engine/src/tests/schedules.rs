@@ -3,15 +3,17 @@
 //! ordering is not explored, because it relies on `Arc` and `ArcSwap`.
 
 use std::cell::Cell;
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use engine::{File, Options, Store};
-use mutants::EngineFault;
+use mutants::{EngineFault, HintFault};
 use shuttle::thread;
 
 use super::campaign::{memory_file, plant, scaled};
 
 const SCHEDULES: u64 = 10_000;
+const HINT_SCHEDULES: u64 = 200;
 const KEYS: u8 = 8;
 
 thread_local! {
@@ -104,14 +106,14 @@ fn overwrite_older(store: &mut Store) {
     store.publish();
 }
 
-fn explore(schedules: u64) {
+fn explore(schedules: u64, schedule: fn()) {
     EXPLORED.set(true);
     let mut config = shuttle::Config::new();
     // Pages are copied on the stack.
     config.stack_size = 1 << 20;
     let scheduler = shuttle::scheduler::RandomScheduler::new(schedules as usize);
     let runner = shuttle::Runner::new(scheduler, config);
-    let explored = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| runner.run(one_schedule)));
+    let explored = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| runner.run(schedule)));
     EXPLORED.set(false);
     if let Err(panic) = explored {
         std::panic::resume_unwind(panic);
@@ -120,13 +122,67 @@ fn explore(schedules: u64) {
 
 #[test]
 fn views_are_consistent_under_every_schedule() {
-    explore(scaled(SCHEDULES));
+    explore(scaled(SCHEDULES), one_schedule);
     println!("{} schedules", scaled(SCHEDULES));
 }
 
 #[test]
 fn reuse_under_a_reader_is_found_by_a_schedule() {
     plant(EngineFault::ReuseUnderReader);
-    let explored = std::panic::catch_unwind(|| explore(SCHEDULES));
+    let explored = std::panic::catch_unwind(|| explore(SCHEDULES, one_schedule));
     assert!(explored.is_err(), "a page reused under a view must be found");
+}
+
+/// Sixteen threads prepare hints at any time, and each round uses those of one thread.
+fn one_schedule_with_hints() {
+    const PREPARERS: i64 = 16;
+    let options = Options { reserve_bytes: 16 << 20, grow_bytes: 16 << 10 };
+    let mut store = Store::open(Arc::new(memory_file()), options).unwrap();
+    // Few of these keys fit in a leaf.
+    let keys: Arc<[[u8; 900]]> = (0..12).map(|key| [key; 900]).collect();
+    let put_all = |store: &mut Store, version: i64| {
+        let mut write = store.begin();
+        for key in keys.iter() {
+            assert_eq!(write.put(key, b"value", 0).unwrap().version, version, "an outdated leaf");
+            thread::yield_now();
+        }
+        write.finish().unwrap();
+        store.publish();
+    };
+    let (reader, all) = (store.reader(), Arc::clone(&keys));
+    let prepare = move || reader.prepare_writes(all.iter().map(|key| &key[..]));
+    put_all(&mut store, 1);
+    // The writer lends slots only after a request.
+    drop(prepare());
+    store.publish();
+    let mut preparers: VecDeque<_> = (1..PREPARERS).map(|_| thread::spawn(prepare.clone())).collect();
+    for round in 1..=PREPARERS {
+        // The new thread is the next one in every other round, so its hints are recent.
+        let (preparer, is_next) = (thread::spawn(prepare.clone()), round % 2 == 0);
+        if is_next {
+            preparers.push_front(preparer)
+        } else {
+            preparers.push_back(preparer)
+        }
+        store.offer_hints(preparers.pop_front().unwrap().join().unwrap());
+        put_all(&mut store, 2 * round);
+        // A batch without hints moves each leaf back to its previous slot.
+        put_all(&mut store, 2 * round + 1);
+        if round % 8 == 0 {
+            store.checkpoint_now().unwrap();
+        }
+    }
+    preparers.into_iter().for_each(|preparer| drop(preparer.join().unwrap()));
+    assert_eq!(store.contents().audit().unwrap(), [""; 0]);
+}
+
+#[test]
+fn hints_are_valid_under_every_schedule() {
+    explore(scaled(HINT_SCHEDULES), one_schedule_with_hints);
+}
+
+#[test]
+fn an_outdated_copy_of_a_leaf_is_found_by_a_schedule() {
+    HintFault::IgnoresReuse.plant();
+    assert!(std::panic::catch_unwind(|| explore(HINT_SCHEDULES, one_schedule_with_hints)).is_err());
 }
