@@ -120,8 +120,8 @@ def measure_du(work: Path) -> bool:
 
 
 def cpu_seconds(graven: Member) -> float:
-    threads = Path(f"/proc/{graven.process.child.pid}/task").glob("*/schedstat")
-    return sum(int(thread.read_text().split()[0]) for thread in threads) / 1e9
+    """Reads the CPU clock of the process, which includes its ended threads. The id is that of clock_getcpuclockid."""
+    return time.clock_gettime((~graven.process.child.pid << 3) | 2)
 
 
 def measure_cost(work: Path) -> bool:
