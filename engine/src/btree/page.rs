@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::hint::select_unpredictable;
 
-use mutants::HintFault;
+use mutants::fault;
 
 use crate::limits::{MAX_KEY_BYTES, MAX_LEVEL, PAGE_BYTES};
 use crate::mmap::PageBytes;
@@ -465,8 +465,9 @@ impl<'a> Page<'a> {
                 Ordering::Equal => self.suffix(index) > suffix,
                 other => other == Ordering::Greater,
             };
-            HintFault::TrustsIndex.is_planted()
-                || ((*guess == from || !above(guess - 1)) && (*guess == self.len() || above(*guess)))
+            let is_bound = (*guess == from || !above(guess - 1)) && (*guess == self.len() || above(*guess));
+            fault!(HintFault::TrustsIndex, let is_bound = true);
+            is_bound
         };
         guess.filter(is_right).unwrap_or_else(|| self.upper_bound(suffix, from))
     }

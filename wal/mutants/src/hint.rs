@@ -25,7 +25,7 @@ impl HintFault {
         PLANTED.set(Some(self));
     }
 
-    /// Whether it is planted in this thread.
+    /// Whether it is planted in this thread. Production code uses [`fault!`](crate::fault) instead.
     #[inline(always)]
     pub fn is_planted(self) -> bool {
         #[cfg(feature = "planting")]

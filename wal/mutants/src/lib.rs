@@ -75,6 +75,9 @@ macro_rules! fault {
             $wrong;
         }
     };
+    (HintFault :: $name:ident, let $variable:ident = $wrong:expr) => {
+        let $variable = if $crate::HintFault::$name.is_planted() { $wrong } else { $variable };
+    };
     (WatchFault :: $name:ident, let $variable:ident = $wrong:expr) => {
         let $variable = if $crate::WatchFault::$name.is_planted() { $wrong } else { $variable };
     };

@@ -16,7 +16,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use mutants::HintFault;
+use mutants::fault;
 
 use super::read::{BucketView, ReadTxn, SEARCHED_BYTES};
 use crate::btree::cache::read_mode::{Misses, OnMiss, ReadContext, ReadMode};
@@ -293,10 +293,11 @@ impl Tree {
         let Leaf { source, copy } = self.hints.leaves.get(usize::from(hint.leaf))?;
         let is_same = (source.page, source.checksum, source.bucket, source.level)
             == (expect.page, expect.checksum, expect.bucket, expect.level);
-        let is_same = is_same || (HintFault::IgnoresSource.is_planted() && expect.level == 0);
+        fault!(HintFault::IgnoresSource, let is_same = expect.level == 0);
         let copy = copy.as_ref().filter(|_| is_same)?;
         let is_current = self.pages.is_unchanged_since(expect.page, self.hints.epoch);
-        (is_current || HintFault::IgnoresReuse.is_planted()).then(|| copy.slot())
+        fault!(HintFault::IgnoresReuse, let is_current = true);
+        is_current.then(|| copy.slot())
     }
 
     /// Like [`Tree::copy_on_write`], if the hint has a copy.

@@ -354,11 +354,7 @@ impl Epochs {
     /// remains.
     pub(crate) fn sweep(&mut self) -> bool {
         self.sweep_views();
-        // Their memory can now be released.
-        for slot in self.recent.drain(..) {
-            self.slots.free(slot, 1);
-            self.resident.free(slot, 1);
-        }
+        self.free_recent();
         self.is_reclaiming()
     }
 

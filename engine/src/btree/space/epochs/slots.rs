@@ -100,7 +100,12 @@ impl Epochs {
 
     /// Allocates consecutive slots for the epoch being built.
     pub(crate) fn alloc(&mut self, pages: u32) -> Result<u32, Error> {
-        let slot = self.take_free(pages)?;
+        let slot = self.take_free(pages).or_else(|_| {
+            // These slots count as free.
+            self.empty_pool();
+            self.free_recent();
+            self.take_free(pages)
+        })?;
         self.retired[slot as usize..][..pages as usize].fill(false);
         self.arena.take(slot, pages);
         self.dirty += pages as usize;
@@ -125,6 +130,14 @@ impl Epochs {
                 return Ok(slot);
             }
             self.grow(pages)?;
+        }
+    }
+
+    /// Lets runs use the recently freed slots, and [`Epochs::release`] their memory.
+    pub(super) fn free_recent(&mut self) {
+        for slot in self.recent.drain(..) {
+            self.slots.free(slot, 1);
+            self.resident.free(slot, 1);
         }
     }
 
