@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use peers::{Client, DialOptions, Peers};
-use replication::{Message, Snapshot, Transport};
+use replication::{Flush, Message, Snapshot, Transport};
 use state::cluster::{Members, Membership};
 
 use super::bootstrap::{self, InitialPeers, Origin};
@@ -182,6 +182,10 @@ impl<V, T: Transport<V>> Transport<V> for GatedTransport<T> {
         if !self.hosting.has_failed() {
             self.transport.send_snapshot(to, term, snapshot);
         }
+    }
+
+    fn flusher(&mut self) -> Option<Arc<dyn Flush>> {
+        self.transport.flusher()
     }
 
     fn members(&mut self, ids: &[u64]) {
