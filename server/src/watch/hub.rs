@@ -134,19 +134,21 @@ impl Hub {
 
     /// Delivers what the apply stage has posted to a loop. Call it on that loop's thread.
     pub(crate) fn deliver_posts(&self, id: LoopId) {
-        self.router.drain(id, |post| match post {
-            Post::Events(batch) => self.on_batch(id, batch),
-            Post::SnapshotInstalled { routed, revision } => self.on_installed(id, routed, revision),
-            Post::PermissionsChanged => {
-                let state = self.state(id);
-                let watching = state.streams.values().filter(|stream| !stream.watchers.is_empty());
-                watching.for_each(|stream| stream.waker.wake());
+        self.router.drain(id, |post| {
+            match post {
+                Post::Events(batch) => self.on_batch(id, batch),
+                Post::SnapshotInstalled { routed, revision } => self.on_installed(id, routed, revision),
+                Post::PermissionsChanged => {
+                    let state = self.state(id);
+                    let watching = state.streams.values().filter(|stream| !stream.watchers.is_empty());
+                    watching.for_each(|stream| stream.waker.wake());
+                }
+                Post::Routed => {}
             }
-            Post::Routed => {}
+            if self.router.is_waiting(id) {
+                self.wake_awaiting(id, &mut self.state(id));
+            }
         });
-        if self.router.is_waiting(id) {
-            self.wake_awaiting(id, &mut self.state(id));
-        }
     }
 
     /// Routes a batch's events to their streams, and wakes those. Unaffected streams cost nothing.

@@ -225,6 +225,10 @@ fn run_on_many_loops(seed: u64) {
             9 => streams.iter().for_each(|stream| h.request(*stream, &progress())),
             10 => h.now += Duration::from_secs(661),
             _ => {
+                // These requests wait for a batch whose key no loop watches.
+                h.put(b"0", b"x");
+                h.make_visible();
+                streams.iter().for_each(|stream| h.request(*stream, &progress()));
                 h.publish();
                 h.turn();
                 for at in 0..LOOPS {
