@@ -231,7 +231,8 @@ impl Fixture {
 
     pub(crate) fn maintain_until(&mut self, mut done: impl FnMut(&mut Fixture) -> bool) -> Vec<u64> {
         let (started, mut released) = (Instant::now(), Vec::new());
-        while started.elapsed() < Duration::from_secs(60) {
+        // The background thread has a low priority, so other tests can delay it for minutes.
+        while started.elapsed() < Duration::from_secs(600) {
             released.extend(self.machine.run_maintenance().release_before);
             if done(self) {
                 return released;
