@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,6 +25,8 @@ pub(super) struct History {
     pub(super) disks: Vec<Disk>,
     /// The threads that are delivering a message. No thread switch occurs under this lock.
     pub(super) delivering: std::sync::Mutex<Vec<ThreadId>>,
+    /// For each member: `finish` has not followed `publish_unfinished`. A later batch would hide that.
+    pub(super) awaits_finish: Vec<AtomicBool>,
     /// No message is delivered.
     pub(super) is_network_paused: AtomicBool,
 }
@@ -82,6 +84,7 @@ impl History {
             disks,
 
             delivering: std::sync::Mutex::default(),
+            awaits_finish: (0..members).map(|_| AtomicBool::new(false)).collect(),
             is_network_paused: AtomicBool::new(false),
         }
     }
@@ -155,6 +158,13 @@ impl ConcurrentWork for Work {
     }
 
     fn finish(&self) {
+        self.history.awaits_finish[self.member].store(false, Ordering::Relaxed);
+        self.send_responses();
+    }
+}
+
+impl Work {
+    fn send_responses(&self) {
         let mut unfinished = self.unfinished.lock().unwrap();
         while let Some((responses, publisher)) = unfinished.pop_front() {
             let mut events = self.history.events();
@@ -261,11 +271,18 @@ impl Apply for Machine {
     }
 
     fn publish_batch(&mut self, progress: Progress) {
-        self.publish_unfinished(progress);
-        self.work.finish();
+        self.publish(progress);
+        self.work.send_responses();
     }
 
     fn publish_unfinished(&mut self, progress: Progress) {
+        self.publish(progress);
+        self.history.awaits_finish[self.member].store(true, Ordering::Relaxed);
+    }
+}
+
+impl Machine {
+    fn publish(&mut self, progress: Progress) {
         let mut events = self.history.events();
         if events.members[self.member].has_failed {
             events.violations.push(format!("{progress:?} is published after the failure"));

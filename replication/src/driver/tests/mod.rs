@@ -79,7 +79,7 @@ fn planted_faults_of_many_event_loops_are_found() {
     use DriverFault::{BufferWakesNoWorker, LosesFinishing, OffersOtherPreparation};
     let is_missed = |fault: &DriverFault| {
         plant_fault(Some((*fault).into()));
-        (0..5 * MANY_LOOPS_SEEDS).all(|seed| Scenario::with_many_loops(seed, 1).run(seed).is_ok())
+        (0..20 * MANY_LOOPS_SEEDS).all(|seed| Scenario::with_many_loops(seed, 1).run(seed).is_ok())
     };
     let missed: Vec<_> =
         [BufferWakesNoWorker, LosesFinishing, OffersOtherPreparation].into_iter().filter(is_missed).collect();

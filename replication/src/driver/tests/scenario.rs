@@ -1,6 +1,7 @@
 //! One random run: callers, ticks, a failing disk and a stop, all at the same time. Then the checks.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rand::seq::IndexedRandom as _;
@@ -160,6 +161,8 @@ impl Scenario {
         if cluster.devices[self.faulty_member].lock().unwrap().has_failed_write {
             return Ok(());
         }
+        let is_unfinished = cluster.history.awaits_finish.iter().any(|awaits| awaits.load(Ordering::Relaxed));
+        check!(!is_unfinished, "all threads wait, and only a later batch has finished an earlier one");
         for Request { id, .. } in self.callers.iter().flatten() {
             match events.responses.get(id).map(|response| response.result) {
                 None => return Err(format!("all threads wait, and request {id} has no response")),
