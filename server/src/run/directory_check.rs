@@ -18,6 +18,8 @@ use crate::apply::FailStop;
 
 const INTERVAL: Duration = Recording::TICK;
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+/// A sole member needs no polls for the times of revisions, and its next call wakes this thread.
+const SOLE_IDLE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A part of the data directory is no longer at its path.
 #[derive(Debug, thiserror::Error)]
@@ -75,7 +77,7 @@ impl Attached {
         if !activity.is_idle() {
             return thread::park_timeout(INTERVAL);
         }
-        let mut left = IDLE_INTERVAL;
+        let mut left = if self.member.is_sole_member() { SOLE_IDLE_INTERVAL } else { IDLE_INTERVAL };
         if self.recording.is_confirming() {
             self.sleep_while_idle(INTERVAL, stopped);
             self.recording.take_confirmation();
