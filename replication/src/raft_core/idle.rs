@@ -10,6 +10,7 @@ use crate::storage::space::UNLIMITED;
 
 /// A minute by default.
 const MAX_IDLE_TICKS: u32 = 600;
+const LONG_DELAY_TICKS: u128 = 20;
 
 pub(super) struct IdleTimer {
     interval: Duration,
@@ -32,7 +33,8 @@ impl IdleTimer {
 
     pub(super) fn on_maintenance(&mut self, delay: Duration) {
         let ticks = delay.as_nanos() / self.interval.as_nanos().max(1);
-        self.ticks = ticks.min(MAX_IDLE_TICKS.into()) as u32;
+        // A long delay ends a little late, because a tick just before its end would run maintenance twice.
+        self.ticks = (ticks + u128::from(ticks >= LONG_DELAY_TICKS)).min(MAX_IDLE_TICKS.into()) as u32;
     }
 }
 

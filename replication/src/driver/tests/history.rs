@@ -82,7 +82,6 @@ impl History {
             events: Mutex::new(events),
             changed: Condvar::new(),
             disks,
-
             delivering: std::sync::Mutex::default(),
             awaits_finish: (0..members).map(|_| AtomicBool::new(false)).collect(),
             is_network_paused: AtomicBool::new(false),
