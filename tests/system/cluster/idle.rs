@@ -6,20 +6,20 @@ mod timed {
     use std::path::{Path, PathBuf};
     use std::time::{Duration, Instant, SystemTime};
 
-    use anyhow::{Result, ensure};
+    use anyhow::{Context, Result, ensure};
     use api::etcdserverpb::{LeaseGrantRequest, LeaseTimeToLiveRequest};
     use cluster_tests::{Member, Plan, eventually};
 
     /// The longest interval of an idle member's polls. A measurement is repeated until the member has become idle.
     const WINDOW: Duration = Duration::from_secs(10);
 
-    /// The name and the context switches of each thread, by its id.
+    /// The name and the wake-ups of each thread, by its id. Preemptions depend on the other programs of the machine.
     fn threads(member: &Member) -> Result<BTreeMap<PathBuf, (String, u64)>> {
         let read = |task: std::io::Result<fs::DirEntry>| -> Result<_> {
             let path = task?.path();
             let status = fs::read_to_string(path.join("status"))?;
-            let counts = status.lines().filter_map(|line| line.split_once("ctxt_switches:"));
-            let switches = counts.map(|(_, count)| count.trim().parse::<u64>()).sum::<Result<u64, _>>()?;
+            let switches = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"));
+            let switches = switches.context("no count of context switches")?.trim().parse()?;
             let name = fs::read_to_string(path.join("comm"))?.trim().to_owned();
             Ok((path, (name, switches)))
         };
@@ -43,7 +43,9 @@ mod timed {
             after.iter().map(|(id, (name, count))| (name.as_str(), count - before[id].1)).collect();
         let rate =
             switches.iter().map(|(_, count)| count).sum::<u64>() as f64 / started.elapsed().as_secs_f64();
-        ensure!(switches.len() <= max_threads && rate <= max_wake_ups, "in {WINDOW:?}: {switches:?}");
+        // The kernel keeps a worker of its own for a thread that has used io_uring.
+        let started = switches.iter().filter(|(name, _)| !name.starts_with("iou-wrk")).count();
+        ensure!(started <= max_threads && rate <= max_wake_ups, "in {WINDOW:?}: {switches:?}");
         ensure!(last_write(&member.data_dir())? == written, "it has written to its directory");
         Ok(())
     }
