@@ -71,15 +71,18 @@ struct Costs {
     machine: Machine,
     run: Run,
     table: Table,
+    is_compressed: bool,
 }
 
 impl Costs {
     fn start(seed: u64, size: usize, features: Vec<&'static Feature>) -> Result<Costs> {
+        let is_compressed = features.iter().any(|feature| feature.name == "compressed");
         let mut run = Run::prepare(seed, size, features)?;
         run.stop()?;
         let mut machine = None;
         let read = count_pages(|| machine = Some(Machine::start(&run.member().data_dir())));
-        let mut costs = Costs { machine: machine.context("it has run")??, run, table: Table::of_manual() };
+        let mut costs =
+            Costs { machine: machine.context("it has run")??, run, table: Table::of_manual(), is_compressed };
         costs.check(read, 0, |charges| charges.add_start())?;
         Ok(costs)
     }
@@ -178,7 +181,8 @@ impl Costs {
         let file_bytes = self.run.member().data_dir().join("member/db").metadata()?.len();
         let read = self.count(Machine::defragment)?;
         let pages = file_bytes as usize / PAGE_BYTES;
-        let store = [("store", Pages { index: pages, values: pages })];
+        let store =
+            [("store", Pages { index: pages, values: pages * if self.is_compressed { 3 } else { 1 } })];
         self.check(read, 0, |charges| charges.add("defragmentation", &store))
     }
 
