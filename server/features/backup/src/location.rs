@@ -41,6 +41,17 @@ impl Location {
         Ok(Location { ca_file: Some(file), ..self })
     }
 
+    /// The flags, without dashes, with which a tool reads this backup from any working directory.
+    #[doc(hidden)]
+    pub fn flags(&self, key_file: Option<&std::path::Path>) -> Vec<(&'static str, String)> {
+        let shown =
+            |path: &std::path::Path| std::path::absolute(path).unwrap_or(path.into()).display().to_string();
+        let mut flags = vec![("backup-url", self.directory().map_or_else(|| self.text.clone(), shown))];
+        flags.extend(key_file.map(|file| ("backup-key-file", shown(file))));
+        flags.extend(self.ca_file.as_deref().map(|file| ("backup-ca-file", shown(file))));
+        flags
+    }
+
     /// The absolute path, if the location is a directory.
     pub fn directory(&self) -> Option<&std::path::Path> {
         match &self.backend {
