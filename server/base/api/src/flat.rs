@@ -1,23 +1,19 @@
 //! Decodes the most frequent requests, which contain only numbers and bytes, faster than prost does.
 //!
-//! Anything unusual, such as an unknown field or an error, is left to prost. So the results are always the same.
+//! Anything unusual, such as an unknown field, another order or an error, is left to prost. So the results are always
+//! the same.
 
 use bytes::Bytes;
 use prost::{DecodeError, Message};
 
 use crate::etcdserverpb::compare::TargetUnion;
 use crate::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RangeRequest};
-
-const VARINT: u64 = 0;
-const LENGTH_DELIMITED: u64 = 2;
+use crate::fields::Fields;
 
 /// A message without nested messages.
 pub trait DecodeFlat: Message + Default {
-    /// `None` if there is no such field.
-    fn set_number(&mut self, field: u64, value: u64) -> Option<()>;
-
-    /// `None` if there is no such field.
-    fn set_bytes(&mut self, field: u64, value: Bytes) -> Option<()>;
+    /// Sets the fields that follow in the order of their numbers. `fields` lies in `buffer`.
+    fn set_fields(&mut self, buffer: &Bytes, fields: &mut Fields<'_>);
 
     /// Like `Message::decode`.
     #[inline]
@@ -29,143 +25,77 @@ pub trait DecodeFlat: Message + Default {
     #[inline]
     fn decode_part(buffer: &Bytes, part: &[u8]) -> Result<Self, DecodeError> {
         let mut message = Self::default();
-        match set_fields(&mut message, buffer, part) {
-            Some(()) => Ok(message),
-            None => decode_with_prost(buffer, part),
-        }
+        message.merge_part(buffer, part).map(|()| message)
     }
-}
 
-#[inline]
-fn set_fields(message: &mut impl DecodeFlat, buffer: &Bytes, mut rest: &[u8]) -> Option<()> {
-    while !rest.is_empty() {
-        let (key, value) = (take_varint(&mut rest)?, take_varint(&mut rest)?);
-        match key & 7 {
-            VARINT => message.set_number(key >> 3, value)?,
-            LENGTH_DELIMITED => {
-                let contents = rest.split_off(..usize::try_from(value).ok()?)?;
-                message.set_bytes(key >> 3, buffer.slice_ref(contents))?;
-            }
-            _ => return None,
-        }
+    /// Like `Message::merge`. It saves moving the message.
+    #[inline]
+    fn merge_part(&mut self, buffer: &Bytes, part: &[u8]) -> Result<(), DecodeError> {
+        let mut fields = Fields(part);
+        self.set_fields(buffer, &mut fields);
+        if fields.0.is_empty() { Ok(()) } else { merge_with_prost(self, buffer, fields.0) }
     }
-    Some(())
 }
 
 #[cold]
-fn decode_with_prost<M: Message + Default>(buffer: &Bytes, part: &[u8]) -> Result<M, DecodeError> {
-    M::decode(buffer.slice_ref(part))
+fn merge_with_prost(message: &mut impl Message, buffer: &Bytes, rest: &[u8]) -> Result<(), DecodeError> {
+    message.merge(buffer.slice_ref(rest))
 }
 
-/// Up to nine bytes, which cannot overflow.
-#[inline]
-fn take_varint(rest: &mut &[u8]) -> Option<u64> {
-    let mut value = 0;
-    for at in 0..9 {
-        let byte = *rest.split_off_first()?;
-        value |= u64::from(byte & 0x7f) << (7 * at);
-        if byte < 0x80 {
-            return Some(value);
+/// Implements [`DecodeFlat`] from rows of: field number, its variable, the method of [`Fields`], and the assignment.
+macro_rules! flat {
+    ($message:ident, $this:ident, $buffer:ident: $($number:literal $value:ident $read:ident => $set:expr,)+) => {
+        impl DecodeFlat for $message {
+            #[inline]
+            fn set_fields(&mut self, $buffer: &Bytes, fields: &mut Fields<'_>) {
+                let $this = self;
+                $(if let Some($value) = fields.$read($number) {
+                    $set;
+                })+
+            }
         }
-    }
-    None
+    };
 }
 
-impl DecodeFlat for RangeRequest {
-    #[inline]
-    fn set_number(&mut self, field: u64, value: u64) -> Option<()> {
-        match field {
-            3 => self.limit = value.cast_signed(),
-            4 => self.revision = value.cast_signed(),
-            5 => self.sort_order = value as i32,
-            6 => self.sort_target = value as i32,
-            7 => self.serializable = value != 0,
-            8 => self.keys_only = value != 0,
-            9 => self.count_only = value != 0,
-            10 => self.min_mod_revision = value.cast_signed(),
-            11 => self.max_mod_revision = value.cast_signed(),
-            12 => self.min_create_revision = value.cast_signed(),
-            13 => self.max_create_revision = value.cast_signed(),
-            _ => return None,
-        }
-        Some(())
-    }
-
-    #[inline]
-    fn set_bytes(&mut self, field: u64, value: Bytes) -> Option<()> {
-        match field {
-            1 => self.key = value,
-            2 => self.range_end = value,
-            _ => return None,
-        }
-        Some(())
-    }
+flat! { RangeRequest, range, buffer:
+    1 key bytes => range.key = buffer.slice_ref(key),
+    2 end bytes => range.range_end = buffer.slice_ref(end),
+    3 limit number => range.limit = limit.cast_signed(),
+    4 revision number => range.revision = revision.cast_signed(),
+    5 order number => range.sort_order = order as i32,
+    6 target number => range.sort_target = target as i32,
+    7 flag number => range.serializable = flag != 0,
+    8 flag number => range.keys_only = flag != 0,
+    9 flag number => range.count_only = flag != 0,
+    10 revision number => range.min_mod_revision = revision.cast_signed(),
+    11 revision number => range.max_mod_revision = revision.cast_signed(),
+    12 revision number => range.min_create_revision = revision.cast_signed(),
+    13 revision number => range.max_create_revision = revision.cast_signed(),
 }
 
-impl DecodeFlat for PutRequest {
-    #[inline]
-    fn set_number(&mut self, field: u64, value: u64) -> Option<()> {
-        match field {
-            3 => self.lease = value.cast_signed(),
-            4 => self.prev_kv = value != 0,
-            5 => self.ignore_value = value != 0,
-            6 => self.ignore_lease = value != 0,
-            _ => return None,
-        }
-        Some(())
-    }
-
-    #[inline]
-    fn set_bytes(&mut self, field: u64, value: Bytes) -> Option<()> {
-        match field {
-            1 => self.key = value,
-            2 => self.value = value,
-            _ => return None,
-        }
-        Some(())
-    }
+flat! { PutRequest, put, buffer:
+    1 key bytes => put.key = buffer.slice_ref(key),
+    2 value bytes => put.value = buffer.slice_ref(value),
+    3 lease number => put.lease = lease.cast_signed(),
+    4 flag number => put.prev_kv = flag != 0,
+    5 flag number => put.ignore_value = flag != 0,
+    6 flag number => put.ignore_lease = flag != 0,
 }
 
-impl DecodeFlat for DeleteRangeRequest {
-    #[inline]
-    fn set_number(&mut self, field: u64, value: u64) -> Option<()> {
-        (field == 3).then(|| self.prev_kv = value != 0)
-    }
-
-    #[inline]
-    fn set_bytes(&mut self, field: u64, value: Bytes) -> Option<()> {
-        match field {
-            1 => self.key = value,
-            2 => self.range_end = value,
-            _ => return None,
-        }
-        Some(())
-    }
+flat! { DeleteRangeRequest, delete, buffer:
+    1 key bytes => delete.key = buffer.slice_ref(key),
+    2 end bytes => delete.range_end = buffer.slice_ref(end),
+    3 flag number => delete.prev_kv = flag != 0,
 }
 
-impl DecodeFlat for Compare {
-    #[inline]
-    fn set_number(&mut self, field: u64, value: u64) -> Option<()> {
-        match field {
-            1 => self.result = value as i32,
-            2 => self.target = value as i32,
-            4 => self.target_union = Some(TargetUnion::Version(value.cast_signed())),
-            5 => self.target_union = Some(TargetUnion::CreateRevision(value.cast_signed())),
-            6 => self.target_union = Some(TargetUnion::ModRevision(value.cast_signed())),
-            8 => self.target_union = Some(TargetUnion::Lease(value.cast_signed())),
-            _ => return None,
-        }
-        Some(())
-    }
-
-    #[inline]
-    fn set_bytes(&mut self, field: u64, value: Bytes) -> Option<()> {
-        match field {
-            3 => self.key = value,
-            7 => self.target_union = Some(TargetUnion::Value(value)),
-            64 => self.range_end = value,
-            _ => return None,
-        }
-        Some(())
-    }
+flat! { Compare, compare, buffer:
+    1 result number => compare.result = result as i32,
+    2 target number => compare.target = target as i32,
+    3 key bytes => compare.key = buffer.slice_ref(key),
+    4 version number => compare.target_union = Some(TargetUnion::Version(version.cast_signed())),
+    5 revision number => compare.target_union = Some(TargetUnion::CreateRevision(revision.cast_signed())),
+    6 revision number => compare.target_union = Some(TargetUnion::ModRevision(revision.cast_signed())),
+    7 value bytes => compare.target_union = Some(TargetUnion::Value(buffer.slice_ref(value))),
+    8 lease number => compare.target_union = Some(TargetUnion::Lease(lease.cast_signed())),
+    64 end bytes => compare.range_end = buffer.slice_ref(end),
 }

@@ -9,11 +9,14 @@
 
 #[macro_use]
 mod deprecated;
+mod fields;
 mod flat;
 #[macro_use]
 mod macros;
 pub mod schema;
 
+#[doc(hidden)]
+pub use fields::Fields;
 #[doc(hidden)]
 pub use flat::DecodeFlat;
 #[doc(hidden)]
