@@ -131,6 +131,20 @@ tests:
           - {labels: '{alertname="GravenResponseMemoryExhausted", instance="busy"}', value: 1}
           - {labels: '{alertname="GravenWritesRejectedForMemory", instance="busy"}', value: 1}
 
+  - name: limits
+    interval: 1m
+    input_series:
+      - {series: 'graven_limit_rejected_total{job="store", instance="a", id="runaway", measure="writes"}', values: 0+9x30}
+      - {series: 'graven_limit_rejected_total{job="store", instance="b", id="runaway", measure="writes"}', values: 0+9x30}
+      - {series: 'graven_limit_rejected_total{job="store", instance="a", id="runaway", measure="keys"}', values: 0x30}
+      - {series: 'graven_limit_rejected_total{job="store", instance="a", id="stopped", measure="writes"}', values: 0+9x15 135x15}
+      - {series: 'graven_limit_rejected_total{job="store", instance="a", id="expired", measure="writes"}', values: 0+9x15 stale}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="GravenLimitRejects", job="store", id="runaway", measure="writes"}', value: 1}
+
   - name: quorum
     interval: 1m
     input_series:

@@ -79,6 +79,8 @@ def start_member(group, graven, home):
     member.start(f"--listen-metrics-urls=http://{metrics}", "--cert-file=cert.pem", "--key-file=key.pem",
                  "--backup-url=backup", "--election-timeout=15000", "--disk-stall-warning=0")
     member.wait_until_ready()
+    # Without a limit, its metrics have no series.
+    member.request("graven/limits/set", target={"name": "bA=="}, bounds=[{"max": 1}])
     return member.endpoint, metrics
 
 

@@ -200,3 +200,12 @@ groups:
         annotations:
           summary: A member rejects writes because its checkpoints do not keep up.
           description: '{{ $labels.instance }} rejected {{ $value | printf "%.0f" }} writes in 10 minutes.'
+
+  - name: graven-limits
+    rules:
+      - alert: GravenLimitRejects
+        expr: sum by (cluster, namespace, job, id, measure) (rate(graven_limit_rejected_total[3m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A limit rejects requests.
+          description: 'The bound on {{ $labels.measure }} of limit {{ $labels.id }} rejects {{ $value | humanize }} requests a second.'
