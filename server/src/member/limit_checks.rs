@@ -131,6 +131,6 @@ impl Member {
 
     /// Puts the limits of the applied roles in force. Call it only from a task.
     pub(crate) fn load_limits(&self) {
-        self.limiter.load(limit_roles(&self.authorizer.policy()), self.now());
+        self.limiter.load(limit_roles(&self.authorizer.policy()), self.now(), self.environment.unix_time());
     }
 }

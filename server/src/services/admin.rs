@@ -30,6 +30,15 @@ pub(super) fn dispatch(path: &str, admission: Admission<'_>) -> Outcome {
             admission.admit_unary(no_validation, |_| Access::Identity, key_queries::decode_object)
         }
         ("Limits", "Set") => admission.admit_unary(no_validation, |_| Access::Admin, limit_admin::set),
+        ("Limits", "SetExpiring") => {
+            admission.admit_unary(no_validation, |_| Access::Admin, limit_admin::set_expiring)
+        }
+        ("Limits", "Expiries") => {
+            admission.admit_unary(no_validation, |_| Access::Admin, limit_admin::expiries)
+        }
+        ("Limits", "DryRun") => {
+            admission.admit_unary(no_validation, |_| Access::Admin, super::limit_dry_run::dry_run)
+        }
         ("Limits", "Remove") => admission.admit_unary(no_validation, |_| Access::Admin, limit_admin::remove),
         ("Limits", "List") => admission.admit_unary(no_validation, |_| Access::Admin, limit_admin::list),
         ("Usage", "Space") => admission.admit_unary(usage::check_space, |_| Access::Identity, usage_space),

@@ -16,15 +16,38 @@ use crate::Member;
 use crate::auth::Caller;
 
 const MAX_LIMITS: usize = 10_000;
+/// `Set` deletes the expired roles of this many targets.
+const MAX_DELETED_EXPIRED: usize = 16;
 /// `Set` waits this long for the first measurement of a size.
 const SCAN_WAIT: Duration = Duration::from_secs(2);
 const SCAN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 pub(super) fn set(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<pb::SetLimitRequest>) -> Outcome {
+    set_for(member, call, admitted.request, admitted.caller, None)
+}
+
+pub(super) fn set_expiring(
+    member: &Arc<Member>,
+    call: Call<'_>,
+    admitted: Admitted<pb::SetExpiringLimitRequest>,
+) -> Outcome {
     let Admitted { request, caller, .. } = admitted;
+    set_for(member, call, request.limit.unwrap_or_default(), caller, Some(request.seconds))
+}
+
+fn set_for(
+    member: &Arc<Member>,
+    call: Call<'_>,
+    request: pb::SetLimitRequest,
+    caller: Caller,
+    seconds: Option<u64>,
+) -> Outcome {
     let is_unnamed = !caller.is_authenticated() && call.common_name.is_none();
     member.respond_from_task(call.id, async move |member| {
-        let limit = Limit::new(request.target.as_ref(), &request.bounds)?;
+        let mut limit = Limit::new(request.target.as_ref(), &request.bounds)?;
+        if let Some(seconds) = seconds {
+            limit = limit.expiring(seconds, member.environment.unix_time())?;
+        }
         let target = limit.target.clone();
         if !request.confirmed {
             check_kubernetes(&member, &target).await?;
@@ -75,6 +98,24 @@ pub(super) fn list(
     })
 }
 
+pub(super) fn expiries(
+    member: &Arc<Member>,
+    call: Call<'_>,
+    admitted: Admitted<pb::LimitExpiriesRequest>,
+) -> Outcome {
+    let is_linearizable = admitted.request.linearizable;
+    member.respond_from_task(call.id, async move |member| {
+        if is_linearizable {
+            member.catch_up().await?;
+            member.load_limits();
+        }
+        Ok(pb::LimitExpiriesResponse {
+            header: Some(member.header_now()),
+            expiries: member.limiter.expiries(member.environment.unix_time()),
+        })
+    })
+}
+
 async fn current_versions(
     member: &Member,
     caller: &Caller,
@@ -91,10 +132,16 @@ async fn current_versions(
 
 /// Repeats until the version that holds has the bounds, because a concurrent change may take the same number.
 async fn store(member: &Member, caller: &Caller, limit: Limit) -> Result<(), Status> {
+    // A change of roles makes clients with a JWT log in again, so expired roles stay until there is one anyway.
+    current_versions(member, caller, &limit.target).await?;
+    let expired = StoredLimit::expired(&member.authorizer.policy(), member.environment.unix_time());
+    for versions in expired.iter().take(MAX_DELETED_EXPIRED) {
+        delete(member, versions).await?;
+    }
     loop {
         let versions = current_versions(member, caller, &limit.target).await?;
-        let Some(next) = StoredLimit::after(versions.last(), limit.clone()) else {
-            return delete(member, &versions[..versions.len() - 1]).await;
+        let Some(next) = StoredLimit::next(&versions, &limit) else {
+            return delete(member, &StoredLimit::obsolete(versions, &limit)).await;
         };
         if versions.is_empty() && limit_roles(&member.authorizer.policy()).count() >= MAX_LIMITS {
             return Err(Status::new(

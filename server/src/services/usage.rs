@@ -135,6 +135,6 @@ fn encode_for(member: &Member, caller: &Caller, response: &impl Message) -> Resu
     member.authorizer.confirm(caller).map(|()| Frame::encode(response, &mut BytesMut::new()))
 }
 
-fn require_counting(member: &Member) -> Result<(), Status> {
+pub(super) fn require_counting(member: &Member) -> Result<(), Status> {
     if member.metrics.accounts.counts_requests() { Ok(()) } else { Err(NOT_COUNTED) }
 }

@@ -1,5 +1,5 @@
-//! Keeps the limits of `gravenctl limit` in force: loads them when their roles change, measures sizes, and reports rates
-//! to the peers. Without a limit it does not run.
+//! Keeps the limits of `gravenctl limit` in force: loads them when their roles change or a bound expires, measures
+//! sizes, and reports rates to the peers. Without a limit it does not run.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -37,6 +37,10 @@ pub(crate) async fn maintain_limits(member: &Arc<Member>) {
             biased;
             () = member.authorizer.limits_changed.notified() => member.load_limits(),
             () = member.next_poll(INTERVAL, idle_interval), if member.limiter.is_active() => {}
+        }
+        // An expiry needs no timer of its own, because this task polls while there is a limit.
+        if member.limiter.has_expired_bound(member.environment.unix_time()) {
+            member.load_limits();
         }
         if is_done(&mut measurement) {
             measurement = measure(member, &mut swept_at);

@@ -22,6 +22,13 @@ const REQUIREMENTS: &[(&str, Requirement, &str)] = &[
     ("/gravenpb.About/Version", Requirement::Identity, "{}"),
     ("/gravenpb.Usage/Space", Requirement::Identity, "{}"),
     ("/gravenpb.Limits/Set", Requirement::Root, r#"{"target":{"name":"bA=="},"bounds":[{"max":1}]}"#),
+    (
+        "/gravenpb.Limits/SetExpiring",
+        Requirement::Root,
+        r#"{"limit":{"target":{"name":"bA=="},"bounds":[{"max":1}]},"seconds":60}"#,
+    ),
+    ("/gravenpb.Limits/Expiries", Requirement::Root, "{}"),
+    ("/gravenpb.Limits/DryRun", Requirement::Root, r#"{"target":{"name":"bA=="},"bounds":[{"max":1}]}"#),
     ("/gravenpb.Limits/Remove", Requirement::Root, r#"{"target":{"name":"bA=="}}"#),
     ("/gravenpb.Limits/List", Requirement::Root, "{}"),
     ("/gravenpb.Usage/Traffic", Requirement::Identity, "{}"),

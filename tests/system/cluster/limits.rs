@@ -58,6 +58,32 @@ async fn limits_hold_for_the_cluster_and_survive_a_restart_and_a_restore() -> Re
 }
 
 #[tokio::test]
+async fn a_limit_expires_on_every_member_without_an_entry_and_a_dry_run_asks_them_all() -> Result<()> {
+    let mut cluster = Plan::of(3).start().await?;
+    let (leader, follower) = (cluster.leader().await?, cluster.follower().await?);
+    cluster[leader].client().put("k/1", "").await?;
+    assert!(ctl(&cluster[follower], "limit set k --writes 0 --dry-run").contains("k/"));
+
+    assert!(!ctl(&cluster[leader], "limit set long --writes 0 --for 10h").contains("does not enforce"));
+    ctl(&cluster[leader], "limit set short --writes 0 --for 1s");
+    let stored = [ctl(&cluster[leader], "role list"), ctl(&cluster[leader], "auth status")];
+    cluster.move_leader(follower).await?;
+    cluster[leader].kill()?;
+    cluster[leader].start()?;
+    cluster[leader].ready().await?;
+    for member in cluster.iter() {
+        assert_eq!([ctl(member, "role list"), ctl(member, "auth status")], stored);
+        eventually("only the short limit has expired", async || {
+            ensure!(is_limited(member, "long").await && !is_limited(member, "short").await);
+            Ok(())
+        })
+        .await?;
+    }
+    assert_eq!(ctl(&cluster[leader], "role list"), stored[0]);
+    Ok(())
+}
+
+#[tokio::test]
 #[ignore = "needs etcd in GRAVEN_ETCD"]
 async fn etcd_keeps_limits_and_has_the_same_data() -> Result<()> {
     let cluster = Plan::mix(&[server_binary(), &etcd()?]).start().await?;
@@ -68,6 +94,8 @@ async fn etcd_keeps_limits_and_has_the_same_data() -> Result<()> {
     assert!(is_limited(&cluster[0], "k3").await);
     assert_eq!(ctl(&cluster[1], "role list"), "graven-limit:prefix=k,keys=1,version=2\n");
     assert_eq!(ctl(&cluster[0], "auth status"), ctl(&cluster[1], "auth status"));
+    assert!(ctl(&cluster[0], "limit set t --writes 0 --for 1h").contains("does not enforce"));
+    assert!(ctl(&cluster[0], "limit set t --writes 0 --dry-run").contains("are not included: it is etcd"));
     Ok(())
 }
 

@@ -49,6 +49,54 @@ fn a_limit_is_set_changed_shown_and_removed() {
 }
 
 #[test]
+fn a_temporary_bound_is_listed_with_its_expiry_and_removed_by_its_id() {
+    let server = &Server::start(&[]).unwrap();
+    ctl(server, "limit set /t/ --writes 500 --keys 9");
+    let set = ctl(server, "limit set /t/ --writes 0 --for 10h");
+    for table in [set, ctl(server, "limit list")] {
+        assert!(table.contains("in 10 h, then 500/s") && table.contains("never"), "{table}");
+    }
+    assert!(is_limited(server, "put /t/a v"));
+    let limits = &report(server, "limit list")["limits"];
+    assert!(limits[0]["expires_at"].is_u64() && limits[1]["expires_at"].is_null(), "{limits}");
+
+    let roles = ctl(server, "role list");
+    let (_, stderr, code) = run(server, "limit remove 0123456789ab");
+    assert!(code == 1 && stderr.contains("no limit has that ID"), "{stderr}");
+    assert_eq!(ctl(server, "role list"), roles);
+    ctl(server, &format!("limit remove {}", limits[0]["id"].as_str().unwrap()));
+    assert!(!is_limited(server, "put /t/a v"));
+
+    // The next `set` deletes the role of an expired limit. A prefix may look like an ID.
+    ctl(server, "role add graven-limit:prefix=/t/,writes=0@1000,version=1");
+    ctl(server, "limit set 0123456789ab --writes 1");
+    ctl(server, "limit remove 0123456789ab");
+    assert_eq!(ctl(server, "role list"), "");
+}
+
+#[test]
+fn a_dry_run_names_who_would_be_rejected_and_changes_nothing() {
+    let server = &Server::start(&[]).unwrap();
+    ctl(server, "limit set /c/closed/ --writes 0");
+    for line in ["put /c/ci\x1b/1 v", "put /c/ci\x1b/2 v", "put /c/dns/1 v", "del /c/gone/1", "put /d v"] {
+        ctl(server, line);
+    }
+    assert!(is_limited(server, "put /c/closed/1 v"));
+    let before = [ctl(server, "role list"), ctl(server, "auth status")];
+
+    // Neither the deletion nor the rejected write counts.
+    let found = report(server, "limit set /c/ --writes 0 --for 1h --dry-run");
+    let rows =
+        found["affected"].as_array().unwrap().iter().map(|row| json!([row["prefix"], row["affected"]]));
+    assert_eq!(Vec::from_iter(rows), [json!([r"/c/ci\x1b/", 2]), json!(["/c/dns/", 1])], "{found}");
+    let text = ctl(server, "limit set /c/ --each child --writes 100 --keys 2 --dry-run");
+    assert!(text.starts_with("None of the 3 requests") && !text.contains("dns"), "{text}");
+    assert!(text.contains(r#""/c/ci\x1b/" has 2 of 2 keys, so new keys would be rejected"#), "{text}");
+    assert!(ctl(server, "limit set /registry/ --writes 1 --dry-run").contains("It needs --yes"));
+    assert_eq!([ctl(server, "role list"), ctl(server, "auth status")], before);
+}
+
+#[test]
 fn a_user_without_any_allowance_can_still_delete_renew_and_probe() {
     let server = &Server::start(&["--bcrypt-cost=4"]).unwrap();
     for line in ["user add root:p", "user add app:p", "user grant-role app root", "auth enable"] {
@@ -125,6 +173,13 @@ fn an_invalid_or_unconfirmed_limit_changes_nothing() {
         ("/a --each child --keys 1", 128, "ends with \"/\""),
         ("/a --depth 2 --keys 1", 128, "need --each child"),
         ("--client app --bytes 1MB", 128, "no owner"),
+        ("/a --keys 1 --for 1", 128, "--for must be a duration"),
+        ("/a --keys 1 --for 1d", 128, "--for must be a duration"),
+        ("/a --keys 1 --for 0s", 128, "from 1s to 8760h"),
+        ("/a --keys 1 --for=-1h", 128, "from 1s to 8760h"),
+        ("/a --keys 1 --for 8761h", 128, "from 1s to 8760h"),
+        ("/a --each child --keys 1 --dry-run", 128, "ends with \"/\""),
+        ("/ --writes 1 --for 1h", 1, "--yes"),
         ("/ --writes 1", 1, "--yes"),
         ("/registry/ --each key --writes 1", 1, "--yes"),
         ("/registry/leases/kube-system/ --keys 1", 1, "--yes"),

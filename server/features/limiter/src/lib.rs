@@ -3,6 +3,7 @@
 //!
 //! ```text
 //!   stored   as the names of roles without permissions, which etcd replicates and hashes like Graven     role.rs
+//!   expiry   part of the name; each member compares it with its clock, and proposes nothing              table.rs
 //!   rates    each member has the whole allowance, and subtracts what its peers report                    rate.rs, report.rs
 //!   reads    wait for their turn, and a list that has begun can end                                      read.rs, lists.rs
 //!   sizes    each member measures its own store, and reserves space for its writes in flight             space.rs, measure.rs
@@ -11,6 +12,7 @@
 //! This crate has no clock, thread or connection. It is public only for the other crates of the workspace.
 
 mod admit;
+mod dry_run;
 mod limit;
 mod limiter;
 mod lists;
@@ -31,6 +33,7 @@ mod target;
 #[doc(hidden)]
 pub use {
     admit::{Put, Write},
+    dry_run::{Affected, dry_run, largest_sizes},
     limit::{Limit, measure_name},
     limiter::{ClientLimit, Limiter},
     read::{LimitedRead, Read, Turn},

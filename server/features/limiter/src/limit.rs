@@ -1,5 +1,7 @@
 //! A limit: a target, and the maximum of some measures.
 
+use std::time::Duration;
+
 use admin_api::gravenpb::limit_bound::Measure;
 use admin_api::gravenpb::limit_target::Scope;
 use admin_api::gravenpb::{LimitBound, LimitTarget};
@@ -14,6 +16,7 @@ pub(crate) const RATES: usize = 3;
 
 /// Exact as an `f64`.
 const MAX_BOUND: u64 = 1 << 53;
+const MAX_EXPIRY_SECONDS: u64 = 365 * 24 * 3600;
 
 /// The name of a measure in roles and metrics.
 pub fn measure_name(measure: Measure) -> &'static str {
@@ -26,12 +29,16 @@ pub struct Limit {
     /// A target has at most one limit.
     pub target: Target,
     max: [Option<u64>; MEASURES.len()],
+    /// Seconds since 1970, for all bounds of a temporary limit and for none of a permanent one. Only the limit of a
+    /// `Rule` may have both kinds.
+    pub(crate) expires_at: [Option<u64>; MEASURES.len()],
 }
 
 impl Limit {
     /// Validates the limit of a request.
     pub fn new(target: Option<&LimitTarget>, bounds: &[LimitBound]) -> Result<Limit, Status> {
-        let mut limit = Limit { target: Target::new(target)?, max: Default::default() };
+        let mut limit =
+            Limit { target: Target::new(target)?, max: Default::default(), expires_at: Default::default() };
         for bound in bounds {
             let Ok(measure) = Measure::try_from(bound.measure) else {
                 return invalid("a measure is unknown");
@@ -56,9 +63,44 @@ impl Limit {
         }
     }
 
+    /// Makes all bounds expire `seconds` after `unix_time`, rounded up to a whole second.
+    pub fn expiring(self, seconds: u64, unix_time: Duration) -> Result<Limit, Status> {
+        if !(1..=MAX_EXPIRY_SECONDS).contains(&seconds) {
+            return invalid("its duration is from 1 second to 365 days");
+        }
+        let end = unix_time.as_secs() + u64::from(unix_time.subsec_nanos() > 0) + seconds;
+        Ok(Limit { expires_at: self.max.map(|max| max.and(Some(end))), ..self })
+    }
+
     /// Adds the bounds that only `previous` has.
     pub(crate) fn or(self, previous: &Limit) -> Limit {
-        Limit { max: MEASURES.map(|measure| self.max(measure).or(previous.max(measure))), ..self }
+        let source = |measure| if self.max(measure).is_some() { &self } else { previous };
+        let max = MEASURES.map(|measure| source(measure).max(measure));
+        let expires_at = MEASURES.map(|measure| source(measure).expires_at[measure as usize]);
+        Limit { max, expires_at, ..self }
+    }
+
+    /// The bounds on some measures. `None` if there are none.
+    pub(crate) fn only(&self, keep: impl Fn(Measure) -> bool) -> Option<Limit> {
+        let kept = |all: [Option<u64>; MEASURES.len()]| {
+            MEASURES.map(|measure| all[measure as usize].filter(|_| keep(measure)))
+        };
+        let limit =
+            Limit { target: self.target.clone(), max: kept(self.max), expires_at: kept(self.expires_at) };
+        limit.max.iter().any(Option::is_some).then_some(limit)
+    }
+
+    /// The bounds that have not expired. `None` if there are none.
+    pub(crate) fn in_force(&self, unix_time: Duration) -> Option<Limit> {
+        self.only(|measure| self.expires_at[measure as usize].is_none_or(|end| unix_time.as_secs() < end))
+    }
+
+    pub(crate) fn first_expiry(&self) -> Option<u64> {
+        self.expires_at.into_iter().flatten().min()
+    }
+
+    pub(crate) fn is_temporary(&self) -> bool {
+        self.first_expiry().is_some()
     }
 
     pub(crate) fn max(&self, measure: Measure) -> Option<u64> {

@@ -2,9 +2,9 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use admin_api::gravenpb::LimitStatus;
+use admin_api::gravenpb::{LimitExpiry, LimitStatus};
 use arc_swap::ArcSwap;
 use engine::Revision;
 
@@ -40,9 +40,9 @@ impl Limiter {
         self.is_active.load(Ordering::Relaxed)
     }
 
-    /// Puts the limits of these sorted roles in force. Call it on one thread only.
-    pub fn load<'r>(&self, roles: impl Iterator<Item = &'r Arc<str>>, now: Instant) {
-        let table = Arc::new(Table::new(roles, &self.table.load(), now));
+    /// Puts the limits of these sorted roles in force, unless they have expired. Call it on one thread only.
+    pub fn load<'r>(&self, roles: impl Iterator<Item = &'r Arc<str>>, now: Instant, unix_time: Duration) {
+        let table = Arc::new(Table::new(roles, &self.table.load(), now, unix_time));
         self.is_active.store(!table.rules.is_empty(), Ordering::Relaxed);
         let previous = self.table.swap(Arc::clone(&table));
         previous
@@ -50,6 +50,16 @@ impl Limiter {
             .iter()
             .filter(|rule| !table.by_role.contains_key(&rule.role))
             .for_each(|rule| rule.retire());
+    }
+
+    /// Whether a bound has expired, so that the limits must be loaded again.
+    pub fn has_expired_bound(&self, unix_time: Duration) -> bool {
+        self.table.load().first_expiry.is_some_and(|end| end <= unix_time.as_secs())
+    }
+
+    /// The temporary bounds in force.
+    pub fn expiries(&self, unix_time: Duration) -> Vec<LimitExpiry> {
+        self.table.load().rules.iter().flat_map(|rule| rule.expiries(unix_time)).collect()
     }
 
     /// Finds the limit of a user or certificate name.

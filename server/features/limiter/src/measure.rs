@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 
 use engine::{Error, Reader, Revision, View};
 
+use crate::limit::Limit;
 use crate::limiter::Limiter;
 use crate::lock::lock;
 use crate::rule::Rule;
@@ -49,7 +50,7 @@ impl Limiter {
         }
         let mut scans = Vec::new();
         for rule in table.sizes.rules().filter(|rule| rule.needs_scan.load(Ordering::Relaxed)) {
-            let Some(sums) = scan(rule, &view, &mut pause)? else { return Ok(()) };
+            let Some(sums) = scan(&rule.limit, &view, &mut pause)? else { return Ok(()) };
             scans.push((rule, sums));
         }
         if scans.is_empty() {
@@ -81,12 +82,12 @@ impl Limiter {
 }
 
 /// The size of each child. `None` if `pause` has ended the scan.
-fn scan(
-    rule: &Rule,
+pub(crate) fn scan(
+    limit: &Limit,
     view: &View,
     mut pause: impl FnMut() -> ControlFlow<()>,
 ) -> Result<Option<HashMap<Vec<u8>, Size>>, Error> {
-    let (target, mut sums) = (&rule.limit.target, Vec::<(Vec<u8>, Size)>::new());
+    let (target, mut sums) = (&limit.target, Vec::<(Vec<u8>, Size)>::new());
     let mut add = |key: &[u8], bytes: i64| {
         if let Some(child) = target.group(key) {
             let size = Size { bytes, keys: 1 };
@@ -97,7 +98,7 @@ fn scan(
         }
         if view.is_expired() { ControlFlow::Break(()) } else { pause() }
     };
-    if rule.limit.bounds_bytes() {
+    if limit.bounds_bytes() {
         if view.contents().live_sizes(&target.keys(), add)?.is_break() {
             return Ok(None);
         }

@@ -39,7 +39,7 @@ const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 const MAX_WAITING_BYTES: usize = 32 << 20;
 const TASK_BYTES: usize = 2 << 10;
 /// `endpoint health` and kube-apiserver read these keys to probe a member.
-const PROBE_KEYS: [&[u8]; 2] = [b"health", b"/registry/health"];
+pub(crate) const PROBE_KEYS: [&[u8]; 2] = [b"health", b"/registry/health"];
 /// A response without a value is shorter.
 const MAX_PROBE_BYTES: usize = 256;
 

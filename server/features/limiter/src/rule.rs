@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use admin_api::gravenpb::limit_bound::Measure;
-use admin_api::gravenpb::{LimitBound, LimitStatus, LimitUsage};
+use admin_api::gravenpb::{LimitBound, LimitExpiry, LimitStatus, LimitUsage};
 use bytes::Bytes;
 use engine::Revision;
 use grpc::{Code, Status};
@@ -49,6 +49,8 @@ pub(crate) struct Rule {
     pub(crate) role: Arc<str>,
     pub(crate) limit: Limit,
     pub(crate) version: u64,
+    /// The limit that holds after the temporary bounds of `limit`.
+    permanent: Option<Limit>,
     description: String,
     loaded_at: Instant,
     /// For a target without children.
@@ -69,6 +71,7 @@ impl Rule {
     pub(crate) fn new(
         role: Arc<str>,
         StoredLimit { limit, version }: StoredLimit,
+        permanent: Option<Limit>,
         has_reports: Arc<AtomicBool>,
         now: Instant,
     ) -> Rule {
@@ -78,6 +81,7 @@ impl Rule {
             description: limit.target.to_string(),
             limit,
             version,
+            permanent,
             loaded_at: now,
             whole: Mutex::default(),
             children: (0..shards).map(|_| Shard::default()).collect(),
@@ -225,13 +229,30 @@ impl Rule {
             }
             true
         });
-        let target = &self.limit.target;
         LimitStatus {
-            id: format!("{:012x}", fnv_1a(role_start(target).as_bytes()) >> 16),
-            target: Some(target.to_message()),
+            id: self.id(),
+            target: Some(self.limit.target.to_message()),
             description: self.description.clone(),
             usage,
         }
+    }
+
+    pub(crate) fn expiries(&self, unix_time: Duration) -> impl Iterator<Item = LimitExpiry> {
+        self.limit.bounds().filter_map(move |(measure, max)| {
+            let expires_at = self.limit.expires_at[measure as usize]?;
+            let bound = |max| LimitBound { measure: measure.into(), max };
+            Some(LimitExpiry {
+                id: self.id(),
+                bound: Some(bound(max)),
+                expires_at,
+                remaining_seconds: expires_at.saturating_sub(unix_time.as_secs()),
+                permanent: self.permanent.as_ref().and_then(|limit| limit.max(measure)).map(bound),
+            })
+        })
+    }
+
+    fn id(&self) -> String {
+        format!("{:012x}", fnv_1a(role_start(&self.limit.target).as_bytes()) >> 16)
     }
 }
 

@@ -68,6 +68,15 @@ impl Target {
         self.scope == Scope::Key
     }
 
+    /// Whether the requests of `user` for a key or prefix count under this target.
+    pub fn covers(&self, user: &str, key: &[u8]) -> bool {
+        match self.scope {
+            Scope::Client => self.name == user.as_bytes(),
+            Scope::Key => self.name == key,
+            _ => key.starts_with(&self.name),
+        }
+    }
+
     pub(crate) fn to_message(&self) -> LimitTarget {
         let target = LimitTarget { name: self.name.clone(), scope: self.scope.into(), ..Default::default() };
         match self.scope {

@@ -98,6 +98,16 @@ impl Accounts {
         pb::TrafficResponse { start_ms: wall_ms() - response.duration_ms.cast_signed(), ..response }
     }
 
+    /// The reads and puts of the last `seconds` whose user and key `covers` accepts, and the seconds of a step.
+    #[doc(hidden)]
+    pub fn traffic_steps(
+        &self,
+        seconds: u64,
+        covers: impl Fn(&str, &[u8]) -> bool,
+    ) -> (Vec<pb::LimitStep>, u64) {
+        self.traffic.steps(seconds, covers, self.age_ms())
+    }
+
     /// Responds to a valid request.
     pub fn clients(
         &self,

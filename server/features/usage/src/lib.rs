@@ -27,6 +27,8 @@ mod traffic;
 pub use accounts::Accounts;
 pub use clients::{ConnectionId, Watchers};
 pub use deprecated::Recorder;
+#[doc(hidden)]
+pub use limits::MAX_SAMPLED_KEY_BYTES;
 pub use limits::{check_clients, check_space, check_times, check_traffic};
 pub use observer::note_user;
 #[doc(hidden)]

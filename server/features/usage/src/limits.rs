@@ -4,7 +4,7 @@ use admin_api::gravenpb::{self as pb, clients_request, space_request};
 use front::grpc::{Code, Status};
 
 /// Traffic and slow requests keep this much of a key.
-pub(crate) const MAX_SAMPLED_KEY_BYTES: usize = 128;
+pub const MAX_SAMPLED_KEY_BYTES: usize = 128;
 /// Beyond this many clients without a connection, the less busy half is forgotten.
 pub(crate) const MAX_DISCONNECTED_CLIENTS: usize = 8192;
 pub(crate) const MAX_SLOW_REQUESTS: usize = 256;

@@ -1,6 +1,6 @@
 //! The accounts' part of every request, on its event loop.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -34,6 +34,8 @@ struct Observer {
     connection: Arc<Connection>,
     /// A copy of the connection's user that needs no lock.
     user: RefCell<String>,
+    /// Whether a limit or the quota has rejected the call that failed last.
+    was_rejected: Rc<Cell<bool>>,
 }
 
 /// Attributes the connection of `call` to `user`. Call it on the connection's loop.
@@ -56,8 +58,12 @@ impl Observer {
     fn new(accounts: &Arc<Accounts>, new: &NewConnection<'_>) -> Rc<Observer> {
         let user = new.common_name.unwrap_or_default();
         let connection = accounts.clients.open(ConnectionId::of(new.call), new.address, user);
-        let observer =
-            Rc::new(Observer { accounts: Arc::clone(accounts), connection, user: user.to_owned().into() });
+        let observer = Rc::new(Observer {
+            accounts: Arc::clone(accounts),
+            connection,
+            user: user.to_owned().into(),
+            was_rejected: Rc::default(),
+        });
         OBSERVERS.with_borrow_mut(|all| {
             let number = new.call.connection() as usize;
             all.resize_with(all.len().max(number + 1), Weak::new);
@@ -70,7 +76,12 @@ impl Observer {
     fn sample(&self, method: Method, message: &[u8], weight: u32) -> OnResponse {
         let ((key, is_write), request_bytes) = (RequestKey::parse(method, message), message.len());
         let (accounts, connection) = (Arc::clone(&self.accounts), Arc::clone(&self.connection));
+        let was_rejected = Rc::clone(&self.was_rejected);
         Box::new(move |response_bytes| {
+            // A failed call has no response, and gets here right after `end`. A rejected write has stored nothing.
+            if is_write && response_bytes == 0 && was_rejected.take() {
+                return;
+            }
             let sums = Sums::of_requests(weight, is_write, request_bytes + response_bytes);
             accounts.traffic.record(Sample { key: Arc::new(key), client: connection.name(), sums });
         })
@@ -114,6 +125,7 @@ impl ConnectionObserver for Observer {
         }
         if !matches!(code, Code::Ok | Code::Canceled) {
             self.connection.add(Counter::Errors, 1);
+            self.was_rejected.set(code == Code::ResourceExhausted);
         }
     }
 }

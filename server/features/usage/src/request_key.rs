@@ -28,6 +28,7 @@ const MAX_DEPTH: u8 = 2;
 pub struct RequestKey {
     pub(crate) bytes: Box<[u8]>,
     is_whole_key: bool,
+    pub(crate) is_deletion: bool,
 }
 
 impl RequestKey {
@@ -44,7 +45,7 @@ impl RequestKey {
             },
         };
         let is_whole_key = range_end.is_empty() && len <= MAX_SAMPLED_KEY_BYTES;
-        RequestKey { bytes: key[..len.min(MAX_SAMPLED_KEY_BYTES)].into(), is_whole_key }
+        RequestKey { bytes: key[..len.min(MAX_SAMPLED_KEY_BYTES)].into(), is_whole_key, is_deletion: false }
     }
 
     /// The key of an encoded `PutRequest`.
@@ -87,7 +88,10 @@ pub(crate) fn has_range_end(message: &[u8]) -> bool {
 
 fn of_op(op: u32, message: &[u8]) -> (RequestKey, bool) {
     let range_end = if op == OP_PUT { &[] } else { field(message, RANGE_END) };
-    (RequestKey::new(field(message, KEY), range_end), op != OP_RANGE)
+    (
+        RequestKey { is_deletion: op == OP_DELETE, ..RequestKey::new(field(message, KEY), range_end) },
+        op != OP_RANGE,
+    )
 }
 
 fn of_txn(message: &[u8], depth: u8) -> (RequestKey, bool) {

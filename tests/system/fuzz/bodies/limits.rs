@@ -1,17 +1,18 @@
 //! The stored form of limits, and the reports of peers about them.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use api::etcdserverpb::RangeRequest;
 use engine::{Options, OsFile, Store};
 use limiter::{ClientLimit, Limiter, Read, StoredLimit};
 
 const ROLE: &str = "graven-limit:each-child=/a%20/,depth=2,separator=/,read-bytes=10,keys=5,version=1";
+const TEMPORARY_ROLE: &str = "graven-limit:client=a@b,writes=1@1767225600,read-bytes=10@1767229200,version=2";
 
 fn limiter(role: &str, now: Instant) -> Arc<Limiter> {
     let limiter = Arc::<Limiter>::default();
-    limiter.load([&Arc::from(role)].into_iter(), now);
+    limiter.load([&Arc::from(role)].into_iter(), now, Duration::ZERO);
     limiter
 }
 
@@ -38,7 +39,7 @@ fn report() -> Vec<u8> {
 }
 
 pub(super) fn examples() -> Vec<Vec<u8>> {
-    vec![ROLE.into(), report()]
+    vec![ROLE.into(), TEMPORARY_ROLE.into(), report()]
 }
 
 pub(super) fn read(bytes: &[u8]) {
@@ -47,5 +48,6 @@ pub(super) fn read(bytes: &[u8]) {
     let limiter = limiter(if StoredLimit::parse(&role).is_some() { &role } else { ROLE }, now);
     _ = limiter.add_report(bytes, now);
     limiter.sweep(now);
-    assert_eq!(limiter.list(now).len(), 1);
+    assert!(limiter.list(now).len() == 1 || role.contains("@0,"));
+    assert!(limiter.expiries(Duration::MAX).iter().all(|expiry| expiry.remaining_seconds == 0));
 }

@@ -169,7 +169,7 @@ impl Costs {
     fn measure(&mut self, row: &'static str, measure: &str) -> Result<()> {
         let (limiter, role) =
             (Limiter::default(), format!("graven-limit:prefix={OBJECTS},{measure}=9,version=1"));
-        limiter.load([Arc::from(role)].iter(), Instant::now());
+        limiter.load([Arc::from(role)].iter(), Instant::now(), std::time::Duration::ZERO);
         ensure!(limiter.needs_scan(), "the role is not a limit");
         let read = self.count(|machine| {
             Ok(limiter.measure(&machine.state.store().reader(), || ControlFlow::Continue(()))?)

@@ -1,5 +1,7 @@
 //! Limiters over a real store, on a clock that the tests move.
 
+mod dry_runs;
+mod expiry;
 mod reads;
 
 use std::ops::ControlFlow;
@@ -47,7 +49,7 @@ impl Cluster {
             assert!(StoredLimit::parse(&role).is_some(), "{role}");
             policy.roles.insert(role.into(), Arc::default());
         }
-        self.members.iter().for_each(|member| member.load(limit_roles(&policy), self.now));
+        self.members.iter().for_each(|member| member.load(limit_roles(&policy), self.now, Duration::ZERO));
     }
 
     fn tick(&self) {
@@ -413,7 +415,7 @@ fn idle_children_are_forgotten() {
 fn any_prefix_has_a_role_and_invalid_limits_have_none() {
     let target = LimitTarget { name: (0..=255).collect(), ..LimitTarget::default() };
     let limit = Limit::new(Some(&target), &[LimitBound { measure: Measure::Keys.into(), max: 0 }]).unwrap();
-    let stored = StoredLimit::after(None, limit).unwrap();
+    let stored = StoredLimit::next(&[], &limit).unwrap();
     assert_eq!(StoredLimit::parse(&stored.role()), Some(stored));
     for limit in [
         "prefix=/",
@@ -422,6 +424,10 @@ fn any_prefix_has_a_role_and_invalid_limits_have_none() {
         "key=k,keys=1",
         "prefix=/,keys=1,keys=1",
         "prefix=/,new=1",
+        "prefix=/,keys=1@",
+        "prefix=/,keys=1@-5",
+        "prefix=/,keys=1@5@6",
+        "prefix=/,writes=1@5,keys=1",
     ] {
         assert_eq!(StoredLimit::parse(&format!("graven-limit:{limit},version=1")), None, "{limit}");
     }

@@ -6,6 +6,7 @@
 mod rows;
 mod sampler;
 mod slots;
+mod steps;
 #[cfg(test)]
 mod tests;
 

@@ -1,6 +1,8 @@
 //! The `limit` commands: bounds on the space and the rates of prefixes and clients.
 
 mod amount;
+mod dry_run;
+mod members;
 mod rows;
 
 use super::super::client::{CallError, Client, Deadline, Retry};
@@ -16,6 +18,10 @@ use admin_api::gravenpb::{
 };
 pub(super) use rows::{Row, rows, table};
 use serde_json::json;
+use std::time::Duration;
+
+const ID_DIGITS: usize = 12;
+const MAX_DURATION: Duration = Duration::from_secs(365 * 24 * 3600);
 
 pub(super) static LIMIT: Command = Command {
     usage: "limit",
@@ -39,16 +45,22 @@ static SET: Command = Command {
 
 Bytes take a unit, such as 500kB or 2GiB. 0 allows nothing. Deletions, lease renewals and probes always pass.
 A write above a rate is rejected. A read waits for its turn, within its deadline.
+
+With --for, the bounds expire, and any permanent bounds that they replace hold again.
+With --dry-run, nothing changes: the command estimates from the last minute of all members who would be affected.
 ",
-    examples: "  {ctl} limit set /registry/configmaps/ci/cache --exact --write-bytes 100kB
+    examples: "  {ctl} limit set /registry/configmaps/ci/cache --exact --write-bytes 100kB --for 1h
+  {ctl} limit set /registry/configmaps/ci/ --writes 20 --dry-run
   {ctl} limit set /registry/configmaps/ --each child --bytes 50MB --keys 2000 --yes
   {ctl} limit set --client reports --read-bytes 5MB",
     flags: &[
         Flag::new("bytes", Kind::Text(""), "bytes of the keys that exist and their values"),
         CLIENT,
         DEPTH,
+        Flag::new("dry-run", Kind::Bool(false), "only show who would be rejected or delayed"),
         EACH,
         EXACT,
+        Flag::new("for", Kind::Text(""), "time after which the bounds expire, such as 30m or 1h"),
         Flag::new("keys", Kind::Text(""), "number of keys"),
         Flag::new("read-bytes", Kind::Text(""), "bytes read a second"),
         du::SEPARATOR,
@@ -62,16 +74,16 @@ A write above a rate is rejected. A read waits for its turn, within its deadline
 
 static LIST: Command = Command {
     usage: "list",
-    short: "Lists the limits, with what is used and how many requests were rejected",
+    short: "Lists the limits, with what is used, how many requests were rejected, and when they expire",
     arguments: Arguments::Rejected,
     action: Action::Run(list),
     ..Command::EMPTY
 };
 
 static REMOVE: Command = Command {
-    usage: "remove [prefix]",
+    usage: "remove [prefix or ID]",
     short: "Removes all bounds of a target",
-    examples: "  {ctl} limit remove /registry/configmaps/ --each child",
+    examples: "  {ctl} limit remove /registry/configmaps/ --each child\n  {ctl} limit remove a33a819fe68e",
     flags: &[CLIENT, DEPTH, EACH, EXACT, du::SEPARATOR],
     action: Action::Run(remove),
     ..Command::EMPTY
@@ -83,14 +95,37 @@ fn set(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         bounds: bounds(&invocation.flags)?,
         confirmed: invocation.flags.bool("yes"),
     };
+    let seconds = expiry_seconds(&invocation.flags)?;
+    let is_dry_run = invocation.flags.bool("dry-run");
     let session = Session::open(&mut invocation)?;
     let is_json = du::is_json(&session)?;
-    let deadline = session.deadline();
+    if is_dry_run {
+        return dry_run::run(&session, request, is_json);
+    }
+    let (client, deadline) = (&session.client, session.deadline());
     let send = async |channel| {
-        LimitsClient::new(channel).set(session.client.request(request.clone(), deadline)).await
+        let (mut limits, request) = (LimitsClient::new(channel), request.clone());
+        let Some(seconds) = seconds else { return limits.set(client.request(request, deadline)).await };
+        let request = pb::SetExpiringLimitRequest { limit: Some(request), seconds };
+        limits.set_expiring(client.request(request, deadline)).await
     };
-    let response = session.call(Retry::Yes, deadline, send).map_err(explain)?;
-    print(&rows(response.limit.as_slice()), is_json);
+    let response = session.call(Retry::Yes, deadline, send).map_err(|failure| match seconds {
+        Some(_) if is_unimplemented(&failure) => Exit::error(
+            "the server has no limits that expire: it is etcd, a proxy, or an earlier release of Graven. Nothing was set",
+        ),
+        _ => explain(failure),
+    })?;
+    let request = pb::LimitExpiriesRequest { linearizable: true };
+    let expiries = session.run(fetch_expiries(client, request, session.deadline())).map_err(|failure| {
+        Exit::error(format!(
+            "the limit is set, but could not be read back: {}",
+            printable(failure.to_string())
+        ))
+    })?;
+    print(&rows(response.limit.as_slice(), &expiries), is_json);
+    if seconds.is_some() {
+        note_earlier_releases(&session);
+    }
     if response.accepts_unnamed_clients {
         note(
             "this limit is not enforced on this endpoint: clients have names only with authentication or --client-cert-auth",
@@ -102,6 +137,20 @@ fn set(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     Ok(())
 }
 
+/// Such members store a temporary bound, but do not enforce it.
+fn note_earlier_releases(session: &Session) {
+    let ask = async |client: &Client, deadline: Deadline| {
+        let response = call_expiries(client, pb::LimitExpiriesRequest::default(), deadline).await?;
+        Ok((response.header.unwrap_or_default().member_id, ()))
+    };
+    let Ok(all) = members::ask_all(session, Some(members::PROBE_TIMEOUT), ask) else { return };
+    for (name, _) in all.missing.iter().filter(|(_, failure)| is_unimplemented(failure)) {
+        note(&format!(
+            "member {name} does not enforce limits that expire: it is etcd or an earlier release of Graven"
+        ));
+    }
+}
+
 fn list(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let session = Session::open(&mut invocation)?;
     let is_json = du::is_json(&session)?;
@@ -110,26 +159,91 @@ fn list(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 }
 
 fn remove(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    let request = pb::RemoveLimitRequest { target: Some(target(&invocation)?) };
+    let target = target(&invocation)?;
     let session = Session::open(&mut invocation)?;
     let is_json = du::is_json(&session)?;
-    let deadline = session.deadline();
-    let send = async |channel| {
-        LimitsClient::new(channel).remove(session.client.request(request.clone(), deadline)).await
-    };
-    if !session.call(Retry::Yes, deadline, send).map_err(explain)?.removed {
-        return Err(Exit::error("that target has no limit; name it with the same flags as in `limit set`"));
+    let may_be_id = target.scope() == Scope::Prefix
+        && target.name.len() == ID_DIGITS
+        && target.name.iter().all(u8::is_ascii_hexdigit);
+    // A prefix that looks like an ID goes first.
+    if !remove_target(&session, Some(target.clone()))? {
+        if !may_be_id {
+            return Err(Exit::error(
+                "that target has no limit; give the ID of `limit list`, or the same flags as in `limit set`",
+            ));
+        }
+        let limits = session.run(fetch_limits(&session.client, session.deadline())).map_err(explain)?;
+        let limit = limits.into_iter().find(|limit| limit.id.as_bytes().eq_ignore_ascii_case(&target.name));
+        let unknown = || Exit::error("no limit has that ID or prefix; it may have expired. See `limit list`");
+        if !remove_target(&session, limit.ok_or_else(unknown)?.target)? {
+            return Err(unknown());
+        }
     }
     write_out(if is_json { b"{\"removed\":true}\n" } else { b"Limit removed\n" });
     Ok(())
 }
 
+/// Returns whether it had a limit.
+fn remove_target(session: &Session, target: Option<pb::LimitTarget>) -> Result<bool, Exit> {
+    let (request, deadline) = (pb::RemoveLimitRequest { target }, session.deadline());
+    let send = async |channel| {
+        LimitsClient::new(channel).remove(session.client.request(request.clone(), deadline)).await
+    };
+    Ok(session.call(Retry::Yes, deadline, send).map_err(explain)?.removed)
+}
+
 pub(super) async fn fetch(client: &Client, deadline: Deadline) -> Result<Vec<Row>, CallError> {
+    let limits = fetch_limits(client, deadline).await?;
+    if limits.is_empty() {
+        return Ok(Vec::new());
+    }
+    Ok(rows(&limits, &fetch_expiries(client, pb::LimitExpiriesRequest::default(), deadline).await?))
+}
+
+async fn fetch_limits(client: &Client, deadline: Deadline) -> Result<Vec<pb::LimitStatus>, CallError> {
     let send = async |channel| {
         let mut limits = LimitsClient::new(channel).max_decoding_message_size(client.limits().1);
         limits.list(client.request(pb::ListLimitsRequest {}, deadline)).await
     };
-    Ok(rows(&client.call(Retry::Yes, deadline, send).await?.limits))
+    Ok(client.call(Retry::Yes, deadline, send).await?.limits)
+}
+
+/// An earlier release has only permanent limits.
+async fn fetch_expiries(
+    client: &Client,
+    request: pb::LimitExpiriesRequest,
+    deadline: Deadline,
+) -> Result<Vec<pb::LimitExpiry>, CallError> {
+    match call_expiries(client, request, deadline).await {
+        Err(failure) if is_unimplemented(&failure) => Ok(Vec::new()),
+        response => Ok(response?.expiries),
+    }
+}
+
+async fn call_expiries(
+    client: &Client,
+    request: pb::LimitExpiriesRequest,
+    deadline: Deadline,
+) -> Result<pb::LimitExpiriesResponse, CallError> {
+    let send = async |channel| LimitsClient::new(channel).expiries(client.request(request, deadline)).await;
+    client.call(Retry::Yes, deadline, send).await
+}
+
+fn expiry_seconds(flags: &Flags) -> Result<Option<u64>, Exit> {
+    if !flags.is_changed("for") {
+        return Ok(None);
+    }
+    let given = flags.text("for").as_bytes();
+    let duration = text::parse_duration(given).ok().and_then(|nanos| u64::try_from(nanos).ok());
+    match duration.map(Duration::from_nanos) {
+        Some(duration) if (Duration::from_secs(1)..=MAX_DURATION).contains(&duration) => {
+            Ok(Some(duration.as_secs()))
+        }
+        _ => Err(Exit::bad_args(format!(
+            "--for must be a duration from 1s to 8760h, such as 30m or 1h, not {}",
+            text::quote(given)
+        ))),
+    }
 }
 
 fn target(invocation: &Invocation<'_>) -> Result<pb::LimitTarget, Exit> {
@@ -184,6 +298,10 @@ fn print(rows: &[Row], is_json: bool) {
         _ => table(rows).join("\n"),
     };
     write_out(format!("{text}\n").as_bytes());
+}
+
+fn is_unimplemented(failure: &CallError) -> bool {
+    matches!(failure, CallError::Status(status) if status.code == tonic::Code::Unimplemented)
 }
 
 fn explain(failure: CallError) -> Exit {

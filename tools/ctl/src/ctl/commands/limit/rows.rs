@@ -3,10 +3,11 @@
 use super::amount;
 use crate::cli::columns::{align, count};
 use crate::cli::output::printable;
-use admin_api::gravenpb::{LimitStatus, limit_bound::Measure};
+use admin_api::gravenpb::{LimitExpiry, LimitStatus, limit_bound::Measure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
+use std::collections::HashMap;
 
 /// One bound of a limit.
 #[derive(Serialize)]
@@ -24,6 +25,11 @@ pub(crate) struct Row {
     /// The child that `used` is about.
     child: String,
     rejected: u64,
+    /// Seconds since 1970. Like the next two, it is null for a permanent bound.
+    expires_at: Option<u64>,
+    remaining_seconds: Option<u64>,
+    /// The bound that holds after the expiry, if there is one.
+    permanent_max: Option<u64>,
 }
 
 impl Row {
@@ -31,14 +37,25 @@ impl Row {
     pub(crate) fn rank(&self) -> f64 {
         f64::from(self.rejected > 0) + (self.used as f64 / self.max.max(1) as f64).min(1.0)
     }
+
+    fn expiry(&self) -> String {
+        let Some(seconds) = self.remaining_seconds else { return "never".to_owned() };
+        let then = self.permanent_max.map(|max| format!(", then {}", amount::show(self.kind, max)));
+        format!("in {}{}", diagnosis::duration(seconds.saturating_mul(1_000_000)), then.unwrap_or_default())
+    }
 }
 
-pub(crate) fn rows(limits: &[LimitStatus]) -> Vec<Row> {
+pub(crate) fn rows(limits: &[LimitStatus], expiries: &[LimitExpiry]) -> Vec<Row> {
+    let expiries: HashMap<_, _> = expiries
+        .iter()
+        .map(|expiry| ((&expiry.id, expiry.bound.unwrap_or_default().measure), expiry))
+        .collect();
     let mut rows = Vec::new();
     for limit in limits {
         let target = limit.target.clone().unwrap_or_default();
         for usage in &limit.usage {
             let bound = usage.bound.unwrap_or_default();
+            let expiry = expiries.get(&(&limit.id, bound.measure));
             rows.push(Row {
                 id: printable(&limit.id),
                 target: printable(&limit.description),
@@ -51,6 +68,9 @@ pub(crate) fn rows(limits: &[LimitStatus]) -> Vec<Row> {
                 used: usage.used,
                 child: printable(&usage.child),
                 rejected: usage.rejected,
+                expires_at: expiry.map(|expiry| expiry.expires_at),
+                remaining_seconds: expiry.map(|expiry| expiry.remaining_seconds),
+                permanent_max: expiry.and_then(|expiry| expiry.permanent).map(|bound| bound.max),
             });
         }
     }
@@ -67,8 +87,13 @@ pub(crate) fn table(rows: &[Row]) -> Vec<String> {
             count(row.rejected),
             row.measure.to_owned(),
             row.id.clone(),
+            row.expiry(),
             format!("{}{child}", row.target),
         ]
     };
-    align(&["LIMIT", "USED", "REJECTED", "MEASURE", "ID", "TARGET"], 3, rows.iter().map(cells).collect())
+    align(
+        &["LIMIT", "USED", "REJECTED", "MEASURE", "ID", "EXPIRES", "TARGET"],
+        3,
+        rows.iter().map(cells).collect(),
+    )
 }

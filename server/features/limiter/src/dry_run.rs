@@ -1,0 +1,159 @@
+//! Estimates whom a limit would have rejected or delayed, from the sums of past requests.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use admin_api::gravenpb::limit_bound::Measure;
+use admin_api::gravenpb::{LimitBound, LimitUsage, LoadFacts};
+use bytes::Bytes;
+use engine::{Error, View};
+
+use crate::limit::{Limit, MEASURES, RATES};
+use crate::measure::scan;
+use crate::read::PROBE_KEYS;
+use crate::space::size_bounds;
+use crate::target::Target;
+
+const LARGEST_CHILDREN: usize = 100;
+/// The requests of a limited client are summed up to this many slashes, as in `/registry/pods/NAMESPACE/`.
+const CLIENT_DEPTH: usize = 4;
+
+/// The reads or the writes of one client in one place.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Affected {
+    /// A child of the target, or else a prefix or key one level below it.
+    pub prefix: Bytes,
+    /// As in [`LoadFacts`].
+    pub client: String,
+    /// Reads are delayed, and writes are rejected.
+    pub is_read: bool,
+    /// All requests.
+    pub requests: u64,
+    /// Those that the limit would have rejected or delayed.
+    pub affected: u64,
+}
+
+/// The clients whose requests exceed `limit`, most affected first. `steps` are the sums of consecutive periods, oldest
+/// first. Of sizes, this checks only those of single keys.
+///
+/// A rate cannot tell its clients apart, so all requests of a step have the same chance to be rejected.
+pub fn dry_run(limit: &Limit, steps: &[Vec<LoadFacts>], step_seconds: u64) -> Vec<Affected> {
+    let target = &limit.target;
+    let mut rates = BTreeMap::<&[u8], [Rate; RATES]>::new();
+    let mut sums = BTreeMap::<(&[u8], &str, bool), (u64, f64)>::new();
+    for (step, loads) in steps.iter().enumerate() {
+        let mut children = BTreeMap::<&[u8], Vec<&LoadFacts>>::new();
+        for load in loads.iter().filter(|load| target.covers(user_of(load), &load.prefix)) {
+            children.entry(target.child(&load.prefix)).or_default().push(load);
+        }
+        for (child, loads) in children {
+            let mut excess = [0.0; RATES];
+            for (rate, measure) in rates.entry(child).or_default().iter_mut().zip(MEASURES) {
+                let Some(max) = limit.max(measure) else { continue };
+                let (requests, amount) = loads
+                    .iter()
+                    .map(|load| demand(load, measure))
+                    .fold((0.0, 0.0), |sum, one| (sum.0 + one.0 as f64, sum.1 + one.1 as f64));
+                excess[measure as usize] =
+                    rate.excess(max as f64 * step_seconds as f64, step, requests, amount);
+            }
+            let [writes, write_bytes, read_bytes] = excess;
+            for load in loads {
+                let rejected = if is_too_large(limit, load) { 1.0 } else { f64::max(writes, write_bytes) };
+                let reads = demand(load, Measure::ReadBytes).0;
+                for (is_read, requests, share) in [(false, load.writes, rejected), (true, reads, read_bytes)]
+                {
+                    let sum =
+                        sums.entry((place(target, &load.prefix), load.client.as_str(), is_read)).or_default();
+                    *sum = (sum.0.saturating_add(requests), sum.1 + requests as f64 * share);
+                }
+            }
+        }
+    }
+    let affected = sums.into_iter().filter(|(_, (_, affected))| *affected > 0.0);
+    let mut affected: Vec<_> = affected
+        .map(|((prefix, client, is_read), (requests, affected))| Affected {
+            prefix: Bytes::copy_from_slice(prefix),
+            client: client.to_owned(),
+            is_read,
+            requests,
+            affected: (affected.round() as u64).max(1),
+        })
+        .collect();
+    affected.sort_by_key(|one| Reverse(one.affected));
+    affected
+}
+
+/// For each bound on a size, the target or its largest children. `None` if `pause` has ended the scan.
+pub fn largest_sizes(
+    limit: &Limit,
+    view: &View,
+    pause: impl FnMut() -> ControlFlow<()>,
+) -> Result<Option<Vec<LimitUsage>>, Error> {
+    if !limit.bounds_size() {
+        return Ok(Some(Vec::new()));
+    }
+    let Some(sums) = scan(limit, view, pause)? else { return Ok(None) };
+    let (mut sums, mut largest) = (Vec::from_iter(sums), Vec::new());
+    for (measure, max) in size_bounds(limit) {
+        sums.sort_by(|one, other| (other.1.get(measure), &one.0).cmp(&(one.1.get(measure), &other.0)));
+        largest.extend(sums.iter().take(LARGEST_CHILDREN).map(|(child, size)| LimitUsage {
+            bound: Some(LimitBound { measure: measure.into(), max: max.cast_unsigned() }),
+            used: size.get(measure).max(0).cast_unsigned(),
+            child: Bytes::copy_from_slice(child),
+            ..LimitUsage::default()
+        }));
+    }
+    Ok(Some(largest))
+}
+
+/// A `Bucket` in whole steps.
+#[derive(Default)]
+struct Rate {
+    /// What the last admitted request took beyond the allowance.
+    debt: f64,
+    next_step: usize,
+}
+
+impl Rate {
+    /// The share of a step's requests that find nothing left.
+    fn excess(&mut self, allowance: f64, step: usize, requests: f64, amount: f64) -> f64 {
+        let left = allowance - (self.debt - allowance * (step - self.next_step) as f64).max(0.0);
+        let each = amount / requests.max(1.0);
+        let admitted = if left > 0.0 { (left / each).ceil().min(requests) } else { 0.0 };
+        self.debt = (admitted * each - left).max(0.0);
+        self.next_step = step + 1;
+        (requests - admitted) / requests.max(1.0)
+    }
+}
+
+/// The requests that count under a rate, and their amount.
+fn demand(load: &LoadFacts, measure: Measure) -> (u64, u64) {
+    match measure {
+        Measure::Writes => (load.writes, load.writes),
+        Measure::WriteBytes => (load.writes, load.write_bytes),
+        _ if PROBE_KEYS.contains(&&load.prefix[..]) => (0, 0),
+        _ => (load.reads, load.read_bytes),
+    }
+}
+
+fn is_too_large(limit: &Limit, load: &LoadFacts) -> bool {
+    let is_alone = limit.target.is_key() || limit.target.group(&load.prefix).is_none();
+    is_alone && limit.max(Measure::Bytes).is_some_and(|max| load.write_bytes / load.writes.max(1) > max)
+}
+
+fn user_of(load: &LoadFacts) -> &str {
+    let client = load.client.split(" for field manager ").next().unwrap_or_default();
+    client.rsplit_once(" at ").map_or("", |(user, _)| user)
+}
+
+fn place<'k>(target: &Target, key: &'k [u8]) -> &'k [u8] {
+    if target.has_children() {
+        return target.child(key);
+    }
+    let (start, depth) = if target.client().is_some() { (0, CLIENT_DEPTH) } else { (target.name.len(), 1) };
+    let separators = (start..key.len()).filter(|at| key[*at] == b'/');
+    separators.take(depth).last().map_or(key, |at| &key[..=at])
+}

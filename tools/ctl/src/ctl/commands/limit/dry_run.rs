@@ -1,0 +1,171 @@
+//! `limit set --dry-run`: who would be affected by a limit, from the recent requests of all members.
+
+use super::super::super::client::{CallError, Client, Deadline, Retry};
+use super::super::super::exit::Exit;
+use super::super::super::print::write_out;
+use super::super::super::session::Session;
+use super::members::ask_all;
+use super::{amount, explain, is_unimplemented};
+use crate::cli::columns::{align, count};
+use crate::cli::output::printable;
+use admin_api::gravenpb::{self as pb, limit_bound::Measure, limits_client::LimitsClient};
+use limiter::{Affected, Limit};
+use serde_json::json;
+
+const MAX_ROWS: usize = 20;
+const UNSUPPORTED: &str = "it is etcd, a proxy, or an earlier release of Graven";
+
+struct Report {
+    /// The requests are from this many seconds.
+    seconds: u64,
+    /// The requests that the target covers.
+    requests: u64,
+    affected: Vec<Affected>,
+    sizes: Vec<pb::LimitUsage>,
+    risk: String,
+    /// The name of each member whose requests are unknown, and the reason.
+    missing: Vec<(String, String)>,
+}
+
+pub(super) fn run(session: &Session, request: pb::SetLimitRequest, is_json: bool) -> Result<(), Exit> {
+    let limit = Limit::new(request.target.as_ref(), &request.bounds)
+        .map_err(|status| Exit::bad_args(printable(status.message.trim_start_matches("graven: "))))?;
+    let request = pb::DryRunLimitRequest { target: request.target, bounds: request.bounds, with_sizes: true };
+    let first =
+        session.run(call(&session.client, &request, session.deadline())).map_err(
+            |failure| match &failure {
+                _ if is_unimplemented(&failure) => {
+                    Exit::error(format!("the server has no dry run of limits: {UNSUPPORTED}"))
+                }
+                _ => explain(failure),
+            },
+        )?;
+    let request = pb::DryRunLimitRequest { with_sizes: false, ..request };
+    let all = ask_all(session, None, async |client: &Client, deadline: Deadline| {
+        let response = call(client, &request, deadline).await?;
+        Ok((response.header.unwrap_or_default().member_id, response.steps))
+    })?;
+    let steps = merge(all.received.into_values().collect());
+    let reason = |failure: CallError| match is_unimplemented(&failure) {
+        true => UNSUPPORTED.to_owned(),
+        false => printable(failure.to_string()),
+    };
+    let requests = steps.iter().flatten().map(|load| load.reads.saturating_add(load.writes));
+    let report = Report {
+        seconds: first.step_seconds.saturating_mul(steps.len().saturating_sub(1).max(1) as u64),
+        requests: requests.fold(0, u64::saturating_add),
+        affected: limiter::dry_run(&limit, &steps, first.step_seconds),
+        sizes: first.sizes,
+        risk: printable(first.risk.trim_start_matches("graven: ")),
+        missing: all.missing.into_iter().map(|(name, failure)| (name, reason(failure))).collect(),
+    };
+    let text = if is_json { report.json().to_string() } else { report.lines().join("\n") };
+    write_out(format!("{text}\n").as_bytes());
+    Ok(())
+}
+
+async fn call(
+    client: &Client,
+    request: &pb::DryRunLimitRequest,
+    deadline: Deadline,
+) -> Result<pb::DryRunLimitResponse, CallError> {
+    let send = async |channel| {
+        let mut limits = LimitsClient::new(channel).max_decoding_message_size(client.limits().1);
+        limits.dry_run(client.request(request.clone(), deadline)).await
+    };
+    client.call(Retry::Yes, deadline, send).await
+}
+
+/// The steps of all members end now, but a member that has just started has fewer.
+fn merge(members: Vec<Vec<pb::LimitStep>>) -> Vec<Vec<pb::LoadFacts>> {
+    let mut merged = vec![Vec::new(); members.iter().map(Vec::len).max().unwrap_or(0)];
+    for steps in members {
+        merged.iter_mut().rev().zip(steps.into_iter().rev()).for_each(|(all, step)| all.extend(step.loads));
+    }
+    merged
+}
+
+impl Report {
+    fn lines(&self) -> Vec<String> {
+        let recent = format!(
+            "the {} requests that the limit covers in the last {} s",
+            count(self.requests),
+            self.seconds
+        );
+        let mut lines = Vec::new();
+        if self.affected.is_empty() {
+            lines.push(format!("None of {recent} would have exceeded a rate."));
+        } else {
+            lines.push(format!("Of {recent}, about these would have been affected:"));
+            let cells = |one: &Affected| {
+                let effect = if one.is_read { "reads delayed" } else { "writes rejected" };
+                let (client, prefix) = (printable(&one.client), printable(&one.prefix));
+                vec![count(one.affected), count(one.requests), effect.to_owned(), client, prefix]
+            };
+            let rows = self.affected.iter().take(MAX_ROWS).map(cells).collect();
+            lines.extend(align(&["AFFECTED", "OF", "EFFECT", "CLIENT", "KEYS"], 2, rows));
+            if self.affected.len() > MAX_ROWS {
+                lines.push(format!("and {} more; -w json has them all", self.affected.len() - MAX_ROWS));
+            }
+        }
+        for sizes in self.sizes.chunk_by(|one, other| one.bound == other.bound) {
+            let full = sizes.iter().filter(|size| is_full(size)).count();
+            lines.extend(sizes.iter().take(full.clamp(1, MAX_ROWS)).map(size_line));
+            if full > MAX_ROWS {
+                lines.push(format!("At least {} more children could not grow.", full - MAX_ROWS));
+            }
+        }
+        lines.extend(
+            self.missing
+                .iter()
+                .map(|(name, reason)| format!("The requests of member {name} are not included: {reason}.")),
+        );
+        if !self.risk.is_empty() {
+            lines.push(format!("It needs --yes, because {}.", self.risk));
+        }
+        lines.push("Nothing was changed.".to_owned());
+        lines
+    }
+
+    fn json(&self) -> serde_json::Value {
+        let affected = self.affected.iter().map(|one| {
+            let effect = if one.is_read { "delayed" } else { "rejected" };
+            let (client, prefix) = (printable(&one.client), printable(&one.prefix));
+            json!({"effect": effect, "client": client, "prefix": prefix, "requests": one.requests, "affected": one.affected})
+        });
+        let sizes = self.sizes.iter().map(|size| {
+            let bound = size.bound.unwrap_or_default();
+            let (measure, child) = (amount::flag(bound.measure()), printable(&size.child));
+            json!({"measure": measure, "max": bound.max, "used": size.used, "child": child, "is_full": is_full(size)})
+        });
+        let missing = self.missing.iter().map(|(name, reason)| json!({"name": name, "error": reason}));
+        json!({
+            "seconds": self.seconds,
+            "requests": self.requests,
+            "affected": Vec::from_iter(affected),
+            "sizes": Vec::from_iter(sizes),
+            "risk": self.risk,
+            "missing_members": Vec::from_iter(missing),
+        })
+    }
+}
+
+fn is_full(size: &pb::LimitUsage) -> bool {
+    size.used >= size.bound.unwrap_or_default().max
+}
+
+fn size_line(size: &pb::LimitUsage) -> String {
+    let bound = size.bound.unwrap_or_default();
+    let [used, max] = [size.used, bound.max].map(|amount| amount::show(bound.measure(), amount));
+    let (unit, growth) = match bound.measure() {
+        Measure::Keys => (" keys", "new keys"),
+        _ => ("", "writes that add bytes"),
+    };
+    let place = match (size.child.is_empty(), is_full(size)) {
+        (true, _) => "The target".to_owned(),
+        (false, true) => text::quote(&size.child),
+        (false, false) => format!("The largest child, {},", text::quote(&size.child)),
+    };
+    let effect = if is_full(size) { format!(", so {growth} would be rejected") } else { String::new() };
+    format!("{place} has {used} of {max}{unit}{effect}.")
+}
