@@ -10,10 +10,10 @@ pub enum DecodeError {
         /// Such as `aescbc` or `kms`. It has only ASCII letters and digits.
         provider: String,
     },
-    /// The value is neither Kubernetes' protobuf, nor JSON with an `apiVersion` and a `kind`.
+    /// The value is neither Kubernetes' protobuf, nor JSON or CBOR with an `apiVersion` and a `kind`.
     #[error("not a Kubernetes object")]
     NotAnObject,
-    /// The value begins like Kubernetes' protobuf, but is not valid.
+    /// The value begins like Kubernetes' protobuf or CBOR, but is not valid.
     #[error("a malformed Kubernetes object")]
     Malformed,
     /// The value has more nested parts than the decoder accepts.

@@ -22,6 +22,49 @@ pub enum Keys<'k> {
     Prefix(&'k [u8]),
 }
 
+/// The parts of an object's key. A group always has a dot, and a name never has a slash.
+#[derive(Clone, Copy)]
+pub struct ObjectKey<'k> {
+    /// Of the resource, such as `pods` or `example.com/widgets`.
+    pub path: &'k str,
+    /// Empty for a cluster-scoped object.
+    pub namespace: &'k str,
+    /// The object's name.
+    pub name: &'k str,
+}
+
+impl<'k> ObjectKey<'k> {
+    /// `None` if this is not the key of an object below `root`.
+    pub fn parse(root: &[u8], key: &'k [u8]) -> Option<ObjectKey<'k>> {
+        let key = str::from_utf8(key.strip_prefix(root)?).ok()?;
+        let (first, mut rest) = key.split_once('/')?;
+        if first == "services" || first.contains('.') {
+            rest = rest.split_once('/')?.1;
+        }
+        let (namespace, name) = rest.split_once('/').unwrap_or(("", rest));
+        Some(ObjectKey { path: &key[..key.len() - rest.len() - 1], namespace, name })
+    }
+
+    /// As kubectl names it: `pods`, `widgets.example.com`.
+    pub fn resource(&self) -> String {
+        match (self.path, self.path.split_once('/')) {
+            ("services/specs", _) => "services".to_owned(),
+            ("services/endpoints", _) => "endpoints".to_owned(),
+            ("controllers", _) => "replicationcontrollers".to_owned(),
+            ("ingress", _) => "ingresses".to_owned(),
+            ("minions", _) => "nodes".to_owned(),
+            (_, Some((group, plural))) => format!("{plural}.{group}"),
+            (path, None) => path.to_owned(),
+        }
+    }
+
+    /// The release's name and version, if Helm records a release in this object.
+    pub fn helm_release(&self) -> Option<(&'k str, u64)> {
+        let (name, version) = self.name.strip_prefix("sh.helm.release.v1.")?.rsplit_once(".v")?;
+        Some((name, version.parse().ok()?))
+    }
+}
+
 /// Why a limit on these keys can stop the Kubernetes below `root`, which ends with a slash.
 pub fn risk_of_limit(root: &[u8], keys: Keys<'_>) -> Option<&'static str> {
     let (path, is_prefix) = match keys {

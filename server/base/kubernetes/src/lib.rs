@@ -1,14 +1,18 @@
-//! Decodes the values that Kubernetes' API server stores, and prints them as YAML.
+//! Decodes the values that Kubernetes' API server stores, prints them as YAML, and finds the deletions in
+//! their history.
 //!
-//! A value is protobuf in an envelope (built-in kinds), JSON (custom resources), or ciphertext. The first two decode to
-//! the tree that `kubectl get -o json` prints, without what the API server adds when it reads: `resourceVersion`, new
-//! defaults, and the conversion to another version.
+//! A value is protobuf in an envelope (built-in kinds), JSON or CBOR (custom resources), or ciphertext. All but that
+//! decode to the tree that `kubectl get -o json` prints, without what the API server adds when it reads:
+//! `resourceVersion`, new defaults, and the conversion to another version.
 //!
 //! This crate is public only for the other crates of the workspace.
 
 mod budget;
+mod cbor;
 mod deletion;
+mod edit;
 mod error;
+mod finder;
 mod keys;
 mod object;
 mod protobuf;
@@ -19,9 +23,13 @@ mod yaml;
 #[doc(hidden)]
 pub use deletion::deletion_timestamp;
 #[doc(hidden)]
+pub use edit::{with_owners_of, without_owners, without_status};
+#[doc(hidden)]
 pub use error::DecodeError;
 #[doc(hidden)]
-pub use keys::{DEFAULT_ROOT, Keys, SEVERAL_NAMESPACES, risk_of_limit};
+pub use finder::{Change, DeletedKey, Deletion, DeletionId, Detail, Finder, Previous};
+#[doc(hidden)]
+pub use keys::{DEFAULT_ROOT, Keys, ObjectKey, SEVERAL_NAMESPACES, risk_of_limit};
 #[doc(hidden)]
 pub use object::{Object, decode};
 #[doc(hidden)]

@@ -3,11 +3,12 @@
 use serde_json::Value;
 
 use crate::budget::Budget;
+use crate::cbor;
 use crate::error::DecodeError;
 use crate::protobuf;
 use crate::yaml::{self, ManagedFields};
 
-const PROTOBUF_PREFIX: &[u8] = b"k8s\0";
+pub(crate) const PROTOBUF_PREFIX: &[u8] = b"k8s\0";
 /// The provider's name and a colon follow.
 const ENCRYPTED_PREFIX: &[u8] = b"k8s:enc:";
 const MAX_PROVIDER_BYTES: usize = 32;
@@ -29,6 +30,7 @@ pub fn decode(value: &[u8]) -> Result<Object, DecodeError> {
         None if value.trim_ascii_start().starts_with(b"{") => {
             Budget::new().parse_json(value)?.unwrap_or_default()
         }
+        None if value.starts_with(cbor::PREFIX) => cbor::decode(value)?,
         None => Value::Null,
     };
     let object = Object { tree };
@@ -42,6 +44,11 @@ impl Object {
     /// All fields, as in Kubernetes' JSON. An absent field reads as null: `tree()["spec"]["clusterIP"].as_str()`.
     pub fn tree(&self) -> &Value {
         &self.tree
+    }
+
+    /// Like [`Object::tree`].
+    pub fn into_tree(self) -> Value {
+        self.tree
     }
 
     /// The group and the stored version, such as `apps/v1`.

@@ -1,6 +1,8 @@
 use serde_json::{Value, json};
 
-use crate::{DecodeError, ManagedFields, decode};
+use crate::{
+    DecodeError, ManagedFields, decode, deletion_timestamp, with_owners_of, without_owners, without_status,
+};
 
 fn varint(value: u64) -> Vec<u8> {
     if value < 0x80 { vec![value as u8] } else { [vec![value as u8 | 0x80], varint(value >> 7)].concat() }
@@ -89,6 +91,35 @@ fn unknown_fields_are_named_by_their_numbers() {
     let object = decode(&stored("example.com/v9", "Widget", &[message(1, &[text(1, "w")]), spec])).unwrap();
     assert_eq!(object.name(), "w");
     assert_eq!(object.tree()["#2"], json!({"#1": 7, "#2": ["a", "b"], "#4": "/w=="}));
+}
+
+#[test]
+fn cbor_gives_the_same_tree_as_json() {
+    let value =
+        b"\xd9\xd9\xf7\xa4\x44kind\x41K\x4aapiVersion\x62v1\x48metadata\xa1\x51deletionTimestamp\x41t\
+                  \x41x\x86\x19\x01\x00\x21\xf5\xf6\xf9\xbe\x00\xfa\x3f\x00\x00\x00";
+    assert_eq!(decode(value).unwrap().tree()["x"], json!([256, -2, true, null, -1.5, 0.5]));
+    assert_eq!(deletion_timestamp(value), Some(b"t".to_vec()));
+    for length in 3..value.len() {
+        assert_eq!(decode(&value[..length]), Err(DecodeError::Malformed), "{length}");
+    }
+    assert_eq!(decode(&[&value[..3], &[0x81; 100_000]].concat()), Err(DecodeError::TooComplex));
+}
+
+#[test]
+fn owners_are_removed_and_put_back_and_the_status_is_removed() {
+    let owner = message(13, &[text(4, &"u".repeat(200))]);
+    let metadata = message(1, &[text(1, "web"), owner.clone(), owner, text(14, "finalizer")]);
+    let protobuf = stored("v1", "Pod", &[metadata, message(3, &[text(1, "Running")])]);
+    for value in [decode(&protobuf).unwrap().tree().to_string().into_bytes(), protobuf] {
+        let orphan = without_owners(&value).unwrap();
+        assert_eq!(
+            decode(&orphan).unwrap().tree()["metadata"],
+            json!({"name": "web", "finalizers": ["finalizer"]})
+        );
+        assert_eq!(with_owners_of(&orphan, &value).unwrap(), value);
+        assert!(decode(&without_status(&value).unwrap()).unwrap().tree()["status"].is_null());
+    }
 }
 
 #[test]

@@ -1,0 +1,168 @@
+use std::collections::HashMap;
+
+use serde_json::{Value, json};
+
+use super::*;
+
+/// Paths are below `/r/`. An object's UID is its path.
+struct History {
+    finder: Finder,
+    keys: HashMap<String, (Vec<u8>, i64)>,
+    revision: i64,
+    time_ms: i64,
+}
+
+impl History {
+    fn new() -> History {
+        History { finder: Finder::new(b"/r/", Detail::Full), keys: HashMap::new(), revision: 1, time_ms: 0 }
+    }
+
+    fn write(&mut self, paths: &[&str], value: Option<Vec<u8>>) {
+        (self.revision, self.time_ms) = (self.revision + 1, self.time_ms + 10);
+        let old: Vec<_> = paths.iter().map(|path| (format!("/r/{path}"), self.keys.remove(*path))).collect();
+        let changes = old.iter().map(|(key, previous)| Change {
+            key: key.as_bytes(),
+            value: value.as_deref(),
+            previous: previous.as_ref().map(|(value, mod_revision)| Previous {
+                value,
+                lease: key.contains("/events/").into(),
+                mod_revision: *mod_revision,
+            }),
+        });
+        self.finder.add(self.revision, Some(self.time_ms), &changes.collect::<Vec<_>>());
+        self.keys.extend(value.map(|value| (paths[0].to_owned(), (value, self.revision))));
+    }
+
+    fn put(&mut self, path: &str, mut metadata: Value) {
+        metadata["uid"] = path.into();
+        let object = json!({ "apiVersion": "v1", "kind": "K", "metadata": metadata });
+        self.write(&[path], Some(object.to_string().into()));
+    }
+
+    fn create(&mut self, paths: &[&str], metadata: &Value) {
+        paths.iter().for_each(|path| self.put(path, metadata.clone()));
+    }
+
+    fn terminate(&mut self, path: &str) {
+        self.put(path, json!({ "deletionTimestamp": "2026-01-31T14:05:00Z" }));
+    }
+
+    fn remove(&mut self, paths: &[&str]) {
+        paths.iter().for_each(|path| self.write(&[path], None));
+    }
+
+    fn list(self) -> Vec<String> {
+        let line = |one: &Deletion| {
+            let state = [(one.is_recreated, ", back"), (one.is_partial, ", partial")];
+            let state: String = state.iter().filter(|(is, _)| *is).map(|(_, text)| *text).collect();
+            format!("{}: {}{state}", one.title(), one.keys)
+        };
+        self.finder.finish().iter().map(line).collect()
+    }
+}
+
+fn owned_by(path: &str) -> Value {
+    json!({ "ownerReferences": [{ "uid": path }] })
+}
+
+#[test]
+fn interleaved_deletions_are_told_apart_and_routine_ones_are_left_out() {
+    let (mut history, crd) = (History::new(), "apiextensions.k8s.io/customresourcedefinitions/widgets.x.io");
+    let [claim, record] = ["persistentvolumeclaims/c/data", "secrets/d/sh.helm.release.v1.app.v2"];
+    let plain = ["namespaces/a", "configmaps/a/x", "deployments/b/web", crd, "x.io/widgets/b/w", claim];
+    history.create(&plain, &json!({}));
+    history.create(&["events/b/e", "leases/b/l", "services/endpoints/d/app"], &json!({}));
+    history.create(&["replicasets/b/web-1"], &owned_by("deployments/b/web"));
+    history.create(&["pods/b/old", "pods/b/new"], &owned_by("replicasets/b/web-1"));
+    let release = json!({ "meta.helm.sh/release-name": "app", "meta.helm.sh/release-namespace": "d" });
+    history.create(&["services/specs/d/app", "clusterroles/app"], &json!({ "annotations": release }));
+    history.create(
+        &["configmaps/e/x", "clusterroles/e"],
+        &json!({ "creationTimestamp": "2026-01-31T14:05:00Z" }),
+    );
+    history.write(&[record], Some(b"k8s:enc:x".into()));
+
+    history.remove(&["pods/b/old", "events/b/e", "leases/b/l"]);
+    ["namespaces/a", crd, claim].into_iter().for_each(|path| history.terminate(path));
+    history.remove(&["deployments/b/web", "services/specs/d/app", "configmaps/e/x", "x.io/widgets/b/w"]);
+    history.remove(&["clusterroles/app", "clusterroles/e", "services/endpoints/d/app"]);
+    history.time_ms += 30_000;
+    history.remove(&[
+        "replicasets/b/web-1",
+        "configmaps/a/x",
+        "pods/b/new",
+        record,
+        crd,
+        claim,
+        "namespaces/a",
+    ]);
+    history.put(claim, json!({}));
+    let expected = [
+        "namespace a: 2",
+        "crd/widgets.x.io: 2",
+        "c/persistentvolumeclaims/data: 1, back",
+        "b/deployments/web: 3",
+        "Helm release d/app: 4",
+        "e/configmaps/x, clusterroles/e: 2",
+    ];
+    assert_eq!(history.list(), expected);
+}
+
+#[test]
+fn a_namespace_takes_in_what_has_just_emptied_it_and_keeps_later_writes() {
+    let mut history = History::new();
+    let paths = ["secrets/a/old", "secrets/a/one", "secrets/a/two", "secrets/a/three", "namespaces/a"];
+    history.create(&paths, &json!({}));
+    for (path, pause_ms) in paths.iter().zip([61_000, 20_000, 20_000]) {
+        history.remove(&[path]);
+        history.time_ms += pause_ms;
+    }
+    history.put("secrets/a/three", json!({ "name": "changed" }));
+    history.terminate("namespaces/a");
+    history.remove(&paths[3..]);
+    let [old, emptied] = &history.finder.finish()[..] else { panic!("not two deletions") };
+    assert_eq!((old.keys, emptied.keys, emptied.id.revision, emptied.kind()), (1, 4, 8, "namespace"));
+    let changed = emptied.objects.iter().filter(|object| object.value.is_some());
+    assert_eq!(Vec::from_iter(changed.map(|object| &object.key[..])), [b"/r/secrets/a/three"]);
+}
+
+#[test]
+fn what_follows_an_undo_is_not_part_of_the_deletion() {
+    let mut history = History::new();
+    for _ in 0..2 {
+        history.put("deployments/a/web", json!({}));
+        history.create(&["pods/a/one", "pods/a/two"], &owned_by("deployments/a/web"));
+        history.remove(&["pods/a/one", "deployments/a/web", "pods/a/two"]);
+    }
+    history.terminate("namespaces/b");
+    history.remove(&["namespaces/b"]);
+    assert_eq!(
+        history.list(),
+        ["a/deployments/web: 2, back", "a/deployments/web: 2", "namespace b: 1, partial"]
+    );
+}
+
+#[test]
+fn keys_of_one_revision_are_a_prefix_unless_they_expire() {
+    let mut history = History::new();
+    let paths = ["pods/a/x", "pods/b/y", "events/a/x", "events/a/y", "plain"];
+    history.create(&paths, &json!({}));
+    history.write(&paths[..2], None);
+    history.write(&paths[2..4], None);
+    // A clock that goes back does not shorten the next pause.
+    history.time_ms -= 100_000;
+    history.put("other", json!({}));
+    history.time_ms += 2_000;
+    history.remove(&["plain"]);
+    assert_eq!(history.list(), ["keys below /r/pods/: 2", "key /r/plain: 1"]);
+}
+
+#[test]
+fn an_id_is_stable_and_strictly_parsed() {
+    let id = DeletionId::new(48_212, b"/registry/namespaces/shop");
+    assert_eq!(id.to_string(), "48212-c383");
+    assert_eq!(id.to_string().parse(), Ok(id));
+    for text in ["", "48212", "48212-3fa", "-1-3fa9", "0-3fa9", "1e3-3fa9", "48212-3fag"] {
+        assert!(text.parse::<DeletionId>().is_err(), "{text}");
+    }
+}
