@@ -44,19 +44,15 @@ impl Header {
     #[inline]
     pub fn encode(&self) -> EncodedHeader {
         let (mut bytes, mut end) = ([0; MAX_BYTES], FIELDS_START);
-        for (field, mut value) in (1_u8..).zip(self.values()) {
+        for (field, value) in (1_u8..).zip(self.values()) {
             if value == 0 {
                 continue;
             }
             bytes[end] = field << 3;
-            end += 1;
-            while value >= 0x80 {
-                bytes[end] = value as u8 | 0x80;
-                value >>= 7;
-                end += 1;
-            }
-            bytes[end] = value as u8;
-            end += 1;
+            bytes[end + 1..end + 9].copy_from_slice(&low_varint_bytes(value));
+            bytes[end + 9..end + 11].copy_from_slice(&[(value >> 56) as u8 | 0x80, 1]);
+            end += 1 + encoded_len_varint(value);
+            bytes[end - 1] &= 0x7f;
         }
         bytes[PREFIX_BYTES - 1] = (end - PREFIX_BYTES) as u8;
         bytes[PREFIX_BYTES] = KEY;
@@ -68,6 +64,16 @@ impl Header {
     fn values(&self) -> [u64; 4] {
         [self.cluster_id, self.member_id, self.revision.cast_unsigned(), self.raft_term]
     }
+}
+
+/// The low 56 bits in groups of seven, each with a continuation bit. A loop over the bytes of the two ids took longer
+/// than the rest of a small response.
+#[inline]
+fn low_varint_bytes(value: u64) -> [u8; 8] {
+    let halves = (value & 0x0fff_ffff) | ((value & 0x00ff_ffff_f000_0000) << 4);
+    let quarters = (halves & 0x0000_3fff_0000_3fff) | ((halves & 0x0fff_c000_0fff_c000) << 2);
+    let eighths = (quarters & 0x007f_007f_007f_007f) | ((quarters & 0x3f80_3f80_3f80_3f80) << 1);
+    (eighths | 0x8080_8080_8080_8080).to_le_bytes()
 }
 
 impl EncodedHeader {

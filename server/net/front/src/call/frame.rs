@@ -234,7 +234,7 @@ mod tests {
     fn a_header_is_encoded_as_prost_does() {
         use api::etcdserverpb::{PutResponse, ResponseHeader};
 
-        let values = [0, 1, 127, 128, 1 << 56, 1 << 63, u64::MAX];
+        let values = [0, 1, 127, 128, 0x1234_5678_9abc_def0, 1 << 56, 1 << 63, u64::MAX];
         for number in 0..values.len().pow(4) {
             let [cluster_id, member_id, revision, raft_term] =
                 [0, 1, 2, 3].map(|digit| values[number / values.len().pow(digit) % values.len()]);
