@@ -30,7 +30,10 @@ pub(super) fn deliver(
         if !watcher.synced || revision < watcher.next {
             continue;
         }
-        if !out.ready() || !encode_events(hub, &delivery, watcher, &view, &mut events, out.buffer())? {
+        let small = delivery.only_event().and_then(|at| delivery.batch.small_change(at, watcher));
+        let can_send = out.ready()
+            && (small.is_some() || encode_events(hub, &delivery, watcher, &view, &mut events, out.buffer())?);
+        if !can_send {
             watcher.synced = false;
             watcher.next = revision;
             stream.unsynced.insert(watch_id);
@@ -38,8 +41,11 @@ pub(super) fn deliver(
             continue;
         }
         let header = (hub.header)(revision);
-        sent += events.len();
-        if events.len() == 1 {
+        sent += small.map_or(events.len(), |_| 1);
+        if let Some(change) = small {
+            let frame = response::with_change(&header, watch_id, change, out.buffer());
+            out.send(frame);
+        } else if events.len() == 1 {
             let frame = response::with_event(&header, watch_id, events.swap_remove(0), out.buffer());
             out.send(frame);
         } else {

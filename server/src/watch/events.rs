@@ -1,4 +1,4 @@
-//! Events from apply to the watchers. A loop encodes an event once, and shares it among its watchers.
+//! Events from apply to the watchers. A loop encodes a large event once, and shares it among its watchers.
 
 use std::sync::{Arc, OnceLock};
 
@@ -7,6 +7,8 @@ use engine::{Change, ChangeKind, ChangeRef, Contents, StoredRecord, View};
 use prost::Message;
 use state::wire;
 
+use super::watcher::Watcher;
+
 const EVENTS_FIELD: u32 = 11; // WatchResponse.events
 const TYPE_FIELD: u32 = 1; // Event.type
 const KV_FIELD: u32 = 2; // Event.kv
@@ -14,6 +16,9 @@ const PREV_KV_FIELD: u32 = 3; // Event.prev_kv
 
 /// A larger event gets an allocation of its own, instead of a part of the loop's arena.
 const MAX_IN_ARENA_BYTES: usize = 2 << 10;
+
+/// The event of a larger record is shared among its watchers.
+const MAX_UNSHARED_BYTES: usize = 1 << 10;
 
 /// The events of one applied batch, in revision order.
 #[derive(Debug)]
@@ -68,6 +73,13 @@ impl LoopBatch {
 
     pub(super) fn changes(&self) -> &[Change] {
         self.shared.changes()
+    }
+
+    /// The change, if its event is small and has no previous key-value.
+    pub(super) fn small_change(&self, at: u32, watcher: &Watcher) -> Option<&Change> {
+        let change = &self.changes()[at as usize];
+        let has_previous = watcher.previous && change.prev.is_some();
+        (!has_previous && change.record.len() <= MAX_UNSHARED_BYTES).then_some(change)
     }
 
     /// The event as a field of WatchResponse, tag and length included.
@@ -127,8 +139,13 @@ fn encode_change(change: &Change, previous: Option<&[u8]>, arena: &mut BytesMut)
         return encode(delete, &change.record, previous);
     }
     arena.clear();
-    append(delete, &change.record, previous, arena);
+    append_change(change, previous, arena);
     arena.split().freeze()
+}
+
+/// Appends the event as a field of WatchResponse.
+pub(super) fn append_change(change: &Change, previous: Option<&[u8]>, out: &mut BytesMut) {
+    append(change.kind == ChangeKind::Delete, &change.record, previous, out);
 }
 
 /// An event in the history, which is neither copied nor decompressed before it is encoded.

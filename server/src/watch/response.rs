@@ -2,14 +2,17 @@
 
 use api::etcdserverpb::{ResponseHeader, WatchResponse};
 use bytes::{BufMut, Bytes, BytesMut};
-use front::grpc::{Frame, StreamOut};
+use engine::Change;
+use front::grpc::{Frame, FrameBuilder, StreamOut};
 use prost::Message;
+use state::kv::range::append_header;
 use state::wire;
+
+use super::events::append_change;
 
 /// Watch id of a response that belongs to no watcher.
 pub(super) const NO_WATCHER: i64 = -1;
 
-const HEADER_FIELD: u32 = 1;
 const WATCH_ID_FIELD: u32 = 2;
 const FRAGMENT_FIELD: [u8; 2] = [7 << 3, 1];
 
@@ -30,17 +33,34 @@ pub(super) fn send_events(
     frames.into_iter().for_each(|frame| out.send(frame));
 }
 
-/// The usual response, without an allocation.
+/// A response with one encoded event, which it shares.
 pub(super) fn with_event(
     header: &ResponseHeader,
     watch_id: i64,
     event: Bytes,
     buffer: &mut BytesMut,
 ) -> Frame {
+    begin(header, watch_id, buffer).finish_with(event)
+}
+
+/// The usual response. A small event is cheaper to encode for each watcher than to share.
+pub(super) fn with_change(
+    header: &ResponseHeader,
+    watch_id: i64,
+    change: &Change,
+    buffer: &mut BytesMut,
+) -> Frame {
+    let mut frame = begin(header, watch_id, buffer);
+    append_change(change, None, frame.buffer());
+    frame.finish()
+}
+
+#[inline]
+fn begin<'b>(header: &ResponseHeader, watch_id: i64, buffer: &'b mut BytesMut) -> FrameBuilder<'b> {
     let mut frame = Frame::build(buffer);
-    wire::message(frame.buffer(), HEADER_FIELD, header);
+    append_header(header, frame.buffer());
     wire::int64(frame.buffer(), WATCH_ID_FIELD, watch_id);
-    frame.finish_with(event)
+    frame
 }
 
 /// Sends a response with events, each already a tagged field. With a `limit` it is split into fragments.

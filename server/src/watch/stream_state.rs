@@ -46,6 +46,11 @@ pub(super) struct Delivery {
 }
 
 impl Delivery {
+    /// The position of the event in the batch, unless there are several.
+    pub(super) fn only_event(&self) -> Option<u32> {
+        self.more.is_empty().then_some(self.first)
+    }
+
     /// The positions of the events in the batch.
     pub(super) fn events(&self) -> impl Iterator<Item = u32> {
         std::iter::once(self.first).chain(self.more.iter().copied())

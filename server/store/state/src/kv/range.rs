@@ -49,8 +49,7 @@ pub fn append_within(
     if at < view.revision() && !request.range_end.is_empty() {
         allowance.scan()?;
     }
-    let ResponseHeader { cluster_id, member_id, revision, raft_term } = *header;
-    out.extend_from_slice(&Header { cluster_id, member_id, revision, raft_term }.encode());
+    append_header(header, out);
     let summary = if request.count_only {
         RangeSummary { more: false, count: count(view, request, at)? }
     } else if is_in_key_order(request) {
@@ -60,6 +59,14 @@ pub fn append_within(
     };
     summary.append(out);
     Ok(())
+}
+
+/// Appends the first field of any response.
+#[doc(hidden)]
+#[inline]
+pub fn append_header(header: &ResponseHeader, out: &mut BytesMut) {
+    let ResponseHeader { cluster_id, member_id, revision, raft_term } = *header;
+    out.extend_from_slice(&Header { cluster_id, member_id, revision, raft_term }.encode());
 }
 
 /// The revision to read at. 0 and below mean the current revision.
@@ -83,6 +90,7 @@ pub struct RangeSummary {
 
 impl RangeSummary {
     /// Appends these fields to a `RangeResponse`.
+    #[inline]
     pub fn append(self, out: &mut BytesMut) {
         wire::bool(out, MORE, self.more);
         wire::int64(out, COUNT, self.count);
@@ -93,6 +101,7 @@ fn count(view: Contents<'_>, request: &RangeRequest, at: i64) -> Result<i64, Fai
     Ok(view.count(&range_of(request), at)?.cast_signed())
 }
 
+#[inline]
 fn append_in_key_order(
     view: Contents<'_>,
     request: &RangeRequest,
