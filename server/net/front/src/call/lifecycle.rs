@@ -25,7 +25,7 @@ use super::inbox::WakeTarget;
 use super::metadata::Metadata;
 use super::method::Method;
 use super::observer::{ConnectionObserver, NewConnection, OnResponse};
-use super::service::{Call, CallId, Outcome, Stream, StreamOut, StreamState, StreamWaker};
+use super::service::{Call, CallId, Outcome, Stream, StreamOut, StreamState, StreamWaker, Timeout};
 use super::timer::CallTimer;
 use crate::net::{LocalAddress, Origin};
 use grpc::{Code, Status};
@@ -87,6 +87,7 @@ impl ActiveCall {
         }
     }
 
+    #[inline]
     pub(crate) fn end(&self, event_loop: &EventLoop, status: &Status, now: Instant) {
         if self.has_metrics {
             event_loop.grpc_counters().handled(self.method, status.code, self.started_at);
@@ -98,9 +99,7 @@ impl ActiveCall {
             }
         }
         if let Some(span) = &self.span {
-            let code = Value::Text(status.code.canonical_name().to_owned());
-            let failure = is_server_error(status.code).then(|| Failure(status.message.to_string()));
-            span.end(vec![("rpc.response.status_code", code)], failure);
+            end_span(span, status);
         }
     }
 }
@@ -130,6 +129,14 @@ pub(crate) struct Expiry {
 }
 
 impl Expiry {
+    /// At the service's timeout or the client's deadline, whichever is earlier.
+    #[inline]
+    pub(crate) fn new(timeout: Timeout, deadline: Option<Instant>, now: Instant) -> Expiry {
+        let mut expiry = Expiry { at: now, status: timeout.late, limit: timeout.limit, deadline };
+        expiry.start(now);
+        expiry
+    }
+
     /// Call this at `at`. If the service still works on the call, moves `at` and returns true.
     pub(crate) fn extend(&mut self, event_loop: &EventLoop, id: CallId, now: Instant) -> bool {
         if self.deadline == Some(self.at) || !event_loop.services.is_running(id) {
@@ -139,6 +146,7 @@ impl Expiry {
         true
     }
 
+    #[inline]
     fn start(&mut self, now: Instant) {
         self.at = now + self.limit;
         if let Some(deadline) = self.deadline.filter(|deadline| *deadline < self.at) {
@@ -148,19 +156,21 @@ impl Expiry {
 }
 
 impl Dispatch<'_> {
-    /// Runs a unary call. If it stays pending, it expires at the service's timeout or the client's deadline, whichever is
-    /// earlier.
+    /// Runs a unary call.
     #[inline]
     pub(crate) fn unary(self, request: Bytes, alone: bool, timer: &CallTimer) -> UnaryOutcome {
-        let timeout = match self.with_call(alone, timer, |call| self.event_loop.services.unary(call, request))
-        {
-            Outcome::Ready(response) => return UnaryOutcome::Ready(response),
-            Outcome::Pending(timeout) => timeout,
-        };
-        let (limit, deadline) = (timeout.limit, self.metadata.deadline);
-        let mut expiry = Expiry { at: self.now, status: timeout.late, limit, deadline };
-        expiry.start(self.now);
-        UnaryOutcome::Pending(expiry)
+        match self.run_unary(request, alone, timer) {
+            Outcome::Ready(response) => UnaryOutcome::Ready(response),
+            Outcome::Pending(timeout) => {
+                UnaryOutcome::Pending(Expiry::new(timeout, self.metadata.deadline, self.now))
+            }
+        }
+    }
+
+    /// Like `unary`, but does not move the result. The caller makes the [`Expiry`].
+    #[inline(always)]
+    pub(crate) fn run_unary(&self, request: Bytes, alone: bool, timer: &CallTimer) -> Outcome {
+        self.with_call(alone, timer, |call| self.event_loop.services.unary(call, request))
     }
 
     pub(crate) fn open_stream(self) -> Result<StreamHandler, Status> {
@@ -172,7 +182,7 @@ impl Dispatch<'_> {
         Ok(StreamHandler { stream, target })
     }
 
-    #[inline]
+    #[inline(always)]
     fn with_call<R>(&self, alone: bool, timer: &CallTimer, run: impl FnOnce(Call<'_>) -> R) -> R {
         let Dispatch { event_loop, origin, method, id, metadata, now } = *self;
         let (common_name, address) =
@@ -263,6 +273,13 @@ pub(crate) fn start_span(
         }
         (name, attributes)
     })
+}
+
+#[cold]
+fn end_span(span: &Span, status: &Status) {
+    let code = Value::Text(status.code.canonical_name().to_owned());
+    let failure = is_server_error(status.code).then(|| Failure(status.message.to_string()));
+    span.end(vec![("rpc.response.status_code", code)], failure);
 }
 
 /// Whether the code means a server error, which marks the span as failed.

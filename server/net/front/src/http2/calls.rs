@@ -182,7 +182,6 @@ impl Connection {
     }
 
     /// Handles a result that was sent through `Completions`.
-    #[inline]
     pub(super) fn on_completion(&mut self, id: CallId, result: Result<Frame, Status>) {
         let Some(Slot { stream, state, .. }) = self.slots.take_by_id(id) else { return };
         let key = CallKey { stream, id };
@@ -287,7 +286,7 @@ impl Connection {
     }
 
     /// Keeps a call that has not ended, and schedules its timeout.
-    #[inline]
+    #[inline(always)]
     pub(super) fn put(&mut self, key: CallKey, state: State) {
         if let Some(due) = state.due() {
             self.timeouts.schedule(due);

@@ -22,7 +22,7 @@ use super::slots::Slots;
 use super::socket::{Buffers, SharedBuffers, Socket};
 use super::timeouts::{SHUTDOWN_GRACE, Timeouts};
 use super::turn::TimeSlice;
-use crate::call::{EventLoop, Mailbox, Options, RequestBytes, UnsentBytes};
+use crate::call::{EventLoop, Mailbox, Options, RequestBytes, Status, UnsentBytes};
 use crate::net::{NetStream, Origin};
 
 /// Serves one connection until it closes. `first` holds the bytes already read, starting with the preface.
@@ -184,9 +184,12 @@ impl Connection {
         self.turn.timed_until = None;
         // Only `EventLoop::deliver` adds completions, so none can arrive meanwhile.
         let mut completions = self.mailbox.completions.take();
-        for (id, result) in completions.drain(..) {
-            self.on_completion(id, result);
+        for (id, result) in &mut completions {
+            if !result.as_ref().is_ok_and(|frame| self.complete_at_once(*id, frame)) {
+                self.on_completion(*id, std::mem::replace(result, Err(Status::OK)));
+            }
         }
+        completions.clear();
         self.mailbox.completions.replace(completions);
     }
 

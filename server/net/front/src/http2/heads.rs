@@ -1,7 +1,7 @@
 //! The request headers that a connection's calls share. A client sends the same ones with nearly every call of a method,
 //! so a call allocates nothing for them.
 
-use std::cell::RefCell;
+use std::cell::{Ref, RefCell};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -142,17 +142,16 @@ impl Request {
         Request { head, deadline: timeout.map(|timeout| now + timeout), span }
     }
 
+    /// The call's metadata. That of a traced call is a copy, which `traced` holds.
     #[inline]
-    pub(super) fn with_metadata<R>(&self, run: impl FnOnce(&Metadata) -> R) -> R {
-        let mut shared = self.head.metadata.borrow_mut();
-        let own;
-        shared.deadline = self.deadline;
-        run(match &self.span {
-            None => &shared,
-            Some(span) => {
-                own = Metadata { span: Some(span.clone()), ..shared.clone() };
-                &own
-            }
-        })
+    pub(super) fn metadata<'r>(
+        &'r self,
+        traced: &'r mut Option<Box<RefCell<Metadata>>>,
+    ) -> Ref<'r, Metadata> {
+        let shared = &self.head.metadata;
+        shared.borrow_mut().deadline = self.deadline;
+        let Some(span) = &self.span else { return shared.borrow() };
+        let own = Metadata { span: Some(span.clone()), ..shared.borrow().clone() };
+        RefCell::borrow(traced.insert(Box::new(RefCell::new(own))))
     }
 }

@@ -43,6 +43,7 @@ pub(super) struct Pending {
 
 impl State {
     /// The call's next timeout.
+    #[inline]
     pub(super) fn due(&self) -> Option<Instant> {
         match self {
             State::Reading(reading) => reading.request.deadline,
@@ -53,6 +54,7 @@ impl State {
     }
 
     /// The memory that the call holds for its request's headers and unhandled bytes.
+    #[inline]
     pub(super) fn request_bytes(&self) -> usize {
         match self {
             State::Reading(reading) => {
@@ -82,7 +84,7 @@ pub(super) struct Slots {
 }
 
 impl Slots {
-    #[inline]
+    #[inline(always)]
     pub(super) fn put(&mut self, call: Slot) {
         let index = call.stream.slot() as usize;
         if self.slots.len() <= index {
@@ -90,8 +92,29 @@ impl Slots {
         }
         self.occupied += 1;
         self.request_bytes += call.state.request_bytes();
-        let previous = self.slots[index].replace(call);
-        assert!(previous.is_none(), "a call ends no later than its stream");
+        let place = &mut self.slots[index];
+        assert!(place.is_none(), "a call ends no later than its stream");
+        *place = Some(call);
+    }
+
+    /// The unary call that waits for this completion.
+    #[inline]
+    pub(super) fn pending(&self, id: CallId) -> Option<(StreamKey, &Pending)> {
+        match self.at(id.slot)? {
+            Slot { stream, generation, state: State::Pending(pending) } if *generation == id.generation => {
+                Some((*stream, pending))
+            }
+            _ => None,
+        }
+    }
+
+    /// Drops the call of an occupied slot in place.
+    #[inline]
+    pub(super) fn remove(&mut self, stream: StreamKey) {
+        let place = &mut self.slots[stream.slot() as usize];
+        self.request_bytes -= place.as_ref().expect("the slot is occupied").state.request_bytes();
+        self.occupied -= 1;
+        *place = None;
     }
 
     #[inline]

@@ -63,10 +63,12 @@ impl Connection {
         if event_loop.is_stopping_for(method) {
             return self.reject(key.stream, &request.head, &STOPPED);
         }
-        let (active, opened) = request.with_metadata(|metadata| {
-            let call = Dispatch { event_loop, origin, method, id: key.id, metadata, now };
+        let (active, opened) = {
+            let mut traced = None;
+            let metadata = request.metadata(&mut traced);
+            let call = Dispatch { event_loop, origin, method, id: key.id, metadata: &metadata, now };
             (ActiveCall::start(&call, &self.mailbox), call.open_stream())
-        });
+        };
         self.turn.read_clock();
         let handler = match opened {
             Ok(handler) => handler,

@@ -1,14 +1,16 @@
 //! Unary calls over HTTP/2.
 
 use bytes::Bytes;
-use http2::server::StreamKey;
+use http2::server::{Connection as Protocol, StreamKey};
 
 use super::calls::CallKey;
 use super::connection::Connection;
 use super::heads::{Head, Request};
 use super::response;
 use super::slots::{Pending, Reading, State};
-use crate::call::{ActiveCall, CallTimer, Code, Dispatch, Frame, PREFIX_BYTES, Status, UnaryOutcome};
+use crate::call::{
+    ActiveCall, CallId, CallTimer, Code, Dispatch, Expiry, Frame, Outcome, PREFIX_BYTES, Status,
+};
 
 /// The client ended its side without a complete message. grpc-go returns its reader's error.
 pub(super) const NO_MESSAGE: Status = Status::fixed(Code::Unknown, "EOF");
@@ -48,13 +50,14 @@ impl Connection {
             event_loop.begin_batch(self.turn.latest());
         }
         let timer = CallTimer::after(self.turn.timed_until);
-        let (active, outcome) = request.with_metadata(|metadata| {
-            let call = Dispatch { event_loop, origin, method, id: key.id, metadata, now };
-            let active = ActiveCall::start(&call, &self.mailbox);
-            active.count_request(event_loop, &message);
-            (active, call.unary(message, alone, &timer))
-        });
-        let is_pending = matches!(outcome, UnaryOutcome::Pending(_));
+        let mut traced = None;
+        let metadata = request.metadata(&mut traced);
+        let call = Dispatch { event_loop, origin, method, id: key.id, metadata: &metadata, now };
+        let active = ActiveCall::start(&call, &self.mailbox);
+        active.count_request(event_loop, &message);
+        let outcome = call.run_unary(message, alone, &timer);
+        drop(metadata);
+        let is_pending = matches!(outcome, Outcome::Pending(_));
         event_loop.single_client.record_call(connection, is_only_call && is_pending);
         event_loop.record_outcome(method, is_pending);
         match timer.ended() {
@@ -62,38 +65,44 @@ impl Connection {
             None if is_pending => self.turn.count_queued_call(),
             None => self.turn.read_clock(),
         }
+        if let Outcome::Ready(Ok(frame)) = &outcome
+            && send_at_once(&mut self.protocol, key.stream, &request.head, frame)
+        {
+            return self.record_success(&active, frame);
+        }
         match outcome {
-            UnaryOutcome::Ready(result) => self.respond(key, active, &request.head, result),
-            UnaryOutcome::Pending(expiry) => {
+            Outcome::Ready(result) => self.respond(key, active, &request.head, result),
+            Outcome::Pending(timeout) => {
                 // The service may hold the call for long, and other calls need the connection's window.
                 self.protocol.release(key.stream, PREFIX_BYTES + length);
+                let expiry = Expiry::new(timeout, request.deadline, now);
                 self.put(key, State::Pending(Pending { active, head: request.head, expiry }));
             }
         }
     }
 
+    /// Ends a pending call without moving its state or its response. Returns false if it is not that simple.
     #[inline]
-    pub(super) fn respond(
-        &mut self,
-        key: CallKey,
-        active: ActiveCall,
-        head: &Head,
-        result: Result<Frame, Status>,
-    ) {
-        if let Ok(frame) = &result
-            && head.subtype.is_empty()
-            && frame.send_contiguous(|bytes| self.protocol.send_small_response(key.stream, bytes))
-        {
-            self.count_unsent();
-            active.count_response(&self.event_loop, frame);
-            return active.end(&self.event_loop, &Status::OK, self.turn.latest());
+    pub(super) fn complete_at_once(&mut self, id: CallId, frame: &Frame) -> bool {
+        let Some((stream, pending)) = self.slots.pending(id) else { return false };
+        if !send_at_once(&mut self.protocol, stream, &pending.head, frame) {
+            return false;
         }
-        self.respond_in_steps(key, active, head, result);
+        self.record_success(&pending.active, frame);
+        self.slots.remove(stream);
+        true
+    }
+
+    #[inline]
+    fn record_success(&self, active: &ActiveCall, frame: &Frame) {
+        self.count_unsent();
+        active.count_response(&self.event_loop, frame);
+        active.end(&self.event_loop, &Status::OK, self.turn.latest());
     }
 
     /// For an error, or a response that is large or must wait for flow control.
     #[inline(never)]
-    fn respond_in_steps(
+    pub(super) fn respond(
         &mut self,
         key: CallKey,
         active: ActiveCall,
@@ -131,4 +140,10 @@ impl Connection {
     pub(super) fn reject(&mut self, stream: StreamKey, head: &Head, status: &Status) {
         response::reject(&mut self.protocol, stream, &head.subtype, 200, status);
     }
+}
+
+/// Sends a whole response, if it is small and flow control allows that.
+#[inline]
+fn send_at_once(protocol: &mut Protocol, stream: StreamKey, head: &Head, frame: &Frame) -> bool {
+    head.subtype.is_empty() && frame.send_contiguous(|bytes| protocol.send_small_response(stream, bytes))
 }
