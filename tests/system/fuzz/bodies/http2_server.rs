@@ -112,7 +112,8 @@ impl Server {
             ..Config::default()
         };
         let (now, client) = (Instant::now(), Client::new());
-        let connection = Connection::new(config, now);
+        let mut connection = Connection::new(config, now);
+        connection.recognize_other_timeouts(|_| Some(std::time::Duration::MAX));
         Server { connection, client, now, unread: Vec::new(), fields: Fields::default(), keys: Vec::new() }
     }
 

@@ -32,8 +32,15 @@ impl Connection {
                 stream
             }
             Event::RepeatedRequest { stream, head, end_stream } => {
-                let head = self.heads.remembered[head].clone().expect("only remembered heads are repeated");
-                self.open(stream, head, end_stream, input, rest);
+                let (head, timeout) =
+                    self.heads.remembered[head].clone().expect("only remembered heads are repeated");
+                self.open(
+                    stream,
+                    (head, self.protocol.repeated_timeout().or(timeout)),
+                    end_stream,
+                    input,
+                    rest,
+                );
                 stream
             }
             Event::Data { stream, data, end_stream } => {

@@ -22,6 +22,7 @@ use super::slots::Slots;
 use super::socket::{Buffers, SharedBuffers, Socket};
 use super::timeouts::{SHUTDOWN_GRACE, Timeouts};
 use super::turn::TimeSlice;
+use crate::call::timeout::parse_grpc;
 use crate::call::{EventLoop, Mailbox, Options, RequestBytes, Status, UnsentBytes};
 use crate::net::{NetStream, Origin};
 
@@ -88,6 +89,8 @@ impl Connection {
     ) -> Connection {
         let turn = TimeSlice::start();
         let mut protocol = Protocol::new(config(&event_loop.options), turn.now);
+        // The errors for an invalid or expired timeout need all headers.
+        protocol.recognize_other_timeouts(|value| parse_grpc(value).ok().filter(|limit| !limit.is_zero()));
         // On such a port etcd serves gRPC through Go's net/http, to which the keepalive flags do not apply.
         if origin.secure && origin.serves.http {
             protocol.disable_keepalive_enforcement();

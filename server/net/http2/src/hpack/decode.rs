@@ -2,7 +2,7 @@
 
 use super::error::DecodeError;
 use super::huffman;
-use super::table::{DEFAULT_TABLE_BYTES, DynamicTable, cost};
+use super::table::{DEFAULT_TABLE_BYTES, DynamicTable, NEWEST_INDEX, cost};
 
 /// The limit on the bytes of an integer after its prefix. It allows 28 bits.
 const MAX_INTEGER_BYTES: u32 = 4;
@@ -29,6 +29,13 @@ pub struct Decoded {
     pub is_too_large: bool,
     /// If false, the same block has the same fields for as long as [`Decoder::generation`] is unchanged.
     pub changed_table: bool,
+}
+
+/// What [`Decoder::scan`] has found.
+#[derive(Clone, Copy)]
+pub(crate) struct Scanned {
+    /// If the variable field enters the table: the highest index that follows it, or 1.
+    insertion: Option<usize>,
 }
 
 impl Decoder {
@@ -80,6 +87,59 @@ impl Decoder {
             is_too_large: list_bytes > max_list_bytes,
             changed_table: generation != self.generation(),
         })
+    }
+
+    /// Reads a block that consists of table entries and one field `variable`, whose value may be new. Appends the ids
+    /// of the entries to `ids`, with zero for that field. Equal ids mean equal fields, whatever the table has become.
+    ///
+    /// It does not change the table. So `decode` or `accept` must follow.
+    #[inline]
+    pub(crate) fn scan(
+        &mut self,
+        mut rest: &[u8],
+        variable: &[u8],
+        ids: &mut Vec<u8>,
+    ) -> Option<(Scanned, &[u8])> {
+        let (mut has_value, mut insertion) = (false, None::<usize>);
+        while let Some(first) = rest.first() {
+            let value = match first {
+                0x80.. => {
+                    let mut index = number(&mut rest, 7).ok()?;
+                    if let Some(highest) = insertion.as_mut().filter(|_| index >= NEWEST_INDEX) {
+                        *highest = index.max(*highest);
+                        index = Some(index - 1).filter(|before| *before >= NEWEST_INDEX)?;
+                    }
+                    let (name, value) = self.table.get(index)?;
+                    if name != variable {
+                        ids.extend_from_slice(&self.table.entry_id(index).to_ne_bytes());
+                        continue;
+                    }
+                    value
+                }
+                0x40.. => {
+                    self.table.get(number(&mut rest, 6).ok()?).filter(|(name, _)| *name == variable)?;
+                    insertion = Some(1);
+                    string(&mut rest, &mut self.name).ok()?
+                }
+                _ => return None,
+            };
+            if std::mem::replace(&mut has_value, true) {
+                return None;
+            }
+            self.value.clear();
+            self.value.extend_from_slice(value);
+            ids.extend_from_slice(&0_u64.to_ne_bytes());
+        }
+        has_value.then_some((Scanned { insertion }, &self.value[..]))
+    }
+
+    /// Changes the table as `decode` would for the block of the last `scan`. Returns whether it has changed.
+    #[inline]
+    pub(crate) fn accept(&mut self, scanned: Scanned, variable: &[u8]) -> Result<bool, DecodeError> {
+        let Some(highest) = scanned.insertion else { return Ok(false) };
+        self.table.insert(variable, &self.value);
+        // The insertion may have evicted an entry that the block names after it.
+        self.table.get(highest).map(|_| true).ok_or(DecodeError::Index)
     }
 
     /// Applies the table size updates at the start of a block, and returns the rest of it.

@@ -7,6 +7,9 @@ pub(super) const DEFAULT_TABLE_BYTES: usize = 4096;
 /// The size that an entry adds to its name and value (RFC 7541, 4.1).
 const OVERHEAD: usize = 32;
 
+/// The index of the newest entry of the dynamic table.
+pub(super) const NEWEST_INDEX: usize = STATIC.len() + 1;
+
 /// Appendix A. The first entry has index 1.
 static STATIC: [(&str, &str); 61] = [
     (":authority", ""),
@@ -93,12 +96,13 @@ pub(super) struct DynamicTable {
     bytes: usize,
     max_bytes: usize,
     generation: u64,
+    insertions: u64,
 }
 
 impl DynamicTable {
     pub(super) fn new() -> DynamicTable {
         let (text, entries) = (Vec::new(), VecDeque::new());
-        DynamicTable { text, entries, bytes: 0, max_bytes: DEFAULT_TABLE_BYTES, generation: 0 }
+        DynamicTable { text, entries, bytes: 0, max_bytes: DEFAULT_TABLE_BYTES, generation: 0, insertions: 0 }
     }
 
     pub(super) fn max_bytes(&self) -> usize {
@@ -120,6 +124,7 @@ impl DynamicTable {
     /// stored.
     pub(super) fn insert(&mut self, name: &[u8], value: &[u8]) {
         self.generation += 1;
+        self.insertions += 1;
         let cost = cost(name, value);
         self.evict(self.max_bytes.saturating_sub(cost));
         if cost <= self.max_bytes {
@@ -157,6 +162,15 @@ impl DynamicTable {
         match STATIC.get(index.checked_sub(1)?) {
             Some((name, value)) => Some((name.as_bytes(), value.as_bytes())),
             None => self.entries.get(index - 1 - STATIC.len()).map(|entry| self.field(entry)),
+        }
+    }
+
+    /// A positive number that names the entry at a valid index. Unlike the index, it never changes its meaning.
+    #[inline]
+    pub(super) fn entry_id(&self, index: usize) -> u64 {
+        match index.checked_sub(NEWEST_INDEX) {
+            None => index as u64,
+            Some(age) => STATIC.len() as u64 + self.insertions - age as u64,
         }
     }
 

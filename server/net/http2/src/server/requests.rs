@@ -1,5 +1,7 @@
 //! Frames that carry requests: HEADERS, CONTINUATION and DATA.
 
+use std::time::Duration;
+
 use super::connection::{BlockStart, Connection, Shutdown};
 use super::encoder::Headers;
 use super::event::{ConnectionError, Event};
@@ -22,6 +24,20 @@ impl Connection {
     /// meaning. `None` if the headers cannot be recognized.
     pub fn remember_head(&mut self) -> Option<usize> {
         self.repeated.remember()
+    }
+
+    /// Lets requests arrive as [`Event::RepeatedRequest`] although their `grpc-timeout` differs, if `parse` accepts it.
+    /// The header limit then ignores the few bytes by which it may be longer.
+    #[doc(hidden)]
+    pub fn recognize_other_timeouts(&mut self, parse: fn(&[u8]) -> Option<Duration>) {
+        self.repeated.parse_timeout = Some(parse);
+    }
+
+    /// The timeout of the last [`Event::RepeatedRequest`]. `None` if it is that of the remembered head.
+    #[doc(hidden)]
+    #[inline]
+    pub fn repeated_timeout(&self) -> Option<Duration> {
+        self.repeated.timeout
     }
 
     /// Gives the receive windows back for request bytes that the caller has consumed.
@@ -150,7 +166,7 @@ impl Connection {
             let is_valid = !self.decode(block, fields)?.is_too_large && fields.is_valid_trailers();
             return self.on_trailers(start, is_valid);
         }
-        let head = self.repeated.find(block);
+        let head = self.repeated.find(block, &mut self.decoder).map_err(|_| BAD_BLOCK)?;
         // Even a block that is rejected must be decoded, because it may change the dynamic table.
         let Decoded { is_too_large, changed_table } = match head {
             Some(_) => Decoded { is_too_large: false, changed_table: false },
@@ -180,8 +196,10 @@ impl Connection {
         if !is_valid || end_stream && length.is_some_and(|length| length > 0) {
             return self.stream_error(id, code::PROTOCOL_ERROR);
         }
-        if !changed_table && length.is_none() {
-            self.repeated.offer(block);
+        match length {
+            None if changed_table => self.repeated.offer_entries(),
+            None => self.repeated.offer(block),
+            Some(_) => {}
         }
         Ok(Event::Request { stream: self.open(start, length), end_stream })
     }
@@ -192,7 +210,7 @@ impl Connection {
         let decoded =
             self.decoder.decode(block, |name, value| fields.push(name, value)).map_err(|_| BAD_BLOCK)?;
         if decoded.changed_table {
-            self.repeated.forget_all();
+            self.repeated.forget_blocks();
         }
         Ok(decoded)
     }
