@@ -45,16 +45,22 @@ impl Timeline {
 
     /// Records one sample. In an open loop, both arguments refer to the intended start of the request.
     pub fn record_at(&mut self, since_start: Duration, latency: Duration) {
-        self.total.record(latency);
+        self.record_many_at(since_start, latency, 1);
+    }
+
+    /// Records `count` equal samples.
+    #[doc(hidden)]
+    pub fn record_many_at(&mut self, since_start: Duration, latency: Duration, count: u64) {
+        self.total.record_many(latency, count);
         let index = self.index_of(since_start);
         while self.closed.len() + self.open.len() <= index {
             self.extend();
         }
         match index.checked_sub(self.closed.len()) {
-            Some(open) => self.open[open].record(latency),
+            Some(open) => self.open[open].record_many(latency, count),
             None => {
                 let nanos = self.total.histogram().highest_equivalent(Latencies::nanos(latency));
-                self.closed[index].merge([(nanos, 1)]);
+                self.closed[index].merge([(nanos, count)]);
             }
         }
     }

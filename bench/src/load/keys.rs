@@ -47,17 +47,25 @@ impl KeyFormat {
     /// Replaces the contents of `into` with key `number`.
     pub(crate) fn write(self, number: u64, size: usize, into: &mut Vec<u8>) {
         into.clear();
-        let written = match self {
+        match self {
+            // `write!` pads one character at a time, which is several times slower.
             KeyFormat::Plain => {
                 let prefix = self.prefix(size);
-                write!(into, "{prefix}{number:0width$}", width = size - prefix.len())
+                into.extend_from_slice(prefix.as_bytes());
+                into.resize(size.max(prefix.len() + number.max(1).ilog10() as usize + 1), b'0');
+                let (mut rest, mut end) = (number, into.len());
+                while rest > 0 {
+                    end -= 1;
+                    into[end] += (rest % 10) as u8;
+                    rest /= 10;
+                }
             }
             KeyFormat::Kubernetes => {
                 let name = number.wrapping_mul(NAME_FACTOR);
                 write!(into, "{REGISTRY}pods/namespace-{:02}/pod-{name:016x}", number % NAMESPACES)
+                    .expect("writing to a Vec cannot fail");
             }
-        };
-        written.expect("writing to a Vec cannot fail");
+        }
     }
 
     /// The prefix of all keys. Short plain keys have none.
@@ -256,6 +264,19 @@ mod tests {
         }
         // Most keys are rare, but are still chosen at least once.
         assert!(counts.len() > 800, "{}", counts.len());
+    }
+
+    #[test]
+    fn plain_keys_are_padded_numbers() {
+        for number in [0, 9, 10, 123_456, u64::MAX] {
+            for (size, expected) in
+                [(1, format!("{number}")), (6, format!("{number:06}")), (16, format!("key-{number:012}"))]
+            {
+                let mut key = b"earlier".to_vec();
+                KeyFormat::Plain.write(number, size, &mut key);
+                assert_eq!(key, expected.as_bytes());
+            }
+        }
     }
 
     #[test]

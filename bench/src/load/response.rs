@@ -14,7 +14,12 @@ pub(crate) enum Field<'b> {
 pub(crate) struct Fields<'b>(pub(crate) &'b [u8]);
 
 impl<'b> Fields<'b> {
+    #[inline(always)]
     fn varint(&mut self) -> Result<u64, Malformed> {
+        if let [small @ 0..0x80, ref rest @ ..] = *self.0 {
+            self.0 = rest;
+            return Ok(small.into());
+        }
         state::wire::take_varint(&mut self.0).ok_or(Malformed)
     }
 
@@ -26,6 +31,7 @@ impl<'b> Fields<'b> {
     }
 
     /// The next field and its number. Fixed-width fields, which etcd does not use, are returned as bytes.
+    #[inline(always)]
     pub(crate) fn next(&mut self) -> Result<Option<(u64, Field<'b>)>, Malformed> {
         if self.0.is_empty() {
             return Ok(None);

@@ -62,10 +62,20 @@ impl Stats {
 
     /// Records a success. Times are relative to the start of the measurement.
     pub(crate) fn success(&mut self, kind: usize, started: Duration, completed_at: Duration) {
+        self.equal_successes(kind, (started, completed_at), 1);
+    }
+
+    /// Records `count` successes with the same start and end.
+    pub(super) fn equal_successes(
+        &mut self,
+        kind: usize,
+        (started, completed_at): (Duration, Duration),
+        count: u64,
+    ) {
         let latency = completed_at.saturating_sub(started);
-        self.kinds[kind].1.record_at(started, latency);
+        self.kinds[kind].1.record_many_at(started, latency, count);
         if self.headline.is_none_or(|headline| headline == kind) && !self.secondary.contains(&kind) {
-            self.recent.record(latency);
+            self.recent.record_many(latency, count);
         }
         self.duration = self.duration.max(completed_at);
     }

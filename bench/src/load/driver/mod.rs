@@ -84,6 +84,14 @@ pub(super) struct ThreadResult {
     pub(super) cpu: Duration,
 }
 
+/// Responses that were read together usually belong to requests that were sent together, and are recorded at once.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Success {
+    kind: usize,
+    intended: Instant,
+    at: Instant,
+}
+
 pub(super) struct Driver<'a, C, W> {
     client: &'a mut C,
     scenario: W,
@@ -100,6 +108,8 @@ pub(super) struct Driver<'a, C, W> {
     /// The number of measured operations that are still to be started.
     left: u64,
     stats: Stats,
+    /// The latest success, and how many equal ones are not yet in `stats`.
+    unrecorded: Option<(Success, u64)>,
     /// Why the most recently lost connection was lost.
     lost: Option<String>,
 }
@@ -123,6 +133,7 @@ impl<'a, C: Transport, W: Scenario<C>> Driver<'a, C, W> {
             outstanding: 0,
             left,
             stats,
+            unrecorded: None,
             lost: None,
         }
     }
@@ -210,6 +221,7 @@ impl<'a, C: Transport, W: Scenario<C>> Driver<'a, C, W> {
                 last_response_at = event.at;
                 self.on_event(&event, &mut finished_ops, is_open);
             }
+            self.record_successes();
             if let Some(streams) = self.scenario.streams() {
                 streams.flush_to(&mut self.stats);
             }
@@ -315,13 +327,14 @@ impl<'a, C: Transport, W: Scenario<C>> Driver<'a, C, W> {
         self.outstanding -= 1;
         let FinishedOp { client: index, result } = finished;
         let (at, intended) = (event.at, self.intended[index]);
-        let since = |at: Instant| at.saturating_duration_since(self.clock.start);
+        let start = self.clock.start;
+        let since = |at: Instant| at.saturating_duration_since(start);
         let is_measured = intended >= self.clock.start;
         let mut is_lost = false;
         match result {
-            OpResult::Success(kind) if is_measured => self.stats.success(kind, since(intended), since(at)),
+            OpResult::Success(kind) if is_measured => self.count_success(Success { kind, intended, at }),
             OpResult::Empty(kind) if is_measured => {
-                self.stats.success(kind, since(intended), since(at));
+                self.count_success(Success { kind, intended, at });
                 self.stats.count(EMPTY_READS, 1);
             }
             OpResult::Success(_) | OpResult::Empty(_) => {}
@@ -351,6 +364,24 @@ impl<'a, C: Transport, W: Scenario<C>> Driver<'a, C, W> {
             // The next operation starts when the response was read, so the load generator's own delay counts as
             // latency.
             self.send(index, event.connection, at);
+        }
+    }
+
+    fn count_success(&mut self, success: Success) {
+        match &mut self.unrecorded {
+            Some((latest, count)) if *latest == success => *count += 1,
+            _ => {
+                self.record_successes();
+                self.unrecorded = Some((success, 1));
+            }
+        }
+    }
+
+    fn record_successes(&mut self) {
+        if let Some((Success { kind, intended, at }, count)) = self.unrecorded.take() {
+            let start = self.clock.start;
+            let times = (intended.saturating_duration_since(start), at.saturating_duration_since(start));
+            self.stats.equal_successes(kind, times, count);
         }
     }
 
