@@ -11,6 +11,7 @@ use super::super::events::Events;
 use super::super::{Failure, Method};
 use super::close_reason::CloseReason;
 use super::stream::{self, CallKind, Stream};
+use super::whole_response::KnownBlocks;
 
 pub(super) const STREAM_WINDOW: i64 = 16 << 20;
 /// The receive window of the connection. All input is consumed at once, so it need not apply backpressure.
@@ -78,6 +79,7 @@ pub(super) struct Connection {
     pub(super) limits: ServerLimits,
     pub(super) encoder: Encoder,
     pub(super) decoder: Decoder,
+    pub(super) known_blocks: KnownBlocks,
     blocks: Vec<CachedHeaderBlock>,
     pub(super) send_window: i64,
     pub(super) receive_window: i64,
@@ -121,6 +123,7 @@ impl Connection {
             },
             encoder: Encoder::new(),
             decoder: Decoder::new(MAX_HEADER_BYTES),
+            known_blocks: KnownBlocks::default(),
             blocks: vec![CachedHeaderBlock::default(); Method::COUNT],
             send_window: DEFAULT_WINDOW,
             receive_window: CONNECTION_WINDOW,

@@ -16,6 +16,7 @@ mod socket;
 mod stream;
 #[cfg(test)]
 mod tests;
+mod whole_response;
 
 use std::io;
 use std::os::fd::OwnedFd;

@@ -12,6 +12,7 @@ use super::super::events::Events;
 use super::close_reason::CloseReason;
 use super::connection::{CONNECTION_WINDOW, Connection, MAX_HEADER_BYTES, STREAM_WINDOW};
 use super::stream::ResponseHeaders;
+use super::whole_response::BlockKind;
 
 impl Connection {
     /// Processes received bytes and appends the resulting events.
@@ -44,12 +45,15 @@ impl Connection {
         if !self.has_settings && bytes.starts_with(b"HTTP/1.") {
             return Err(CloseReason::Http1);
         }
-        while let Some(frame) = Frame::take(&mut rest, DEFAULT_FRAME_BYTES)
-            .map_err(|TooLong| CloseReason::Protocol("a frame is larger than the maximum frame size"))?
-        {
+        loop {
+            while let Some(after) = self.whole_response(rest, at, events) {
+                rest = after;
+            }
+            let frame = Frame::take(&mut rest, DEFAULT_FRAME_BYTES)
+                .map_err(|TooLong| CloseReason::Protocol("a frame is larger than the maximum frame size"))?;
+            let Some(frame) = frame else { return Ok(rest.len()) };
             self.frame(&frame, at, events)?;
         }
-        Ok(rest.len())
     }
 
     fn frame(&mut self, frame: &Frame<'_>, at: Instant, events: &mut Events) -> Result<(), CloseReason> {
@@ -175,7 +179,7 @@ impl Connection {
         at: Instant,
         events: &mut Events,
     ) -> Result<(), CloseReason> {
-        let mut head = ResponseHeaders::default();
+        let (mut head, generation) = (ResponseHeaders::default(), self.decoder.generation());
         if self.decoder.decode(block, |name, value| head.field(name, value))?.is_too_large {
             return Err(CloseReason::Protocol("headers are larger than 65536 bytes"));
         }
@@ -190,6 +194,7 @@ impl Connection {
             }
             stream.has_headers = true;
             if !end_stream {
+                self.known_blocks.remember(BlockKind::Headers, block, generation);
                 return Ok(());
             }
         } else if !end_stream {
@@ -198,6 +203,7 @@ impl Connection {
         }
         match head.result() {
             Ok(()) => {
+                self.known_blocks.remember(BlockKind::Trailers, block, generation);
                 if let Some(stream) = self.close(id, true) {
                     stream.succeed(events.for_call(self.index, stream.tag, at));
                     self.recycle(stream);

@@ -118,7 +118,7 @@ pub(super) fn frame(message: &[u8], out: &mut Vec<u8>) {
 }
 
 /// Removes the first message from `rest`. `None` if it is incomplete.
-fn take<'b>(rest: &mut &'b [u8]) -> Result<Option<&'b [u8]>, Failure> {
+pub(super) fn take<'b>(rest: &mut &'b [u8]) -> Result<Option<&'b [u8]>, Failure> {
     let Some((prefix, after)) = rest.split_first_chunk::<PREFIX>() else { return Ok(None) };
     if prefix[0] != 0 {
         return Err(Failure::Invalid("a compressed message, although compression was not negotiated"));

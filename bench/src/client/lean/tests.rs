@@ -413,6 +413,35 @@ fn decodes_an_unusual_response_in_any_chunk_size() {
 }
 
 #[test]
+fn a_whole_response_is_known_only_while_the_table_is_unchanged() {
+    const NEWEST_ENTRY: &[u8] = &[0x80 | 62];
+    let mut fixture = TestConnection::new();
+    // Returns whether it took one step, and the events.
+    let mut call = |body: &[u8], trailers: &[u8]| {
+        let stream = fixture.put(4);
+        let response = [
+            encode_frame(kind::HEADERS, flag::END_HEADERS, stream, VALID_HEADERS),
+            encode_frame(kind::DATA, 0, stream, body),
+            encode_frame(kind::HEADERS, flag::END_HEADERS | flag::END_STREAM, stream, trailers),
+        ]
+        .concat();
+        let is_whole =
+            fixture.connection.whole_response(&response, Instant::now(), &mut fixture.events).is_some();
+        if !is_whole {
+            fixture.feed(&response).unwrap();
+        }
+        (is_whole, fixture.take_events() == ["4 answer [97]"])
+    };
+    let message = b"\0\0\0\0\x01a";
+    assert_eq!(call(message, b"\x40\x0bgrpc-status\x010"), (false, true));
+    assert_eq!(call(message, NEWEST_ENTRY), (false, true));
+    assert_eq!(call(message, NEWEST_ENTRY), (true, true));
+    assert_eq!(call(&message.repeat(2), NEWEST_ENTRY), (false, false));
+    assert_eq!(call(message, b"\x40\x0bgrpc-status\x015"), (false, false));
+    assert_eq!(call(message, NEWEST_ENTRY), (false, false));
+}
+
+#[test]
 fn protocol_errors_close_the_connection() {
     let cases: &[(&str, Vec<u8>)] = &[
         ("larger", vec![0xff, 0, 0, 0, 0, 0, 0, 0, 1]),
