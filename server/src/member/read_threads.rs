@@ -261,15 +261,16 @@ mod tests {
         {
             let mut state = lock(&threads.0);
             let thread = state.least_busy_thread(1).unwrap();
-            let load = Arc::clone(&thread.load);
+            let (load, shared) = (Arc::clone(&thread.load), Arc::clone(&threads.0));
             let read = async move {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-                finish.send(()).unwrap();
+                // What the thread does when its timeout expires.
+                lock(&shared).end_thread_if_idle();
+                finish.send(lock(&shared).threads.len()).unwrap();
                 drop(load);
             };
             assert!(thread.jobs.send(Box::new(move || Box::pin(read))).is_ok());
         }
-        finished.recv_timeout(test_support::TIMEOUT).unwrap();
+        assert_eq!(finished.recv_timeout(test_support::TIMEOUT), Ok(1));
         let started = std::time::Instant::now();
         while !lock(&threads.0).threads.is_empty() {
             assert!(started.elapsed() < test_support::TIMEOUT, "the thread is left");
