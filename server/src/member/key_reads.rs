@@ -9,11 +9,12 @@
 //! The size of a read is not known in advance, so each way stops at its allowance, and the next starts again.
 //! If a read on a loop needs a page from the device, it starts again on a fetch thread. See [`Restart`].
 
+use std::borrow::Borrow;
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::BytesMut;
-use front::grpc::{Call, CallTimer, Frame, Outcome, Status};
+use front::grpc::{Call, CallTimer, Frame, Outcome, Reservation, Status};
 use state::kv::{Allowance, Failure};
 
 use super::limited_reads::ReadLimits;
@@ -22,7 +23,7 @@ use super::read_threads::Start;
 use crate::Member;
 use crate::auth::Caller;
 use crate::kv::request_log::Outline;
-use crate::kv::{KeyRead, LongResponse, PieceMemory, PieceSender, SENDER_BYTES, build_frame};
+use crate::kv::{KeyRead, LongResponse, PieceMemory, PieceSender, SENDER_BYTES};
 use crate::limits::UNREAD_RESPONSE_TIMEOUT;
 use crate::metrics::{Operations, ReadTimes, Request};
 
@@ -49,9 +50,17 @@ struct Read<Q> {
     limits: ReadLimits,
 }
 
-/// The result of one pass. It has no effect before `conclude`, so it can be discarded.
+impl<R> Read<R> {
+    fn map<Q>(self, convert: impl FnOnce(R) -> Q) -> Read<Q> {
+        Read { call: self.call, request: convert(self.request), caller: self.caller, limits: self.limits }
+    }
+}
+
+/// The result of one pass, whose response is still in its buffer. It has no effect before `conclude`, so it can be
+/// discarded.
 struct Pass {
-    response: Result<Frame, Failure>,
+    result: Result<(), Failure>,
+    reservation: Option<Reservation>,
     counted: Operations,
     revision: i64,
     thread: Thread,
@@ -74,17 +83,19 @@ enum Thread {
 }
 
 impl Member {
-    pub(crate) fn read_keys<Q: KeyRead>(
+    /// `into_owned` runs only if the read cannot finish now.
+    #[inline]
+    pub(crate) fn read_keys<Q: KeyRead, R: Borrow<Q>>(
         self: &Arc<Self>,
-        call: Call<'_>,
+        call: &mut Call<'_>,
         (kind, consistency): (Request, Consistency),
-        request: Q,
+        (request, into_owned): (R, impl FnOnce(R) -> Q),
         caller: Caller,
         limits: ReadLimits,
     ) -> Outcome {
         // A single key is cheap to read, and is checked only with its response.
         if let Some(limits) = &limits
-            && !request.is_single_key()
+            && !Q::is_single_key(request.borrow())
             && let Some(outcome) = self.admit_read(limits)
         {
             return outcome;
@@ -96,21 +107,21 @@ impl Member {
             limits,
         };
         if consistency == Consistency::Linearizable && !self.can_read_locally() {
-            let caller = read.call;
+            let (caller, read) = (read.call, read.map(into_owned));
             return Outcome::Pending(self.park(caller, |member, buffer| member.read_parked(read, buffer)));
         }
-        let started = call.laps.begin();
-        match self.read_short(&read, Thread::EventLoop, Allowance::for_loop(), call.buffer) {
+        let (started, request): (_, &Q) = (call.laps.begin(), read.request.borrow());
+        match self.read_short(request, Thread::EventLoop, Allowance::for_loop(), call.buffer) {
             Ok(pass) => {
-                let response = self.conclude(&read, pass);
+                let response = self.conclude(&read, pass, call.buffer);
                 if let Some(timeout) = self.postpone(&read.limits, &response) {
                     return Outcome::Pending(timeout);
                 }
-                self.record_short_read(&read, &response, started, call.laps);
+                self.record_short_read((read.call, request), &response, started, call.laps);
                 Outcome::Ready(response)
             }
             Err(reason) => {
-                self.restart(read, reason);
+                self.restart(read.map(into_owned), reason);
                 Outcome::Pending(self.request_timeout())
             }
         }
@@ -126,7 +137,7 @@ impl Member {
         let response = self.read_deferred(&read, Thread::EventLoop, buffer);
         match &response {
             Ok(response) if self.postpone(&read.limits, response).is_some() => return None,
-            Ok(response) => self.record_short_read(&read, response, started, &timer),
+            Ok(response) => self.record_short_read((read.call, &read.request), response, started, &timer),
             Err(reason) => self.restart(read, *reason),
         }
         response.ok()
@@ -168,38 +179,34 @@ impl Member {
         thread: Thread,
         buffer: &mut BytesMut,
     ) -> Result<Result<Frame, Status>, Restart> {
-        let pass = self.read_in_one_pass(read, thread, Allowance::for_loop(), buffer)?;
-        let response = match pass.response {
-            Ok(frame) if frame.len() >= PARKED_RESPONSE_BYTES => {
-                let reservation = self.budget.overdraw(frame.len()).ok_or(Restart::TooLarge)?;
-                Ok(frame.with_reservation(reservation))
-            }
-            response => response,
-        };
-        Ok(self.conclude(read, Pass { response, ..pass }))
+        let mut pass = self.read_in_one_pass(&read.request, thread, Allowance::for_loop(), buffer)?;
+        if pass.result.is_ok() && buffer.len() >= PARKED_RESPONSE_BYTES {
+            pass.reservation = Some(self.budget.overdraw(buffer.len()).ok_or(Restart::TooLarge)?);
+        }
+        Ok(self.conclude(read, pass, buffer))
     }
 
     /// For a response that needs no wait for memory: a small one, or one large value.
-    #[inline]
-    fn read_short<Q: KeyRead>(
+    #[inline(always)]
+    fn read_short(
         &self,
-        read: &Read<Q>,
+        request: &impl KeyRead,
         thread: Thread,
         allowance: Allowance,
         buffer: &mut BytesMut,
     ) -> Result<Pass, Restart> {
-        match self.read_in_one_pass(read, thread, allowance, buffer) {
-            Err(Restart::TooLarge) if read.request.is_single_key() => {
-                self.read_large_value(read, thread, buffer)
+        match self.read_in_one_pass(request, thread, allowance, buffer) {
+            Err(Restart::TooLarge) if request.is_single_key() => {
+                self.read_large_value(request, thread, buffer)
             }
             pass => pass,
         }
     }
 
-    #[inline]
-    fn read_in_one_pass<Q: KeyRead>(
+    #[inline(always)]
+    fn read_in_one_pass(
         &self,
-        read: &Read<Q>,
+        request: &impl KeyRead,
         thread: Thread,
         mut allowance: Allowance,
         buffer: &mut BytesMut,
@@ -208,68 +215,66 @@ impl Member {
         let header = self.header(view.revision());
         let mut counted = Operations::default();
         let mut build = |contents| {
-            build_frame(buffer, |out| {
-                read.request.append(contents, &header, &mut allowance, &mut counted, out)
-            })
+            request.append(contents, &header, &mut allowance, &mut counted, Frame::build(buffer).buffer())
         };
-        let response = match thread {
+        let result = match thread {
             Thread::EventLoop => view.contents().if_cached(build).map_err(|_| Restart::NotCached)?,
             Thread::Worker => build(view.contents()),
         };
         if allowance.is_exceeded() {
             Err(Restart::TooLarge)
         } else {
-            Ok(Pass { response, counted, revision: view.revision(), thread })
+            Ok(Pass { result, reservation: None, counted, revision: view.revision(), thread })
         }
     }
 
-    #[inline]
-    fn conclude<Q: KeyRead>(
-        &self,
-        read: &Read<Q>,
-        Pass { response, counted, revision, thread }: Pass,
-    ) -> Result<Frame, Status> {
-        match thread {
-            Thread::EventLoop => self.metrics.of_loop(read.call.id.loop_id()).reads.count(counted),
-            Thread::Worker => self.metrics.report_operations(counted),
+    #[inline(always)]
+    fn conclude<R>(&self, read: &Read<R>, pass: Pass, buffer: &mut BytesMut) -> Result<Frame, Status> {
+        match pass.thread {
+            Thread::EventLoop => self.metrics.of_loop(read.call.id.loop_id()).reads.count(pass.counted),
+            Thread::Worker => self.metrics.report_operations(pass.counted),
         }
-        let frame = response.map_err(|failure| self.status_of(failure))?;
+        pass.result.map_err(|failure| self.status_of(failure))?;
         self.authorizer.confirm(&read.caller)?;
-        self.admit_response(&read.limits, frame.len(), revision)?;
-        Ok(frame)
+        self.admit_response(&read.limits, buffer.len(), pass.revision)?;
+        Ok(match pass.reservation {
+            None => Frame::resume(buffer).finish(),
+            Some(reservation) => Frame::resume(buffer).finish().with_reservation(reservation),
+        })
     }
 
     #[cold]
-    fn read_large_value<Q: KeyRead>(
+    fn read_large_value(
         &self,
-        read: &Read<Q>,
+        request: &impl KeyRead,
         thread: Thread,
         buffer: &mut BytesMut,
     ) -> Result<Pass, Restart> {
         let reservation = self.budget.overdraw(LOOP_VALUE_BYTES).ok_or(Restart::TooLarge)?;
         let pass =
-            self.read_in_one_pass(read, thread, Allowance::new(LOOP_VALUE_BYTES, usize::MAX), buffer)?;
-        Ok(Pass { response: pass.response.map(|frame| frame.with_reservation(reservation)), ..pass })
+            self.read_in_one_pass(request, thread, Allowance::new(LOOP_VALUE_BYTES, usize::MAX), buffer)?;
+        Ok(Pass { reservation: Some(reservation), ..pass })
     }
 
     #[inline]
-    fn record_short_read<Q: KeyRead>(
+    fn record_short_read(
         &self,
-        read: &Read<Q>,
+        (call, request): (ReadCaller, &impl KeyRead),
         response: &Result<Frame, Status>,
         started: Instant,
         timer: &CallTimer,
     ) {
-        let times = ReadTimes { received_at: read.call.received_at, started, ended: timer.end() };
-        self.record_read(read.call, &read.request, response, None, times);
+        let times = ReadTimes { received_at: call.received_at, started, ended: timer.end() };
+        self.record_read(call, request, response, None, times);
     }
 
     async fn long_read<Q: KeyRead>(self: &Arc<Self>, read: Arc<Read<Q>>) {
         let started = self.now();
-        let allowance = Allowance::without_reservation(ONE_PASS_KEYS);
-        if let Ok(pass) = self.read_short(&read, Thread::Worker, allowance, &mut BytesMut::new()) {
-            return self.respond(&read, self.conclude(&read, pass), None, started);
+        let (allowance, mut buffer) = (Allowance::without_reservation(ONE_PASS_KEYS), BytesMut::new());
+        if let Ok(pass) = self.read_short(&read.request, Thread::Worker, allowance, &mut buffer) {
+            return self.respond(&read, self.conclude(&*read, pass, &mut buffer), None, started);
         }
+        drop(buffer);
         let budget = &self.budget;
         let decompresses = self.reader.view().contents().has_compressed_values();
         let bytes =
@@ -277,15 +282,13 @@ impl Member {
         let reservation = budget.reserve(bytes).await;
         let started = self.now();
         let response = match reservation {
-            Ok(reservation) => self
-                .read_in_one_pass(
-                    &read,
-                    Thread::Worker,
-                    Allowance::new(bytes, ONE_PASS_KEYS),
-                    &mut BytesMut::new(),
-                )
-                .ok()
-                .map(|pass| self.conclude(&read, pass).map(|frame| frame.with_reservation(reservation))),
+            Ok(reservation) => {
+                let (allowance, buffer) = (Allowance::new(bytes, ONE_PASS_KEYS), &mut BytesMut::new());
+                let pass = self.read_in_one_pass(&read.request, Thread::Worker, allowance, buffer).ok();
+                pass.map(|pass| {
+                    self.conclude(&*read, Pass { reservation: Some(reservation), ..pass }, buffer)
+                })
+            }
             Err(status) => Some(Err(status)),
         };
         if let Some(response) = response {

@@ -31,7 +31,7 @@ impl Member {
         let is_small =
             || self.reader.view().contents().if_cached(|contents| request.has_small_response(contents));
         if request.reads_little() || is_small() == Ok(true) {
-            return self.propose_with_space_effect(call, &caller, operation, encoded, space_effect);
+            return self.propose_with_space_effect(&call, &caller, operation, encoded, space_effect);
         }
         let Call { method, id, now, address, .. } = call;
         let (metadata, encoded) = (call.metadata.clone(), encoded.to_vec());
@@ -39,7 +39,7 @@ impl Member {
             let (metadata, laps, buffer) = (&metadata, &CallTimer::default(), &mut BytesMut::new());
             let call =
                 Call { method, id, metadata, common_name: None, address, now, alone: false, laps, buffer };
-            member.propose_with_space_effect(call, &caller, operation, &encoded, space_effect)
+            member.propose_with_space_effect(&call, &caller, operation, &encoded, space_effect)
         };
         self.spawn_long_read(id, Start::InOrder, move |member| async move {
             let reservation = match member.reserve_for_write(request).await {

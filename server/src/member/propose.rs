@@ -37,13 +37,14 @@ impl Member {
         operation: Operation,
         request: &[u8],
     ) -> Outcome {
-        self.propose_with_space_effect(call, caller, operation, request, operation.space_effect())
+        self.propose_with_space_effect(&call, caller, operation, request, operation.space_effect())
     }
 
     /// Like `propose`, for a request whose effect on disk space depends on its contents.
+    #[inline]
     pub(crate) fn propose_with_space_effect(
         &self,
-        call: Call<'_>,
+        call: &Call<'_>,
         caller: &Caller,
         operation: Operation,
         request: &[u8],

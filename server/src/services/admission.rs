@@ -2,13 +2,15 @@
 //! sees it.
 
 use std::marker::PhantomData;
+use std::mem;
 use std::net::IpAddr;
 use std::ops::{ControlFlow, Deref};
 use std::sync::Arc;
 
 use api::DecodeFlat;
+use api::etcdserverpb::{PutRequest, RangeRequest};
 use bytes::Bytes;
-use engine::{Reader, View};
+use engine::{NotCached, Reader, View};
 use front::grpc::{Call, CallId, Frame, Metadata, Outcome, Status, Stream, StreamOut};
 use prost::Message;
 use state::auth::Access;
@@ -62,6 +64,14 @@ pub(crate) struct Admitted<M> {
     pub(super) caller: Caller,
     /// See [`Admission::resumed`].
     pub(super) resumed: ReadLimits,
+}
+
+impl<M> Admitted<M> {
+    /// [`Admission::admit`] sets the other fields.
+    #[inline]
+    fn of(request: M) -> Admitted<M> {
+        Admitted { request, bytes: Bytes::new(), caller: Caller::default(), resumed: None }
+    }
 }
 
 /// For requests that etcd does not validate before it reads data.
@@ -122,7 +132,7 @@ impl Admission<'_> {
         handler: impl FnOnce(&Arc<Member>, Call<'_>, Admitted<M>) -> Outcome,
     ) -> Outcome {
         match M::decode(&self.request) {
-            Ok(request) => self.admit(request, check, access, handler),
+            Ok(request) => self.admit_and_move(request, check, access, handler),
             Err(status) => status.into(),
         }
     }
@@ -136,25 +146,57 @@ impl Admission<'_> {
         handler: impl FnOnce(&Arc<Member>, Call<'_>, Admitted<M>) -> Outcome,
     ) -> Outcome {
         match M::decode(&self.request) {
-            Ok(request)
-                if !self.member.quota.has_capacity(self.member.quota_cost(&request))
-                    && self.attempt != Attempt::AfterQuota =>
-            {
-                if let Err(status) = self.check_limits(&request, access) {
-                    return status.into();
-                }
-                if !self.member.compacts_before_quota() {
-                    return self.member.reject_over_quota(self.call.id);
-                }
-                let wait = async move |member: Arc<Member>| {
-                    member.catch_up().await?;
-                    member.make_room(member.quota_cost(&request), request).await
-                };
-                retry_after(self.member, &self.call, self.request, Attempt::AfterQuota, wait)
-            }
-            Ok(request) => self.admit(request, check, access, handler),
+            Ok(request) if self.exceeds_quota(&request) => self.make_room_or_reject(request, access),
+            Ok(request) => self.admit_and_move(request, check, access, handler),
             Err(status) => status.into(),
         }
+    }
+
+    /// Like the two above, for the most frequent requests. Moving them costs as much as all their checks, so the
+    /// handler borrows them.
+    #[inline]
+    pub(super) fn admit_in_place<M: InPlace>(
+        mut self,
+        check: impl FnOnce(&M) -> Result<(), Status>,
+        access: impl FnOnce(&M) -> Access<'_>,
+        handler: impl FnOnce(&Arc<Member>, &mut Call<'_>, &mut Admitted<M>) -> Outcome,
+    ) -> Outcome {
+        let mut admitted = Admitted::of(M::default());
+        if let Err(error) = admitted.request.merge_part(&self.request, &self.request) {
+            return Status::undecodable(&error).into();
+        }
+        if let ControlFlow::Break(outcome) = admitted.request.check_quota(&self) {
+            return outcome;
+        }
+        if let ControlFlow::Break(outcome) = self.admit(&mut admitted, check, access) {
+            return outcome;
+        }
+        handler(self.member, &mut self.call, &mut admitted)
+    }
+
+    #[inline]
+    fn exceeds_quota(&self, request: &(impl QuotaCost + Puts)) -> bool {
+        !self.member.quota.has_capacity(self.member.quota_cost(request))
+            && self.attempt != Attempt::AfterQuota
+    }
+
+    #[cold]
+    fn make_room_or_reject<M: QuotaCost + Puts + Send + 'static>(
+        &self,
+        request: M,
+        access: impl FnOnce(&M) -> Access<'_>,
+    ) -> Outcome {
+        if let Err(status) = self.check_limits(&request, access) {
+            return status.into();
+        }
+        if !self.member.compacts_before_quota() {
+            return self.member.reject_over_quota(self.call.id);
+        }
+        let wait = async move |member: Arc<Member>| {
+            member.catch_up().await?;
+            member.make_room(member.quota_cost(&request), request).await
+        };
+        retry_after(self.member, &self.call, self.request.clone(), Attempt::AfterQuota, wait)
     }
 
     /// A write that a limit rejects must cause neither NOSPACE nor a compaction.
@@ -173,83 +215,67 @@ impl Admission<'_> {
         Ok(())
     }
 
-    #[inline]
-    fn admit<M>(
-        self,
+    fn admit_and_move<M>(
+        mut self,
         request: M,
         check: impl FnOnce(&M) -> Result<(), Status>,
         access: impl FnOnce(&M) -> Access<'_>,
         handler: impl FnOnce(&Arc<Member>, Call<'_>, Admitted<M>) -> Outcome,
     ) -> Outcome {
-        if let Err(status) = check(&request) {
-            return status.into();
+        let mut admitted = Admitted::of(request);
+        match self.admit(&mut admitted, check, access) {
+            ControlFlow::Continue(()) => handler(self.member, self.call, admitted),
+            ControlFlow::Break(outcome) => outcome,
         }
-        let (access, mut caller) = (access(&request), Caller::default());
-        if !self.needs_no_checks(access) {
-            match self.authorize(access) {
-                ControlFlow::Continue(known) => caller = known,
-                ControlFlow::Break(outcome) => return outcome,
-            }
-        }
-        let Admission { member, call, request: bytes, resumed, .. } = self;
-        handler(member, call, Admitted { request, bytes, caller, resumed })
-    }
-
-    /// Whether `authorize` would admit an anonymous caller without reading anything.
-    #[inline]
-    fn needs_no_checks(&self, access: Access<'_>) -> bool {
-        !self.member.authorizer.is_enabled()
-            && self.call.metadata.token().is_none()
-            && match access {
-                Access::Range(_) => true,
-                Access::Put(_) => !self.member.reader.is_cold(),
-                _ => false,
-            }
     }
 
     /// Breaks if the call is rejected, or is admitted again after a wait.
+    #[inline(always)]
+    fn admit<M>(
+        &mut self,
+        admitted: &mut Admitted<M>,
+        check: impl FnOnce(&M) -> Result<(), Status>,
+        access: impl FnOnce(&M) -> Access<'_>,
+    ) -> ControlFlow<Outcome> {
+        if let Err(status) = check(&admitted.request) {
+            return ControlFlow::Break(status.into());
+        }
+        let access = access(&admitted.request);
+        // A token may date from after authentication was enabled, which this member does not know yet.
+        if self.member.authorizer.is_enabled() || self.call.metadata.token().is_some() {
+            admitted.caller = self.authorize(access)?;
+        }
+        if matches!(access, Access::DeleteRange(_) | Access::Txn(_)) {
+            self.fetch_deleted_keys(access)?;
+        }
+        if !matches!(access, Access::Range(_)) && self.member.reader.is_cold() {
+            self.fetch_written_keys(access)?;
+        }
+        mem::swap(&mut admitted.bytes, &mut self.request);
+        admitted.resumed = self.resumed.take();
+        ControlFlow::Continue(())
+    }
+
     fn authorize(&self, access: Access<'_>) -> ControlFlow<Outcome, Caller> {
         let Admission { member, ref call, request: ref bytes, attempt, .. } = *self;
         let credentials = Credentials::of(call);
-        let cached = member.reader.if_cached(|view| {
-            member
-                .authorizer
-                .admit_in_view(credentials, access, view)
-                .inspect(|_| count_deleted_keys(view, access))
-        });
-        let admitted = match (cached, attempt.after_fetch()) {
-            (Ok(admitted), _) => admitted,
-            (Err(not_cached), Some(next)) => {
-                let mut pages = not_cached.pages();
-                let fetch = move |reader: &Reader| while reader.view().warm_up(&mut pages) {};
-                return ControlFlow::Break(retry_after_fetch(member, call, bytes.clone(), next, fetch));
+        let admitted = match member
+            .reader
+            .if_cached(|view| member.authorizer.admit_in_view(credentials, access, view))
+        {
+            Ok(admitted) => admitted,
+            Err(not_cached) => {
+                self.fetch_pages(not_cached)?;
+                member.authorizer.admit(credentials, access, &member.reader)
             }
-            (Err(_), None) => member.authorizer.admit(credentials, access, &member.reader),
         };
         let admitted = admitted.map_err(|failure| member.status_of(failure));
         let may_be_stale = match &admitted {
-            // A token that was ignored may date from after authentication was enabled.
             Ok(caller) => !caller.is_authenticated() && lags_behind_token(member, call.metadata),
             Err(_) => may_lag(member) || lags_behind_token(member, call.metadata),
         };
         if may_be_stale && !matches!(attempt, Attempt::Last | Attempt::AfterQuota) {
             return ControlFlow::Break(retry_after_catch_up(member, call, bytes.clone()));
-        }
-        if admitted.is_ok()
-            && attempt == Attempt::First
-            && bytes.len() <= MAX_FETCHED_WRITE_BYTES
-            && let Some(operation) = uncached_write(&member.reader, access)
-            && member.fetch.has_idle_thread()
-        {
-            let body = bytes.clone();
-            let fetch = move |reader: &Reader| fetch_write(reader, operation, body);
-            return ControlFlow::Break(retry_after_fetch(
-                member,
-                call,
-                bytes.clone(),
-                Attempt::AfterFetch(1),
-                fetch,
-            ));
         }
         match admitted {
             Ok(caller) => {
@@ -264,6 +290,55 @@ impl Admission<'_> {
                 ControlFlow::Break(alarm_error_or(member, call.method, bytes.clone(), status).into())
             }
         }
+    }
+
+    fn fetch_deleted_keys(&self, access: Access<'_>) -> ControlFlow<Outcome> {
+        match self.member.reader.if_cached(|view| count_deleted_keys(view, access)) {
+            Ok(()) => ControlFlow::Continue(()),
+            Err(not_cached) => self.fetch_pages(not_cached),
+        }
+    }
+
+    /// Continues if the request must not wait for another fetch.
+    fn fetch_pages(&self, not_cached: NotCached) -> ControlFlow<Outcome> {
+        let Some(next) = self.attempt.after_fetch() else { return ControlFlow::Continue(()) };
+        let mut pages = not_cached.pages();
+        let fetch = move |reader: &Reader| while reader.view().warm_up(&mut pages) {};
+        ControlFlow::Break(retry_after_fetch(self.member, &self.call, self.request.clone(), next, fetch))
+    }
+
+    fn fetch_written_keys(&self, access: Access<'_>) -> ControlFlow<Outcome> {
+        let Admission { member, ref call, request: ref bytes, attempt, .. } = *self;
+        if attempt == Attempt::First
+            && bytes.len() <= MAX_FETCHED_WRITE_BYTES
+            && let Some(operation) = uncached_write(&member.reader, access)
+            && member.fetch.has_idle_thread()
+        {
+            let (body, next) = (bytes.clone(), Attempt::AfterFetch(1));
+            let fetch = move |reader: &Reader| fetch_write(reader, operation, body);
+            return ControlFlow::Break(retry_after_fetch(member, call, bytes.clone(), next, fetch));
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+/// A request for [`Admission::admit_in_place`].
+pub(super) trait InPlace: DecodeFlat {
+    #[inline]
+    fn check_quota(&self, _: &Admission<'_>) -> ControlFlow<Outcome> {
+        ControlFlow::Continue(())
+    }
+}
+
+impl InPlace for RangeRequest {}
+
+impl InPlace for PutRequest {
+    #[inline]
+    fn check_quota(&self, admission: &Admission<'_>) -> ControlFlow<Outcome> {
+        if admission.exceeds_quota(self) {
+            return ControlFlow::Break(admission.make_room_or_reject(self.clone(), |put| Access::Put(put)));
+        }
+        ControlFlow::Continue(())
     }
 }
 

@@ -1,5 +1,7 @@
 //! The KV service. Writes continue in `member/propose.rs` (on a follower too), reads in `member/key_reads.rs`.
 
+use std::convert::identity;
+use std::mem;
 use std::sync::Arc;
 
 use api::etcdserverpb::{AlarmType, CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest};
@@ -17,23 +19,36 @@ use crate::member::Consistency;
 use crate::metrics::Request;
 
 #[inline]
-pub(super) fn range(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<RangeRequest>) -> Outcome {
-    let limits = read_limits::of_read(member, &call, &admitted);
+pub(super) fn range(
+    member: &Arc<Member>,
+    call: &mut Call<'_>,
+    admitted: &mut Admitted<RangeRequest>,
+) -> Outcome {
+    let limits = read_limits::of_read(member, call, admitted);
     let Admitted { request, caller, .. } = admitted;
-    tracing_spans::begin(call.metadata, "range", || tracing_spans::range(&request));
+    tracing_spans::begin(call.metadata, "range", || tracing_spans::range(request));
     if member.status.is_learner() && !request.serializable {
         return grpc::NOT_SUPPORTED_FOR_LEARNER.into();
     }
-    member.read_keys(call, (Request::Range, consistency(request.serializable)), request, caller, limits)
+    let kind = (Request::Range, consistency(request.serializable));
+    member.read_keys(call, kind, (request, mem::take::<RangeRequest>), mem::take(caller), limits)
 }
 
 #[inline]
-pub(super) fn put(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<PutRequest>) -> Outcome {
-    tracing_spans::begin(call.metadata, "put", || tracing_spans::put(&admitted.request));
-    if let Err(status) = member.admit_write(&call, &admitted.caller, &admitted.request) {
+pub(super) fn put(member: &Arc<Member>, call: &mut Call<'_>, admitted: &mut Admitted<PutRequest>) -> Outcome {
+    let Admitted { request, bytes, caller, .. } = &*admitted;
+    tracing_spans::begin(call.metadata, "put", || tracing_spans::put(request));
+    if let Err(status) = member.admit_write(call, caller, request) {
         return status.into();
     }
-    member.propose(call, &admitted.caller, Operation::Put, &admitted.request.canonical(&admitted.bytes))
+    let operation = Operation::Put;
+    member.propose_with_space_effect(
+        call,
+        caller,
+        operation,
+        &request.canonical(bytes),
+        operation.space_effect(),
+    )
 }
 
 pub(super) fn delete_range(
@@ -50,7 +65,7 @@ pub(super) fn delete_range(
     member.propose_within_budget(call, caller, (operation, operation.space_effect()), request, &bytes)
 }
 
-pub(super) fn txn(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<Txn>) -> Outcome {
+pub(super) fn txn(member: &Arc<Member>, mut call: Call<'_>, admitted: Admitted<Txn>) -> Outcome {
     let limits =
         if admitted.request.is_read_only() { read_limits::of_read(member, &call, &admitted) } else { None };
     let Admitted { request, bytes, caller, .. } = admitted;
@@ -78,13 +93,8 @@ pub(super) fn txn(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<Txn>)
         let space_effect = if request.may_put() { SpaceEffect::Needs } else { SpaceEffect::Frees };
         return member.propose_within_budget(call, caller, (Operation::Txn, space_effect), request, &bytes);
     }
-    member.read_keys(
-        call,
-        (Request::ReadonlyTxn, consistency(request.is_serializable())),
-        request,
-        caller,
-        limits,
-    )
+    let kind = (Request::ReadonlyTxn, consistency(request.is_serializable()));
+    member.read_keys(&mut call, kind, (request, identity::<Txn>), caller, limits)
 }
 
 pub(super) fn compact(

@@ -128,8 +128,8 @@ pub(super) fn dispatch(admission: Admission<'_>) -> Outcome {
     }
     let max_ops = admission.member.limits.max_txn_ops;
     match admission.call.method {
-        Method::Range => admission.admit_unary::<_, Flat>(check_range, |r| Access::Range(r), kv::range),
-        Method::Put => admission.admit_with_quota::<_, Flat>(check_put, |r| Access::Put(r), kv::put),
+        Method::Range => admission.admit_in_place(check_range, |r| Access::Range(r), kv::range),
+        Method::Put => admission.admit_in_place(check_put, |r| Access::Put(r), kv::put),
         Method::DeleteRange => {
             admission.admit_unary::<_, Flat>(check_delete, |r| Access::DeleteRange(r), kv::delete_range)
         }

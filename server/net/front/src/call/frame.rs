@@ -121,6 +121,13 @@ impl Frame {
         FrameBuilder { buffer }
     }
 
+    /// Continues a frame whose builder was dropped. Nothing else may have used `buffer` since.
+    #[doc(hidden)]
+    #[inline]
+    pub fn resume(buffer: &mut BytesMut) -> FrameBuilder<'_> {
+        FrameBuilder { buffer }
+    }
+
     /// The size on the wire, including the prefix.
     #[inline]
     pub fn len(&self) -> usize {
