@@ -10,6 +10,7 @@ use crate::raw::{call, call_with, connect, fields, literals, next_frame, next_me
 
 /// The total counts the bytes of a connection in these steps.
 const STEP: usize = front::grpc::LARGE_RESPONSE_BYTES;
+const MEMBER_LIST: &str = "/etcdserverpb.Cluster/MemberList";
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const STATUS: &str = "/etcdserverpb.Maintenance/Status";
 
@@ -58,6 +59,26 @@ fn a_repeated_block_follows_the_dynamic_table() {
         let token = (number / 2 % 7).to_string();
         assert_token(&literals(&[("token", &token)]), &token);
     }
+}
+
+/// grpc-go adds each timeout to the dynamic table. The server knows the other headers by then.
+#[test]
+fn a_repeated_request_has_its_own_timeout() {
+    let server = Server::start();
+    let mut socket = connect(&server);
+    let mut encoder = Encoder::new();
+    // The service holds these calls for a minute.
+    for (stream, timeout) in (1..).step_by(2).zip(["1H", "2H", "3H", "1m", "0m"]) {
+        let mut block = Vec::new();
+        encoder.encode(fields(MEMBER_LIST).into_iter().chain([("grpc-timeout", timeout)]), &mut block);
+        socket.write_all(&call_with(stream, &block, b"")).unwrap();
+    }
+    let frames = std::iter::from_fn(|| next_frame(&mut socket)).filter(|(header, _)| header.stream != 0);
+    let is_expired = |block: &[u8]| block.ends_with(b"context deadline exceeded");
+    let mut ended: Vec<_> =
+        frames.take(2).map(|(header, block)| (header.stream, is_expired(&block))).collect();
+    ended.sort_unstable();
+    assert_eq!(ended, [(7, true), (9, true)]);
 }
 
 /// Each call costs the client a few bytes and names a large token.
