@@ -6,6 +6,7 @@
 mod activity;
 mod apply;
 mod backup;
+mod batch;
 mod compaction;
 mod driver;
 mod engine;
@@ -24,6 +25,8 @@ pub use activity::ActivityFault;
 #[doc(hidden)]
 pub use apply::ApplyFault;
 pub use backup::BackupFault;
+#[doc(hidden)]
+pub use batch::BatchFault;
 #[doc(hidden)]
 pub use compaction::CompactionFault;
 pub use driver::DriverFault;

@@ -3,6 +3,7 @@
 use api::etcdserverpb::request_op::Request::RequestPut;
 use api::etcdserverpb::*;
 use front::grpc;
+use mutants::BatchFault;
 
 use super::Result;
 use crate::simulation::scenario::{Scenario, cluster};
@@ -107,4 +108,28 @@ fn the_reads_of_a_batch_wait_for_a_read_index_from_after_the_last_one() -> Resul
     let second = cluster.send(follower, get_request("key"));
     assert_eq!([cluster.wait(first)?.count, cluster.wait(second)?.count], [1, 1]);
     Ok(())
+}
+
+/// Whether a follower responds to a batched read with a quorum, and without one.
+fn batched_reads_succeed(fault: Option<BatchFault>) -> [bool; 2] {
+    let run = move || {
+        let cluster = &mut cluster(3);
+        let [_, follower, _] = cluster.leader_first();
+        cluster.run_until_idle();
+        fault.into_iter().for_each(BatchFault::plant);
+        [&[][..], &[follower]].map(|isolated| {
+            cluster.partition(isolated);
+            let read = cluster.send(follower, get_request("key"));
+            cluster.run_for(200);
+            cluster.has_result(&read) && cluster.wait(read).is_ok()
+        })
+    };
+    std::thread::spawn(run).join().unwrap()
+}
+
+#[test]
+fn planted_faults_of_batched_reads_are_found() {
+    assert_eq!(batched_reads_succeed(None), [true, false]);
+    assert_eq!(batched_reads_succeed(Some(BatchFault::LeavesReadsWaiting)), [false, false]);
+    assert_eq!(batched_reads_succeed(Some(BatchFault::SkipsReadIndex)), [true, true]);
 }
