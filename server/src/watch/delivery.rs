@@ -8,6 +8,7 @@ use engine::View;
 use front::grpc::{LARGE_RESPONSE_BYTES, StreamOut};
 
 use super::catch_up::COPIES;
+use super::events::LoopBatch;
 use super::hub::Hub;
 use super::response;
 use super::stream_state::{Delivery, StreamState};
@@ -26,13 +27,15 @@ pub(super) fn deliver(
     let (view, mut events, mut sent) = (OnceCell::new(), Vec::new(), 0);
     for delivery in stream.deliveries.drain(..) {
         let Delivery { watch_id, revision, .. } = delivery;
+        let batch = &*stream.batches[delivery.batch];
         let Some(watcher) = stream.watchers.get_mut(&watch_id) else { continue };
         if !watcher.synced || revision < watcher.next {
             continue;
         }
-        let small = delivery.only_event().and_then(|at| delivery.batch.small_change(at, watcher));
+        let small = delivery.only_event().and_then(|at| batch.small_change(at, watcher));
         let can_send = out.ready()
-            && (small.is_some() || encode_events(hub, &delivery, watcher, &view, &mut events, out.buffer())?);
+            && (small.is_some()
+                || encode_events(hub, (batch, &delivery), watcher, &view, &mut events, out.buffer())?);
         if !can_send {
             watcher.synced = false;
             watcher.next = revision;
@@ -56,6 +59,7 @@ pub(super) fn deliver(
         watcher.active = true;
         watcher.next = revision + 1;
     }
+    stream.batches.clear();
     hub.count_events(stream.loop_id, sent);
     Ok(())
 }
@@ -63,7 +67,7 @@ pub(super) fn deliver(
 /// Fills `events` for one delivery. Returns false if the budget has no room for them, or a previous value is not cached.
 fn encode_events(
     hub: &Hub,
-    delivery: &Delivery,
+    (batch, delivery): (&LoopBatch, &Delivery),
     watcher: &Watcher,
     view: &OnceCell<View>,
     events: &mut Vec<Bytes>,
@@ -74,12 +78,12 @@ fn encode_events(
     for at in delivery.events() {
         let encoded = if watcher.previous {
             let contents = || view.get_or_init(|| hub.reader.view()).contents();
-            let Some(encoded) = delivery.batch.encoded_with_previous(at, contents, arena)? else {
+            let Some(encoded) = batch.encoded_with_previous(at, contents, arena)? else {
                 return Ok(false);
             };
             encoded
         } else {
-            delivery.batch.encoded(at, arena)
+            batch.encoded(at, arena)
         };
         bytes += encoded.len();
         if bytes >= LARGE_RESPONSE_BYTES && !hub.budget.has_room(COPIES * bytes) {

@@ -25,6 +25,8 @@ pub(super) struct StreamState {
     /// and until then the stream ignores progress requests.
     pub(super) compacted: BTreeSet<i64>,
     pub(super) deliveries: Vec<Delivery>,
+    /// The batches of `deliveries`. They are cleared together.
+    pub(super) batches: Vec<Arc<LoopBatch>>,
     pub(super) is_affected: bool,
     /// The highest revision in any response of this stream.
     pub(super) sent_revision: i64,
@@ -40,7 +42,8 @@ pub(super) struct StreamState {
 pub(super) struct Delivery {
     pub(super) watch_id: i64,
     pub(super) revision: i64,
-    pub(super) batch: Arc<LoopBatch>,
+    /// A position in the stream's `batches`.
+    pub(super) batch: usize,
     first: u32,
     more: Vec<u32>,
 }
@@ -67,6 +70,7 @@ impl StreamState {
             starts: BTreeSet::new(),
             compacted: BTreeSet::new(),
             deliveries: Vec::new(),
+            batches: Vec::new(),
             is_affected: false,
             sent_revision: 0,
             progress_requested_at: None,
@@ -116,7 +120,8 @@ impl StreamState {
     /// Marks synced watchers as unsynced if they miss events between `seen` and `current`, and returns their count.
     /// Queued deliveries are dropped and read again from history.
     pub(super) fn fall_behind(&mut self, seen: i64, current: i64) -> i64 {
-        let StreamState { watchers, unsynced, deliveries, .. } = self;
+        let StreamState { watchers, unsynced, deliveries, batches, .. } = self;
+        batches.clear();
         let mut lagging = 0;
         let mut lag_from = |watch_id: i64, watcher: &mut Watcher, next: i64| {
             watcher.synced = false;
@@ -157,7 +162,10 @@ impl StreamState {
             return true;
         }
         watcher.open = Some((revision, self.deliveries.len()));
-        let batch = batch.clone();
+        if !self.batches.last().is_some_and(|last| Arc::ptr_eq(last, batch)) {
+            self.batches.push(Arc::clone(batch));
+        }
+        let batch = self.batches.len() - 1;
         self.deliveries.push(Delivery { watch_id, revision, batch, first: at, more: Vec::new() });
         true
     }
