@@ -26,6 +26,9 @@ pub(super) fn dispatch(path: &str, admission: Admission<'_>) -> Outcome {
         ("Keys", "Changes") => {
             admission.admit_unary(console::check_changes, |_| Access::Identity, key_queries::changes)
         }
+        ("Keys", "Deletions") => {
+            admission.admit_unary(console::check_deletions, |_| Access::Identity, key_queries::deletions)
+        }
         ("Kubernetes", "Decode") => {
             admission.admit_unary(no_validation, |_| Access::Identity, key_queries::decode_object)
         }

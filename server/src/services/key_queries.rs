@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use admin_api::gravenpb::{
-    ChangesRequest, ChangesResponse, DecodeRequest, HistoryRequest, HistoryResponse, SearchRequest,
-    SearchResponse,
+    ChangesRequest, ChangesResponse, DecodeRequest, DeletionsRequest, DeletionsResponse, HistoryRequest,
+    HistoryResponse, RevisionTimesRequest, SearchRequest, SearchResponse,
 };
 use api::etcdserverpb::{RangeRequest, ResponseHeader};
 use bytes::{Bytes, BytesMut};
@@ -50,6 +50,25 @@ pub(super) fn changes(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<C
     let Admitted { request, caller, .. } = admitted;
     query_keys(member, &call, caller, async move |contents, readable, pacer, header| {
         Ok(ChangesResponse { header, ..console::changes(contents, readable, &request, pacer).await? })
+    })
+}
+
+pub(super) fn deletions(
+    member: &Arc<Member>,
+    call: Call<'_>,
+    admitted: Admitted<DeletionsRequest>,
+) -> Outcome {
+    let Admitted { request, caller, .. } = admitted;
+    let owned = Arc::clone(member);
+    let times = move |revisions| {
+        let request = RevisionTimesRequest { revisions, times_ms: Vec::new() };
+        owned.metrics.accounts.revision_times(&request, &owned.reader).1.times
+    };
+    query_keys(member, &call, caller, async move |contents, readable, pacer, header| {
+        Ok(DeletionsResponse {
+            header,
+            ..console::deletions(contents, readable, &request, times, pacer).await?
+        })
     })
 }
 

@@ -16,6 +16,7 @@ const REQUIREMENTS: &[(&str, Requirement, &str)] = &[
     ("/gravenpb.Kubernetes/Decode", Requirement::Identity, "{}"),
     ("/gravenpb.Keys/Search", Requirement::Identity, r#"{"text":"aw=="}"#),
     ("/gravenpb.Keys/History", Requirement::Reading, r#"{"key":"aw=="}"#),
+    ("/gravenpb.Keys/Deletions", Requirement::Identity, "{}"),
     ("/gravenpb.Keys/Changes", Requirement::Identity, "{}"),
     ("/gravenpb.Doctor/Diagnose", Requirement::Identity, "{}"),
     ("/gravenpb.Doctor/Examine", Requirement::Identity, "{}"),

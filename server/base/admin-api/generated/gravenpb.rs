@@ -803,6 +803,56 @@ pub struct ChangesResponse {
     #[prost(int64, tag = "4")]
     pub compact_revision: i64,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeletionsRequest {
+    /// The number of deletions. 0 means 100. At most 1000.
+    #[prost(uint32, tag = "1")]
+    pub limit: u32,
+    /// If `revision` is not 0: only the deletion that this change of this key belongs to.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(int64, tag = "3")]
+    pub revision: i64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeletionSummary {
+    /// For `gravenctl undo --deletion`. Empty if the member has read only a part of the deletion.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// Of the first write. The time is 0 if it is unknown.
+    #[prost(int64, tag = "2")]
+    pub revision: i64,
+    #[prost(int64, tag = "3")]
+    pub time_ms: i64,
+    /// "namespace", "definition", "release", "objects" or "prefix".
+    #[prost(string, tag = "4")]
+    pub kind: ::prost::alloc::string::String,
+    /// What was deleted, cut after 1024 characters. It has text from users.
+    #[prost(string, tag = "5")]
+    pub title: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "6")]
+    pub keys: u64,
+    /// It was undone, or created again.
+    #[prost(bool, tag = "7")]
+    pub is_recreated: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DeletionsResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<::api::etcdserverpb::ResponseHeader>,
+    /// Newest first.
+    #[prost(message, repeated, tag = "2")]
+    pub deletions: ::prost::alloc::vec::Vec<DeletionSummary>,
+    /// The older deletions beyond the limit.
+    #[prost(uint64, tag = "3")]
+    pub omitted: u64,
+    /// The history was read from this revision on.
+    #[prost(int64, tag = "4")]
+    pub first_revision: i64,
+    /// Even the newest revisions were too large to be read to their end.
+    #[prost(bool, tag = "5")]
+    pub is_incomplete: bool,
+}
 /// Generated client implementations.
 #[cfg(feature = "client")]
 pub mod keys_client {
@@ -945,6 +995,29 @@ pub mod keys_client {
             let path = http::uri::PathAndQuery::from_static("/gravenpb.Keys/Changes");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("gravenpb.Keys", "Changes"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Recent deletions as a person made them, like `gravenctl deleted`. It reads the newest history that fits in two
+        /// seconds, and no backup.
+        pub async fn deletions(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DeletionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeletionsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/gravenpb.Keys/Deletions");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("gravenpb.Keys", "Deletions"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -1286,6 +1359,76 @@ pub struct LimitUsage {
     #[prost(uint64, tag = "5")]
     pub rejected_here: u64,
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SetExpiringLimitRequest {
+    #[prost(message, optional, tag = "1")]
+    pub limit: ::core::option::Option<SetLimitRequest>,
+    /// From 1 to 31,536,000, which is 365 days.
+    #[prost(uint64, tag = "2")]
+    pub seconds: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LimitExpiriesRequest {
+    /// Include every change that was acknowledged before this call. That needs a quorum.
+    #[prost(bool, tag = "1")]
+    pub linearizable: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LimitExpiry {
+    /// As in LimitStatus.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub bound: ::core::option::Option<LimitBound>,
+    /// Seconds since 1970. Each member compares this with its own clock.
+    #[prost(uint64, tag = "3")]
+    pub expires_at: u64,
+    #[prost(uint64, tag = "4")]
+    pub remaining_seconds: u64,
+    /// The permanent bound that holds afterward, if there is one.
+    #[prost(message, optional, tag = "5")]
+    pub permanent: ::core::option::Option<LimitBound>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LimitExpiriesResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<::api::etcdserverpb::ResponseHeader>,
+    #[prost(message, repeated, tag = "2")]
+    pub expiries: ::prost::alloc::vec::Vec<LimitExpiry>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DryRunLimitRequest {
+    /// Its name has at most 128 bytes, unless it is a client.
+    #[prost(message, optional, tag = "1")]
+    pub target: ::core::option::Option<LimitTarget>,
+    #[prost(message, repeated, tag = "2")]
+    pub bounds: ::prost::alloc::vec::Vec<LimitBound>,
+    /// Also return `sizes`, which reads the target's keys.
+    #[prost(bool, tag = "3")]
+    pub with_sizes: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LimitStep {
+    /// The sums of this step by client and key, as exact as TrafficSums. Deletions are left out.
+    #[prost(message, repeated, tag = "1")]
+    pub loads: ::prost::alloc::vec::Vec<LoadFacts>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DryRunLimitResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<::api::etcdserverpb::ResponseHeader>,
+    /// Oldest first. The last one is incomplete.
+    #[prost(message, repeated, tag = "2")]
+    pub steps: ::prost::alloc::vec::Vec<LimitStep>,
+    #[prost(uint64, tag = "3")]
+    pub step_seconds: u64,
+    /// For each bound on a size, the target or its 100 largest children, largest first.
+    #[prost(message, repeated, tag = "4")]
+    pub sizes: ::prost::alloc::vec::Vec<LimitUsage>,
+    /// Why Set would need `confirmed`. Empty if it would not.
+    #[prost(string, tag = "5")]
+    pub risk: ::prost::alloc::string::String,
+}
 /// Generated client implementations.
 #[cfg(feature = "client")]
 pub mod limits_client {
@@ -1389,6 +1532,31 @@ pub mod limits_client {
             req.extensions_mut().insert(GrpcMethod::new("gravenpb.Limits", "Set"));
             self.inner.unary(req, path, codec).await
         }
+        /// Like Set, but the bounds expire. Until then they replace the target's permanent bounds on the same measures.
+        pub async fn set_expiring(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetExpiringLimitRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetLimitResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/gravenpb.Limits/SetExpiring",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("gravenpb.Limits", "SetExpiring"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn remove(
             &mut self,
             request: impl tonic::IntoRequest<super::RemoveLimitRequest>,
@@ -1430,6 +1598,50 @@ pub mod limits_client {
             let path = http::uri::PathAndQuery::from_static("/gravenpb.Limits/List");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("gravenpb.Limits", "List"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// The bounds of List that expire.
+        pub async fn expiries(
+            &mut self,
+            request: impl tonic::IntoRequest<super::LimitExpiriesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::LimitExpiriesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/gravenpb.Limits/Expiries");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("gravenpb.Limits", "Expiries"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// What a limit would cover: this member's requests of the last minute, and the sizes. It changes nothing.
+        pub async fn dry_run(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DryRunLimitRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DryRunLimitResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/gravenpb.Limits/DryRun");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("gravenpb.Limits", "DryRun"));
             self.inner.unary(req, path, codec).await
         }
     }

@@ -6,10 +6,14 @@ Call { path: "/gravenpb.Doctor/Examine", request: &GRAVENPB__DIAGNOSEREQUEST, re
 Call { path: "/gravenpb.Keys/Search", request: &GRAVENPB__SEARCHREQUEST, response: &GRAVENPB__SEARCHRESPONSE },
 Call { path: "/gravenpb.Keys/History", request: &GRAVENPB__HISTORYREQUEST, response: &GRAVENPB__HISTORYRESPONSE },
 Call { path: "/gravenpb.Keys/Changes", request: &GRAVENPB__CHANGESREQUEST, response: &GRAVENPB__CHANGESRESPONSE },
+Call { path: "/gravenpb.Keys/Deletions", request: &GRAVENPB__DELETIONSREQUEST, response: &GRAVENPB__DELETIONSRESPONSE },
 Call { path: "/gravenpb.Kubernetes/Decode", request: &GRAVENPB__DECODEREQUEST, response: &GRAVENPB__DECODERESPONSE },
 Call { path: "/gravenpb.Limits/Set", request: &GRAVENPB__SETLIMITREQUEST, response: &GRAVENPB__SETLIMITRESPONSE },
+Call { path: "/gravenpb.Limits/SetExpiring", request: &GRAVENPB__SETEXPIRINGLIMITREQUEST, response: &GRAVENPB__SETLIMITRESPONSE },
 Call { path: "/gravenpb.Limits/Remove", request: &GRAVENPB__REMOVELIMITREQUEST, response: &GRAVENPB__REMOVELIMITRESPONSE },
 Call { path: "/gravenpb.Limits/List", request: &GRAVENPB__LISTLIMITSREQUEST, response: &GRAVENPB__LISTLIMITSRESPONSE },
+Call { path: "/gravenpb.Limits/Expiries", request: &GRAVENPB__LIMITEXPIRIESREQUEST, response: &GRAVENPB__LIMITEXPIRIESRESPONSE },
+Call { path: "/gravenpb.Limits/DryRun", request: &GRAVENPB__DRYRUNLIMITREQUEST, response: &GRAVENPB__DRYRUNLIMITRESPONSE },
 Call { path: "/gravenpb.Usage/Space", request: &GRAVENPB__SPACEREQUEST, response: &GRAVENPB__SPACERESPONSE },
 Call { path: "/gravenpb.Usage/Traffic", request: &GRAVENPB__TRAFFICREQUEST, response: &GRAVENPB__TRAFFICRESPONSE },
 Call { path: "/gravenpb.Usage/Clients", request: &GRAVENPB__CLIENTSREQUEST, response: &GRAVENPB__CLIENTSRESPONSE },
@@ -156,15 +160,12 @@ Field { number: 6, name: "start", json_name: "start", kind: Kind::Bytes, repeate
 Field { number: 7, name: "count_only", json_name: "countOnly", kind: Kind::Bool, repeated: false, oneof: None },
 ] };
 static GRAVENPB__SPACEREQUEST__ORDER: Enum = Enum(&[("SIZE", 0), ("KEY", 1)]);
-static GRAVENPB__LISTLIMITSRESPONSE: Message = Message { name: "gravenpb.ListLimitsResponse", fields: &[
+static GRAVENPB__DRYRUNLIMITRESPONSE: Message = Message { name: "gravenpb.DryRunLimitResponse", fields: &[
 Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB__RESPONSEHEADER), repeated: false, oneof: None },
-Field { number: 2, name: "limits", json_name: "limits", kind: Kind::Message(&GRAVENPB__LIMITSTATUS), repeated: true, oneof: None },
-] };
-static GRAVENPB__LIMITSTATUS: Message = Message { name: "gravenpb.LimitStatus", fields: &[
-Field { number: 1, name: "id", json_name: "id", kind: Kind::String, repeated: false, oneof: None },
-Field { number: 2, name: "target", json_name: "target", kind: Kind::Message(&GRAVENPB__LIMITTARGET), repeated: false, oneof: None },
-Field { number: 3, name: "description", json_name: "description", kind: Kind::String, repeated: false, oneof: None },
-Field { number: 4, name: "usage", json_name: "usage", kind: Kind::Message(&GRAVENPB__LIMITUSAGE), repeated: true, oneof: None },
+Field { number: 2, name: "steps", json_name: "steps", kind: Kind::Message(&GRAVENPB__LIMITSTEP), repeated: true, oneof: None },
+Field { number: 3, name: "step_seconds", json_name: "stepSeconds", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 4, name: "sizes", json_name: "sizes", kind: Kind::Message(&GRAVENPB__LIMITUSAGE), repeated: true, oneof: None },
+Field { number: 5, name: "risk", json_name: "risk", kind: Kind::String, repeated: false, oneof: None },
 ] };
 static GRAVENPB__LIMITUSAGE: Message = Message { name: "gravenpb.LimitUsage", fields: &[
 Field { number: 1, name: "bound", json_name: "bound", kind: Kind::Message(&GRAVENPB__LIMITBOUND), repeated: false, oneof: None },
@@ -178,6 +179,22 @@ Field { number: 1, name: "measure", json_name: "measure", kind: Kind::Enum(&GRAV
 Field { number: 2, name: "max", json_name: "max", kind: Kind::Uint64, repeated: false, oneof: None },
 ] };
 static GRAVENPB__LIMITBOUND__MEASURE: Enum = Enum(&[("WRITES", 0), ("WRITE_BYTES", 1), ("READ_BYTES", 2), ("BYTES", 3), ("KEYS", 4)]);
+static GRAVENPB__LIMITSTEP: Message = Message { name: "gravenpb.LimitStep", fields: &[
+Field { number: 1, name: "loads", json_name: "loads", kind: Kind::Message(&GRAVENPB__LOADFACTS), repeated: true, oneof: None },
+] };
+static GRAVENPB__LOADFACTS: Message = Message { name: "gravenpb.LoadFacts", fields: &[
+Field { number: 1, name: "prefix", json_name: "prefix", kind: Kind::Bytes, repeated: false, oneof: None },
+Field { number: 2, name: "client", json_name: "client", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 3, name: "reads", json_name: "reads", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 4, name: "read_bytes", json_name: "readBytes", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 5, name: "writes", json_name: "writes", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 6, name: "write_bytes", json_name: "writeBytes", kind: Kind::Uint64, repeated: false, oneof: None },
+] };
+static GRAVENPB__DRYRUNLIMITREQUEST: Message = Message { name: "gravenpb.DryRunLimitRequest", fields: &[
+Field { number: 1, name: "target", json_name: "target", kind: Kind::Message(&GRAVENPB__LIMITTARGET), repeated: false, oneof: None },
+Field { number: 2, name: "bounds", json_name: "bounds", kind: Kind::Message(&GRAVENPB__LIMITBOUND), repeated: true, oneof: None },
+Field { number: 3, name: "with_sizes", json_name: "withSizes", kind: Kind::Bool, repeated: false, oneof: None },
+] };
 static GRAVENPB__LIMITTARGET: Message = Message { name: "gravenpb.LimitTarget", fields: &[
 Field { number: 1, name: "name", json_name: "name", kind: Kind::Bytes, repeated: false, oneof: None },
 Field { number: 2, name: "scope", json_name: "scope", kind: Kind::Enum(&GRAVENPB__LIMITTARGET__SCOPE), repeated: false, oneof: None },
@@ -185,6 +202,30 @@ Field { number: 3, name: "depth", json_name: "depth", kind: Kind::Uint32, repeat
 Field { number: 4, name: "separator", json_name: "separator", kind: Kind::Bytes, repeated: false, oneof: None },
 ] };
 static GRAVENPB__LIMITTARGET__SCOPE: Enum = Enum(&[("PREFIX", 0), ("EACH_CHILD", 1), ("EACH_KEY", 2), ("KEY", 3), ("CLIENT", 4)]);
+static GRAVENPB__LIMITEXPIRIESRESPONSE: Message = Message { name: "gravenpb.LimitExpiriesResponse", fields: &[
+Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB__RESPONSEHEADER), repeated: false, oneof: None },
+Field { number: 2, name: "expiries", json_name: "expiries", kind: Kind::Message(&GRAVENPB__LIMITEXPIRY), repeated: true, oneof: None },
+] };
+static GRAVENPB__LIMITEXPIRY: Message = Message { name: "gravenpb.LimitExpiry", fields: &[
+Field { number: 1, name: "id", json_name: "id", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 2, name: "bound", json_name: "bound", kind: Kind::Message(&GRAVENPB__LIMITBOUND), repeated: false, oneof: None },
+Field { number: 3, name: "expires_at", json_name: "expiresAt", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 4, name: "remaining_seconds", json_name: "remainingSeconds", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 5, name: "permanent", json_name: "permanent", kind: Kind::Message(&GRAVENPB__LIMITBOUND), repeated: false, oneof: None },
+] };
+static GRAVENPB__LIMITEXPIRIESREQUEST: Message = Message { name: "gravenpb.LimitExpiriesRequest", fields: &[
+Field { number: 1, name: "linearizable", json_name: "linearizable", kind: Kind::Bool, repeated: false, oneof: None },
+] };
+static GRAVENPB__LISTLIMITSRESPONSE: Message = Message { name: "gravenpb.ListLimitsResponse", fields: &[
+Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB__RESPONSEHEADER), repeated: false, oneof: None },
+Field { number: 2, name: "limits", json_name: "limits", kind: Kind::Message(&GRAVENPB__LIMITSTATUS), repeated: true, oneof: None },
+] };
+static GRAVENPB__LIMITSTATUS: Message = Message { name: "gravenpb.LimitStatus", fields: &[
+Field { number: 1, name: "id", json_name: "id", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 2, name: "target", json_name: "target", kind: Kind::Message(&GRAVENPB__LIMITTARGET), repeated: false, oneof: None },
+Field { number: 3, name: "description", json_name: "description", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 4, name: "usage", json_name: "usage", kind: Kind::Message(&GRAVENPB__LIMITUSAGE), repeated: true, oneof: None },
+] };
 static GRAVENPB__LISTLIMITSREQUEST: Message = Message { name: "gravenpb.ListLimitsRequest", fields: &[
 ] };
 static GRAVENPB__REMOVELIMITRESPONSE: Message = Message { name: "gravenpb.RemoveLimitResponse", fields: &[
@@ -199,6 +240,10 @@ Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETC
 Field { number: 2, name: "limit", json_name: "limit", kind: Kind::Message(&GRAVENPB__LIMITSTATUS), repeated: false, oneof: None },
 Field { number: 3, name: "may_have_etcd", json_name: "mayHaveEtcd", kind: Kind::Bool, repeated: false, oneof: None },
 Field { number: 4, name: "accepts_unnamed_clients", json_name: "acceptsUnnamedClients", kind: Kind::Bool, repeated: false, oneof: None },
+] };
+static GRAVENPB__SETEXPIRINGLIMITREQUEST: Message = Message { name: "gravenpb.SetExpiringLimitRequest", fields: &[
+Field { number: 1, name: "limit", json_name: "limit", kind: Kind::Message(&GRAVENPB__SETLIMITREQUEST), repeated: false, oneof: None },
+Field { number: 2, name: "seconds", json_name: "seconds", kind: Kind::Uint64, repeated: false, oneof: None },
 ] };
 static GRAVENPB__SETLIMITREQUEST: Message = Message { name: "gravenpb.SetLimitRequest", fields: &[
 Field { number: 1, name: "target", json_name: "target", kind: Kind::Message(&GRAVENPB__LIMITTARGET), repeated: false, oneof: None },
@@ -216,6 +261,27 @@ Field { number: 7, name: "error", json_name: "error", kind: Kind::String, repeat
 ] };
 static GRAVENPB__DECODEREQUEST: Message = Message { name: "gravenpb.DecodeRequest", fields: &[
 Field { number: 1, name: "value", json_name: "value", kind: Kind::Bytes, repeated: false, oneof: None },
+] };
+static GRAVENPB__DELETIONSRESPONSE: Message = Message { name: "gravenpb.DeletionsResponse", fields: &[
+Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB__RESPONSEHEADER), repeated: false, oneof: None },
+Field { number: 2, name: "deletions", json_name: "deletions", kind: Kind::Message(&GRAVENPB__DELETIONSUMMARY), repeated: true, oneof: None },
+Field { number: 3, name: "omitted", json_name: "omitted", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 4, name: "first_revision", json_name: "firstRevision", kind: Kind::Int64, repeated: false, oneof: None },
+Field { number: 5, name: "is_incomplete", json_name: "isIncomplete", kind: Kind::Bool, repeated: false, oneof: None },
+] };
+static GRAVENPB__DELETIONSUMMARY: Message = Message { name: "gravenpb.DeletionSummary", fields: &[
+Field { number: 1, name: "id", json_name: "id", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 2, name: "revision", json_name: "revision", kind: Kind::Int64, repeated: false, oneof: None },
+Field { number: 3, name: "time_ms", json_name: "timeMs", kind: Kind::Int64, repeated: false, oneof: None },
+Field { number: 4, name: "kind", json_name: "kind", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 5, name: "title", json_name: "title", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 6, name: "keys", json_name: "keys", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 7, name: "is_recreated", json_name: "isRecreated", kind: Kind::Bool, repeated: false, oneof: None },
+] };
+static GRAVENPB__DELETIONSREQUEST: Message = Message { name: "gravenpb.DeletionsRequest", fields: &[
+Field { number: 1, name: "limit", json_name: "limit", kind: Kind::Uint32, repeated: false, oneof: None },
+Field { number: 2, name: "key", json_name: "key", kind: Kind::Bytes, repeated: false, oneof: None },
+Field { number: 3, name: "revision", json_name: "revision", kind: Kind::Int64, repeated: false, oneof: None },
 ] };
 static GRAVENPB__CHANGESRESPONSE: Message = Message { name: "gravenpb.ChangesResponse", fields: &[
 Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB__RESPONSEHEADER), repeated: false, oneof: None },
@@ -379,14 +445,6 @@ static GRAVENPB__WATCHERFACTS: Message = Message { name: "gravenpb.WatcherFacts"
 Field { number: 1, name: "client", json_name: "client", kind: Kind::String, repeated: false, oneof: None },
 Field { number: 2, name: "watchers", json_name: "watchers", kind: Kind::Uint64, repeated: false, oneof: None },
 Field { number: 3, name: "lag_revisions", json_name: "lagRevisions", kind: Kind::Uint64, repeated: false, oneof: None },
-] };
-static GRAVENPB__LOADFACTS: Message = Message { name: "gravenpb.LoadFacts", fields: &[
-Field { number: 1, name: "prefix", json_name: "prefix", kind: Kind::Bytes, repeated: false, oneof: None },
-Field { number: 2, name: "client", json_name: "client", kind: Kind::String, repeated: false, oneof: None },
-Field { number: 3, name: "reads", json_name: "reads", kind: Kind::Uint64, repeated: false, oneof: None },
-Field { number: 4, name: "read_bytes", json_name: "readBytes", kind: Kind::Uint64, repeated: false, oneof: None },
-Field { number: 5, name: "writes", json_name: "writes", kind: Kind::Uint64, repeated: false, oneof: None },
-Field { number: 6, name: "write_bytes", json_name: "writeBytes", kind: Kind::Uint64, repeated: false, oneof: None },
 ] };
 static GRAVENPB__RECENTFACTS: Message = Message { name: "gravenpb.RecentFacts", fields: &[
 Field { number: 1, name: "window_ms", json_name: "windowMs", kind: Kind::Uint64, repeated: false, oneof: None },

@@ -5,12 +5,14 @@
 //!   POST /console/api/NAME   Site: the same checks             --> one of a few RPCs, with the visitor's credentials
 //! ```
 //!
-//! The crate also has the queries of the service `gravenpb.Keys`: [`search`], [`history`] and [`changes`]. They know
-//! nothing of users. The member passes them the ranges that the caller may read, and runs them on its read threads.
+//! The crate also has the queries of the service `gravenpb.Keys`: [`search`], [`history`], [`changes`] and `deletions`.
+//! They know nothing of users. The member passes them the ranges that the caller may read, and runs them on its read
+//! threads.
 
 mod budget;
 mod changes;
 mod decode;
+mod deletions;
 mod history;
 mod limits;
 mod ranges;
@@ -22,6 +24,8 @@ mod test_store;
 pub use changes::{changes, check_changes};
 #[doc(hidden)]
 pub use decode::{decode, decode_paced};
+#[doc(hidden)]
+pub use deletions::{check_deletions, deletions};
 pub use history::{check_history, history};
 pub use search::{check_search, search};
 pub use site::{Site, security_headers};

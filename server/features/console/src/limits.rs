@@ -16,7 +16,7 @@ const DEFAULT_ROWS: u32 = 100;
 const MAX_ROWS: u32 = 1000;
 const DEFAULT_BUDGET_MS: u32 = 250;
 /// A scan holds a view of the store for this long.
-const MAX_BUDGET_MS: u32 = 2000;
+pub(crate) const MAX_BUDGET_MS: u32 = 2000;
 
 pub(crate) fn rows(limit: u32) -> usize {
     (if limit == 0 { DEFAULT_ROWS } else { limit }) as usize

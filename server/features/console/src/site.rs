@@ -22,10 +22,13 @@ const CALLS: &[(&str, &str)] = &[
     ("search", "/v3/graven/keys/search"),
     ("history", "/v3/graven/keys/history"),
     ("changes", "/v3/graven/keys/changes"),
+    ("deletions", "/v3/graven/keys/deletions"),
+    ("record", "/v3/graven/recorder/read"),
     ("space", "/v3/graven/usage/space"),
     ("traffic", "/v3/graven/usage/traffic"),
     ("clients", "/v3/graven/usage/clients"),
     ("limits", "/v3/graven/limits/list"),
+    ("limit-expiries", "/v3/graven/limits/expiries"),
     ("slow-requests", "/v3/graven/usage/slowrequests"),
     ("revision-times", "/v3/graven/usage/revisiontimes"),
 ];
