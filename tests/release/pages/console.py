@@ -81,8 +81,8 @@ def go_back_to_change(tab, text):
 
 def test_the_cluster_and_its_usage_are_shown(tab, members):
     tab.wait("texts('#members tbody tr').length == 3 && texts('#members .badge.accent').join() == 'leader'")
-    tab.wait_for_text("#members", "<s>graven-0", "<s>graven-2", "this member", "of 2.00 GiB", "3 of 3 members responding")
-    tab.wait("/\\d/.test(text('#syncs .figure')) && /KiB/.test(text('#size .figure')) && $('#writes .line')")
+    tab.wait_for_text("#members", "<s>graven-0", "<s>graven-2", "this member", "of 2.15 GB", "3 of 3 members responding")
+    tab.wait("/kB/.test(text('#size .figure')) && !/iB/.test(text('main'))")
     tab.wait_for_text("#heat-map", "/registry/")
     tab.wait_for_text("#space-map", "254 keys, mostly below /registry/events/")
     tab.click("#space-map .label", "shop/")
@@ -92,12 +92,39 @@ def test_the_cluster_and_its_usage_are_shown(tab, members):
     tab.wait_for_text("#slow-requests", "Txn")
 
 
+def test_the_record_of_every_member_is_shown_over_each_period(tab, members):
+    for member in members:
+        put(member, {"/recorded": ""})
+    lines = "[...document.querySelectorAll('#write-latency .line')].filter(line => line.getAttribute('d'))"
+    tab.wait(f"{lines}.length == 3 && texts('#writes .values span').length == 3 && $('#missing[hidden]')")
+    tab.wait("texts('#errors .mark.start').length == 3 && $('#errors .mark.election')")
+    tab.wait_for_text("#events", "<s>graven-2", "start", "election")
+    for period in ("1 h", "6 h", "24 h", "48 h"):
+        tab.click("#record .choice a", period)
+        tab.wait(f"text('#events').includes('last {period}') && {lines}.length == 3")
+        assert 3 <= len(tab.texts("#writes .times span")) <= 5, period
+    assert tab.route() == "#/cluster?period=48h"
+
+
+def test_downtime_is_a_gap_and_idle_time_is_not(tab, _):
+    member = {"start_ms": "0", "step_ms": "5000", "now_ms": "29000", "recorded_ms": ["0", "5000", "0", "0", "5000", "4000"],
+              "series": [{"name": "errors", "values": ["0", "10", "0", "0", "0", "4"]}] * 2}
+    script = "[pointsOf(member, 'errors', 'rate').map(point => point.value ?? null), downtimeOf(member)]"
+    found = tab.browser.evaluate(
+        f"import('./lib/record.js').then(({{pointsOf, downtimeOf}}, member = {json.dumps(member)}) => {script})"
+    )
+    assert found == [[None, 4, None, None, 0, 2], [{"from": 10000, "to": 20000}]], found
+
+
 def test_limits_are_shown(tab, members):
     target = {"name": prefix_range("/<s>limited/")["key"], "scope": "EACH_CHILD"}
     put(members[0], {"/<s>limited/<s>a/1": "v"})
     members[0].request("graven/limits/set", target=target, bounds=[{"measure": "KEYS", "max": 4321}])
     tab.go("#/usage")
     tab.wait_for_text("#limits", 'each child of "/<s>limited/"', "4,321", "/<s>limited/<s>a/")
+    limit = {"target": target, "bounds": [{"max": 99}]}
+    members[0].request("graven/limits/setexpiring", limit=limit, seconds=36000)
+    tab.wait_for_text("#limits", "never", "in 10 h")
     members[0].request("graven/limits/remove", target=target)
     members[0].request("kv/deleterange", **prefix_range("/<s>limited/"))
 
@@ -216,15 +243,34 @@ def test_changes_appear_live_with_their_undo_command(tab, members):
     tab.wait("text('#lines > div') == 'b' && texts('#history tbody tr').length == 3")
 
 
-def test_a_deleted_namespace_has_its_own_undo_command(tab, members):
-    key = "/registry/namespaces/gone"
-    revision = put(members[0], {key: protobuf_object("Namespace", "", "gone", {})})
-    tab.go("#/keys?prefix=/registry/namespaces/")
-    tab.wait_for_text("#undo code", f"gravenctl undo {key} --exact --to-revision {revision - 1}")
+def test_a_deleted_object_has_a_command_that_restores_it_without_its_deletion_timestamp(tab, members):
+    key = "/registry/persistentvolumeclaims/gone/data"
+    metadata = {"name": "data", "namespace": "gone", "finalizers": ["kubernetes.io/pvc-protection"]}
+    claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata}
+    created = put(members[0], {key: json.dumps(claim)})
+    tab.go("#/keys?prefix=/registry/persistentvolumeclaims/")
+    tab.wait_for_text("#undo code", f"gravenctl undo {key} --exact --to-revision {created - 1}")
+    metadata["deletionTimestamp"] = "2026-01-31T14:05:00Z"
+    began = put(members[0], {key: json.dumps(claim)})
     members[0].request("kv/deleterange", key=b64(key))
-    tab.wait("text('#undo code') == 'gravenctl undo --namespace gone'")
+    tab.wait("text('#undo code') == 'gravenctl deleted'")
+
+    start = f"gravenctl undo --deletion {began}-"
+    tab.click("#changes a.revision")
+    command = tab.wait(f"text('#undo code').startsWith('{start}') && text('#undo code')")
+    for route in (key_route(key), key_route(key, f"&revision={began}")):
+        tab.go(route)
+        tab.wait(f"$('#history') && text('#undo code') == '{command}'")
+    tab.go("#/cluster")
+    tab.wait_for_text("#deletions li:first-child", "gone/persistentvolumeclaims/data", "1 key", command)
+
+    namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "gone"}}
+    put(members[0], {"/registry/namespaces/gone": json.dumps(namespace)})
+    run(GRAVENCTL, f"--endpoints={members[0].endpoint}", *TIMEOUTS, *command.split()[1:], "--yes")
     tab.go(key_route(key))
-    tab.wait("$('#history') && text('#undo code') == 'gravenctl undo --namespace gone'")
+    tab.wait("text('#lines').includes('pvc-protection') && !text('#lines').includes('deletionTimestamp')")
+    tab.go("#/cluster")
+    tab.wait_for_text("#deletions li:first-child", "exists again")
 
 
 def test_a_shell_reads_the_undo_command_as_it_is_meant(tab, members):
@@ -257,6 +303,9 @@ def test_markup_stays_text(tab, members):
             tab.wait_for_text(place, MARKUP)
         assert not tab.has("main img, body script"), route
     members[0].request("kv/deleterange", **prefix_range(folder))
+    tab.go("#/cluster")
+    tab.wait_for_text("#deletions", MARKUP)
+    assert not tab.has("main img, body script")
 
 
 def test_the_policy_stops_markup_and_inline_code(tab, _):
@@ -333,7 +382,8 @@ def test_both_sizes_of_a_compressed_database_are_shown(tab, members):
     for number in range(8):
         put(member, {f"/compressed/{number}": "status: ready; " * 35_000})
     member.request("maintenance/defragment")
-    tab.wait("/4\\.\\d+ MiB of 2\\.00 GiB, compressed to [\\d.]+ KiB/.test(text('#members'))")
+    tab.wait("/4\\.\\d+ MB of 2\\.15 GB ?compressed to [\\d.]+ kB/.test(text('#members'))")
+    assert tab.wait("$('#members .scroll').scrollWidth <= $('#members .scroll').clientWidth"), "the table is clipped"
     member.request("kv/deleterange", **prefix_range("/compressed/"))
 
 
@@ -391,6 +441,8 @@ def test_it_works_without_a_quorum(tab, members):
     tab.wait_for_text("#members", "1 of 3 members responding", "no response")
     tab.wait("$('#status .critical') && /quorum/.test(text('#findings .critical'))")
     tab.wait("text('#findings').includes('<s>graven-') && !$('s')")
+    tab.wait("$('#findings code') && !text('#findings').includes('`')")
+    tab.wait_for_text("#missing", "<s>graven-1", "<s>graven-2")
     tab.go(key_route(POD))
     tab.wait_for_text("#lines", "two")
 

@@ -85,6 +85,7 @@ def test_it_only_reads_and_has_limits():
             ("search", {**text, "limit": 1001}, "limit must be at most 1000"),
             ("changes", {"budget_ms": 2001}, "budget_ms must be at most 2000"),
             ("changes", {"after_revision": -1}, "after_revision must not be negative"),
+            ("deletions", {"limit": 1001}, "limit must be at most 1000"),
             ("history", {}, "key is not provided"),
             ("history", {**RANGE, "before_revision": -(2**63)}, "before_revision must not be negative"),
         ]:
@@ -134,7 +135,8 @@ def check_rights(member, alice):
         tokens[name] = json.loads(call(member, "login", {"name": name, "password": "secret"}).text)["token"]
 
     bodies = {"range": RANGE, "history": RANGE, "decode": {}, "search": {"text": b64("text")}}
-    for name in [*bodies, "changes", "diagnose", "space", "traffic", "clients", "slow-requests", "revision-times"]:
+    others = ["changes", "deletions", "record", "diagnose", "space", "traffic", "slow-requests", "revision-times"]
+    for name in [*bodies, *others, "clients"]:
         for credentials, rejection in [
             ({}, "user name is empty"),
             ({"Cookie": f"token={tokens['root']}"}, "user name is empty"),

@@ -1,4 +1,4 @@
-"""Makes docs/console.png: the console of three members under a made-up load of Kubernetes. It takes three minutes.
+"""Makes docs/console.png: the console of three members under a made-up load of Kubernetes. It takes six minutes.
 
 usage: tests/release/pages/console_picture.py GRAVEN
 
@@ -7,6 +7,7 @@ GRAVEN_BACKUP   an empty directory on another disk than the members' data, so th
 """
 
 import http.client
+import itertools
 import json
 import math
 import os
@@ -24,8 +25,10 @@ from kubernetes_data import NAMESPACES, objects, value
 PICTURE = REPOSITORY / "docs" / "console.png"
 MAX_PICTURE_BYTES = 300_000
 FLAGS = ["--console", "--auto-compaction-retention=1h", "--quota-backend-bytes=268435456"]
-# As long as the charts are.
-SECONDS = 124
+# The charts show five minutes, including the start of the members.
+SECONDS = 270
+# The load repeats itself after this time.
+LOAD_SECONDS = 135
 
 
 def burst(at, middle, width):
@@ -58,7 +61,7 @@ def load_prefix(member, keys, prefix, start):
     due = start
     while due < start + SECONDS:
         time.sleep(max(0, due - time.monotonic()))
-        writes, reads = LOADS[prefix](due - start)
+        writes, reads = LOADS[prefix]((due - start) % LOAD_SECONDS)
         key = rng.choice(below)
         if rng.random() < writes / (writes + reads):
             member.request("kv/put", key=b64(key), value=b64(value(rng, key, *keys[key])))
@@ -68,10 +71,11 @@ def load_prefix(member, keys, prefix, start):
         due = max(due + 1 / (writes + reads), time.monotonic() - 1)
 
 
-def load(member, keys):
+def load(members, keys):
     start = time.monotonic()
     with ThreadPoolExecutor(len(LOADS)) as pool:
-        list(pool.map(lambda prefix: load_prefix(member, keys, prefix, start), LOADS))
+        serving = itertools.cycle([members[0], *members])
+        list(pool.map(lambda member, prefix: load_prefix(member, keys, prefix, start), serving, LOADS))
 
 
 def watch(member, prefixes):
@@ -88,8 +92,10 @@ def main():
         quiet = [f"/registry/{kind}/{name}/" for kind in ("deployments", "services", "jobs") for name in NAMESPACES]
         watches = [watch(member, quiet) for member in members]
         with Tab(browser, members[0]) as tab:
-            browser.emulate(1360, os.environ.get("GRAVEN_SCHEME", "dark"), height=880)
-            load(members[0], keys)
+            browser.emulate(1360, os.environ.get("GRAVEN_SCHEME", "dark"), height=960)
+            load(members, keys)
+            members[0].request("kv/deleterange", **prefix_range(f"/registry/configmaps/{NAMESPACES[0]}/"))
+            tab.wait_for_text("#deletions", "gravenctl undo")
             tab.wait_until_loaded()
             findings = tab.texts("#findings li")
             assert not findings, f"the machine is too busy for the picture: {findings}"

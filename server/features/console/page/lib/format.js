@@ -5,10 +5,10 @@ function threeDigits(value) {
   return value.toFixed(value >= 99.95 || value === 0 ? 0 : value >= 9.995 ? 1 : 2);
 }
 
-/** @param {number} value @param {number} step @param {string[]} units */
-function scaled(value, step, units) {
+/** @param {number} value @param {string[]} units */
+function scaled(value, units) {
   let at = 0;
-  for (; value >= 999.5 && at < units.length - 1; at++) value /= step;
+  for (; value >= 999.5 && at < units.length - 1; at++) value /= 1000;
   return `${at === 0 ? Math.round(value) : threeDigits(value)}${units[at]}`;
 }
 
@@ -16,16 +16,16 @@ function scaled(value, step, units) {
 export const integer = (value) => Math.round(value).toLocaleString("en-US");
 
 /** @param {number} value */
-export const count = (value) => (value < 100_000 ? integer(value) : scaled(value, 1000, ["", "k", "M", "G", "T"]));
+export const count = (value) => (value < 100_000 ? integer(value) : scaled(value, ["", "k", "M", "G", "T"]));
 
 /** @param {number} value */
 export const rate = (value) => (value > 0 && value < 9.95 ? Math.max(0.1, value).toFixed(1) : count(value));
 
-/** @param {number} value */
-export const size = (value) => scaled(value, 1024, [" B", " KiB", " MiB", " GiB", " TiB"]);
+/** In the units of gravenctl, which findings have too. @param {number} value */
+export const size = (value) => scaled(value, [" B", " kB", " MB", " GB", " TB"]);
 
 /** @param {number} microseconds */
-export const duration = (microseconds) => scaled(microseconds, 1000, [" \u00b5s", " ms", " s"]);
+export const duration = (microseconds) => scaled(microseconds, [" \u00b5s", " ms", " s"]);
 
 /** @param {number} share */
 export const percent = (share) => `${(100 * share).toFixed(share > 0 && share < 0.0995 ? 1 : 0)} %`;

@@ -1,23 +1,13 @@
-// The diagnosis of the cluster, with those of the last minutes for the charts.
+// The diagnosis of the cluster.
 
-import { call } from "./api.js";
-import { resource } from "./resources.js";
+import { query } from "./resources.js";
 
-/** @import { MemberReport, Responses } from "./messages.js" */
-/** @typedef {Responses["diagnose"] & {samples: {time: number, members: MemberReport[]}[]}} Health */
+/** @import { Responses } from "./messages.js" */
 
 const REFRESH_MS = 5000;
-const KEPT_MS = 120_000;
 
 export function health() {
-  /** @param {AbortSignal} signal @param {Health | undefined} previous @returns {Promise<Health>} */
-  const load = async (signal, previous) => {
-    const diagnosis = await call("diagnose", {}, signal);
-    const time = Date.now();
-    const kept = previous?.samples.filter((sample) => time - sample.time <= KEPT_MS) ?? [];
-    return { ...diagnosis, samples: [...kept, { time, members: diagnosis.members ?? [] }] };
-  };
-  return resource(["health"], load, REFRESH_MS);
+  return query("diagnose", {}, REFRESH_MS);
 }
 
 /** The member that serves the page. @param {Responses["diagnose"]} diagnosis */

@@ -16,7 +16,12 @@ export async function decoded(bytes, signal) {
   return { ...object, bytes };
 }
 
-/** The name of the namespace, if this is the key of one. @param {Bytes} key */
-export function namespaceAt(key) {
-  return /^\/registry\/namespaces\/([a-z\d][a-z\d-]*)$/.exec(key)?.[1];
+/** Whether the key is below the API server's default prefix. @param {Bytes} key */
+export function isObjectKey(key) {
+  return key.startsWith("/registry/");
+}
+
+/** Whether Kubernetes is deleting the object. @param {Value | undefined} value */
+export function isTerminating(value) {
+  return /^ {2}deletionTimestamp: (?!null$)/m.test(value?.yaml ?? "");
 }

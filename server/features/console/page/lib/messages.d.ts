@@ -64,7 +64,39 @@ export type RevisionChange = Message<{ revision: Int; prefix: Base64; is_key: bo
 
 type LimitBound = Message<{ measure: "WRITES" | "WRITE_BYTES" | "READ_BYTES" | "BYTES" | "KEYS"; max: Int }>;
 type LimitUsage = Message<{ bound: LimitBound; used: Int; child: Base64; rejected: Int }>;
-export type LimitStatus = Message<{ description: string; usage: LimitUsage[] }>;
+export type LimitStatus = Message<{ id: string; description: string; usage: LimitUsage[] }>;
+export type LimitExpiry = Message<{ id: string; bound: LimitBound; remaining_seconds: Int }>;
+
+export type DeletionSummary = Message<{
+  id: string;
+  revision: Int;
+  time_ms: Int;
+  title: string;
+  keys: Int;
+  is_recreated: boolean;
+}>;
+
+export type RecordedSeries = Message<{ name: string; label: string; values: Int[]; counts: Int[]; p99_us: Int[] }>;
+export type RecordedEvent = Message<{
+  time_ms: Int;
+  kind: string;
+  source: string;
+  text: string;
+  detail: string;
+  count: Int;
+}>;
+export type RecordedMember = Message<{
+  id: Int;
+  name: string;
+  error: string;
+  now_ms: Int;
+  start_ms: Int;
+  step_ms: Int;
+  recorded_ms: Int[];
+  series: RecordedSeries[];
+  events: RecordedEvent[];
+  omitted_events: Int;
+}>;
 
 /** By the name of the call below `api/`. */
 export interface Responses {
@@ -81,10 +113,13 @@ export interface Responses {
   }>;
   history: Response<{ versions: KeyVersion[]; more: boolean; compact_revision: Int; is_secret: boolean }>;
   changes: Response<{ changes: RevisionChange[]; next: Int; compact_revision: Int }>;
+  deletions: Response<{ deletions: DeletionSummary[]; omitted: Int; first_revision: Int; is_incomplete: boolean }>;
+  record: Response<{ members: RecordedMember[] }>;
   space: Response<{ children: SpaceChild[]; next: Base64; total: SpaceSums; direct: SpaceSums; others: SpaceSums }>;
   traffic: Response<{ rows: TrafficRow[]; total: TrafficRow; start_ms: Int; duration_ms: Int; step_ms: Int }>;
   clients: Response<{ clients: ClientUsage[]; all: ClientUsage; client_count: Int; recent_ms: Int }>;
   limits: Response<{ limits: LimitStatus[] }>;
+  "limit-expiries": Response<{ expiries: LimitExpiry[] }>;
   "slow-requests": Response<{ requests: SlowRequest[]; threshold_us: Int }>;
   "revision-times": Response<{ times: Message<{ earliest_ms: Int; latest_ms: Int }>[] }>;
 }

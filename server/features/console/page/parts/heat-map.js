@@ -26,8 +26,8 @@ const MEASURES = new Map([
   ["bytes", { fields: ["read_bytes", "write_bytes"], format: size }],
 ]);
 
-/** @param {Bytes} prefix */
-export function trafficOf(prefix, seconds = 120) {
+/** @param {Bytes} prefix @param {number} seconds */
+function trafficOf(prefix, seconds) {
   return query("traffic", { prefix: btoa(prefix), seconds, limit: ROWS, with_steps: true }, REFRESH_MS);
 }
 
@@ -35,7 +35,7 @@ export function trafficOf(prefix, seconds = 120) {
  * A row's rate per second in each step. The last step is still in progress, so it is left out while it is short.
  * @param {Responses["traffic"]} traffic @param {TrafficRow | undefined} row @param {(keyof TrafficSums)[]} fields
  */
-export function ratesOf(traffic, row, fields) {
+function ratesOf(traffic, row, fields) {
   const [start, step, duration] = [traffic.start_ms, traffic.step_ms, traffic.duration_ms].map(numberOf);
   return (row?.steps ?? []).flatMap((sums, at) => {
     const length = Math.min(step, duration - at * step);

@@ -4,13 +4,13 @@ import { bytesOf, call, numberOf, timesOf } from "../lib/api.js";
 import { visible } from "../lib/bytes.js";
 import { html } from "../lib/dom.js";
 import { clock, id, integer, size } from "../lib/format.js";
-import { decoded } from "../lib/kubernetes.js";
+import { decoded, isTerminating } from "../lib/kubernetes.js";
 import { redraw, resource } from "../lib/resources.js";
 import { currentRoute, linkWith, revisionIn } from "../lib/route.js";
 import { undoCommand } from "../lib/shell.js";
 import { formsOf } from "../lib/value-lines.js";
 import { badge, breadcrumbs, card, choice, empty, facts, loaded, table } from "./card.js";
-import { namespaceUndos, undoCard } from "./undo.js";
+import { objectUndos, undoCard } from "./undo.js";
 import { valueLines } from "./value.js";
 
 /** @import { Bytes } from "../lib/bytes.js" */
@@ -111,13 +111,13 @@ function historyTable({ versions, times, compacted }, selected) {
 }
 
 /** @param {Bytes} key @param {Version} found @param {boolean} isNewest */
-function undos(key, { version, compacted }, isNewest) {
+function undos(key, { version, value, compacted }, isNewest) {
   const revision = numberOf(version?.revision);
+  const ofObject = (version?.is_deletion || isTerminating(value)) && objectUndos(key, revision);
+  if (ofObject) return ofObject;
   if (version && !isNewest && !version.is_deletion) {
     return [{ purpose: "Bring this version back", command: undoCommand(key, "key", Math.max(revision, compacted)) }];
   }
-  const ofNamespace = version?.is_deletion && isNewest && namespaceUndos(key);
-  if (ofNamespace) return ofNamespace;
   const purpose = `Take back revision ${integer(revision)}${isNewest ? "" : " and later changes"}`;
   return revision > compacted ? [{ purpose, command: undoCommand(key, "key", revision - 1) }] : [];
 }

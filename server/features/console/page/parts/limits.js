@@ -3,12 +3,12 @@
 import { bytesOf, numberOf } from "../lib/api.js";
 import { visible } from "../lib/bytes.js";
 import { html } from "../lib/dom.js";
-import { count, size } from "../lib/format.js";
+import { count, size, span } from "../lib/format.js";
 import { query } from "../lib/resources.js";
 import { link } from "../lib/route.js";
 import { badge, card, empty, keyName, loaded, meter, table } from "./card.js";
 
-/** @import { LimitStatus } from "../lib/messages.js" */
+/** @import { LimitExpiry, LimitStatus } from "../lib/messages.js" */
 
 const REFRESH_MS = 2000;
 const ROWS = 50;
@@ -20,11 +20,12 @@ const MEASURES = {
   KEYS: { name: "Keys", format: count },
 };
 
-/** One row for each bound. @param {LimitStatus} limit */
-function rowsOf({ description = "", usage = [] }) {
+/** One row for each bound. @param {LimitStatus} limit @param {LimitExpiry[]} expiries */
+function rowsOf({ id, description = "", usage = [] }, expiries) {
   return usage.map(({ bound, used, child, rejected }) => {
     const { name, format } = MEASURES[bound?.measure ?? "WRITES"];
     const share = Math.min(1, numberOf(used) / Math.max(1, numberOf(bound?.max)));
+    const expiry = expiries.find((one) => one.id === id && one.bound?.measure === bound?.measure);
     const cells = [
       html("span.key", { title: visible(description) }, visible(description)),
       name,
@@ -33,6 +34,8 @@ function rowsOf({ description = "", usage = [] }) {
       meter(share),
       child && keyName(bytesOf(child), link("keys", { prefix: bytesOf(child) })),
       rejected ? badge(count(numberOf(rejected)), "warning") : "0",
+      expiry ? `in ${span(numberOf(expiry.remaining_seconds))}` : "never",
+      html("code", {}, id),
     ];
     return { cells, rank: share + (rejected ? 1 : 0) };
   });
@@ -40,14 +43,16 @@ function rowsOf({ description = "", usage = [] }) {
 
 export function limits() {
   const found = query("limits", {}, REFRESH_MS);
-  const rows = (found.data?.limits ?? []).flatMap(rowsOf).sort((one, other) => other.rank - one.rank);
+  // A member of an earlier release rejects this call, and has only permanent limits.
+  const expiries = found.data?.limits && query("limit-expiries", {}, REFRESH_MS).data?.expiries;
+  const rows = (found.data?.limits ?? []).flatMap((limit) => rowsOf(limit, expiries ?? [])).sort((one, other) => other.rank - one.rank);
   const note = rows.length > ROWS ? `the ${ROWS} most used of ${count(rows.length)} bounds` : "for the whole cluster";
   return card(
     { id: "limits", title: "Limits", note },
     loaded(found, () => {
       if (rows.length === 0) return empty("No limit is set. Add one with gravenctl limit set.");
       return table(
-        ["Target", "Measure", "#Limit", "#Used", "Share", "Most by", "#Rejected"],
+        ["Target", "Measure", "#Limit", "#Used", "Share", "Most by", "#Rejected", "Expires", "ID"],
         rows.slice(0, ROWS).map((row) => row.cells),
       );
     }),

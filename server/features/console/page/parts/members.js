@@ -25,7 +25,7 @@ const HEADINGS = [
 ];
 const QUOTA_WARNING_SHARE = 0.8;
 
-/** @param {MemberReport} member */
+/** @param {Pick<MemberReport, "id" | "name">} member */
 export function memberName(member) {
   return visible(member.name ?? id(member.id));
 }
@@ -39,10 +39,10 @@ function role({ error, is_leader, is_learner }) {
 /** @param {MemberFacts} facts */
 function quota({ quota_bytes, quota_used_bytes, in_use_bytes }) {
   const [used, limit, stored] = [quota_used_bytes, quota_bytes, in_use_bytes].map(numberOf);
-  const compressed = stored > 0 && stored < used ? `, compressed to ${size(stored)}` : "";
-  if (limit === 0) return `${size(used)}, no limit${compressed}`;
+  const compressed = stored > 0 && stored < used && html("small.note", {}, `compressed to ${size(stored)}`);
+  if (limit === 0) return [`${size(used)}, no limit`, compressed];
   const tone = used > QUOTA_WARNING_SHARE * limit ? "warning" : "accent";
-  return html("span.beside", {}, meter(used / limit, tone), `${size(used)} of ${size(limit)}${compressed}`);
+  return html("span.beside", {}, meter(used / limit, tone), html("span", {}, `${size(used)} of ${size(limit)}`, compressed));
 }
 
 /** @param {MemberFacts} facts */
@@ -74,8 +74,7 @@ export function memberTable(diagnosis) {
     (diagnosis.members ?? []).map((member, at) => [
       [
         html(`b.legend.color-${at % 8}`, {}, memberName(member)),
-        html("span.id", {}, id(member.id)),
-        member === ownMember(diagnosis) && html("span.note", {}, "this member"),
+        html("small.note", {}, html("code", {}, id(member.id)), member === ownMember(diagnosis) && " \u00b7 this member"),
       ],
       role(member),
       ...figures(member),
@@ -88,6 +87,13 @@ export function toneOf({ severity }) {
   return severity === "CRITICAL" ? "critical" : severity === "WARNING" ? "warning" : "plain";
 }
 
+/** A finding has commands between backticks. One in a quoted name is only a character. @param {string} [text] */
+function withCode(text = "") {
+  return visible(text)
+    .split(/("(?:[^"\\]|\\.)*"|`[^`]+`)/)
+    .map((part, at) => (at % 2 === 1 && part.startsWith("`") ? html("code", {}, part.slice(1, -1)) : part));
+}
+
 /** @param {Finding[]} findings */
 export function findingList(findings) {
   return html(
@@ -98,7 +104,7 @@ export function findingList(findings) {
         `li.card.finding.${toneOf(finding)}`,
         {},
         badge(finding.code, toneOf(finding)),
-        html("div", {}, html("p", {}, visible(finding.cause ?? "")), html("p.note", {}, visible(finding.remedy ?? ""))),
+        html("div", {}, html("p", {}, withCode(finding.cause)), html("p.note", {}, withCode(finding.remedy))),
       ),
     ),
   );

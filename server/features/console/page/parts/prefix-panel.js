@@ -7,7 +7,7 @@ import { query, resource } from "../lib/resources.js";
 import { currentRoute, link, linkWith, revisionIn } from "../lib/route.js";
 import { undoCommand } from "../lib/shell.js";
 import { badge, breadcrumbs, card, empty, facts, keyName, loaded, table } from "./card.js";
-import { namespaceUndos, undoCard } from "./undo.js";
+import { objectUndos, undoCard } from "./undo.js";
 
 /** @import { Bytes } from "../lib/bytes.js" */
 /** @import { RevisionChange } from "../lib/messages.js" */
@@ -84,8 +84,10 @@ function undos(prefix, found) {
   const change = selectedIn(found);
   if (!change) return [];
   const [changed, revision] = [bytesOf(change.prefix), numberOf(change.revision) - 1];
-  const ofNamespace = change.is_key && change.deletions && namespaceUndos(changed);
-  if (ofNamespace) return ofNamespace;
+  // A live list selects another change every second, and each search for a deletion reads the history.
+  const paused = revisionIn(currentRoute().parameters.before) ? revision + 1 : undefined;
+  const ofObject = change.is_key && change.deletions && objectUndos(changed, paused);
+  if (ofObject) return ofObject;
   const name = `revision ${integer(revision + 1)}`;
   const own = {
     purpose: `Take back ${name}, and later changes of ${change.is_key ? "its key" : "all keys with this prefix"}`,

@@ -1,0 +1,126 @@
+// The members' records: charts, and the list of events.
+
+import { numberOf } from "../lib/api.js";
+import { visible } from "../lib/bytes.js";
+import { html } from "../lib/dom.js";
+import { clock, count, duration, rate, size } from "../lib/format.js";
+import { PERIODS, currentPeriod, downtimeOf, pointsOf, record } from "../lib/record.js";
+import { badge, card, choice, empty, loaded, table } from "./card.js";
+import { lineChart } from "./line-chart.js";
+import { memberName } from "./members.js";
+
+/** @import { RecordedEvent, RecordedMember } from "../lib/messages.js" */
+/** @import { Mark } from "./line-chart.js" */
+
+const EVENT_ROWS = 100;
+/** `least` is the smallest top of an axis. */
+const READINGS = {
+  rate: { format: (/** @type {number} */ value) => `${rate(value)}/s`, least: 1, note: "all members" },
+  p99: { format: duration, least: 1000, note: "p99" },
+  level: { format: size, least: 1000, note: "largest" },
+};
+/** @type {{id: string, title: string, series: string, reading: keyof READINGS}[]} */
+const CHARTS = [
+  { id: "writes", title: "Writes", series: "write_latency", reading: "rate" },
+  { id: "write-latency", title: "Write latency", series: "write_latency", reading: "p99" },
+  { id: "reads", title: "Reads", series: "read_latency", reading: "rate" },
+  { id: "read-latency", title: "Read latency", series: "read_latency", reading: "p99" },
+  { id: "errors", title: "Errors", series: "errors", reading: "rate" },
+  { id: "syncs", title: "Log sync", series: "sync_latency", reading: "p99" },
+  { id: "size", title: "Database", series: "data_bytes", reading: "level" },
+  { id: "memory", title: "Memory", series: "memory_bytes", reading: "level" },
+];
+const SERIES = [...new Set(CHARTS.map(({ series }) => series))];
+/** @type {Record<string, "warning" | "critical" | undefined>} */
+const TONES = { crash: "critical", "failed-start": "critical", fatal: "critical", error: "critical", warning: "warning" };
+
+/** Newest first. @param {RecordedMember[]} members */
+function eventsOf(members) {
+  const all = members.flatMap((member, at) =>
+    (member.events ?? []).map((event) => ({ event, member, color: at % 8, time: numberOf(event.time_ms) })),
+  );
+  return all.sort((one, other) => other.time - one.time);
+}
+
+/** @param {RecordedEvent} event */
+function describe({ kind, source, text, detail }) {
+  const subject = kind === "setting" || kind === "change" ? source : undefined;
+  return visible([subject, text, detail].filter(Boolean).join(" \u00b7 "));
+}
+
+/** @param {RecordedMember[]} members @returns {Mark[]} */
+function marksOf(members) {
+  /** @type {Map<string, Mark>} */
+  const marks = new Map();
+  for (const { event, member, time } of eventsOf(members)) {
+    const { kind, source, text = "" } = event;
+    if (kind === "start") {
+      marks.set(`${member.id} ${time}`, { time, kind, text: `${clock(time)} ${memberName(member)} started` });
+    } else if (kind === "election" && source && source !== "0") {
+      // Every member records the same leader and term.
+      marks.set(`${source} ${text}`, { time, kind, text: `${clock(time)} ${visible(text)}` });
+    }
+  }
+  return [...marks.values()];
+}
+
+/** @param {RecordedMember[]} members */
+function charts(members) {
+  const { seconds, tickSeconds } = currentPeriod();
+  const to = Math.max(0, ...members.map(({ now_ms }) => numberOf(now_ms))) || Date.now();
+  const axis = { from: to - 1000 * seconds, to, tickMs: 1000 * tickSeconds, marks: marksOf(members) };
+  const downtimes = members.map(downtimeOf);
+  const chart = (/** @type {CHARTS[number]} */ { id, title, series, reading }) => {
+    const lines = members.map((member, at) => ({
+      color: at % 8,
+      points: pointsOf(member, series, reading),
+      downtime: downtimes[at],
+    }));
+    const values = lines.flatMap(({ points }) => points.at(-1)?.value ?? []);
+    const newest = reading === "rate" ? values.reduce((sum, value) => sum + value, 0) : Math.max(...values);
+    return lineChart({ id, title, ...READINGS[reading] }, values.length > 0 ? newest : undefined, lines, axis);
+  };
+  const missing = members.filter(({ error }) => error);
+  return [
+    html(
+      "ul",
+      { id: "missing", hidden: missing.length === 0 },
+      missing.map((member) => html("li", {}, `The charts lack ${memberName(member)}: ${visible(member.error ?? "")}.`)),
+    ),
+    html("div.columns.four", {}, CHARTS.map(chart)),
+  ];
+}
+
+export function recordCharts() {
+  const found = record(SERIES);
+  const names = (found.data?.members ?? []).map((member, at) =>
+    html(`span.legend.color-${at % 8}`, {}, memberName(member)),
+  );
+  const marks = ["start", "election", "down"].map((kind) => html(`span.legend.${kind}`, {}, kind));
+  const periods = PERIODS.map(({ name, label }) => /** @type {[string, string]} */ ([name, label]));
+  return html(
+    "div.stack",
+    { id: "record" },
+    html("header", {}, html("div.legends", {}, names, marks), choice("period", currentPeriod().name, periods)),
+    loaded(found, ({ members = [] }) => charts(members)),
+  );
+}
+
+export function eventList() {
+  const found = record(SERIES);
+  const events = eventsOf(found.data?.members ?? []);
+  const omitted = (found.data?.members ?? []).reduce((sum, member) => sum + numberOf(member.omitted_events), 0);
+  const shown = events.slice(0, EVENT_ROWS);
+  const all = events.length + omitted;
+  const part = all > shown.length ? `${shown.length} of ${count(all)} ` : "";
+  const rows = shown.map(({ event, member, color, time }) => [
+    clock(time),
+    html(`b.legend.color-${color}`, {}, memberName(member)),
+    badge(visible(event.kind ?? ""), TONES[event.kind ?? ""]),
+    html("span.wrapped", {}, describe(event), numberOf(event.count) > 1 && ` (${count(numberOf(event.count))} times)`),
+  ]);
+  return card(
+    { id: "events", title: "Events", note: `${part}in the last ${currentPeriod().label}` },
+    loaded(found, () => (rows.length > 0 ? table(["Time", "Member", "Kind", "What"], rows) : empty("No events."))),
+  );
+}
