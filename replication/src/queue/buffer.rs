@@ -11,7 +11,7 @@ use super::handoff::Wake;
 use super::proposer::Rejected;
 use super::{INITIAL_BATCH_BYTES, Queue};
 use crate::entry::ENTRY_OVERHEAD;
-use crate::proposals::batch::ProposalBatch;
+use crate::proposals::batch::{Caller, ProposalBatch};
 use crate::state_machine::SpaceEffect;
 
 /// The size of a batch, unless one proposal is larger. The allocator maps much larger buffers anew each time.
@@ -21,6 +21,8 @@ const MAX_BUFFER_BYTES: usize = 96 << 10;
 /// count against no limit until then.
 pub struct ProposalBuffer<T> {
     batches: Vec<ProposalBatch<T>>,
+    /// An empty list for the next batch.
+    spare_callers: Option<VecDeque<Caller<T>>>,
     count: usize,
     bytes: usize,
     largest: usize,
@@ -34,6 +36,7 @@ impl<T> ProposalBuffer<T> {
     pub(super) fn new(max_batch_bytes: usize) -> ProposalBuffer<T> {
         ProposalBuffer {
             batches: Vec::new(),
+            spare_callers: None,
             count: 0,
             bytes: 0,
             largest: 0,
@@ -63,7 +66,8 @@ impl<T> ProposalBuffer<T> {
     fn start_batch(&mut self, bytes: usize) {
         let expected = (self.previous_bytes + self.previous_bytes / 4).saturating_sub(self.bytes);
         let capacity = expected.max(self.bytes).clamp(INITIAL_BATCH_BYTES, MAX_BUFFER_BYTES).max(bytes);
-        let callers = VecDeque::with_capacity(capacity / bytes.max(256));
+        let mut callers = self.spare_callers.take().unwrap_or_default();
+        callers.reserve(capacity / bytes.max(256));
         let mut batch = ProposalBatch::new(capacity, callers, None);
         batch.is_validated = true;
         self.batches.push(batch);
@@ -93,14 +97,18 @@ impl<T> Queue<T> {
         }
         buffer.previous_bytes = mem::take(&mut buffer.bytes);
         let (count, largest) = (mem::take(&mut buffer.count), mem::take(&mut buffer.largest));
-        let batches = &mut buffer.batches;
+        let (batches, spare_callers) = (&mut buffer.batches, &mut buffer.spare_callers);
         if !self.reserve_all(count, buffer.previous_bytes, largest) {
             let admit = |batch| self.reserve_each(batch, &mut reject);
             *batches = mem::take(batches).into_iter().filter_map(admit).collect();
         }
         let wake = if self.forwards.load(Ordering::Relaxed) { Wake::Caller } else { Wake::Worker };
         fault!(DriverFault::BufferWakesNoWorker, let wake = Wake::Deferred);
-        let Err(why) = self.put(wake, |inputs| inputs.proposals.extend(batches.drain(..))) else { return };
+        let put = self.put(wake, |inputs| {
+            inputs.proposals.extend(batches.drain(..));
+            *spare_callers = inputs.spare_callers.pop();
+        });
+        let Err(why) = put else { return };
         for caller in batches.drain(..).flat_map(ProposalBatch::into_callers) {
             reject(self.cancel_reservation(caller.length(), Some(caller.ticket), why));
         }
@@ -158,6 +166,23 @@ mod tests {
         queue.take(&mut taken);
         assert!(buffer.is_empty());
         (rejections, taken.proposals.iter().map(ProposalBatch::count).collect())
+    }
+
+    #[test]
+    fn the_lists_of_applied_batches_are_reused_or_freed() {
+        let test = || {
+            let (queue, mut inputs) = (Queue::new(Limits::default()), Inputs::default());
+            for _ in 0..100 {
+                inputs.add_spare_callers(&mut vec![VecDeque::with_capacity(1000)]);
+            }
+            assert_eq!(inputs.spare_callers.len(), crate::queue::MAX_SPARE_CALLERS);
+            queue.take(&mut inputs);
+            let mut buffer = ProposalBuffer::new(1 << 20);
+            turn(&queue, &mut buffer, &[300]);
+            buffer.push(&[1; 300][..], 0, SpaceEffect::Needs);
+            assert!(buffer.batches.remove(0).into_callers().capacity() >= 1000);
+        };
+        scheduler::run(0, test).unwrap();
     }
 
     #[test]

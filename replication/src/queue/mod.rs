@@ -44,7 +44,7 @@ pub(crate) struct Inputs<T> {
     /// The apply stage has left a published batch to another worker.
     pub(crate) wants_finishing: bool,
     /// Empty lists whose allocations are reused.
-    pub(crate) spare_callers: Vec<VecDeque<Caller<T>>>,
+    spare_callers: Vec<VecDeque<Caller<T>>>,
 }
 
 /// The inputs that need no step of their own; see `raft_core/batching.rs`.
@@ -108,6 +108,12 @@ impl<T> Inputs<T> {
         (only && self.reads.is_empty() && !self.has_events()).then(|| self.proposals[0].size())
     }
 
+    /// Takes empty lists for later batches, and frees those that are too many.
+    pub(crate) fn add_spare_callers(&mut self, lists: &mut Vec<VecDeque<Caller<T>>>) {
+        self.spare_callers.append(lists);
+        self.spare_callers.truncate(MAX_SPARE_CALLERS);
+    }
+
     /// Adds a proposal to the last batch if it fits, or starts a new batch.
     fn pack(&mut self, proposal: impl Buf, ticket: T, admission: Admission, batch_bytes: usize) {
         let bytes = proposal.remaining() + ENTRY_OVERHEAD;
@@ -167,6 +173,8 @@ pub(crate) struct Queue<T> {
 }
 
 const INITIAL_BATCH_BYTES: usize = 1 << 10;
+/// Lists of callers that are kept for reuse.
+pub(crate) const MAX_SPARE_CALLERS: usize = 4;
 /// A proposal of this size is copied into its own batch before the queue is locked.
 const LARGE_PROPOSAL_BYTES: usize = 16 << 10;
 

@@ -13,7 +13,7 @@ use crate::entry::{Entry, EntryKind, Position};
 use crate::error::Error;
 use crate::format_v1;
 use crate::membership::MembershipChange;
-use crate::queue::Inputs;
+use crate::queue::{Inputs, MAX_SPARE_CALLERS};
 use crate::state_machine::{Inspect, Leadership, Maintenance, Progress, ReplicatedState};
 use crate::status::set_flag;
 use crate::storage::job::NewLog;
@@ -306,7 +306,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         let ticket = self.pending.take_by_position(at);
         if let Some(batch) = self.pending.pop_completed() {
             self.apply.notices.release(batch.count, batch.bytes);
-            if self.spare_callers.len() < 4 {
+            if self.spare_callers.len() < MAX_SPARE_CALLERS {
                 self.spare_callers.push(batch.callers);
             }
         }

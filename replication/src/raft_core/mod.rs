@@ -340,7 +340,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             self.transfer_leader(to);
         }
         self.reads.add(inputs.reads.drain(..), self.tick, self.limits.pending);
-        inputs.spare_callers.append(&mut self.spare_callers);
+        inputs.add_spare_callers(&mut self.spare_callers);
         let tick = self.tick;
         self.changes.extend(inputs.changes.drain(..).map(|(change, ticket)| (tick, change, ticket)));
         self.is_removed |= mem::take(&mut inputs.is_removed);
