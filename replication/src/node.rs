@@ -7,6 +7,7 @@
 //! every input with one drawn from its seed. All access to raft-rs goes through `raft_rs.rs`.
 
 mod announce;
+mod append;
 mod election;
 mod etcd_lines;
 mod history;
@@ -24,28 +25,25 @@ mod recovery;
 pub(crate) mod stored;
 pub(crate) mod validate;
 
-use std::collections::BTreeMap;
-use std::mem;
+use std::collections::{BTreeMap, VecDeque};
 
-use bytes::Bytes;
 use mutants::fault;
 
 use self::election::{FALLBACK_TICKS, LeaderLoss};
 use self::leader::{Follower, Retention};
-use self::raft_rs::{EntryType, MessageType, Raft, RaftEntry, RaftMessage, StateRole};
+use self::raft_rs::{Raft, StateRole};
 use crate::consistency::LogRange;
-use crate::entry::{Entry, EntryKind, Position};
+use crate::entry::{Entry, Position};
 use crate::error::Error;
-use crate::hints::Hints;
 use crate::membership::{Membership, MembershipChange, to_raft_change};
 use crate::node::jitter::Jitter;
-use crate::node::log::{MemoryLog, from_raft, to_raft};
+use crate::node::log::MemoryLog;
 use crate::node::outbox::Outbox;
 use crate::node::ready::HardState;
 use crate::node::recovery::Recovery;
 use crate::read_index::tracker::ReadIndexTracker;
-use crate::state_machine::{Leadership, RejectReason};
-use crate::transport::{Message, MessageKind};
+use crate::state_machine::Leadership;
+use crate::transport::Message;
 
 /// Append messages in flight to one follower, as in etcd.
 const MAX_INFLIGHT_MESSAGES: usize = 512;
@@ -148,8 +146,13 @@ pub struct Node {
     /// Messages that are not raft's, and need not wait for the disk.
     messages: Vec<Message>,
     recovery: Option<Recovery>,
-    staged: Vec<RaftEntry>,
+    staged: Vec<Entry>,
     staged_bytes: usize,
+    max_uncommitted_bytes: u64,
+    /// The outputs with entries that are not durable yet, each with its last entry.
+    writes: VecDeque<(u64, Position)>,
+    /// The first committed entry that no output has included.
+    next_committed: u64,
 }
 
 impl Node {
@@ -160,7 +163,8 @@ impl Node {
         // Applied entries were committed, even if the stored commit index lags.
         let hard_state = HardState { commit: hard_state.commit.max(applied.index), ..hard_state };
         let mut log = MemoryLog::new(before, hard_state, membership.to_raft());
-        log.append(entries.into_iter().map(to_raft));
+        log.append(entries);
+        log.take_unwritten();
         log.applied = applied.index;
         let raft = Raft::new(config, log)?;
         let jitter = Jitter::new(config.seed, config.election_ticks);
@@ -192,6 +196,9 @@ impl Node {
             recovery: None,
             staged: Vec::new(),
             staged_bytes: 0,
+            max_uncommitted_bytes: config.uncommitted_bytes,
+            writes: VecDeque::new(),
+            next_committed: applied.index + 1,
         };
         node.after_input();
         Ok(node)
@@ -238,71 +245,6 @@ impl Node {
             debug_assert!(campaigned.is_ok(), "raft accepts every local message");
             self.after_input();
         }
-    }
-
-    /// Stages a proposal for the next call of `propose`.
-    pub fn stage(&mut self, proposal: Bytes) {
-        let kind = EntryKind::Proposal;
-        self.staged_bytes += proposal.len();
-        self.staged.push(to_raft(Entry { index: 0, term: 0, kind, data: proposal }));
-    }
-
-    pub(crate) fn has_staged(&self) -> bool {
-        !self.staged.is_empty()
-    }
-
-    /// Appends the staged proposals as consecutive entries, or forwards them to the leader. All succeed or all fail.
-    pub fn propose(&mut self) -> Result<Placement, RejectReason> {
-        let entries = mem::take(&mut self.staged);
-        self.staged_bytes = 0;
-        assert!(!entries.is_empty(), "something was staged");
-        if self.binds_proposals() {
-            // Rule bind-to-term. Raft would not send a proposal with a term.
-            let Leadership { leader: to, term, .. } = self.leadership;
-            let entries = entries.into_iter().map(from_raft).collect();
-            let message = Message { from: self.id, to, entries, ..Message::empty(MessageKind::Propose) };
-            self.messages.push(message.with_hints(Hints::BoundProposal { term }));
-            return Ok(Placement::Forwarded);
-        }
-        self.append(entries)
-    }
-
-    /// Whether raft would accept a membership change now. Only one can be in progress.
-    pub fn may_change_membership(&self) -> bool {
-        !self.is_leader() || !self.raft.has_pending_change()
-    }
-
-    /// Proposes a membership change.
-    pub fn propose_membership(&mut self, change: &MembershipChange) -> Result<Placement, RejectReason> {
-        self.propose_encoded_change(change.encode())
-    }
-
-    pub(crate) fn propose_encoded_change(&mut self, data: Bytes) -> Result<Placement, RejectReason> {
-        debug_assert!(self.may_change_membership());
-        self.append(vec![to_raft(Entry { index: 0, term: 0, kind: EntryKind::Membership, data })])
-    }
-
-    fn append(&mut self, entries: Vec<RaftEntry>) -> Result<Placement, RejectReason> {
-        let count = entries.len() as u64;
-        let message = RaftMessage {
-            msg_type: MessageType::MsgPropose,
-            from: self.id,
-            entries: entries.into(),
-            ..RaftMessage::default()
-        };
-        if self.raft.step(message).is_err() {
-            return Err(match self.raft.role() {
-                StateRole::Leader if self.raft.is_transferring_leadership() => RejectReason::NotLeader,
-                StateRole::Leader if self.membership.voters.contains(&self.id) => RejectReason::TooMany,
-                _ => RejectReason::NoLeader,
-            });
-        }
-        if !self.is_leader() {
-            return Ok(Placement::Forwarded);
-        }
-        self.limit_inflight();
-        let index = self.last_index() + 1 - count;
-        Ok(Placement::Here(Position { index, term: self.term() }))
     }
 
     /// Starts a ReadIndex request, which `round` identifies. A later output has its result. There is at most one
@@ -390,9 +332,7 @@ impl Node {
         let (applied, store) = (self.raft.applied_index(), self.raft.store());
         let count = self.commit().min(store.last()).saturating_sub(applied);
         self.commit() > store.last()
-            || store
-                .range(applied + 1, count as usize)
-                .any(|entry| entry.entry_type != EntryType::EntryNormal)
+            || store.range(applied + 1, count as usize).any(Entry::is_membership_change)
     }
 
     /// Whether this leader waits for responses to the heartbeats of a ReadIndex request.

@@ -1,8 +1,8 @@
 //! What `raft_core/divergence.rs` needs to know about this member's log.
 
 use super::Node;
-use super::raft_rs::{EntryType, ProgressState};
-use crate::entry::Position;
+use super::raft_rs::ProgressState;
+use crate::entry::{EntryKind, Position};
 use crate::transport::Message;
 
 impl Node {
@@ -21,8 +21,7 @@ impl Node {
         let is_kept = (log.first_kept()..=log.last()).contains(&at.index);
         let entry =
             if is_kept { log.range(at.index, 1).next() } else { log.stored.read_from(at.index)?.next() }?;
-        (entry.term == at.term && entry.entry_type == EntryType::EntryNormal && !entry.sync_log)
-            .then_some(&entry.data[..])
+        (entry.term == at.term && entry.kind == EntryKind::Proposal).then_some(&entry.data[..])
     }
 
     /// The commit index that this member had before its request, if the `ReadResponse` has a lower read index.

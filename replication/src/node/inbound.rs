@@ -58,6 +58,9 @@ impl Node {
             MessageKind::ReadRequest => self.reads.on_peer_request(from, &message.entries[0].data),
             MessageKind::ReadResponse => self.reads.on_leader_response(&message.entries[0].data, index),
             _ => {
+                if kind == MessageKind::Append {
+                    self.append_if_continued(&mut message);
+                }
                 let message = message_to_raft(message).expect("raft has every other kind");
                 let stepped = match kind {
                     MessageKind::PreVote | MessageKind::Vote => self.step_vote_request(message),

@@ -4,7 +4,7 @@
 mod retransmission;
 
 use self::retransmission::LargeProbe;
-use super::raft_rs::{EntryType, Progress, ProgressState, SnapshotStatus};
+use super::raft_rs::{Progress, ProgressState, SnapshotStatus};
 use super::{MAX_INFLIGHT_MESSAGES, Node};
 use crate::config::Limits;
 use crate::node::outbox::MAX_MESSAGE_BYTES;
@@ -286,9 +286,7 @@ impl Node {
         let (commit, term) = (self.commit(), self.term());
         let durable =
             self.raft.store().range(commit + 1, self.durable_index().saturating_sub(commit) as usize);
-        let count = durable
-            .take_while(|entry| entry.term < term && entry.entry_type == EntryType::EntryNormal)
-            .count();
+        let count = durable.take_while(|entry| entry.term < term && !entry.is_membership_change()).count();
         self.raft.commit_to(commit + count as u64);
     }
 
@@ -312,7 +310,8 @@ impl Node {
 
     /// The memory of the written entries after `index`, which is more than their size in the log.
     pub(crate) fn bytes_after(&self, index: u64) -> u64 {
-        self.raft.store().bytes_after(index)
+        let log = self.raft.store();
+        log.bytes_after(index).saturating_sub(log.bytes_after(log.unwritten().start - 1))
     }
 
     /// Steps down, and makes `successor` campaign even though it lacks entries.

@@ -1,5 +1,9 @@
 //! The in-memory log that raft reads. It is rebuilt from the write-ahead log at startup.
 //!
+//! raft-rs copies every entry that passes through it, up to six times. So most entries do not: the node appends them
+//! here itself, and where raft reads entries only to pass them on, it gets one *placeholder* with the position of the
+//! last. `outbound.rs` replaces that by the entries.
+//!
 //! Entries share their bytes with the batches they came from. Only applied entries are released, so raft always finds
 //! the entries that it still has to return.
 //!
@@ -8,7 +12,6 @@
 //! that has once grown. A mapping goes back to the kernel with its last entry.
 
 use std::collections::VecDeque;
-use std::mem;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -18,7 +21,7 @@ use raft::eraftpb::{ConfState, Entry as RaftEntry, EntryType, HardState as RaftH
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
 use super::stored::StoredLog;
-use crate::entry::{Entry, EntryKind, HardState, Position};
+use crate::entry::{ENTRY_OVERHEAD, Entry, EntryKind, HardState, Position};
 use crate::membership::ConfChange;
 
 /// Memory charged per entry besides its data.
@@ -31,8 +34,13 @@ const MAX_UNPACKED_ENTRIES: u64 = 8192;
 /// The minimum charge for the entries of one mapping.
 const BLOCK_BYTES: u64 = 1 << 20;
 
+/// No real entry has this type.
+const PLACEHOLDER: EntryType = EntryType::EntryConfChangeV2;
+
 pub(crate) struct MemoryLog {
-    entries: VecDeque<RaftEntry>,
+    entries: VecDeque<Entry>,
+    /// The entries from this index on are in no output yet.
+    first_unwritten: u64,
     /// The position before the first entry kept.
     before: Position,
     /// Cumulative bytes at `before` and at each entry.
@@ -54,6 +62,7 @@ impl MemoryLog {
         let initial = RaftState { hard_state, conf_state };
         MemoryLog {
             entries: VecDeque::new(),
+            first_unwritten: before.index + 1,
             before,
             totals: [0].into(),
             packed: 0,
@@ -68,6 +77,7 @@ impl MemoryLog {
     pub(crate) fn reset_to(&mut self, before: Position) {
         (self.entries, self.totals, self.before) = (VecDeque::new(), [0].into(), before);
         self.stored = StoredLog::new(before);
+        self.first_unwritten = before.index + 1;
     }
 
     pub(crate) fn first_kept(&self) -> u64 {
@@ -92,6 +102,28 @@ impl MemoryLog {
         self.totals[self.entries.len()] - self.totals[skipped as usize]
     }
 
+    /// The number and data bytes of the entries with these indexes, as far as they are in memory.
+    pub(crate) fn measure(&self, indexes: Range<u64>) -> (usize, usize) {
+        let (first, end) = (indexes.start.max(self.first_kept()), indexes.end.min(self.last() + 1));
+        if first >= end {
+            return (0, 0);
+        }
+        let bytes = self.bytes_after(first - 1) - self.bytes_after(end - 1);
+        ((end - first) as usize, (bytes - (end - first) * ENTRY_MEMORY_BYTES) as usize)
+    }
+
+    /// The entries that no output has included.
+    pub(crate) fn unwritten(&self) -> Range<u64> {
+        self.first_unwritten..self.last() + 1
+    }
+
+    /// Returns those entries, for an output.
+    pub(crate) fn take_unwritten(&mut self) -> Range<u64> {
+        let indexes = self.unwritten();
+        self.first_unwritten = indexes.end;
+        indexes
+    }
+
     pub(crate) fn term_at(&self, index: u64) -> Option<u64> {
         if index == self.before.index {
             return Some(self.before.term);
@@ -100,41 +132,65 @@ impl MemoryLog {
         self.entries.get(usize::try_from(offset).ok()?).map(|entry| entry.term)
     }
 
-    /// Appends entries, first truncating any conflicting tail.
-    pub(crate) fn append(&mut self, entries: impl IntoIterator<Item = RaftEntry>) {
-        for entry in entries {
-            assert!(
-                entry.index > self.before.index && entry.index <= self.last() + 1,
-                "entry {} does not fit a log of {}..={}",
-                entry.index,
-                self.first_kept(),
-                self.last()
-            );
-            while self.last() >= entry.index {
-                self.entries.pop_back();
-                self.totals.pop_back();
-            }
+    /// Appends consecutive entries, first truncating any conflicting tail.
+    pub(crate) fn append(&mut self, entries: impl IntoIterator<Item = Entry>) {
+        let mut entries = entries.into_iter().peekable();
+        let Some(first) = entries.peek().map(|entry| entry.index) else { return };
+        assert!(
+            first > self.before.index && first <= self.last() + 1,
+            "entry {first} does not fit a log of {}..={}",
+            self.first_kept(),
+            self.last()
+        );
+        let kept = (first - self.first_kept()) as usize;
+        self.entries.truncate(kept);
+        self.totals.truncate(kept + 1);
+        self.first_unwritten = self.first_unwritten.min(first);
+        let mut total = self.totals[kept];
+        for (index, entry) in (first..).zip(entries) {
+            assert_eq!(entry.index, index, "entries are consecutive");
             if self.entries.len() == self.entries.capacity() {
                 // Doubling could take more memory than small entries are charged.
                 self.entries.reserve_exact(self.entries.len() / 4 + 64);
             }
-            self.totals.push_back(self.totals[self.entries.len()] + size_of_entry(&entry));
+            total += size_of_entry(&entry);
+            self.totals.push_back(total);
             self.entries.push_back(entry);
         }
     }
 
-    pub(crate) fn range(&self, first: u64, count: usize) -> impl Iterator<Item = &RaftEntry> {
+    pub(crate) fn range(&self, first: u64, count: usize) -> impl ExactSizeIterator<Item = &Entry> {
         let from = (first - self.first_kept()) as usize;
         self.entries.range(from..from + count)
     }
 
+    /// Copies of the entries with these indexes, which share their data.
+    pub(crate) fn read(&self, indexes: Range<u64>) -> Vec<Entry> {
+        if indexes.is_empty() {
+            return Vec::new();
+        }
+        self.range(indexes.start, (indexes.end - indexes.start) as usize).cloned().collect()
+    }
+
+    /// The entries of a message from raft that follow the index `previous`. `None` if they have left the log since.
+    pub(crate) fn resolve(&self, previous: u64, entries: Vec<RaftEntry>) -> Option<Vec<Entry>> {
+        let Some(last) = entries.last().filter(|_| entries[0].entry_type == PLACEHOLDER) else {
+            return Some(entries.into_iter().map(from_raft).collect());
+        };
+        // Two logs with one entry at the same position have the same entries before it.
+        let is_present = previous >= self.before.index && self.term_at(last.index) == Some(last.term);
+        is_present.then(|| self.read(previous + 1..last.index + 1))
+    }
+
     /// Releases entries up to and including `index`. They must be applied.
     pub(crate) fn release_to(&mut self, index: u64) {
-        while self.before.index < index {
-            let Some(entry) = self.entries.pop_front() else { break };
-            self.totals.pop_front();
+        let count = index.min(self.last()).saturating_sub(self.before.index) as usize;
+        self.totals.drain(..count);
+        for entry in self.entries.drain(..count) {
+            if entry.term != self.before.term {
+                self.stored.on_released(Position { index: entry.index, term: entry.term });
+            }
             self.before = Position { index: entry.index, term: entry.term };
-            self.stored.on_released(self.before);
         }
     }
 
@@ -142,8 +198,10 @@ impl MemoryLog {
     pub(crate) fn keep_applied(&mut self, applied: u64, entries: u64, bytes: u64) {
         let applied = applied.min(self.last());
         self.release_to(applied.saturating_sub(entries));
-        while self.bytes() > bytes && self.before.index < applied {
-            self.release_to(self.before.index + 1);
+        if self.bytes() > bytes {
+            let excess_end = self.totals[self.entries.len()] - bytes;
+            let count = self.totals.partition_point(|total| *total < excess_end);
+            self.release_to(applied.min(self.before.index + count as u64));
         }
         if self.entries.capacity() > 1024 && self.entries.len() < self.entries.capacity() / 8 {
             self.entries.shrink_to(self.entries.len() * 2);
@@ -188,7 +246,7 @@ impl MemoryLog {
     }
 }
 
-pub(super) fn size_of_entry(entry: &RaftEntry) -> u64 {
+pub(super) fn size_of_entry(entry: &Entry) -> u64 {
     entry.data.len() as u64 + ENTRY_MEMORY_BYTES
 }
 
@@ -212,21 +270,35 @@ impl Storage for MemoryLog {
             return Err(StorageError::Compacted.into());
         }
         assert!(low <= high && high <= self.last() + 1, "raft reads {low}..{high} of ..={}", self.last());
-        let limit = max_size.into().unwrap_or(u64::MAX);
-        let (count, mut size) = ((high - low) as usize, 0);
-        let is_within = |entry: &&RaftEntry| {
-            let first = size == 0;
-            size += size_of_entry(entry);
-            first || size <= limit
+        let (count, limit) = ((high - low) as usize, max_size.into());
+        // A step's new entries fit into one message.
+        let overhead =
+            if for_peer && low >= self.first_unwritten { ENTRY_OVERHEAD as u64 } else { ENTRY_MEMORY_BYTES };
+        let (mut size, mut has_format_v1) = (0, false);
+        let is_within = |entry: &&Entry| {
+            let is_first = size == 0;
+            size += entry.data.len() as u64 + overhead;
+            let is_within = is_first || size <= limit.unwrap_or(u64::MAX);
+            has_format_v1 |= is_within && entry.kind.is_format_v1();
+            is_within
         };
         let read: Vec<RaftEntry> = if low < self.first_kept() {
             let stored = self.stored.read_from(low).ok_or(StorageError::LogTemporarilyUnavailable)?;
-            stored.take(count).take_while(is_within).cloned().collect()
+            stored.take(count).take_while(is_within).cloned().map(to_raft).collect()
+        } else if limit.is_some() {
+            let placeholder = |&Entry { index, term, .. }: &Entry| RaftEntry {
+                entry_type: PLACEHOLDER,
+                index,
+                term,
+                ..RaftEntry::default()
+            };
+            self.range(low, count).take_while(is_within).last().map(placeholder).into_iter().collect()
         } else {
-            self.range(low, count).take_while(is_within).cloned().collect()
+            // Raft looks for membership changes.
+            self.range(low, count).take_while(is_within).cloned().map(to_raft).collect()
         };
         // Entries of format 1 are never sent.
-        if for_peer && read.iter().any(|entry| entry.sync_log) {
+        if for_peer && has_format_v1 {
             return Err(StorageError::Compacted.into());
         }
         Ok(read)
@@ -275,17 +347,9 @@ pub(crate) fn to_raft(entry: Entry) -> RaftEntry {
     RaftEntry { entry_type, term: entry.term, index: entry.index, data, sync_log, ..RaftEntry::default() }
 }
 
-pub(crate) fn from_raft(mut entry: RaftEntry) -> Entry {
-    let data = mem::take(&mut entry.data);
-    with_data(&entry, data)
-}
-
-/// Like `from_raft`, for an entry that raft keeps.
-pub(crate) fn shared_with_raft(entry: &RaftEntry) -> Entry {
-    with_data(entry, entry.data.clone())
-}
-
-fn with_data(entry: &RaftEntry, data: Bytes) -> Entry {
+pub(crate) fn from_raft(entry: RaftEntry) -> Entry {
+    assert!(entry.entry_type != PLACEHOLDER, "a placeholder is replaced by its entries");
+    let data = entry.data;
     let (kind, data) = match (entry.entry_type, entry.sync_log) {
         (EntryType::EntryNormal, false) => (EntryKind::Proposal, data),
         (EntryType::EntryNormal, true) => (EntryKind::FormerProposals, data),
@@ -302,8 +366,8 @@ fn with_data(entry: &RaftEntry, data: Bytes) -> Entry {
 mod tests {
     use super::*;
 
-    fn entry(index: u64, term: u64) -> RaftEntry {
-        RaftEntry { index, term, data: vec![0; 100].into(), ..RaftEntry::default() }
+    fn entry(index: u64, term: u64) -> Entry {
+        Entry { index, term, kind: EntryKind::Proposal, data: vec![0; 100].into() }
     }
 
     fn log() -> MemoryLog {
@@ -336,8 +400,7 @@ mod tests {
     /// Entries of `bytes` each, from index 11 on, that are slices of the returned buffers of twice that size.
     fn log_of_slices(count: u64, bytes: usize) -> (MemoryLog, Vec<Bytes>) {
         let buffers: Vec<Bytes> = (0..count).map(|number| vec![number as u8; 2 * bytes].into()).collect();
-        let slice =
-            |(index, buffer): (u64, &Bytes)| RaftEntry { data: buffer.slice(..bytes), ..entry(index, 3) };
+        let slice = |(index, buffer): (u64, &Bytes)| Entry { data: buffer.slice(..bytes), ..entry(index, 3) };
         let mut log = log();
         log.append((11..).zip(&buffers).map(slice));
         (log, buffers)
@@ -381,16 +444,33 @@ mod tests {
     #[test]
     fn returns_at_least_one_entry_and_respects_the_limit() {
         let log = log();
-        let read = |limit: u64| log.entries(12, 21, limit, GetEntriesContext::empty(false)).unwrap();
+        let read = |limit: u64| {
+            log.resolve(11, log.entries(12, 21, limit, GetEntriesContext::empty(false)).unwrap()).unwrap()
+        };
         assert_eq!(read(0).len(), 1);
         assert_eq!(read(3 * (100 + ENTRY_MEMORY_BYTES)).len(), 3);
         assert_eq!(read(u64::MAX).last().unwrap().index, 20);
     }
 
     #[test]
+    fn a_placeholder_stands_only_for_entries_that_are_still_in_the_log() {
+        let mut log = log();
+        let placeholder = log.entries(12, 19, u64::MAX, GetEntriesContext::empty(true)).unwrap();
+        assert!(placeholder.len() == 1 && placeholder[0].data.is_empty());
+        let resolve = |log: &MemoryLog| log.resolve(11, placeholder.clone());
+        log.append([entry(19, 4)]);
+        assert_eq!(resolve(&log), Some((12..=18).map(|index| entry(index, 3)).collect()));
+        log.append([entry(18, 4)]);
+        assert_eq!(resolve(&log), None);
+        let mut log = self::log();
+        log.release_to(12);
+        assert_eq!(resolve(&log), None);
+    }
+
+    #[test]
     fn entries_of_format_1_are_not_read_for_peers() {
         let mut log = log();
-        let is_v1 = |index, term| RaftEntry { sync_log: true, ..entry(index, term) };
+        let is_v1 = |index, term| Entry { kind: EntryKind::FormerProposals, ..entry(index, term) };
         log.append((15..=18).map(|index| is_v1(index, 4)));
         log.append([entry(19, 5)]);
         let read = |log: &MemoryLog, low, for_peer| {
@@ -410,8 +490,7 @@ mod tests {
     fn entries_round_trip_through_raft() {
         for kind in EntryKind::ALL {
             let entry = Entry { index: 7, term: 3, kind, data: vec![0xff; 300].into() };
-            let in_raft = to_raft(entry.clone());
-            assert_eq!((shared_with_raft(&in_raft), from_raft(in_raft)), (entry.clone(), entry));
+            assert_eq!(from_raft(to_raft(entry.clone())), entry);
         }
     }
 }

@@ -8,8 +8,9 @@ use super::Node;
 use super::raft_rs::MessageType;
 use crate::entry::{Entry, Position};
 use crate::hints::Hints;
-use crate::node::log::{from_raft, shared_with_raft};
+use crate::node::log::from_raft;
 use crate::node::ready::{Output, Persist, hard_state, message_from_raft};
+use crate::preparation::position;
 use crate::transport::{Message, MessageKind};
 
 impl Node {
@@ -20,6 +21,7 @@ impl Node {
             || !self.messages.is_empty()
             || self.can_start_read_index()
             || self.recovery.as_ref().is_some_and(|recovery| !recovery.messages.is_empty())
+            || !self.raft.store().unwritten().is_empty()
             || self.raft.has_ready()
     }
 
@@ -30,6 +32,11 @@ impl Node {
 
     /// The next output, if there is one.
     pub fn ready(&mut self) -> Option<Output> {
+        self.ready_from(0)
+    }
+
+    /// Like `ready`, for a caller that has the committed entries before the index `first_wanted` already.
+    pub(crate) fn ready_from(&mut self, first_wanted: u64) -> Option<Output> {
         if self.can_start_read_index() {
             let context = self.reads.start_queued(self.min_read_index());
             self.raft.read_index(context);
@@ -47,28 +54,38 @@ impl Node {
         self.reads.respond_up_to(self.commit());
         let received = ready.snapshot().metadata.as_ref();
         let install = received.map(|at| Position { index: at.index, term: at.term });
-        let entries = ready.take_entries();
+        let log = self.raft.mut_store();
+        if let Some(at) = install {
+            log.reset_to(at);
+            self.writes.clear();
+        }
+        log.append(ready.take_entries().into_iter().map(from_raft));
+        let unwritten = log.take_unwritten();
+        let entries = log.read(unwritten);
+        let first_committed = self.next_committed.max(first_wanted).max(log.first_kept());
+        if let Some(last) = ready.committed_entries().last() {
+            self.next_committed = last.index + 1;
+        }
+        self.writes.extend(entries.last().map(|last| (ready.number(), position(last))));
         let mut output = Output {
             number: ready.number(),
             leadership: (!self.leadership_reported).then_some(self.leadership),
             install,
             persist: Persist {
                 hard_state: ready.hs().map(hard_state),
-                can_wait: !ready.must_sync(),
-                entries: entries.iter().map(shared_with_raft).collect(),
+                can_wait: !ready.must_sync() && entries.is_empty(),
+                entries,
             },
-            committed: ready.take_committed_entries().into_iter().map(from_raft).collect(),
+            committed: log.read(first_committed..self.next_committed),
             reads: self.reads.take_results(),
             snapshots: snapshots.map(|message| (message.to, message.term)).collect(),
             ..Output::default()
         };
         self.leadership_reported = true;
-        if let Some(at) = install {
-            self.raft.mut_store().reset_to(at);
-        }
-        self.raft.mut_store().append(entries);
         self.raft.advance_append_async(ready);
-        let mut messages = self.outbox.coalesce(messages.into_iter().filter_map(message_from_raft));
+        let log = self.raft.store();
+        let mut messages =
+            self.outbox.coalesce(messages.into_iter().filter_map(|message| message_from_raft(message, log)));
         self.record_probes(&messages);
         for response in messages.iter_mut().filter(|message| message.is_positive_response()) {
             response.encode_hints(Hints::Response { room: None, notice_state: Some(self.notice_state()) });
@@ -118,7 +135,7 @@ impl Node {
 
     /// Reads again entries that an output has included. They stay in memory until they are applied.
     pub(crate) fn read_entries(&self, first: u64, count: usize) -> impl Iterator<Item = Entry> {
-        self.raft.store().range(first, count).map(shared_with_raft)
+        self.raft.store().range(first, count).cloned()
     }
 
     /// Reports that all outputs up to `number` are durable. Rule leader-counts-durable: only then does a leader count
@@ -126,6 +143,13 @@ impl Node {
     pub fn persisted(&mut self, number: u64) {
         self.durable_output = self.durable_output.max(number);
         self.raft.on_persist_ready(number);
+        let mut last = None;
+        while let Some((_, at)) = self.writes.pop_front_if(|(output, _)| *output <= number) {
+            last = Some(at);
+        }
+        if let Some(last) = last {
+            self.raft.on_persist_entries(last);
+        }
         self.commit_announced();
         self.advance_early_election();
     }

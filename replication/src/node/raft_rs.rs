@@ -7,7 +7,7 @@
 use std::mem;
 
 use raft::eraftpb::ConfChangeV2;
-pub(super) use raft::eraftpb::{Entry as RaftEntry, EntryType, Message as RaftMessage, MessageType};
+pub(super) use raft::eraftpb::{Entry as RaftEntry, Message as RaftMessage, MessageType};
 use raft::util::entry_approximate_size;
 use raft::{CAMPAIGN_ELECTION, RawNode, ReadOnlyOption, Ready};
 pub(super) use raft::{Error as RaftError, ProgressState, SnapshotStatus, StateRole};
@@ -16,7 +16,7 @@ use super::log::MemoryLog;
 use super::outbox::MAX_MESSAGE_BYTES;
 use super::ready::{HardState, hard_state};
 use super::{MAX_INFLIGHT_MESSAGES, NodeConfig, logger};
-use crate::entry::Position;
+use crate::entry::{Entry, Position};
 use crate::error::Error;
 use crate::membership::Membership;
 use crate::state_machine::Leadership;
@@ -43,6 +43,8 @@ pub(super) struct Progress {
 /// The ordinary interface, with the names of `RawNode`.
 impl Raft {
     /// Assumes that raft ignores the fields that hold hints (`hints.rs`), except the term of a proposal.
+    /// Assumes that it passes a size limit to `Storage::entries` exactly if it reads entries for a message or a `Ready`,
+    /// and that it then uses only the position of the last one (`log.rs`).
     pub(super) fn new(config: &NodeConfig, log: MemoryLog) -> Result<Raft, Error> {
         let config = raft::Config {
             id: config.id,
@@ -57,7 +59,8 @@ impl Raft {
             skip_bcast_commit: false,
             // See `outbox.rs`.
             batch_append: false,
-            max_uncommitted_size: config.uncommitted_bytes,
+            // Raft does not see the entries; see `append.rs`.
+            max_uncommitted_size: raft::NO_LIMIT,
             max_committed_size_per_ready: config.committed_bytes,
             ..raft::Config::default()
         };
@@ -248,12 +251,38 @@ impl Raft {
     pub(super) fn unwritten(&self) -> (usize, usize) {
         let unstable = &self.raw.raft.raft_log.unstable;
         let fields = unstable.entries.len() * entry_approximate_size(&RaftEntry::default());
-        (unstable.entries.len(), unstable.entries_size - fields)
+        let (count, bytes) = self.store().measure(self.store().unwritten().start..unstable.offset);
+        (count + unstable.entries.len(), bytes + unstable.entries_size - fields)
+    }
+
+    /// Whether raft's log is the store, without newer entries or a snapshot.
+    pub(super) fn can_append_to_store(&self) -> bool {
+        self.raw.raft.raft_log.unstable.maybe_last_index().is_none()
     }
 }
 
 /// Changes to the internal state.
 impl Raft {
+    /// Appends entries after the last one, if `can_append_to_store`. Assumes that raft reads the end of its log from the
+    /// store, and remembers only the index after it.
+    pub(super) fn append_to_store(&mut self, entries: impl IntoIterator<Item = Entry>) {
+        let log = &mut self.raw.raft.raft_log;
+        assert_eq!(log.unstable.offset, log.store.last() + 1, "the store is the whole log");
+        log.store.append(entries);
+        log.unstable.offset = log.store.last() + 1;
+    }
+
+    /// Assumes that a leader does nothing else after it has appended proposals.
+    pub(super) fn broadcast_append(&mut self) {
+        self.raw.raft.bcast_append();
+    }
+
+    /// Reports a durable entry that no `Ready` has included. Assumes that `on_persist_ready` does the same for the last
+    /// entry of the others, and that raft ignores an entry that it knows to be durable, or has replaced.
+    pub(super) fn on_persist_entries(&mut self, last: Position) {
+        self.raw.raft.on_persist_entries(last.index, last.term);
+    }
+
     /// Replaces the random election timeout. Assumes that raft draws a new one only while it handles an input, and
     /// accepts one from the configured timeout to below twice that.
     pub(super) fn set_election_timeout(&mut self, ticks: usize) {

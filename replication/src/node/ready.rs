@@ -5,7 +5,7 @@ use raft::eraftpb::{HardState as RaftHardState, Message as RaftMessage, MessageT
 pub(crate) use crate::entry::HardState;
 use crate::entry::{Entry, EntryKind, Position};
 use crate::membership::Membership;
-use crate::node::log::{from_raft, to_raft};
+use crate::node::log::{MemoryLog, to_raft};
 use crate::read_index::ReadIndexResult;
 use crate::state_machine::Leadership;
 use crate::transport::{Message, MessageKind};
@@ -68,8 +68,8 @@ pub(crate) fn hard_state(raft: &RaftHardState) -> HardState {
     HardState { term: raft.term, vote: raft.vote, commit: raft.commit }
 }
 
-/// Returns `None` for local message types, snapshots and ReadIndex messages.
-pub(crate) fn message_from_raft(message: RaftMessage) -> Option<Message> {
+/// Returns `None` for local message types, snapshots, ReadIndex messages, and an append whose entries have left the log.
+pub(crate) fn message_from_raft(message: RaftMessage, log: &MemoryLog) -> Option<Message> {
     let is_read_index = matches!(message.msg_type, MessageType::MsgReadIndex | MessageType::MsgReadIndexResp);
     let kind = MessageKind::from_number(message.msg_type as u64).filter(|_| !is_read_index)?;
     Some(Message {
@@ -79,7 +79,7 @@ pub(crate) fn message_from_raft(message: RaftMessage) -> Option<Message> {
         term: message.term,
         log_term: message.log_term,
         index: message.index,
-        entries: message.entries.into_vec().into_iter().map(from_raft).collect(),
+        entries: log.resolve(message.index, message.entries.into_vec())?,
         commit: message.commit,
         reject: message.reject,
         reject_hint: message.reject_hint,

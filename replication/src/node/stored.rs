@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use super::Node;
-use super::log::{size_of_entry, to_raft};
-use super::raft_rs::{ProgressState, RaftEntry};
+use super::log::size_of_entry;
+use super::raft_rs::ProgressState;
 use crate::entry::{Entry, Position};
 use crate::transport::{Message, MessageKind};
 
@@ -38,7 +38,7 @@ pub(super) struct StoredLog {
 #[derive(Default)]
 struct Window {
     /// Consecutive entries, each with the bytes of all that the window has had before it.
-    entries: VecDeque<(u64, RaftEntry)>,
+    entries: VecDeque<(u64, Entry)>,
     total_bytes: u64,
 }
 
@@ -78,7 +78,7 @@ impl StoredLog {
     }
 
     /// The entries from `index` on, as far as they have been read.
-    pub(super) fn read_from(&self, index: u64) -> Option<impl Iterator<Item = &RaftEntry>> {
+    pub(super) fn read_from(&self, index: u64) -> Option<impl Iterator<Item = &Entry>> {
         let window = self.windows.values().find(|window| window.indexes().contains(&index))?;
         Some(window.entries.range((index - window.indexes().start) as usize..).map(|(_, entry)| entry))
     }
@@ -182,7 +182,7 @@ impl Node {
         if entries.first().is_some_and(|first| first.index != window.indexes().end) {
             window.entries.clear();
         }
-        for entry in entries.into_iter().map(to_raft) {
+        for entry in entries {
             let before = window.total_bytes;
             window.total_bytes += size_of_entry(&entry);
             window.entries.push_back((before, entry));
@@ -204,7 +204,7 @@ impl Node {
             let Some(next) = self.next_on_disk(member) else { return false };
             let matched = self.raft.progress(member).map_or(0, |progress| progress.matched);
             let total_bytes = window.total_bytes;
-            let is_dropped = |(before, entry): &mut (u64, RaftEntry)| {
+            let is_dropped = |(before, entry): &mut (u64, Entry)| {
                 entry.index + 1 < next && (entry.index < matched || total_bytes - *before > max_bytes)
             };
             while window.entries.pop_front_if(is_dropped).is_some() {}

@@ -17,7 +17,7 @@ const MAX_WAITING_MESSAGES: usize = 4096;
 impl<S: ReplicatedState> RaftCore<S> {
     /// Handles outputs until there are none.
     pub(super) fn handle_ready(&mut self) {
-        while let Some(output) = self.node.ready() {
+        while let Some(output) = self.node.ready_from(self.apply.next_index()) {
             self.handle_output(output);
         }
         self.queue_committed_elsewhere();

@@ -116,6 +116,36 @@ impl Leader {
 }
 
 #[test]
+fn a_batch_of_proposals_does_not_pass_through_raft() {
+    let mut leader = Leader::new(3);
+    let first = leader.node.last_index() + 1;
+    (0..100).for_each(|number| leader.node.stage(vec![number].into()));
+    leader.node.propose().unwrap();
+    assert!(leader.node.raft.can_append_to_store(), "raft has copies of the entries");
+    let output = leader.node.ready().unwrap();
+    let entries = output.persist.entries;
+    assert!(entries.iter().map(|entry| (entry.index, entry.data[0])).eq((first..).zip(0..100)));
+    assert!(!output.persist.can_wait && leader.node.durable_index() < first);
+    assert!(output.send.len() == 2 && output.send.iter().all(|append| append.entries == entries));
+    output.send.into_iter().for_each(|append| leader.respond(append));
+    leader.node.persisted(output.number);
+    assert_eq!(leader.node.ready_from(first + 90).unwrap().committed, entries[90..]);
+}
+
+#[test]
+fn a_leader_limits_its_uncommitted_proposals() {
+    let mut leader = Leader::new(3);
+    leader.node.max_uncommitted_bytes = 1000;
+    let propose = |leader: &mut Leader, bytes| {
+        leader.node.stage(vec![7; bytes].into());
+        leader.node.propose().is_ok()
+    };
+    assert_eq!([600, 401, 400, 1].map(|bytes| propose(&mut leader, bytes)), [true, false, true, false]);
+    leader.run();
+    assert!(propose(&mut leader, 2000), "the first proposal may have any size");
+}
+
+#[test]
 fn the_limits_follow_the_memory() {
     let limits = |memory| {
         let limits = Limits::for_memory(memory);
