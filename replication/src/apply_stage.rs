@@ -24,12 +24,15 @@ use crate::state_machine::{
 use crate::status::Status;
 
 /// Entries between two calls of `poll`.
-const POLL_ENTRIES: usize = 8;
+const POLL_ENTRIES: usize = 16;
+const _: () = assert!(PREPARE_ENTRIES.is_multiple_of(POLL_ENTRIES));
 
 /// The thread that runs the stage.
 pub(crate) trait StageThread {
-    /// Called every few entries.
-    fn poll(&mut self) {}
+    /// Returns whether it must be called again after a few entries.
+    fn poll(&mut self) -> bool {
+        false
+    }
 
     /// Runs work that another thread could do.
     fn run_concurrent(&mut self, work: &mut dyn FnMut()) {
@@ -128,6 +131,15 @@ impl<T> Default for Entries<T> {
     }
 }
 
+impl<T> Entries<T> {
+    /// Keeps the allocations.
+    fn cleared(mut self) -> Self {
+        self.entries.clear();
+        self.tickets.clear();
+        self
+    }
+}
+
 impl<T> Default for ApplyBatch<T> {
     fn default() -> Self {
         ApplyBatch {
@@ -203,19 +215,21 @@ impl<S: ReplicatedState> ApplyStage<S> {
             state.apply_conf_change(at, change, conf_state, ticket);
             status.cells().proposals_applied.fetch_add(1, Ordering::Relaxed);
         }
-        let committed = mem::take(&mut self.batch.committed);
-        self.batch.committed = self.apply_all(committed, thread)?;
+        let mut committed = mem::take(&mut self.batch.committed);
+        self.apply_all(&mut committed, thread)?;
         // A caller that has its response can propose again at once, so its reservation must end first.
         let (count, bytes) = mem::take(&mut self.batch.notices.released);
         self.queue.release(count, bytes);
         self.batch.notices.rejections.drain(..).for_each(|(ticket, why)| self.state.reject(ticket, why));
         self.publish(thread);
+        self.batch.committed = committed.cleared();
         let maintenance = self.batch.maintain.take().map(|durable| {
             self.state.log_durable(durable);
             self.state.run_maintenance()
         });
-        let early = mem::take(&mut self.batch.early);
-        self.batch.early = self.apply_all(early, thread)?;
+        let mut early = mem::take(&mut self.batch.early);
+        self.apply_all(&mut early, thread)?;
+        self.batch.early = early.cleared();
         fault!(Mutant::AnsweredBeforeDurable, publish_all(&mut self.state));
         Ok(maintenance)
     }
@@ -235,43 +249,43 @@ impl<S: ReplicatedState> ApplyStage<S> {
         }
     }
 
-    /// Returns the empty lists, for their allocations.
     fn apply_all(
         &mut self,
-        mut lists: Entries<S::Ticket>,
+        lists: &mut Entries<S::Ticket>,
         thread: &mut dyn StageThread,
-    ) -> Result<Entries<S::Ticket>, Error> {
-        let mut proposals = 0;
-        let (mut entries, mut tickets) = (lists.entries.drain(..), lists.tickets.drain(..));
-        for number in 0..entries.len() {
-            if number % PREPARE_ENTRIES == 0 {
-                let has_tickets = tickets.as_slice().iter().map(Option::is_some);
-                prepare(&mut self.state, entries.as_slice().iter().zip(has_tickets));
+    ) -> Result<(), Error> {
+        let (mut done, mut proposals) = (0usize, 0);
+        while done < lists.entries.len() {
+            let (entries, tickets) = (&mut lists.entries[done..], &mut lists.tickets[done..]);
+            if done.is_multiple_of(PREPARE_ENTRIES) {
+                prepare(&mut self.state, entries.iter().zip(tickets.iter().map(Option::is_some)));
             }
-            if entries.as_slice()[0].index >= self.prepared_before {
-                self.offer_prepared(entries.as_slice(), thread);
+            if entries[0].index >= self.prepared_before {
+                self.offer_prepared(entries, thread);
             }
-            let (Some(entry), Some(ticket)) = (entries.next(), tickets.next()) else { break };
-            if number % POLL_ENTRIES == 0 {
-                thread.poll();
-            }
-            let at = position(&entry);
-            if entry.kind == EntryKind::FormerProposals {
+            let interval = if thread.poll() { POLL_ENTRIES } else { PREPARE_ENTRIES };
+            let max_count =
+                (interval - done % interval).min((self.prepared_before - entries[0].index) as usize);
+            let count = entries.iter().take(max_count).take_while(|entry| entry.is_request()).count();
+            let at = position(&entries[0]);
+            if count > 0 {
+                self.state.apply_proposals(&mut entries[..count], &mut tickets[..count]);
+                proposals += count as u64;
+            } else if entries[0].kind == EntryKind::FormerProposals {
                 // These entries predate this process, so no caller waits for them.
-                for proposal in BatchV1::decode(entry.data)? {
+                for proposal in BatchV1::decode(mem::take(&mut entries[0].data))? {
                     self.state.apply_proposal(at, proposal, None);
                     proposals += 1;
                 }
-            } else if entry.data.is_empty() {
-                self.state.apply_empty(at);
             } else {
-                self.state.apply_proposal(at, entry.data, ticket);
-                proposals += 1;
+                self.state.apply_empty(at);
             }
+            done += count.max(1);
         }
-        drop((entries, tickets));
-        self.status.cells().proposals_applied.fetch_add(proposals, Ordering::Relaxed);
-        Ok(lists)
+        if proposals > 0 {
+            self.status.cells().proposals_applied.fetch_add(proposals, Ordering::Relaxed);
+        }
+        Ok(())
     }
 
     /// `entries` are the next ones to apply.

@@ -54,10 +54,18 @@ pub struct Entry {
 }
 
 impl Entry {
+    #[inline]
     pub(crate) fn size(&self) -> usize {
         self.data.len() + ENTRY_OVERHEAD
     }
 
+    /// Whether it holds one request for the state machine.
+    #[inline]
+    pub(crate) fn is_request(&self) -> bool {
+        self.kind == EntryKind::Proposal && !self.data.is_empty()
+    }
+
+    #[inline]
     pub(crate) fn is_membership_change(&self) -> bool {
         matches!(self.kind, EntryKind::Membership | EntryKind::FormerMembership)
     }

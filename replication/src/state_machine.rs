@@ -1,9 +1,9 @@
 //! The traits that the replicated state machine implements, and the values passed to them.
 
 use std::any::Any;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, mem};
 
 use bytes::Bytes;
 
@@ -139,6 +139,16 @@ pub trait Apply {
 
     /// Applies one proposal. It has a ticket if this process proposed it.
     fn apply_proposal(&mut self, at: Position, proposal: Bytes, ticket: Option<Self::Ticket>);
+
+    /// Like `apply_proposal` for each of these consecutive entries, with the ticket at the same place. All are of the kind
+    /// [`Proposal`](crate::EntryKind::Proposal), and none is empty. It may take their data and their tickets.
+    #[doc(hidden)]
+    fn apply_proposals(&mut self, entries: &mut [Entry], tickets: &mut [Option<Self::Ticket>]) {
+        for (entry, ticket) in entries.iter_mut().zip(tickets) {
+            let at = Position { index: entry.index, term: entry.term };
+            self.apply_proposal(at, mem::take(&mut entry.data), ticket.take());
+        }
+    }
 
     /// Applies a membership change. `conf_state` is the resulting membership and must be stored with the state.
     fn apply_conf_change(

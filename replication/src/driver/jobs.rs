@@ -93,10 +93,8 @@ struct ApplyThread<'j> {
 }
 
 impl StageThread for ApplyThread<'_> {
-    fn poll(&mut self) {
-        if let Some(write) = &mut self.write {
-            write.poll();
-        }
+    fn poll(&mut self) -> bool {
+        self.write.as_mut().is_some_and(|write| write.poll())
     }
 
     /// The work is no part of the stage's CPU time if more cores would give it another thread.

@@ -95,6 +95,16 @@ impl<T> PendingProposals<T> {
         batch.callers.pop_front().map(|caller| caller.ticket)
     }
 
+    /// Like `take_by_position` for up to `count` entries of one term from `first` on, but leaves the last ticket of a batch.
+    /// Returns the number of entries.
+    pub(crate) fn take_run(&mut self, first: Position, count: usize, tickets: &mut Vec<Option<T>>) -> usize {
+        let Some(batch) = self.appended.front_mut().filter(|batch| batch.next == first) else { return 0 };
+        let count = count.min(batch.callers.len().saturating_sub(1));
+        batch.next.index += count as u64;
+        tickets.extend(batch.callers.drain(..count).map(|caller| Some(caller.ticket)));
+        count
+    }
+
     pub(crate) fn has_forwarded(&self) -> bool {
         !self.forwarded.is_empty()
     }

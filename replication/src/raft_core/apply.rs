@@ -8,11 +8,12 @@ use std::time::Duration;
 use mutants::fault;
 
 use super::RaftCore;
-use crate::apply_stage::{AppliedChange, ApplyBatch, ApplyStage, Notices};
+use crate::apply_stage::{AppliedChange, ApplyBatch, ApplyStage, Entries, Notices};
 use crate::entry::{Entry, EntryKind, Position};
 use crate::error::Error;
 use crate::format_v1;
 use crate::membership::MembershipChange;
+use crate::preparation::position;
 use crate::queue::{Inputs, MAX_SPARE_CALLERS};
 use crate::state_machine::{Inspect, Leadership, Maintenance, Progress, ReplicatedState};
 use crate::status::set_flag;
@@ -82,10 +83,21 @@ impl<T> ApplyQueue<T> {
     /// Skips the entries that it already had before they were durable.
     pub(super) fn extend(&mut self, entries: impl IntoIterator<Item = Entry>) {
         let next = self.next_index();
-        for entry in entries.into_iter().filter(|entry| entry.index >= next) {
-            self.bytes += entry.data.len() as u64;
-            self.committed.push_back(entry);
-        }
+        let entries = entries.into_iter().skip_while(|entry| entry.index < next);
+        self.committed.extend(entries.inspect(|entry| self.bytes += entry.data.len() as u64));
+    }
+
+    /// Moves entries to `batch` up to the index `last`, a membership change, or the first that reaches `max_bytes`.
+    fn take_run(&mut self, last: u64, max_bytes: u64, batch: &mut Vec<Entry>) {
+        let mut bytes = 0;
+        let is_taken = |entry: &&Entry| {
+            let is_taken = bytes < max_bytes && entry.index <= last && !entry.is_membership_change();
+            bytes += if is_taken { entry.data.len() as u64 } else { 0 };
+            is_taken
+        };
+        let count = self.committed.iter().take_while(is_taken).count();
+        self.bytes -= bytes;
+        batch.extend(self.committed.drain(..count));
     }
 
     fn pop_if(&mut self, accepts: impl FnOnce(&mut Entry) -> bool) -> Option<Entry> {
@@ -184,16 +196,9 @@ impl<S: ReplicatedState> RaftCore<S> {
         let change = self.take_change(last)?;
         let mut batch = mem::take(self.state.batch());
         batch.change = change;
-        let mut bytes = u64::from(batch.change.is_some());
-        while bytes < self.limits.committed_bytes_per_turn.max(1)
-            && let Some(entry) =
-                self.apply.pop_if(|entry| !entry.is_membership_change() && entry.index <= last)
-        {
-            bytes += entry.data.len() as u64;
-            let ticket = self.take_ticket(&entry, None);
-            batch.committed.entries.push(entry);
-            batch.committed.tickets.push(ticket);
-        }
+        let max_bytes = self.limits.committed_bytes_per_turn.max(1) - u64::from(batch.change.is_some());
+        self.apply.take_run(last, max_bytes, &mut batch.committed.entries);
+        self.take_tickets(&mut batch.committed);
         self.apply.needs_publish |= !self.apply.notices.is_empty();
         mem::swap(&mut batch.notices, &mut self.apply.notices);
         if !self.is_ahead_of_commit() {
@@ -258,7 +263,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         let entries =
             self.node.read_entries(first, count).take_while(|entry| can_apply_early(inspect, entry));
         batch.early.entries.extend(entries);
-        batch.early.tickets.extend(batch.early.entries.iter().map(|entry| self.take_ticket(entry, None)));
+        self.take_tickets(&mut batch.early);
     }
 
     /// The index up to which entries are both committed and durable here. It never decreases.
@@ -291,10 +296,27 @@ impl<S: ReplicatedState> RaftCore<S> {
         Ok(Some(AppliedChange { at, change, conf_state, ticket }))
     }
 
+    /// Like `take_ticket` for each entry. Only the first and the last of a batch of proposals need that much work.
+    fn take_tickets(&mut self, Entries { entries, tickets }: &mut Entries<S::Ticket>) {
+        while let Some((entry, rest)) = entries[tickets.len()..].split_first() {
+            tickets.push(self.take_ticket(entry, None));
+            if rest.last().is_none_or(|last| last.term != entry.term) {
+                continue;
+            }
+            let count = if self.pending.is_empty() {
+                tickets.resize_with(entries.len(), || None);
+                rest.len()
+            } else {
+                self.pending.take_run(position(&rest[0]), rest.len(), tickets)
+            };
+            self.apply.started.index += count as u64;
+        }
+    }
+
     /// Records that the stage gets this entry, and takes the ticket of its caller. Decodes the request ID only while
     /// forwarded proposals are pending.
     fn take_ticket(&mut self, entry: &Entry, change_id: Option<u64>) -> Option<S::Ticket> {
-        let at = Position { index: entry.index, term: entry.term };
+        let at = position(entry);
         assert_eq!(at.index, self.apply.started.index + 1, "entries are applied in order");
         if at.term > self.apply.started.term {
             self.resend_forwarded(at.term);
@@ -313,7 +335,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         if ticket.is_some() || !self.pending.has_forwarded() {
             return ticket;
         }
-        let is_request = entry.kind == EntryKind::Proposal && !entry.data.is_empty();
+        let is_request = entry.is_request();
         let id = if is_request { self.state.inspect().request_id(&entry.data) } else { change_id };
         if is_request && id.is_none() {
             // It could be any of the pending ones.
@@ -401,5 +423,5 @@ impl<S: ReplicatedState> RaftCore<S> {
 }
 
 fn can_apply_early(inspect: &dyn Inspect, entry: &Entry) -> bool {
-    entry.kind == EntryKind::Proposal && !entry.data.is_empty() && inspect.can_apply_early(&entry.data)
+    entry.is_request() && inspect.can_apply_early(&entry.data)
 }

@@ -91,10 +91,12 @@ impl LogWrite {
         matches!(self.job, Job::Read(_))
     }
 
-    /// Notes the time if a started write has ended, so that other work does not count as its latency.
-    pub(crate) fn poll(&mut self) {
-        if let Job::Write(write) = &mut self.job {
-            write.has_ended();
+    /// Notes the time if a started write has ended, so that other work does not count as its latency. Returns whether it
+    /// is still running.
+    pub(crate) fn poll(&mut self) -> bool {
+        match &mut self.job {
+            Job::Write(write) => !write.has_ended(),
+            Job::Read(_) | Job::Exclusive { .. } => false,
         }
     }
 }

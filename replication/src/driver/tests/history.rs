@@ -39,6 +39,8 @@ pub(super) struct Events {
     pub(super) members: Vec<MemberEvents>,
     /// Proposals that were applied before they were durable.
     pub(super) applied_early: u64,
+    /// The most entries in one call of `apply_proposals`.
+    pub(super) longest_run: usize,
     /// Results of `prepare` that another thread than the one that applies their entries has made.
     pub(super) prepared_elsewhere: u64,
     /// Calls of `finish` that have sent the responses of another thread's batch.
@@ -231,6 +233,19 @@ impl Apply for Machine {
         events.members[self.member].unpublished.push(id);
         self.responses.extend(ticket.map(|ticket| (ticket, Ok(at.index))));
         self.applied = at;
+    }
+
+    fn apply_proposals(&mut self, entries: &mut [Entry], tickets: &mut [Option<RequestId>]) {
+        let mut events = self.history.events();
+        events.longest_run = events.longest_run.max(entries.len());
+        drop(events);
+        for (entry, ticket) in entries.iter().zip(tickets) {
+            self.apply_proposal(
+                Position { index: entry.index, term: entry.term },
+                entry.data.clone(),
+                *ticket,
+            );
+        }
     }
 
     fn apply_conf_change(

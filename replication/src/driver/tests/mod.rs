@@ -278,6 +278,18 @@ fn with_idle_cluster(test: IdleTest) {
 }
 
 #[test]
+fn the_proposals_of_a_batch_are_applied_in_one_call() {
+    with_idle_member(|_, caller| {
+        caller.propose_all(&Vec::from_iter((FIRST_ID..FIRST_ID + 12).map(|id| (id, 40))));
+        scheduler::wait_until_idle();
+        let events = caller.history.events();
+        check!(events.longest_run == 12 && events.responses.len() == 12, "{} in a call", events.longest_run);
+        check!(events.violations.is_empty(), "{:?}", events.violations);
+        Ok(())
+    });
+}
+
+#[test]
 fn on_few_cores_proposals_wait_for_the_commit_of_a_large_batch() {
     with_idle_cluster(|cluster, caller| {
         cluster.history.is_network_paused.store(true, Ordering::Relaxed);
