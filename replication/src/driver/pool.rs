@@ -4,8 +4,9 @@
 //! arrive meanwhile get another thread. So one client's write stays on one thread from its entry to its response, while
 //! under load, or beside a slow disk or a slow entry, log, raft and apply run side by side.
 //!
-//! A caller may take a worker's place, which saves two wake-ups (`InlineRunner`). It steps raft, and runs no job but
-//! the apply of one small proposal, and on a single member its write.
+//! A caller may take a worker's place, which saves two wake-ups (`InlineRunner`). It only steps raft, so no disk can
+//! stop the thread that delivers peer messages. The exception is one small proposal on a single member, which its caller
+//! may write and apply.
 
 use std::mem;
 use std::ops::{Deref, DerefMut};
@@ -280,9 +281,6 @@ impl<S: ReplicatedState> InlineRunner for Pool<S> {
         let _guard = (!thread::panicking()).then(|| HaltOnPanic(self));
         let Some(mut slot) = self.try_lock() else { return };
         Pool::step(self, &mut slot, false);
-        if let Some(stage) = self.with_core(&mut slot, |core, _| core.take_inline_apply()).flatten() {
-            slot = self.run(slot, Jobs::new(None, Some(stage)));
-        }
         self.leave(slot, false);
     }
 
@@ -294,10 +292,7 @@ impl<S: ReplicatedState> InlineRunner for Pool<S> {
             self.queue.take(taken);
             let bytes = taken.single_small_proposal();
             let is_allowed = bytes.is_some_and(|bytes| core.can_complete_inline(bytes));
-            match bytes {
-                Some(_) => core.step_single_proposal(taken, self.elapsed())?,
-                None => core.step(taken, self.elapsed(), false)?,
-            }
+            core.step(taken, self.elapsed(), false)?;
             if is_allowed { core.take_write() } else { Ok(None) }
         });
         let Some(write) = write.flatten() else {

@@ -149,7 +149,7 @@ impl From<SpaceEffect> for Admission {
 
 /// The driver, for a caller that has become active. All methods leave the handoff again.
 pub(crate) trait InlineRunner: Send + Sync {
-    /// Steps raft, and runs no job but the apply of an entry that `complete_proposal` has appended.
+    /// Steps raft, and runs no job.
     fn step(&self);
     /// Writes and applies the only proposal if the member is idle and has no peers. Returns whether it did.
     fn complete_proposal(&self) -> bool;

@@ -24,8 +24,7 @@ impl<R: Send + 'static> PeerInbox<R> {
     /// Queues messages, which are validated before raft sees them. Returns how many were dropped because the inbox is
     /// full or the driver has stopped.
     ///
-    /// If no other thread is stepping raft, this one does, so it may call the [`Transport`](crate::Transport). It may
-    /// also apply one proposal for which [`run_inline_or_wake`](crate::Proposer::run_inline_or_wake) has allowed that.
+    /// If no other thread is stepping raft, this one does, so it may call the [`Transport`](crate::Transport).
     pub fn deliver(&self, messages: Vec<Message>) -> usize {
         let mut messages = messages.into_iter();
         self.sink.fill(Wake::Caller, &mut |inbox| {

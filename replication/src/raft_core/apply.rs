@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 use std::mem;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use mutants::fault;
 
@@ -14,7 +13,7 @@ use crate::error::Error;
 use crate::format_v1;
 use crate::membership::MembershipChange;
 use crate::preparation::position;
-use crate::queue::{Inputs, MAX_SPARE_CALLERS};
+use crate::queue::MAX_SPARE_CALLERS;
 use crate::state_machine::{Inspect, Leadership, Maintenance, Progress, ReplicatedState};
 use crate::status::set_flag;
 use crate::storage::job::NewLog;
@@ -40,8 +39,6 @@ pub(super) struct ApplyQueue<T> {
     pub(super) publishing: Option<Position>,
     /// The running batch shares its thread with the log, and ends soon.
     pub(super) is_running_short: bool,
-    /// The entry that a caller of raft may apply; see `step_single_proposal`.
-    inline_index: u64,
     /// Ticks since a batch last ended. Every tick asks for one, unless the member is idle.
     pub(super) stalled_ticks: u64,
 }
@@ -67,7 +64,6 @@ impl<T> ApplyQueue<T> {
             needs_maintenance: false,
             publishing: None,
             is_running_short: false,
-            inline_index: 0,
             stalled_ticks: 0,
         }
     }
@@ -118,7 +114,6 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
         self.deferred.reset(&mut self.outgoing);
         self.concurrent.forget_preparations();
-        self.apply.inline_index = 0;
         self.prepare_for_leader(leadership);
         self.leadership = leadership;
         // A task that is woken by the announcement reads the status.
@@ -210,34 +205,6 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.concurrent.lend_up_to(self.apply.started.index, &mut batch.preparations);
         *self.state.batch() = batch;
         Ok(Some(self.state.borrow()))
-    }
-
-    /// Like `step`, for inputs that are one small proposal, which its caller would apply on its own thread. If a leader
-    /// with peers appends it now, the thread that commits it does so instead.
-    pub(crate) fn step_single_proposal(
-        &mut self,
-        inputs: &mut Inputs<S::Ticket>,
-        now: Duration,
-    ) -> Result<(), Error> {
-        let is_alone = self.waiting.is_empty() && self.changes.is_empty() && self.relay.bytes() == 0;
-        let next = self.node.last_index() + 1;
-        self.step(inputs, now, false)?;
-        if is_alone && self.node.last_index() == next && self.node.is_leader() && !self.node.is_sole_voter() {
-            self.apply.inline_index = next;
-        }
-        Ok(())
-    }
-
-    /// Lends the stage if that entry is all it has to do.
-    pub(crate) fn take_inline_apply(&mut self) -> Result<Option<Box<ApplyStage<S>>>, Error> {
-        let index = self.apply.inline_index;
-        let is_only_work = index == self.apply.started.index + 1
-            && self.apply.len() == 1
-            && self.apply.notices.is_empty()
-            && self.node.is_leader()
-            && self.state.is_detached()
-            && self.apply_demand().is_some_and(|demand| demand.is_short);
-        if is_only_work { self.take_apply(Some(index)) } else { Ok(None) }
     }
 
     fn plan_publish(&mut self, batch: &mut ApplyBatch<S::Ticket>, may_maintain: bool) {

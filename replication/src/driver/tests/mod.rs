@@ -305,18 +305,13 @@ fn on_few_cores_proposals_wait_for_the_commit_of_a_large_batch() {
 }
 
 #[test]
-fn the_thread_that_commits_the_proposal_of_a_single_client_applies_it() {
+fn the_thread_that_delivers_peer_messages_applies_nothing() {
     with_idle_cluster(|_, caller| {
-        let count = |first: u8, route| {
-            let is_from_delivery = |id: &u8| {
-                let is_queued = caller.propose(*id, 40, route).is_ok();
-                scheduler::wait_until_idle();
-                is_queued && caller.history.events().responses[id].is_from_delivery
-            };
-            (first..first + 30).filter(is_from_delivery).count()
-        };
-        let counts = (count(FIRST_ID, Route::EventLoop), count(FIRST_ID + 30, Route::BusyEventLoop));
-        check!(counts.0 > 0 && counts.1 == 0, "{counts:?}");
+        for id in FIRST_ID..FIRST_ID + 30 {
+            check!(caller.propose(id, 40, Route::EventLoop).is_ok(), "proposal {id} is rejected");
+            scheduler::wait_until_idle();
+            check!(!caller.history.events().responses[&id].is_from_delivery, "proposal {id}");
+        }
         Ok(())
     });
 }
