@@ -68,6 +68,8 @@
 mod apply_stage;
 mod config;
 mod consistency;
+#[cfg(feature = "raft")]
+mod cores;
 #[rustfmt::skip]
 mod deprecated;
 #[cfg(feature = "raft")]
@@ -116,6 +118,9 @@ use driver::tests::scheduler as sync;
 
 pub use config::{Bootstrap, Config, FailStop, Identity, InitialMember, Limits};
 pub use consistency::{LogRange, check_entry};
+#[cfg(feature = "raft")]
+#[doc(hidden)]
+pub use cores::Cores;
 #[doc(hidden)]
 pub use deprecated::*;
 #[cfg(feature = "raft")]

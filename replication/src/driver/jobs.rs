@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::cpu_time::Sample;
 use crate::apply_stage::{ApplyStage, StageThread};
+use crate::cores::Cores;
 use crate::error::Error;
 use crate::raft_core::RaftCore;
 use crate::raft_core::concurrent::ConcurrentJob;
@@ -13,13 +14,6 @@ use crate::storage::job::LogWrite;
 
 /// Work that no caller waits for may wait for a write of this duration.
 const SHORT_WRITE: Duration = Duration::from_micros(500);
-
-/// Whether work that need not wait for the apply stage gets other threads.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Cores {
-    Few,
-    Spare,
-}
 
 /// The jobs of one thread. With a write and the apply stage, that runs while the disk is busy.
 pub(super) struct Jobs<S: ReplicatedState> {
@@ -50,7 +44,7 @@ impl<S: ReplicatedState> Jobs<S> {
         let Some(demand) = core.apply_demand().filter(|demand| demand.is_short && !write.is_read()) else {
             return Ok(Jobs::new(Some(write), None));
         };
-        if core.shares_thread && core.is_only_member() && write.can_start() {
+        if core.cores == Cores::Few && core.is_only_member() && write.can_start() {
             return Ok(Jobs::new(Some(write), core.take_apply(None)?));
         }
         let is_short_write = core.storage.write_latency().is_some_and(|latency| latency < SHORT_WRITE);

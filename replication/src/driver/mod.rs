@@ -18,6 +18,7 @@ use self::pool::{MAX_WORKERS, Pool};
 use self::ticker::Ticker;
 use self::workers::Workers;
 use crate::config::{Config, FailStop};
+use crate::cores::Cores;
 use crate::error::Error;
 use crate::queue::peer_inbox::PeerInbox;
 use crate::queue::proposer::Proposer;
@@ -29,9 +30,6 @@ use crate::status::Status;
 use crate::stepper::Stepper;
 use crate::sync::{self, JoinHandle};
 use crate::transport::Transport;
-
-/// With fewer cores, a handoff to another thread costs more than it gains.
-const SPARE_CORES: usize = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stop {
@@ -75,7 +73,7 @@ pub fn start_with<S: ReplicatedState>(
     transport: Box<dyn Transport<S::View>>,
 ) -> Result<Driver<S>, Error> {
     let mut stepper = Stepper::new(&config, log, state, transport)?;
-    stepper.core.shares_thread = std::thread::available_parallelism().map_or(1, usize::from) < SPARE_CORES;
+    stepper.core.cores = Cores::available();
     stepper.core.storage.set_write_depth(wal::WriteDepth::Adaptive);
     Driver::spawn(config, stepper)
 }

@@ -17,7 +17,8 @@ use std::time::{Duration, Instant};
 use mutants::fault;
 
 use super::cpu_time::Sample;
-use super::jobs::{Cores, Jobs};
+use super::jobs::Jobs;
+use crate::cores::Cores;
 use crate::due::Due;
 use crate::error::Error;
 use crate::queue::handoff::Request;
@@ -105,7 +106,7 @@ impl<S: ReplicatedState> Slot<S> {
 impl<S: ReplicatedState> Pool<S> {
     /// Call it on the driver's thread.
     pub(super) fn new(mut core: RaftCore<S>) -> Pool<S> {
-        let cores = if core.shares_thread || !core.state.is_detached() { Cores::Few } else { Cores::Spare };
+        let cores = if core.state.is_detached() { core.cores } else { Cores::Few };
         if cores == Cores::Spare {
             core.enable_concurrent_jobs();
         }

@@ -8,6 +8,7 @@ use mutants::fault;
 
 use super::RaftCore;
 use crate::apply_stage::{AppliedChange, ApplyBatch, ApplyStage, Entries, Notices};
+use crate::cores::Cores;
 use crate::entry::{Entry, EntryKind, Position};
 use crate::error::Error;
 use crate::format_v1;
@@ -184,7 +185,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         if !self.has_apply_job() {
             return Ok(None);
         }
-        let may_hold_proposals = self.shares_thread && self.node.is_sole_voter();
+        let may_hold_proposals = self.cores == Cores::Few && self.node.is_sole_voter();
         self.apply.is_running_short =
             may_hold_proposals && self.apply_demand().is_some_and(|demand| demand.is_short);
         let last = only_up_to.unwrap_or(u64::MAX);

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use super::RaftCore;
+use crate::cores::Cores;
 use crate::due::Due;
 use crate::queue::Hold;
 use crate::queue::handoff::Request;
@@ -28,7 +29,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         } else {
             // On few cores, the messages and writes of another batch cost more than their overlap saves.
             let uncommitted = self.node.last_index() - self.node.commit();
-            let is_loaded = self.shares_thread && uncommitted >= MIN_UNCOMMITTED_TO_HOLD;
+            let is_loaded = self.cores == Cores::Few && uncommitted >= MIN_UNCOMMITTED_TO_HOLD;
             is_loaded || (uncommitted > 0 && self.storage.is_busy())
         };
         let deadline = self.last_proposed + MAX_HOLD;

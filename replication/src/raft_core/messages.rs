@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use super::RaftCore;
 use super::leader_transfer::STALL_ELECTIONS;
+use crate::cores::Cores;
 use crate::entry::{Entry, EntryKind};
 use crate::error::Error;
 use crate::hints::Hints;
@@ -143,7 +144,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             self.deferred.on_response(from, self.node.quorum());
         }
         if let Some(index) = acked
-            && self.shares_thread
+            && self.cores == Cores::Few
             && self.node.is_leader()
             && self.node.membership().voters.contains(&from)
         {

@@ -47,6 +47,7 @@ use self::leader_transfer::TransferTimers;
 use self::quorum_space::QuorumSpace;
 use self::state::State;
 use crate::config::{Config, Limits};
+use crate::cores::Cores;
 use crate::due::Due;
 use crate::entry::Position;
 use crate::error::Error;
@@ -160,8 +161,7 @@ pub(crate) struct RaftCore<S: ReplicatedState> {
     last_leader_tick: u64,
     /// Until this tick, requests wait for the election that has just begun.
     election_ends: u64,
-    /// There are few cores. So the only voter writes and applies on one thread, and a leader sends fewer messages.
-    pub(crate) shares_thread: bool,
+    pub(crate) cores: Cores,
     /// No further input comes, and no maintenance runs.
     pub(crate) is_stopping: bool,
     is_finished: bool,
@@ -261,7 +261,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             minute_ticks: config.ticks_in(Duration::from_secs(60)),
             last_leader_tick: 0,
             election_ends: 0,
-            shares_thread: false,
+            cores: Cores::Spare,
             is_stopping: false,
             is_finished: false,
             needs_trim: false,

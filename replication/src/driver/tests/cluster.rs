@@ -12,8 +12,8 @@ use fake_disk::{Hooked, Operation, Outcome};
 use super::history::{History, Inspector, Machine, RequestId};
 use super::scheduler;
 use crate::{
-    Bootstrap, Config, Driver, Flush, Identity, InitialMember, LogOpener, Message, MessageKind, PeerInbox,
-    Proposer, ReadGate, Reads, RejectReason, Snapshot, SpaceEffect, Stepper, Transport,
+    Bootstrap, Config, Cores, Driver, Flush, Identity, InitialMember, LogOpener, Message, MessageKind,
+    PeerInbox, Proposer, ReadGate, Reads, RejectReason, Snapshot, SpaceEffect, Stepper, Transport,
 };
 
 /// Everything that decides which thread runs which job.
@@ -23,7 +23,7 @@ pub(super) struct Setup {
     pub(super) write_depth: usize,
     pub(super) write_latency: Duration,
     pub(super) has_async_writes: bool,
-    pub(super) shares_thread: bool,
+    pub(super) cores: Cores,
     pub(super) applies_early: bool,
     pub(super) is_detached: bool,
     pub(super) has_flusher: bool,
@@ -154,7 +154,7 @@ impl Cluster {
         let log = opener.replay(&mut machine).unwrap();
         let mut stepper = Stepper::new(&config, log, machine, Box::new(network)).unwrap();
         stepper.set_write_depth(setup.write_depth);
-        stepper.core.shares_thread = setup.shares_thread;
+        stepper.core.cores = setup.cores;
         Driver::spawn(config, stepper).unwrap()
     }
 

@@ -23,6 +23,7 @@ use mutants::{DriverFault, Fault, Mutant, plant_fault};
 
 use self::cluster::{Caller, Cluster, Route, Setup};
 use self::scenario::{FIRST_ID, Scenario};
+use crate::Cores;
 use crate::simulation::check;
 
 const SINGLE_MEMBER_SEEDS: u64 = 2000;
@@ -127,7 +128,7 @@ const IDLE_MEMBER: Setup = Setup {
     write_depth: 1,
     write_latency: Duration::ZERO,
     has_async_writes: true,
-    shares_thread: true,
+    cores: Cores::Few,
     applies_early: true,
     is_detached: true,
     has_flusher: true,

@@ -12,7 +12,7 @@ use super::cluster::{Caller, Cluster, DiskFault, Route, Setup};
 use super::history::{Events, RequestId};
 use super::scheduler;
 use crate::simulation::check;
-use crate::{RejectReason, Status};
+use crate::{Cores, RejectReason, Status};
 
 /// No other part of the log has eight equal bytes of this value or the following ones.
 pub(super) const FIRST_ID: RequestId = 100;
@@ -56,7 +56,7 @@ impl Scenario {
             write_depth: *[1, 2, wal::MAX_WRITES_IN_FLIGHT].choose(random).unwrap(),
             write_latency: Duration::from_micros(*[0, 1000].choose(random).unwrap()),
             has_async_writes: random.random_bool(0.7),
-            shares_thread: random.random(),
+            cores: if random.random() { Cores::Few } else { Cores::Spare },
             applies_early: random.random_bool(0.8),
             is_detached: random.random_bool(0.85),
             has_flusher: random.random_bool(0.8),

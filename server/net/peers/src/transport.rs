@@ -3,11 +3,11 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
-use std::{fmt, io, mem, thread};
+use std::{fmt, io, mem};
 
 use front::loops::Listener;
 use prometheus::GaugeVec;
-use replication::{Flush, Message, MessageKind};
+use replication::{Cores, Flush, Message, MessageKind};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
@@ -25,9 +25,6 @@ use crate::shared::Shared;
 use crate::stream_writer::{MAX_UNSENT_BYTES, StreamCompression};
 use crate::{duplicate, lock, snapshot, tasks};
 
-/// On fewer cores, a handoff to a stream's thread costs more than it gains.
-const MIN_CORES_FOR_STREAM_THREADS: usize = 4;
-
 /// Encoding and writing this much takes about as long as waking a thread.
 const MAX_INLINE_BYTES: usize = 32 << 10;
 
@@ -38,14 +35,9 @@ pub struct Peers(Arc<Shared>);
 impl Peers {
     /// Creates a transport without peers.
     pub fn new(client: Client, options: Options, metrics: Metrics) -> Peers {
-        let cores = thread::available_parallelism().map_or(1, usize::from);
         Peers(Arc::new(Shared {
             unflushed: Mutex::default(),
-            max_inline_bytes: if cores < MIN_CORES_FOR_STREAM_THREADS {
-                usize::MAX
-            } else {
-                MAX_INLINE_BYTES
-            },
+            max_inline_bytes: if Cores::available() == Cores::Few { usize::MAX } else { MAX_INLINE_BYTES },
             client,
             label: hex(options.member_id),
             process: duplicate::new_process_id(options.member_id),
