@@ -151,8 +151,8 @@ pub trait Transport<V>: Send + 'static {
     /// Reports the IDs of all members, including learners and this one, after a membership change is published.
     fn members(&mut self, ids: &[u64]);
 
-    /// With `Some`, `send` may only queue the messages: the driver calls [`Flush::flush`] after it. Called once, at the
-    /// start, before any `send`.
+    /// Once this has returned `Some`, `send` may only queue the messages: the driver calls [`Flush::flush`] after it.
+    /// Called before any `send`, unless a wrapper keeps the default.
     #[doc(hidden)]
     fn flusher(&mut self) -> Option<Arc<dyn Flush>> {
         None

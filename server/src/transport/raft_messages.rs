@@ -1,6 +1,7 @@
 //! Passes raft messages between the driver and the peer connections, in both directions, and starts snapshot transfers.
 
 use std::io::{self, Read};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Instant;
@@ -32,6 +33,8 @@ struct Inner {
     disk_catch_up: DiskCatchUp,
     metrics: Arc<Metrics>,
     fail_stop: FailStop,
+    /// The driver has the flusher. A wrapper of this transport need not pass it on.
+    has_flusher: AtomicBool,
     /// Set later, because the driver needs its transport to start.
     member: OnceLock<(replication::PeerInbox<Received>, Reader)>,
 }
@@ -55,6 +58,7 @@ impl RaftTransport {
             disk_catch_up,
             metrics,
             fail_stop,
+            has_flusher: AtomicBool::new(false),
             member: OnceLock::new(),
         }))
     }
@@ -108,10 +112,15 @@ impl RaftTransport {
 
 impl Transport<View> for RaftTransport {
     fn send(&mut self, messages: Vec<Message>) {
-        self.0.peers.queue(messages);
+        if self.0.has_flusher.load(Ordering::Relaxed) {
+            self.0.peers.queue(messages);
+        } else {
+            self.0.peers.send(messages);
+        }
     }
 
     fn flusher(&mut self) -> Option<Arc<dyn Flush>> {
+        self.0.has_flusher.store(true, Ordering::Relaxed);
         Some(Arc::new(self.0.peers.clone()))
     }
 
