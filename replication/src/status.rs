@@ -86,6 +86,8 @@ pub(crate) struct Cells {
     pub(crate) proposals_failed: AtomicU64,
     pub(crate) proposals_resent: AtomicU64,
     pub(crate) inline_iterations: AtomicU64,
+    #[cfg(test)]
+    pub(crate) steps: AtomicU64,
     pub(crate) late_heartbeats: AtomicU64,
     pub(crate) reads_pending: AtomicU64,
     pub(crate) messages_dropped: AtomicU64,

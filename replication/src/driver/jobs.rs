@@ -29,6 +29,15 @@ impl<S: ReplicatedState> Jobs<S> {
         Jobs { write, apply, concurrent: None, postpones_apply: false }
     }
 
+    /// Whether `take` may return one.
+    pub(super) fn exist(core: &RaftCore<S>, postpones_apply: bool) -> bool {
+        core.storage.has_job()
+            || core.has_read()
+            || core.can_install()
+            || core.concurrent.has_job()
+            || (!postpones_apply && core.has_apply_job())
+    }
+
     /// The log's job comes first, because a quorum may wait for it. Apply goes to another thread, unless sharing this one
     /// delays no request.
     pub(super) fn take(core: &mut RaftCore<S>, is_postponed: &mut bool) -> Result<Jobs<S>, Error> {

@@ -92,12 +92,7 @@ impl<S: ReplicatedState> Drop for HaltOnPanic<'_, S> {
 impl<S: ReplicatedState> Slot<S> {
     fn request(&self, postpones_apply: bool) -> Request<Hold> {
         let Some(core) = self.core.as_ref().filter(|_| !self.is_halted) else { return Request::default() };
-        let request = core.request();
-        let has_job = core.storage.has_job()
-            || core.has_read()
-            || core.can_install()
-            || core.concurrent.has_job()
-            || (!postpones_apply && core.has_apply_job());
+        let (request, has_job) = (core.request(), Jobs::exist(core, postpones_apply));
         fault!(DriverFault::OverlooksJob, let has_job = false);
         if has_job { Request { due: Due::Now, ..request } } else { request }
     }
@@ -168,10 +163,25 @@ impl<S: ReplicatedState> Pool<S> {
     /// Steps raft with all inputs. The thread must be active.
     pub(super) fn step(&self, slot: &mut Slot<S>, ticked: bool) {
         self.with_core(slot, |core, taken| {
-            self.queue.take(taken);
-            fault!(DriverFault::ReversesBatches, taken.proposals.make_contiguous().reverse());
+            self.take_inputs(taken);
             core.step(taken, self.elapsed(), ticked)
         });
+    }
+
+    /// Like `step`, for a worker that has just woken. If that was only for a job, the step after the job is enough.
+    fn step_unless_woken_for_job(&self, slot: &mut Slot<S>) {
+        self.with_core(slot, |core, taken| {
+            self.take_inputs(taken);
+            if taken.is_empty() && Jobs::exist(core, false) {
+                return Ok(());
+            }
+            core.step(taken, self.elapsed(), false)
+        });
+    }
+
+    fn take_inputs(&self, taken: &mut Inputs<S::Ticket>) {
+        self.queue.take(taken);
+        fault!(DriverFault::ReversesBatches, taken.proposals.make_contiguous().reverse());
     }
 
     /// Unlocks raft, wakes the thread that has to go on, and sends the messages of this thread's steps.
@@ -236,7 +246,7 @@ impl<S: ReplicatedState> Pool<S> {
         let _guard = HaltOnPanic(self);
         loop {
             let mut slot = self.lock();
-            self.step(&mut slot, false);
+            self.step_unless_woken_for_job(&mut slot);
             while let Some(jobs) = self.next_jobs(&mut slot) {
                 slot = self.run(slot, jobs);
             }

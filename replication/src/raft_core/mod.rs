@@ -292,6 +292,8 @@ impl<S: ReplicatedState> RaftCore<S> {
         now: Duration,
         ticked: bool,
     ) -> Result<(), Error> {
+        #[cfg(test)]
+        self.status.cells().steps.fetch_add(1, Ordering::Relaxed);
         self.now = now;
         if ticked {
             self.on_tick()?;

@@ -291,6 +291,19 @@ fn the_proposals_of_a_batch_are_applied_in_one_call() {
 }
 
 #[test]
+fn a_leader_steps_once_before_its_write_and_once_after_it() {
+    with_idle_cluster(|cluster, caller| {
+        cluster.history.is_network_paused.store(true, Ordering::Relaxed);
+        let steps = || cluster.drivers[0].status().cells().steps.load(Ordering::Relaxed);
+        let before = steps();
+        check!(caller.propose(FIRST_ID, 40, Route::EventLoop).is_ok(), "the proposal is rejected");
+        scheduler::wait_until_idle();
+        check!(steps() == before + 2, "{} steps", steps() - before);
+        Ok(())
+    });
+}
+
+#[test]
 fn on_few_cores_proposals_wait_for_the_commit_of_a_large_batch() {
     with_idle_cluster(|cluster, caller| {
         cluster.history.is_network_paused.store(true, Ordering::Relaxed);
