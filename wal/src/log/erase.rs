@@ -44,6 +44,7 @@ impl Wal {
     pub fn continue_erasure(&mut self, stored: u64) -> Result<Erasure, Error> {
         self.check_idle()?;
         let Some(first_clean) = self.first_clean else { return Ok(Erasure::Done) };
+        self.maintainer.resume();
         let erasure = match self.leave_old_segments(first_clean, stored) {
             // Without an older segment to reuse, only another program can make room.
             Err(error @ Error::NoSegment { .. }) if self.segments.len() == 1 => {

@@ -5,7 +5,8 @@
 //! released (its file can be reused) or the appending thread needs it.
 //!
 //! After [`Handoff::exit_when_idle`] the thread exists only while it has work, which includes a retry. It leaves the worker
-//! in the shared state, and the next work starts another thread.
+//! in the shared state, and the next work starts another thread. If that fails, the work waits for the next attempt, or
+//! for a method that may block: the others are called under raft's lock.
 //!
 //! This module uses no files, and only the primitives of `sync`, so that `tests/log/handoff.rs` can compile it against
 //! a scheduler that tries thousands of interleavings.
@@ -114,19 +115,32 @@ impl<W: Worker> Handoff<W> {
         self.shared.work.notify_one();
     }
 
-    /// Tells the thread about new work, or starts one. If that fails, does the work on this thread.
-    fn wake(&self, mut state: MutexGuard<'_, State<W>>) {
+    /// Tells the thread about new work, or starts one. Returns false if that fails.
+    fn wake(&self, mut state: MutexGuard<'_, State<W>>) -> bool {
         if std::mem::replace(&mut state.is_running, true) {
-            return self.shared.work.notify_one();
+            self.shared.work.notify_one();
+            return true;
         }
         state.idle = false;
         let ended = state.thread.take();
         drop(state);
         // It has left the worker, so it has not panicked.
         let _ = ended.map(JoinHandle::join);
-        match Shared::spawn(&self.shared) {
-            Ok(thread) => lock(&self.shared.state).thread = Some(thread),
-            Err(_) => self.shared.run(Runner::Caller),
+        let thread = Shared::spawn(&self.shared).ok();
+        let is_started = thread.is_some();
+        let mut state = lock(&self.shared.state);
+        state.thread = thread;
+        if !is_started {
+            (state.is_running, state.idle) = (false, true);
+        }
+        is_started
+    }
+
+    /// Starts the work for which there was no thread. If there is still none, does it on this thread.
+    pub(crate) fn resume(&self) {
+        let state = lock(&self.shared.state);
+        if !state.is_running && !state.is_idle() && !self.wake(state) {
+            self.shared.run(Runner::Caller);
         }
     }
 
@@ -176,7 +190,9 @@ impl<W: Worker> Handoff<W> {
         if waited {
             state.result = None;
             state.backoff = None;
-            self.wake(state);
+            if !self.wake(state) {
+                self.shared.run(Runner::Caller);
+            }
             state = lock(&self.shared.state);
             while state.result.is_none() && !state.exited {
                 state = wait(&self.shared.done, state);
@@ -194,6 +210,7 @@ impl<W: Worker> Handoff<W> {
     /// Waits until the requested segment is ready or has failed, released segments are retired, and surplus files are
     /// removed.
     pub(crate) fn await_idle(&self) {
+        self.resume();
         let mut state = lock(&self.shared.state);
         while !(state.exited || state.is_idle()) {
             state = wait(&self.shared.done, state);
@@ -219,6 +236,11 @@ impl<W: Worker> Drop for Handoff<W> {
         if let Some(thread) = thread {
             // A panic was already reported by its thread.
             let _ = thread.join();
+        }
+        // Released segments may be left if no thread could start.
+        let has_worker = lock(&self.shared.state).worker.is_some();
+        if has_worker {
+            self.shared.run(Runner::Caller);
         }
     }
 }

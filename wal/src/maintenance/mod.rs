@@ -186,6 +186,13 @@ impl Maintainer {
         }
     }
 
+    /// Starts the work for which there was no thread. It may block.
+    pub(crate) fn resume(&self) {
+        if let Mode::Thread(handoff) = &self.mode {
+            handoff.resume();
+        }
+    }
+
     /// Whether [`Maintainer::await_idle`] would return at once.
     pub(crate) fn is_idle(&self) -> bool {
         match &self.mode {

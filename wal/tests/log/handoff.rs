@@ -104,6 +104,8 @@ struct WorkDone {
     kept: Option<usize>,
     failures: u64,
     removed: u64,
+    /// The caller is in a method that may wait for a segment.
+    may_block: bool,
 }
 
 struct FakeWorker {
@@ -118,6 +120,8 @@ impl Worker for FakeWorker {
     fn preallocate(&mut self, id: u64) -> Result<u64, u64> {
         shuttle::thread::yield_now();
         let mut done = self.done.lock().unwrap();
+        let is_caller = shuttle::thread::current().name() != Some("wal-maintenance");
+        assert!(!is_caller || done.may_block, "a segment is filled under raft's lock");
         if thread_rng().gen_bool(0.4) {
             done.failures += 1;
             return Err(id);
@@ -172,7 +176,9 @@ fn run_random(failures: &AtomicU64, waits: &AtomicU64) {
             }
             1 => {
                 let ready = handoff.peek(|_| ()).is_some();
+                done.lock().unwrap().may_block = true;
                 let Taken { result, waited } = handoff.take();
+                done.lock().unwrap().may_block = false;
                 assert!(!(ready && waited), "taking a ready segment does not wait");
                 waits.fetch_add(u64::from(waited), Ordering::Relaxed);
                 match result.expect("the thread is running") {
@@ -186,7 +192,9 @@ fn run_random(failures: &AtomicU64, waits: &AtomicU64) {
             }
             2 => {
                 if !handoff.is_idle() {
+                    done.lock().unwrap().may_block = true;
                     handoff.await_idle();
+                    done.lock().unwrap().may_block = false;
                 }
                 let ready = handoff.peek(|_| ()).is_some();
                 let done = done.lock().unwrap();
