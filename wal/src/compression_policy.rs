@@ -3,16 +3,27 @@
 //! The policy compresses, and measures the time for that and for the transfer. If compression takes a noticeable share,
 //! it skips compression for as long as a plain transfer takes no longer than compression and transfer together did. If
 //! plain transfers are slower, it compresses again, and retries with exponential backoff.
+//!
+//! A stall or a preemption during the measurement would make plain transfers look good, at a several times lower rate.
+//! So outliers count little, and the first period without compression is short.
 
 use std::time::Duration;
 
-/// The compressed transfers that are measured before compression is skipped. Doubles after each slow attempt.
-const MIN_COMPRESSED_TRANSFERS: u32 = 32;
+/// The compressed transfers that are measured for a decision.
+const MEASURED_TRANSFERS: u32 = 32;
+/// The backoff doubles the compressed transfers before the next decision, up to this number.
 const MAX_COMPRESSED_TRANSFERS: u32 = 8192;
-/// After this many plain transfers, compression is measured again.
+/// Compression is measured again after this many plain transfers, or after they have taken this long.
 const PLAIN_TRANSFERS: u32 = 1024;
+const PLAIN_SECONDS: f64 = 0.5;
+/// Both double after each period that ends in this way, up to this factor.
+const MAX_PERIOD_FACTOR: u32 = 8;
 /// A device whose transfers all take longer than this, apart from their compression, is slow or distant.
-const MAX_FAST_TRANSFER: Duration = Duration::from_millis(2);
+const MAX_FAST_TRANSFER_SECONDS: f64 = 0.002;
+/// A measurement counts as at most this multiple of the median.
+const MAX_OUTLIER: f64 = 3.0;
+/// zstd is faster than 100 MB/s while its thread runs.
+const MAX_SECONDS_PER_BYTE: f64 = 1e-8;
 /// Plain transfers may be late by this many typical transfers in total, at first and at most. So one stall decides
 /// nothing, and a device whose burst allowance has ended is noticed soon.
 const INITIAL_CREDIT: f64 = 4.0;
@@ -25,23 +36,36 @@ const TOLERANCE: f64 = 0.125;
 pub struct CompressionPolicy {
     min_share: f64,
     compressed_transfers: u32,
+    period_factor: u32,
     state: State,
+}
+
+#[derive(Debug)]
+enum State {
+    /// Only the last transfers before the decision are measured.
+    Compressing {
+        transfers: u32,
+        samples: Vec<Sample>,
+    },
+    Skipping(PlainPeriod),
 }
 
 /// Times are in seconds.
 #[derive(Debug)]
-enum State {
-    Compressing(Totals),
-    Skipping { transfers_left: u32, typical_transfer: f64, compression_per_byte: f64, credit: f64 },
-}
-
-#[derive(Debug, Default)]
-struct Totals {
-    transfers: u32,
+struct Sample {
     bytes: f64,
     compression: f64,
     transfer: f64,
-    had_fast_transfer: bool,
+}
+
+/// Times are in seconds.
+#[derive(Debug, Default)]
+struct PlainPeriod {
+    typical_transfer: f64,
+    compression_per_byte: f64,
+    credit: f64,
+    transfers: u32,
+    seconds: f64,
 }
 
 impl CompressionPolicy {
@@ -49,41 +73,46 @@ impl CompressionPolicy {
     pub fn new(min_share: f64) -> Self {
         Self {
             min_share,
-            compressed_transfers: MIN_COMPRESSED_TRANSFERS,
-            state: State::Compressing(Totals::default()),
+            compressed_transfers: MEASURED_TRANSFERS,
+            period_factor: 1,
+            state: State::compressing(),
         }
     }
 
     /// Whether the next transfer should be plain.
     pub fn skips(&self) -> bool {
-        matches!(self.state, State::Skipping { .. })
+        matches!(self.state, State::Skipping(_))
     }
 
     /// Records a transfer with its `bytes` before compression, and the time of its compression, if it had any.
     pub fn record(&mut self, bytes: u64, compression: Option<Duration>, transfer: Duration) {
+        let (bytes, transfer) = (bytes.max(1) as f64, transfer.as_secs_f64());
         match (&mut self.state, compression) {
-            (State::Compressing(totals), Some(compression)) => {
-                totals.transfers += 1;
-                totals.bytes += bytes as f64;
-                totals.compression += compression.as_secs_f64();
-                totals.transfer += transfer.as_secs_f64();
-                totals.had_fast_transfer |= transfer <= MAX_FAST_TRANSFER.saturating_add(compression);
-                if totals.transfers >= self.compressed_transfers {
-                    self.state = totals.next_state(self.min_share);
+            (State::Compressing { transfers, samples }, Some(compression)) => {
+                *transfers += 1;
+                if *transfers + MEASURED_TRANSFERS > self.compressed_transfers {
+                    samples.push(Sample { bytes, compression: compression.as_secs_f64(), transfer });
+                }
+                if *transfers >= self.compressed_transfers {
+                    let period = PlainPeriod::after(samples, self.min_share);
+                    self.state = period.map_or_else(State::compressing, State::Skipping);
                 }
             }
-            (State::Skipping { transfers_left, typical_transfer, compression_per_byte, credit }, None) => {
-                let allowed = *typical_transfer * (1.0 + TOLERANCE) + *compression_per_byte * bytes as f64;
-                *credit = (*credit + allowed - transfer.as_secs_f64()).min(*typical_transfer * MAX_CREDIT);
-                *transfers_left -= 1;
-                self.compressed_transfers = match (*credit < 0.0, *transfers_left) {
-                    (false, 1..) => return,
-                    (true, left) if left > PLAIN_TRANSFERS * 3 / 4 => {
-                        (2 * self.compressed_transfers).min(MAX_COMPRESSED_TRANSFERS)
+            (State::Skipping(period), None) => {
+                period.record(bytes, transfer);
+                if period.credit < 0.0 {
+                    if period.transfers < PLAIN_TRANSFERS / 4 {
+                        self.compressed_transfers =
+                            (2 * self.compressed_transfers).min(MAX_COMPRESSED_TRANSFERS);
                     }
-                    _ => MIN_COMPRESSED_TRANSFERS,
-                };
-                self.state = State::Compressing(Totals::default());
+                    self.period_factor = 1;
+                } else if period.is_complete(self.period_factor) {
+                    self.compressed_transfers = MEASURED_TRANSFERS;
+                    self.period_factor = (2 * self.period_factor).min(MAX_PERIOD_FACTOR);
+                } else {
+                    return;
+                }
+                self.state = State::compressing();
             }
             // It began before the last decision, or its data was short or incompressible.
             _ => {}
@@ -91,19 +120,50 @@ impl CompressionPolicy {
     }
 }
 
-impl Totals {
-    fn next_state(&self, min_share: f64) -> State {
-        if !self.had_fast_transfer || self.compression <= self.transfer * min_share {
-            return State::Compressing(Totals::default());
-        }
-        let typical_transfer = self.transfer / f64::from(self.transfers);
-        State::Skipping {
-            transfers_left: PLAIN_TRANSFERS,
-            typical_transfer,
-            compression_per_byte: self.compression / self.bytes,
-            credit: typical_transfer * INITIAL_CREDIT,
-        }
+impl State {
+    fn compressing() -> State {
+        State::Compressing { transfers: 0, samples: Vec::new() }
     }
+}
+
+impl PlainPeriod {
+    /// `None` if compression is worth its time.
+    fn after(samples: &[Sample], min_share: f64) -> Option<PlainPeriod> {
+        let sum = |value: &dyn Fn(&Sample) -> f64| samples.iter().map(value).sum::<f64>();
+        let max_per_byte =
+            outlier_limit(samples, |sample| sample.compression / sample.bytes).min(MAX_SECONDS_PER_BYTE);
+        let max_transfer = outlier_limit(samples, |sample| sample.transfer);
+        let compression = sum(&|sample| sample.compression.min(max_per_byte * sample.bytes));
+        let transfer = sum(&|sample| sample.transfer.min(max_transfer));
+        let compression_per_byte = compression / sum(&|sample| sample.bytes);
+        let is_fast = |sample: &Sample| {
+            sample.transfer <= MAX_FAST_TRANSFER_SECONDS + compression_per_byte * sample.bytes
+        };
+        let typical_transfer = transfer / samples.len() as f64;
+        (samples.iter().any(is_fast) && compression > transfer * min_share).then(|| PlainPeriod {
+            typical_transfer,
+            compression_per_byte,
+            credit: typical_transfer * INITIAL_CREDIT,
+            ..PlainPeriod::default()
+        })
+    }
+
+    fn record(&mut self, bytes: f64, transfer: f64) {
+        let allowed = self.typical_transfer * (1.0 + TOLERANCE) + self.compression_per_byte * bytes;
+        self.credit = (self.credit + allowed - transfer).min(self.typical_transfer * MAX_CREDIT);
+        self.transfers += 1;
+        self.seconds += transfer;
+    }
+
+    fn is_complete(&self, factor: u32) -> bool {
+        self.transfers >= PLAIN_TRANSFERS * factor || self.seconds >= PLAIN_SECONDS * f64::from(factor)
+    }
+}
+
+fn outlier_limit(samples: &[Sample], value: impl Fn(&Sample) -> f64) -> f64 {
+    let mut values: Vec<f64> = samples.iter().map(value).collect();
+    values.sort_unstable_by(f64::total_cmp);
+    MAX_OUTLIER * values[values.len() / 2]
 }
 
 #[cfg(test)]
@@ -147,6 +207,33 @@ mod tests {
                 "{skipped} % of {bytes}, {latency_micros} us, {megabytes} MB/s"
             );
         }
+    }
+
+    /// The disk takes 25 MB/s, and has a burst allowance for the compressed writes.
+    #[test]
+    fn a_disturbed_measurement_costs_few_slow_transfers() {
+        let millis = Duration::from_millis;
+        let plain_transfers = |measure: &dyn Fn(u32) -> (Duration, Duration)| {
+            let mut policy = CompressionPolicy::new(0.1);
+            for (compression, transfer) in (0..MEASURED_TRANSFERS).map(measure) {
+                policy.record(200_000, Some(compression), transfer);
+            }
+            let is_skipped = |_: &u32| {
+                let skips = policy.skips();
+                policy.record(200_000, None, millis(8));
+                skips
+            };
+            (0..2000).take_while(is_skipped).count()
+        };
+        let one_preemption = |number: u32| (millis(if number == 7 { 300 } else { 1 }), millis(1));
+        let many_preemptions = |_: u32| (millis(20), millis(1));
+        let one_pause =
+            |number: u32| if number == 7 { (millis(100), millis(300)) } else { (millis(1), millis(1)) };
+        assert_eq!(plain_transfers(&one_preemption), 1);
+        assert_eq!(plain_transfers(&many_preemptions), 1);
+        assert_eq!(plain_transfers(&one_pause), 1);
+        let long_stall = |number: u32| (millis(2), millis(if number == 7 { 1 } else { 7 }));
+        assert_eq!(plain_transfers(&long_stall), 63, "half a second");
     }
 
     #[test]
