@@ -27,7 +27,7 @@ use crate::terms::Terms;
 use crate::write::{Frame, Timer};
 
 /// Compression also saves wear, so the log keeps it while it takes less than this share of a write's time.
-const MIN_COMPRESSION_SHARE: f64 = 0.25;
+const MIN_COMPRESSION_SHARE: f64 = 0.1;
 
 /// Whether a directory contains a log, valid or not.
 pub fn exists(dir: &Path, io: &dyn Io) -> io::Result<bool> {
