@@ -15,10 +15,13 @@ use crate::state_machine::ReplicatedState;
 const MAX_HOLD: Duration = Duration::from_millis(1);
 /// With few cores, proposals also wait for the commit of this many entries. Fewer are not a sign of load.
 const MIN_UNCOMMITTED_TO_HOLD: u64 = 8;
+/// They wait this long if disks and followers are fast, because then the commit is late only for lack of CPU time.
+const MAX_LOADED_HOLD: Duration = Duration::from_millis(4);
 
 impl<S: ReplicatedState> RaftCore<S> {
     /// When waiting proposals may be appended or forwarded. With `Never`, the end of a job brings the next step.
     pub(super) fn proposals_due(&self) -> Due {
+        let mut max_hold = MAX_HOLD;
         let is_busy = if !self.node.is_leader() {
             self.awaits_append
         } else if self.is_backlogged() || !self.held_messages.is_empty() {
@@ -30,9 +33,13 @@ impl<S: ReplicatedState> RaftCore<S> {
             // On few cores, the messages and writes of another batch cost more than their overlap saves.
             let uncommitted = self.node.last_index() - self.node.commit();
             let is_loaded = self.cores == Cores::Few && uncommitted >= MIN_UNCOMMITTED_TO_HOLD;
+            let is_disk_fast = || self.storage.write_latency().is_some_and(|latency| latency < MAX_HOLD);
+            if is_loaded && !self.distances.has_distant() && is_disk_fast() {
+                max_hold = MAX_LOADED_HOLD;
+            }
             is_loaded || (uncommitted > 0 && self.storage.is_busy())
         };
-        let deadline = self.last_proposed + MAX_HOLD;
+        let deadline = self.last_proposed + max_hold;
         if is_busy && self.now < deadline && !self.is_stopping { Due::At(deadline) } else { Due::Now }
     }
 

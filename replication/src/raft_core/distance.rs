@@ -64,6 +64,10 @@ impl Distances {
         }
     }
 
+    pub(super) fn has_distant(&self) -> bool {
+        self.followers.values().any(|follower| follower.missing_samples == 0)
+    }
+
     pub(super) fn is_distant(&self, member: u64) -> bool {
         self.followers.get(&member).is_some_and(|follower| follower.missing_samples == 0)
     }

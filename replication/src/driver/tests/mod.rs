@@ -313,7 +313,7 @@ fn on_few_cores_proposals_wait_for_the_commit_of_a_large_batch() {
         check!(caller.propose(FIRST_ID + 8, 40, Route::Worker).is_ok(), "the proposal is rejected");
         scheduler::wait_until_idle();
         check!(cluster.drivers[0].status().last_index() == before + 1, "the proposal waits forever");
-        check!(scheduler::now() > start, "the proposal has not waited");
+        check!(scheduler::now() > start + Duration::from_millis(1), "the proposal has not waited");
         Ok(())
     });
 }
