@@ -3,6 +3,7 @@
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use bytes::BytesMut;
@@ -59,6 +60,7 @@ impl EventLoop {
     ) -> EventLoop {
         EventLoop {
             id,
+            generation: Cell::new(inbox.generation.load(Ordering::Relaxed)),
             inbox,
             services,
             options,
@@ -68,7 +70,6 @@ impl EventLoop {
             vacant: RefCell::default(),
             spare: RefCell::default(),
             new_connections: RefCell::default(),
-            generation: Cell::new(0),
             single_client: SingleClientDetector::default(),
             batch: Batch::default(),
             open: Cell::new(0),
@@ -87,6 +88,12 @@ impl EventLoop {
         let next = self.generation.get().wrapping_add(1);
         self.generation.set(next);
         next
+    }
+
+    /// Whether the thread must end now. No connection may be assigned to the loop meanwhile.
+    pub(crate) fn try_end(&self) -> bool {
+        self.inbox.generation.store(self.generation.get(), Ordering::Relaxed);
+        !self.inbox.has_connections() && self.inbox.try_end()
     }
 
     /// Counts idle connections too.
@@ -232,7 +239,7 @@ impl Drop for ConnectionGuard {
         self.0.open.set(self.0.open.get() - 1);
         self.0.inbox.connection_ended();
         self.0.counters.connection_closed();
-        if self.0.is_stopping() {
+        if self.0.is_stopping() || self.0.open.get() == 0 {
             self.0.inbox.wake_loop();
         }
     }

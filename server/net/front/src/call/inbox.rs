@@ -2,10 +2,11 @@
 //!
 //! A running loop checks its inbox in every iteration of a connection, and in `before_park`, which the runtime calls
 //! just before it parks the thread. A sender therefore wakes the loop only if `parked` is set. Both sides use
-//! sequentially consistent operations, so at least one sees the other's write.
+//! sequentially consistent operations, so at least one sees the other's write. A loop whose thread has ended counts as
+//! parked, and waking it asks loop 0 to start it again.
 
 use std::any::Any;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
@@ -57,8 +58,11 @@ pub(crate) struct Inbox {
     /// The loop is parked or about to park, so a sender must wake it.
     parked: AtomicBool,
     notify: Notify,
-    /// The loop's thread has not started, and will only for a connection.
+    /// The loop has no thread. Only a connection starts the first one, and any item starts a later one.
     is_deferred: AtomicBool,
+    restart: Notify,
+    /// The generation of the last call of an ended thread. Its completion may still arrive.
+    pub(super) generation: AtomicU32,
     /// Includes those that are still in `contents`.
     connections: AtomicUsize,
     pub(crate) clients: ClientAddresses,
@@ -125,6 +129,24 @@ impl Inbox {
         self.is_deferred.store(true, Ordering::Relaxed);
     }
 
+    /// On the loop's thread, which must end if this returns true.
+    pub(super) fn try_end(&self) -> bool {
+        if self.has_items() || self.posted.load(Ordering::SeqCst) {
+            return false;
+        }
+        self.defer_start();
+        self.parked.store(true, Ordering::SeqCst);
+        if self.has_items() || self.posted.load(Ordering::SeqCst) {
+            self.restart.notify_one();
+        }
+        true
+    }
+
+    /// Resolves when an item has arrived after the end of the loop's thread.
+    pub(crate) async fn needs_restart(&self) {
+        self.restart.notified().await;
+    }
+
     pub(crate) fn set_started(&self) {
         self.is_deferred.store(false, Ordering::Relaxed);
     }
@@ -172,6 +194,9 @@ impl Inbox {
         // Only the sender that clears the flag wakes the loop. A second wake would waste a system call.
         if self.parked.load(Ordering::SeqCst) && self.parked.swap(false, Ordering::SeqCst) {
             self.notify.notify_one();
+            if self.is_deferred() {
+                self.restart.notify_one();
+            }
         }
     }
 

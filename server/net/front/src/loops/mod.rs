@@ -26,9 +26,13 @@ pub use crate::deprecated::loops::*;
 pub use crate::listener::{Acceptor, BoundSocket, Listener, Security};
 pub use crate::net::Protocols;
 
+/// A loop that starts on demand ends after this long without a connection.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// Loops that are not started yet. They provide the handles from which the services are built.
 pub struct PreparedLoops {
     pub(crate) inboxes: Arc<[Arc<Inbox>]>,
+    idle_timeout: Option<Duration>,
 }
 
 impl PreparedLoops {
@@ -42,11 +46,17 @@ impl PreparedLoops {
         LoopInbox { inboxes: self.inboxes.clone() }
     }
 
-    /// Makes each loop but the first start with its first connection.
+    /// Makes each loop but the first start with a connection, and end a few seconds after its last one.
     #[doc(hidden)]
     pub fn on_demand(self) -> PreparedLoops {
+        self.with_idle_timeout(IDLE_TIMEOUT)
+    }
+
+    /// Like [`PreparedLoops::on_demand`].
+    #[doc(hidden)]
+    pub fn with_idle_timeout(self, timeout: Duration) -> PreparedLoops {
         self.inboxes[1..].iter().for_each(|inbox| inbox.defer_start());
-        self
+        PreparedLoops { idle_timeout: Some(timeout), ..self }
     }
 
     /// Starts the threads and accepts connections.
@@ -59,7 +69,8 @@ impl PreparedLoops {
     ) -> io::Result<Loops> {
         let count = self.inboxes.iter().filter(|inbox| !inbox.is_deferred()).count();
         let (options, state) = (Arc::new(options), Mutex::default());
-        let threads = Arc::new(LoopThreads { inboxes: self.inboxes, options, services, counters, state });
+        let PreparedLoops { inboxes, idle_timeout } = self;
+        let threads = Arc::new(LoopThreads { inboxes, idle_timeout, options, services, counters, state });
         let (sender, receiver) = mpsc::unbounded_channel();
         let loops = Loops { threads, listeners: sender };
         loops.listen(listeners);
@@ -78,7 +89,10 @@ impl Loops {
     /// Prepares `threads` loops (at least one); see [`Loops::cores`].
     pub fn prepare(threads: usize) -> PreparedLoops {
         let threads = threads.clamp(1, usize::from(u16::MAX));
-        PreparedLoops { inboxes: (0..threads).map(|_| Arc::new(Inbox::default())).collect() }
+        PreparedLoops {
+            inboxes: (0..threads).map(|_| Arc::new(Inbox::default())).collect(),
+            idle_timeout: None,
+        }
     }
 
     /// The number of cores that this process may use.

@@ -56,7 +56,7 @@ impl<P> PostQueue<P> {
         }
     }
 
-    /// Whether the loop starts on demand, and has not had a connection yet. A post does not start it.
+    /// Whether the loop starts on demand, and has no thread now. A post starts it only if it has had one.
     #[doc(hidden)]
     pub fn is_deferred(&self, id: LoopId) -> bool {
         self.queues.get(id.index()).is_some_and(|queue| queue.inbox.is_deferred())

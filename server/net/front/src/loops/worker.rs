@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use tokio::runtime::{Builder, LocalOptions};
+use tokio::runtime::{Builder, Handle, LocalOptions};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::timeout_at;
@@ -69,7 +69,11 @@ async fn run(id: LoopId, shared: Arc<LoopThreads>, listeners: Option<UnboundedRe
         })
     });
     spawn_local(event_loop.clone().end_batches());
+    if accepting.is_some() && shared.idle_timeout.is_some() {
+        (1..inboxes.len()).for_each(|index| drop(spawn_local(shared.clone().restart_on_demand(index))));
+    }
     let buffers = Rc::new(SharedBuffers::default());
+    let (idle_timeout, mut idle_until) = (shared.idle_timeout.filter(|_| accepting.is_none()), None);
     loop {
         event_loop.deliver();
         for incoming in event_loop.take_new_connections() {
@@ -82,9 +86,22 @@ async fn run(id: LoopId, shared: Arc<LoopThreads>, listeners: Option<UnboundedRe
             let guard = event_loop.track_connection();
             spawn_local(sniff::serve(event_loop.clone(), buffers.clone(), incoming, guard));
         }
-        match event_loop.stop_deadline() {
-            None => inbox.notified().await,
-            Some(deadline) => {
+        match (event_loop.stop_deadline(), idle_timeout) {
+            (None, Some(timeout)) if event_loop.open_connections() == 0 => {
+                let until = *idle_until.get_or_insert_with(|| Instant::now() + timeout);
+                if timeout_at(until.into(), inbox.notified()).await.is_err() {
+                    // The one task ends batches. Any other is still working for an earlier call.
+                    if Handle::current().metrics().num_alive_tasks() == 1 && shared.try_end(&event_loop) {
+                        return;
+                    }
+                    idle_until = None;
+                }
+            }
+            (None, _) => {
+                idle_until = None;
+                inbox.notified().await;
+            }
+            (Some(deadline), _) => {
                 accepting.iter().for_each(|task| task.abort());
                 let hard_deadline = deadline + SHUTDOWN_GRACE;
                 if event_loop.open_connections() == 0 || Instant::now() >= hard_deadline {

@@ -101,6 +101,32 @@ async fn a_loop_starts_only_when_all_others_have_connections() {
     }
 }
 
+#[tokio::test]
+async fn a_loop_without_connections_ends_and_loses_no_post() {
+    use front::loops::{Loops, Security};
+
+    let prepared = Loops::prepare(2).with_idle_timeout(std::time::Duration::from_millis(1));
+    let mut server = Server::with_loops(prepared, Security::Plain, |_| {}, Protocols::EVERYTHING);
+    let mut first = Client::open(server.address).await;
+    assert_eq!(first.unary(PUT, b"0").await.messages, ["0"]);
+    let mut earlier_calls = Vec::new();
+    for round in 0..10 {
+        let mut client = Client::open(server.address).await;
+        let call = client.call(HOLD, b"", true).await;
+        let id = server.held().await;
+        // A late completion must not reach a call of the next thread.
+        assert!(id.loop_id() == LoopId(1) && !earlier_calls.contains(&id), "{id:?}");
+        earlier_calls.push(id);
+        drop((call, client));
+        for _ in 0..2 {
+            let has_ended = async || Ok(server.echo.posts.is_deferred(LoopId(1)));
+            test_support::until("the loop has ended", has_ended).await.unwrap();
+            server.echo.posts.post(LoopId(1), round);
+            assert!(matches!(server.event().await, Event::Posted(LoopId(1), number) if number == round));
+        }
+    }
+}
+
 /// Sends 100 sequential puts, and returns how many could have run inline.
 async fn count_inline_puts(server: &Server, client: &mut Client) -> usize {
     let before = server.echo.inline_calls.load(Ordering::SeqCst);
