@@ -2248,3 +2248,306 @@ pub mod usage_client {
         }
     }
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecordRequest {
+    /// The length of the period. 0 means 300. At most 172,800.
+    #[prost(uint32, tag = "1")]
+    pub seconds: u32,
+    /// The end of the period. 0 means now.
+    #[prost(int64, tag = "2")]
+    pub end_ms: i64,
+    /// Rounded up to a multiple of 5, and so that there are at most 721 steps. Above 30, and for a period that begins
+    /// before the member's steps of 5 s (about four hours), it is rounded up to a multiple of 60.
+    #[prost(uint32, tag = "3")]
+    pub step_seconds: u32,
+    /// The names of the series to return. Empty for all. At most 64.
+    #[prost(string, repeated, tag = "4")]
+    pub series: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "5")]
+    pub with_events: bool,
+    #[prost(bool, tag = "6")]
+    pub with_loads: bool,
+    /// Also try now what the next start would need.
+    #[prost(bool, tag = "7")]
+    pub with_start_checks: bool,
+    /// The member also requests the records of the others at their peer URLs, and waits 3 s for them.
+    #[prost(bool, tag = "8")]
+    pub all_members: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RecordResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<::api::etcdserverpb::ResponseHeader>,
+    /// In the order of the member list.
+    #[prost(message, repeated, tag = "2")]
+    pub members: ::prost::alloc::vec::Vec<RecordedMember>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RecordedMember {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// Why there is no record: the member does not respond, or is etcd or an earlier release.
+    #[prost(string, tag = "3")]
+    pub error: ::prost::alloc::string::String,
+    #[prost(int64, tag = "4")]
+    pub now_ms: i64,
+    /// Step i begins at `start_ms + i * step_ms`, a multiple of `step_ms`. The step that contains `now_ms` is incomplete.
+    #[prost(int64, tag = "5")]
+    pub start_ms: i64,
+    #[prost(uint64, tag = "6")]
+    pub step_ms: u64,
+    /// For each step, how much of it is recorded: all of it while the member ran, even if it was idle. 0 while the member
+    /// was down or starting, and where the record is lost. The values of such a step mean nothing.
+    #[prost(uint64, repeated, tag = "7")]
+    pub recorded_ms: ::prost::alloc::vec::Vec<u64>,
+    /// A series is omitted if all its values are 0. Each name has at most 12 labels; the rest is summed up as "other".
+    #[prost(message, repeated, tag = "8")]
+    pub series: ::prost::alloc::vec::Vec<RecordedSeries>,
+    /// Oldest first. At most 500: the most frequent kinds lose all but their first and their newest events.
+    #[prost(message, repeated, tag = "9")]
+    pub events: ::prost::alloc::vec::Vec<RecordedEvent>,
+    #[prost(uint64, tag = "10")]
+    pub omitted_events: u64,
+    /// By step, and the busiest first.
+    #[prost(message, repeated, tag = "11")]
+    pub loads: ::prost::alloc::vec::Vec<RecordedLoad>,
+    #[prost(message, repeated, tag = "12")]
+    pub start_checks: ::prost::alloc::vec::Vec<StartCheck>,
+    /// Why the newest part of the record is only in memory, for example a full disk.
+    #[prost(string, tag = "13")]
+    pub save_error: ::prost::alloc::string::String,
+    /// --backup-url, --backup-key-file and --backup-ca-file, as far as they are set. Only for the root role.
+    #[prost(message, repeated, tag = "14")]
+    pub backup_flags: ::prost::alloc::vec::Vec<Setting>,
+}
+/// MONITOR.md lists the names.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecordedSeries {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// A method, "METHOD CODE", a type of request, or the ID of a peer in hex. Never a name that a user has chosen.
+    #[prost(string, tag = "2")]
+    pub label: ::prost::alloc::string::String,
+    #[prost(enumeration = "recorded_series::Kind", tag = "3")]
+    pub kind: i32,
+    /// "bytes", "us", or empty for a number of things.
+    #[prost(string, tag = "4")]
+    pub unit: ::prost::alloc::string::String,
+    /// One for each step.
+    #[prost(uint64, repeated, tag = "5")]
+    pub values: ::prost::alloc::vec::Vec<u64>,
+    #[prost(uint64, repeated, tag = "6")]
+    pub counts: ::prost::alloc::vec::Vec<u64>,
+    /// The upper bound of a bucket, so up to twice the true value, and at least 1000 for requests.
+    #[prost(uint64, repeated, tag = "7")]
+    pub p99_us: ::prost::alloc::vec::Vec<u64>,
+}
+/// Nested message and enum types in `RecordedSeries`.
+pub mod recorded_series {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Kind {
+        /// The sum within the step. Divide by `recorded_ms` for a rate.
+        Count = 0,
+        /// The last reading in the step.
+        Level = 1,
+        /// The highest reading in the step.
+        Peak = 2,
+        /// The mean, in microseconds. Also has `counts` and `p99_us`.
+        Latency = 3,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Count => "COUNT",
+                Self::Level => "LEVEL",
+                Self::Peak => "PEAK",
+                Self::Latency => "LATENCY",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "COUNT" => Some(Self::Count),
+                "LEVEL" => Some(Self::Level),
+                "PEAK" => Some(Self::Peak),
+                "LATENCY" => Some(Self::Latency),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecordedEvent {
+    #[prost(int64, tag = "1")]
+    pub time_ms: i64,
+    /// "start"         The process began to start. `text` is Graven's version.
+    /// "stop"          It ended on request, or after its removal from the cluster.
+    /// "crash"         It ended without a stop or an error, as by a kill. The time is that of its last record, so at most
+    ///                  about 5 s early, or a minute if it was idle.
+    /// "failed-start"  It ended with the error in `detail` before it served clients.
+    /// "fatal"         It ended with the error in `detail` later.
+    /// "setting"       At a start, the flag `source` differs from the previous start. `detail` is "OLD -> NEW".
+    /// "election"      `text` names the new leader and term, or says that there is no leader. `source` is its ID in hex.
+    /// "change"        Of the cluster, by `source`: "members", "alarms", "auth", "limits" or "version".
+    /// "clock"         The clock jumped.
+    /// "warning", "error"  A log line. `source` is its file and line, `text` its message, and `detail` its fields.
+    #[prost(string, tag = "2")]
+    pub kind: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub source: ::prost::alloc::string::String,
+    /// These two may contain any characters that users have chosen.
+    #[prost(string, tag = "4")]
+    pub text: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub detail: ::prost::alloc::string::String,
+    /// Repeats less than a minute apart are one event, with the text of the first.
+    #[prost(uint64, tag = "6")]
+    pub count: u64,
+    #[prost(int64, tag = "7")]
+    pub last_ms: i64,
+}
+/// The requests of one client below one prefix, as in TrafficRow. Only the busiest of each step are kept.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecordedLoad {
+    #[prost(uint32, tag = "1")]
+    pub step: u32,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub prefix: ::prost::bytes::Bytes,
+    /// Not set for the sum of several small clients.
+    #[prost(message, optional, tag = "3")]
+    pub client: ::core::option::Option<ClientName>,
+    #[prost(message, optional, tag = "4")]
+    pub sums: ::core::option::Option<TrafficSums>,
+}
+/// Something that a start reads, and that the member has just read again.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StartCheck {
+    /// "client-tls", "peer-tls", "auth-token", "users-file", "config-file" or "backup". Only those that are in use.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub failed: bool,
+    /// Only for the root role.
+    #[prost(string, tag = "3")]
+    pub error: ::prost::alloc::string::String,
+}
+/// Generated client implementations.
+#[cfg(feature = "client")]
+pub mod recorder_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    #[derive(Debug, Clone)]
+    pub struct RecorderClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> RecorderClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> RecorderClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            RecorderClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Needs no quorum. Any authenticated user may call it. Without the root role, a caller sees no clients, no text of
+        /// warnings, no details, and only the prefixes that it may read, of the member that it asks.
+        pub async fn read(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RecordRequest>,
+        ) -> std::result::Result<tonic::Response<super::RecordResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/gravenpb.Recorder/Read");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("gravenpb.Recorder", "Read"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}

@@ -19,7 +19,88 @@ Call { path: "/gravenpb.Usage/Traffic", request: &GRAVENPB__TRAFFICREQUEST, resp
 Call { path: "/gravenpb.Usage/Clients", request: &GRAVENPB__CLIENTSREQUEST, response: &GRAVENPB__CLIENTSRESPONSE },
 Call { path: "/gravenpb.Usage/SlowRequests", request: &GRAVENPB__SLOWREQUESTSREQUEST, response: &GRAVENPB__SLOWREQUESTSRESPONSE },
 Call { path: "/gravenpb.Usage/RevisionTimes", request: &GRAVENPB__REVISIONTIMESREQUEST, response: &GRAVENPB__REVISIONTIMESRESPONSE },
+Call { path: "/gravenpb.Recorder/Read", request: &GRAVENPB__RECORDREQUEST, response: &GRAVENPB__RECORDRESPONSE },
 ];
+static GRAVENPB__RECORDRESPONSE: Message = Message { name: "gravenpb.RecordResponse", fields: &[
+Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB__RESPONSEHEADER), repeated: false, oneof: None },
+Field { number: 2, name: "members", json_name: "members", kind: Kind::Message(&GRAVENPB__RECORDEDMEMBER), repeated: true, oneof: None },
+] };
+static GRAVENPB__RECORDEDMEMBER: Message = Message { name: "gravenpb.RecordedMember", fields: &[
+Field { number: 1, name: "id", json_name: "id", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 2, name: "name", json_name: "name", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 3, name: "error", json_name: "error", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 4, name: "now_ms", json_name: "nowMs", kind: Kind::Int64, repeated: false, oneof: None },
+Field { number: 5, name: "start_ms", json_name: "startMs", kind: Kind::Int64, repeated: false, oneof: None },
+Field { number: 6, name: "step_ms", json_name: "stepMs", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 7, name: "recorded_ms", json_name: "recordedMs", kind: Kind::Uint64, repeated: true, oneof: None },
+Field { number: 8, name: "series", json_name: "series", kind: Kind::Message(&GRAVENPB__RECORDEDSERIES), repeated: true, oneof: None },
+Field { number: 9, name: "events", json_name: "events", kind: Kind::Message(&GRAVENPB__RECORDEDEVENT), repeated: true, oneof: None },
+Field { number: 10, name: "omitted_events", json_name: "omittedEvents", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 11, name: "loads", json_name: "loads", kind: Kind::Message(&GRAVENPB__RECORDEDLOAD), repeated: true, oneof: None },
+Field { number: 12, name: "start_checks", json_name: "startChecks", kind: Kind::Message(&GRAVENPB__STARTCHECK), repeated: true, oneof: None },
+Field { number: 13, name: "save_error", json_name: "saveError", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 14, name: "backup_flags", json_name: "backupFlags", kind: Kind::Message(&GRAVENPB__SETTING), repeated: true, oneof: None },
+] };
+static GRAVENPB__SETTING: Message = Message { name: "gravenpb.Setting", fields: &[
+Field { number: 1, name: "flag", json_name: "flag", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 2, name: "value", json_name: "value", kind: Kind::String, repeated: false, oneof: None },
+] };
+static GRAVENPB__STARTCHECK: Message = Message { name: "gravenpb.StartCheck", fields: &[
+Field { number: 1, name: "name", json_name: "name", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 2, name: "failed", json_name: "failed", kind: Kind::Bool, repeated: false, oneof: None },
+Field { number: 3, name: "error", json_name: "error", kind: Kind::String, repeated: false, oneof: None },
+] };
+static GRAVENPB__RECORDEDLOAD: Message = Message { name: "gravenpb.RecordedLoad", fields: &[
+Field { number: 1, name: "step", json_name: "step", kind: Kind::Uint32, repeated: false, oneof: None },
+Field { number: 2, name: "prefix", json_name: "prefix", kind: Kind::Bytes, repeated: false, oneof: None },
+Field { number: 3, name: "client", json_name: "client", kind: Kind::Message(&GRAVENPB__CLIENTNAME), repeated: false, oneof: None },
+Field { number: 4, name: "sums", json_name: "sums", kind: Kind::Message(&GRAVENPB__TRAFFICSUMS), repeated: false, oneof: None },
+] };
+static GRAVENPB__TRAFFICSUMS: Message = Message { name: "gravenpb.TrafficSums", fields: &[
+Field { number: 1, name: "reads", json_name: "reads", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 2, name: "writes", json_name: "writes", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 3, name: "read_bytes", json_name: "readBytes", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 4, name: "write_bytes", json_name: "writeBytes", kind: Kind::Uint64, repeated: false, oneof: None },
+] };
+static GRAVENPB__CLIENTNAME: Message = Message { name: "gravenpb.ClientName", fields: &[
+Field { number: 1, name: "address", json_name: "address", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 2, name: "user", json_name: "user", kind: Kind::String, repeated: false, oneof: None },
+] };
+static GRAVENPB__RECORDEDEVENT: Message = Message { name: "gravenpb.RecordedEvent", fields: &[
+Field { number: 1, name: "time_ms", json_name: "timeMs", kind: Kind::Int64, repeated: false, oneof: None },
+Field { number: 2, name: "kind", json_name: "kind", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 3, name: "source", json_name: "source", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 4, name: "text", json_name: "text", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 5, name: "detail", json_name: "detail", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 6, name: "count", json_name: "count", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 7, name: "last_ms", json_name: "lastMs", kind: Kind::Int64, repeated: false, oneof: None },
+] };
+static GRAVENPB__RECORDEDSERIES: Message = Message { name: "gravenpb.RecordedSeries", fields: &[
+Field { number: 1, name: "name", json_name: "name", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 2, name: "label", json_name: "label", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 3, name: "kind", json_name: "kind", kind: Kind::Enum(&GRAVENPB__RECORDEDSERIES__KIND), repeated: false, oneof: None },
+Field { number: 4, name: "unit", json_name: "unit", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 5, name: "values", json_name: "values", kind: Kind::Uint64, repeated: true, oneof: None },
+Field { number: 6, name: "counts", json_name: "counts", kind: Kind::Uint64, repeated: true, oneof: None },
+Field { number: 7, name: "p99_us", json_name: "p99Us", kind: Kind::Uint64, repeated: true, oneof: None },
+] };
+static GRAVENPB__RECORDEDSERIES__KIND: Enum = Enum(&[("COUNT", 0), ("LEVEL", 1), ("PEAK", 2), ("LATENCY", 3)]);
+static ETCDSERVERPB__RESPONSEHEADER: Message = Message { name: "etcdserverpb.ResponseHeader", fields: &[
+Field { number: 1, name: "cluster_id", json_name: "clusterId", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 2, name: "member_id", json_name: "memberId", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 3, name: "revision", json_name: "revision", kind: Kind::Int64, repeated: false, oneof: None },
+Field { number: 4, name: "raft_term", json_name: "raftTerm", kind: Kind::Uint64, repeated: false, oneof: None },
+] };
+static GRAVENPB__RECORDREQUEST: Message = Message { name: "gravenpb.RecordRequest", fields: &[
+Field { number: 1, name: "seconds", json_name: "seconds", kind: Kind::Uint32, repeated: false, oneof: None },
+Field { number: 2, name: "end_ms", json_name: "endMs", kind: Kind::Int64, repeated: false, oneof: None },
+Field { number: 3, name: "step_seconds", json_name: "stepSeconds", kind: Kind::Uint32, repeated: false, oneof: None },
+Field { number: 4, name: "series", json_name: "series", kind: Kind::String, repeated: true, oneof: None },
+Field { number: 5, name: "with_events", json_name: "withEvents", kind: Kind::Bool, repeated: false, oneof: None },
+Field { number: 6, name: "with_loads", json_name: "withLoads", kind: Kind::Bool, repeated: false, oneof: None },
+Field { number: 7, name: "with_start_checks", json_name: "withStartChecks", kind: Kind::Bool, repeated: false, oneof: None },
+Field { number: 8, name: "all_members", json_name: "allMembers", kind: Kind::Bool, repeated: false, oneof: None },
+] };
 static GRAVENPB__REVISIONTIMESRESPONSE: Message = Message { name: "gravenpb.RevisionTimesResponse", fields: &[
 Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB__RESPONSEHEADER), repeated: false, oneof: None },
 Field { number: 2, name: "times", json_name: "times", kind: Kind::Message(&GRAVENPB__TIMEBOUNDS), repeated: true, oneof: None },
@@ -33,12 +114,6 @@ Field { number: 2, name: "at_most", json_name: "atMost", kind: Kind::Int64, repe
 static GRAVENPB__TIMEBOUNDS: Message = Message { name: "gravenpb.TimeBounds", fields: &[
 Field { number: 1, name: "earliest_ms", json_name: "earliestMs", kind: Kind::Int64, repeated: false, oneof: None },
 Field { number: 2, name: "latest_ms", json_name: "latestMs", kind: Kind::Int64, repeated: false, oneof: None },
-] };
-static ETCDSERVERPB__RESPONSEHEADER: Message = Message { name: "etcdserverpb.ResponseHeader", fields: &[
-Field { number: 1, name: "cluster_id", json_name: "clusterId", kind: Kind::Uint64, repeated: false, oneof: None },
-Field { number: 2, name: "member_id", json_name: "memberId", kind: Kind::Uint64, repeated: false, oneof: None },
-Field { number: 3, name: "revision", json_name: "revision", kind: Kind::Int64, repeated: false, oneof: None },
-Field { number: 4, name: "raft_term", json_name: "raftTerm", kind: Kind::Uint64, repeated: false, oneof: None },
 ] };
 static GRAVENPB__REVISIONTIMESREQUEST: Message = Message { name: "gravenpb.RevisionTimesRequest", fields: &[
 Field { number: 1, name: "revisions", json_name: "revisions", kind: Kind::Int64, repeated: true, oneof: None },
@@ -60,10 +135,6 @@ Field { number: 7, name: "queue_us", json_name: "queueUs", kind: Kind::Uint64, r
 Field { number: 8, name: "sync_us", json_name: "syncUs", kind: Kind::Uint64, repeated: false, oneof: None },
 Field { number: 9, name: "apply_us", json_name: "applyUs", kind: Kind::Uint64, repeated: false, oneof: None },
 Field { number: 10, name: "send_us", json_name: "sendUs", kind: Kind::Uint64, repeated: false, oneof: None },
-] };
-static GRAVENPB__CLIENTNAME: Message = Message { name: "gravenpb.ClientName", fields: &[
-Field { number: 1, name: "address", json_name: "address", kind: Kind::String, repeated: false, oneof: None },
-Field { number: 2, name: "user", json_name: "user", kind: Kind::String, repeated: false, oneof: None },
 ] };
 static GRAVENPB__SLOWREQUESTSREQUEST: Message = Message { name: "gravenpb.SlowRequestsRequest", fields: &[
 Field { number: 1, name: "limit", json_name: "limit", kind: Kind::Uint32, repeated: false, oneof: None },
@@ -115,12 +186,6 @@ Field { number: 1, name: "prefix", json_name: "prefix", kind: Kind::Bytes, repea
 Field { number: 2, name: "sums", json_name: "sums", kind: Kind::Message(&GRAVENPB__TRAFFICSUMS), repeated: false, oneof: None },
 Field { number: 3, name: "steps", json_name: "steps", kind: Kind::Message(&GRAVENPB__TRAFFICSUMS), repeated: true, oneof: None },
 Field { number: 4, name: "top_client", json_name: "topClient", kind: Kind::Message(&GRAVENPB__CLIENTNAME), repeated: false, oneof: None },
-] };
-static GRAVENPB__TRAFFICSUMS: Message = Message { name: "gravenpb.TrafficSums", fields: &[
-Field { number: 1, name: "reads", json_name: "reads", kind: Kind::Uint64, repeated: false, oneof: None },
-Field { number: 2, name: "writes", json_name: "writes", kind: Kind::Uint64, repeated: false, oneof: None },
-Field { number: 3, name: "read_bytes", json_name: "readBytes", kind: Kind::Uint64, repeated: false, oneof: None },
-Field { number: 4, name: "write_bytes", json_name: "writeBytes", kind: Kind::Uint64, repeated: false, oneof: None },
 ] };
 static GRAVENPB__TRAFFICREQUEST: Message = Message { name: "gravenpb.TrafficRequest", fields: &[
 Field { number: 1, name: "prefix", json_name: "prefix", kind: Kind::Bytes, repeated: false, oneof: None },
@@ -371,10 +436,6 @@ Field { number: 1, name: "is_peer_port", json_name: "isPeerPort", kind: Kind::Bo
 Field { number: 2, name: "address", json_name: "address", kind: Kind::String, repeated: false, oneof: None },
 Field { number: 3, name: "count", json_name: "count", kind: Kind::Uint64, repeated: false, oneof: None },
 Field { number: 4, name: "last_error", json_name: "lastError", kind: Kind::String, repeated: false, oneof: None },
-] };
-static GRAVENPB__SETTING: Message = Message { name: "gravenpb.Setting", fields: &[
-Field { number: 1, name: "flag", json_name: "flag", kind: Kind::String, repeated: false, oneof: None },
-Field { number: 2, name: "value", json_name: "value", kind: Kind::String, repeated: false, oneof: None },
 ] };
 static GRAVENPB__DIAGNOSERESPONSE: Message = Message { name: "gravenpb.DiagnoseResponse", fields: &[
 Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB__RESPONSEHEADER), repeated: false, oneof: None },
