@@ -125,6 +125,7 @@ impl Frame {
     #[doc(hidden)]
     #[inline]
     pub fn resume(buffer: &mut BytesMut) -> FrameBuilder<'_> {
+        debug_assert!(buffer.starts_with(&[0; PREFIX_BYTES]), "the frame was begun and not finished");
         FrameBuilder { buffer }
     }
 
