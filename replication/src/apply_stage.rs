@@ -278,6 +278,7 @@ impl<S: ReplicatedState> ApplyStage<S> {
                     proposals += 1;
                 }
             } else {
+                assert!(entries[0].data.is_empty(), "a run has at least one proposal");
                 self.state.apply_empty(at);
             }
             done += count.max(1);
