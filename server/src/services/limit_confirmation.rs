@@ -6,7 +6,7 @@ use std::sync::Arc;
 use admin_api::gravenpb::TrafficRequest;
 use engine::{Error, KeyRange, View};
 use front::grpc::{self, Code, Status};
-use kubernetes::{DEFAULT_ROOT, DecodeError, Keys, SEVERAL_NAMESPACES, risk_of_limit};
+use kubernetes::{DEFAULT_ROOT, DecodeError, Keys, ObjectKey, SEVERAL_NAMESPACES, risk_of_limit};
 use limiter::Target;
 use state::auth::Principal;
 use text::quote;
@@ -35,7 +35,7 @@ pub(super) async fn check_kubernetes(member: &Arc<Member>, target: &Target) -> R
         let view = owned.reader.view().for_random_reads();
         match copy.client() {
             Some(name) => risk_of_client(&owned, &view, &String::from_utf8_lossy(name)),
-            None => risk_of_keys(&view, &copy).map(|risk| risk.map(advise_namespace)),
+            None => risk_of_keys(&view, &copy)?.map(|risk| with_advice(&view, &copy, risk)).transpose(),
         }
     };
     let risk = member.run_blocking(search).await.ok_or(grpc::STOPPED)?;
@@ -46,11 +46,20 @@ pub(super) async fn check_kubernetes(member: &Arc<Member>, target: &Target) -> R
     ))
 }
 
-fn advise_namespace(risk: &str) -> String {
-    match risk {
-        SEVERAL_NAMESPACES => format!("{risk} (end the prefix with NAMESPACE/, or name a key with --exact)"),
-        _ => risk.to_owned(),
+fn with_advice(view: &View, target: &Target, risk: &str) -> Result<String, Error> {
+    if risk != SEVERAL_NAMESPACES {
+        return Ok(risk.to_owned());
     }
+    let mut is_cluster_scoped = false;
+    if let Some(Object { key, .. }) = find_object(view, target.name())? {
+        let root = root_of(view, &key)?.unwrap_or(DEFAULT_ROOT);
+        // A shorter prefix may cover other resources too.
+        is_cluster_scoped = ObjectKey::parse(root, &key).is_some_and(|key| {
+            key.namespace.is_empty() && target.name().len() >= root.len() + key.path.len()
+        });
+    }
+    let namespace = if is_cluster_scoped { "" } else { "end the prefix with NAMESPACE/, or " };
+    Ok(format!("{risk} ({namespace}name a key with --exact)"))
 }
 
 fn risk_of_keys(view: &View, target: &Target) -> Result<Option<&'static str>, Error> {

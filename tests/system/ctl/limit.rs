@@ -191,6 +191,8 @@ fn an_invalid_or_unconfirmed_limit_changes_nothing() {
         let result = run(server, &format!("limit set {arguments}"));
         assert!(result.2 == code && result.1.contains(reason), "{arguments}: {result:?}");
     }
+    ctl(server, "put /registry/minions/n1 k8s:enc:x");
+    assert!(run(server, "limit set /registry/minions/ --writes 1").1.contains("(name a key with --exact)"));
     assert_eq!(ctl(server, "limit list"), "No limit is set.\n");
     ctl(server, "limit set /registry/pods/ci/ --writes 1");
     ctl(server, "limit set /registry/ --writes 1 --yes");
