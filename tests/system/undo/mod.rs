@@ -56,7 +56,7 @@ impl Fixture {
 
     /// Returns stdout followed by stderr, and the exit code.
     fn run(&self, line: &str) -> (String, i32) {
-        let words: Vec<_> = line.split(' ').collect();
+        let words = words(line);
         let (stdout, stderr, code) = crate::ctl::run(&binary("gravenctl"), &self.server, &words, b"");
         (String::from_utf8(stdout).unwrap() + &stderr, code)
     }
@@ -116,11 +116,7 @@ impl Fixture {
 
     fn command(&self, line: &str) -> Command {
         let mut command = Command::new(binary("gravenctl"));
-        command
-            .env_clear()
-            .args(["--endpoints", &self.server.endpoint()])
-            .args(TIMEOUTS)
-            .args(line.split(' '));
+        command.env_clear().args(["--endpoints", &self.server.endpoint()]).args(TIMEOUTS).args(words(line));
         command
     }
 
@@ -157,6 +153,15 @@ impl Running {
         while self.next().is_some() {}
         (self.read, self.child.wait().unwrap().code().unwrap())
     }
+}
+
+/// An undo does not wait for later deletions, unless the line says so.
+fn words(line: &str) -> Vec<&str> {
+    let mut words: Vec<_> = line.split(' ').collect();
+    if words[0] == "undo" {
+        words.insert(1, "--check-for=0s");
+    }
+    words
 }
 
 fn key(prefix: &str, number: usize) -> Bytes {

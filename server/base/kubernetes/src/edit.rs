@@ -11,6 +11,7 @@ const RAW: u64 = 2;
 const METADATA: u64 = 1;
 const STATUS: u64 = 3;
 const OWNERS: u64 = 13;
+const DELETION: [(u64, &str); 2] = [(9, "deletionTimestamp"), (10, "deletionGracePeriodSeconds")];
 
 /// The object without `metadata.ownerReferences`.
 pub fn without_owners(value: &[u8]) -> Option<Vec<u8>> {
@@ -31,6 +32,16 @@ pub fn with_owners_of(value: &[u8], other: &[u8]) -> Option<Vec<u8>> {
     let object = Raw::Bytes(other.strip_prefix(PROTOBUF_PREFIX)?).bytes_at(RAW).ok()?;
     let metadata = Raw::Bytes(object).bytes_at(METADATA).ok()?;
     edit_protobuf(envelope, &[RAW, METADATA], OWNERS, &split(metadata, OWNERS)?[1])
+}
+
+/// The object as if its deletion had not begun.
+pub fn without_deletion(value: &[u8]) -> Option<Vec<u8>> {
+    DELETION.into_iter().try_fold(value.to_vec(), |value, (number, name)| {
+        match value.strip_prefix(PROTOBUF_PREFIX) {
+            Some(envelope) => edit_protobuf(envelope, &[RAW, METADATA], number, &[]),
+            None => edit_tree(&value, |tree| Some(tree.get_mut("metadata")?.as_object_mut()?.remove(name))),
+        }
+    })
 }
 
 /// The object without its `status`.

@@ -23,7 +23,7 @@ mod yaml;
 #[doc(hidden)]
 pub use deletion::deletion_timestamp;
 #[doc(hidden)]
-pub use edit::{with_owners_of, without_owners, without_status};
+pub use edit::{with_owners_of, without_deletion, without_owners, without_status};
 #[doc(hidden)]
 pub use error::DecodeError;
 #[doc(hidden)]

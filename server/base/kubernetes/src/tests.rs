@@ -1,7 +1,8 @@
 use serde_json::{Value, json};
 
 use crate::{
-    DecodeError, ManagedFields, decode, deletion_timestamp, with_owners_of, without_owners, without_status,
+    DecodeError, ManagedFields, decode, deletion_timestamp, with_owners_of, without_deletion, without_owners,
+    without_status,
 };
 
 fn varint(value: u64) -> Vec<u8> {
@@ -120,6 +121,14 @@ fn owners_are_removed_and_put_back_and_the_status_is_removed() {
         assert_eq!(with_owners_of(&orphan, &value).unwrap(), value);
         assert!(decode(&without_status(&value).unwrap()).unwrap().tree()["status"].is_null());
     }
+}
+
+#[test]
+fn a_deletion_is_canceled() {
+    let claim = |more: &[Vec<u8>]| {
+        stored("v1", "PersistentVolumeClaim", &[message(1, &[text(1, "data"), more.concat()])])
+    };
+    assert_eq!(without_deletion(&claim(&[message(9, &[number(1, 7)]), number(10, 0)])), Some(claim(&[])));
 }
 
 #[test]

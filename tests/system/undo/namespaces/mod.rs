@@ -1,5 +1,6 @@
 //! `undo --namespace` on objects in JSON, under the keys of Kubernetes. `tests/compat/kubernetes/undo.py` has real controllers.
 
+mod deletions;
 mod losses;
 mod rejections;
 
@@ -119,7 +120,8 @@ fn the_last_deletion_is_found_in_the_backup() {
         }
         wait_for_metric(&cluster.server, "revision", cluster.revision());
         cluster.ctl(&format!("compaction {}", cluster.revision() - 1));
-        cluster.expect(UNDO, 1, &["compacted", "--backup-url"]);
+        cluster.expect(&format!("{UNDO} --no-backup"), 1, &["compacted", "--backup-url"]);
+        cluster.expect(UNDO, 0, &["the members' backup", "--backup-key-file="]);
         assert_eq!(paste(&cluster.ctl(&format!("{UNDO} {flags}"))).1, 0);
         assert_eq!(cluster.keys(0), before);
     }

@@ -57,9 +57,9 @@ The exit code is 7 if some of the changes are compacted, and not in the backup.
 
 const LISTED_KEYS: usize = 10;
 /// Below the limit of `RevisionTimes`.
-const REVISIONS_PER_REQUEST: usize = 1000;
+pub(super) const REVISIONS_PER_REQUEST: usize = 1000;
 
-enum Since {
+pub(super) enum Since {
     Revision(i64),
     Time(Time),
     MicrosAgo(i64),
@@ -172,7 +172,7 @@ impl Printer {
 }
 
 impl Since {
-    fn parse(text: &str) -> Result<Since, Exit> {
+    pub(super) fn parse(text: &str) -> Result<Since, Exit> {
         let since =
             match (text.parse::<i64>(), text.parse::<Time>(), text::parse_duration(text.as_bytes()).ok()) {
                 (Ok(revision), ..) => (revision >= 0).then_some(Since::Revision(revision)),
@@ -187,7 +187,12 @@ impl Since {
     }
 
     /// For a time, the list may begin a little early, but never late.
-    fn revision(self, prefix: &Prefix<'_>, log: Option<&ChangeLog<'_>>, current: i64) -> Result<i64, Exit> {
+    pub(super) fn revision(
+        self,
+        prefix: &Prefix<'_>,
+        log: Option<&ChangeLog<'_>>,
+        current: i64,
+    ) -> Result<i64, Exit> {
         let time = match self {
             Since::Revision(revision) if revision > current => {
                 return Err(Exit::error(format_args!("--since: the cluster is only at revision {current}")));

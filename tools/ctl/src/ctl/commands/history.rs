@@ -56,6 +56,8 @@ pub(super) struct Prefix<'s> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Events {
     All,
+    /// All, each with the key's previous state.
+    WithPrevious,
     Deletions,
 }
 
@@ -112,6 +114,7 @@ impl<'s> Prefix<'s> {
             key: self.key.clone(),
             range_end: self.range_end.clone(),
             start_revision: after + 1,
+            prev_kv: events == Events::WithPrevious,
             filters: if events == Events::Deletions { vec![FilterType::Noput.into()] } else { Vec::new() },
             ..Default::default()
         });

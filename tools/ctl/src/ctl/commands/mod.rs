@@ -123,6 +123,7 @@ pub(crate) static ROOT: Command = Command {
         &get::NATIVE_GET,
         &changes::CHANGES,
         &console::CONSOLE,
+        &undo::DELETED,
         &doctor::DOCTOR,
         &du::DU,
         &limit::LIMIT,

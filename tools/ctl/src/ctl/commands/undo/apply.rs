@@ -12,12 +12,14 @@ use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::response_op::Response;
 use api::mvccpb::KeyValue;
+use api::mvccpb::event::EventType;
 use bytes::Bytes;
 use prost::Message as _;
 
 use super::super::super::client::{CallError, Retry};
 use super::super::super::concurrent::{MAX_CALLS, MAX_CALLS_BYTES, try_concurrently};
 use super::super::super::exit::Exit;
+use super::super::super::range::Extent;
 use super::super::history::{Events, Prefix, Replayed, retry_rate_limited};
 use super::pages::Pages;
 use super::plan::{ExpiredLeases, Fingerprint, Plan, Rules, Step, fingerprint};
@@ -75,7 +77,10 @@ pub(super) fn apply(
         batch.push(step);
     }
     writer.write(&batch)?;
-    writer.report_other_changes(plan.revision)
+    let until = prefix.header()?.revision;
+    let is_known =
+        writer.report_other_changes(plan.revision, until)? && writer.report_deleted_again(until)?;
+    Ok(is_known.then_some(until))
 }
 
 impl Writer<'_> {
@@ -151,10 +156,11 @@ impl Writer<'_> {
     }
 
     /// The guards miss a change to a key that needed no write, or that was already written.
-    fn report_other_changes(&mut self, after: i64) -> Result<Option<i64>, Exit> {
-        let (prefix, until) = (self.prefix, self.prefix.header()?.revision);
+    /// Returns false if a compaction hides some.
+    fn report_other_changes(&mut self, after: i64, until: i64) -> Result<bool, Exit> {
+        let prefix = self.prefix;
         if after == until {
-            return Ok(Some(until));
+            return Ok(true);
         }
         // A watch of the puts would return every value that this run has written.
         let mut keys = Pages::new(prefix, None, until).without_values();
@@ -167,12 +173,41 @@ impl Writer<'_> {
             events.iter().flat_map(|event| &event.kv).for_each(|kv| self.report_unless_own(kv));
             Ok(())
         })?;
-        Ok(matches!(replayed, Replayed::Completely).then_some(until))
+        Ok(matches!(replayed, Replayed::Completely))
+    }
+
+    /// Waits, and reports the written keys whose deletion has begun after revision `after`. Returns false if a
+    /// compaction hides some.
+    fn report_deleted_again(&mut self, after: i64) -> Result<bool, Exit> {
+        if self.own.is_empty() || self.rules.check_for.is_zero() {
+            return Ok(true);
+        }
+        self.report.progress.line(|| "checking that the keys stay".to_owned());
+        std::thread::sleep(self.rules.check_for);
+        let prefix = self.prefix;
+        let replayed = prefix.replay(after, prefix.header()?.revision, Events::All, |events| {
+            for (event, kv) in events.iter().filter_map(|event| Some((event, event.kv.as_ref()?))) {
+                if event.r#type() == EventType::Delete || kubernetes::deletion_timestamp(&kv.value).is_some()
+                {
+                    let key = Prefix::new(prefix.session, &kv.key, Extent::One);
+                    let written = Pages::new(&key, None, after).without_values().next()?;
+                    if written.is_some_and(|written| self.is_own(written.mod_revision)) {
+                        self.leave_out(Outcome::DeletedAgain, &kv.key);
+                    }
+                }
+            }
+            Ok(())
+        })?;
+        Ok(matches!(replayed, Replayed::Completely))
+    }
+
+    fn is_own(&self, revision: i64) -> bool {
+        let at = self.own.partition_point(|range| *range.end() < revision);
+        self.own.get(at).is_some_and(|range| range.contains(&revision))
     }
 
     fn report_unless_own(&mut self, change: &KeyValue) {
-        let at = self.own.partition_point(|range| *range.end() < change.mod_revision);
-        if !self.own.get(at).is_some_and(|range| range.contains(&change.mod_revision))
+        if !self.is_own(change.mod_revision)
             && !self.rules.excludes(&change.key)
             && self.found_done.get(&fingerprint(&change.key)).is_none_or(|at| *at < change.mod_revision)
         {

@@ -8,8 +8,8 @@
 //!
 //! `source` opens the earlier state. `plan` compares it with the current one, key by key, and `apply` writes each
 //! difference under the guard that the key is still as the plan saw it. `report` prints, and `rerun` builds the command
-//! that repeats the plan, which `identity` binds to this cluster. `scope` says which keys are meant. A namespace of
-//! Kubernetes has a plan and an order of its own, in `namespace`.
+//! that repeats the plan, which `identity` binds to this cluster. `scope` says which keys are meant. `search` finds
+//! deletions, which `deleted` lists. Deleted objects of Kubernetes have a plan and an order of their own, in `objects`.
 //!
 //! # Why an interruption is harmless
 //!
@@ -18,14 +18,18 @@
 //! again.
 
 mod apply;
+mod deleted;
 mod identity;
-mod namespace;
+mod objects;
 mod pages;
 mod plan;
 mod report;
 mod rerun;
 mod scope;
+mod search;
 mod source;
+
+use std::collections::HashSet;
 
 use backup::Target;
 
@@ -37,16 +41,27 @@ use super::super::tree::{Action, Command, Group, Invocation};
 use super::backup_log;
 use super::history::Prefix;
 use crate::cli::backup_flags::{self, bad_flag};
+use crate::cli::output::{note, printable};
 use identity::Identity;
-use plan::{ExpiredLeases, LaterDeletions, Plan, Rules};
+use plan::{ExpiredLeases, LaterDeletions, Plan, Rules, fingerprint};
 use report::Report;
 use rerun::Rerun;
 use scope::Scope;
+use search::Search;
 use source::{Origin, Source};
 
+pub(super) use deleted::DELETED;
+
+const HISTORY: Flag = Flag::new("history", Kind::Text(""), "The history of the backup, if it has several");
+const NO_BACKUP: Flag = Flag::new(
+    "no-backup",
+    Kind::Bool(false),
+    "Do not read the members' backup where the history is compacted",
+);
+
 pub(super) static UNDO: Command = Command {
-    usage: "undo [prefix] (--to-revision <n> | --to-time <time> | --namespace <name>) [options]",
-    short: "Returns a prefix, a key or a deleted Kubernetes namespace to an earlier state",
+    usage: "undo [prefix] (--to-revision <n> | --to-time <time> | --namespace <name> | --deletion <id>) [options]",
+    short: "Takes back a deletion, or returns a prefix or a key to an earlier state",
     long: "Shows what it would take to return the keys below a prefix to an earlier state, and does it only with --yes.
 Deleted keys are created again, changed keys get their old values, and keys created since are deleted. The state comes
 from the cluster's history or, if that is compacted, from --backup-url or --snapshot.
@@ -54,12 +69,13 @@ from the cluster's history or, if that is compacted, from --backup-url or --snap
 A key that another client changes after the plan's revision (--as-of) is a conflict: it is reported and not overwritten.
 Use the command that the plan prints, also to continue after an interruption. It is rejected by any other cluster.
 
-With --namespace instead of a prefix, it finds the deletion of a Kubernetes namespace, and restores its objects in an
-order that is safe while the controllers run.
+--deletion takes back one deletion that `deleted` lists, and --namespace the last deletion of a Kubernetes namespace.
+Both restore Kubernetes' objects in an order that is safe while the controllers run.
 
-The exit code is 7 if --yes has left out keys.
+The exit code is 7 if keys are lost, left out by --yes, or deleted again within --check-for.
 ",
-    examples: "  {ctl} undo /config/ --to-revision 48211
+    examples: "  {ctl} undo --deletion 48212-3fa9
+  {ctl} undo /config/ --to-revision 48211
   {ctl} undo /config/ --to-revision 48211 --as-of 48990 --yes
   {ctl} undo /config/ --to-time 2026-01-31T14:05:00Z --backup-url s3://backups/graven
   {ctl} undo /config/limits --exact --to-revision 48211
@@ -69,15 +85,17 @@ The exit code is 7 if --yes has left out keys.
         Flag::new("to-revision", Kind::Int(0), "Return to the state at this revision"),
         Flag::new("to-time", Kind::Text(""), "Return to the state at this time, such as 2026-01-31T14:05:00Z"),
         Flag::new("exact", Kind::Bool(false), "Take the argument as one key, not as a prefix"),
-        Flag::new("exclude", Kind::List(&[]), "Leave alone this key and those below it; with --namespace also resource[/name]"),
+        Flag::new("exclude", Kind::List(&[]), "Leave alone this key and those below it; for Kubernetes also resource[/name]"),
+        Flag::new("deletion", Kind::Text(""), "Take back the deletion with this ID from `deleted`"),
         Flag::new("namespace", Kind::Text(""), "Bring back this deleted namespace of Kubernetes"),
-        Flag::new("registry-prefix", Kind::Text("/registry"), "With --namespace: the API server's --etcd-prefix"),
-        Flag::new("pause", Kind::Duration(2_000_000_000), "With --namespace: the time for controllers to see each stage"),
-        Flag::new("controllers-stopped", Kind::Bool(false), "With --namespace: no kube-controller-manager is running"),
-        Flag::new("trust-encryption-keys", Kind::Bool(false), "With --namespace: the API server still has the earlier keys"),
+        objects::REGISTRY_PREFIX,
+        Flag::new("pause", Kind::Duration(2_000_000_000), "For Kubernetes: the time for controllers to see each stage"),
+        Flag::new("controllers-stopped", Kind::Bool(false), "For Kubernetes: no kube-controller-manager is running"),
+        Flag::new("trust-encryption-keys", Kind::Bool(false), "For Kubernetes: the API server still has the earlier keys"),
         Flag::new("as-of", Kind::Int(0), "Keep all changes after this revision; the default is the current one"),
         Flag::new("expect-cluster", Kind::Text(""), "Fail on any other cluster: the value from a plan, or a cluster ID"),
         Flag::new("yes", Kind::Bool(false), "Write the changes instead of showing them"),
+        Flag::new("check-for", Kind::Duration(5_000_000_000), "How long to watch that the restored keys stay"),
         Flag::new("all", Kind::Bool(false), "List every key, not only the first 20 and all conflicts"),
         Flag::new("expired-leases", Kind::Text("skip"), "For a key whose lease is gone: skip it, or detach it from the lease"),
         Flag::new("recreate-deleted", Kind::Bool(false), "Also create keys that were deleted after --as-of"),
@@ -85,7 +103,8 @@ The exit code is 7 if --yes has left out keys.
         backup_flags::URL,
         backup_flags::KEY_FILE,
         backup_flags::CA_FILE,
-        Flag::new("history", Kind::Text(""), "The history of the backup, if it has several"),
+        HISTORY,
+        NO_BACKUP,
         backup_flags::IGNORE_CLOCK_JUMPS,
         Flag::new("allow-other-cluster", Kind::Bool(false), "Accept a backup or snapshot of another cluster or history"),
     ],
@@ -95,8 +114,9 @@ The exit code is 7 if --yes has left out keys.
 };
 
 fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    let scope = Scope::parse(&invocation)?;
+    let mut scope = Scope::parse(&invocation)?;
     let (target, expired_leases) = parse(&invocation.flags, &scope.key)?;
+    let check_for = scope::duration(&invocation.flags, "check-for")?;
     let expected = invocation.flags.is_changed("expect-cluster");
     let expected = expected.then(|| invocation.flags.text("expect-cluster").parse()).transpose()?;
     // Before the environment is merged into the flags.
@@ -104,7 +124,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let session = Session::open(&mut invocation)?;
     let flags = &invocation.flags;
     let mut report = Report::new(session.style.format, flags)?;
-    let prefix = Prefix::new(&session, &scope.key, scope.extent);
+    let mut prefix = Prefix::new(&session, &scope.key, scope.extent);
 
     let began = prefix.header()?;
     let mut identity = Identity::of_cluster(&prefix, began.cluster_id, expected)?;
@@ -112,45 +132,104 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     if as_of > began.revision {
         return Err(Exit::error(format_args!("--as-of: the cluster is only at revision {}", began.revision)));
     }
-    if flags.bool("yes") {
-        let root = scope.namespace.as_ref().map(|namespace| namespace.root.as_bytes());
-        let registry = root.map(|root| Prefix::new(&session, root, Extent::Prefix));
-        apply::check_permission(registry.as_ref().unwrap_or(&prefix))?;
+    if report.is_applying && scope.objects.is_none() {
+        apply::check_permission(&prefix)?;
     }
-    let source = match &scope.namespace {
-        Some(namespace) if target == Target::Newest => {
-            namespace::state_before_deletion(&invocation, namespace, &prefix, &mut report.progress)?
+    let root = objects::root(flags);
+    let registry = Prefix::new(&session, root.as_bytes(), Extent::Prefix);
+    let keys = if scope.deletion.is_some() { &prefix } else { &registry };
+    let mut search =
+        Search { invocation: &mut invocation, keys, root: &root, progress: &mut report.progress };
+    let (source, deletion) = match (scope.deletion, &scope.objects) {
+        (Some(id), _) => search.find(id).map(|(source, deletion)| (source, Some(deletion)))?,
+        (_, Some(objects)) if target == Target::Newest => {
+            objects::find_deletion(&mut search, objects, &prefix)?
         }
-        _ => Source::open(&invocation, &prefix, target, &mut report.progress)?,
+        _ => (Source::open(search.invocation, &prefix, target, search.progress)?, None),
     };
+    let flags = &invocation.flags;
     if source.revision > as_of && !flags.bool("allow-other-cluster") {
         return Err(Exit::error(format_args!(
             "revision {} is after the plan's revision {as_of}",
             source.revision
         )));
     }
-    match source.origin {
-        Origin::Cluster => identity.add_keys(&prefix, &[source.revision, as_of], expected)?,
+    match (&deletion, &source.origin) {
+        (Some(deletion), _) if deletion.last_root_revision > as_of && flags.is_changed("as-of") => {
+            return Err(rejected(format_args!(
+                "more was deleted after the plan's revision {as_of}: make a new plan"
+            )));
+        }
+        // Its ID has a hash of a key.
+        (Some(_), _) => {}
+        (_, Origin::Cluster) => identity.add_keys(&prefix, &[source.revision, as_of], expected)?,
         _ if identity::is_compacted(&prefix, as_of) => {}
         _ => identity.add_keys(&prefix, &[as_of], expected)?,
     }
-    let command = rerun.command(&source, as_of, identity);
-    if let Some(namespace) = &scope.namespace {
-        return namespace.undo(&prefix, &source, &scope.exclusions, as_of, &command, &mut report);
+    let command =
+        rerun.command(flags, &source, deletion.as_ref().map(|deletion| deletion.id), as_of, identity);
+    let mut only: Option<HashSet<_>> = None;
+    if let Some(deletion) = &deletion
+        && let Some(common) = &deletion.prefix
+    {
+        prefix = Prefix::new(&session, common, if deletion.keys == 1 { Extent::One } else { Extent::Prefix });
+        if deletion.objects.iter().any(|object| object.key.starts_with(root.as_bytes())) {
+            note(
+                "these keys were not deleted through Kubernetes. They come back in the order of their names, and their owners, addresses and volumes are not checked",
+            );
+        }
+        only = Some(deletion.objects.iter().map(|object| fingerprint(&object.key)).collect());
+        if report.is_applying {
+            apply::check_permission(&prefix)?;
+        }
+    } else if let Some(objects) = &mut scope.objects {
+        if report.is_applying {
+            apply::check_permission(&registry)?;
+        }
+        if let Some(deletion) = &deletion {
+            objects.namespace = deletion.namespace.as_ref().map(|(name, _)| name.clone());
+        }
+        objects.deletion = deletion;
+        let key = Prefix::new(&session, objects.key().as_bytes(), Extent::One);
+        return objects.undo(&key, &source, &scope.exclusions, as_of, &command, &mut report);
     }
-    let later_deletions =
-        if flags.bool("recreate-deleted") { LaterDeletions::Undo } else { LaterDeletions::Keep };
-    let checks_exclusions = !(flags.is_changed("as-of") && flags.bool("yes"));
-    let rules =
-        Rules { as_of, expired_leases, later_deletions, exclusions: &scope.exclusions, checks_exclusions };
-    let plan = Plan::make(&prefix, &source, rules, &mut report)?;
-    report.planned(&source, &plan, as_of, &command);
-    if !flags.bool("yes") {
-        return Ok(());
+    let rules = Rules {
+        as_of,
+        expired_leases,
+        later_deletions: if flags.bool("recreate-deleted") {
+            LaterDeletions::Undo
+        } else {
+            LaterDeletions::Keep
+        },
+        exclusions: &scope.exclusions,
+        checks_exclusions: !(flags.is_changed("as-of") && report.is_applying),
+        only: only.as_ref(),
+        check_for,
+    };
+    undo_keys(&prefix, &source, rules, &command, &mut report)
+}
+
+/// Shows the plan for a prefix or a key, and with `--yes` applies it.
+fn undo_keys(
+    prefix: &Prefix<'_>,
+    source: &Source,
+    rules: Rules<'_>,
+    command: &str,
+    report: &mut Report,
+) -> Result<(), Exit> {
+    let plan = Plan::make(prefix, source, rules, report)?;
+    report.planned(source, &plan, rules.as_of, command);
+    if !report.is_applying {
+        return report.exit_of_plan();
     }
-    let revision = apply::apply(&prefix, plan, rules, &mut report)
+    let revision = apply::apply(prefix, plan, rules, report)
         .map_err(|exit| Exit { text: format!("{}To continue:\n  {command}\n", exit.text), ..exit })?;
-    report.applied(source.revision, as_of, revision)
+    report.applied(source.revision, rules.as_of, revision)
+}
+
+/// The error for an undo that would be unsafe. `why` may contain text from the cluster.
+fn rejected(why: impl std::fmt::Display) -> Exit {
+    Exit::error(format_args!("{}. Nothing was changed", printable(why.to_string())))
 }
 
 fn parse(flags: &Flags, prefix: &[u8]) -> Result<(Target, ExpiredLeases), Exit> {
@@ -161,12 +240,16 @@ fn parse(flags: &Flags, prefix: &[u8]) -> Result<(Target, ExpiredLeases), Exit> 
     if given("snapshot") && given("backup-url") {
         return Err(Exit::bad_args("give only one of --snapshot and --backup-url"));
     }
-    backup_log::check_flags(flags)?;
+    // These two can take the URL from the members.
+    let is_search = given("deletion") || (given("namespace") && !given("to-revision") && !given("to-time"));
+    if !is_search {
+        backup_log::check_flags(flags)?;
+    }
     if given("allow-other-cluster") && !given("snapshot") && !given("backup-url") {
         return Err(Exit::bad_args("--allow-other-cluster needs --snapshot or --backup-url"));
     }
     // It may come from an unset variable of a script.
-    if prefix.is_empty() && flags.bool("yes") && !given("as-of") {
+    if prefix.is_empty() && flags.bool("yes") && !given("as-of") && !given("deletion") {
         return Err(Exit::bad_args(
             "the empty prefix means all keys: leave out --yes, and use the command in the plan",
         ));
@@ -174,7 +257,7 @@ fn parse(flags: &Flags, prefix: &[u8]) -> Result<(Target, ExpiredLeases), Exit> 
     let target = match (given("to-revision"), given("to-time")) {
         (true, false) => Target::Revision(flags.int("to-revision")),
         (false, true) => Target::Time(flags.text("to-time").parse().map_err(bad_flag("to-time"))?),
-        (false, false) if given("snapshot") || given("namespace") => Target::Newest,
+        (false, false) if given("snapshot") || is_search => Target::Newest,
         _ => return Err(Exit::bad_args("give one of --to-revision and --to-time")),
     };
     match flags.text("expired-leases") {

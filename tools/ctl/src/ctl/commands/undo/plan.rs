@@ -4,6 +4,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::io::{self, BufReader, BufWriter, Read as _, Seek as _, Write as _};
+use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use api::etcdserverpb::lease_client::LeaseClient;
@@ -50,6 +51,10 @@ pub(super) struct Rules<'a> {
     pub(super) exclusions: &'a [Exclusion],
     /// An exclusion that matches no key is an error. Not for the command of a plan, whose keys may have gone since.
     pub(super) checks_exclusions: bool,
+    /// With `--deletion`: the keys to create. All others stay as they are.
+    pub(super) only: Option<&'a HashSet<Fingerprint>>,
+    /// How long the written keys must stay.
+    pub(super) check_for: Duration,
 }
 
 /// One guarded write.
@@ -94,7 +99,11 @@ pub(super) struct LeaseCounts {
 
 impl Rules<'_> {
     pub(super) fn excludes(&self, key: &[u8]) -> bool {
-        self.exclusions.iter().any(|exclusion| exclusion.matches(key))
+        self.is_outside(key) || self.exclusions.iter().any(|exclusion| exclusion.matches(key))
+    }
+
+    fn is_outside(&self, key: &[u8]) -> bool {
+        self.only.is_some_and(|only| !only.contains(&fingerprint(key)))
     }
 }
 
@@ -143,7 +152,7 @@ impl Plan {
             };
             if rules.excludes(&step.key) {
                 unmatched.retain(|exclusion| !exclusion.matches(&step.key));
-                report.excluded += u64::from(!step.is_done(current));
+                report.excluded += u64::from(!step.is_done(current) && !rules.is_outside(&step.key));
                 continue;
             }
             let is_expired = step.lease != 0
@@ -157,10 +166,18 @@ impl Plan {
             }
             let is_skipped = is_expired && rules.expired_leases == ExpiredLeases::Skip;
             let is_conflict = step.guard > rules.as_of
+                || current.is_some() && rules.only.is_some()
                 || current.is_none() && !deleted.is_empty() && deleted.contains(&fingerprint(&step.key));
-            if is_skipped || is_conflict {
+            let is_terminating =
+                step.value.as_ref().is_some_and(|value| kubernetes::deletion_timestamp(value).is_some());
+            let reasons = [
+                (is_skipped, Outcome::Expired),
+                (is_conflict, Outcome::Conflict),
+                (is_terminating, Outcome::Terminating),
+            ];
+            if let Some((_, outcome)) = reasons.into_iter().find(|(applies, _)| *applies) {
                 left_out.insert(fingerprint(&step.key));
-                report.key(if is_skipped { Outcome::Expired } else { Outcome::Conflict }, &step.key);
+                report.key(outcome, &step.key);
                 continue;
             }
             steps += 1;

@@ -28,10 +28,24 @@ pub(super) enum Outcome {
     TooLarge,
     /// The key's earlier lease also has a key that the user may not write.
     LeaseDenied,
+    /// The earlier value is an object of Kubernetes that was being deleted.
+    Terminating,
+    /// Another client has deleted the key just after the undo wrote it.
+    DeletedAgain,
 }
 
 /// In the order of [`Outcome`].
-const NAMES: [&str; 7] = ["create", "revert", "delete", "conflict", "expired", "too_large", "denied"];
+const NAMES: [&str; 9] = [
+    "create",
+    "revert",
+    "delete",
+    "conflict",
+    "expired",
+    "too_large",
+    "denied",
+    "terminating",
+    "deleted_again",
+];
 
 type Counts = [u64; NAMES.len()];
 
@@ -62,6 +76,7 @@ impl Report {
             lists_all: format == Format::Json || flags.bool("all"),
             excluded: 0,
             subject: match (flags.bool("exact"), flags.is_changed("exclude")) {
+                _ if flags.is_changed("deletion") => "each restored key",
                 (true, _) => "the key",
                 (_, true) => "the prefix, less the exclusions,",
                 _ => "the prefix",
@@ -83,8 +98,8 @@ impl Report {
     pub(super) fn key(&mut self, outcome: Outcome, key: &[u8]) {
         self.actual[outcome as usize] += 1;
         let is_listed = match outcome {
-            Outcome::Conflict | Outcome::TooLarge | Outcome::LeaseDenied => true,
-            Outcome::Expired => self.actual[outcome as usize] <= LISTED_KEYS,
+            Outcome::Conflict | Outcome::TooLarge | Outcome::LeaseDenied | Outcome::DeletedAgain => true,
+            Outcome::Expired | Outcome::Terminating => self.actual[outcome as usize] <= LISTED_KEYS,
             Outcome::Create | Outcome::Revert | Outcome::Delete => false,
         };
         if is_listed || self.lists_all {
@@ -128,6 +143,15 @@ impl Report {
         self.print(&out);
     }
 
+    /// A plan with terminating objects has the wrong revision for them.
+    pub(super) fn exit_of_plan(&self) -> Result<(), Exit> {
+        if self.actual[Outcome::Terminating as usize] == 0 {
+            Ok(())
+        } else {
+            Err(Exit::silent(Code::Incomplete))
+        }
+    }
+
     /// The end of a plan's text.
     pub(super) fn next_step(&self, writes: u64, command: &str) -> String {
         match (writes, self.is_applying) {
@@ -140,7 +164,7 @@ impl Report {
     /// `revision` is the result of `apply`.
     pub(super) fn applied(&mut self, target: i64, as_of: i64, revision: Option<i64>) -> Result<(), Exit> {
         let [create, revert, delete, rest @ ..] = self.actual;
-        let is_complete = rest == [0; 4] && revision.is_some();
+        let is_complete = rest == [0; 6] && revision.is_some();
         let out = if self.is_json {
             let result = json!({ "revision": revision, "as_of": as_of, "keys": named(self.actual) });
             format!("{}\n", json!({ "result": result }))
@@ -178,7 +202,7 @@ impl Report {
     }
 }
 
-fn left_out([.., conflict, expired, too_large, denied]: Counts) -> String {
+fn left_out([.., conflict, expired, too_large, denied, terminating, deleted_again]: Counts) -> String {
     lines(&[
         (conflict, "in conflict: changed by other clients after the plan's revision, and left as they are"),
         (
@@ -190,6 +214,11 @@ fn left_out([.., conflict, expired, too_large, denied]: Counts) -> String {
             denied,
             "skipped: the earlier lease also has keys that this user may not write; repeat as a user with that permission",
         ),
+        (
+            terminating,
+            "skipped: already being deleted then, so Kubernetes would delete them again; `deleted` has their undo",
+        ),
+        (deleted_again, "deleted again by another client after the undo"),
     ])
 }
 

@@ -1,12 +1,21 @@
 //! Builds the shell command that applies a plan: this command line, with the plan's revisions and cluster.
 
+use kubernetes::DeletionId;
+
 use super::super::super::tree::Invocation;
 use super::identity::Identity;
+use super::search::BACKUP_FLAGS;
 use super::source::{Origin, Source};
+use crate::cli::flags::Flags;
 use crate::cli::output::printable;
 
 /// The plan replaces these flags, or they are secret.
-const LEFT_OUT: [&str; 10] = [
+const LEFT_OUT: [&str; 15] = [
+    "namespace",
+    "deletion",
+    "backup-url",
+    "backup-key-file",
+    "backup-ca-file",
     "to-revision",
     "to-time",
     "as-of",
@@ -21,7 +30,7 @@ const LEFT_OUT: [&str; 10] = [
 
 pub(super) struct Rerun {
     program: &'static str,
-    /// `None` with `--namespace`.
+    /// `None` if the command has no argument.
     prefix: Option<Vec<u8>>,
     /// Each after a space.
     flags: String,
@@ -55,14 +64,33 @@ impl Rerun {
         }
     }
 
-    pub(super) fn command(&self, source: &Source, as_of: i64, identity: Identity) -> String {
-        let history = match &source.origin {
-            Origin::Backup { history } => format!(" --history={history}"),
-            Origin::Cluster | Origin::Snapshot => String::new(),
+    /// `flags` may have got the members' backup since.
+    pub(super) fn command(
+        &self,
+        flags: &Flags,
+        source: &Source,
+        deletion: Option<DeletionId>,
+        as_of: i64,
+        identity: Identity,
+    ) -> String {
+        let given = |name: &'static str| {
+            flags.is_changed(name).then(|| format!(" --{name}={}", quote(flags.text(name).as_bytes())))
         };
+        let (target, namespace) = match deletion {
+            Some(id) => (format!("--deletion {id}"), String::new()),
+            None => (format!("--to-revision {}", source.revision), given("namespace").unwrap_or_default()),
+        };
+        let mut backup = String::new();
+        // With `--deletion` the backup is read only if the history is compacted by then.
+        if deletion.is_some() || matches!(source.origin, Origin::Backup { .. }) {
+            backup.extend(BACKUP_FLAGS.into_iter().filter_map(given));
+        }
+        if let Origin::Backup { history } = &source.origin {
+            backup += &format!(" --history={history}");
+        }
         let flags = format!(
-            "--to-revision {} --as-of {as_of}{}{history} --expect-cluster {identity} --yes",
-            source.revision, self.flags
+            "{target} --as-of {as_of}{namespace}{}{backup} --expect-cluster {identity} --yes",
+            self.flags
         );
         let program = self.program;
         match &self.prefix {
@@ -76,7 +104,7 @@ impl Rerun {
 }
 
 /// One word for bash or zsh, without control characters.
-fn quote(word: &[u8]) -> String {
+pub(super) fn quote(word: &[u8]) -> String {
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/._-:,@%+".contains(byte);
     let text = printable(word);
     if !word.is_empty() && word.iter().all(is_plain) {

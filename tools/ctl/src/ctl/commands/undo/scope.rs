@@ -1,16 +1,23 @@
-//! The keys that an undo covers: a prefix, one key or a namespace of Kubernetes, less the exclusions.
+//! The keys that an undo covers: a prefix, one key, a namespace of Kubernetes or a deletion, less the exclusions.
+
+use std::time::Duration;
+
+use kubernetes::DeletionId;
 
 use super::super::super::exit::Exit;
 use super::super::super::range::Extent;
 use super::super::super::tree::Invocation;
-use super::namespace::{self, Namespace};
+use super::objects::{self, Objects};
+use crate::cli::flags::Flags;
 use crate::cli::output::printable;
 
 pub(super) struct Scope {
     /// The prefix, the one key, or the key of the Namespace object.
     pub(super) key: Vec<u8>,
     pub(super) extent: Extent<'static>,
-    pub(super) namespace: Option<Namespace>,
+    /// With `--namespace` or `--deletion`.
+    pub(super) objects: Option<Objects>,
+    pub(super) deletion: Option<DeletionId>,
     pub(super) exclusions: Vec<Exclusion>,
 }
 
@@ -26,22 +33,50 @@ impl Scope {
             return Err(Exit::bad_args("--exclude must not be empty"));
         }
         let exclusions: Vec<Exclusion> = patterns.iter().cloned().map(Exclusion).collect();
+        let reject_with = |own: &str, others: &[&str]| match others.iter().find(|name| flags.is_changed(name))
+        {
+            Some(name) => Err(Exit::bad_args(format_args!("--{name} cannot be used with --{own}"))),
+            None => Ok(()),
+        };
+        if flags.is_changed("deletion") && invocation.args.len() <= 1 {
+            reject_with(
+                "deletion",
+                &["namespace", "to-revision", "to-time", "snapshot", "exact", "allow-other-cluster"],
+            )?;
+            let text = flags.text("deletion");
+            let id = text
+                .parse()
+                .map_err(|why| Exit::bad_args(format_args!("--deletion \"{}\" is {why}", printable(text))))?;
+            let (key, objects) = (invocation.args.concat(), Some(Objects::parse(flags)?));
+            return Ok(Scope { key, extent: Extent::Prefix, objects, deletion: Some(id), exclusions });
+        }
         let key = match (&invocation.args[..], flags.is_changed("namespace")) {
             ([key], false) => key.clone(),
             ([], true) => {
-                let namespace = Namespace::parse(flags)?;
-                let key = namespace.key().into_bytes();
-                return Ok(Scope { key, extent: Extent::One, namespace: Some(namespace), exclusions });
+                reject_with("namespace", &["exact", "expired-leases", "recreate-deleted"])?;
+                let objects = Objects::parse(flags)?;
+                let key = objects.key().into_bytes();
+                return Ok(Scope {
+                    key,
+                    extent: Extent::One,
+                    objects: Some(objects),
+                    deletion: None,
+                    exclusions,
+                });
             }
             ([], false) if flags.is_changed("key") => {
                 return Err(Exit::bad_args(
                     "undo takes one prefix. --key names the TLS key file; to undo one key, use `undo <key> --exact`",
                 ));
             }
-            _ => return Err(Exit::bad_args("undo takes one prefix, one key with --exact, or --namespace")),
+            _ => {
+                return Err(Exit::bad_args(
+                    "undo takes one prefix, one key with --exact, --namespace or --deletion",
+                ));
+            }
         };
-        if let Some(name) = namespace::FLAGS.into_iter().find(|name| flags.is_changed(name)) {
-            return Err(Exit::bad_args(format_args!("--{name} needs --namespace")));
+        if let Some(name) = objects::FLAGS.into_iter().find(|name| flags.is_changed(name)) {
+            return Err(Exit::bad_args(format_args!("--{name} needs --namespace or --deletion")));
         }
         if flags.bool("exact") && (key.is_empty() || !exclusions.is_empty()) {
             return Err(Exit::bad_args("--exact needs a key that is not empty, and takes no --exclude"));
@@ -51,8 +86,13 @@ impl Scope {
             return Err(Exit::bad_args(format_args!("--exclude {outside} is not below the prefix {key}")));
         }
         let extent = if flags.bool("exact") { Extent::One } else { Extent::Prefix };
-        Ok(Scope { key, extent, namespace: None, exclusions })
+        Ok(Scope { key, extent, objects: None, deletion: None, exclusions })
     }
+}
+
+pub(super) fn duration(flags: &Flags, name: &str) -> Result<Duration, Exit> {
+    let nanos = u64::try_from(flags.duration(name));
+    nanos.map(Duration::from_nanos).map_err(|_| Exit::bad_args(format_args!("--{name} must not be negative")))
 }
 
 impl Exclusion {

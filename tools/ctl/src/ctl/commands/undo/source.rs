@@ -52,6 +52,10 @@ impl std::fmt::Display for Origin {
 }
 
 impl Source {
+    pub(super) fn of_cluster(revision: i64) -> Source {
+        Source { revision, origin: Origin::Cluster, view: None, is_strict: true, _store: None }
+    }
+
     pub(super) fn open(
         invocation: &Invocation<'_>,
         prefix: &Prefix<'_>,
@@ -59,9 +63,13 @@ impl Source {
         progress: &mut Progress,
     ) -> Result<Source, Exit> {
         let flags = &invocation.flags;
-        let is_strict = !flags.bool("allow-other-cluster");
+        // `deleted` lacks the flags that only an undo needs.
+        let is_strict = !(flags.is_changed("allow-other-cluster") && flags.bool("allow-other-cluster"));
         let (store, revision, origin) = if flags.is_changed("backup-url") {
-            let archive = backup_flags::open_for_times(invocation)?;
+            let archive = match target {
+                Target::Time(_) => backup_flags::open_for_times(invocation)?,
+                Target::Newest | Target::Revision(_) => backup_flags::open(invocation)?,
+            };
             let plan = archive.plan(target).map_err(Exit::error)?;
             let (own, history) = (prefix.header()?.cluster_id, plan.history().to_owned());
             match archive.cluster_id(&history).filter(|_| is_strict) {
@@ -108,7 +116,7 @@ impl Source {
         } else {
             let revision =
                 revision_of(prefix, target, flags.bool("yes"))?.expect("only a snapshot needs no target");
-            return Ok(Source { revision, origin: Origin::Cluster, view: None, is_strict, _store: None });
+            return Ok(Source::of_cluster(revision));
         };
         let source =
             Source { revision, origin, view: Some(store.reader().view()), is_strict, _store: Some(store) };

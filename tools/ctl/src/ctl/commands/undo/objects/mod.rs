@@ -1,29 +1,34 @@
-//! `undo --namespace`: brings back a deleted namespace of Kubernetes, while its controllers run.
+//! Brings back deleted objects of Kubernetes while its controllers run: a namespace, the objects of a deletion, or both.
 //!
-//! `deletion` finds the state before the deletion. `plan` collects the objects from the `registry`, `checks` compares
-//! them with the rest of the cluster, and `order` puts them into stages. `restore` writes, and `report` prints.
+//! `namespace` finds the state before a namespace's deletion. `plan` collects the objects from the `registry`. `checks`,
+//! `allocations` and `volumes` compare them with the rest of the cluster, and `order` puts them into stages. `restore`
+//! writes, and `report` prints.
 //!
 //! # Why controllers neither duplicate nor delete objects
 //!
+//! The garbage collector deletes an object whose owner is missing, and a controller creates the dependents that it
+//! misses. Each resource has its own watch, and only time orders two of them: a pause follows each stage.
+//!
 //! ```text
-//!   Deployments, Services, ...  |  ReplicaSets, Secrets  |  Pods  |  EndpointSlices  |  check  |  the Namespace
+//!   in a deleted namespace:   Deployments, Services  |  ReplicaSets  |  Pods  |  check  |  the Namespace
+//!   elsewhere:                Secrets  |  Pods  |  ReplicaSets  |  Deployments  |  check  |  ownerReferences
 //! ```
 //!
-//! - The Namespace is written last. Until then the API server rejects every creation and update in it, so a ReplicaSet
-//!   that is back before its pods cannot create others.
-//! - The API server does accept deletions, and the garbage collector deletes an object whose owner it has not seen. So
-//!   owners come first. Each resource has its own watch, and only time orders two of them: a pause follows each stage.
-//! - If a pause was too short, the check finds the deleted objects, and they are written again. Nothing can have
-//!   replaced them yet.
+//! - Without its Namespace the API server rejects every creation in a namespace, but no deletion. So owners come first,
+//!   and the Namespace last.
+//! - Elsewhere nothing stops a controller. So dependents come first and without their owner references, which the
+//!   garbage collector then ignores. A controller adopts them when it sees their owner, and the undo links the others.
+//! - If a pause was too short, the check finds the deleted objects, and they are written again.
 //!
-//! Values are written unchanged and under their old keys. So UIDs stay, and encrypted values need no key.
+//! Values keep their keys and UIDs, so encrypted values need no key.
 //!
 //! # Why an interruption is harmless
 //!
-//! Without the Namespace the written objects cannot change, and the next run skips them.
+//! The next run skips the objects that are present, and still adds their owner references.
 
+mod allocations;
 mod checks;
-mod deletion;
+mod namespace;
 mod node_ports;
 mod object;
 mod order;
@@ -31,67 +36,81 @@ mod plan;
 mod registry;
 mod report;
 mod restore;
+mod volumes;
 
 use std::time::Duration;
 
-use super::super::super::exit::Exit;
-use super::super::super::flags::Flags;
-use super::super::history::Prefix;
+use kubernetes::Deletion;
+
+use super::rejected;
 use super::report::Report;
-use super::scope::Exclusion;
+use super::scope::{Exclusion, duration};
 use super::source::Source;
+use crate::cli::exit::Exit;
+use crate::cli::flags::{Flag, Flags, Kind};
 use crate::cli::output::printable;
+use crate::ctl::commands::history::Prefix;
+use namespace::Phase;
 use plan::Plan;
 use registry::Registry;
 
-pub(super) use deletion::state_before_deletion;
+pub(super) use namespace::find_deletion;
+pub(super) use volumes::advise_on_volumes;
 
-/// The flags that need `--namespace`.
-pub(super) const FLAGS: [&str; 4] =
-    ["registry-prefix", "pause", "controllers-stopped", "trust-encryption-keys"];
+pub(super) const REGISTRY_PREFIX: Flag =
+    Flag::new("registry-prefix", Kind::Text("/registry"), "The --etcd-prefix of Kubernetes' API server");
+/// The flags that need `--namespace` or `--deletion`.
+pub(super) const FLAGS: [&str; 5] =
+    ["registry-prefix", "pause", "controllers-stopped", "trust-encryption-keys", "no-backup"];
 
 const MAX_NAME_BYTES: usize = 63;
 
-/// The namespace to restore, and how.
-pub(super) struct Namespace {
-    name: String,
-    /// The API server's `--etcd-prefix`, with a slash at both ends.
+/// The objects to restore, and how.
+pub(super) struct Objects {
+    /// All objects of this namespace, and the Namespace.
+    pub(super) namespace: Option<String>,
+    pub(super) deletion: Option<Deletion>,
     pub(super) root: String,
     pause: Duration,
+    check_for: Duration,
     are_controllers_stopped: bool,
     trusts_encryption_keys: bool,
 }
 
-impl Namespace {
-    pub(super) fn parse(flags: &Flags) -> Result<Namespace, Exit> {
-        let of_prefix = ["exact", "expired-leases", "recreate-deleted"];
-        if let Some(name) = of_prefix.into_iter().find(|name| flags.is_changed(name)) {
-            return Err(Exit::bad_args(format_args!("--{name} cannot be used with --namespace")));
-        }
-        let name = flags.text("namespace");
+/// The API server's `--etcd-prefix`, with a slash at both ends.
+pub(super) fn root(flags: &Flags) -> String {
+    format!("/{}/", flags.text("registry-prefix").trim_matches('/')).replace("//", "/")
+}
+
+impl Objects {
+    pub(super) fn parse(flags: &Flags) -> Result<Objects, Exit> {
+        let namespace = flags.is_changed("namespace").then(|| flags.text("namespace").to_owned());
         let is_allowed = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
-        if !(1..=MAX_NAME_BYTES).contains(&name.len()) || !name.bytes().all(is_allowed) {
+        if let Some(name) = &namespace
+            && !((1..=MAX_NAME_BYTES).contains(&name.len()) && name.bytes().all(is_allowed))
+        {
             return Err(Exit::bad_args(format_args!(
                 "--namespace \"{}\" is not a name of 1 to {MAX_NAME_BYTES} lowercase letters, digits and dashes",
                 printable(name)
             )));
         }
-        let pause = u64::try_from(flags.duration("pause"));
-        Ok(Namespace {
-            name: name.to_owned(),
-            root: format!("/{}/", flags.text("registry-prefix").trim_matches('/')).replace("//", "/"),
-            pause: Duration::from_nanos(pause.map_err(|_| Exit::bad_args("--pause must not be negative"))?),
+        Ok(Objects {
+            namespace,
+            deletion: None,
+            root: root(flags),
+            pause: duration(flags, "pause")?,
+            check_for: duration(flags, "check-for")?,
             are_controllers_stopped: flags.bool("controllers-stopped"),
             trusts_encryption_keys: flags.bool("trust-encryption-keys"),
         })
     }
 
-    /// The key of the Namespace object.
+    /// The key of the Namespace object. Without a namespace it is the key of no object.
     pub(super) fn key(&self) -> String {
-        format!("{}namespaces/{}", self.root, self.name)
+        format!("{}namespaces/{}", self.root, self.name())
     }
 
-    /// Shows the plan, and with `--yes` applies it. `key` covers only the Namespace object.
+    /// Shows the plan, and with `--yes` applies it. `key` covers only [`Objects::key`].
     pub(super) fn undo(
         &self,
         key: &Prefix<'_>,
@@ -101,22 +120,39 @@ impl Namespace {
         command: &str,
         report: &mut Report,
     ) -> Result<(), Exit> {
-        report.progress.line(|| "reading the namespace".to_owned());
+        report.progress.erase();
+        advise_on_volumes(key, &self.root, report.is_json, |namespace, claim| {
+            let mut deleted = self.deletion.iter().flat_map(|deletion| &deletion.objects);
+            self.namespace.as_deref() == Some(namespace) || deleted.any(|object| object.key == claim)
+        })?;
+        report.progress.line(|| "reading the objects".to_owned());
         let earlier = Registry::earlier(key.session, &self.root, source);
         let current = Registry::current(key, &self.root)?;
-        let phase = deletion::phase(self, key, &earlier, &current, as_of)?;
+        let phase = match &self.deletion {
+            _ if self.namespace.is_some() => namespace::phase(self, key, &earlier, &current, as_of)?,
+            Some(deletion) if deletion.is_recreated => Phase::Restored,
+            _ => Phase::Deleted,
+        };
         let mut plan = Plan::make(self, phase, &earlier, &current, exclusions)?;
-        report::planned(report, self, &plan, source, as_of, command);
+        let planned = report::planned(report, self, &plan, source, as_of, command);
         if !report.is_applying {
-            return Ok(());
+            return planned;
         }
         let revision = restore::restore(self, key, &mut plan, report)
             .map_err(|exit| Exit { text: format!("{}To continue:\n  {command}\n", exit.text), ..exit })?;
         report::applied(report, self, &plan, as_of, revision)
     }
-}
 
-/// The error for an undo that would be unsafe. `why` may contain text from the cluster.
-fn rejected(why: impl std::fmt::Display) -> Exit {
-    Exit::error(format_args!("{}. Nothing was changed", printable(why.to_string())))
+    /// Of the namespace. Empty without one.
+    fn name(&self) -> &str {
+        self.namespace.as_deref().unwrap_or_default()
+    }
+
+    /// Such as `namespace shop`.
+    fn title(&self) -> String {
+        match (&self.namespace, &self.deletion) {
+            (None, Some(deletion)) => printable(deletion.title()),
+            _ => format!("namespace {}", self.name()),
+        }
+    }
 }

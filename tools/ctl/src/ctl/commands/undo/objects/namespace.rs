@@ -6,15 +6,18 @@
 use api::mvccpb::event::EventType;
 use api::mvccpb::{Event, KeyValue};
 use backup::Target;
+use kubernetes::{Deletion, ObjectKey};
 use prost::Message as _;
 
 use super::super::identity::is_compacted;
+use super::super::search::Search;
 use super::super::source::Source;
 use super::object::{Metadata, Object};
 use super::registry::Registry;
-use super::{Namespace, rejected};
+use super::{Objects, rejected};
 use crate::cli::backup_flags;
 use crate::cli::exit::Exit;
+use crate::cli::output::printable;
 use crate::cli::progress::Progress;
 use crate::cli::tree::Invocation;
 use crate::ctl::commands::backup_log;
@@ -22,8 +25,11 @@ use crate::ctl::commands::history::{Events, Prefix, Replayed, revision_of};
 
 /// The backup is searched backward, in ranges of revisions that double from this length.
 const FIRST_SEARCH_REVISIONS: i64 = 10_000;
+/// How far before a namespace's deletion to look for the deletions that have emptied it: by time, or else by revisions.
+const EMPTIED_MS: i64 = 120_000;
+const EMPTIED_REVISIONS: i64 = 2_000;
 
-/// The state of the Namespace object when a run begins.
+/// The state of the Namespace object, or else of a deletion's roots, when a run begins.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Phase {
     Deleted,
@@ -35,13 +41,13 @@ pub(super) enum Phase {
 
 /// Follows the events of a Namespace's key.
 #[derive(Default)]
-struct Search {
+struct Tracker {
     /// The first seen revision of the last deletion. That deletion may have begun before the events.
     found: Option<i64>,
     is_terminating: bool,
 }
 
-impl Search {
+impl Tracker {
     fn add(&mut self, event: &Event) {
         let metadata = event.kv.as_ref().and_then(|kv| Metadata::of(&kv.value));
         let is_terminating = metadata.is_some_and(|metadata| metadata.is_terminating);
@@ -52,18 +58,62 @@ impl Search {
     }
 }
 
+/// The state before the namespace's last deletion. With the deletion, if that began by emptying the namespace.
+pub(in super::super) fn find_deletion(
+    search: &mut Search<'_, '_>,
+    objects: &Objects,
+    key: &Prefix<'_>,
+) -> Result<(Source, Option<Deletion>), Exit> {
+    let has_source = ["backup-url", "snapshot"].iter().any(|name| search.invocation.flags.is_changed(name));
+    let is_active =
+        Registry::current(key, &objects.root)?.get_key(&key.key)?.is_some_and(|now| !now.is_terminating());
+    let source = match state_before_deletion(search.invocation, objects, key, search.progress) {
+        Err(_) if !has_source && !is_active && is_compacted(key, 1) && search.find_backup() => {
+            state_before_deletion(search.invocation, objects, key, search.progress)?
+        }
+        result => result?,
+    };
+    if is_active || search.invocation.flags.is_changed("snapshot") {
+        return Ok((source, None));
+    }
+    let began = source.revision + 1;
+    let (deletions, _) = search.list(search.earlier_by(began, EMPTIED_MS, EMPTIED_REVISIONS)?, began)?;
+    let mut emptied = None;
+    for deletion in deletions.iter().filter(|deletion| !deletion.is_recreated && !deletion.is_partial) {
+        let mut keys = deletion
+            .objects
+            .iter()
+            .filter_map(|object| ObjectKey::parse(objects.root.as_bytes(), &object.key));
+        if deletion.namespace.as_ref().is_some_and(|(_, revision)| *revision == began) {
+            emptied = Some(deletion.id).filter(|id| id.revision < began);
+        } else if keys.any(|key| key.namespace == objects.name()) {
+            let (id, title) = (deletion.id, printable(deletion.title()));
+            search.note(&format!(
+                "{title} was deleted before the namespace, and needs `undo --deletion {id}` afterwards"
+            ));
+        }
+    }
+    let Some(id) = emptied else { return Ok((source, None)) };
+    drop(source);
+    search.note(&format!(
+        "objects were deleted shortly before the namespace, and come back too. To leave them out, add --to-revision {}",
+        began - 1
+    ));
+    search.find(id).map(|(source, deletion)| (source, Some(deletion)))
+}
+
 /// Opens the state just before the last deletion began.
-pub(in super::super) fn state_before_deletion(
+fn state_before_deletion(
     invocation: &Invocation<'_>,
-    namespace: &Namespace,
+    objects: &Objects,
     key: &Prefix<'_>,
     progress: &mut Progress,
 ) -> Result<Source, Exit> {
     if invocation.flags.is_changed("snapshot") {
-        return state_in_snapshot(Source::open(invocation, key, Target::Newest, progress)?, namespace, key);
+        return state_in_snapshot(Source::open(invocation, key, Target::Newest, progress)?, objects, key);
     }
     progress.line(|| "searching for the deletion".to_owned());
-    let (name, mut began) = (&namespace.name, search(invocation, namespace, key)?);
+    let (name, mut began) = (objects.name(), search(invocation, objects, key)?);
     loop {
         if !invocation.flags.is_changed("backup-url") && is_compacted(key, began - 1) {
             return Err(rejected(format_args!(
@@ -72,14 +122,14 @@ pub(in super::super) fn state_before_deletion(
             )));
         }
         let source = Source::open(invocation, key, Target::Revision(began - 1), progress)?;
-        match Registry::earlier(key.session, &namespace.root, &source).get_key(&key.key)? {
+        match Registry::earlier(key.session, &objects.root, &source).get_key(&key.key)? {
             Some(object) if object.is_terminating() => began = object.kv.mod_revision,
             Some(Object { metadata: None, .. }) => {
                 return Err(rejected(format_args!(
                     "the Namespace object is encrypted or cannot be decoded, so it is unknown which of its updates began \
                      the deletion. List them with `changes {} --exact --since 0`, and give the revision before that \
                      update as --to-revision",
-                    namespace.key()
+                    objects.key()
                 )));
             }
             _ => return Ok(source),
@@ -88,7 +138,7 @@ pub(in super::super) fn state_before_deletion(
 }
 
 /// The snapshot's newest state with an active namespace. If there is none, [`phase`] rejects the result.
-fn state_in_snapshot(mut source: Source, namespace: &Namespace, key: &Prefix<'_>) -> Result<Source, Exit> {
+fn state_in_snapshot(mut source: Source, objects: &Objects, key: &Prefix<'_>) -> Result<Source, Exit> {
     let view = source.view.as_ref().expect("a snapshot has a view");
     let (mut is_active, mut revision) = (false, source.revision);
     let mut records = view.export_records().map_err(Exit::error)?;
@@ -106,7 +156,7 @@ fn state_in_snapshot(mut source: Source, namespace: &Namespace, key: &Prefix<'_>
     if revision < view.compact_revision() {
         return Err(rejected(format_args!(
             "the snapshot's history begins after the deletion of namespace {}",
-            namespace.name
+            objects.name()
         )));
     }
     source.revision = revision;
@@ -114,11 +164,11 @@ fn state_in_snapshot(mut source: Source, namespace: &Namespace, key: &Prefix<'_>
 }
 
 /// A revision of the last deletion.
-fn search(invocation: &Invocation<'_>, namespace: &Namespace, key: &Prefix<'_>) -> Result<i64, Exit> {
-    let (name, current) = (&namespace.name, Registry::current(key, &namespace.root)?);
-    let (mut search, object) = (Search::default(), current.get_key(&key.key)?);
-    let compacted = replay(key, 0, current.revision, |event| search.add(event))?;
-    match (search.found, object) {
+fn search(invocation: &Invocation<'_>, objects: &Objects, key: &Prefix<'_>) -> Result<i64, Exit> {
+    let (name, current) = (objects.name(), Registry::current(key, &objects.root)?);
+    let (mut tracker, object) = (Tracker::default(), current.get_key(&key.key)?);
+    let compacted = replay(key, 0, current.revision, |event| tracker.add(event))?;
+    match (tracker.found, object) {
         (Some(revision), _) => return Ok(revision),
         (None, Some(object)) if object.is_terminating() => return Ok(object.kv.mod_revision),
         (None, Some(_)) if !invocation.flags.is_changed("backup-url") => {
@@ -137,10 +187,10 @@ fn search(invocation: &Invocation<'_>, namespace: &Namespace, key: &Prefix<'_>) 
         while until > 1 {
             let after = until.saturating_sub(length).max(0);
             let gaps = log.read(after, until, &mut |events, _| {
-                events.iter().filter(|event| key.covers(event)).for_each(|event| search.add(event));
+                events.iter().filter(|event| key.covers(event)).for_each(|event| tracker.add(event));
             });
             // The last deletion may be in a gap, and an earlier one must not be taken for it.
-            match (gaps.map_err(Exit::error)?.last(), search.found) {
+            match (gaps.map_err(Exit::error)?.last(), tracker.found) {
                 (Some(gap), found) if found < Some(*gap.end()) => {
                     let (first, last) = (gap.start(), gap.end());
                     advice = format!(
@@ -175,23 +225,28 @@ fn replay(key: &Prefix<'_>, mut after: i64, until: i64, mut each: impl FnMut(&Ev
 
 /// Fails unless the Namespace was active in the earlier state, and can be written now.
 pub(super) fn phase(
-    namespace: &Namespace,
+    objects: &Objects,
     key: &Prefix<'_>,
     earlier: &Registry<'_>,
     current: &Registry<'_>,
     as_of: i64,
 ) -> Result<Phase, Exit> {
-    let (name, revision) = (&namespace.name, earlier.revision);
+    let (name, revision) = (objects.name(), earlier.revision);
     let reject = |why: &str| Err(rejected(format_args!("namespace {name} {why}")));
     let Some(then) = earlier.get_key(&key.key)? else {
         return reject(&format!("did not exist at revision {revision}"));
     };
+    if then.metadata.is_none() && objects.deletion.is_some() {
+        return reject(
+            "is encrypted, so it is unknown when its deletion began: use --namespace with --to-revision",
+        );
+    }
     if then.is_terminating() {
         return reject(&format!("was already being deleted at revision {revision}: choose an earlier state"));
     }
     let phase = match current.get_key(&key.key)? {
         None => Phase::Deleted,
-        Some(now) if now.is_terminating() && namespace.are_controllers_stopped => {
+        Some(now) if now.is_terminating() && objects.are_controllers_stopped => {
             Phase::Terminating(now.kv.mod_revision)
         }
         Some(now) if now.is_terminating() => {

@@ -8,6 +8,8 @@ const ENCRYPTED: &[u8] = b"k8s:enc:";
 pub(super) struct Object {
     /// As kubectl names it: `pods`, `widgets.example.com`.
     pub(super) resource: String,
+    /// Of the resource's keys: `pods`, `example.com/widgets`.
+    pub(super) path: String,
     /// Empty for a cluster-scoped object.
     pub(super) namespace: String,
     pub(super) name: String,
@@ -42,6 +44,11 @@ impl Object {
         format!("{}/{}", self.resource, self.name)
     }
 
+    /// Such as `shop/web-0`.
+    pub(super) fn full_name(&self) -> String {
+        format!("{}/{}", self.namespace, self.name).trim_start_matches('/').to_owned()
+    }
+
     pub(super) fn uid(&self) -> Option<&str> {
         self.metadata.as_ref().map(|metadata| metadata.uid.as_str())
     }
@@ -52,6 +59,10 @@ impl Object {
 
     pub(super) fn is_terminating(&self) -> bool {
         self.metadata.as_ref().is_some_and(|metadata| metadata.is_terminating)
+    }
+
+    pub(super) fn has_uid_of(&self, value: &[u8]) -> bool {
+        Metadata::of(value).is_some_and(|other| self.uid() == Some(&other.uid))
     }
 
     /// Whether `value` is a version of this object that is not being deleted.
@@ -120,5 +131,5 @@ pub(super) fn items(field: &Value) -> &[Value] {
 }
 
 fn decode(value: &[u8]) -> Value {
-    kubernetes::decode(value).map(|object| object.tree().clone()).unwrap_or_default()
+    kubernetes::decode(value).map(kubernetes::Object::into_tree).unwrap_or_default()
 }

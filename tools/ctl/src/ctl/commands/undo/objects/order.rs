@@ -1,14 +1,18 @@
-//! Gives each object a stage after those of its owners, and leaves out the objects whose owners do not come back.
+//! Gives each object a stage, and leaves out the objects whose owners do not come back.
 //!
 //! Stage numbers are sparse. Only those that occur cost a pause.
 
 use std::collections::HashMap;
 
+use super::checks::DEFINITIONS;
 use super::object::{Object, Owner, text};
 use super::plan::{Action, Item};
 use super::registry::{Registry, Resource};
 use crate::cli::exit::Exit;
 
+/// Outside a deleted namespace: the stages that follow all owners, and the end of all stages.
+const AFTER_OWNERS: u64 = 1 << 19;
+const OUTSIDE_END: u64 = 1 << 20;
 /// Longer than any chain of owners.
 const STEP: u64 = 1 << 24;
 // The owners of an encrypted object are unknown, so it follows the resources that usually own its resource.
@@ -18,9 +22,16 @@ const AFTER_PODS: u64 = PODS + STEP;
 /// Only the Namespace has this stage. The objects that it owns have later ones.
 pub(super) const NAMESPACE: u64 = AFTER_PODS + 2 * STEP;
 
-/// The Namespace is the first item.
-pub(super) fn assign_stages(items: &mut [Item], current: &Registry<'_>) -> Result<(), Exit> {
+/// With `has_namespace`, the first item is the deleted Namespace.
+pub(super) fn assign_stages(
+    items: &mut [Item],
+    has_namespace: bool,
+    current: &Registry<'_>,
+) -> Result<(), Exit> {
     assign_earliest_stages(items);
+    if has_namespace {
+        items[0].stage = NAMESPACE;
+    }
     let owners = find_owners(items, current)?;
     let mut dependents = vec![Vec::new(); items.len()];
     for (at, owners) in owners.iter().enumerate() {
@@ -29,7 +40,9 @@ pub(super) fn assign_stages(items: &mut [Item], current: &Registry<'_>) -> Resul
     // The objects in a cycle of owners never become ready, and keep their earliest stages.
     let mut waiting: Vec<usize> = owners.iter().map(|owners| owners.planned.len()).collect();
     let mut ready: Vec<usize> = (0..items.len()).filter(|&at| waiting[at] == 0).collect();
+    let mut owners_first = Vec::new();
     while let Some(at) = ready.pop() {
+        owners_first.push(at);
         let planned = owners[at].planned.iter().map(|&owner| &items[owner]);
         let after = planned.clone().filter(|owner| owner.is_restored()).map(|owner| owner.stage + 1).max();
         if let Some(stage) = after {
@@ -52,7 +65,54 @@ pub(super) fn assign_stages(items: &mut [Item], current: &Registry<'_>) -> Resul
             }
         }
     }
+    put_dependents_first(items, &owners, &owners_first);
     Ok(())
+}
+
+/// Reverses the order outside a deleted namespace, and moves those objects before the ones in it.
+fn put_dependents_first(items: &mut [Item], owners: &[Owners], owners_first: &[usize]) {
+    for item in items.iter_mut().filter(|item| item.stage < NAMESPACE) {
+        item.stage =
+            if item.is_in_deleted_namespace { item.stage + OUTSIDE_END } else { stage_outside(&item.object) };
+    }
+    for &at in owners_first.iter().rev() {
+        for &owner in &owners[at].planned {
+            if items[at].stage >= AFTER_OWNERS || !items[at].is_restored() || !items[owner].is_restored() {
+                continue;
+            }
+            // The controller would delete a slice that does not name its Service as the owner.
+            if items[at].object.resource == "endpointslices" && items[at].is_written() {
+                items[at].leave_out(Action::Recreated, "Kubernetes creates another one for its Service");
+                continue;
+            }
+            items[at].is_written_without_owners = !items[at].object.owners().is_empty();
+            if items[owner].object.path != DEFINITIONS {
+                items[owner].stage = items[owner].stage.max(items[at].stage + 1);
+            }
+        }
+    }
+}
+
+fn stage_outside(object: &Object) -> u64 {
+    match (object.path.as_str(), &object.metadata) {
+        (DEFINITIONS | "persistentvolumes" | "minions", _) => 0,
+        ("secrets", _) => 2,
+        ("pods", Some(_)) => 3,
+        // The API server deletes the address of a missing Service.
+        ("ipaddresses", _) => AFTER_OWNERS + 8,
+        // Requests fail while the server behind one of these is missing.
+        (
+            "validatingwebhookconfigurations"
+            | "mutatingwebhookconfigurations"
+            | "apiregistration.k8s.io/apiservices",
+            _,
+        ) => AFTER_OWNERS + 8,
+        // Their owner references cannot be removed.
+        ("pods" | "replicasets" | "controllerrevisions" | "jobs" | "endpointslices", None) => {
+            AFTER_OWNERS + (earliest_stage(object) - ENCRYPTED_WORKLOADS) / STEP
+        }
+        _ => 1,
+    }
 }
 
 fn assign_earliest_stages(items: &mut [Item]) {
@@ -66,7 +126,6 @@ fn assign_earliest_stages(items: &mut [Item]) {
         let next = (stages.len() as u64 + 1) * STEP;
         item.stage = *stages.entry(item.object.resource.clone()).or_insert(next);
     }
-    items[0].stage = NAMESPACE;
 }
 
 fn earliest_stage(object: &Object) -> u64 {
@@ -113,7 +172,7 @@ fn find_owners(items: &[Item], current: &Registry<'_>) -> Result<Vec<Owners>, Ex
         by_name.get(name)?.iter().copied().find(|&at| is_meant(&items[at].object))
     };
     let (resources, mut others, mut all) = (current.resources()?, HashMap::new(), Vec::new());
-    for Item { object, .. } in items {
+    for item @ Item { object, .. } in items {
         let mut owners = Owners::default();
         for owner in object.owners() {
             if let Some(at) = find(&owner.name, &|object| owner.refers_to(object)) {
@@ -122,16 +181,21 @@ fn find_owners(items: &[Item], current: &Registry<'_>) -> Result<Vec<Owners>, Ex
             }
             let exists = match others.get(&owner.uid) {
                 Some(exists) => *exists,
-                None => may_exist(owner, &resources, current)?,
+                None => may_exist(owner, item, &resources, current)?,
             };
             others.insert(&owner.uid, exists);
             owners.has_other |= exists;
         }
         // These belong to a Service without an owner reference.
-        let service = |name: &str| find(name, &|object| object.resource == "services");
+        let service = |namespace: &str, name: &str| {
+            find(name, &|other| other.resource == "services" && other.namespace == namespace)
+        };
         owners.planned.extend(match object.resource.as_str() {
-            "ipaddresses" => service(text(&object.fields()["spec"]["parentRef"]["name"])),
-            "endpoints" => service(&object.name),
+            "ipaddresses" => {
+                let parent = &object.fields()["spec"]["parentRef"];
+                service(text(&parent["namespace"]), text(&parent["name"]))
+            }
+            "endpoints" => service(&object.namespace, &object.name),
             _ => None,
         });
         all.push(owners);
@@ -139,13 +203,20 @@ fn find_owners(items: &[Item], current: &Registry<'_>) -> Result<Vec<Owners>, Ex
     Ok(all)
 }
 
-/// Whether the garbage collector may keep the dependents of an owner that was not in the namespace.
-fn may_exist(owner: &Owner, resources: &[Resource], current: &Registry<'_>) -> Result<bool, Exit> {
+/// Whether the garbage collector may keep the dependents of an owner that is not in the plan.
+fn may_exist(
+    owner: &Owner,
+    dependent: &Item,
+    resources: &[Resource],
+    current: &Registry<'_>,
+) -> Result<bool, Exit> {
     let (group, version) = owner.group_and_version();
     for Resource { path, is_namespaced } in resources {
-        if !is_namespaced
-            && path.split_once('/').is_none_or(|(other, _)| other == group)
-            && let Some(object) = current.get(&format!("{path}/{}", owner.name))?
+        let namespace =
+            if *is_namespaced { format!("{}/", dependent.object.namespace) } else { String::new() };
+        if !(*is_namespaced && dependent.is_in_deleted_namespace)
+            && path.split_once('/').is_none_or(|(other, _)| other == group || other == "services")
+            && let Some(object) = current.get(&format!("{path}/{namespace}{}", owner.name))?
             && owner.refers_to(&object)
         {
             return Ok(!object.is_terminating());

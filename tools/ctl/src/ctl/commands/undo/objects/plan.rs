@@ -1,17 +1,20 @@
-//! Collects the objects that went with a namespace, and decides what happens to each.
+//! Collects the objects that went with a namespace or a deletion, and decides what happens to each.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use api::mvccpb::KeyValue;
 use bytes::Bytes;
+use kubernetes::{Deletion, ObjectKey};
 
 use super::super::plan::is_alive;
 use super::super::scope::Exclusion;
-use super::deletion::Phase;
+use super::namespace::Phase;
 use super::object::{Object, text};
 use super::registry::{Registry, Resource};
-use super::{Namespace, checks, order, rejected};
+use super::volumes::{self, CLAIMS, Needed, VOLUMES};
+use super::{Objects, allocations, checks, order, rejected};
 use crate::cli::exit::Exit;
+use crate::cli::output::{note, printable};
 
 /// What happens to an object.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,6 +27,8 @@ pub(super) enum Action {
     Excluded,
     /// It would be gone by now without the deletion too.
     Obsolete,
+    /// A controller creates another object in its place.
+    Recreated,
     /// It cannot be brought back.
     Lost,
 }
@@ -36,6 +41,10 @@ pub(super) struct Item {
     pub(super) reason: String,
     /// Lower stages are written first.
     pub(super) stage: u64,
+    /// It is in the namespace that this undo restores, or is the address of a Service there.
+    pub(super) is_in_deleted_namespace: bool,
+    /// It is written before its owners, and gets its owner references after them.
+    pub(super) is_written_without_owners: bool,
 }
 
 pub(super) struct Plan {
@@ -44,18 +53,36 @@ pub(super) struct Plan {
     pub(super) items: Vec<Item>,
     /// The node ports of the restored Services.
     pub(super) node_ports: BTreeSet<u64>,
-    /// Where the namespace has objects, such as `pods/shop`.
-    paths: Vec<String>,
+    /// The volumes that are not lost so far.
+    pub(super) volumes: Vec<Needed>,
+    /// Where the namespaced objects are, such as `pods/shop`.
+    paths: BTreeSet<String>,
 }
 
 impl Item {
     pub(super) fn new(object: Object) -> Item {
-        Item { object, action: Action::Create, reason: String::new(), stage: 0 }
+        Item {
+            object,
+            action: Action::Create,
+            reason: String::new(),
+            stage: 0,
+            is_in_deleted_namespace: false,
+            is_written_without_owners: false,
+        }
     }
 
     /// Whether the object is to exist after the undo.
     pub(super) fn is_restored(&self) -> bool {
         self.action <= Action::Present
+    }
+
+    pub(super) fn is_written(&self) -> bool {
+        self.action < Action::Present
+    }
+
+    /// Whether its deletion is canceled by an update. If it were removed even briefly, its storage could be reclaimed.
+    pub(super) fn is_storage(&self) -> bool {
+        matches!(&self.object.resource[..], CLAIMS | VOLUMES)
     }
 
     /// The first reason counts.
@@ -68,53 +95,61 @@ impl Item {
 
     /// Whether anything else under its key can only be a remainder of the deletion.
     pub(super) fn may_replace(&self) -> bool {
-        self.stage < order::NAMESPACE && !self.object.namespace.is_empty()
+        self.is_in_deleted_namespace && self.stage < order::NAMESPACE && !self.object.namespace.is_empty()
     }
 }
 
 impl Plan {
     pub(super) fn make(
-        namespace: &Namespace,
+        objects: &Objects,
         phase: Phase,
         earlier: &Registry<'_>,
         current: &Registry<'_>,
         exclusions: &[Exclusion],
     ) -> Result<Plan, Exit> {
-        let own = earlier.get_key(namespace.key().as_bytes())?.map(Item::new);
-        let mut plan =
-            Plan { phase, items: Vec::from_iter(own), node_ports: BTreeSet::new(), paths: Vec::new() };
-        let (namespaced, cluster_scoped): (Vec<_>, Vec<_>) =
-            earlier.resources()?.into_iter().partition(|resource| resource.is_namespaced);
-        plan.add_owned(&cluster_scoped, earlier, current)?;
-        earlier.for_each("ipaddresses", |address| {
-            if text(&address.fields()["spec"]["parentRef"]["namespace"]) == namespace.name {
-                plan.items.push(Item::new(address));
-            }
-        })?;
-        let mut spans = Vec::new();
-        for resource in &namespaced {
-            let (path, first) = (format!("{}/{}", resource.path, namespace.name), plan.items.len());
-            earlier.for_each(&path, |object| plan.items.push(Item::new(object)))?;
-            if plan.items.len() > first {
-                plan.paths.push(path);
-                spans.push((resource, first..plan.items.len()));
-            }
+        let mut plan = Plan {
+            phase,
+            items: Vec::new(),
+            node_ports: BTreeSet::new(),
+            volumes: Vec::new(),
+            paths: BTreeSet::new(),
+        };
+        if objects.namespace.is_some() {
+            plan.add_namespace(objects, earlier, current)?;
+        }
+        if let Some(deletion) = &objects.deletion {
+            plan.add_deleted(objects, deletion, earlier)?;
+        }
+        plan.items[usize::from(objects.namespace.is_some())..]
+            .sort_by(|a, b| a.object.kv.key.cmp(&b.object.kv.key));
+        for Item { object, is_in_deleted_namespace, .. } in &mut plan.items {
+            *is_in_deleted_namespace |= objects.namespace.as_ref() == Some(&object.namespace);
+            plan.paths.extend(
+                (!object.namespace.is_empty()).then(|| format!("{}/{}", object.path, object.namespace)),
+            );
         }
         plan.exclude(exclusions)?;
         plan.skip_obsolete(current)?;
+        checks::namespaces(&mut plan.items, earlier, current)?;
+        let found = plan.read(current)?;
+        plan.compare_outside(objects, &found)?;
         checks::definitions(&mut plan.items, earlier, current)?;
         checks::nodes(&mut plan.items, earlier, current)?;
-        checks::addresses(&mut plan.items, current)?;
-        order::assign_stages(&mut plan.items, current)?;
-        checks::ownership(namespace, &plan.items)?;
-        for (resource, span) in spans.into_iter().filter(|_| !namespace.trusts_encryption_keys) {
-            checks::encryption_keys(&plan.items[span], resource, earlier.revision, current)?;
+        allocations::release_devices(&mut plan.items);
+        allocations::check(&mut plan.items, earlier.revision, current)?;
+        order::assign_stages(&mut plan.items, objects.namespace.is_some(), current)?;
+        checks::ownership(objects, &plan.items)?;
+        for same in plan.items.chunk_by(|one, next| one.object.path == next.object.path) {
+            if !objects.trusts_encryption_keys && same.iter().any(Item::is_written) {
+                checks::encryption_keys(same, earlier.revision, current)?;
+            }
         }
-        checks::volumes(&mut plan.items, earlier, current)?;
+        volumes::collect(&mut plan, earlier, current)?;
+        volumes::check(&mut plan, current)?;
         let services =
             plan.items.iter().filter(|item| item.is_restored() && item.object.resource == "services");
-        plan.node_ports = services.flat_map(|item| checks::node_ports(&item.object.fields())).collect();
-        plan.compare(current)?;
+        plan.node_ports = services.flat_map(|item| allocations::node_ports(&item.object.fields())).collect();
+        plan.compare_rest(&found);
         plan.items.sort_by(|a, b| (a.stage, &a.object.kv.key).cmp(&(b.stage, &b.object.kv.key)));
         Ok(plan)
     }
@@ -132,6 +167,76 @@ impl Plan {
             found.extend(current.get_key(&item.object.kv.key)?.map(|now| (now.kv.key.clone(), now.kv)));
         }
         Ok(found)
+    }
+
+    /// The Namespace becomes the first item.
+    fn add_namespace(
+        &mut self,
+        objects: &Objects,
+        earlier: &Registry<'_>,
+        current: &Registry<'_>,
+    ) -> Result<(), Exit> {
+        self.items.extend(earlier.get_key(objects.key().as_bytes())?.map(Item::new));
+        let (namespaced, cluster_scoped): (Vec<_>, Vec<_>) =
+            earlier.resources()?.into_iter().partition(|resource| resource.is_namespaced);
+        self.add_owned(&cluster_scoped, earlier, current)?;
+        earlier.for_each("ipaddresses", |address| {
+            if text(&address.fields()["spec"]["parentRef"]["namespace"]) == objects.name() {
+                self.items.push(Item { is_in_deleted_namespace: true, ..Item::new(address) });
+            }
+        })?;
+        for resource in &namespaced {
+            let path = format!("{}/{}", resource.path, objects.name());
+            earlier.for_each(&path, |object| self.items.push(Item::new(object)))?;
+        }
+        Ok(())
+    }
+
+    /// Adds the objects that were there when the deletion began, or were written before it reached them.
+    fn add_deleted(
+        &mut self,
+        objects: &Objects,
+        deletion: &Deletion,
+        earlier: &Registry<'_>,
+    ) -> Result<(), Exit> {
+        let mut known: HashMap<Bytes, usize> =
+            self.items.iter().map(|item| item.object.kv.key.clone()).zip(0..).collect();
+        // The newest record of each release that Helm has uninstalled.
+        let mut records = BTreeMap::new();
+        for deleted in &deletion.objects {
+            let key = Bytes::copy_from_slice(&deleted.key);
+            let object = match deleted.value.clone() {
+                Some(value) => {
+                    earlier.object(KeyValue { key: key.clone(), value: value.into(), ..KeyValue::default() })
+                }
+                None if known.contains_key(&key) => None,
+                None => earlier.get_key(&key)?,
+            };
+            match (object, known.get(&key).copied()) {
+                (Some(object), Some(at)) => self.items[at].object = object,
+                (Some(object), None) => {
+                    known.insert(key.clone(), self.items.len());
+                    self.items.push(Item::new(object));
+                }
+                (None, _) => {}
+            }
+            if let Some(parts) = ObjectKey::parse(objects.root.as_bytes(), &key)
+                && let (Some((name, version)), Some(&at)) = (parts.helm_release(), known.get(&key))
+            {
+                let newest = records.entry(format!("{}/{name}", parts.namespace)).or_insert((version, at));
+                *newest = (version, at).max(*newest);
+            }
+        }
+        for release in &deletion.releases {
+            match records.get(release) {
+                Some(&(_, at)) => before_uninstall(&mut self.items[at].object, earlier),
+                None => note(&format!(
+                    "the records of Helm release {} are not restored: check `helm history`",
+                    printable(release)
+                )),
+            }
+        }
+        Ok(())
     }
 
     /// Adds the cluster-scoped objects that the garbage collector has deleted because the Namespace owned them.
@@ -181,7 +286,7 @@ impl Plan {
                 let resources: BTreeSet<&str> =
                     self.items.iter().map(|item| &*item.object.resource).collect();
                 return Err(rejected(format_args!(
-                    "--exclude {} matches no object. The namespace had {}",
+                    "--exclude {} matches no object. The deletion had {}",
                     exclusion.0,
                     Vec::from_iter(resources).join(", ")
                 )));
@@ -204,13 +309,34 @@ impl Plan {
         Ok(())
     }
 
-    fn compare(&mut self, current: &Registry<'_>) -> Result<(), Exit> {
-        let found = self.read(current)?;
+    /// Finds the objects that are present. Outside a deleted namespace, another object under the key is not replaced.
+    fn compare_outside(&mut self, objects: &Objects, found: &HashMap<Bytes, KeyValue>) -> Result<(), Exit> {
         for item in self.items.iter_mut().filter(|item| item.is_restored()) {
+            let Some(now) = found.get(&item.object.kv.key) else { continue };
+            if item.object.is_present_as(&now.value) {
+                item.action = Action::Present;
+            } else if item.is_in_deleted_namespace || item.object.resource == "namespaces" {
+                // See `compare_rest`.
+            } else if !item.object.has_uid_of(&now.value) {
+                item.leave_out(Action::Lost, "another object has its name now");
+            } else if item.is_storage() || objects.are_controllers_stopped {
+                item.action = Action::Replace;
+            } else {
+                return Err(rejected(format_args!(
+                    "{} is still being deleted. Wait until it is gone. If a finalizer blocks it, stop the controller of \
+                     that finalizer and every kube-controller-manager, and add --controllers-stopped",
+                    item.object.label()
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    fn compare_rest(&mut self, found: &HashMap<Bytes, KeyValue>) {
+        for item in self.items.iter_mut().filter(|item| item.action == Action::Create) {
             match found.get(&item.object.kv.key) {
-                Some(now) if item.object.is_present_as(&now.value) => item.action = Action::Present,
                 _ if self.phase == Phase::Restored && item.stage < order::NAMESPACE => {
-                    item.leave_out(Action::Obsolete, "it has changed since the namespace was restored");
+                    item.leave_out(Action::Obsolete, "it has changed since it was restored");
                 }
                 Some(_) if item.may_replace() || item.stage == order::NAMESPACE => {
                     item.action = Action::Replace
@@ -219,6 +345,23 @@ impl Plan {
                 None => {}
             }
         }
-        Ok(())
+    }
+}
+
+/// Before it deletes anything, `helm uninstall` marks the release's record. That is the record's third write.
+fn before_uninstall(record: &mut Object, earlier: &Registry<'_>) {
+    let is_marked = match record.metadata {
+        Some(_) => record.fields()["metadata"]["labels"]["status"] == "uninstalling",
+        None => record.kv.version > 2,
+    };
+    if is_marked {
+        let revision = if record.kv.mod_revision > 0 { record.kv.mod_revision - 1 } else { earlier.revision };
+        match earlier.at(revision).get_key(&record.kv.key) {
+            Ok(Some(before)) => *record = before,
+            _ => note(&format!(
+                "{} still says \"uninstalling\": run `helm rollback` afterwards",
+                printable(record.label())
+            )),
+        }
     }
 }

@@ -5,14 +5,13 @@
 //! /registry/services/specs/shop/web
 //! /registry/example.com/widgets/shop/blue     /registry/example.com/tenants/shop
 //! ```
-//!
-//! A group always has a dot, and a name never has a slash. So a key tells its resource, and whether it has a namespace.
 
 use std::collections::HashSet;
 
 use api::mvccpb::KeyValue;
 use bytes::Bytes;
 use engine::View;
+use kubernetes::ObjectKey;
 
 use super::super::pages::Pages;
 use super::super::source::Source;
@@ -47,12 +46,17 @@ impl<'a> Registry<'a> {
         Ok(Registry { session: key.session, root, view: None, revision: key.header()?.revision })
     }
 
+    /// The same keys at an earlier revision.
+    pub(super) fn at(&self, revision: i64) -> Registry<'a> {
+        Registry { revision: revision.min(self.revision), ..*self }
+    }
+
     /// Reads a few keys of each resource, however many it has.
     pub(super) fn resources(&self) -> Result<Vec<Resource>, Exit> {
         let (mut rest, mut resources) = (self.range("", Extent::Prefix), Vec::new());
         while let Some(kv) = self.pages(&rest).without_values().next()? {
-            rest.key = match self.split(&kv.key) {
-                Some((path, namespace, _)) => {
+            rest.key = match ObjectKey::parse(self.root.as_bytes(), &kv.key) {
+                Some(ObjectKey { path, namespace, .. }) => {
                     resources.push(Resource { path: path.to_owned(), is_namespaced: !namespace.is_empty() });
                     prefix_end(format!("{}{path}/", self.root).as_bytes())
                 }
@@ -102,29 +106,17 @@ impl<'a> Registry<'a> {
         Pages::new(range, self.view, self.revision)
     }
 
-    fn object(&self, kv: KeyValue) -> Option<Object> {
-        let (path, namespace, name) = self.split(&kv.key)?;
-        let resource = match (path, path.split_once('/')) {
-            ("services/specs", _) => "services".to_owned(),
-            ("services/endpoints", _) => "endpoints".to_owned(),
-            ("controllers", _) => "replicationcontrollers".to_owned(),
-            ("ingress", _) => "ingresses".to_owned(),
-            ("minions", _) => "nodes".to_owned(),
-            (_, Some((group, plural))) => format!("{plural}.{group}"),
-            (_, None) => path.to_owned(),
-        };
-        let (namespace, name) = (namespace.to_owned(), name.to_owned());
-        Some(Object { resource, namespace, name, metadata: Metadata::of(&kv.value), kv })
-    }
-
-    /// The resource's path, the namespace and the name. `None` if this is not the key of an object.
-    fn split<'k>(&self, key: &'k [u8]) -> Option<(&'k str, &'k str, &'k str)> {
-        let key = str::from_utf8(key).ok()?.strip_prefix(self.root)?;
-        let (first, mut rest) = key.split_once('/')?;
-        if first == "services" || first.contains('.') {
-            rest = rest.split_once('/')?.1;
-        }
-        let (namespace, name) = rest.split_once('/').unwrap_or(("", rest));
-        Some((&key[..key.len() - rest.len() - 1], namespace, name))
+    /// `None` if this is not the key of an object.
+    pub(super) fn object(&self, kv: KeyValue) -> Option<Object> {
+        let key = ObjectKey::parse(self.root.as_bytes(), &kv.key)?;
+        let [path, namespace, name] = [key.path, key.namespace, key.name].map(str::to_owned);
+        Some(Object {
+            resource: key.resource(),
+            path,
+            namespace,
+            name,
+            metadata: Metadata::of(&kv.value),
+            kv,
+        })
     }
 }

@@ -1,4 +1,4 @@
-//! Prints a namespace's plan and its result, as text or as one JSON object per line.
+//! Prints a plan for objects and its result, as text or as one JSON object per line.
 
 use std::collections::BTreeMap;
 
@@ -8,27 +8,28 @@ use serde_json::{Value, json};
 
 use super::super::report::{Report, lines};
 use super::super::source::Source;
-use super::Namespace;
+use super::Objects;
 use super::plan::{Action, Item, Plan};
 use crate::cli::exit::{Code, Exit};
 use crate::cli::output::printable;
 
 /// In the order of [`Action`].
-const NAMES: [&str; 6] = ["create", "replace", "present", "excluded", "obsolete", "lost"];
+const NAMES: [&str; 7] = ["create", "replace", "present", "excluded", "obsolete", "recreated", "lost"];
 
 type Counts = [u64; NAMES.len()];
 
+/// The result is that of a run without `--yes`.
 pub(super) fn planned(
     report: &mut Report,
-    namespace: &Namespace,
+    objects: &Objects,
     plan: &Plan,
     source: &Source,
     as_of: i64,
     command: &str,
-) {
+) -> Result<(), Exit> {
     let (mut resources, mut unreadable) = (BTreeMap::new(), 0);
     for item in &plan.items {
-        let is_written = item.action < Action::Present;
+        let is_written = item.is_written();
         if is_written {
             *resources.entry(&item.object.resource).or_insert(0_u64) += 1;
             unreadable += u64::from(item.object.metadata.is_none());
@@ -38,10 +39,11 @@ pub(super) fn planned(
             changed(report, item);
         }
     }
-    let (name, counts, Source { revision, origin, .. }) = (&namespace.name, count(plan), source);
+    let (title, counts, Source { revision, origin, .. }) = (objects.title(), count(plan), source);
     if report.is_json {
         let plan = json!({
-            "namespace": name,
+            "namespace": objects.namespace,
+            "deletion": objects.deletion.as_ref().map(|deletion| deletion.id.to_string()),
             "to_revision": revision,
             "as_of": as_of,
             "source": origin.to_string(),
@@ -50,33 +52,37 @@ pub(super) fn planned(
             "unreadable": unreadable,
             "command": command,
         });
-        return report.print(&format!("{}\n", json!({ "plan": plan })));
+        report.print(&format!("{}\n", json!({ "plan": plan })));
+        return exit(counts);
     }
-    let mut out = format!(
-        "Plan as of revision {as_of}, to return namespace {name} to revision {revision} from {origin}:\n"
-    );
+    let mut out =
+        format!("Plan as of revision {as_of}, to return {title} to revision {revision} from {origin}:\n");
     for (resource, count) in &resources {
         out += &lines(&[(*count, &printable(resource))]);
     }
     out += &lines(&[
         (counts[Action::Replace as usize], "of these: replace what the deletion has left"),
-        (unreadable, "of these: encrypted or not decodable, so restored without checks of their fields"),
+        (
+            unreadable,
+            "of these: encrypted or not decodable, so their owners, finalizers, addresses and volumes are not checked",
+        ),
     ]);
     out += &unwritten(counts);
     out += &report.next_step(resources.values().sum(), command);
     report.print(&out);
+    exit(counts)
 }
 
-/// Lists an object if it is lost, or if all are listed.
+/// Lists an object if it does not come back, or if all are listed.
 pub(super) fn changed(report: &mut Report, Item { object, action, reason, .. }: &Item) {
     let (name, reason) = (NAMES[*action as usize], Some(reason).filter(|reason| !reason.is_empty()));
     if report.is_json {
         let key = STANDARD.encode(&object.kv.key);
         report.print(&format!(
             "{}\n",
-            json!({ "action": name, "key": key, "object": object.label(), "reason": reason })
+            json!({ "action": name, "key": key, "object": object.label(), "namespace": object.namespace, "reason": reason })
         ));
-    } else if report.lists_all || *action == Action::Lost {
+    } else if report.lists_all || *action >= Action::Recreated {
         let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
         report.print(&format!("{name:<9} {}\n", printable(object.label() + &reason)));
     }
@@ -84,7 +90,7 @@ pub(super) fn changed(report: &mut Report, Item { object, action, reason, .. }: 
 
 pub(super) fn applied(
     report: &mut Report,
-    namespace: &Namespace,
+    objects: &Objects,
     plan: &Plan,
     as_of: i64,
     revision: i64,
@@ -94,14 +100,18 @@ pub(super) fn applied(
         format!("{}\n", json!({ "result": { "revision": revision, "as_of": as_of, "keys": named(counts) } }))
     } else {
         let written = lines(&[(create, "created"), (replace, "replaced")]);
-        let (name, except) =
-            (&namespace.name, if lost > 0 { ", except for what is listed as lost" } else { "" });
+        let except = if lost > 0 { ", except for what is listed as lost" } else { "" };
         format!(
-            "Done:\n{written}{}At revision {revision} namespace {name} is back{except}.\n",
-            unwritten(counts)
+            "Done:\n{written}{}At revision {revision} {} is back{except}.\n",
+            unwritten(counts),
+            objects.title()
         )
     };
     report.print(&out);
+    exit(counts)
+}
+
+fn exit([.., lost]: Counts) -> Result<(), Exit> {
     if lost == 0 { Ok(()) } else { Err(Exit::silent(Code::Incomplete)) }
 }
 
@@ -111,11 +121,12 @@ fn count(plan: &Plan) -> Counts {
     counts
 }
 
-fn unwritten([.., present, excluded, obsolete, lost]: Counts) -> String {
+fn unwritten([.., present, excluded, obsolete, recreated, lost]: Counts) -> String {
     lines(&[
         (present, "present already"),
         (excluded, "excluded"),
-        (obsolete, "obsolete: expired, or deleted apart from the namespace"),
+        (obsolete, "obsolete: expired, or deleted for another reason"),
+        (recreated, "recreated by their controllers as new objects, as listed above"),
         (lost, "lost: cannot be brought back, as listed above"),
     ])
 }

@@ -1,4 +1,4 @@
-//! Writes a namespace's plan stage by stage, with one guarded txn for each object.
+//! Writes a plan stage by stage, with one guarded txn for each object.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,16 +6,18 @@ use std::time::Duration;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::response_op::Response;
 use api::mvccpb::KeyValue;
+use bytes::Bytes;
 
 use super::super::apply::{LEASE_NOT_FOUND, guarded, has_revision, is_too_large, send, send_all};
 use super::super::plan::Step;
 use super::super::report::Report;
-use super::deletion::Phase;
+use super::namespace::Phase;
+use super::object::Metadata;
 use super::plan::{Action, Item, Plan};
 use super::registry::Registry;
-use super::{Namespace, node_ports, order, rejected, report};
+use super::{Objects, node_ports, order, rejected, report, volumes};
 use crate::cli::exit::Exit;
-use crate::cli::output::note;
+use crate::cli::output::{note, printable};
 use crate::ctl::commands::history::Prefix;
 use crate::ctl::concurrent::{MAX_CALLS, MAX_CALLS_BYTES};
 
@@ -26,7 +28,7 @@ const MAX_ATTEMPTS: usize = 10;
 const LEADER_LEASE: &str = "leases/kube-system/kube-controller-manager";
 
 struct Writer<'a> {
-    namespace: &'a Namespace,
+    objects: &'a Objects,
     /// The Namespace's key.
     key: &'a Prefix<'a>,
     report: &'a mut Report,
@@ -34,13 +36,13 @@ struct Writer<'a> {
 
 /// Updates the plan's actions to what has happened. Returns the revision at which that was checked.
 pub(super) fn restore(
-    namespace: &Namespace,
+    objects: &Objects,
     key: &Prefix<'_>,
     plan: &mut Plan,
     report: &mut Report,
 ) -> Result<i64, Exit> {
-    let mut writer = Writer { namespace, key, report };
-    if namespace.are_controllers_stopped {
+    let mut writer = Writer { objects, key, report };
+    if objects.are_controllers_stopped {
         writer.check_controllers_stopped()?;
     }
     if let Phase::Terminating(guard) = plan.phase {
@@ -55,16 +57,21 @@ pub(super) fn restore(
             if round > 1 && missing.is_empty() {
                 break;
             }
-            writer.write_stages(&mut missing, namespace.pause * round)?;
+            writer.write_stages(&mut missing, objects.pause * round)?;
             // A controller may still be sending creations that it decided on before the last objects were back.
-            writer.wait(namespace.pause * round);
+            writer.wait(objects.pause * round);
         }
     }
+    writer.add_owners(plan)?;
     let mut rest = missing(plan, &writer.current()?)?;
     rest.retain(|item| item.stage >= order::NAMESPACE);
-    writer.write_stages(&mut rest, namespace.pause)?;
+    writer.write_stages(&mut rest, objects.pause)?;
+    writer.wait(objects.check_for);
     let current = writer.current()?;
     writer.report_deleted(plan, &current)?;
+    for at in volumes::check(plan, &current)? {
+        report::changed(writer.report, &plan.items[at]);
+    }
     Ok(current.revision)
 }
 
@@ -120,17 +127,24 @@ impl<'a> Writer<'a> {
             };
             match read_value(&response) {
                 Some(now) if item.object.is_present_as(&now.value) => return Ok(()),
-                // Kubernetes' components do not expect an update that changes a UID or removes a deletionTimestamp.
-                Some(now) if item.may_replace() && self.current()?.get_key(&self.key.key)?.is_none() => {
-                    let step = Step { key: now.key.clone(), guard: now.mod_revision, value: None, lease: 0 };
+                Some(now) if self.may_replace(item, now)? => {
+                    // Kubernetes' other controllers do not expect an update that changes a UID or removes a
+                    // deletionTimestamp.
+                    let is_updated = item.is_storage() && item.object.has_uid_of(&now.value);
+                    let value = is_updated
+                        .then(|| kubernetes::without_deletion(&now.value))
+                        .flatten()
+                        .map(Bytes::from);
+                    let step = Step { key: now.key.clone(), guard: now.mod_revision, value, lease: 0 };
                     self.send(&self.request(item, &step))?;
                 }
+                _ if self.objects.namespace.is_none() => break,
                 Some(_) if !item.may_replace() && item.stage != order::NAMESPACE => break,
                 _ => {
                     return Err(Exit::error(format_args!(
                         "another client has written namespace {} during the undo, so only some objects are back. Stop \
                          that client, delete the namespace, and leave out --as-of and --expect-cluster below",
-                        self.namespace.name
+                        self.objects.name()
                     )));
                 }
             }
@@ -139,14 +153,61 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
+    fn may_replace(&self, item: &Item, now: &KeyValue) -> Result<bool, Exit> {
+        match item.is_in_deleted_namespace || item.stage == order::NAMESPACE {
+            true => Ok(item.may_replace() && self.current()?.get_key(&self.key.key)?.is_none()),
+            false => Ok((item.action == Action::Replace || !item.object.namespace.is_empty())
+                && item.object.has_uid_of(&now.value)),
+        }
+    }
+
+    /// Gives the objects their owner references, unless their controllers have adopted them.
+    fn add_owners(&self, plan: &Plan) -> Result<(), Exit> {
+        let is_meant = |item: &Item| item.is_restored() && item.is_written_without_owners;
+        if !plan.items.iter().any(is_meant) {
+            return Ok(());
+        }
+        let mut found = plan.read(&self.current()?)?;
+        for item in plan.items.iter().filter(|item| is_meant(item)) {
+            let (KeyValue { key, value: original, lease, .. }, mut attempts) = (&item.object.kv, 0);
+            let lacks_owners = |now: &KeyValue| {
+                item.object.has_uid_of(&now.value)
+                    && Metadata::of(&now.value)
+                        .is_some_and(|now| now.owners.len() < item.object.owners().len())
+            };
+            let mut current = found.remove(key);
+            while let Some(now) = current.filter(lacks_owners) {
+                let value = match now.value == first_value(item) {
+                    true => Some(original.clone()),
+                    false => kubernetes::with_owners_of(&now.value, original).map(Bytes::from),
+                };
+                attempts += 1;
+                if value.is_none() || attempts > MAX_ATTEMPTS {
+                    return Err(Exit::error(format_args!(
+                        "cannot give {} its owner references",
+                        printable(key)
+                    )));
+                }
+                let response = self.send(&guarded(&Step {
+                    key: key.clone(),
+                    guard: now.mod_revision,
+                    value,
+                    lease: *lease,
+                }))?;
+                current = read_value(&response).cloned();
+            }
+        }
+        Ok(())
+    }
+
     fn creation(&self, item: &Item) -> pb::TxnRequest {
-        let KeyValue { key, value, lease, .. } = item.object.kv.clone();
-        self.request(item, &Step { key, guard: 0, value: Some(value), lease })
+        let (key, lease) = (item.object.kv.key.clone(), item.object.kv.lease);
+        self.request(item, &Step { key, guard: 0, value: Some(first_value(item)), lease })
     }
 
     fn request(&self, item: &Item, step: &Step) -> pb::TxnRequest {
         let mut request = guarded(step);
-        if item.stage < order::NAMESPACE {
+        if self.objects.namespace.is_some() && item.stage < order::NAMESPACE {
             request.compare.push(has_revision(self.key.key.clone(), 0));
         }
         request
@@ -173,7 +234,7 @@ impl<'a> Writer<'a> {
     /// The leader renews its Lease every two seconds, which is the default pause.
     fn check_controllers_stopped(&mut self) -> Result<(), Exit> {
         let before = self.current()?.revision;
-        self.wait(self.namespace.pause * 3);
+        self.wait(self.objects.pause * 3);
         match self.current()?.get(LEADER_LEASE)?.is_some_and(|lease| lease.kv.mod_revision > before) {
             true => Err(rejected("--controllers-stopped: a kube-controller-manager still renews its Lease")),
             false => Ok(()),
@@ -201,12 +262,21 @@ impl<'a> Writer<'a> {
     }
 
     fn current(&self) -> Result<Registry<'a>, Exit> {
-        Registry::current(self.key, &self.namespace.root)
+        Registry::current(self.key, &self.objects.root)
     }
 
     fn send(&self, request: &pb::TxnRequest) -> Result<pb::TxnResponse, Exit> {
         send(self.key, request).map_err(Exit::error)
     }
+}
+
+/// The value with which an object is created.
+fn first_value(item: &Item) -> Bytes {
+    let value = &item.object.kv.value;
+    item.is_written_without_owners
+        .then(|| kubernetes::without_owners(value))
+        .flatten()
+        .map_or_else(|| value.clone(), Bytes::from)
 }
 
 /// What a write whose guard has failed found under its key.

@@ -1,0 +1,142 @@
+//! The `deleted` command: recent deletions as a person made them.
+
+use admin_api::gravenpb::RevisionTimesRequest;
+use chrono::{DateTime, SecondsFormat};
+use kubernetes::Deletion;
+use serde_json::json;
+
+use super::objects::{self, REGISTRY_PREFIX};
+use super::search::Search;
+use super::{HISTORY, NO_BACKUP};
+use crate::cli::backup_flags;
+use crate::cli::exit::{Code, Exit};
+use crate::cli::flags::{Flag, Kind};
+use crate::cli::output::{printable, write_out};
+use crate::cli::progress::Progress;
+use crate::cli::tree::{Action, Command, Group, Invocation};
+use crate::ctl::commands::backup_log;
+use crate::ctl::commands::changes::Since;
+use crate::ctl::commands::history::Prefix;
+use crate::ctl::print::Format;
+use crate::ctl::range::Extent;
+use crate::ctl::session::Session;
+
+pub(in super::super) static DELETED: Command = Command {
+    usage: "deleted [prefix] [options]",
+    short: "Lists recent deletions, each with an ID for undo",
+    long: "Lists deletions as a person made them, oldest first: a namespace of Kubernetes, a CustomResourceDefinition with
+its objects, a Helm release, objects with what the garbage collector took, or keys below a prefix. It leaves out routine
+deletions, such as events, expired leases and the pods of a rollout. Compacted history comes from the members' backup.
+
+The exit code is 7 if a part of the period of --since is compacted, and not in the backup.
+",
+    examples: "  {ctl} deleted
+  {ctl} deleted /registry/ --since 6h",
+    group: Some(Group::KeyValue),
+    flags: &[
+        Flag::new("since", Kind::Text("1h"), "A revision, a time such as 2026-01-31T14:05:00Z, or a duration"),
+        Flag::new("all", Kind::Bool(false), "List every deletion, not only 50"),
+        REGISTRY_PREFIX,
+        backup_flags::URL,
+        backup_flags::KEY_FILE,
+        backup_flags::CA_FILE,
+        HISTORY,
+        NO_BACKUP,
+    ],
+    usage_error: Code::BadArgs,
+    action: Action::Run(run),
+    ..Command::EMPTY
+};
+
+const LISTED: usize = 50;
+
+fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
+    let prefix = match &invocation.args[..] {
+        [] => Vec::new(),
+        [prefix] => prefix.clone(),
+        _ => return Err(Exit::bad_args("deleted takes at most one prefix")),
+    };
+    let since = Since::parse(invocation.flags.text("since"))?;
+    let session = Session::open(&mut invocation)?;
+    let (flags, format) = (&invocation.flags, session.style.format);
+    if !matches!(format, Format::Simple | Format::Json) {
+        return Err(format.unsupported());
+    }
+    let (has_since, lists_all) = (flags.is_changed("since"), flags.bool("all"));
+    let (keys, root) = (Prefix::new(&session, &prefix, Extent::Prefix), objects::root(flags));
+    let until = keys.header()?.revision;
+    if root.as_bytes().starts_with(&prefix) {
+        objects::advise_on_volumes(&keys, &root, format == Format::Json, |_, _| true)?;
+    }
+    let is_etcd = keys.times(RevisionTimesRequest::default())?.is_none();
+    let archive = flags.is_changed("backup-url").then(|| backup_flags::open(&invocation)).transpose()?;
+    let log = archive.as_ref().map(|archive| backup_log::of_cluster(archive, &keys)).transpose()?;
+    let after = if is_etcd && !has_since { 0 } else { since.revision(&keys, log.as_ref(), until)? };
+
+    let mut progress = Progress::new();
+    let mut search =
+        Search { invocation: &mut invocation, keys: &keys, root: &root, progress: &mut progress };
+    if is_etcd {
+        search.note(
+            "this member knows no times, so deletions that are only a few revisions apart count as one",
+        );
+    }
+    let (mut deletions, is_complete) = search.list(after, until)?;
+    deletions.retain(|deletion| deletion.last_revision > after);
+    progress.erase();
+    let text = match format {
+        Format::Json => deletions.iter().map(as_json).collect(),
+        _ => as_text(deletions, if lists_all { usize::MAX } else { LISTED }),
+    };
+    write_out(text.as_bytes());
+    if is_complete || !has_since { Ok(()) } else { Err(Exit::silent(Code::Incomplete)) }
+}
+
+fn as_text(mut deletions: Vec<Deletion>, listed: usize) -> String {
+    if deletions.is_empty() {
+        return "Found no deletion, other than routine ones.\n".to_owned();
+    }
+    // A program that deletes single keys all the time must not hide the others.
+    let omitted = deletions.len().saturating_sub(listed);
+    deletions.sort_by_key(|one| (!one.is_recreated, one.prefix.is_none() || one.keys > 1, one.id.revision));
+    deletions.drain(..omitted);
+    deletions.sort_by_key(|one| one.id.revision);
+    let row =
+        |id: &str, time: &str, keys: &str, what: &str| format!("{id:<16}  {time:<20}  {keys:>6}  {what}\n");
+    let mut out = row("ID", "TIME", "KEYS", "DELETED");
+    for one in &deletions {
+        let (id, state) = match (one.is_partial, one.is_recreated) {
+            (true, _) => ("-".to_owned(), " (began before these revisions)"),
+            (_, true) => (one.id.to_string(), " (exists again)"),
+            _ => (one.id.to_string(), ""),
+        };
+        out += &row(
+            &id,
+            date(one).as_deref().unwrap_or("-"),
+            &one.keys.to_string(),
+            &printable(one.title() + state),
+        );
+    }
+    if omitted > 0 {
+        out += &format!("... and {omitted} more; --all lists them\n");
+    }
+    out + "`undo --deletion ID` shows the plan that takes one back.\n"
+}
+
+fn as_json(deletion: &Deletion) -> String {
+    let line = json!({
+        "id": (!deletion.is_partial).then(|| deletion.id.to_string()),
+        "time": date(deletion),
+        "first_revision": deletion.id.revision,
+        "last_revision": deletion.last_revision,
+        "kind": deletion.kind(),
+        "title": printable(deletion.title()),
+        "keys": deletion.keys,
+        "recreated": deletion.is_recreated,
+    });
+    format!("{line}\n")
+}
+
+fn date(deletion: &Deletion) -> Option<String> {
+    Some(DateTime::from_timestamp_millis(deletion.time_ms?)?.to_rfc3339_opts(SecondsFormat::Secs, true))
+}

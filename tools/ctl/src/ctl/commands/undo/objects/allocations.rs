@@ -1,0 +1,136 @@
+//! Makes sure that no address, port, device or storage is given out twice.
+
+use std::collections::HashMap;
+
+use serde_json::Value;
+
+use super::object::{Object, items, text};
+use super::plan::{Action, Item};
+use super::registry::Registry;
+use crate::cli::exit::Exit;
+
+/// The resources whose objects hold something, their paths and their kinds.
+const HOLDERS: [(&str, &str, &str); 4] = [
+    ("services", "services/specs", "Service"),
+    ("pods", "pods", "Pod"),
+    ("nodes", "minions", "Node"),
+    ("persistentvolumes", "persistentvolumes", "PersistentVolume"),
+];
+
+/// Leaves out the objects that need what another object has got after revision `since`.
+pub(super) fn check(all: &mut [Item], since: i64, current: &Registry<'_>) -> Result<(), Exit> {
+    // An IPAddress also tells the address of an encrypted Service.
+    let mut by_service: HashMap<String, Vec<String>> = HashMap::new();
+    for Item { object, .. } in all.iter().filter(|item| item.object.resource == "ipaddresses") {
+        by_service
+            .entry(parent(object).unwrap_or_default())
+            .or_default()
+            .push(format!("address {}", object.name));
+    }
+    for (resource, path, kind) in HOLDERS {
+        let is_checked = |item: &Item| item.is_written() && item.object.resource == resource;
+        let (mut holders, is_service) = (HashMap::new(), resource == "services");
+        if !all.iter().any(is_checked) {
+            continue;
+        }
+        if is_service {
+            current.for_each("ipaddresses", |address| {
+                holders
+                    .extend(parent(&address).map(|service| (format!("address {}", address.name), service)));
+            })?;
+        }
+        current.scan(path, |kv| {
+            if let Some(other) = (is_service || kv.mod_revision > since).then(|| current.object(kv)).flatten()
+            {
+                holders.extend(held_by(&other).into_iter().map(|held| (held, other.full_name())));
+            }
+            true
+        })?;
+        for item in all.iter_mut().filter(|item| is_checked(item)) {
+            let own = item.object.full_name();
+            let addresses = by_service.get(&own).filter(|_| is_service).into_iter().flatten();
+            for needed in held_by(&item.object).iter().chain(addresses) {
+                if let Some(holder) = holders.get(needed).filter(|holder| **holder != own) {
+                    leave_to_controller(item, &format!("its {needed} belongs to {kind} {holder} now"));
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Lets the scheduler allocate devices again. Kubernetes remembers the UIDs of deleted pods and takes their devices
+/// away, so a restored pod would run on a device that another pod can get.
+pub(super) fn release_devices(all: &mut [Item]) {
+    for item in all.iter_mut().filter(|item| item.is_written()) {
+        match &item.object.resource[..] {
+            "pods" => {
+                let pod = item.object.fields();
+                if !is_finished(&pod) && !items(&pod["spec"]["resourceClaims"]).is_empty() {
+                    leave_to_controller(item, "its devices were released");
+                }
+            }
+            "resourceclaims" if item.object.metadata.is_none() => {
+                item.leave_out(Action::Lost, "it is encrypted, so its devices cannot be released");
+            }
+            "resourceclaims" => {
+                if let Some(value) = kubernetes::without_status(&item.object.kv.value) {
+                    item.object.kv.value = value.into();
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+pub(super) fn node_ports(service: &Value) -> Vec<u64> {
+    let ports = items(&service["spec"]["ports"]).iter().map(|port| &port["nodePort"]);
+    ports
+        .chain([&service["spec"]["healthCheckNodePort"]])
+        .filter_map(Value::as_u64)
+        .filter(|port| *port != 0)
+        .collect()
+}
+
+fn leave_to_controller(item: &mut Item, why: &str) {
+    match item.object.resource == "pods" && !item.object.owners().is_empty() {
+        true => item.leave_out(Action::Recreated, format!("{why}; its controller creates another pod")),
+        false => item.leave_out(Action::Lost, why),
+    }
+}
+
+/// Such as `address 10.96.0.7` and `node port 30080`.
+fn held_by(object: &Object) -> Vec<String> {
+    let fields = object.fields();
+    let (spec, mut addresses, mut others) = (&fields["spec"], Vec::new(), Vec::new());
+    match &object.resource[..] {
+        "services" => {
+            addresses.extend(items(&spec["clusterIPs"]).iter().chain([&spec["clusterIP"]]));
+            others.extend(node_ports(&fields).iter().map(|port| format!("node port {port}")));
+        }
+        "pods" if !is_finished(&fields) => {
+            let (ips, node) = (items(&fields["status"]["podIPs"]).iter(), text(&spec["nodeName"]));
+            addresses.extend(ips.map(|one| &one["ip"]).filter(|_| spec["hostNetwork"] != true));
+            for port in items(&spec["containers"]).iter().flat_map(|container| items(&container["ports"])) {
+                let number = port["hostPort"].as_u64().filter(|number| *number != 0 && !node.is_empty());
+                others.extend(
+                    number.map(|number| format!("port {number}/{} of node {node}", text(&port["protocol"]))),
+                );
+            }
+        }
+        "nodes" => addresses.extend(items(&spec["podCIDRs"])),
+        _ => others.extend(spec["csi"]["volumeHandle"].as_str().map(|handle| format!("storage {handle}"))),
+    }
+    let addresses = addresses.into_iter().map(text).filter(|ip| !matches!(*ip, "" | "None"));
+    addresses.map(|ip| format!("address {ip}")).chain(others).collect()
+}
+
+fn is_finished(pod: &Value) -> bool {
+    matches!(text(&pod["status"]["phase"]), "Succeeded" | "Failed")
+}
+
+/// The Service of an IPAddress, as `namespace/name`.
+fn parent(address: &Object) -> Option<String> {
+    let parent = &address.fields()["spec"]["parentRef"];
+    Some(format!("{}/{}", text(&parent["namespace"]), parent["name"].as_str()?))
+}

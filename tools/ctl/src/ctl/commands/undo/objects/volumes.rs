@@ -1,0 +1,141 @@
+//! The volumes of restored claims: how to save them, and which are lost.
+//!
+//! A volume that exists is not written: Kubernetes binds a retained one again by the claim's UID. The claim is restored
+//! in any case, so that its pods do not start on a new, empty volume.
+
+use std::collections::HashSet;
+
+use super::super::rerun::quote;
+use super::object::{Object, text};
+use super::plan::{Action, Item, Plan};
+use super::registry::Registry;
+use crate::cli::exit::Exit;
+use crate::cli::output::{write_err, write_out};
+use crate::ctl::commands::history::Prefix;
+
+pub(super) const VOLUMES: &str = "persistentvolumes";
+pub(super) const CLAIMS: &str = "persistentvolumeclaims";
+
+/// A volume as it was in the earlier state, which a restored claim needs.
+pub(super) struct Needed {
+    volume: Object,
+    claim_name: String,
+    claim_uid: String,
+}
+
+/// Prints the commands that save the volumes which Kubernetes is about to destroy. `is_meant` gets the namespace and
+/// the key of each one's claim.
+pub(in super::super) fn advise_on_volumes(
+    keys: &Prefix<'_>,
+    root: &str,
+    is_json: bool,
+    is_meant: impl Fn(&str, &[u8]) -> bool,
+) -> Result<(), Exit> {
+    let (current, mut candidates) = (Registry::current(keys, root)?, Vec::new());
+    current.for_each(VOLUMES, |volume| {
+        let fields = volume.fields();
+        let (spec, claim) = (&fields["spec"], &fields["spec"]["claimRef"]);
+        let namespace = text(&claim["namespace"]);
+        let key = format!("{root}{CLAIMS}/{namespace}/{}", text(&claim["name"]));
+        if matches!(text(&spec["persistentVolumeReclaimPolicy"]), "Delete" | "Recycle")
+            && !text(&claim["uid"]).is_empty()
+            && is_meant(namespace, key.as_bytes())
+        {
+            let is_released = matches!(text(&fields["status"]["phase"]), "Released" | "Failed");
+            candidates.push((volume.name, is_released, [key, format!("{root}namespaces/{namespace}")]));
+        }
+    })?;
+    let mut active = HashSet::new();
+    for path in [CLAIMS, "namespaces"].into_iter().filter(|_| !candidates.is_empty()) {
+        current.scan(path, |kv| {
+            active.extend(kubernetes::deletion_timestamp(&kv.value).is_none().then(|| kv.key.to_vec()));
+            true
+        })?;
+    }
+    candidates.retain(|(_, is_released, keys)| {
+        *is_released || keys.iter().any(|key| !active.contains(key.as_bytes()))
+    });
+    if candidates.is_empty() {
+        return Ok(());
+    }
+    let mut out =
+        "Kubernetes is about to destroy the volumes of deleted claims. To save them, run now:\n".to_owned();
+    for (name, ..) in &candidates {
+        let (patch, name) = (r#"{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}"#, format!("pv/{name}"));
+        out += &format!("  kubectl patch {} -p '{patch}'\n", quote(name.as_bytes()));
+    }
+    if is_json {
+        write_err(&out)
+    } else {
+        write_out(out.as_bytes())
+    }
+    Ok(())
+}
+
+/// Leaves out the deleted volumes whose storage may be gone, and collects those that the claims need.
+pub(super) fn collect(plan: &mut Plan, earlier: &Registry<'_>, current: &Registry<'_>) -> Result<(), Exit> {
+    for item in plan.items.iter_mut().filter(|item| item.is_written() && item.object.resource == VOLUMES) {
+        let is_safe = match current.get_key(&item.object.kv.key)? {
+            Some(now) if now.fields()["status"]["phase"] == "Bound" => true,
+            now => {
+                now.as_ref().unwrap_or(&item.object).fields()["spec"]["persistentVolumeReclaimPolicy"]
+                    == "Retain"
+            }
+        };
+        if !is_safe {
+            item.leave_out(Action::Lost, "its storage may be reclaimed");
+        }
+    }
+    for Item { object: claim, .. } in
+        plan.items.iter().filter(|item| item.is_restored() && item.object.resource == CLAIMS)
+    {
+        let path = format!("{VOLUMES}/{}", text(&claim.fields()["spec"]["volumeName"]));
+        let (claim_name, claim_uid) = (claim.name.clone(), claim.uid().unwrap_or_default().to_owned());
+        plan.volumes.extend(earlier.get(&path)?.map(|volume| Needed { volume, claim_name, claim_uid }));
+    }
+    Ok(())
+}
+
+/// Marks the needed volumes as lost that their claims will not get back. Returns their indexes among the items.
+pub(super) fn check(plan: &mut Plan, current: &Registry<'_>) -> Result<Vec<usize>, Exit> {
+    let mut lost = Vec::new();
+    for needed in std::mem::take(&mut plan.volumes) {
+        let at = plan.items.iter().position(|item| item.object.kv.key == needed.volume.kv.key);
+        let fate =
+            if at.is_some_and(|at| plan.items[at].is_written()) { None } else { needed.fate(current)? };
+        let Some(fate) = fate else {
+            plan.volumes.push(needed);
+            continue;
+        };
+        let reason = format!("the volume of claim {} {fate}", needed.claim_name);
+        let item = Item { action: Action::Lost, reason, ..Item::new(needed.volume) };
+        lost.push(at.unwrap_or(plan.items.len()));
+        match at {
+            Some(at) => plan.items[at] = item,
+            None => plan.items.push(item),
+        }
+    }
+    Ok(lost)
+}
+
+impl Needed {
+    /// Why the claim does not get the volume.
+    fn fate(&self, current: &Registry<'_>) -> Result<Option<String>, Exit> {
+        let now = current.get_key(&self.volume.kv.key)?.filter(|now| now.uid() == self.volume.uid());
+        let fields = now.as_ref().map(Object::fields).unwrap_or_default();
+        let (holder, policy) =
+            (&fields["spec"]["claimRef"], text(&fields["spec"]["persistentVolumeReclaimPolicy"]));
+        Ok(Some(match (now, policy, text(&fields["status"]["phase"])) {
+            (None, ..) => "was reclaimed".to_owned(),
+            _ if !text(&holder["uid"]).is_empty() && text(&holder["uid"]) != self.claim_uid => {
+                format!("belongs to claim {}/{} now", text(&holder["namespace"]), text(&holder["name"]))
+            }
+            (Some(now), ..) if now.is_terminating() => "is being deleted".to_owned(),
+            (_, "Recycle", "Available") => "was erased".to_owned(),
+            (_, "Delete" | "Recycle", "Released" | "Failed") => {
+                "is being reclaimed: set its reclaim policy to Retain, and check its data".to_owned()
+            }
+            _ => return Ok(None),
+        }))
+    }
+}

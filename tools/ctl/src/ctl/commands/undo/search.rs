@@ -1,0 +1,303 @@
+//! Reads the deletions from the cluster's history, and from the backup where that history is compacted.
+
+use std::collections::HashMap;
+use std::ops::RangeInclusive;
+
+use admin_api::gravenpb::recorder_client::RecorderClient;
+use admin_api::gravenpb::{RecordRequest, RevisionTimesRequest};
+use api::mvccpb::event::EventType;
+use api::mvccpb::{Event, KeyValue};
+use backup::{ChangeLog, Target, Time};
+use bytes::Bytes;
+use kubernetes::{Change, Deletion, DeletionId, Detail, Finder, Previous};
+
+use super::identity::is_compacted;
+use super::pages::Pages;
+use super::rejected;
+use super::source::Source;
+use crate::cli::backup_flags;
+use crate::cli::exit::Exit;
+use crate::cli::output::{note, printable};
+use crate::cli::progress::Progress;
+use crate::cli::tree::Invocation;
+use crate::ctl::client::Retry;
+use crate::ctl::commands::backup_log;
+use crate::ctl::commands::changes::REVISIONS_PER_REQUEST;
+use crate::ctl::commands::history::{Events, Prefix, Replayed, revision_of};
+use crate::ctl::range::Extent;
+
+pub(super) const BACKUP_FLAGS: [&str; 3] = ["backup-url", "backup-key-file", "backup-ca-file"];
+/// A list begins this much earlier, to see the beginning of a deletion that was under way.
+const MARGIN_REVISIONS: i64 = 20_000;
+/// The search for one deletion ends once nothing has been added to it for this long.
+const SETTLED_MS: i64 = 3_600_000;
+const BACKUP_CHUNK_REVISIONS: i64 = 100_000;
+
+pub(super) struct Search<'a, 'i> {
+    /// Gets the flags of the members' backup, once that is needed.
+    pub(super) invocation: &'a mut Invocation<'i>,
+    pub(super) keys: &'a Prefix<'a>,
+    /// The API server's `--etcd-prefix`, with a slash at both ends.
+    pub(super) root: &'a str,
+    pub(super) progress: &'a mut Progress,
+}
+
+struct Reader<'a> {
+    keys: &'a Prefix<'a>,
+    finder: Finder,
+    /// Only the first deletion is wanted.
+    stops_early: bool,
+    /// The revisions that neither the cluster nor the backup has.
+    gaps: Vec<RangeInclusive<i64>>,
+}
+
+impl<'a> Search<'a, '_> {
+    /// The deletions between two revisions, and whether no revision was missing.
+    pub(super) fn list(&mut self, after: i64, until: i64) -> Result<(Vec<Deletion>, bool), Exit> {
+        let (start, is_given) =
+            ((after - MARGIN_REVISIONS).max(1), self.invocation.flags.is_changed("backup-url"));
+        let mut base = None;
+        if is_compacted(self.keys, after.max(1)) && self.find_backup() {
+            match self.oldest_state(start) {
+                Ok(source) => base = Some(source),
+                Err(exit) if is_given => return Err(exit),
+                Err(exit) => self.note(&format!("cannot read the members' backup. {}", exit.text.trim_end())),
+            }
+        }
+        let start = base.as_ref().map_or(start, |base| base.revision);
+        let mut reader = self.read(base.as_ref(), start, until, Detail::Summary)?;
+        reader.gaps.insert(0, 2..=start);
+        reader.gaps.retain(|gap| !gap.is_empty() && *gap.end() > after);
+        for gap in &reader.gaps {
+            let (first, last) = ((after + 1).max(*gap.start()), gap.end());
+            let why = if base.is_some() { "the backup lacks them" } else { "--backup-url may have them" };
+            self.note(&format!(
+                "revisions {first} to {last} are compacted, so their deletions are unknown; {why}"
+            ));
+        }
+        Ok((reader.finder.finish(), reader.gaps.is_empty()))
+    }
+
+    /// One deletion, and the state just before it.
+    pub(super) fn find(&mut self, id: DeletionId) -> Result<(Source, Deletion), Exit> {
+        let unknown =
+            || rejected(format_args!("found no deletion {id} in this cluster: `deleted` lists the IDs"));
+        let (before, until) = (id.revision - 1, self.keys.header()?.revision);
+        if id.revision > until {
+            return Err(unknown());
+        }
+        let source = if !is_compacted(self.keys, before) {
+            Source::of_cluster(before)
+        } else if self.find_backup() {
+            Source::open(self.invocation, self.keys, Target::Revision(before), self.progress)?
+        } else {
+            return Err(rejected(format_args!(
+                "the state before deletion {id} is compacted: add --backup-url"
+            )));
+        };
+        let base = Some(&source).filter(|source| source.view.is_some());
+        let Reader { finder, gaps, .. } = self.read(base, before, until, Detail::Full)?;
+        let deletion = finder.finish().into_iter().find(|deletion| deletion.id == id);
+        let end = deletion.as_ref().map_or(id.revision, |deletion| deletion.last_revision + 1);
+        if let Some((first, last)) = gaps.into_iter().next().map(RangeInclusive::into_inner) {
+            let text = format!("revisions {first} to {last} are compacted and not in the backup");
+            if first <= end {
+                return Err(rejected(format_args!(
+                    "{text}; if they are new, try again after its next upload"
+                )));
+            }
+            self.note(&format!("{text}, so the undo may miss objects that were deleted then"));
+        }
+        match deletion.ok_or_else(unknown)? {
+            deletion if deletion.is_partial => Err(rejected(format_args!(
+                "{id} is only the end of a deletion: `deleted` with an earlier --since lists its beginning"
+            ))),
+            deletion => Ok((source, deletion)),
+        }
+    }
+
+    /// A revision from at least this long before `revision`. Without times, from as many revisions before.
+    pub(super) fn earlier_by(&self, revision: i64, ms: i64, revisions: i64) -> Result<i64, Exit> {
+        let times =
+            self.keys.times(RevisionTimesRequest { revisions: vec![revision], ..Default::default() })?;
+        let time_ms = times.and_then(|times| times.times.first().map(|time| time.earliest_ms));
+        let bounds =
+            time_ms.filter(|time_ms| *time_ms > ms).map(|time_ms| Time((time_ms - ms).saturating_mul(1000)));
+        let bounds = bounds.and_then(|time| self.keys.revisions_at(time).ok());
+        Ok(bounds.map_or(revision - revisions, |bounds| bounds.at_least).max(0))
+    }
+
+    /// Whether there is a backup to read. Without `--backup-url` it asks the members, which tell only the root role.
+    pub(super) fn find_backup(&mut self) -> bool {
+        let (flags, session) = (&mut self.invocation.flags, self.keys.session);
+        if flags.is_changed("backup-url") || flags.bool("no-backup") {
+            return flags.is_changed("backup-url");
+        }
+        let (client, deadline) = (&session.client, session.deadline());
+        let send = async |channel| {
+            let request = RecordRequest { seconds: 1, ..RecordRequest::default() };
+            RecorderClient::new(channel).read(client.request(request, deadline)).await
+        };
+        let members = session.call(Retry::Yes, deadline, send).map(|found| found.members).unwrap_or_default();
+        for setting in members.iter().flat_map(|member| &member.backup_flags) {
+            if let Some(name) =
+                BACKUP_FLAGS.into_iter().find(|name| *name == setting.flag && !flags.is_changed(name))
+            {
+                flags.set(name, setting.value.as_bytes()).expect("a text flag takes any string");
+            }
+        }
+        let url = flags.is_changed("backup-url").then(|| printable(flags.text("backup-url")));
+        if let Some(url) = &url {
+            self.note(&format!(
+                "the history is compacted; reading the members' backup {url}, unless you add --no-backup"
+            ));
+        }
+        url.is_some()
+    }
+
+    pub(super) fn note(&mut self, text: &str) {
+        self.progress.erase();
+        note(text);
+    }
+
+    /// The backup's state at `revision`, or the first one after it.
+    fn oldest_state(&mut self, revision: i64) -> Result<Source, Exit> {
+        let (archive, own) = (backup_flags::open(self.invocation)?, self.keys.header()?.cluster_id);
+        backup_log::of_cluster(&archive, self.keys)?;
+        let mut ranges =
+            archive.ranges().into_iter().filter(|range| !range.is_gap && range.to.revision >= revision);
+        let range = ranges.find(|range| archive.cluster_id(&range.history) == Some(own));
+        let first =
+            range.ok_or_else(|| Exit::error(format_args!("the backup ends before revision {revision}")))?;
+        let target = Target::Revision(first.from.revision.max(revision));
+        Source::open(self.invocation, self.keys, target, self.progress)
+    }
+
+    /// `base` is the backup's state at revision `after`.
+    fn read(
+        &mut self,
+        base: Option<&Source>,
+        mut after: i64,
+        until: i64,
+        detail: Detail,
+    ) -> Result<Reader<'a>, Exit> {
+        let finder = Finder::new(self.root.as_bytes(), detail);
+        let mut reader =
+            Reader { keys: self.keys, finder, stops_early: detail == Detail::Full, gaps: Vec::new() };
+        let mut written = HashMap::new();
+        // The cluster may be compacted again meanwhile.
+        while after < until && !reader.is_done() {
+            let compacted = compact_revision(self.keys, after)?.min(until);
+            let end = if compacted > after { compacted } else { until };
+            self.progress.line(|| format!("reading the deletions after revision {after}"));
+            match base {
+                _ if compacted <= after => reader.read_cluster(after, end)?,
+                Some(base) => {
+                    let archive = backup_flags::open(self.invocation)?;
+                    let log = backup_log::of_cluster(&archive, self.keys)?;
+                    reader.read_backup(&log, base, &mut written, after..=end)?;
+                }
+                None => reader.gaps.push(after + 1..=end),
+            }
+            after = end;
+        }
+        Ok(reader)
+    }
+}
+
+impl Reader<'_> {
+    fn is_done(&self) -> bool {
+        self.stops_early && self.finder.first_idle_ms().is_some_and(|idle_ms| idle_ms > SETTLED_MS)
+    }
+
+    fn read_cluster(&mut self, after: i64, until: i64) -> Result<(), Exit> {
+        let keys = self.keys;
+        let replayed = keys.replay(after, until, Events::WithPrevious, |events| {
+            let revisions: Vec<&[Event]> = events.chunk_by(|a, b| revision_of(a) == revision_of(b)).collect();
+            for revisions in revisions.chunks(REVISIONS_PER_REQUEST) {
+                let numbers = revisions.iter().map(|events| revision_of(&events[0])).collect();
+                let times = keys.times(RevisionTimesRequest { revisions: numbers, ..Default::default() })?;
+                let mut times = times.unwrap_or_default().times.into_iter();
+                for events in revisions {
+                    self.add(events, times.next().map(|time| time.earliest_ms).filter(|ms| *ms != 0));
+                }
+            }
+            Ok(())
+        })?;
+        match replayed {
+            Replayed::Completely => Ok(()),
+            Replayed::CompactedAt(_) => {
+                Err(rejected("the history was compacted while it was read: try again"))
+            }
+        }
+    }
+
+    /// The log has no previous values. They are in `written`, or else in `base`.
+    fn read_backup(
+        &mut self,
+        log: &ChangeLog<'_>,
+        base: &Source,
+        written: &mut HashMap<Bytes, KeyValue>,
+        revisions: RangeInclusive<i64>,
+    ) -> Result<(), Exit> {
+        let (keys, (mut after, until)) = (self.keys, revisions.into_inner());
+        let mut with_previous = |event: &Event| -> Result<Event, Exit> {
+            let kv = event.kv.clone().unwrap_or_default();
+            let (key, is_deletion) =
+                (Prefix::new(keys.session, &kv.key, Extent::One), event.r#type() == EventType::Delete);
+            let is_needed = is_deletion || kubernetes::deletion_timestamp(&kv.value).is_some();
+            let mut prev_kv = written.remove(&kv.key);
+            if prev_kv.is_none() && is_needed {
+                prev_kv = Pages::new(&key, base.view.as_ref(), base.revision).next()?;
+            }
+            if !is_deletion {
+                let value = if kv.lease == 0 { kv.value.clone() } else { Bytes::new() };
+                written.insert(kv.key.clone(), KeyValue { value, ..kv });
+            }
+            Ok(Event { prev_kv, ..event.clone() })
+        };
+        while after < until && !self.is_done() {
+            let (end, mut result) = (until.min(after + BACKUP_CHUNK_REVISIONS), Ok(()));
+            let gaps = log.read(after, end, &mut |events, period| {
+                let events = events.iter().filter(|event| keys.covers(event)).map(&mut with_previous);
+                match events.collect::<Result<Vec<_>, _>>() {
+                    Ok(events) => self.add(&events, Some(period.start().0 / 1000)),
+                    Err(exit) => result = Err(exit),
+                }
+            });
+            result?;
+            self.gaps.extend(gaps.map_err(Exit::error)?);
+            after = end;
+        }
+        Ok(())
+    }
+
+    /// The events of one revision.
+    fn add(&mut self, events: &[Event], time_ms: Option<i64>) {
+        let changes = events.iter().filter_map(|event| {
+            let kv = event.kv.as_ref()?;
+            let previous = event.prev_kv.as_ref().map(|KeyValue { value, lease, mod_revision, .. }| {
+                Previous { value, lease: *lease, mod_revision: *mod_revision }
+            });
+            Some(Change {
+                key: &kv.key,
+                value: (event.r#type() == EventType::Put).then_some(&kv.value[..]),
+                previous,
+            })
+        });
+        if let Some(first) = events.first() {
+            self.finder.add(revision_of(first), time_ms, &changes.collect::<Vec<_>>());
+        }
+    }
+}
+
+/// The cluster's compact revision, if it is above `revision`.
+fn compact_revision(keys: &Prefix<'_>, revision: i64) -> Result<i64, Exit> {
+    if !is_compacted(keys, revision) {
+        return Ok(0);
+    }
+    Ok(match keys.replay(0, revision + 1, Events::Deletions, |_| Ok(()))? {
+        Replayed::CompactedAt(compacted) => compacted,
+        Replayed::Completely => 0,
+    })
+}
