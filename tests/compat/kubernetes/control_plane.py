@@ -1,5 +1,5 @@
-"""A member with a continuous backup, an API server and a controller manager, all on loopback and with kubeadm's
-certificates. There is no kubelet.
+"""A member with a continuous backup, an API server, a controller manager and a scheduler, all on loopback and with
+kubeadm's certificates. There is no kubelet.
 """
 
 import base64
@@ -22,8 +22,9 @@ ADVERTISED = "192.0.2.1"
 class ControlPlane:
     """`encrypted` names the resources that the API server encrypts."""
 
-    def __init__(self, programs: ProcessGroup, directory: Path, kubernetes: Path, graven: Path, encrypted: list[str]) -> None:
-        self.directory, self.graven = directory, graven
+    def __init__(self, programs: ProcessGroup, directory: Path, kubernetes: Path, graven: Path, encrypted: list[str], *,
+                 cbor: bool = False) -> None:
+        self.directory, self.graven, self.kubernetes = directory, graven, kubernetes.resolve()
         [self.port] = free_ports(1)
         self.run_kubeadm(kubernetes / "kubeadm")
         pki, url = directory / "pki", free_url("https")
@@ -47,7 +48,8 @@ class ControlPlane:
             f"--tls-private-key-file={pki}/apiserver.key", "--authorization-mode=Node,RBAC",
             "--service-account-issuer=https://localhost", f"--service-account-key-file={pki}/sa.pub",
             f"--service-account-signing-key-file={pki}/sa.key", "--service-cluster-ip-range=10.96.0.0/12",
-            f"--encryption-provider-config={directory}/encryption.json", "--delete-collection-workers=16"])
+            f"--encryption-provider-config={directory}/encryption.json", "--delete-collection-workers=16",
+            f"--feature-gates=CBORServingAndStorage={str(cbor).lower()}"])
         self.context = ssl.create_default_context(cafile=pki / "ca.crt")
         self.context.load_cert_chain(directory / "admin.pem")
         wait_until("the API server is ready", lambda: self.request("GET", "/readyz")[0] == 200,
@@ -58,6 +60,8 @@ class ControlPlane:
             "--use-service-account-credentials", f"--flex-volume-plugin-dir={directory}/plugins",
             # A busy machine must not cost it the leadership.
             "--leader-elect-lease-duration=60s", "--leader-elect-renew-deadline=50s"])
+        programs.start("the scheduler", [f"{kubernetes}/kube-scheduler", f"--kubeconfig={directory}/scheduler.conf",
+                                         "--secure-port=0", "--leader-elect=false"])
 
     def run_kubeadm(self, kubeadm: Path) -> None:
         directory, api = self.directory, {"apiVersion": "kubeadm.k8s.io/v1beta4"}
@@ -67,7 +71,7 @@ class ControlPlane:
              "nodeRegistration": {"name": "node", "criSocket": f"unix://{directory}/unused.sock"}},
             {**api, "kind": "ClusterConfiguration", "kubernetesVersion": version, "certificatesDir": f"{directory}/pki",
              "apiServer": {"certSANs": ["127.0.0.1"]}}]))
-        users = [["kubeconfig", user, f"--kubeconfig-dir={directory}"] for user in ("super-admin", "controller-manager")]
+        users = [["kubeconfig", user, f"--kubeconfig-dir={directory}"] for user in ("super-admin", "controller-manager", "scheduler")]
         for phase in [["certs", "all"], *users]:
             subprocess.run([kubeadm, "init", "phase", *phase, f"--config={directory}/kubeadm.yaml"], check=True,
                            stdout=subprocess.DEVNULL)
@@ -93,9 +97,18 @@ class ControlPlane:
         assert status < 300, f"{method} {path}: {response}"
         return response
 
+    def define_widgets(self) -> None:
+        schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+        self.call("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", {
+            "metadata": {"name": "widgets.example.com"},
+            "spec": {"group": "example.com", "scope": "Namespaced", "names": {"plural": "widgets", "kind": "Widget"},
+                     "versions": [{"name": "v1", "served": True, "storage": True, "schema": schema}]}})
+
     def shell(self, line: str, code: int = 0) -> str:
         """Runs a command as an operator pastes it, and checks its exit code."""
-        done = subprocess.run(["bash", "-c", line], env={"PATH": f"{self.graven}:{os.environ['PATH']}"}, check=False,
+        env = {"PATH": f"{self.graven}:{self.kubernetes}:{os.environ['PATH']}", "HOME": str(self.directory),
+               "KUBECONFIG": f"{self.directory}/super-admin.conf"}
+        done = subprocess.run(["bash", "-c", line], env=env, check=False,
                               stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
         assert done.returncode == code, f"{line}: exit {done.returncode}\n{done.stdout}"
         return done.stdout

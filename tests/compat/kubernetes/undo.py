@@ -10,6 +10,7 @@ stuck on a finalizer.
 import argparse
 import base64
 import collections
+import itertools
 import json
 import sys
 import tempfile
@@ -33,6 +34,8 @@ KINDS = {kind: (api, kind.lower().removesuffix("s") + "s") for api, kinds in {
     "discovery.k8s.io/v1": "EndpointSlice", "example.com/v1": "Widget"}.items() for kind in kinds.split()}
 NAMESPACES, VOLUMES = "/api/v1/namespaces", "/api/v1/persistentvolumes"
 ROLES = "/apis/rbac.authorization.k8s.io/v1/clusterroles"
+# A pod whose address another pod has is not restored.
+POD_NUMBERS = itertools.count(1)
 
 Object = dict[str, Any]
 
@@ -89,9 +92,9 @@ class Namespace:
         wait_until("all pods", lambda: all(one["status"].get("replicas") == REPLICAS for one in self.items("Deployment")),
                    interval=4, timeout=LONG_TIMEOUT)
         # In place of a kubelet, so that a Service has endpoints.
-        for number, pod in enumerate(self.plane.call("GET", self.path("Pod") + "?labelSelector=app=web-0")["items"]):
+        for pod in self.plane.call("GET", self.path("Pod") + "?labelSelector=app=web-0")["items"]:
             self.plane.call("PATCH", self.path("Pod", pod["metadata"]["name"]) + "/status", {"status": {
-                "phase": "Running", "podIP": f"10.244.0.{number + 1}"}})
+                "phase": "Running", "podIP": "10.244.{}.{}".format(*divmod(next(POD_NUMBERS), 256))}})
         wait_until("the claim is bound", lambda: self.items("PersistentVolumeClaim")[0]["status"]["phase"] == "Bound", interval=1)
 
     def objects(self) -> dict[str, Object]:
@@ -119,7 +122,8 @@ class Namespace:
 
     def undo(self, flags: str = "", code: int = 0) -> str:
         """Makes a plan, and runs its command."""
-        return self.plane.shell(self.plane.ctl(f"undo --namespace {self.name} {flags}").splitlines()[-1], code)
+        plan = self.plane.ctl(f"undo --namespace {self.name} {flags}", code if code == INCOMPLETE else 0)
+        return self.plane.shell(plan.splitlines()[-1], code)
 
     def assert_equal(self) -> None:
         now = self.objects()
@@ -173,7 +177,7 @@ def check_rounds(plane: ControlPlane, numbers: range, pause: str, *, from_backup
             revision = plane.revision()
             wait_until("later writes", lambda: plane.revision() > revision + 5, interval=1)
             plane.ctl(f"compaction {revision + 1}")
-            assert "compacted" in plane.ctl(f"undo --namespace {shops[0].name}", 1)
+            assert "compacted" in plane.ctl(f"undo --namespace {shops[0].name} --no-backup", 1)
             wait_until("the backup has it", lambda: plane.ctl(f"changes /registry/ --since {revision - 1} {plane.backup}"),
                        lambda error: "not in the backup" in str(error), interval=1)
         list(pool.map(undo, shops))
@@ -241,10 +245,7 @@ def check_stuck(plane: ControlPlane) -> None:
 
 def check(plane: ControlPlane, flags: argparse.Namespace) -> None:
     """Raises AssertionError on failure."""
-    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
-    plane.call("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", {**metadata("widgets.example.com"), "spec": {
-        "group": "example.com", "scope": "Namespaced", "names": {"plural": "widgets", "kind": "Widget"},
-        "versions": [{"name": "v1", "served": True, "storage": True, "schema": schema}]}})
+    plane.define_widgets()
     plane.call("POST", "/api/v1/nodes", metadata("node"))
     team, stop = Namespace(plane, "shop-staging"), threading.Event()
     wait_until("Widgets are served", lambda: plane.request("GET", team.path("Widget"))[0] == 200)
