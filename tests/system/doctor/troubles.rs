@@ -1,6 +1,7 @@
 //! Planted troubles. For each, `doctor` must name the cause as its first finding.
 
 use std::fs;
+use std::hash::{BuildHasher, RandomState};
 use std::io::Write;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
@@ -118,6 +119,27 @@ async fn full_disk() -> Result<()> {
     ensure!(other.write_all(&vec![1; 64 << 20]).is_err(), "the disk is not full");
     fill(&cluster[0].client(), "/app/", 3, 100_000).await?;
     expect_first(&cluster, &[0], &[], "disk-full", &["m2: "]).await.map(drop)
+}
+
+/// The disk keeps a few free megabytes.
+#[tokio::test]
+#[ignore = "tests/system/doctor/run"]
+async fn nearly_full_disk_that_rejects_puts() -> Result<()> {
+    let mut cluster = Plan::of(1).prepare()?;
+    let disk = SmallDisk::mount(&cluster[0].dir())?;
+    cluster[0].set_flag(&format!("--data-dir={}/data", disk.0.display()));
+    cluster.start().await?;
+    let mut other = fs::File::create(disk.0.join("other"))?;
+    ensure!(other.write_all(&vec![1; 64 << 20]).is_err(), "the disk is not full");
+    other.set_len(other.metadata()?.len() - (2 << 20))?;
+    // The values are not compressible.
+    repeat(&cluster[0].client(), 1, async |client, round| {
+        let hasher = RandomState::new();
+        let value: String = (0..10_000).map(|n| format!("{:x}", hasher.hash_one(n))).collect();
+        client.put(&format!("/app/{round}"), &value).await
+    });
+    let texts = ["so requests that add data are rejected"];
+    expect_first(&cluster, &[0], &[], "disk-full", &texts).await.map(drop)
 }
 
 #[tokio::test]

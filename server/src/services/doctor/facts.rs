@@ -27,6 +27,8 @@ use crate::services::usage::clients;
 /// A row has 2 % of the load or more, so these are all.
 const TRAFFIC_ROWS: u32 = 64;
 const SLOW_CLIENTS: u32 = 5;
+/// With less free space, the database may fail to grow by its reserve and its next changes.
+const GROWTH_BYTES: u64 = 128 << 20;
 
 pub(super) async fn own_facts(member: &Member) -> MemberFacts {
     let (disk_free_bytes, disk_bytes) = member.health.disk_space().await.unwrap_or_default();
@@ -55,7 +57,7 @@ pub(super) async fn own_facts(member: &Member) -> MemberFacts {
         quota_bytes: member.quota.enforced_bytes().unwrap_or(0),
         disk_bytes,
         disk_free_bytes,
-        is_disk_full: is_disk_full(member),
+        is_disk_full: is_disk_full(member, disk_free_bytes),
         recent: member.recent_facts(),
         loads,
         slow_watchers: slow_watchers(member),
@@ -141,11 +143,14 @@ fn backup_facts(health: Health, max_lag: Duration) -> BackupFacts {
     }
 }
 
-fn is_disk_full(member: &Member) -> bool {
+/// Whether requests are rejected for this member's disk. Without a next segment, the log may still have room.
+fn is_disk_full(member: &Member, free_bytes: u64) -> bool {
     let no_space = [Errno::NOSPC, Errno::DQUOT].map(|errno| Some(errno.raw_os_error()));
     let next_segment = member.status.wal().map(|wal| wal.next_segment);
-    member.status.lag() == Some(Lag::DiskFull)
-        || matches!(next_segment, Some(NextSegment::Refused { errno, .. }) if no_space.contains(&errno))
+    let cannot_grow = free_bytes < GROWTH_BYTES
+        || matches!(next_segment, Some(NextSegment::Refused { errno, .. }) if no_space.contains(&errno));
+    // All members know that the leader rejects requests, also those that have space.
+    member.status.lag() == Some(Lag::DiskFull) || (member.status.is_out_of_space() && cannot_grow)
 }
 
 async fn loads(member: &Member) -> Vec<LoadFacts> {

@@ -43,8 +43,13 @@ fn full(facts: &MemberFacts) -> Option<Problem> {
     let (free, size) = (facts.disk_free_bytes, facts.disk_bytes);
     let remedy = "Remove other files from the disk, or enlarge it. The member needs no restart.";
     let space = format!("{} of {} are free", byte_size(free), byte_size(size));
-    if facts.is_disk_full || (size > 0 && free < FULL_BYTES) {
-        return Some(Problem::new(Critical, "disk-full", format!("the disk is full: {space}"), remedy));
+    if facts.is_disk_full {
+        let cause = format!("the disk is full, so requests that add data are rejected: {space}");
+        return Some(Problem::new(Critical, "disk-full", cause, remedy));
+    }
+    if size > 0 && free < FULL_BYTES {
+        let cause = format!("the disk is full, and writes use up the space within the member's files: {space}");
+        return Some(Problem::new(Warning, "disk-full", cause, remedy));
     }
     (free < NEARLY_FULL_BYTES.min(size / 10)).then(|| {
         Problem::new(Warning, "disk-nearly-full", format!("the disk is nearly full: {space}"), remedy)

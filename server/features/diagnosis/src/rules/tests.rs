@@ -145,6 +145,17 @@ fn thresholds() {
     }
 }
 
+#[test]
+fn a_full_disk_is_critical_only_while_writes_are_rejected() {
+    let changes: [Change; 2] = [
+        |f, _| (f.disk_bytes, f.disk_free_bytes, f.is_disk_full) = (1 << 30, 5 << 20, true),
+        |f, _| (f.disk_bytes, f.disk_free_bytes) = (1 << 30, 0),
+    ];
+    let first = |change| Cluster::new(changed(change), Vec::new()).diagnose().remove(0);
+    let found = changes.map(first).map(|found| format!("{:?} {}", found.severity(), found.code));
+    assert_eq!(found, ["Critical disk-full", "Warning disk-full"]);
+}
+
 /// The third member as the others see it. It reports no facts.
 fn third(is_connected: bool, is_active: bool) -> Vec<MemberReport> {
     let mut members = healthy();
