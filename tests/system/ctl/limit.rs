@@ -331,7 +331,7 @@ fn doctor_names_the_field_manager_and_a_limit_that_stops_it() {
         body = http::call(server.endpoint(), "POST", "/v3/graven/doctor/diagnose", &[], "{}").unwrap().body;
         body.contains("only compactions") && body.contains(r#"for field manager \"cache-sync\" writes"#)
     });
-    let command = "limit set /registry/a/ci/cache --exact --write-bytes 1kB";
+    let command = "limit set /registry/a/ci/cache --exact --write-bytes 1kB --for 1h";
     assert!(
         body.contains(&format!("`gravenctl {command}`")) && body.contains("`gravenctl undo` needs"),
         "{body}"

@@ -64,8 +64,14 @@ async fn a_mixed_cluster_from_either_kind_of_member() -> Result<()> {
     let cluster = Plan::mix(&[&etcd, &etcd, server_binary()]).real_timers().start().await?;
     fill(&cluster[0].client(), "/app/", 10, 10).await?;
     for asked in [0, 2] {
-        let report =
-            expect_first(&cluster, &[asked], &[SAMPLE], "versions-differ", &["etcd 3.7", "Graven"]).await?;
+        let report = expect_first(
+            &cluster,
+            &[asked],
+            &[SAMPLE, "--since=0"],
+            "versions-differ",
+            &["etcd 3.7", "Graven"],
+        )
+        .await?;
         assert!(report["findings"][1].is_null(), "{report:#}");
     }
     Ok(())

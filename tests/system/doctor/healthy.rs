@@ -41,17 +41,14 @@ fn start_load(cluster: &Cluster, writers: u64, pause: u64) {
     });
 }
 
-/// Asks the members in turn. Returns the number of runs, all of which found nothing.
+/// Asks the members in turn. Returns the number of runs, all of which had no warning, and no note about the present.
 async fn stays_quiet(cluster: &Cluster, duration: Duration) -> Result<usize> {
     let (start, mut runs) = (Instant::now(), 0);
     while start.elapsed() < duration {
         let output = doctor(cluster, &[runs % 3], &["--ignore=data-at-risk"]).await?;
-        ensure!(
-            output.code == 0 && output.stdout.ends_with("\nNo findings.\n"),
-            "{}{}",
-            output.stdout,
-            output.stderr
-        );
+        ensure!(output.code == 0, "{}{}", output.stdout, output.stderr);
+        let output = doctor(cluster, &[runs % 3], &["--ignore=data-at-risk", "--since=0"]).await?;
+        ensure!(output.stdout.ends_with("\nNo findings.\n"), "{}{}", output.stdout, output.stderr);
         let count = |word| output.stdout.matches(word).count();
         ensure!((count(" leader "), count(" follower ")) == (1, 2), "{}", output.stdout);
         runs += 1;
@@ -89,7 +86,14 @@ async fn control_characters_are_escaped_and_bad_flags_rejected() -> Result<()> {
         assert!(output.stdout.matches("[2J").count() >= 2, "{output:?}");
         assert!(!output.stdout.contains(|letter: char| letter.is_control() && letter != '\n'), "{output:?}");
     }
-    for (flag, code) in [("-w=fields", 4), ("--sample=-1s", 128), ("--unknown", 128), ("word", 128)] {
+    for (flag, code) in [
+        ("-w=fields", 4),
+        ("--sample=-1s", 128),
+        ("--since=49h", 128),
+        ("--since=x", 128),
+        ("--unknown", 128),
+        ("word", 128),
+    ] {
         let output = doctor(&cluster, &[0], &[flag]).await?;
         assert_eq!((output.code, output.stdout.as_str()), (code, ""), "{flag}: {output:?}");
     }

@@ -7,6 +7,7 @@ mod clients;
 mod differences;
 mod etcd;
 mod healthy;
+mod past;
 mod troubles;
 
 use std::process::Command;
@@ -68,10 +69,10 @@ async fn expect_first(
     Ok(report)
 }
 
-/// Waits until there is no finding. Returns the report.
+/// Waits until there is no finding about the present. Returns the report.
 async fn expect_none(cluster: &Cluster, members: &[usize], flags: &[&str]) -> Result<Value> {
     eventually("doctor finds nothing", async || {
-        let (report, exit_code) = report(cluster, members, flags).await?;
+        let (report, exit_code) = report(cluster, members, &[flags, &["--since=0"]].concat()).await?;
         ensure!(report["findings"] == Value::Array(Vec::new()) && exit_code == 0, "{report:#}");
         Ok(report)
     })

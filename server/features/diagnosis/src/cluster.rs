@@ -6,7 +6,8 @@ use admin_api::gravenpb::finding::Severity;
 use admin_api::gravenpb::{Finding, MemberDetails, MemberFacts, MemberReport, RecentFacts};
 
 use crate::observations::Observations;
-use crate::words::names;
+use crate::record::{self, Timeline};
+use crate::words::{display_name, names};
 
 /// What is known about a cluster.
 #[derive(Clone, Debug, Default)]
@@ -77,6 +78,11 @@ impl Cluster {
         self.observations.details.iter().find(|details| details.member_id == id)
     }
 
+    pub(crate) fn timelines(&self) -> Vec<Timeline<'_>> {
+        let now_ms = record::now_ms(&self.observations.records);
+        self.observations.records.iter().map(|record| Timeline { record, now_ms }).collect()
+    }
+
     /// The rows of the table.
     pub fn members(&self) -> &[MemberReport] {
         &self.members
@@ -93,7 +99,6 @@ pub(crate) fn recent(facts: &MemberFacts) -> RecentFacts {
 }
 
 /// A finding without its members.
-#[derive(PartialEq)]
 pub(crate) struct Problem {
     pub(crate) severity: Severity,
     pub(crate) code: &'static str,
@@ -110,6 +115,13 @@ impl Problem {
         remedy: impl Into<String>,
     ) -> Problem {
         Problem { severity, code, cause: cause.into(), remedy: remedy.into() }
+    }
+
+    /// Whether the two differ at most in their figures.
+    fn is_like(&self, other: &Problem) -> bool {
+        let words = |cause: &str| cause.replace(|letter: char| letter.is_ascii_digit() || letter == '.', "");
+        (self.severity, self.code, &self.remedy) == (other.severity, other.code, &other.remedy)
+            && words(&self.cause) == words(&other.cause)
     }
 }
 
@@ -136,17 +148,30 @@ impl Findings {
         cluster: &Cluster,
         rule: impl Fn(&MemberFacts) -> P,
     ) {
-        let mut problems: Vec<(Vec<&MemberReport>, Problem)> = Vec::new();
+        let mut problems: Vec<(Vec<&MemberReport>, Problem, bool)> = Vec::new();
         for (member, facts) in cluster.examined() {
             for problem in rule(facts) {
-                match problems.iter_mut().find(|(_, known)| *known == problem) {
-                    Some((members, _)) if members.last().is_some_and(|last| last.id == member.id) => {}
-                    Some((members, _)) => members.push(member),
-                    None => problems.push((vec![member], problem)),
+                let is_own =
+                    |members: &[&MemberReport]| members.last().is_some_and(|last| last.id == member.id);
+                let same = problems.iter_mut().find(|(members, known, _)| {
+                    known.is_like(&problem) && (!is_own(members) || known.cause == problem.cause)
+                });
+                match same {
+                    Some((members, ..)) if is_own(members) => {}
+                    Some((members, known, differs)) => {
+                        members.push(member);
+                        *differs |= known.cause != problem.cause;
+                    }
+                    None => problems.push((vec![member], problem, false)),
                 }
             }
         }
-        problems.into_iter().for_each(|(members, problem)| self.add(&members, problem));
+        for (members, mut problem, differs) in problems {
+            if differs {
+                problem.cause += &format!(" (the figures are those of {})", display_name(members[0]));
+            }
+            self.add(&members, problem);
+        }
     }
 
     pub(crate) fn sorted(mut self) -> Vec<Finding> {

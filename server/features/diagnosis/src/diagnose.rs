@@ -6,6 +6,7 @@ use admin_api::gravenpb::finding::Severity;
 use crate::cluster::{Cluster, Findings};
 use crate::migration::{self, EtcdSettings};
 use crate::rules;
+use crate::troubles::{self, Trouble};
 
 /// The code of the finding that a member states about a snapshot that it sends or receives.
 pub const SNAPSHOT_TRANSFER: &str = "snapshot-transfer";
@@ -22,16 +23,22 @@ pub fn add_transfers(findings: &mut Vec<Finding>, stated: impl IntoIterator<Item
 impl Cluster {
     /// The findings, worst first.
     pub fn diagnose(&self) -> Vec<Finding> {
-        let mut findings = Findings::default();
-        rules::apply(self, &mut findings);
-        findings.sorted()
+        self.troubles(None, &[]).into_iter().map(|trouble| trouble.finding).collect()
     }
 
     /// Like [`Cluster::diagnose`], with the obstacles to replacing etcd members by Graven.
     pub fn diagnose_before_migration(&self, settings: &[EtcdSettings]) -> Vec<Finding> {
+        self.troubles(Some(settings), &[]).into_iter().map(|trouble| trouble.finding).collect()
+    }
+
+    /// The findings with their periods, without those whose codes are `ignored`.
+    #[doc(hidden)]
+    pub fn troubles(&self, before_migration: Option<&[EtcdSettings]>, ignored: &[String]) -> Vec<Trouble> {
         let mut findings = Findings::default();
         rules::apply(self, &mut findings);
-        migration::apply(self, settings, &mut findings);
-        findings.sorted()
+        if let Some(settings) = before_migration {
+            migration::apply(self, settings, &mut findings);
+        }
+        troubles::collect(self, findings, ignored)
     }
 }

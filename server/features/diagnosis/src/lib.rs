@@ -4,8 +4,11 @@
 //! etcd's metrics ([`Scrape`]). Facts come from the network, so no rule may panic on any figure. A figure that a member
 //! does not report is 0, and causes no finding.
 //!
-//! Load alone is never a finding. A rule reports harm, such as a quota that will soon be full, and names the load that
-//! causes it.
+//! `record` finds symptoms in what the members have recorded, whatever their cause. `rules` know causes and remedies,
+//! and see the present, also of etcd. `troubles` makes one finding of what belongs together.
+//!
+//! Load alone is never a warning. A warning reports harm, such as a quota that will soon be full, and names the load
+//! that causes it.
 
 mod backup_risk;
 mod cluster;
@@ -14,8 +17,10 @@ mod diagnose;
 mod loads;
 mod migration;
 mod observations;
+mod record;
 mod rules;
 mod scrape;
+mod troubles;
 mod words;
 
 #[doc(hidden)]
@@ -28,5 +33,9 @@ pub use loads::{FIELD_MANAGER, has_large_reads, summarize_loads};
 pub use migration::{EtcdSettings, FIRST_MATCHING_ETCD};
 #[doc(hidden)]
 pub use observations::{ClientUrlCheck, DataReading, FailureCounts, Observations};
+#[doc(hidden)]
+pub use record::{DEFAULT_SINCE, MAX_SINCE, client_name, record_request};
 pub use scrape::Scrape;
+#[doc(hidden)]
+pub use troubles::Trouble;
 pub use words::{display_name, duration};

@@ -1,15 +1,20 @@
 //! What is known about a cluster besides its members' facts.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use admin_api::gravenpb::{FailedRequests, MemberDetails};
+use admin_api::gravenpb::{FailedRequests, MemberDetails, RecordedMember};
 
-/// A member knows only `details`. The rest is what `gravenctl` sees as a client.
+/// A member knows only `details` and `records`. The rest is what `gravenctl` sees as a client.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Observations {
     /// The first entry of a member counts.
     pub details: Vec<MemberDetails>,
+    /// The responses to `record_request` of the members that have a record.
+    pub records: Vec<RecordedMember>,
+    /// How far findings look back.
+    pub since: Duration,
     /// The advertised client URLs of the members that reported facts.
     pub client_urls: Vec<ClientUrlCheck>,
     /// By member id. Empty if no comparison was attempted.

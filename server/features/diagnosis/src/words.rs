@@ -28,6 +28,26 @@ pub(crate) fn millis(millis: u64) -> String {
     duration(millis.saturating_mul(1000))
 }
 
+/// A figure of the record, whose unit is "bytes", "us" or none.
+pub(crate) fn amount(value: f64, unit: &str) -> String {
+    match unit {
+        "bytes" => text::byte_size(value as u64),
+        "us" => duration(value as u64),
+        _ if value < 10.0 && value.fract() > 0.0 => format!("{value:.1}"),
+        _ => format!("{value:.0}"),
+    }
+}
+
+/// In UTC, as in the log.
+pub(crate) fn time_of_day(time_ms: i64) -> String {
+    let second = (time_ms / 1000).rem_euclid(24 * 3600);
+    format!("{:02}:{:02}:{:02}", second / 3600, second / 60 % 60, second % 60)
+}
+
+pub(crate) fn moment(time_ms: i64, now_ms: i64) -> String {
+    format!("{} UTC ({} ago)", time_of_day(time_ms), millis(now_ms.abs_diff(time_ms).max(1000)))
+}
+
 pub(crate) fn names(members: &[&MemberReport]) -> String {
     members.iter().map(|member| display_name(member)).collect::<Vec<_>>().join(", ")
 }

@@ -187,8 +187,5 @@ fn slow_watchers(member: &Member) -> Vec<WatcherFacts> {
 }
 
 fn client_name(name: Option<&ClientName>) -> String {
-    match name {
-        Some(ClientName { address, user }) if !user.is_empty() => format!("{user} at {address}"),
-        name => name.map(|name| name.address.clone()).unwrap_or_default(),
-    }
+    name.map(diagnosis::client_name).unwrap_or_default()
 }

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use admin_api::gravenpb::{MemberDetails, MemberReport};
+use admin_api::gravenpb::{
+    MemberDetails, MemberReport, RecordedEvent, RecordedLoad, RecordedMember, RecordedSeries, TrafficSums,
+};
 use diagnosis::{Cluster, Observations, Scrape};
 
 pub(super) fn pages() -> Vec<Vec<u8>> {
@@ -38,8 +40,42 @@ pub(super) fn metrics(bytes: &[u8]) {
     let failed_requests = scrape.failures().since(&Default::default());
     let details =
         vec![MemberDetails { member_id: scrape.member_id(), failed_requests, ..Default::default() }];
-    let observations = Observations { details, ..Default::default() };
+    let (records, since) = (vec![record(scrape.member_id(), bytes)], diagnosis::MAX_SINCE);
+    let observations = Observations { details, records, since, ..Default::default() };
     let findings =
         Cluster::new(members, Vec::new()).with_observations(observations).diagnose_before_migration(&[]);
     assert!(findings.is_sorted_by(|worse, better| worse.severity >= better.severity));
+}
+
+/// A record whose times and figures are taken from the bytes, small ones and huge ones.
+fn record(id: u64, bytes: &[u8]) -> RecordedMember {
+    let number = |pair: &[u8]| u64::from(pair[0]).rotate_left(u32::from(pair[1]) * 7);
+    let mut numbers = bytes.chunks_exact(2).map(number).cycle();
+    let mut next = move || numbers.next().unwrap_or(0);
+    let series = ["errors", "requests", "write_latency", "keys", "leases", "data_bytes"].map(|name| {
+        let values: Vec<_> = (0..next() % 12).map(|_| next()).collect();
+        RecordedSeries {
+            name: name.into(),
+            kind: (next() % 5) as i32,
+            counts: values.clone(),
+            values,
+            ..Default::default()
+        }
+    });
+    let events = ["crash", "start", "stop", "error", "election"].map(|kind| {
+        let (time_ms, last_ms) = (next().cast_signed(), next().cast_signed());
+        RecordedEvent { kind: kind.into(), time_ms, last_ms, count: next(), ..Default::default() }
+    });
+    let sums = Some(TrafficSums { reads: next(), writes: next(), read_bytes: next(), write_bytes: next() });
+    RecordedMember {
+        id,
+        now_ms: next().cast_signed(),
+        start_ms: next().cast_signed(),
+        step_ms: next(),
+        recorded_ms: (0..10).map(|_| next()).collect(),
+        series: series.into(),
+        events: events.into(),
+        loads: vec![RecordedLoad { step: next() as u32 % 12, sums, ..Default::default() }],
+        ..Default::default()
+    }
 }

@@ -12,7 +12,7 @@ const MANY_REJECTED_CONNECTIONS: u64 = 3;
 /// Of one method, with one code.
 const MANY_FAILED_REQUESTS: u64 = 10;
 /// `doctor` calls these itself, perhaps without the permission.
-const OWN_METHODS: [&str; 3] = ["Status", "MemberList", "HashKV"];
+pub(crate) const OWN_METHODS: [&str; 6] = ["Status", "MemberList", "HashKV", "Diagnose", "Examine", "Read"];
 
 pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
     for member in cluster.members() {
@@ -71,6 +71,19 @@ fn rejected_requests(facts: &MemberFacts, failed: &FailedRequests) -> Option<Pro
         return None;
     }
     let remedy = match code.as_str() {
+        "ResourceExhausted" if facts.graven_version.is_empty() => {
+            "A client exceeds --max-request-bytes, the quota or another limit. Its log has the error."
+        }
+        "OutOfRange" | "NotFound" => return None,
+        code => remedy_for_rejection(method, code)?,
+    };
+    let window = millis(recent(facts).window_ms);
+    let cause = format!("{count} {method} requests were rejected with {code} in the last {window}");
+    Some(Problem::new(Warning, "requests-rejected", cause, remedy))
+}
+
+pub(crate) fn remedy_for_rejection(method: &str, code: &str) -> Option<&'static str> {
+    Some(match code {
         "PermissionDenied" => {
             "A client lacks a permission. Compare the keys that it uses with `gravenctl role get ROLE`."
         }
@@ -83,18 +96,14 @@ fn rejected_requests(facts: &MemberFacts, failed: &FailedRequests) -> Option<Pro
             "A client sends no credentials, or requests that are malformed or exceed \
                               --max-request-bytes or --max-txn-ops. Its log has the error."
         }
-        "ResourceExhausted" if facts.graven_version.is_empty() => {
-            "A client exceeds --max-request-bytes, the quota or another limit. Its log has the error."
-        }
         "ResourceExhausted" => {
             "A client exceeds --max-request-bytes, the quota or another limit. Its log has the error, and \
              `gravenctl limit list` shows what each limit has rejected."
         }
+        "OutOfRange" => "A client asks for a revision that is compacted, or that does not exist yet.",
+        "NotFound" => "A client uses a lease that has expired or was revoked.",
         _ => return None,
-    };
-    let window = millis(recent(facts).window_ms);
-    let cause = format!("{count} {method} requests were rejected with {code} in the last {window}");
-    Some(Problem::new(Warning, "requests-rejected", cause, remedy))
+    })
 }
 
 fn is_local(url: &str) -> bool {

@@ -48,7 +48,8 @@ fn full(facts: &MemberFacts) -> Option<Problem> {
         return Some(Problem::new(Critical, "disk-full", cause, remedy));
     }
     if size > 0 && free < FULL_BYTES {
-        let cause = format!("the disk is full, and writes use up the space within the member's files: {space}");
+        let cause =
+            format!("the disk is full, and writes use up the space within the member's files: {space}");
         return Some(Problem::new(Warning, "disk-full", cause, remedy));
     }
     (free < NEARLY_FULL_BYTES.min(size / 10)).then(|| {

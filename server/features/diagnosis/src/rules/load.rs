@@ -1,13 +1,13 @@
 //! Clients that harm the cluster.
 
-use admin_api::gravenpb::finding::Severity::Warning;
+use admin_api::gravenpb::finding::Severity::{Note, Warning};
 use admin_api::gravenpb::{LoadFacts, MemberFacts};
-use kubernetes::{DEFAULT_ROOT, Keys, risk_of_limit};
 use text::byte_size;
 
+use super::limit_advice;
 use crate::cluster::{Cluster, Findings, Problem, recent};
+use crate::summarize_loads;
 use crate::words::{client, millis, under};
-use crate::{FIELD_MANAGER, summarize_loads};
 
 /// Growth is a finding if it fills the quota within two of Kubernetes' compaction intervals.
 const FILL_HORIZON_MS: u64 = 10 * 60 * 1000;
@@ -15,10 +15,9 @@ const FILL_HORIZON_MS: u64 = 10 * 60 * 1000;
 const MIN_GROWTH_WINDOW_MS: u64 = 5000;
 const MIN_GROWTH_REVISIONS: u64 = 50;
 const ETCD_FILE_STEP_BYTES: u64 = 17 << 20;
-/// At the suggested limit, a writer needs at least this long to fill the quota.
-const LIMITED_FILL_SECONDS: u64 = 2 * 3600;
-/// The prefix of a load is cut at this length.
-const MAX_PREFIX_BYTES: usize = 128;
+/// Growth is only a note, as during a large installation, while more time is left and less of the quota is used.
+const URGENT_FILL_MS: u64 = 3 * 60 * 1000;
+const URGENT_QUOTA_PERCENT: u64 = 10;
 /// A reader hammers if it receives this much a second in large responses.
 const HAMMER_BYTES_PER_SECOND: u64 = 5_000_000;
 /// A watcher that starts in the past is behind for a moment too.
@@ -30,7 +29,7 @@ const MAX_OPEN_FILES_PERCENT: u64 = 80;
 pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
     let loads = summarize_loads(cluster.examined().flat_map(|(_, facts)| &facts.loads));
     growth(cluster, &loads, findings);
-    loads.iter().filter_map(hammering).for_each(|problem| findings.add(&[], problem));
+    loads.iter().filter_map(|load| hammering(cluster, load)).for_each(|problem| findings.add(&[], problem));
     for rule in [stuck_watcher, open_files, wrong_passwords] {
         findings.for_each(cluster, rule);
     }
@@ -88,82 +87,43 @@ fn growth(cluster: &Cluster, loads: &[LoadFacts], findings: &mut Findings) {
         }
         _ => return,
     };
+    let is_early = facts.quota_used_bytes < facts.quota_bytes / 100 * URGENT_QUOTA_PERCENT
+        && time_to_fill(facts).is_some_and(|(left_ms, _)| left_ms > URGENT_FILL_MS);
+    let severity = if is_early { Note } else { Warning };
     let problem = match writer {
         Some(load) => {
             let (who, place, bytes) =
                 (client(&load.client), under(&load.prefix), byte_size(load.write_bytes));
             let cause = format!("{who} writes {bytes}/s in {} requests/s{place}: {effect}", load.writes);
-            let rate = (load.write_bytes / 10).min(facts.quota_bytes / LIMITED_FILL_SECONDS);
-            let (command, caution) = limit_command(load, "--write-bytes", rate);
             let remedy = format!(
-                "Slow it down with `{command}`, then stop or fix it.{caution} A compaction frees what it has \
-                 overwritten, but also discards the history that `gravenctl undo` needs."
+                "Stop or fix that client. {} A compaction frees what it has overwritten, but also discards the \
+                 history that `gravenctl undo` needs.",
+                limit_advice::for_writer(cluster, facts, load)
             );
-            Problem::new(Warning, "runaway-writer", cause, remedy)
+            Problem::new(severity, "runaway-writer", cause, remedy)
         }
         None => {
             let remedy = "Find the writers with `gravenctl top`. If the load is intended, compact more often or raise \
                           --quota-backend-bytes.";
-            Problem::new(Warning, "fast-growth", effect, remedy)
+            Problem::new(severity, "fast-growth", effect, remedy)
         }
     };
     findings.add(&[], problem);
 }
 
 /// A member reports only the reads that repeat themselves.
-fn hammering(load: &LoadFacts) -> Option<Problem> {
+fn hammering(cluster: &Cluster, load: &LoadFacts) -> Option<Problem> {
     let average = load.read_bytes / load.reads.max(1);
     (load.read_bytes >= HAMMER_BYTES_PER_SECOND).then(|| {
         let (who, place) = (client(&load.client), under(&load.prefix));
         let (bytes, average) = (byte_size(load.read_bytes), byte_size(average));
         let cause = format!("{who} reads {bytes}/s{place}, in responses of about {average}");
-        let (command, caution) = limit_command(load, "--read-bytes", load.read_bytes / 10);
         let remedy = format!(
-            "A client that lists a range again and again should list it once and then watch it. Until it does, slow \
-             it down with `{command}`.{caution}"
+            "A client that lists a range again and again should list it once and then watch it. {}",
+            limit_advice::for_reader(cluster, load)
         );
         Problem::new(Warning, "hammering-reader", cause, remedy)
     })
-}
-
-/// The command that limits a load to about `bytes` a second, and a sentence if it needs a confirmation.
-fn limit_command(load: &LoadFacts, flag: &str, bytes: u64) -> (String, String) {
-    let kilobytes = (bytes / 1000).max(1);
-    let bound = format!("{flag} {}kB", kilobytes - kilobytes % 10_u64.pow(kilobytes.ilog10()));
-    // An argument cannot contain a zero byte.
-    let prefix = load.prefix.split(|byte| *byte == 0).next().unwrap_or_default();
-    let is_object =
-        prefix.starts_with(b"/registry/") && !prefix.ends_with(b"/") && prefix.len() < MAX_PREFIX_BYTES;
-    // A read may be a list of this prefix.
-    let is_exact = is_object && flag == "--write-bytes";
-    let client = load.client.split(FIELD_MANAGER).next().unwrap_or_default();
-    let arguments = match (prefix, client.rsplit_once(" at ")) {
-        ([], Some((user, _))) => format!("--client {} {bound}", shell_word(user.as_bytes())),
-        ([], None) => format!("PREFIX {bound}"),
-        ([b'-', ..], _) => format!("{bound} -- {}", shell_word(prefix)),
-        _ if is_exact => format!("{} --exact {bound}", shell_word(prefix)),
-        _ => format!("{} {bound}", shell_word(prefix)),
-    };
-    let caution =
-        match risk_of_limit(DEFAULT_ROOT, if is_exact { Keys::One(prefix) } else { Keys::Prefix(prefix) }) {
-            _ if prefix.is_empty() => {
-                " If that is Kubernetes' API server or its keys, the limit can stop it and needs `--yes`."
-                    .to_owned()
-            }
-            Some(risk) => format!(" That limit can stop Kubernetes, because {risk}. So it needs `--yes`."),
-            None => String::new(),
-        };
-    (format!("gravenctl limit set {arguments}"), caution)
-}
-
-/// One word for bash, without spaces or backticks, so that it stays intact in a wrapped sentence.
-fn shell_word(bytes: &[u8]) -> String {
-    let escape = |byte: &u8| match byte.is_ascii_alphanumeric() || b"/._-:@".contains(byte) {
-        true => char::from(*byte).to_string(),
-        false => format!("\\x{byte:02x}"),
-    };
-    let word: String = bytes.iter().map(escape).collect();
-    if word.len() == bytes.len() { word } else { format!("$'{word}'") }
 }
 
 fn stuck_watcher(facts: &MemberFacts) -> Option<Problem> {
@@ -200,45 +160,4 @@ fn wrong_passwords(facts: &MemberFacts) -> Option<Problem> {
         let remedy = "A client may be guessing passwords. The member's log names the user.";
         Problem::new(Warning, "wrong-passwords", cause, remedy)
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_limit_command_is_safe_to_paste() {
-        for (prefix, arguments) in [
-            ("/registry/configmaps/ci/cache", "/registry/configmaps/ci/cache --exact --write-bytes 200kB"),
-            ("/registry/events/", "/registry/events/ --write-bytes 200kB"),
-            ("-a '`$\0b", r"--write-bytes 200kB -- $'-a\x20\x27\x60\x24'"),
-            ("", "--client app --write-bytes 200kB"),
-        ] {
-            let load = LoadFacts { prefix: prefix.into(), client: "app at ::1".into(), ..Default::default() };
-            assert_eq!(
-                limit_command(&load, "--write-bytes", 298_000).0,
-                format!("gravenctl limit set {arguments}")
-            );
-        }
-    }
-
-    #[test]
-    fn a_command_that_needs_a_confirmation_says_why() {
-        for (prefix, flag, reason) in [
-            ("/registry/secrets/", "--read-bytes", "not confined to one namespace"),
-            ("/registry/minions/node", "--read-bytes", "not confined to one namespace"),
-            ("/registry/leases/ci/lock", "--write-bytes", "the leases"),
-            ("", "--read-bytes", "API server"),
-            ("/registry/minions/node", "--write-bytes", ""),
-            ("/registry/secrets/ci/", "--read-bytes", ""),
-            ("/app/", "--read-bytes", ""),
-        ] {
-            let caution =
-                limit_command(&LoadFacts { prefix: prefix.into(), ..Default::default() }, flag, 1).1;
-            assert!(
-                caution.contains(reason) && caution.contains("--yes") != reason.is_empty(),
-                "{prefix}: {caution}"
-            );
-        }
-    }
 }

@@ -5,6 +5,7 @@ mod clients;
 mod data;
 mod disks;
 mod groups;
+mod limit_advice;
 mod load;
 #[cfg(test)]
 mod observation_tests;
@@ -15,6 +16,7 @@ mod space;
 pub(crate) mod tests;
 
 use crate::cluster::{Cluster, Findings};
+pub(crate) use clients::{OWN_METHODS, remedy_for_rejection};
 
 /// Causes come before their effects: a stalled disk makes a member lag, and a runaway writer fills the quota.
 pub(crate) fn apply(cluster: &Cluster, findings: &mut Findings) {

@@ -20,7 +20,7 @@ fn observations() -> Observations {
         details: (1..=3).map(details).collect(),
         client_urls: (1..=3).map(check).collect(),
         data: (1..=3).map(|id| (id, Ok(reading))).collect(),
-        is_kubernetes_store: false,
+        ..Observations::default()
     }
 }
 

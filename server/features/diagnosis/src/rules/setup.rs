@@ -1,4 +1,4 @@
-//! Certificates, clocks, backups, and members that are configured differently.
+//! Certificates, the next start, clocks, backups, and members that are configured differently.
 
 use std::collections::BTreeSet;
 
@@ -6,9 +6,9 @@ use admin_api::gravenpb::finding::Severity::{Critical, Note, Warning};
 use admin_api::gravenpb::{MemberFacts, MemberReport};
 use text::byte_size;
 
-use crate::BackupRisk;
 use crate::cluster::{Cluster, Findings, Problem};
 use crate::words::{millis, names};
+use crate::{BackupRisk, DEFAULT_SINCE};
 
 const CERTIFICATE_WARNING_MS: i64 = 14 * 24 * 3600 * 1000;
 /// As in etcd.
@@ -20,6 +20,7 @@ const ASSUMED_BACKUP_LAG_MS: u64 = 60_000;
 
 pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
     findings.for_each(cluster, certificates);
+    findings.for_each(cluster, |facts| record(cluster, facts));
     clock_drift(cluster, findings);
     stale_backup(cluster, findings);
     findings.for_each(cluster, backup_at_risk);
@@ -40,6 +41,43 @@ fn certificates(facts: &MemberFacts) -> Vec<Problem> {
         let remedy =
             "Renew it, or remove a CA that is no longer used. The member reloads the file by itself.";
         Some(Problem::new(severity, code, cause, remedy))
+    });
+    problems.collect()
+}
+
+/// The checks of what the next start needs, or a note if the caller has asked for a past that is unknown.
+fn record(cluster: &Cluster, facts: &MemberFacts) -> Vec<Problem> {
+    let Some(record) = cluster.observations.records.iter().find(|record| record.id == facts.member_id) else {
+        let is_asked = !cluster.observations.since.is_zero() && cluster.observations.since != DEFAULT_SINCE;
+        let (cause, remedy) =
+            ("there is no record, so only the present was examined", "etcd and earlier releases keep none.");
+        return Vec::from_iter(is_asked.then(|| Problem::new(Note, "no-record", cause, remedy)));
+    };
+    let problems = record.start_checks.iter().filter(|check| check.failed).map(|check| {
+        let error = if check.error.is_empty() {
+            String::new()
+        } else {
+            format!(" ({})", check.error.replace('`', "'"))
+        };
+        let (code, cause, remedy) = match check.name.as_str() {
+            "backup" => (
+                "backup-failing",
+                "the member cannot use its backup",
+                "Check --backup-key-file, and the address, the credentials and the space of --backup-url.",
+            ),
+            name => (
+                "next-start-fails",
+                match name {
+                    "client-tls" => "the next start will fail on the certificate, key or CA for clients",
+                    "peer-tls" => "the next start will fail on the certificate, key or CA for peers",
+                    "auth-token" => "the next start will fail on the keys of --auth-token",
+                    "users-file" => "the next start will fail on --users-file",
+                    _ => "the next start will fail on its configuration",
+                },
+                "The member still uses what it read earlier. Correct the files before it restarts.",
+            ),
+        };
+        Problem::new(Warning, code, format!("{cause}{error}"), remedy)
     });
     problems.collect()
 }

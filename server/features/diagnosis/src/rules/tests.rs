@@ -86,7 +86,7 @@ fn thresholds() {
         ("", |_, r| (r.sync_p50_us, r.syncs) = (50_000, 9)),
         ("disk-slow", |_, r| r.sync_p50_us = 10_001),
         ("", |f, _| f.stall_ms = 1999),
-        ("disk-stalled member-lagging", |f, _| (f.stall_ms, f.is_lagging) = (2000, true)),
+        ("disk-stalled", |f, _| (f.stall_ms, f.is_lagging) = (2000, true)),
         ("disk-stalled", |_, r| r.stalled_syncs = 1),
         ("", |f, _| (f.disk_bytes, f.disk_free_bytes) = (1 << 40, 1 << 30)),
         ("disk-nearly-full", |f, _| (f.disk_bytes, f.disk_free_bytes) = (1 << 40, 1 << 29)),

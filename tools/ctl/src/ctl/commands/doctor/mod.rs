@@ -12,9 +12,8 @@ mod survey;
 
 use std::time::Duration;
 
-use admin_api::gravenpb::Finding;
 use admin_api::gravenpb::finding::Severity;
-use diagnosis::Observations;
+use diagnosis::{DEFAULT_SINCE, MAX_SINCE, Observations, Trouble};
 
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Kind};
@@ -28,12 +27,14 @@ pub(super) static DOCTOR: Command = Command {
     usage: "doctor",
     short: "Examines all members, and names problems with their causes and remedies",
     long: "Prints a table of all members, then the findings with their causes and remedies, worst first.
+It also reads what the members have recorded: a trouble that has ended, or a mere change, is a note.
 It changes nothing and needs no quorum. One endpoint is enough; etcd members are examined through their metrics.
 
 The exit code is 0 if the cluster is healthy, 1 after a warning, 2 after a critical finding, and 3 if the cluster could
 not be examined.
 ",
     examples: "  {ctl} doctor
+  {ctl} doctor --since 12h
   {ctl} doctor -w json | jq -r '.findings[].code'
   {ctl} doctor --before-migration --endpoints etcd-1:2379",
     group: Some(Group::ClusterMaintenance),
@@ -42,6 +43,7 @@ not be examined.
         Flag::new("compare-data", Kind::Bool(true), "compare the members' hashes, for which each reads all its data"),
         Flag::new("ignore", Kind::List(&[]), "codes of findings to leave out of the output and the exit code"),
         Flag::new("sample", Kind::Duration(5_000_000_000), "time between the two readings of an etcd member's metrics"),
+        Flag::new("since", Kind::Duration(DEFAULT_SINCE.as_nanos() as i64), "how far to look back, at most 48h"),
     ],
     arguments: Arguments::Rejected,
     usage_error: Code::BadArgs,
@@ -55,21 +57,27 @@ const CRITICAL: Code = Code::Other(2);
 const UNKNOWN: Code = Code::Other(3);
 
 fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    let findings = examine(&mut invocation).map_err(|exit| match exit.code {
+    let troubles = examine(&mut invocation).map_err(|exit| match exit.code {
         Code::BadArgs | Code::BadFeature => exit,
         _ => Exit { code: UNKNOWN, ..exit },
     })?;
-    match findings.first().map(Finding::severity) {
+    match troubles.first().map(|trouble| trouble.finding.severity()) {
         Some(Severity::Critical) => Err(Exit::silent(CRITICAL)),
         Some(Severity::Warning) => Err(Exit::silent(WARNING)),
-        _ if findings.iter().any(|finding| finding.code == "metrics-only") => Err(Exit::silent(UNKNOWN)),
+        _ if troubles.iter().any(|trouble| trouble.finding.code == "metrics-only") => {
+            Err(Exit::silent(UNKNOWN))
+        }
         _ => Ok(()),
     }
 }
 
-fn examine(invocation: &mut Invocation<'_>) -> Result<Vec<Finding>, Exit> {
+fn examine(invocation: &mut Invocation<'_>) -> Result<Vec<Trouble>, Exit> {
     let sample = invocation.flags.duration("sample");
     let sample = u64::try_from(sample).map_err(|_| Exit::bad_args("--sample must not be negative"))?;
+    let since = u64::try_from(invocation.flags.duration("since")).ok().map(Duration::from_nanos);
+    let since = since
+        .filter(|since| *since <= MAX_SINCE)
+        .ok_or_else(|| Exit::bad_args("--since must be from 0 to 48h"))?;
     let is_before_migration = invocation.flags.bool("before-migration");
     let compares_data = invocation.flags.bool("compare-data");
     let ignored = invocation.flags.list("ignore").to_vec();
@@ -81,7 +89,7 @@ fn examine(invocation: &mut Invocation<'_>) -> Result<Vec<Finding>, Exit> {
     };
     let timeout =
         Duration::from_nanos(u64::try_from(invocation.flags.duration("command-timeout")).unwrap_or(0));
-    let (cluster, mut findings) = session.run(tokio::task::LocalSet::new().run_until(async {
+    let (cluster, troubles) = session.run(tokio::task::LocalSet::new().run_until(async {
         let survey = Survey::run(&session.client, timeout, Duration::from_nanos(sample)).await?;
         let cluster = survey.cluster();
         let settings = survey.etcd_settings().await;
@@ -90,20 +98,20 @@ fn examine(invocation: &mut Invocation<'_>) -> Result<Vec<Finding>, Exit> {
             ClientPorts::open(client, survey.responding_addresses(), cluster.members(), timeout).await;
         let observations = Observations {
             details: survey.details(&settings),
+            records: survey.records(since).await,
+            since,
             client_urls: ports.url_checks(),
             data: if compares_data { ports.read_data().await } else { Default::default() },
             is_kubernetes_store: is_before_migration && survey.is_kubernetes_store(&settings).await,
         };
         drop(ports);
         let cluster = cluster.with_observations(observations);
-        let mut findings = match is_before_migration {
-            true => cluster.diagnose_before_migration(&settings),
-            false => cluster.diagnose(),
-        };
-        diagnosis::add_transfers(&mut findings, survey.findings_of_members());
-        Ok::<_, Exit>((cluster, findings))
+        let mut troubles = cluster.troubles(is_before_migration.then_some(&settings[..]), &ignored);
+        let mut transfers = Vec::new();
+        diagnosis::add_transfers(&mut transfers, survey.findings_of_members());
+        troubles.extend(transfers.into_iter().filter(|one| !ignored.contains(&one.code)).map(Trouble::from));
+        Ok::<_, Exit>((cluster, troubles))
     }))?;
-    findings.retain(|finding| !ignored.contains(&finding.code));
-    write_out(render(cluster.members(), &findings).as_bytes());
-    Ok(findings)
+    write_out(render(cluster.members(), &troubles).as_bytes());
+    Ok(troubles)
 }

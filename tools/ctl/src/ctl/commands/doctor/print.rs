@@ -1,7 +1,8 @@
 //! The table and the findings, for a terminal and as JSON.
 
-use admin_api::gravenpb::{Finding, MemberFacts, MemberReport};
-use diagnosis::{display_name, duration};
+use admin_api::gravenpb::finding::Severity;
+use admin_api::gravenpb::{MemberFacts, MemberReport};
+use diagnosis::{Trouble, display_name, duration};
 use serde_json::{Value, json};
 use text::byte_size;
 
@@ -24,13 +25,15 @@ const HEAD: [&str; 10] = [
 /// Findings are wrapped at this column.
 const WIDTH: usize = 110;
 
-pub(super) fn text(members: &[MemberReport], findings: &[Finding]) -> String {
+pub(super) fn text(members: &[MemberReport], troubles: &[Trouble]) -> String {
     let rows: Vec<_> = members.iter().map(row).collect();
     let mut out = if rows.is_empty() { String::new() } else { table::draw(&HEAD, &rows) };
-    if findings.is_empty() {
-        out += "\nNo findings.\n";
+    match troubles.first().map(|trouble| trouble.finding.severity()) {
+        None => out += "\nNo findings.\n",
+        Some(Severity::Note) => out += "\nNo warnings, but these notes:\n",
+        Some(_) => {}
     }
-    for finding in findings {
+    for Trouble { finding, .. } in troubles {
         out += &format!("\n{} {}\n", finding.severity().as_str_name(), finding.code);
         out += &wrap("  cause:  ", &printable(&finding.cause));
         out += &wrap("  remedy: ", &printable(&finding.remedy));
@@ -100,7 +103,7 @@ fn id(id: u64) -> String {
     format!("{id:x}")
 }
 
-pub(super) fn json(members: &[MemberReport], findings: &[Finding]) -> String {
+pub(super) fn json(members: &[MemberReport], troubles: &[Trouble]) -> String {
     let members = members.iter().map(|member| {
         json!({
             "id": id(member.id),
@@ -112,13 +115,17 @@ pub(super) fn json(members: &[MemberReport], findings: &[Finding]) -> String {
             "facts": member.facts.as_ref().map(|facts| facts_json(facts, member.lag_entries)),
         })
     });
-    let findings = findings.iter().map(|finding| {
+    let findings = troubles.iter().map(|Trouble { finding, since_ms, until_ms, related, .. }| {
+        let related = related.iter().map(|(code, text)| json!({ "code": code, "text": text }));
         json!({
             "severity": finding.severity().as_str_name().to_lowercase(),
             "code": finding.code,
             "members": finding.members.iter().copied().map(id).collect::<Vec<_>>(),
             "cause": finding.cause,
             "remedy": finding.remedy,
+            "since_ms": since_ms,
+            "until_ms": until_ms,
+            "related": related.collect::<Vec<_>>(),
         })
     });
     let report = json!({ "members": members.collect::<Vec<_>>(), "findings": findings.collect::<Vec<_>>() });

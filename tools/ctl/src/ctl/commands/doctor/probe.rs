@@ -9,8 +9,10 @@ use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use admin_api::gravenpb::doctor_client::DoctorClient;
+use admin_api::gravenpb::recorder_client::RecorderClient;
 use admin_api::gravenpb::{
     AlarmFacts, DiagnoseRequest, ExamineResponse, Finding, MemberDetails, MemberFacts, MemberReport,
+    RecordedMember,
 };
 use api::etcdserverpb::cluster_client::ClusterClient;
 use api::etcdserverpb::kv_client::KvClient;
@@ -268,6 +270,16 @@ impl Probe {
             clock_offset,
             limit,
         }
+    }
+
+    /// Empty if the member keeps no record.
+    pub(super) async fn records(&self, since: Duration) -> Vec<RecordedMember> {
+        let Ok(connection) = self.client.dial().await else { return Vec::new() };
+        let mut recorder =
+            RecorderClient::new(connection.channel.clone()).max_decoding_message_size(self.client.limits().1);
+        let request = self.client.request(diagnosis::record_request(since), None);
+        let response = self.within(recorder.read(request)).await.ok().and_then(Result::ok);
+        response.map(|response| response.into_inner().members).unwrap_or_default()
     }
 
     /// Whether the metrics show that there have never been users.

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use admin_api::gravenpb::{Finding, MemberDetails, MemberFacts, MemberReport};
+use admin_api::gravenpb::{Finding, MemberDetails, MemberFacts, MemberReport, RecordedMember};
 use diagnosis::{Cluster, Endpoint, EtcdSettings};
 
 use super::super::super::client::Client;
@@ -87,6 +87,24 @@ impl Survey {
             settings.extend(probe.etcd_settings().await);
         }
         settings
+    }
+
+    /// Each member collects the records of its peers, so a second one is asked only for those that are missing.
+    pub(super) async fn records(&self, since: Duration) -> Vec<RecordedMember> {
+        let mut records: Vec<RecordedMember> = Vec::new();
+        let lacks = |records: &[RecordedMember], id| records.iter().all(|record| record.id != id);
+        for probe in self.responding() {
+            if probe
+                .view
+                .as_ref()
+                .is_ok_and(|view| view.source == Source::Diagnose && lacks(&records, view.member_id))
+            {
+                let mut new = probe.records(since).await;
+                new.retain(|record| record.error.is_empty() && lacks(&records, record.id));
+                records.append(&mut new);
+            }
+        }
+        records
     }
 
     pub(super) fn logged_in(&self) -> Option<&Client> {

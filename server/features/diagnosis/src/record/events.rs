@@ -1,0 +1,151 @@
+//! What a member has gone through, and what it has logged. Any log line counts, except those that are known as routine.
+
+use admin_api::gravenpb::RecordedEvent;
+use admin_api::gravenpb::finding::Severity::Warning;
+
+use super::{Rank, Symptom, Timeline};
+use crate::words::millis;
+
+/// A member that starts finds its peers and a leader within this time.
+const START_MS: i64 = 20_000;
+/// Ends of the process that are at most this far apart are one symptom, which goes on for as long after the last.
+const LOOP_MS: i64 = 5 * 60 * 1000;
+/// An upgrade that is rolled back restarts a member twice.
+const MANY_STOPS: u64 = 3;
+/// A member merges repeats that are closer than this.
+const REPEAT_MS: i64 = 60_000;
+const MAX_DETAIL_CHARS: usize = 240;
+/// The beginnings of lines about settings that were chosen on purpose.
+const IGNORED: [&str; 5] = [
+    "serving client traffic insecurely",
+    "the server is using default name",
+    "the data directory is open to group",
+    "grpc service status changed",
+    "running without an optional system call",
+];
+/// Lines about single slow requests. The latencies tell whether they matter.
+const SLOW_REQUESTS: [&str; 3] = ["took too long", "request stats", "slow fdatasync"];
+/// Words of the lines that members log until they have found each other.
+const WHILE_STARTING: [&str; 8] =
+    ["peer", "member", "leader", "prober", "index", "health", "version", "torn"];
+
+pub(super) fn starts(timeline: &Timeline<'_>) -> Vec<i64> {
+    let starts = timeline.record.events.iter().filter(|event| event.kind == "start");
+    starts
+        .flat_map(|event| [event.time_ms, event.last_ms.max(event.time_ms)])
+        .map(|time| timeline.time(time))
+        .collect()
+}
+
+/// Whether any start would have caused it.
+pub(super) fn is_part_of_a_start(symptom: &Symptom, starts: &[i64]) -> bool {
+    let is_expected = match symptom.code {
+        "election" | "leader-lost" | "cluster-changed" => true,
+        "member-complains" => WHILE_STARTING.iter().any(|word| symptom.subject.to_lowercase().contains(word)),
+        _ => false,
+    };
+    let is_near = |time: i64| starts.iter().any(|start| (time - start).abs() <= START_MS);
+    is_expected && is_near(symptom.since_ms) && is_near(symptom.last_ms)
+}
+
+pub(super) fn symptoms(timeline: &Timeline<'_>) -> Vec<Symptom> {
+    let is_end = |event: &&RecordedEvent| ["stop", "crash", "failed-start", "fatal"].contains(&&*event.kind);
+    let ends: Vec<_> = timeline.record.events.iter().filter(is_end).collect();
+    let loops = ends.chunk_by(|one, next| times(timeline, next).0 - times(timeline, one).1 <= LOOP_MS);
+    let others = timeline.record.events.iter().filter_map(|event| other(timeline, event));
+    loops.map(|ends| restarts(timeline, ends)).chain(others).collect()
+}
+
+fn times(timeline: &Timeline<'_>, event: &RecordedEvent) -> (i64, i64) {
+    (timeline.time(event.time_ms), timeline.time(event.last_ms.max(event.time_ms)))
+}
+
+/// `ends` is not empty.
+fn restarts(timeline: &Timeline<'_>, ends: &[&RecordedEvent]) -> Symptom {
+    let count = |kind: &str| {
+        let of_kind = ends.iter().filter(|event| event.kind == kind);
+        of_kind.fold(0_u64, |sum, event| sum.saturating_add(event.count.max(1)))
+    };
+    let kinds = [
+        ("crash", "was killed or lost its power"),
+        ("fatal", "stopped with an error"),
+        ("failed-start", "failed to start"),
+        ("stop", "was stopped"),
+    ];
+    let parts = kinds
+        .iter()
+        .filter(|(kind, _)| count(kind) > 0)
+        .map(|(kind, verb)| format!("{verb}{}", how_often(count(kind))));
+    let mut text = format!("the process {}", parts.collect::<Vec<_>>().join(", "));
+    if let Some(event) = ends.iter().rfind(|event| !event.detail.is_empty()) {
+        text += &format!(" ({})", shorten(&event.detail));
+    }
+    let since_ms = times(timeline, ends[0]).0;
+    let end_ms = ends.iter().map(|event| times(timeline, event).1).max().unwrap_or(since_ms);
+    let last_ms = starts(timeline).into_iter().filter(|start| *start >= end_ms).min().unwrap_or(end_ms);
+    text += &format!(", and started again within {}", millis(last_ms.abs_diff(end_ms).max(1000)));
+    let failures = kinds[..3].iter().map(|(kind, _)| count(kind)).fold(0, u64::saturating_add);
+    let is_loop = failures > 1 || failures.saturating_add(count("stop")) >= MANY_STOPS;
+    let code = if failures > 0 { "member-crashed" } else { "member-restarted" };
+    let mut symptom = timeline.symptom(Rank::Event, code, text, (since_ms, last_ms));
+    symptom.subject = code.to_owned();
+    symptom.size = failures.saturating_add(count("stop")) as f64;
+    if is_loop && timeline.now_ms - last_ms <= LOOP_MS {
+        symptom.severity = Warning;
+    }
+    symptom
+}
+
+fn other(timeline: &Timeline<'_>, event: &RecordedEvent) -> Option<Symptom> {
+    let RecordedEvent { kind, source, text, count, .. } = event;
+    let detail =
+        if event.detail.is_empty() { String::new() } else { format!(" ({})", shorten(&event.detail)) };
+    let (rank, code, words) = match kind.as_str() {
+        "setting" => {
+            (Rank::Event, "setting-changed", format!("a start changed --{}", source.trim_start_matches('-')))
+        }
+        "change" if text.is_empty() => {
+            (Rank::Event, "cluster-changed", format!("the cluster's {source} changed"))
+        }
+        "change" => {
+            (Rank::Event, "cluster-changed", format!("the cluster's {source} changed: {}", shorten(text)))
+        }
+        "clock" => (Rank::Event, "clock-jumped", "the clock jumped".to_owned()),
+        "election" => (Rank::Complaint, "election", format!("the leadership changed: {}", shorten(text))),
+        "warning" | "error" if IGNORED.iter().any(|start| text.starts_with(start)) => return None,
+        "warning" | "error" => {
+            let is_slow_request = SLOW_REQUESTS.iter().any(|words| text.contains(words));
+            let line = match text.as_str() {
+                "" => format!("a line at {source}, which only root may read"),
+                text => format!("\"{}\"", shorten(text)),
+            };
+            (
+                if is_slow_request { Rank::Context } else { Rank::Complaint },
+                "member-complains",
+                format!("the log has {line}"),
+            )
+        }
+        _ => return None,
+    };
+    let times = times(timeline, event);
+    let mut symptom = timeline.symptom(rank, code, format!("{words}{}{detail}", how_often(*count)), times);
+    symptom.subject = if code == "election" { code.to_owned() } else { words };
+    symptom.size = *count as f64;
+    let is_recent = timeline.now_ms - times.1 <= REPEAT_MS;
+    symptom.is_ongoing = rank >= Rank::Complaint && is_recent && *count > 1;
+    if kind == "error" && is_recent {
+        symptom.severity = Warning;
+    }
+    Some(symptom)
+}
+
+fn how_often(count: u64) -> String {
+    if count > 1 { format!(" {count} times") } else { String::new() }
+}
+
+fn shorten(text: &str) -> String {
+    match text.char_indices().nth(MAX_DETAIL_CHARS) {
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text.to_owned(),
+    }
+}

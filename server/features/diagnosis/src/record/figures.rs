@@ -1,0 +1,220 @@
+//! Latencies, errors and rates that are harmful, or far from what the member had before.
+
+use std::ops::RangeInclusive;
+
+use admin_api::gravenpb::RecordedSeries;
+use admin_api::gravenpb::finding::Severity::Warning;
+use admin_api::gravenpb::recorded_series::Kind;
+
+use super::Rank::{self, Change, Clients, Complaint, Context, Resource};
+use super::timeline::Point;
+use super::{GAP_MS, Symptom, Timeline};
+use crate::rules::{OWN_METHODS, remedy_for_rejection};
+use crate::words::amount;
+
+/// A value departs from the past if it is this many times the median of the earlier ones.
+const FACTOR: f64 = 5.0;
+/// Harm is a warning once it has lasted this long, in at least half of the steps.
+const SUSTAINED_MS: i64 = 20_000;
+/// A period that ended less than this ago may still go on.
+const ONGOING_MS: i64 = 20_000;
+const MIN_ERRORS: f64 = 5.0;
+const NEVER: f64 = f64::INFINITY;
+const ANY: f64 = f64::MIN_POSITIVE;
+/// For other codes the rules decide on a warning, because they see the present more exactly.
+const WARNINGS: [&str; 3] = ["slow-requests", "requests-failed", "slow-network"];
+
+struct Figure {
+    series: &'static str,
+    /// `{}` stands for the value, and `{label}` for the label.
+    text: &'static str,
+    /// A lower value is never a symptom.
+    floor: f64,
+    /// From this value on it is one whatever the past was.
+    harm: f64,
+    min_seconds: i64,
+    rank: Rank,
+    code: &'static str,
+}
+
+const fn harm(
+    series: &'static str,
+    text: &'static str,
+    bounds: (f64, f64, i64),
+    rank: Rank,
+    code: &'static str,
+) -> Figure {
+    Figure { series, text, floor: bounds.0, harm: bounds.1, min_seconds: bounds.2, rank, code }
+}
+
+const fn rate(series: &'static str, text: &'static str, floor: f64, min_seconds: i64) -> Figure {
+    harm(series, text, (floor, NEVER, min_seconds), Change, "load-changed")
+}
+
+const ERRORS: Figure = harm("errors", "", (ANY, ANY, 0), Clients, "requests-failed");
+const REQUESTS: Figure = rate("requests", "{label} requests arrived at {}", 20.0, 10);
+
+/// Times are microseconds, and counts are per second.
+#[rustfmt::skip]
+const FIGURES: [Figure; 25] = [
+    harm("disk_stall", "a write to the disk hung for {}", (1e6, 1e6, 0), Resource, "disk-stalled"),
+    harm("sync_latency", "durable writes to the disk took {}", (5e3, 15e3, 15), Resource, "disk-slow"),
+    harm("paused", "the process was frozen or got no CPU time for {}", (1e5, 1e5, 0), Resource, "member-paused"),
+    harm("peer_round_trip", "a round trip to the member {label} took {}", (1e4, 2e5, 10), Resource, "slow-network"),
+    harm("backup_failures", "the backup failed {} times", (ANY, ANY, 0), Resource, "backup-failing"),
+    harm("write_latency", "writes took {}", (1e4, 1e5, 10), Clients, "slow-requests"),
+    harm("read_latency", "reads took {}", (1e4, 1e5, 10), Clients, "slow-requests"),
+    harm("limit_rejections", "limits rejected {} requests", (ANY, ANY, 0), Resource, "limit-rejects"),
+    harm("failed_handshakes", "{} TLS handshakes failed", (ANY, ANY, 0), Clients, "handshakes-failed"),
+    harm("rejected_logins", "{} logins were rejected after wrong passwords", (ANY, ANY, 0), Clients, "wrong-passwords"),
+    harm("slow_watchers", "{} watchers were behind the store", (1.0, 1.0, 15), Clients, "stuck-watcher"),
+    harm("unsent_bytes", "{} of responses waited for clients to read them", (2e7, NEVER, 10), Clients, "slow-clients"),
+    harm("apply_lag", "the member was {} entries behind", (1e3, NEVER, 10), Clients, "member-lagging"),
+    harm("no_leader", "there was no leader", (1.0, 1.0, 0), Complaint, "leader-lost"),
+    harm("compacted_revisions", "compactions discarded {} revisions", (ANY, ANY, 0), Context, "compaction"),
+    ERRORS,
+    REQUESTS,
+    rate("deletes", "keys were deleted at {}", 20.0, 0),
+    rate("received_bytes", "clients sent {}", 3e5, 10),
+    rate("sent_bytes", "clients received {}", 1e6, 10),
+    rate("watch_events", "watchers received events at {}", 500.0, 10),
+    rate("leases_granted", "leases were granted at {}", 5.0, 10),
+    rate("leases_expired", "leases expired at {}", 5.0, 0),
+    rate("cpu", "the process used the CPU for {}", 4e5, 15),
+    rate("device_read_bytes", "the process read from its disk at {}", 1e7, 10),
+];
+
+pub(super) fn symptoms(timeline: &Timeline<'_>) -> Vec<Symptom> {
+    let mut found = Vec::new();
+    for figure in &FIGURES {
+        for series in timeline.series(figure.series) {
+            if !OWN_METHODS.iter().any(|method| series.label.split(' ').next() == Some(method)) {
+                let points = timeline.points(series);
+                Reading { timeline, figure, series }.rises(&points, figure.harm, &mut found);
+            }
+        }
+    }
+    for series in timeline.series(REQUESTS.series).filter(|series| !OWN_METHODS.contains(&&*series.label)) {
+        found.extend(Reading { timeline, figure: &REQUESTS, series }.stops(&timeline.points(series)));
+    }
+    found
+}
+
+/// Unusual points that follow each other closely.
+struct Period {
+    indexes: RangeInclusive<usize>,
+    unusual: Vec<f64>,
+    /// The median of the ordinary points before it.
+    usual: Option<f64>,
+}
+
+struct Reading<'a> {
+    timeline: &'a Timeline<'a>,
+    figure: &'a Figure,
+    series: &'a RecordedSeries,
+}
+
+impl Reading<'_> {
+    fn periods(&self, points: &[Point], is_unusual: impl Fn(f64, f64) -> bool) -> Vec<Period> {
+        // A member that has just started has no past, so it is compared with its best moment.
+        let is_young = self.timeline.record.recorded_ms.first() == Some(&0);
+        let lowest = points.iter().map(|point| point.value).reduce(f64::min).filter(|_| is_young);
+        let max_gap = (GAP_MS / self.timeline.step_ms()).max(1) as usize;
+        let (mut ordinary, mut periods) = (Vec::<f64>::new(), Vec::<Period>::new());
+        for (index, point) in points.iter().enumerate() {
+            let usual = ordinary.get(ordinary.len() / 2).copied().filter(|_| ordinary.len() >= 3);
+            if !is_unusual(point.value, usual.or(lowest).unwrap_or(point.value)) {
+                ordinary.insert(ordinary.partition_point(|value| *value < point.value), point.value);
+                continue;
+            }
+            match periods.last_mut().filter(|last| point.step - points[*last.indexes.end()].step <= max_gap) {
+                Some(last) => {
+                    last.indexes = *last.indexes.start()..=index;
+                    last.unusual.push(point.value);
+                }
+                None => periods.push(Period { indexes: index..=index, unusual: vec![point.value], usual }),
+            }
+        }
+        periods
+    }
+
+    fn rises(&self, points: &[Point], harm: f64, found: &mut Vec<Symptom>) {
+        let Figure { floor, min_seconds, .. } = *self.figure;
+        for period in self.periods(points, |value, usual| value >= harm || value >= floor.max(FACTOR * usual))
+        {
+            let within = &points[period.indexes.clone()];
+            if self.length_ms(period.unusual.len()) >= min_seconds * 1000 {
+                found.push(self.rise(within, period));
+            }
+            // On a young cluster the ordinary load is itself a rise, and a trouble is a rise within it.
+            if self.figure.rank == Change && within.len() < points.len() {
+                self.rises(within, NEVER, found);
+            }
+        }
+    }
+
+    fn rise(&self, points: &[Point], Period { mut unusual, usual, .. }: Period) -> Symptom {
+        let Reading { figure, series, .. } = *self;
+        unusual.sort_by(f64::total_cmp);
+        let is_total = figure.floor == ANY;
+        let size = match is_total {
+            true => (unusual.iter().sum::<f64>() * self.length_ms(1) as f64 / 1000.0).round(),
+            false => unusual[unusual.len() / 2],
+        };
+        let per = if series.kind() == Kind::Count && !is_total { "/s" } else { "" };
+        let show = |value| format!("{}{per}", amount(value, &series.unit));
+        let mut text = figure.text.replace("{}", &show(size)).replace("{label}", &series.label);
+        if let Some(usual) = usual.filter(|usual| figure.floor < figure.harm && *usual < size / 2.0) {
+            text += &format!(" (before: {})", show(usual));
+        }
+        let mut symptom = self.symptom(points, text, size);
+        if figure.series == ERRORS.series {
+            let (method, code) = series.label.split_once(' ').unwrap_or(("other", "various errors"));
+            symptom.text = format!("{size} {method} requests failed with {code}");
+            if !["Unavailable", "DeadlineExceeded", "Internal", "DataLoss"].contains(&code) {
+                symptom.code = "requests-rejected";
+                symptom.remedy = remedy_for_rejection(method, code).unwrap_or_default();
+            }
+            if size < MIN_ERRORS {
+                symptom.rank = Context;
+            }
+        }
+        let harmful = unusual.iter().filter(|value| **value >= figure.harm).count();
+        let is_sustained = self.length_ms(harmful) >= SUSTAINED_MS && harmful * 2 >= points.len();
+        if symptom.is_ongoing && is_sustained && symptom.rank != Context && WARNINGS.contains(&symptom.code) {
+            symptom.severity = Warning;
+        }
+        symptom
+    }
+
+    /// Steady requests that have ceased.
+    fn stops(&self, points: &[Point]) -> Vec<Symptom> {
+        let periods = self.periods(points, |value, usual| usual >= 1.0 && value * 10.0 <= usual);
+        let long = periods.into_iter().filter(|period| self.length_ms(period.unusual.len()) >= GAP_MS);
+        let symptom = |period: Period| {
+            let (usual, method) = (period.usual?, &self.series.label);
+            let text = format!("{method} requests nearly stopped (before: {}/s)", amount(usual, ""));
+            let symptom = self.symptom(&points[period.indexes], text, usual);
+            Some(Symptom { subject: format!("no {method}"), ..symptom })
+        };
+        long.filter_map(symptom).collect()
+    }
+
+    fn length_ms(&self, steps: usize) -> i64 {
+        steps as i64 * self.timeline.step_ms()
+    }
+
+    /// `points` is not empty.
+    fn symptom(&self, points: &[Point], text: String, size: f64) -> Symptom {
+        let Reading { timeline, figure, series } = *self;
+        let times = (timeline.start_of(points[0].step), timeline.start_of(points[points.len() - 1].step + 1));
+        // A rise within a rise must stay apart from it.
+        let order = if figure.rank == Change { size.log(FACTOR) as i32 } else { 0 };
+        Symptom {
+            subject: format!("{} {} {order}", figure.series, series.label),
+            size,
+            is_ongoing: timeline.now_ms - times.1 <= ONGOING_MS,
+            ..timeline.symptom(figure.rank, figure.code, text, times)
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! Symptoms in the members' records: what clients experienced, what a member went through or logged, and what departed
+//! from its own past. No symptom depends on knowing the trouble behind it.
+//!
+//! `figures` and `levels` read the series, `events` the events, and `crate::troubles` groups the symptoms into findings.
+
+mod events;
+mod figures;
+mod levels;
+#[cfg(test)]
+mod tests;
+mod timeline;
+
+use std::time::Duration;
+
+use admin_api::gravenpb::finding::Severity;
+use admin_api::gravenpb::{RecordRequest, RecordedMember};
+
+pub use timeline::client_name;
+pub(crate) use timeline::{Counted, Timeline};
+
+/// How far findings look back, unless the caller chooses.
+pub const DEFAULT_SINCE: Duration = Duration::from_secs(30 * 60);
+/// The length of a member's record.
+pub const MAX_SINCE: Duration = Duration::from_secs(48 * 3600);
+/// Symptoms that are at most this far apart belong together.
+pub(crate) const GAP_MS: i64 = 30_000;
+
+/// The part of the records that findings about the last `since` need. It includes as much time before, to compare with.
+pub fn record_request(since: Duration) -> RecordRequest {
+    let seconds = since.saturating_mul(2).clamp(Duration::from_secs(60), MAX_SINCE).as_secs();
+    RecordRequest {
+        seconds: seconds as u32,
+        step_seconds: 5,
+        with_events: true,
+        with_loads: true,
+        with_start_checks: true,
+        all_members: true,
+        ..RecordRequest::default()
+    }
+}
+
+/// Likely causes come before their effects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Rank {
+    /// A crash, a restart, or a change of the configuration.
+    Event,
+    /// A disk, the CPU or the network.
+    Resource,
+    /// Latency and errors.
+    Clients,
+    /// A figure that departs from its past.
+    Change,
+    /// A log line or an election.
+    Complaint,
+    /// Normal by itself, so it is only mentioned beside another symptom.
+    Context,
+}
+
+/// Something that members have observed for a time. Times are on the clock of [`Timeline::now_ms`].
+#[derive(Clone, Debug)]
+pub(crate) struct Symptom {
+    pub(crate) rank: Rank,
+    pub(crate) severity: Severity,
+    pub(crate) code: &'static str,
+    /// Equal for the same symptom on another member.
+    pub(crate) subject: String,
+    /// Of equal symptoms, the text of the largest is shown.
+    pub(crate) size: f64,
+    pub(crate) text: String,
+    pub(crate) remedy: &'static str,
+    pub(crate) members: Vec<u64>,
+    pub(crate) since_ms: i64,
+    pub(crate) last_ms: i64,
+    pub(crate) is_ongoing: bool,
+}
+
+/// A member's clock may be wrong, so the median counts.
+pub(crate) fn now_ms(records: &[RecordedMember]) -> i64 {
+    let mut times: Vec<_> = records.iter().map(|record| record.now_ms).collect();
+    times.sort_unstable();
+    times.get(times.len() / 2).map_or(0, |time| (*time).clamp(0, 1 << 50))
+}
+
+/// The symptoms of the last `since`, each once for all members that had it at the same time.
+pub(crate) fn symptoms(timelines: &[Timeline<'_>], since: Duration) -> Vec<Symptom> {
+    let starts: Vec<_> = timelines.iter().flat_map(events::starts).collect();
+    let mut all = Vec::new();
+    for timeline in timelines.iter().filter(|_| !since.is_zero()) {
+        let from_ms = timeline.now_ms - since.min(MAX_SINCE).as_millis() as i64;
+        let found = [events::symptoms, figures::symptoms, levels::symptoms].map(|source| source(timeline));
+        // A change that began earlier is the new normal.
+        let is_recent =
+            |one: &Symptom| from_ms <= if one.rank == Rank::Change { one.since_ms } else { one.last_ms };
+        all.extend(found.into_iter().flatten().filter(is_recent));
+    }
+    for symptom in all.iter_mut().filter(|symptom| events::is_part_of_a_start(symptom, &starts)) {
+        symptom.rank = Rank::Context;
+    }
+    all.sort_by(|one, other| (&one.subject, one.since_ms).cmp(&(&other.subject, other.since_ms)));
+    all.dedup_by(|later, first| {
+        let is_same = later.subject == first.subject && later.since_ms <= first.last_ms + GAP_MS;
+        if is_same {
+            if later.size > first.size {
+                first.size = later.size;
+                first.text = std::mem::take(&mut later.text);
+            }
+            first.members.append(&mut later.members);
+            first.rank = first.rank.min(later.rank);
+            first.severity = first.severity.max(later.severity);
+            first.last_ms = first.last_ms.max(later.last_ms);
+            first.is_ongoing |= later.is_ongoing;
+        }
+        is_same
+    });
+    all
+}

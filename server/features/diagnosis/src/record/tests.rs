@@ -1,0 +1,306 @@
+//! Troubles in the records of three members that have run for a quarter of an hour.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use admin_api::gravenpb::finding::Severity;
+use admin_api::gravenpb::recorded_series::Kind;
+use admin_api::gravenpb::{
+    ClientName, MemberReport, RecordedEvent, RecordedLoad, RecordedMember, RecordedSeries, StartCheck,
+    TrafficSums,
+};
+
+use crate::rules::tests::healthy;
+use crate::{Cluster, DEFAULT_SINCE, Observations, Trouble};
+
+/// Steps of 5 s since midnight. The members start in step 20, and the last step ends at 00:16:40.
+const STEPS: usize = 200;
+const START: usize = 20;
+/// A minute that ended ten minutes ago, and the last minute.
+const PAST: Range<usize> = 68..80;
+const NOW: Range<usize> = 188..200;
+
+struct Record(RecordedMember);
+
+impl Record {
+    /// Counts are per step.
+    fn set(&mut self, series: &str, steps: Range<usize>, value: impl Fn(u64) -> u64) {
+        let (name, label) = series.split_once('/').unwrap_or((series, ""));
+        self.0.series.sort_by_key(|known| known.name == name && known.label == label);
+        if self.0.series.last().is_none_or(|last| last.name != name || last.label != label) {
+            let (kind, unit) = match name {
+                _ if name.ends_with("latency") || name == "peer_round_trip" => (Kind::Latency, "us"),
+                "keys" | "leases" | "watchers" | "connections" => (Kind::Level, ""),
+                "data_bytes" | "disk_free_bytes" => (Kind::Level, "bytes"),
+                _ => (Kind::Count, if name.ends_with("bytes") { "bytes" } else { "" }),
+            };
+            self.0.series.push(RecordedSeries {
+                name: name.into(),
+                label: label.into(),
+                kind: kind.into(),
+                unit: unit.into(),
+                values: vec![0; STEPS],
+                counts: vec![50; STEPS],
+                ..RecordedSeries::default()
+            });
+        }
+        let values = &mut self.0.series.last_mut().unwrap().values;
+        steps.enumerate().for_each(|(n, step)| values[step] = value(n as u64));
+    }
+
+    fn event(&mut self, step: usize, kind: &str, text: &str) {
+        let (time_ms, kind, text) = (step as i64 * 5000, kind.into(), String::from(text));
+        let source = text.clone();
+        self.0.events.push(RecordedEvent {
+            time_ms,
+            last_ms: time_ms,
+            count: 1,
+            kind,
+            source,
+            text,
+            ..Default::default()
+        });
+    }
+
+    fn writes(&mut self, steps: Range<usize>, client: &str, prefix: &str, writes: u64, write_bytes: u64) {
+        self.0.loads.extend(steps.map(|step| RecordedLoad {
+            step: step as u32,
+            prefix: prefix.to_owned().into(),
+            client: Some(ClientName { address: client.into(), user: String::new() }),
+            sums: Some(TrafficSums { writes, write_bytes, ..TrafficSums::default() }),
+        }));
+    }
+
+    /// Kills the second member every ten seconds.
+    fn crash_loop(&mut self, steps: Range<usize>) {
+        let id = self.0.id;
+        for step in steps.step_by(2) {
+            match id {
+                2 => ["crash", "start"].into_iter().for_each(|kind| self.event(step, kind, "")),
+                _ => self.event(step, "warning", "peer became inactive"),
+            }
+        }
+    }
+}
+
+fn diagnose(members: Vec<MemberReport>, since: Duration, change: impl Fn(&mut Record)) -> Vec<Trouble> {
+    let record = |id| {
+        let recorded_ms = (0..STEPS).map(|step| if step < START { 0 } else { 5000 }).collect();
+        let now_ms = STEPS as i64 * 5000;
+        let mut record =
+            Record(RecordedMember { id, now_ms, step_ms: 5000, recorded_ms, ..Default::default() });
+        record.event(START, "start", "");
+        record.event(START, "warning", "failed to reach the peer URL");
+        record.event(START + 1, "election", "m1 leads");
+        for (series, value) in
+            [("write_latency", 2000), ("sync_latency", 1000), ("requests/Put", 50), ("keys", 3000)]
+        {
+            record.set(series, START..STEPS, |n| value + n % 3);
+        }
+        record.writes(START..STEPS, "app", "/app/", 50, 5000);
+        change(&mut record);
+        record.0
+    };
+    let observations =
+        Observations { records: (1..=3).map(record).collect(), since, ..Observations::default() };
+    Cluster::new(members, Vec::new()).with_observations(observations).troubles(None, &[])
+}
+
+fn summary(troubles: &[Trouble]) -> String {
+    troubles
+        .iter()
+        .map(|one| format!("{:?} {}", one.finding.severity(), one.finding.code))
+        .collect::<Vec<_>>()
+        .join(", ")
+}
+
+#[test]
+fn each_trouble_is_one_finding_now_and_ten_minutes_later() {
+    type Plant = fn(&mut Record, Range<usize>);
+    let cases: &[(&str, &str, &str, Plant)] = &[
+        ("", "", "", |_, _| {}),
+        ("Warning slow-requests", "Note slow-requests", "writes took 400 ms (before: 2.0 ms)", |r, steps| {
+            r.set("write_latency", steps, |_| 400_000)
+        }),
+        ("Note slow-requests", "Note slow-requests", "writes took 30 ms", |r, steps| {
+            r.set("write_latency", steps, |_| 30_000)
+        }),
+        ("Warning slow-network", "Note slow-network", "writes took 400 ms", |r, steps| {
+            r.set("peer_round_trip/2", steps.clone(), |_| 400_000);
+            r.set("write_latency", steps, |_| 400_000)
+        }),
+        ("Warning member-crashed", "Note member-crashed", "m2: the process was killed", Record::crash_loop),
+        (
+            "Warning requests-failed",
+            "Note requests-failed",
+            "120 Txn requests failed with Unavailable",
+            |r, steps| r.set("errors/Txn Unavailable", steps, |_| 10),
+        ),
+        ("Note requests-rejected", "Note requests-rejected", "OutOfRange", |r, steps| {
+            r.set("errors/Range OutOfRange", steps, |_| 10)
+        }),
+        (
+            "Warning keys-deleted",
+            "Warning keys-deleted",
+            "writes by the client admin under \"/registry/\"",
+            |r, steps| {
+                r.set("keys", steps.start..STEPS, |_| 4);
+                r.writes(steps.start..steps.start + 1, "admin", "/registry/", 1, 30);
+            },
+        ),
+        ("Warning resource-leak", "Warning resource-leak", "leases rose from 0 to 30000", |r, steps| {
+            r.set("leases", steps.start..STEPS, |n| 2500 * (n + 1).min(12))
+        }),
+        ("Note load-changed", "Note load-changed", "writes by the client ci under \"/jobs/\"", |r, steps| {
+            r.set("requests/Put", steps.clone(), |_| 5000);
+            r.writes(steps, "ci", "/jobs/", 4950, 50_000);
+        }),
+        ("Note load-changed", "Note load-changed", "Put requests nearly stopped", |r, steps| {
+            r.set("requests/Put", steps, |_| 0)
+        }),
+        ("Note usage-changed", "Note usage-changed", "disk fell from 9.0 GB to 2.0 GB", |r, steps| {
+            r.set("disk_free_bytes", START..STEPS, |_| 9_000_000_000);
+            r.set("disk_free_bytes", steps, |_| 2_000_000_000)
+        }),
+        (
+            "Note member-complains",
+            "Note member-complains",
+            "m1, m2, m3: the log has \"a 'new' line\"",
+            |r, steps| r.event(steps.start, "warning", "a `new` line"),
+        ),
+        ("Note setting-changed", "Note setting-changed", "changed --max-txn-ops", |r, steps| {
+            r.event(steps.start, "setting", "max-txn-ops");
+            r.set("errors/Txn InvalidArgument", steps, |_| 10)
+        }),
+    ];
+    for (now, later, text, plant) in cases {
+        for (steps, expected, start) in [(NOW, now, "00:15:40"), (PAST, later, "00:05:40")] {
+            let troubles = diagnose(healthy(), DEFAULT_SINCE, |record| plant(record, steps.clone()));
+            assert_eq!(summary(&troubles), *expected, "{troubles:#?}");
+            let is_stated =
+                |one: &Trouble| one.finding.cause.contains(text) && one.finding.cause.contains(start);
+            assert!(troubles.iter().all(is_stated), "{text}: {troubles:#?}");
+        }
+    }
+}
+
+#[test]
+fn a_trouble_has_its_period_and_leaves_a_shorter_one() {
+    let slow = |record: &mut Record| record.set("write_latency", PAST, |_| 400_000);
+    let [found] = &diagnose(healthy(), DEFAULT_SINCE, slow)[..] else { panic!("not one finding") };
+    assert_eq!((found.since_ms, found.until_ms), (Some(340_000), Some(400_000)));
+    assert!(found.finding.cause.ends_with("From 00:05:40 until 00:06:40 UTC (10 min ago)."), "{found:?}");
+    assert_eq!(summary(&diagnose(healthy(), Duration::from_secs(540), slow)), "");
+}
+
+#[test]
+fn a_rise_within_the_first_load_has_its_own_start() {
+    let troubles = diagnose(healthy(), DEFAULT_SINCE, |record| {
+        record.set("requests/Range", START + 4..STEPS, |_| 200);
+        record.set("requests/Range", NOW, |_| 20_000);
+    });
+    assert_eq!(troubles.iter().map(|one| one.since_ms).collect::<Vec<_>>(), [Some(940_000), Some(120_000)]);
+}
+
+#[test]
+fn a_rule_adds_the_cause_to_the_symptoms() {
+    let mut members = healthy();
+    for member in &mut members {
+        member.facts.as_mut().unwrap().recent.as_mut().unwrap().sync_p50_us = 200_000 + member.id * 1000;
+    }
+    let troubles = diagnose(members, DEFAULT_SINCE, |record| {
+        ["sync_latency", "write_latency"].into_iter().for_each(|series| record.set(series, NOW, |_| 200_000));
+    });
+    assert_eq!(summary(&troubles), "Warning disk-slow");
+    let Trouble { finding, since_ms, until_ms, .. } = &troubles[0];
+    assert_eq!((&finding.members[..], *since_ms, *until_ms), (&[1, 2, 3][..], Some(940_000), None));
+    assert!(
+        finding.cause.contains("writes took 200 ms") && finding.remedy.contains("graven-disk"),
+        "{finding:?}"
+    );
+}
+
+#[test]
+fn the_ordinary_work_of_a_control_plane_causes_no_warning() {
+    let troubles = diagnose(healthy(), DEFAULT_SINCE, |record| {
+        // History between compactions.
+        record.set("data_bytes", START..STEPS, |n| 10_000_000 + n % 60 * 1_000_000);
+        // An installation, and its removal.
+        record.set("keys", 100..STEPS, |n| 3000 + 2000 * n.min(10).min(30_u64.saturating_sub(n)));
+        record.set("requests/Txn", 100..130, |_| 2000);
+        // A restart of the API server.
+        record.set("watchers", START..STEPS, |_| 300);
+        record.set("watchers", 194..197, |_| 0);
+        record.set("errors/Watch Unavailable", 194..195, |_| 300);
+        record.set("read_latency", 197..STEPS, |_| 300_000);
+        record.event(198, "warning", "apply request took too long");
+    });
+    assert!(
+        !troubles.is_empty() && troubles.iter().all(|one| one.finding.severity() == Severity::Note),
+        "{troubles:#?}"
+    );
+}
+
+#[test]
+fn the_next_start_and_a_missing_record_are_reported() {
+    let troubles = diagnose(healthy(), Duration::ZERO, |record| {
+        record.0.start_checks =
+            vec![StartCheck { name: "peer-tls".into(), failed: true, error: "no key".into() }];
+    });
+    assert_eq!(summary(&troubles), "Warning next-start-fails");
+    let without_record = |record: &mut Record| record.0 = RecordedMember::default();
+    assert_eq!(summary(&diagnose(healthy(), Duration::from_secs(3600), without_record)), "Note no-record");
+}
+
+/// The remedy for a client that writes 3 MB/s in 30 requests below `prefix`.
+fn advice(prefix: &'static str, change: impl Fn(&mut Record)) -> String {
+    let mut members = healthy();
+    let facts = members[0].facts.as_mut().unwrap();
+    facts.recent.as_mut().unwrap().growth_bytes = 90 << 20;
+    let load = &mut facts.loads[0];
+    (load.prefix, load.client, load.writes, load.write_bytes) = (prefix.into(), "ci".into(), 30, 3_000_000);
+    let found = diagnose(members, DEFAULT_SINCE, change).remove(0).finding;
+    assert_eq!(found.code, "runaway-writer");
+    let command = found.remedy.split('`').find_map(|part| part.strip_prefix("gravenctl limit set "));
+    command.unwrap_or("none").to_owned()
+}
+
+#[test]
+fn the_advised_limit_expires_fits_the_harm_and_spares_others() {
+    let create = |record: &mut Record| {
+        record.set("keys", NOW, |n| 3150 + 150 * n);
+        record.set("data_bytes", START..STEPS, |_| 5_000_000);
+        record.set("data_bytes", NOW, |n| 20_000_000 + 15_000_000 * n);
+    };
+    let in_teams = |record: &mut Record| {
+        for team in 0..6 {
+            record.writes(NOW, "ci", &format!("/registry/configmaps/team-{team}/"), 25, 2_500_000);
+        }
+        record.writes(NOW, "ci", "/registry/configmaps/kube-system/", 5, 500);
+    };
+    let found = [
+        advice("/registry/configmaps/ci/cache", |_| {}),
+        advice("-a '`$\0b", |_| {}),
+        advice("/registry/configmaps/ci/", create),
+        advice("/registry/configmaps/", in_teams),
+        advice("/registry/configmaps/", |record| {
+            create(record);
+            in_teams(record);
+        }),
+        // Another client writes there, all namespaces would share one rate, and nodes would fail.
+        advice("/app/", |_| {}),
+        advice("/registry/configmaps/", |_| {}),
+        advice("/registry/leases/ci/lock", |_| {}),
+    ];
+    let expected = [
+        "/registry/configmaps/ci/cache --exact --write-bytes 200kB --for 1h",
+        r"--write-bytes 200kB --for 1h -- $'-a\x20\x27\x60\x24'",
+        "/registry/configmaps/ci/ --keys 450 --for 1h",
+        "/registry/configmaps/ --each child --write-bytes 40kB --yes --for 1h",
+        "/registry/configmaps/ --each child --bytes 10MB --yes --for 1h",
+        "none",
+        "none",
+        "none",
+    ];
+    assert_eq!(found, expected);
+}

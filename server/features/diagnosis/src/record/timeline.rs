@@ -1,0 +1,132 @@
+//! One member's record, with times on a clock that all members share.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use admin_api::gravenpb::finding::Severity;
+use admin_api::gravenpb::recorded_series::Kind;
+use admin_api::gravenpb::{ClientName, RecordedLoad, RecordedMember, RecordedSeries};
+
+use super::{Rank, Symptom};
+use crate::words::{client, under};
+
+/// More than a member sends.
+const MAX_STEPS: usize = 1000;
+const MAX_AGE_MS: i64 = 30 * 24 * 3600 * 1000;
+/// As in the order of `gravenctl top`.
+const BYTES_PER_REQUEST: f64 = 4096.0;
+/// A load is compared with this many steps before it.
+const EARLIER_STEPS: usize = 24;
+
+#[derive(Clone, Copy)]
+pub(crate) struct Timeline<'a> {
+    pub(crate) record: &'a RecordedMember,
+    pub(crate) now_ms: i64,
+}
+
+/// A step in which a series has a value. That of a count is its rate per second.
+#[derive(Clone, Copy)]
+pub(crate) struct Point {
+    pub(crate) step: usize,
+    pub(crate) value: f64,
+}
+
+impl<'a> Timeline<'a> {
+    /// Converts from the member's clock.
+    pub(super) fn time(&self, own_ms: i64) -> i64 {
+        self.now_ms - self.record.now_ms.saturating_sub(own_ms).clamp(0, MAX_AGE_MS)
+    }
+
+    pub(super) fn step_ms(&self) -> i64 {
+        self.record.step_ms.clamp(1, MAX_AGE_MS as u64) as i64
+    }
+
+    pub(crate) fn start_of(&self, step: usize) -> i64 {
+        self.time(self.record.start_ms.saturating_add(step.min(MAX_STEPS) as i64 * self.step_ms()))
+    }
+
+    /// One for each label.
+    pub(super) fn series(&self, name: &'a str) -> impl Iterator<Item = &'a RecordedSeries> + use<'a> {
+        self.record.series.iter().filter(move |series| series.name == name)
+    }
+
+    pub(super) fn points(&self, series: &RecordedSeries) -> Vec<Point> {
+        let has_value = |step: usize| {
+            self.record.recorded_ms.get(step).is_some_and(|ms| *ms > 0)
+                && (series.kind() != Kind::Latency || series.counts.get(step).is_some_and(|count| *count > 0))
+        };
+        let scale = if series.kind() == Kind::Count { 1000.0 / self.step_ms() as f64 } else { 1.0 };
+        let steps = series.values.iter().take(MAX_STEPS).enumerate().filter(|(step, _)| has_value(*step));
+        steps.map(|(step, value)| Point { step, value: *value as f64 * scale }).collect()
+    }
+
+    /// Of a series without labels.
+    pub(crate) fn points_of(&self, name: &'a str) -> Vec<Point> {
+        self.series(name).next().map(|series| self.points(series)).unwrap_or_default()
+    }
+
+    pub(crate) fn loads(
+        &self,
+        steps: RangeInclusive<usize>,
+    ) -> impl Iterator<Item = &'a RecordedLoad> + use<'a> {
+        self.record.loads.iter().filter(move |load| steps.contains(&(load.step as usize)))
+    }
+
+    /// A note that has ended.
+    pub(super) fn symptom(&self, rank: Rank, code: &'static str, text: String, times: (i64, i64)) -> Symptom {
+        Symptom {
+            rank,
+            severity: Severity::Note,
+            code,
+            subject: text.clone(),
+            size: 0.0,
+            text,
+            remedy: "",
+            members: vec![self.record.id],
+            since_ms: times.0,
+            last_ms: times.1,
+            is_ongoing: false,
+        }
+    }
+
+    /// The client and prefix whose load has grown most in this period, if it has at least doubled: by how many requests
+    /// a second, and in words.
+    pub(crate) fn new_load(&self, since_ms: i64, last_ms: i64, counted: Counted) -> Option<(f64, String)> {
+        let step_at = |time| ((time - self.start_of(0)).max(0) / self.step_ms()) as usize;
+        let (first, last) = (step_at(since_ms), step_at(since_ms.max(last_ms - 1)));
+        let mut rates = BTreeMap::<_, [f64; 3]>::new();
+        for load in self.loads(first.saturating_sub(EARLIER_STEPS)..=last) {
+            let sums = load.sums.unwrap_or_default();
+            let weight = |count: u64, bytes: u64| count as f64 + bytes as f64 / BYTES_PER_REQUEST;
+            let reads = if counted == Counted::Writes { 0.0 } else { weight(sums.reads, sums.read_bytes) };
+            let writes = weight(sums.writes, sums.write_bytes);
+            let key = (&load.prefix, load.client.as_ref().map(client_name));
+            let [before, read, written] = rates.entry(key).or_default();
+            if (load.step as usize) < first {
+                *before += (reads + writes) / EARLIER_STEPS as f64;
+            } else {
+                *read += reads / (last - first + 1) as f64;
+                *written += writes / (last - first + 1) as f64;
+            }
+        }
+        let new = rates.into_iter().filter(|(_, [before, read, written])| read + written > 2.0 * before);
+        let growth = |[before, read, written]: [f64; 3]| read + written - before;
+        let ((prefix, name), rates) = new.max_by(|one, other| growth(one.1).total_cmp(&growth(other.1)))?;
+        let (name, verb) = (name.unwrap_or_default(), if rates[1] > rates[2] { "reads" } else { "writes" });
+        let text = format!("the largest new load was {verb} by {}{}", client(&name), under(prefix));
+        (!name.is_empty() || !prefix.is_empty())
+            .then(|| (growth(rates) * 1000.0 / self.step_ms() as f64, text))
+    }
+}
+
+/// Which requests make up a load.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Counted {
+    All,
+    Writes,
+}
+
+/// As in `LoadFacts`.
+pub fn client_name(ClientName { address, user }: &ClientName) -> String {
+    if user.is_empty() { address.clone() } else { format!("{user} at {address}") }
+}

@@ -1,0 +1,235 @@
+//! Makes one finding of each trouble. Symptoms that begin together are one trouble, and a finding of the rules takes in
+//! the symptoms and the other findings that it explains.
+
+use std::cmp::Reverse;
+
+use admin_api::gravenpb::Finding;
+use admin_api::gravenpb::finding::Severity;
+
+use crate::cluster::{Cluster, Findings, Problem};
+use crate::record::{self, Counted, GAP_MS, Rank, Symptom};
+use crate::words::{moment, names, time_of_day};
+
+const MAX_NOTES: usize = 10;
+const MAX_RELATED: usize = 6;
+/// The rules count what has happened for about this long.
+const PRESENT_MS: i64 = 60_000;
+/// A smaller new load, in requests a second, is not named.
+const MIN_NEW_LOAD: f64 = 5.0;
+
+/// The effects of a member that is missing or slow.
+const UNAVAILABLE: &str = "member-lagging leader-changes leader-contact-lost slow-requests requests-failed slow-network \
+                           leader-lost election member-complains";
+const REJECTED: &str = "requests-rejected member-lagging member-complains cluster-changed usage-changed";
+const GROWTH: &str = "quota-near no-compaction load-changed usage-changed";
+
+/// Codes of causes, and the codes of their effects. No effect leads back to its cause.
+const EFFECTS: [(&str, &str); 10] = [
+    ("no-quorum no-leader member-down network-partition wrong-peer-url peers-rejected", UNAVAILABLE),
+    ("disk-stalled disk-slow member-paused member-crashed", UNAVAILABLE),
+    ("no-quorum", "member-down"),
+    ("disk-stalled", "disk-slow"),
+    ("disk-full quota-exceeded", REJECTED),
+    ("runaway-writer fast-growth", GROWTH),
+    ("hammering-reader", "load-changed slow-requests"),
+    ("leader-changes leader-contact-lost", "election leader-lost"),
+    ("clients-rejected peers-rejected", "handshakes-failed member-complains"),
+    ("backup-stale", "backup-failing member-complains"),
+];
+
+/// A finding with its period.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct Trouble {
+    /// Its cause states the period too.
+    pub finding: Finding,
+    /// In milliseconds since 1970. `None` if no record shows it.
+    pub since_ms: Option<i64>,
+    /// `None` unless it is known to have ended.
+    pub until_ms: Option<i64>,
+    /// The codes and texts of what happened at the same time.
+    pub related: Vec<(String, String)>,
+    /// Otherwise it is a finding of the rules.
+    is_from_record: bool,
+}
+
+impl From<Finding> for Trouble {
+    fn from(finding: Finding) -> Trouble {
+        Trouble { finding, ..Trouble::default() }
+    }
+}
+
+impl Trouble {
+    fn explains(&self, other: &Trouble, now_ms: i64) -> bool {
+        let has = |codes: &str, trouble: &Trouble| {
+            codes.split_whitespace().any(|code| code == trouble.finding.code)
+        };
+        let (own, others) = (&self.finding, &other.finding);
+        let is_same = own.code == others.code
+            && !self.is_from_record
+            && (other.is_from_record || (own.remedy == others.remedy && !own.members.is_empty()));
+        let is_present = |trouble: &Trouble| {
+            trouble.until_ms.is_none_or(|until| now_ms - until <= PRESENT_MS)
+                || trouble.finding.severity() > Severity::Note
+        };
+        let is_effect = EFFECTS.iter().any(|(causes, effects)| has(causes, self) && has(effects, other));
+        is_present(self) && is_present(other) && (is_same || (is_effect && own.severity >= others.severity))
+    }
+}
+
+/// Worst first.
+pub(crate) fn collect(cluster: &Cluster, findings: Findings, ignored: &[String]) -> Vec<Trouble> {
+    let is_kept = |code: &str| !ignored.iter().any(|ignored| ignored == code);
+    let mut all: Vec<Trouble> =
+        findings.sorted().into_iter().filter(|one| is_kept(&one.code)).map(Trouble::from).collect();
+    let mut symptoms = record::symptoms(&cluster.timelines(), cluster.observations.since);
+    symptoms.retain(|symptom| is_kept(symptom.code));
+    all.extend(groups(symptoms).iter().map(|group| describe(cluster, group)));
+    let now_ms = record::now_ms(&cluster.observations.records);
+    let mut troubles = fold(all, now_ms);
+    troubles.sort_by_key(|trouble| Reverse(trouble.finding.severity));
+    let is_past_note = |one: &Trouble| one.is_from_record && one.finding.severity() == Severity::Note;
+    let mut notes = 0;
+    troubles.retain(|trouble| {
+        notes += usize::from(is_past_note(trouble));
+        notes <= MAX_NOTES || !is_past_note(trouble)
+    });
+    troubles.iter_mut().for_each(|trouble| complete_cause(trouble, now_ms));
+    if let Some(last) = troubles.last_mut().filter(|_| notes > MAX_NOTES) {
+        last.finding.remedy +=
+            &format!(" {} lesser notes are left out; a shorter --since shows the newest.", notes - MAX_NOTES);
+    }
+    troubles
+}
+
+/// The first symptom of a group is its likely cause. Severe groups come first, then by rank, then the newest.
+fn groups(mut symptoms: Vec<Symptom>) -> Vec<Vec<Symptom>> {
+    symptoms.sort_by_key(|one| (Reverse(one.severity), one.rank, Reverse(one.since_ms)));
+    let mut groups: Vec<Vec<Symptom>> = Vec::new();
+    for symptom in symptoms {
+        let distance = |group: &&mut Vec<Symptom>| {
+            let first = &group[0];
+            let is_effect =
+                symptom.rank != Rank::Event && (first.rank == Rank::Event || symptom.rank != Rank::Change);
+            let last_ms =
+                if is_effect && first.rank <= Rank::Clients { first.last_ms } else { first.since_ms };
+            (first.since_ms - symptom.since_ms).max(symptom.since_ms - last_ms).max(0)
+        };
+        match groups.iter_mut().filter(|group| distance(group) <= GAP_MS).min_by_key(distance) {
+            Some(group) => group.push(symptom),
+            None if symptom.rank == Rank::Context => {}
+            None => groups.push(vec![symptom]),
+        }
+    }
+    groups
+}
+
+/// `group` is not empty.
+fn describe(cluster: &Cluster, group: &[Symptom]) -> Trouble {
+    let first = &group[0];
+    let members = |symptom: &Symptom| -> Vec<_> {
+        cluster.members().iter().filter(|member| symptom.members.contains(&member.id)).collect()
+    };
+    // Backticks mark commands, so the text of a client or of a log line must have none.
+    let plain = |text: &str| text.replace('`', "'");
+    let remedy = if first.remedy.is_empty() { remedy(first.code) } else { first.remedy };
+    let mut finding = Findings::default();
+    finding.add(&members(first), Problem::new(first.severity, first.code, plain(&first.text), remedy));
+    let counted = if first.code == "keys-deleted" { Counted::Writes } else { Counted::All };
+    let timelines = cluster.timelines();
+    let loads =
+        timelines.iter().filter_map(|timeline| timeline.new_load(first.since_ms, first.last_ms, counted));
+    let load = loads.max_by(|one, other| one.0.total_cmp(&other.0));
+    let load = load.filter(|(rate, _)| *rate >= MIN_NEW_LOAD || counted == Counted::Writes);
+    let others = group[1..].iter().map(|one| (one.code, format!("{}: {}", names(&members(one)), one.text)));
+    let related = load.map(|(_, text)| ("new-load", text)).into_iter().chain(others);
+    Trouble {
+        finding: finding.sorted().remove(0),
+        since_ms: Some(first.since_ms),
+        until_ms: Some(first.last_ms).filter(|_| !first.is_ongoing),
+        related: related.map(|(code, text)| (code.to_owned(), plain(&text))).collect(),
+        is_from_record: true,
+    }
+}
+
+/// Moves each trouble that another one explains into that one. Of two equal ones, the earlier stays.
+fn fold(mut all: Vec<Trouble>, now_ms: i64) -> Vec<Trouble> {
+    for index in (0..all.len()).rev() {
+        let is_cause = |at: &usize| {
+            all[*at].explains(&all[index], now_ms)
+                && (*at < index || all[*at].finding.code != all[index].finding.code)
+        };
+        let Some(at) = (0..all.len()).find(is_cause) else { continue };
+        let effect = all.remove(index);
+        let cause = &mut all[if at < index { at } else { at - 1 }];
+        let Trouble {
+            finding: Finding { severity, code, members, cause: text, .. },
+            since_ms,
+            related,
+            is_from_record,
+            ..
+        } = effect;
+        cause.finding.severity = cause.finding.severity.max(severity);
+        cause.since_ms = cause.since_ms.into_iter().chain(since_ms).min();
+        cause.related.splice(..0, related);
+        if code != cause.finding.code {
+            cause.related.insert(0, (code, text.trim_end_matches('.').to_owned()));
+        } else if !is_from_record {
+            cause.finding.cause += &format!(" {text}");
+            cause.finding.members.extend(members);
+            cause.finding.members.sort_unstable();
+            cause.finding.members.dedup();
+        }
+    }
+    all
+}
+
+fn complete_cause(Trouble { finding, since_ms, until_ms, related, .. }: &mut Trouble, now_ms: i64) {
+    finding.cause += &match (*since_ms, *until_ms) {
+        (Some(since), None) => format!(" Since {}.", moment(since, now_ms)),
+        (Some(since), Some(until)) if until - since <= 5000 => format!(" At {}.", moment(since, now_ms)),
+        (Some(since), Some(until)) => {
+            format!(" From {} until {}.", time_of_day(since), moment(until, now_ms))
+        }
+        (None, _) => String::new(),
+    };
+    let mut texts: Vec<_> = related.iter().take(MAX_RELATED).map(|(_, text)| text.clone()).collect();
+    if related.len() > MAX_RELATED {
+        texts.push(format!("{} more, which -w json lists", related.len() - MAX_RELATED));
+    }
+    if !texts.is_empty() {
+        finding.cause += &format!(" At the same time: {}.", texts.join("; "));
+    }
+}
+
+/// For a trouble that no rule knows.
+fn remedy(code: &str) -> &'static str {
+    match code {
+        "member-crashed" => {
+            "Read the end of the member's log. If it has no error, look for the OOM killer in the kernel's log, and \
+             for a failed liveness probe."
+        }
+        "member-restarted" => "Unless that was intended, check the service manager or the liveness probe.",
+        "keys-deleted" => {
+            "Unless that was intended, `gravenctl deleted` lists the deletions and how to undo them."
+        }
+        "resource-leak" => {
+            "A client may be leaking them. Find it with `gravenctl top`, and restart or fix it."
+        }
+        "disk-slow" | "disk-stalled" => {
+            "Look for other programs on the disk, a limit of IOPS, and the kernel's log."
+        }
+        "member-paused" => "Check the CPU limit, swapping, and pauses of the container or virtual machine.",
+        "slow-network" => "Check the network between these members, and their CPU limits.",
+        "backup-failing" => "Check the address, the credentials and the space of --backup-url.",
+        "limit-rejects" => "`gravenctl limit list` shows what each limit has rejected.",
+        "member-complains" => "The member's log has the full lines.",
+        "slow-requests" | "requests-failed" => {
+            "Start with what changed at the same time. `gravenctl top` shows the load and the slow requests. If \
+             nothing else changed, check the network between the members."
+        }
+        _ => {
+            "Unless that was intended, ask what was deployed or changed then. `gravenctl top` shows the clients."
+        }
+    }
+}

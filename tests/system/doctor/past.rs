@@ -1,0 +1,98 @@
+//! Troubles that only the members' records show.
+
+use std::fs;
+
+use anyhow::{Result, ensure};
+use api::etcdserverpb::DeleteRangeRequest;
+use cluster_tests::Plan;
+use test_support::{Port, http};
+use tls::testing::TestCa;
+
+use super::{expect_first, expect_none, fill, repeat};
+
+#[tokio::test]
+async fn crash_loop() -> Result<()> {
+    let mut cluster = Plan::of(3).start().await?;
+    let follower = cluster.follower().await?;
+    for _ in 0..3 {
+        cluster[follower].kill()?;
+        cluster.start().await?;
+    }
+    let (asked, text) =
+        ((follower + 1) % 3, format!("m{follower}: the process was killed or lost its power 3 times"));
+    let report = expect_first(&cluster, &[asked], &[], "member-crashed", &[&text, "UTC"]).await?;
+    assert!(report["findings"][0]["severity"] == "warning" && report["findings"][0]["since_ms"].is_i64());
+    // The console shows this response.
+    let endpoint = cluster[asked].endpoint();
+    let call = move || http::call(endpoint, "POST", "/v3/graven/doctor/diagnose", &[], "{}");
+    let body = tokio::task::spawn_blocking(call).await??.body;
+    assert!(body.contains(&text), "{body}");
+    expect_none(&cluster, &[asked], &[]).await.map(drop)
+}
+
+mod timed {
+    use super::*;
+
+    /// The member repeats its checks after ten seconds.
+    #[tokio::test]
+    #[ignore = "timed: run by .ci/run timed"]
+    async fn key_that_fails_the_next_start() -> Result<()> {
+        let (mut cluster, ca) = (Plan::of(1).prepare()?, TestCa::new());
+        let (dir, port) = (cluster.dir().to_owned(), Port::reserve()?);
+        ["server", "other"].into_iter().for_each(|name| _ = ca.identity(name).write(&dir, name));
+        let urls = format!("--listen-client-urls={},https://{}", cluster[0].client_url(), port.address());
+        cluster[0].set_flag(&urls);
+        cluster[0].set_flag(&format!("--cert-file={}/server.crt", dir.display()));
+        cluster[0].set_flag(&format!("--key-file={}/server.key", dir.display()));
+        cluster.start().await?;
+        expect_none(&cluster, &[0], &[]).await?;
+        fs::copy(dir.join("other.key"), dir.join("server.key"))?;
+        expect_first(&cluster, &[0], &[], "next-start-fails", &["server.key"]).await.map(drop)
+    }
+
+    #[tokio::test]
+    #[ignore = "timed: run by .ci/run timed"]
+    async fn all_keys_deleted() -> Result<()> {
+        let cluster = Plan::of(3).start().await?;
+        fill(&cluster[0].client(), "/registry/pods/", 100, 10).await?;
+        // The keys must outlast a step of the record.
+        tokio::time::sleep(std::time::Duration::from_secs(11)).await;
+        let all = DeleteRangeRequest {
+            key: "/registry/".into(),
+            range_end: "/registry0".into(),
+            ..Default::default()
+        };
+        cluster[1].client().kv().delete_range(all).await?;
+        let texts = ["m0, m1, m2: the number of keys fell from 100 to 0", "gravenctl deleted"];
+        expect_first(&cluster, &[0], &[], "keys-deleted", &texts).await.map(drop)
+    }
+
+    #[tokio::test]
+    #[ignore = "timed: run by .ci/run timed"]
+    async fn the_advised_limit_spares_another_namespace() -> Result<()> {
+        let cluster = Plan::of(1).flags(&["--quota-backend-bytes=200000000"]).start().await?;
+        let (client, value) = (cluster[0].client(), "x".repeat(20_000));
+        repeat(&client, 20, async |client, round| {
+            client.put(&format!("/registry/configmaps/team-{}/{round}", round % 6), &"x".repeat(20_000)).await
+        });
+        let report =
+            expect_first(&cluster, &[0], &[], "runaway-writer", &["--each child --bytes", "--for 1h"])
+                .await?;
+        let remedy = report["findings"][0]["remedy"].as_str().unwrap_or_default();
+        let words =
+            remedy.split('`').find_map(|part| part.strip_prefix("gravenctl ")).unwrap_or_default().split(' ');
+        let mut command = std::process::Command::new(test_support::binary("gravenctl"));
+        let output =
+            command.env_clear().args(["--endpoints", &cluster[0].endpoint()]).args(words).output()?;
+        ensure!(output.status.success(), "{output:?}");
+        let mut round = 0;
+        while client.put(&format!("/registry/configmaps/team-0/more-{round}"), &value).await.is_ok() {
+            round += 1;
+            ensure!(round < 2000, "the limit does not stop the growth");
+        }
+        for key in 0..20 {
+            client.put(&format!("/registry/configmaps/kube-system/{key}"), &value).await?;
+        }
+        Ok(())
+    }
+}
