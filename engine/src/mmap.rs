@@ -839,22 +839,27 @@ impl ArenaWriter {
     }
 
     /// Writes the first bytes of the gap.
-    pub(crate) fn append(&mut self, run: &mut OpenRun, bytes: &[u8]) {
-        let at = run.gap.start;
-        assert!(bytes.len() <= run.gap.len(), "the gap of the run at slot {} is too small", run.slot);
-        run.gap.start += bytes.len();
-        self.write_once(run, at, bytes);
+    #[inline]
+    pub(crate) fn append<const N: usize>(&mut self, run: &mut OpenRun, parts: [&[u8]; N]) {
+        let (at, len) = (run.gap.start, parts.iter().map(|part| part.len()).sum::<usize>());
+        assert!(len <= run.gap.len(), "the gap of the run at slot {} is too small", run.slot);
+        run.gap.start += len;
+        let mut rest = self.unwritten(run, at..at + len);
+        for part in parts.into_iter().filter(|part| !part.is_empty()) {
+            rest.split_off_mut(..part.len()).expect("the lengths were added").copy_from_slice(part);
+        }
         // The next append is probably about as long, and would wait for these cache lines.
         let next = run.gap.start;
-        let end = run.gap.end.min(next + bytes.len().min(MAX_PREFETCH_BYTES) + LINE_BYTES);
+        let end = run.gap.end.min(next + len.min(MAX_PREFETCH_BYTES) + LINE_BYTES);
         self.arena.prefetch(run.slot, (next..end).step_by(LINE_BYTES));
     }
 
     /// Writes the last bytes of the gap.
+    #[inline]
     pub(crate) fn prepend(&mut self, run: &mut OpenRun, bytes: &[u8]) {
         assert!(bytes.len() <= run.gap.len(), "the gap of the run at slot {} is too small", run.slot);
         run.gap.end -= bytes.len();
-        self.write_once(run, run.gap.end, bytes);
+        self.unwritten(run, run.gap.end..run.gap.end + bytes.len()).copy_from_slice(bytes);
     }
 
     /// Writes the head and pads the front with zeros to a page boundary. Returns the number of pages used. They are now
@@ -863,22 +868,20 @@ impl ArenaWriter {
         assert_eq!(head.len(), run.head, "the head has the reserved length");
         let pages = run.gap.start.div_ceil(PAGE_BYTES);
         let zeros = pages * PAGE_BYTES - run.gap.start;
-        self.append(&mut run, &[0; PAGE_BYTES][..zeros]);
-        self.write_once(&run, 0, head);
+        self.append(&mut run, [&[0; PAGE_BYTES][..zeros]]);
+        self.unwritten(&run, 0..head.len()).copy_from_slice(head);
         u32::try_from(pages).expect("a run has fewer pages than the arena")
     }
 
-    /// Copies into the head, or into bytes that were just removed from the gap.
-    fn write_once(&mut self, run: &OpenRun, at: usize, bytes: &[u8]) {
-        let taken = self.births[run.slot as usize] != FREE;
-        assert!(taken && at + bytes.len() <= run.pages as usize * PAGE_BYTES, "slot {} is open", run.slot);
+    /// The head, or bytes that were just removed from the gap.
+    #[inline]
+    fn unwritten(&mut self, run: &OpenRun, bytes: Range<usize>) -> &mut [u8] {
+        let (taken, end) = (self.births[run.slot as usize] != FREE, run.pages as usize * PAGE_BYTES);
+        assert!(taken && bytes.start <= bytes.end && bytes.end <= end, "slot {} is open", run.slot);
         // SAFETY: in bounds (asserted; `open` checked the run against the arena). The bytes were in the gap or are the
         // head, so no state includes them, and readers access only the ranges of their state ([`Arena::part`]). The
         // writer's own references borrow from the tree that owns this writer. So nothing refers to the bytes.
-        unsafe {
-            let to = self.arena.address(run.slot, run.pages as usize * PAGE_BYTES).add(at);
-            std::ptr::copy_nonoverlapping(bytes.as_ptr(), to, bytes.len());
-        }
+        unsafe { std::slice::from_raw_parts_mut(self.arena.address(run.slot, end).add(bytes.start), bytes.len()) }
     }
 }
 

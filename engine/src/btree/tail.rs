@@ -96,7 +96,8 @@ impl Tree {
     }
 
     /// Extends the front and the back of the open value. Readers see the change after [`Tree::publish`].
-    pub(crate) fn extend_open(&mut self, front: &[u8], back: &[u8]) -> Result<(), Error> {
+    #[inline]
+    pub(crate) fn extend_open<const N: usize>(&mut self, front: [&[u8]; N], back: &[u8]) -> Result<(), Error> {
         self.check_usable()?;
         let open = self.open.as_mut().expect("a value is open");
         self.pages.arena().append(&mut open.run, front);
@@ -113,7 +114,7 @@ impl Tree {
         assert_eq!(head.len(), reserved, "the head has the reserved length");
         let (slot, pages) = (run.slot(), run.pages());
         let back = self.shared.arena().part(slot, run.gap().end..pages as usize * PAGE_BYTES);
-        self.pages.arena().append(&mut run, back);
+        self.pages.arena().append(&mut run, [back]);
         let len = u32::try_from(run.gap().start - RUN_HEADER_BYTES).expect("a run is shorter than 4 GiB");
         let mut start = vec![0; RUN_HEADER_BYTES];
         put_u32(&mut start, 4, len);

@@ -3,7 +3,7 @@
 use mutants::fault;
 
 use super::layout::extent::{self, AS_APPENDED, DIR_ENTRY_BYTES, HEAD_BYTES, Length, Location};
-use super::layout::record;
+use super::layout::record::NewRecord;
 use super::read::contents::inconsistent;
 use super::read::records;
 use super::{Revision, Store};
@@ -28,6 +28,7 @@ pub(crate) struct Tail {
 
 impl Tail {
     /// Whether the next record belongs in this extent. If so, its directory entry can be encoded.
+    #[inline]
     fn accepts(&self, revision: Revision, bytes: usize, length: Length) -> bool {
         !length.closes_before(self.count, self.bytes, bytes)
             && extent::dir_entry(self.first, revision, self.bytes).is_some()
@@ -36,31 +37,29 @@ impl Tail {
 
 impl Store {
     /// Appends a record to the history and returns its location in its extent. `revision` must be the highest so far.
-    pub(crate) fn append_record(&mut self, revision: Revision, bytes: &[u8]) -> Result<Location, Error> {
-        let length = if record::is_tombstone(bytes) { self.extent_length() } else { Length::Normal };
-        if self.tail.is_some_and(|tail| !tail.accepts(revision, bytes.len(), length)) {
+    #[inline]
+    pub(super) fn append_record(&mut self, revision: Revision, record: &NewRecord<'_>) -> Result<Location, Error> {
+        let bytes = record.len();
+        let length = if record.is_tombstone() { self.extent_length() } else { Length::Normal };
+        if !self.tail.as_ref().is_some_and(|tail| tail.accepts(revision, bytes, length)) {
             self.close_tail()?;
+            self.tail = Some(self.open_tail(revision, bytes, length)?);
         }
-        let mut tail = match self.tail {
-            Some(tail) => tail,
-            None => self.open_tail(revision, bytes.len(), length)?,
-        };
+        let tail = self.tail.as_mut().expect("an extent is open");
         let entry =
             extent::dir_entry(tail.first, revision, tail.bytes).expect("the extent accepts the record");
-        self.tree.extend_open(bytes, &entry.to_le_bytes())?;
+        self.tree.extend_open(record.parts(), &entry.to_le_bytes())?;
         let offset = u16::try_from(tail.bytes).expect("the offset fits a directory entry");
-        let len = u32::try_from(bytes.len()).expect("records are below 4 GiB");
+        let len = u32::try_from(bytes).expect("records are below 4 GiB");
         tail.count += 1;
-        tail.bytes += bytes.len();
+        tail.bytes += bytes;
         tail.last = revision;
-        self.appended += bytes.len() as u64;
-        self.state.history_bytes =
-            self.state.history_bytes.saturating_add((bytes.len() + DIR_ENTRY_BYTES) as u64);
+        self.appended += bytes as u64;
+        let stored_bytes = (bytes + DIR_ENTRY_BYTES) as u64;
+        self.state.history_bytes = self.state.history_bytes.saturating_add(stored_bytes);
         if self.state.compressed {
-            self.state.recent.bytes =
-                self.state.recent.bytes.saturating_add((bytes.len() + DIR_ENTRY_BYTES) as u64);
+            self.state.recent.bytes = self.state.recent.bytes.saturating_add(stored_bytes);
         }
-        self.tail = Some(tail);
         Ok(Location { offset, len })
     }
 
@@ -72,6 +71,7 @@ impl Store {
     }
 
     /// Opens an extent for a record: a copy of the last extent if that is small, otherwise a new one.
+    #[inline(never)]
     fn open_tail(&mut self, revision: Revision, bytes: usize, length: Length) -> Result<Tail, Error> {
         if let Some(tail) = self.continue_last(revision, bytes, length)? {
             return Ok(tail);
@@ -119,7 +119,7 @@ impl Store {
         self.extent_changed(first);
         // The old records keep their offsets, so the extent keeps its weight.
         self.tree.open_at(first.to_key(), TAIL_PAGES as u32, HEAD_BYTES, weight)?;
-        self.tree.extend_open(&records, &directory)?;
+        self.tree.extend_open([&records], &directory)?;
         Ok(Some(tail))
     }
 }

@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
-use bytes::BytesMut;
 use mutants::fault;
 
 use super::append::Tail;
 use super::compaction::read_ahead::ReadAheadWindows;
 use super::compression::{Compressor, Retained};
+use super::deferred_changes::ChangeSummary;
 use super::layout::state::State;
 use super::read::contents::{Contents, inconsistent};
 use super::read::data_bytes::count_history_bytes;
 use super::read::records;
 use super::read::view::{Reader, View};
-use super::{Applied, Change, Observer, Revision, StoreEvent, SystemBucket, Write};
+use super::{Applied, Observer, Revision, StoreEvent, SystemBucket, Write};
 use crate::btree::{self, Tree, TreeOptions, Weight};
 use crate::error::Error;
 use crate::file::File;
@@ -122,13 +122,11 @@ pub struct Store {
     /// Bytes of records appended since the store was opened: in total, and up to the last checkpoint.
     pub(super) appended: u64,
     durable_appended: u64,
-    reader: Reader,
-    /// The buffer in which records are encoded, and which is then shared with the watchers.
-    pub(crate) record_buffer: BytesMut,
+    pub(super) reader: Reader,
+    /// The changes since [`Store::take_changes`], if they are deferred.
+    pub(super) deferred: Option<Vec<ChangeSummary>>,
     /// The buffer in which heads and lease entries are encoded.
     pub(crate) scratch: Vec<u8>,
-    /// An empty list whose allocation the next write reuses.
-    pub(crate) changes: Vec<Change>,
     /// A write was dropped unfinished after a change, so the tree holds a partial request.
     pub(crate) abandoned: bool,
     pub(super) observer: Option<Observer>,
@@ -174,9 +172,8 @@ impl Store {
             appended: 0,
             durable_appended: 0,
             reader,
-            record_buffer: BytesMut::new(),
+            deferred: None,
             scratch: Vec::new(),
-            changes: Vec::new(),
             abandoned: false,
             observer: None,
             compressor: Compressor::default(),
@@ -198,6 +195,8 @@ impl Store {
         let replaced = std::mem::replace(self, other);
         self.ignore_read_ahead_of(&replaced);
         self.set_compression(replaced.compressor.settings);
+        assert!(replaced.deferred.as_ref().is_none_or(Vec::is_empty), "all changes were taken");
+        self.deferred = replaced.deferred;
         let own = std::mem::replace(&mut self.reader, replaced.reader);
         self.reader.publish(own.view());
         if let Some(observer) = replaced.observer {
@@ -221,6 +220,7 @@ impl Store {
     }
 
     /// Begins a write: one applied request.
+    #[inline]
     pub fn begin(&mut self) -> Write<'_> {
         self.assert_no_partial_write();
         self.retained.clear();
@@ -258,6 +258,7 @@ impl Store {
     }
 
     /// Sets the applied index, which becomes durable together with the applied changes.
+    #[inline]
     pub fn set_applied(&mut self, applied: Applied) {
         debug_assert!(applied >= self.state.applied, "the applied index never goes back");
         self.state.applied = applied;
@@ -422,6 +423,7 @@ impl Store {
         self.state == self.published && self.tree.is_published()
     }
 
+    #[inline]
     pub(super) fn assert_no_partial_write(&self) {
         assert!(!self.abandoned, "a write was dropped unfinished: the store holds a partial request");
     }

@@ -2,13 +2,14 @@
 
 use std::borrow::Cow;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::Bytes;
 use mutants::fault;
 
+use super::deferred_changes::ChangeSummary;
 use super::layout::extent::{DIR_ENTRY_BYTES, HEAD_BYTES};
 use super::layout::head::StoredHead;
 use super::layout::long_keys::is_long;
-use super::layout::record::{self, Links};
+use super::layout::record::{self, Links, NewRecord};
 use super::read::contents::{Contents, decode_head};
 use super::store::Store;
 use super::{Head, Revision, StoreEvent};
@@ -16,12 +17,6 @@ use crate::btree::{Descent, Weight};
 use crate::error::Error;
 use crate::limits;
 use crate::schema::{self, Bucket};
-
-/// The largest capacity of a change list that is reused by the next write.
-const MAX_REUSED_CHANGES: usize = 1024;
-
-/// The size of the allocation that records share until the watchers drop them.
-const RECORD_BUFFER_BYTES: usize = 64 << 10;
 
 /// The maximum combined size of the key and value of a put. The caller must reject larger requests before the write
 /// begins.
@@ -68,25 +63,30 @@ pub struct FinishedWrite {
 /// further use.
 pub struct Write<'s> {
     pub(super) store: &'s mut Store,
+    /// Empty if the store defers its changes.
     changes: Vec<Change>,
+    /// The number of changes; 0 once the write is finished.
+    count: i64,
     /// A change of several tree entries is incomplete. Stays set if one of its steps fails.
     partial: bool,
 }
 
 impl<'s> Write<'s> {
+    #[inline]
     pub(crate) fn new(store: &'s mut Store) -> Write<'s> {
-        let changes = std::mem::take(&mut store.changes);
-        Write { store, changes, partial: false }
+        Write { store, changes: Vec::new(), count: 0, partial: false }
     }
 
     /// The revision before this write.
+    #[inline]
     pub fn start_revision(&self) -> i64 {
         self.store.state.revision
     }
 
     /// The start revision, or one more as soon as something has changed.
+    #[inline]
     pub fn current_revision(&self) -> i64 {
-        self.start_revision() + i64::from(!self.changes.is_empty())
+        self.start_revision() + i64::from(self.count > 0)
     }
 
     /// The store's contents, this write's own changes included.
@@ -102,10 +102,18 @@ impl<'s> Write<'s> {
     /// Sets a key, attaches it to `lease` (0 for none) and returns its new head. Fails without a change if key and
     /// value exceed [`MAX_PUT_BYTES`].
     pub fn put(&mut self, key: &[u8], value: &[u8], lease: i64) -> Result<Head, Error> {
-        self.put_as(key, value, lease, |prev, Revision { main: modified, sub }| match prev {
-            Some(prev) => Head { create: prev.create, modified, sub, version: prev.version + 1, lease },
-            None => Head { create: modified, modified, sub, version: 1, lease },
-        })
+        self.put_as(key, value, |prev, revision| next_head(prev, revision, lease))
+    }
+
+    /// Like [`Write::put`], without a second search if nothing has changed since the key was found.
+    #[doc(hidden)]
+    pub fn put_found(&mut self, found: FoundKey<'_>, value: &[u8], lease: i64) -> Result<Head, Error> {
+        let FoundKey { key, stored, descent } = found;
+        if !self.store.tree.is_current(&descent) || key.len() + value.len() > MAX_PUT_BYTES {
+            return self.put(key, value, lease);
+        }
+        let head = next_head(existing(&stored), self.next_revision(), lease);
+        self.replace(key, descent, &stored, head, value)
     }
 
     /// Sets a key. `next` computes the new head from the previous head and the next revision.
@@ -113,7 +121,6 @@ impl<'s> Write<'s> {
         &mut self,
         key: &[u8],
         value: &[u8],
-        lease: i64,
         next: impl FnOnce(Option<Head>, Revision) -> Head,
     ) -> Result<Head, Error> {
         if key.len() + value.len() > MAX_PUT_BYTES {
@@ -123,10 +130,21 @@ impl<'s> Write<'s> {
         let entry = self.entry(key)?;
         let (bytes, descent) = self.store.tree.find_for_put(schema::KEYS, &entry)?;
         let stored = bytes.map(|bytes| decode_head(&entry, bytes)).transpose()?;
-        let prev = existing(&stored);
-        let head = next(prev, self.next_revision());
+        let head = next(existing(&stored), self.next_revision());
+        self.replace(key, descent, &stored, head, value)
+    }
+
+    #[inline(always)]
+    fn replace(
+        &mut self,
+        key: &[u8],
+        descent: Descent<'_>,
+        stored: &Option<StoredHead>,
+        head: Head,
+        value: &[u8],
+    ) -> Result<Head, Error> {
         self.begin_change()?;
-        let prev = prev.unwrap_or_default();
+        let (prev, lease) = (existing(stored).unwrap_or_default(), head.lease);
         // The lease entry of a long key names its newest record, so every put replaces it.
         let reattach = prev.lease != lease || (lease != 0 && is_long(key));
         fault!(EngineFault::StaleLongKeyLease, let reattach = prev.lease != lease);
@@ -155,28 +173,30 @@ impl<'s> Write<'s> {
         self.begin_change()?;
         fault!(EngineFault::LeaseNotDetached, let prev = Head { lease: 0, ..prev });
         self.detach(key, &prev)?;
-        self.append(key, descent, stored, head, None)?;
+        self.append(key, descent, &stored, head, None)?;
         Ok(true)
     }
 
     /// Ends the write. Readers see it after [`Store::publish`].
+    #[inline]
     pub fn finish(mut self) -> Result<FinishedWrite, Error> {
         let revision = self.current_revision();
+        self.count = 0;
         self.store.state.revision = revision;
         Ok(FinishedWrite { revision, changes: std::mem::take(&mut self.changes) })
     }
 
     /// As [`Write::finish`], with the changes appended to a list that the caller keeps; returns the revision.
-    pub fn finish_into(mut self, changes: &mut Vec<Change>) -> Result<i64, Error> {
-        let revision = self.current_revision();
-        self.store.state.revision = revision;
-        changes.append(&mut self.changes);
-        Ok(revision)
+    pub fn finish_into(self, changes: &mut Vec<Change>) -> Result<i64, Error> {
+        let mut finished = self.finish()?;
+        changes.append(&mut finished.changes);
+        Ok(finished.revision)
     }
 
     /// Ends the write at `revision` without reporting its changes.
     pub(super) fn finish_at(mut self, revision: i64) {
-        self.changes.clear();
+        debug_assert!(self.store.deferred.is_none(), "its changes would be reported");
+        self.count = 0;
         self.store.state.revision = revision;
     }
 
@@ -199,7 +219,7 @@ impl<'s> Write<'s> {
     }
 
     fn next_revision(&self) -> Revision {
-        Revision::new(self.start_revision() + 1, self.changes.len() as i64)
+        Revision::new(self.start_revision() + 1, self.count)
     }
 
     /// Writes the record and the head of one change: a put, or a deletion when there is no value.
@@ -207,7 +227,7 @@ impl<'s> Write<'s> {
         &mut self,
         key: &[u8],
         descent: Descent<'_>,
-        stored: Option<StoredHead>,
+        stored: &Option<StoredHead>,
         head: Head,
         value: Option<&[u8]>,
     ) -> Result<(), Error> {
@@ -218,31 +238,36 @@ impl<'s> Write<'s> {
         let (mut next, skips) = StoredHead::successor(stored.as_ref(), head, value.is_none());
         let links = Links { previous: stored.as_ref().map(StoredHead::revision), skips: &skips };
 
-        let store = &mut *self.store;
-        reserve(&mut store.record_buffer, record::OVERHEAD_BYTES + key.len() + value.map_or(0, <[u8]>::len));
-        let event = match value {
-            Some(value) => record::encode_put(&mut store.record_buffer, &links, &head, key, value),
-            None => record::encode_tombstone(&mut store.record_buffer, &links, &head, key),
-        };
-        let mut record = store.record_buffer.split().freeze();
-        // The key is the event's first field, after its tag and length. The slice is taken before the changes of the
-        // tree, because its atomic operation would wait for their stores.
-        let key_at = event + 1 + super::layout::varint::length(key.len() as u64);
-        let key = if key.is_empty() { Bytes::new() } else { record.slice(key_at..key_at + key.len()) };
-        let revision = next.revision();
-        next.location = store.append_record(revision, &record)?;
-        record.advance(event);
+        let record = NewRecord::new(&links, &head, key, value);
 
+        let (store, revision) = (&mut *self.store, next.revision());
+        next.location = store.append_record(revision, &record)?;
         store.scratch.clear();
         next.encode(&mut store.scratch);
         store.tree.put_at(descent, &store.scratch, weight)?;
 
-        let prev = existing(&stored);
-        let change = Change { revision, kind, key, record, lease: head.lease, prev };
-        store.notify(StoreEvent::Change(&change));
-        self.changes.push(change);
+        let bytes = next.location.len as usize - record.event_offset();
+        let summary = ChangeSummary { revision, lease: head.lease, prev: existing(stored), bytes };
+        match &mut store.deferred {
+            Some(deferred) if store.observer.is_none() => deferred.push(summary),
+            _ => self.report(summary, kind, &record),
+        }
+        self.count += 1;
         self.partial = false;
         Ok(())
+    }
+
+    /// Makes the event of a change at once.
+    #[inline(never)]
+    fn report(&mut self, summary: ChangeSummary, kind: ChangeKind, record: &NewRecord<'_>) {
+        let parts @ [_, key, ..] = record.parts();
+        let event = Bytes::from(parts.concat()).slice(record.event_offset()..);
+        let change = summary.with_event(kind, key.len(), event);
+        self.store.notify(StoreEvent::Change(&change));
+        match &mut self.store.deferred {
+            Some(deferred) => deferred.push(summary),
+            None => self.changes.push(change),
+        }
     }
 
     fn attach(&mut self, key: &[u8], head: &Head) -> Result<(), Error> {
@@ -264,18 +289,53 @@ impl<'s> Write<'s> {
 }
 
 impl Drop for Write<'_> {
+    #[inline]
     fn drop(&mut self) {
         // A partial request must never be published.
-        if self.partial || !self.changes.is_empty() {
+        if self.partial || self.count > 0 {
             self.store.abandoned = true;
-        }
-        self.changes.clear();
-        if self.changes.capacity() <= MAX_REUSED_CHANGES {
-            self.store.changes = std::mem::take(&mut self.changes);
         }
     }
 }
 
+/// A key of the writer's state, for a decision and then [`Write::put_found`].
+#[doc(hidden)]
+pub struct FoundKey<'k> {
+    key: &'k [u8],
+    stored: Option<StoredHead>,
+    descent: Descent<'k>,
+}
+
+impl FoundKey<'_> {
+    /// `None` if the key does not exist.
+    #[inline]
+    pub fn head(&self) -> Option<Head> {
+        existing(&self.stored)
+    }
+}
+
+impl Store {
+    /// Looks up a key that will probably be put. `None` for a long key.
+    #[doc(hidden)]
+    pub fn find_key<'k>(&self, key: &'k [u8]) -> Result<Option<FoundKey<'k>>, Error> {
+        if is_long(key) {
+            return Ok(None);
+        }
+        let (bytes, descent) = self.tree.find(schema::KEYS, key)?;
+        let stored = bytes.map(|bytes| decode_head(key, bytes)).transpose()?;
+        Ok(Some(FoundKey { key, stored, descent }))
+    }
+}
+
+#[inline]
+fn next_head(prev: Option<Head>, Revision { main: modified, sub }: Revision, lease: i64) -> Head {
+    match prev {
+        Some(prev) => Head { create: prev.create, modified, sub, version: prev.version + 1, lease },
+        None => Head { create: modified, modified, sub, version: 1, lease },
+    }
+}
+
+#[inline]
 pub(super) fn existing(stored: &Option<StoredHead>) -> Option<Head> {
     stored.as_ref().filter(|stored| !stored.deleted).map(|stored| stored.head)
 }
@@ -290,13 +350,6 @@ pub(super) fn lease_entry<'b>(scratch: &'b mut Vec<u8>, key: &[u8], head: &Head)
     }
     scratch.extend_from_slice(key);
     (schema::LEASE_KEYS, scratch)
-}
-
-/// Reserves `bytes` bytes in the buffer, without ever copying its contents.
-fn reserve(record_buffer: &mut BytesMut, bytes: usize) {
-    if record_buffer.capacity() - record_buffer.len() < bytes {
-        *record_buffer = BytesMut::with_capacity(bytes.max(RECORD_BUFFER_BYTES));
-    }
 }
 
 #[cfg(test)]

@@ -12,6 +12,11 @@ pub(crate) trait ChangeSink: Send {
     /// response yet. Changes left in the list are dropped.
     fn publish(&self, changes: &mut Vec<Change>);
 
+    /// Whether the changes of a batch that readers already see must be built and published.
+    fn wants_changes(&self) -> bool {
+        true
+    }
+
     /// A snapshot has replaced the state, and readers already see it. The changes up to `revision` are in its history,
     /// and in no batch.
     fn installed(&self, revision: i64);
@@ -22,12 +27,13 @@ pub(crate) trait ChangeSink: Send {
 
 impl ChangeSink for Arc<Hub> {
     fn publish(&self, changes: &mut Vec<Change>) {
-        if !self.has_watchers() {
-            return;
-        }
-        if let Some(batch) = EventBatch::new(changes.drain(..)) {
+        if let Some(batch) = EventBatch::new(std::mem::take(changes).into_iter()) {
             Hub::publish(self, batch);
         }
+    }
+
+    fn wants_changes(&self) -> bool {
+        self.has_watchers()
     }
 
     fn installed(&self, revision: i64) {

@@ -1,4 +1,4 @@
-//! Finishes published batches outside the apply stage: posts their events, encodes and sends their responses, and
+//! Finishes published batches outside the apply stage: reads and posts their events, encodes and sends their responses, and
 //! records their metrics.
 //!
 //! Batches wait in a queue. A thread takes them only while it holds the lock of the [`Sender`], so they are finished
@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::BytesMut;
-use engine::Change;
+use engine::DeferredChanges;
 use front::grpc::{CallId, Frame, Status};
 use front::loops::CompletionBatch;
 use mutants::fault;
@@ -32,7 +32,7 @@ const MAX_ARENAS: usize = 64;
 /// What is left to do for a batch after its view is published.
 #[derive(Default)]
 pub(super) struct Batch {
-    pub(super) changes: Vec<Change>,
+    pub(super) changes: Option<DeferredChanges>,
     pub(super) permissions_revoked: bool,
     pub(super) executed: Executed,
     pub(super) responses: Vec<(CallId, Response)>,
@@ -67,6 +67,7 @@ struct Sender {
     arenas: Vec<BytesMut>,
     responses: CompletionBatch,
     timer: RequestTimer,
+    has_failed: bool,
 }
 
 impl Finisher {
@@ -76,6 +77,7 @@ impl Finisher {
             arenas: Vec::new(),
             responses: handles.completions.batch(),
             timer: RequestTimer::new(handles),
+            has_failed: false,
         };
         Finisher { queue: Mutex::default(), sender: Mutex::new(sender), handles: handles.clone() }
     }
@@ -136,8 +138,8 @@ impl Sender {
     /// Events precede responses, so that no progress notification that follows a response overtakes them.
     fn send(&mut self, batch: &mut Batch, handles: &Handles) {
         fault!(ApplyFault::RespondsBeforeEvents, self.respond(batch, handles));
-        if !batch.changes.is_empty() {
-            self.changes.publish(&mut batch.changes);
+        if let Some(changes) = batch.changes.take().filter(|_| self.changes.wants_changes()) {
+            self.publish(changes, handles);
         }
         if std::mem::take(&mut batch.permissions_revoked) {
             self.changes.permissions_changed();
@@ -145,9 +147,22 @@ impl Sender {
         handles.metrics.report_executed(std::mem::take(&mut batch.executed));
         self.respond(batch, handles);
         self.timer.responded(&mut batch.times);
-        batch.changes.clear();
-        batch.changes.shrink_to(MAX_KEPT);
         batch.responses.shrink_to(MAX_KEPT);
+    }
+
+    /// After a failure no later event is published, because watchers would not notice the gap.
+    fn publish(&mut self, changes: DeferredChanges, handles: &Handles) {
+        if self.has_failed {
+            return;
+        }
+        match changes.read() {
+            Ok(mut changes) => self.changes.publish(&mut changes),
+            Err(error) => {
+                self.has_failed = true;
+                tracing::error!(%error, "the events of a batch cannot be read, stopping");
+                (handles.fail_stop)(&error);
+            }
+        }
     }
 
     fn respond(&mut self, batch: &mut Batch, handles: &Handles) {

@@ -159,8 +159,9 @@ impl Applier {
             self.handles.lessor.batch_ended();
         }
         self.stopwatch.end_batch(&mut self.batch.times);
-        let published = self.machine.publish_batch(|changes| mem::swap(changes, &mut self.batch.changes));
-        let Ok(published) = published.inspect_err(|error| self.fail(error)) else { return false };
+        let published = self.machine.publish_deferred();
+        let Ok((published, changes)) = published.inspect_err(|error| self.fail(error)) else { return false };
+        self.batch.changes = changes;
         if published.executed.has_puts() {
             self.handles.quota.note_added();
         }

@@ -265,6 +265,7 @@ impl Tree {
     }
 
     /// Fails if the tree is poisoned or the file was found to be inconsistent.
+    #[inline]
     pub(crate) fn check_usable(&self) -> Result<(), Error> {
         match self.pages.corrupt_page() {
             None => self.shared.check_poison(),

@@ -175,6 +175,12 @@ impl Tree {
         self.put_with(&Descent { bucket, key, hint: None, path }, value, weight)
     }
 
+    /// Whether the bucket has not changed since the lookup.
+    #[inline]
+    pub(crate) fn is_current(&self, descent: &Descent<'_>) -> bool {
+        descent.path.as_ref().is_some_and(|path| path.changes == self.changes[usize::from(descent.bucket.0)])
+    }
+
     /// Sets the key of `descent`. Readers see the change after [`Tree::publish`].
     #[inline]
     pub(crate) fn put_at(

@@ -91,7 +91,7 @@ impl Store {
                 return Err(malformed(revision));
             }
             let head = Head { create, modified, sub: revision.sub, version, lease };
-            write.put_as(key, value, lease, |_, _| head)?;
+            write.put_as(key, value, |_, _| head)?;
         }
         write.finish_at(revision.main);
         Ok(())
@@ -128,7 +128,7 @@ impl Write<'_> {
             self.detach(key, &prev)?;
         }
         let head = Head { modified: revision.main, sub: revision.sub, ..Head::default() };
-        self.append(key, descent, stored, head, None)
+        self.append(key, descent, &stored, head, None)
     }
 }
 

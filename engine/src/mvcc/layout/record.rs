@@ -16,8 +16,6 @@
 //! 0. A search for an old revision follows the highest level that does not overshoot, then the next lower one, with at
 //! most 15 steps per level.
 
-use bytes::BytesMut;
-
 use super::head::{Head, SKIP_LEVELS, Skips};
 use super::varint::{self, Fields};
 use crate::mvcc::{Revision, StoredRecord};
@@ -50,55 +48,76 @@ pub(crate) struct Links<'a> {
     pub(crate) skips: &'a Skips,
 }
 
-pub(crate) fn is_tombstone(record: &[u8]) -> bool {
-    record.first().is_some_and(|flags| flags & TOMBSTONE != 0)
+/// A record in parts, so that its key and value are copied only once.
+pub(crate) struct NewRecord<'r> {
+    before_key: Fields<{ LINKS_BYTES + FIELD_BYTES }>,
+    key: &'r [u8],
+    before_value: Fields<{ 4 * FIELD_BYTES }>,
+    value: &'r [u8],
+    after_value: Fields<FIELD_BYTES>,
+    /// The offset of the event.
+    event: usize,
 }
 
-/// Appends the record of a put. Returns the offset of the event in the record.
-pub(crate) fn encode_put(
-    out: &mut BytesMut,
-    links: &Links<'_>,
-    head: &Head,
-    key: &[u8],
-    value: &[u8],
-) -> usize {
-    let event = encode_key(out, links, head, if head.version == 1 { CREATES } else { 0 }, key);
-    let mut fields = Fields::<{ 4 * FIELD_BYTES }>::new();
-    put_number(&mut fields, CREATE, head.create);
-    put_number(&mut fields, MOD, head.modified);
-    put_number(&mut fields, VERSION, head.version);
-    put_number(&mut fields, VALUE, value.len() as i64);
-    out.extend_from_slice(fields.as_slice());
-    out.extend_from_slice(value);
-    if head.lease != 0 {
-        append_number(out, LEASE, head.lease);
+impl<'r> NewRecord<'r> {
+    /// The record of a put, or of a deletion if there is no value.
+    #[inline(always)]
+    pub(crate) fn new(links: &Links<'_>, head: &Head, key: &'r [u8], value: Option<&'r [u8]>) -> Self {
+        let mut record = NewRecord {
+            before_key: Fields::new(),
+            key,
+            before_value: Fields::new(),
+            value: value.unwrap_or_default(),
+            after_value: Fields::new(),
+            event: 0,
+        };
+        let kind = match value {
+            None => TOMBSTONE,
+            Some(_) if head.version == 1 => CREATES,
+            Some(_) => 0,
+        };
+        let skips = links.skips.as_slice();
+        let previous = if links.previous.is_some() { HAS_PREVIOUS } else { 0 };
+        record.before_key.byte(kind | previous | (skips.len() as u8) << LEVELS_SHIFT);
+        for pointer in links.previous.iter().chain(skips) {
+            record.before_key.varint((head.modified - pointer.main) as u64);
+            record.before_key.varint(pointer.sub as u64);
+        }
+        record.event = record.before_key.as_slice().len();
+        put_number(&mut record.before_key, KEY, key.len() as i64);
+        match value {
+            Some(value) => {
+                put_number(&mut record.before_value, CREATE, head.create);
+                put_number(&mut record.before_value, MOD, head.modified);
+                put_number(&mut record.before_value, VERSION, head.version);
+                put_number(&mut record.before_value, VALUE, value.len() as i64);
+                put_number(&mut record.after_value, LEASE, head.lease);
+            }
+            None => put_number(&mut record.before_value, MOD, head.modified),
+        }
+        record
     }
-    event
-}
 
-/// Appends the record of a deletion. Returns the offset of the event in the record.
-pub(crate) fn encode_tombstone(out: &mut BytesMut, links: &Links<'_>, head: &Head, key: &[u8]) -> usize {
-    let event = encode_key(out, links, head, TOMBSTONE, key);
-    append_number(out, MOD, head.modified);
-    event
-}
-
-/// Appends a record up to the end of its key. Returns the offset of the event in the record.
-#[inline]
-fn encode_key(out: &mut BytesMut, links: &Links<'_>, head: &Head, flags: u8, key: &[u8]) -> usize {
-    let skips = links.skips.as_slice();
-    let previous = if links.previous.is_some() { HAS_PREVIOUS } else { 0 };
-    let mut fields = Fields::<{ LINKS_BYTES + FIELD_BYTES }>::new();
-    fields.byte(flags | previous | (skips.len() as u8) << LEVELS_SHIFT);
-    for pointer in links.previous.iter().chain(skips) {
-        fields.varint((head.modified - pointer.main) as u64);
-        fields.varint(pointer.sub as u64);
+    #[inline(always)]
+    pub(crate) fn parts(&self) -> [&[u8]; 5] {
+        let NewRecord { before_key, key, before_value, value, after_value, .. } = self;
+        [before_key.as_slice(), key, before_value.as_slice(), value, after_value.as_slice()]
     }
-    let event = fields.as_slice().len();
-    put_number(&mut fields, KEY, key.len() as i64);
-    out.extend_from_slice(fields.as_slice());
-    out.extend_from_slice(key);
-    event
+
+    #[inline(always)]
+    pub(crate) fn len(&self) -> usize {
+        self.parts().iter().map(|part| part.len()).sum()
+    }
+
+    /// The offset of the event in the record.
+    pub(crate) fn event_offset(&self) -> usize {
+        self.event
+    }
+
+    #[inline]
+    pub(crate) fn is_tombstone(&self) -> bool {
+        self.before_key.as_slice()[0] & TOMBSTONE != 0
+    }
 }
 
 /// A number, or the length of the bytes that follow. Zero and empty fields are omitted, as in proto3.
@@ -108,12 +127,6 @@ fn put_number<const N: usize>(fields: &mut Fields<N>, tag: u8, number: i64) {
         fields.byte(tag);
         fields.varint(number as u64);
     }
-}
-
-fn append_number(out: &mut BytesMut, tag: u8, number: i64) {
-    let mut fields = Fields::<FIELD_BYTES>::new();
-    put_number(&mut fields, tag, number);
-    out.extend_from_slice(fields.as_slice());
 }
 
 /// An encoded event, and the key and the value in it.
@@ -266,7 +279,7 @@ pub(crate) struct KeyValue<'v> {
 }
 
 impl<'v> KeyValue<'v> {
-    /// `None` unless the bytes are an event that [`encode_put`] could have written.
+    /// `None` unless the bytes are an event that [`NewRecord`] could have written.
     #[inline(always)]
     pub(crate) fn parse(mut bytes: &'v [u8]) -> Option<KeyValue<'v>> {
         let rest = &mut bytes;
@@ -322,11 +335,16 @@ mod tests {
         Head { create: 2, modified, sub: 1, version, lease }
     }
 
+    /// The record, and the offset of its event.
+    fn encode(links: &Links<'_>, head: &Head, key: &[u8], value: Option<&[u8]>) -> (Vec<u8>, usize) {
+        let record = NewRecord::new(links, head, key, value);
+        (record.parts().concat(), record.event_offset())
+    }
+
     #[test]
     fn encodes_a_put_like_etcd() {
-        let mut out = BytesMut::new();
         let links = Links { previous: None, skips: &Skips::default() };
-        let event = encode_put(&mut out, &links, &head(300, 1, -1), b"k", b"v");
+        let (out, event) = encode(&links, &head(300, 1, -1), b"k", Some(b"v"));
         assert_eq!(
             &out[event..],
             b"\x0a\x01k\x10\x02\x18\xac\x02\x20\x01\x2a\x01v\x30\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01"
@@ -337,16 +355,14 @@ mod tests {
         assert_eq!((kv.key, kv.value, kv.lease), (&b"k"[..], &b"v"[..], -1));
 
         // Zero fields are absent: no value, no lease.
-        let mut out = BytesMut::new();
-        let event = encode_put(&mut out, &links, &head(3, 2, 0), b"k", b"");
+        let (out, event) = encode(&links, &head(3, 2, 0), b"k", Some(b""));
         assert_eq!(&out[event..], b"\x0a\x01k\x10\x02\x18\x03\x20\x02");
     }
 
     #[test]
     fn a_tombstone_stores_the_key_and_its_event_adds_the_revision() {
-        let mut out = BytesMut::new();
         let links = Links { previous: Some(Revision::new(4, 7)), skips: &Skips::default() };
-        encode_tombstone(&mut out, &links, &head(9, 0, 0), b"key");
+        let (out, _) = encode(&links, &head(9, 0, 0), b"key", None);
         let record = Record::parse(Revision::new(9, 1), &out).unwrap();
         assert!(record.is_tombstone() && !record.creates());
         assert_eq!(record.stored().unwrap(), b"\x0a\x03key");
@@ -357,15 +373,10 @@ mod tests {
 
     #[test]
     fn rejects_links_that_do_not_point_backwards() {
-        let mut out = BytesMut::new();
         let mut skips = Skips::default();
         skips.push(Revision::new(3, 0));
-        encode_tombstone(
-            &mut out,
-            &Links { previous: Some(Revision::new(4, 7)), skips: &skips },
-            &head(9, 0, 0),
-            b"k",
-        );
+        let links = Links { previous: Some(Revision::new(4, 7)), skips: &skips };
+        let (out, _) = encode(&links, &head(9, 0, 0), b"k", None);
         let record = Record::parse(Revision::new(9, 1), &out).unwrap();
         assert_eq!(record.pointer(1), Some(Ok(Revision::new(3, 0))));
         assert_eq!(record.pointer(2), None);

@@ -151,9 +151,6 @@ impl ChangeSink for Hub {
         let mut state = self.lock();
         let State { index, slots, revision, .. } = &mut *state;
         *revision = changes.last().map_or(*revision, |change| change.revision.main);
-        if index.is_empty() {
-            return;
-        }
         for change in changes.iter() {
             let mut copy = None;
             index.stab(&change.key, |id| {
@@ -166,6 +163,15 @@ impl ChangeSink for Hub {
         }
         drop(state);
         wakers.into_iter().for_each(Waker::wake);
+    }
+
+    fn skip(&self, revision: i64) -> bool {
+        let mut state = self.lock();
+        let has_no_watchers = state.index.is_empty();
+        if has_no_watchers {
+            state.revision = revision;
+        }
+        has_no_watchers
     }
 
     fn ended(&self, error: &local::Error) {

@@ -161,7 +161,7 @@ impl<R: Read> StoredImport<R> {
             // The locations in heads refer to a run, however short the extent is.
             let (head, rest) = value.split_at(HEAD_BYTES);
             store.tree.open_at(revision_of(key)?.to_key(), 1, HEAD_BYTES, weight)?;
-            store.tree.extend_open(rest, &[])?;
+            store.tree.extend_open([rest], &[])?;
             store.tree.close_open(bucket, head)?;
         } else {
             // `verify` has checked the order.

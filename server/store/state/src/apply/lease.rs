@@ -2,7 +2,7 @@
 
 use api::etcdserverpb::{LeaseCheckpointRequest, LeaseGrantResponse};
 use api::leasepb;
-use engine::{Change, Store, SystemBucket};
+use engine::{Store, SystemBucket};
 use prost::Message;
 
 use super::Host;
@@ -45,7 +45,6 @@ pub(super) fn revoke(
     lessor: &Lessor,
     id: i64,
     counted: &mut Operations,
-    changes: &mut Vec<Change>,
 ) -> Result<(), Failure> {
     if !lease_exists(store.contents(), id)? {
         return Err(grpc::LEASE_NOT_FOUND.into());
@@ -56,7 +55,7 @@ pub(super) fn revoke(
         counted.deletes += 1;
         write.delete(&key)?;
     }
-    write.finish_into(changes)?;
+    write.finish()?;
     store.system_delete(SystemBucket::Lease, &id.to_be_bytes())?;
     lessor.revoked(id);
     Ok(())

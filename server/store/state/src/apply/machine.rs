@@ -8,7 +8,7 @@ use api::etcdserverpb::{
     LeaseRevokeResponse, PutRequest, ResponseHeader,
 };
 use bytes::{Bytes, BytesMut};
-use engine::{Applied, Change, CompactError, Store, View, WriteHints};
+use engine::{Applied, Change, CompactError, DeferredChanges, Store, View, WriteHints};
 use grpc::{Code, framing};
 use mutants::fault;
 use replication::{Leadership, Maintenance, MembershipChange, Position, Snapshot};
@@ -35,9 +35,6 @@ use crate::metrics::{Executed, Operations};
 /// one would allocate for every response. It is small because one frame that a slow client has not read keeps its whole
 /// chunk alive.
 const ARENA_CHUNK: usize = 4 << 10;
-
-/// The list of changes shrinks to this capacity after a batch.
-const MAX_KEPT_CHANGES: usize = 4096;
 
 /// The components of a [`StateMachine`], apart from its store.
 pub struct Parts {
@@ -91,7 +88,6 @@ pub struct StateMachine {
     executed: Executed,
     maintainer: Maintainer,
     buffer: BytesMut,
-    changes: Vec<Change>,
     leadership: Leadership,
     /// False while the member replays its log at startup, before it has known a leader.
     had_leader: bool,
@@ -111,10 +107,11 @@ pub struct Published {
 
 impl StateMachine {
     /// Takes ownership of a store. Loads leases and members, but no keys.
-    pub fn new(store: Store, parts: Parts) -> Result<StateMachine, engine::Error> {
+    pub fn new(mut store: Store, parts: Parts) -> Result<StateMachine, engine::Error> {
         let Parts { cluster_id, member_id, lessor, members, alarms, hashes, sizes, maintainer, host } = parts;
         lessor.replace(lease::stored(&store, &lessor)?);
         sizes.set(&store);
+        store.defer_changes();
         Ok(StateMachine {
             header: ResponseHeader { cluster_id, member_id, revision: 0, raft_term: store.applied().term },
             membership: MembershipApplier::new(&store, members)?,
@@ -129,7 +126,6 @@ impl StateMachine {
             executed: Executed::default(),
             maintainer,
             buffer: BytesMut::with_capacity(ARENA_CHUNK),
-            changes: Vec::new(),
             leadership: Leadership::default(),
             had_leader: false,
             promotion: None,
@@ -226,7 +222,7 @@ impl StateMachine {
         let Some(write) = CheckedWrite::of(&self.store, &write, host)? else { return Ok(None) };
         self.advance(at);
         fault!(Mutant::IndexStoredEarly, _ = self.store.checkpoint_now());
-        let revision = write.execute(&mut self.store, &mut self.executed, &mut self.changes)?;
+        let revision = write.execute(&mut self.store, &mut self.executed)?;
         let ResponseHeader { cluster_id, member_id, raft_term, .. } = self.header;
         let header = grpc::header::Header { cluster_id, member_id, revision, raft_term };
         Ok(Some(SimpleResponse { header, kind: write.response_kind() }))
@@ -271,15 +267,21 @@ impl StateMachine {
         &mut self,
         on_changes: impl FnOnce(&mut Vec<Change>),
     ) -> Result<Published, engine::Error> {
+        let (published, changes) = self.publish_deferred()?;
+        if let Some(changes) = changes {
+            on_changes(&mut changes.read()?);
+        }
+        Ok(published)
+    }
+
+    /// Like [`StateMachine::publish_batch`], but any thread may read the changes later, if it needs them.
+    #[doc(hidden)]
+    pub fn publish_deferred(&mut self) -> Result<(Published, Option<DeferredChanges>), engine::Error> {
         let permissions_revoked = self.publish() | std::mem::take(&mut self.permissions_revoked);
         self.store.batch_ended();
         self.membership.publish(&self.store)?;
-        if !self.changes.is_empty() {
-            on_changes(&mut self.changes);
-            self.changes.clear();
-            self.changes.shrink_to(MAX_KEPT_CHANGES);
-        }
-        Ok(Published { permissions_revoked, executed: std::mem::take(&mut self.executed) })
+        let executed = std::mem::take(&mut self.executed);
+        Ok((Published { permissions_revoked, executed }, self.store.take_changes()))
     }
 
     /// One iteration of maintenance, between two batches. `wants_checkpoint` may request one before it is due.
@@ -320,7 +322,6 @@ impl StateMachine {
 
     /// Replaces the state with a snapshot of the leader.
     pub fn install_snapshot(&mut self, snapshot: Snapshot<Received>) -> Result<(), InstallError> {
-        assert!(self.changes.is_empty(), "a state is installed between two batches");
         let installation = Installation::begin(&self.store, snapshot.at);
         self.replace_state(snapshot)?;
         installation.end(self.store.revision());
@@ -394,7 +395,7 @@ impl StateMachine {
                 let header = writer.header;
                 let response =
                     writer.build(|out| put::execute(&mut write, &request, header, &mut counted, out))?;
-                write.finish_into(&mut self.changes)?;
+                write.finish()?;
                 self.executed.add(counted);
                 Ok(response)
             }
@@ -406,7 +407,7 @@ impl StateMachine {
                 let mut counted = Operations::default();
                 let response =
                     writer.build(|out| delete::execute(&mut write, &request, header, &mut counted, out))?;
-                write.finish_into(&mut self.changes)?;
+                write.finish()?;
                 self.executed.add(counted);
                 Ok(response)
             }
@@ -414,7 +415,7 @@ impl StateMachine {
                 let request = Txn::decode_committed(body).map_err(|_| undecodable())?;
                 self.auth.authorize(raw_entry, Access::Txn(&request), self.store.contents())?;
                 let write = self.store.begin();
-                txn::execute(write, &request, &mut writer, &*self.host, &mut self.executed, &mut self.changes)
+                txn::execute(write, &request, &mut writer, &*self.host, &mut self.executed)
             }
             Operation::Compaction => {
                 // As for alarms and lease grants, permissions are not rechecked: etcd does not recheck them, and all
@@ -472,7 +473,7 @@ impl StateMachine {
 
     fn revoke(&mut self, id: i64) -> Result<(), Failure> {
         let mut counted = Operations::default();
-        lease::revoke(&mut self.store, &self.lessor, id, &mut counted, &mut self.changes)?;
+        lease::revoke(&mut self.store, &self.lessor, id, &mut counted)?;
         self.executed.add(counted);
         self.host.lease_revoked();
         Ok(())
@@ -528,6 +529,7 @@ impl StateMachine {
     }
 
     /// Moves the applied index. An empty entry needs nothing else.
+    #[inline]
     pub fn advance(&mut self, at: Position) {
         self.store.set_applied(Applied { index: at.index, term: at.term });
         if self.promotion == Some(at.term) {

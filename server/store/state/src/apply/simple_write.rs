@@ -2,7 +2,7 @@
 //!
 //! A write that would be rejected, or whose response contains more than revisions, is left to those.
 
-use engine::{Change, Error, Reader, Store, Write, WriteHints};
+use engine::{Error, Reader, Store, Write, WriteHints};
 use mutants::fault;
 
 use super::Host;
@@ -75,7 +75,6 @@ impl<'e> CheckedWrite<'e> {
         &self,
         store: &mut Store,
         executed: &mut Executed,
-        changes: &mut Vec<Change>,
     ) -> Result<i64, Error> {
         let (mut write, mut counted) = (store.begin(), Operations::default());
         match self {
@@ -95,7 +94,7 @@ impl<'e> CheckedWrite<'e> {
             }
         }
         executed.add(counted);
-        write.finish_into(changes)
+        Ok(write.finish()?.revision)
     }
 
     #[inline]

@@ -2,7 +2,7 @@
 
 use api::etcdserverpb::{DeleteRangeRequest, ResponseHeader};
 use bytes::BytesMut;
-use engine::{Change, Contents, KeyRange, Write};
+use engine::{Contents, KeyRange, Write};
 use grpc::{Code, Status};
 use mutants::fault;
 
@@ -28,7 +28,6 @@ pub(super) fn execute(
     writer: &mut ResponseWriter<'_>,
     host: &dyn Host,
     executed: &mut Executed,
-    changes: &mut Vec<Change>,
 ) -> Result<ApplyResult, Failure> {
     let start = write.view_current();
     let path = Path::of(start, txn)?;
@@ -41,7 +40,7 @@ pub(super) fn execute(
     let mut counted = Operations::default();
     let too_large = run(&mut write, &path, host, &mut counted, writer.has_caller.then_some(&mut responses))?;
     executed.add(counted);
-    let revision = write.finish_into(changes)?;
+    let revision = write.finish()?.revision;
     if let Some(status) = too_large {
         return Ok(ApplyResult::TooLarge(status));
     }

@@ -133,8 +133,11 @@ impl Machine {
         if let Some(error) = self.shared.failure() {
             return Err(error.clone());
         }
-        let published = self.state.publish_batch(|changes| self.shared.sink.publish(changes));
-        published.map_err(|error| self.shared.paths.of_engine(error))?;
+        let Shared { paths, sink, .. } = &*self.shared;
+        let (_, changes) = self.state.publish_deferred().map_err(|error| paths.of_engine(error))?;
+        if let Some(changes) = changes.filter(|changes| !sink.skip(changes.last_revision())) {
+            sink.publish(&mut changes.read().map_err(|error| paths.of_engine(error))?);
+        }
         self.shared.set_memory(&self.state);
         Ok(())
     }

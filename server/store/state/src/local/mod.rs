@@ -77,6 +77,13 @@ pub trait ChangeSink: Send + Sync {
     /// no response yet. Also called during `open`, for replayed entries. Changes left in the list are dropped.
     fn publish(&self, changes: &mut Vec<engine::Change>);
 
+    /// Called before [`ChangeSink::publish`], with the revision of the batch's last change. If it returns true, the changes
+    /// are neither built nor published.
+    #[doc(hidden)]
+    fn skip(&self, _revision: i64) -> bool {
+        false
+    }
+
     /// Called once, when the member is poisoned or closed ([`Error::Closed`]). Only after a failed read may a batch that
     /// was in flight still follow.
     fn ended(&self, error: &Error);
@@ -98,6 +105,10 @@ pub trait DeletionPolicy: Send + Sync {
 /// For a member without watches.
 impl ChangeSink for () {
     fn publish(&self, _changes: &mut Vec<engine::Change>) {}
+
+    fn skip(&self, _revision: i64) -> bool {
+        true
+    }
 
     fn ended(&self, _error: &Error) {}
 }

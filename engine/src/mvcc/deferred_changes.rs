@@ -1,0 +1,134 @@
+//! Changes whose events are read from the history after their batch is published, and only if somebody wants them.
+
+use bytes::Bytes;
+
+use super::layout::varint;
+use super::read::contents::inconsistent;
+use super::{Change, ChangeKind, Head, Revision, Store, View};
+use crate::error::Error;
+
+/// Events share allocations of about this size, because one event that is kept pins its whole allocation.
+const SHARED_BYTES: usize = 64 << 10;
+
+/// What a [`Change`] has besides the bytes of its record.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ChangeSummary {
+    pub(super) revision: Revision,
+    pub(super) lease: i64,
+    pub(super) prev: Option<Head>,
+    /// The length of the event.
+    pub(super) bytes: usize,
+}
+
+/// The changes of a published batch; at least one. It pins the view of that batch.
+#[doc(hidden)]
+pub struct DeferredChanges {
+    view: View,
+    summaries: Vec<ChangeSummary>,
+}
+
+impl Store {
+    /// From now on a finished write reports no changes. Call [`Store::take_changes`] after each batch instead.
+    #[doc(hidden)]
+    pub fn defer_changes(&mut self) {
+        self.deferred.get_or_insert_default();
+    }
+
+    /// The changes since the last call. They must be published, and no slice of a compaction may have dropped them.
+    #[doc(hidden)]
+    pub fn take_changes(&mut self) -> Option<DeferredChanges> {
+        let summaries = self.deferred.as_mut().filter(|summaries| !summaries.is_empty())?;
+        let summaries = std::mem::replace(summaries, Vec::with_capacity(summaries.len().min(1024)));
+        Some(DeferredChanges { view: self.reader.view(), summaries })
+    }
+}
+
+impl DeferredChanges {
+    /// The main revision of the last change.
+    pub fn last_revision(&self) -> i64 {
+        self.summaries.last().map_or(0, |last| last.revision.main)
+    }
+
+    /// Copies the events out of the view, in the order of their revisions.
+    pub fn read(self) -> Result<Vec<Change>, Error> {
+        let contents = self.view.contents();
+        let mut history = contents.changes(self.summaries[0].revision.main);
+        let (mut changes, mut decompressed) = (Vec::with_capacity(self.summaries.len()), Vec::new());
+        let mut rest = &self.summaries[..];
+        while !rest.is_empty() {
+            let (count, bytes) = next_group(rest);
+            let (mut events, mut keys) = (Vec::with_capacity(bytes), Vec::with_capacity(count));
+            for &ChangeSummary { revision, .. } in &rest[..count] {
+                let change = history.try_next()?.filter(|change| change.revision == revision);
+                let change = change.ok_or_else(|| inconsistent(format_args!("{revision:?} is missing")))?;
+                let start = events.len();
+                events.extend_from_slice(contents.read_record(change.record, &mut decompressed)?);
+                keys.push((change.kind, change.key.len(), start..events.len()));
+            }
+            let events = Bytes::from(events);
+            changes.extend(rest.iter().zip(keys).map(|(summary, (kind, key_len, range))| {
+                summary.with_event(kind, key_len, events.slice(range))
+            }));
+            rest = &rest[count..];
+        }
+        Ok(changes)
+    }
+}
+
+impl ChangeSummary {
+    pub(super) fn with_event(&self, kind: ChangeKind, key_len: usize, record: Bytes) -> Change {
+        // The key is the event's first field, after its tag and length.
+        let key_at = 1 + varint::length(key_len as u64);
+        let key = if key_len == 0 { Bytes::new() } else { record.slice(key_at..key_at + key_len) };
+        Change { revision: self.revision, kind, key, record, lease: self.lease, prev: self.prev }
+    }
+}
+
+/// The number and the bytes of the first events, which share an allocation.
+fn next_group(summaries: &[ChangeSummary]) -> (usize, usize) {
+    let (mut count, mut bytes) = (1, summaries[0].bytes);
+    while let Some(next) = summaries.get(count).filter(|next| bytes + next.bytes <= SHARED_BYTES) {
+        count += 1;
+        bytes += next.bytes;
+    }
+    (count, bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use crate::tests::memory_file;
+    use crate::{Change, Options, Store};
+
+    fn write_batch(store: &mut Store, batch: u8) -> Vec<Change> {
+        let mut changes = Vec::new();
+        for number in 0..40_u8 {
+            let mut write = store.begin();
+            let key = vec![number % 7; [1, 200, 3000][usize::from(number % 3)]];
+            write.put(&key, &vec![batch; usize::from(number).pow(3) * 2], (number % 4).into()).unwrap();
+            write.delete(&[(number + batch) % 7]).unwrap();
+            write.finish_into(&mut changes).unwrap();
+        }
+        store.compact(store.revision()).unwrap();
+        store.publish();
+        changes
+    }
+
+    #[test]
+    fn deferred_changes_equal_the_reported_ones_also_after_later_compactions() {
+        let open = || Store::open(Arc::new(memory_file()), Options::default()).unwrap();
+        let (mut reporting, mut deferring) = (open(), open());
+        deferring.defer_changes();
+        for batch in 0..3 {
+            let expected = write_batch(&mut reporting, batch);
+            assert!(write_batch(&mut deferring, batch).is_empty());
+            let deferred = deferring.take_changes().unwrap();
+            while !deferring.compact_slice(100).unwrap().done {}
+            deferring.checkpoint_now().unwrap();
+            assert_eq!(deferred.last_revision(), reporting.revision());
+            assert!(deferred.read().unwrap() == expected, "batch {batch}");
+            assert!(deferring.take_changes().is_none());
+        }
+    }
+}
