@@ -11,14 +11,13 @@
 
 use std::collections::VecDeque;
 
-use api::DecodeFlat;
+use api::{DecodeFlat, Fields};
 use api::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RangeRequest};
 use bytes::{Buf, Bytes};
 use grpc::{Code, Status};
 use prost::DecodeError;
 use prost::encoding::{DecodeContext, WireType, decode_key, message, skip_field};
 
-use super::fields::Fields;
 
 // Fields of TxnRequest.
 pub(super) const COMPARE: u32 = 1;

@@ -5,7 +5,6 @@ mod canonical;
 mod compare;
 mod describe;
 mod failure;
-mod fields;
 mod flat_txn;
 pub mod go_sort;
 mod hash;

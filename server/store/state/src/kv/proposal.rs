@@ -15,7 +15,6 @@ use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_f
 use replication::SpaceEffect;
 
 use super::Txn;
-use super::fields::Fields;
 use super::v2::V2Request;
 use super::wrapped::Wrapped;
 use crate::metrics::Request;
@@ -402,7 +401,8 @@ impl RequestIds {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use api::etcdserverpb::{
+    use api::Fields;
+use api::etcdserverpb::{
         DeleteRangeRequest, InternalRaftRequest, LeaseGrantRequest, PutRequest, RequestHeader,
     };
     use prost::Message;

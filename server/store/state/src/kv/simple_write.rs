@@ -9,10 +9,10 @@
 
 use std::iter::from_fn;
 
+use api::Fields;
 use api::etcdserverpb::compare::{CompareResult, CompareTarget};
 use engine::Head;
 
-use super::fields::Fields;
 use super::flat_txn::{COMPARE, DELETE_RANGE, FAILURE, PUT, RANGE, SUCCESS};
 use super::{Operation, Proposal};
 
