@@ -222,10 +222,11 @@ impl StateMachine {
         let Some(write) = CheckedWrite::of(&self.store, &write, host)? else { return Ok(None) };
         self.advance(at);
         fault!(Mutant::IndexStoredEarly, _ = self.store.checkpoint_now());
+        let kind = write.response_kind();
         let revision = write.execute(&mut self.store, &mut self.executed)?;
         let ResponseHeader { cluster_id, member_id, raft_term, .. } = self.header;
         let header = grpc::header::Header { cluster_id, member_id, revision, raft_term };
-        Ok(Some(SimpleResponse { header, kind: write.response_kind() }))
+        Ok(Some(SimpleResponse { header, kind }))
     }
 
     /// Takes the result of [`prepare_writes`](super::prepare_writes) for the next entries.

@@ -2,7 +2,7 @@
 //!
 //! A write that would be rejected, or whose response contains more than revisions, is left to those.
 
-use engine::{Error, Reader, Store, Write, WriteHints};
+use engine::{Error, FoundKey, Reader, Store, Write, WriteHints};
 use mutants::fault;
 
 use super::Host;
@@ -19,8 +19,11 @@ pub fn prepare_writes<'e>(reader: &Reader, entries: impl Iterator<Item = &'e [u8
 }
 
 /// A simple write whose checks have passed.
+#[expect(clippy::large_enum_variant, reason = "one at a time, on the stack")]
 pub(super) enum CheckedWrite<'e> {
     Put(SimplePut<'e>),
+    /// A transaction that puts the key that it has compared, as Kubernetes sends them.
+    Update(FoundKey<'e>, SimplePut<'e>),
     Txn { branch: Branch<'e>, succeeded: bool, compared: u64 },
 }
 
@@ -43,6 +46,15 @@ impl<'e> CheckedWrite<'e> {
         txn: &SimpleTxn<'e>,
         host: Option<&dyn Host>,
     ) -> Result<Option<CheckedWrite<'e>>, Error> {
+        if let Some((compare, put)) = &txn.update
+            && let Some(found) = store.find_key(put.key)?
+        {
+            let head = found.head();
+            fault!(ApplyFault::ComparesPublishedView, let head = published_head(store, compare.key)?);
+            if compare.succeeds(head) {
+                return Ok(has_valid_lease(store, put)?.then_some(CheckedWrite::Update(found, *put)));
+            }
+        }
         let (mut succeeded, mut compared) = (true, 0);
         for compare in txn.compares() {
             compared += 1;
@@ -72,15 +84,20 @@ impl<'e> CheckedWrite<'e> {
     /// Returns the revision for the response.
     #[inline]
     pub(super) fn execute(
-        &self,
+        self,
         store: &mut Store,
         executed: &mut Executed,
     ) -> Result<i64, Error> {
         let (mut write, mut counted) = (store.begin(), Operations::default());
         match self {
-            CheckedWrite::Put(put) => execute_put(&mut write, put, &mut counted)?,
+            CheckedWrite::Put(put) => execute_put(&mut write, &put, &mut counted)?,
+            CheckedWrite::Update(found, put) => {
+                executed.add(Operations { ranges: 1, ..Operations::default() });
+                count_put(&put, &mut counted);
+                write.put_found(found, put.value, put.lease)?;
+            }
             CheckedWrite::Txn { branch, compared, .. } => {
-                executed.add(Operations { ranges: *compared, ..Operations::default() });
+                executed.add(Operations { ranges: compared, ..Operations::default() });
                 for op in branch.operations() {
                     match op {
                         SimpleOp::Put(put) => execute_put(&mut write, &put, &mut counted)?,
@@ -101,6 +118,7 @@ impl<'e> CheckedWrite<'e> {
     pub(super) fn response_kind(&self) -> ResponseKind {
         match *self {
             CheckedWrite::Put(_) => ResponseKind::Put,
+            CheckedWrite::Update(..) => ResponseKind::Txn { succeeded: true, puts: 1 },
             CheckedWrite::Txn { branch, succeeded, .. } => ResponseKind::Txn { succeeded, puts: branch.puts },
         }
     }
@@ -108,9 +126,14 @@ impl<'e> CheckedWrite<'e> {
 
 #[inline]
 fn execute_put(write: &mut Write<'_>, put: &SimplePut<'_>, counted: &mut Operations) -> Result<(), Error> {
+    count_put(put, counted);
+    write.put(put.key, put.value, put.lease).map(drop)
+}
+
+#[inline]
+fn count_put(put: &SimplePut<'_>, counted: &mut Operations) {
     counted.puts += 1;
     counted.put_bytes += (put.key.len() + put.value.len()) as u64;
-    write.put(put.key, put.value, put.lease).map(drop)
 }
 
 #[inline]

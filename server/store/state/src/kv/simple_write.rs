@@ -49,6 +49,8 @@ pub(crate) struct SimpleTxn<'e> {
     request: Fields<'e>,
     pub(crate) success: Branch<'e>,
     pub(crate) failure: Branch<'e>,
+    /// Set if there is one compare, and the only operation on success is a put of the same key.
+    pub(crate) update: Option<(SimpleCompare<'e>, SimplePut<'e>)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -94,6 +96,7 @@ impl<'e> SimpleWrite<'e> {
     pub(crate) fn changed_keys(self) -> impl Iterator<Item = &'e [u8]> {
         let (mut put_key, mut operations) = match self {
             SimpleWrite::Put(put) => (Some(put.key), None),
+            SimpleWrite::Txn(SimpleTxn { update: Some((_, put)), .. }) => (Some(put.key), None),
             SimpleWrite::Txn(txn) => (None, Some(txn.success.operations())),
         };
         from_fn(move || put_key.take().or_else(|| operations.as_mut()?.find_map(SimpleOp::changed_key)))
@@ -114,12 +117,16 @@ impl<'e> SimplePut<'e> {
 impl<'e> SimpleTxn<'e> {
     fn decode(request: &'e [u8]) -> Option<SimpleTxn<'e>> {
         let mut fields = Fields(request);
+        let (mut compares, mut last_compare) = (0, None);
         while let Some(compare) = fields.bytes(COMPARE) {
-            SimpleCompare::decode(compare)?;
+            last_compare = Some(SimpleCompare::decode(compare)?);
+            compares += 1;
         }
-        let success = Branch::decode(&mut fields, SUCCESS)?;
-        let failure = Branch::decode(&mut fields, FAILURE)?;
-        fields.end(SimpleTxn { request: Fields(request), success, failure })
+        let (success, last_put) = Branch::decode(&mut fields, SUCCESS)?;
+        let (failure, _) = Branch::decode(&mut fields, FAILURE)?;
+        let is_single = compares == 1 && success.puts == 1 && !success.has_delete && !success.has_range;
+        let update = last_compare.zip(last_put).filter(|(compare, put)| is_single && compare.key == put.key);
+        fields.end(SimpleTxn { request: Fields(request), success, failure, update })
     }
 
     pub(crate) fn compares(&self) -> impl Iterator<Item = SimpleCompare<'e>> + use<'e> {
@@ -129,6 +136,7 @@ impl<'e> SimpleTxn<'e> {
 }
 
 impl<'e> SimpleCompare<'e> {
+    #[inline]
     fn decode(compare: &'e [u8]) -> Option<SimpleCompare<'e>> {
         let mut fields = Fields(compare);
         let mut enumeration = |field| i32::try_from(fields.number(field).unwrap_or(0)).ok();
@@ -161,7 +169,10 @@ impl<'e> SimpleCompare<'e> {
 }
 
 impl<'e> Branch<'e> {
-    fn decode(fields: &mut Fields<'e>, field: u32) -> Option<Branch<'e>> {
+    /// Also returns its last put.
+    #[inline]
+    fn decode(fields: &mut Fields<'e>, field: u32) -> Option<(Branch<'e>, Option<SimplePut<'e>>)> {
+        let mut last_put = None;
         let mut branch =
             Branch { start: *fields, field, puts: 0, has_lease: false, has_delete: false, has_range: false };
         while let Some(op) = fields.bytes(field) {
@@ -169,12 +180,13 @@ impl<'e> Branch<'e> {
                 SimpleOp::Put(put) => {
                     branch.puts += 1;
                     branch.has_lease |= put.lease != 0;
+                    last_put = Some(put);
                 }
                 SimpleOp::Delete { .. } => branch.has_delete = true,
                 SimpleOp::Range => branch.has_range = true,
             }
         }
-        Some(branch)
+        Some((branch, last_put))
     }
 
     pub(crate) fn operations(&self) -> impl Iterator<Item = SimpleOp<'e>> + use<'e> {
