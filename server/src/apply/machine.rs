@@ -12,7 +12,7 @@ use bytes::Bytes;
 use engine::{Applied, Contents, Store, View, WriteHints};
 use front::grpc::{self, CallId, Frame, Status};
 use replication::{
-    Apply, ConcurrentWork, Detached, Inspect, Leadership, MembershipChange, Position, Prepared, Progress,
+    Apply, ConcurrentWork, Detached, Entry, Inspect, Leadership, MembershipChange, Position, Prepared, Progress,
     RejectReason, Snapshot, Snapshots, SpaceEffect,
 };
 use state::apply::{
@@ -27,7 +27,7 @@ use super::host::ServerHost;
 use super::inspector::Inspector;
 use super::log_writes::LogWrites;
 use super::prefetch::Prefetcher;
-use super::stopwatch::{AppliedWrite, Stopwatch};
+use super::stopwatch::Stopwatch;
 use super::{ChangeSink, Handles, InternalProposal, InternalTicket, Ticket, Waiter};
 use crate::maintenance::{DefragmentCalls, Maintainer};
 
@@ -120,7 +120,39 @@ impl Applier {
         if self.failed.get() { Ok(()) } else { self.machine.checkpoint_before_stop() }
     }
 
+    #[inline]
+    fn apply_one(&mut self, at: Position, proposal: &Bytes, waiter: Option<&Waiter>) {
+        if self.failed.get() {
+            return;
+        }
+        let has_peers = || self.handles.members.get().members.len() > 1;
+        let started = self.stopwatch.begin(at.index, has_peers);
+        if !mem::replace(&mut self.is_in_batch, true) && self.machine.leadership().is_leader && has_peers() {
+            self.handles.lessor.batch_started(started);
+        }
+        let ticket = waiter.map(|waiter| waiter.ticket);
+        let applied = match ticket {
+            None => self.machine.apply_simple(at, proposal, Caller::None),
+            Some(Ticket::Call(_)) => self.machine.apply_simple(at, proposal, Caller::Request),
+            Some(_) => Ok(None),
+        };
+        match applied {
+            Ok(Some(response)) => {
+                if let Some(Ticket::Call(id)) = ticket {
+                    self.batch.responses.push((id, Response::Simple(response)));
+                }
+                self.stopwatch.applied_simple(started, proposal, &response, waiter);
+            }
+            Ok(None) => {
+                let started = self.stopwatch.end_group().unwrap_or(started);
+                self.apply_general(at, proposal.clone(), waiter.copied(), started);
+            }
+            Err(error) => self.fail_request(ticket, &error),
+        }
+    }
+
     /// Applies a proposal that is not a simple write.
+    #[inline(never)]
     fn apply_general(&mut self, at: Position, proposal: Bytes, waiter: Option<Waiter>, started: Instant) {
         let ticket = waiter.map(|waiter| waiter.ticket);
         let (request, result) =
@@ -244,32 +276,12 @@ impl Apply for Applier {
     }
 
     fn apply_proposal(&mut self, at: Position, proposal: Bytes, waiter: Option<Waiter>) {
-        if self.failed.get() {
-            return;
-        }
-        let has_peers = || self.handles.members.get().members.len() > 1;
-        let started = self.stopwatch.begin(at.index, has_peers);
-        if !mem::replace(&mut self.is_in_batch, true) && self.machine.leadership().is_leader && has_peers() {
-            self.handles.lessor.batch_started(started);
-        }
-        let ticket = waiter.map(|waiter| waiter.ticket);
-        let applied = match ticket {
-            None => self.machine.apply_simple(at, &proposal, Caller::None),
-            Some(Ticket::Call(_)) => self.machine.apply_simple(at, &proposal, Caller::Request),
-            Some(_) => Ok(None),
-        };
-        match applied {
-            Ok(Some(response)) => {
-                if let Some(Ticket::Call(id)) = ticket {
-                    self.batch.responses.push((id, Response::Simple(response)));
-                }
-                self.stopwatch.applied_simple(started, AppliedWrite { entry: proposal, response, waiter });
-            }
-            Ok(None) => {
-                let started = self.stopwatch.end_group().unwrap_or(started);
-                self.apply_general(at, proposal, waiter, started);
-            }
-            Err(error) => self.fail_request(ticket, &error),
+        self.apply_one(at, &proposal, waiter.as_ref());
+    }
+
+    fn apply_proposals(&mut self, entries: &mut [Entry], waiters: &mut [Option<Waiter>]) {
+        for (entry, waiter) in entries.iter().zip(waiters) {
+            self.apply_one(Position { index: entry.index, term: entry.term }, &entry.data, waiter.as_ref());
         }
     }
 

@@ -49,10 +49,10 @@ struct WriteGroup {
 }
 
 /// A simple write that was applied.
-pub(super) struct AppliedWrite {
-    pub(super) entry: Bytes,
-    pub(super) response: SimpleResponse,
-    pub(super) waiter: Option<Waiter>,
+struct AppliedWrite {
+    entry: Bytes,
+    response: SimpleResponse,
+    waiter: Option<Waiter>,
 }
 
 impl Stopwatch {
@@ -104,24 +104,24 @@ impl Stopwatch {
 
     /// Records a simple write. Its caller gets the response at the end of the batch.
     #[inline]
-    pub(super) fn applied_simple(&mut self, started: Instant, write: AppliedWrite) {
-        let (operation, waiter) = (write.response.operation(), write.waiter);
+    pub(super) fn applied_simple(&mut self, started: Instant, entry: &Bytes, response: &SimpleResponse, waiter: Option<&Waiter>) {
+        let write = || AppliedWrite { entry: entry.clone(), response: *response, waiter: waiter.copied() };
         let group = match &mut self.group {
             Some(group) => {
                 let oldest_since = group.oldest.waiter.map(|oldest| oldest.since);
                 if waiter.is_some_and(|waiter| oldest_since.is_none_or(|since| waiter.since < since)) {
-                    group.oldest = write;
+                    group.oldest = write();
                 }
                 group
             }
-            none @ None => none.insert(WriteGroup { started, puts: 0, txns: 0, oldest: write }),
+            none @ None => none.insert(WriteGroup { started, puts: 0, txns: 0, oldest: write() }),
         };
-        match operation {
+        match response.operation() {
             Operation::Put => group.puts += 1,
             _ => group.txns += 1,
         }
         if let Some(waiter) = waiter
-            && let Some(span) = self.add_waiter(&waiter)
+            && let Some(span) = self.add_waiter(waiter)
             && let Some(now) = self.end_group()
         {
             self.record_span(span, waiter.since, now);
