@@ -881,7 +881,9 @@ impl ArenaWriter {
         // SAFETY: in bounds (asserted; `open` checked the run against the arena). The bytes were in the gap or are the
         // head, so no state includes them, and readers access only the ranges of their state ([`Arena::part`]). The
         // writer's own references borrow from the tree that owns this writer. So nothing refers to the bytes.
-        unsafe { std::slice::from_raw_parts_mut(self.arena.address(run.slot, end).add(bytes.start), bytes.len()) }
+        unsafe {
+            std::slice::from_raw_parts_mut(self.arena.address(run.slot, end).add(bytes.start), bytes.len())
+        }
     }
 }
 

@@ -97,7 +97,11 @@ impl Tree {
 
     /// Extends the front and the back of the open value. Readers see the change after [`Tree::publish`].
     #[inline]
-    pub(crate) fn extend_open<const N: usize>(&mut self, front: [&[u8]; N], back: &[u8]) -> Result<(), Error> {
+    pub(crate) fn extend_open<const N: usize>(
+        &mut self,
+        front: [&[u8]; N],
+        back: &[u8],
+    ) -> Result<(), Error> {
         self.check_usable()?;
         let open = self.open.as_mut().expect("a value is open");
         self.pages.arena().append(&mut open.run, front);

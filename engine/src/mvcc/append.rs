@@ -38,7 +38,11 @@ impl Tail {
 impl Store {
     /// Appends a record to the history and returns its location in its extent. `revision` must be the highest so far.
     #[inline]
-    pub(super) fn append_record(&mut self, revision: Revision, record: &NewRecord<'_>) -> Result<Location, Error> {
+    pub(super) fn append_record(
+        &mut self,
+        revision: Revision,
+        record: &NewRecord<'_>,
+    ) -> Result<Location, Error> {
         let bytes = record.len();
         let length = if record.is_tombstone() { self.extent_length() } else { Length::Normal };
         if !self.tail.as_ref().is_some_and(|tail| tail.accepts(revision, bytes, length)) {

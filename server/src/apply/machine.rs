@@ -12,8 +12,8 @@ use bytes::Bytes;
 use engine::{Applied, Contents, Store, View, WriteHints};
 use front::grpc::{self, CallId, Frame, Status};
 use replication::{
-    Apply, ConcurrentWork, Detached, Entry, Inspect, Leadership, MembershipChange, Position, Prepared, Progress,
-    RejectReason, Snapshot, Snapshots, SpaceEffect,
+    Apply, ConcurrentWork, Detached, Entry, Inspect, Leadership, MembershipChange, Position, Prepared,
+    Progress, RejectReason, Snapshot, Snapshots, SpaceEffect,
 };
 use state::apply::{
     ApplyResult, Caller, ProposalInspector, Received, StateMachine, corruption_status, rejection,

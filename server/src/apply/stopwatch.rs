@@ -104,7 +104,13 @@ impl Stopwatch {
 
     /// Records a simple write. Its caller gets the response at the end of the batch.
     #[inline]
-    pub(super) fn applied_simple(&mut self, started: Instant, entry: &Bytes, response: &SimpleResponse, waiter: Option<&Waiter>) {
+    pub(super) fn applied_simple(
+        &mut self,
+        started: Instant,
+        entry: &Bytes,
+        response: &SimpleResponse,
+        waiter: Option<&Waiter>,
+    ) {
         let write = || AppliedWrite { entry: entry.clone(), response: *response, waiter: waiter.copied() };
         let group = match &mut self.group {
             Some(group) => {

@@ -24,7 +24,11 @@ pub(super) enum CheckedWrite<'e> {
     Put(SimplePut<'e>),
     /// A transaction that puts the key that it has compared, as Kubernetes sends them.
     Update(FoundKey<'e>, SimplePut<'e>),
-    Txn { branch: Branch<'e>, succeeded: bool, compared: u64 },
+    Txn {
+        branch: Branch<'e>,
+        succeeded: bool,
+        compared: u64,
+    },
 }
 
 impl<'e> CheckedWrite<'e> {
@@ -83,11 +87,7 @@ impl<'e> CheckedWrite<'e> {
 
     /// Returns the revision for the response.
     #[inline]
-    pub(super) fn execute(
-        self,
-        store: &mut Store,
-        executed: &mut Executed,
-    ) -> Result<i64, Error> {
+    pub(super) fn execute(self, store: &mut Store, executed: &mut Executed) -> Result<i64, Error> {
         let (mut write, mut counted) = (store.begin(), Operations::default());
         match self {
             CheckedWrite::Put(put) => execute_put(&mut write, &put, &mut counted)?,

@@ -11,13 +11,12 @@
 
 use std::collections::VecDeque;
 
-use api::{DecodeFlat, Fields};
 use api::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RangeRequest};
+use api::{DecodeFlat, Fields};
 use bytes::{Buf, Bytes};
 use grpc::{Code, Status};
 use prost::DecodeError;
 use prost::encoding::{DecodeContext, WireType, decode_key, message, skip_field};
-
 
 // Fields of TxnRequest.
 pub(super) const COMPARE: u32 = 1;

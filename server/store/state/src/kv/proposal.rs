@@ -402,7 +402,7 @@ impl RequestIds {
 mod tests {
     use super::*;
     use api::Fields;
-use api::etcdserverpb::{
+    use api::etcdserverpb::{
         DeleteRangeRequest, InternalRaftRequest, LeaseGrantRequest, PutRequest, RequestHeader,
     };
     use prost::Message;
