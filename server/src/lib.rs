@@ -70,6 +70,8 @@ pub use version::{ETCD_VERSION, version_text};
 /// For the program `graven` only.
 #[doc(hidden)]
 pub mod program {
-    pub use crate::run::{allow_repair, is_failed_start_fatal, log_settings};
+    pub use crate::run::{
+        allow_repair, begin_record, is_failed_start_fatal, log_settings, record_invalid_flags,
+    };
     pub use crate::system_call_probe::{probe_system_calls, run_system_call_probe};
 }

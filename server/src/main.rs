@@ -59,11 +59,15 @@ fn main() -> ExitCode {
         print(&server::version_text());
         return ExitCode::SUCCESS;
     }
+    server::program::begin_record(&flags);
     // Start logging first: as in etcd, other configuration errors go to the log.
     let config =
         match start_log(&flags).and_then(|()| MemberConfig::from_flags(&flags).map_err(StartError::from)) {
             Ok(config) => config,
-            Err(rejection) => return rejection.report(),
+            Err(rejection) => {
+                server::program::record_invalid_flags(&flags, &rejection.reason);
+                return rejection.report();
+            }
         };
     match run(&flags, &config) {
         Ok(None) => ExitCode::SUCCESS,

@@ -207,6 +207,21 @@ impl Flags {
         self.bool("version")
     }
 
+    /// The configuration file, if the values come from one.
+    pub(crate) fn file(&self) -> Option<&std::path::Path> {
+        self.file.as_deref()
+    }
+
+    /// The flags that differ from their defaults, without passwords and tokens.
+    pub(crate) fn changed_settings(&self) -> Vec<(&'static str, String)> {
+        let changed = FLAGS.iter().filter(|flag| self.text(flag.name) != flag.default);
+        let shown = |flag: &Flag| match flag.name {
+            "initial-cluster-token" | "discovery-token" => "...".to_owned(),
+            _ => redacted(flag, self.text(flag.name)),
+        };
+        changed.map(|flag| (flag.name, shown(flag))).collect()
+    }
+
     /// The flag's value, or its default.
     pub(crate) fn text(&self, name: &str) -> &str {
         match self.values.get(name) {

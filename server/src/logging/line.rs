@@ -20,6 +20,21 @@ pub(super) struct Fields {
     is_fatal: bool,
 }
 
+impl Fields {
+    pub(super) fn message(&self) -> &str {
+        &self.message
+    }
+
+    /// The fields as text, without those that may contain keys: `defrag` does not erase the record.
+    pub(super) fn without_keys(&self) -> String {
+        let has_keys = |name: &str| {
+            ["key", "prefix", "range", "request", "response"].iter().any(|word| name.starts_with(word))
+        };
+        let kept = self.rest.iter().filter(|(name, _)| !has_keys(name));
+        kept.map(|(name, value)| format!("{}={value}", name.replace('_', "-"))).collect::<Vec<_>>().join(" ")
+    }
+}
+
 impl Visit for Fields {
     fn record_debug(&mut self, field: &Field, value: &dyn std::fmt::Debug) {
         let text = format!("{value:?}");

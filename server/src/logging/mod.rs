@@ -7,7 +7,8 @@ mod rotated;
 mod sinks;
 mod timestamp;
 
-use std::sync::Mutex;
+use std::cell::Cell;
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::SystemTime;
 
 use tracing::{Event, Level, Subscriber};
@@ -17,6 +18,26 @@ use tracing_subscriber::registry::LookupSpan;
 use self::line::{Fields, Line};
 use self::sinks::Sink;
 use crate::config::{LogFormat, LogOutput, Logging};
+
+/// Gets the warnings and errors, whatever the level of the log.
+static RECORD: OnceLock<Arc<usage::Record>> = OnceLock::new();
+
+thread_local! {
+    static IS_MUTED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Adds this process's warnings and errors to `record` from now on.
+pub(crate) fn record_warnings(record: Arc<usage::Record>) {
+    RECORD.get_or_init(|| record);
+}
+
+/// Discards what `work` logs on this thread.
+pub(crate) fn muted<T>(work: impl FnOnce() -> T) -> T {
+    IS_MUTED.set(true);
+    let result = work();
+    IS_MUTED.set(false);
+    result
+}
 
 /// Opens all outputs and installs the process's logger. The error names the outputs that cannot be opened.
 pub fn start(logging: &Logging) -> Result<(), String> {
@@ -61,17 +82,33 @@ struct Lines {
     sinks: Mutex<Vec<Sink>>,
 }
 
-impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Lines {
-    fn enabled(&self, metadata: &tracing::Metadata<'_>, _: Context<'_, S>) -> bool {
+impl Lines {
+    fn writes(&self, metadata: &tracing::Metadata<'_>) -> bool {
         // These libraries log every frame at debug level.
         let ours = !metadata.target().starts_with("h2") && !metadata.target().starts_with("mio");
         *metadata.level() <= if ours { self.max } else { Level::WARN }
     }
+}
+
+impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Lines {
+    fn enabled(&self, metadata: &tracing::Metadata<'_>, _: Context<'_, S>) -> bool {
+        *metadata.level() <= Level::WARN || self.writes(metadata)
+    }
 
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        if IS_MUTED.get() {
+            return;
+        }
         let mut fields = Fields::default();
         event.record(&mut fields);
         let line = Line::new(self.format, SystemTime::now(), event.metadata(), &fields);
+        if let Some(record) = RECORD.get().filter(|_| line.level <= Level::WARN) {
+            let kind = if line.level == Level::WARN { "warning" } else { "error" };
+            record.add_event(kind, &line.caller, fields.message(), || fields.without_keys());
+        }
+        if !self.writes(event.metadata()) {
+            return;
+        }
         let mut sinks = self.sinks.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         for sink in sinks.iter_mut() {
             // A failure to log cannot be reported.

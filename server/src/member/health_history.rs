@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -13,6 +13,7 @@ use tokio::sync::Semaphore;
 
 use super::IDLE_INTERVAL;
 use super::health_settings::fixed_details;
+use super::recording::Recording;
 use crate::Member;
 use crate::config::flag_table::DEFAULT_PEER_URL;
 use crate::config::{AutoCompaction, Config, Security};
@@ -43,6 +44,9 @@ pub(crate) struct HealthHistory {
     settings: OnceLock<HealthSettings>,
     readings: Mutex<Readings>,
     pub(crate) tls: OnceLock<Vec<(Endpoint, Arc<Tls>)>>,
+    pub(crate) recording: OnceLock<Recording>,
+    /// The sum of all pauses.
+    pub(super) paused_us: AtomicU64,
     /// Held by the thread that asks the file system, so that a hung one blocks no second thread.
     disk_query: Arc<Semaphore>,
 }
@@ -54,6 +58,8 @@ impl Default for HealthHistory {
             settings: OnceLock::new(),
             readings: Mutex::default(),
             tls: OnceLock::new(),
+            recording: OnceLock::new(),
+            paused_us: AtomicU64::new(0),
             disk_query,
         }
     }
@@ -141,7 +147,7 @@ impl Readings {
 }
 
 impl Member {
-    /// Reads the counters every second, or less often while the member is idle, until it stops.
+    /// Reads the counters every second, or less often while the member is idle, until it stops. Also advances the record.
     pub(crate) fn start_health_history(self: &Arc<Self>, config: &Config) {
         let peer_urls = config.cluster.peer_urls.iter();
         self.health.settings.get_or_init(|| HealthSettings {
@@ -161,7 +167,9 @@ impl Member {
                 let (now, failures) = (member.now(), member.failure_counts());
                 member.health.readings().record(now, counters, member.status.term());
                 member.health.readings().failures.push_back((now, failures));
-                if member.activity.is_idle() {
+                let is_idle = member.activity.is_idle();
+                member.advance_record(is_idle);
+                if is_idle {
                     // Meanwhile `graven-datadir` detects pauses.
                     member.next_poll(Duration::ZERO, IDLE_INTERVAL).await;
                     continue;
@@ -170,6 +178,7 @@ impl Member {
                     let before = member.now();
                     member.sleep(STEP).await;
                     member.record_delay(member.elapsed(before).saturating_sub(STEP));
+                    member.advance_record(false);
                 }
             }
         });
@@ -179,6 +188,7 @@ impl Member {
     pub(crate) fn record_delay(&self, delay: Duration) {
         if delay >= STEP {
             self.health.readings().pauses.push_back((self.now(), delay));
+            self.health.paused_us.fetch_add(delay.as_micros() as u64, Ordering::Relaxed);
             self.activity.record();
         }
     }

@@ -26,6 +26,7 @@ mod quota_alarm;
 mod quota_compaction;
 mod read_index;
 mod read_threads;
+mod recording;
 mod request_limits;
 pub(crate) mod running;
 mod small_writes;

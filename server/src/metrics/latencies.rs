@@ -38,6 +38,20 @@ pub(super) fn add(cell: &AtomicU64, count: u64) {
     cell.store(cell.load(Ordering::Relaxed).wrapping_add(count), Ordering::Relaxed);
 }
 
+/// The count of each bucket, and the nanoseconds of all observations.
+pub(super) fn sum<'a, const FIRST: u64, const N: usize>(
+    threads: impl Iterator<Item = &'a Latencies<FIRST, N>>,
+) -> ([u64; N], u64) {
+    let (mut counts, mut nanos) = ([0u64; N], 0u64);
+    for cells in threads {
+        for (count, cell) in counts.iter_mut().zip(&cells.buckets) {
+            *count += cell.load(Ordering::Relaxed);
+        }
+        nanos = nanos.wrapping_add(cells.nanos.load(Ordering::Relaxed));
+    }
+    (counts, nanos)
+}
+
 pub(super) fn head(out: &mut String, name: &str, help: &str) {
     let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} histogram");
 }
@@ -51,13 +65,7 @@ pub(super) fn series<'a, const FIRST: u64, const N: usize>(
     expected: bool,
     threads: impl Iterator<Item = &'a Latencies<FIRST, N>>,
 ) {
-    let (mut counts, mut nanos) = ([0u64; N], 0u64);
-    for cells in threads {
-        for (count, cell) in counts.iter_mut().zip(&cells.buckets) {
-            *count += cell.load(Ordering::Relaxed);
-        }
-        nanos = nanos.wrapping_add(cells.nanos.load(Ordering::Relaxed));
-    }
+    let (counts, nanos) = sum(threads);
     let total: u64 = counts.iter().sum();
     if total == 0 && !expected {
         return;

@@ -12,6 +12,7 @@ use prometheus::{Encoder, Registry, TextEncoder};
 
 mod backup_series;
 mod definitions;
+mod figures;
 mod initial_series;
 mod latencies;
 mod limit_series;

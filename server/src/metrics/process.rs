@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use rustix::process::{Resource, getrlimit};
+use usage::{Figure, Figures};
 
 /// Writes the families in the text format, and omits those that cannot be read.
 pub(super) fn render(out: &mut String) {
@@ -46,6 +47,15 @@ pub(super) fn render(out: &mut String) {
     let max = getrlimit(Resource::As).current.map_or(-1.0, |limit| limit as f64);
     let help = "Maximum amount of virtual memory available in bytes.";
     gauge("process_virtual_memory_max_bytes", "gauge", help, max);
+}
+
+pub(super) fn add_figures(figures: &mut Figures) {
+    if let Some(stat) = Stat::read(Path::new("/proc/self/stat")) {
+        figures.add(Figure::Cpu, "", stat.cpu_ticks * 1_000_000 / rustix::param::clock_ticks_per_second());
+        figures.add(Figure::MemoryBytes, "", stat.resident_pages * rustix::param::page_size() as u64);
+    }
+    // Listing many descriptors is slow. From Linux 6.2 on their number is the directory's size, which was 0 before.
+    figures.add(Figure::OpenFiles, "", fs::metadata("/proc/self/fd").map_or(0, |found| found.len()));
 }
 
 /// The number of open file descriptors, and its limit.

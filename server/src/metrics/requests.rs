@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use front::loops::LoopId;
 pub use state::metrics::Request;
+use usage::{Figure, Figures};
 
 use super::Metrics;
 use super::latencies::{self, Latencies};
@@ -113,6 +114,22 @@ pub(super) fn render(threads: &[Times], out: &mut String) {
             let cells = threads.iter().map(|times| &times.requests.0[kind as usize][success]);
             latencies::series(out, REQUEST, &labels, is_expected(kind), cells);
         }
+    }
+}
+
+/// Adds the latencies of whole requests, successful or not.
+pub(super) fn add_latencies(threads: &[Times], figures: &mut Figures) {
+    for &kind in Request::ALL {
+        let (counts, nanos) =
+            latencies::sum(threads.iter().flat_map(|times| &times.requests.0[kind as usize]));
+        let buckets = || counts.into_iter().enumerate().map(|(bucket, count)| (1000_u64 << bucket, count));
+        figures.add_latencies(Figure::RequestLatency, kind.name(), nanos / 1000, buckets());
+        let of_keys = match kind {
+            Request::Range | Request::ReadonlyTxn => Figure::ReadLatency,
+            Request::Put | Request::DeleteRange | Request::Txn => Figure::WriteLatency,
+            _ => continue,
+        };
+        figures.add_latencies(of_keys, "", nanos / 1000, buckets());
     }
 }
 

@@ -27,11 +27,7 @@ impl ListenerTls {
         if is_needed(&config.clients.all_listeners()) || is_needed(&config.cluster.listeners) {
             warn_of_unsupported_suites(&clients.settings.suites);
         }
-        let peer_client = peers.dials_with.as_ref().filter(|_| is_needed(&config.cluster.listeners));
-        let peer_client = peer_client
-            .map(|(certificate, key)| ClientCertificateMonitor::open(certificate, key).map(Arc::new))
-            .transpose()
-            .context("--peer-client-cert-file and --peer-client-key-file")?;
+        let peer_client = if is_needed(&config.cluster.listeners) { open_peer_client(peers)? } else { None };
         let open = |kind, tls: &config::Tls, listeners: &[Listener]| match tls.made {
             None if is_needed(listeners) => open(kind, tls).map(Some),
             _ => Ok(None),
@@ -98,6 +94,28 @@ impl ListenerTls {
     pub(super) fn peers(&self) -> Option<&Arc<Tls>> {
         self.peers.as_ref()
     }
+}
+
+/// Reads the files for clients as a start does. `None` if there are none, or if the member makes them.
+pub(super) fn check_clients(config: &Config) -> Option<Result<()>> {
+    let is_used = config.client_tls.made.is_none() && is_needed(&config.clients.all_listeners());
+    is_used.then(|| open("client", &config.client_tls).map(drop))
+}
+
+/// Like [`check_clients`], for peers.
+pub(super) fn check_peers(config: &Config) -> Option<Result<()>> {
+    let tls = &config.peer_tls;
+    (tls.made.is_none() && is_needed(&config.cluster.listeners)).then(|| {
+        open_peer_client(tls)?;
+        open("peer", tls).map(drop)
+    })
+}
+
+fn open_peer_client(tls: &config::Tls) -> Result<Option<Arc<ClientCertificateMonitor>>> {
+    let files = tls.dials_with.as_ref();
+    let opened =
+        files.map(|(certificate, key)| ClientCertificateMonitor::open(certificate, key).map(Arc::new));
+    opened.transpose().context("--peer-client-cert-file and --peer-client-key-file")
 }
 
 fn is_needed(listeners: &[Listener]) -> bool {

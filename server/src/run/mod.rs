@@ -11,9 +11,11 @@ mod embedded;
 mod hosting;
 mod listener_tls;
 mod memory_limit;
+mod next_start;
 mod peer_links;
 mod quota;
 mod readiness;
+mod record;
 mod removal;
 mod repair;
 #[cfg(test)]
@@ -37,7 +39,7 @@ use tracing::info;
 use crate::auth::Authorizer;
 use crate::config::Config;
 use crate::limits::response_memory_limit;
-use crate::logging::events;
+use crate::logging::{error_chain, events};
 use crate::memory;
 use crate::metrics::Metrics;
 use crate::services::Router;
@@ -52,6 +54,8 @@ use hosting::Hosting;
 use listener_tls::ListenerTls;
 #[cfg(test)]
 pub(crate) use readiness::not_ready_reason;
+use record::RunRecord;
+pub use record::{begin_record, record_invalid_flags};
 pub use removal::{Removal, Removed};
 pub use repair::allow_repair;
 use sockets::{Audience, Sockets};
@@ -68,6 +72,7 @@ pub struct Server {
     join: Option<Arc<AutoJoin>>,
     grace: Duration,
     client_addresses: Vec<SocketAddr>,
+    record: Arc<RunRecord>,
 }
 
 impl Server {
@@ -76,15 +81,26 @@ impl Server {
     /// # Errors
     /// The error may be [`Removed`].
     pub fn open(config: &Config) -> Result<Server> {
-        let join = AutoJoin::new(config)?;
-        // Bind first, so that an address in use fails before any file is touched.
-        let sockets = Sockets::bind(config)?;
-        Server::try_start(config, join.as_ref(), (sockets, None), &Hosting::Standalone).inspect_err(|error| {
-            match &join {
-                Some(join) if error.is::<Removed>() => join.restart_after_removal(),
-                _ => repair::attempt(error.as_ref()),
+        let record = RunRecord::of_process();
+        let record_failure = |error: &anyhow::Error| {
+            if error.is::<Removed>() {
+                record.end(None);
+            } else {
+                record.fail_start(&config.storage.data_dir, &error_chain(error.as_ref()));
             }
-        })
+        };
+        let join = AutoJoin::new(config).inspect_err(record_failure)?;
+        // Bind first, so that an address in use fails before any file is touched.
+        let sockets = Sockets::bind(config).inspect_err(record_failure)?;
+        Server::try_start(config, join.as_ref(), (sockets, None), &Hosting::Standalone, &record).inspect_err(
+            |error| {
+                record_failure(error);
+                match &join {
+                    Some(join) if error.is::<Removed>() => join.restart_after_removal(),
+                    _ => repair::attempt(error.as_ref()),
+                }
+            },
+        )
     }
 
     /// `admitted` is the cluster of a new member that needs no bootstrap.
@@ -93,6 +109,7 @@ impl Server {
         join: Option<&Arc<AutoJoin>>,
         (mut sockets, admitted): (Sockets, Option<InitialPeers>),
         hosting: &Hosting,
+        record: &Arc<RunRecord>,
     ) -> Result<Server> {
         let mut listener_tls = ListenerTls::open(config)?;
         let mut backup_setup = BackupSetup::prepare(config)?;
@@ -100,6 +117,7 @@ impl Server {
         let authorizer = Authorizer::new(&config.auth, config.clients.loops, Arc::new(Instant::now))?;
         let client = peer_links::client(config)?;
         hosting.register(|resources| resources.client = Some(client.clone()));
+        record.mark_directory_examined();
         let config = &*takeover::prepare(config, &client, (&sockets, &listener_tls), hosting)?;
         let metrics = Metrics::new(config.clients.loops, &config.membership.version)
             .with_warnings(config.slow.apply, config.slow.request);
@@ -121,7 +139,8 @@ impl Server {
         let (assembled, loops) =
             assembly::assemble(config, opened, client, Arc::new(authorizer), metrics, hosting)?;
         listener_tls.report_failures(&assembled.member);
-        let mut server = Server::run_loops(config, assembled, loops, sockets.of_clients())?;
+        record.attach(config, &assembled.member, &assembled.data_dir);
+        let mut server = Server::run_loops(config, assembled, loops, sockets.of_clients(), record)?;
         server.assembled.serve_peers(sockets.take(Audience::Peers, &listener_tls), join);
         server.loops.listen(sockets.take(Audience::Metrics, &listener_tls));
         start_log::now_serving(config, server.assembled.member.member_id);
@@ -138,6 +157,7 @@ impl Server {
         takeover::keep_version(config, &server.assembled.data_dir);
         server.backup = backup_setup.start(config, &server.assembled.member)?;
         server.assembled.member.availability.set_unready_learner(false);
+        record.mark_serving();
         info!("ready to serve client requests");
         events::health::serving_status_changed(None);
         server.loops.listen(sockets.take(Audience::Clients, &listener_tls));
@@ -149,6 +169,7 @@ impl Server {
         assembled: Assembled,
         loops: PreparedLoops,
         client_addresses: Vec<SocketAddr>,
+        record: &Arc<RunRecord>,
     ) -> Result<Server> {
         let router = Router::for_member(Arc::clone(&assembled.member), config.clients.http.clone());
         let services =
@@ -173,6 +194,7 @@ impl Server {
             join: None,
             grace: config.cluster.request_timeout(),
             client_addresses,
+            record: Arc::clone(record),
         })
     }
 
@@ -206,7 +228,10 @@ impl Server {
         self.assembled.member.defragments.close();
         self.loops.stop(self.grace);
         drop(self.backup);
-        self.assembled.stop()?;
+        self.assembled.member.record_frame(false);
+        let stopped = self.assembled.stop();
+        self.record.end(stopped.as_ref().err().map(|error| error_chain(error.as_ref())).as_deref());
+        stopped?;
         drop(self.exporter);
         info!("closed etcd server");
         Ok(())

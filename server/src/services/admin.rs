@@ -6,7 +6,7 @@ use state::auth::Access;
 use super::admission::{Admission, no_validation};
 use super::key_queries::{self, KeyHistory};
 use super::usage::{usage_clients, usage_revision_times, usage_slow_requests, usage_space, usage_traffic};
-use super::{about, doctor, limit_admin};
+use super::{about, doctor, limit_admin, record};
 
 /// `path` is one of [`admin_api::calls`]. Learners serve these methods too.
 pub(super) fn dispatch(path: &str, admission: Admission<'_>) -> Outcome {
@@ -54,6 +54,9 @@ pub(super) fn dispatch(path: &str, admission: Admission<'_>) -> Outcome {
         }
         ("Usage", "RevisionTimes") => {
             admission.admit_unary(usage::check_times, |_| Access::Identity, usage_revision_times)
+        }
+        ("Recorder", "Read") => {
+            admission.admit_unary(usage::check_record, |_| Access::Identity, record::read)
         }
         ("About", "Version") => admission.admit_unary(|_| Ok(()), |_| Access::Identity, about::version),
         (service, method) => Status::unknown_method(service, method).into(),

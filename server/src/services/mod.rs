@@ -27,6 +27,7 @@ mod peer_http;
 mod probes;
 mod range_stream;
 mod read_limits;
+mod record;
 mod router;
 mod snapshot_stream;
 mod tracing_spans;

@@ -14,6 +14,7 @@ use state::cluster::{GRAVEN_HEADER, members_to_json};
 use super::doctor::{FACTS_PATH, facts_for_peer};
 use super::http::plain_error;
 use super::probes::http_version;
+use super::record::{RECORD_PATH, record_for_peer};
 use crate::Member;
 use crate::auth::Credentials;
 use crate::member::{EXPIRING, PROMOTION_ERRORS, RenewResult, WAITS_HEADER};
@@ -72,6 +73,9 @@ async fn route(member: &Arc<Member>, request: &HttpRequest) -> Page {
             Ok(HttpResponse::text(200, member.members.get().downgrade.is_some().to_string()))
         }
         ("GET", FACTS_PATH) => Ok(encoded_protobuf(facts_for_peer(member, request).await)),
+        ("POST", RECORD_PATH) => {
+            record_for_peer(member, request).await.map(encoded_protobuf).ok_or_else(bad_request)
+        }
         ("POST", "/leases") => renew(member, request).await,
         ("POST", LIMIT_REPORT_PATH) => {
             member.limiter.add_report(&request.body, member.now()).map_err(|_| bad_request())?;

@@ -20,6 +20,7 @@ const REQUIREMENTS: &[(&str, Requirement, &str)] = &[
     ("/gravenpb.Keys/Changes", Requirement::Identity, "{}"),
     ("/gravenpb.Doctor/Diagnose", Requirement::Identity, "{}"),
     ("/gravenpb.Doctor/Examine", Requirement::Identity, "{}"),
+    ("/gravenpb.Recorder/Read", Requirement::Identity, "{}"),
     ("/gravenpb.About/Version", Requirement::Identity, "{}"),
     ("/gravenpb.Usage/Space", Requirement::Identity, "{}"),
     ("/gravenpb.Limits/Set", Requirement::Root, r#"{"target":{"name":"bA=="},"bounds":[{"max":1}]}"#),

@@ -19,6 +19,7 @@ mod metrics;
 mod offline_check;
 mod peer_names;
 mod reconfiguration;
+mod record;
 mod repair;
 mod restore;
 pub(crate) mod retry;

@@ -61,7 +61,7 @@ fn frame(member: &Member) -> Result<()> {
 }
 
 fn small_files(member: &Member) -> Result<()> {
-    let names = ["peers", "quota", "repairs", "revision-times", "wal-method"];
+    let names = ["peers", "quota", "record", "repairs", "revision-times", "wal-method"];
     Ok(names.iter().try_for_each(|name| fs::write(member.data_dir().join("member").join(name), b"\xff\0"))?)
 }
 

@@ -2299,7 +2299,8 @@ pub struct RecordedMember {
     #[prost(uint64, tag = "6")]
     pub step_ms: u64,
     /// For each step, how much of it is recorded: all of it while the member ran, even if it was idle. 0 while the member
-    /// was down or starting, and where the record is lost. The values of such a step mean nothing.
+    /// was down or starting, where the record is lost, and in an idle period that ended with a crash. The values of such a
+    /// step mean nothing.
     #[prost(uint64, repeated, tag = "7")]
     pub recorded_ms: ::prost::alloc::vec::Vec<u64>,
     /// A series is omitted if all its values are 0. Each name has at most 12 labels; the rest is summed up as "other".
@@ -2313,6 +2314,7 @@ pub struct RecordedMember {
     /// By step, and the busiest first.
     #[prost(message, repeated, tag = "11")]
     pub loads: ::prost::alloc::vec::Vec<RecordedLoad>,
+    /// Up to 10 s old. Empty if they take longer than 2.5 s.
     #[prost(message, repeated, tag = "12")]
     pub start_checks: ::prost::alloc::vec::Vec<StartCheck>,
     /// Why the newest part of the record is only in memory, for example a full disk.
@@ -2322,7 +2324,7 @@ pub struct RecordedMember {
     #[prost(message, repeated, tag = "14")]
     pub backup_flags: ::prost::alloc::vec::Vec<Setting>,
 }
-/// MONITOR.md lists the names.
+/// server/features/usage/src/record/figures.rs lists the names.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RecordedSeries {
     #[prost(string, tag = "1")]
@@ -2400,7 +2402,7 @@ pub struct RecordedEvent {
     /// "start"         The process began to start. `text` is Graven's version.
     /// "stop"          It ended on request, or after its removal from the cluster.
     /// "crash"         It ended without a stop or an error, as by a kill. The time is that of its last record, so at most
-    ///                  about 5 s early, or a minute if it was idle.
+    ///                  about 5 s early. If it was idle, it ended at some time until `last_ms`, which is the next start.
     /// "failed-start"  It ended with the error in `detail` before it served clients.
     /// "fatal"         It ended with the error in `detail` later.
     /// "setting"       At a start, the flag `source` differs from the previous start. `detail` is "OLD -> NEW".
@@ -2417,13 +2419,14 @@ pub struct RecordedEvent {
     pub text: ::prost::alloc::string::String,
     #[prost(string, tag = "5")]
     pub detail: ::prost::alloc::string::String,
-    /// Repeats less than a minute apart are one event, with the text of the first.
+    /// Repeats of a log line less than a minute apart are one event, with the detail of the first.
     #[prost(uint64, tag = "6")]
     pub count: u64,
     #[prost(int64, tag = "7")]
     pub last_ms: i64,
 }
-/// The requests of one client below one prefix, as in TrafficRow. Only the busiest of each step are kept.
+/// The requests of one client below one prefix, which is empty or ends with "/". No request counts in two loads. The
+/// smaller loads of a step are summed up under a shorter prefix, or without a client.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RecordedLoad {
     #[prost(uint32, tag = "1")]

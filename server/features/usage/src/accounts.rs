@@ -18,7 +18,7 @@ use crate::lock::lock;
 use crate::request_key::RequestKey;
 use crate::scope::Scope;
 use crate::times::{Mark, RevisionTimes, Sampler, wall_ms};
-use crate::traffic::Traffic;
+use crate::traffic::{Sample, Traffic};
 
 const DEFAULT_SLOW_REQUESTS: usize = 20;
 
@@ -131,6 +131,12 @@ impl Accounts {
             now_ms: now.time_ms,
         };
         (now.revision, response)
+    }
+
+    /// The samples of requests since the last frame of the record.
+    pub(crate) fn unrecorded_samples(&self) -> MutexGuard<'_, Vec<Sample>> {
+        self.traffic.collect(self.age_ms());
+        lock(&self.traffic.unrecorded)
     }
 
     /// Advances everything that depends on time.

@@ -14,6 +14,9 @@ const MAX_PREFIX_BYTES: usize = 4096;
 const MAX_DEPTH: u32 = 16;
 const MAX_CHILDREN: u32 = 10_000;
 const MAX_ROWS: u32 = 1000;
+const MAX_RECORD_SECONDS: u32 = 48 * 3600;
+const MAX_SERIES_NAMES: usize = 64;
+const MAX_SERIES_NAME_BYTES: usize = 64;
 const MAX_CONVERSIONS: usize = 10_000;
 
 /// A request's number, where 0 stands for the default.
@@ -69,4 +72,15 @@ pub fn check_clients(request: &pb::ClientsRequest) -> Result<(), Status> {
 pub fn check_times(request: &pb::RevisionTimesRequest) -> Result<(), Status> {
     at_most("the number of revisions", request.revisions.len(), MAX_CONVERSIONS)?;
     at_most("the number of times", request.times_ms.len(), MAX_CONVERSIONS)
+}
+
+/// Validates a request for the record.
+#[doc(hidden)]
+pub fn check_record(request: &pb::RecordRequest) -> Result<(), Status> {
+    at_most("seconds", request.seconds, MAX_RECORD_SECONDS)?;
+    at_most("step_seconds", request.step_seconds, MAX_RECORD_SECONDS)?;
+    at_most("the number of series", request.series.len(), MAX_SERIES_NAMES)?;
+    let longest = request.series.iter().map(String::len).max().unwrap_or(0);
+    at_most("the length of the name of a series", longest, MAX_SERIES_NAME_BYTES)?;
+    if request.end_ms < 0 { Err(invalid("end_ms must not be negative")) } else { Ok(()) }
 }

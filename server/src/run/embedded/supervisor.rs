@@ -15,6 +15,7 @@ use crate::logging::error_chain;
 use crate::run::auto_join::AutoJoin;
 use crate::run::bootstrap::InitialPeers;
 use crate::run::hosting::{EmbeddedState, Hosting, Interrupted};
+use crate::run::record::RunRecord;
 use crate::run::sockets::Sockets;
 use crate::run::{Removed, Server, log_settings, repair};
 
@@ -83,9 +84,13 @@ impl Supervisor {
             config.log_notes();
             log_settings(&flags, &config);
             let Finish(state, progress) = &finish;
-            let result = start(&config, (sockets, admitted), state)
+            let record = RunRecord::new(Some(&flags));
+            let result = start(&config, (sockets, admitted), state, &record)
                 .and_then(|server| server.map_or(Ok(()), |server| serve(server, state, progress)));
-            progress.advance(Phase::Ended(state.failure().map_or(result, Err)));
+            let result = state.failure().map_or(result, Err);
+            let failure = result.as_ref().err().filter(|error| **error != EmbeddedError::Removed);
+            record.end(failure.map(ToString::to_string).as_deref());
+            progress.advance(Phase::Ended(result));
         };
         let thread = thread::Builder::new().name("graven-embedded".into()).spawn(run);
         let thread = thread.context("cannot start a thread").map_err(EmbeddedError::start)?;
@@ -131,10 +136,11 @@ fn start(
     config: &Config,
     (sockets, admitted): (Sockets, Option<InitialPeers>),
     state: &Arc<EmbeddedState>,
+    record: &Arc<RunRecord>,
 ) -> Result<Option<Server>, EmbeddedError> {
     let join = AutoJoin::new(config).map_err(EmbeddedError::start)?;
     let hosting = Hosting::Embedded(Arc::clone(state));
-    match Server::try_start(config, join.as_ref(), (sockets, admitted), &hosting) {
+    match Server::try_start(config, join.as_ref(), (sockets, admitted), &hosting, record) {
         Ok(server) => Ok(Some(server)),
         Err(error) if error.is::<Interrupted>() => Ok(None),
         Err(error) if error.is::<Removed>() => {

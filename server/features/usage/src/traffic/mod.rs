@@ -10,6 +10,7 @@ mod steps;
 #[cfg(test)]
 mod tests;
 
+use std::cell::Cell;
 use std::sync::{Arc, Mutex};
 
 use admin_api::gravenpb as pb;
@@ -59,7 +60,7 @@ impl Sums {
         self.0 = self.0.map(|sum| sum * factor);
     }
 
-    fn to_message(self) -> pb::TrafficSums {
+    pub(crate) fn to_message(self) -> pb::TrafficSums {
         let [reads, writes, read_bytes, write_bytes] = self.0.map(|sum| sum.round() as u64);
         pb::TrafficSums { reads, writes, read_bytes, write_bytes }
     }
@@ -85,6 +86,8 @@ pub(crate) struct Traffic {
     uncollected: Mutex<Vec<Sample>>,
     /// The same samples in short and in long steps.
     slots: Mutex<[Slots; 2]>,
+    /// The same samples until the next frame of the record takes them.
+    pub(crate) unrecorded: Mutex<Vec<Sample>>,
 }
 
 impl Default for Traffic {
@@ -93,7 +96,7 @@ impl Default for Traffic {
             Slots::new(SHORT_STEP_MS, SHORT_STEP_SAMPLES, SHORT_STEP_SAMPLES * Slots::KEPT as usize),
             Slots::new(LONG_STEP_MS, LONG_STEP_SAMPLES, ALL_LONG_STEP_SAMPLES),
         ];
-        Traffic { uncollected: Mutex::default(), slots: Mutex::new(slots) }
+        Traffic { uncollected: Mutex::default(), slots: Mutex::new(slots), unrecorded: Mutex::default() }
     }
 }
 
@@ -110,6 +113,11 @@ impl Traffic {
         let mut slots = lock(&self.slots);
         let samples = std::mem::take(&mut *lock(&self.uncollected));
         slots.iter_mut().for_each(|slots| slots.add(&samples, now_ms));
+        let mut unrecorded = lock(&self.unrecorded);
+        unrecorded.extend(samples);
+        if unrecorded.len() > 4 * SHORT_STEP_SAMPLES {
+            slots::reduce(&mut unrecorded, SHORT_STEP_SAMPLES, &Cell::new(now_ms));
+        }
     }
 
     /// The response without its header and `start_ms`.

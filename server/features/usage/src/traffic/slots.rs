@@ -69,7 +69,7 @@ impl Slots {
 /// Samples above a threshold of load stay as they are. Of the others, in the order of their keys, one stays each time
 /// their sum passes a multiple of the threshold, and is scaled up to it. So the load of every prefix changes by less than
 /// the threshold, which is at most the whole load divided by `capacity`.
-fn reduce(samples: &mut Vec<Sample>, capacity: usize, random: &Cell<u64>) {
+pub(super) fn reduce(samples: &mut Vec<Sample>, capacity: usize, random: &Cell<u64>) {
     samples.sort_unstable_by(|one, other| one.identity().cmp(&other.identity()));
     samples.dedup_by(|next, kept| {
         let is_same = next.identity() == kept.identity();

@@ -85,6 +85,19 @@ impl Counters {
         failed
     }
 
+    /// The messages received for each method. Then the received bytes, sent bytes, connections and unsent bytes.
+    #[doc(hidden)]
+    pub fn totals(&self) -> (Vec<(&'static str, u64)>, [u64; 4]) {
+        let sum = |cell: &dyn Fn(&GrpcShard) -> &AtomicU64| -> u64 {
+            self.shards.iter().map(|shard| cell(shard).load(Ordering::Relaxed)).sum()
+        };
+        let requests =
+            |method: &Method| (method.name(), sum(&|shard| &shard.methods[*method as usize].received));
+        let (connections, unsent_bytes) = (self.connections() as u64, self.budget.unsent_bytes() as u64);
+        let others = [self.received_bytes(), sum(&|shard| &shard.sent_bytes), connections, unsent_bytes];
+        (Method::ALL.iter().map(requests).filter(|(_, count)| *count > 0).collect(), others)
+    }
+
     /// The memory budget of the loops that use these counters.
     #[inline]
     pub fn budget(&self) -> &Arc<MemoryBudget> {

@@ -11,6 +11,7 @@
 //!   member/learner-limits the `--max-learners` with which etcd's entries were applied
 //!   member/reported-version, member/snap, member/replaced/   after a takeover of etcd's directory (see `convert`)
 //!   member/revision-times when revisions were applied; safe to delete
+//!   member/record        figures and events of the last 48 hours; safe to delete
 //!   member/unsynced      writes of the library that are not yet in the log (see `storage::unsynced`)
 //!   member/wal/          WAL segments (unless --wal-dir is set)
 //! ```

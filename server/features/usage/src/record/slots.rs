@@ -1,0 +1,267 @@
+//! The index of the record's entries, and the thread that saves them.
+//!
+//! An entry stays in memory until it is written. Only the thread `graven-record` writes, and it holds no lock meanwhile,
+//! so a hung or full disk delays nobody. It starts with its work, and ends with it. Nothing is synced.
+
+use std::collections::HashMap;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use super::format::{Header, Kind, SLOT_BYTES, decode_slot, encode_slot};
+use crate::lock::lock;
+
+/// The slots of each [`Kind`]. Steps last four hours, and minutes two days.
+pub(super) const QUOTAS: [usize; 4] = [400, 1800, 2900, 2900];
+const MAX_SLOTS: usize = QUOTAS[0] + QUOTAS[1] + QUOTAS[2] + QUOTAS[3];
+const _: () = assert!(MAX_SLOTS * SLOT_BYTES < 16 << 20);
+/// With less free space, the file does not grow.
+pub(super) const MIN_FREE_BYTES: u64 = 64 << 20;
+/// The number of this run in memory. Its number in the file is known only once the file is read.
+pub(super) const THIS_RUN: i64 = i64::MAX;
+
+/// Returns the free bytes of the file's disk.
+pub(super) type FreeSpace = Box<dyn Fn(&File) -> io::Result<u64> + Send + Sync>;
+
+#[derive(Clone)]
+pub(super) struct Entry {
+    /// 0 for those of earlier runs.
+    id: u64,
+    pub(super) header: Header,
+    slot: Option<usize>,
+    /// The body, until the slot has it.
+    unsaved: Option<Arc<[u8]>>,
+}
+
+impl Entry {
+    pub(super) fn in_memory(header: Header, body: &[u8]) -> Entry {
+        Entry { id: 0, header, slot: None, unsaved: Some(body.into()) }
+    }
+
+    /// `None` if the slot is corrupt, or has been reused.
+    pub(super) fn body(&self, file: Option<&File>) -> Option<Vec<u8>> {
+        if let Some(body) = &self.unsaved {
+            return Some(body.to_vec());
+        }
+        let mut bytes = [0; SLOT_BYTES];
+        file?.read_exact_at(&mut bytes, (self.slot? * SLOT_BYTES) as u64).ok()?;
+        let (found, body) = decode_slot(&bytes)?;
+        (found.kind == self.header.kind && found.start_ms == self.header.start_ms).then(|| body.to_vec())
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Index {
+    /// Within each kind, oldest first.
+    pub(super) entries: Vec<Entry>,
+    pub(super) is_attached: bool,
+    pub(super) file: Option<Arc<File>>,
+    pub(super) error: String,
+    pub(super) free_bytes: u64,
+    counts: [usize; 4],
+    last_id: u64,
+    file_slots: usize,
+    unused_slots: Vec<usize>,
+    /// The number of this run. `None` until the file is read.
+    run: Option<i64>,
+    pub(super) is_saving: bool,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Index {
+    /// Replaces the entry `id`, or adds one. Returns its id.
+    pub(super) fn put(&mut self, id: Option<u64>, header: Header, body: &[u8]) -> u64 {
+        if let Some(entry) = id.and_then(|id| self.find(id)) {
+            (entry.header, entry.unsaved) = (header, Some(body.into()));
+            return entry.id;
+        }
+        while self.counts[header.kind as usize] >= QUOTAS[header.kind as usize] {
+            self.evict(header.kind);
+        }
+        self.last_id += 1;
+        self.counts[header.kind as usize] += 1;
+        self.entries.push(Entry { id: self.last_id, ..Entry::in_memory(header, body) });
+        self.last_id
+    }
+
+    fn find(&mut self, id: u64) -> Option<&mut Entry> {
+        self.entries.iter_mut().rfind(|entry| entry.id == id)
+    }
+
+    /// The oldest frame. An event that is older than two days of frames. Otherwise the second oldest run or event
+    /// of the largest group: a flood then replaces only itself, and keeps its beginning.
+    fn least_needed(&self, kind: Kind) -> usize {
+        let of_kind = |kind: Kind| {
+            let headers = self.entries.iter().map(|entry| &entry.header).enumerate();
+            headers.filter(move |(_, header)| header.kind == kind)
+        };
+        let (oldest, first) = of_kind(kind).next().expect("its quota is used up");
+        let has_two_days = self.counts[Kind::Minute as usize] >= QUOTAS[Kind::Minute as usize];
+        let is_before =
+            |(_, minute): (usize, &Header)| (first.run, first.end_ms) < (minute.run, minute.start_ms);
+        let is_expired =
+            || has_two_days && kind == Kind::Event && of_kind(Kind::Minute).next().is_some_and(is_before);
+        if matches!(kind, Kind::Step | Kind::Minute) || is_expired() {
+            return oldest;
+        }
+        let mut groups = HashMap::<i64, Vec<usize>>::new();
+        of_kind(kind).for_each(|(at, header)| groups.entry(header.group).or_default().push(at));
+        let largest = groups.values().max_by_key(|own| (own.len(), std::cmp::Reverse(own[0])));
+        largest.and_then(|own| own.get(1).copied()).unwrap_or(oldest)
+    }
+
+    /// Adds the entries of earlier runs. `slots` has the header of each valid slot.
+    fn load(&mut self, slots: Vec<Option<Header>>) {
+        self.file_slots = slots.len();
+        let mut earlier = Vec::new();
+        for (slot, header) in slots.into_iter().enumerate() {
+            match header {
+                Some(header) => earlier.push(Entry { id: 0, header, slot: Some(slot), unsaved: None }),
+                None => self.unused_slots.push(slot),
+            }
+        }
+        earlier.sort_by_key(|entry| std::cmp::Reverse((entry.header.run, entry.header.start_ms)));
+        self.run = Some(earlier.first().map_or(0, |newest| newest.header.run + 1));
+        let mut counts = [0; 4];
+        earlier.retain(|entry| {
+            let kind = entry.header.kind as usize;
+            let fits = counts[kind] < QUOTAS[kind];
+            counts[kind] += usize::from(fits);
+            self.unused_slots.extend(entry.slot.filter(|_| !fits));
+            fits
+        });
+        self.counts = std::array::from_fn(|kind| self.counts[kind] + counts[kind]);
+        self.entries.splice(..0, earlier.into_iter().rev());
+        // With a full file, the new entries need the slots of old ones now.
+        for kind in Kind::ALL {
+            while self.counts[kind as usize] > QUOTAS[kind as usize] {
+                self.evict(kind);
+            }
+        }
+    }
+
+    fn evict(&mut self, kind: Kind) {
+        let at = self.least_needed(kind);
+        self.unused_slots.extend(self.entries.remove(at).slot);
+        self.counts[kind as usize] -= 1;
+    }
+
+    /// The newest entry that is not saved, and that has a slot or can get one.
+    fn next_to_save(&mut self) -> Option<(Entry, usize)> {
+        let may_grow = self.free_bytes >= MIN_FREE_BYTES && self.file_slots < MAX_SLOTS;
+        let spare = self.unused_slots.last().copied().or(may_grow.then_some(self.file_slots));
+        let mut unsaved = self.entries.iter().rev().filter(|entry| entry.unsaved.is_some());
+        unsaved.find_map(|entry| entry.slot.or(spare).map(|slot| (entry.clone(), slot)))
+    }
+
+    /// The entry may have been replaced or evicted during the write.
+    fn mark_saved(&mut self, saved: &Entry, slot: usize) {
+        if slot == self.file_slots {
+            self.file_slots += 1;
+            self.unused_slots.push(slot);
+        }
+        let Some(entry) = self.find(saved.id) else { return };
+        entry.slot = Some(slot);
+        if (&entry.unsaved, entry.header.end_ms) == (&saved.unsaved, saved.header.end_ms) {
+            entry.unsaved = None;
+        }
+        self.unused_slots.retain(|unused| *unused != slot);
+    }
+}
+
+pub(super) struct Slots {
+    index: Mutex<Index>,
+    changed: Condvar,
+    free_space: FreeSpace,
+}
+
+impl Slots {
+    pub(super) fn new(free_space: FreeSpace) -> Slots {
+        Slots { index: Mutex::default(), changed: Condvar::new(), free_space }
+    }
+
+    pub(super) fn index(&self) -> MutexGuard<'_, Index> {
+        lock(&self.index)
+    }
+
+    /// Starts the thread, unless it runs.
+    pub(super) fn save(self: &Arc<Self>) {
+        let mut index = self.index();
+        let Some(file) = index.file.clone().filter(|_| !index.is_saving) else { return };
+        let slots = Arc::clone(self);
+        let run = move || {
+            if let Err(error) = slots.write_all(&file) {
+                slots.finish(slots.index(), error.to_string());
+            }
+        };
+        match thread::Builder::new().name("graven-record".into()).spawn(run) {
+            Ok(thread) => (index.is_saving, index.thread) = (true, Some(thread)),
+            Err(error) => index.error = format!("cannot start a thread: {error}"),
+        }
+    }
+
+    /// Waits at most `timeout` for the entries of earlier runs.
+    pub(super) fn wait_until_loaded(&self, timeout: Duration) {
+        drop(
+            self.changed
+                .wait_timeout_while(self.index(), timeout, |index| index.is_saving && index.run.is_none()),
+        );
+    }
+
+    /// Waits at most `timeout` for the thread, and then releases the file.
+    pub(super) fn close(&self, timeout: Duration) {
+        let waited = self.changed.wait_timeout_while(self.index(), timeout, |index| index.is_saving);
+        let mut index = waited.unwrap_or_else(PoisonError::into_inner).0;
+        let (file, thread) = (index.file.take(), index.thread.take());
+        if !index.is_saving {
+            drop(index);
+            // The thread has reported its panic, and closing the file unlocks it too, unless a fork has copied it.
+            let _ = (thread.map(JoinHandle::join), file.map(|file| file.unlock()));
+        }
+    }
+
+    fn write_all(&self, file: &File) -> io::Result<()> {
+        if self.index().run.is_none() {
+            let headers = read_headers(file)?;
+            self.index().load(headers);
+            self.changed.notify_all();
+        }
+        let free_bytes = (self.free_space)(file)?;
+        let mut index = self.index();
+        index.free_bytes = free_bytes;
+        while let Some((entry, slot)) = index.next_to_save() {
+            let header = Header { run: index.run.unwrap_or(0), ..entry.header };
+            drop(index);
+            let bytes = encode_slot(&header, entry.unsaved.as_deref().unwrap_or_default());
+            file.write_all_at(&bytes, (slot * SLOT_BYTES) as u64)?;
+            index = self.index();
+            index.mark_saved(&entry, slot);
+        }
+        let is_saved = index.entries.iter().all(|entry| entry.unsaved.is_none());
+        let error = if is_saved { "" } else { "the disk has less than 64 MiB of free space" };
+        self.finish(index, error.to_owned());
+        Ok(())
+    }
+
+    fn finish(&self, mut index: MutexGuard<'_, Index>, error: String) {
+        (index.is_saving, index.error) = (false, error);
+        self.changed.notify_all();
+    }
+}
+
+/// A slot that cannot be read counts as unused.
+fn read_headers(file: &File) -> io::Result<Vec<Option<Header>>> {
+    let (len, max_len) = (file.metadata()?.len(), (MAX_SLOTS * SLOT_BYTES) as u64);
+    if len > max_len {
+        file.set_len(max_len)?;
+    }
+    let mut bytes = [0; SLOT_BYTES];
+    let read = |slot: u64| {
+        file.read_exact_at(&mut bytes, slot * SLOT_BYTES as u64).ok()?;
+        decode_slot(&bytes).map(|(header, _)| header)
+    };
+    Ok((0..len.min(max_len) / SLOT_BYTES as u64).map(read).collect())
+}

@@ -1,0 +1,180 @@
+//! Feeds the member's record (`usage::Record`) from the counters that exist anyway.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Instant;
+
+use admin_api::gravenpb::{Setting, StartCheck};
+use state::alarm::AlarmName;
+use tokio::sync::{Mutex as AsyncMutex, Semaphore};
+use usage::{Figure, Figures, Record};
+
+use crate::Member;
+
+/// Reads again what a start reads. It may wait for a disk.
+pub(crate) type CheckStart = Arc<dyn Fn() -> Vec<StartCheck> + Send + Sync>;
+
+/// When they were made, and their results.
+type LastChecks = Option<(Instant, Vec<StartCheck>)>;
+
+pub(crate) struct Recording {
+    pub(crate) record: Arc<Record>,
+    pub(crate) backup_flags: Vec<Setting>,
+    pub(crate) check_start: CheckStart,
+    /// Each is held by the thread that uses the files, so that a hung disk blocks no second thread.
+    pub(crate) reading: Arc<Semaphore>,
+    pub(crate) last_checks: Arc<AsyncMutex<LastChecks>>,
+    seen: Mutex<Seen>,
+}
+
+#[derive(Default)]
+struct Seen {
+    /// The leader and the term.
+    leadership: (u64, u64),
+    /// The text and the detail of each source of changes.
+    states: BTreeMap<&'static str, (String, String)>,
+}
+
+impl Member {
+    /// The task of the health history continues the record from now on.
+    pub(crate) fn start_recording(
+        &self,
+        record: Arc<Record>,
+        backup_flags: Vec<Setting>,
+        check_start: CheckStart,
+    ) {
+        self.health.recording.get_or_init(|| Recording {
+            record,
+            backup_flags,
+            check_start,
+            reading: Arc::new(Semaphore::new(1)),
+            last_checks: Arc::default(),
+            seen: Mutex::default(),
+        });
+        self.record_frame(false);
+    }
+
+    /// Records a change of leader, and a frame if one is due.
+    pub(super) fn advance_record(&self, is_idle: bool) {
+        let Some(recording) = self.health.recording.get() else { return };
+        self.record_election(recording);
+        if recording.record.is_frame_due(is_idle) {
+            self.record_frame(is_idle);
+        }
+    }
+
+    pub(crate) fn record_frame(&self, is_idle: bool) {
+        if let Some(recording) = self.health.recording.get() {
+            let reading = self.read_figures(recording);
+            recording.record.add_frame(reading, &self.metrics.accounts, is_idle);
+        }
+    }
+
+    /// Also records the elections and the changes since the last call.
+    pub(crate) fn read_figures(&self, recording: &Recording) -> Figures {
+        self.record_election(recording);
+        self.record_changes(recording);
+        let mut figures = self.metrics.figures();
+        let (status, view, watch) = (&self.status, self.reader.view(), self.hub.counters());
+        let unsigned = |number: i64| number.max(0).cast_unsigned();
+        let limits = self.limiter.list(self.now());
+        for (figure, value) in [
+            (Figure::Revisions, unsigned(view.revision())),
+            (Figure::CompactedRevisions, unsigned(view.compact_revision())),
+            (Figure::WatchEvents, watch.events.load(Ordering::Relaxed)),
+            (Figure::ProposalsFailed, status.proposals_failed()),
+            // The first leader is no change.
+            (Figure::LeaderChanges, status.leader_changes().saturating_sub(1)),
+            (Figure::RejectedLogins, self.authorizer.passwords.rejected()),
+            (
+                Figure::LimitRejections,
+                limits.iter().flat_map(|limit| &limit.usage).map(|one| one.rejected_here).sum(),
+            ),
+            (Figure::DeviceReadBytes, view.device_reads().1),
+            (Figure::Paused, self.health.paused_us.load(Ordering::Relaxed)),
+            (Figure::Keys, view.count(&engine::KeyRange::all(), 0).unwrap_or(0)),
+            (Figure::DataBytes, self.sizes.data_bytes()),
+            (Figure::FileBytes, self.sizes.file_bytes()),
+            (Figure::QuotaBytes, self.quota.enforced_bytes().unwrap_or(0)),
+            (Figure::Leases, self.lessor.count() as u64),
+            (Figure::Watchers, unsigned(watch.watchers.load(Ordering::Relaxed))),
+            (Figure::IsLeader, status.is_leader().into()),
+            (Figure::SlowWatchers, unsigned(watch.lagging.load(Ordering::Relaxed))),
+            (Figure::ApplyLag, status.commit().saturating_sub(status.applied())),
+            (Figure::ProposalsPending, status.proposals_pending()),
+            (Figure::DiskStall, self.log_disk.stall_duration().as_micros() as u64),
+            (Figure::NoLeader, (status.leader() == 0).into()),
+        ] {
+            figures.add(figure, "", value);
+        }
+        for (_, tls) in self.health.tls.get().into_iter().flatten() {
+            figures.add(Figure::FailedHandshakes, "", tls.failed_handshakes().total);
+        }
+        if let Some(wal) = status.wal() {
+            let syncs = &wal.sync_latency;
+            let buckets = syncs
+                .buckets()
+                .map(|(bound, count)| (bound.map_or(2_000_000, |bound| bound.as_micros() as u64), count));
+            figures.add_latencies(Figure::SyncLatency, "", syncs.sum().as_micros() as u64, buckets);
+            figures.add(Figure::LogBytes, "", wal.bytes);
+        }
+        figures
+    }
+
+    fn record_election(&self, recording: &Recording) {
+        let mut seen = recording.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let (leader, term) = (self.status.leader(), self.status.term());
+        let before = std::mem::replace(&mut seen.leadership, (leader, term));
+        if leader == 0 && before.0 != 0 {
+            recording.record.add_event("election", "", "there is no leader", String::new);
+        } else if leader != 0 && before != (leader, term) {
+            let (membership, id) = (self.members.get(), format!("{leader:x}"));
+            let named =
+                membership.members.iter().find(|member| member.id == leader && !member.name.is_empty());
+            let text = format!("{} is the leader in term {term}", named.map_or(&id, |member| &member.name));
+            recording.record.add_event("election", &id, &text, String::new);
+        }
+    }
+
+    fn record_changes(&self, recording: &Recording) {
+        let mut seen = recording.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        for (source, text, detail) in self.cluster_states() {
+            // The first state after a start is no change.
+            let state = (text, detail);
+            if seen.states.insert(source, state.clone()).is_some_and(|before| before != state) {
+                recording.record.add_event("change", source, &state.0, || state.1.clone());
+            }
+        }
+    }
+
+    /// Each source of changes, with a text for all users and a detail for the root role.
+    fn cluster_states(&self) -> [(&'static str, String, String); 5] {
+        let (membership, alarms, policy) = (self.members.get(), self.alarms.get(), self.authorizer.policy());
+        let list = |items: Vec<String>| if items.is_empty() { "none".to_owned() } else { items.join(", ") };
+        let members = membership.members.iter();
+        let members =
+            members.map(|one| format!("{:x}{}", one.id, if one.is_learner { " (learner)" } else { "" }));
+        let alarms =
+            alarms.all().iter().map(|one| format!("{} on {:x}", AlarmName(one.alarm), one.member_id));
+        let authentication = if policy.enabled { "enabled" } else { "disabled" };
+        let limits = self.limiter.list(self.now());
+        let bounds = limits.iter().flat_map(|limit| {
+            limit.usage.iter().filter_map(|usage| usage.bound).map(move |bound| {
+                format!("{}: {} {}", limit.id, limiter::measure_name(bound.measure()), bound.max)
+            })
+        });
+        let version = membership.cluster_version.as_deref().unwrap_or("unknown");
+        [
+            ("members", format!("the members are {}", list(members.collect())), String::new()),
+            ("alarms", format!("the alarms are: {}", list(alarms.collect())), String::new()),
+            (
+                "auth",
+                format!("authentication is {authentication}, at revision {}", policy.revision),
+                String::new(),
+            ),
+            ("limits", format!("the number of limits is {}", limits.len()), list(bounds.collect())),
+            ("version", format!("the cluster version is {version}"), String::new()),
+        ]
+    }
+}

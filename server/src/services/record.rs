@@ -1,0 +1,135 @@
+//! The service `gravenpb.Recorder`: the record of this member, and those of its peers.
+//!
+//! Nothing here needs a quorum. Files are read on a thread of their own, with a timeout.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use admin_api::gravenpb::{RecordRequest, RecordResponse, RecordedMember, StartCheck};
+use front::grpc::{Call, CallId, Metadata, Outcome};
+use front::http::HttpRequest;
+use peers::Request;
+use prost::Message;
+use state::auth::Access;
+use tokio::task::{JoinSet, spawn_blocking};
+use usage::{Scope, restrict_record};
+
+use super::admission::Admitted;
+use crate::Member;
+use crate::auth::Credentials;
+
+/// The path of a member's record on its peer URLs.
+pub(super) const RECORD_PATH: &str = "/graven/record";
+
+const PEER_TIMEOUT: Duration = Duration::from_secs(3);
+/// Less than a peer waits, so that it learns the reason.
+const DISK_TIMEOUT: Duration = Duration::from_millis(2500);
+/// The console asks for the checks every few seconds.
+const CHECKS_LIFETIME: Duration = Duration::from_secs(10);
+
+pub(super) fn read(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<RecordRequest>) -> Outcome {
+    let token = call.metadata.token().map(|token| String::from_utf8_lossy(token).into_owned());
+    member.respond_from_task(call.id, async move |member| {
+        let readable = member.authorizer.readable(&admitted.caller)?;
+        let root_token = token.as_deref().filter(|_| readable.is_none());
+        let members = records(&member, &admitted.request, &Scope::new(readable), root_token).await;
+        member.authorizer.confirm(&admitted.caller)?;
+        Ok(RecordResponse { header: Some(member.header_now()), members })
+    })
+}
+
+/// The records for a valid request, as far as a caller with this scope may see them.
+pub(super) async fn records(
+    member: &Arc<Member>,
+    request: &RecordRequest,
+    scope: &Scope,
+    root_token: Option<&str>,
+) -> Vec<RecordedMember> {
+    let (membership, mut requests) = (member.members.get(), JoinSet::new());
+    for id in membership.others(member.member_id).map(|peer| peer.id).filter(|_| request.all_members) {
+        let member = Arc::clone(member);
+        let mut request = Request::post(RECORD_PATH).body(request.encode_to_vec());
+        // A connected peer receives all data anyway. Anybody may listen at the URL of another one.
+        if let Some(token) = root_token.filter(|_| member.is_connected_to(id)) {
+            request = request.header("Authorization", token);
+        }
+        requests.spawn(async move { (id, record_of(&member, id, request).await.unwrap_or_else(missing)) });
+    }
+    let own = own_record(member, request).await;
+    let mut found: HashMap<_, _> = requests.join_all().await.into_iter().collect();
+    found.insert(member.member_id, own);
+    let listed = membership.members.iter().filter_map(|listed| {
+        let mut record =
+            RecordedMember { id: listed.id, name: listed.name.clone(), ..found.remove(&listed.id)? };
+        restrict_record(&mut record, scope);
+        Some(record)
+    });
+    listed.collect()
+}
+
+/// This member's encoded record, for its peer port. Names are for peers with a certificate, and for root's token. `None`
+/// if the request is invalid.
+pub(super) async fn record_for_peer(member: &Arc<Member>, http: &HttpRequest) -> Option<Vec<u8>> {
+    let request = RecordRequest::decode(&http.body[..]).ok()?;
+    usage::check_record(&request).ok()?;
+    let mut record = own_record(member, &request).await;
+    let is_root = Metadata::from_http(http).is_ok_and(|metadata| {
+        let credentials = Credentials::new(&metadata, None, CallId::none().loop_id(), member.now());
+        member.authorizer.admit(credentials, Access::Admin, &member.reader).is_ok()
+    });
+    if !is_root && !member.health.settings().peers_need_certificates {
+        restrict_record(&mut record, &Scope::new(Some(Vec::new())));
+    }
+    Some(record.encode_to_vec())
+}
+
+async fn record_of(member: &Member, id: u64, request: Request) -> Result<RecordedMember, String> {
+    let response = member.request_peer_or_error(id, request, PEER_TIMEOUT).await;
+    let response = response.map_err(|error| error.to_string())?;
+    match (response.status, RecordedMember::decode(&response.body[..])) {
+        (200, Ok(record)) if record.id == id => Ok(record),
+        (200, _) => Err("another program responds at its peer URL".to_owned()),
+        (404, _) => Err("it is etcd or an earlier release of Graven, and keeps no record".to_owned()),
+        (status, _) => Err(format!("its peer URL responds with HTTP status {status}")),
+    }
+}
+
+async fn own_record(member: &Arc<Member>, request: &RecordRequest) -> RecordedMember {
+    let Some(recording) = member.health.recording.get() else {
+        return RecordedMember { id: member.member_id, ..missing("it keeps no record".to_owned()) };
+    };
+    let read = async {
+        let permit = Arc::clone(&recording.reading).acquire_owned().await.ok()?;
+        let (record, accounts) = (Arc::clone(&recording.record), Arc::clone(&member.metrics.accounts));
+        let (request, reading) = (request.clone(), member.read_figures(recording));
+        let read = move || {
+            let _permit = permit;
+            record.read(&request, reading, &accounts)
+        };
+        spawn_blocking(read).await.ok()
+    };
+    let (record, checks) = tokio::join!(member.within(DISK_TIMEOUT, read), async {
+        if request.with_start_checks { member.within(DISK_TIMEOUT, start_checks(member)).await } else { None }
+    });
+    RecordedMember {
+        id: member.member_id,
+        start_checks: checks.flatten().unwrap_or_default(),
+        backup_flags: recording.backup_flags.clone(),
+        ..record.flatten().unwrap_or_else(|| missing("it could not read its record in time".to_owned()))
+    }
+}
+
+async fn start_checks(member: &Member) -> Option<Vec<StartCheck>> {
+    let recording = member.health.recording.get()?;
+    let mut last = Arc::clone(&recording.last_checks).lock_owned().await;
+    if let Some((_, checks)) = last.as_ref().filter(|(at, _)| member.elapsed(*at) < CHECKS_LIFETIME) {
+        return Some(checks.clone());
+    }
+    let (check_start, now) = (Arc::clone(&recording.check_start), member.now());
+    spawn_blocking(move || last.insert((now, check_start())).1.clone()).await.ok()
+}
+
+fn missing(error: String) -> RecordedMember {
+    RecordedMember { error, ..RecordedMember::default() }
+}

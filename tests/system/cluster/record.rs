@@ -1,0 +1,140 @@
+//! The record of real processes: what it keeps across their ends, and who may read it.
+
+use std::fs;
+
+use anyhow::{Context, Result, ensure};
+use api::etcdserverpb::{AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest};
+use cluster_tests::{Member, Plan, eventually};
+use serde_json::{Value, json};
+use test_support::http;
+
+fn call(member: &Member, token: &str, request: &Value) -> Result<http::Response> {
+    let headers = if token.is_empty() { vec![] } else { vec![("Authorization", token)] };
+    Ok(http::call(member.endpoint(), "POST", "/v3/graven/recorder/read", &headers, request.to_string())?)
+}
+
+/// The records of all members, with everything.
+fn records(member: &Member, token: &str) -> Result<Vec<Value>> {
+    let request = json!({
+        "seconds": 3600, "with_events": true, "with_loads": true, "with_start_checks": true, "all_members": true
+    });
+    let body = call(member, token, &request)?.body;
+    serde_json::from_str::<Value>(&body)?["members"].as_array().cloned().context(body)
+}
+
+fn items<'a>(record: &'a Value, field: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
+    record[field].as_array().into_iter().flatten()
+}
+
+/// The sum of a field of a series over all steps.
+fn sum(record: &Value, name: &str, label: Option<&str>, field: &str) -> u64 {
+    let series = items(record, "series").filter(|one| one["name"] == name && one["label"].as_str() == label);
+    series
+        .flat_map(|one| items(one, field))
+        .map(|value| value.as_str().unwrap().parse::<u64>().unwrap())
+        .sum()
+}
+
+fn is_in_file(member: &Member, text: &str) -> Result<bool> {
+    Ok(String::from_utf8_lossy(&fs::read(member.data_dir().join("member/record"))?).contains(text))
+}
+
+#[tokio::test]
+async fn the_record_outlasts_a_stop_a_failed_start_and_a_kill() -> Result<()> {
+    // Each request is logged as slow, with its key.
+    let mut cluster = Plan::of(1).flags(&["--warning-unary-request-duration=1ns"]).start().await?;
+    let member = &mut cluster[0];
+    member.client().put("/app/planted-key", "value").await?;
+    member.client().put("", "no key").await.unwrap_err();
+    member.terminate().await?;
+
+    member.set_flag("--users-file=/nonexistent");
+    member.start()?;
+    member.exited().await?;
+    member.unset_flag("--users-file");
+    member.set_flag("--max-txn-ops=777");
+    member.set_flag("--initial-cluster-token=planted-token");
+    member.start()?;
+    member.ready().await?;
+    eventually("the start is saved", async || {
+        is_in_file(member, "max-txn-ops")?.then_some(()).context("not yet")
+    })
+    .await?;
+    member.kill()?;
+    member.start()?;
+    member.ready().await?;
+
+    let record = eventually("a record", async || {
+        let record = records(member, "")?.remove(0);
+        ensure!(record["error"].is_null() && sum(&record, "puts", None, "values") == 1, "{record}");
+        Ok(record)
+    })
+    .await?;
+    let of_runs = ["start", "stop", "failed-start", "crash"];
+    let kinds: Vec<_> = items(&record, "events").filter_map(|event| event["kind"].as_str()).collect();
+    let ends: Vec<_> = kinds.iter().copied().filter(|kind| of_runs.contains(kind)).collect();
+    assert_eq!(ends, ["start", "stop", "start", "failed-start", "start", "crash", "start"], "{record}");
+    assert!(kinds.contains(&"election") && kinds.contains(&"warning"), "{record}");
+    let text = record.to_string();
+    assert!(text.contains("(default) -> 777") && text.contains("--users-file /nonexistent"), "{record}");
+    assert_eq!(sum(&record, "requests", Some("Put"), "values"), 2, "{record}");
+    assert_eq!(sum(&record, "errors", Some("Put InvalidArgument"), "values"), 1, "{record}");
+    assert_eq!(sum(&record, "write_latency", None, "counts"), 1, "{record}");
+    for name in ["sync_latency", "keys", "data_bytes", "memory_bytes", "connections", "disk_free_bytes"] {
+        assert!(sum(&record, name, None, "values") > 0, "{name}: {record}");
+    }
+    assert!(is_in_file(member, "/app/")? && !is_in_file(member, "planted-")?);
+    for request in [json!({"seconds": 172_801}), json!({"end_ms": -1}), json!({"step_seconds": 1_000_000})] {
+        assert_eq!(call(member, "", &request)?.status, 400, "{request}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn one_member_collects_all_records_and_only_root_sees_names() -> Result<()> {
+    let flags = ["--bcrypt-cost=4", "--warning-unary-request-duration=1ns"];
+    let mut cluster = Plan::of(3).flags(&flags).start().await?;
+    let client = cluster[1].client();
+    client.put("/salaries/march", "1").await?;
+    for name in ["root", "alice"] {
+        let user = AuthUserAddRequest { name: name.into(), password: name.into(), ..Default::default() };
+        client.auth().user_add(user).await?;
+    }
+    let role = AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() };
+    client.auth().user_grant_role(role).await?;
+    client.auth().auth_enable(AuthEnableRequest {}).await?;
+    let (root, alice) = (client.login("root", "root").await?, client.login("alice", "alice").await?);
+    for (user, is_root) in [(&root, true), (&alice, false)] {
+        eventually("the record of a peer", async || {
+            let all = records(&cluster[0], user.token().context("no token")?)?;
+            let peer = all.iter().find(|one| one["name"] == cluster[1].name()).context("not listed")?;
+            ensure!(sum(peer, "requests", Some("Put"), "values") == 1, "{all:?}");
+            ensure!(peer.to_string().contains("authentication is enabled"), "{peer}");
+            let warning =
+                items(peer, "events").find(|event| event["kind"] == "warning").context("no warning")?;
+            ensure!([warning["text"].is_string(), peer["loads"].is_array()] == [is_root; 2], "{peer}");
+            Ok(())
+        })
+        .await?;
+    }
+    cluster[2].kill()?;
+    eventually("one missing record", async || {
+        let all = records(&cluster[0], root.token().context("no token")?)?;
+        let missing: Vec<_> = all.iter().filter(|one| one["error"].is_string()).collect();
+        ensure!(all.len() == 3 && missing.len() == 1 && missing[0]["name"] == cluster[2].name(), "{all:?}");
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test]
+async fn a_key_that_would_fail_the_next_start_is_reported() -> Result<()> {
+    let cluster = Plan::of(1).peer_tls().start().await?;
+    fs::write(cluster[0].flag("--peer-key-file").context("no key")?, "not a key")?;
+    eventually("a failed check", async || {
+        let checks = &records(&cluster[0], "")?[0]["start_checks"];
+        ensure!(checks[0]["name"] == "peer-tls" && checks[0]["failed"] == true, "{checks}");
+        Ok(())
+    })
+    .await
+}
