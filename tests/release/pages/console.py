@@ -270,7 +270,7 @@ def test_a_deleted_object_has_a_command_that_restores_it_without_its_deletion_ti
     tab.go(key_route(key))
     tab.wait("text('#lines').includes('pvc-protection') && !text('#lines').includes('deletionTimestamp')")
     tab.go("#/cluster")
-    tab.wait_for_text("#deletions li:first-child", "exists again")
+    tab.wait_for_text("#deletions li:first-child", "written again")
 
 
 def test_a_shell_reads_the_undo_command_as_it_is_meant(tab, members):

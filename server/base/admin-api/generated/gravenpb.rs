@@ -832,7 +832,7 @@ pub struct DeletionSummary {
     pub title: ::prost::alloc::string::String,
     #[prost(uint64, tag = "6")]
     pub keys: u64,
-    /// It was undone, or created again.
+    /// It was undone, or at least a part of it was created again.
     #[prost(bool, tag = "7")]
     pub is_recreated: bool,
 }

@@ -22,10 +22,10 @@ function row(deletion) {
     {},
     html("b", {}, visible(title)),
     html("span.note", {}, `${when} \u00b7 ${plural(numberOf(keys), "key")}`),
-    is_recreated && badge("exists again", "good"),
+    is_recreated && badge("written again"),
     !id && badge("only partly read", "warning"),
   );
-  return html("li.undo", {}, about, !is_recreated && commandLine(deletionCommand(deletion)));
+  return html("li.undo", {}, about, commandLine(deletionCommand(deletion)));
 }
 
 /** @param {Responses["deletions"]} response */
