@@ -45,7 +45,9 @@ export function limits() {
   const found = query("limits", {}, REFRESH_MS);
   // A member of an earlier release rejects this call, and has only permanent limits.
   const expiries = found.data?.limits && query("limit-expiries", {}, REFRESH_MS).data?.expiries;
-  const rows = (found.data?.limits ?? []).flatMap((limit) => rowsOf(limit, expiries ?? [])).sort((one, other) => other.rank - one.rank);
+  const rows = (found.data?.limits ?? [])
+    .flatMap((limit) => rowsOf(limit, expiries ?? []))
+    .sort((one, other) => other.rank - one.rank);
   const note = rows.length > ROWS ? `the ${ROWS} most used of ${count(rows.length)} bounds` : "for the whole cluster";
   return card(
     { id: "limits", title: "Limits", note },

@@ -42,7 +42,12 @@ function quota({ quota_bytes, quota_used_bytes, in_use_bytes }) {
   const compressed = stored > 0 && stored < used && html("small.note", {}, `compressed to ${size(stored)}`);
   if (limit === 0) return [`${size(used)}, no limit`, compressed];
   const tone = used > QUOTA_WARNING_SHARE * limit ? "warning" : "accent";
-  return html("span.beside", {}, meter(used / limit, tone), html("span", {}, `${size(used)} of ${size(limit)}`, compressed));
+  return html(
+    "span.beside",
+    {},
+    meter(used / limit, tone),
+    html("span", {}, `${size(used)} of ${size(limit)}`, compressed),
+  );
 }
 
 /** @param {MemberFacts} facts */
@@ -74,7 +79,12 @@ export function memberTable(diagnosis) {
     (diagnosis.members ?? []).map((member, at) => [
       [
         html(`b.legend.color-${at % 8}`, {}, memberName(member)),
-        html("small.note", {}, html("code", {}, id(member.id)), member === ownMember(diagnosis) && " \u00b7 this member"),
+        html(
+          "small.note",
+          {},
+          html("code", {}, id(member.id)),
+          member === ownMember(diagnosis) && " \u00b7 this member",
+        ),
       ],
       role(member),
       ...figures(member),

@@ -32,7 +32,13 @@ const CHARTS = [
 ];
 const SERIES = [...new Set(CHARTS.map(({ series }) => series))];
 /** @type {Record<string, "warning" | "critical" | undefined>} */
-const TONES = { crash: "critical", "failed-start": "critical", fatal: "critical", error: "critical", warning: "warning" };
+const TONES = {
+  crash: "critical",
+  "failed-start": "critical",
+  fatal: "critical",
+  error: "critical",
+  warning: "warning",
+};
 
 /** Newest first. @param {RecordedMember[]} members */
 function eventsOf(members) {
