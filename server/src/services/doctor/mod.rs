@@ -17,13 +17,14 @@ use admin_api::gravenpb::{
     DiagnoseRequest, DiagnoseResponse, ExamineResponse, Finding, MemberDetails, MemberFacts, MemberReport,
 };
 use api::graven::MemberRecord;
-use diagnosis::{Cluster, Observations};
+use diagnosis::{Cluster, DEFAULT_SINCE, Observations};
 use front::grpc::{Call, CallId, Metadata, Outcome};
 use front::http::HttpRequest;
 use peers::Request;
 use prost::Message;
 use state::auth::Access;
 use tokio::task::JoinSet;
+use usage::Scope;
 
 use super::admission::Admitted;
 use crate::Member;
@@ -60,12 +61,18 @@ async fn collect(
     admitted: Admitted<DiagnoseRequest>,
 ) -> (DiagnoseResponse, Vec<MemberDetails>) {
     let is_root = || member.authorizer.recheck(&admitted.caller, Access::Admin, &member.reader).is_ok();
-    let (mut members, mut details, transfers) = reports(member, token.as_deref().filter(|_| is_root())).await;
-    if !is_root() {
+    let was_root = is_root();
+    let (token, request) = (token.as_deref().filter(|_| was_root), diagnosis::record_request(DEFAULT_SINCE));
+    let scope = if was_root { Scope::ROOT } else { Scope::new(Some(Vec::new())) };
+    let ((mut members, mut details, transfers), mut records) =
+        tokio::join!(reports(member, token), super::record::records(member, &request, &scope, token));
+    let is_still_root = is_root();
+    records.retain(|record| record.error.is_empty() && (is_still_root || !was_root));
+    if !is_still_root {
         members.iter_mut().filter_map(|report| report.facts.as_mut()).for_each(hide_names);
         details.iter_mut().for_each(hide_rejected_clients);
     }
-    let observations = Observations { details: details.clone(), ..Observations::default() };
+    let observations = Observations { details: details.clone(), records, since: DEFAULT_SINCE, ..Observations::default() };
     let cluster = Cluster::new(members, Vec::new()).with_observations(observations);
     let (members, mut findings) = (cluster.members().to_vec(), cluster.diagnose());
     diagnosis::add_transfers(&mut findings, transfer_notes(transfers, &members));
