@@ -72,7 +72,8 @@ async fn collect(
         members.iter_mut().filter_map(|report| report.facts.as_mut()).for_each(hide_names);
         details.iter_mut().for_each(hide_rejected_clients);
     }
-    let observations = Observations { details: details.clone(), records, since: DEFAULT_SINCE, ..Observations::default() };
+    let observations =
+        Observations { details: details.clone(), records, since: DEFAULT_SINCE, ..Observations::default() };
     let cluster = Cluster::new(members, Vec::new()).with_observations(observations);
     let (members, mut findings) = (cluster.members().to_vec(), cluster.diagnose());
     diagnosis::add_transfers(&mut findings, transfer_notes(transfers, &members));

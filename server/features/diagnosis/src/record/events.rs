@@ -25,9 +25,9 @@ const IGNORED: [&str; 5] = [
 ];
 /// Lines about single slow requests. The latencies tell whether they matter.
 const SLOW_REQUESTS: [&str; 3] = ["took too long", "request stats", "slow fdatasync"];
-/// Words of the lines that members log until they have found each other.
-const WHILE_STARTING: [&str; 8] =
-    ["peer", "member", "leader", "prober", "index", "health", "version", "torn"];
+/// Words of the lines that members log until they have found each other, and of those that are hidden.
+const WHILE_STARTING: [&str; 9] =
+    ["peer", "member", "leader", "prober", "index", "health", "version", "torn", "only root"];
 
 pub(super) fn starts(timeline: &Timeline<'_>) -> Vec<i64> {
     let starts = timeline.record.events.iter().filter(|event| event.kind == "start");
@@ -57,7 +57,9 @@ pub(super) fn symptoms(timeline: &Timeline<'_>) -> Vec<Symptom> {
 }
 
 fn times(timeline: &Timeline<'_>, event: &RecordedEvent) -> (i64, i64) {
-    (timeline.time(event.time_ms), timeline.time(event.last_ms.max(event.time_ms)))
+    let last_ms = timeline.time(event.last_ms.max(event.time_ms));
+    // Of an idle member's crash, only the next start is known.
+    (if event.kind == "crash" { last_ms } else { timeline.time(event.time_ms) }, last_ms)
 }
 
 /// `ends` is not empty.
@@ -83,7 +85,10 @@ fn restarts(timeline: &Timeline<'_>, ends: &[&RecordedEvent]) -> Symptom {
     let since_ms = times(timeline, ends[0]).0;
     let end_ms = ends.iter().map(|event| times(timeline, event).1).max().unwrap_or(since_ms);
     let last_ms = starts(timeline).into_iter().filter(|start| *start >= end_ms).min().unwrap_or(end_ms);
-    text += &format!(", and started again within {}", millis(last_ms.abs_diff(end_ms).max(1000)));
+    text += ", and started again";
+    if last_ms > end_ms {
+        text += &format!(" within {}", millis(last_ms.abs_diff(end_ms).max(1000)));
+    }
     let failures = kinds[..3].iter().map(|(kind, _)| count(kind)).fold(0, u64::saturating_add);
     let is_loop = failures > 1 || failures.saturating_add(count("stop")) >= MANY_STOPS;
     let code = if failures > 0 { "member-crashed" } else { "member-restarted" };
@@ -130,7 +135,8 @@ fn other(timeline: &Timeline<'_>, event: &RecordedEvent) -> Option<Symptom> {
     let times = times(timeline, event);
     let mut symptom = timeline.symptom(rank, code, format!("{words}{}{detail}", how_often(*count)), times);
     symptom.subject = if code == "election" { code.to_owned() } else { words };
-    symptom.size = *count as f64;
+    // Of several elections, the last one is shown.
+    symptom.size = if code == "election" { times.1 as f64 } else { *count as f64 };
     let is_recent = timeline.now_ms - times.1 <= REPEAT_MS;
     symptom.is_ongoing = rank >= Rank::Complaint && is_recent && *count > 1;
     if kind == "error" && is_recent {

@@ -74,7 +74,7 @@ const FIGURES: [Figure; 25] = [
     harm("compacted_revisions", "compactions discarded {} revisions", (ANY, ANY, 0), Context, "compaction"),
     ERRORS,
     REQUESTS,
-    rate("deletes", "keys were deleted at {}", 20.0, 0),
+    rate("deletes", "deletions were applied at {}", 20.0, 0),
     rate("received_bytes", "clients sent {}", 3e5, 10),
     rate("sent_bytes", "clients received {}", 1e6, 10),
     rate("watch_events", "watchers received events at {}", 500.0, 10),
@@ -156,7 +156,8 @@ impl Reading<'_> {
     fn rise(&self, points: &[Point], Period { mut unusual, usual, .. }: Period) -> Symptom {
         let Reading { figure, series, .. } = *self;
         unusual.sort_by(f64::total_cmp);
-        let is_total = figure.floor == ANY;
+        // A long pause is recorded in the step in which it ends.
+        let is_total = figure.floor == ANY || figure.series == "paused";
         let size = match is_total {
             true => (unusual.iter().sum::<f64>() * self.length_ms(1) as f64 / 1000.0).round(),
             false => unusual[unusual.len() / 2],
