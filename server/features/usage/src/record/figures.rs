@@ -31,6 +31,8 @@ macro_rules! figures {
 }
 
 // The file stores the position in this list, so add a figure only at the end.
+//
+// `deletes` counts operations, not keys. `disk_free_bytes` is from the previous save, and 0 only if it is unknown.
 figures! {
     Requests "requests" Count "";
     Errors "errors" Count "";

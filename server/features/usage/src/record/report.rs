@@ -21,7 +21,7 @@ const MAX_STEPS: u64 = 720;
 const MAX_LABELS: usize = 12;
 const MAX_EVENTS: usize = 500;
 /// In all steps together.
-const MAX_LOADS: usize = 4000;
+const MAX_LOADS: usize = 9000;
 
 /// Where a run lies on the wall clock.
 #[derive(Clone, Copy, Default)]
@@ -64,7 +64,8 @@ pub(super) fn build(
         ..RecordedMember::default()
     };
     if request.with_loads {
-        let max = (MAX_LOADS / steps.len()).min(16);
+        let busy_steps = steps.iter().filter(|step| !step.loads.is_empty()).count();
+        let max = (MAX_LOADS / busy_steps.max(1)).min(16);
         for (step, mut frame) in steps.into_iter().enumerate() {
             loads::reduce(&mut frame.loads, max);
             frame.loads.iter_mut().for_each(|load| load.step = step as u32);

@@ -60,6 +60,7 @@ pub(super) struct Index {
     pub(super) is_attached: bool,
     pub(super) file: Option<Arc<File>>,
     pub(super) error: String,
+    /// 0 while unknown.
     pub(super) free_bytes: u64,
     counts: [usize; 4],
     last_id: u64,
@@ -229,7 +230,7 @@ impl Slots {
             self.index().load(headers);
             self.changed.notify_all();
         }
-        let free_bytes = (self.free_space)(file)?;
+        let free_bytes = (self.free_space)(file)?.max(1);
         let mut index = self.index();
         index.free_bytes = free_bytes;
         while let Some((entry, slot)) = index.next_to_save() {
