@@ -172,6 +172,8 @@ def check(plane: ControlPlane, flags: argparse.Namespace) -> None:
     """Raises AssertionError on failure."""
     create(plane)
     before = stable_objects(plane)
+    # A healthy control plane causes no warning.
+    plane.ctl("doctor --ignore=data-at-risk,backup-at-risk,member-paused")
     for name in ("used", "unused"):
         before[f"/persistentvolumes/{name}"]["spec"]["persistentVolumeReclaimPolicy"] = "Retain"
     ids = delete(plane)
