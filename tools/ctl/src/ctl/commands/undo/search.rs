@@ -219,7 +219,8 @@ impl Reader<'_> {
                 let times = keys.times(RevisionTimesRequest { revisions: numbers, ..Default::default() })?;
                 let mut times = times.unwrap_or_default().times.into_iter();
                 for events in revisions {
-                    self.add(events, times.next().map(|time| time.earliest_ms).filter(|ms| *ms != 0));
+                    let time = times.next().filter(|time| time.earliest_ms != 0 && time.latest_ms != 0);
+                    self.add(events, time.map(|time| time.latest_ms));
                 }
             }
             Ok(())
