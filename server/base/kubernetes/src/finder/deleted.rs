@@ -101,6 +101,10 @@ impl<'a> Deleted<'a> {
             resource if ROUTINE.contains(&resource) => true,
             resource if !self.is_readable() => USUALLY_OWNED.contains(&resource),
             NAMESPACES => false,
+            // The API server registers the group of a definition itself.
+            "apiservices.apiregistration.k8s.io" => {
+                !self.fields["metadata"]["labels"]["kube-aggregator.kubernetes.io/automanaged"].is_null()
+            }
             // Another owner would create an empty one.
             "persistentvolumeclaims" => self.owners().iter().any(|owner| owner["kind"] == "Pod"),
             _ if !self.owners().is_empty() => true,

@@ -25,7 +25,7 @@ pub use list::{DeletedKey, Deletion, DeletionId};
 /// The longest pauses within one deletion: between roots in one namespace, between those in different namespaces or
 /// between plain keys, and before the next step of `helm uninstall` or the deletion of an emptied namespace.
 const NAMESPACE_GAP_MS: i64 = 3_000;
-const MANIFEST_GAP_MS: i64 = 1_000;
+const MANIFEST_GAP_MS: i64 = 2_000;
 const STEP_GAP_MS: i64 = 60_000;
 /// Objects in different namespaces are of one manifest only if they were also created within this time.
 const CREATION_GAP_SECONDS: i64 = 2;
@@ -33,6 +33,8 @@ const CREATION_GAP_SECONDS: i64 = 2;
 const REVISION_MS: i64 = 100;
 /// The newest deletions that a root may join.
 const MAX_CANDIDATES: usize = 256;
+/// Plain keys exist again once this many do, and a few of the later ones.
+const SAMPLE_KEYS: u64 = 32;
 const MAX_TRACKED: usize = 200_000;
 
 /// What a [`Finder`] keeps.
@@ -71,7 +73,7 @@ pub struct Finder {
     root: Vec<u8>,
     detail: Detail,
     groups: Vec<Group>,
-    /// The keys whose deletion has begun, and that were not created again. Of plain keys, only each group's first.
+    /// The keys whose deletion has begun, and that were not created again. Of plain keys, only a sample.
     keys: HashMap<Vec<u8>, Tracked>,
     /// The group of each deleted object, by the names that its dependents know.
     parents: HashMap<String, usize>,
@@ -134,9 +136,7 @@ impl Finder {
         };
         self.elapsed_ms = self.elapsed_ms.saturating_add(passed_ms.max(0));
         (self.revision, self.time_ms) = (revision, time_ms);
-        // A lease that ends removes only keys that have it.
-        let has_no_lease = |change: &Change<'_>| change.previous.is_some_and(|previous| previous.lease == 0);
-        let is_deliberate = changes.iter().any(|change| change.value.is_none() && has_no_lease(change));
+        let mut plain = Vec::new();
         for change in changes {
             let object = ObjectKey::parse(&self.root, change.key).filter(|_| changes.len() == 1);
             match (change.value, change.previous, object) {
@@ -144,9 +144,13 @@ impl Finder {
                 (_, Some(previous), Some(key)) if previous.lease == 0 => {
                     self.add_object(change, previous, key)
                 }
-                (None, Some(previous), None) if is_deliberate => self.add_plain(change.key, previous),
+                (None, Some(previous), None) => plain.push((change.key, previous)),
                 _ => {}
             }
+        }
+        // A lease that ends removes only keys that have it.
+        if plain.iter().any(|(_, previous)| previous.lease == 0) {
+            self.add_plain(&plain);
         }
     }
 
@@ -201,7 +205,9 @@ impl Finder {
             None if object.is_routine() => {
                 // The records of a release are deleted last, and an encrypted pod does not show its owner.
                 let may_join = key.helm_release().is_some() || !object.is_readable();
-                let Some(at) = may_join.then(|| self.group_to_join(&object)).flatten() else { return };
+                let Some(at) = may_join.then(|| self.groups_to_join(&object).pop_last()).flatten() else {
+                    return;
+                };
                 (at, false)
             }
             None => (self.add_root(change.key, &object, has_begun), true),
@@ -248,14 +254,18 @@ impl Finder {
     /// `has_begun`: its deletion began before the history.
     fn add_root(&mut self, key: &[u8], object: &Deleted<'_>, has_begun: bool) -> usize {
         let is_namespace = object.resource == NAMESPACES;
-        let mut joined = BTreeSet::from_iter(self.group_to_join(object).filter(|_| !has_begun));
+        let mut joined = if has_begun { BTreeSet::new() } else { self.groups_to_join(object) };
         if is_namespace {
             joined.extend(self.candidates().filter_map(|(at, group)| {
                 let is_recent = self.elapsed_ms - group.changed_ms <= STEP_GAP_MS;
                 (is_recent && group.namespaces.contains(object.key.name)).then_some(at)
             }));
-            joined.retain(|at| self.groups[*at].deletion.namespace.is_none());
         }
+        // A deletion has at most one namespace.
+        let mut has_namespace = is_namespace;
+        joined.retain(|at| {
+            self.groups[*at].deletion.namespace.is_none() || !std::mem::replace(&mut has_namespace, true)
+        });
         let at = joined.pop_first().unwrap_or_else(|| self.begin(key));
         for other in joined {
             let other = std::mem::replace(
@@ -278,7 +288,7 @@ impl Finder {
         at
     }
 
-    fn group_to_join(&self, object: &Deleted<'_>) -> Option<usize> {
+    fn groups_to_join(&self, object: &Deleted<'_>) -> BTreeSet<usize> {
         let (release, created, namespace) = (object.release(), object.created(), object.namespace());
         let fits = |group: &Group| {
             let (releases, gap_ms) = (&group.deletion.releases, self.elapsed_ms - group.root_ms);
@@ -294,37 +304,38 @@ impl Finder {
                     && group.namespaces.contains(namespace))
                     || (gap_ms <= MANIFEST_GAP_MS && created.is_some_and(is_of_manifest)))
         };
-        let fitting = || self.candidates().filter(|(_, group)| fits(group));
-        let in_namespace = fitting().find(|(_, group)| group.namespaces.contains(namespace));
-        in_namespace.or_else(|| fitting().next()).map(|(at, _)| at)
+        self.candidates().filter(|(_, group)| fits(group)).map(|(at, _)| at).collect()
     }
 
-    fn add_plain(&mut self, key: &[u8], previous: Previous<'_>) {
-        let shared = |prefix: &[u8]| prefix.iter().zip(key).take_while(|(one, other)| one == other).count();
-        let fits = |Group { deletion, changed_ms, .. }: &Group, prefix: &[u8]| {
-            // The state before the deletion must have the key's last value.
-            previous.mod_revision < deletion.id.revision
-                && (deletion.last_revision == self.revision
-                    || (self.elapsed_ms - changed_ms <= MANIFEST_GAP_MS
-                        && key[..shared(prefix)].iter().skip(1).any(|byte| *byte == b'/')))
-        };
-        let joined = self
-            .candidates()
-            .find_map(|(at, group)| fits(group, group.deletion.prefix.as_ref()?).then_some(at));
-        let at = joined.unwrap_or_else(|| {
-            let at = self.begin(key);
-            self.groups[at].missing_roots = 1;
-            self.keys.insert(key.to_vec(), Tracked { group: at, is_root: true, identities: Vec::new() });
-            at
+    /// The keys that one revision has removed.
+    fn add_plain(&mut self, removed: &[(&[u8], Previous<'_>)]) {
+        let common = removed.iter().map(|(key, _)| *key).reduce(common_prefix).unwrap_or_default();
+        let written = removed.iter().map(|(_, previous)| previous.mod_revision).max().unwrap_or(0);
+        let joined = self.candidates().find_map(|(at, Group { deletion, changed_ms, .. })| {
+            let shares_level =
+                common_prefix(deletion.prefix.as_ref()?, common).iter().skip(1).any(|byte| *byte == b'/');
+            // The state before the deletion must have the last values.
+            let continues = shares_level
+                && written < deletion.id.revision
+                && self.elapsed_ms - changed_ms <= MANIFEST_GAP_MS;
+            (continues || deletion.last_revision == self.revision).then_some(at)
         });
-        let keeps_key = self.detail == Detail::Full;
+        let at = joined.unwrap_or_else(|| self.begin(removed[0].0));
         let deletion = &mut self.touch(at).deletion;
-        let prefix = deletion.prefix.get_or_insert_with(|| key.to_vec());
-        let length = shared(prefix);
-        prefix.truncate(length);
+        deletion.prefix = Some(common_prefix(deletion.prefix.as_deref().unwrap_or(common), common).to_vec());
         deletion.last_root_revision = deletion.last_revision;
-        deletion.keys += 1;
-        deletion.objects.extend(keeps_key.then(|| DeletedKey { key: key.to_vec(), ..DeletedKey::default() }));
+        for (key, _) in removed {
+            let group = &mut self.groups[at];
+            group.deletion.keys += 1;
+            if group.deletion.keys < SAMPLE_KEYS || group.deletion.keys.is_power_of_two() {
+                group.missing_roots += 1;
+                self.tracked += 1;
+                self.keys.insert(key.to_vec(), Tracked { group: at, is_root: true, identities: Vec::new() });
+            }
+            if self.detail == Detail::Full {
+                group.deletion.objects.push(DeletedKey { key: key.to_vec(), ..DeletedKey::default() });
+            }
+        }
     }
 
     /// The groups that may still grow by a root, newest first.
@@ -353,9 +364,11 @@ impl Finder {
         group
     }
 
-    /// A group that has taken in others has a namespace, and is never taken in itself.
-    fn resolve(&self, at: usize) -> usize {
-        self.groups[at].merged_into.unwrap_or(at)
+    fn resolve(&self, mut at: usize) -> usize {
+        while let Some(earlier) = self.groups[at].merged_into {
+            at = earlier;
+        }
+        at
     }
 }
 
@@ -364,10 +377,15 @@ impl Group {
         self.missing_roots += other.missing_roots;
         self.namespaces.extend(other.namespaces);
         self.created.extend(other.created);
+        self.deletion.namespace = self.deletion.namespace.take().or(other.deletion.namespace);
         self.deletion.keys += other.deletion.keys;
         self.deletion.releases.extend(other.deletion.releases);
         self.deletion.objects.extend(other.deletion.objects);
     }
+}
+
+fn common_prefix<'k>(one: &'k [u8], other: &[u8]) -> &'k [u8] {
+    &one[..one.iter().zip(other).take_while(|(one, other)| one == other).count()]
 }
 
 fn is_terminating(value: &[u8]) -> bool {

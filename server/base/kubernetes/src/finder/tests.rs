@@ -80,12 +80,20 @@ fn interleaved_deletions_are_told_apart_and_routine_ones_are_left_out() {
         &["configmaps/e/x", "clusterroles/e"],
         &json!({ "creationTimestamp": "2026-01-31T14:05:00Z" }),
     );
-    history.write(&[record], Some(b"k8s:enc:x".into()));
+    [record, "secrets/e/x"].iter().for_each(|path| history.write(&[path], Some(b"k8s:enc:x".into())));
+    let service = "apiregistration.k8s.io/apiservices/v1.x.io";
+    history.put(service, json!({ "labels": { "kube-aggregator.kubernetes.io/automanaged": "true" } }));
 
     history.remove(&["pods/b/old", "events/b/e", "leases/b/l"]);
     ["namespaces/a", crd, claim].into_iter().for_each(|path| history.terminate(path));
-    history.remove(&["deployments/b/web", "services/specs/d/app", "configmaps/e/x", "x.io/widgets/b/w"]);
-    history.remove(&["clusterroles/app", "clusterroles/e", "services/endpoints/d/app"]);
+    history.remove(&["deployments/b/web", "services/specs/d/app", "clusterroles/e", "x.io/widgets/b/w"]);
+    history.remove(&[
+        "clusterroles/app",
+        "secrets/e/x",
+        "configmaps/e/x",
+        "services/endpoints/d/app",
+        service,
+    ]);
     history.time_ms += 30_000;
     history.remove(&[
         "replicasets/b/web-1",
@@ -103,7 +111,7 @@ fn interleaved_deletions_are_told_apart_and_routine_ones_are_left_out() {
         "c/persistentvolumeclaims/data: 1, back",
         "b/deployments/web: 3",
         "Helm release d/app: 4",
-        "e/configmaps/x, clusterroles/e: 2",
+        "clusterroles/e, e/secrets/x, e/configmaps/x: 3",
     ];
     assert_eq!(history.list(), expected);
 }
@@ -152,8 +160,9 @@ fn keys_of_one_revision_are_a_prefix_unless_they_expire() {
     // A clock that goes back does not shorten the next pause.
     history.time_ms -= 100_000;
     history.put("other", json!({}));
-    history.time_ms += 2_000;
+    history.time_ms += 3_000;
     history.remove(&["plain"]);
+    history.put(paths[0], json!({}));
     assert_eq!(history.list(), ["keys below /r/pods/: 2", "key /r/plain: 1"]);
 }
 
