@@ -61,6 +61,9 @@ fn a_definition_comes_back_first_from_before_its_deletion_began_also_from_the_me
     assert_eq!(cluster.undo_of("2  crd/widgets.example.com"), undo);
     assert_eq!((paste(&cluster.ctl(&undo)).1, cluster.keys(0)), (0, before));
     assert_eq!(cluster.written_after(6), [DEFINITION, widget]);
+    // As after an interruption between the two.
+    cluster.remove(widget);
+    cluster.expect(&format!("{undo} --yes"), 0, &["1 created", "1 present"]);
 }
 
 #[test]

@@ -44,6 +44,7 @@ pub(super) struct Search<'a, 'i> {
 
 struct Reader<'a> {
     keys: &'a Prefix<'a>,
+    root: &'a str,
     finder: Finder,
     /// Only the first deletion is wanted.
     stops_early: bool,
@@ -182,8 +183,13 @@ impl<'a> Search<'a, '_> {
         detail: Detail,
     ) -> Result<Reader<'a>, Exit> {
         let finder = Finder::new(self.root.as_bytes(), detail);
-        let mut reader =
-            Reader { keys: self.keys, finder, stops_early: detail == Detail::Full, gaps: Vec::new() };
+        let mut reader = Reader {
+            keys: self.keys,
+            root: self.root,
+            finder,
+            stops_early: detail == Detail::Full,
+            gaps: Vec::new(),
+        };
         let mut written = HashMap::new();
         // The cluster may be compacted again meanwhile.
         while after < until && !reader.is_done() {
@@ -233,7 +239,7 @@ impl Reader<'_> {
         }
     }
 
-    /// The log has no previous values. They are in `written`, or else in `base`.
+    /// The log has no previous values. They are in `written`, or else in `base`. Only those of objects are needed.
     fn read_backup(
         &mut self,
         log: &ChangeLog<'_>,
@@ -242,6 +248,7 @@ impl Reader<'_> {
         revisions: RangeInclusive<i64>,
     ) -> Result<(), Exit> {
         let (keys, (mut after, until)) = (self.keys, revisions.into_inner());
+        let root = self.root.as_bytes();
         let mut with_previous = |event: &Event| -> Result<Event, Exit> {
             let kv = event.kv.clone().unwrap_or_default();
             let (key, is_deletion) =
@@ -252,7 +259,8 @@ impl Reader<'_> {
                 prev_kv = Pages::new(&key, base.view.as_ref(), base.revision).next()?;
             }
             if !is_deletion {
-                let value = if kv.lease == 0 { kv.value.clone() } else { Bytes::new() };
+                let value =
+                    if kv.lease == 0 && kv.key.starts_with(root) { kv.value.clone() } else { Bytes::new() };
                 written.insert(kv.key.clone(), KeyValue { value, ..kv });
             }
             Ok(Event { prev_kv, ..event.clone() })

@@ -149,7 +149,7 @@ impl Plan {
         let services =
             plan.items.iter().filter(|item| item.is_restored() && item.object.resource == "services");
         plan.node_ports = services.flat_map(|item| allocations::node_ports(&item.object.fields())).collect();
-        plan.compare_rest(&found);
+        plan.compare_rest(objects, &found);
         plan.items.sort_by(|a, b| (a.stage, &a.object.kv.key).cmp(&(b.stage, &b.object.kv.key)));
         Ok(plan)
     }
@@ -332,10 +332,15 @@ impl Plan {
         Ok(())
     }
 
-    fn compare_rest(&mut self, found: &HashMap<Bytes, KeyValue>) {
+    fn compare_rest(&mut self, objects: &Objects, found: &HashMap<Bytes, KeyValue>) {
         for item in self.items.iter_mut().filter(|item| item.action == Action::Create) {
+            // An earlier run has written it before the Namespace, or before its owners.
+            let was_written = match objects.namespace {
+                Some(_) => item.stage < order::NAMESPACE,
+                None => item.is_written_without_owners,
+            };
             match found.get(&item.object.kv.key) {
-                _ if self.phase == Phase::Restored && item.stage < order::NAMESPACE => {
+                _ if self.phase == Phase::Restored && was_written => {
                     item.leave_out(Action::Obsolete, "it has changed since it was restored");
                 }
                 Some(_) if item.may_replace() || item.stage == order::NAMESPACE => {

@@ -99,7 +99,13 @@ pub(super) fn applied(
     let out = if report.is_json {
         format!("{}\n", json!({ "result": { "revision": revision, "as_of": as_of, "keys": named(counts) } }))
     } else {
-        let written = lines(&[(create, "created"), (replace, "replaced")]);
+        let unreadable = plan.items.iter().filter(|item| item.is_written() && item.object.metadata.is_none());
+        let unreadable = unreadable.count() as u64;
+        let written = lines(&[
+            (create, "created"),
+            (replace, "replaced"),
+            (unreadable, "of these: encrypted or not decodable, so only their keys were checked"),
+        ]);
         let except = if lost > 0 { ", except for what is listed as lost" } else { "" };
         format!(
             "Done:\n{written}{}At revision {revision} {} is back{except}.\n",

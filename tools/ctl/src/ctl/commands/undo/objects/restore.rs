@@ -1,6 +1,6 @@
 //! Writes a plan stage by stage, with one guarded txn for each object.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use api::etcdserverpb as pb;
@@ -9,7 +9,7 @@ use api::mvccpb::KeyValue;
 use bytes::Bytes;
 
 use super::super::apply::{LEASE_NOT_FOUND, guarded, has_revision, is_too_large, send, send_all};
-use super::super::plan::Step;
+use super::super::plan::{Step, is_alive};
 use super::super::report::Report;
 use super::namespace::Phase;
 use super::object::Metadata;
@@ -49,7 +49,7 @@ pub(super) fn restore(
         // If the guard fails, so does that of every later write.
         writer.send(&guarded(&Step { key: key.key.clone(), guard, value: None, lease: 0 }))?;
     }
-    if plan.phase != Phase::Restored {
+    if plan.phase != Phase::Restored || objects.namespace.is_none() {
         writer.allocate(&plan.node_ports)?;
         for round in 1..=MAX_ROUNDS {
             let mut missing = missing(plan, &writer.current()?)?;
@@ -242,8 +242,9 @@ impl<'a> Writer<'a> {
     }
 
     fn report_deleted(&mut self, plan: &mut Plan, current: &Registry<'_>) -> Result<(), Exit> {
+        let mut leases = HashMap::new();
         for item in missing(plan, current)? {
-            if item.object.kv.lease != 0 {
+            if item.object.kv.lease != 0 && !is_alive(current.session, &mut leases, item.object.kv.lease)? {
                 item.leave_out(Action::Obsolete, "its lease has expired");
             } else if item.object.metadata.is_some() || current.get_key(&item.object.kv.key)?.is_none() {
                 item.leave_out(Action::Lost, "a controller has deleted it again");
