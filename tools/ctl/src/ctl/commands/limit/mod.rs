@@ -116,13 +116,16 @@ fn set(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         _ => explain(failure),
     })?;
     let request = pb::LimitExpiriesRequest { linearizable: true };
-    let expiries = session.run(fetch_expiries(client, request, session.deadline())).map_err(|failure| {
-        Exit::error(format!(
-            "the limit is set, but could not be read back: {}",
-            printable(failure.to_string())
-        ))
-    })?;
-    print(&rows(response.limit.as_slice(), &expiries), is_json);
+    match session.run(fetch_expiries(client, request, session.deadline())) {
+        Ok(expiries) => print(&rows(response.limit.as_slice(), &expiries), is_json),
+        Err(failure) => {
+            print(&rows(response.limit.as_slice(), &[]), is_json);
+            note(&format!(
+                "the limit is set, but its expiry could not be read: {}",
+                printable(failure.to_string())
+            ));
+        }
+    }
     if seconds.is_some() {
         note_earlier_releases(&session);
     }
