@@ -843,7 +843,7 @@ pub struct DeletionsResponse {
     /// Newest first.
     #[prost(message, repeated, tag = "2")]
     pub deletions: ::prost::alloc::vec::Vec<DeletionSummary>,
-    /// The older deletions beyond the limit.
+    /// The deletions beyond the limit: first those that were created again, then single keys, then the oldest.
     #[prost(uint64, tag = "3")]
     pub omitted: u64,
     /// The history was read from this revision on.

@@ -1,5 +1,7 @@
 //! The recent deletions, from the member's history. `gravenctl deleted` groups them with the same [`Finder`].
 
+use std::cmp::Reverse;
+
 use admin_api::gravenpb::{DeletionSummary, DeletionsRequest, DeletionsResponse, TimeBounds};
 use engine::{ChangeKind, ChangeRef, Contents, Error, KeyRange};
 use front::Pacer;
@@ -85,10 +87,17 @@ fn summarize(mut found: Vec<Deletion>, request: &DeletionsRequest, whole_from: i
             is_recreated: deletion.is_recreated,
         }
     };
-    let deletions: Vec<_> = found.iter().rev().take(limits::rows(request.limit)).map(summary).collect();
+    let rows = limits::rows(request.limit);
+    let omitted = found.len().saturating_sub(rows) as u64;
+    // An application that deletes single keys must not hide the deletion of a namespace.
+    found.sort_by_key(|one| {
+        Reverse((!one.is_recreated, one.prefix.is_none() || one.keys > 1, one.id.revision))
+    });
+    found.truncate(rows);
+    found.sort_by_key(|one| Reverse(one.id.revision));
     DeletionsResponse {
-        omitted: (found.len() - deletions.len()) as u64,
-        deletions,
+        omitted,
+        deletions: found.iter().map(summary).collect(),
         ..DeletionsResponse::default()
     }
 }
@@ -102,7 +111,7 @@ struct CopiedChange {
 }
 
 impl CopiedChange {
-    /// `None` if a finder does not need it.
+    /// Copies only what a finder needs.
     fn read(
         contents: Contents<'_>,
         change: &ChangeRef<'_>,
@@ -114,7 +123,12 @@ impl CopiedChange {
             let Some(item) = contents.get(change.key, revision)? else { return Ok(None) };
             let new = item.read_key_value(buffer)?;
             if !Change::is_relevant(Some(new.value), new.head.version) {
-                return Ok(None);
+                // It tells the finder only that the key exists.
+                return Ok(Some(CopiedChange {
+                    key: change.key.to_vec(),
+                    value: Some(Vec::new()),
+                    previous: None,
+                }));
             }
             value = Some(new.value.to_vec());
         }
@@ -197,9 +211,9 @@ impl<'t> Scan<'t> {
             self.times = (self.fetch_times)((self.revision..self.revision + BATCH_TIMES).collect());
         }
         let bounds = self.times.get((self.revision - self.first_timed) as usize);
-        let time_ms = bounds.filter(|bounds| bounds.earliest_ms > 0).map(|bounds| bounds.latest_ms);
+        let time_ms = bounds.map(|bounds| bounds.earliest_ms).filter(|time_ms| *time_ms > 0);
         let changes: Vec<_> = self.pending[..count].iter().map(CopiedChange::as_change).collect();
-        self.finder.add(self.revision, time_ms.filter(|time_ms| *time_ms > 0), &changes);
+        self.finder.add(self.revision, time_ms, &changes);
         self.pending.drain(..count);
     }
 }
@@ -214,7 +228,7 @@ mod tests {
     const CLAIM: &str = "/registry/persistentvolumeclaims/shop/data";
 
     async fn list(store: &TestStore, readable: KeyRange, request: DeletionsRequest) -> DeletionsResponse {
-        let time = |revision| TimeBounds { earliest_ms: 1, latest_ms: revision * 10_000 };
+        let time = |revision| TimeBounds { earliest_ms: revision * 10_000, latest_ms: 0 };
         let times = |revisions: Vec<i64>| revisions.into_iter().map(time).collect();
         let budget = Budget::start(Duration::from_secs(3600), pacer()).await;
         find(store.contents(), &[readable], &request, times, budget).await.unwrap()
@@ -251,6 +265,17 @@ mod tests {
         assert_eq!((&newest.deletions[..], newest.omitted), (&found.deletions[..1], 1));
         let readable = list(&store, KeyRange::prefix(b"/app/"), DeletionsRequest::default()).await;
         assert_eq!(readable.deletions, found.deletions[..1]);
+    }
+
+    #[tokio::test]
+    async fn single_keys_are_left_out_first() {
+        let mut store = history();
+        [Some(""), None].into_iter().for_each(|value| store.write(&[("lock", value)]));
+        let found = list(&store, KeyRange::all(), DeletionsRequest { limit: 2, ..Default::default() }).await;
+        assert_eq!(
+            (Vec::from_iter(found.deletions.iter().map(|one| one.revision)), found.omitted),
+            (vec![6, 3], 1)
+        );
     }
 
     #[tokio::test]

@@ -84,6 +84,7 @@ export type RecordedEvent = Message<{
   text: string;
   detail: string;
   count: Int;
+  last_ms: Int;
 }>;
 export type RecordedMember = Message<{
   id: Int;

@@ -60,7 +60,7 @@ export function pointsOf(member, name, reading) {
   });
 }
 
-/** The steps after the beginning of its record in which the member did not always run. @param {RecordedMember} member */
+/** The steps after its first record in which the member did not always run. @param {RecordedMember} member */
 export function downtimeOf(member) {
   const steps = stepsOf(member);
   const first = steps.findIndex(({ recorded }) => recorded > 0);

@@ -31,8 +31,10 @@ function row(deletion) {
 /** @param {Responses["deletions"]} response */
 function list({ deletions = [], omitted, is_incomplete }) {
   if (deletions.length === 0 && !is_incomplete) return empty("No deletions.");
-  const rest = is_incomplete ? "The newest deletions may be missing" : omitted && `${omitted} older ones are left out`;
-  return html("ul.scroll", {}, rest && html("li.undo.note", {}, `${rest}.`), deletions.map(row));
+  const rest = is_incomplete
+    ? "The newest deletions may be missing"
+    : omitted && `${omitted} more, of single keys or older, are left out`;
+  return html("ul.scroll", {}, deletions.map(row), rest && html("li.undo.note", {}, `${rest}.`));
 }
 
 export function deletionList() {

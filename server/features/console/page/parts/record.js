@@ -5,7 +5,7 @@ import { visible } from "../lib/bytes.js";
 import { html } from "../lib/dom.js";
 import { clock, count, duration, rate, size } from "../lib/format.js";
 import { PERIODS, currentPeriod, downtimeOf, pointsOf, record } from "../lib/record.js";
-import { badge, card, choice, empty, loaded, table } from "./card.js";
+import { badge, card, choice, empty, loaded } from "./card.js";
 import { lineChart } from "./line-chart.js";
 import { memberName } from "./members.js";
 
@@ -15,11 +15,11 @@ import { memberName } from "./members.js";
 const EVENT_ROWS = 100;
 /** `least` is the smallest top of an axis. */
 const READINGS = {
-  rate: { format: (/** @type {number} */ value) => `${rate(value)}/s`, least: 1, note: "all members" },
+  rate: { format: (/** @type {number} */ value) => `${rate(value)}/s`, least: 1, note: "sum" },
   p99: { format: duration, least: 1000, note: "p99" },
   level: { format: size, least: 1000, note: "largest" },
 };
-/** @type {{id: string, title: string, series: string, reading: keyof READINGS}[]} */
+/** @type {{id: string, title: string, series: string, reading: keyof typeof READINGS}[]} */
 const CHARTS = [
   { id: "writes", title: "Writes", series: "write_latency", reading: "rate" },
   { id: "write-latency", title: "Write latency", series: "write_latency", reading: "p99" },
@@ -30,6 +30,7 @@ const CHARTS = [
   { id: "size", title: "Database", series: "data_bytes", reading: "level" },
   { id: "memory", title: "Memory", series: "memory_bytes", reading: "level" },
 ];
+const LEGENDS = { start: "start", election: "election", down: "down, or not recorded" };
 const SERIES = [...new Set(CHARTS.map(({ series }) => series))];
 /** @type {Record<string, "warning" | "critical" | undefined>} */
 const TONES = {
@@ -49,9 +50,13 @@ function eventsOf(members) {
 }
 
 /** @param {RecordedEvent} event */
-function describe({ kind, source, text, detail }) {
+function describe({ kind, source, text, detail, time_ms, last_ms, count: times }) {
+  // An idle member records nothing, so the time of its crash is not known.
+  if (kind === "crash" && numberOf(last_ms) > numberOf(time_ms))
+    return `at some time until ${clock(numberOf(last_ms))}`;
+  const repeats = numberOf(times) > 1 && `${count(numberOf(times))} times`;
   const subject = kind === "setting" || kind === "change" ? source : undefined;
-  return visible([subject, text, detail].filter(Boolean).join(" \u00b7 "));
+  return visible([subject, text, detail, repeats].filter(Boolean).join(" \u00b7 "));
 }
 
 /** @param {RecordedMember[]} members @returns {Mark[]} */
@@ -76,7 +81,7 @@ function charts(members) {
   const to = Math.max(0, ...members.map(({ now_ms }) => numberOf(now_ms))) || Date.now();
   const axis = { from: to - 1000 * seconds, to, tickMs: 1000 * tickSeconds, marks: marksOf(members) };
   const downtimes = members.map(downtimeOf);
-  const chart = (/** @type {CHARTS[number]} */ { id, title, series, reading }) => {
+  const chart = (/** @type {(typeof CHARTS)[number]} */ { id, title, series, reading }) => {
     const lines = members.map((member, at) => ({
       color: at % 8,
       points: pointsOf(member, series, reading),
@@ -91,7 +96,9 @@ function charts(members) {
     html(
       "ul",
       { id: "missing", hidden: missing.length === 0 },
-      missing.map((member) => html("li", {}, `The charts lack ${memberName(member)}: ${visible(member.error ?? "")}.`)),
+      missing.map((member) =>
+        html("li", {}, `No record of member ${memberName(member)}: ${visible(member.error ?? "")}.`),
+      ),
     ),
     html("div.columns.four", {}, CHARTS.map(chart)),
   ];
@@ -102,7 +109,7 @@ export function recordCharts() {
   const names = (found.data?.members ?? []).map((member, at) =>
     html(`span.legend.color-${at % 8}`, {}, memberName(member)),
   );
-  const marks = ["start", "election", "down"].map((kind) => html(`span.legend.${kind}`, {}, kind));
+  const marks = Object.entries(LEGENDS).map(([kind, label]) => html(`span.legend.${kind}`, {}, label));
   const periods = PERIODS.map(({ name, label }) => /** @type {[string, string]} */ ([name, label]));
   return html(
     "div.stack",
@@ -119,14 +126,18 @@ export function eventList() {
   const shown = events.slice(0, EVENT_ROWS);
   const all = events.length + omitted;
   const part = all > shown.length ? `${shown.length} of ${count(all)} ` : "";
-  const rows = shown.map(({ event, member, color, time }) => [
-    clock(time),
-    html(`b.legend.color-${color}`, {}, memberName(member)),
-    badge(visible(event.kind ?? ""), TONES[event.kind ?? ""]),
-    html("span.wrapped", {}, describe(event), numberOf(event.count) > 1 && ` (${count(numberOf(event.count))} times)`),
-  ]);
+  const rows = shown.map(({ event, member, color, time }) =>
+    html(
+      "li",
+      {},
+      html("span.note", {}, clock(time)),
+      html(`b.legend.color-${color}`, {}, memberName(member)),
+      badge(visible(event.kind ?? ""), TONES[event.kind ?? ""]),
+      html("span", {}, describe(event)),
+    ),
+  );
   return card(
     { id: "events", title: "Events", note: `${part}in the last ${currentPeriod().label}` },
-    loaded(found, () => (rows.length > 0 ? table(["Time", "Member", "Kind", "What"], rows) : empty("No events."))),
+    loaded(found, () => (rows.length > 0 ? html("ul.scroll", {}, rows) : empty("No events."))),
   );
 }
