@@ -92,7 +92,7 @@ impl<'a> Timeline<'a> {
     /// The client and prefix whose load has grown most in this period, if it has at least doubled: by how many requests
     /// a second, and in words.
     pub(crate) fn new_load(&self, since_ms: i64, last_ms: i64, counted: Counted) -> Option<(f64, String)> {
-        let step_at = |time| ((time - self.start_of(0)).max(0) / self.step_ms()) as usize;
+        let step_at = |time: i64| ((time - self.start_of(0)).max(0) / self.step_ms()) as usize;
         let (first, last) = (step_at(since_ms), step_at(since_ms.max(last_ms - 1)));
         let mut rates = BTreeMap::<_, [f64; 3]>::new();
         for load in self.loads(first.saturating_sub(EARLIER_STEPS)..=last) {

@@ -64,7 +64,7 @@ pub use inbox::LoopId;
 pub(crate) use inbox::{Completion, Inbox, InboxItem, WakeTarget};
 pub(crate) use lifecycle::{
     ActiveCall, CLIENT_CANCELED, DEADLINE_EXPIRED, Dispatch, Expiry, StreamEvent, StreamHandler,
-    UnaryOutcome, start_span,
+    start_span,
 };
 pub use metadata::Metadata;
 pub use method::{Kind, Method};

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use api::Fields;
 use bytes::{Buf, Bytes};
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use replication::SpaceEffect;
@@ -401,7 +402,6 @@ impl RequestIds {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use api::Fields;
     use api::etcdserverpb::{
         DeleteRangeRequest, InternalRaftRequest, LeaseGrantRequest, PutRequest, RequestHeader,
     };
