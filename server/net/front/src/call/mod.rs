@@ -63,8 +63,7 @@ pub(crate) use inbox::InboxContents;
 pub use inbox::LoopId;
 pub(crate) use inbox::{Completion, Inbox, InboxItem, WakeTarget};
 pub(crate) use lifecycle::{
-    ActiveCall, CLIENT_CANCELED, DEADLINE_EXPIRED, Dispatch, Expiry, StreamEvent, StreamHandler,
-    start_span,
+    ActiveCall, CLIENT_CANCELED, DEADLINE_EXPIRED, Dispatch, Expiry, StreamEvent, StreamHandler, start_span,
 };
 pub use metadata::Metadata;
 pub use method::{Kind, Method};
