@@ -211,7 +211,10 @@ impl<'t> Scan<'t> {
             self.times = (self.fetch_times)((self.revision..self.revision + BATCH_TIMES).collect());
         }
         let bounds = self.times.get((self.revision - self.first_timed) as usize);
-        let time_ms = bounds.map(|bounds| bounds.earliest_ms).filter(|time_ms| *time_ms > 0);
+        let time_ms = bounds
+            .filter(|bounds| bounds.earliest_ms > 0)
+            .map(|bounds| bounds.latest_ms)
+            .filter(|time_ms| *time_ms > 0);
         let changes: Vec<_> = self.pending[..count].iter().map(CopiedChange::as_change).collect();
         self.finder.add(self.revision, time_ms, &changes);
         self.pending.drain(..count);
@@ -228,7 +231,7 @@ mod tests {
     const CLAIM: &str = "/registry/persistentvolumeclaims/shop/data";
 
     async fn list(store: &TestStore, readable: KeyRange, request: DeletionsRequest) -> DeletionsResponse {
-        let time = |revision| TimeBounds { earliest_ms: revision * 10_000, latest_ms: 0 };
+        let time = |revision| TimeBounds { earliest_ms: 1, latest_ms: revision * 10_000 };
         let times = |revisions: Vec<i64>| revisions.into_iter().map(time).collect();
         let budget = Budget::start(Duration::from_secs(3600), pacer()).await;
         find(store.contents(), &[readable], &request, times, budget).await.unwrap()
