@@ -82,6 +82,9 @@ fn restarts(timeline: &Timeline<'_>, ends: &[&RecordedEvent]) -> Symptom {
     if let Some(event) = ends.iter().rfind(|event| !event.detail.is_empty()) {
         text += &format!(" ({})", shorten(&event.detail));
     }
+    if ends.iter().any(|event| event.kind == "crash" && !event.text.is_empty()) {
+        text += " (at least once during its start, perhaps only by a request to stop)";
+    }
     let since_ms = times(timeline, ends[0]).0;
     let end_ms = ends.iter().map(|event| times(timeline, event).1).max().unwrap_or(since_ms);
     let last_ms = starts(timeline).into_iter().filter(|start| *start >= end_ms).min().unwrap_or(end_ms);
@@ -115,7 +118,7 @@ fn other(timeline: &Timeline<'_>, event: &RecordedEvent) -> Option<Symptom> {
         "change" => {
             (Rank::Event, "cluster-changed", format!("the cluster's {source} changed: {}", shorten(text)))
         }
-        "clock" => (Rank::Event, "clock-jumped", "the clock jumped".to_owned()),
+        "clock" => (Rank::Event, "clock-jumped", shorten(text)),
         "election" => (Rank::Complaint, "election", format!("the leadership changed: {}", shorten(text))),
         "warning" | "error" if IGNORED.iter().any(|start| text.starts_with(start)) => return None,
         "warning" | "error" => {

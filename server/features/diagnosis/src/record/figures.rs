@@ -18,7 +18,8 @@ const FACTOR: f64 = 5.0;
 const SUSTAINED_MS: i64 = 20_000;
 /// A period that ended less than this ago may still go on.
 const ONGOING_MS: i64 = 20_000;
-const MIN_ERRORS: f64 = 5.0;
+/// Fewer failed or slow requests are no finding by themselves.
+const MIN_REQUESTS: f64 = 4.0;
 const NEVER: f64 = f64::INFINITY;
 const ANY: f64 = f64::MIN_POSITIVE;
 /// For other codes the rules decide on a warning, because they see the present more exactly.
@@ -84,6 +85,12 @@ const FIGURES: [Figure; 25] = [
     rate("device_read_bytes", "the process read from its disk at {}", 1e7, 10),
 ];
 
+/// A few slow requests hardly change the mean, so these read the 99th percentile.
+const TAILS: [Figure; 2] = [
+    harm("write_latency", "the slowest writes took up to {}", (25e4, NEVER, 15), Clients, "slow-requests"),
+    harm("read_latency", "the slowest reads took up to {}", (25e4, NEVER, 15), Clients, "slow-requests"),
+];
+
 pub(super) fn symptoms(timeline: &Timeline<'_>) -> Vec<Symptom> {
     let mut found = Vec::new();
     for figure in &FIGURES {
@@ -92,6 +99,12 @@ pub(super) fn symptoms(timeline: &Timeline<'_>) -> Vec<Symptom> {
                 let points = timeline.points(series);
                 Reading { timeline, figure, series }.rises(&points, figure.harm, &mut found);
             }
+        }
+    }
+    for figure in &TAILS {
+        for mean in timeline.series(figure.series) {
+            let series = &RecordedSeries { values: mean.p99_us.clone(), label: "p99".into(), ..mean.clone() };
+            Reading { timeline, figure, series }.rises(&timeline.points(series), NEVER, &mut found);
         }
     }
     for series in timeline.series(REQUESTS.series).filter(|series| !OWN_METHODS.contains(&&*series.label)) {
@@ -176,9 +189,13 @@ impl Reading<'_> {
                 symptom.code = "requests-rejected";
                 symptom.remedy = remedy_for_rejection(method, code).unwrap_or_default();
             }
-            if size < MIN_ERRORS {
+            if size < MIN_REQUESTS {
                 symptom.rank = Context;
             }
+        }
+        let counts = points.iter().filter_map(|point| series.counts.get(point.step));
+        if figure.code == "slow-requests" && counts.map(|count| *count as f64).sum::<f64>() < MIN_REQUESTS {
+            symptom.rank = Context;
         }
         let harmful = unusual.iter().filter(|value| **value >= figure.harm).count();
         let is_sustained = self.length_ms(harmful) >= SUSTAINED_MS && harmful * 2 >= points.len();

@@ -10,9 +10,9 @@ use crate::words::amount;
 const FACTOR: f64 = 1.25;
 /// A rise is a leak if it is by this factor, reaches the harmful level and lasts.
 const LEAK_FACTOR: f64 = 5.0;
-/// Keys are lost at once if this share goes within so many steps. Kubernetes deletes one object at a time.
+/// Keys are lost at once if this share goes within this time. Kubernetes deletes one object at a time.
 const LOST_SHARE: f64 = 0.8;
-const LOSS_STEPS: usize = 2;
+const LOSS_MS: i64 = 10_000;
 const NEVER: f64 = f64::INFINITY;
 
 /// The series, its name in a finding, the smallest rise and the smallest fall that count, and the harmful level.
@@ -29,7 +29,9 @@ const LEVELS: [(&str, &str, f64, f64, f64); 7] = [
 pub(super) fn symptoms(timeline: &Timeline<'_>) -> Vec<Symptom> {
     let mut found = Vec::new();
     for (name, noun, min_rise, min_fall, harm) in LEVELS {
-        let points = timeline.points_of(name);
+        let mut points = timeline.points_of(name);
+        // The free space is 0 while it is unknown.
+        points.retain(|point| point.value > 0.0 || name != "disk_free_bytes");
         let Some(now) = points.last().map(|point| point.value) else { continue };
         let show = |value| amount(value, if name.ends_with("_bytes") { "bytes" } else { "" });
         for (sign, verb, min) in [(1.0, "rose", min_rise), (-1.0, "fell", min_fall)] {
@@ -44,7 +46,9 @@ pub(super) fn symptoms(timeline: &Timeline<'_>) -> Vec<Symptom> {
                 }
                 let has_lasted = (now - to).abs() < (now - from).abs() || (now - to) * sign > 0.0;
                 let is_leak = to >= harm && to >= from * LEAK_FACTOR;
-                let is_loss = name == "keys" && from - to >= from * LOST_SHARE && last - first <= LOSS_STEPS;
+                let is_loss = name == "keys"
+                    && from - to >= from * LOST_SHARE
+                    && (last - first) as i64 * timeline.step_ms() <= LOSS_MS;
                 let (rank, code) = match (name, sign > 0.0) {
                     ("keys", false) => (if is_loss { Rank::Event } else { Rank::Change }, "keys-deleted"),
                     _ if is_leak => (Rank::Resource, "resource-leak"),

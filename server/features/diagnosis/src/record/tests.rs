@@ -129,6 +129,11 @@ fn each_trouble_is_one_finding_now_and_ten_minutes_later() {
             r.set("peer_round_trip/2", steps.clone(), |_| 400_000);
             r.set("write_latency", steps, |_| 400_000)
         }),
+        ("Note slow-requests", "Note slow-requests", "the slowest reads took up to 512 ms", |r, steps| {
+            r.set("read_latency", START..STEPS, |_| 5000);
+            let p99 = (0..STEPS).map(|step| if steps.contains(&step) { 512_000 } else { 8000 });
+            r.0.series.last_mut().unwrap().p99_us = p99.collect();
+        }),
         ("Warning member-crashed", "Note member-crashed", "m2: the process was killed", Record::crash_loop),
         (
             "Warning requests-failed",

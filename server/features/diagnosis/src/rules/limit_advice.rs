@@ -1,5 +1,5 @@
 //! The narrowest limit that stops a harmful load, as a command that is safe to paste. It always expires, and there is
-//! none if it would hit other clients.
+//! none if the record shows other clients that it would hit. The record has only the busiest ones.
 
 use std::collections::BTreeSet;
 
@@ -19,12 +19,17 @@ const GROWTH_STEPS: usize = 3;
 const BYSTANDER_STEPS: usize = 60;
 /// A child of a prefix is part of the load if it has this share of the bytes.
 const CHILD_SHARE: u64 = 50;
-const NO_LIMIT: &str = "No limit is advised, because it would also hit other clients.";
+/// Longer steps hide whether a load creates keys.
+const MAX_STEP_MS: u64 = 10_000;
+const NO_LIMIT: &str = "No limit is advised, because it could also hit other clients.";
 
 /// A sentence for a writer that fills the quota of the leader, whose facts these are.
 pub(super) fn for_writer(cluster: &Cluster, facts: &MemberFacts, load: &LoadFacts) -> String {
     let timelines = cluster.timelines();
     let leader = timelines.iter().find(|timeline| timeline.record.id == facts.member_id);
+    if leader.is_some_and(|timeline| timeline.record.step_ms > MAX_STEP_MS) {
+        return "For advice on a limit, run without --since.".to_owned();
+    }
     let rate = (load.write_bytes / 10).min(facts.quota_bytes / LIMITED_FILL_SECONDS);
     let prefix = argument(load);
     let is_object =
@@ -168,7 +173,8 @@ fn command(purpose: &str, prefix: &[u8], bound: &str) -> String {
         word if prefix.starts_with(b"-") => format!("{bound} --for 1h -- {word}"),
         word => format!("{word} {bound} --for 1h"),
     };
-    format!("{purpose} for an hour with `gravenctl limit set {arguments}`.")
+    let check = "Small clients there were not checked: --dry-run lists those that it would hit.";
+    format!("{purpose} for an hour with `gravenctl limit set {arguments}`. {check}")
 }
 
 /// Rounded down to one digit.

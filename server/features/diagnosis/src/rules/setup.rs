@@ -45,7 +45,7 @@ fn certificates(facts: &MemberFacts) -> Vec<Problem> {
     problems.collect()
 }
 
-/// The checks of what the next start needs, or a note if the caller has asked for a past that is unknown.
+/// The checks of what the next start needs, and a note if the record is missing or unsaved.
 fn record(cluster: &Cluster, facts: &MemberFacts) -> Vec<Problem> {
     let Some(record) = cluster.observations.records.iter().find(|record| record.id == facts.member_id) else {
         let is_asked = !cluster.observations.since.is_zero() && cluster.observations.since != DEFAULT_SINCE;
@@ -79,7 +79,11 @@ fn record(cluster: &Cluster, facts: &MemberFacts) -> Vec<Problem> {
         };
         Problem::new(Warning, code, format!("{cause}{error}"), remedy)
     });
-    problems.collect()
+    let unsaved = (!record.save_error.is_empty() && !cluster.observations.since.is_zero()).then(|| {
+        let cause = format!("the newest part of the record is only in memory ({})", record.save_error);
+        Problem::new(Note, "no-record", cause, "A restart loses that part, and no other data.")
+    });
+    problems.chain(unsaved).collect()
 }
 
 /// How far the member's clock is ahead of each clock that it disagrees with, by its own or the other's measurement.
