@@ -21,7 +21,6 @@ const BYSTANDER_STEPS: usize = 60;
 const CHILD_SHARE: u64 = 50;
 /// Longer steps hide whether a load creates keys.
 const MAX_STEP_MS: u64 = 10_000;
-const NO_LIMIT: &str = "No limit is advised, because it could also hit other clients.";
 
 /// A sentence for a writer that fills the quota of the leader, whose facts these are.
 pub(super) fn for_writer(cluster: &Cluster, facts: &MemberFacts, load: &LoadFacts) -> String {
@@ -48,7 +47,7 @@ pub(super) fn for_writer(cluster: &Cluster, facts: &MemberFacts, load: &LoadFact
     }
     let children = busy_children(&others, prefix);
     if children == 0 || risk.is_some_and(|risk| risk != SEVERAL_NAMESPACES) {
-        return for_client(load, &format!("--write-bytes {}", kilobytes(rate)), created == 0);
+        return no_limit(load);
     }
     let confirmed = if risk.is_some() { " --yes" } else { "" };
     if created > 0 {
@@ -63,7 +62,7 @@ pub(super) fn for_writer(cluster: &Cluster, facts: &MemberFacts, load: &LoadFact
         let bound = format!("--each child --write-bytes {}{confirmed}", kilobytes(rate / children));
         return command("Slow down the busiest children", prefix, &bound);
     }
-    NO_LIMIT.to_owned()
+    no_limit(load)
 }
 
 /// A sentence for a client that lists a range again and again.
@@ -72,24 +71,16 @@ pub(super) fn for_reader(cluster: &Cluster, load: &LoadFacts) -> String {
     let others = recent_loads(&cluster.timelines(), prefix, |load| load.sums.unwrap_or_default().reads > 0);
     let is_risky = risk_of_limit(DEFAULT_ROOT, Keys::Prefix(prefix)).is_some();
     match is_risky || has_other_clients(&others, load) {
-        true => for_client(load, &bound, true),
+        true => no_limit(load),
         false => command("Until then, slow it down", prefix, &bound),
     }
 }
 
-/// Kubernetes' API server is one client for all of its users.
-fn for_client(load: &LoadFacts, bound: &str, is_effective: bool) -> String {
-    let is_kubernetes = load.prefix.starts_with(DEFAULT_ROOT) || DEFAULT_ROOT.starts_with(&load.prefix);
-    match client_of(load).rsplit_once(" at ") {
-        Some((user, _)) if is_effective && !is_kubernetes => {
-            let user = shell_word(user.as_bytes());
-            format!("Slow it down for an hour with `gravenctl limit set --client={user} {bound} --for 1h`.")
-        }
-        _ if load.client.is_empty() && load.prefix.is_empty() => {
-            "Only root sees the client and its keys.".to_owned()
-        }
-        _ => NO_LIMIT.to_owned(),
-    }
+/// Without the root role, a caller gets no names.
+fn no_limit(load: &LoadFacts) -> String {
+    let is_hidden = load.client.is_empty() && load.prefix.is_empty();
+    let reason = if is_hidden { "only root sees the keys" } else { "it could also hit other clients" };
+    format!("No limit is advised, because {reason}.")
 }
 
 fn client_of(load: &LoadFacts) -> &str {
