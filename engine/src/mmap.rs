@@ -13,12 +13,16 @@
 //! - an arena run that grows while views see it is written only through an [`OpenRun`], and only in its gap: the bytes
 //!   not written since the run was allocated. Each byte is written once. A view gets only the ranges that were written
 //!   when it was published, and reads only those through [`Arena::part`];
+//! - a published leaf is written only through [`ArenaWriter::unused_bytes`], outside the header and the cells that any
+//!   view uses (`btree::extend`). Readers get it as a [`SharedPage`], and take slices only of these two parts;
 //! - the writer can lend a free slot. Only the owner of its [`LentSlot`] uses it, until the writer takes it back;
 //! - an arena page is freed or reused only by [`ArenaWriter`], under the same rule as a file page.
 #![allow(unsafe_code, reason = "memory maps; every block has a safety comment")]
 
 use std::io;
+use std::marker::PhantomData;
 use std::ops::Range;
+use std::ptr::NonNull;
 use std::sync::atomic::{AtomicPtr, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
 
@@ -28,6 +32,41 @@ use rustix::mm::MprotectFlags;
 use crate::limits::PAGE_BYTES;
 
 pub(crate) type PageBytes = [u8; PAGE_BYTES];
+
+/// A page whose unused bytes may be written meanwhile, so that no reference may cover all of it.
+#[derive(Clone, Copy)]
+pub(crate) struct SharedPage<'a> {
+    start: NonNull<u8>,
+    lifetime: PhantomData<&'a PageBytes>,
+}
+
+// SAFETY: it gives only shared access to bytes, like `&PageBytes`.
+unsafe impl Send for SharedPage<'_> {}
+// SAFETY: the same.
+unsafe impl Sync for SharedPage<'_> {}
+
+impl<'a> SharedPage<'a> {
+    #[inline(always)]
+    pub(crate) fn of(bytes: &'a PageBytes) -> SharedPage<'a> {
+        SharedPage { start: NonNull::from_ref(bytes).cast(), lifetime: PhantomData }
+    }
+
+    /// `None` if the range reaches beyond the page. The caller must not ask for bytes that may be written: see the module
+    /// docs.
+    #[inline(always)]
+    pub(crate) fn get(self, at: usize, len: usize) -> Option<&'a [u8]> {
+        // SAFETY: the range lies in the page, which lives for `'a`. Its bytes do not change: see the module docs.
+        (len <= PAGE_BYTES && at <= PAGE_BYTES - len)
+            .then(|| unsafe { std::slice::from_raw_parts(self.start.as_ptr().add(at), len) })
+    }
+
+    /// Prefetches bytes into the CPU cache, whether or not they are used.
+    #[inline]
+    pub(crate) fn prefetch(self, bytes: Range<usize>) {
+        let lines = (bytes.start..bytes.end.min(PAGE_BYTES)).step_by(LINE_BYTES);
+        lines.for_each(|at| prefetch_line(self.start.as_ptr().wrapping_add(at)));
+    }
+}
 
 /// The address space of all mappings of files in this process.
 static MAPPED_BYTES: AtomicU64 = AtomicU64::new(0);
@@ -570,6 +609,13 @@ impl Arena {
         self.run(slot, 1).first_chunk().expect("the run is one page long")
     }
 
+    /// Like [`Arena::page`], for a leaf that the writer may extend.
+    #[inline]
+    pub(crate) fn shared_page(&self, slot: u32) -> SharedPage<'_> {
+        let start = NonNull::new(self.address(slot, PAGE_BYTES)).expect("a mapping does not start at 0");
+        SharedPage { start, lifetime: PhantomData }
+    }
+
     /// The writable page of a slot that the writer of this arena has lent.
     #[inline]
     pub(crate) fn lent_page_mut<'a>(&'a self, lent: &'a mut LentSlot) -> &'a mut PageBytes {
@@ -774,6 +820,18 @@ impl ArenaWriter {
         unsafe { std::slice::from_raw_parts_mut(address, bytes) }
     }
 
+    /// Two ranges of a published page, in ascending order. The caller guarantees that no view uses them, and that it has no
+    /// reference to them: see the module docs.
+    #[inline]
+    pub(crate) fn unused_bytes(&mut self, slot: u32, low: Range<usize>, high: Range<usize>) -> (&mut [u8], &mut [u8]) {
+        assert!([low.start, low.end, high.start, high.end, PAGE_BYTES].is_sorted());
+        assert!(self.birth(slot) < self.epoch, "slot {slot} was published");
+        let page = self.arena.address(slot, PAGE_BYTES);
+        // SAFETY: the ranges lie in the page and do not overlap (asserted), and nothing else refers to them.
+        let part = |bytes: Range<usize>| unsafe { std::slice::from_raw_parts_mut(page.add(bytes.start), bytes.len()) };
+        (part(low), part(high))
+    }
+
     /// Returns the memory of free slots to the OS; their contents are lost. If OS pages are larger than slots, a page
     /// that also holds other slots is kept.
     pub(crate) fn release(&mut self, slot: u32, pages: u32) -> io::Result<()> {
@@ -929,7 +987,7 @@ impl ForkDetector {
     }
 }
 
-const LINE_BYTES: usize = 64;
+pub(crate) const LINE_BYTES: usize = 64;
 /// The most bytes to prefetch for the next append. The CPU's own prefetcher covers longer copies.
 const MAX_PREFETCH_BYTES: usize = 512;
 

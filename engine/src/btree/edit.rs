@@ -6,6 +6,9 @@ use crate::mmap::PageBytes;
 use super::page::{Child, HEADER_BYTES, Kind, Page, Ref, RunRef, SLOT_BYTES, checksum, hint};
 use super::space::previous_copies::Lines;
 
+/// A copy removes the gaps between cells if that frees this much.
+const MIN_PACKED_BYTES: usize = PAGE_BYTES / 16;
+
 /// An entry to be written into a page. The key is in two parts, as its source page stored it.
 #[derive(Clone, Copy)]
 pub(crate) struct Entry<'a> {
@@ -136,11 +139,13 @@ pub(crate) fn split_at(shape: Shape, entries: &[Entry<'_>], ascending: bool) -> 
     cuts.find(|split_index| fits(*split_index)).expect("a full page and one entry make two pages")
 }
 
+#[inline]
 pub(crate) fn put_u16(bytes: &mut [u8], at: usize, number: usize) {
     let number = u16::try_from(number).expect("offsets in a page fit 16 bits");
     bytes[at..at + 2].copy_from_slice(&number.to_le_bytes());
 }
 
+#[inline]
 pub(crate) fn put_u32(bytes: &mut [u8], at: usize, number: u32) {
     bytes[at..at + 4].copy_from_slice(&number.to_le_bytes());
 }
@@ -209,14 +214,33 @@ pub(crate) fn insert(bytes: &mut PageBytes, index: usize, key: &[u8], fixed: &[u
 /// Removes the gaps between cells. The prefix and the order stay the same.
 fn compact(bytes: &mut PageBytes) {
     let old = *bytes;
-    let page = Page::new(&old);
-    put_u16(bytes, 16, 0);
-    put_u16(bytes, 20, PAGE_BYTES);
-    put_u16(bytes, 22, 0);
+    pack_cells(Page::new(&old), bytes);
+}
+
+/// Writes the cells of `page` without gaps into a page that has a copy of its header. Returns their offset.
+fn pack_cells(page: Page<'_>, into: &mut PageBytes) -> usize {
+    let (slots, mut at) = (HEADER_BYTES + page.prefix_len(), PAGE_BYTES);
     for index in 0..page.len() {
-        let (fixed, value) = page.body(index);
-        push_cell(bytes, index, (page.suffix(index), &[]), fixed, value);
+        let cell = page.slice(page.cell_at(index), page.cell_len(index));
+        at -= cell.len();
+        into[at..at + cell.len()].copy_from_slice(cell);
+        put_u16(into, slots + index * SLOT_BYTES, at);
     }
+    put_u16(into, 20, at);
+    put_u16(into, 22, 0);
+    at
+}
+
+/// Copies a page in the arena without reading its free bytes. The copy has its header at offset 0.
+pub(crate) fn copy(page: Page<'_>, into: &mut PageBytes) {
+    let (header, mut cells) = (page.header_bytes(), page.heap_start());
+    into[..header.len()].copy_from_slice(header);
+    if page.dead() < MIN_PACKED_BYTES {
+        into[cells..].copy_from_slice(page.slice(cells, PAGE_BYTES - cells));
+    } else {
+        cells = pack_cells(page, into);
+    }
+    into[header.len()..cells].fill(0);
 }
 
 pub(crate) fn remove(bytes: &mut PageBytes, index: usize) {

@@ -29,8 +29,9 @@
 //! memory map, or dirty in a *slot* of the *arena*, which is anonymous memory. The top bit of a 32-bit reference
 //! ([`page::Ref`]) says which. A change copies the path from the root to its leaf into the arena, but each page only
 //! once per *epoch*, the time between two publishes. Publishing saves the roots in a view. `epochs` decides when a
-//! replaced page can be reused. Other threads can make the copies of leaves in advance (`hints`), and a page that changes
-//! often is copied only in part (`previous_copies`).
+//! replaced page can be reused. Most puts copy less than their leaf: a page that changes often is copied only in part
+//! (`previous_copies`), and any other leaf in the arena gets a second header (`extend`). Other threads can search and make
+//! the remaining copies in advance (`hints`).
 //!
 //! ```text
 //!    published view, epoch 7             working state, epoch 8: put("kiwi") and not yet published
@@ -164,6 +165,7 @@ mod cache;
 mod check;
 mod checkpoint;
 mod edit;
+mod extend;
 mod locked_file;
 mod page;
 mod scrub;
@@ -196,7 +198,7 @@ pub use scrub::{ScrubCursor, ScrubProgress};
 pub(crate) use search::copying_cursor::CopyingCursor;
 pub(crate) use search::cursor::{Cursor, Direction, Skip};
 pub(crate) use search::descent::Descent;
-pub(crate) use search::hints::Hints;
+pub(crate) use search::hints::{Copies, Hints};
 pub(crate) use search::interleaved_search::InterleavedSearch;
 pub(crate) use search::read::{BucketView, Floor, ReadTxn};
 pub(crate) use search::run_table::RunTable;

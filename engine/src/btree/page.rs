@@ -6,7 +6,7 @@ use std::hint::select_unpredictable;
 use mutants::fault;
 
 use crate::limits::{MAX_KEY_BYTES, MAX_LEVEL, PAGE_BYTES};
-use crate::mmap::PageBytes;
+use crate::mmap::{LINE_BYTES, PageBytes, SharedPage};
 
 use super::Weight;
 
@@ -44,6 +44,8 @@ pub(crate) enum Kind {
 pub(crate) struct Ref(pub(crate) u32);
 
 const IN_ARENA: u32 = 1 << 31;
+/// The bits that the offset of a header can have.
+const HEADER_OFFSETS: usize = PAGE_BYTES - LINE_BYTES;
 
 impl Ref {
     pub(crate) const NONE: Ref = Ref(0);
@@ -56,11 +58,11 @@ impl Ref {
         (self.0 & IN_ARENA != 0).then_some(self.0 & !IN_ARENA)
     }
 
-    /// The slot, for a reference that was read with this checksum. A reference to the arena has none. So a corrupt
-    /// reference to the file stays one, to a page beyond the file's end.
+    /// The slot, for a reference that was read with this checksum. A reference to the arena has at most the offset of
+    /// a header there. So a corrupt reference to the file stays one, to a page beyond the file's end.
     #[inline]
     pub(crate) fn slot_with(self, checksum: u32) -> Option<u32> {
-        self.slot().filter(|_| checksum == 0)
+        self.slot().filter(|_| checksum as usize & !HEADER_OFFSETS == 0)
     }
 
     pub(crate) fn is_none(self) -> bool {
@@ -71,7 +73,7 @@ impl Ref {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Child {
     pub(crate) page: Ref,
-    /// The expected checksum of the child; 0 for an arena page.
+    /// The expected checksum of the child. For an arena page: the offset of its header (`extend`).
     pub(crate) checksum: u32,
     /// Live entries in the child's subtree.
     pub(crate) count: u64,
@@ -127,13 +129,13 @@ pub(crate) fn u64_at(bytes: &[u8], at: usize) -> u64 {
 }
 
 /// The first four bytes of a suffix as a number. Different hints order like their suffixes; equal hints do not decide.
+#[inline]
 pub(crate) fn hint(suffix: &[u8]) -> u32 {
     match suffix.first_chunk::<4>() {
         Some(four) => u32::from_be_bytes(*four),
         None => {
-            let mut four = [0; 4];
-            four[..suffix.len()].copy_from_slice(suffix);
-            u32::from_be_bytes(four)
+            let byte = |at: usize| suffix.get(at).copied().unwrap_or(0);
+            u32::from_be_bytes([byte(0), byte(1), byte(2), 0])
         }
     }
 }
@@ -151,21 +153,58 @@ pub(crate) fn checksum(bytes: &[u8], page: u32) -> u32 {
 /// and a key or value that reaches beyond it is empty.
 #[derive(Clone, Copy)]
 pub(crate) struct Page<'a> {
-    bytes: &'a PageBytes,
+    bytes: SharedPage<'a>,
+    header: usize,
 }
 
 impl<'a> Page<'a> {
+    #[inline]
     pub(crate) fn new(bytes: &'a PageBytes) -> Self {
-        Page { bytes }
+        Page::with_header(SharedPage::of(bytes), 0)
     }
 
+    /// `header` is the offset of the header, the prefix and the slots.
+    #[inline]
+    pub(crate) fn with_header(bytes: SharedPage<'a>, header: usize) -> Self {
+        Page { bytes, header }
+    }
+
+    #[inline(always)]
+    pub(crate) fn header(self) -> usize {
+        // The mask lets the compiler omit the bounds checks of the header's fields.
+        self.header & HEADER_OFFSETS
+    }
+
+    /// The header with the prefix and the slots.
+    #[inline]
+    pub(crate) fn header_bytes(self) -> &'a [u8] {
+        self.slice(self.header(), self.slots_end() - self.header())
+    }
+
+    /// All bytes. Not for a leaf in the arena, except on the writer's thread.
     pub(crate) fn bytes(self) -> &'a PageBytes {
-        self.bytes
+        self.slice(0, PAGE_BYTES).first_chunk().expect("the slice is one page long")
     }
 
     #[inline(always)]
     pub(super) fn slice(self, at: usize, len: usize) -> &'a [u8] {
-        self.bytes.get(at..at.wrapping_add(len)).unwrap_or_default()
+        self.bytes.get(at, len).unwrap_or_default()
+    }
+
+    #[inline(always)]
+    fn header_field<const N: usize>(self, at: usize) -> [u8; N] {
+        self.field(self.header() + at)
+    }
+
+    #[inline(always)]
+    fn header_u16(self, at: usize) -> usize {
+        usize::from(u16::from_le_bytes(self.header_field(at)))
+    }
+
+    /// The offset of the first slot.
+    #[inline(always)]
+    pub(super) fn slots_start(self) -> usize {
+        self.header() + HEADER_BYTES + self.prefix_len()
     }
 
     #[inline(always)]
@@ -190,67 +229,73 @@ impl<'a> Page<'a> {
     }
 
     pub(crate) fn checksum(self) -> u32 {
-        u32_at(self.bytes, 0)
+        u32::from_le_bytes(self.header_field(0))
     }
 
+    #[inline]
     pub(crate) fn kind(self) -> u8 {
-        self.bytes[4]
+        u8::from_le_bytes(self.header_field(4))
     }
 
+    #[inline]
     pub(crate) fn is_leaf(self) -> bool {
-        self.bytes[4] == Kind::Leaf as u8
+        self.kind() == Kind::Leaf as u8
     }
 
     pub(crate) fn bucket(self) -> u8 {
-        self.bytes[5]
+        u8::from_le_bytes(self.header_field(5))
     }
 
+    #[inline]
     pub(crate) fn level(self) -> u8 {
-        self.bytes[6]
+        u8::from_le_bytes(self.header_field(6))
     }
 
     pub(crate) fn generation(self) -> u64 {
-        u64_at(self.bytes, 8)
+        u64::from_le_bytes(self.header_field(8))
     }
 
     /// Entries of a leaf, children of a branch.
     #[inline]
     pub(crate) fn len(self) -> usize {
-        usize::from(u16_at(self.bytes, 16))
+        self.header_u16(16)
     }
 
     #[inline]
     pub(crate) fn prefix_len(self) -> usize {
-        usize::from(u16_at(self.bytes, 18))
+        self.header_u16(18)
     }
 
     /// The offset at which the cell area begins.
+    #[inline]
     pub(crate) fn heap_start(self) -> usize {
-        usize::from(u16_at(self.bytes, 20))
+        self.header_u16(20)
     }
 
     /// Unused bytes within the cell area.
+    #[inline]
     pub(crate) fn dead(self) -> usize {
-        usize::from(u16_at(self.bytes, 22))
+        self.header_u16(22)
     }
 
     #[inline]
     pub(crate) fn prefix(self) -> &'a [u8] {
-        self.slice(HEADER_BYTES, self.prefix_len())
+        self.slice(self.header() + HEADER_BYTES, self.prefix_len())
     }
 
+    #[inline]
     pub(crate) fn slots_end(self) -> usize {
-        HEADER_BYTES + self.prefix_len() + self.len() * SLOT_BYTES
+        self.slots_start() + self.len() * SLOT_BYTES
     }
 
     /// Bytes in use, including header and slots.
     pub(crate) fn used(self) -> usize {
-        self.slots_end() + PAGE_BYTES - self.heap_start() - self.dead()
+        self.slots_end() - self.header() + PAGE_BYTES - self.heap_start() - self.dead()
     }
 
     #[inline(always)]
     pub(crate) fn cell_at(self, index: usize) -> usize {
-        usize::from(self.u16(HEADER_BYTES + self.prefix_len() + index * SLOT_BYTES))
+        usize::from(self.u16(self.slots_start() + index * SLOT_BYTES))
     }
 
     #[inline(always)]
@@ -286,6 +331,7 @@ impl<'a> Page<'a> {
         (self.slice(at + 2, self.key_offset() - 2), self.slice(key_end, value))
     }
 
+    #[inline]
     pub(crate) fn cell_len(self, index: usize) -> usize {
         let (fixed, value) = self.body(index);
         2 + fixed.len() + self.suffix(index).len() + value.len()
@@ -376,13 +422,13 @@ impl<'a> Page<'a> {
         }
         let suffix_bits = 8 * (NUMBER_BYTES - prefix_len) as u32;
         let top = |number: u128| number.checked_shr(suffix_bits).unwrap_or(0);
-        match top(self.u128(HEADER_BYTES)).cmp(&top(key)) {
+        match top(self.u128(self.header() + HEADER_BYTES)).cmp(&top(key)) {
             Ordering::Equal => {}
             Ordering::Less => return len.checked_sub(1).filter(|last| *last >= from),
             Ordering::Greater => return None,
         }
         let wanted = (key.checked_shl(128 - suffix_bits).unwrap_or(0) >> 96) as u32;
-        let slots = HEADER_BYTES + prefix_len;
+        let slots = self.slots_start();
         let above = |index: usize| match self.hint_at(slots, index).cmp(&wanted) {
             Ordering::Equal => self.suffix(index) > &key.to_be_bytes()[prefix_len..],
             other => other == Ordering::Greater,
@@ -442,7 +488,7 @@ impl<'a> Page<'a> {
         // Load the 16 bytes that end with the suffix. They are inside the page, because header and slots come first.
         let end = at + self.key_offset() + len;
         let suffix = 8 * len as u32;
-        let prefix = self.u128(HEADER_BYTES).checked_shr(suffix).unwrap_or(0);
+        let prefix = self.u128(self.header() + HEADER_BYTES).checked_shr(suffix).unwrap_or(0);
         let low = self.u128(end.wrapping_sub(NUMBER_BYTES)) & !u128::MAX.checked_shl(suffix).unwrap_or(0);
         Some(prefix.checked_shl(suffix).unwrap_or(0) | low)
     }
@@ -460,7 +506,7 @@ impl<'a> Page<'a> {
     fn upper_bound_near(self, suffix: &[u8], from: usize, guess: Option<usize>) -> usize {
         let guess = guess.filter(|guess| (from..=self.len()).contains(guess));
         let is_right = |guess: &usize| {
-            let (wanted, slots) = (hint(suffix), HEADER_BYTES + self.prefix_len());
+            let (wanted, slots) = (hint(suffix), self.slots_start());
             let above = |index: usize| match self.hint_at(slots, index).cmp(&wanted) {
                 Ordering::Equal => self.suffix(index) > suffix,
                 other => other == Ordering::Greater,
@@ -472,11 +518,29 @@ impl<'a> Page<'a> {
         guess.filter(is_right).unwrap_or_else(|| self.upper_bound(suffix, from))
     }
 
+    /// A guess for [`Page::search_near`]. It reads no cell if at most one entry has the key's hint.
+    #[inline]
+    pub(super) fn guess_bound(self, key: &[u8]) -> usize {
+        match self.strip(key) {
+            Ok(suffix) => match self.same_hint(suffix, 0) {
+                (low, high) if high <= low + 1 => high,
+                (low, high) => self.bisect(suffix, low, high),
+            },
+            Err(_) => 0,
+        }
+    }
+
     /// The first index from `from` on whose suffix is greater than `suffix`.
     fn upper_bound(self, suffix: &[u8], from: usize) -> usize {
-        let wanted = hint(suffix);
-        let slots = HEADER_BYTES + self.prefix_len();
-        // First the entries with the same hint, without branches, which the CPU could not predict.
+        let (low, high) = self.same_hint(suffix, from);
+        self.bisect(suffix, low, high)
+    }
+
+    /// The range of the entries from `from` on that have the hint of `suffix`. It has no branches, which the CPU could not
+    /// predict.
+    #[inline(always)]
+    fn same_hint(self, suffix: &[u8], from: usize) -> (usize, usize) {
+        let (wanted, slots) = (hint(suffix), self.slots_start());
         let (mut low, mut high, mut size) = (from, from, self.len().saturating_sub(from));
         while size > 0 {
             let step = size.div_ceil(2);
@@ -484,6 +548,11 @@ impl<'a> Page<'a> {
             low += select_unpredictable(self.hint_at(slots, low + size) < wanted, step, 0);
             high += select_unpredictable(self.hint_at(slots, high + size) <= wanted, step, 0);
         }
+        (low, high)
+    }
+
+    #[inline(always)]
+    fn bisect(self, suffix: &[u8], mut low: usize, mut high: usize) -> usize {
         while low < high {
             let middle = low.midpoint(high);
             if self.suffix(middle) > suffix {

@@ -9,11 +9,12 @@ use mutants::fault;
 use crate::error::Error;
 use crate::file::File;
 use crate::limits::{MAX_PAGES, PAGE_BYTES};
-use crate::mmap::{Arena, Map, PageBytes, prefetch};
+use crate::mmap::{Arena, Map, PageBytes, SharedPage};
 
 use super::cache::page_cache::{DeviceReads, PageRange};
 use super::cache::read_mode::{Misses, ReadContext, ReadMode};
 use super::cache::scan_pages::ScanPages;
+use super::edit;
 use super::page::{self, Kind, Page, RUN_HEADER_BYTES, Ref, RunRef, Value, u32_at};
 use super::space::disk_state::Growth;
 use super::space::slot_pool::SlotPool;
@@ -170,6 +171,12 @@ impl Shared {
         &self.arena
     }
 
+    /// A leaf or branch in the arena. `header` is the checksum field of the reference to it.
+    #[inline]
+    pub(super) fn arena_page(&self, slot: u32, header: u32) -> Page<'_> {
+        Page::with_header(self.arena.shared_page(slot), header as usize)
+    }
+
     /// Stops all writing. After a failed write or sync, the contents of the disk are unknown.
     pub(crate) fn poison(&self) {
         self.poisoned.store(true, Ordering::Release);
@@ -264,7 +271,7 @@ impl Shared {
         #[cfg(test)]
         crate::tests::on_page_visit();
         if let Some(slot) = expect.page.slot_with(expect.checksum) {
-            let page = Page::new(self.arena.page(slot));
+            let page = self.arena_page(slot, expect.checksum);
             debug_assert_eq!((page.bucket(), page.level()), (expect.bucket, expect.level), "slot {slot}");
             return Ok(page);
         }
@@ -314,7 +321,7 @@ impl Shared {
         #[cfg(test)]
         crate::tests::on_page_visit();
         if let Some(slot) = expect.page.slot_with(expect.checksum) {
-            into.copy_from_slice(self.arena.page(slot));
+            edit::copy(self.arena_page(slot, expect.checksum), into);
             return Ok(());
         }
         self.check_cached(expect.page.0, 1, context)?;
@@ -497,23 +504,33 @@ impl Shared {
     pub(crate) fn first_bytes<'a>(&'a self, value: Value<'a>) -> &'a [u8] {
         match value {
             Value::Inline(bytes) => bytes.get(..FIRST_BYTES).unwrap_or(bytes),
-            Value::Run(run) => self.unverified_start(run.page, FIRST_BYTES),
+            Value::Run(run) => self.unverified(run.page).and_then(|page| page.get(0, FIRST_BYTES)).unwrap_or_default(),
         }
     }
 
     /// Prefetches the first `bytes` bytes of a page into the CPU cache.
     #[inline]
     pub(crate) fn cpu_prefetch(&self, page: Ref, bytes: usize) {
-        prefetch(self.unverified_start(page, bytes));
+        if let Some(page) = self.unverified(page) {
+            page.prefetch(0..bytes);
+        }
     }
 
-    /// The first bytes of a page; none if the reference is invalid.
+    /// Like [`Shared::cpu_prefetch`], from the header of a leaf or branch on.
     #[inline]
-    fn unverified_start(&self, page: Ref, bytes: usize) -> &[u8] {
+    pub(crate) fn prefetch_header(&self, expect: ExpectedPage, bytes: usize) {
+        let header = expect.page.slot().map_or(0, |_| expect.checksum as usize % PAGE_BYTES);
+        if let Some(page) = self.unverified(expect.page) {
+            page.prefetch(header..header + bytes);
+        }
+    }
+
+    /// `None` if the reference is invalid.
+    #[inline]
+    fn unverified(&self, page: Ref) -> Option<SharedPage<'_>> {
         match page.slot() {
-            Some(slot) if self.arena.is_mapped(slot) => self.arena.part(slot, 0..bytes),
-            None if u64::from(page.0) < self.file_pages() => &self.map.page(page.0)[..bytes],
-            _ => &[],
+            Some(slot) => self.arena.is_mapped(slot).then(|| self.arena.shared_page(slot)),
+            None => (u64::from(page.0) < self.file_pages()).then(|| SharedPage::of(self.map.page(page.0))),
         }
     }
 

@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::file::File;
 use crate::limits::{MAX_INLINE_BYTES, MAX_KEY_BYTES, MAX_VALUE_BYTES, PAGE_BYTES};
 use crate::mmap::PageBuffer;
-use crate::schema::{BUCKETS, Bucket};
+use crate::schema::{self, BUCKETS, Bucket};
 
 use super::address_space::{self, MapGrowth};
 use super::checkpoint::ReturnSlot;
@@ -20,7 +20,7 @@ use super::edit::{self, Entry, Shape, build, entry, put_u32, run_bytes, set_chil
 use super::page::{Child, Page, RUN_HEADER_BYTES, Ref, RunRef, VALUE_DEAD, VALUE_IN_RUN, run_pages};
 use super::search::descent::Descent;
 use super::search::hints::Hints;
-use super::search::read::{BucketView, View};
+use super::search::read::{BucketView, SEARCHED_BYTES, View};
 use super::search::run_table::RunTables;
 use super::shared::{ExpectedPage, Shared};
 use super::space::defragment::Defragmenter;
@@ -237,26 +237,31 @@ impl Tree {
             word |= VALUE_DEAD;
         }
         let fixed = word.to_le_bytes();
-        let leaf = match descent.private_leaf(self) {
+        let mut leaf = match descent.reached_leaf(self) {
             Some(leaf) => leaf,
-            None => self.descend_with(descent)?,
+            None => self.descend_to_put(descent)?,
         };
         let Descent { bucket, key, .. } = *descent;
         self.changes[usize::from(bucket.0)] += 1;
         let page = self.arena_page(leaf);
         let (found, last) = (descent.index_in(page), page.len());
-        let added = i64::from(weight == Weight::Live);
-        let (index, delta) = match found {
-            Ok(index) => {
-                let delta = added - i64::from(page.weight(index) == Weight::Live);
-                let old = page.run(index);
-                if let Some(old) = old {
-                    self.retire_run(old)?;
-                }
-                (index, delta)
+        let (Ok(index) | Err(index)) = found;
+        let was_live = found.is_ok() && page.weight(index) == Weight::Live;
+        let delta = i64::from(weight == Weight::Live) - i64::from(was_live);
+        let old_run = found.ok().and_then(|index| page.run(index));
+        if !self.pages.is_private(leaf) {
+            let has_runs = old_run.is_some() || word & VALUE_IN_RUN != 0;
+            if !has_runs && let Some(header) = self.extend_leaf(leaf, found, key, fixed, value) {
+                self.set_leaf(leaf, header);
+                self.add_to_counts(bucket, delta);
+                return Ok(());
             }
-            Err(index) => (index, added),
-        };
+            leaf = self.copy_arena_page(leaf)?;
+            self.set_leaf(leaf, 0);
+        }
+        if let Some(old) = old_run {
+            self.retire_run(old)?;
+        }
         let fitted = self.pages.edit(leaf, |bytes| edit::put(bytes, found, key, fixed, value));
         self.add_to_counts(bucket, delta);
         if fitted {
@@ -300,18 +305,28 @@ impl Tree {
     /// An arena page. It borrows the whole tree, which prevents writes while it is in use.
     #[inline]
     pub(super) fn arena_page(&self, slot: u32) -> Page<'_> {
-        Page::new(self.shared.arena().page(slot))
+        Page::with_header(self.shared.arena().shared_page(slot), self.pages.header(slot))
     }
 
     /// Returns the slot of a private, writable copy of a page, and copies only if needed. The caller updates the
     /// reference.
+    #[inline]
     pub(super) fn copy_on_write(&mut self, expect: ExpectedPage) -> Result<u32, Error> {
-        if let Some(slot) = expect.page.slot() {
-            if self.pages.is_private(slot) {
-                return Ok(slot);
-            }
-            return self.pages.replace(slot, self.shared.arena().page(slot));
+        match expect.page.slot() {
+            Some(slot) if self.pages.is_private(slot) => Ok(slot),
+            Some(slot) => self.copy_arena_page(slot),
+            None => self.copy_file_page(expect),
         }
+    }
+
+    #[inline(never)]
+    fn copy_arena_page(&mut self, slot: u32) -> Result<u32, Error> {
+        let page = Page::with_header(self.shared.arena().shared_page(slot), self.pages.header(slot));
+        self.pages.replace(slot, page)
+    }
+
+    #[inline(never)]
+    fn copy_file_page(&mut self, expect: ExpectedPage) -> Result<u32, Error> {
         self.shared.cpu_prefetch(expect.page, PAGE_BYTES);
         let copy = self.pages.alloc(1)?;
         let copied = self.shared.copy_page(expect, self.pages.page_mut(copy), self.shared.context());
@@ -323,17 +338,25 @@ impl Tree {
     /// Retires a page that the slot `copy` replaces.
     pub(super) fn retire_copied(&mut self, page: Ref, copy: u32) {
         match page.slot() {
-            Some(slot) => self.pages.retire_copied(slot, copy),
+            Some(slot) => self.pages.retire_copied(slot),
             None => self.pages.retire_file(page.0, 1, self.arena_page(copy).generation()),
         }
     }
 
     /// Descends to the leaf for `key`, makes every page on the path private, and fills `path`.
     pub(super) fn descend(&mut self, bucket: Bucket, key: &[u8]) -> Result<u32, Error> {
-        self.descend_with(&Descent::unknown(bucket, key))
+        let leaf = self.descend_to_put(&Descent::unknown(bucket, key))?;
+        if self.pages.is_private(leaf) {
+            return Ok(leaf);
+        }
+        let copy = self.copy_arena_page(leaf)?;
+        self.set_leaf(copy, 0);
+        Ok(copy)
     }
 
-    pub(super) fn descend_with(&mut self, descent: &Descent<'_>) -> Result<u32, Error> {
+    /// Like [`Tree::descend`], but leaves a leaf published if the put may extend it. Only the leaves of `keys` are extended,
+    /// because a search for a number reads beyond the slots.
+    pub(super) fn descend_to_put(&mut self, descent: &Descent<'_>) -> Result<u32, Error> {
         let bucket = descent.bucket;
         self.path.clear();
         self.descents += 1;
@@ -349,23 +372,38 @@ impl Tree {
         };
         self.roots[usize::from(bucket.0)] = Root { page: Ref::arena(slot), checksum: 0, ..root };
         for level in (0..root.level).rev() {
-            let page = self.arena_page(slot);
+            let page = self.shared.arena_page(slot, 0);
             let index = descent.child_of(page);
             let Child { page, checksum, count } = page.child(index);
             let expect = ExpectedPage { page, checksum, bucket: bucket.0, level };
+            self.path.push(Step { slot, index });
+            if descent.is_unguided() {
+                self.shared.prefetch_header(expect, SEARCHED_BYTES);
+            }
             let hint = descent.hint.as_ref().filter(|_| level == 0);
-            let below = match hint.and_then(|hint| self.adopt_copy(hint, expect)) {
-                Some(copy) => copy,
-                None => self.copy_on_write(expect)?,
+            let below = match (hint.and_then(|hint| self.adopt_copy(hint, expect)), page.slot()) {
+                (Some(copy), _) => copy,
+                (None, Some(leaf)) if level == 0 && bucket == schema::KEYS && self.pages.prefers_extension(leaf) => {
+                    return Ok(leaf);
+                }
+                (None, _) => self.copy_on_write(expect)?,
             };
             let child = Child { page: Ref::arena(below), checksum: 0, count };
             if page != child.page {
                 self.pages.edit(slot, |bytes| Some(set_child(bytes, index, child)));
             }
-            self.path.push(Step { slot, index });
             slot = below;
         }
         Ok(slot)
+    }
+
+    /// Sets the reference to the leaf of the last descent, which is not the root.
+    fn set_leaf(&mut self, leaf: u32, header: usize) {
+        let Step { slot, index } = *self.path.last().expect("a root is always copied");
+        self.pages.edit(slot, |bytes| {
+            let count = Page::new(bytes).child(index).count;
+            Some(set_child(bytes, index, Child { page: Ref::arena(leaf), checksum: header as u32, count }))
+        });
     }
 
     /// The separator after the leaf of the last descent; `None` for the rightmost leaf.

@@ -2,14 +2,14 @@
 
 use super::layout::long_keys::is_long;
 use super::{Reader, Store};
-use crate::btree::Hints;
+use crate::btree::{Copies, Hints};
 use crate::schema;
 
 /// Fewer keys are not worth the allocations.
 const MIN_KEYS: usize = 4;
 const MAX_KEYS: usize = 1024;
-/// The leaves of a smaller store change so often that copies would be outdated, and the writer copies them cheaply
-/// (`btree::space::previous_copies`). Tests use hints in small stores too.
+/// The leaves of a smaller store change so often that the writer copies them cheaply (`btree::space::previous_copies`).
+/// Tests use all copies in small stores too.
 const MIN_STORED_KEYS: u64 = if cfg!(any(test, debug_assertions)) { 1 } else { 100_000 };
 
 /// The result of [`Reader::prepare_writes`]. Hints never change the result of a write, only its cost. They pin no view.
@@ -23,14 +23,13 @@ impl Reader {
     #[doc(hidden)]
     pub fn prepare_writes<'k>(&self, keys: impl IntoIterator<Item = &'k [u8]>) -> WriteHints {
         let view = self.view();
-        if view.txn().bucket(schema::KEYS).root.count < MIN_STORED_KEYS {
-            return WriteHints::default();
-        }
+        let is_small = view.txn().bucket(schema::KEYS).root.count < MIN_STORED_KEYS;
+        let copies = if is_small { Copies::FileLeaves } else { Copies::AllLeaves };
         let keys: Vec<_> = keys.into_iter().filter(|key| !is_long(key)).take(MAX_KEYS).collect();
         if keys.len() < MIN_KEYS {
             return WriteHints::default();
         }
-        WriteHints(view.txn().prepare(schema::KEYS, &keys))
+        WriteHints(view.txn().prepare(schema::KEYS, &keys, copies))
     }
 }
 

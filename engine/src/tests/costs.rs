@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use engine::{Defragment, File, KeyRange, Map, Options, Store, count_pages};
 use fake_disk::{Disk, DiskFile, Image, Op};
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
 
 use super::memory_file;
 use super::read_ahead::verifying;
@@ -52,6 +54,21 @@ fn a_page_that_changes_often_is_copied_only_in_part() {
     (0..4).for_each(|_| round());
     let bytes = copied_bytes(round);
     assert!(bytes < PAGE_BYTES, "{bytes} bytes for five puts");
+}
+
+#[test]
+fn a_random_put_copies_less_than_half_a_leaf_on_average() {
+    const SCATTERED: u64 = 40_000;
+    let scattered = |numbers: std::ops::Range<u64>| numbers.map(|n| ChaCha8Rng::seed_from_u64(n).random_range(0..1 << 26));
+    let mut store = Store::open(Arc::new(memory_file()), OPTIONS).unwrap();
+    put(&mut store, scattered(0..SCATTERED), b"");
+    let mut batches = |from: u64| (from..from + 2_000).step_by(20).for_each(|at| put(&mut store, scattered(at..at + 20), b""));
+    batches(SCATTERED);
+    for (name, from) in [("new keys", SCATTERED + 2_000), ("existing keys", 0)] {
+        let bytes = copied_bytes(|| batches(from)) / 2_000;
+        assert!(bytes < PAGE_BYTES / 2, "{name}: {bytes} bytes for a put");
+    }
+    assert_eq!(store.contents().audit().unwrap(), [""; 0]);
 }
 
 #[test]

@@ -1,7 +1,7 @@
-//! Faults of the engine's hints for writes. They have their own switch, because the released [`Fault`](crate::Fault)
+//! Faults of the engine's shortcuts for writes. They have their own switch, because the released [`Fault`](crate::Fault)
 //! is exhaustive.
 
-/// A validation of a hint that is left out.
+/// A validation that is left out.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HintFault {
@@ -11,6 +11,10 @@ pub enum HintFault {
     IgnoresSource,
     /// The copy of a leaf is used although the slot of its source was reused.
     IgnoresReuse,
+    /// A leaf is extended although a view uses the header that this overwrites.
+    OverwritesUsedHeader,
+    /// A leaf is extended although a running checkpoint contains it.
+    ExtendsDuringCheckpoint,
 }
 
 #[cfg(feature = "planting")]

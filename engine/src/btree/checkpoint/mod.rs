@@ -25,9 +25,9 @@ use crate::mmap::{PageBuffer, PageBytes};
 use crate::schema::BUCKETS;
 
 use self::meta::{Meta, Root, Roots};
-use super::edit::{put_u32, put_u64, seal, set_child, set_run};
+use super::edit::{self, put_u32, put_u64, seal, set_child, set_run};
 use super::locked_file::LockedFile;
-use super::page::{Child, Page, RUN_HEADER_BYTES, Ref, RunRef, checksum};
+use super::page::{Child, RUN_HEADER_BYTES, Ref, RunRef, checksum};
 use super::shared::Shared;
 use crate::btree::cache::direct_reads::DirectReader;
 use crate::btree::cache::page_cache::{PageRange, READ_GAP_PAGES, merge};
@@ -373,7 +373,7 @@ impl<'a> PageWriter<'a> {
         let mut roots = view.roots;
         for root in &mut roots {
             if let Some(slot) = root.page.slot() {
-                let (page, checksum) = self.write_subtree(slot)?;
+                let (page, checksum) = self.write_subtree(slot, root.checksum)?;
                 *root = Root { page, checksum, ..*root };
             }
         }
@@ -381,10 +381,10 @@ impl<'a> PageWriter<'a> {
     }
 
     /// Writes the subtree in `slot`, children first. The recursion is as deep as the tree.
-    fn write_subtree(&mut self, slot: u32) -> Result<(Ref, u32), Error> {
+    fn write_subtree(&mut self, slot: u32, header: u32) -> Result<(Ref, u32), Error> {
         let shared = self.shared;
-        let mut bytes = *shared.arena().page(slot);
-        let page = Page::new(shared.arena().page(slot));
+        let (page, mut bytes) = (shared.arena_page(slot, header), [0; PAGE_BYTES]);
+        edit::copy(page, &mut bytes);
         for index in 0..page.len() {
             if page.is_leaf() {
                 let Some(run) = page.run(index) else { continue };
@@ -395,7 +395,7 @@ impl<'a> PageWriter<'a> {
             } else {
                 let child = page.child(index);
                 let Some(slot) = child.page.slot() else { continue };
-                let (page, checksum) = self.write_subtree(slot)?;
+                let (page, checksum) = self.write_subtree(slot, child.checksum)?;
                 set_child(&mut bytes, index, Child { page, checksum, count: child.count });
             }
         }

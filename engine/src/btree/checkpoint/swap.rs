@@ -109,7 +109,9 @@ impl Tree {
             let from = swap.position.take();
             let visited = self.swap_below(slot, root.level, swap, from.as_deref(), budget)?;
             let Visited { page, checksum, .. } = visited;
-            self.roots[swap.bucket] = Root { page, checksum, ..root };
+            if page != root.page {
+                self.roots[swap.bucket] = Root { page, checksum, ..root };
+            }
             stopped_at = visited.stopped_at;
         } else {
             *budget -= 1;

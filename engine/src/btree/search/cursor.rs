@@ -155,10 +155,10 @@ impl<'t> Cursor<'t> {
     }
 
     fn step(&mut self, direction: Direction, skip: Skip) -> Result<bool, Error> {
-        let before = self.frames.last().map(|leaf| leaf.page.bytes().as_ptr());
+        let before = self.frames.last().map(|leaf| leaf.page.header_bytes().as_ptr());
         let found = self.try_step(direction, skip);
         if let (Ok(true), Some(leaf)) = (&found, self.frames.last())
-            && before == Some(leaf.page.bytes().as_ptr())
+            && before == Some(leaf.page.header_bytes().as_ptr())
         {
             self.key.truncate(leaf.page.prefix_len());
             self.key.extend_from_slice(leaf.page.suffix(leaf.index));

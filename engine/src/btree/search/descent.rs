@@ -4,7 +4,7 @@
 //! each branch and the index in the leaf, and the put reuses them. The path is valid until the next put or delete in
 //! the bucket; after that the put searches again. Copying a page or swapping its reference does not change any index.
 //!
-//! If the put is certain, the lookup already makes the pages private. A file page is then verified only once, as a copy.
+//! If the put is certain, the lookup already makes the path private. A file page is then verified only once, as a copy.
 
 use mutants::fault;
 
@@ -24,9 +24,9 @@ pub(crate) struct Descent<'k> {
     path: Option<RecordedPath>,
 }
 
-/// A private leaf. The tree's `path` leads to it until the next descent or publish.
+/// A leaf in the arena below private branches. The tree's `path` leads to it until the next descent or publish.
 #[derive(Clone, Copy)]
-struct PrivateLeaf {
+struct ReachedLeaf {
     slot: u32,
     descents: u64,
     epoch: u64,
@@ -39,7 +39,7 @@ struct RecordedPath {
     children: [u16; MAX_LEVEL as usize],
     /// The search result in the leaf.
     found: Result<usize, usize>,
-    private: Option<PrivateLeaf>,
+    leaf: Option<ReachedLeaf>,
 }
 
 impl<'k> Descent<'k> {
@@ -48,9 +48,15 @@ impl<'k> Descent<'k> {
     }
 
     #[inline]
-    pub(in crate::btree) fn private_leaf(&self, tree: &Tree) -> Option<u32> {
-        let leaf = self.path.as_ref()?.private?;
+    pub(in crate::btree) fn reached_leaf(&self, tree: &Tree) -> Option<u32> {
+        let leaf = self.path.as_ref()?.leaf?;
         ((leaf.descents, leaf.epoch) == (tree.descents, tree.pages.epoch())).then_some(leaf.slot)
+    }
+
+    /// Whether it must search each page.
+    #[inline]
+    pub(in crate::btree) fn is_unguided(&self) -> bool {
+        self.hint.is_none() && self.path.is_none()
     }
 
     #[inline]
@@ -58,6 +64,7 @@ impl<'k> Descent<'k> {
         self.hint.as_ref()?.guess(page)
     }
 
+    #[inline]
     pub(in crate::btree) fn child_of(&self, branch: Page<'_>) -> usize {
         match &self.path {
             Some(path) => usize::from(path.children[usize::from(branch.level()) - 1]),
@@ -65,6 +72,7 @@ impl<'k> Descent<'k> {
         }
     }
 
+    #[inline]
     pub(in crate::btree) fn index_in(&self, leaf: Page<'_>) -> Result<usize, usize> {
         match &self.path {
             Some(path) => path.found,
@@ -101,8 +109,10 @@ impl Tree {
                 page = match hint.and_then(|hint| self.prepared_copy(hint, view.expected_child(page, index)))
                 {
                     Some(copy) => self.arena_page(copy),
-                    // The put will copy the leaf, so prefetch all of it.
-                    None if below == 0 => view.child_with_prefetch(page, index, PAGE_BYTES)?,
+                    // The leaf will be verified, so prefetch all of it.
+                    None if below == 0 && page.child(index).page.slot().is_none() => {
+                        view.child_with_prefetch(page, index, PAGE_BYTES)?
+                    }
                     None => view.child_with_prefetch(page, index, SEARCHED_BYTES)?,
                 };
             }
@@ -111,7 +121,7 @@ impl Tree {
         }
         let value = value.map(|value: Value<'t>| view.value(value)).transpose()?;
         let changes = self.changes[usize::from(bucket.0)];
-        descent.path = Some(RecordedPath { changes, children, found, private: None });
+        descent.path = Some(RecordedPath { changes, children, found, leaf: None });
         Ok((value, descent))
     }
 
@@ -128,7 +138,7 @@ impl Tree {
         }
         self.check_usable()?;
         let mut descent = Descent { bucket, key, hint: self.hint_for(bucket, key), path: None };
-        let slot = self.descend_with(&descent)?;
+        let slot = self.descend_to_put(&descent)?;
         let mut children = [0; MAX_LEVEL as usize];
         for (child, step) in children.iter_mut().zip(self.path.iter().rev()) {
             *child = u16::try_from(step.index).expect("a page has few children");
@@ -140,9 +150,9 @@ impl Tree {
             Ok(run) => Some(self.bucket(bucket).value(run)?),
             Err(_) => None,
         };
-        let private = Some(PrivateLeaf { slot, descents: self.descents, epoch: self.pages.epoch() });
+        let reached = Some(ReachedLeaf { slot, descents: self.descents, epoch: self.pages.epoch() });
         descent.path =
-            Some(RecordedPath { changes: self.changes[usize::from(bucket.0)], children, found, private });
+            Some(RecordedPath { changes: self.changes[usize::from(bucket.0)], children, found, leaf: reached });
         Ok((value, descent))
     }
 
@@ -170,7 +180,7 @@ impl Tree {
             changes: self.changes[usize::from(bucket.0)],
             children,
             found,
-            private: None,
+            leaf: None,
         });
         self.put_with(&Descent { bucket, key, hint: None, path }, value, weight)
     }

@@ -1,14 +1,14 @@
 //! Hints: the searches and the leaf copies for a batch of changes, made in a published state by any thread.
 //!
 //! Most of the cost of a random put is in cache misses, in the copy of its leaf and in the checksum of that copy.
-//! [`ReadTxn::prepare`] searches many keys level by level, so that their misses overlap. It then copies each leaf into
-//! a slot that the writer has lent (`slot_pool`), and verifies the copy.
+//! [`ReadTxn::prepare`] searches many keys level by level, so that their misses overlap. If the writer would have to
+//! copy a whole leaf, it copies that into a slot that the writer has lent (`slot_pool`), and verifies the copy.
 //!
 //! The working state may have changed since, so the writer validates everything:
 //!
 //! - An index is a guess, which the writer compares with the two neighboring keys of its own page.
 //! - A copy replaces a leaf only if the writer's own branch refers to the source of the copy, and the source was not
-//!   reused. A slot was reused if it was allocated after the state was published. A file page gets into the tree only
+//!   reused. A slot counts as reused if it was allocated or extended after the state was published. A file page gets into the tree only
 //!   through a checkpoint, so it was not reused unless one has completed since.
 //!
 //! So hints pin no view, and they may be of any age, for other keys or of another tree.
@@ -20,7 +20,8 @@ use mutants::fault;
 
 use super::read::{BucketView, ReadTxn, SEARCHED_BYTES};
 use crate::btree::cache::read_mode::{Misses, OnMiss, ReadContext, ReadMode};
-use crate::btree::page::{HEADER_BYTES, Page, Ref, SLOT_BYTES};
+use crate::btree::extend::next_header;
+use crate::btree::page::{Page, Ref, SLOT_BYTES};
 use crate::btree::shared::{ExpectedPage, Shared};
 use crate::btree::space::previous_copies::Lines;
 use crate::btree::space::slot_pool::SlotPool;
@@ -65,6 +66,16 @@ pub(in crate::btree) struct PathHint {
     parent: Ref,
     parent_lines: Lines,
     leaf_lines: Lines,
+    /// The other lines that it needs to extend the leaf.
+    extended_lines: Lines,
+}
+
+/// Which leaves are copied in advance, unless the writer can extend them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Copies {
+    /// The leaves in the arena change so often that the writer has their previous copies.
+    FileLeaves,
+    AllLeaves,
 }
 
 #[derive(Debug)]
@@ -81,6 +92,7 @@ impl PathHint {
         parent: Ref::NONE,
         parent_lines: Lines::NONE,
         leaf_lines: Lines::NONE,
+        extended_lines: Lines::NONE,
     };
 
     /// The argument of [`Page::search_near`] and [`Page::child_near`].
@@ -98,7 +110,7 @@ impl PathHint {
 
 impl ReadTxn {
     /// Hints for changes of `keys`, in this order. A key whose pages cannot be read gets a useless hint.
-    pub(crate) fn prepare(&self, bucket: Bucket, keys: &[&[u8]]) -> Hints {
+    pub(crate) fn prepare(&self, bucket: Bucket, keys: &[&[u8]], copies: Copies) -> Hints {
         assert!(keys.len() < usize::from(u16::MAX), "the index of a leaf has 16 bits");
         let (shared, misses) = (&self.view.shared, Misses::default());
         let view = BucketView { context: context(shared, &misses), ..self.bucket(bucket) };
@@ -118,7 +130,8 @@ impl ReadTxn {
         if !hints.find_leaves(view, root, keys) {
             return Hints::default();
         }
-        hints.copy_leaves(view, keys);
+        hints.copy_leaves(view, copies);
+        hints.search_leaves(shared, keys);
         hints
     }
 }
@@ -146,9 +159,8 @@ impl Hints {
                     let index = branch.child_for(key);
                     path.set_bound(level, index + 1);
                     let child = view.expected_child(branch, index);
-                    if level > 1 {
-                        view.shared.cpu_prefetch(child.page, SEARCHED_BYTES);
-                    } else {
+                    view.shared.prefetch_header(child, SEARCHED_BYTES);
+                    if level == 1 {
                         path.parent_lines = lines_around(branch, index + 1);
                     }
                     *below = Some(child);
@@ -171,34 +183,48 @@ impl Hints {
         true
     }
 
-    fn copy_leaves(&mut self, view: BucketView<'_>, keys: &[&[u8]]) {
+    /// Copies the leaves that the writer would have to copy as a whole.
+    fn copy_leaves(&mut self, view: BucketView<'_>, copies: Copies) {
         let (shared, arena) = (view.shared, view.shared.arena());
-        let mut slots = shared.slot_pool.take(self.leaves.len());
-        // The leaves are in the order of their first keys.
-        let mut visited = 0;
-        for (key, path) in keys.iter().zip(&mut self.paths) {
-            if usize::from(path.leaf) == visited {
-                visited += 1;
-                let leaf = &mut self.leaves[visited - 1];
-                if let Some(mut slot) = slots.pop() {
-                    match shared.copy_page(
-                        leaf.source,
-                        arena.lent_page_mut(&mut slot),
-                        context(shared, view.context.misses),
-                    ) {
-                        Ok(()) => leaf.copy = Some(slot),
-                        Err(_) => slots.push(slot),
-                    }
-                }
+        let needs_copy = |leaf: &&mut Leaf| match leaf.source.page.slot_with(leaf.source.checksum) {
+            Some(slot) => {
+                copies == Copies::AllLeaves
+                    && next_header(shared.arena_page(slot, leaf.source.checksum), 2 * CELL_BYTES).is_none()
             }
-            let copy = self.leaves.get(usize::from(path.leaf)).and_then(|leaf| leaf.copy.as_ref());
-            let Some(leaf) = copy.map(|copy| Page::new(arena.page(copy.slot()))) else { continue };
-            let bound = leaf.search(key).map_or_else(|index| index, |index| index + 1);
-            path.set_bound(0, bound);
-            path.leaf_lines = lines_around(leaf, bound);
+            None => true,
+        };
+        let leaves: Vec<_> = self.leaves.iter_mut().filter(needs_copy).collect();
+        if leaves.is_empty() {
+            return;
+        }
+        let mut slots = shared.slot_pool.take(leaves.len());
+        for leaf in leaves {
+            let Some(mut slot) = slots.pop() else { return };
+            let context = context(shared, view.context.misses);
+            match shared.copy_page(leaf.source, arena.lent_page_mut(&mut slot), context) {
+                Ok(()) => leaf.copy = Some(slot),
+                Err(_) => slots.push(slot),
+            }
         }
         if !slots.is_empty() {
             shared.slot_pool.slots().append(&mut slots);
+        }
+    }
+
+    fn search_leaves(&mut self, shared: &Shared, keys: &[&[u8]]) {
+        for (key, path) in keys.iter().zip(&mut self.paths) {
+            let Some(Leaf { source, copy }) = self.leaves.get(usize::from(path.leaf)) else { continue };
+            let leaf = match (copy, source.page.slot_with(source.checksum)) {
+                (Some(copy), _) => shared.arena_page(copy.slot(), 0),
+                (None, Some(slot)) => shared.arena_page(slot, source.checksum),
+                (None, None) => continue,
+            };
+            let bound = leaf.guess_bound(key);
+            path.set_bound(0, bound);
+            path.leaf_lines = lines_around(leaf, bound);
+            if copy.is_none() {
+                path.extended_lines = lines_of_extension(leaf);
+            }
         }
     }
 
@@ -271,19 +297,27 @@ impl Tree {
         let Some(path) = self.hints.paths.get(index) else { return };
         let arena = self.shared.arena();
         let prefetch = |slot, lines: Lines| arena.prefetch(slot, lines.offsets());
-        if let Some(Leaf { source, copy: Some(copy) }) = self.hints.leaves.get(usize::from(path.leaf)) {
-            prefetch(copy.slot(), path.leaf_lines);
-            if let Some(slot) = source.page.slot() {
-                self.pages.prefetch_slot_state(slot);
+        // The writer reads `lines` in the previous copy of a page, if it has one.
+        let prefetch_previous = |slot, lines| {
+            let (previous, changed) = self.pages.previous_copy(slot)?;
+            if changed != Lines::ALL {
+                prefetch(slot, changed);
+                prefetch(previous, changed.union(lines));
+            }
+            Some(())
+        };
+        if let Some(Leaf { source, copy }) = self.hints.leaves.get(usize::from(path.leaf)) {
+            let slot = source.page.slot().inspect(|slot| self.pages.prefetch_slot_state(*slot));
+            if let Some(copy) = copy {
+                prefetch(copy.slot(), path.leaf_lines);
+            } else if let Some(slot) = slot
+                && prefetch_previous(slot, path.leaf_lines).is_none()
+            {
+                prefetch(slot, path.leaf_lines.union(path.extended_lines));
             }
         }
-        if let Some(parent) = path.parent.slot()
-            && let Some((previous, changed)) = self.pages.previous_copy(parent)
-            && changed != Lines::ALL
-        {
-            prefetch(parent, changed);
-            prefetch(previous, changed);
-            prefetch(previous, path.parent_lines);
+        if let Some(parent) = path.parent.slot() {
+            prefetch_previous(parent, path.parent_lines);
         }
     }
 
@@ -321,10 +355,18 @@ fn context<'m>(shared: &Shared, misses: &'m Misses) -> ReadContext<'m> {
 fn lines_around(page: Page<'_>, bound: usize) -> Lines {
     // A mapped page may have become corrupt.
     let within = |at: usize, bytes: usize| at.min(PAGE_BYTES - 1)..(at + bytes).min(PAGE_BYTES);
-    let (slots, before) = (HEADER_BYTES + page.prefix_len(), bound.saturating_sub(1));
-    let lines = Lines::NONE.with(within(0, slots)).with(within(slots + before * SLOT_BYTES, 2 * SLOT_BYTES));
+    let (slots, before) = (page.slots_start(), bound.saturating_sub(1));
+    let lines = Lines::NONE.with(within(page.header(), slots - page.header())).with(within(slots + before * SLOT_BYTES, 2 * SLOT_BYTES));
     let cells = (before..page.len().min(bound + 1)).map(|index| within(page.cell_at(index), CELL_BYTES));
     cells.fold(lines, Lines::with)
+}
+
+/// The lines of the header of a leaf in the arena, and those that an extension writes.
+#[inline]
+fn lines_of_extension(leaf: Page<'_>) -> Lines {
+    let Some(next) = next_header(leaf, CELL_BYTES) else { return Lines::NONE };
+    let (header, cells) = (leaf.header()..leaf.slots_end(), leaf.heap_start());
+    Lines::NONE.with(next..next + header.len()).with(header).with(cells - CELL_BYTES..cells)
 }
 
 /// Keys with the same fingerprint only get each other's hints.

@@ -85,7 +85,7 @@ impl<'t> InterleavedSearch<'t> {
 
 impl Page<'_> {
     fn slot_at(self, index: usize) -> usize {
-        HEADER_BYTES + self.prefix_len() + index * SLOT_BYTES
+        self.slots_start() + index * SLOT_BYTES
     }
 
     /// The hint of `key` in this page; `None` if the key lacks the page's prefix, or if that has 8 bytes or more.
@@ -98,7 +98,7 @@ impl Page<'_> {
         let (high, low) = ((key >> 64) as u64, key as u64);
         // One less than the number of bits after the prefix, because a shift by 64 overflows.
         let suffix_bits = 63 - 8 * prefix_len as u32;
-        let first = u64_at(self.bytes(), HEADER_BYTES).swap_bytes();
+        let first = u64_at(self.slice(self.header() + HEADER_BYTES, 8), 0).swap_bytes();
         if (first ^ high) >> 1 >> suffix_bits != 0 {
             return None;
         }

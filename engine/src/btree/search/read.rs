@@ -160,8 +160,9 @@ impl<'t> BucketView<'t> {
         index: usize,
         bytes: usize,
     ) -> Result<Page<'t>, Error> {
-        self.shared.cpu_prefetch(branch.child(index).page, bytes);
-        self.child_without_prefetch(branch, index)
+        let expect = self.expected_child(branch, index);
+        self.shared.prefetch_header(expect, bytes);
+        self.shared.page(expect, self.trust, self.context)
     }
 
     /// The child at `index`, for a caller that reads little of it or has already prefetched it.

@@ -30,6 +30,11 @@ impl Lines {
         Lines(self.0 | (u64::MAX << first & u64::MAX >> (63 - last)))
     }
 
+    #[inline]
+    pub(crate) fn union(self, other: Lines) -> Lines {
+        Lines(self.0 | other.0)
+    }
+
     /// The offset of each line.
     #[inline]
     pub(crate) fn offsets(mut self) -> impl Iterator<Item = usize> {

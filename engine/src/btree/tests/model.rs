@@ -11,7 +11,7 @@ use super::{
     Model, assert_intact, change, checkpoint, dump, memory_file, open, random, random_key, random_value,
     user_meta, weight,
 };
-use crate::btree::{Hints, ReadTxn, Tree, Weight};
+use crate::btree::{Copies, Hints, ReadTxn, Tree, Weight};
 use crate::file::File;
 use crate::schema::{self, Bucket};
 use crate::tests::campaign::{on_all_cores, scaled, smoke_or};
@@ -133,7 +133,7 @@ fn prepare(random: &mut ChaCha8Rng, tree: &mut Tree, keys: u64) -> Prepared {
     let keys: Vec<_> = (0..random.random_range(1..24)).map(|_| random_key(random, keys)).collect();
     let txn = tree.publish();
     tree.after_publish();
-    let mut hints = txn.prepare(bucket, &keys.iter().map(Vec::as_slice).collect::<Vec<_>>());
+    let mut hints = txn.prepare(bucket, &keys.iter().map(Vec::as_slice).collect::<Vec<_>>(), Copies::AllLeaves);
     if random.random_range(0..4) == 0 {
         hints.give_to_wrong_keys();
     }
@@ -225,8 +225,9 @@ fn agrees_with_a_map() {
 }
 
 #[test]
-fn every_planted_fault_of_the_hints_is_found() {
-    for fault in [HintFault::TrustsIndex, HintFault::IgnoresSource, HintFault::IgnoresReuse] {
+fn every_planted_fault_of_hints_and_extended_leaves_is_found() {
+    use HintFault::{ExtendsDuringCheckpoint, IgnoresReuse, IgnoresSource, OverwritesUsedHeader, TrustsIndex};
+    for fault in [TrustsIndex, IgnoresSource, IgnoresReuse, OverwritesUsedHeader, ExtendsDuringCheckpoint] {
         let runs = std::thread::spawn(move || {
             fault.plant();
             (0..20).for_each(|seed| run(seed, 4000, 200));

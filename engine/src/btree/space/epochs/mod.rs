@@ -23,6 +23,7 @@ use super::previous_copies::PreviousCopies;
 use super::slot_pool::SlotPool;
 use crate::btree::page::Ref;
 use crate::btree::search::read::View;
+use slots::SlotState;
 
 /// A retired page or run.
 #[derive(Clone, Copy, Debug)]
@@ -64,7 +65,7 @@ pub(crate) struct Epochs {
     recent: Vec<u32>,
     /// Its slots count as free too.
     previous: PreviousCopies,
-    /// The arena pages that were copied in the last published epoch and in this one.
+    /// The arena pages that were copied or extended in the last published epoch and in this one.
     copies: [u64; 2],
     pool: Arc<SlotPool>,
     /// The slots that are lent, in the pool or not. Like `recent`, they count as free.
@@ -74,8 +75,8 @@ pub(crate) struct Epochs {
     max_slots: u32,
     /// The first slot of each later segment of the arena is never free, so that no run spans two segments.
     separators: u64,
-    /// By slot: whether it was retired.
-    retired: Vec<bool>,
+    /// By slot.
+    states: Vec<SlotState>,
     /// Arena pages that are reachable from the working state.
     dirty: usize,
     /// Published views by epoch. The last one is the newest and stays even if no reader holds it.
@@ -137,7 +138,7 @@ impl Epochs {
             pool_target: 0,
             max_slots,
             separators: 0,
-            retired: Vec::new(),
+            states: Vec::new(),
             dirty: 0,
             pins: vec![Pin::new(view)],
             checkpoint_epoch: None,
@@ -232,13 +233,9 @@ impl Epochs {
 
     #[inline]
     fn mark_retired(&mut self, slot: u32, pages: u32) -> Garbage {
-        if let Some(previous) = self.previous.remove(slot) {
-            self.free_slots(previous.slot, 1);
-        }
-        if self.retired[slot as usize] {
-            panic!("slot {slot} is retired only once");
-        }
-        self.retired[slot as usize] = true;
+        self.drop_previous(slot);
+        let state = std::mem::replace(&mut self.states[slot as usize], SlotState::RETIRED);
+        assert!(!state.is_retired, "slot {slot} is retired only once");
         self.dirty -= pages as usize;
         self.newly_retired += pages as usize;
         let (birth, retired) = (self.arena.birth(slot), self.arena.epoch());
@@ -247,7 +244,7 @@ impl Epochs {
 
     /// Whether a slot that a view still pins was retired.
     pub(crate) fn is_retired(&self, slot: u32) -> bool {
-        self.retired[slot as usize]
+        self.states[slot as usize].is_retired
     }
 
     /// Retires file pages that were written in `generation`.

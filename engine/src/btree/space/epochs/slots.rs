@@ -3,8 +3,11 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use mutants::fault;
+
 use super::{Epochs, Garbage};
 use crate::btree::address_space::NO_ADDRESS_SPACE;
+use crate::btree::edit;
 use crate::btree::page::{Page, Ref};
 use crate::btree::space::previous_copies::Lines;
 use crate::error::Error;
@@ -21,12 +24,77 @@ const _: () = assert!(MIN_POPULATED_SLOTS + SLOTS_STEP as u64 <= RESIDENT_SLOTS)
 /// The most slots that are recently freed, and the most that are lent.
 const MAX_RECENT_SLOTS: usize = 1024;
 const MAX_LENT_SLOTS: usize = 2048;
-/// A leaf keeps its previous copy if at most this many pages were copied between its last two changes. Other leaves
-/// would only evict the entries of branches.
-const MAX_COPIES_BETWEEN: u64 = 1024;
+/// A leaf changes *often* if at most this many pages were copied between its last two changes. It then keeps its
+/// previous copy. Other leaves would only evict the entries of branches. Tests need both kinds in small trees.
+const MAX_COPIES_BETWEEN: u64 = if cfg!(any(test, debug_assertions)) { 16 } else { 1024 };
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct SlotState {
+    pub(super) is_retired: bool,
+    /// The offset of the newest header of a leaf.
+    header: u16,
+    /// The epochs from its birth to its last extension; 0 if it has had none.
+    extended_after: u32,
+}
+
+impl SlotState {
+    pub(super) const RETIRED: SlotState = SlotState { is_retired: true, header: 0, extended_after: 0 };
+}
 
 impl Epochs {
+    /// The offset of the header of a page in the working state.
+    #[inline]
+    pub(crate) fn header(&self, slot: u32) -> usize {
+        usize::from(self.states[slot as usize].header)
+    }
+
+    /// The epoch of the last change of a page in the working state.
+    #[inline]
+    fn changed(&self, slot: u32) -> u64 {
+        self.arena.birth(slot) + u64::from(self.states[slot as usize].extended_after)
+    }
+
+    #[inline]
+    fn changes_seldom(&self, slot: u32) -> bool {
+        (self.epoch() - self.changed(slot)).saturating_mul(self.copies[0]) > MAX_COPIES_BETWEEN
+    }
+
+    /// Whether a published leaf should be extended instead of copied, if that is possible.
+    #[inline]
+    pub(crate) fn prefers_extension(&self, slot: u32) -> bool {
+        self.changes_seldom(slot) && self.previous_copy(slot).is_none()
+    }
+
+    /// The bytes for the next header and a new cell of a published leaf, which lie outside its current header and cells.
+    /// `None` if a view or a checkpoint rules that out. Otherwise the caller must write them.
+    #[inline]
+    pub(crate) fn extend(&mut self, slot: u32, header: Range<usize>, cell: Range<usize>) -> Option<(&mut [u8], &mut [u8])> {
+        let (birth, changed) = (self.arena.birth(slot), self.changed(slot));
+        let oldest = &self.pins[self.pins.partition_point(|pin| pin.epoch < birth)..];
+        let is_older_header_used = oldest.first().is_none_or(|pin| pin.epoch < changed);
+        fault!(HintFault::OverwritesUsedHeader, let is_older_header_used = false);
+        // The swap would replace the leaf by its copy in the file.
+        let is_in_checkpoint = self.checkpoint_epoch.is_some_and(|epoch| birth <= epoch);
+        fault!(HintFault::ExtendsDuringCheckpoint, let is_in_checkpoint = false);
+        if is_older_header_used || is_in_checkpoint {
+            return None;
+        }
+        let (extended_after, offset) = (u32::try_from(self.epoch() - birth).ok()?, u16::try_from(header.start).ok()?);
+        self.states[slot as usize] = SlotState { is_retired: false, header: offset, extended_after };
+        self.drop_previous(slot);
+        self.copies[1] += 1;
+        Some(self.arena.unused_bytes(slot, header, cell))
+    }
+
+    #[inline]
+    pub(super) fn drop_previous(&mut self, slot: u32) {
+        if let Some(previous) = self.previous.remove(slot) {
+            self.free_slots(previous.slot, 1);
+        }
+    }
+
     /// Whether the slot is unpublished, so that only the writer can see it.
+    #[inline]
     pub(crate) fn is_private(&self, slot: u32) -> bool {
         self.arena.birth(slot) == self.arena.epoch()
     }
@@ -45,34 +113,47 @@ impl Epochs {
         true
     }
 
-    /// Copies the published page in `slot`, whose bytes are `from`, to a private slot, and retires it.
+    /// Copies the published page in `slot` to a private slot, and retires it. `from` is that page.
     #[inline]
-    pub(crate) fn replace(&mut self, slot: u32, from: &PageBytes) -> Result<u32, Error> {
+    pub(crate) fn replace(&mut self, slot: u32, from: Page<'_>) -> Result<u32, Error> {
         let (copy, lines) = match self.previous.remove(slot) {
             Some(previous) => {
                 self.arena.reuse(previous.slot);
-                self.retired[previous.slot as usize] = false;
+                self.states[previous.slot as usize].is_retired = false;
                 self.dirty += 1;
                 (previous.slot, previous.changed)
             }
+            None if from.is_leaf() && (from.header() > 0 || self.changes_seldom(slot)) => {
+                let copy = self.alloc(1)?;
+                #[cfg(test)]
+                crate::tests::on_copy(crate::limits::PAGE_BYTES);
+                edit::copy(from, self.arena.page_mut(copy));
+                self.retire_copied(slot);
+                return Ok(copy);
+            }
             None => (self.alloc(1)?, Lines::ALL),
         };
-        lines.copy(from, self.arena.page_mut(copy));
-        debug_assert!(self.arena.page_mut(copy) == from, "all changed lines of slot {slot} were recorded");
-        self.retire_copied(slot, copy);
+        lines.copy(from.bytes(), self.arena.page_mut(copy));
+        debug_assert!(self.arena.page_mut(copy) == from.bytes(), "all changed lines of slot {slot} were recorded");
+        self.retire_as_previous(slot, copy);
         Ok(copy)
+    }
+
+    /// Retires a published slot that was copied.
+    #[inline]
+    pub(crate) fn retire_copied(&mut self, slot: u32) {
+        self.copies[1] += 1;
+        self.retire_slots(slot, 1);
     }
 
     /// Retires a published slot of which the private slot `copy` is an exact copy.
     #[inline]
-    pub(crate) fn retire_copied(&mut self, slot: u32, copy: u32) {
+    fn retire_as_previous(&mut self, slot: u32, copy: u32) {
+        if self.previous.kept() >= self.max_slots as usize / 16 {
+            return self.retire_copied(slot);
+        }
         let garbage = self.mark_retired(slot, 1);
         self.copies[1] += 1;
-        let copies_since = (garbage.retired - garbage.birth).saturating_mul(self.copies[0]);
-        let is_seldom = copies_since > MAX_COPIES_BETWEEN && Page::new(self.arena.page_mut(copy)).is_leaf();
-        if is_seldom || self.previous.kept() >= self.max_slots as usize / 16 {
-            return self.park(garbage);
-        }
         if let Some(evicted) = self.previous.insert(copy, slot) {
             self.free_slots(evicted, 1);
         }
@@ -106,7 +187,7 @@ impl Epochs {
             self.free_recent();
             self.take_free(pages)
         })?;
-        self.retired[slot as usize..][..pages as usize].fill(false);
+        self.states[slot as usize..][..pages as usize].fill(SlotState::default());
         self.arena.take(slot, pages);
         self.dirty += pages as usize;
         Ok(slot)
@@ -161,7 +242,7 @@ impl Epochs {
     /// Allocates a lent slot with its contents.
     pub(crate) fn adopt(&mut self, lent: LentSlot) -> u32 {
         let slot = self.arena.adopt(lent);
-        self.retired[slot as usize] = false;
+        self.states[slot as usize] = SlotState::default();
         self.lent -= 1;
         self.dirty += 1;
         slot
@@ -179,14 +260,14 @@ impl Epochs {
     /// Whether a page of the working state has the same contents as in the view of `epoch`, if that has the page too.
     #[inline]
     pub(crate) fn is_unchanged_since(&self, page: Ref, epoch: u64) -> bool {
-        page.slot().map_or(self.generation_epoch, |slot| self.arena.birth(slot)) <= epoch
+        page.slot().map_or(self.generation_epoch, |slot| self.changed(slot)) <= epoch
     }
 
     /// Prefetches what [`Epochs::retire_slots`] reads.
     #[inline]
     pub(crate) fn prefetch_slot_state(&self, slot: u32) {
         self.arena.prefetch_birth(slot);
-        prefetch_line(self.retired.as_ptr().wrapping_add(slot as usize).cast());
+        prefetch_line(self.states.as_ptr().wrapping_add(slot as usize).cast());
     }
 
     /// Adds free slots for a run of `pages`, or else the rest of the arena's last segment.
@@ -207,7 +288,7 @@ impl Epochs {
         self.slots.free(old + separator, more - separator);
         self.separators += u64::from(separator);
         self.resident.extend(u64::from(old + more));
-        self.retired.resize((old + more) as usize, false);
+        self.states.resize((old + more) as usize, SlotState::default());
         Ok(())
     }
 
