@@ -363,6 +363,19 @@ mod tests {
     const BUCKET_AT: usize = 5;
 
     #[test]
+    fn a_put_ignores_an_outdated_lookup() {
+        let mut store = Store::open(Arc::new(crate::tests::memory_file()), Options::default()).unwrap();
+        for version in [2, 4] {
+            let found = store.find_key(b"k").unwrap().unwrap();
+            let mut write = store.begin();
+            write.put(b"k", b"between", 0).unwrap();
+            assert_eq!(write.put_found(found, b"v", 0).unwrap().version, version);
+            write.finish().unwrap();
+        }
+        assert_eq!(store.contents().audit().unwrap(), [""; 0]);
+    }
+
+    #[test]
     fn a_partly_failed_change_abandons_the_store() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("db");
