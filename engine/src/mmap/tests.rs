@@ -1,6 +1,10 @@
 //! Memory is released in whole OS pages of any size, without affecting other slots.
 
-use super::*;
+use std::sync::Arc;
+
+use super::arena::{Accounting, GROUP_SLOTS};
+use super::{Arena, ArenaWriter, aligned_range};
+use crate::limits::PAGE_BYTES;
 
 const SYSTEM_PAGES: [usize; 4] = [4 << 10, 8 << 10, 16 << 10, 64 << 10];
 

@@ -56,13 +56,16 @@ fn apply_reads_no_clock_and_never_waits() {
 }
 
 #[test]
-fn unsafe_code_is_in_three_files() {
+fn unsafe_code_is_in_three_modules() {
     let sources: Vec<_> =
         product_members().iter().flat_map(|member| with_tests(&format!("{member}/src"))).collect();
     let files = files_with(&sources, |line| {
         ["unsafe {", "unsafe fn", "unsafe impl"].iter().any(|code| line.contains(code))
     });
-    assert_eq!(files, ["engine/src/mmap.rs", "server/net/resolver/src/glibc.rs", "wal/src/io/uring.rs"]);
+    let mut modules: Vec<_> =
+        files.iter().map(|file| if file.starts_with("engine/src/mmap/") { "engine/src/mmap" } else { file }).collect();
+    modules.dedup();
+    assert_eq!(modules, ["engine/src/mmap", "server/net/resolver/src/glibc.rs", "wal/src/io/uring.rs"]);
 }
 
 #[test]

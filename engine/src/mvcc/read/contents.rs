@@ -4,9 +4,9 @@ use std::fmt;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use mutants::fault;
 
 use super::data_bytes::Recent;
+use super::item::Item;
 use super::prefetch::prefetch_record;
 use super::records::{Located, RecordFinder, missing, parse_extent, record_in, record_of};
 use crate::btree::{
@@ -15,8 +15,8 @@ use crate::btree::{
 use crate::error::Error;
 use crate::mvcc::compression::Retained;
 use crate::mvcc::layout::extent::Location;
-use crate::mvcc::layout::head::{Newest, StoredHead};
-use crate::mvcc::layout::record::{Event, KeyValue, Record};
+use crate::mvcc::layout::head::StoredHead;
+use crate::mvcc::layout::record::{Event, Record};
 use crate::mvcc::layout::state::State;
 use crate::mvcc::{Head, KeyValueRef, Revision, StoredRecord, SystemBucket, View};
 use crate::schema::{self, Bucket};
@@ -277,77 +277,6 @@ impl<'v> Contents<'v> {
         at <= 0 || at >= self.revision
     }
 
-    /// The state of a key at revision `at`, starting from its encoded head.
-    #[inline]
-    pub(crate) fn resolve(&self, key: &[u8], bytes: &[u8], at: i64) -> Result<Option<KeyState<'v>>, Error> {
-        match KeyState::newest(bytes, at) {
-            Some(found) => Ok(found),
-            None => self.resolve_older(key, bytes, at),
-        }
-    }
-
-    fn resolve_older(&self, key: &[u8], bytes: &[u8], at: i64) -> Result<Option<KeyState<'v>>, Error> {
-        let stored = decode_head(key, bytes)?;
-        let Some(record) = self.record_at(&stored, at)? else { return Ok(None) };
-        if record.is_tombstone() {
-            return Ok(None);
-        }
-        let revision = record.revision;
-        let kv = KeyValue::parse(record.event())
-            .filter(|kv| kv.key == key && kv.modified == revision.main)
-            .ok_or_else(|| {
-            inconsistent(format_args!("the record of revision {revision:?} is malformed"))
-        })?;
-        let head = Head {
-            create: kv.create,
-            modified: kv.modified,
-            sub: revision.sub,
-            version: kv.version,
-            lease: kv.lease,
-        };
-        Ok(Some(KeyState { head, stored: Stored::of(record.event(), kv.is_compressed), is_first: false }))
-    }
-
-    /// The key's newest record at or below `at`, for a head that is newer than `at`. `None` if there is none, or if it
-    /// was a tombstone that compaction has dropped.
-    pub(crate) fn record_at(&self, stored: &StoredHead, at: i64) -> Result<Option<Record<'v>>, Error> {
-        fault!(EngineFault::WalkTooFar, let at = at - 1);
-        let Some(next) = self.walk_back(stored, at, |_| false)? else { return Ok(None) };
-        match next.previous().transpose().map_err(|_| invalid_link(next.revision))? {
-            Some(previous) => self.record_if_kept(previous),
-            None => Ok(None),
-        }
-    }
-
-    /// The key's oldest record after `at`, or the first record on the way there for which `stops` is true. The head is
-    /// newer than `at`. `None` if the key is known to have no record at or below `at`.
-    pub(super) fn walk_back(
-        &self,
-        stored: &StoredHead,
-        at: i64,
-        stops: impl Fn(&Record<'v>) -> bool,
-    ) -> Result<Option<Record<'v>>, Error> {
-        // The head points to the newest record of every level, and is itself the newest of level 0. Start at the
-        // highest level whose newest record is still after `at`. Go down a level when the next step would not be.
-        let beyond = |pointer: Revision| pointer.main > at;
-        let skips = stored.skips.as_slice();
-        let (mut level, start) = match skips.iter().rposition(|pointer| beyond(*pointer)) {
-            Some(highest) => (highest + 1, skips[highest]),
-            None => (0, stored.revision()),
-        };
-        let mut record = self.record(start)?;
-        while !stops(&record) {
-            match record.pointer(level).transpose().map_err(|_| invalid_link(record.revision))? {
-                // It points to the key's first record, which may have a large value.
-                Some(pointer) if beyond(pointer) && stored.ordinal == 2 => return Ok(None),
-                Some(pointer) if beyond(pointer) => record = self.record(pointer)?,
-                _ if level == 0 => break,
-                _ => level -= 1,
-            }
-        }
-        Ok(Some(record))
-    }
-
     /// The record of a key with this head, which is from these contents. A caller that collects heads can so read only
     /// the records that it needs in the end.
     #[doc(hidden)]
@@ -365,7 +294,7 @@ impl<'v> Contents<'v> {
     }
 
     /// The event of a key's newest record, found through its head.
-    fn event(&self, key: &[u8], head: &Head, location: Location) -> Result<Event<'v>, Error> {
+    pub(super) fn event(&self, key: &[u8], head: &Head, location: Location) -> Result<Event<'v>, Error> {
         match self.newest_event(head, location)? {
             Some(event) if event.key == key => Ok(event),
             _ => Err(misplaced_record(head)),
@@ -391,7 +320,7 @@ impl<'v> Contents<'v> {
     }
 
     /// A record that compaction may have dropped.
-    fn record_if_kept(&self, revision: Revision) -> Result<Option<Record<'v>>, Error> {
+    pub(super) fn record_if_kept(&self, revision: Revision) -> Result<Option<Record<'v>>, Error> {
         match self.find_record(revision)? {
             None if revision.main > self.state.compact => Err(missing(revision)),
             found => Ok(found),
@@ -407,177 +336,12 @@ impl<'v> Contents<'v> {
     }
 }
 
-pub(crate) struct KeyState<'v> {
-    pub(crate) head: Head,
-    pub(crate) stored: Stored<'v>,
-    /// The record is known to be the key's first, so it has no links.
-    pub(crate) is_first: bool,
-}
-
-/// How to get the record of a key.
-#[derive(Clone, Copy)]
-pub(crate) enum Stored<'v> {
-    /// The location from the head.
-    At(Location),
-    /// The event, which was already read to find the state.
-    Event(&'v [u8]),
-    /// The same, with a compressed value.
-    Compressed(&'v [u8]),
-}
-
-impl<'v> Stored<'v> {
-    #[inline]
-    pub(crate) fn of(event: &'v [u8], is_compressed: bool) -> Stored<'v> {
-        if is_compressed { Stored::Compressed(event) } else { Stored::Event(event) }
-    }
-}
-
-impl<'v> KeyState<'v> {
-    /// The state at revision `at` from an encoded head alone. The outer `None` means that the history must be read.
-    #[inline(always)]
-    pub(crate) fn newest(bytes: &[u8], at: i64) -> Option<Option<KeyState<'v>>> {
-        let (newest, rest) = Newest::decode(bytes)?;
-        let Newest { head, deleted, location } = newest;
-        if at > 0 && head.modified > at {
-            return (!newest.existed_at(rest, at)?).then_some(None);
-        }
-        // The ordinal 1 and no skip pointers.
-        let (stored, is_first) = (Stored::At(location), matches!(rest, [1]));
-        Some((!deleted).then_some(KeyState { head, stored, is_first }))
-    }
-
-    pub(crate) fn item<'k>(self, key: &'k [u8], contents: Contents<'v>) -> Item<'k, 'v> {
-        Item::new(key, self.head, contents, self.stored)
-    }
-}
-
-/// A key at a revision. The key is borrowed from the caller or the iterator, and the record from the view.
-#[derive(Clone, Copy)]
-pub struct Item<'k, 'v> {
-    /// The key.
-    pub key: &'k [u8],
-    /// The key's revisions, version and lease.
-    pub head: Head,
-    contents: Contents<'v>,
-    stored: Stored<'v>,
-}
-
-impl<'k, 'v> Item<'k, 'v> {
-    #[inline]
-    pub(crate) fn new(key: &'k [u8], head: Head, contents: Contents<'v>, stored: Stored<'v>) -> Item<'k, 'v> {
-        Item { key, head, contents, stored }
-    }
-
-    /// The encoded `mvccpb.KeyValue`. If its value is compressed, the view keeps a copy: see [`View`].
-    #[inline]
-    pub fn record(&self) -> Result<&'v [u8], Error> {
-        match self.stored {
-            Stored::Event(event) => Ok(event),
-            _ => self.contents.retain_record(self.stored_record()?),
-        }
-    }
-
-    /// Like [`Item::record`], but a compressed value is decompressed into `buffer`.
-    #[inline]
-    pub fn read_record<'b>(&self, buffer: &'b mut Vec<u8>) -> Result<&'b [u8], Error>
-    where
-        'v: 'b,
-    {
-        match self.stored {
-            Stored::Event(event) => Ok(event),
-            _ => self.contents.read_record(self.stored_record()?, buffer),
-        }
-    }
-
-    /// Like [`Item::key_value`], but a compressed value is decompressed into `buffer`.
-    #[inline]
-    pub fn read_key_value<'b>(&self, buffer: &'b mut Vec<u8>) -> Result<KeyValueRef<'b>, Error>
-    where
-        'v: 'b,
-    {
-        let mut event = self.event()?;
-        if event.is_compressed {
-            event = self.parse(self.contents.read_record(self.as_stored(event.bytes), buffer)?)?;
-        }
-        Ok(KeyValueRef { key: event.key, value: event.value, head: self.head })
-    }
-
-    /// The record, without decompressing it.
-    #[inline]
-    pub fn stored_record(&self) -> Result<StoredRecord<'v>, Error> {
-        Ok(self.as_stored(match self.stored {
-            Stored::Event(event) | Stored::Compressed(event) => event,
-            Stored::At(location) => self.contents.event(self.key, &self.head, location)?.bytes,
-        }))
-    }
-
-    /// The length of the value, without decompressing it.
-    pub fn value_len(&self) -> Result<usize, Error> {
-        let event = self.event()?;
-        Ok(self.as_stored(event.bytes).compressed_value_len()?.unwrap_or(event.value.len()))
-    }
-
-    #[inline]
-    fn as_stored(&self, event: &'v [u8]) -> StoredRecord<'v> {
-        StoredRecord { revision: Revision::new(self.head.modified, self.head.sub), event }
-    }
-
-    #[inline]
-    fn event(&self) -> Result<Event<'v>, Error> {
-        match self.stored {
-            Stored::At(location) => self.contents.event(self.key, &self.head, location),
-            Stored::Event(event) | Stored::Compressed(event) => self.parse(event),
-        }
-    }
-
-    #[inline]
-    fn parse<'b>(&self, event: &'b [u8]) -> Result<Event<'b>, Error> {
-        let revision = self.head.modified;
-        Event::parse(event, revision)
-            .filter(|event| event.key == self.key)
-            .ok_or_else(|| inconsistent(format_args!("the record of revision {revision} is malformed")))
-    }
-
-    /// The value.
-    pub fn value(&self) -> Result<&'v [u8], Error> {
-        self.key_value().map(|found| found.value)
-    }
-
-    /// The key and the value, both borrowed from the view.
-    #[inline]
-    pub fn key_value(&self) -> Result<KeyValueRef<'v>, Error> {
-        let mut event = self.event()?;
-        if event.is_compressed {
-            event = self.parse(self.contents.retain_record(self.as_stored(event.bytes))?)?;
-        }
-        Ok(KeyValueRef { key: event.key, value: event.value, head: self.head })
-    }
-
-    /// A copy of the value, to be stored again. The stored value is verified after the copy is made, and compared with
-    /// it.
-    pub fn copy_value(&self) -> Result<Vec<u8>, Error> {
-        let mut buffer = Vec::new();
-        let copy = self.read_key_value(&mut buffer)?.value.to_vec();
-        let revision = self.head.modified;
-        match self.contents.verifying().get(self.key, revision)? {
-            Some(stored) if stored.read_key_value(&mut buffer)?.value == copy => Ok(copy),
-            _ => Err(inconsistent(format_args!(
-                "the record of revision {revision} changed while it was copied"
-            ))),
-        }
-    }
-}
-
 pub(crate) fn decode_head(key: &[u8], bytes: &[u8]) -> Result<StoredHead, Error> {
     StoredHead::decode(bytes).ok_or_else(|| malformed_head(key))
 }
 
 pub(crate) fn malformed_head(key: &[u8]) -> Error {
     inconsistent(format_args!("the head of key \"{}\" is malformed", display_key(key)))
-}
-
-fn invalid_link(revision: Revision) -> Error {
-    inconsistent(format_args!("revision {revision:?} has an invalid link"))
 }
 
 /// The error for a head that points to something other than its record.
@@ -603,123 +367,4 @@ pub(crate) fn parse_record(revision: Revision, bytes: &[u8]) -> Result<Record<'_
 
 pub(crate) fn inconsistent(what: std::fmt::Arguments<'_>) -> Error {
     Error::inconsistent(what.to_string())
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-
-    use super::{Located, RecordFinder, Revision, Stored};
-    use crate::btree::Weight;
-    use crate::limits::EXTENT_MIN_BYTES;
-    use crate::mvcc::layout::extent::Location;
-    use crate::mvcc::layout::head::StoredHead;
-    use crate::{Error, KeyRange, Options, OsFile, Store, schema};
-
-    fn put(store: &mut Store, key: &[u8], value: &[u8]) -> StoredHead {
-        let mut write = store.begin();
-        write.put(key, value, 0).unwrap();
-        write.finish().unwrap();
-        StoredHead::decode(store.tree.get(schema::KEYS, key).unwrap().unwrap()).unwrap()
-    }
-
-    fn checkpoint(store: &mut Store) {
-        store.publish();
-        let done = store.begin_checkpoint().unwrap().run(&mut |_| ()).unwrap();
-        store.end_checkpoint(done).unwrap();
-        store.publish();
-    }
-
-    /// The history is `a`, `b`, `a`, `c`. Whatever wrong location the head of `a` has, a read must fail instead of
-    /// returning other bytes.
-    fn assert_wrong_locations_fail(store: &mut Store, heads: [StoredHead; 3]) {
-        let [before, other, newest] = heads;
-        assert_eq!(store.contents().audit().unwrap(), [""; 0]);
-        let Location { offset, len } = newest.location;
-        let locations = [
-            before.location,
-            other.location,
-            Location { offset: offset + 1, len },
-            Location { offset: offset + 1, len: len - 1 },
-            Location { offset, len: len - 1 },
-            Location { offset, len: len + 1 },
-            Location { offset, len: 1 << 30 },
-            Location { offset: u16::MAX, len },
-            Location::default(),
-        ];
-        for location in locations {
-            let mut bytes = Vec::new();
-            StoredHead { location, ..newest }.encode(&mut bytes);
-            store.tree.put(schema::KEYS, b"a", &bytes, Weight::Live).unwrap();
-            let contents = store.contents();
-            let alone = contents.get(b"a", 0).unwrap().unwrap().record();
-            assert!(matches!(alone, Err(Error::Inconsistent { .. })), "{location:?}: {alone:?}");
-            let mut range = contents.range(&KeyRange::prefix(b""), 0);
-            let item = range.try_next().unwrap().unwrap();
-            assert_eq!(item.key, b"a");
-            assert!(matches!(item.record(), Err(Error::Inconsistent { .. })), "{location:?} in a range");
-            let item = range.try_next().unwrap().unwrap();
-            assert!(item.key == b"b" && item.value().unwrap() == b"2", "the next key is unaffected");
-            assert_eq!(contents.audit().unwrap().len(), 1, "{location:?}");
-        }
-        let mut bytes = Vec::new();
-        newest.encode(&mut bytes);
-        store.tree.put(schema::KEYS, b"a", &bytes, Weight::Live).unwrap();
-        assert_eq!(store.contents().audit().unwrap(), [""; 0]);
-    }
-
-    #[test]
-    fn a_head_with_a_wrong_location_is_an_error() {
-        let dir = tempfile::tempdir().unwrap();
-        let open =
-            |name| Store::open(Arc::new(OsFile::open(&dir.path().join(name)).unwrap()), Options::default());
-        // A small extent is inline in its leaf. A large one has its own pages.
-        for (name, bytes) in [("small", 1), ("large", EXTENT_MIN_BYTES)] {
-            let mut store = open(name).unwrap();
-            let value = vec![b'v'; bytes];
-            let heads =
-                [put(&mut store, b"a", b"1"), put(&mut store, b"b", b"2"), put(&mut store, b"a", &value)];
-            put(&mut store, b"c", b"4");
-            // In the open extent, then after a checkpoint, then after reopening the file.
-            assert_wrong_locations_fail(&mut store, heads);
-            checkpoint(&mut store);
-            assert_wrong_locations_fail(&mut store, heads);
-            checkpoint(&mut store);
-            drop(store);
-            assert_wrong_locations_fail(&mut open(name).unwrap(), heads);
-        }
-    }
-
-    #[test]
-    fn finds_a_repacked_record() {
-        let dir = tempfile::tempdir().unwrap();
-        let file = OsFile::open(&dir.path().join("db")).unwrap();
-        let mut store = Store::open(Arc::new(file), Options::default()).unwrap();
-        let value = vec![b'v'; 300];
-        for round in 0..40 {
-            for key in 0..30_u8 {
-                put(&mut store, &[b'k', key], if (key + round) % 3 == 0 { &value } else { b"small" });
-            }
-        }
-        checkpoint(&mut store);
-        store.compact(store.revision()).unwrap();
-        while store.compaction_pending() {
-            store.compact_slice(64).unwrap();
-        }
-        checkpoint(&mut store);
-        let contents = store.contents();
-        let mut repacked = 0;
-        for key in 0..30_u8 {
-            let name = [b'k', key];
-            let item = contents.get(&name, 0).unwrap().unwrap();
-            let expected: &[u8] = if (key + 39) % 3 == 0 { &value } else { b"small" };
-            assert_eq!(item.value().unwrap(), expected);
-            let Stored::At(location) = item.stored else { panic!("the newest one") };
-            let locate = RecordFinder::new(&contents)
-                .locate(Revision::new(item.head.modified, item.head.sub), location);
-            repacked += usize::from(matches!(locate.unwrap(), Located::Extent(..)));
-        }
-        assert!(repacked > 0, "nothing was repacked");
-        assert_eq!(contents.audit().unwrap(), [""; 0]);
-    }
 }

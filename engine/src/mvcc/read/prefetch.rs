@@ -10,7 +10,9 @@
 
 use std::ops::RangeInclusive;
 
-use super::contents::{Contents, Item, KeyState, Stored};
+use super::contents::Contents;
+use super::item::Item;
+use super::key_state::{KeyState, Stored};
 use super::records::{Located, RecordFinder};
 use crate::btree::{InterleavedSearch, Page, Value};
 use crate::error::Error;

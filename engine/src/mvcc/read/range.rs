@@ -2,7 +2,9 @@
 
 use std::ops::RangeInclusive;
 
-use super::contents::{Contents, Item, KeyState, decode_head};
+use super::contents::{Contents, decode_head};
+use super::item::Item;
+use super::key_state::KeyState;
 use super::key_values::KeyValueRef;
 use super::prefetch::{DISTANCE, Prefetch, Reading};
 use crate::btree::{Cursor, Direction, Page, Skip, Weight};

@@ -8,7 +8,8 @@ use std::sync::atomic::Ordering;
 use arc_swap::{ArcSwap, Guard};
 use bytes::Bytes;
 
-use super::contents::{Contents, Item, RevisionError};
+use super::contents::{Contents, RevisionError};
+use super::item::Item;
 use crate::btree::{Misses, NotCached, OnMiss, ReadMode, ReadTxn, ScrubCursor, ScrubProgress};
 use crate::error::Error;
 use crate::limits::MAX_KEY_BYTES;

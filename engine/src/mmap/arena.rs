@@ -1,0 +1,192 @@
+//! The arena as readers see it.
+
+use std::io;
+use std::marker::PhantomData;
+use std::ops::Range;
+use std::ptr::NonNull;
+use std::sync::atomic::{AtomicPtr, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+
+use memmap2::{MmapOptions, MmapRaw};
+
+use super::{ArenaWriter, LentSlot, PageBytes, SharedPage, prefetch_line};
+use crate::limits::PAGE_BYTES;
+
+/// Which reserved memory the OS counts against its commit limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Accounting {
+    /// Only pages that were written.
+    Written,
+    /// All writable pages, so the arena makes pages writable on demand.
+    Writable,
+}
+
+impl Accounting {
+    /// The mode of this system: `vm.overcommit_memory` is 2 for strict accounting.
+    fn of_system() -> Accounting {
+        let mode = std::fs::read_to_string("/proc/sys/vm/overcommit_memory");
+        if mode.is_ok_and(|mode| mode.trim() == "2") { Accounting::Writable } else { Accounting::Written }
+    }
+
+    pub(super) fn map(self, bytes: usize) -> io::Result<MmapRaw> {
+        let mut options = MmapOptions::new();
+        match self {
+            Accounting::Written => Ok(options.len(bytes).no_reserve_swap().map_anon()?.into()),
+            Accounting::Writable => {
+                let zeros = std::fs::File::open("/dev/zero")?;
+                // SAFETY: the contents of /dev/zero cannot be changed or truncated.
+                Ok(unsafe { options.len(bytes).map_copy_read_only(&zeros)? }.into())
+            }
+        }
+    }
+}
+
+/// The slots of one entry of an arena's table: 4 MiB. A segment consists of whole groups, except at the arena's end.
+pub(super) const GROUP_SLOTS: u32 = 1024;
+
+/// Anonymous memory for dirty pages, addressed by slot number. It consists of *segments*, each one mapping.
+#[derive(Debug)]
+pub(crate) struct Arena {
+    /// By group of slots: its segment.
+    pub(super) table: Box<[Segment]>,
+    pub(super) mappings: Mutex<Vec<MmapRaw>>,
+    pub(super) max_slots: u32,
+    pub(super) accounting: Accounting,
+    /// The page size of the OS: usually 4 KiB, up to 64 KiB on some machines.
+    pub(super) system_page: usize,
+}
+
+/// All zeros until the segment is mapped. `end` is stored last.
+#[derive(Debug)]
+pub(super) struct Segment {
+    /// The address that slot 0 would have if the segment began with it.
+    pub(super) origin: AtomicPtr<u8>,
+    /// The offset from `origin` at which the segment ends.
+    pub(super) end: AtomicUsize,
+}
+
+impl Arena {
+    /// Reserves all address space at once. Memory is allocated page by page when slots are first written. If the OS
+    /// rejects `reserve`, the size is halved repeatedly, down to 64 MiB.
+    pub(crate) fn reserve(reserve: usize) -> io::Result<(Arc<Arena>, ArenaWriter)> {
+        Arena::reserve_as(Accounting::of_system(), reserve)
+    }
+
+    pub(super) fn reserve_as(accounting: Accounting, mut reserve: usize) -> io::Result<(Arc<Arena>, ArenaWriter)> {
+        let map = loop {
+            match accounting.map(reserve) {
+                Ok(map) => break map,
+                Err(e) if reserve <= 64 << 20 => return Err(e),
+                Err(_) => reserve /= 2,
+            }
+        };
+        let mut writer = ArenaWriter::new(Arena::unmapped(accounting, reserve));
+        writer.add_segment(map);
+        Ok((Arc::clone(&writer.arena), writer))
+    }
+
+    /// Reserves address space as the writer grows, up to `max_bytes`.
+    pub(crate) fn on_demand(max_bytes: usize) -> (Arc<Arena>, ArenaWriter) {
+        let writer = ArenaWriter::new(Arena::unmapped(Accounting::of_system(), max_bytes));
+        (Arc::clone(&writer.arena), writer)
+    }
+
+    pub(super) fn unmapped(accounting: Accounting, max_bytes: usize) -> Arena {
+        let max_slots = u32::try_from(max_bytes / PAGE_BYTES).unwrap_or(u32::MAX).min(1 << 31);
+        // SAFETY: all zeros is a valid `Segment`. The allocator need not touch such memory.
+        let table = unsafe { Box::new_zeroed_slice(max_slots.div_ceil(GROUP_SLOTS) as usize).assume_init() };
+        Arena {
+            table,
+            mappings: Mutex::default(),
+            max_slots,
+            accounting,
+            system_page: rustix::param::page_size(),
+        }
+    }
+
+    /// The most slots that the arena can have.
+    pub(crate) fn slots(&self) -> u32 {
+        self.max_slots
+    }
+
+    /// The address of `slot`, if `bytes` bytes from there on lie in one segment.
+    #[inline]
+    pub(super) fn find(&self, slot: u32, bytes: usize) -> Option<*mut u8> {
+        let (segment, offset) = (self.table.get((slot / GROUP_SLOTS) as usize)?, slot as usize * PAGE_BYTES);
+        (offset.checked_add(bytes)? <= segment.end.load(Ordering::Acquire))
+            .then(|| segment.origin.load(Ordering::Relaxed).wrapping_add(offset))
+    }
+
+    #[inline]
+    pub(super) fn address(&self, slot: u32, bytes: usize) -> *mut u8 {
+        self.find(slot, bytes).unwrap_or_else(|| panic!("slot {slot} is in the arena"))
+    }
+
+    #[inline]
+    pub(crate) fn is_mapped(&self, slot: u32) -> bool {
+        self.find(slot, PAGE_BYTES).is_some()
+    }
+
+    /// `pages` consecutive slots as one slice.
+    #[inline]
+    pub(crate) fn run(&self, slot: u32, pages: u32) -> &[u8] {
+        self.part(slot, 0..pages as usize * PAGE_BYTES)
+    }
+
+    /// Part of the run that starts at `slot`. For an open run, the caller must request only bytes that were written
+    /// before its state was published: see [`super`].
+    #[inline]
+    pub(crate) fn part(&self, slot: u32, bytes: Range<usize>) -> &[u8] {
+        assert!(bytes.start <= bytes.end, "the range is not reversed");
+        let address = self.address(slot, bytes.end.max(1));
+        // SAFETY: in one segment (checked by `address`); anonymous memory reads as zeros before it is first written.
+        // The bytes do not change while referenced: those of an open run are written once, before they are published
+        // (see [`super`]).
+        unsafe { std::slice::from_raw_parts(address.add(bytes.start), bytes.end - bytes.start) }
+    }
+
+    #[inline]
+    pub(crate) fn page(&self, slot: u32) -> &PageBytes {
+        self.run(slot, 1).first_chunk().expect("the run is one page long")
+    }
+
+    /// Like [`Arena::page`], for a leaf that the writer may extend.
+    #[inline]
+    pub(crate) fn shared_page(&self, slot: u32) -> SharedPage<'_> {
+        let start = NonNull::new(self.address(slot, PAGE_BYTES)).expect("a mapping does not start at 0");
+        SharedPage { start, lifetime: PhantomData }
+    }
+
+    /// The writable page of a slot that the writer of this arena has lent.
+    #[inline]
+    pub(crate) fn lent_page_mut<'a>(&'a self, lent: &'a mut LentSlot) -> &'a mut PageBytes {
+        assert_eq!(lent.arena, std::ptr::from_ref(self).addr(), "slot {} is of this arena", lent.slot);
+        // SAFETY: in one segment (checked by `address`). No state refers to a lent slot, the writer neither allocates
+        // nor releases it, and its only handle is borrowed mutably.
+        unsafe { &mut *self.address(lent.slot, PAGE_BYTES).cast() }
+    }
+
+    /// Prefetches lines of any slot or run into the CPU cache, also of one that another thread is writing.
+    #[inline]
+    pub(crate) fn prefetch(&self, slot: u32, offsets: impl Iterator<Item = usize>) {
+        let Some(start) = self.find(slot, PAGE_BYTES) else { return };
+        offsets.for_each(|offset| prefetch_line(start.wrapping_add(offset)));
+    }
+
+    /// Backs slots of one segment with memory, so that writing them causes no page fault. Their contents do not change,
+    /// so they may be in use. This is only a hint, and needs Linux 5.14.
+    #[cfg(all(target_os = "linux", not(feature = "portable")))]
+    pub(crate) fn populate(&self, slots: Range<u32>) {
+        let (bytes, before) =
+            (slots.len() * PAGE_BYTES, slots.start as usize * PAGE_BYTES % self.system_page);
+        if let Some(address) = self.find(slots.start, bytes).filter(|_| bytes > 0) {
+            let start = address.wrapping_sub(before).cast();
+            // SAFETY: the range lies in one segment, and the advice does not change its contents.
+            let _ =
+                unsafe { rustix::mm::madvise(start, before + bytes, rustix::mm::Advice::LinuxPopulateWrite) };
+        }
+    }
+
+    #[cfg(any(not(target_os = "linux"), feature = "portable"))]
+    pub(crate) fn populate(&self, _slots: Range<u32>) {}
+}

@@ -1,0 +1,47 @@
+//! Detection of a `fork`.
+
+use std::sync::atomic::{AtomicU8, Ordering};
+
+use memmap2::MmapRaw;
+
+/// Tells the child of a `fork` from the process that created this value. The child shares the map of a file whose pages
+/// its parent reuses, so it must not read them.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct ForkDetector {
+    /// Its first byte is 1. The kernel gives a child zeros instead, since Linux 4.14.
+    page: Option<MmapRaw>,
+    process: u32,
+}
+
+impl Default for ForkDetector {
+    #[cfg(any(not(target_os = "linux"), feature = "portable"))]
+    fn default() -> Self {
+        ForkDetector { page: None, process: std::process::id() }
+    }
+
+    #[cfg(all(target_os = "linux", not(feature = "portable")))]
+    fn default() -> Self {
+        let page = memmap2::MmapMut::map_anon(1).ok().and_then(|mut page| {
+            page[0] = 1;
+            let wipe = rustix::mm::Advice::LinuxWipeOnFork;
+            // SAFETY: the range is this map, and the advice changes nothing in this process. No reference to the page
+            // outlives this block, and later reads are atomic.
+            unsafe { rustix::mm::madvise(page.as_mut_ptr().cast(), page.len(), wipe) }.ok()?;
+            Some(page.into())
+        });
+        ForkDetector { page, process: std::process::id() }
+    }
+}
+
+impl ForkDetector {
+    /// Whether this process is a child. It makes no system call, except on an old Linux or another system.
+    #[inline]
+    pub fn is_child(&self) -> bool {
+        match &self.page {
+            // SAFETY: the byte lies in the map, which lives as long as `self`, and is accessed only here.
+            Some(page) => unsafe { AtomicU8::from_ptr(page.as_mut_ptr()) }.load(Ordering::Relaxed) == 0,
+            None => std::process::id() != self.process,
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! Shared memory whose safety rests on rules instead of types. This is the only unsafe code in the crate.
+//!
+//! The *map* shows the file, read-only. The *arena* holds dirty pages. Both return `&[u8]`, and the bytes never move or
+//! change while such a reference lives, because
+//!
+//! - a map grows by mapping the whole file again. Its older mappings stay until no thread can refer to them
+//!   (`btree::address_space`). An arena grows by segments, which stay as long as the arena;
+//! - a file page is written only while it is free, and it becomes free only when no durable state and no pinned view
+//!   can reach it (`btree::space::epochs`);
+//! - an arena page is written only through the single [`ArenaWriter`], and only while its birth epoch is unpublished,
+//!   so no reader can reach it. [`ArenaWriter::page_mut`] asserts this. The writer's own references borrow from the
+//!   tree that owns the `ArenaWriter`;
+//! - an arena run that grows while views see it is written only through an [`OpenRun`], and only in its gap: the bytes
+//!   not written since the run was allocated. Each byte is written once. A view gets only the ranges that were written
+//!   when it was published, and reads only those through [`Arena::part`];
+//! - a published leaf is written only through [`ArenaWriter::unused_bytes`], outside the header and the cells that any
+//!   view uses (`btree::extend`). Readers get it as a [`SharedPage`], and take slices only of these two parts;
+//! - the writer can lend a free slot. Only the owner of its [`LentSlot`] uses it, until the writer takes it back;
+//! - an arena page is freed or reused only by [`ArenaWriter`], under the same rule as a file page.
+#![allow(unsafe_code, reason = "memory maps; every block has a safety comment")]
+
+mod arena;
+mod arena_writer;
+mod bus_error;
+mod fork;
+mod map;
+mod open_run;
+mod page;
+#[cfg(test)]
+mod tests;
+
+use std::ops::Range;
+
+pub(crate) use arena::Arena;
+pub(crate) use arena_writer::{ArenaWriter, LentSlot};
+pub use fork::ForkDetector;
+pub(crate) use map::mapped_bytes_of_process;
+pub use map::{Map, try_mincore};
+pub(crate) use open_run::OpenRun;
+pub(crate) use page::{LINE_BYTES, PageBuffer, PageBytes, SharedPage, prefetch, prefetch_line};
+
+/// Caps `requested` bytes of address space at `1 / share` of the process's limit (`ulimit -v`).
+pub(crate) fn within_limit(requested: u64, share: u64) -> u64 {
+    let limit = rustix::process::getrlimit(rustix::process::Resource::As).current;
+    requested.min(limit.map_or(u64::MAX, |limit| limit / share))
+}
+
+/// The memory of the machine in bytes, if it is known.
+pub(crate) fn machine_memory() -> Option<u64> {
+    // SAFETY: the call takes no pointer.
+    let pages = unsafe { libc::sysconf(libc::_SC_PHYS_PAGES) };
+    u64::try_from(pages).ok()?.checked_mul(rustix::param::page_size() as u64)
+}
+
+/// The largest range within `bytes` that is aligned to `page` bytes; it may be empty.
+fn aligned_range(bytes: Range<usize>, page: usize) -> Range<usize> {
+    let start = bytes.start.next_multiple_of(page);
+    start..(bytes.end / page * page).max(start)
+}

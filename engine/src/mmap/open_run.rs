@@ -1,0 +1,96 @@
+//! A run of the arena that grows while views see its earlier bytes.
+
+use std::ops::Range;
+
+use super::arena_writer::FREE;
+use super::{ArenaWriter, LINE_BYTES};
+use crate::limits::PAGE_BYTES;
+
+/// The most bytes to prefetch for the next append. The CPU's own prefetcher covers longer copies.
+const MAX_PREFETCH_BYTES: usize = 512;
+
+/// The handle that can write the gap of one run, which no reader has seen. The gap starts after the head, ends at the
+/// end of the run, and shrinks from both sides.
+#[derive(Debug)]
+pub(crate) struct OpenRun {
+    slot: u32,
+    pages: u32,
+    /// Bytes at the start that [`ArenaWriter::close`] writes.
+    head: usize,
+    /// The range that is not yet written.
+    gap: Range<usize>,
+}
+
+impl OpenRun {
+    pub(crate) fn slot(&self) -> u32 {
+        self.slot
+    }
+
+    pub(crate) fn pages(&self) -> u32 {
+        self.pages
+    }
+
+    /// The bytes that were never written, as offsets in the run.
+    pub(crate) fn gap(&self) -> Range<usize> {
+        self.gap.clone()
+    }
+}
+
+impl ArenaWriter {
+    /// Opens a run that was allocated in the epoch being built. Its first `head` bytes are written on close.
+    pub(crate) fn open(&mut self, slot: u32, pages: u32, head: usize) -> OpenRun {
+        let end = pages as usize * PAGE_BYTES;
+        assert!(head <= end && self.arena.find(slot, end).is_some());
+        let births = &self.births[slot as usize..(slot + pages) as usize];
+        assert!(births.iter().all(|birth| *birth == self.epoch), "slot {slot} may be seen by a view");
+        OpenRun { slot, pages, head, gap: head..end }
+    }
+
+    /// Writes the first bytes of the gap.
+    #[inline]
+    pub(crate) fn append<const N: usize>(&mut self, run: &mut OpenRun, parts: [&[u8]; N]) {
+        let (at, len) = (run.gap.start, parts.iter().map(|part| part.len()).sum::<usize>());
+        assert!(len <= run.gap.len(), "the gap of the run at slot {} is too small", run.slot);
+        run.gap.start += len;
+        let mut rest = self.unwritten(run, at..at + len);
+        for part in parts.into_iter().filter(|part| !part.is_empty()) {
+            rest.split_off_mut(..part.len()).expect("the lengths were added").copy_from_slice(part);
+        }
+        // The next append is probably about as long, and would wait for these cache lines.
+        let next = run.gap.start;
+        let end = run.gap.end.min(next + len.min(MAX_PREFETCH_BYTES) + LINE_BYTES);
+        self.arena.prefetch(run.slot, (next..end).step_by(LINE_BYTES));
+    }
+
+    /// Writes the last bytes of the gap.
+    #[inline]
+    pub(crate) fn prepend(&mut self, run: &mut OpenRun, bytes: &[u8]) {
+        assert!(bytes.len() <= run.gap.len(), "the gap of the run at slot {} is too small", run.slot);
+        run.gap.end -= bytes.len();
+        self.unwritten(run, run.gap.end..run.gap.end + bytes.len()).copy_from_slice(bytes);
+    }
+
+    /// Writes the head and pads the front with zeros to a page boundary. Returns the number of pages used. They are now
+    /// an ordinary run, and the remaining pages can be freed.
+    pub(crate) fn close(&mut self, mut run: OpenRun, head: &[u8]) -> u32 {
+        assert_eq!(head.len(), run.head, "the head has the reserved length");
+        let pages = run.gap.start.div_ceil(PAGE_BYTES);
+        let zeros = pages * PAGE_BYTES - run.gap.start;
+        self.append(&mut run, [&[0; PAGE_BYTES][..zeros]]);
+        self.unwritten(&run, 0..head.len()).copy_from_slice(head);
+        u32::try_from(pages).expect("a run has fewer pages than the arena")
+    }
+
+    /// The head, or bytes that were just removed from the gap.
+    #[inline]
+    fn unwritten(&mut self, run: &OpenRun, bytes: Range<usize>) -> &mut [u8] {
+        let (taken, end) = (self.births[run.slot as usize] != FREE, run.pages as usize * PAGE_BYTES);
+        assert!(taken && bytes.start <= bytes.end && bytes.end <= end, "slot {} is open", run.slot);
+        // SAFETY: in bounds (asserted; `open` checked the run against the arena). The bytes were in the gap or are the
+        // head, so no state includes them, and readers access only the ranges of their state ([`Arena::part`]). The
+        // writer's own references borrow from the tree that owns this writer. So nothing refers to the bytes.
+        unsafe {
+            std::slice::from_raw_parts_mut(self.arena.address(run.slot, end).add(bytes.start), bytes.len())
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! Pages as bytes: shared access, aligned buffers, and prefetching into the CPU cache.
+
+use std::io;
+use std::marker::PhantomData;
+use std::ops::Range;
+use std::ptr::NonNull;
+
+use memmap2::MmapMut;
+
+use crate::limits::PAGE_BYTES;
+
+pub(crate) const LINE_BYTES: usize = 64;
+
+pub(crate) type PageBytes = [u8; PAGE_BYTES];
+
+/// A page whose unused bytes may be written meanwhile, so that no reference may cover all of it.
+#[derive(Clone, Copy)]
+pub(crate) struct SharedPage<'a> {
+    pub(super) start: NonNull<u8>,
+    pub(super) lifetime: PhantomData<&'a PageBytes>,
+}
+
+// SAFETY: it gives only shared access to bytes, like `&PageBytes`.
+unsafe impl Send for SharedPage<'_> {}
+// SAFETY: the same.
+unsafe impl Sync for SharedPage<'_> {}
+
+impl<'a> SharedPage<'a> {
+    #[inline(always)]
+    pub(crate) fn of(bytes: &'a PageBytes) -> SharedPage<'a> {
+        SharedPage { start: NonNull::from_ref(bytes).cast(), lifetime: PhantomData }
+    }
+
+    /// `None` if the range reaches beyond the page. The caller must not ask for bytes that may be written: see
+    /// [`super`].
+    #[inline(always)]
+    pub(crate) fn get(self, at: usize, len: usize) -> Option<&'a [u8]> {
+        // SAFETY: the range lies in the page, which lives for `'a`. Its bytes do not change: see [`super`].
+        (len <= PAGE_BYTES && at <= PAGE_BYTES - len)
+            .then(|| unsafe { std::slice::from_raw_parts(self.start.as_ptr().add(at), len) })
+    }
+
+    /// Prefetches bytes into the CPU cache, whether or not they are used.
+    #[inline]
+    pub(crate) fn prefetch(self, bytes: Range<usize>) {
+        let lines = (bytes.start..bytes.end.min(PAGE_BYTES)).step_by(LINE_BYTES);
+        lines.for_each(|at| prefetch_line(self.start.as_ptr().wrapping_add(at)));
+    }
+}
+
+/// A page-aligned buffer for direct I/O.
+#[derive(Debug)]
+pub(crate) struct PageBuffer {
+    bytes: MmapMut,
+    len: usize,
+}
+
+impl PageBuffer {
+    pub(crate) fn new(bytes: usize) -> io::Result<Self> {
+        Ok(PageBuffer { bytes: MmapMut::map_anon(bytes)?, len: 0 })
+    }
+
+    pub(crate) fn filled(&self) -> &[u8] {
+        &self.bytes[..self.len]
+    }
+
+    pub(crate) fn capacity(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// Sets the length to `bytes` and returns those bytes for overwriting.
+    pub(crate) fn fill(&mut self, bytes: usize) -> &mut [u8] {
+        self.len = bytes;
+        &mut self.bytes[..bytes]
+    }
+
+    pub(crate) fn remaining(&self) -> usize {
+        self.bytes.len() - self.len
+    }
+
+    /// Appends bytes, which must fit.
+    pub(crate) fn push(&mut self, bytes: &[u8]) {
+        self.bytes[self.len..self.len + bytes.len()].copy_from_slice(bytes);
+        self.len += bytes.len();
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.len = 0;
+    }
+}
+
+/// Prefetches bytes into the CPU cache.
+#[inline]
+pub(crate) fn prefetch(bytes: &[u8]) {
+    if bytes.is_empty() {
+        return;
+    }
+    let Range { start, end } = bytes.as_ptr_range();
+    let mut line = start.wrapping_sub(start.addr() % LINE_BYTES);
+    while line < end {
+        prefetch_line(line);
+        line = line.wrapping_add(LINE_BYTES);
+    }
+}
+
+/// Prefetches the cache line of any address. Does nothing on other architectures than x86-64.
+#[inline]
+pub(crate) fn prefetch_line(address: *const u8) {
+    #[cfg(target_arch = "x86_64")]
+    // SAFETY: a prefetch is a hint. It neither reads nor writes memory, and it never faults.
+    unsafe {
+        std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(address.cast());
+    }
+    #[cfg(not(target_arch = "x86_64"))]
+    let _ = address;
+}

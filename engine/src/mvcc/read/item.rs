@@ -1,0 +1,244 @@
+//! A key that a read has found, whose record is read on demand.
+
+use super::contents::{Contents, inconsistent};
+use super::key_state::Stored;
+use crate::error::Error;
+use crate::mvcc::layout::record::Event;
+use crate::mvcc::{Head, KeyValueRef, Revision, StoredRecord};
+
+/// A key at a revision. The key is borrowed from the caller or the iterator, and the record from the view.
+#[derive(Clone, Copy)]
+pub struct Item<'k, 'v> {
+    /// The key.
+    pub key: &'k [u8],
+    /// The key's revisions, version and lease.
+    pub head: Head,
+    contents: Contents<'v>,
+    stored: Stored<'v>,
+}
+
+impl<'k, 'v> Item<'k, 'v> {
+    #[inline]
+    pub(crate) fn new(key: &'k [u8], head: Head, contents: Contents<'v>, stored: Stored<'v>) -> Item<'k, 'v> {
+        Item { key, head, contents, stored }
+    }
+
+    /// The encoded `mvccpb.KeyValue`. If its value is compressed, the view keeps a copy: see [`View`].
+    #[inline]
+    pub fn record(&self) -> Result<&'v [u8], Error> {
+        match self.stored {
+            Stored::Event(event) => Ok(event),
+            _ => self.contents.retain_record(self.stored_record()?),
+        }
+    }
+
+    /// Like [`Item::record`], but a compressed value is decompressed into `buffer`.
+    #[inline]
+    pub fn read_record<'b>(&self, buffer: &'b mut Vec<u8>) -> Result<&'b [u8], Error>
+    where
+        'v: 'b,
+    {
+        match self.stored {
+            Stored::Event(event) => Ok(event),
+            _ => self.contents.read_record(self.stored_record()?, buffer),
+        }
+    }
+
+    /// Like [`Item::key_value`], but a compressed value is decompressed into `buffer`.
+    #[inline]
+    pub fn read_key_value<'b>(&self, buffer: &'b mut Vec<u8>) -> Result<KeyValueRef<'b>, Error>
+    where
+        'v: 'b,
+    {
+        let mut event = self.event()?;
+        if event.is_compressed {
+            event = self.parse(self.contents.read_record(self.as_stored(event.bytes), buffer)?)?;
+        }
+        Ok(KeyValueRef { key: event.key, value: event.value, head: self.head })
+    }
+
+    /// The record, without decompressing it.
+    #[inline]
+    pub fn stored_record(&self) -> Result<StoredRecord<'v>, Error> {
+        Ok(self.as_stored(match self.stored {
+            Stored::Event(event) | Stored::Compressed(event) => event,
+            Stored::At(location) => self.contents.event(self.key, &self.head, location)?.bytes,
+        }))
+    }
+
+    /// The length of the value, without decompressing it.
+    pub fn value_len(&self) -> Result<usize, Error> {
+        let event = self.event()?;
+        Ok(self.as_stored(event.bytes).compressed_value_len()?.unwrap_or(event.value.len()))
+    }
+
+    #[inline]
+    fn as_stored(&self, event: &'v [u8]) -> StoredRecord<'v> {
+        StoredRecord { revision: Revision::new(self.head.modified, self.head.sub), event }
+    }
+
+    #[inline]
+    fn event(&self) -> Result<Event<'v>, Error> {
+        match self.stored {
+            Stored::At(location) => self.contents.event(self.key, &self.head, location),
+            Stored::Event(event) | Stored::Compressed(event) => self.parse(event),
+        }
+    }
+
+    #[inline]
+    fn parse<'b>(&self, event: &'b [u8]) -> Result<Event<'b>, Error> {
+        let revision = self.head.modified;
+        Event::parse(event, revision)
+            .filter(|event| event.key == self.key)
+            .ok_or_else(|| inconsistent(format_args!("the record of revision {revision} is malformed")))
+    }
+
+    /// The value.
+    pub fn value(&self) -> Result<&'v [u8], Error> {
+        self.key_value().map(|found| found.value)
+    }
+
+    /// The key and the value, both borrowed from the view.
+    #[inline]
+    pub fn key_value(&self) -> Result<KeyValueRef<'v>, Error> {
+        let mut event = self.event()?;
+        if event.is_compressed {
+            event = self.parse(self.contents.retain_record(self.as_stored(event.bytes))?)?;
+        }
+        Ok(KeyValueRef { key: event.key, value: event.value, head: self.head })
+    }
+
+    /// A copy of the value, to be stored again. The stored value is verified after the copy is made, and compared with
+    /// it.
+    pub fn copy_value(&self) -> Result<Vec<u8>, Error> {
+        let mut buffer = Vec::new();
+        let copy = self.read_key_value(&mut buffer)?.value.to_vec();
+        let revision = self.head.modified;
+        match self.contents.verifying().get(self.key, revision)? {
+            Some(stored) if stored.read_key_value(&mut buffer)?.value == copy => Ok(copy),
+            _ => Err(inconsistent(format_args!(
+                "the record of revision {revision} changed while it was copied"
+            ))),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::{Revision, Stored};
+    use crate::btree::Weight;
+    use crate::limits::EXTENT_MIN_BYTES;
+    use crate::mvcc::layout::extent::Location;
+    use crate::mvcc::layout::head::StoredHead;
+    use crate::mvcc::read::records::{Located, RecordFinder};
+    use crate::{Error, KeyRange, Options, OsFile, Store, schema};
+
+    fn put(store: &mut Store, key: &[u8], value: &[u8]) -> StoredHead {
+        let mut write = store.begin();
+        write.put(key, value, 0).unwrap();
+        write.finish().unwrap();
+        StoredHead::decode(store.tree.get(schema::KEYS, key).unwrap().unwrap()).unwrap()
+    }
+
+    fn checkpoint(store: &mut Store) {
+        store.publish();
+        let done = store.begin_checkpoint().unwrap().run(&mut |_| ()).unwrap();
+        store.end_checkpoint(done).unwrap();
+        store.publish();
+    }
+
+    /// The history is `a`, `b`, `a`, `c`. Whatever wrong location the head of `a` has, a read must fail instead of
+    /// returning other bytes.
+    fn assert_wrong_locations_fail(store: &mut Store, heads: [StoredHead; 3]) {
+        let [before, other, newest] = heads;
+        assert_eq!(store.contents().audit().unwrap(), [""; 0]);
+        let Location { offset, len } = newest.location;
+        let locations = [
+            before.location,
+            other.location,
+            Location { offset: offset + 1, len },
+            Location { offset: offset + 1, len: len - 1 },
+            Location { offset, len: len - 1 },
+            Location { offset, len: len + 1 },
+            Location { offset, len: 1 << 30 },
+            Location { offset: u16::MAX, len },
+            Location::default(),
+        ];
+        for location in locations {
+            let mut bytes = Vec::new();
+            StoredHead { location, ..newest }.encode(&mut bytes);
+            store.tree.put(schema::KEYS, b"a", &bytes, Weight::Live).unwrap();
+            let contents = store.contents();
+            let alone = contents.get(b"a", 0).unwrap().unwrap().record();
+            assert!(matches!(alone, Err(Error::Inconsistent { .. })), "{location:?}: {alone:?}");
+            let mut range = contents.range(&KeyRange::prefix(b""), 0);
+            let item = range.try_next().unwrap().unwrap();
+            assert_eq!(item.key, b"a");
+            assert!(matches!(item.record(), Err(Error::Inconsistent { .. })), "{location:?} in a range");
+            let item = range.try_next().unwrap().unwrap();
+            assert!(item.key == b"b" && item.value().unwrap() == b"2", "the next key is unaffected");
+            assert_eq!(contents.audit().unwrap().len(), 1, "{location:?}");
+        }
+        let mut bytes = Vec::new();
+        newest.encode(&mut bytes);
+        store.tree.put(schema::KEYS, b"a", &bytes, Weight::Live).unwrap();
+        assert_eq!(store.contents().audit().unwrap(), [""; 0]);
+    }
+
+    #[test]
+    fn a_head_with_a_wrong_location_is_an_error() {
+        let dir = tempfile::tempdir().unwrap();
+        let open =
+            |name| Store::open(Arc::new(OsFile::open(&dir.path().join(name)).unwrap()), Options::default());
+        // A small extent is inline in its leaf. A large one has its own pages.
+        for (name, bytes) in [("small", 1), ("large", EXTENT_MIN_BYTES)] {
+            let mut store = open(name).unwrap();
+            let value = vec![b'v'; bytes];
+            let heads =
+                [put(&mut store, b"a", b"1"), put(&mut store, b"b", b"2"), put(&mut store, b"a", &value)];
+            put(&mut store, b"c", b"4");
+            // In the open extent, then after a checkpoint, then after reopening the file.
+            assert_wrong_locations_fail(&mut store, heads);
+            checkpoint(&mut store);
+            assert_wrong_locations_fail(&mut store, heads);
+            checkpoint(&mut store);
+            drop(store);
+            assert_wrong_locations_fail(&mut open(name).unwrap(), heads);
+        }
+    }
+
+    #[test]
+    fn finds_a_repacked_record() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = OsFile::open(&dir.path().join("db")).unwrap();
+        let mut store = Store::open(Arc::new(file), Options::default()).unwrap();
+        let value = vec![b'v'; 300];
+        for round in 0..40 {
+            for key in 0..30_u8 {
+                put(&mut store, &[b'k', key], if (key + round) % 3 == 0 { &value } else { b"small" });
+            }
+        }
+        checkpoint(&mut store);
+        store.compact(store.revision()).unwrap();
+        while store.compaction_pending() {
+            store.compact_slice(64).unwrap();
+        }
+        checkpoint(&mut store);
+        let contents = store.contents();
+        let mut repacked = 0;
+        for key in 0..30_u8 {
+            let name = [b'k', key];
+            let item = contents.get(&name, 0).unwrap().unwrap();
+            let expected: &[u8] = if (key + 39) % 3 == 0 { &value } else { b"small" };
+            assert_eq!(item.value().unwrap(), expected);
+            let Stored::At(location) = item.stored else { panic!("the newest one") };
+            let locate = RecordFinder::new(&contents)
+                .locate(Revision::new(item.head.modified, item.head.sub), location);
+            repacked += usize::from(matches!(locate.unwrap(), Located::Extent(..)));
+        }
+        assert!(repacked > 0, "nothing was repacked");
+        assert_eq!(contents.audit().unwrap(), [""; 0]);
+    }
+}
