@@ -504,7 +504,9 @@ impl Shared {
     pub(crate) fn first_bytes<'a>(&'a self, value: Value<'a>) -> &'a [u8] {
         match value {
             Value::Inline(bytes) => bytes.get(..FIRST_BYTES).unwrap_or(bytes),
-            Value::Run(run) => self.unverified(run.page).and_then(|page| page.get(0, FIRST_BYTES)).unwrap_or_default(),
+            Value::Run(run) => {
+                self.unverified(run.page).and_then(|page| page.get(0, FIRST_BYTES)).unwrap_or_default()
+            }
         }
     }
 

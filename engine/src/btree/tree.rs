@@ -383,7 +383,9 @@ impl Tree {
             let hint = descent.hint.as_ref().filter(|_| level == 0);
             let below = match (hint.and_then(|hint| self.adopt_copy(hint, expect)), page.slot()) {
                 (Some(copy), _) => copy,
-                (None, Some(leaf)) if level == 0 && bucket == schema::KEYS && self.pages.prefers_extension(leaf) => {
+                (None, Some(leaf))
+                    if level == 0 && bucket == schema::KEYS && self.pages.prefers_extension(leaf) =>
+                {
                     return Ok(leaf);
                 }
                 (None, _) => self.copy_on_write(expect)?,

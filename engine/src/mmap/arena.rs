@@ -72,7 +72,10 @@ impl Arena {
         Arena::reserve_as(Accounting::of_system(), reserve)
     }
 
-    pub(super) fn reserve_as(accounting: Accounting, mut reserve: usize) -> io::Result<(Arc<Arena>, ArenaWriter)> {
+    pub(super) fn reserve_as(
+        accounting: Accounting,
+        mut reserve: usize,
+    ) -> io::Result<(Arc<Arena>, ArenaWriter)> {
         let map = loop {
             match accounting.map(reserve) {
                 Ok(map) => break map,

@@ -185,12 +185,19 @@ impl ArenaWriter {
     /// Two ranges of a published page, in ascending order. The caller guarantees that no view uses them, and that it has no
     /// reference to them: see [`super`].
     #[inline]
-    pub(crate) fn unused_bytes(&mut self, slot: u32, low: Range<usize>, high: Range<usize>) -> (&mut [u8], &mut [u8]) {
+    pub(crate) fn unused_bytes(
+        &mut self,
+        slot: u32,
+        low: Range<usize>,
+        high: Range<usize>,
+    ) -> (&mut [u8], &mut [u8]) {
         assert!([low.start, low.end, high.start, high.end, PAGE_BYTES].is_sorted());
         assert!(self.birth(slot) < self.epoch, "slot {slot} was published");
         let page = self.arena.address(slot, PAGE_BYTES);
         // SAFETY: the ranges lie in the page and do not overlap (asserted), and nothing else refers to them.
-        let part = |bytes: Range<usize>| unsafe { std::slice::from_raw_parts_mut(page.add(bytes.start), bytes.len()) };
+        let part = |bytes: Range<usize>| unsafe {
+            std::slice::from_raw_parts_mut(page.add(bytes.start), bytes.len())
+        };
         (part(low), part(high))
     }
 

@@ -25,26 +25,26 @@ static WATCHED: [Watched; 16] = [const {
 
 /// Returns the index in the table; `None` if that is full.
 pub(super) fn register(start: usize, len: usize, name: &str) -> Option<usize> {
-        static HANDLER: Once = Once::new();
-        HANDLER.call_once(install_handler);
-        let watched = WATCHED.iter().position(|index| {
-            index.start.compare_exchange(0, start, Ordering::AcqRel, Ordering::Acquire).is_ok()
-        });
-        if let Some(index) = watched {
-            // Leaked, because the handler may be reading it. A process opens few databases.
-            let name: &'static mut [u8] = Box::leak(name.as_bytes().into());
-            WATCHED[index].name_len.store(0, Ordering::Release);
-            WATCHED[index].name.store(name.as_mut_ptr(), Ordering::Release);
-            WATCHED[index].name_len.store(name.len(), Ordering::Release);
-            WATCHED[index].len.store(len, Ordering::Release);
-        }
-watched
+    static HANDLER: Once = Once::new();
+    HANDLER.call_once(install_handler);
+    let watched = WATCHED.iter().position(|index| {
+        index.start.compare_exchange(0, start, Ordering::AcqRel, Ordering::Acquire).is_ok()
+    });
+    if let Some(index) = watched {
+        // Leaked, because the handler may be reading it. A process opens few databases.
+        let name: &'static mut [u8] = Box::leak(name.as_bytes().into());
+        WATCHED[index].name_len.store(0, Ordering::Release);
+        WATCHED[index].name.store(name.as_mut_ptr(), Ordering::Release);
+        WATCHED[index].name_len.store(name.len(), Ordering::Release);
+        WATCHED[index].len.store(len, Ordering::Release);
+    }
+    watched
 }
 
 pub(super) fn unregister(index: usize) {
-            // Clear the length first, because the handler skips maps of length zero.
-            WATCHED[index].len.store(0, Ordering::Release);
-            WATCHED[index].start.store(0, Ordering::Release);
+    // Clear the length first, because the handler skips maps of length zero.
+    WATCHED[index].len.store(0, Ordering::Release);
+    WATCHED[index].start.store(0, Ordering::Release);
 }
 
 fn install_handler() {

@@ -59,10 +59,14 @@ fn a_page_that_changes_often_is_copied_only_in_part() {
 #[test]
 fn a_random_put_copies_less_than_half_a_leaf_on_average() {
     const SCATTERED: u64 = 40_000;
-    let scattered = |numbers: std::ops::Range<u64>| numbers.map(|n| ChaCha8Rng::seed_from_u64(n).random_range(0..1 << 26));
+    let scattered = |numbers: std::ops::Range<u64>| {
+        numbers.map(|n| ChaCha8Rng::seed_from_u64(n).random_range(0..1 << 26))
+    };
     let mut store = Store::open(Arc::new(memory_file()), OPTIONS).unwrap();
     put(&mut store, scattered(0..SCATTERED), b"");
-    let mut batches = |from: u64| (from..from + 2_000).step_by(20).for_each(|at| put(&mut store, scattered(at..at + 20), b""));
+    let mut batches = |from: u64| {
+        (from..from + 2_000).step_by(20).for_each(|at| put(&mut store, scattered(at..at + 20), b""))
+    };
     batches(SCATTERED);
     for (name, from) in [("new keys", SCATTERED + 2_000), ("existing keys", 0)] {
         let bytes = copied_bytes(|| batches(from)) / 2_000;

@@ -4,8 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use api::etcdserverpb::PutResponse;
-use engine::Change;
+use engine::{Change, DeferredChanges, OsFile, Store};
 use front::grpc::Status;
 use mutants::ApplyFault;
 use prost::Message;
@@ -27,6 +26,7 @@ struct Observations {
     /// Of events and snapshots.
     revisions: Vec<i64>,
     has_early_response: bool,
+    has_no_watchers: bool,
 }
 
 impl ChangeSink for Arc<Mutex<Observations>> {
@@ -39,43 +39,61 @@ impl ChangeSink for Arc<Mutex<Observations>> {
         }
     }
 
+    fn wants_changes(&self) -> bool {
+        !self.lock().unwrap().has_no_watchers
+    }
+
     fn installed(&self, revision: i64) {
         self.lock().unwrap().revisions.push(revision);
+    }
+}
+
+/// Each call publishes a put, from revision 2 on.
+fn batches_of_one_put() -> impl FnMut() -> Option<DeferredChanges> {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let mut store =
+        Store::open(Arc::new(OsFile::open(file.path()).unwrap()), engine::Options::default()).unwrap();
+    store.defer_changes();
+    move || {
+        let mut write = store.begin();
+        write.put(b"a", b"1", 0).unwrap();
+        write.finish().unwrap();
+        store.publish();
+        store.take_changes()
     }
 }
 
 /// Runs the steps of apply and of other workers in a random order. Each holds the sender's lock, so none can overlap.
 fn finishes_in_order(seed: u64) -> bool {
     println!("seed {seed}");
-    let (mut random, mut fixture) = (ChaCha8Rng::seed_from_u64(seed), Fixture::new());
-    fixture.done::<PutResponse>(Operation::Put, &put("a", "1"));
-    let mut change = fixture.events().remove(0);
+    let (mut random, fixture) = (ChaCha8Rng::seed_from_u64(seed), Fixture::new());
+    let mut next_changes = batches_of_one_put();
     let observations = Arc::new(Mutex::new(Observations::default()));
     let finisher = Finisher::new(&fixture.handles, Box::new(Arc::clone(&observations)));
     let mut batch = Batch::default();
-    for revision in 1..=500_i64 {
+    for revision in 2..=500_i64 {
+        let changes = next_changes();
         if random.random_bool(0.05) {
             finisher.installed(revision);
             continue;
         }
         let id = revision.cast_unsigned();
         observations.lock().unwrap().responses.insert(revision, fixture.notifier.expect(id));
-        change.revision.main = revision;
-        batch.changes.push(change.clone());
+        batch.changes = changes;
         batch.results.push((id, Ok(())));
         if random.random_bool(0.1) {
             finisher.finish_with(&mut batch)
         } else {
             finisher.push(&mut batch)
         }
-        assert!(observations.lock().unwrap().revisions.len() + MAX_QUEUED_BATCHES >= revision as usize);
+        assert!(observations.lock().unwrap().revisions.len() + MAX_QUEUED_BATCHES + 1 >= revision as usize);
         if random.random_bool(0.2) {
             finisher.finish();
         }
     }
     finisher.finish();
     let mut seen = observations.lock().unwrap();
-    seen.revisions.iter().copied().eq(1..=500)
+    seen.revisions.iter().copied().eq(2..=500)
         && !seen.has_early_response
         && seen.responses.values_mut().all(|response| response.try_recv().is_ok())
 }
@@ -92,6 +110,20 @@ fn finds_batches_that_are_finished_out_of_order() {
         fault.plant();
         assert!(!finishes_in_order(0), "{fault:?}");
     }
+}
+
+#[test]
+fn events_are_read_only_if_there_are_watchers_when_the_batch_is_finished() {
+    let (fixture, mut next_changes) = (Fixture::new(), batches_of_one_put());
+    let observations =
+        Arc::new(Mutex::new(Observations { has_no_watchers: true, ..Observations::default() }));
+    let finisher = Finisher::new(&fixture.handles, Box::new(Arc::clone(&observations)));
+    finisher.finish_with(&mut Batch { changes: next_changes(), ..Batch::default() });
+    finisher.push(&mut Batch { changes: next_changes(), ..Batch::default() });
+    observations.lock().unwrap().has_no_watchers = false;
+    observations.lock().unwrap().responses.insert(3, fixture.notifier.expect(3));
+    finisher.finish();
+    assert_eq!(observations.lock().unwrap().revisions, [3]);
 }
 
 fn puts(count: usize) -> Vec<(Operation, Vec<u8>)> {

@@ -62,8 +62,10 @@ fn unsafe_code_is_in_three_modules() {
     let files = files_with(&sources, |line| {
         ["unsafe {", "unsafe fn", "unsafe impl"].iter().any(|code| line.contains(code))
     });
-    let mut modules: Vec<_> =
-        files.iter().map(|file| if file.starts_with("engine/src/mmap/") { "engine/src/mmap" } else { file }).collect();
+    let mut modules: Vec<_> = files
+        .iter()
+        .map(|file| if file.starts_with("engine/src/mmap/") { "engine/src/mmap" } else { file })
+        .collect();
     modules.dedup();
     assert_eq!(modules, ["engine/src/mmap", "server/net/resolver/src/glibc.rs", "wal/src/io/uring.rs"]);
 }

@@ -151,8 +151,12 @@ impl Tree {
             Err(_) => None,
         };
         let reached = Some(ReachedLeaf { slot, descents: self.descents, epoch: self.pages.epoch() });
-        descent.path =
-            Some(RecordedPath { changes: self.changes[usize::from(bucket.0)], children, found, leaf: reached });
+        descent.path = Some(RecordedPath {
+            changes: self.changes[usize::from(bucket.0)],
+            children,
+            found,
+            leaf: reached,
+        });
         Ok((value, descent))
     }
 
@@ -176,12 +180,8 @@ impl Tree {
             found = Err(page.len());
             debug_assert_eq!(page.search(key), found, "the key is the greatest");
         }
-        let path = Some(RecordedPath {
-            changes: self.changes[usize::from(bucket.0)],
-            children,
-            found,
-            leaf: None,
-        });
+        let path =
+            Some(RecordedPath { changes: self.changes[usize::from(bucket.0)], children, found, leaf: None });
         self.put_with(&Descent { bucket, key, hint: None, path }, value, weight)
     }
 

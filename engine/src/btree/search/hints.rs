@@ -356,7 +356,9 @@ fn lines_around(page: Page<'_>, bound: usize) -> Lines {
     // A mapped page may have become corrupt.
     let within = |at: usize, bytes: usize| at.min(PAGE_BYTES - 1)..(at + bytes).min(PAGE_BYTES);
     let (slots, before) = (page.slots_start(), bound.saturating_sub(1));
-    let lines = Lines::NONE.with(within(page.header(), slots - page.header())).with(within(slots + before * SLOT_BYTES, 2 * SLOT_BYTES));
+    let lines = Lines::NONE
+        .with(within(page.header(), slots - page.header()))
+        .with(within(slots + before * SLOT_BYTES, 2 * SLOT_BYTES));
     let cells = (before..page.len().min(bound + 1)).map(|index| within(page.cell_at(index), CELL_BYTES));
     cells.fold(lines, Lines::with)
 }

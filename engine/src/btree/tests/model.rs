@@ -133,7 +133,8 @@ fn prepare(random: &mut ChaCha8Rng, tree: &mut Tree, keys: u64) -> Prepared {
     let keys: Vec<_> = (0..random.random_range(1..24)).map(|_| random_key(random, keys)).collect();
     let txn = tree.publish();
     tree.after_publish();
-    let mut hints = txn.prepare(bucket, &keys.iter().map(Vec::as_slice).collect::<Vec<_>>(), Copies::AllLeaves);
+    let mut hints =
+        txn.prepare(bucket, &keys.iter().map(Vec::as_slice).collect::<Vec<_>>(), Copies::AllLeaves);
     if random.random_range(0..4) == 0 {
         hints.give_to_wrong_keys();
     }
@@ -226,7 +227,9 @@ fn agrees_with_a_map() {
 
 #[test]
 fn every_planted_fault_of_hints_and_extended_leaves_is_found() {
-    use HintFault::{ExtendsDuringCheckpoint, IgnoresReuse, IgnoresSource, OverwritesUsedHeader, TrustsIndex};
+    use HintFault::{
+        ExtendsDuringCheckpoint, IgnoresReuse, IgnoresSource, OverwritesUsedHeader, TrustsIndex,
+    };
     for fault in [TrustsIndex, IgnoresSource, IgnoresReuse, OverwritesUsedHeader, ExtendsDuringCheckpoint] {
         let runs = std::thread::spawn(move || {
             fault.plant();

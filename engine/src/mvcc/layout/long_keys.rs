@@ -25,9 +25,7 @@ use super::head::Newest;
 use super::labels::{self, LABEL_BYTES};
 use crate::btree::Floor;
 use crate::error::Error;
-use crate::mvcc::read::contents::{
-    Contents, display_key, inconsistent, malformed_head, misplaced_record,
-};
+use crate::mvcc::read::contents::{Contents, display_key, inconsistent, malformed_head, misplaced_record};
 use crate::mvcc::read::item::Item;
 use crate::mvcc::read::key_state::Stored;
 use crate::mvcc::{End, Head, KeyRange, Revision};

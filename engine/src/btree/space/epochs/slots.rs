@@ -68,7 +68,12 @@ impl Epochs {
     /// The bytes for the next header and a new cell of a published leaf, which lie outside its current header and cells.
     /// `None` if a view or a checkpoint rules that out. Otherwise the caller must write them.
     #[inline]
-    pub(crate) fn extend(&mut self, slot: u32, header: Range<usize>, cell: Range<usize>) -> Option<(&mut [u8], &mut [u8])> {
+    pub(crate) fn extend(
+        &mut self,
+        slot: u32,
+        header: Range<usize>,
+        cell: Range<usize>,
+    ) -> Option<(&mut [u8], &mut [u8])> {
         let (birth, changed) = (self.arena.birth(slot), self.changed(slot));
         let oldest = &self.pins[self.pins.partition_point(|pin| pin.epoch < birth)..];
         let is_older_header_used = oldest.first().is_none_or(|pin| pin.epoch < changed);
@@ -79,7 +84,8 @@ impl Epochs {
         if is_older_header_used || is_in_checkpoint {
             return None;
         }
-        let (extended_after, offset) = (u32::try_from(self.epoch() - birth).ok()?, u16::try_from(header.start).ok()?);
+        let (extended_after, offset) =
+            (u32::try_from(self.epoch() - birth).ok()?, u16::try_from(header.start).ok()?);
         self.states[slot as usize] = SlotState { is_retired: false, header: offset, extended_after };
         self.drop_previous(slot);
         self.copies[1] += 1;
@@ -134,7 +140,10 @@ impl Epochs {
             None => (self.alloc(1)?, Lines::ALL),
         };
         lines.copy(from.bytes(), self.arena.page_mut(copy));
-        debug_assert!(self.arena.page_mut(copy) == from.bytes(), "all changed lines of slot {slot} were recorded");
+        debug_assert!(
+            self.arena.page_mut(copy) == from.bytes(),
+            "all changed lines of slot {slot} were recorded"
+        );
         self.retire_as_previous(slot, copy);
         Ok(copy)
     }
