@@ -93,6 +93,17 @@ fn scans_read_ahead_within_bounds() {
 }
 
 #[test]
+fn a_scan_of_evicted_history_does_not_make_single_keys_cold() {
+    let (reader, _dir) = uncached_reader();
+    let view = reader.view();
+    let mut walk = view.contents().hash_begin_changes(view.revision()).unwrap();
+    (0..2).for_each(|_| reader.expire_verifications());
+    view.hash_slice(&mut walk, KEYS + 10).unwrap();
+    assert!(view.contents().is_cold() && !reader.is_cold());
+    assert!(!uncached_keys(&view).is_empty() && reader.is_cold());
+}
+
+#[test]
 fn a_read_names_its_missing_pages_until_it_has_all() {
     let (view, _dir) = uncached_store();
     assert_eq!(view.contents().if_cached(|view| view.count(&KeyRange::all(), 0).unwrap()), Ok(KEYS as u64));

@@ -100,6 +100,8 @@ pub(in crate::btree) struct DeviceReads {
     direct_bytes: AtomicU64,
     /// The periodic expiries until the last miss is forgotten.
     cold_periods: AtomicU8,
+    /// The same for [`Shared::is_cold_for_keys`].
+    key_cold_periods: AtomicU8,
     /// The callers of [`Shared::in_parallel`] that are waiting.
     readers: AtomicUsize,
     /// The first pages of recent reads, by hash. A page that is being read is still missing, but must count once.
@@ -113,12 +115,14 @@ impl DeviceReads {
             bytes: 0.into(),
             direct_bytes: 0.into(),
             cold_periods: 0.into(),
+            key_cold_periods: 0.into(),
             readers: 0.into(),
             recent: [const { AtomicU32::new(0) }; _],
         }
     }
 
     pub(in crate::btree) fn end_period(&self) {
+        let _ = self.key_cold_periods.fetch_update(Relaxed, Relaxed, |periods| periods.checked_sub(1));
         if self.cold_periods.fetch_update(Relaxed, Relaxed, |periods| periods.checked_sub(1)).is_ok() {
             self.forget_recent();
         }
@@ -158,6 +162,13 @@ impl Shared {
         self.reads.cold_periods.load(Relaxed) > 0
     }
 
+    /// Like [`Shared::is_cold`], for reads and writes of single keys. The OS may evict old history although the file fits
+    /// into the memory. A scan then misses pages, which does not justify a check of each write.
+    #[inline]
+    pub(crate) fn is_cold_for_keys(&self) -> bool {
+        self.reads.key_cold_periods.load(Relaxed) > 0
+    }
+
     /// Call this before pages are read for a verification.
     #[inline(never)]
     pub(in crate::btree) fn check_cached(
@@ -171,11 +182,11 @@ impl Shared {
         }
         let (range, ReadContext { mode, misses }) = (PageRange { first, pages }, context);
         let is_checked = mode.on_miss == OnMiss::Fail
-            || self.is_cold()
+            || if mode.is_scan { self.is_cold() } else { self.is_cold_for_keys() }
             || range.hash().is_multiple_of(SAMPLED_PAGES)
             || !self.verified.was_verified(first);
         let is_wanted = mode.on_miss == OnMiss::Collect && misses.is_wanted(range);
-        if !(is_wanted || (is_checked && self.is_missing(range))) {
+        if !(is_wanted || (is_checked && self.is_missing_in(range, mode))) {
             return Ok(());
         }
         match mode.on_miss {
@@ -187,10 +198,17 @@ impl Shared {
     }
 
     pub(in crate::btree) fn is_missing(&self, range: PageRange) -> bool {
+        self.is_missing_in(range, ReadMode::default())
+    }
+
+    fn is_missing_in(&self, range: PageRange, mode: ReadMode) -> bool {
         let is_missing =
             range.end() <= self.file_pages() && !self.map.is_cached(range.offset(), range.bytes());
         if is_missing {
             self.reads.cold_periods.store(2, Relaxed);
+            if !mode.is_scan || self.exceeds_memory() {
+                self.reads.key_cold_periods.store(2, Relaxed);
+            }
         }
         is_missing
     }
@@ -218,7 +236,7 @@ impl Shared {
     }
 
     pub(in crate::btree) fn start_read_if_missing(&self, range: PageRange, mode: ReadMode) {
-        if self.is_missing(range) {
+        if self.is_missing_in(range, mode) {
             self.start_reads(&mut vec![range], mode);
         }
     }
@@ -307,7 +325,7 @@ impl ScanReadAhead {
             }
             let is_known = shared.reads.slot(range).load(Relaxed) == range.first
                 || shared.verified.accepts(range.first, Trust::Unexpired);
-            if !is_known && shared.is_missing(range) {
+            if !is_known && shared.is_missing_in(range, mode) {
                 missing.push(range);
             }
             pages += range.pages;

@@ -346,7 +346,7 @@ impl Tree {
 
 /// While pages are missing, their keys get no hints. Other threads load these pages in parallel.
 fn context<'m>(shared: &Shared, misses: &'m Misses) -> ReadContext<'m> {
-    let on_miss = if shared.is_cold() { OnMiss::Fail } else { OnMiss::Fault };
+    let on_miss = if shared.is_cold_for_keys() { OnMiss::Fail } else { OnMiss::Fault };
     ReadContext { mode: ReadMode { on_miss, is_scan: false }, misses }
 }
 

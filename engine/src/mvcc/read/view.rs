@@ -255,11 +255,11 @@ impl Reader {
         self.view().txn().expire_verifications();
     }
 
-    /// [`Contents::is_cold`], without the cost of a view.
+    /// Like [`Contents::is_cold`], but in a file that fits into the memory, the misses of scans do not count.
     #[doc(hidden)]
     #[inline]
     pub fn is_cold(&self) -> bool {
-        self.newest.load().txn.view.shared.is_cold()
+        self.newest.load().txn.view.shared.is_cold_for_keys()
     }
 
     /// The count of [`View::device_reads`], without the cost of a view.
