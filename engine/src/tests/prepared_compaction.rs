@@ -55,6 +55,32 @@ fn slices_read_few_extents_and_the_file_levels_off() {
     assert_eq!(store.contents().audit().unwrap(), [""; 0]);
 }
 
+#[test]
+fn compactions_read_old_extents_only_once() {
+    const KEYS: u32 = 20_000;
+    let (mut store, rng) = (open(), &mut ChaCha8Rng::seed_from_u64(1));
+    store.require_read_ahead();
+    (0..KEYS).for_each(|key| put(&mut store, key, 256));
+    for round in 0..4 {
+        (0..KEYS / 40).for_each(|_| put(&mut store, rng.random_range(0..KEYS), 256));
+        store.compact(store.revision()).unwrap();
+        store.checkpoint_now().unwrap();
+        store.expire_verifications();
+        let read = count_pages(|| {
+            while store.compaction_pending() {
+                store.publish();
+                read_ahead(&mut store, 1 << 20);
+                store.compact_slice(1024).unwrap();
+            }
+        });
+        // The changes have 36 pages, and replace records in nearly all of the other 1,400.
+        assert!(round == 0 || read.values < 60, "round {round}: {read:?}");
+        assert_eq!(store.contents().audit().unwrap(), [""; 0]);
+    }
+    let summary_bytes = store.summary_bytes();
+    assert!((1..7 * KEYS as usize).contains(&summary_bytes), "{summary_bytes}");
+}
+
 /// Changes keys and compacts, while other work changes the extents that the read-ahead has seen. The changes depend
 /// only on the seed. Returns the records dropped, the hash and the bytes of the data.
 fn compact_beside_changes(seed: u64, uses_read_ahead: bool) -> (usize, u32, u64) {
@@ -113,8 +139,8 @@ fn outdated_results_are_discarded() {
 
 #[test]
 fn planted_faults_are_found() {
-    use CompactionFault::{SkipsTombstones, StaleDropAdopted, StaleRepackAdopted};
-    for fault in [StaleDropAdopted, StaleRepackAdopted, SkipsTombstones] {
+    use CompactionFault::{SkipsTombstones, StaleDropAdopted, StaleRepackAdopted, StaleSummaryUsed};
+    for fault in [StaleDropAdopted, StaleRepackAdopted, SkipsTombstones, StaleSummaryUsed] {
         let run = std::thread::spawn(move || {
             fault.plant();
             compare_with_plain_slices();

@@ -11,6 +11,8 @@ pub enum CompactionFault {
     StaleRepackAdopted,
     /// The scan skips an extent that has tombstones.
     SkipsTombstones,
+    /// The summary of an extent is used for another one with the same key.
+    StaleSummaryUsed,
 }
 
 #[cfg(feature = "planting")]

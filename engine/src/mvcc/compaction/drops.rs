@@ -5,6 +5,7 @@
 use mutants::fault;
 
 use super::DEAD_PERCENT;
+use super::summaries::{RecordSize, RunId, Summaries};
 use crate::btree::Weight;
 use crate::error::Error;
 use crate::limits::EXTENT_MAX_BYTES;
@@ -19,6 +20,7 @@ use crate::schema;
 #[derive(Clone, Debug)]
 pub(super) struct ExtentDrop {
     pub(super) first: Revision,
+    run: Option<RunId>,
     /// The length of the extent.
     pub(super) extent_bytes: usize,
     records: usize,
@@ -49,12 +51,17 @@ impl ExtentDrop {
 impl Contents<'_> {
     /// Prepares to drop those of the sorted `obsolete` revisions that share an extent with the first of them, which is
     /// not in the open extent. Also returns their number. `None` if no extent can have them.
-    pub(super) fn prepare_drop(&self, obsolete: &[Revision]) -> Result<(Option<ExtentDrop>, usize), Error> {
+    pub(super) fn prepare_drop(
+        &self,
+        obsolete: &[Revision],
+        summaries: Option<&mut Summaries>,
+    ) -> Result<(Option<ExtentDrop>, usize), Error> {
         let bucket = self.bucket(schema::REVISIONS);
         let Some(found) = bucket.floor(obsolete[0].to_number())? else { return Ok((None, 1)) };
         let (first, extent_bytes) = (records::first_of(found)?, found.value().len());
         let mut change = ExtentDrop {
             first,
+            run: RunId::of(found),
             extent_bytes,
             records: 0,
             bytes: 0,
@@ -70,30 +77,53 @@ impl Contents<'_> {
                 ExtentDrop { records: 1, bytes, outcome: Outcome::Removed(Usage::default()), ..change };
             return Ok(((first == obsolete[0]).then_some(removal), 1));
         }
-        let extent = records::extent(bucket, found)?;
-        let last = extent.last().ok_or_else(|| inconsistent(format_args!("{first:?} is malformed")))?;
-        let count = obsolete.iter().take_while(|revision| **revision <= last).count().max(1);
+        let summary = match summaries {
+            Some(summaries) => summaries.add(self, found).map(|()| summaries.get(found))?,
+            None => None,
+        };
         let mut dropped = self.dropped(first)?.unwrap_or_default();
         change.bytes_before = dropped.bytes;
-        for revision in &obsolete[..count] {
-            let Some(index) = extent.find(*revision) else { continue };
-            if dropped.add(index, extent.record_bytes(index)) {
+        let mut drop_record = |index: usize, size: RecordSize| {
+            if dropped.add(index, size.stored) {
                 change.records += 1;
-                if has_compressed {
-                    change.saved_bytes +=
-                        records::record_in(&extent, index)?.as_stored().saved_bytes()? as u64;
+                change.saved_bytes += size.saved as u64;
+            }
+        };
+        let up_to =
+            |last: Revision| &obsolete[..obsolete.iter().take_while(|old| **old <= last).count().max(1)];
+        let (count, extent_records) = if let Some(summary) = summary {
+            let (listed, mut records) = (up_to(summary.last), summary.records().enumerate().peekable());
+            for old in listed {
+                while let Some((index, (revision, size))) = records.next_if(|(_, (next, _))| next <= old) {
+                    if revision == *old {
+                        drop_record(index, size);
+                    }
                 }
             }
-        }
+            (listed.len(), summary.count)
+        } else {
+            let extent = records::extent(bucket, found)?;
+            let listed =
+                up_to(extent.last().ok_or_else(|| inconsistent(format_args!("{first:?} is malformed")))?);
+            for index in listed.iter().filter_map(|old| extent.find(*old)) {
+                let saved = match has_compressed {
+                    true => records::record_in(&extent, index)?.as_stored().saved_bytes()?,
+                    false => 0,
+                };
+                drop_record(index, RecordSize { stored: extent.record_bytes(index), saved });
+            }
+            (listed.len(), extent.len())
+        };
         change.bytes = dropped.bytes - change.bytes_before;
-        if change.records > 0 && dropped.records as usize == extent.len() {
+        if change.records > 0 && dropped.records as usize == extent_records {
             let mut usage = Usage::default();
             if has_compressed {
-                usage.count_extent(&extent, -1)?;
+                usage.count_extent(&records::extent(bucket, found)?, -1)?;
             }
             change.outcome = Outcome::Removed(usage);
         } else if change.records > 0 {
-            let is_sparse = u64::from(dropped.bytes) * 100 > extent.bytes() as u64 * u64::from(DEAD_PERCENT);
+            let bytes = (extent_bytes - HEAD_BYTES) as u64;
+            let is_sparse = u64::from(dropped.bytes) * 100 > bytes * u64::from(DEAD_PERCENT);
             change.outcome = Outcome::Kept { entry: dropped.encode(), is_sparse };
         }
         Ok((Some(change), count))
@@ -101,6 +131,15 @@ impl Contents<'_> {
 }
 
 impl Store {
+    /// Whether the extent of `change` is the same run in the file, with the same dropped records. It reads only the index.
+    pub(super) fn can_apply(&self, change: &ExtentDrop) -> Result<bool, Error> {
+        let contents = self.contents();
+        let run = contents.bucket(schema::REVISIONS).floor(change.first.to_number())?.and_then(RunId::of);
+        Ok(run.is_some_and(|run| change.run == Some(run))
+            && self.tail.is_none_or(|tail| tail.first > change.first)
+            && contents.dropped(change.first)?.map_or(0, |dropped| dropped.bytes) == change.bytes_before)
+    }
+
     /// Drops the records of the sorted revisions, unless that was done. Returns the number of records dropped.
     pub(super) fn drop_sorted(&mut self, mut obsolete: &[Revision]) -> Result<usize, Error> {
         if let (Some(last), Some(tail)) = (obsolete.last(), self.tail)
@@ -110,7 +149,7 @@ impl Store {
         }
         let mut removed = 0;
         while !obsolete.is_empty() {
-            let (change, count) = self.contents().prepare_drop(obsolete)?;
+            let (change, count) = self.contents().prepare_drop(obsolete, None)?;
             if let Some(change) = change {
                 removed += self.apply_drop(change)?;
             }

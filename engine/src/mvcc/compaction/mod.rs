@@ -21,6 +21,7 @@ mod prepared;
 pub(super) mod read_ahead;
 pub(super) mod repack;
 mod sparse_extents;
+mod summaries;
 
 use std::fmt;
 

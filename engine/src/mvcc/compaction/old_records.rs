@@ -16,9 +16,11 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use super::summaries::Summaries;
 use crate::error::Error;
 use crate::limits::EXTENT_MIN_BYTES;
 use crate::mvcc::{Revision, View};
+use crate::schema;
 
 /// A list has one record for this many bytes of the page cache that scans may fill. It then takes a 128th of the memory.
 const SCAN_BYTES_PER_RECORD: u64 = 256;
@@ -100,19 +102,33 @@ impl OldRecords {
             && self.remaining().first().is_none_or(|first| previous < *first)
     }
 
-    /// Extends the range by about `max_bytes` of records before the revision `compact`. This blocks on I/O.
-    pub(super) fn list(&mut self, view: &View, compact: i64, max_bytes: usize) -> Result<(), Error> {
+    /// Extends the range by about `max_bytes` of records before the revision `compact`, and summarizes their extents.
+    /// This blocks on I/O.
+    pub(super) fn list(
+        &mut self,
+        view: &View,
+        compact: i64,
+        max_bytes: usize,
+        summaries: &mut Summaries,
+    ) -> Result<(), Error> {
         let Stage::Listing { parts, range_bytes } = &mut self.stage else { return Ok(()) };
         // The scan relies on the list, so the range must not cover records that this view lacks.
         let end = Revision::new(compact.min(view.revision() + 1), 0);
         let (max_records, mut listed) = (max_records(view), parts.iter().map(|part| part.len() as u64).sum());
-        let mut records = view.contents().verifying().records(self.range.end);
+        let contents = view.contents().verifying();
+        let (mut records, mut extent_end) = (contents.records(self.range.end), None);
         let (mut part, mut bytes) = (Vec::new(), 0);
         while bytes < max_bytes.max(1) && max_records > listed {
             let Some(record) = records.try_next()?.filter(|record| record.revision < end) else {
                 self.range.end = self.range.end.max(end);
                 break;
             };
+            if Some(record.revision) > extent_end {
+                extent_end = contents.extent_of(record.revision)?.and_then(|extent| extent.last());
+                if let Some(found) = contents.bucket(schema::REVISIONS).floor(record.revision.to_number())? {
+                    summaries.add(&contents, found)?;
+                }
+            }
             if let Some(previous) = super::previous_of(&record)? {
                 part.push(previous);
                 listed += 1;
@@ -122,7 +138,8 @@ impl OldRecords {
         }
         parts.push(part.into());
         *range_bytes += bytes as u64;
-        // The range is read twice. If it mostly creates keys, that is cheapest while it is still cached.
+        // Extents without a summary are read twice. If the range mostly creates keys, that is cheapest while they
+        // are still cached.
         let is_sparse = listed * (EXTENT_MIN_BYTES as u64) < *range_bytes;
         if is_sparse || listed >= max_records || self.range.end >= end {
             let mut sorted = std::mem::take(parts).concat();

@@ -14,17 +14,21 @@ use super::drops::ExtentDrop;
 use super::old_records::OldRecords;
 use super::read_ahead::BATCH;
 use super::repack::Group;
+use super::summaries::{Summaries, Summary};
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 use crate::mvcc::layout::extent::Length;
 use crate::mvcc::layout::record::Record;
 use crate::mvcc::read::data_bytes::Recent;
+use crate::mvcc::read::records::revision_of;
 use crate::mvcc::{Contents, Revision, Store, View};
+use crate::schema;
 
 /// A few hundred extents change while a result is on its way.
 const SLOT_BITS: u32 = 14;
 
-/// By the hash of an extent's key: the last epoch in which it has changed. A collision only discards a result.
+/// By the hash of an extent's key: the last epoch in which it has changed. After a collision, a result is checked against
+/// the index or discarded.
 #[derive(Debug)]
 pub(in crate::mvcc) struct ExtentChanges(Vec<u64>);
 
@@ -118,13 +122,14 @@ impl Store {
     /// Drops the listed records of an extent, and moves the scan past it. Returns the number of records dropped.
     pub(super) fn install_extent(&mut self, prepared: PreparedExtent) -> Result<usize, Error> {
         let PreparedExtent { epoch, listed, change, scanned } = prepared;
-        let is_current = |change: &ExtentDrop| {
-            fault!(CompactionFault::StaleDropAdopted, return true);
-            self.read_ahead.changes.is_current(change.first, epoch)
+        // The read-ahead may not have read the extent, so a collision must not make this thread read it.
+        let is_current = |change: &ExtentDrop| -> Result<bool, Error> {
+            fault!(CompactionFault::StaleDropAdopted, return Ok(true));
+            Ok(self.read_ahead.changes.is_current(change.first, epoch) || self.can_apply(change)?)
         };
-        let removed = match change.filter(is_current) {
-            Some(change) => self.apply_drop(change)?,
-            None => {
+        let removed = match change {
+            Some(change) if is_current(&change)? => self.apply_drop(change)?,
+            _ => {
                 let obsolete = self.read_ahead.old_records.remaining()[..listed.len()].to_vec();
                 self.drop_sorted(&obsolete)?
             }
@@ -154,6 +159,7 @@ pub(super) struct Preparation<'v> {
     contents: Contents<'v>,
     epoch: u64,
     old: &'v OldRecords,
+    summaries: &'v mut Summaries,
     /// The next position in the list.
     position: usize,
     bytes_left: usize,
@@ -165,6 +171,7 @@ impl<'v> Preparation<'v> {
     pub(super) fn run(
         view: &'v View,
         old: &'v OldRecords,
+        summaries: &'v mut Summaries,
         from: Revision,
         max_bytes: usize,
     ) -> Result<(Vec<PreparedExtent>, Revision), Error> {
@@ -172,6 +179,7 @@ impl<'v> Preparation<'v> {
             contents: view.contents().verifying(),
             epoch: view.txn().view.epoch,
             old,
+            summaries,
             position: old.sorted().partition_point(|listed| *listed < from),
             bytes_left: max_bytes.max(1),
             extents: Vec::new(),
@@ -192,11 +200,16 @@ impl<'v> Preparation<'v> {
             if self.bytes_left == 0 {
                 return Ok(Some(*next));
             }
-            if self.position >= fetched && self.contents.is_cold() {
+            if self.position >= fetched
+                && self.contents.is_cold()
+                && self.summary_at(self.contents, *next)?.is_none()
+            {
                 fetched = self.position + BATCH;
                 let batch = rest.iter().copied().take(BATCH).collect();
-                self.contents
-                    .fetch_each(batch, |contents, old| contents.read_to_drop(*old, &mut None).map(drop));
+                self.contents.fetch_each(batch, |contents, old| match self.summary_at(contents, *old)? {
+                    Some(_) => Ok(()),
+                    None => contents.read_to_drop(*old, &mut None).map(drop),
+                });
             }
             let (change, count) = self.prepare_drop(rest)?;
             let bytes = change.as_ref().map_or(0, |change| change.extent_bytes);
@@ -208,27 +221,21 @@ impl<'v> Preparation<'v> {
 
     /// Returns the revision at which it has stopped, or [`Revision::END`] after the range.
     fn in_range(&mut self, mut from: Revision) -> Result<Revision, Error> {
-        let (sorted, end) = (self.old.sorted(), self.old.range().end);
-        let mut records = self.contents.records(from);
-        let mut next = records.try_next()?;
-        while let Some(first) = next.map(|record| record.revision).filter(|first| *first < end) {
+        let sorted = self.old.sorted();
+        loop {
+            let next = match self.scan_summary(from)? {
+                Some(scanned) => Some((scanned, Vec::new())),
+                None => self.scan_extent(from)?,
+            };
+            let Some((scanned, tombstones)) = next else { return Ok(Revision::END) };
             if self.bytes_left == 0 {
                 return Ok(from);
             }
-            let last =
-                self.contents.extent_of(first)?.and_then(|extent| extent.last()).unwrap_or(first).max(first);
-            let (mut scanned, mut tombstones) = (ScannedRecords { range: from..from, bytes: 0 }, Vec::new());
-            while let Some(record) = next.filter(|record| record.revision <= last && record.revision < end) {
-                scanned.range.end = Revision::new(record.revision.main, record.revision.sub + 1);
-                scanned.bytes += Recent::NONE.bytes_of(&record)?;
-                self.bytes_left = self.bytes_left.saturating_sub(record.event().len());
-                tombstones.extend(record.is_tombstone().then_some(record));
-                next = records.try_next()?;
-            }
+            self.bytes_left = self.bytes_left.saturating_sub(scanned.bytes as usize);
             from = scanned.range.end;
             let rest = &sorted[self.position..];
             let listed = &rest[..rest.iter().take_while(|listed| **listed < from).count()];
-            fault!(CompactionFault::SkipsTombstones, tombstones.clear());
+            fault!(CompactionFault::SkipsTombstones, let tombstones = Vec::new());
             if tombstones.is_empty() {
                 let (change, count) = self.prepare_drop(listed)?;
                 self.push(listed.len(), change.filter(|_| count == listed.len()), Some(scanned));
@@ -238,18 +245,72 @@ impl<'v> Preparation<'v> {
                 self.position += listed.len();
             }
         }
-        Ok(Revision::END)
+    }
+
+    /// Reads the records of the range from `from` to the end of an extent. Also returns the tombstones among them.
+    fn scan_extent(&self, from: Revision) -> Result<Option<(ScannedRecords, Vec<Record<'v>>)>, Error> {
+        let (mut records, end) = (self.contents.records(from), self.old.range().end);
+        let mut next = records.try_next()?;
+        let Some(first) = next.map(|record| record.revision).filter(|first| *first < end) else {
+            return Ok(None);
+        };
+        let last =
+            self.contents.extent_of(first)?.and_then(|extent| extent.last()).unwrap_or(first).max(first);
+        let (mut scanned, mut tombstones) = (ScannedRecords { range: from..from, bytes: 0 }, Vec::new());
+        while let Some(record) = next.filter(|record| record.revision <= last && record.revision < end) {
+            scanned.range.end = Revision::new(record.revision.main, record.revision.sub + 1);
+            scanned.bytes += Recent::NONE.bytes_of(&record)?;
+            tombstones.extend(record.is_tombstone().then_some(record));
+            next = if record.revision < last { records.try_next()? } else { None };
+        }
+        Ok(Some((scanned, tombstones)))
+    }
+
+    /// Like [`Preparation::scan_extent`], for a whole extent without tombstones or dropped records that has a summary.
+    fn scan_summary(&self, from: Revision) -> Result<Option<ScannedRecords>, Error> {
+        let mut summary = self.summary_at(self.contents, from)?;
+        if summary.is_some_and(|previous| previous.last < from) {
+            let mut cursor = self.contents.cursor(schema::REVISIONS);
+            summary = match cursor.seek(&from.to_key())? {
+                true => self.summary_at(self.contents, revision_of(cursor.key())?)?,
+                false => None,
+            };
+        }
+        let end = self.old.range().end.min(self.open_extent_start());
+        let Some(summary) =
+            summary.filter(|next| from <= next.first && next.last < end && !next.has_tombstones)
+        else {
+            return Ok(None);
+        };
+        let range = from..Revision::new(summary.last.main, summary.last.sub + 1);
+        Ok(self
+            .contents
+            .dropped(summary.first)?
+            .is_none()
+            .then_some(ScannedRecords { range, bytes: summary.plain_bytes }))
+    }
+
+    /// The summary of the last extent in the tree that starts at or before `revision`.
+    fn summary_at(&self, contents: Contents<'v>, revision: Revision) -> Result<Option<&Summary>, Error> {
+        Ok(contents
+            .bucket(schema::REVISIONS)
+            .floor(revision.to_number())?
+            .and_then(|found| self.summaries.get(found)))
+    }
+
+    fn open_extent_start(&self) -> Revision {
+        self.contents.open_extent().map_or(Revision::END, |open| open.first)
     }
 
     /// Like [`Contents::prepare_drop`], for any list. It also reads what the slice reads to apply the change.
-    fn prepare_drop(&self, obsolete: &[Revision]) -> Result<(Option<ExtentDrop>, usize), Error> {
-        let open = self.contents.open_extent().map_or(Revision::END, |open| open.first);
-        if obsolete.first().is_none_or(|first| *first >= open) {
+    fn prepare_drop(&mut self, obsolete: &[Revision]) -> Result<(Option<ExtentDrop>, usize), Error> {
+        if obsolete.first().is_none_or(|first| *first >= self.open_extent_start()) {
             return Ok((None, obsolete.len()));
         }
-        let (change, count) = self.contents.prepare_drop(obsolete)?;
+        let (change, count) = self.contents.prepare_drop(obsolete, Some(self.summaries))?;
         if change.as_ref().is_some_and(ExtentDrop::removes_extent) {
-            self.contents.extent_of(obsolete[0])?;
+            // The slice only reads the header of the run, so an earlier verification is enough.
+            self.contents.trusting().extent_of(obsolete[0])?;
         }
         Ok((change, count))
     }

@@ -22,6 +22,7 @@ use super::DEAD_PERCENT;
 use super::old_records::OldRecords;
 use super::prepared::{ExtentChanges, Preparation, PreparedExtent, PreparedGroup, PreparedWork};
 use super::sparse_extents::SparseExtents;
+use super::summaries::SharedSummaries;
 use crate::btree::DefragmentReadAhead;
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
@@ -43,13 +44,39 @@ pub struct ReadAhead {
 
 #[derive(Clone, Debug)]
 enum Target {
-    ListOld { round: u64, compact: i64, old: OldRecords },
-    DropOld { round: u64, old: OldRecords, next: Revision, prepared: Vec<PreparedExtent> },
-    Scan { round: u64, compact: i64, next: Revision },
-    Sweep { round: u64, next: Revision, listed: Option<Vec<Revision>>, prepared: Vec<PreparedGroup> },
-    Repack { round: u64, percent: u8, next: Revision },
+    ListOld {
+        round: u64,
+        compact: i64,
+        old: OldRecords,
+        summaries: SharedSummaries,
+    },
+    DropOld {
+        round: u64,
+        old: OldRecords,
+        next: Revision,
+        prepared: Vec<PreparedExtent>,
+        summaries: SharedSummaries,
+    },
+    Scan {
+        round: u64,
+        compact: i64,
+        next: Revision,
+    },
+    Sweep {
+        round: u64,
+        next: Revision,
+        listed: Option<Vec<Revision>>,
+        prepared: Vec<PreparedGroup>,
+    },
+    Repack {
+        round: u64,
+        percent: u8,
+        next: Revision,
+    },
     Move(DefragmentReadAhead),
-    Memory { free_slots: Range<u32> },
+    Memory {
+        free_slots: Range<u32>,
+    },
 }
 
 /// The read-ahead progress for each kind of slice that proceeds by revision.
@@ -59,6 +86,7 @@ pub(in crate::mvcc) struct ReadAheadWindows {
     pub(in crate::mvcc) sparse: SparseExtents,
     pub(in crate::mvcc) prepared: PreparedWork,
     pub(in crate::mvcc) changes: ExtentChanges,
+    pub(in crate::mvcc) summaries: SharedSummaries,
     pub(in crate::mvcc) old: ReadAheadWindow,
     pub(in crate::mvcc) scan: ReadAheadWindow,
     pub(in crate::mvcc) sweep: ReadAheadWindow,
@@ -147,16 +175,27 @@ impl Store {
 
     fn next_scan_target(&self) -> Option<Target> {
         let (windows, scan, compact) = (&self.read_ahead, self.state.scan, self.state.compact);
-        let old = &windows.old_records;
+        let (old, summaries) = (&windows.old_records, || windows.summaries.clone());
         if let Some(at) = old.next(scan) {
             let (round, next) = windows.old.ahead(at)?;
-            return Some(Target::DropOld { round, old: old.clone(), next, prepared: Vec::new() });
+            return Some(Target::DropOld {
+                round,
+                old: old.clone(),
+                next,
+                prepared: Vec::new(),
+                summaries: summaries(),
+            });
         }
         let (round, next) = windows.scan.ahead(scan)?;
         // On a full disk, the order of the scan frees the extents of deleted keys soonest.
         let uses_list = self.tree.disk_state().can_grow() || self.contents().exceeds_memory();
         if old.is_listing() {
-            Some(Target::ListOld { round: windows.old.round, compact, old: old.clone() })
+            Some(Target::ListOld {
+                round: windows.old.round,
+                compact,
+                old: old.clone(),
+                summaries: summaries(),
+            })
         } else if next.main >= compact || !uses_list {
             Some(Target::Scan { round, compact, next })
         } else {
@@ -165,6 +204,7 @@ impl Store {
                 round: windows.old.round,
                 compact,
                 old: OldRecords::starting_at(scan),
+                summaries: summaries(),
             })
         }
     }
@@ -272,9 +312,11 @@ impl ReadAhead {
         // Two ranges, and the copies of two more, must stay cached.
         let max_bytes = shared.max_scan_bytes().map_or(max_bytes, |limit| max_bytes.min(limit as usize / 4));
         match &mut self.target {
-            Target::ListOld { compact, old, .. } => old.list(view, *compact, max_bytes)?,
-            Target::DropOld { old, next, prepared, .. } => {
-                (*prepared, *next) = Preparation::run(view, old, *next, max_bytes)?
+            Target::ListOld { compact, old, summaries, .. } => {
+                old.list(view, *compact, max_bytes, &mut summaries.lock())?
+            }
+            Target::DropOld { old, next, prepared, summaries, .. } => {
+                (*prepared, *next) = Preparation::run(view, old, &mut summaries.lock(), *next, max_bytes)?
             }
             Target::Scan { compact, next, .. } => *next = view.read_ahead_scan(*next, *compact, max_bytes)?,
             Target::Sweep { next, listed: Some(listed), prepared, .. } => {
