@@ -87,6 +87,30 @@ impl CopiedRecords<'_> {
             .map(|record| if self.plain.is_empty() { record } else { record.with_event(&self.plain) }))
     }
 
+    /// Calls `each` with the next records, as [`CopiedRecords::current`] returns them, until it returns false or none is
+    /// left. This is faster than single steps.
+    pub(crate) fn visit(
+        mut self,
+        mut each: impl FnMut(&Record<'_>) -> Result<bool, Error>,
+    ) -> Result<(), Error> {
+        let (may_be_compressed, mut plain) = (self.contents.has_compressed_values(), Vec::new());
+        loop {
+            self.advance()?;
+            let Some(extent) = self.extent()? else { return Ok(()) };
+            let is_kept = |index: &usize| self.dropped.as_ref().is_none_or(|dropped| !dropped.has(*index));
+            for index in (self.index..extent.len()).filter(is_kept) {
+                let mut record = record_in(&extent, index)?;
+                if may_be_compressed {
+                    record = record.with_event(self.contents.read_record(record.as_stored(), &mut plain)?);
+                }
+                if !each(&record)? {
+                    return Ok(());
+                }
+            }
+            self.index = extent.len() - 1;
+        }
+    }
+
     fn stored(&self) -> Result<Option<Record<'_>>, Error> {
         self.extent()?.map(|extent| record_in(&extent, self.index)).transpose()
     }

@@ -21,6 +21,9 @@ use crate::mvcc::{KeyRange, Revision, SystemBucket};
 /// The lookups of heads for this many records, a few milliseconds, share their verifications.
 const LOOKUPS_PER_VERIFICATION: usize = 4096;
 
+/// Small records are collected up to this size, because the CRC of a long input is three times as fast.
+const INPUT_BYTES: usize = 16 << 10;
+
 /// The result of `HashKV`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HashKv {
@@ -160,35 +163,52 @@ impl Contents<'_> {
         if self.compact_revision() != walk.compact && !walk.nothing_dropped {
             return Ok(HashProgress::Overtaken);
         }
-        let (mut contents, mut records) = (*self, self.copied_records(walk.next));
-        for count in 0..max_records.max(1) {
+        let (mut contents, mut count, mut is_done) = (*self, 0_usize, true);
+        let mut input = Vec::new();
+        let visited = self.for_scan().copied_records(walk.next).visit(|record| {
+            if record.revision.main > walk.end() {
+                walk.bump = walk.bump.filter(|bump| *bump < record.revision);
+                return Ok(false);
+            }
             if count.is_multiple_of(LOOKUPS_PER_VERIFICATION) {
                 contents = self.verifying();
             }
-            records.advance()?;
-            let next = records.current()?;
-            if let Some(bump) =
-                walk.bump.take_if(|bump| next.as_ref().is_none_or(|next| next.revision > *bump))
-            {
-                let (key, length) = bump.to_etcd_key(false);
-                walk.append(&key[..length]);
+            if let Some(bump) = walk.bump.take_if(|bump| record.revision > *bump) {
+                push_key(&mut input, bump, false);
             }
-            match next {
-                Some(record) if record.revision.main <= walk.end() => contents.add_to_hash(walk, &record)?,
-                _ => return Ok(HashProgress::Done(walk.result())),
-            }
+            contents.add_to_hash(walk, record, &mut input)?;
+            count += 1;
+            is_done = count < max_records;
+            Ok(is_done)
+        });
+        if let Some(bump) = walk.bump.take_if(|_| is_done && visited.is_ok()) {
+            push_key(&mut input, bump, false);
         }
-        Ok(HashProgress::More)
+        walk.append(&input);
+        visited?;
+        Ok(if is_done { HashProgress::Done(walk.result()) } else { HashProgress::More })
     }
 
-    fn add_to_hash(&self, walk: &mut HashWalk, record: &Record<'_>) -> Result<(), Error> {
+    /// `input` has the bytes that are not yet hashed.
+    fn add_to_hash(
+        &self,
+        walk: &mut HashWalk,
+        record: &Record<'_>,
+        input: &mut Vec<u8>,
+    ) -> Result<(), Error> {
         let at = record.revision;
         // If no key is kept, etcd hashes what the compaction left: the newest records at the compact revision.
         let newest_at = if walk.any_kept { walk.revision } else { walk.compact };
         if at.main > walk.compact || self.is_newest(record, newest_at)? {
-            let (key, length) = at.to_etcd_key(record.is_tombstone());
-            walk.append(&key[..length]);
-            walk.append(stored(record)?);
+            let value = stored(record)?;
+            push_key(input, at, record.is_tombstone());
+            if input.len() + value.len() < INPUT_BYTES {
+                input.extend_from_slice(value);
+            } else {
+                walk.append(input);
+                input.clear();
+                walk.append(value);
+            }
         }
         walk.next = Revision::new(at.main, at.sub + 1);
         Ok(())
@@ -251,6 +271,11 @@ impl Contents<'_> {
         }
         Ok(false)
     }
+}
+
+fn push_key(input: &mut Vec<u8>, revision: Revision, is_tombstone: bool) {
+    let (key, length) = revision.to_etcd_key(is_tombstone);
+    input.extend_from_slice(&key[..length]);
 }
 
 fn stored<'v>(record: &Record<'v>) -> Result<&'v [u8], Error> {
