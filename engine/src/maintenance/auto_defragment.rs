@@ -4,6 +4,9 @@
 //! need free pages, and space that a compaction has freed may be needed again a minute later. So a run starts only
 //! after the waste has exceeded the threshold for a while, and runs that repeat quickly back off. An idle member needs
 //! no free pages and skips the backoff.
+//!
+//! Under a heavy load, most waste is pages that wait for a checkpoint and are then reused. A run would copy much of the
+//! file, which would grow back at once. So a run waits while the current writes would soon fill the waste.
 
 use std::time::{Duration, Instant};
 
@@ -18,6 +21,10 @@ const SLACK_DIVISOR: u64 = 4;
 /// How long waste must exceed the threshold before a run starts.
 const WASTE_DELAY: Duration = Duration::from_secs(10);
 
+/// Waste is left alone if the current writes add as many bytes within this time. A replaced page may wait for two
+/// checkpoints that are a minute apart, and repacking doubles the bytes.
+const REFILL_TIME: Duration = Duration::from_secs(240);
+
 /// The backoff after the first run. It doubles while further runs are needed.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(30);
 
@@ -31,6 +38,8 @@ pub(super) const AUTO_DEFRAGMENT_RATE: u64 = 16 << 20;
 pub struct AutoDefragment {
     /// Since when the waste has exceeded the threshold.
     since: Option<Instant>,
+    /// The bytes of all new records at that time.
+    appended_before: u64,
     /// When the revision last changed.
     written: Instant,
     revision: i64,
@@ -47,6 +56,7 @@ impl AutoDefragment {
     pub fn new(now: Instant) -> AutoDefragment {
         AutoDefragment {
             since: None,
+            appended_before: 0,
             written: now,
             revision: 0,
             backoff: INITIAL_BACKOFF,
@@ -72,6 +82,31 @@ impl AutoDefragment {
         }
         let since = *self.since.get_or_insert(now);
         now >= self.due_at(since)
+    }
+
+    /// Like [`AutoDefragment::is_due`], but waits for another [`WASTE_DELAY`] if the writes will soon fill the waste.
+    /// `appended` counts the bytes of all new records.
+    pub(super) fn is_due_under_load(
+        &mut self,
+        now: Instant,
+        sizes: Sizes,
+        revision: i64,
+        appended: u64,
+    ) -> bool {
+        if self.since.is_none() {
+            self.appended_before = appended;
+        }
+        let is_due = self.is_due(now, sizes, revision);
+        let Some(since) = self.since.filter(|_| is_due) else { return false };
+        let refill =
+            appended.saturating_sub(self.appended_before) as f64 * REFILL_TIME.div_duration_f64(now - since);
+        let is_refilled =
+            now - self.written < WASTE_DELAY / 2 && refill >= (sizes.file_bytes - threshold(sizes)) as f64;
+        if is_refilled {
+            self.since = Some(now);
+            self.appended_before = appended;
+        }
+        !is_refilled
     }
 
     /// When a run starts for waste that has lasted from `since` on, if nothing more is written.
@@ -100,9 +135,12 @@ impl AutoDefragment {
     }
 }
 
+fn threshold(sizes: Sizes) -> u64 {
+    (sizes.live_bytes + sizes.live_bytes / SLACK_DIVISOR).max(SMALL_BYTES)
+}
+
 fn exceeds_threshold(sizes: Sizes) -> bool {
-    let threshold = (sizes.live_bytes + sizes.live_bytes / SLACK_DIVISOR).max(SMALL_BYTES);
-    sizes.file_bytes > threshold
+    sizes.file_bytes > threshold(sizes)
 }
 
 #[cfg(test)]
@@ -156,6 +194,20 @@ mod tests {
             auto.ended(later, sizes(1000, 100), sizes(1000, 100));
             assert!(!auto.is_due(later, sizes(1000, live), revision));
             assert_eq!(auto.due_in(later), Some(MAX_BACKOFF), "{change} may make a run useful");
+        }
+    }
+
+    #[test]
+    fn a_run_waits_while_the_writes_would_soon_fill_the_waste() {
+        // The waste exceeds the threshold by 600 MiB. The load ends after 100 seconds.
+        for (mib_a_second, expected) in [(0, 10), (2, 10), (3, 110)] {
+            let begun = Instant::now();
+            let mut auto = AutoDefragment::new(begun);
+            let start = (0..1000).find(|second| {
+                let (now, busy) = (begun + Duration::from_secs(*second), (*second).min(100));
+                auto.is_due_under_load(now, sizes(1600, 800), busy as i64, busy * mib_a_second * MIB)
+            });
+            assert_eq!(start, Some(expected), "{mib_a_second} MiB/s");
         }
     }
 

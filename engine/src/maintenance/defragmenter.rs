@@ -85,7 +85,12 @@ impl Defragmenter {
             return None;
         }
         let before = store.sizes();
-        let due = self.auto.as_mut().is_some_and(|auto| auto.is_due(now, before, store.revision()));
+        // On a full disk, the log may need the space.
+        let appended = if store.tree.disk_state().can_grow() { store.appended_bytes() } else { 0 };
+        let due = self
+            .auto
+            .as_mut()
+            .is_some_and(|auto| auto.is_due_under_load(now, before, store.revision(), appended));
         if !requested && !due {
             return None;
         }

@@ -1,5 +1,8 @@
 //! Steps of maintenance with a fake clock.
 
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+
 use super::*;
 use crate::mvcc::{Applied, Options};
 use crate::{OsFile, READ_AHEAD_BYTES};
@@ -15,6 +18,8 @@ struct Fixture {
     now: Instant,
     /// The time between two reads of the clock.
     tick: Duration,
+    /// The bytes that background writes have written and read back.
+    transferred_bytes: u64,
     _dir: tempfile::TempDir,
 }
 
@@ -32,17 +37,26 @@ impl Fixture {
         store.publish();
         let now = Instant::now();
         let maintainer = Maintainer::new(policy, None, now);
-        Fixture { store, maintainer, input: MaintenanceInput::default(), now, tick, _dir: dir }
+        Fixture {
+            store,
+            maintainer,
+            input: MaintenanceInput::default(),
+            now,
+            tick,
+            transferred_bytes: 0,
+            _dir: dir,
+        }
     }
 
     fn step(&mut self) -> MaintenanceOutput {
-        let Fixture { store, maintainer, input, now, tick, .. } = self;
+        let Fixture { store, maintainer, input, now, tick, transferred_bytes, .. } = self;
         let mut clock = || {
             *now += *tick;
             *now
         };
         let mut output = maintainer.step(store, std::mem::take(input), &mut clock).unwrap();
-        input.written = output.write.take().map(|writing| writing.run(&mut |_| ()));
+        input.written =
+            output.write.take().map(|writing| writing.run(&mut |bytes| *transferred_bytes += bytes));
         let read = output.read.take().map(|ahead| ahead.read(&store.reader().view(), READ_AHEAD_BYTES));
         input.read = read.transpose().unwrap();
         output
@@ -215,6 +229,45 @@ fn an_overdue_compaction_runs_in_every_step() {
     }
     fixture.until_idle();
     assert!(!fixture.maintainer.is_compaction_overdue(&fixture.store));
+}
+
+/// Random puts, and after every ten seconds a compaction to the revision of ten seconds before.
+#[test]
+fn under_a_load_that_never_ends_the_file_the_memory_and_the_work_level_off() {
+    const VALUE_BYTES: u64 = 500;
+    const PUTS_A_SECOND: u64 = 600;
+    let policy = CheckpointPolicy { dirty_bytes: 2 << 20, ..CheckpointPolicy::default() };
+    let mut fixture = Fixture::new(policy, Duration::from_micros(10));
+    fixture.maintainer = Maintainer::new(policy, Some(AutoDefragment::new(fixture.now)), fixture.now);
+    let (rng, mut marked) = (&mut ChaCha8Rng::seed_from_u64(1), 1);
+    // For each minute: the file, the peak memory, the summaries, and the bytes written for a put.
+    let mut minutes = Vec::new();
+    for _ in 0..6 {
+        let mut memory = 0;
+        for tenth in 1..=600 {
+            let store = &mut fixture.store;
+            for _ in 0..PUTS_A_SECOND / 10 {
+                let (mut write, key) = (store.begin(), rng.random_range(0..5 * KEYS));
+                write.put(&key.to_be_bytes(), &[0; VALUE_BYTES as usize], 0).unwrap();
+                write.finish().unwrap();
+            }
+            store.set_applied(Applied { index: store.revision() as u64, ..store.applied() });
+            if tenth % 100 == 0 {
+                assert!(!store.compaction_pending(), "the last compaction has ended");
+                store.compact(std::mem::replace(&mut marked, store.revision())).unwrap();
+            }
+            store.publish();
+            memory = memory.max(store.memory_bytes());
+            fixture.now += Duration::from_millis(100);
+            assert!(fixture.step().defragmenting.is_none(), "the load needs the free pages");
+        }
+        let written = std::mem::take(&mut fixture.transferred_bytes) / 2 / (60 * PUTS_A_SECOND);
+        let store = &fixture.store;
+        minutes.push([store.sizes().file_bytes, memory, store.summary_bytes() as u64, written]);
+    }
+    let (earlier, last) = (minutes[3], minutes[5]);
+    assert!(earlier.iter().zip(last).all(|(earlier, last)| last <= earlier + earlier / 4), "{minutes:?}");
+    assert!(last[3] < 7 * VALUE_BYTES / 2, "{minutes:?}");
 }
 
 #[test]
