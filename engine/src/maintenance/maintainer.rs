@@ -238,6 +238,8 @@ impl Maintainer {
         clock: &mut dyn FnMut() -> Instant,
     ) -> Result<bool, Error> {
         let began = clock();
+        // So a compaction that is not yet published waits for the next step.
+        store.require_read_ahead();
         // On a full disk, only a step checks the reserve after a slice.
         let is_wanted =
             store.tree.disk_state().can_grow() && self.is_wanted(SliceKind::Compact, store, began);
