@@ -34,7 +34,7 @@ pub use maintenance::{
     READ_AHEAD_BYTES, SliceKind, TimedSlice, VERIFICATION_LIFETIME, WriterEvent,
 };
 #[doc(hidden)]
-pub use maintenance::{OnDemandThread, ThreadWork};
+pub use maintenance::{JobReceiver, OnDemandThread, ThreadWork};
 pub use memory::process_memory;
 pub use mmap::{ForkDetector, Map, try_mincore};
 #[cfg(feature = "testing")]

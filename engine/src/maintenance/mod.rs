@@ -30,7 +30,7 @@ pub use maintainer::{
     VERIFICATION_LIFETIME,
 };
 #[doc(hidden)]
-pub use on_demand::{OnDemandThread, ThreadWork};
+pub use on_demand::{JobReceiver, OnDemandThread, ThreadWork};
 pub use pacer::Pacer;
 pub use slices::SliceKind;
 pub use writer::{BackgroundWriter, WriterEvent};

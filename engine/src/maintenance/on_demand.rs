@@ -1,6 +1,7 @@
 //! A thread that exists only while it has work.
 
 use std::io;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -15,6 +16,32 @@ pub trait ThreadWork: Send + 'static {
 
     /// Whether a job is waiting. It must not block.
     fn has_job(&mut self) -> bool;
+}
+
+/// The receiving end of a queue, for a [`ThreadWork`].
+#[doc(hidden)]
+pub struct JobReceiver<J> {
+    queue: Receiver<J>,
+    /// A job that [`JobReceiver::has_job`] has taken from the queue.
+    next: Option<J>,
+}
+
+impl<J> JobReceiver<J> {
+    /// Wraps the queue.
+    pub fn new(queue: Receiver<J>) -> JobReceiver<J> {
+        JobReceiver { queue, next: None }
+    }
+
+    /// See [`Receiver::recv_timeout`].
+    pub fn recv_timeout(&mut self, timeout: Duration) -> Result<J, RecvTimeoutError> {
+        self.next.take().map_or_else(|| self.queue.recv_timeout(timeout), Ok)
+    }
+
+    /// See [`ThreadWork::has_job`].
+    pub fn has_job(&mut self) -> bool {
+        self.next = self.next.take().or_else(|| self.queue.try_recv().ok());
+        self.next.is_some()
+    }
 }
 
 /// Starts a thread for queued jobs, which ends when it has been idle for a while.
@@ -100,27 +127,25 @@ fn run<W: ThreadWork>(state: &Mutex<State<W>>, max_idle: Duration) {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::mpsc::{Receiver, Sender, channel};
+    use std::sync::mpsc::{Sender, channel};
 
     use super::*;
 
     /// Reports each job. It becomes idle only when the test says so.
     struct Echo {
-        jobs: Receiver<u32>,
-        next: Option<u32>,
+        jobs: JobReceiver<u32>,
         done: Sender<u32>,
         may_end: Receiver<()>,
     }
 
     impl ThreadWork for Echo {
         fn run(&mut self, _: Duration) {
-            self.done.send(self.next.take().or_else(|| self.jobs.try_recv().ok()).unwrap()).unwrap();
+            self.done.send(self.jobs.recv_timeout(Duration::ZERO).unwrap()).unwrap();
             self.may_end.recv().unwrap();
         }
 
         fn has_job(&mut self) -> bool {
-            self.next = self.jobs.try_recv().ok();
-            self.next.is_some()
+            self.jobs.has_job()
         }
     }
 
@@ -128,7 +153,7 @@ mod tests {
     fn a_thread_ends_when_it_is_idle_and_leaves_no_job_behind() {
         let ((submit, jobs), (done, results)) = (channel(), channel());
         let ((allow_end, may_end), (ended, ends)) = (channel(), channel());
-        let echo = Echo { jobs, next: None, done, may_end };
+        let echo = Echo { jobs: JobReceiver::new(jobs), done, may_end };
         let mut thread = OnDemandThread::new("echo", Duration::ZERO, echo, move || ended.send(()).unwrap());
         for first in [0, 2] {
             assert_eq!(thread.if_stopped(|_| ()), Some(()));

@@ -8,7 +8,7 @@ use std::thread::{self, ThreadId};
 use std::time::{Duration, Instant};
 
 use super::pacer::{CHECKPOINT_RATE, Pacer};
-use super::{OnDemandThread, ThreadWork};
+use super::{JobReceiver, OnDemandThread, ThreadWork};
 use crate::error::Error;
 use crate::mvcc::{BackgroundWrite, BackgroundWriteDone};
 
@@ -43,11 +43,9 @@ pub struct BackgroundWriter {
 
 /// What the thread owns.
 struct Worker {
-    work: Receiver<BackgroundWrite>,
+    work: JobReceiver<BackgroundWrite>,
     report: Sender<Result<BackgroundWriteDone, Error>>,
     rate: Arc<AtomicU64>,
-    /// A write that was taken from the queue.
-    next: Option<BackgroundWrite>,
     prepare: Box<dyn Fn() + Send>,
     /// The last thread that has called `prepare`.
     prepared: Option<ThreadId>,
@@ -57,7 +55,7 @@ struct Worker {
 
 impl ThreadWork for Worker {
     fn run(&mut self, max_idle: Duration) {
-        while let Some(writing) = self.next.take().or_else(|| self.work.recv_timeout(max_idle).ok()) {
+        while let Ok(writing) = self.work.recv_timeout(max_idle) {
             // `prepare` may lower the priority. On a busy machine, a drop would then wait long for an unused thread.
             let id = thread::current().id();
             if self.prepared.replace(id) != Some(id) {
@@ -68,8 +66,7 @@ impl ThreadWork for Worker {
     }
 
     fn has_job(&mut self) -> bool {
-        self.next = self.next.take().or_else(|| self.work.try_recv().ok());
-        self.next.is_some()
+        self.work.has_job()
     }
 }
 
@@ -130,10 +127,9 @@ impl BackgroundWriter {
     ) -> BackgroundWriter {
         let ((jobs, work), (report, done), on_done) = (channel(), channel(), Arc::default());
         let worker = Worker {
-            work,
+            work: JobReceiver::new(work),
             report,
             rate: Arc::clone(&rate),
-            next: None,
             prepare: Box::new(prepare),
             prepared: None,
             notify: Box::new(notify),
@@ -155,8 +151,11 @@ impl BackgroundWriter {
         let jobs = self.jobs.as_ref().expect("the queue exists until drop");
         jobs.send(writing).expect("the writer panicked: nothing can be stored");
         if self.thread.start().is_err() {
-            self.thread
-                .if_stopped(|worker| worker.work.try_iter().for_each(|writing| worker.run_one(writing)));
+            self.thread.if_stopped(|worker| {
+                while let Ok(writing) = worker.work.recv_timeout(Duration::ZERO) {
+                    worker.run_one(writing);
+                }
+            });
         }
     }
 

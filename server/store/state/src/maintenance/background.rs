@@ -11,7 +11,7 @@ use std::sync::{Arc, Once, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use engine::{OnDemandThread, READ_AHEAD_BYTES, ReadAhead, Reader, ThreadWork, View};
+use engine::{JobReceiver, OnDemandThread, READ_AHEAD_BYTES, ReadAhead, Reader, ThreadWork, View};
 
 use super::priority;
 use super::scrub::{Corruption, Scrubber};
@@ -79,7 +79,7 @@ impl Queue {
         let ((jobs, work), (report, done)) = (channel(), channel());
         (
             Queue { jobs, done, thread: None },
-            Worker { work, next: None, report, scrubber: None, seen_revision: 0 },
+            Worker { work: JobReceiver::new(work), report, scrubber: None, seen_revision: 0 },
         )
     }
 
@@ -266,17 +266,13 @@ impl ThreadWork for ThreadWorker {
     }
 
     fn has_job(&mut self) -> bool {
-        let Worker { work, next, .. } = &mut self.worker;
-        *next = next.take().or_else(|| work.try_recv().ok());
-        next.is_some()
+        self.worker.work.has_job()
     }
 }
 
 /// Runs the jobs, and scrubs while there is none.
 pub(crate) struct Worker {
-    work: Receiver<Job>,
-    /// A job that was taken from the queue.
-    next: Option<Job>,
+    work: JobReceiver<Job>,
     report: Sender<Done>,
     scrubber: Option<Box<Scrubber>>,
     /// The store's revision at the last read-ahead of a compaction.
@@ -292,7 +288,7 @@ impl Worker {
     /// Runs a job that arrives within `timeout`, or else a slice that is due. Returns whether it has taken a job or has a
     /// result for the maintainer, and `None` once that is dropped.
     pub(crate) fn run_one(&mut self, timeout: Duration) -> Option<bool> {
-        let done = match self.next.take().map_or_else(|| self.work.recv_timeout(timeout), Ok) {
+        let done = match self.work.recv_timeout(timeout) {
             Ok(Job::Hash { before, reader, revision, hashes }) => {
                 Done::Hash(hashes.compute(before, &reader, revision))
             }
