@@ -88,6 +88,7 @@ impl Fixture {
         checkpoints: CheckpointPolicy,
         sink: impl FnOnce(&Store, Events) -> Box<dyn ChangeSink>,
     ) -> Fixture {
+        state::maintenance::priority::IS_FIXED.store(true, std::sync::atomic::Ordering::Relaxed);
         let store = Store::open(file, engine::Options::default()).unwrap();
         let now = Arc::new(Mutex::new(Instant::now()));
         let time = now.clone();
@@ -231,8 +232,7 @@ impl Fixture {
 
     pub(crate) fn maintain_until(&mut self, mut done: impl FnMut(&mut Fixture) -> bool) -> Vec<u64> {
         let (started, mut released) = (Instant::now(), Vec::new());
-        // The background thread has a low priority, so other tests can delay it for minutes.
-        while started.elapsed() < Duration::from_secs(600) {
+        while started.elapsed() < Duration::from_secs(120) {
             released.extend(self.machine.run_maintenance().release_before);
             if done(self) {
                 return released;

@@ -9,6 +9,11 @@ pub const SNAPSHOT: i32 = 10;
 /// The background reader: runs when the CPU is otherwise idle.
 pub(super) const BACKGROUND: i32 = 15;
 
+/// Once set, no thread lowers its priority. Other tests in the same process would starve it.
+#[cfg(feature = "testing")]
+#[doc(hidden)]
+pub static IS_FIXED: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(false);
+
 /// Does nothing: other systems than Linux would lower the priority of the whole process.
 #[cfg(any(not(target_os = "linux"), feature = "portable"))]
 pub fn lower(_niceness: i32) {}
@@ -20,6 +25,10 @@ pub fn lower(niceness: i32) {
     use files::OptionalCall;
     use rustix::process::setpriority_process;
 
+    #[cfg(feature = "testing")]
+    if IS_FIXED.load(std::sync::atomic::Ordering::Relaxed) {
+        return;
+    }
     if !OptionalCall::SetPriority.is_safe() {
         tracing::debug!(
             niceness,
