@@ -101,8 +101,8 @@ impl Applier {
         self.machine.maintainer_mut().follow_memory(follower);
     }
 
-    pub(crate) fn take_background_thread(&mut self) -> Option<std::thread::JoinHandle<()>> {
-        self.machine.maintainer_mut().take_background_thread()
+    pub(crate) fn join_on_drop(&mut self) {
+        self.machine.maintainer_mut().join_on_drop();
     }
 
     #[cfg(test)]

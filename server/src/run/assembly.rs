@@ -127,7 +127,7 @@ pub(super) fn assemble(
         if config.cluster.allow_outdated_etcd {
             handles.members.allow_outdated_etcd();
         }
-        hosting.register(|resources| resources.background_thread = machine.take_background_thread());
+        machine.join_on_drop();
         let proposer = Arc::<OnceLock<_>>::default();
         machine.follow_memory(super::memory_limit::follower(
             config,

@@ -8,7 +8,6 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use engine::OsFile;
@@ -128,7 +127,6 @@ fn exit(error: &(dyn Error + 'static)) -> ! {
 pub(super) struct Resources {
     pub(super) client: Option<peers::Client>,
     pub(super) member: Option<Arc<Member>>,
-    pub(super) background_thread: Option<JoinHandle<()>>,
     pub(super) data_dir: Option<Arc<DataDir>>,
 }
 
@@ -202,8 +200,7 @@ impl EmbeddedState {
     /// Ends the remaining threads of a member that has stopped, and then unlocks its directory: the next member there
     /// may truncate the database, which these threads have mapped.
     pub(super) fn release(&self) {
-        let Resources { client, member, background_thread, data_dir } =
-            std::mem::take(&mut *self.resources());
+        let Resources { client, member, data_dir } = std::mem::take(&mut *self.resources());
         client.inspect(peers::Client::stop);
         let deadline = Instant::now() + READERS_TIMEOUT;
         if let Some(member) = member {
@@ -215,8 +212,6 @@ impl EmbeddedState {
         if Arc::strong_count(&self.storage_users) > 1 {
             warn!(waited = ?READERS_TIMEOUT, "a thread of the stopped member still reads the database");
         }
-        // It only reads, so its panic changes nothing now.
-        background_thread.map(JoinHandle::join);
         drop(data_dir);
     }
 }

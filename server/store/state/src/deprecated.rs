@@ -31,4 +31,11 @@ impl Maintainer {
         let Parts { checkpoints, auto_defragment, scrub, clock, gauge, long_view, observer } = parts;
         Maintainer::spawn(Options { checkpoints, auto_defragment, scrub, long_view }, clock, gauge, observer)
     }
+
+    /// For a caller that must outlive the threads that only read, however this is dropped. Those threads come and go, so
+    /// this returns none, and makes the drop wait for them.
+    pub fn take_background_thread(&mut self) -> Option<std::thread::JoinHandle<()>> {
+        self.join_on_drop();
+        None
+    }
 }

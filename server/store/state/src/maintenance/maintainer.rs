@@ -190,14 +190,13 @@ impl Maintainer {
 
     /// Ends the threads and waits for them. Dropping does not wait for the one that only reads.
     pub fn join(mut self) {
-        self.background.joins_on_drop = true;
+        self.join_on_drop();
     }
 
-    /// For a caller that must outlive the threads that only read, however this is dropped. Those threads come and go, so
-    /// this returns none, and makes the drop wait for them.
-    pub fn take_background_thread(&mut self) -> Option<std::thread::JoinHandle<()>> {
+    /// Makes a drop wait for the threads that only read, for a caller that must outlive them.
+    #[doc(hidden)]
+    pub fn join_on_drop(&mut self) {
         self.background.joins_on_drop = true;
-        None
     }
 
     /// Computes the hash at a compaction in the background. Compacted records stay until it is done.
