@@ -39,7 +39,7 @@ mod timed {
     async fn key_that_fails_the_next_start() -> Result<()> {
         let (mut cluster, ca) = (Plan::of(1).prepare()?, TestCa::new());
         let (dir, port) = (cluster.dir().to_owned(), Port::reserve()?);
-        ["server", "other"].into_iter().for_each(|name| _ = ca.identity(name).write(&dir, name));
+        ["server", "other"].into_iter().for_each(|name| ca.identity(name).write(&dir, name));
         let urls = format!("--listen-client-urls={},https://{}", cluster[0].client_url(), port.address());
         cluster[0].set_flag(&urls);
         cluster[0].set_flag(&format!("--cert-file={}/server.crt", dir.display()));
