@@ -26,7 +26,7 @@ pub(super) fn ask_all<T>(
     timeout: Option<Duration>,
     ask: impl AsyncFn(&Client, Deadline) -> Result<(u64, T), CallError>,
 ) -> Result<Responses<T>, Exit> {
-    let ask_each = |endpoints: Vec<&String>| -> Result<Vec<Result<(u64, T), CallError>>, Exit> {
+    let ask_each = |endpoints: Vec<&String>| -> Result<Vec<_>, Exit> {
         let clients = endpoints.into_iter().map(|endpoint| session.client.to_endpoint(endpoint));
         let clients = clients.collect::<Result<Vec<_>, _>>()?;
         let deadline = timeout.map(|timeout| Instant::now() + timeout).or(session.deadline());
