@@ -16,7 +16,7 @@ use mutants::fault;
 use crate::btree::{Floor, Value};
 use crate::error::Error;
 use crate::mvcc::layout::extent::{AS_APPENDED, DIR_ENTRY_BYTES, Extent};
-use crate::mvcc::layout::{record, varint};
+use crate::mvcc::layout::varint;
 use crate::mvcc::read::contents::parse_record;
 use crate::mvcc::read::records;
 use crate::mvcc::{Contents, Revision};
@@ -75,8 +75,8 @@ impl Summary {
             let ascends = |(revision, _): &(Revision, _)| index == 0 || *revision > last;
             let (revision, bytes) =
                 extent.record(index).filter(ascends).ok_or_else(|| super::malformed(first))?;
-            let saved =
-                if has_compressed { parse_record(revision, bytes)?.as_stored().saved_bytes()? } else { 0 };
+            let record = parse_record(revision, bytes)?;
+            let saved = if has_compressed { record.as_stored().saved_bytes()? } else { 0 };
             let (stored, is_long) = (bytes.len() + DIR_ENTRY_BYTES, revision.sub != 0 || saved != 0);
             varint::put(&mut encoded, ((revision.main - last.main) as u64) << 1 | u64::from(is_long));
             varint::put(&mut encoded, stored as u64);
@@ -86,7 +86,7 @@ impl Summary {
             }
             last = revision;
             plain_bytes += (stored + saved) as u64;
-            has_tombstones |= record::is_tombstone(bytes);
+            has_tombstones |= record.is_tombstone();
         }
         Ok(Summary { run, first, last, count, plain_bytes, has_tombstones, records: encoded[..].into() })
     }
