@@ -68,20 +68,24 @@ pub(super) async fn records(
     listed.collect()
 }
 
-/// This member's encoded record, for its peer port. Names are for peers with a certificate, and for root's token. `None`
-/// if the request is invalid.
+/// This member's encoded record, for its peer port. `None` if the request is invalid.
 pub(super) async fn record_for_peer(member: &Arc<Member>, http: &HttpRequest) -> Option<Vec<u8>> {
     let request = RecordRequest::decode(&http.body[..]).ok()?;
     usage::check_record(&request).ok()?;
     let mut record = own_record(member, &request).await;
+    if !peer_may_see_names(member, http) {
+        restrict_record(&mut record, &Scope::new(Some(Vec::new())));
+    }
+    Some(record.encode_to_vec())
+}
+
+/// Names are for peers with a certificate, and for root's token.
+pub(super) fn peer_may_see_names(member: &Member, http: &HttpRequest) -> bool {
     let is_root = Metadata::from_http(http).is_ok_and(|metadata| {
         let credentials = Credentials::new(&metadata, None, CallId::none().loop_id(), member.now());
         member.authorizer.admit(credentials, Access::Admin, &member.reader).is_ok()
     });
-    if !is_root && !member.health.settings().peers_need_certificates {
-        restrict_record(&mut record, &Scope::new(Some(Vec::new())));
-    }
-    Some(record.encode_to_vec())
+    is_root || member.health.settings().peers_need_certificates
 }
 
 async fn record_of(member: &Member, id: u64, request: Request) -> Result<RecordedMember, String> {
