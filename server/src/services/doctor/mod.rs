@@ -18,7 +18,7 @@ use admin_api::gravenpb::{
 };
 use api::graven::MemberRecord;
 use diagnosis::{Cluster, DEFAULT_SINCE, Observations};
-use front::grpc::{Call, CallId, Metadata, Outcome};
+use front::grpc::{Call, Outcome};
 use front::http::HttpRequest;
 use peers::Request;
 use prost::Message;
@@ -28,7 +28,6 @@ use usage::Scope;
 
 use super::admission::Admitted;
 use crate::Member;
-use crate::auth::Credentials;
 use details::{hide_rejected_clients, own_details};
 use facts::own_facts;
 use transfers::{TransferFindings, own_transfers, transfer_notes};
@@ -84,11 +83,7 @@ async fn collect(
 pub(super) async fn facts_for_peer(member: &Member, request: &HttpRequest) -> Vec<u8> {
     let mut facts = own_facts(member).await;
     let mut details = own_details(member);
-    let is_root = Metadata::from_http(request).is_ok_and(|metadata| {
-        let credentials = Credentials::new(&metadata, None, CallId::none().loop_id(), member.now());
-        member.authorizer.admit(credentials, Access::Admin, &member.reader).is_ok()
-    });
-    if !is_root && !member.health.settings().peers_need_certificates {
+    if !super::record::peer_may_see_names(member, request) {
         hide_names(&mut facts);
         hide_rejected_clients(&mut details);
     }
