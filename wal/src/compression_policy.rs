@@ -15,21 +15,24 @@ const MEASURED_TRANSFERS: u32 = 32;
 const MAX_COMPRESSED_TRANSFERS: u32 = 8192;
 /// Compression is measured again after this many plain transfers, or after they have taken this long.
 const PLAIN_TRANSFERS: u32 = 1024;
-const PLAIN_SECONDS: f64 = 0.5;
+const PLAIN_SECONDS: f64 = 2.0;
 /// Both double after each period that ends in this way, up to this factor.
 const MAX_PERIOD_FACTOR: u32 = 8;
-/// A device whose transfers all take longer than this, apart from their compression, is slow or distant.
+/// A device is slow or distant once this many transfers in a row have taken longer than this, apart from their
+/// compression. Load alone makes most transfers that slow.
+const MAX_SLOW_TRANSFERS: u32 = 256;
 const MAX_FAST_TRANSFER_SECONDS: f64 = 0.002;
 /// A measurement counts as at most this multiple of the median.
-const MAX_OUTLIER: f64 = 3.0;
+const MAX_OUTLIER: f64 = 4.0;
 /// zstd is faster than 100 MB/s while its thread runs.
 const MAX_SECONDS_PER_BYTE: f64 = 1e-8;
 /// Plain transfers may be late by this many typical transfers in total, at first and at most. So one stall decides
 /// nothing, and a device whose burst allowance has ended is noticed soon.
-const INITIAL_CREDIT: f64 = 4.0;
+const INITIAL_CREDIT: f64 = 6.0;
 const MAX_CREDIT: f64 = 32.0;
-/// A plain transfer may be late by this part of a typical one, so that noise does not use up the credit.
-const TOLERANCE: f64 = 0.125;
+/// A plain transfer may be late by this part of a typical one, so that noise does not use up the credit. Unlike the
+/// typical transfer, its time includes stalls in full.
+const TOLERANCE: f64 = 0.35;
 
 /// Tells a writer when to skip compression because its device is faster.
 #[derive(Debug)]
@@ -37,6 +40,8 @@ pub struct CompressionPolicy {
     min_share: f64,
     compressed_transfers: u32,
     period_factor: u32,
+    /// The transfers since the last fast one.
+    slow_transfers: u32,
     state: State,
 }
 
@@ -75,6 +80,7 @@ impl CompressionPolicy {
             min_share,
             compressed_transfers: MEASURED_TRANSFERS,
             period_factor: 1,
+            slow_transfers: MAX_SLOW_TRANSFERS,
             state: State::compressing(),
         }
     }
@@ -87,6 +93,9 @@ impl CompressionPolicy {
     /// Records a transfer with its `bytes` before compression, and the time of its compression, if it had any.
     pub fn record(&mut self, bytes: u64, compression: Option<Duration>, transfer: Duration) {
         let (bytes, transfer) = (bytes.max(1) as f64, transfer.as_secs_f64());
+        let saved = compression.map_or(0.0, |time| time.as_secs_f64().min(MAX_SECONDS_PER_BYTE * bytes));
+        let is_fast = transfer <= MAX_FAST_TRANSFER_SECONDS + saved;
+        self.slow_transfers = if is_fast { 0 } else { self.slow_transfers.saturating_add(1) };
         match (&mut self.state, compression) {
             (State::Compressing { transfers, samples }, Some(compression)) => {
                 *transfers += 1;
@@ -94,17 +103,19 @@ impl CompressionPolicy {
                     samples.push(Sample { bytes, compression: compression.as_secs_f64(), transfer });
                 }
                 if *transfers >= self.compressed_transfers {
-                    let period = PlainPeriod::after(samples, self.min_share);
+                    let period = PlainPeriod::after(samples, self.min_share)
+                        .filter(|_| self.slow_transfers < MAX_SLOW_TRANSFERS);
                     self.state = period.map_or_else(State::compressing, State::Skipping);
                 }
             }
             (State::Skipping(period), None) => {
                 period.record(bytes, transfer);
                 if period.credit < 0.0 {
-                    if period.transfers < PLAIN_TRANSFERS / 4 {
-                        self.compressed_transfers =
-                            (2 * self.compressed_transfers).min(MAX_COMPRESSED_TRANSFERS);
-                    }
+                    self.compressed_transfers = if period.transfers < PLAIN_TRANSFERS / 4 {
+                        (2 * self.compressed_transfers).min(MAX_COMPRESSED_TRANSFERS)
+                    } else {
+                        MEASURED_TRANSFERS
+                    };
                     self.period_factor = 1;
                 } else if period.is_complete(self.period_factor) {
                     self.compressed_transfers = MEASURED_TRANSFERS;
@@ -136,11 +147,8 @@ impl PlainPeriod {
         let compression = sum(&|sample| sample.compression.min(max_per_byte * sample.bytes));
         let transfer = sum(&|sample| sample.transfer.min(max_transfer));
         let compression_per_byte = compression / sum(&|sample| sample.bytes);
-        let is_fast = |sample: &Sample| {
-            sample.transfer <= MAX_FAST_TRANSFER_SECONDS + compression_per_byte * sample.bytes
-        };
         let typical_transfer = transfer / samples.len() as f64;
-        (samples.iter().any(is_fast) && compression > transfer * min_share).then(|| PlainPeriod {
+        (compression > transfer * min_share).then(|| PlainPeriod {
             typical_transfer,
             compression_per_byte,
             credit: typical_transfer * INITIAL_CREDIT,
@@ -229,11 +237,29 @@ mod tests {
         let many_preemptions = |_: u32| (millis(20), millis(1));
         let one_pause =
             |number: u32| if number == 7 { (millis(100), millis(300)) } else { (millis(1), millis(1)) };
-        assert_eq!(plain_transfers(&one_preemption), 1);
-        assert_eq!(plain_transfers(&many_preemptions), 1);
-        assert_eq!(plain_transfers(&one_pause), 1);
+        assert_eq!(plain_transfers(&one_preemption), 2);
+        assert_eq!(plain_transfers(&many_preemptions), 2);
+        assert_eq!(plain_transfers(&one_pause), 2);
         let long_stall = |number: u32| (millis(2), millis(if number == 7 { 1 } else { 7 }));
-        assert_eq!(plain_transfers(&long_stall), 63, "half a second");
+        assert!((250..=251).contains(&plain_transfers(&long_stall)), "two seconds");
+    }
+
+    #[test]
+    fn a_fast_link_between_busy_members_stays_plain() {
+        let mut policy = CompressionPolicy::new(0.01);
+        let is_skipped = |number: &u32| {
+            let (skips, micros) = (policy.skips(), Duration::from_micros);
+            let transfer = match number % 100 {
+                0 => 1500,
+                50 | 51 => 20_000,
+                _ if skips => 3800,
+                _ => 3500,
+            };
+            policy.record(100_000, (!skips).then_some(micros(500)), micros(transfer));
+            skips
+        };
+        let skipped = (0..1400).filter(is_skipped).count();
+        assert!(skipped >= 1300, "{skipped}");
     }
 
     #[test]
