@@ -173,7 +173,9 @@ impl Summaries {
     }
 
     fn remove_some_invalid(&mut self, contents: &Contents<'_>) -> Result<(), Error> {
-        for _ in 0..CHECKS_PER_SUMMARY {
+        // At the limit, this runs for most extents of every compaction.
+        let checks = if self.bytes < self.max_bytes { CHECKS_PER_SUMMARY } else { 1 };
+        for _ in 0..checks {
             let Some((&first, summary)) = self.by_first.range(self.check_from..).next() else {
                 self.check_from = Revision::default();
                 break;

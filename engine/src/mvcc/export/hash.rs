@@ -163,7 +163,7 @@ impl Contents<'_> {
         if self.compact_revision() != walk.compact && !walk.nothing_dropped {
             return Ok(HashProgress::Overtaken);
         }
-        let (mut contents, mut count, mut is_done) = (*self, 0_usize, true);
+        let (mut contents, mut count, mut is_full) = (*self, 0_usize, false);
         let mut input = Vec::new();
         let visited = self.for_scan().copied_records(walk.next).visit(|record| {
             if record.revision.main > walk.end() {
@@ -178,15 +178,15 @@ impl Contents<'_> {
             }
             contents.add_to_hash(walk, record, &mut input)?;
             count += 1;
-            is_done = count < max_records;
-            Ok(is_done)
+            is_full = count >= max_records;
+            Ok(!is_full)
         });
-        if let Some(bump) = walk.bump.take_if(|_| is_done && visited.is_ok()) {
+        if let Some(bump) = walk.bump.take_if(|_| !is_full && visited.is_ok()) {
             push_key(&mut input, bump, false);
         }
         walk.append(&input);
         visited?;
-        Ok(if is_done { HashProgress::Done(walk.result()) } else { HashProgress::More })
+        Ok(if is_full { HashProgress::More } else { HashProgress::Done(walk.result()) })
     }
 
     /// `input` has the bytes that are not yet hashed.
