@@ -41,23 +41,18 @@ impl Header {
     }
 
     /// The same bytes as prost writes.
-    #[inline]
+    #[inline(always)]
     pub fn encode(&self) -> EncodedHeader {
-        let (mut bytes, mut end) = ([0; MAX_BYTES], FIELDS_START);
-        for (field, value) in (1_u8..).zip(self.values()) {
-            if value == 0 {
-                continue;
-            }
-            bytes[end] = field << 3;
-            bytes[end + 1..end + 9].copy_from_slice(&low_varint_bytes(value));
-            bytes[end + 9..end + 11].copy_from_slice(&[(value >> 56) as u8 | 0x80, 1]);
-            end += 1 + encoded_len_varint(value);
-            bytes[end - 1] &= 0x7f;
-        }
-        bytes[PREFIX_BYTES - 1] = (end - PREFIX_BYTES) as u8;
-        bytes[PREFIX_BYTES] = KEY;
-        bytes[PREFIX_BYTES + 1] = (end - FIELDS_START) as u8;
-        EncodedHeader { bytes, end }
+        let mut header = EncodedHeader { bytes: [0; MAX_BYTES], end: FIELDS_START };
+        // A loop would copy the fields to an array with wide loads, which wait for the caller's narrow stores.
+        header.push(1, self.cluster_id);
+        header.push(2, self.member_id);
+        header.push(3, self.revision.cast_unsigned());
+        header.push(4, self.raft_term);
+        header.bytes[PREFIX_BYTES - 1] = (header.end - PREFIX_BYTES) as u8;
+        header.bytes[PREFIX_BYTES] = KEY;
+        header.bytes[PREFIX_BYTES + 1] = (header.end - FIELDS_START) as u8;
+        header
     }
 
     #[inline]
@@ -77,6 +72,25 @@ fn low_varint_bytes(value: u64) -> [u8; 8] {
 }
 
 impl EncodedHeader {
+    #[inline(always)]
+    fn push(&mut self, field: u8, value: u64) {
+        if value == 0 {
+            return;
+        }
+        let place = &mut self.bytes[self.end..self.end + 11];
+        place[0] = field << 3;
+        if value < 0x80 {
+            place[1] = value as u8;
+            self.end += 2;
+            return;
+        }
+        let length = encoded_len_varint(value);
+        place[1..9].copy_from_slice(&low_varint_bytes(value));
+        place[9..].copy_from_slice(&[(value >> 56) as u8 | 0x80, 1]);
+        place[length] = (value >> (7 * (length - 1))) as u8;
+        self.end += 1 + length;
+    }
+
     /// A whole response that has no other field, with gRPC's prefix.
     #[inline]
     pub fn with_prefix(&self) -> &[u8] {
