@@ -32,6 +32,8 @@ pub(crate) struct Recording {
 struct Seen {
     /// The leader and the term.
     leadership: (u64, u64),
+    /// Before that, the member only learns the state of the cluster.
+    is_serving: bool,
     /// The text and the detail of each source of changes.
     states: BTreeMap<&'static str, (String, String)>,
 }
@@ -53,6 +55,15 @@ impl Member {
             seen: Mutex::default(),
         });
         self.record_frame(false);
+    }
+
+    /// The member serves clients. Changes of the cluster are recorded from now on.
+    pub(crate) fn record_serving(&self) {
+        if let Some(recording) = self.health.recording.get() {
+            recording.seen.lock().unwrap_or_else(PoisonError::into_inner).is_serving = true;
+            self.record_changes(recording);
+            recording.record.mark_serving();
+        }
     }
 
     /// Records a change of leader, and a frame if one is due.
@@ -139,6 +150,9 @@ impl Member {
 
     fn record_changes(&self, recording: &Recording) {
         let mut seen = recording.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        if !seen.is_serving {
+            return;
+        }
         for (source, text, detail) in self.cluster_states() {
             // The first state after a start is no change.
             let state = (text, detail);

@@ -157,7 +157,7 @@ impl Server {
         takeover::keep_version(config, &server.assembled.data_dir);
         server.backup = backup_setup.start(config, &server.assembled.member)?;
         server.assembled.member.availability.set_unready_learner(false);
-        record.mark_serving();
+        server.assembled.member.record_serving();
         info!("ready to serve client requests");
         events::health::serving_status_changed(None);
         server.loops.listen(sockets.take(Audience::Clients, &listener_tls));

@@ -96,10 +96,6 @@ impl RunRecord {
         member.start_recording(Arc::clone(&self.record), backup_flags, check_start);
     }
 
-    pub(super) fn mark_serving(&self) {
-        self.record.mark_serving();
-    }
-
     /// Creates no file. A member that runs in `data_dir` holds the file's lock, so its record is not changed.
     pub(super) fn fail_start(&self, data_dir: &Path, error: &str) {
         if !self.has_examined_directory.load(Ordering::Relaxed)

@@ -77,6 +77,7 @@ async fn the_record_outlasts_a_stop_a_failed_start_and_a_kill() -> Result<()> {
     assert!(kinds.contains(&"election") && kinds.contains(&"warning"), "{record}");
     let text = record.to_string();
     assert!(text.contains("(default) -> 777") && text.contains("--users-file /nonexistent"), "{record}");
+    assert!(!text.contains("the members are"), "a first start changes no members: {record}");
     assert_eq!(sum(&record, "requests", Some("Put"), "values"), 2, "{record}");
     assert_eq!(sum(&record, "errors", Some("Put InvalidArgument"), "values"), 1, "{record}");
     assert_eq!(sum(&record, "write_latency", None, "counts"), 1, "{record}");
