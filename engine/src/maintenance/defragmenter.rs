@@ -85,8 +85,8 @@ impl Defragmenter {
             return None;
         }
         let before = store.sizes();
-        // On a full disk, the log may need the space.
-        let appended = if store.tree.disk_state().can_grow() { store.appended_bytes() } else { 0 };
+        // On a nearly full disk a run does not wait, because the log may need the space.
+        let appended = if store.tree.has_ample_disk_space() { store.appended_bytes() } else { 0 };
         let due = self
             .auto
             .as_mut()

@@ -20,6 +20,9 @@ const ROOM_STEP_PAGES: u64 = 16;
 /// The most that deletions leave for the compaction after them.
 const MAX_COMPACTION_PAGES: u64 = MIB_PAGES / 2;
 
+/// What the manual asks for the log, which is usually on the same disk.
+const LOG_PAGES: u64 = 1536 * MIB_PAGES;
+
 /// The reserve of a tree with `used` pages: an eighth, up to 64 MiB. A small tree has half of its size, up to 3 MiB,
 /// which is two requests of the default size limit. A very small one has none, because it has nothing to free.
 fn reserve_for(used: u64) -> u64 {
@@ -144,6 +147,13 @@ impl Tree {
         Ok(self.has_room_to_delete(pages) || self.secure_reserve(pages)?)
     }
 
+    /// Whether the disk could hold the file once more, and a log. It is as of the last background write, and true if the
+    /// file system does not report its space.
+    pub(crate) fn has_ample_disk_space(&self) -> bool {
+        let needed = self.shared.file_pages() + LOG_PAGES;
+        self.disk_state().can_grow() && self.shared.growth.disk_pages.load(Ordering::Relaxed) >= needed
+    }
+
     /// Whether pages are about to become free, so that the file need not grow.
     pub(crate) fn is_reclaiming(&self) -> bool {
         self.pages.is_reclaiming()
@@ -216,6 +226,17 @@ mod tests {
             [(256, 0), (1024, 512), (16 << 10, 2 << 10), (1 << 20, 16 << 10), (8 << 20, 64 << 10)]
         {
             assert_eq!(closed_reserve_for(used_kib / 4) * 4, reserve_kib, "{used_kib} KiB");
+        }
+    }
+
+    #[test]
+    fn ample_disk_space_holds_a_second_file_and_a_log() {
+        let file = std::sync::Arc::new(crate::tests::memory_file());
+        let store = crate::Store::open(file, crate::Options::default()).unwrap();
+        let needed = (store.tree.shared.file_pages() + LOG_PAGES) * PAGE_BYTES as u64;
+        for (available, expected) in [(None, true), (Some(needed), true), (Some(needed - 1), false)] {
+            store.tree.shared.growth.set_disk_bytes(available);
+            assert_eq!(store.tree.has_ample_disk_space(), expected, "{available:?}");
         }
     }
 
