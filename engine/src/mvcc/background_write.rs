@@ -1,5 +1,7 @@
 //! Background writes: checkpoints, and the compression and early writes of extents.
 
+use std::time::Duration;
+
 use super::compression::{Job, JobDone};
 use super::store::{Checkpoint, CheckpointDone, Store};
 use crate::btree;
@@ -69,6 +71,13 @@ pub struct ExtentWrite {
 pub struct ExtentWriteDone {
     early: Option<Box<btree::EarlyWriteDone>>,
     compression: Option<Box<JobDone>>,
+}
+
+impl ExtentWriteDone {
+    /// The CPU time that other threads would have taken over with more cores.
+    pub(crate) fn parallel_time(&self) -> Duration {
+        self.compression.as_ref().map_or(Duration::ZERO, |job| job.parallel_time)
+    }
 }
 
 impl ExtentWrite {
