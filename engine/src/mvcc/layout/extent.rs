@@ -366,7 +366,9 @@ impl ExtentBuilder {
     /// Returns the encoded extent and resets the builder.
     pub(crate) fn take(&mut self) -> Vec<u8> {
         let last = self.entries.last().copied().unwrap_or(0);
-        let mut bytes = head(self.entries.len(), (last >> 32) as u32).to_vec();
+        let mut bytes =
+            Vec::with_capacity(HEAD_BYTES + self.records.len() + self.entries.len() * DIR_ENTRY_BYTES);
+        bytes.extend_from_slice(&head(self.entries.len(), (last >> 32) as u32));
         bytes.append(&mut self.records);
         for entry in self.entries.drain(..).rev() {
             bytes.extend_from_slice(&entry.to_le_bytes());
