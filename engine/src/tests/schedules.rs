@@ -138,8 +138,8 @@ fn one_schedule_with_hints() {
     const PREPARERS: i64 = 16;
     let options = Options { reserve_bytes: 16 << 20, grow_bytes: 16 << 10 };
     let mut store = Store::open(Arc::new(memory_file()), options).unwrap();
-    // Few of these keys fit in a leaf.
-    let keys: Arc<[[u8; 900]]> = (0..12).map(|key| [key; 900]).collect();
+    // Four of these keys fill a leaf, so it cannot be extended, and hints copy it.
+    let keys: Arc<[[u8; 985]]> = (0..12).map(|key| [key; 985]).collect();
     let put_all = |store: &mut Store, version: i64| {
         let mut write = store.begin();
         for key in keys.iter() {

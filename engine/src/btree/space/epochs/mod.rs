@@ -67,6 +67,8 @@ pub(crate) struct Epochs {
     previous: PreviousCopies,
     /// The arena pages that were copied or extended in the last published epoch and in this one.
     copies: [u64; 2],
+    /// The last epoch in which a leaf was extended.
+    extended_epoch: u64,
     pool: Arc<SlotPool>,
     /// The slots that are lent, in the pool or not. Like `recent`, they count as free.
     lent: usize,
@@ -133,6 +135,7 @@ impl Epochs {
             recent: Vec::new(),
             previous: PreviousCopies::default(),
             copies: [0; 2],
+            extended_epoch: 0,
             pool: Arc::clone(&view.shared.slot_pool),
             lent: 0,
             pool_target: 0,
@@ -443,10 +446,11 @@ impl Epochs {
     }
 
     /// Lends the free pages to a checkpoint of the newest view. Also returns the pending pages, which are still pinned
-    /// but are free in that checkpoint's free map.
+    /// but are free in that checkpoint's free map. `None` if a leaf was extended since that view, because the swap would
+    /// undo that.
     pub(crate) fn lend_space(&mut self) -> Option<(Space, Space)> {
         let epoch = self.newest().epoch;
-        let space = self.space.take()?;
+        let space = self.space.take_if(|_| self.extended_epoch <= epoch)?;
         self.checkpoint_epoch = Some(epoch);
         let stay = self.awaiting.iter().rposition(|garbage| garbage.retired <= epoch).map_or(0, |at| at + 1);
         let later = self.awaiting.split_off(stay);

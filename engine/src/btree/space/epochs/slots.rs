@@ -87,6 +87,7 @@ impl Epochs {
         let (extended_after, offset) =
             (u32::try_from(self.epoch() - birth).ok()?, u16::try_from(header.start).ok()?);
         self.states[slot as usize] = SlotState { is_retired: false, header: offset, extended_after };
+        self.extended_epoch = self.epoch();
         self.drop_previous(slot);
         self.copies[1] += 1;
         Some(self.arena.unused_bytes(slot, header, cell))
