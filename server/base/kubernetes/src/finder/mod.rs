@@ -77,6 +77,9 @@ pub struct Finder {
     keys: HashMap<Vec<u8>, Tracked>,
     /// The group of each deleted object, by the names that its dependents know.
     parents: HashMap<String, usize>,
+    /// With [`Detail::Full`]: the values and mod revisions that objects had when their namespace's deletion began, if
+    /// controllers have updated them since.
+    overwritten: HashMap<Vec<u8>, (Vec<u8>, i64)>,
     tracked: usize,
     revision: i64,
     time_ms: Option<i64>,
@@ -121,6 +124,7 @@ impl Finder {
             groups: Vec::new(),
             keys: HashMap::new(),
             parents: HashMap::new(),
+            overwritten: HashMap::new(),
             tracked: 0,
             revision: 0,
             time_ms: None,
@@ -140,7 +144,10 @@ impl Finder {
         for change in changes {
             let object = ObjectKey::parse(&self.root, change.key).filter(|_| changes.len() == 1);
             match (change.value, change.previous, object) {
-                (Some(value), ..) if !is_terminating(value) => self.add_write(change.key),
+                (Some(value), ..) if !is_terminating(value) => {
+                    self.keep_overwritten(change, object);
+                    self.add_write(change.key);
+                }
                 (_, Some(previous), Some(key)) if previous.lease == 0 => {
                     self.add_object(change, previous, key)
                 }
@@ -177,6 +184,16 @@ impl Finder {
             }
         }
         deletions
+    }
+
+    fn keep_overwritten(&mut self, change: &Change<'_>, key: Option<ObjectKey<'_>>) {
+        if self.detail == Detail::Full
+            && key.is_some_and(|key| self.parents.contains_key(&format!("{NAMESPACES} {}", key.namespace)))
+        {
+            // An unknown value was written before the history.
+            let previous = change.previous.map(|previous| (previous.value.to_vec(), previous.mod_revision));
+            self.overwritten.entry(change.key.to_vec()).or_insert(previous.unwrap_or_default());
+        }
     }
 
     /// The key exists, and is not being deleted.
@@ -220,6 +237,8 @@ impl Finder {
         self.keys.insert(change.key.to_vec(), Tracked { group: at, is_root, identities });
         self.tracked += 1;
         let (keeps_value, elapsed_ms) = (self.detail == Detail::Full && !has_begun, self.elapsed_ms);
+        let last = || (if keeps_value { previous.value.to_vec() } else { Vec::new() }, previous.mod_revision);
+        let (value, mod_revision) = self.overwritten.remove(change.key).unwrap_or_else(last);
         let group = self.touch(at);
         // A manifest goes on after its Namespace or definition.
         if !object.is_routine() {
@@ -231,10 +250,10 @@ impl Finder {
         deletion.keys += 1;
         deletion.objects.push(DeletedKey {
             key: change.key.to_vec(),
-            value: keeps_value.then(|| previous.value.to_vec()),
+            value: keeps_value.then_some(value),
             root: is_root.then(|| label.trim_start_matches('/').to_owned()),
             is_release_record: key.helm_release().is_some(),
-            mod_revision: previous.mod_revision,
+            mod_revision,
             part: namespace_began.unwrap_or(deletion.id.revision),
         });
     }

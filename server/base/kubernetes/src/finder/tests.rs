@@ -127,11 +127,12 @@ fn a_namespace_takes_in_what_has_just_emptied_it_and_keeps_later_writes() {
     }
     history.put("secrets/a/three", json!({ "name": "changed" }));
     history.terminate("namespaces/a");
+    history.put("secrets/a/three", json!({ "name": "an effect of the deletion" }));
     history.remove(&paths[3..]);
     let [old, emptied] = &history.finder.finish()[..] else { panic!("not two deletions") };
     assert_eq!((old.keys, emptied.keys, emptied.id.revision, emptied.kind()), (1, 4, 8, "namespace"));
-    let changed = emptied.objects.iter().filter(|object| object.value.is_some());
-    assert_eq!(Vec::from_iter(changed.map(|object| &object.key[..])), [b"/r/secrets/a/three"]);
+    let changed = emptied.objects.iter().filter_map(|object| crate::decode(object.value.as_ref()?).ok());
+    assert_eq!(Vec::from_iter(changed.map(|object| object.name().to_owned())), ["changed"]);
 }
 
 #[test]
