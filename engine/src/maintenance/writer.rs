@@ -15,8 +15,8 @@ use crate::mvcc::{BackgroundWrite, BackgroundWriteDone};
 /// A thread that was started on demand ends after this time without a write.
 const MAX_IDLE: Duration = Duration::from_secs(3);
 
-/// See [`BackgroundWriter::parallel_time`].
-static PARALLEL_NANOS: AtomicU64 = AtomicU64::new(0);
+/// Compression uses half of the cores, up to this many.
+const MAX_COMPRESSION_THREADS: usize = 4;
 
 /// A progress event from the background writer's thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,12 +74,9 @@ impl Worker {
     fn run_one(&self, mut writing: BackgroundWrite) {
         static CORES: LazyLock<usize> =
             LazyLock::new(|| thread::available_parallelism().map_or(1, usize::from));
-        writing.set_max_threads(*CORES / 2);
+        writing.set_max_threads((*CORES / 2).clamp(1, MAX_COMPRESSION_THREADS));
         let (begun, is_checkpoint) = (Instant::now(), matches!(writing, BackgroundWrite::Checkpoint(_)));
         let result = write(writing, &self.rate, &self.notify);
-        if let Ok(BackgroundWriteDone::Extents(done)) = &result {
-            PARALLEL_NANOS.fetch_add(done.parallel_time().as_nanos() as u64, Ordering::Relaxed);
-        }
         if is_checkpoint {
             (self.notify)(WriterEvent::Checkpoint(begun.elapsed()));
         }
@@ -146,12 +143,6 @@ impl BackgroundWriter {
     #[doc(hidden)]
     pub fn on_done(&self, wake: impl Fn() + Send + Sync + 'static) {
         self.on_done.get_or_init(|| Box::new(wake));
-    }
-
-    /// The CPU time of all writers of the process for compression that other threads would have done with more cores.
-    #[doc(hidden)]
-    pub fn parallel_time() -> Duration {
-        Duration::from_nanos(PARALLEL_NANOS.load(Ordering::Relaxed))
     }
 
     /// Starts a write that a maintenance step has returned.

@@ -1,7 +1,5 @@
 //! Background writes: checkpoints, and the compression and early writes of extents.
 
-use std::time::Duration;
-
 use super::compression::{Job, JobDone};
 use super::store::{Checkpoint, CheckpointDone, Store};
 use crate::btree;
@@ -71,13 +69,6 @@ pub struct ExtentWrite {
 pub struct ExtentWriteDone {
     early: Option<Box<btree::EarlyWriteDone>>,
     compression: Option<Box<JobDone>>,
-}
-
-impl ExtentWriteDone {
-    /// The CPU time that other threads would have taken over with more cores.
-    pub(crate) fn parallel_time(&self) -> Duration {
-        self.compression.as_ref().map_or(Duration::ZERO, |job| job.parallel_time)
-    }
 }
 
 impl ExtentWrite {

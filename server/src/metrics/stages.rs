@@ -27,8 +27,6 @@ static TOTALS: LazyLock<Mutex<ThreadTotals>> = LazyLock::new(Mutex::default);
 struct ThreadTotals {
     /// In the order of [`THREADS`].
     totals: [Duration; THREADS.len()],
-    /// The writer's total without the compression that more cores would share. It never decreases.
-    serial_writer: Duration,
     /// The threads at the last update.
     last: BTreeMap<(u64, u64), Duration>,
 }
@@ -41,10 +39,7 @@ pub(crate) fn count_ending_threads() {
 fn thread_totals() -> [Duration; THREADS.len()] {
     let mut threads = TOTALS.lock().unwrap_or_else(PoisonError::into_inner);
     threads.update(&thread_times());
-    let [writer, background, compact, peers] = threads.totals;
-    let serial = writer.saturating_sub(engine::BackgroundWriter::parallel_time());
-    threads.serial_writer = threads.serial_writer.max(serial);
-    [threads.serial_writer, background, compact, peers]
+    threads.totals
 }
 
 /// `of_workers` are the stages of replication.

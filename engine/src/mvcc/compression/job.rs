@@ -5,7 +5,6 @@
 
 use std::ops::Range;
 use std::thread;
-use std::time::Duration;
 
 use super::Compression;
 use super::encoder::Encoder;
@@ -26,8 +25,6 @@ const PROBE_EXTENTS: usize = 16;
 
 /// A thread gets at least this many extents, which take much longer than its start.
 const MIN_PART_EXTENTS: usize = 16;
-/// The most threads of a job, on any machine.
-const MAX_PARTS: usize = 4;
 
 /// A batch of extents to compress, or to decompress if there are no settings.
 pub(crate) struct Job {
@@ -57,8 +54,6 @@ pub(crate) struct JobDone {
     /// The id of the encoder's dictionary.
     pub(super) dictionary: u64,
     pub(super) encoder: Option<Box<Encoder>>,
-    /// The CPU time of the job's own thread that other threads would have taken over with more cores.
-    pub(in crate::mvcc) parallel_time: Duration,
 }
 
 /// See [`JobDone::groups`] and [`JobDone::last`].
@@ -68,14 +63,7 @@ impl Job {
     pub(crate) fn run(mut self, pace: &mut dyn FnMut(u64)) -> Result<JobDone, Error> {
         let (contents, encoder) = (self.view.contents().verifying(), self.encoder.take());
         let last = *self.extents.last().expect("a job has extents");
-        let mut done = JobDone {
-            number: self.number,
-            last,
-            groups: Vec::new(),
-            dictionary: 0,
-            encoder,
-            parallel_time: Duration::ZERO,
-        };
+        let mut done = JobDone { number: self.number, last, groups: Vec::new(), dictionary: 0, encoder };
         let pace = &mut |bytes: usize| {
             if self.is_rewrite {
                 pace(bytes as u64)
@@ -89,16 +77,13 @@ impl Job {
             done.dictionary = self.choose_dictionary(&contents, encoder)?;
         }
         let encoder = done.encoder.as_deref_mut().map(|encoder| (encoder, done.dictionary));
-        let can_split =
-            !self.is_rewrite && encoder.as_ref().is_some_and(|(encoder, _)| !encoder.dictionary().is_empty());
-        let max_parts =
-            if can_split { (self.extents.len() / MIN_PART_EXTENTS).clamp(1, MAX_PARTS) } else { 1 };
-        let (parts, began) = (self.max_threads.clamp(1, max_parts), thread_cpu_time());
+        let parts = self.max_threads.min(self.extents.len() / MIN_PART_EXTENTS);
         (done.groups, done.last) = match encoder {
-            Some((encoder, id)) if parts > 1 => self.encode_in_parallel(parts, encoder, id)?,
+            Some((encoder, id)) if parts > 1 && !self.is_rewrite && !encoder.dictionary().is_empty() => {
+                self.encode_in_parallel(parts, encoder, id)?
+            }
             encoder => self.encode(&self.extents, encoder, pace)?,
         };
-        done.parallel_time = parallel_share(thread_cpu_time().saturating_sub(began), parts, max_parts);
         Ok(done)
     }
 
@@ -203,22 +188,6 @@ impl Job {
         encoder.set_dictionary(&[]);
         Ok((id + 1).max(self.min_dictionary))
     }
-}
-
-/// How much of the `time` for one of `parts` parts a thread would save with `max_parts`.
-fn parallel_share(time: Duration, parts: usize, max_parts: usize) -> Duration {
-    time * (max_parts - parts) as u32 / max_parts as u32
-}
-
-/// Only a metric depends on it.
-#[cfg(target_os = "linux")]
-fn thread_cpu_time() -> Duration {
-    Duration::try_from(rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime)).unwrap_or_default()
-}
-
-#[cfg(not(target_os = "linux"))]
-fn thread_cpu_time() -> Duration {
-    Duration::ZERO
 }
 
 fn has_dictionaries(contents: &Contents<'_>) -> bool {
@@ -327,16 +296,5 @@ impl Output<'_> {
         self.compression
             .as_ref()
             .is_some_and(|(_, writer)| Encoder::is_full(writer.encoder.dictionary().len()))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_work_of_missing_threads_counts_as_parallel() {
-        let share = |(parts, max_parts)| parallel_share(Duration::from_secs(8), parts, max_parts).as_secs();
-        assert_eq!([(1, 1), (1, 2), (1, 4), (2, 4), (4, 4)].map(share), [0, 4, 6, 4, 0]);
     }
 }

@@ -360,7 +360,7 @@ impl Store {
 
     /// Replaces extents with the results of the job. Ignores any job but the last one.
     pub(crate) fn end_compression(&mut self, done: JobDone) -> Result<(), Error> {
-        let JobDone { number, last, groups, dictionary, encoder, .. } = done;
+        let JobDone { number, last, groups, dictionary, encoder } = done;
         let Some(running) = self.compressor.running.take_if(|running| running.number == number) else {
             return Ok(());
         };
