@@ -43,6 +43,7 @@ jobs:
           - tests/cluster/run drills
           - tests/compat/kubernetes/run
           - tests/compat/kubernetes/run --undo
+          - tests/compat/kubernetes/run --deletions
           - tests/release/run
     runs-on: ubuntu-24.04
     timeout-minutes: 355
