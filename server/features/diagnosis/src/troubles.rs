@@ -8,7 +8,7 @@ use admin_api::gravenpb::finding::Severity;
 
 use crate::cluster::{Cluster, Findings, Problem};
 use crate::record::{self, Counted, GAP_MS, Rank, Symptom};
-use crate::words::{moment, names, time_of_day};
+use crate::words::{display_name, moment, names, time_of_day};
 
 const MAX_NOTES: usize = 10;
 const MAX_RELATED: usize = 6;
@@ -24,7 +24,7 @@ const REJECTED: &str = "requests-rejected member-lagging member-complains cluste
 const GROWTH: &str = "quota-near no-compaction load-changed usage-changed";
 
 /// Codes of causes, and the codes of their effects. No effect leads back to its cause.
-const EFFECTS: [(&str, &str); 10] = [
+const EFFECTS: [(&str, &str); 11] = [
     ("no-quorum no-leader member-down network-partition wrong-peer-url peers-rejected", UNAVAILABLE),
     ("disk-stalled disk-slow member-paused member-crashed", UNAVAILABLE),
     ("no-quorum", "member-down"),
@@ -34,6 +34,7 @@ const EFFECTS: [(&str, &str); 10] = [
     ("hammering-reader", "load-changed slow-requests"),
     ("leader-changes leader-contact-lost", "election leader-lost"),
     ("clients-rejected peers-rejected", "handshakes-failed member-complains"),
+    ("settings-differ", "setting-changed"),
     ("backup-stale", "backup-failing member-complains"),
 ];
 
@@ -84,6 +85,7 @@ pub(crate) fn collect(cluster: &Cluster, findings: Findings, ignored: &[String])
         findings.sorted().into_iter().filter(|one| is_kept(&one.code)).map(Trouble::from).collect();
     let mut symptoms = record::symptoms(&cluster.timelines(), cluster.observations.since);
     symptoms.retain(|symptom| is_kept(symptom.code));
+    all.extend(take_complaints_about_absent(cluster, &mut symptoms));
     all.extend(groups(symptoms).iter().map(|group| describe(cluster, group)));
     let now_ms = record::now_ms(&cluster.observations.records);
     let mut troubles = fold(all, now_ms);
@@ -100,6 +102,19 @@ pub(crate) fn collect(cluster: &Cluster, findings: Findings, ignored: &[String])
             &format!(" {} lesser notes are left out; a shorter --since shows the newest.", notes - MAX_NOTES);
     }
     troubles
+}
+
+/// A member that is down has no record to show. The log lines that name it tell since when.
+fn take_complaints_about_absent(cluster: &Cluster, symptoms: &mut Vec<Symptom>) -> Option<Trouble> {
+    let now_ms = record::now_ms(&cluster.observations.records);
+    let absent = cluster.members().iter().filter(|member| member.facts.is_none() && !member.error.is_empty());
+    let ids: Vec<_> = absent.map(|member| format!("id=\"{:x}\"", member.id)).collect();
+    let is_about_absent =
+        |one: &mut Symptom| now_ms - one.last_ms <= PRESENT_MS && ids.iter().any(|id| one.text.contains(id));
+    let mut group: Vec<_> = symptoms.extract_if(.., is_about_absent).collect();
+    group.sort_by_key(|one| one.since_ms);
+    group.first_mut()?.is_ongoing = true;
+    Some(describe(cluster, &group))
 }
 
 /// The first symptom of a group is its likely cause. Severe groups come first, then by rank, then the newest.
@@ -131,7 +146,7 @@ fn describe(cluster: &Cluster, group: &[Symptom]) -> Trouble {
         cluster.members().iter().filter(|member| symptom.members.contains(&member.id)).collect()
     };
     // Backticks mark commands, so the text of a client or of a log line must have none.
-    let plain = |text: &str| text.replace('`', "'");
+    let plain = |text: &str| with_names(cluster, text).replace('`', "'");
     let remedy = if first.remedy.is_empty() { remedy(first.code) } else { first.remedy };
     let mut finding = Findings::default();
     finding.add(&members(first), Problem::new(first.severity, first.code, plain(&first.text), remedy));
@@ -150,6 +165,14 @@ fn describe(cluster: &Cluster, group: &[Symptom]) -> Trouble {
         related: related.map(|(code, text)| (code.to_owned(), plain(&text))).collect(),
         is_from_record: true,
     }
+}
+
+/// Replaces the ids of members. A short id could be any other number.
+fn with_names(cluster: &Cluster, text: &str) -> String {
+    let members = cluster.members().iter().filter(|member| member.id > u64::from(u32::MAX));
+    members.fold(text.to_owned(), |text, member| {
+        text.replace(&format!("{:x}", member.id), &display_name(member))
+    })
 }
 
 /// Moves each trouble that another one explains into that one. Of two equal ones, the earlier stays.
@@ -187,7 +210,7 @@ fn fold(mut all: Vec<Trouble>, now_ms: i64) -> Vec<Trouble> {
 fn complete_cause(Trouble { finding, since_ms, until_ms, related, .. }: &mut Trouble, now_ms: i64) {
     finding.cause += &match (*since_ms, *until_ms) {
         (Some(since), None) => format!(" Since {}.", moment(since, now_ms)),
-        (Some(since), Some(until)) if until - since <= 5000 => format!(" At {}.", moment(since, now_ms)),
+        (Some(since), Some(until)) if until - since <= 7500 => format!(" At {}.", moment(since, now_ms)),
         (Some(since), Some(until)) => {
             format!(" From {} until {}.", time_of_day(since), moment(until, now_ms))
         }

@@ -24,7 +24,7 @@ const IGNORED: [&str; 5] = [
     "running without an optional system call",
 ];
 /// Lines about single slow requests. The latencies tell whether they matter.
-const SLOW_REQUESTS: [&str; 3] = ["took too long", "request stats", "slow fdatasync"];
+const SLOW_REQUESTS: [&str; 4] = ["took too long", "request stats", "slow fdatasync", "slow write"];
 /// Words of the lines that members log until they have found each other, and of those that are hidden.
 const WHILE_STARTING: [&str; 9] =
     ["peer", "member", "leader", "prober", "index", "health", "version", "torn", "only root"];

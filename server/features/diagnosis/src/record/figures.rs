@@ -61,7 +61,7 @@ const FIGURES: [Figure; 25] = [
     harm("disk_stall", "a write to the disk hung for {}", (1e6, 1e6, 0), Resource, "disk-stalled"),
     harm("sync_latency", "durable writes to the disk took {}", (5e3, 15e3, 15), Resource, "disk-slow"),
     harm("paused", "the process was frozen or got no CPU time for {}", (1e5, 1e5, 0), Resource, "member-paused"),
-    harm("peer_round_trip", "a round trip to the member {label} took {}", (1e4, 2e5, 10), Resource, "slow-network"),
+    harm("peer_round_trip", "a round trip to the member {label} took {}", (2e4, 2e5, 10), Resource, "slow-network"),
     harm("backup_failures", "the backup failed {} times", (ANY, ANY, 0), Resource, "backup-failing"),
     harm("write_latency", "writes took {}", (1e4, 1e5, 10), Clients, "slow-requests"),
     harm("read_latency", "reads took {}", (1e4, 1e5, 10), Clients, "slow-requests"),
@@ -228,8 +228,10 @@ impl Reading<'_> {
         let times = (timeline.start_of(points[0].step), timeline.start_of(points[points.len() - 1].step + 1));
         // A rise within a rise must stay apart from it.
         let order = if figure.rank == Change { size.log(FACTOR) as i32 } else { 0 };
+        // Of the round trips, the slowest is shown.
+        let label = if figure.rank == Resource { "" } else { &series.label };
         Symptom {
-            subject: format!("{} {} {order}", figure.series, series.label),
+            subject: format!("{} {label} {order}", figure.series),
             size,
             is_ongoing: timeline.now_ms - times.1 <= ONGOING_MS,
             ..timeline.symptom(figure.rank, figure.code, text, times)

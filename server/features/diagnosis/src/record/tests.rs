@@ -226,6 +226,28 @@ fn a_rule_adds_the_cause_to_the_symptoms() {
 }
 
 #[test]
+fn the_peers_tell_since_when_a_member_is_down() {
+    let mut members = healthy();
+    (members[2].facts, members[2].error) = (None, "timeout".into());
+    for facts in members.iter_mut().filter_map(|member| member.facts.as_mut()) {
+        (facts.peers[1].is_connected, facts.peers[1].is_active) = (false, false);
+    }
+    let troubles = diagnose(members, DEFAULT_SINCE, |record| {
+        record.event(188, "clock", "the clock jumped");
+        record.event(190, "warning", "failed to reach peer-id=\"3\"");
+    });
+    assert_eq!(summary(&troubles), "Warning member-down, Note clock-jumped");
+    assert_eq!(troubles[0].since_ms, Some(950_000));
+}
+
+#[test]
+fn a_steady_load_on_a_young_cluster_is_not_blamed() {
+    let troubles = diagnose(healthy(), DEFAULT_SINCE, |record| record.set("keys", START + 6..STEPS, |_| 4));
+    assert_eq!(summary(&troubles), "Warning keys-deleted");
+    assert!(!troubles[0].finding.cause.contains("/app/"), "{troubles:#?}");
+}
+
+#[test]
 fn the_ordinary_work_of_a_control_plane_causes_no_warning() {
     let troubles = diagnose(healthy(), DEFAULT_SINCE, |record| {
         // History between compactions.

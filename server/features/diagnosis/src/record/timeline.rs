@@ -94,8 +94,11 @@ impl<'a> Timeline<'a> {
     pub(crate) fn new_load(&self, since_ms: i64, last_ms: i64, counted: Counted) -> Option<(f64, String)> {
         let step_at = |time: i64| ((time - self.start_of(0)).max(0) / self.step_ms()) as usize;
         let (first, last) = (step_at(since_ms), step_at(since_ms.max(last_ms - 1)));
+        let earlier = first.saturating_sub(EARLIER_STEPS)..first;
+        let recorded =
+            earlier.clone().filter(|step| self.record.recorded_ms.get(*step) > Some(&0)).count().max(1);
         let mut rates = BTreeMap::<_, [f64; 3]>::new();
-        for load in self.loads(first.saturating_sub(EARLIER_STEPS)..=last) {
+        for load in self.loads(earlier.start..=last) {
             let sums = load.sums.unwrap_or_default();
             let weight = |count: u64, bytes: u64| count as f64 + bytes as f64 / BYTES_PER_REQUEST;
             let reads = if counted == Counted::Writes { 0.0 } else { weight(sums.reads, sums.read_bytes) };
@@ -103,7 +106,7 @@ impl<'a> Timeline<'a> {
             let key = (&load.prefix, load.client.as_ref().map(client_name));
             let [before, read, written] = rates.entry(key).or_default();
             if (load.step as usize) < first {
-                *before += (reads + writes) / EARLIER_STEPS as f64;
+                *before += (reads + writes) / recorded as f64;
             } else {
                 *read += reads / (last - first + 1) as f64;
                 *written += writes / (last - first + 1) as f64;
