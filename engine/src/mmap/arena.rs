@@ -130,7 +130,7 @@ impl Arena {
         self.find(slot, PAGE_BYTES).is_some()
     }
 
-    /// `pages` consecutive slots as one slice.
+    /// `pages` consecutive slots as one slice. Not for a published leaf.
     #[inline]
     pub(crate) fn run(&self, slot: u32, pages: u32) -> &[u8] {
         self.part(slot, 0..pages as usize * PAGE_BYTES)
@@ -148,6 +148,7 @@ impl Arena {
         unsafe { std::slice::from_raw_parts(address.add(bytes.start), bytes.end - bytes.start) }
     }
 
+    /// Not for a published leaf, which the writer may extend: see [`Arena::shared_page`].
     #[inline]
     pub(crate) fn page(&self, slot: u32) -> &PageBytes {
         self.run(slot, 1).first_chunk().expect("the run is one page long")

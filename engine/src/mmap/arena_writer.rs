@@ -84,7 +84,7 @@ impl ArenaWriter {
         self.epoch
     }
 
-    /// Ends the epoch. Its slots become visible to readers and are never written again.
+    /// Ends the epoch. Its slots become visible to readers, and only their unused bytes are written again.
     pub(crate) fn publish(&mut self) {
         self.epoch += 1;
     }
