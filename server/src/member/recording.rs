@@ -153,10 +153,15 @@ impl Member {
         if !seen.is_serving {
             return;
         }
+        let mut has_new_limits = false;
         for (source, text, detail) in self.cluster_states() {
             // The first state after a start is no change.
             let state = (text, detail);
-            if seen.states.insert(source, state.clone()).is_some_and(|before| before != state) {
+            let before = seen.states.insert(source, state.clone());
+            let Some((old_text, _)) = before.filter(|before| *before != state) else { continue };
+            has_new_limits |= source == "limits";
+            // A limit is stored as a role, so it also raises the revision of users and roles.
+            if source != "auth" || !has_new_limits || old_text != state.0 {
                 recording.record.add_event("change", source, &state.0, || state.1.clone());
             }
         }
@@ -178,16 +183,13 @@ impl Member {
                 format!("{}: {} {}", limit.id, limiter::measure_name(bound.measure()), bound.max)
             })
         });
+        let revision = policy.enabled.then(|| format!("users and roles have revision {}", policy.revision));
         let version = membership.cluster_version.as_deref().unwrap_or("unknown");
         [
             ("members", format!("the members are {}", list(members.collect())), String::new()),
             ("alarms", format!("the alarms are: {}", list(alarms.collect())), String::new()),
-            (
-                "auth",
-                format!("authentication is {authentication}, at revision {}", policy.revision),
-                String::new(),
-            ),
             ("limits", format!("the number of limits is {}", limits.len()), list(bounds.collect())),
+            ("auth", format!("authentication is {authentication}"), revision.unwrap_or_default()),
             ("version", format!("the cluster version is {version}"), String::new()),
         ]
     }

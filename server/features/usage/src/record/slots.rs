@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -231,6 +231,7 @@ impl Slots {
             self.changed.notify_all();
         }
         let free_bytes = (self.free_space)(file)?.max(1);
+        let is_deleted = file.metadata()?.nlink() == 0;
         let mut index = self.index();
         index.free_bytes = free_bytes;
         while let Some((entry, slot)) = index.next_to_save() {
@@ -242,7 +243,11 @@ impl Slots {
             index.mark_saved(&entry, slot);
         }
         let is_saved = index.entries.iter().all(|entry| entry.unsaved.is_none());
-        let error = if is_saved { "" } else { "the disk has less than 64 MiB of free space" };
+        let error = match (is_deleted, is_saved) {
+            (true, _) => "the file was deleted, and the next start begins a new one",
+            (false, true) => "",
+            (false, false) => "the disk has less than 64 MiB of free space",
+        };
         self.finish(index, error.to_owned());
         Ok(())
     }

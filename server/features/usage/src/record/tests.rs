@@ -265,6 +265,15 @@ fn on_a_full_disk_the_file_does_not_grow_and_the_record_waits_in_memory() {
 }
 
 #[test]
+fn a_deleted_file_is_reported() {
+    let machine = Machine::new();
+    let record = machine.start(&[]);
+    std::fs::remove_file(machine.path()).unwrap();
+    save(&record);
+    assert!(read(&record, 5, 0).save_error.contains("deleted"));
+}
+
+#[test]
 fn a_hung_disk_blocks_neither_frames_nor_reads_nor_the_end() {
     let (machine, (release, hung)) = (Machine::new(), channel::<()>());
     let hung = Mutex::new(hung);
