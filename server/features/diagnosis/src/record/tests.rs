@@ -248,6 +248,17 @@ fn a_steady_load_on_a_young_cluster_is_not_blamed() {
 }
 
 #[test]
+fn setting_a_limit_is_no_change_of_authentication() {
+    let troubles = diagnose(healthy(), DEFAULT_SINCE, |record| {
+        for (step, source) in [(100, "auth"), (150, "auth"), (150, "limits")] {
+            record.event(step, "change", source);
+        }
+    });
+    let mentions = troubles.iter().map(|one| (one.since_ms, one.finding.cause.contains("auth")));
+    assert_eq!(mentions.collect::<Vec<_>>(), [(Some(750_000), false), (Some(500_000), true)]);
+}
+
+#[test]
 fn the_ordinary_work_of_a_control_plane_causes_no_warning() {
     let troubles = diagnose(healthy(), DEFAULT_SINCE, |record| {
         // History between compactions.
