@@ -145,12 +145,18 @@ fn a_prefix_gets_back_only_its_deleted_keys_and_a_wrong_id_changes_nothing() {
         ("undo --yes --deletion 99-0000".to_owned(), 1, "found no deletion"),
         (format!("{undo} --to-revision 2"), 128, "cannot be used"),
         (format!("{undo} --check-for soon"), 128, "invalid"),
+        ("deleted --no-backup --backup-url /b".to_owned(), 128, "only one of"),
         ("deleted --since soon".to_owned(), 128, "--since needs"),
     ] {
         cluster.expect(&line, code, &[reason]);
     }
     assert_eq!(cluster.keys(0), later);
-    cluster.expect(&format!("{undo} --yes"), INCOMPLETE, &["2 created", "1 in conflict"]);
+    cluster.expect(
+        &format!("{undo} --yes"),
+        INCOMPLETE,
+        &["2 created", "1 in conflict", "the other deleted keys"],
+    );
+    cluster.expect("deleted /a/", 0, &["`undo /a/ --deletion ID`"]);
     let mut expected = cluster.keys(2);
     expected.extend(later);
     assert_eq!(cluster.keys(0), expected);

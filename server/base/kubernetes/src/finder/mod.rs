@@ -99,6 +99,8 @@ struct Group {
     namespaces: BTreeSet<String>,
     created: BTreeSet<i64>,
     missing_roots: usize,
+    /// Helm deletes it last.
+    has_release_record: bool,
 }
 
 struct Tracked {
@@ -240,6 +242,7 @@ impl Finder {
         let last = || (if keeps_value { previous.value.to_vec() } else { Vec::new() }, previous.mod_revision);
         let (value, mod_revision) = self.overwritten.remove(change.key).unwrap_or_else(last);
         let group = self.touch(at);
+        group.has_release_record |= key.helm_release().is_some();
         // A manifest goes on after its Namespace or definition.
         if !object.is_routine() {
             group.root_ms = elapsed_ms;
@@ -313,6 +316,10 @@ impl Finder {
             let (releases, gap_ms) = (&group.deletion.releases, self.elapsed_ms - group.root_ms);
             if let Some(release) = &release {
                 return releases.contains(release) && self.elapsed_ms - group.changed_ms <= STEP_GAP_MS;
+            }
+            // Helm may wait between two kinds, and an encrypted object does not show its release.
+            if !object.is_readable() && !releases.is_empty() && !group.has_release_record {
+                return group.namespaces.contains(namespace) && gap_ms <= STEP_GAP_MS;
             }
             let is_of_manifest = |at: i64| {
                 group.created.range(at - CREATION_GAP_SECONDS..=at + CREATION_GAP_SECONDS).next().is_some()

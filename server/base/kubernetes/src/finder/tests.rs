@@ -80,7 +80,9 @@ fn interleaved_deletions_are_told_apart_and_routine_ones_are_left_out() {
         &["configmaps/e/x", "clusterroles/e"],
         &json!({ "creationTimestamp": "2026-01-31T14:05:00Z" }),
     );
-    [record, "secrets/e/x"].iter().for_each(|path| history.write(&[path], Some(b"k8s:enc:x".into())));
+    [record, "secrets/d/x", "secrets/e/x"]
+        .iter()
+        .for_each(|path| history.write(&[path], Some(b"k8s:enc:x".into())));
     let service = "apiregistration.k8s.io/apiservices/v1.x.io";
     history.put(service, json!({ "labels": { "kube-aggregator.kubernetes.io/automanaged": "true" } }));
 
@@ -95,6 +97,7 @@ fn interleaved_deletions_are_told_apart_and_routine_ones_are_left_out() {
         service,
     ]);
     history.time_ms += 30_000;
+    history.remove(&["secrets/d/x"]);
     history.remove(&[
         "replicasets/b/web-1",
         "configmaps/a/x",
@@ -110,7 +113,7 @@ fn interleaved_deletions_are_told_apart_and_routine_ones_are_left_out() {
         "crd/widgets.x.io: 2",
         "c/persistentvolumeclaims/data: 1, back",
         "b/deployments/web: 3",
-        "Helm release d/app: 4",
+        "Helm release d/app: 5",
         "clusterroles/e, e/secrets/x, e/configmaps/x: 3",
     ];
     assert_eq!(history.list(), expected);

@@ -6,7 +6,8 @@ use kubernetes::Deletion;
 use serde_json::json;
 
 use super::objects::{self, REGISTRY_PREFIX};
-use super::search::Search;
+use super::rerun::quote;
+use super::search::{Search, check_backup_flags};
 use super::{HISTORY, NO_BACKUP};
 use crate::cli::backup_flags;
 use crate::cli::exit::{Code, Exit};
@@ -26,7 +27,7 @@ pub(in super::super) static DELETED: Command = Command {
     short: "Lists recent deletions, each with an ID for undo",
     long: "Lists deletions as a person made them, oldest first: a namespace of Kubernetes, a CustomResourceDefinition with
 its objects, a Helm release, objects with what the garbage collector took, or keys below a prefix. It leaves out routine
-deletions, such as events, expired leases and the pods of a rollout. Compacted history comes from the members' backup.
+deletions, such as events, keys with a lease and the pods of a rollout. Compacted history comes from the members' backup.
 
 The exit code is 7 if a part of the period of --since is compacted, and not in the backup.
 ",
@@ -57,6 +58,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         _ => return Err(Exit::bad_args("deleted takes at most one prefix")),
     };
     let since = Since::parse(invocation.flags.text("since"))?;
+    check_backup_flags(&invocation.flags)?;
     let session = Session::open(&mut invocation)?;
     let (flags, format) = (&invocation.flags, session.style.format);
     if !matches!(format, Format::Simple | Format::Json) {
@@ -86,15 +88,15 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     progress.erase();
     let text = match format {
         Format::Json => deletions.iter().map(as_json).collect(),
-        _ => as_text(deletions, if lists_all { usize::MAX } else { LISTED }),
+        _ => as_text(deletions, if lists_all { usize::MAX } else { LISTED }, &prefix),
     };
     write_out(text.as_bytes());
     if is_complete || !has_since { Ok(()) } else { Err(Exit::silent(Code::Incomplete)) }
 }
 
-fn as_text(mut deletions: Vec<Deletion>, listed: usize) -> String {
+fn as_text(mut deletions: Vec<Deletion>, listed: usize, prefix: &[u8]) -> String {
     if deletions.is_empty() {
-        return "Found no deletion, other than routine ones.\n".to_owned();
+        return "Found no deletion, other than routine ones and those of keys with a lease.\n".to_owned();
     }
     // A program that deletes single keys all the time must not hide the others.
     let omitted = deletions.len().saturating_sub(listed);
@@ -120,7 +122,9 @@ fn as_text(mut deletions: Vec<Deletion>, listed: usize) -> String {
     if omitted > 0 {
         out += &format!("... and {omitted} more; --all lists them\n");
     }
-    out + "`undo --deletion ID` shows the plan that takes one back.\n"
+    // The IDs depend on the keys that are read.
+    let prefix = if prefix.is_empty() { String::new() } else { format!(" {}", quote(prefix)) };
+    format!("{out}`undo{prefix} --deletion ID` shows the plan that takes one back.\n")
 }
 
 fn as_json(deletion: &Deletion) -> String {

@@ -240,6 +240,7 @@ fn parse(flags: &Flags, prefix: &[u8]) -> Result<(Target, ExpiredLeases), Exit> 
     if given("snapshot") && given("backup-url") {
         return Err(Exit::bad_args("give only one of --snapshot and --backup-url"));
     }
+    search::check_backup_flags(flags)?;
     // These two can take the URL from the members.
     let is_search = given("deletion") || (given("namespace") && !given("to-revision") && !given("to-time"));
     if !is_search {

@@ -58,6 +58,8 @@ pub(super) struct Report {
     pub(super) excluded: u64,
     /// What the undo covers, for the last line.
     subject: &'static str,
+    /// Only the keys of a deletion are restored.
+    is_of_deletion: bool,
     /// The steps of the plan.
     planned: Counts,
     /// The keys that were written or left out.
@@ -81,6 +83,7 @@ impl Report {
                 (_, true) => "the prefix, less the exclusions,",
                 _ => "the prefix",
             },
+            is_of_deletion: flags.is_changed("deletion"),
             planned: Counts::default(),
             actual: Counts::default(),
         })
@@ -138,7 +141,7 @@ impl Report {
             (leases.taken, "of these: taken from a live lease, whose owner is not told"),
             (self.excluded, "excluded, and left as they are"),
         ]);
-        out += &left_out(counts);
+        out += &self.left_out(counts);
         out += &self.next_step(plan.steps, command);
         self.print(&out);
     }
@@ -173,6 +176,9 @@ impl Report {
                 Some(now) if is_complete => {
                     format!("At revision {now} {} is as it was at revision {target}.", self.subject)
                 }
+                Some(now) if self.is_of_deletion => {
+                    format!("At revision {now} the other deleted keys are as they were at revision {target}.")
+                }
                 Some(now) => {
                     format!("At revision {now} all other keys are as they were at revision {target}.")
                 }
@@ -182,10 +188,34 @@ impl Report {
                 }
             };
             let written = lines(&[(create, "created"), (revert, "reverted"), (delete, "deleted")]);
-            format!("Done:\n{written}{}{verdict}\n", left_out(self.actual))
+            format!("Done:\n{written}{}{verdict}\n", self.left_out(self.actual))
         };
         self.print(&out);
         if is_complete { Ok(()) } else { Err(Exit::silent(Code::Incomplete)) }
+    }
+
+    fn left_out(
+        &self,
+        [.., conflict, expired, too_large, denied, terminating, deleted_again]: Counts,
+    ) -> String {
+        let since = if self.is_of_deletion { "the deletion" } else { "the plan's revision" };
+        lines(&[
+            (conflict, &format!("in conflict: changed by other clients after {since}, and left as they are")),
+            (
+                expired,
+                "skipped: the earlier lease is gone; --expired-leases=detach restores them without a lease",
+            ),
+            (too_large, "skipped: too large for --max-request-bytes"),
+            (
+                denied,
+                "skipped: the earlier lease also has keys that this user may not write; repeat as a user with that permission",
+            ),
+            (
+                terminating,
+                "skipped: already being deleted then, so Kubernetes would delete them again; `deleted` has their undo",
+            ),
+            (deleted_again, "deleted again by another client after the undo"),
+        ])
     }
 
     fn list(&mut self, outcome: Outcome, key: &[u8]) {
@@ -200,26 +230,6 @@ impl Report {
         self.progress.erase();
         write_out(text.as_bytes());
     }
-}
-
-fn left_out([.., conflict, expired, too_large, denied, terminating, deleted_again]: Counts) -> String {
-    lines(&[
-        (conflict, "in conflict: changed by other clients after the plan's revision, and left as they are"),
-        (
-            expired,
-            "skipped: the earlier lease is gone; --expired-leases=detach restores them without a lease",
-        ),
-        (too_large, "skipped: too large for --max-request-bytes"),
-        (
-            denied,
-            "skipped: the earlier lease also has keys that this user may not write; repeat as a user with that permission",
-        ),
-        (
-            terminating,
-            "skipped: already being deleted then, so Kubernetes would delete them again; `deleted` has their undo",
-        ),
-        (deleted_again, "deleted again by another client after the undo"),
-    ])
 }
 
 pub(super) fn lines(counts: &[(u64, &str)]) -> String {

@@ -17,6 +17,7 @@ use super::rejected;
 use super::source::Source;
 use crate::cli::backup_flags;
 use crate::cli::exit::Exit;
+use crate::cli::flags::Flags;
 use crate::cli::output::{note, printable};
 use crate::cli::progress::Progress;
 use crate::cli::tree::Invocation;
@@ -297,6 +298,13 @@ impl Reader<'_> {
         if let Some(first) = events.first() {
             self.finder.add(revision_of(first), time_ms, &changes.collect::<Vec<_>>());
         }
+    }
+}
+
+pub(super) fn check_backup_flags(flags: &Flags) -> Result<(), Exit> {
+    match flags.bool("no-backup") && flags.is_changed("backup-url") {
+        true => Err(Exit::bad_args("give only one of --no-backup and --backup-url")),
+        false => Ok(()),
     }
 }
 
