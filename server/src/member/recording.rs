@@ -89,7 +89,6 @@ impl Member {
         let mut figures = self.metrics.figures();
         let (status, view, watch) = (&self.status, self.reader.view(), self.hub.counters());
         let unsigned = |number: i64| number.max(0).cast_unsigned();
-        let limits = self.limiter.list(self.now());
         for (figure, value) in [
             (Figure::Revisions, unsigned(view.revision())),
             (Figure::CompactedRevisions, unsigned(view.compact_revision())),
@@ -98,10 +97,7 @@ impl Member {
             // The first leader is no change.
             (Figure::LeaderChanges, status.leader_changes().saturating_sub(1)),
             (Figure::RejectedLogins, self.authorizer.passwords.rejected()),
-            (
-                Figure::LimitRejections,
-                limits.iter().flat_map(|limit| &limit.usage).map(|one| one.rejected_here).sum(),
-            ),
+            (Figure::LimitRejections, self.limiter.rejections()),
             (Figure::DeviceReadBytes, view.device_reads().1),
             (Figure::Paused, self.health.paused_us.load(Ordering::Relaxed)),
             (Figure::Keys, view.count(&engine::KeyRange::all(), 0).unwrap_or(0)),

@@ -62,6 +62,11 @@ impl Limiter {
         self.table.load().rules.iter().flat_map(|rule| rule.expiries(unix_time)).collect()
     }
 
+    /// The requests that this member has rejected, also under limits that are gone.
+    pub fn rejections(&self) -> u64 {
+        self.table.load().rejected.load(Ordering::Relaxed)
+    }
+
     /// Finds the limit of a user or certificate name.
     pub fn client(&self, name: &str) -> ClientLimit {
         match name {

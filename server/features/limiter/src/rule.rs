@@ -58,6 +58,7 @@ pub(crate) struct Rule {
     children: Vec<Shard>,
     pub(crate) to_report: Mutex<Vec<Bytes>>,
     has_reports: Arc<AtomicBool>,
+    rejected_by_all_rules: Arc<AtomicU64>,
     pub(crate) rejections: [Rejections; MEASURES.len()],
     /// The limit was changed or removed.
     pub(crate) is_replaced: AtomicBool,
@@ -73,6 +74,7 @@ impl Rule {
         StoredLimit { limit, version }: StoredLimit,
         permanent: Option<Limit>,
         has_reports: Arc<AtomicBool>,
+        rejected_by_all_rules: Arc<AtomicU64>,
         now: Instant,
     ) -> Rule {
         let shards = if limit.target.has_children() { SHARDS } else { 0 };
@@ -87,6 +89,7 @@ impl Rule {
             children: (0..shards).map(|_| Shard::default()).collect(),
             to_report: Mutex::default(),
             has_reports,
+            rejected_by_all_rules,
             rejections: Default::default(),
             is_replaced: AtomicBool::new(false),
             needs_scan: AtomicBool::new(true),
@@ -155,6 +158,7 @@ impl Rule {
     #[cold]
     pub(crate) fn reject(&self, child: &[u8], measure: Measure, reason: &str) -> Status {
         self.rejections[measure as usize].here.fetch_add(1, Ordering::Relaxed);
+        self.rejected_by_all_rules.fetch_add(1, Ordering::Relaxed);
         self.has_reports.store(true, Ordering::Release);
         let max = self.limit.max(measure).unwrap_or(0);
         let plural = if max == 1 { "" } else { "s" };
@@ -245,7 +249,7 @@ impl Rule {
                 id: self.id(),
                 bound: Some(bound(max)),
                 expires_at,
-                remaining_seconds: expires_at.saturating_sub(unix_time.as_secs()),
+                remaining_seconds: Duration::from_secs(expires_at).saturating_sub(unix_time).as_secs(),
                 permanent: self.permanent.as_ref().and_then(|limit| limit.max(measure)).map(bound),
             })
         })

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};
 
 use admin_api::gravenpb::limit_bound::Measure;
@@ -26,6 +26,8 @@ pub(crate) struct Table {
     pub(crate) sizes: PrefixIndex,
     /// Whether any rule has something to tell the peers. All rules and later tables share it.
     pub(crate) has_reports: Arc<AtomicBool>,
+    /// The requests that this member has rejected. It is shared in the same way.
+    pub(crate) rejected: Arc<AtomicU64>,
     /// Seconds since 1970.
     pub(crate) first_expiry: Option<u64>,
 }
@@ -38,7 +40,6 @@ impl Table {
         now: Instant,
         unix_time: Duration,
     ) -> Table {
-        let has_reports = Arc::clone(&previous.has_reports);
         let parse = |role: &Arc<str>| {
             let known = previous.by_role.get(role).filter(|rule| !rule.limit.is_temporary());
             let known = known.map(|rule| StoredLimit { limit: rule.limit.clone(), version: rule.version });
@@ -50,7 +51,14 @@ impl Table {
             let (role, stored, permanent) = in_force(versions, unix_time)?;
             let known = previous.by_role.get(&role).cloned();
             Some(known.unwrap_or_else(|| {
-                Arc::new(Rule::new(role, stored, permanent, Arc::clone(&has_reports), now))
+                Arc::new(Rule::new(
+                    role,
+                    stored,
+                    permanent,
+                    Arc::clone(&previous.has_reports),
+                    Arc::clone(&previous.rejected),
+                    now,
+                ))
             }))
         };
         let versions = all.chunk_by(|(_, one), (_, other)| one.limit.target == other.limit.target);
@@ -67,7 +75,8 @@ impl Table {
             sizes: index(|rule| rule.limit.bounds_size() && rule.limit.target.scope != Scope::EachKey),
             first_expiry: rules.iter().filter_map(|rule| rule.limit.first_expiry()).min(),
             rules,
-            has_reports,
+            has_reports: Arc::clone(&previous.has_reports),
+            rejected: Arc::clone(&previous.rejected),
         }
     }
 }

@@ -71,6 +71,7 @@ fn an_expired_limit_rejects_nothing_and_needs_no_polls() {
         cluster.members[0].load(limit_roles(&policy), cluster.now, Duration::from_secs(seconds));
         assert_eq!([cluster.put("/a/1", "").is_err(), cluster.members[0].is_active()], [is_in_force; 2]);
     }
+    assert_eq!(cluster.members[0].rejections(), 1);
 }
 
 #[test]
