@@ -92,6 +92,8 @@ fn a_dry_run_names_who_would_be_rejected_and_changes_nothing() {
     let text = ctl(server, "limit set /c/ --each child --writes 100 --keys 2 --dry-run");
     assert!(text.starts_with("None of the 3 requests") && !text.contains("dns"), "{text}");
     assert!(text.contains(r#""/c/ci\x1b/" has 2 of 2 keys, so new keys would be rejected"#), "{text}");
+    let text = ctl(server, "limit set /c/ --keys 3 --dry-run");
+    assert!(text.starts_with("The target has 3 of 3 keys") && text.contains("writers: 127.0.0.1."), "{text}");
     assert!(ctl(server, "limit set /registry/ --writes 1 --dry-run").contains("It needs --yes"));
     assert_eq!([ctl(server, "role list"), ctl(server, "auth status")], before);
 }

@@ -16,6 +16,11 @@ use crate::space::size_bounds;
 use crate::target::Target;
 
 const LARGEST_CHILDREN: usize = 100;
+/// With more rows than this, the keys with few requests are summed up under the target.
+const MAX_SEPARATE_ROWS: usize = 20;
+const MIN_KEY_REQUESTS: u64 = 5;
+/// A busy member counts some requests one step late. So a step may use what the previous one has left, up to this share.
+const LATE_SHARE: f64 = 0.25;
 /// The requests of a limited client are summed up to this many slashes, as in `/registry/pods/NAMESPACE/`.
 const CLIENT_DEPTH: usize = 4;
 
@@ -72,6 +77,14 @@ pub fn dry_run(limit: &Limit, steps: &[Vec<LoadFacts>], step_seconds: u64) -> Ve
             }
         }
     }
+    if sums.values().filter(|(_, affected)| *affected > 0.0).count() > MAX_SEPARATE_ROWS {
+        let rest: &[u8] = if target.client().is_some() { &[] } else { &target.name };
+        for ((prefix, client, is_read), (requests, affected)) in std::mem::take(&mut sums) {
+            let is_rare_key = requests < MIN_KEY_REQUESTS && !prefix.ends_with(b"/");
+            let sum = sums.entry((if is_rare_key { rest } else { prefix }, client, is_read)).or_default();
+            *sum = (sum.0.saturating_add(requests), sum.1 + affected);
+        }
+    }
     let affected = sums.into_iter().filter(|(_, (_, affected))| *affected > 0.0);
     let mut affected: Vec<_> = affected
         .map(|((prefix, client, is_read), (requests, affected))| Affected {
@@ -112,7 +125,7 @@ pub fn largest_sizes(
 /// A `Bucket` in whole steps.
 #[derive(Default)]
 struct Rate {
-    /// What the last admitted request took beyond the allowance.
+    /// What the last admitted request took beyond the allowance. Negative if some was left.
     debt: f64,
     next_step: usize,
 }
@@ -120,10 +133,13 @@ struct Rate {
 impl Rate {
     /// The share of a step's requests that find nothing left.
     fn excess(&mut self, allowance: f64, step: usize, requests: f64, amount: f64) -> f64 {
-        let left = allowance - (self.debt - allowance * (step - self.next_step) as f64).max(0.0);
+        if step > self.next_step {
+            self.debt = (self.debt - allowance * (step - self.next_step) as f64).max(0.0);
+        }
+        let left = allowance - self.debt;
         let each = amount / requests.max(1.0);
         let admitted = if left > 0.0 { (left / each).ceil().min(requests) } else { 0.0 };
-        self.debt = (admitted * each - left).max(0.0);
+        self.debt = (admitted * each - left).max(-allowance * LATE_SHARE);
         self.next_step = step + 1;
         (requests - admitted) / requests.max(1.0)
     }

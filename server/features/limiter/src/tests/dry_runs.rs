@@ -63,3 +63,17 @@ fn the_estimate_is_close_to_what_the_limit_rejects() {
     assert_eq!(affected(limit, &vec![vec![writes("/a/1", 100, 1000)]; 10]), ["/a/1 700 of 1000"]);
     assert!(rejected.abs_diff(700) <= 40, "{rejected}");
 }
+
+#[test]
+fn many_keys_with_one_write_each_are_one_row() {
+    let key = |number| LoadFacts { prefix: format!("/q/{number}").into(), ..writes("", 1, 10) };
+    let step = Vec::from_iter((0..39).map(key).chain([writes("/q/system/dns", 1, 10)]));
+    assert_eq!(affected("prefix=/q/,writes=10", &[step]), ["/q/ 29 of 39", "/q/system/ 1 of 1"]);
+}
+
+#[test]
+fn a_steady_load_below_the_rate_passes_although_its_steps_are_uneven() {
+    let steps = [40, 30, 50, 35, 45].map(|count| vec![writes("/q/a", count, 10)]);
+    assert!(affected("prefix=/q/,writes=45", &steps).is_empty());
+    assert!(!affected("prefix=/q/,writes=38", &steps).is_empty());
+}

@@ -11,6 +11,7 @@ use crate::cli::output::printable;
 use admin_api::gravenpb::{self as pb, limit_bound::Measure, limits_client::LimitsClient};
 use limiter::{Affected, Limit};
 use serde_json::json;
+use std::collections::BTreeSet;
 
 const MAX_ROWS: usize = 20;
 const UNSUPPORTED: &str = "it is etcd, a proxy, or an earlier release of Graven";
@@ -21,6 +22,9 @@ struct Report {
     /// The requests that the target covers.
     requests: u64,
     affected: Vec<Affected>,
+    has_rate: bool,
+    /// The recent writes that the target covers.
+    writes: Vec<pb::LoadFacts>,
     sizes: Vec<pb::LimitUsage>,
     risk: String,
     /// The name of each member whose requests are unknown, and the reason.
@@ -55,6 +59,11 @@ pub(super) fn run(session: &Session, request: pb::SetLimitRequest, is_json: bool
         seconds: first.step_seconds.saturating_mul(steps.len().saturating_sub(1).max(1) as u64),
         requests: requests.fold(0, u64::saturating_add),
         affected: limiter::dry_run(&limit, &steps, first.step_seconds),
+        has_rate: request
+            .bounds
+            .iter()
+            .any(|bound| !matches!(bound.measure(), Measure::Bytes | Measure::Keys)),
+        writes: steps.iter().flatten().filter(|load| load.writes > 0).cloned().collect(),
         sizes: first.sizes,
         risk: printable(first.risk.trim_start_matches("graven: ")),
         missing: all.missing.into_iter().map(|(name, failure)| (name, reason(failure))).collect(),
@@ -94,9 +103,10 @@ impl Report {
         );
         let mut lines = Vec::new();
         if self.affected.is_empty() {
-            lines.push(format!("None of {recent} would have exceeded a rate."));
+            lines.extend(self.has_rate.then(|| format!("None of {recent} would have exceeded a rate.")));
         } else {
-            lines.push(format!("Of {recent}, about these would have been affected:"));
+            let total = self.affected.iter().map(|one| one.affected).fold(0, u64::saturating_add);
+            lines.push(format!("Of {recent}, about {} would have been affected:", count(total)));
             let cells = |one: &Affected| {
                 let effect = if one.is_read { "reads delayed" } else { "writes rejected" };
                 let (client, prefix) = (printable(&one.client), printable(&one.prefix));
@@ -110,7 +120,9 @@ impl Report {
         }
         for sizes in self.sizes.chunk_by(|one, other| one.bound == other.bound) {
             let full = sizes.iter().filter(|size| is_full(size)).count();
-            lines.extend(sizes.iter().take(full.clamp(1, MAX_ROWS)).map(size_line));
+            lines.extend(
+                sizes.iter().take(full.clamp(1, MAX_ROWS)).map(|size| size_line(size, &self.writers(size))),
+            );
             if full > MAX_ROWS {
                 lines.push(format!("At least {} more children could not grow.", full - MAX_ROWS));
             }
@@ -127,6 +139,16 @@ impl Report {
         lines
     }
 
+    /// The clients that have recently written to a child, escaped.
+    fn writers(&self, size: &pb::LimitUsage) -> Vec<String> {
+        let writes = self.writes.iter().filter(|load| load.prefix.starts_with(&size.child));
+        BTreeSet::from_iter(writes.map(|load| &load.client))
+            .into_iter()
+            .take(MAX_ROWS)
+            .map(printable)
+            .collect()
+    }
+
     fn json(&self) -> serde_json::Value {
         let affected = self.affected.iter().map(|one| {
             let effect = if one.is_read { "delayed" } else { "rejected" };
@@ -136,7 +158,7 @@ impl Report {
         let sizes = self.sizes.iter().map(|size| {
             let bound = size.bound.unwrap_or_default();
             let (measure, child) = (amount::flag(bound.measure()), printable(&size.child));
-            json!({"measure": measure, "max": bound.max, "used": size.used, "child": child, "is_full": is_full(size)})
+            json!({"measure": measure, "max": bound.max, "used": size.used, "child": child, "is_full": is_full(size), "writers": self.writers(size)})
         });
         let missing = self.missing.iter().map(|(name, reason)| json!({"name": name, "error": reason}));
         json!({
@@ -154,7 +176,7 @@ fn is_full(size: &pb::LimitUsage) -> bool {
     size.used >= size.bound.unwrap_or_default().max
 }
 
-fn size_line(size: &pb::LimitUsage) -> String {
+fn size_line(size: &pb::LimitUsage, writers: &[String]) -> String {
     let bound = size.bound.unwrap_or_default();
     let [used, max] = [size.used, bound.max].map(|amount| amount::show(bound.measure(), amount));
     let (unit, growth) = match bound.measure() {
@@ -167,5 +189,7 @@ fn size_line(size: &pb::LimitUsage) -> String {
         (false, false) => format!("The largest child, {},", text::quote(&size.child)),
     };
     let effect = if is_full(size) { format!(", so {growth} would be rejected") } else { String::new() };
-    format!("{place} has {used} of {max}{unit}{effect}.")
+    let who =
+        if writers.is_empty() { String::new() } else { format!(" Recent writers: {}.", writers.join(", ")) };
+    format!("{place} has {used} of {max}{unit}{effect}.{who}")
 }
