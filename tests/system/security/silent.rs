@@ -167,5 +167,6 @@ mod timed {
             Ok(is_served())
         });
         served.await.unwrap();
+        assert!(member.log().contains("closed a new client connection"), "{}", member.log());
     }
 }

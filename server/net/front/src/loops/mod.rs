@@ -69,8 +69,10 @@ impl PreparedLoops {
     ) -> io::Result<Loops> {
         let count = self.inboxes.iter().filter(|inbox| !inbox.is_deferred()).count();
         let (options, state) = (Arc::new(options), Mutex::default());
+        let rejections = text::LogRateLimiter::default();
         let PreparedLoops { inboxes, idle_timeout } = self;
-        let threads = Arc::new(LoopThreads { inboxes, idle_timeout, options, services, counters, state });
+        let threads =
+            Arc::new(LoopThreads { inboxes, idle_timeout, options, services, counters, rejections, state });
         let (sender, receiver) = mpsc::unbounded_channel();
         let loops = Loops { threads, listeners: sender };
         loops.listen(listeners);

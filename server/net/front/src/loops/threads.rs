@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use text::LogRateLimiter;
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::worker;
@@ -21,6 +22,8 @@ pub(super) struct LoopThreads {
     pub(super) options: Arc<Options>,
     pub(super) services: Arc<dyn Services>,
     pub(super) counters: Arc<Counters>,
+    /// For the log line about a connection above the limit.
+    pub(super) rejections: LogRateLimiter,
     pub(super) state: Mutex<State>,
 }
 

@@ -77,9 +77,15 @@ async fn run(id: LoopId, shared: Arc<LoopThreads>, listeners: Option<UnboundedRe
     loop {
         event_loop.deliver();
         for incoming in event_loop.take_new_connections() {
-            if event_loop.is_stopping()
-                || event_loop.counters.connections() >= event_loop.options.max_connections
-            {
+            let is_full = counters.connections() >= options.max_connections;
+            if is_full && let Some(untold) = shared.rejections.allow_line(Instant::now()) {
+                tracing::warn!(
+                    limit = options.max_connections,
+                    untold,
+                    "closed a new client connection, because the limit of open files allows no more"
+                );
+            }
+            if is_full || event_loop.is_stopping() {
                 inbox.connection_ended();
                 continue;
             }
