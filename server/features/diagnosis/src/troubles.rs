@@ -7,26 +7,32 @@ use admin_api::gravenpb::Finding;
 use admin_api::gravenpb::finding::Severity;
 
 use crate::cluster::{Cluster, Findings, Problem};
-use crate::record::{self, Counted, GAP_MS, Rank, Symptom};
+use crate::record::{self, Counted, GAP_MS, MILD, Rank, Symptom};
 use crate::words::{display_name, moment, names, time_of_day};
 
 const MAX_NOTES: usize = 10;
 const MAX_RELATED: usize = 6;
+const REPEATED: &str = ", and less at other times";
 /// The rules count what has happened for about this long.
 const PRESENT_MS: i64 = 60_000;
 /// A smaller new load, in requests a second, is not named.
 const MIN_NEW_LOAD: f64 = 5.0;
 
 /// The effects of a member that is missing or slow.
-const UNAVAILABLE: &str = "member-lagging leader-changes leader-contact-lost slow-requests requests-failed slow-network \
+const UNAVAILABLE: &str = "member-lagging leader-changes leader-contact-lost slow-requests requests-failed \
                            leader-lost election member-complains";
 const REJECTED: &str = "requests-rejected member-lagging member-complains cluster-changed usage-changed";
 const GROWTH: &str = "quota-near no-compaction load-changed usage-changed";
 
+/// Slowness explains no rejection.
+const SLOW: [&str; 5] = ["disk-slow", "disk-stalled", "member-paused", "slow-network", "slow-requests"];
+const REJECTIONS: [&str; 4] = ["requests-rejected", "handshakes-failed", "wrong-passwords", "limit-rejects"];
+
 /// Codes of causes, and the codes of their effects. No effect leads back to its cause.
-const EFFECTS: [(&str, &str); 11] = [
+const EFFECTS: [(&str, &str); 12] = [
     ("no-quorum no-leader member-down network-partition wrong-peer-url peers-rejected", UNAVAILABLE),
     ("disk-stalled disk-slow member-paused member-crashed", UNAVAILABLE),
+    ("member-down network-partition member-paused member-crashed", "slow-network"),
     ("no-quorum", "member-down"),
     ("disk-stalled", "disk-slow"),
     ("disk-full quota-exceeded", REJECTED),
@@ -117,26 +123,59 @@ fn take_complaints_about_absent(cluster: &Cluster, symptoms: &mut Vec<Symptom>) 
     Some(describe(cluster, &group))
 }
 
-/// The first symptom of a group is its likely cause. Severe groups come first, then by rank, then the newest.
+/// The first symptom of a group is its likely cause. Severe groups come first, then by rank and weight, then the newest.
 fn groups(mut symptoms: Vec<Symptom>) -> Vec<Vec<Symptom>> {
-    symptoms.sort_by_key(|one| (Reverse(one.severity), one.rank, Reverse(one.since_ms)));
+    symptoms.sort_by_key(|one| {
+        let weight = Reverse((one.weight * 100.0) as u64);
+        (
+            Reverse(one.severity),
+            one.rank > Rank::Change,
+            one.weight < MILD,
+            one.rank,
+            weight,
+            Reverse(one.since_ms),
+        )
+    });
     let mut groups: Vec<Vec<Symptom>> = Vec::new();
     for symptom in symptoms {
-        let distance = |group: &&mut Vec<Symptom>| {
-            let first = &group[0];
-            let is_effect =
-                symptom.rank != Rank::Event && (first.rank == Rank::Event || symptom.rank != Rank::Change);
-            let last_ms =
-                if is_effect && first.rank <= Rank::Clients { first.last_ms } else { first.since_ms };
-            (first.since_ms - symptom.since_ms).max(symptom.since_ms - last_ms).max(0)
-        };
-        match groups.iter_mut().filter(|group| distance(group) <= GAP_MS).min_by_key(distance) {
+        let related = groups.iter_mut().filter(|group| belongs_to(&symptom, &group[0]));
+        match related.min_by_key(|group| group[0].since_ms.abs_diff(symptom.since_ms)) {
             Some(group) => group.push(symptom),
             None if symptom.rank == Rank::Context => {}
             None => groups.push(vec![symptom]),
         }
     }
-    groups
+    // A disk or a network that is slow enough explains the warning about clients.
+    for group in groups.iter_mut().filter(|group| group[0].rank == Rank::Clients) {
+        if let Some(at) = group.iter().position(|one| one.rank == Rank::Resource && one.weight >= MILD) {
+            group[at].severity = group[0].severity;
+            group[at].is_ongoing |= group[0].is_ongoing;
+            group[..=at].rotate_right(1);
+        }
+    }
+    // Of the mild periods of one kind, only the worst is shown.
+    let mut shown: Vec<Vec<Symptom>> = Vec::new();
+    for group in groups {
+        let is_alike = |known: &&mut Vec<Symptom>| known[0].weight < MILD && known[0].code == group[0].code;
+        match shown.iter_mut().find(is_alike) {
+            Some(known) if known[0].text.ends_with(REPEATED) => {}
+            Some(known) => known[0].text += REPEATED,
+            None => shown.push(group),
+        }
+    }
+    shown
+}
+
+/// Whether the symptom began with `first`, or may be its effect and began during it.
+fn belongs_to(symptom: &Symptom, first: &Symptom) -> bool {
+    let is_effect =
+        symptom.rank != Rank::Event && (first.rank == Rank::Event || symptom.rank != Rank::Change);
+    let end_ms = first.last_ms + if first.rank == Rank::Event { GAP_MS } else { 0 };
+    let is_during =
+        is_effect && first.rank <= Rank::Clients && (first.since_ms..=end_ms).contains(&symptom.since_ms);
+    (is_during || (symptom.since_ms - first.since_ms).abs() <= GAP_MS)
+        && !(SLOW.contains(&first.code) && REJECTIONS.contains(&symptom.code))
+        && !(first.weight < MILD && symptom.rank == Rank::Complaint)
 }
 
 /// `group` is not empty.
@@ -152,8 +191,11 @@ fn describe(cluster: &Cluster, group: &[Symptom]) -> Trouble {
     finding.add(&members(first), Problem::new(first.severity, first.code, plain(&first.text), remedy));
     let counted = if first.code == "keys-deleted" { Counted::Writes } else { Counted::All };
     let timelines = cluster.timelines();
+    // A load can begin before the harm that it does.
+    let changes = group.iter().filter(|one| one.rank == Rank::Change && counted == Counted::All);
+    let load_since_ms = changes.map(|one| one.since_ms).fold(first.since_ms, i64::min);
     let loads =
-        timelines.iter().filter_map(|timeline| timeline.new_load(first.since_ms, first.last_ms, counted));
+        timelines.iter().filter_map(|timeline| timeline.new_load(load_since_ms, first.last_ms, counted));
     let load = loads.max_by(|one, other| one.0.total_cmp(&other.0));
     let load = load.filter(|(rate, _)| *rate >= MIN_NEW_LOAD || counted == Counted::Writes);
     let others = group[1..].iter().map(|one| (one.code, format!("{}: {}", names(&members(one)), one.text)));
@@ -246,10 +288,13 @@ fn remedy(code: &str) -> &'static str {
         "slow-network" => "Check the network between these members, and their CPU limits.",
         "backup-failing" => "Check the address, the credentials and the space of --backup-url.",
         "limit-rejects" => "`gravenctl limit list` shows what each limit has rejected.",
+        "quota-exceeded" => {
+            "`gravenctl du` shows what fills the quota. Stop the writer, or raise --quota-backend-bytes."
+        }
         "member-complains" => "The member's log has the full lines.",
         "slow-requests" | "requests-failed" => {
             "Start with what changed at the same time. `gravenctl top` shows the load and the slow requests. If \
-             nothing else changed, check the network between the members."
+             nothing else changed, check the disks and the network."
         }
         _ => {
             "Unless that was intended, ask what was deployed or changed then. `gravenctl top` shows the clients."

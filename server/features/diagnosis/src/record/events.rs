@@ -3,7 +3,7 @@
 use admin_api::gravenpb::RecordedEvent;
 use admin_api::gravenpb::finding::Severity::Warning;
 
-use super::{Rank, Symptom, Timeline};
+use super::{MILD, Rank, Symptom, Timeline};
 use crate::words::millis;
 
 /// A member that starts finds its peers and a leader within this time.
@@ -15,8 +15,9 @@ const MANY_STOPS: u64 = 3;
 /// A member merges repeats that are closer than this.
 const REPEAT_MS: i64 = 60_000;
 const MAX_DETAIL_CHARS: usize = 240;
-/// The beginnings of lines about settings that were chosen on purpose.
-const IGNORED: [&str; 5] = [
+/// The beginnings of lines that every start may log.
+const IGNORED: [&str; 6] = [
+    "a durable-write method of the log",
     "serving client traffic insecurely",
     "the server is using default name",
     "the data directory is open to group",
@@ -42,7 +43,7 @@ pub(super) fn is_part_of_a_start(symptom: &Symptom, starts: &[i64]) -> bool {
     let is_expected = match symptom.code {
         "election" | "leader-lost" | "cluster-changed" => true,
         "member-complains" => WHILE_STARTING.iter().any(|word| symptom.subject.to_lowercase().contains(word)),
-        _ => false,
+        _ => symptom.weight < MILD,
     };
     let is_near = |time: i64| starts.iter().any(|start| (time - start).abs() <= START_MS);
     is_expected && is_near(symptom.since_ms) && is_near(symptom.last_ms)
@@ -113,6 +114,14 @@ fn other(timeline: &Timeline<'_>, event: &RecordedEvent) -> Option<Symptom> {
             (Rank::Event, "setting-changed", format!("a start changed --{}", source.trim_start_matches('-')))
         }
         "change" if source == "auth" && is_effect_of_limits(timeline, event) => return None,
+        "change" if source == "alarms" && text.contains("NOSPACE") => (
+            Rank::Event,
+            "quota-exceeded",
+            "the NOSPACE alarm was raised, so writes were rejected".to_owned(),
+        ),
+        "change" if source == "alarms" && text.ends_with("none") => {
+            (Rank::Context, "cluster-changed", "the alarms were disarmed".to_owned())
+        }
         "change" if text.is_empty() => {
             (Rank::Event, "cluster-changed", format!("the cluster's {source} changed"))
         }

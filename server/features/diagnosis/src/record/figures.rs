@@ -159,8 +159,8 @@ impl Reading<'_> {
             if self.length_ms(period.unusual.len()) >= min_seconds * 1000 {
                 found.push(self.rise(within, period));
             }
-            // On a young cluster the ordinary load is itself a rise, and a trouble is a rise within it.
-            if self.figure.rank == Change && within.len() < points.len() {
+            // A trouble can be a rise within a milder one, such as a young cluster's ordinary load.
+            if floor != ANY && self.figure.series != "paused" && within.len() < points.len() {
                 self.rises(within, NEVER, found);
             }
         }
@@ -181,7 +181,19 @@ impl Reading<'_> {
         if let Some(usual) = usual.filter(|usual| figure.floor < figure.harm && *usual < size / 2.0) {
             text += &format!(" (before: {})", show(usual));
         }
+        // The period is that of the stated figure.
+        let is_near = |point: &Point| is_total || point.value >= size / 4.0;
+        let points = &points
+            [points.iter().position(is_near).unwrap_or(0)..=points.iter().rposition(is_near).unwrap_or(0)];
         let mut symptom = self.symptom(points, text, size);
+        symptom.weight = match (figure.rank, series.unit.as_str()) {
+            (Resource, "us") if is_total => size / 5e5,
+            (Resource, "us") => size / 5e4,
+            // The percentile is rounded up, and concerns few requests.
+            (Clients, "us") if figure.harm == NEVER => size / 2e6,
+            (Clients, "us") => size / 1e5,
+            _ => 1.0,
+        };
         if figure.series == ERRORS.series {
             let (method, code) = series.label.split_once(' ').unwrap_or(("other", "various errors"));
             symptom.text = format!("{size} {method} requests failed with {code}");

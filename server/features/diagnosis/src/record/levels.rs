@@ -13,6 +13,8 @@ const LEAK_FACTOR: f64 = 5.0;
 /// Keys are lost at once if this share goes within this time. Kubernetes deletes one object at a time.
 const LOST_SHARE: f64 = 0.8;
 const LOSS_MS: i64 = 10_000;
+/// A fall that takes back a rise within this time is no symptom of its own.
+const BRIEF_MS: i64 = 5 * 60 * 1000;
 const NEVER: f64 = f64::INFINITY;
 
 /// The series, its name in a finding, the smallest rise and the smallest fall that count, and the harmful level.
@@ -34,6 +36,7 @@ pub(super) fn symptoms(timeline: &Timeline<'_>) -> Vec<Symptom> {
         points.retain(|point| point.value > 0.0 || name != "disk_free_bytes");
         let Some(now) = points.last().map(|point| point.value) else { continue };
         let show = |value| amount(value, if name.ends_with("_bytes") { "bytes" } else { "" });
+        let mut rises = Vec::new();
         for (sign, verb, min) in [(1.0, "rose", min_rise), (-1.0, "fell", min_fall)] {
             for (first, last) in moves(timeline, &points, sign, min) {
                 let (from, to) = (points[first].value, points[last].value);
@@ -42,6 +45,15 @@ pub(super) fn symptoms(timeline: &Timeline<'_>) -> Vec<Symptom> {
                     false => from >= to * FACTOR,
                 };
                 if !is_large || (to - from) * sign < min {
+                    continue;
+                }
+                let ends_a_rise = |(end, before): &(usize, f64)| {
+                    (0..=BRIEF_MS).contains(&((first as i64 - *end as i64) * timeline.step_ms()))
+                        && to >= *before
+                };
+                if sign > 0.0 {
+                    rises.push((last, from));
+                } else if name != "keys" && rises.iter().any(ends_a_rise) {
                     continue;
                 }
                 let has_lasted = (now - to).abs() < (now - from).abs() || (now - to) * sign > 0.0;

@@ -24,6 +24,7 @@ pub const DEFAULT_SINCE: Duration = Duration::from_secs(30 * 60);
 pub const MAX_SINCE: Duration = Duration::from_secs(48 * 3600);
 /// Symptoms that are at most this far apart belong together.
 pub(crate) const GAP_MS: i64 = 30_000;
+pub(crate) const MILD: f64 = 0.5;
 
 /// The part of the records that findings about the last `since` need. It includes as much time before, to compare with.
 pub fn record_request(since: Duration) -> RecordRequest {
@@ -66,6 +67,8 @@ pub(crate) struct Symptom {
     pub(crate) subject: String,
     /// Of equal symptoms, the text of the largest is shown.
     pub(crate) size: f64,
+    /// Compares symptoms of different kinds. Below [`MILD`], a latency is unusual but harmless.
+    pub(crate) weight: f64,
     pub(crate) text: String,
     pub(crate) remedy: &'static str,
     pub(crate) members: Vec<u64>,
@@ -93,14 +96,25 @@ pub(crate) fn symptoms(timelines: &[Timeline<'_>], since: Duration) -> Vec<Sympt
             |one: &Symptom| from_ms <= if one.rank == Rank::Change { one.since_ms } else { one.last_ms };
         all.extend(found.into_iter().flatten().filter(is_recent));
     }
-    for symptom in all.iter_mut().filter(|symptom| events::is_part_of_a_start(symptom, &starts)) {
-        symptom.rank = Rank::Context;
-    }
+    all.retain_mut(|symptom| {
+        let is_expected = events::is_part_of_a_start(symptom, &starts);
+        if is_expected {
+            symptom.rank = Rank::Context;
+        }
+        !is_expected || symptom.code == "member-complains"
+    });
     all.sort_by(|one, other| (&one.subject, one.since_ms).cmp(&(&other.subject, other.since_ms)));
     all.dedup_by(|later, first| {
         let is_same = later.subject == first.subject && later.since_ms <= first.last_ms + GAP_MS;
-        if is_same {
-            if later.size > first.size {
+        // A figure must not be attributed to a member or a time that had far less of it.
+        let has_figure = is_same && matches!(first.rank, Rank::Resource | Rank::Clients);
+        if has_figure && later.size > 2.0 * first.size && later.severity >= first.severity {
+            std::mem::swap(first, later);
+        } else if is_same
+            && !(has_figure && first.size > 2.0 * later.size && first.severity >= later.severity)
+        {
+            first.weight = first.weight.max(later.weight);
+            if later.size > first.size && later.severity >= first.severity {
                 first.size = later.size;
                 first.text = std::mem::take(&mut later.text);
             }

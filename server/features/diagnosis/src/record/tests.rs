@@ -259,6 +259,48 @@ fn setting_a_limit_is_no_change_of_authentication() {
 }
 
 #[test]
+fn mild_latencies_hide_no_trouble() {
+    let noise = |record: &mut Record| {
+        for steps in [60..80, 120..126, 150..156] {
+            let is_first = steps.start == 60;
+            record.set("sync_latency", steps.clone(), |_| if is_first { 11_000 } else { 8000 });
+            record.set("write_latency", steps, |_| 20_000);
+        }
+    };
+    type Plant = fn(&mut Record);
+    let cases: [(&str, &str, Plant); 4] = [
+        ("handshakes-failed", "m1, m2, m3: 24 TLS", |r| r.set("failed_handshakes", PAST, |_| 2)),
+        ("slow-network", "took 130 ms (before: 1.0 ms). From 00:05:40", |r| {
+            r.set("peer_round_trip/2", START..STEPS, |_| 1000);
+            r.set("peer_round_trip/2", 60..68, |_| 25_000);
+            r.set("peer_round_trip/2", PAST, |_| 130_000)
+        }),
+        ("quota-exceeded", "NOSPACE", |r| {
+            r.event(68, "change", "NOSPACE on 1");
+            r.0.events.last_mut().unwrap().source = "alarms".into();
+        }),
+        ("usage-changed", "connections rose from 0 to 830", |r| r.set("connections", 100..110, |_| 830)),
+    ];
+    for (code, text, plant) in cases {
+        let troubles = diagnose(healthy(), DEFAULT_SINCE, |record| {
+            noise(record);
+            plant(record);
+        });
+        assert_eq!(summary(&troubles), format!("Note {code}, Note disk-slow"));
+        assert!(troubles[0].finding.cause.contains(text), "{troubles:#?}");
+    }
+}
+
+#[test]
+fn a_figure_is_attributed_only_to_the_members_that_had_it() {
+    let troubles = diagnose(healthy(), DEFAULT_SINCE, |record| {
+        let micros = if record.0.id == 2 { 90_000 } else { 15_000 };
+        record.set("sync_latency", PAST, |_| micros);
+    });
+    assert_eq!((summary(&troubles).as_str(), &troubles[0].finding.members[..]), ("Note disk-slow", &[2][..]));
+}
+
+#[test]
 fn the_ordinary_work_of_a_control_plane_causes_no_warning() {
     let troubles = diagnose(healthy(), DEFAULT_SINCE, |record| {
         // History between compactions.

@@ -80,6 +80,7 @@ impl<'a> Timeline<'a> {
             code,
             subject: text.clone(),
             size: 0.0,
+            weight: 1.0,
             text,
             remedy: "",
             members: vec![self.record.id],

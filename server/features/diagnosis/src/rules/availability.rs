@@ -81,7 +81,8 @@ fn endpoints(cluster: &Cluster, findings: &mut Findings) {
                 "endpoint-unreachable",
                 format!("the endpoint {address} does not respond ({error})"),
                 "Check the address, the TLS flags, and that the member runs. A member that starts without a quorum \
-                 serves no clients until it has one.",
+                 serves no clients until it has one. One that closes connections at once may be at its limit of open \
+                 files, because a client leaks connections.",
             ),
             Endpoint::Foreign { address, cluster_id } => Problem::new(
                 Critical,
@@ -259,7 +260,7 @@ fn paused(facts: &MemberFacts, details: &MemberDetails) -> Option<Problem> {
             format!("the process was frozen or got no CPU time for {paused} of the last {window}");
         let mut remedy =
             "Check its CPU limit, swapping, and pauses of its container or virtual machine.".to_owned();
-        if facts.leader == facts.member_id {
+        if facts.leader == facts.member_id && !facts.peers.is_empty() {
             cause += ". It is the leader, so all members' requests wait";
             remedy += " Until then, choose another leader with `gravenctl move-leader ID`.";
         }

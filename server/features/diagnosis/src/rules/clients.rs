@@ -93,8 +93,8 @@ pub(crate) fn remedy_for_rejection(method: &str, code: &str) -> Option<&'static 
         }
         "InvalidArgument" if method == "Authenticate" => "A client has a wrong user name or password.",
         "InvalidArgument" => {
-            "A client sends no credentials, or requests that are malformed or exceed \
-                              --max-request-bytes or --max-txn-ops. Its log has the error."
+            "A client's requests exceed --max-request-bytes or --max-txn-ops, are malformed, or lack credentials \
+             where authentication is on. Its log has the error."
         }
         "ResourceExhausted" => {
             "A client exceeds --max-request-bytes, the quota or another limit. Its log has the error, and \

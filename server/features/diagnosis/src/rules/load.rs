@@ -102,6 +102,7 @@ fn growth(cluster: &Cluster, loads: &[LoadFacts], findings: &mut Findings) {
             );
             Problem::new(severity, "runaway-writer", cause, remedy)
         }
+        None if facts.alarms.iter().any(|alarm| alarm.name == "NOSPACE") => return,
         None => {
             let remedy = "Find the writers with `gravenctl top`. If the load is intended, compact more often or raise \
                           --quota-backend-bytes.";
