@@ -26,7 +26,6 @@ use super::summaries::SharedSummaries;
 use crate::btree::DefragmentReadAhead;
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
-use crate::mvcc::layout::extent::Length;
 use crate::mvcc::layout::record::Record;
 use crate::mvcc::{Contents, Revision, Store, View};
 
@@ -394,7 +393,7 @@ impl View {
                 }
                 next = Revision::new(first.main, first.sub + 1);
                 if contents.next_dropped(*first, DEAD_PERCENT)? == Some((*first, true)) {
-                    let group = contents.gather(*first, DEAD_PERCENT, Length::Normal)?;
+                    let group = contents.gather(*first, crate::mvcc::layout::extent::Length::Normal)?;
                     (bytes, next) = (bytes + group.cost(), next.max(group.end()));
                     prepared.extend(group.finish().map(|group| PreparedGroup {
                         first: *first,
@@ -425,7 +424,7 @@ impl View {
             bytes += PAGE_BYTES / 8;
             next = Revision::new(first.main, first.sub + 1);
             if sparse {
-                let group = contents.gather(first, percent, Length::Normal)?;
+                let group = contents.gather(first, crate::mvcc::layout::extent::Length::Normal)?;
                 (bytes, next) = (bytes + group.cost(), group.end());
             }
         }

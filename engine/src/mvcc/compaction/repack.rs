@@ -17,10 +17,8 @@ use crate::mvcc::read::records;
 use crate::mvcc::{Revision, Store};
 use crate::schema;
 
-/// An extent that follows a sparse one is repacked with it if it is nearly as sparse: by this many percentage points,
-/// but more than the minimum. Neighbors lose records at the same rate, so a wider margin would copy them all early.
-const NEIGHBOR_MARGIN_PERCENT: u8 = 10;
-const MIN_NEIGHBOR_DEAD_PERCENT: u8 = 25;
+/// An extent that follows a sparse one is repacked with it if more than this percentage was dropped.
+const NEIGHBOR_DEAD_PERCENT: u64 = 25;
 /// The cost of checking an extent's `dropped` entry and of removing an extent, in equivalent bytes copied.
 const LOOKUP_COST_BYTES: usize = 256;
 const EXTENT_COST_BYTES: usize = 4096;
@@ -43,12 +41,7 @@ pub(crate) struct Group {
 
 impl Group {
     /// Adds the remaining records of an extent. Returns false, and adds nothing, if they do not all fit.
-    fn take(
-        &mut self,
-        contents: &Contents<'_>,
-        extent: &Extent<'_>,
-        dropped: Option<Dropped>,
-    ) -> Result<bool, Error> {
+    fn take(&mut self, extent: &Extent<'_>, dropped: Option<Dropped>) -> Result<bool, Error> {
         let first = extent.first;
         let bytes = |index| {
             extent
@@ -66,7 +59,6 @@ impl Group {
             fault!(EngineFault::RepackLosesRecord, let skip = skip || (dropped.is_some() && (0..index).all(has)));
             let (revision, bytes) = bytes(index)?;
             match skip {
-                true if !contents.has_compressed_values() => {}
                 true => self.usage.count(parse_record(revision, bytes)?.as_stored(), -1)?,
                 false => self.push(revision, bytes),
             }
@@ -189,7 +181,7 @@ impl Store {
             if !sparse {
                 continue;
             }
-            let group = self.contents().gather(first, min_dead_percent, self.extent_length())?;
+            let group = self.contents().gather(first, self.extent_length())?;
             next = group.end();
             spent += group.cost();
             removed += self.replace(&group)?;
@@ -272,14 +264,7 @@ impl Contents<'_> {
     }
 
     /// Collects the remaining records of the extent at `first` and of the neighbors that are repacked with it.
-    pub(in crate::mvcc) fn gather(
-        &self,
-        first: Revision,
-        dead_percent: u8,
-        length: Length,
-    ) -> Result<Group, Error> {
-        let neighbor_percent =
-            dead_percent.saturating_sub(NEIGHBOR_MARGIN_PERCENT).max(MIN_NEIGHBOR_DEAD_PERCENT);
+    pub(in crate::mvcc) fn gather(&self, first: Revision, length: Length) -> Result<Group, Error> {
         let open = self.open_extent();
         let (mut group, mut saved_bytes) = (Group::default(), 0);
         group.builder.length = length;
@@ -296,7 +281,7 @@ impl Contents<'_> {
             let extent = {
                 // The length is known without reading the value.
                 let bytes = cursor.value_len();
-                let sparse = dead * 100 > bytes as u64 * u64::from(neighbor_percent);
+                let sparse = dead * 100 > bytes as u64 * NEIGHBOR_DEAD_PERCENT;
                 if at != first && !sparse && bytes >= EXTENT_MIN_BYTES {
                     break;
                 }
@@ -307,7 +292,7 @@ impl Contents<'_> {
             if self.has_compressed_values() {
                 saved_bytes += saved_bytes_of(&extent, dropped.as_ref())?;
             }
-            if (at != first && saved_bytes > MAX_BATCH_BYTES) || !group.take(self, &extent, dropped)? {
+            if (at != first && saved_bytes > MAX_BATCH_BYTES) || !group.take(&extent, dropped)? {
                 break;
             }
             found = cursor.next()?;
