@@ -86,8 +86,10 @@ impl Subject {
     fn with_marks(seed: u64) -> (Subject, Model) {
         let (mut subject, mut model, mut marked) =
             (Subject::open(Image::default(), seed), Model::new(), Vec::new());
+        // Its deletion leaves a small gap between two cells, which a checkpoint does not clear.
         subject.store.system_put(SystemBucket::AuthUsers, b"root", b"hash").unwrap();
         subject.store.system_put(SystemBucket::AuthUsers, b"user", MARK).unwrap();
+        subject.store.system_put(SystemBucket::AuthUsers, b"viewer", b"hash").unwrap();
         // The second round's values keep the dictionary that has samples of the first.
         for mark in [MARK, b""] {
             for number in 0..40 {
