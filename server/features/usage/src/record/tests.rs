@@ -240,7 +240,7 @@ fn a_corrupt_or_torn_slot_loses_only_itself() {
     // The run has the first slot.
     let file = File::options().write(true).open(machine.path()).unwrap();
     file.write_all_at(b"x", 2 * SLOT_BYTES as u64 + 100).unwrap();
-    file.set_len(5 * SLOT_BYTES as u64 - 1).unwrap();
+    file.set_len(4 * SLOT_BYTES as u64 + 60).unwrap();
     let found = read(&machine.start(&[]), 20, 0);
     assert_eq!(found.recorded_ms, [5000, 0, 5000, 0, 0]);
     file.set_len(1 << 30).unwrap();
