@@ -3,7 +3,7 @@
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
-use api::etcdserverpb::{AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest};
+use api::etcdserverpb::{AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, LeaseGrantRequest};
 use cluster_tests::{Member, Plan, eventually};
 use serde_json::{Value, json};
 use test_support::http;
@@ -65,7 +65,10 @@ async fn the_record_outlasts_a_stop_a_failed_start_and_a_kill() -> Result<()> {
     member.ready().await?;
 
     let record = eventually("a record", async || {
+        // The counters of the log are published only at raft's ticks, which a short run may lack.
+        member.client().lease().lease_grant(LeaseGrantRequest { id: 0, ttl: 600 }).await?;
         let record = records(member, "")?.remove(0);
+        ensure!(sum(&record, "sync_latency", None, "counts") > 0, "{record}");
         ensure!(record["error"].is_null() && sum(&record, "puts", None, "values") == 1, "{record}");
         Ok(record)
     })
@@ -81,7 +84,7 @@ async fn the_record_outlasts_a_stop_a_failed_start_and_a_kill() -> Result<()> {
     assert_eq!(sum(&record, "requests", Some("Put"), "values"), 2, "{record}");
     assert_eq!(sum(&record, "errors", Some("Put InvalidArgument"), "values"), 1, "{record}");
     assert_eq!(sum(&record, "write_latency", None, "counts"), 1, "{record}");
-    for name in ["sync_latency", "keys", "data_bytes", "memory_bytes", "connections", "disk_free_bytes"] {
+    for name in ["leases", "keys", "data_bytes", "memory_bytes", "connections", "disk_free_bytes"] {
         assert!(sum(&record, name, None, "values") > 0, "{name}: {record}");
     }
     assert!(is_in_file(member, "/app/")? && !is_in_file(member, "planted-")?);
