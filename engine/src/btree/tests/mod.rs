@@ -12,6 +12,7 @@ mod numeric_keys;
 mod power_cuts;
 mod readers;
 mod scrub;
+mod shortcuts;
 mod swap;
 
 use std::collections::BTreeMap;

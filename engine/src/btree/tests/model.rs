@@ -226,17 +226,12 @@ fn agrees_with_a_map() {
 }
 
 #[test]
-fn every_planted_fault_of_hints_and_extended_leaves_is_found() {
-    use HintFault::{
-        ExtendsDuringCheckpoint, IgnoresReuse, IgnoresSource, OverwritesUsedHeader, TrustsIndex,
-    };
-    for fault in [TrustsIndex, IgnoresSource, IgnoresReuse, OverwritesUsedHeader, ExtendsDuringCheckpoint] {
-        let runs = std::thread::spawn(move || {
-            fault.plant();
-            (0..20).for_each(|seed| run(seed, 4000, 200));
-        });
-        assert!(runs.join().is_err(), "{fault:?}");
-    }
+fn a_wrong_index_from_a_hint_is_found() {
+    let runs = std::thread::spawn(|| {
+        HintFault::TrustsIndex.plant();
+        (0..20).for_each(|seed| run(seed, 4000, 200));
+    });
+    assert!(runs.join().is_err());
 }
 
 #[test]
