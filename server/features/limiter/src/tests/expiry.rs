@@ -46,7 +46,7 @@ fn each_bound_expires_at_its_time_and_the_permanent_one_returns() {
     set(&mut policy, &limit(&[(Writes, 100)]));
     set(&mut policy, &until(10, &[(Writes, 1)]));
     set(&mut policy, &until(20, &[(Keys, 5)]));
-    assert_eq!(roles(&policy), ["writes=1@10,keys=5@20,version=2", "writes=100,version=1"]);
+    assert_eq!(roles(&policy), ["writes=100,version=1", "writes=1@10,keys=5@20,version=2"]);
 
     assert_eq!(bounds_at(&limiter, &policy, 9), [(Writes, 1), (Keys, 5)]);
     let expiries = limiter.expiries(Duration::from_secs(9));
