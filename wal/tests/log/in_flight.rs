@@ -383,12 +383,15 @@ fn adapts_to_a_slow_device_and_pads_only_on_demand() {
 
 #[test]
 fn compression_is_skipped_while_the_device_is_faster() {
-    let compressed_frames = |depth, plain_write_millis| {
+    fn advance_micros(micros: u64) {
+        NOW.set(NOW.get() + Duration::from_micros(micros));
+    }
+    let compressed_frames = |depth, plain_write_micros| {
         let (disk, options) = (Disk::default(), Options { clock, ..options(1 << 20) });
         let mut wal = log(&disk, &options);
         wal.set_write_depth(depth);
         wal.compress(Arc::new(|_| {
-            advance_clock(2);
+            advance_micros(20);
             true
         }));
         let entries = Vec::from_iter((1..=100).map(|index| Entry { index, ..entry(3, 1, 2000) }));
@@ -396,7 +399,7 @@ fn compression_is_skipped_while_the_device_is_faster() {
             let (mut write, before) = (try_prepare(&mut wal, batch).unwrap(), clock());
             write.encode();
             let is_compressed = clock() > before;
-            advance_clock(if is_compressed { 1 } else { plain_write_millis });
+            advance_micros(if is_compressed { 10 } else { plain_write_micros });
             wal.complete(write).unwrap();
             is_compressed
         };
@@ -404,9 +407,9 @@ fn compression_is_skipped_while_the_device_is_faster() {
         assert!(open(&disk, &options).unwrap().1.entries == entries);
         frames
     };
-    assert_eq!(compressed_frames(WriteDepth::Adaptive, 2), 32);
-    assert_eq!(compressed_frames(WriteDepth::Adaptive, 10), 98);
-    assert_eq!(compressed_frames(WriteDepth::Fixed(1), 2), 100);
+    assert_eq!(compressed_frames(WriteDepth::Adaptive, 20), 32);
+    assert_eq!(compressed_frames(WriteDepth::Adaptive, 100), 98);
+    assert_eq!(compressed_frames(WriteDepth::Fixed(1), 20), 100);
 }
 
 #[test]
