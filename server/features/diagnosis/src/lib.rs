@@ -18,6 +18,7 @@ mod loads;
 mod migration;
 mod observations;
 mod record;
+mod rejections;
 mod rules;
 mod scrape;
 mod troubles;

@@ -9,7 +9,7 @@ use admin_api::gravenpb::recorded_series::Kind;
 use super::Rank::{self, Change, Clients, Complaint, Context, Resource};
 use super::timeline::Point;
 use super::{GAP_MS, Symptom, Timeline};
-use crate::rules::{OWN_METHODS, remedy_for_rejection};
+use crate::rejections::{OWN_METHODS, remedy_for_rejection};
 use crate::words::amount;
 
 /// A value departs from the past if it is this many times the median of the earlier ones.

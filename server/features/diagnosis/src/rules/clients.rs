@@ -5,14 +5,13 @@ use admin_api::gravenpb::{FailedRequests, MemberDetails, MemberFacts, MemberRepo
 
 use crate::ClientUrlCheck;
 use crate::cluster::{Cluster, Findings, Problem, recent};
+use crate::rejections::{OWN_METHODS, remedy_for_rejection};
 use crate::words::{display_name, millis};
 
 /// In two minutes.
 const MANY_REJECTED_CONNECTIONS: u64 = 3;
 /// Of one method, with one code.
 const MANY_FAILED_REQUESTS: u64 = 10;
-/// `doctor` calls these itself, perhaps without the permission.
-pub(crate) const OWN_METHODS: [&str; 6] = ["Status", "MemberList", "HashKV", "Diagnose", "Examine", "Read"];
 
 pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
     for member in cluster.members() {
@@ -80,30 +79,6 @@ fn rejected_requests(facts: &MemberFacts, failed: &FailedRequests) -> Option<Pro
     let window = millis(recent(facts).window_ms);
     let cause = format!("{count} {method} requests were rejected with {code} in the last {window}");
     Some(Problem::new(Warning, "requests-rejected", cause, remedy))
-}
-
-pub(crate) fn remedy_for_rejection(method: &str, code: &str) -> Option<&'static str> {
-    Some(match code {
-        "PermissionDenied" => {
-            "A client lacks a permission. Compare the keys that it uses with `gravenctl role get ROLE`."
-        }
-        "Unauthenticated" => {
-            "Tokens have expired or are invalid. Check that clients log in again, and that all members \
-                              have the same keys in --auth-token."
-        }
-        "InvalidArgument" if method == "Authenticate" => "A client has a wrong user name or password.",
-        "InvalidArgument" => {
-            "A client's requests exceed --max-request-bytes or --max-txn-ops, are malformed, or lack credentials \
-             where authentication is on. Its log has the error."
-        }
-        "ResourceExhausted" => {
-            "A client exceeds --max-request-bytes, the quota or another limit. Its log has the error, and \
-             `gravenctl limit list` shows what each limit has rejected."
-        }
-        "OutOfRange" => "A client asks for a revision that is compacted, or that does not exist yet.",
-        "NotFound" => "A client uses a lease that has expired or was revoked.",
-        _ => return None,
-    })
 }
 
 fn is_local(url: &str) -> bool {

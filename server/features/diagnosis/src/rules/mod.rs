@@ -16,7 +16,6 @@ mod space;
 pub(crate) mod tests;
 
 use crate::cluster::{Cluster, Findings};
-pub(crate) use clients::{OWN_METHODS, remedy_for_rejection};
 
 /// Causes come before their effects: a stalled disk makes a member lag, and a runaway writer fills the quota.
 pub(crate) fn apply(cluster: &Cluster, findings: &mut Findings) {
