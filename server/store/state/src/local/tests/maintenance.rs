@@ -3,6 +3,7 @@
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
+use api::etcdserverpb::DeleteRangeRequest;
 use fake_disk::{Hooked, Operation};
 
 use super::*;
@@ -80,9 +81,12 @@ fn compaction_runs_during_a_write_and_does_not_publish_it() {
     let member = try_open(dir.path(), options).unwrap();
     reader.get_or_init(|| member.reader().clone());
     let value = incompressible(8 << 10);
+    // Slices scan extents with tombstones themselves, so the step that gets the read-ahead cannot finish a compaction.
+    let deletion = DeleteRangeRequest { key: "key".to_owned().into(), ..Default::default() }.encode_to_vec();
     // The thread of the tasks may finish a compaction before the next write.
     wait_until("records are removed during a write", || {
         for _ in 0..500 {
+            member.propose(Request::DeleteRange(&deletion)).unwrap();
             let revision = put(&member, "key", &value).unwrap();
             assert_eq!(write_end.lock().unwrap().1, revision - 1);
         }
