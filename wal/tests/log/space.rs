@@ -36,6 +36,32 @@ fn await_next(io: &Disk, wal: &mut Wal) {
 }
 
 #[test]
+fn a_segment_that_was_released_before_a_crash_is_reused_on_a_full_disk() {
+    let (disk, options) = (Disk::default(), Options { spares: 0, ..options(SEGMENT) });
+    let fails_renames = Arc::new(AtomicBool::new(false));
+    let fails = Arc::clone(&fails_renames);
+    let io = Hooked::around(disk.clone(), move |operation, _| {
+        if operation == Operation::Rename && fails.load(Ordering::Relaxed) {
+            return Err(std::io::ErrorKind::StorageFull.into());
+        }
+        Ok(Outcome::Proceed)
+    });
+    let mut wal = Wal::create(dir(), Arc::new(io), metadata(), Start::default(), options.clone()).unwrap();
+    let mut model = Model::default();
+    disk.configure(|disk| disk.full = true);
+    while wal.stats().rotations == 0 {
+        put(&mut wal, &mut model).unwrap();
+    }
+    fails_renames.store(true, Ordering::Relaxed);
+    wal.release_before(wal.last_index()).unwrap();
+    put(&mut wal, &mut model).unwrap();
+    drop(wal);
+    assert!(disk.names().contains(&format!("{:016x}.wal", 1)), "{:?}", disk.names());
+    let (mut wal, _) = open(&disk, &options).unwrap();
+    wal.await_segment().unwrap();
+}
+
+#[test]
 fn headroom_can_be_appended_on_a_full_disk() {
     for upkeep in [Maintenance::Inline, Maintenance::Thread] {
         let io = Disk::default();
