@@ -76,9 +76,9 @@ function figures({ facts, lag_entries }) {
 export function memberTable(diagnosis) {
   return table(
     HEADINGS,
-    (diagnosis.members ?? []).map((member, at) => [
+    (diagnosis.members ?? []).map((member) => [
       [
-        html(`b.legend.color-${at % 8}`, {}, memberName(member)),
+        html("b", {}, memberName(member)),
         html(
           "small.note",
           {},
