@@ -23,7 +23,8 @@ impl<'k, 'v> Item<'k, 'v> {
         Item { key, head, contents, stored }
     }
 
-    /// The encoded `mvccpb.KeyValue`. If its value is compressed, the view keeps a copy: see [`View`].
+    /// The encoded `mvccpb.KeyValue`. If its value is compressed, the view keeps a copy: see
+    /// [`View`](crate::View).
     #[inline]
     pub fn record(&self) -> Result<&'v [u8], Error> {
         match self.stored {
