@@ -140,7 +140,7 @@ tests:
       - {series: 'graven_limit_rejected_total{job="store", instance="a", id="stopped", measure="writes"}', values: 0+9x15 135x15}
       - {series: 'graven_limit_rejected_total{job="store", instance="a", id="expired", measure="writes"}', values: 0+9x15 stale}
     promql_expr_test:
-      - expr: *firing
+      - expr: count by (alertname, job, instance, id, measure) (ALERTS{alertstate="firing"})
         eval_time: 20m
         exp_samples:
           - {labels: '{alertname="GravenLimitRejects", job="store", id="runaway", measure="writes"}', value: 1}
