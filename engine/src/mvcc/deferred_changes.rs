@@ -1,4 +1,4 @@
-//! Changes whose events are read from the history after their batch is published, and only if somebody wants them.
+//! Watch events that are read from the MVCC history after their batch is published, and only if there are watchers.
 
 use bytes::Bytes;
 
