@@ -144,8 +144,9 @@ impl Hints {
         for (keys, paths) in keys.chunks(INTERLEAVED_KEYS).zip(self.paths.chunks_mut(INTERLEAVED_KEYS)) {
             let mut below = [None::<ExpectedPage>; INTERLEAVED_KEYS];
             for level in (1..=root.level()).rev() {
-                for ((key, path), below) in keys.iter().zip(&mut *paths).zip(&mut below) {
-                    let branch = match below.take() {
+                let mut found = [None::<(Page<'t>, usize)>; INTERLEAVED_KEYS];
+                for (at, (key, path)) in keys.iter().zip(&mut *paths).enumerate() {
+                    let branch = match below[at].take() {
                         None if level == root.level() => root,
                         None => continue,
                         Some(expect) => {
@@ -158,12 +159,20 @@ impl Hints {
                     };
                     let index = branch.child_for(key);
                     path.set_bound(level, index + 1);
-                    let child = view.expected_child(branch, index);
-                    view.shared.prefetch_header(child, SEARCHED_BYTES);
                     if level == 1 {
                         path.parent_lines = lines_around(branch, index + 1);
                     }
+                    found[at] = Some((branch, index));
+                }
+                // The first prefetch in a page waits for its TLB miss. Only a short loop lets these misses overlap.
+                for (found, below) in found.iter().zip(&mut below) {
+                    let Some((branch, index)) = *found else { continue };
+                    let child = view.expected_child(branch, index);
+                    view.shared.prefetch_header(child, 1);
                     *below = Some(child);
+                }
+                for child in below.iter().flatten() {
+                    view.shared.prefetch_header(*child, SEARCHED_BYTES);
                 }
             }
             for (path, source) in paths.iter_mut().zip(below) {
