@@ -40,6 +40,8 @@ const MIN_LEAVES: usize = 3;
 const CELL_BYTES: usize = 32;
 /// The writer prefetches for the hint that is this far ahead.
 const PREFETCH_DISTANCE: usize = 4;
+/// Before that, it prefetches the slot states for this many hints together.
+const PREFETCH_GROUP: usize = 2 * PREFETCH_DISTANCE;
 
 #[derive(Debug, Default)]
 pub(crate) struct Hints {
@@ -270,6 +272,7 @@ impl Tree {
         let is_own = hints.pool.as_ref().is_some_and(|pool| Arc::ptr_eq(pool, &self.shared.slot_pool));
         self.hints = if is_own { hints } else { Hints::default() };
         if is_own {
+            self.prefetch_group(0);
             (0..PREFETCH_DISTANCE).for_each(|index| self.prefetch_hint(index));
         }
     }
@@ -297,9 +300,31 @@ impl Tree {
         let index = self.hints.position(key)?;
         if self.hints.next.load(Ordering::Relaxed) != index + 1 {
             self.hints.next.store(index + 1, Ordering::Relaxed);
+            if index.is_multiple_of(PREFETCH_GROUP) {
+                self.prefetch_group(index + PREFETCH_GROUP);
+            }
             self.prefetch_hint(index + PREFETCH_DISTANCE);
         }
         Some(self.hints.paths[index])
+    }
+
+    /// Prefetches the states of the slots of several hints, and one line of each slot, so that the TLB misses overlap.
+    fn prefetch_group(&self, first: usize) {
+        let arena = self.shared.arena();
+        for path in self.hints.paths.iter().skip(first).take(PREFETCH_GROUP) {
+            let Some(Leaf { source, copy }) = self.hints.leaves.get(usize::from(path.leaf)) else { continue };
+            let (source, copy) = (source.page.slot(), copy.as_ref().map(LentSlot::slot));
+            if let Some(source) = source {
+                self.pages.prefetch_slot_state(source);
+            }
+            if let Some(leaf) = copy.or(source) {
+                arena.prefetch(leaf, path.leaf_lines.offsets().take(1));
+            }
+            if let Some(parent) = path.parent.slot() {
+                self.pages.prefetch_slot_state(parent);
+                arena.prefetch(parent, path.parent_lines.offsets().take(1));
+            }
+        }
     }
 
     fn prefetch_hint(&self, index: usize) {
@@ -309,6 +334,7 @@ impl Tree {
         // The writer reads `lines` in the previous copy of a page, if it has one.
         let prefetch_previous = |slot, lines| {
             let (previous, changed) = self.pages.previous_copy(slot)?;
+            self.pages.prefetch_slot_state(previous);
             if changed != Lines::ALL {
                 prefetch(slot, changed);
                 prefetch(previous, changed.union(lines));
@@ -316,10 +342,9 @@ impl Tree {
             Some(())
         };
         if let Some(Leaf { source, copy }) = self.hints.leaves.get(usize::from(path.leaf)) {
-            let slot = source.page.slot().inspect(|slot| self.pages.prefetch_slot_state(*slot));
             if let Some(copy) = copy {
                 prefetch(copy.slot(), path.leaf_lines);
-            } else if let Some(slot) = slot
+            } else if let Some(slot) = source.page.slot()
                 && prefetch_previous(slot, path.leaf_lines).is_none()
             {
                 prefetch(slot, path.leaf_lines.union(path.extended_lines));

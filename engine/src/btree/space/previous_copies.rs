@@ -9,7 +9,7 @@
 use std::ops::Range;
 
 use crate::limits::PAGE_BYTES;
-use crate::mmap::PageBytes;
+use crate::mmap::{PageBytes, prefetch_line};
 
 /// The most slots that are kept: 16 MiB.
 const ENTRIES: usize = 4096;
@@ -83,6 +83,11 @@ impl PreviousCopies {
     #[inline]
     pub(super) fn get(&self, current: u32) -> Option<&Previous> {
         self.entries.get(current as usize % ENTRIES)?.as_ref().filter(|entry| entry.current == current)
+    }
+
+    #[inline]
+    pub(super) fn prefetch(&self, current: u32) {
+        prefetch_line(self.entries.as_ptr().wrapping_add(current as usize % ENTRIES).cast());
     }
 
     #[inline]

@@ -273,11 +273,12 @@ impl Epochs {
         page.slot().map_or(self.generation_epoch, |slot| self.changed(slot)) <= epoch
     }
 
-    /// Prefetches what [`Epochs::retire_slots`] reads.
+    /// Prefetches the table entries that a copy from or to the slot changes.
     #[inline]
     pub(crate) fn prefetch_slot_state(&self, slot: u32) {
         self.arena.prefetch_birth(slot);
         prefetch_line(self.states.as_ptr().wrapping_add(slot as usize).cast());
+        self.previous.prefetch(slot);
     }
 
     /// Adds free slots for a run of `pages`, or else the rest of the arena's last segment.
