@@ -392,6 +392,12 @@ impl<'a> Page<'a> {
             Err(Ordering::Less) => return Err(0),
             Err(_) => return Err(self.len()),
         };
+        if let Some(after) = guess
+            && (1..=self.len()).contains(&after)
+            && self.suffix(after - 1) == suffix
+        {
+            return Ok(after - 1);
+        }
         let after = self.upper_bound_near(suffix, 0, guess);
         if after > 0 && self.suffix(after - 1) == suffix { Ok(after - 1) } else { Err(after) }
     }
@@ -504,18 +510,21 @@ impl<'a> Page<'a> {
 
     #[inline(always)]
     fn upper_bound_near(self, suffix: &[u8], from: usize, guess: Option<usize>) -> usize {
-        let guess = guess.filter(|guess| (from..=self.len()).contains(guess));
-        let is_right = |guess: &usize| {
+        if let Some(guess) = guess
+            && (from..=self.len()).contains(&guess)
+        {
             let (wanted, slots) = (hint(suffix), self.slots_start());
             let above = |index: usize| match self.hint_at(slots, index).cmp(&wanted) {
                 Ordering::Equal => self.suffix(index) > suffix,
                 other => other == Ordering::Greater,
             };
-            let is_bound = (*guess == from || !above(guess - 1)) && (*guess == self.len() || above(*guess));
+            let is_bound = (guess == from || !above(guess - 1)) && (guess == self.len() || above(guess));
             fault!(HintFault::TrustsIndex, let is_bound = true);
-            is_bound
-        };
-        guess.filter(is_right).unwrap_or_else(|| self.upper_bound(suffix, from))
+            if is_bound {
+                return guess;
+            }
+        }
+        self.upper_bound(suffix, from)
     }
 
     /// A guess for [`Page::search_near`]. It reads no cell if at most one entry has the key's hint.

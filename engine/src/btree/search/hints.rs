@@ -6,7 +6,7 @@
 //!
 //! The working state may have changed since, so the writer validates everything:
 //!
-//! - An index is a guess, which the writer compares with the two neighboring keys of its own page.
+//! - An index is a guess, which the writer compares with the keys at that place in its own page.
 //! - A copy replaces a leaf only if the writer's own branch refers to the source of the copy, and the source was not
 //!   reused. A slot counts as reused if it was allocated or extended after the state was published. A file page gets into the tree only
 //!   through a checkpoint, so it was not reused unless one has completed since.
