@@ -132,8 +132,10 @@ impl Applier {
         }
         let ticket = waiter.map(|waiter| waiter.ticket);
         let applied = match ticket {
-            None => self.machine.apply_simple(at, proposal, Caller::None),
-            Some(Ticket::Call(_)) => self.machine.apply_simple(at, proposal, Caller::Request),
+            None | Some(Ticket::Call(_)) => {
+                let caller = if ticket.is_some() { Caller::Request } else { Caller::None };
+                self.machine.apply_simple(at, proposal, caller)
+            }
             Some(_) => Ok(None),
         };
         match applied {

@@ -205,6 +205,8 @@ impl StateMachine {
     /// Applies an entry like [`StateMachine::apply`], but faster, if it is a simple write that succeeds.
     /// With `None` nothing has changed, and `apply` must be called.
     #[doc(hidden)]
+    // A result that is returned through memory makes its reader wait for all stores of the put.
+    #[inline(always)]
     pub fn apply_simple(
         &mut self,
         at: Position,
