@@ -22,13 +22,13 @@ impl Reader {
     /// It runs on any thread, never fails and changes nothing visible.
     #[doc(hidden)]
     pub fn prepare_writes<'k>(&self, keys: impl IntoIterator<Item = &'k [u8]>) -> WriteHints {
-        let view = self.view();
-        let is_small = view.txn().bucket(schema::KEYS).root.count < MIN_STORED_KEYS;
-        let copies = if is_small { Copies::FileLeaves } else { Copies::AllLeaves };
         let keys: Vec<_> = keys.into_iter().filter(|key| !is_long(key)).take(MAX_KEYS).collect();
         if keys.len() < MIN_KEYS {
             return WriteHints::default();
         }
+        let view = self.view();
+        let is_small = view.txn().bucket(schema::KEYS).root.count < MIN_STORED_KEYS;
+        let copies = if is_small { Copies::FileLeaves } else { Copies::AllLeaves };
         WriteHints(view.txn().prepare(schema::KEYS, &keys, copies))
     }
 }
@@ -38,5 +38,15 @@ impl Store {
     #[doc(hidden)]
     pub fn offer_hints(&mut self, hints: WriteHints) {
         self.tree.offer_hints(hints.0);
+    }
+
+    /// Makes and offers hints on the writer's own thread. A small store takes no keys, because its searches have few
+    /// cache misses to overlap.
+    #[doc(hidden)]
+    pub fn prepare_writes<'k>(&mut self, keys: impl IntoIterator<Item = &'k [u8]>) {
+        if self.tree.bucket(schema::KEYS).root.count >= MIN_STORED_KEYS {
+            let hints = self.reader.prepare_writes(keys);
+            self.offer_hints(hints);
+        }
     }
 }

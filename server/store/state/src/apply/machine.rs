@@ -18,7 +18,7 @@ use super::auth::{AuthApplier, Entry, is_auth_operation};
 use super::errors::{ApplyError, InstallError, decode, undecodable};
 use super::membership::MembershipApplier;
 use super::response_writer::{ApplyResult, ResponseWriter};
-use super::simple_write::CheckedWrite;
+use super::simple_write::{CheckedWrite, changed_keys};
 use super::{Host, Received, SimpleResponse, delete, divergence, lease, put, txn};
 use crate::alarm::{ActiveAlarms, Alarms};
 use crate::auth::{Access, AuthPolicy};
@@ -235,6 +235,11 @@ impl StateMachine {
     #[doc(hidden)]
     pub fn offer_hints(&mut self, hints: WriteHints) {
         self.store.offer_hints(hints);
+    }
+
+    /// Looks up the keys of the next entries together on this thread, which overlaps their cache misses.
+    pub(crate) fn prepare_writes<'e>(&mut self, entries: impl Iterator<Item = &'e [u8]>) {
+        self.store.prepare_writes(changed_keys(entries));
     }
 
     /// Whether a committed membership change is valid.

@@ -12,10 +12,14 @@ use crate::kv::{Branch, SimpleOp, SimplePut, SimpleTxn, SimpleWrite, max_message
 use crate::metrics::{Executed, Operations};
 
 /// Looks up the keys of the simple writes among `entries`, for [`super::StateMachine::offer_hints`]. It runs on any
-/// thread. It decodes only as many entries as the engine takes keys: none, if hints would not help.
+/// thread. It decodes only as many entries as the engine takes keys.
 #[doc(hidden)]
 pub fn prepare_writes<'e>(reader: &Reader, entries: impl Iterator<Item = &'e [u8]>) -> WriteHints {
-    reader.prepare_writes(entries.filter_map(SimpleWrite::decode).flat_map(SimpleWrite::changed_keys))
+    reader.prepare_writes(changed_keys(entries))
+}
+
+pub(super) fn changed_keys<'e>(entries: impl Iterator<Item = &'e [u8]>) -> impl Iterator<Item = &'e [u8]> {
+    entries.filter_map(SimpleWrite::decode).flat_map(SimpleWrite::changed_keys)
 }
 
 /// A simple write whose checks have passed.

@@ -29,6 +29,8 @@ use crate::space::{Decision, ScatteredDeletions};
 
 /// About a dozen puts. Fewer are applied faster than an asynchronous write can be started and awaited.
 const MIN_EARLY_APPLY_BYTES: u64 = 4096;
+/// The leaves of this many puts stay in the CPU's cache until they are applied.
+const PREPARED_ENTRIES: usize = 128;
 /// After this long without a request, the log shrinks as soon as a checkpoint has all its entries.
 const SHRINK_AFTER: Duration = Duration::from_secs(3);
 
@@ -409,7 +411,13 @@ impl Committer {
 
 impl Group {
     fn apply(&mut self, machine: &mut Machine) -> Result<(), Error> {
+        let mut applied = 0_usize;
         while let Some((at, entry, _)) = self.unapplied.front() {
+            if applied.is_multiple_of(PREPARED_ENTRIES) {
+                let entries = self.unapplied.iter().take(PREPARED_ENTRIES);
+                machine.state_mut().prepare_writes(entries.map(|(_, entry, _)| &entry.data[..]));
+            }
+            applied += 1;
             let result = machine.apply(*at, &entry.data, entry.caller)?;
             let (_, _, ticket) = self.unapplied.pop_front().expect("it is still there");
             self.finished.push((ticket, Outcome::Applied(result)));
