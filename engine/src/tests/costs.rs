@@ -32,6 +32,8 @@ fn put(store: &mut Store, numbers: impl Iterator<Item = u64>, value: &[u8]) {
 
 thread_local! {
     static COPIED_BYTES: Cell<usize> = const { Cell::new(0) };
+    /// Whether the limit of a release build decides which leaves change often.
+    pub(crate) static USES_RELEASE_LIMIT: Cell<bool> = const { Cell::new(false) };
 }
 
 /// The writer copies bytes of a page in memory.
@@ -57,7 +59,28 @@ fn a_page_that_changes_often_is_copied_only_in_part() {
 }
 
 #[test]
+fn a_release_build_extends_a_leaf_only_after_a_thousand_other_copies() {
+    USES_RELEASE_LIMIT.set(true);
+    // Each put copies the root and a leaf.
+    for (puts_between, is_extended) in [(200, false), (600, true)] {
+        let mut store = Store::open(Arc::new(memory_file()), OPTIONS).unwrap();
+        // Descending keys leave the leaves half full.
+        put(&mut store, (0..2_000).rev(), b"value");
+        (0..puts_between).for_each(|_| put(&mut store, 0..1, b"again"));
+        let bytes = copied_bytes(|| put(&mut store, 1_000..1_001, b"again"));
+        assert_eq!(bytes < PAGE_BYTES, is_extended, "{bytes} bytes after {puts_between} puts");
+    }
+}
+
+#[test]
 fn a_random_put_copies_less_than_half_a_leaf_on_average() {
+    for uses_release_limit in [false, true] {
+        USES_RELEASE_LIMIT.set(uses_release_limit);
+        assert_random_puts_copy_little();
+    }
+}
+
+fn assert_random_puts_copy_little() {
     const SCATTERED: u64 = 40_000;
     let scattered = |numbers: std::ops::Range<u64>| {
         numbers.map(|n| ChaCha8Rng::seed_from_u64(n).random_range(0..1 << 26))

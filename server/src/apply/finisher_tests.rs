@@ -50,6 +50,11 @@ impl ChangeSink for Arc<Mutex<Observations>> {
 
 /// Each call publishes a put, from revision 2 on.
 fn batches_of_one_put() -> impl FnMut() -> Option<DeferredChanges> {
+    batches_with_unreadable(None)
+}
+
+/// The changes of the revision `unreadable` get a view that lacks them.
+fn batches_with_unreadable(unreadable: Option<i64>) -> impl FnMut() -> Option<DeferredChanges> {
     let file = tempfile::NamedTempFile::new().unwrap();
     let mut store =
         Store::open(Arc::new(OsFile::open(file.path()).unwrap()), engine::Options::default()).unwrap();
@@ -57,8 +62,9 @@ fn batches_of_one_put() -> impl FnMut() -> Option<DeferredChanges> {
     move || {
         let mut write = store.begin();
         write.put(b"a", b"1", 0).unwrap();
-        write.finish().unwrap();
-        store.publish();
+        if Some(write.finish().unwrap().revision) != unreadable {
+            store.publish();
+        }
         store.take_changes()
     }
 }
@@ -124,6 +130,24 @@ fn events_are_read_only_if_there_are_watchers_when_the_batch_is_finished() {
     observations.lock().unwrap().responses.insert(3, fixture.notifier.expect(3));
     finisher.finish();
     assert_eq!(observations.lock().unwrap().revisions, [3]);
+}
+
+#[test]
+fn unreadable_events_stop_the_member_and_no_later_event_is_published() {
+    let (fixture, mut next_changes) = (Fixture::new(), batches_with_unreadable(Some(3)));
+    let (mut handles, errors) = (fixture.handles.clone(), Arc::new(Mutex::new(Vec::new())));
+    let reported = Arc::clone(&errors);
+    handles.fail_stop = Arc::new(move |error| reported.lock().unwrap().push(error.to_string()));
+    let observations = Arc::new(Mutex::new(Observations::default()));
+    let finisher = Finisher::new(&handles, Box::new(Arc::clone(&observations)));
+    for revision in 2..=4_i64 {
+        let response = fixture.notifier.expect(revision.cast_unsigned());
+        observations.lock().unwrap().responses.insert(revision, response);
+        finisher.push(&mut Batch { changes: next_changes(), ..Batch::default() });
+    }
+    finisher.finish();
+    assert_eq!(observations.lock().unwrap().revisions, [2]);
+    assert_eq!(errors.lock().unwrap().len(), 1);
 }
 
 fn puts(count: usize) -> Vec<(Operation, Vec<u8>)> {

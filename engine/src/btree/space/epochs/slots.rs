@@ -25,8 +25,10 @@ const _: () = assert!(MIN_POPULATED_SLOTS + SLOTS_STEP as u64 <= RESIDENT_SLOTS)
 const MAX_RECENT_SLOTS: usize = 1024;
 const MAX_LENT_SLOTS: usize = 2048;
 /// A leaf changes *often* if at most this many pages were copied between its last two changes. It then keeps its
-/// previous copy. Other leaves would only evict the entries of branches. Tests need both kinds in small trees.
-const MAX_COPIES_BETWEEN: u64 = if cfg!(any(test, debug_assertions)) { 16 } else { 1024 };
+/// previous copy. Other leaves would only evict the entries of branches.
+const MAX_COPIES_BETWEEN: u64 = 1024;
+/// Tests need both kinds of leaves in small trees.
+const MAX_COPIES_BETWEEN_IN_TESTS: u64 = 16;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SlotState {
@@ -56,7 +58,12 @@ impl Epochs {
 
     #[inline]
     fn changes_seldom(&self, slot: u32) -> bool {
-        (self.epoch() - self.changed(slot)).saturating_mul(self.copies[0]) > MAX_COPIES_BETWEEN
+        #[cfg(test)]
+        let is_lowered = !crate::tests::USES_RELEASE_LIMIT.get();
+        #[cfg(not(test))]
+        let is_lowered = cfg!(debug_assertions);
+        let limit = if is_lowered { MAX_COPIES_BETWEEN_IN_TESTS } else { MAX_COPIES_BETWEEN };
+        (self.epoch() - self.changed(slot)).saturating_mul(self.copies[0]) > limit
     }
 
     /// Whether a published leaf should be extended instead of copied, if that is possible.

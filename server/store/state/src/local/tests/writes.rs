@@ -106,6 +106,37 @@ fn writers_that_wait_share_one_write() {
 }
 
 #[test]
+fn a_compaction_in_the_group_of_its_puts_drops_none_of_their_events() {
+    let (dir, gate, sink) =
+        (tempfile::tempdir().unwrap(), Arc::<Gate>::default(), Arc::<RecordingSink>::default());
+    let hook = Arc::clone(&gate);
+    let mut io = Hooked::new(move |operation| {
+        if operation == IoOperation::WriteDurable {
+            hook.pass();
+        }
+        Ok(())
+    });
+    io.async_writes = true;
+    let options = Options { wal_io: Arc::new(io), tick: 10 * TIMEOUT, ..options() };
+    let member = LocalMember::open(dir.path(), options, sink.clone()).unwrap();
+    gate.set_closed(true);
+    thread::scope(|scope| {
+        scope.spawn(|| put(&member, "key", b"").unwrap());
+        wait_until("the write has begun", || gate.arrived.load(Ordering::SeqCst) > 0);
+        // Without the compaction, this group would be applied during its write.
+        let request = put_request("key", &[7; 4096], 0).encode_to_vec();
+        let puts = [(); 3].map(|()| member.submit(Request::Put(&request), None).unwrap());
+        scope.spawn(|| member.compact(5).unwrap());
+        wait_until("the compaction is pending", || queued(&member) == 4);
+        gate.set_closed(false);
+        assert_eq!(puts.map(|pending| pending.wait().unwrap().unwrap().revision()), [3, 4, 5]);
+    });
+    member.wait_for_compaction().unwrap();
+    let sizes: Vec<_> = sink.batches.lock().unwrap().iter().map(|(changes, _)| *changes).collect();
+    assert_eq!((sizes, member.reader().view().compact_revision()), (vec![1, 3], 5));
+}
+
+#[test]
 fn the_only_writer_applies_on_its_own_thread() {
     let (dir, sink) = (tempfile::tempdir().unwrap(), Arc::<RecordingSink>::default());
     let member = LocalMember::open(dir.path(), options(), sink.clone()).unwrap();
