@@ -207,8 +207,9 @@ impl Wal {
             }
         };
         let unusable = blank.map(|blank| blank.id).filter(|_| adopted.is_none());
-        // On a full disk a released file may be the only space for the next segment, so it must not be removed first.
-        let spares = spares.max(usize::from(adopted.is_none() && !state.released.is_empty()));
+        // On a full disk one of these files may be the only space for the next segment, so it must not be removed first.
+        let has_unused_file = unusable.is_some() || !state.released.is_empty();
+        let spares = spares.max(usize::from(adopted.is_none() && has_unused_file));
         allocator.set_spare_limit(spares);
         let mut maintainer = Maintainer::start(allocator, options.upkeep)
             .map_err(|e| failed_io("spawn a thread for", dir, e))?;

@@ -195,15 +195,14 @@ impl SegmentAllocator {
         Ok(Preallocated { id, path, file: Some(file), file_bytes, recycled: false })
     }
 
-    /// On a full disk, a released segment that is too short or beyond the limit serves too. If it were removed, the log
-    /// might never get its space back, and then could not even record a deletion.
+    /// On a full disk, a released segment that is too short, torn or beyond the limit serves too. If it were removed, the
+    /// log might never get its space back, and then could not even record a deletion.
     fn reuse_surplus(&mut self, id: u64, wanted_bytes: u64) -> Result<Option<Preallocated>, Failure> {
         // It is the next one that would be removed.
-        let Some(&Name::Spare(spare)) =
-            self.surplus.front().filter(|_| self.may_grow() || self.shared.is_erasing())
-        else {
+        let Some(&Name::Spare(spare)) = self.surplus.front() else { return Ok(None) };
+        if spare != id && !self.may_grow() && !self.shared.is_erasing() {
             return Ok(None);
-        };
+        }
         let queued = self.surplus.len();
         let reused = self.reuse(spare, id, wanted_bytes, true);
         // `reuse` may have queued it again.
@@ -307,8 +306,10 @@ impl SegmentAllocator {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(source) => return Err(Failure { operation: "open", path: from, source }),
         };
-        // A spare with the same id contains a torn first write, whose stamps would look like the new segment's.
-        let length = if spare < id { step("measure", &from, file.length())? } else { 0 };
+        // A spare with the same id may contain a torn first write, whose stamps would look like the new segment's. All of it
+        // must be cleared, which is worthwhile only on a full disk.
+        let is_candidate = spare < id || (spare == id && is_disk_full);
+        let length = if is_candidate { step("measure", &from, file.length())? } else { 0 };
         let file_bytes = length.min(wanted_bytes);
         if !self.is_reusable(length, wanted_bytes, is_disk_full)
             || keeps_space(&from, &mut *file)? == Overwriting::Elsewhere
@@ -321,7 +322,7 @@ impl SegmentAllocator {
             step("truncate", &from, file.allocate(file_bytes))?;
             step(SYNC, &from, file.sync())?;
         }
-        if self.shared.is_erasing() {
+        if spare == id || self.shared.is_erasing() {
             clear_file(&from, &mut *file, file_bytes)?;
         } else {
             clear_header(&from, &mut *file)?;

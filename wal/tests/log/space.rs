@@ -62,6 +62,33 @@ fn a_segment_that_was_released_before_a_crash_is_reused_on_a_full_disk() {
 }
 
 #[test]
+fn a_segment_whose_first_write_was_torn_is_cleared_and_reused_on_a_full_disk() {
+    for upkeep in [Maintenance::Inline, Maintenance::Thread] {
+        let (disk, options) = (Disk::default(), Options { spares: 0, ..options(SEGMENT) });
+        let (mut wal, mut model) = (create(&disk, &options).unwrap(), Model::default());
+        disk.configure(|disk| disk.full = true);
+        while wal.stats().rotations == 0 {
+            put(&mut wal, &mut model).unwrap();
+        }
+        drop(wal);
+        // The last write has lost its first sector.
+        let name = format!("{:016x}.wal", 2);
+        let mut torn = disk.bytes(&name);
+        torn[..512].fill(0);
+        assert!(torn.iter().any(|byte| *byte != 0));
+        disk.put_file(&name, torn);
+        model.entries.pop();
+
+        let (mut wal, _) = open(&disk, &Options { upkeep, ..options.clone() }).unwrap();
+        wal.await_segment().unwrap();
+        assert!(disk.bytes(&name).iter().all(|byte| *byte == 0), "{upkeep:?}");
+        put(&mut wal, &mut model).unwrap();
+        drop(wal);
+        model.check(&open(&disk, &options).unwrap().1, 0).unwrap();
+    }
+}
+
+#[test]
 fn headroom_can_be_appended_on_a_full_disk() {
     for upkeep in [Maintenance::Inline, Maintenance::Thread] {
         let io = Disk::default();
