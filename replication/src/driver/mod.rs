@@ -16,10 +16,11 @@ use std::time::Duration;
 
 use self::pool::{MAX_WORKERS, Pool};
 use self::ticker::Ticker;
-use self::workers::Workers;
+use self::workers::{MIN_WORKERS_WITH_PEERS, Workers};
 use crate::config::{Config, FailStop};
 use crate::cores::Cores;
 use crate::error::Error;
+use crate::queue::handoff::MAX_IDLE_TICKS_WITH_WORKER;
 use crate::queue::peer_inbox::PeerInbox;
 use crate::queue::proposer::Proposer;
 use crate::raft_core::RaftCore;
@@ -218,10 +219,15 @@ impl<S: ReplicatedState> Timer<S> {
             slot.is_halted = true;
             return Some(finished);
         }
-        let has_peers = slot.core.as_ref().is_some_and(|core| !core.is_only_member());
+        let min_workers = match &slot.core {
+            Some(core) if !core.is_only_member() => MIN_WORKERS_WITH_PEERS,
+            // The next write must wait for a new thread, so the last worker ends only after a long pause.
+            Some(core) if skipped >= MAX_IDLE_TICKS_WITH_WORKER && core.request().idle_ticks > 0 => 0,
+            _ => 1,
+        };
         pool.leave(slot, false);
         if ticked {
-            self.workers.end_idle(pool, has_peers);
+            self.workers.end_idle(pool, min_workers);
         }
         None
     }

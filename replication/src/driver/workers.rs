@@ -13,7 +13,7 @@ use crate::sync::JoinHandle;
 /// A worker ends if it is idle from one check to the next.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The workers that one request to a member with peers can need at once, so that it never waits for a new thread.
-const MIN_WORKERS_WITH_PEERS: usize = 3;
+pub(super) const MIN_WORKERS_WITH_PEERS: usize = 3;
 
 #[derive(Default)]
 pub(super) struct Workers {
@@ -33,7 +33,7 @@ struct Worker {
 }
 
 impl Workers {
-    /// Fails only if the pool is left without a worker.
+    /// Fails only if the first worker cannot start. Later failures are retried after the next check.
     pub(super) fn start_requested<S: ReplicatedState>(&mut self, pool: &Arc<Pool<S>>) -> Result<(), Error> {
         for _ in 0..pool.queue.take_requested_workers() {
             let is_free = |number: &usize| self.running.iter().all(|worker| worker.number != *number);
@@ -42,7 +42,7 @@ impl Workers {
             self.next_id += 1;
             match spawn(format!("replication-{number}"), move || own_pool.work(id)) {
                 Ok(thread) => self.running.push(Worker { id, number, thread }),
-                Err(error) if self.running.is_empty() => return Err(error),
+                Err(error) if id == 0 => return Err(error),
                 Err(error) => {
                     tracing::warn!(%error, workers = self.running.len(), "going on without another worker");
                     pool.queue.worker_not_started().send();
@@ -53,13 +53,13 @@ impl Workers {
     }
 
     /// Call it at each tick.
-    pub(super) fn end_idle<S: ReplicatedState>(&mut self, pool: &Pool<S>, has_peers: bool) {
+    pub(super) fn end_idle<S: ReplicatedState>(&mut self, pool: &Pool<S>, min_count: usize) {
         if pool.elapsed() < self.next_check {
             return;
         }
         self.next_check = pool.elapsed() + CHECK_INTERVAL;
         join(&mut self.ending);
-        let ids = pool.queue.end_idle_workers(if has_peers { MIN_WORKERS_WITH_PEERS } else { 1 });
+        let ids = pool.queue.end_idle_workers(min_count);
         self.ending.extend(self.running.extract_if(.., |worker| ids.contains(&worker.id)));
     }
 

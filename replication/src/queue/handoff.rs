@@ -17,6 +17,9 @@ use super::idle_workers::{IdleWorkers, WorkerState};
 use crate::due::Due;
 use crate::sync::{Mutex, MutexGuard, Thread, current, park};
 
+/// While there is a worker, the timer skips at most this many ticks in a row: five seconds by default.
+pub(crate) const MAX_IDLE_TICKS_WITH_WORKER: u32 = 50;
+
 pub(crate) trait Input: Default {
     /// Which inputs are held.
     type Hold: Copy + Default;
@@ -224,8 +227,12 @@ impl<G: Input, C: Copy> Handoff<G, C> {
     /// Registers the timer thread. It may park until the next tick that raft needs, or an earlier deadline.
     pub(crate) fn arm_timer(&self, next_tick: Duration, interval: Duration) -> Sleep {
         let mut shared = self.shared();
-        // Only a tick ends idle workers.
-        let idle_ticks = if shared.workers.count > 1 { 0 } else { shared.request.idle_ticks };
+        // Only a tick ends idle workers, or tries again to start one.
+        let idle_ticks = match shared.workers.count {
+            0 if !shared.workers.is_start_blocked => shared.request.idle_ticks,
+            1 => shared.request.idle_ticks.min(MAX_IDLE_TICKS_WITH_WORKER),
+            _ => 0,
+        };
         let latest = next_tick + interval * idle_ticks;
         let until = match shared.due() {
             _ if shared.workers.requested > 0 => Duration::ZERO,

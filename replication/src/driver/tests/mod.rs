@@ -161,7 +161,7 @@ fn tick_times(count: u32) {
 }
 
 #[test]
-fn an_idle_member_keeps_one_worker() {
+fn a_member_that_runs_maintenance_keeps_one_worker() {
     with_idle_member(|_, caller| {
         for ids in [FIRST_ID..FIRST_ID + 8, FIRST_ID + 8..FIRST_ID + 16] {
             for id in ids.clone() {
@@ -170,6 +170,22 @@ fn an_idle_member_keeps_one_worker() {
             ids.for_each(|id| caller.history.wait_for_response(id));
             tick_times(12);
             check!(scheduler::threads() == 2, "{} threads with the timer", scheduler::threads());
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn the_last_worker_ends_after_a_long_pause_and_starts_again_for_a_proposal() {
+    with_idle_member(|_, caller| {
+        caller.history.events().members[0].maintenance_delay = Duration::MAX;
+        for id in FIRST_ID..FIRST_ID + 2 {
+            check!(caller.propose(id, 40, Route::Worker).is_ok(), "proposal {id} is rejected");
+            caller.history.wait_for_response(id);
+            for (ticks, threads) in [(40, 2), (200, 1)] {
+                tick_times(ticks);
+                check!(scheduler::threads() == threads, "{} threads with the timer", scheduler::threads());
+            }
         }
         Ok(())
     });

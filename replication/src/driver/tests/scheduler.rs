@@ -26,6 +26,8 @@ thread_local! {
     static CPU_TIME: Cell<Duration> = const { Cell::new(Duration::ZERO) };
     static THREADS: Cell<usize> = const { Cell::new(0) };
     static WAITING_FOR_TICK: RefCell<Vec<Thread>> = const { RefCell::new(Vec::new()) };
+    /// Timers that skip ticks, with the ends of their timeouts.
+    static SKIPPING_TICKS: RefCell<Vec<(Instant, Thread)>> = const { RefCell::new(Vec::new()) };
     static WAITING_FOR_IDLE: Cell<Option<TaskId>> = const { Cell::new(None) };
 }
 
@@ -35,6 +37,7 @@ pub(crate) fn run<R: Send + 'static>(
     main: impl FnOnce() -> R + Send + 'static,
 ) -> Result<R, String> {
     WAITING_FOR_TICK.take();
+    SKIPPING_TICKS.take();
     WAITING_FOR_IDLE.take();
     THREADS.take();
     let mut config = shuttle::Config::new();
@@ -93,8 +96,10 @@ pub(crate) fn park_timeout(timeout: Duration) {
         return sleep(timeout);
     }
     if timeout > 2 * TICK {
-        // The timer skips ticks.
-        return park();
+        SKIPPING_TICKS.with_borrow_mut(|timers| timers.push((now() + timeout, current())));
+        park();
+        return SKIPPING_TICKS
+            .with_borrow_mut(|timers| timers.retain(|(_, timer)| timer.id() != current().id()));
     }
     WAITING_FOR_TICK.with_borrow_mut(|threads| threads.push(current()));
     park();
@@ -111,7 +116,9 @@ pub(super) fn sleep(duration: Duration) {
 /// Advances the clock by one tick.
 pub(super) fn tick() {
     NOW.set(now() + TICK);
-    WAITING_FOR_TICK.take().iter().for_each(Thread::unpark);
+    let due: Vec<_> =
+        SKIPPING_TICKS.with_borrow_mut(|timers| timers.extract_if(.., |(end, _)| *end <= now()).collect());
+    WAITING_FOR_TICK.take().iter().chain(due.iter().map(|(_, timer)| timer)).for_each(Thread::unpark);
 }
 
 /// The number of timers that the next tick wakes.
