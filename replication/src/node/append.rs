@@ -4,6 +4,7 @@
 //! decides everything else: what is sent, acknowledged and committed.
 
 use bytes::Bytes;
+use mutants::fault;
 
 use super::log::to_raft;
 use super::raft_rs::{MessageType, RaftEntry, RaftMessage, StateRole};
@@ -61,6 +62,7 @@ impl Node {
         let first = Position { index: self.last_index() + 1, term: self.term() };
         let place = |(index, entry): (u64, Entry)| Entry { index, term: first.term, ..entry };
         self.raft.append_to_store((first.index..).zip(self.staged.drain(..)).map(place));
+        fault!(DriverFault::SkipsBroadcast, return Ok(Placement::Here(first)));
         self.raft.broadcast_append();
         self.limit_inflight();
         Ok(Placement::Here(first))

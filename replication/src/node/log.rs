@@ -16,6 +16,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use memmap2::MmapMut;
+use mutants::fault;
 use prost::Message as _;
 use raft::eraftpb::{ConfState, Entry as RaftEntry, EntryType, HardState as RaftHardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
@@ -179,6 +180,11 @@ impl MemoryLog {
         };
         // Two logs with one entry at the same position have the same entries before it.
         let is_present = previous >= self.before.index && self.term_at(last.index) == Some(last.term);
+        fault!(DriverFault::ResolvesReplacedEntries, let is_present = previous >= self.before.index);
+        fault!(
+            DriverFault::ResolvesTooFewEntries,
+            return is_present.then(|| self.read(previous + 1..last.index))
+        );
         is_present.then(|| self.read(previous + 1..last.index + 1))
     }
 
@@ -462,6 +468,9 @@ mod tests {
         assert_eq!(resolve(&log), Some((12..=18).map(|index| entry(index, 3)).collect()));
         log.append([entry(18, 4)]);
         assert_eq!(resolve(&log), None);
+        mutants::plant_fault(Some(mutants::DriverFault::ResolvesReplacedEntries.into()));
+        assert_ne!(resolve(&log), None, "the planted fault is not found");
+        mutants::plant_fault(None);
         let mut log = self::log();
         log.release_to(12);
         assert_eq!(resolve(&log), None);

@@ -34,4 +34,10 @@ pub enum DriverFault {
     StartsNoWorker,
     /// The timer of an idle member is not woken when work comes.
     TicksStayOff,
+    /// A leader appends proposals directly to its log, and does not make raft send them.
+    SkipsBroadcast,
+    /// A placeholder in a message is replaced by its entries without the last one.
+    ResolvesTooFewEntries,
+    /// A placeholder is resolved although a later leader has replaced its entries.
+    ResolvesReplacedEntries,
 }

@@ -77,13 +77,19 @@ fn schedules_of_sixteen_event_loops() {
 
 #[test]
 fn planted_faults_of_many_event_loops_are_found() {
-    use DriverFault::{BufferWakesNoWorker, LosesFinishing, OffersOtherPreparation};
-    let is_missed = |fault: &DriverFault| {
-        plant_fault(Some((*fault).into()));
-        (0..20 * MANY_LOOPS_SEEDS).all(|seed| Scenario::with_many_loops(seed, 1).run(seed).is_ok())
+    let faults = [
+        (DriverFault::BufferWakesNoWorker, 1),
+        (DriverFault::LosesFinishing, 1),
+        (DriverFault::OffersOtherPreparation, 1),
+        (DriverFault::SkipsBroadcast, 3),
+        (DriverFault::ResolvesTooFewEntries, 3),
+    ];
+    let is_missed = |&(fault, members): &(DriverFault, usize)| {
+        plant_fault(Some(fault.into()));
+        let seeds = if members == 1 { 20 * MANY_LOOPS_SEEDS } else { MANY_LOOPS_SEEDS / 4 };
+        (0..seeds).all(|seed| Scenario::with_many_loops(seed, members).run(seed).is_ok())
     };
-    let missed: Vec<_> =
-        [BufferWakesNoWorker, LosesFinishing, OffersOtherPreparation].into_iter().filter(is_missed).collect();
+    let missed: Vec<_> = faults.into_iter().filter(is_missed).collect();
     plant_fault(None);
     assert_eq!(missed, []);
 }
