@@ -40,4 +40,6 @@ pub enum DriverFault {
     ResolvesTooFewEntries,
     /// A placeholder is resolved although a later leader has replaced its entries.
     ResolvesReplacedEntries,
+    /// An idle event loop ends its thread, and overlooks an item that has arrived meanwhile.
+    LoopEndsWithItem,
 }

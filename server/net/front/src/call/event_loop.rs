@@ -93,7 +93,7 @@ impl EventLoop {
     /// Whether the thread must end now. No connection may be assigned to the loop meanwhile.
     pub(crate) fn try_end(&self) -> bool {
         self.inbox.generation.store(self.generation.get(), Ordering::Relaxed);
-        !self.inbox.has_connections() && self.inbox.try_end()
+        !self.inbox.has_connections() && self.inbox.parking.try_end(|| self.inbox.has_work())
     }
 
     /// Counts idle connections too.
@@ -191,13 +191,13 @@ impl EventLoop {
                     }
                     InboxItem::Connection(incoming) => {
                         self.new_connections.borrow_mut().push(incoming);
-                        self.inbox.wake_loop();
+                        self.inbox.parking.wake_loop();
                     }
                     InboxItem::Stop(deadline) => {
                         self.stop_deadline.set(Some(deadline));
                         self.stop_notify.notify_waiters();
                         self.wake_all();
-                        self.inbox.wake_loop();
+                        self.inbox.parking.wake_loop();
                     }
                 }
             }
@@ -240,7 +240,7 @@ impl Drop for ConnectionGuard {
         self.0.inbox.connection_ended();
         self.0.counters.connection_closed();
         if self.0.is_stopping() || self.0.open.get() == 0 {
-            self.0.inbox.wake_loop();
+            self.0.inbox.parking.wake_loop();
         }
     }
 }

@@ -1,17 +1,13 @@
 //! The queue from other threads to a loop. Sending takes one lock, and wakes the loop only if it is parked.
-//!
-//! A running loop checks its inbox in every iteration of a connection, and in `before_park`, which the runtime calls
-//! just before it parks the thread. A sender therefore wakes the loop only if `parked` is set. Both sides use
-//! sequentially consistent operations, so at least one sees the other's write. A loop whose thread has ended counts as
-//! parked, and waking it asks loop 0 to start it again.
+
+mod parking;
 
 use std::any::Any;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use tokio::sync::Notify;
-
+use self::parking::Parking;
 use super::client_addresses::ClientAddresses;
 use super::frame::Frame;
 use super::service::CallId;
@@ -55,12 +51,7 @@ pub(crate) struct Inbox {
     non_empty: AtomicBool,
     /// A `PostQueue` has items for this loop.
     posted: AtomicBool,
-    /// The loop is parked or about to park, so a sender must wake it.
-    parked: AtomicBool,
-    notify: Notify,
-    /// The loop has no thread. Only a connection starts the first one, and any item starts a later one.
-    is_deferred: AtomicBool,
-    restart: Notify,
+    pub(crate) parking: Parking,
     /// The generation of the last call of an ended thread. Its completion may still arrive.
     pub(super) generation: AtomicU32,
     /// Includes those that are still in `contents`.
@@ -80,7 +71,7 @@ impl Inbox {
             }
             self.non_empty.store(true, Ordering::SeqCst);
         }
-        self.wake_if_parked();
+        self.parking.wake_if_parked();
     }
 
     pub(crate) fn complete_one(&self, completion: Completion) {
@@ -89,7 +80,7 @@ impl Inbox {
             contents.completions.push(completion);
             self.non_empty.store(true, Ordering::SeqCst);
         }
-        self.wake_if_parked();
+        self.parking.wake_if_parked();
     }
 
     pub(crate) fn send(&self, item: InboxItem) {
@@ -98,13 +89,13 @@ impl Inbox {
             contents.items.push(item);
             self.non_empty.store(true, Ordering::SeqCst);
         }
-        self.wake_if_parked();
+        self.parking.wake_if_parked();
     }
 
     /// Records that a `PostQueue` has items for this loop. Takes no lock.
     pub(crate) fn signal_posts(&self) {
         self.posted.store(true, Ordering::SeqCst);
-        self.wake_if_parked();
+        self.parking.wake_if_parked();
     }
 
     /// Whether `signal_posts` was called since the last call of this method.
@@ -125,34 +116,9 @@ impl Inbox {
         std::mem::swap(&mut *contents, spare);
     }
 
-    pub(crate) fn defer_start(&self) {
-        self.is_deferred.store(true, Ordering::Relaxed);
-    }
-
-    /// On the loop's thread, which must end if this returns true.
-    pub(super) fn try_end(&self) -> bool {
-        if self.has_items() || self.posted.load(Ordering::SeqCst) {
-            return false;
-        }
-        self.defer_start();
-        self.parked.store(true, Ordering::SeqCst);
-        if self.has_items() || self.posted.load(Ordering::SeqCst) {
-            self.restart.notify_one();
-        }
-        true
-    }
-
-    /// Resolves when an item has arrived after the end of the loop's thread.
-    pub(crate) async fn needs_restart(&self) {
-        self.restart.notified().await;
-    }
-
-    pub(crate) fn set_started(&self) {
-        self.is_deferred.store(false, Ordering::Relaxed);
-    }
-
-    pub(crate) fn is_deferred(&self) -> bool {
-        self.is_deferred.load(Ordering::Relaxed)
+    /// Whether the loop has items or posts.
+    pub(crate) fn has_work(&self) -> bool {
+        self.has_items() || self.posted.load(Ordering::SeqCst)
     }
 
     pub(crate) fn has_connections(&self) -> bool {
@@ -165,39 +131,6 @@ impl Inbox {
 
     pub(crate) fn connection_ended(&self) {
         self.connections.fetch_sub(1, Ordering::Relaxed);
-    }
-
-    pub(crate) async fn notified(&self) {
-        self.notify.notified().await;
-    }
-
-    /// Wakes the loop's main task, even if the thread is not parked.
-    pub(crate) fn wake_loop(&self) {
-        self.notify.notify_one();
-    }
-
-    /// On the loop's thread, just before it parks.
-    pub(crate) fn before_park(&self) {
-        self.parked.store(true, Ordering::SeqCst);
-        if self.has_items() || self.posted.load(Ordering::SeqCst) {
-            self.parked.store(false, Ordering::SeqCst);
-            self.notify.notify_one();
-        }
-    }
-
-    /// On the loop's thread, after it was unparked.
-    pub(crate) fn after_unpark(&self) {
-        self.parked.store(false, Ordering::SeqCst);
-    }
-
-    fn wake_if_parked(&self) {
-        // Only the sender that clears the flag wakes the loop. A second wake would waste a system call.
-        if self.parked.load(Ordering::SeqCst) && self.parked.swap(false, Ordering::SeqCst) {
-            self.notify.notify_one();
-            if self.is_deferred() {
-                self.restart.notify_one();
-            }
-        }
     }
 
     fn lock(&self) -> MutexGuard<'_, InboxContents> {

@@ -55,7 +55,7 @@ impl PreparedLoops {
     /// Like [`PreparedLoops::on_demand`].
     #[doc(hidden)]
     pub fn with_idle_timeout(self, timeout: Duration) -> PreparedLoops {
-        self.inboxes[1..].iter().for_each(|inbox| inbox.defer_start());
+        self.inboxes[1..].iter().for_each(|inbox| inbox.parking.defer_start());
         PreparedLoops { idle_timeout: Some(timeout), ..self }
     }
 
@@ -67,7 +67,7 @@ impl PreparedLoops {
         services: Arc<dyn Services>,
         counters: Arc<Counters>,
     ) -> io::Result<Loops> {
-        let count = self.inboxes.iter().filter(|inbox| !inbox.is_deferred()).count();
+        let count = self.inboxes.iter().filter(|inbox| !inbox.parking.is_deferred()).count();
         let (options, state) = (Arc::new(options), Mutex::default());
         let rejections = text::LogRateLimiter::default();
         let PreparedLoops { inboxes, idle_timeout } = self;

@@ -59,7 +59,7 @@ impl<P> PostQueue<P> {
     /// Whether the loop starts on demand, and has no thread now. A post starts it only if it has had one.
     #[doc(hidden)]
     pub fn is_deferred(&self, id: LoopId) -> bool {
-        self.queues.get(id.index()).is_some_and(|queue| queue.inbox.is_deferred())
+        self.queues.get(id.index()).is_some_and(|queue| queue.inbox.parking.is_deferred())
     }
 
     /// Passes the items queued for loop `id` to `handle`, oldest first. `handle` may post: the next drain gets those

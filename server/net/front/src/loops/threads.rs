@@ -60,13 +60,13 @@ impl LoopThreads {
             Some(ended) => _ = std::mem::replace(ended, thread).join(),
             None => state.threads.push(thread),
         }
-        self.inboxes[index].set_started();
+        self.inboxes[index].parking.set_started();
         Ok(())
     }
 
     /// Returns whether the loop has a thread now.
     fn ensure_started(self: &Arc<Self>, state: &mut State, index: usize) -> bool {
-        if self.inboxes[index].is_deferred()
+        if self.inboxes[index].parking.is_deferred()
             && let Err(error) = self.start_loop(state, index, None)
         {
             if !std::mem::replace(&mut state.has_warned, true) {
@@ -85,7 +85,9 @@ impl LoopThreads {
         }
         let unused = self.inboxes.iter().position(|inbox| !inbox.has_connections());
         let chosen = unused.filter(|unused| self.ensure_started(&mut state, *unused)).unwrap_or_else(|| {
-            (state.next..self.inboxes.len()).find(|index| !self.inboxes[*index].is_deferred()).unwrap_or(0)
+            (state.next..self.inboxes.len())
+                .find(|index| !self.inboxes[*index].parking.is_deferred())
+                .unwrap_or(0)
         });
         state.next = chosen + 1;
         self.inboxes[chosen].connection_assigned();
@@ -105,7 +107,7 @@ impl LoopThreads {
             state.is_stopping || self.ensure_started(&mut state, index)
         };
         loop {
-            self.inboxes[index].needs_restart().await;
+            self.inboxes[index].parking.needs_restart().await;
             while !restart() {
                 tokio::time::sleep(RESTART_BACKOFF).await;
             }

@@ -27,10 +27,11 @@ pub(super) fn start(
     listeners: Option<UnboundedReceiver<Listener>>,
 ) -> io::Result<JoinHandle<()>> {
     let inbox = shared.inboxes[id.index()].clone();
-    let (parking, unparked) = (inbox.clone(), inbox.clone());
+    let (idle, unparked) = (inbox.clone(), inbox.clone());
     let mut builder = Builder::new_current_thread();
     builder.enable_io().enable_time();
-    builder.on_thread_park(move || parking.before_park()).on_thread_unpark(move || unparked.after_unpark());
+    builder.on_thread_park(move || idle.parking.before_park(|| idle.has_work()));
+    builder.on_thread_unpark(move || unparked.parking.after_unpark());
     let name = format!("loop-{}", id.0);
     let (started_sender, started) = std::sync::mpsc::sync_channel(1);
     let thread = std::thread::Builder::new().name(name).spawn(move || {
@@ -95,7 +96,7 @@ async fn run(id: LoopId, shared: Arc<LoopThreads>, listeners: Option<UnboundedRe
         match (event_loop.stop_deadline(), idle_timeout) {
             (None, Some(timeout)) if event_loop.open_connections() == 0 => {
                 let until = *idle_until.get_or_insert_with(|| Instant::now() + timeout);
-                if timeout_at(until.into(), inbox.notified()).await.is_err() {
+                if timeout_at(until.into(), inbox.parking.notified()).await.is_err() {
                     // The one task ends batches. Any other is still working for an earlier call.
                     if Handle::current().metrics().num_alive_tasks() == 1 && shared.try_end(&event_loop) {
                         return;
@@ -105,7 +106,7 @@ async fn run(id: LoopId, shared: Arc<LoopThreads>, listeners: Option<UnboundedRe
             }
             (None, _) => {
                 idle_until = None;
-                inbox.notified().await;
+                inbox.parking.notified().await;
             }
             (Some(deadline), _) => {
                 accepting.iter().for_each(|task| task.abort());
@@ -114,7 +115,7 @@ async fn run(id: LoopId, shared: Arc<LoopThreads>, listeners: Option<UnboundedRe
                     return event_loop.end_batch();
                 }
                 // Wakes when a connection closes or at the deadline. The next round checks both.
-                let _ = timeout_at(hard_deadline.into(), inbox.notified()).await;
+                let _ = timeout_at(hard_deadline.into(), inbox.parking.notified()).await;
             }
         }
     }

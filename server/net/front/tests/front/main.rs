@@ -16,6 +16,7 @@ mod message_frames;
 mod pauses;
 mod plain_http2;
 mod raw;
+mod restarts;
 mod shutdown;
 mod slow_readers;
 mod streams;

@@ -1,0 +1,93 @@
+//! Wakes a loop that is parked, and asks loop 0 to start one again whose thread has ended.
+//!
+//! A running loop checks its inbox in every iteration of a connection, and in `before_park`, which the runtime calls
+//! just before it parks the thread. A sender therefore wakes the loop only if `parked` is set. Both sides use
+//! sequentially consistent operations, so at least one sees the other's write. A loop whose thread has ended counts as
+//! parked.
+//!
+//! `AtomicBool` comes from the parent module, so that `tests/front/restarts.rs` can compile this file against a seeded
+//! scheduler.
+
+use std::sync::atomic::Ordering;
+
+use mutants::fault;
+use tokio::sync::Notify;
+
+use super::AtomicBool;
+
+#[derive(Default)]
+pub(crate) struct Parking {
+    /// The loop is parked or about to park, so a sender must wake it.
+    parked: AtomicBool,
+    notify: Notify,
+    /// The loop has no thread. Only a connection starts the first one, and any item starts a later one.
+    is_deferred: AtomicBool,
+    restart: Notify,
+}
+
+impl Parking {
+    pub(crate) fn defer_start(&self) {
+        self.is_deferred.store(true, Ordering::Relaxed);
+    }
+
+    /// On the loop's thread, which must end if this returns true.
+    pub(crate) fn try_end(&self, has_work: impl Fn() -> bool) -> bool {
+        if has_work() {
+            return false;
+        }
+        self.defer_start();
+        self.parked.store(true, Ordering::SeqCst);
+        fault!(DriverFault::LoopEndsWithItem, return true);
+        if has_work() {
+            self.restart.notify_one();
+        }
+        true
+    }
+
+    /// Resolves when an item has arrived after the end of the loop's thread.
+    pub(crate) async fn needs_restart(&self) {
+        self.restart.notified().await;
+    }
+
+    pub(crate) fn set_started(&self) {
+        self.is_deferred.store(false, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_deferred(&self) -> bool {
+        self.is_deferred.load(Ordering::Relaxed)
+    }
+
+    pub(crate) async fn notified(&self) {
+        self.notify.notified().await;
+    }
+
+    /// Wakes the loop's main task, even if the thread is not parked.
+    pub(crate) fn wake_loop(&self) {
+        self.notify.notify_one();
+    }
+
+    /// On the loop's thread, just before it parks.
+    pub(crate) fn before_park(&self, has_work: impl Fn() -> bool) {
+        self.parked.store(true, Ordering::SeqCst);
+        if has_work() {
+            self.parked.store(false, Ordering::SeqCst);
+            self.wake_loop();
+        }
+    }
+
+    /// On the loop's thread, after it was unparked.
+    pub(crate) fn after_unpark(&self) {
+        self.parked.store(false, Ordering::SeqCst);
+    }
+
+    /// Call it after an item was added.
+    pub(crate) fn wake_if_parked(&self) {
+        // Only the sender that clears the flag wakes the loop. A second wake would waste a system call.
+        if self.parked.load(Ordering::SeqCst) && self.parked.swap(false, Ordering::SeqCst) {
+            self.wake_loop();
+            if self.is_deferred() {
+                self.restart.notify_one();
+            }
+        }
+    }
+}
