@@ -20,6 +20,8 @@ const CLOSE: Duration = Duration::from_millis(1);
 const MAX_DELAY: Duration = Duration::from_millis(2);
 /// Entries are deferred only after this many close appends in a row, which a low rate rarely has.
 const MIN_CLOSE_APPENDS: u32 = 8;
+/// So entries are still deferred after two slow commits in a row, but not after three.
+const MAX_CLOSE_APPENDS: u32 = 4 * MIN_CLOSE_APPENDS;
 
 /// Empty unless this member leads.
 #[derive(Default)]
@@ -125,8 +127,7 @@ impl DeferredMessages {
             let has_new_entries = !message.entries.is_empty();
             if has_new_entries {
                 self.append_follows = is_close(self.last_commit);
-                let follows = is_close(follower.last_entries.replace(now));
-                follower.close_appends = if follows { follower.close_appends.saturating_add(1) } else { 0 };
+                follower.count_append(now, self.last_commit);
             } else if is_repeated {
                 // Raft sends one after every response to a heartbeat while entries are in flight.
                 return;
@@ -189,6 +190,20 @@ impl DeferredMessages {
 }
 
 impl Follower {
+    /// A client that waits for each response sends at the intervals of the commits. Its appends are close as long as two
+    /// fit into `MAX_DELAY`, and one slow commit does not mean that its rate is low.
+    fn count_append(&mut self, now: Duration, last_commit: Option<Duration>) {
+        let interval = self.last_entries.replace(now).map_or(Duration::MAX, |then| now.saturating_sub(then));
+        let follows_commit = last_commit.is_some_and(|then| now < then + CLOSE / 2);
+        self.close_appends = if interval < CLOSE || (follows_commit && interval < MAX_DELAY) {
+            (self.close_appends + 1).min(MAX_CLOSE_APPENDS)
+        } else if follows_commit {
+            self.close_appends / 2
+        } else {
+            0
+        };
+    }
+
     /// Moves the deferred entries to the front of `next`, or to `out` if that does not continue them.
     fn merge_into(&mut self, next: &mut Message, out: &mut Vec<Message>) {
         let Some((_, mut earlier)) = self.append.take().filter(|(_, earlier)| !earlier.entries.is_empty())
@@ -291,6 +306,24 @@ mod tests {
         assert_eq!(appends_sent(2, 1, 300), 40, "it is the faster follower");
         assert_eq!(appends_sent(3, 0, 300), 40, "the leader's disk is slow");
         assert_eq!(appends_sent(3, 1, 1000), 40, "the rate is low");
+    }
+
+    #[test]
+    fn appends_that_wait_for_slow_commits_are_close() {
+        let (mut follower, mut now) = (Follower::default(), 0);
+        let mut is_steady_after = |appends, commit_micros, pause_micros| {
+            for _ in 0..appends {
+                now += commit_micros + pause_micros;
+                follower.count_append(at(now), Some(at(now - pause_micros)));
+            }
+            follower.close_appends >= MIN_CLOSE_APPENDS
+        };
+        assert!(!is_steady_after(40, 400, 800), "the rate is low");
+        assert!(is_steady_after(40, 1000, 200));
+        assert!(is_steady_after(2, 5000, 200));
+        assert!(!is_steady_after(1, 5000, 200), "no two appends would be merged");
+        assert!(is_steady_after(40, 1000, 200));
+        assert!(!is_steady_after(1, 1000, 800), "the client has paused");
     }
 
     #[test]
