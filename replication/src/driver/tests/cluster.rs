@@ -16,6 +16,12 @@ use crate::{
     PeerInbox, Proposer, ReadGate, Reads, RejectReason, Snapshot, SpaceEffect, Stepper, Transport,
 };
 
+/// Virtual CPU times. They differ so widely that a sum shows which of them it includes.
+pub(super) const QUEUE_COST: Duration = Duration::from_micros(10);
+pub(super) const FLUSH_COST: Duration = Duration::from_millis(1);
+pub(super) const WRITE_COST: Duration = Duration::from_millis(100);
+pub(super) const APPLY_COST: Duration = Duration::from_secs(10);
+
 /// Everything that decides which thread runs which job.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Setup {
@@ -73,6 +79,7 @@ impl Network {
 
 impl Flush for Network {
     fn flush(&self) {
+        scheduler::spend_cpu_time(FLUSH_COST);
         if self.history.is_network_paused.load(Ordering::Relaxed)
             || mem::replace(&mut self.queue.lock().unwrap().1, true)
         {
@@ -90,6 +97,7 @@ impl Flush for Network {
 
 impl Transport<()> for Network {
     fn send(&mut self, messages: Vec<Message>) {
+        scheduler::spend_cpu_time(QUEUE_COST);
         self.queue.lock().unwrap().0.extend(messages);
         if !self.has_flusher {
             self.flush();
@@ -173,6 +181,7 @@ impl Cluster {
 fn before_operation(device: &Mutex<Device>, operation: Operation, latency: Duration) -> io::Result<Outcome> {
     let is_write = operation == Operation::WriteDurable;
     if is_write {
+        scheduler::spend_cpu_time(WRITE_COST);
         device.lock().unwrap().writes_in_flight += 1;
         (0..4).for_each(|_| scheduler::sleep(latency / 4));
     }

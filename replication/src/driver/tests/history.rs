@@ -10,6 +10,8 @@ use fake_disk::Disk;
 use shuttle::sync::{Condvar, Mutex, MutexGuard};
 use shuttle::thread::{self, ThreadId};
 
+use super::cluster::APPLY_COST;
+use super::scheduler;
 use crate::{
     Apply, ConcurrentWork, Detached, Entry, Error, Inspect, Leadership, Maintain, Maintenance,
     MembershipChange, Position, Prepared, Progress, RejectReason, Snapshot, Snapshots,
@@ -221,6 +223,7 @@ impl Apply for Machine {
     }
 
     fn apply_proposal(&mut self, at: Position, proposal: Bytes, ticket: Option<RequestId>) {
+        scheduler::spend_cpu_time(APPLY_COST);
         let id = proposal[0];
         let mut events = self.history.events();
         if ticket.is_some_and(|ticket| ticket != id) {

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use mutants::{DriverFault, Fault, Mutant, plant_fault};
 
-use self::cluster::{Caller, Cluster, Route, Setup};
+use self::cluster::{APPLY_COST, Caller, Cluster, FLUSH_COST, QUEUE_COST, Route, Setup, WRITE_COST};
 use self::scenario::{FIRST_ID, Scenario};
 use crate::Cores;
 use crate::simulation::check;
@@ -188,7 +188,7 @@ fn the_last_worker_ends_after_a_long_pause_and_starts_again_for_a_proposal() {
         for id in FIRST_ID..FIRST_ID + 2 {
             check!(caller.propose(id, 40, Route::Worker).is_ok(), "proposal {id} is rejected");
             caller.history.wait_for_response(id);
-            for (ticks, threads) in [(40, 2), (200, 1)] {
+            for (ticks, threads) in [(40, 2), (300, 1)] {
                 tick_times(ticks);
                 check!(scheduler::threads() == threads, "{} threads with the timer", scheduler::threads());
             }
@@ -321,6 +321,25 @@ fn a_leader_steps_once_before_its_write_and_once_after_it() {
         check!(caller.propose(FIRST_ID, 40, Route::EventLoop).is_ok(), "the proposal is rejected");
         scheduler::wait_until_idle();
         check!(steps() == before + 2, "{} steps", steps() - before);
+        Ok(())
+    });
+}
+
+#[test]
+fn each_stage_is_charged_only_its_own_cpu_time() {
+    with_idle_cluster(|cluster, caller| {
+        let status = cluster.drivers[0].status();
+        let cells = status.cells();
+        for time in [&cells.raft_time, &cells.log_time, &cells.apply_time, &cells.send_time] {
+            time.total_nanos.store(0, Ordering::Relaxed);
+            // After such long sections, all are measured.
+            time.mean_nanos.store(1 << 50, Ordering::Relaxed);
+        }
+        check!(caller.propose(FIRST_ID, 40, Route::Worker).is_ok(), "the proposal is rejected");
+        scheduler::wait_until_idle();
+        let times = BTreeMap::from_iter(status.stage_cpu_times());
+        let costs = [("raft", QUEUE_COST), ("send", FLUSH_COST), ("log", WRITE_COST), ("apply", APPLY_COST)];
+        check!(costs.iter().all(|&(stage, cost)| (cost..10 * cost).contains(&times[stage])), "{times:?}");
         Ok(())
     });
 }

@@ -44,8 +44,12 @@ pub(crate) fn run<R: Send + 'static>(
     config.stack_size = 1 << 20;
     config.max_steps = shuttle::MaxSteps::FailAfter(MAX_SWITCHES);
     config.failure_persistence = shuttle::FailurePersistence::None;
-    let scheduler =
-        WeightedScheduler { random: ChaCha8Rng::seed_from_u64(seed), weights: Vec::new(), has_run: false };
+    let scheduler = WeightedScheduler {
+        random: ChaCha8Rng::seed_from_u64(seed),
+        weights: Vec::new(),
+        cpu_times: Vec::new(),
+        has_run: false,
+    };
     let main = std::sync::Mutex::new(Some(main));
     let result = Arc::new(std::sync::Mutex::new(None));
     let shared_result = Arc::clone(&result);
@@ -138,6 +142,8 @@ pub(super) fn wait_until_idle() {
 struct WeightedScheduler {
     random: ChaCha8Rng,
     weights: Vec<u32>,
+    /// Of each thread, when it last ran.
+    cpu_times: Vec<Duration>,
     has_run: bool,
 }
 
@@ -148,7 +154,7 @@ impl Scheduler for WeightedScheduler {
 
     /// `tasks` includes the parked threads, which may wake without a reason.
     fn next_task(&mut self, tasks: &[&Task], current: Option<TaskId>, _: bool) -> Option<TaskId> {
-        let WeightedScheduler { random, weights, .. } = self;
+        let WeightedScheduler { random, weights, cpu_times, .. } = self;
         let draw_weight = |random: &mut ChaCha8Rng| 1 << random.random_range(0..8);
         let threads = tasks.iter().map(|task| usize::from(task.id()) + 1).max()?;
         weights.resize_with(threads.max(weights.len()), || draw_weight(random));
@@ -159,7 +165,17 @@ impl Scheduler for WeightedScheduler {
         let wakes_spuriously = random.random_ratio(1, 512);
         let is_candidate = |task: &&&Task| (task.runnable() || wakes_spuriously) && Some(task.id()) != waiter;
         let candidates: Vec<TaskId> = tasks.iter().filter(is_candidate).map(|task| task.id()).collect();
-        candidates.choose_weighted(random, |task| weights[usize::from(*task)]).ok().copied().or(waiter)
+        let next = candidates
+            .choose_weighted(random, |task| weights[usize::from(*task)])
+            .ok()
+            .copied()
+            .or(waiter)?;
+        cpu_times.resize(weights.len(), Duration::ZERO);
+        if let Some(current) = current {
+            cpu_times[usize::from(current)] = CPU_TIME.get();
+        }
+        CPU_TIME.set(cpu_times[usize::from(next)]);
+        Some(next)
     }
 
     fn next_u64(&mut self) -> u64 {
