@@ -33,7 +33,7 @@ use crate::watch::WatchOptions;
 
 const CLUSTER: u64 = 0xc1;
 /// The maximum number of pending proposals on a member, and of pending reads.
-const MAX_PENDING: usize = 48;
+pub(super) const MAX_PENDING: usize = 48;
 const MAX_PROPOSAL_BYTES: usize = 4 << 10;
 
 #[derive(Clone, Default)]
