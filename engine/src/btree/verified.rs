@@ -8,8 +8,8 @@
 //! slots of the numbers. A page that has lost its slot is only verified once more.
 
 use std::num::NonZeroU64;
-use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::{OnceLock, Weak};
 
 /// The earlier verifications of a page that a reader accepts instead of verifying the page itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +31,14 @@ pub(super) struct Verified {
     /// By the low [`SLOT_BITS`] of a page: its last verification, followed by the other bits of the page. 0 if unknown.
     last: Box<[OnceLock<Box<[AtomicU64; PAGES_PER_BLOCK]>>]>,
     count: Count,
+    /// The calls of [`Verified::end_period`] that the last verification still needs.
+    periods_left: AtomicU8,
+    /// Called by a verification that finds no period left.
+    pub(super) wake: OnceLock<Weak<dyn Fn() + Send + Sync>>,
 }
+
+/// A verification expires after one period, but what its read has noted about the page cache lasts for two.
+const PERIODS: u8 = 2;
 
 /// The verifications that have begun. It has its own cache line, because every read uses the fields around it.
 #[derive(Debug)]
@@ -60,6 +67,8 @@ impl Verified {
             chunks: (0..chunks).map(|_| OnceLock::new()).collect(),
             last: (0..blocks).map(|_| OnceLock::new()).collect(),
             count: Count(AtomicU64::new(0)),
+            periods_left: AtomicU8::new(0),
+            wake: OnceLock::new(),
         }
     }
 
@@ -104,6 +113,24 @@ impl Verified {
                 bits.fetch_or(bit, Ordering::Release);
             }
         }
+        if self.periods_left.load(Ordering::Acquire) < PERIODS
+            && self.periods_left.swap(PERIODS, Ordering::AcqRel) == 0
+            && let Some(wake) = self.wake.get().and_then(Weak::upgrade)
+        {
+            wake();
+        }
+    }
+
+    /// Call it before each periodic [`Verified::expire`].
+    pub(super) fn end_period(&self) {
+        let _ =
+            self.periods_left.fetch_update(Ordering::AcqRel, Ordering::Acquire, |left| left.checked_sub(1));
+    }
+
+    /// If false, no period has to end until the next verification calls [`Verified::wake`].
+    pub(super) fn needs_periods(&self) -> bool {
+        self.periods_left.load(Ordering::Acquire) > 0
+            || self.wake.get().is_none_or(|wake| wake.strong_count() == 0)
     }
 
     /// Forgets all verifications of a page, because it is corrupt or about to be overwritten.

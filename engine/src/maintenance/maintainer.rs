@@ -46,6 +46,8 @@ pub struct Maintainer {
     inflow: Inflow,
     /// When the verifications of pages last expired.
     expired: Instant,
+    /// Whether they must expire again, as of the last step.
+    needs_expiry: bool,
     writing: bool,
     reading: bool,
     /// The swap after a checkpoint is in progress.
@@ -147,6 +149,7 @@ impl Maintainer {
             rate: Arc::new(AtomicU64::new(CHECKPOINT_RATE)),
             inflow: Inflow::default(),
             expired: now,
+            needs_expiry: true,
             writing: false,
             reading: false,
             swapping: false,
@@ -322,6 +325,7 @@ impl Maintainer {
             let is_growing = output.write.is_some() && self.growth.is_running();
             disk_space::keep_reserve(store, is_growing)?;
         }
+        self.needs_expiry = store.tree.needs_expiry();
         let due_in = self.checkpoint_in.into_iter().chain(self.defragmenter.due_in(now)).min();
         self.next_step = self.next_step.after_step(&output, self.has_unfinished_work(store), due_in);
         Ok(output)
@@ -335,13 +339,16 @@ impl Maintainer {
     }
 
     /// Like [`Maintainer::time_to_next_step`], for an owner that polls while any work is in progress, and that relies on
-    /// the steps to expire verifications. Zero: poll.
+    /// the steps to expire verifications. Zero: poll. Without [`Store::wake_on_verification`] it is never unlimited.
     #[doc(hidden)]
     pub fn idle_time(&self, now: Instant) -> Duration {
         if self.writing {
             return Duration::ZERO;
         }
-        let expires_in = (self.expired + VERIFICATION_LIFETIME).saturating_duration_since(now);
+        let expires_in = match self.needs_expiry {
+            true => (self.expired + VERIFICATION_LIFETIME).saturating_duration_since(now),
+            false => Duration::MAX,
+        };
         self.time_to_next_step(Duration::ZERO).map_or(expires_in, |delay| delay.min(expires_in))
     }
 

@@ -3,10 +3,12 @@
 //! A checkpoint and an automatic defragmentation become due at known times. Work that has begun may wait for something
 //! without a time or a notification, such as the end of a view or free space on the disk. So it is polled, with backoff.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::maintainer::MaintenanceOutput;
 use super::slices::{IDLE_AFTER, SliceKind};
+use crate::mvcc::Store;
 
 /// No pause between slices lasts longer after the last request.
 const MIN_BACKOFF: Duration = IDLE_AFTER;
@@ -49,5 +51,15 @@ impl NextStep {
             NextStep::Poll(backoff) => Some(backoff.min(max_backoff)),
             NextStep::Never => None,
         }
+    }
+}
+
+impl Store {
+    /// Lets [`Maintainer::idle_time`](super::Maintainer::idle_time) be unlimited while no verification has to expire.
+    /// The next verification then calls `wake` on its own thread, which may hold any lock. `wake` must only request a
+    /// step. Only the first call counts, and the store does not keep `wake` alive.
+    #[doc(hidden)]
+    pub fn wake_on_verification(&self, wake: &Arc<dyn Fn() + Send + Sync>) {
+        self.tree.wake_on_verification(wake);
     }
 }

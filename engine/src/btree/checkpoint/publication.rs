@@ -89,7 +89,18 @@ impl Tree {
 
     /// Makes reads verify each page again before they use it.
     pub(crate) fn expire_verifications(&self) {
+        self.shared.verified.end_period();
         self.shared.expire_verifications();
+    }
+
+    /// Whether [`Tree::expire_verifications`] must be called on time.
+    pub(crate) fn needs_expiry(&self) -> bool {
+        self.shared.verified.needs_periods()
+    }
+
+    /// See [`Store::wake_on_verification`](crate::Store::wake_on_verification).
+    pub(crate) fn wake_on_verification(&self, wake: &Arc<dyn Fn() + Send + Sync>) {
+        self.shared.verified.wake.get_or_init(|| Arc::downgrade(wake));
     }
 
     /// Fails if the writer or any reader has found a corrupt page.

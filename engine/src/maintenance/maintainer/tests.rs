@@ -165,6 +165,32 @@ fn an_idle_store_needs_steps_only_to_expire_verifications() {
 }
 
 #[test]
+fn only_a_verification_starts_the_timer_for_its_expiry() {
+    let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(10));
+    fixture.until_idle();
+    let wakeups = Arc::new(AtomicU64::new(0));
+    let count = Arc::clone(&wakeups);
+    let wake: Arc<dyn Fn() + Send + Sync> = Arc::new(move || _ = count.fetch_add(1, Ordering::Relaxed));
+    fixture.store.wake_on_verification(&wake);
+    for round in 1..=3 {
+        for _ in 0..2 {
+            let idle_time = fixture.maintainer.idle_time(fixture.now);
+            assert!(idle_time <= VERIFICATION_LIFETIME, "round {round}: {idle_time:?}");
+            fixture.now += idle_time;
+            fixture.step();
+        }
+        assert_eq!(fixture.maintainer.idle_time(fixture.now), Duration::MAX, "round {round}");
+        let view = fixture.store.reader().view();
+        let read = crate::count_pages(|| {
+            (0..100_u64).for_each(|key| assert!(view.get(&key.to_be_bytes(), 0).unwrap().is_some()));
+        });
+        assert!(read.index > 1, "the earlier verifications have expired");
+        assert_eq!(wakeups.load(Ordering::Relaxed), round);
+        fixture.step();
+    }
+}
+
+#[test]
 fn work_that_cannot_continue_is_polled_with_backoff() {
     let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(10));
     fixture.until_idle();

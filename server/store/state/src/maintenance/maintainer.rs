@@ -1,7 +1,7 @@
 //! Runs the engine's maintenance slices in the apply stage, and reports them to the observer and the log.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use engine::{
@@ -44,6 +44,8 @@ pub struct Maintainer {
     engine: engine::Maintainer,
     writer: BackgroundWriter,
     background: Background,
+    /// Requests an iteration.
+    wake: OnceLock<Arc<dyn Fn() + Send + Sync>>,
     /// Started at the next iteration, because the log may not be open before the first.
     scrubber: Option<Box<Scrubber>>,
     clock: Clock,
@@ -119,6 +121,7 @@ impl Maintainer {
             engine,
             writer,
             background,
+            wake: OnceLock::new(),
             scrubber,
             defragmented: None,
             erasure: Erasure::default(),
@@ -139,10 +142,12 @@ impl Maintainer {
         }
     }
 
-    /// Has the threads call `wake` whenever they have a result for the next iteration. Only the first call counts.
+    /// Has the threads call `wake` whenever they have a result for the next iteration. So does any thread that verifies
+    /// a page while no timer runs for the expiry. Only the first call counts.
     #[doc(hidden)]
     pub fn on_done(&self, wake: impl Fn() + Clone + Send + Sync + 'static) {
         self.background.on_done.get_or_init(|| Box::new(wake.clone()));
+        self.wake.get_or_init(|| Arc::new(wake.clone()));
         self.writer.on_done(wake);
     }
 
@@ -266,6 +271,10 @@ impl Maintainer {
     ) -> Result<Maintenance, Error> {
         if let Some(scrubber) = self.scrubber.take() {
             self.background.scrub(scrubber);
+        }
+        // A snapshot may have replaced the store.
+        if let Some(wake) = self.wake.get() {
+            store.wake_on_verification(wake);
         }
         self.background.start_if_due();
         self.background.is_compaction_overdue = self.engine.is_compaction_overdue(store);
