@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 
 use super::auto_defragment::AutoDefragment;
 use super::checkpoints::{CheckpointPolicy, EXTENTS_BYTES, MemoryPressure, Schedule, Urgency};
+use super::compaction_lag::CompactionLag;
 use super::defragmenter::{DefragmentFinished, DefragmentStarted, Defragmenter};
 use super::disk_space::{self, GrowthSchedule};
 use super::next_step::NextStep;
@@ -32,9 +33,6 @@ pub const VERIFICATION_LIFETIME: Duration = Duration::from_secs(5);
 
 /// A checkpoint that is due waits for at most this many batches of compression, which shrink what it writes.
 const MAX_POSTPONEMENTS: u32 = 32;
-
-/// A compaction is overdue once as many revisions were added since its start as it covers, but at least this many.
-const MIN_OVERDUE_REVISIONS: i64 = 100_000;
 
 /// The maintenance state of one store.
 pub struct Maintainer {
@@ -60,8 +58,7 @@ pub struct Maintainer {
     compacted: Option<(Slice, TimedSlice)>,
     /// The time until a checkpoint is due, as of the last step. `None` also during a write or a swap.
     checkpoint_in: Option<Duration>,
-    /// The revision at which the pending compaction is overdue.
-    overdue_at: Option<i64>,
+    lag: CompactionLag,
     next_step: NextStep,
     /// As of the last step.
     is_erasing: bool,
@@ -86,7 +83,7 @@ pub struct MaintenanceOutput {
     /// The outcome of the background write that was passed in.
     pub taken: Option<BackgroundWriteOutcome>,
     /// The memory pressure before the slices, from the dirty pages, and from pages that views pin beyond their own
-    /// limit.
+    /// limit. It is at least [`MemoryPressure::Full`] while a compaction is too far behind the writes.
     pub memory: MemoryPressure,
     /// Set if a defragmentation started.
     pub defragmenting: Option<DefragmentStarted>,
@@ -157,7 +154,7 @@ impl Maintainer {
             postponed: 0,
             compacted: None,
             checkpoint_in: None,
-            overdue_at: None,
+            lag: CompactionLag::new(),
             next_step: NextStep::After(Duration::ZERO),
             is_erasing: false,
         }
@@ -183,7 +180,13 @@ impl Maintainer {
     /// Whether history grows faster than compaction removes it. Compaction then gets more time than its share.
     #[doc(hidden)]
     pub fn is_compaction_overdue(&self, store: &Store) -> bool {
-        self.overdue_at.is_some_and(|revision| store.revision() >= revision)
+        self.lag.is_overdue(store)
+    }
+
+    /// Whether writes that add data must wait for a compaction, as they do at [`MemoryPressure::Full`].
+    #[doc(hidden)]
+    pub fn is_compaction_behind(&self, store: &Store) -> bool {
+        self.lag.is_behind(store)
     }
 
     /// Whether the last checkpoint ran out of space.
@@ -259,8 +262,9 @@ impl Maintainer {
         Ok(more)
     }
 
-    /// Runs one maintenance step, which takes at most about a millisecond. Fails if any thread has found a corrupt page,
-    /// so that the owner of the store learns of it even if that thread only reports the error to a client.
+    /// Runs one maintenance step, which takes at most about a millisecond unless a compaction is overdue. Fails if any
+    /// thread has found a corrupt page, so that the owner of the store learns of it even if that thread only reports the
+    /// error to a client.
     pub fn step(
         &mut self,
         store: &mut Store,
@@ -299,13 +303,13 @@ impl Maintainer {
         output.defragmenting = self.defragmenter.poll(store, now);
         store.tree.prefers_short_file = self.is_defragmenting();
         let dirty_bytes = store.checkpoint_backlog().dirty_bytes;
+        self.lag.observe(store);
         output.memory = self.memory_pressure(store);
+        if self.lag.is_behind(store) {
+            output.memory = output.memory.max(MemoryPressure::Full);
+        }
         let needed_rate = self.inflow.needed_rate(store.appended_bytes(), now);
         self.rate.store(self.schedule.policy().rate(dirty_bytes).max(needed_rate), Ordering::Relaxed);
-        self.overdue_at = store.compaction_pending().then(|| {
-            self.overdue_at
-                .unwrap_or(store.revision() + store.revisions_to_compact().max(MIN_OVERDUE_REVISIONS))
-        });
         let is_overdue = self.is_compaction_overdue(store);
         let holds_compaction = holds_compaction || (!is_overdue && self.slices.is_compaction_ahead(now));
         let is_pressed = is_overdue || self.load(dirty_bytes) >= MemoryPressure::Urgent;
@@ -399,7 +403,7 @@ impl Maintainer {
             // A batch can add more history than the largest slice removes.
             while kind == SliceKind::Compact
                 && self.is_compaction_overdue(store)
-                && ended.saturating_duration_since(begun) < budget
+                && ended.saturating_duration_since(begun) < budget.max(self.lag.budget())
                 && self.is_wanted(kind, store, ended)
             {
                 full = self.slice(kind, store, ended, output)?;
@@ -470,6 +474,9 @@ impl Maintainer {
         let slice = store.compact_slice(records.min(disk_space::max_compaction_records(store)))?;
         if slice.done || store.compaction_is_repacking() {
             self.schedule.retry_now(now);
+        }
+        if slice.done {
+            self.lag.reset();
         }
         Ok((slice, !slice.done && !store.compaction_awaits_read_ahead()))
     }

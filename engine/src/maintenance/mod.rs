@@ -3,11 +3,13 @@
 //! The owner of the store provides the thread and the clock, and runs one step between two batches (`maintainer`). The
 //! decisions are pure functions of sizes and times: when a checkpoint is due (`checkpoints`), its write rate (`pacer`),
 //! the time budget of a step (`slices`), when to defragment (`auto_defragment`), how fast (`defragmenter`) and in which
-//! stages (`defragmentation`), when the file grows (`disk_space`), and when the next step is needed (`next_step`). Only
-//! the background writer thread (`writer`) sleeps and reads the system clock. A tool runs the same steps (`offline`).
+//! stages (`defragmentation`), when the file grows (`disk_space`), when writes wait for a compaction
+//! (`compaction_lag`), and when the next step is needed (`next_step`). Only the background writer thread (`writer`)
+//! sleeps and reads the system clock. A tool runs the same steps (`offline`).
 
 mod auto_defragment;
 mod checkpoints;
+mod compaction_lag;
 mod defragmentation;
 mod defragmenter;
 mod disk_space;

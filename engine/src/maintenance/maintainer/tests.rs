@@ -4,10 +4,13 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::*;
+use crate::READ_AHEAD_BYTES;
+use crate::maintenance::compaction_lag::MIN_OVERDUE_REVISIONS;
 use crate::mvcc::{Applied, Options};
-use crate::{OsFile, READ_AHEAD_BYTES};
+use crate::tests::memory_file;
 
 const KEYS: u64 = 4096;
+const VALUE_BYTES: u64 = 500;
 const MAX_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Runs the background work between two steps, with a fake clock that advances on each read.
@@ -20,32 +23,38 @@ struct Fixture {
     tick: Duration,
     /// The bytes that background writes have written and read back.
     transferred_bytes: u64,
-    _dir: tempfile::TempDir,
 }
 
 impl Fixture {
+    fn empty(policy: CheckpointPolicy, tick: Duration) -> Fixture {
+        let store = Store::open(Arc::new(memory_file()), Options::default()).unwrap();
+        let now = Instant::now();
+        let maintainer = Maintainer::new(policy, None, now);
+        Fixture { store, maintainer, input: MaintenanceInput::default(), now, tick, transferred_bytes: 0 }
+    }
+
     /// A store with 16 MiB of changes.
     fn new(policy: CheckpointPolicy, tick: Duration) -> Fixture {
-        let dir = tempfile::tempdir().unwrap();
-        let file = OsFile::open(&dir.path().join("db")).unwrap();
-        let mut store = Store::open(Arc::new(file), Options::default()).unwrap();
+        let mut fixture = Fixture::empty(policy, tick);
         for key in 0..KEYS {
-            let mut write = store.begin();
+            let mut write = fixture.store.begin();
             write.put(&key.to_be_bytes(), &[b'v'; 4 << 10], 0).unwrap();
             write.finish().unwrap();
         }
-        store.publish();
-        let now = Instant::now();
-        let maintainer = Maintainer::new(policy, None, now);
-        Fixture {
-            store,
-            maintainer,
-            input: MaintenanceInput::default(),
-            now,
-            tick,
-            transferred_bytes: 0,
-            _dir: dir,
+        fixture.store.publish();
+        fixture
+    }
+
+    /// Applies a batch of puts.
+    fn put_all(&mut self, keys: impl Iterator<Item = u64>) {
+        let store = &mut self.store;
+        for key in keys {
+            let mut write = store.begin();
+            write.put(&key.to_be_bytes(), &[0; VALUE_BYTES as usize], 0).unwrap();
+            write.finish().unwrap();
         }
+        store.set_applied(Applied { index: store.revision() as u64, ..store.applied() });
+        store.publish();
     }
 
     fn step(&mut self) -> MaintenanceOutput {
@@ -257,43 +266,90 @@ fn an_overdue_compaction_runs_in_every_step() {
     assert!(!fixture.maintainer.is_compaction_overdue(&fixture.store));
 }
 
-/// Random puts, and after every ten seconds a compaction to the revision of ten seconds before.
+#[test]
+fn an_overdue_compaction_gets_time_in_proportion_to_the_new_records() {
+    let slices_after = |puts: u64| {
+        // Each slice exceeds half of the usual budget, so their size stays the same.
+        let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(600));
+        fixture.maintainer.lag.min_growth_bytes = 0;
+        fixture.compact();
+        // The history grows by a third.
+        for _ in 0..20 {
+            fixture.put_all(KEYS..KEYS + 550);
+            fixture.input.holds_compaction = true;
+            fixture.step();
+        }
+        assert!(fixture.maintainer.is_compaction_overdue(&fixture.store));
+        fixture.put_all(0..puts);
+        let output = fixture.step();
+        let timed = output.slices.iter().find(|slice| slice.work == SliceKind::Compact).unwrap();
+        (timed.ended - timed.began).as_micros() / fixture.tick.as_micros()
+    };
+    assert_eq!([1, 300].map(slices_after), [2, 3]);
+}
+
+/// Random puts into an empty store, and after every ten seconds a compaction to the revision of ten seconds before.
 #[test]
 fn under_a_load_that_never_ends_the_file_the_memory_and_the_work_level_off() {
-    const VALUE_BYTES: u64 = 500;
-    const PUTS_A_SECOND: u64 = 600;
+    const PUTS_A_SECOND: u64 = 400;
     let policy = CheckpointPolicy { dirty_bytes: 2 << 20, ..CheckpointPolicy::default() };
-    let mut fixture = Fixture::new(policy, Duration::from_micros(10));
+    let mut fixture = Fixture::empty(policy, Duration::from_micros(10));
     fixture.maintainer = Maintainer::new(policy, Some(AutoDefragment::new(fixture.now)), fixture.now);
     let (rng, mut marked) = (&mut ChaCha8Rng::seed_from_u64(1), 1);
-    // For each minute: the file, the peak memory, the summaries, and the bytes written for a put.
+    // For each minute: the file, the peaks of the data, the memory and the summaries, and the bytes written for a put.
     let mut minutes = Vec::new();
     for _ in 0..6 {
-        let mut memory = 0;
+        let (mut data, mut memory, mut summaries) = (0, 0, 0);
         for tenth in 1..=600 {
+            fixture.put_all((0..PUTS_A_SECOND / 10).map(|_| rng.random_range(0..3 * KEYS)));
             let store = &mut fixture.store;
-            for _ in 0..PUTS_A_SECOND / 10 {
-                let (mut write, key) = (store.begin(), rng.random_range(0..5 * KEYS));
-                write.put(&key.to_be_bytes(), &[0; VALUE_BYTES as usize], 0).unwrap();
-                write.finish().unwrap();
-            }
-            store.set_applied(Applied { index: store.revision() as u64, ..store.applied() });
             if tenth % 100 == 0 {
                 assert!(!store.compaction_pending(), "the last compaction has ended");
                 store.compact(std::mem::replace(&mut marked, store.revision())).unwrap();
+                store.publish();
             }
-            store.publish();
+            data = data.max(store.data_bytes());
             memory = memory.max(store.memory_bytes());
+            summaries = summaries.max(store.summary_bytes() as u64);
             fixture.now += Duration::from_millis(100);
             assert!(fixture.step().defragmenting.is_none(), "the load needs the free pages");
         }
         let written = std::mem::take(&mut fixture.transferred_bytes) / 2 / (60 * PUTS_A_SECOND);
-        let store = &fixture.store;
-        minutes.push([store.sizes().file_bytes, memory, store.summary_bytes() as u64, written]);
+        minutes.push([fixture.store.sizes().file_bytes, data, memory, summaries, written]);
     }
-    let (earlier, last) = (minutes[3], minutes[5]);
+    let (earlier, last @ [file, data, .., written]) = (minutes[3], minutes[5]);
     assert!(earlier.iter().zip(last).all(|(earlier, last)| last <= earlier + earlier / 4), "{minutes:?}");
-    assert!(last[3] < 7 * VALUE_BYTES / 2, "{minutes:?}");
+    // These two minutes have written 25 MB of records.
+    assert!(file - earlier[0] <= 3 << 20 && file <= 4 * data, "{minutes:?}");
+    assert!(written < 7 * VALUE_BYTES / 2, "{minutes:?}");
+}
+
+/// The worst case of any rate: the compaction runs only while no write is accepted.
+#[test]
+fn writes_that_outrun_compaction_are_stopped_and_resume() {
+    const HOT_KEYS: u64 = 1000;
+    const BATCH: u64 = 100;
+    const BATCHES_PER_COMPACTION: u64 = 5;
+    let mut fixture = Fixture::empty(CheckpointPolicy::default(), Duration::from_micros(10));
+    fixture.maintainer.lag.min_growth_bytes = 512 << 10;
+    let (rng, mut peak, mut stops) = (&mut ChaCha8Rng::seed_from_u64(1), 0, 0);
+    for batch in 1..=300 {
+        fixture.put_all((0..BATCH).map(|_| rng.random_range(0..HOT_KEYS)));
+        if batch % BATCHES_PER_COMPACTION == 0 {
+            fixture.store.compact(fixture.store.revision()).unwrap();
+            fixture.store.publish();
+        }
+        peak = peak.max(fixture.store.extent_bytes());
+        fixture.input.holds_compaction = true;
+        if fixture.step().memory >= MemoryPressure::Full {
+            assert!(fixture.maintainer.is_compaction_behind(&fixture.store));
+            fixture.until("writes resume", |output, _| output.memory < MemoryPressure::Full);
+            stops += 1;
+        }
+    }
+    // The load has written twenty times these bytes.
+    let needed = (HOT_KEYS + BATCHES_PER_COMPACTION * BATCH) * (VALUE_BYTES + 40);
+    assert!(stops > 0 && peak <= 3 * needed, "{stops} stops, {peak} bytes for {needed}");
 }
 
 #[test]

@@ -130,6 +130,12 @@ impl Store {
         (self.state.compact - self.state.scan.main).max(0)
     }
 
+    /// The bytes of all records as they are stored, including the dropped ones that still occupy their extents.
+    pub(crate) fn extent_bytes(&self) -> u64 {
+        let state = &self.state;
+        state.history_bytes.saturating_sub(state.saved_bytes).saturating_add(state.dropped_bytes)
+    }
+
     /// Whether only the repacking of extents remains of the last compaction.
     pub fn compaction_is_repacking(&self) -> bool {
         !self.state.scan_pending() && self.state.compaction_pending()

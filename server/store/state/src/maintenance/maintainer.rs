@@ -58,6 +58,8 @@ pub struct Maintainer {
     log_corruption: Option<Box<Scrubber>>,
     long_views: LongViews,
     compacting_since: Option<Instant>,
+    /// The pending compaction has stopped writes, which is logged once.
+    was_compaction_behind: bool,
     /// The log is durable up to this index.
     log_durable: u64,
     /// A checkpoint that waits until the log is durable up to its applied index (rule checkpoint-after-log).
@@ -131,6 +133,7 @@ impl Maintainer {
             observer,
             memory,
             compacting_since: None,
+            was_compaction_behind: false,
             log_durable: u64::MAX,
             held_checkpoint: None,
             full_bytes: checkpoints.full(),
@@ -241,9 +244,9 @@ impl Maintainer {
         self.full_bytes.min(store.max_dirty_bytes())
     }
 
-    /// Whether so much dirty data is in memory that the member rejects writes.
+    /// Whether the member rejects writes, because too much dirty data is in memory or a compaction is too far behind.
     pub fn is_full(&self, store: &Store) -> bool {
-        store.checkpoint_backlog().dirty_bytes >= self.limit(store)
+        store.checkpoint_backlog().dirty_bytes >= self.limit(store) || self.engine.is_compaction_behind(store)
     }
 
     /// Whether the member also rejects writes that free space.
@@ -310,6 +313,14 @@ impl Maintainer {
         let turn = self.inline.take(turn);
         if self.memory.set(turn.memory) {
             self.observer.event(Event::MemoryLoad);
+        }
+        self.was_compaction_behind &= store.compaction_pending();
+        if !self.was_compaction_behind && self.engine.is_compaction_behind(store) {
+            self.was_compaction_behind = true;
+            tracing::warn!(
+                compact_revision = store.compact_revision(),
+                "history grows faster than compaction removes it; writes that add data are rejected until it catches up"
+            );
         }
         // The rest of the views' limit is for the time until their readers have ended.
         store.expire_views(self.limit(store) as u64 / 4 * 3);

@@ -1,0 +1,91 @@
+//! What keeps a compaction from falling behind the writes, at any rate.
+//!
+//! When all requested compactions have ended, no extent is more than half dropped. So the extents have at most twice
+//! the bytes of their remaining records. Until the next such moment they may grow by half, and at least by
+//! [`MIN_GROWTH_BYTES`]:
+//!
+//! 1. Halfway there, or after as many new revisions as it covers, the compaction is *overdue*. Each step then gives it
+//!    time in proportion to the new records.
+//! 2. That may not be enough: it also waits for hashes, reads and checkpoints, and each new request restarts its
+//!    repacking. So at the limit it is *behind*, and the owner stops the writes that add data. They continue as soon as
+//!    the compaction has freed an extent, or has ended.
+
+use std::time::Duration;
+
+use crate::mvcc::Store;
+
+/// No compaction is overdue after fewer new revisions.
+pub(super) const MIN_OVERDUE_REVISIONS: i64 = 100_000;
+
+const MIN_GROWTH_BYTES: u64 = 1 << 30;
+
+/// The time of an overdue compaction for each byte of new records. Applying a small put takes about as long.
+const NANOS_PER_BYTE: u64 = 10;
+const MAX_BUDGET: Duration = Duration::from_millis(20);
+
+#[derive(Debug)]
+pub(super) struct CompactionLag {
+    /// Tests lower it.
+    pub(super) min_growth_bytes: u64,
+    /// Set while a compaction is pending.
+    limits: Option<Limits>,
+    /// The bytes of all new records at the last step, and those since the step before it.
+    appended_bytes: u64,
+    new_bytes: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Limits {
+    overdue_revision: i64,
+    overdue_bytes: u64,
+    max_bytes: u64,
+}
+
+impl CompactionLag {
+    pub(super) fn new() -> CompactionLag {
+        CompactionLag { min_growth_bytes: MIN_GROWTH_BYTES, limits: None, appended_bytes: 0, new_bytes: 0 }
+    }
+
+    /// Call it before the slices of each step.
+    pub(super) fn observe(&mut self, store: &Store) {
+        self.new_bytes = store.appended_bytes().saturating_sub(self.appended_bytes);
+        self.appended_bytes = store.appended_bytes();
+        self.limits =
+            store.compaction_pending().then(|| self.limits.unwrap_or_else(|| self.limits_for(store)));
+    }
+
+    /// Call it when a compaction has ended, because the next one may start before the next step.
+    pub(super) fn reset(&mut self) {
+        self.limits = None;
+    }
+
+    fn limits_for(&self, store: &Store) -> Limits {
+        let bytes = store.extent_bytes();
+        let growth = (bytes / 2).max(self.min_growth_bytes);
+        Limits {
+            overdue_revision: store
+                .revision()
+                .saturating_add(store.revisions_to_compact().max(MIN_OVERDUE_REVISIONS)),
+            overdue_bytes: bytes.saturating_add(growth / 2),
+            max_bytes: bytes.saturating_add(growth),
+        }
+    }
+
+    pub(super) fn is_overdue(&self, store: &Store) -> bool {
+        self.limits.is_some_and(|limits| {
+            store.revision() >= limits.overdue_revision || store.extent_bytes() >= limits.overdue_bytes
+        })
+    }
+
+    /// A full disk has its own rules for writes.
+    pub(super) fn is_behind(&self, store: &Store) -> bool {
+        self.limits.is_some_and(|limits| store.extent_bytes() >= limits.max_bytes)
+            && store.compaction_pending()
+            && store.tree.disk_state().can_grow()
+    }
+
+    /// The time that this step may give to an overdue compaction.
+    pub(super) fn budget(&self) -> Duration {
+        Duration::from_nanos(self.new_bytes.saturating_mul(NANOS_PER_BYTE)).min(MAX_BUDGET)
+    }
+}
