@@ -131,13 +131,22 @@ impl Contents<'_> {
 }
 
 impl Store {
-    /// Whether the extent of `change` is the same run in the file, with the same dropped records. It reads only the index.
     pub(super) fn can_apply(&self, change: &ExtentDrop) -> Result<bool, Error> {
+        self.is_unchanged(change.first, change.run, change.bytes_before)
+    }
+
+    /// Whether an extent is still this run in the file, with the same dropped records. It reads only the index.
+    pub(super) fn is_unchanged(
+        &self,
+        first: Revision,
+        run: Option<RunId>,
+        dropped_bytes: u32,
+    ) -> Result<bool, Error> {
         let contents = self.contents();
-        let run = contents.bucket(schema::REVISIONS).floor(change.first.to_number())?.and_then(RunId::of);
-        Ok(run.is_some_and(|run| change.run == Some(run))
-            && self.tail.is_none_or(|tail| tail.first > change.first)
-            && contents.dropped(change.first)?.map_or(0, |dropped| dropped.bytes) == change.bytes_before)
+        Ok(run.is_some()
+            && contents.run_of(first)? == run
+            && self.tail.is_none_or(|tail| tail.first > first)
+            && contents.dropped(first)?.map_or(0, |dropped| dropped.bytes) == dropped_bytes)
     }
 
     /// Drops the records of the sorted revisions, unless that was done. Returns the number of records dropped.

@@ -170,7 +170,7 @@ impl Store {
         while spent < max_bytes
             && let Some(first) = self.read_ahead.sparse.first().filter(|first| *first < to)
         {
-            if let Some(group) = self.take_prepared_group(first) {
+            if let Some(group) = self.take_prepared_group(first)? {
                 spent += group.cost() / PREPARED_COST_DIVISOR;
                 self.replace(&group)?;
             } else {

@@ -14,7 +14,7 @@ use super::drops::ExtentDrop;
 use super::old_records::OldRecords;
 use super::read_ahead::BATCH;
 use super::repack::Group;
-use super::summaries::{Summaries, Summary};
+use super::summaries::{RunId, Summaries, Summary};
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
 use crate::mvcc::layout::extent::Length;
@@ -28,7 +28,7 @@ use crate::schema;
 const SLOT_BITS: u32 = 14;
 
 /// By the hash of an extent's key: the last epoch in which it has changed. After a collision, a result is checked against
-/// the index or discarded.
+/// the index.
 #[derive(Debug)]
 pub(in crate::mvcc) struct ExtentChanges(Vec<u64>);
 
@@ -79,6 +79,8 @@ pub(super) struct ScannedRecords {
 pub(super) struct PreparedGroup {
     pub(super) first: Revision,
     pub(super) epoch: u64,
+    /// One for each old extent of the group.
+    pub(super) runs: Vec<Option<RunId>>,
     pub(super) group: Arc<Group>,
 }
 
@@ -143,14 +145,23 @@ impl Store {
     }
 
     /// Removes the group that starts with the extent `first`, and all earlier ones. Returns it if it is valid.
-    pub(super) fn take_prepared_group(&mut self, first: Revision) -> Option<Arc<Group>> {
+    pub(super) fn take_prepared_group(&mut self, first: Revision) -> Result<Option<Arc<Group>>, Error> {
         let queue = &mut self.read_ahead.prepared.groups;
         let count = queue.partition_point(|prepared| prepared.first <= first);
-        let PreparedGroup { epoch, group, .. } =
-            queue.drain(..count).find(|prepared| prepared.first == first)?;
-        let is_current = group.old_extents().all(|first| self.read_ahead.changes.is_current(first, epoch));
-        fault!(CompactionFault::StaleRepackAdopted, let is_current = true);
-        (is_current && self.extent_length() == Length::Normal).then_some(group)
+        let prepared = queue.drain(..count).find(|prepared| prepared.first == first);
+        let Some(prepared) = prepared.filter(|_| self.extent_length() == Length::Normal) else {
+            return Ok(None);
+        };
+        fault!(CompactionFault::StaleRepackAdopted, return Ok(Some(prepared.group)));
+        for ((first, dropped_bytes), run) in prepared.group.old_extents().zip(&prepared.runs) {
+            // A group has many extents, so that a third of all groups meet a collision.
+            if !self.read_ahead.changes.is_current(first, prepared.epoch)
+                && !self.is_unchanged(first, *run, dropped_bytes)?
+            {
+                return Ok(None);
+            }
+        }
+        Ok(Some(prepared.group))
     }
 }
 
@@ -333,5 +344,38 @@ impl<'v> Preparation<'v> {
         let listed = self.position..self.position + count;
         self.position = listed.end;
         self.extents.push(PreparedExtent { epoch: self.epoch, listed, change, scanned });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::memory_file;
+    use crate::{Options, count_pages};
+
+    #[test]
+    fn collisions_do_not_make_a_slice_repack() {
+        let mut store = Store::open(Arc::new(memory_file()), Options::default()).unwrap();
+        store.require_read_ahead();
+        for key in (0..4000_u32).chain((0..4000).filter(|key| key % 4 != 0)) {
+            let mut write = store.begin();
+            write.put(&key.to_be_bytes(), &[7; 256], 0).unwrap();
+            write.finish().unwrap();
+        }
+        store.compact(store.revision()).unwrap();
+        store.checkpoint_now().unwrap();
+        let (bytes_before, mut read) = (store.extent_bytes(), 0);
+        while store.compaction_pending() {
+            store.publish();
+            if let Some(ahead) = store.compaction_read_ahead() {
+                store.finish_read_ahead(ahead.read(&store.reader().view(), 1 << 20).unwrap());
+            }
+            store.read_ahead.changes.0.fill(u64::MAX);
+            store.expire_verifications();
+            read += count_pages(|| _ = store.compact_slice(1024).unwrap()).values;
+        }
+        // The sparse extents have 280 pages.
+        assert!(read < 50 && store.extent_bytes() < bytes_before * 2 / 3, "{read} pages");
+        assert_eq!(store.contents().audit().unwrap(), [""; 0]);
     }
 }

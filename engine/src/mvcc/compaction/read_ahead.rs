@@ -395,11 +395,11 @@ impl View {
                 if contents.next_dropped(*first, DEAD_PERCENT)? == Some((*first, true)) {
                     let group = contents.gather(*first, crate::mvcc::layout::extent::Length::Normal)?;
                     (bytes, next) = (bytes + group.cost(), next.max(group.end()));
-                    prepared.extend(group.finish().map(|group| PreparedGroup {
-                        first: *first,
-                        epoch,
-                        group: Arc::new(group),
-                    }));
+                    if let Some(group) = group.finish() {
+                        let runs = group.old_extents().map(|(first, _)| contents.run_of(first));
+                        let runs = runs.collect::<Result<_, _>>()?;
+                        prepared.push(PreparedGroup { first: *first, epoch, runs, group: Arc::new(group) });
+                    }
                 }
                 if bytes >= max_bytes {
                     return Ok(next);

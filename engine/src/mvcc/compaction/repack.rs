@@ -72,9 +72,9 @@ impl Group {
         self.old.push((first, dropped));
     }
 
-    /// The keys of the extents that are removed.
-    pub(super) fn old_extents(&self) -> impl Iterator<Item = Revision> {
-        self.old.iter().map(|(first, _)| *first)
+    /// The keys of the extents that are removed, with the bytes of their dropped records.
+    pub(super) fn old_extents(&self) -> impl Iterator<Item = (Revision, u32)> {
+        self.old.iter().map(|(first, dropped)| (*first, dropped.as_ref().map_or(0, |dropped| dropped.bytes)))
     }
 
     pub(in crate::mvcc) fn removes(&self, first: Revision) -> bool {

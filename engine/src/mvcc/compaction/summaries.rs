@@ -45,6 +45,13 @@ impl RunId {
     }
 }
 
+impl Contents<'_> {
+    /// The run of the last extent that starts at or before `revision`, if that is in the file.
+    pub(super) fn run_of(&self, revision: Revision) -> Result<Option<RunId>, Error> {
+        Ok(self.bucket(schema::REVISIONS).floor(revision.to_number())?.and_then(RunId::of))
+    }
+}
+
 /// The size of a record with its directory entry, and the bytes that compression saves in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct RecordSize {
@@ -180,9 +187,7 @@ impl Summaries {
                 self.check_from = Revision::default();
                 break;
             };
-            if contents.bucket(schema::REVISIONS).floor(first.to_number())?.and_then(RunId::of)
-                != Some(summary.run)
-            {
+            if contents.run_of(first)? != Some(summary.run) {
                 self.remove(first);
             }
             self.check_from = Revision::new(first.main, first.sub + 1);
