@@ -92,12 +92,19 @@ impl Contents<'_> {
         let up_to =
             |last: Revision| &obsolete[..obsolete.iter().take_while(|old| **old <= last).count().max(1)];
         let (count, extent_records) = if let Some(summary) = summary {
-            let (listed, mut records) = (up_to(summary.last), summary.records().enumerate().peekable());
-            for old in listed {
-                while let Some((index, (revision, size))) = records.next_if(|(_, (next, _))| next <= old) {
-                    if revision == *old {
+            let listed = up_to(summary.last);
+            let mut rest = listed;
+            for (index, (revision, size)) in summary.records().enumerate() {
+                while let [old, later @ ..] = rest
+                    && *old <= revision
+                {
+                    if *old == revision {
                         drop_record(index, size);
                     }
+                    rest = later;
+                }
+                if rest.is_empty() {
+                    break;
                 }
             }
             (listed.len(), summary.count)
