@@ -41,7 +41,12 @@ pub(crate) struct Group {
 
 impl Group {
     /// Adds the remaining records of an extent. Returns false, and adds nothing, if they do not all fit.
-    fn take(&mut self, extent: &Extent<'_>, dropped: Option<Dropped>) -> Result<bool, Error> {
+    fn take(
+        &mut self,
+        contents: &Contents<'_>,
+        extent: &Extent<'_>,
+        dropped: Option<Dropped>,
+    ) -> Result<bool, Error> {
         let first = extent.first;
         let bytes = |index| {
             extent
@@ -57,6 +62,9 @@ impl Group {
         for index in 0..extent.len() {
             let skip = has(index);
             fault!(EngineFault::RepackLosesRecord, let skip = skip || (dropped.is_some() && (0..index).all(has)));
+            if skip && !contents.has_compressed_values() {
+                continue;
+            }
             let (revision, bytes) = bytes(index)?;
             match skip {
                 true => self.usage.count(parse_record(revision, bytes)?.as_stored(), -1)?,
@@ -292,7 +300,7 @@ impl Contents<'_> {
             if self.has_compressed_values() {
                 saved_bytes += saved_bytes_of(&extent, dropped.as_ref())?;
             }
-            if (at != first && saved_bytes > MAX_BATCH_BYTES) || !group.take(&extent, dropped)? {
+            if (at != first && saved_bytes > MAX_BATCH_BYTES) || !group.take(self, &extent, dropped)? {
                 break;
             }
             found = cursor.next()?;
