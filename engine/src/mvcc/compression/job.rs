@@ -152,8 +152,20 @@ impl Job {
                 return Ok(true);
             }
         }
-        let Some(settings) = &self.settings else { return Ok(false) };
+        let sample = self.sample(contents, pace)?;
+        let mut frame = Vec::with_capacity(zstd_safe::compress_bound(sample.len()));
+        Ok(!sample.is_empty()
+            && zstd_safe::compress(&mut frame, &sample, 1).is_ok_and(|len| saves_enough(sample.len(), len)))
+    }
+
+    /// The bytes that the probe compresses.
+    pub(super) fn sample(
+        &self,
+        contents: &Contents<'_>,
+        pace: &mut dyn FnMut(usize),
+    ) -> Result<Vec<u8>, Error> {
         let mut sample = Vec::new();
+        let Some(settings) = &self.settings else { return Ok(sample) };
         for first in self.extents.iter().step_by(self.extents.len().div_ceil(PROBE_EXTENTS)) {
             let Some(extent) = contents.extent_of(*first)? else { continue };
             let end = sample.len() + PROBE_BYTES;
@@ -168,9 +180,7 @@ impl Job {
             }
             pace(extent.bytes());
         }
-        let mut frame = Vec::with_capacity(zstd_safe::compress_bound(sample.len()));
-        Ok(!sample.is_empty()
-            && zstd_safe::compress(&mut frame, &sample, 1).is_ok_and(|len| saves_enough(sample.len(), len)))
+        Ok(sample)
     }
 
     /// Continues the newest dictionary, or begins a new one if that is full. Returns the id.

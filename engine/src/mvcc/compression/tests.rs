@@ -137,10 +137,14 @@ fn similar_values_shrink_and_count_as_before() {
 }
 
 #[test]
-fn random_values_are_left_as_they_are() {
+fn random_values_are_left_as_they_are_after_a_probe_of_two_percent() {
     let mut fixture = Fixture::new(settings());
-    fixture.put_all("random/", |number| random(number, VALUE_BYTES));
+    for round in 0..7 {
+        fixture.put_all("random/", |number| random(round * KEYS + number, VALUE_BYTES));
+    }
     let job = fixture.store.begin_compression(usize::MAX).unwrap();
+    let probed = job.sample(&job.view.contents(), &mut |_| ()).unwrap().len() as u64;
+    assert!((1..=fixture.store.data_bytes() / 50).contains(&probed), "{probed} bytes");
     let done = job.run(&mut |_| ()).unwrap();
     assert!(done.groups.is_empty() && done.encoder.is_none(), "the probe ends the job");
     fixture.settle();
