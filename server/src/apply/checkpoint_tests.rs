@@ -139,7 +139,7 @@ fn the_threads_of_maintenance_ask_for_the_next_iteration() {
     let mut threads = std::collections::BTreeSet::new();
     fixture.maintain_until(|fixture| {
         fixture.pass(Duration::from_secs(1));
-        threads.extend(woken.try_iter().flatten());
+        threads.extend(woken.try_iter().flatten().filter(|name| name.starts_with("graven-")));
         threads.len() == 2
     });
     assert_eq!(Vec::from_iter(threads), ["graven-background", "graven-writer"]);
