@@ -36,6 +36,8 @@ pub(super) struct CompactionLag {
 
 #[derive(Clone, Copy, Debug)]
 struct Limits {
+    /// The limits do not apply to a snapshot that is installed later.
+    installs: u64,
     overdue_revision: i64,
     overdue_bytes: u64,
     max_bytes: u64,
@@ -50,8 +52,10 @@ impl CompactionLag {
     pub(super) fn observe(&mut self, store: &Store) {
         self.new_bytes = store.appended_bytes().saturating_sub(self.appended_bytes);
         self.appended_bytes = store.appended_bytes();
-        self.limits =
-            store.compaction_pending().then(|| self.limits.unwrap_or_else(|| self.limits_for(store)));
+        self.limits = match self.limits(store) {
+            None if store.compaction_pending() => Some(self.new_limits(store)),
+            limits => limits,
+        };
     }
 
     /// Call it when a compaction has ended, because the next one may start before the next step.
@@ -59,10 +63,15 @@ impl CompactionLag {
         self.limits = None;
     }
 
-    fn limits_for(&self, store: &Store) -> Limits {
+    fn limits(&self, store: &Store) -> Option<Limits> {
+        self.limits.filter(|limits| limits.installs == store.installs() && store.compaction_pending())
+    }
+
+    fn new_limits(&self, store: &Store) -> Limits {
         let bytes = store.extent_bytes();
         let growth = (bytes / 2).max(self.min_growth_bytes);
         Limits {
+            installs: store.installs(),
             overdue_revision: store
                 .revision()
                 .saturating_add(store.revisions_to_compact().max(MIN_OVERDUE_REVISIONS)),
@@ -72,15 +81,14 @@ impl CompactionLag {
     }
 
     pub(super) fn is_overdue(&self, store: &Store) -> bool {
-        self.limits.is_some_and(|limits| {
+        self.limits(store).is_some_and(|limits| {
             store.revision() >= limits.overdue_revision || store.extent_bytes() >= limits.overdue_bytes
         })
     }
 
     /// A full disk has its own rules for writes.
     pub(super) fn is_behind(&self, store: &Store) -> bool {
-        self.limits.is_some_and(|limits| store.extent_bytes() >= limits.max_bytes)
-            && store.compaction_pending()
+        self.limits(store).is_some_and(|limits| store.extent_bytes() >= limits.max_bytes)
             && store.tree.disk_state().can_grow()
     }
 

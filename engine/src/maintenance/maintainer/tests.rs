@@ -353,6 +353,24 @@ fn writes_that_outrun_compaction_are_stopped_and_resume() {
 }
 
 #[test]
+fn a_larger_snapshot_does_not_count_as_growth() {
+    let [mut fixture, snapshot] = [10, 100].map(|keys| {
+        let mut fixture = Fixture::empty(CheckpointPolicy::default(), Duration::from_micros(10));
+        fixture.put_all(0..keys);
+        fixture.store.compact(fixture.store.revision()).unwrap();
+        fixture.store.publish();
+        fixture
+    });
+    fixture.maintainer.lag.min_growth_bytes = 0;
+    fixture.maintainer.lag.observe(&fixture.store);
+    fixture.store.install(snapshot.store);
+    assert!(!fixture.maintainer.is_compaction_behind(&fixture.store));
+    fixture.maintainer.lag.observe(&fixture.store);
+    fixture.put_all(0..60);
+    assert!(fixture.maintainer.is_compaction_behind(&fixture.store));
+}
+
+#[test]
 fn memory_is_populated_only_on_request_and_only_a_little_ahead() {
     let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(10));
     let Fixture { store, maintainer, .. } = &mut fixture;

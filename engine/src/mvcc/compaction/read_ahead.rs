@@ -91,6 +91,8 @@ pub(in crate::mvcc) struct ReadAheadWindows {
     pub(in crate::mvcc) scan: ReadAheadWindow,
     pub(in crate::mvcc) sweep: ReadAheadWindow,
     pub(in crate::mvcc) pack: ReadAheadWindow,
+    /// See [`Store::installs`].
+    installs: u64,
 }
 
 impl ReadAheadWindows {
@@ -257,6 +259,12 @@ impl Store {
             };
         }
         self.tree.defragment_ignore_read_ahead_of(&replaced.tree);
+        self.read_ahead.installs = replaced.read_ahead.installs + 1;
+    }
+
+    /// How often [`Store::install`] has replaced the contents.
+    pub(crate) fn installs(&self) -> u64 {
+        self.read_ahead.installs
     }
 
     /// Records a completed read-ahead. One for an earlier round is ignored.
