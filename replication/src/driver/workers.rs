@@ -44,7 +44,10 @@ impl Workers {
                 Ok(thread) => self.running.push(Worker { id, number, thread }),
                 Err(error) if id == 0 => return Err(error),
                 Err(error) => {
-                    tracing::warn!(%error, workers = self.running.len(), "going on without another worker");
+                    match self.running.len() {
+                        0 => tracing::error!(%error, "writes wait until a worker can start"),
+                        workers => tracing::warn!(%error, workers, "going on without another worker"),
+                    }
                     pool.queue.worker_not_started().send();
                 }
             }
