@@ -8,8 +8,8 @@
 //!
 //! - An index is a guess, which the writer compares with the keys at that place in its own page.
 //! - A copy replaces a leaf only if the writer's own branch refers to the source of the copy, and the source was not
-//!   reused. A slot counts as reused if it was allocated or extended after the state was published. A file page gets into the tree only
-//!   through a checkpoint, so it was not reused unless one has completed since.
+//!   reused. A slot counts as reused if it was allocated or extended after the state was published. A file page gets
+//!   into the tree only through a checkpoint, so it was not reused unless one has completed since.
 //!
 //! So hints pin no view, and they may be of any age, for other keys or of another tree.
 
