@@ -2,7 +2,7 @@
 //!
 //! When all requested compactions have ended, no extent is more than half dropped. So the extents have at most twice
 //! the bytes of their remaining records. Until the next such moment they may grow by half, and at least by
-//! [`MIN_GROWTH_BYTES`]:
+//! [`MIN_GROWTH_BYTES`]. New keys do not count, because no compaction removes them.
 //!
 //! 1. Halfway there, or after as many new revisions as it covers, the compaction is *overdue*. Each step then gives it
 //!    time in proportion to the new records.
@@ -13,6 +13,7 @@
 use std::time::Duration;
 
 use crate::mvcc::Store;
+use crate::schema;
 
 /// No compaction is overdue after fewer new revisions.
 pub(super) const MIN_OVERDUE_REVISIONS: i64 = 100_000;
@@ -38,9 +39,27 @@ pub(super) struct CompactionLag {
 struct Limits {
     /// The limits do not apply to a snapshot that is installed later.
     installs: u64,
+    /// The state of the store when the limits were set.
+    revision: i64,
+    keys: u64,
+    appended_bytes: u64,
     overdue_revision: i64,
     overdue_bytes: u64,
     max_bytes: u64,
+}
+
+impl Limits {
+    /// The bytes of the extents, less those of an average revision for each key that was added since.
+    fn counted_bytes(&self, store: &Store) -> u64 {
+        let revisions = (store.revision() - self.revision).max(1).cast_unsigned();
+        let revision_bytes = store.appended_bytes().saturating_sub(self.appended_bytes) / revisions;
+        let new_keys = count_keys(store).saturating_sub(self.keys).min(revisions);
+        store.extent_bytes().saturating_sub(new_keys * revision_bytes)
+    }
+}
+
+fn count_keys(store: &Store) -> u64 {
+    store.tree.bucket(schema::KEYS).root.count
 }
 
 impl CompactionLag {
@@ -72,6 +91,9 @@ impl CompactionLag {
         let growth = (bytes / 2).max(self.min_growth_bytes);
         Limits {
             installs: store.installs(),
+            revision: store.revision(),
+            keys: count_keys(store),
+            appended_bytes: store.appended_bytes(),
             overdue_revision: store
                 .revision()
                 .saturating_add(store.revisions_to_compact().max(MIN_OVERDUE_REVISIONS)),
@@ -82,13 +104,13 @@ impl CompactionLag {
 
     pub(super) fn is_overdue(&self, store: &Store) -> bool {
         self.limits(store).is_some_and(|limits| {
-            store.revision() >= limits.overdue_revision || store.extent_bytes() >= limits.overdue_bytes
+            store.revision() >= limits.overdue_revision || limits.counted_bytes(store) >= limits.overdue_bytes
         })
     }
 
     /// A full disk has its own rules for writes.
     pub(super) fn is_behind(&self, store: &Store) -> bool {
-        self.limits(store).is_some_and(|limits| store.extent_bytes() >= limits.max_bytes)
+        self.limits(store).is_some_and(|limits| limits.counted_bytes(store) >= limits.max_bytes)
             && store.tree.disk_state().can_grow()
     }
 

@@ -353,7 +353,7 @@ fn writes_that_outrun_compaction_are_stopped_and_resume() {
 }
 
 #[test]
-fn a_larger_snapshot_does_not_count_as_growth() {
+fn neither_a_larger_snapshot_nor_new_keys_count_as_growth() {
     let [mut fixture, snapshot] = [10, 100].map(|keys| {
         let mut fixture = Fixture::empty(CheckpointPolicy::default(), Duration::from_micros(10));
         fixture.put_all(0..keys);
@@ -366,6 +366,8 @@ fn a_larger_snapshot_does_not_count_as_growth() {
     fixture.store.install(snapshot.store);
     assert!(!fixture.maintainer.is_compaction_behind(&fixture.store));
     fixture.maintainer.lag.observe(&fixture.store);
+    fixture.put_all(100..600);
+    assert!(!fixture.maintainer.is_compaction_behind(&fixture.store));
     fixture.put_all(0..60);
     assert!(fixture.maintainer.is_compaction_behind(&fixture.store));
 }
