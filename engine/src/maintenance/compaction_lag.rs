@@ -49,12 +49,13 @@ struct Limits {
 }
 
 impl Limits {
-    /// The bytes of the extents, less those of an average revision for each key that was added since.
+    /// The bytes of the extents, less those of an average stored revision for each key that was added since.
     fn counted_bytes(&self, store: &Store) -> u64 {
         let revisions = (store.revision() - self.revision).max(1).cast_unsigned();
         let revision_bytes = store.appended_bytes().saturating_sub(self.appended_bytes) / revisions;
         let new_keys = count_keys(store).saturating_sub(self.keys).min(revisions);
-        store.extent_bytes().saturating_sub(new_keys * revision_bytes)
+        let stored_share = 1.0 - store.saved_bytes() as f64 / store.data_bytes().max(1) as f64;
+        store.extent_bytes().saturating_sub(((new_keys * revision_bytes) as f64 * stored_share) as u64)
     }
 }
 
