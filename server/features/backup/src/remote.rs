@@ -282,6 +282,24 @@ impl Remote {
     }
 }
 
+impl Location {
+    /// Lists the backup's histories with the credentials of the environment, and changes nothing. For a bucket, it
+    /// returns within `timeout`.
+    #[doc(hidden)]
+    pub fn check_access(&self, timeout: Duration) -> Result<()> {
+        let policy = RetryPolicy::new(crate::clock::system(), timeout / 4, |_| {});
+        let remote = Remote::new(self.clone(), None, policy)?;
+        let list = remote.send("list", "", async |store| store.list_with_delimiter(None).await);
+        let result = match remote.runtime.block_on(async { tokio::time::timeout(timeout, list).await }) {
+            Ok(listed) => listed.map(drop),
+            Err(_) => Err(remote.failed("list", "", &std::io::Error::from(std::io::ErrorKind::TimedOut))),
+        };
+        // Dropping the runtime would wait for a name lookup that hangs.
+        remote.runtime.shutdown_background();
+        result
+    }
+}
+
 impl From<ObjectMeta> for StoredObject {
     fn from(object: ObjectMeta) -> StoredObject {
         let modified = Time(object.last_modified.timestamp_micros());
