@@ -133,6 +133,53 @@ fn no_device_or_address_of_a_pod_is_given_out_twice() {
 }
 
 #[test]
+fn no_host_port_address_range_or_storage_is_given_out_twice() {
+    let cluster = Fixture::start(&[]);
+    let ports = |protocol: &str| json!([{ "restartPolicy": "Always", "ports": [{ "hostPort": 80, "protocol": protocol }] }]);
+    let pod = |node: &str, kind: &str, protocol: &str| json!({ "nodeName": node, kind: ports(protocol) });
+    let csi = |driver: &str| json!({ "csi": { "driver": driver, "volumeHandle": "vol-1" } });
+    let local = |node: &str| {
+        let terms = json!([{ "matchExpressions": [{ "values": [node] }] }]);
+        json!({ "local": { "path": "/disk" }, "nodeAffinity": { "required": { "nodeSelectorTerms": terms } } })
+    };
+    // One release is one deletion, however slow the machine is.
+    let annotations = json!({ "meta.helm.sh/release-name": "app", "meta.helm.sh/release-namespace": "shop" });
+    let create = |path: &str, mut spec: Value| {
+        spec["persistentVolumeReclaimPolicy"] = "Retain".into();
+        cluster.object(path, json!({ "metadata": { "annotations": annotations }, "spec": spec }));
+    };
+    let deleted = [
+        (CLAIM, json!({ "volumeName": "csi" })),
+        ("pods/shop/tcp", pod("a", "containers", "TCP")),
+        ("pods/shop/udp", pod("a", "containers", "UDP")),
+        ("pods/shop/elsewhere", pod("b", "containers", "TCP")),
+        ("minions/inside", json!({ "podCIDRs": ["10.1.1.0/24"] })),
+        ("minions/same", json!({ "podCIDRs": ["10.2.0.0/24", "fd00:1::/64"] })),
+        ("minions/beside", json!({ "podCIDRs": ["10.1.2.0/24", "fd00:2::/64"] })),
+        ("persistentvolumes/csi", csi("x.io")),
+        ("persistentvolumes/other-driver", csi("y.io")),
+        ("persistentvolumes/local", local("a")),
+        ("persistentvolumes/other-node", local("b")),
+    ];
+    deleted.iter().for_each(|(path, spec)| create(path, spec.clone()));
+    deleted.iter().for_each(|(path, _)| cluster.remove(path));
+    create("pods/other/new", pod("a", "initContainers", "TCP"));
+    create("minions/new", json!({ "podCIDRs": ["10.1.0.0/23", "fd00:1::/64"] }));
+    create("persistentvolumes/new-csi", csi("x.io"));
+    create("persistentvolumes/new-local", local("a"));
+    let parts = [
+        "pods/tcp: its port 80/TCP of node a belongs to Pod other/new now",
+        "nodes/inside: its address range 10.1.1.0/24 belongs to Node new now",
+        "nodes/same: its address range fd00:1::/64 belongs to Node new now",
+        "persistentvolumes/csi: its storage csi x.io vol-1 belongs to PersistentVolume new-csi now",
+        "persistentvolumes/local: its storage local /disk a belongs to PersistentVolume new-local now",
+        "6 created",
+        "5 lost",
+    ];
+    cluster.expect(&format!("{} --yes", cluster.undo_of("and 8 more")), INCOMPLETE, &parts);
+}
+
+#[test]
 fn a_prefix_gets_back_only_its_deleted_keys_and_a_wrong_id_changes_nothing() {
     let cluster = Fixture::start(&[]);
     cluster.fill("/a/\x1b", 0..3, "old");

@@ -1,6 +1,7 @@
 //! Makes sure that no address, port, device or storage is given out twice.
 
 use std::collections::HashMap;
+use std::net::IpAddr;
 
 use serde_json::Value;
 
@@ -17,6 +18,21 @@ const HOLDERS: [(&str, &str, &str); 4] = [
     ("persistentvolumes", "persistentvolumes", "PersistentVolume"),
 ];
 
+/// The sources of a volume whose storage is not shared, each with the fields that identify that storage.
+const STORAGE: [(&str, &[&str]); 10] = [
+    ("csi", &["driver", "volumeHandle"]),
+    ("local", &["path"]),
+    ("iscsi", &["iqn", "lun"]),
+    ("fc", &["targetWWNs", "lun", "wwids"]),
+    ("awsElasticBlockStore", &["volumeID"]),
+    ("azureDisk", &["diskURI"]),
+    ("cinder", &["volumeID"]),
+    ("gcePersistentDisk", &["pdName"]),
+    ("portworxVolume", &["volumeID"]),
+    ("vsphereVolume", &["volumePath"]),
+];
+const RANGE: &str = "address range ";
+
 /// Leaves out the objects that need what another object has got after revision `since`.
 pub(super) fn check(all: &mut [Item], since: i64, current: &Registry<'_>) -> Result<(), Exit> {
     // An IPAddress also tells the address of an encrypted Service.
@@ -29,20 +45,21 @@ pub(super) fn check(all: &mut [Item], since: i64, current: &Registry<'_>) -> Res
     }
     for (resource, path, kind) in HOLDERS {
         let is_checked = |item: &Item| item.is_written() && item.object.resource == resource;
-        let (mut holders, is_service) = (HashMap::new(), resource == "services");
+        let (mut holders, is_service) = (HashMap::<String, Vec<String>>::new(), resource == "services");
         if !all.iter().any(is_checked) {
             continue;
         }
         if is_service {
             current.for_each("ipaddresses", |address| {
-                holders
-                    .extend(parent(&address).map(|service| (format!("address {}", address.name), service)));
+                holders.entry(format!("address {}", address.name)).or_default().extend(parent(&address));
             })?;
         }
         current.scan(path, |kv| {
             if let Some(other) = (is_service || kv.mod_revision > since).then(|| current.object(kv)).flatten()
             {
-                holders.extend(held_by(&other).into_iter().map(|held| (held, other.full_name())));
+                for held in held_by(&other) {
+                    holders.entry(held).or_default().push(other.full_name());
+                }
             }
             true
         })?;
@@ -50,7 +67,10 @@ pub(super) fn check(all: &mut [Item], since: i64, current: &Registry<'_>) -> Res
             let own = item.object.full_name();
             let addresses = by_service.get(&own).filter(|_| is_service).into_iter().flatten();
             for needed in held_by(&item.object).iter().chain(addresses) {
-                if let Some(holder) = holders.get(needed).filter(|holder| **holder != own) {
+                let ranges = needed.starts_with(RANGE).then(|| holders.iter()).into_iter().flatten();
+                let overlapping = ranges.filter(|(held, _)| overlap(needed, held)).map(|(_, names)| names);
+                let mut names = holders.get(needed).into_iter().chain(overlapping).flatten();
+                if let Some(holder) = names.find(|holder| **holder != own) {
                     leave_to_controller(item, &format!("its {needed} belongs to {kind} {holder} now"));
                 }
             }
@@ -111,21 +131,58 @@ fn held_by(object: &Object) -> Vec<String> {
         "pods" if !is_finished(&fields) => {
             let (ips, node) = (items(&fields["status"]["podIPs"]).iter(), text(&spec["nodeName"]));
             addresses.extend(ips.map(|one| &one["ip"]).filter(|_| spec["hostNetwork"] != true));
-            for port in items(&spec["containers"]).iter().flat_map(|container| items(&container["ports"])) {
+            // An init container with this policy keeps running.
+            let sidecars =
+                items(&spec["initContainers"]).iter().filter(|one| one["restartPolicy"] == "Always");
+            for port in items(&spec["containers"]).iter().chain(sidecars).flat_map(|one| items(&one["ports"]))
+            {
                 let number = port["hostPort"].as_u64().filter(|number| *number != 0 && !node.is_empty());
                 others.extend(
                     number.map(|number| format!("port {number}/{} of node {node}", text(&port["protocol"]))),
                 );
             }
         }
-        "nodes" => addresses.extend(items(&spec["podCIDRs"])),
-        _ => others.extend(spec["csi"]["volumeHandle"].as_str().map(|handle| format!("storage {handle}"))),
+        "nodes" => {
+            others.extend(items(&spec["podCIDRs"]).iter().map(|range| format!("{RANGE}{}", text(range))))
+        }
+        "persistentvolumes" => others.extend(storage(spec)),
+        _ => {}
     }
     let addresses = addresses.into_iter().map(text).filter(|ip| !matches!(*ip, "" | "None"));
     addresses.map(|ip| format!("address {ip}")).chain(others).collect()
 }
 
-fn is_finished(pod: &Value) -> bool {
+/// Such as `storage csi ebs.csi.aws.com vol-1`.
+fn storage(spec: &Value) -> Option<String> {
+    let (source, fields) = STORAGE.into_iter().find(|(source, _)| spec[*source].is_object())?;
+    let mut values: Vec<&Value> = fields.iter().map(|field| &spec[source][*field]).collect();
+    if source == "local" {
+        let terms = items(&spec["nodeAffinity"]["required"]["nodeSelectorTerms"]).iter();
+        let rules =
+            terms.flat_map(|term| items(&term["matchExpressions"]).iter().chain(items(&term["matchFields"])));
+        values.extend(rules.flat_map(|rule| items(&rule["values"])));
+    }
+    values.retain(|value| !value.is_null());
+    let words = values.iter().map(|value| value.as_str().map_or_else(|| value.to_string(), str::to_owned));
+    Some(format!("storage {source} {}", words.collect::<Vec<_>>().join(" ")))
+}
+
+/// Whether two address ranges of [`held_by`] share an address. Their sizes may differ.
+fn overlap(one: &str, other: &str) -> bool {
+    let parse = |range: &str| {
+        let (address, bits) = range.strip_prefix(RANGE)?.split_once('/')?;
+        let bits = u32::from(bits.parse::<u8>().ok()?);
+        Some(match address.parse::<IpAddr>().ok()? {
+            IpAddr::V4(address) => (address.to_ipv6_mapped().to_bits(), 96 + bits),
+            IpAddr::V6(address) => (address.to_bits(), bits),
+        })
+    };
+    parse(one).zip(parse(other)).is_some_and(|((one, one_bits), (other, other_bits))| {
+        (one ^ other).leading_zeros() >= one_bits.min(other_bits)
+    })
+}
+
+pub(super) fn is_finished(pod: &Value) -> bool {
     matches!(text(&pod["status"]["phase"]), "Succeeded" | "Failed")
 }
 

@@ -262,7 +262,7 @@ impl Plan {
                     "namespaces" => {
                         item.leave_out(Action::Lost, "it needs an undo of its own, after this one")
                     }
-                    "persistentvolumes" => item.leave_out(Action::Lost, "its storage may be reclaimed"),
+                    "persistentvolumes" => item.leave_out(Action::Lost, volumes::MAY_BE_RECLAIMED),
                     _ => {}
                 }
                 self.items.push(item);

@@ -15,6 +15,7 @@ use crate::ctl::commands::history::Prefix;
 
 pub(super) const VOLUMES: &str = "persistentvolumes";
 pub(super) const CLAIMS: &str = "persistentvolumeclaims";
+pub(super) const MAY_BE_RECLAIMED: &str = "its storage may be reclaimed";
 
 /// A volume as it was in the earlier state, which a restored claim needs.
 pub(super) struct Needed {
@@ -83,7 +84,7 @@ pub(super) fn collect(plan: &mut Plan, earlier: &Registry<'_>, current: &Registr
             }
         };
         if !is_safe {
-            item.leave_out(Action::Lost, "its storage may be reclaimed");
+            item.leave_out(Action::Lost, MAY_BE_RECLAIMED);
         }
     }
     for Item { object: claim, .. } in
@@ -111,6 +112,9 @@ pub(super) fn check(plan: &mut Plan, current: &Registry<'_>) -> Result<Vec<usize
         let item = Item { action: Action::Lost, reason, ..Item::new(needed.volume) };
         lost.push(at.unwrap_or(plan.items.len()));
         match at {
+            // Another volume has its storage or its name, which is the better reason.
+            Some(at)
+                if plan.items[at].action == Action::Lost && plan.items[at].reason != MAY_BE_RECLAIMED => {}
             Some(at) => plan.items[at] = item,
             None => plan.items.push(item),
         }
