@@ -40,6 +40,28 @@ fn a_deployment_comes_back_after_its_dependents_which_get_their_owners_last() {
 }
 
 #[test]
+fn pods_that_were_deleted_before_their_owner_are_listed_also_from_the_backup() {
+    let store = BackupStore::new();
+    let cluster = Fixture::of(store.member(&[])).with_shop();
+    cluster.owned("pods/shop/unrelated", "ReplicaSet", "replicasets/shop/other");
+    cluster.owned("pods/shop/between", "ReplicaSet", SHOP[1]);
+    let metadata = json!({ "deletionTimestamp": "2026-01-31T14:05:00Z", "ownerReferences": [{ "name": "web-1", "uid": SHOP[1] }] });
+    cluster.object("pods/shop/stopping", json!({ "metadata": metadata }));
+    for path in ["pods/shop/unrelated", SHOP[2], SHOP[0], "pods/shop/between", SHOP[1], "pods/shop/stopping"]
+    {
+        cluster.remove(path);
+    }
+    cluster.store("later", "");
+    let undo = cluster.undo_of("shop/deployments/web");
+    let parts =
+        ["pods/web-1-a: it was deleted before its owner", "pods/between", "pods/stopping", "3 recreated"];
+    cluster.expect(&undo, 0, &parts);
+    wait_for_metric(&cluster.server, "revision", cluster.revision());
+    cluster.ctl(&format!("compaction {}", cluster.revision()));
+    assert!(!cluster.expect(&format!("{undo} --yes"), 0, &parts).contains("may not be listed"));
+}
+
+#[test]
 fn a_definition_comes_back_first_from_before_its_deletion_began_also_from_the_members_backup() {
     let store = BackupStore::new();
     let (cluster, widget) = (Fixture::of(store.member(&[])), "example.com/widgets/shop/blue");

@@ -309,7 +309,7 @@ pub(super) fn check_backup_flags(flags: &Flags) -> Result<(), Exit> {
 }
 
 /// The cluster's compact revision, if it is above `revision`.
-fn compact_revision(keys: &Prefix<'_>, revision: i64) -> Result<i64, Exit> {
+pub(super) fn compact_revision(keys: &Prefix<'_>, revision: i64) -> Result<i64, Exit> {
     if !is_compacted(keys, revision) {
         return Ok(0);
     }

@@ -28,6 +28,7 @@
 
 mod allocations;
 mod checks;
+mod early_pods;
 mod namespace;
 mod node_ports;
 mod object;
@@ -40,6 +41,7 @@ mod volumes;
 
 use std::time::Duration;
 
+use api::mvccpb::KeyValue;
 use kubernetes::Deletion;
 
 use super::rejected;
@@ -54,6 +56,7 @@ use namespace::Phase;
 use plan::Plan;
 use registry::Registry;
 
+pub(super) use early_pods::find_early_pods;
 pub(super) use namespace::find_deletion;
 pub(super) use volumes::advise_on_volumes;
 
@@ -70,6 +73,8 @@ pub(super) struct Objects {
     /// All objects of this namespace, and the Namespace.
     pub(super) namespace: Option<String>,
     pub(super) deletion: Option<Deletion>,
+    /// See [`find_early_pods`].
+    pub(super) early_pods: Vec<KeyValue>,
     pub(super) root: String,
     pause: Duration,
     check_for: Duration,
@@ -97,6 +102,7 @@ impl Objects {
         Ok(Objects {
             namespace,
             deletion: None,
+            early_pods: Vec::new(),
             root: root(flags),
             pause: duration(flags, "pause")?,
             check_for: duration(flags, "check-for")?,

@@ -12,7 +12,7 @@ use super::namespace::Phase;
 use super::object::{Object, text};
 use super::registry::{Registry, Resource};
 use super::volumes::{self, CLAIMS, Needed, VOLUMES};
-use super::{Objects, allocations, checks, order, rejected};
+use super::{Objects, allocations, checks, early_pods, order, rejected};
 use crate::cli::exit::Exit;
 use crate::cli::output::{note, printable};
 
@@ -150,6 +150,9 @@ impl Plan {
             plan.items.iter().filter(|item| item.is_restored() && item.object.resource == "services");
         plan.node_ports = services.flat_map(|item| allocations::node_ports(&item.object.fields())).collect();
         plan.compare_rest(objects, &found);
+        if objects.deletion.is_some() {
+            early_pods::list(&mut plan.items, &objects.early_pods, earlier);
+        }
         plan.items.sort_by(|a, b| (a.stage, &a.object.kv.key).cmp(&(b.stage, &b.object.kv.key)));
         Ok(plan)
     }
