@@ -241,9 +241,10 @@ mod timed {
         cluster.remove(SHOP[0]);
         let of_key = format!("undo /registry/{} --exact --to-revision 5", SHOP[0]);
         for (undo, action) in [(cluster.undo_of("web"), "lost"), (of_key, "deleted_again")] {
-            let mut running = cluster.begin(&format!("{undo} --check-for 4s"));
-            while running.next().unwrap()["action"] != "create" {}
-            std::thread::sleep(std::time::Duration::from_secs(1));
+            let mut command = cluster.command(&format!("{undo} --check-for 4s --yes -w json"));
+            let mut running = Running::begin(command.stderr(Stdio::piped()));
+            let mut notes = BufReader::new(running.child.stderr.take().unwrap()).lines();
+            assert!(notes.any(|note| note.unwrap().contains("checking for 4s")));
             cluster.remove(SHOP[0]);
             let (lines, code) = running.finish();
             assert_eq!((code, keys_with(action, &lines).len()), (INCOMPLETE, 1), "{lines:?}");

@@ -182,8 +182,7 @@ impl Writer<'_> {
         if self.own.is_empty() || self.rules.check_for.is_zero() {
             return Ok(true);
         }
-        self.report.progress.line(|| "checking that the keys stay".to_owned());
-        std::thread::sleep(self.rules.check_for);
+        self.report.wait_for_check(self.rules.check_for);
         let prefix = self.prefix;
         let replayed = prefix.replay(after, prefix.header()?.revision, Events::All, |events| {
             for (event, kv) in events.iter().filter_map(|event| Some((event, event.kv.as_ref()?))) {

@@ -1,5 +1,7 @@
 //! Prints the plan and the result, as text or as one JSON object per line.
 
+use std::time::Duration;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
@@ -9,7 +11,7 @@ use super::super::super::flags::Flags;
 use super::super::super::print::{Format, write_out};
 use super::plan::{Plan, Step};
 use super::source::Source;
-use crate::cli::output::printable;
+use crate::cli::output::{note, printable};
 use crate::cli::progress::Progress;
 
 const LISTED_KEYS: u64 = 20;
@@ -224,6 +226,15 @@ impl Report {
             true => format!("{}\n", json!({ "action": name, "key": STANDARD.encode(key) })),
             false => format!("{name:<9} {}\n", printable(key)),
         });
+    }
+
+    /// Waits between the last write and the check of the result.
+    pub(super) fn wait_for_check(&mut self, check_for: Duration) {
+        if !check_for.is_zero() {
+            self.progress.erase();
+            note(&format!("all writes are done; checking for {check_for:?} that the keys stay"));
+            std::thread::sleep(check_for);
+        }
     }
 
     pub(super) fn print(&mut self, text: &str) {

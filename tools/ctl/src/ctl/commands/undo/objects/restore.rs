@@ -66,7 +66,7 @@ pub(super) fn restore(
     let mut rest = missing(plan, &writer.current()?)?;
     rest.retain(|item| item.stage >= order::NAMESPACE);
     writer.write_stages(&mut rest, objects.pause)?;
-    writer.wait(objects.check_for);
+    writer.report.wait_for_check(objects.check_for);
     let current = writer.current()?;
     writer.report_deleted(plan, &current)?;
     for at in volumes::check(plan, &current)? {
