@@ -22,7 +22,7 @@ from pathlib import Path
 from graven_harness.paths import REPOSITORY
 from stores import BUCKET, BY_SCHEME, SECRET, Store
 
-TESTS = ["any_moment", "leases_users", "a_long_outage", "old_moments"]
+TESTS = ["any_moment", "leases_users", "a_long_outage", "old_moments", "only_root_finds_the_backup"]
 # Keep the user's real credentials and proxy out of the tests.
 CLEAN_ENV = {
     name: value

@@ -231,6 +231,36 @@ fn a_prefix_gets_back_only_its_deleted_keys_and_a_wrong_id_changes_nothing() {
     assert_eq!(cluster.keys(0), expected);
 }
 
+/// `tests/system/emulators/run.py` also runs this on object stores.
+#[test]
+fn a_user_sees_only_readable_deletions_and_only_root_finds_the_backup() {
+    let store = BackupStore::new();
+    let cluster = Fixture::of(store.member(&["--bcrypt-cost=4"]));
+    let setup = "put /a/x 1,put /b/x 2,del /a/x,del /b/x,put /c 3,user add root:r,user grant-role root root,\
+        user add ann:a,role add app,user grant-role ann app,role grant-permission app read /a/ --prefix";
+    setup.split(',').for_each(|line| _ = cluster.ctl(line));
+    wait_for_metric(&cluster.server, "revision", 6);
+    cluster.ctl("auth enable");
+    cluster.expect("deleted --user ann:a", 1, &["permission denied"]);
+    let own = cluster.expect("deleted /a/ --user ann:a", 0, &["key /a/x"]);
+    assert!(!own.contains("/b/"), "{own}");
+    let id = own.lines().nth(1).unwrap().split(' ').next().unwrap();
+    cluster.expect(&format!("undo /a/ --deletion {id} --yes --user ann:a"), 1, &["permission denied"]);
+    cluster.ctl("compaction 6 --user root:r");
+    cluster.expect("deleted /a/ --since 1 --user ann:a", INCOMPLETE, &["--backup-url may have them"]);
+    for (line, part) in
+        [("deleted --since 1", "key /b/x"), (&format!("undo --deletion {id} --yes"), "1 created")]
+    {
+        // An emulator's address and keys.
+        let variables = std::env::vars().filter(|_| std::env::var_os("BACKUP_TEST_URL").is_some());
+        let output = cluster.command(&format!("{line} --user root:r")).envs(variables).output().unwrap();
+        assert!(
+            output.status.success() && String::from_utf8_lossy(&output.stdout).contains(part),
+            "{output:?}"
+        );
+    }
+}
+
 mod timed {
     use super::*;
 
