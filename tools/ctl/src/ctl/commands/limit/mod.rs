@@ -126,8 +126,9 @@ fn set(mut invocation: Invocation<'_>) -> Result<(), Exit> {
             ));
         }
     }
-    if seconds.is_some() {
-        note_earlier_releases(&session);
+    match seconds {
+        Some(_) => note_earlier_releases(&session),
+        None => note_hidden_bounds(&session),
     }
     if response.accepts_unnamed_clients {
         note(
@@ -142,11 +143,7 @@ fn set(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 
 /// Such members store a temporary bound, but do not enforce it.
 fn note_earlier_releases(session: &Session) {
-    let ask = async |client: &Client, deadline: Deadline| {
-        let response = call_expiries(client, pb::LimitExpiriesRequest::default(), deadline).await?;
-        Ok((response.header.unwrap_or_default().member_id, ()))
-    };
-    let Ok(all) = members::ask_all(session, Some(members::PROBE_TIMEOUT), ask) else { return };
+    let Ok(all) = count_expiries(session) else { return };
     for (name, _) in all.missing.iter().filter(|(_, failure)| is_unimplemented(failure)) {
         note(&format!(
             "member {name} does not enforce limits that expire: it is etcd or an earlier release of Graven"
@@ -154,10 +151,34 @@ fn note_earlier_releases(session: &Session) {
     }
 }
 
+/// An earlier release does not list, replace or remove the temporary bounds that other members enforce.
+fn note_hidden_bounds(session: &Session) {
+    let own =
+        session.run(call_expiries(&session.client, pb::LimitExpiriesRequest::default(), session.deadline()));
+    if own.is_err_and(|failure| is_unimplemented(&failure))
+        && count_expiries(session).is_ok_and(|all| all.received.values().any(|count| *count > 0))
+    {
+        note(
+            "other members enforce limits that expire, which this earlier release cannot list, replace or remove: \
+             repeat the command with a newer member as the endpoint",
+        );
+    }
+}
+
+/// The number of temporary bounds that each member enforces.
+fn count_expiries(session: &Session) -> Result<members::Responses<usize>, Exit> {
+    let ask = async |client: &Client, deadline: Deadline| {
+        let response = call_expiries(client, pb::LimitExpiriesRequest::default(), deadline).await?;
+        Ok((response.header.unwrap_or_default().member_id, response.expiries.len()))
+    };
+    members::ask_all(session, Some(members::PROBE_TIMEOUT), ask)
+}
+
 fn list(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let session = Session::open(&mut invocation)?;
     let is_json = du::is_json(&session)?;
     print(&session.run(fetch(&session.client, session.deadline())).map_err(explain)?, is_json);
+    note_hidden_bounds(&session);
     Ok(())
 }
 
@@ -165,6 +186,7 @@ fn remove(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let target = target(&invocation)?;
     let session = Session::open(&mut invocation)?;
     let is_json = du::is_json(&session)?;
+    note_hidden_bounds(&session);
     let may_be_id = target.scope() == Scope::Prefix
         && target.name.len() == ID_DIGITS
         && target.name.iter().all(u8::is_ascii_hexdigit);
