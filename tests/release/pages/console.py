@@ -99,6 +99,9 @@ def test_the_record_of_every_member_is_shown_over_each_period(tab, members):
     tab.wait(f"{lines}.length == 3 && texts('#writes .values span').length == 3 && $('#missing[hidden]')")
     tab.wait("texts('#errors .mark.start').length == 3 && $('#errors .mark.election')")
     tab.wait_for_text("#events", "<s>graven-2", "start", "election")
+    tab.wait_for_text("#zone", "times in UTC")
+    colors = "[...document.querySelectorAll('{} [class*=color-].legend')].map(one => one.textContent + one.className).sort().join()"
+    tab.wait(f"{colors.format('#members')} == {colors.format('#record')}")
     for period in ("1 h", "6 h", "24 h", "48 h"):
         tab.click("#record .choice a", period)
         tab.wait(f"text('#events').includes('last {period}') && {lines}.length == 3")

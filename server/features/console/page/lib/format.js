@@ -47,5 +47,12 @@ export function clock(unixMilliseconds) {
   return time.toDateString() === new Date().toDateString() ? time.toLocaleTimeString("sv") : time.toLocaleString("sv");
 }
 
+/** The zone of {@link clock}, such as `UTC+02:00`. Findings name their own, which is UTC. */
+export function timeZone() {
+  const minutes = -new Date().getTimezoneOffset();
+  const offset = new Date(60_000 * Math.abs(minutes)).toISOString().slice(11, 16);
+  return minutes === 0 ? "UTC" : `UTC${minutes > 0 ? "+" : "-"}${offset}`;
+}
+
 /** An id of a member, cluster or lease, as gravenctl prints it. @param {string | undefined} decimal */
 export const id = (decimal) => BigInt.asUintN(64, BigInt(decimal ?? 0)).toString(16);

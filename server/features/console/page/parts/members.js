@@ -30,6 +30,11 @@ export function memberName(member) {
   return visible(member.name ?? id(member.id));
 }
 
+/** By the order of IDs, which all lists share. @param {{id?: string}[]} members @param {{id?: string}} member */
+export function colorOf(members, member) {
+  return members.filter((other) => id(other.id) < id(member.id)).length % 8;
+}
+
 /** @param {MemberReport} member */
 function role({ error, is_leader, is_learner }) {
   if (error) return html("span", { title: visible(error) }, badge("no response", "critical"));
@@ -76,9 +81,9 @@ function figures({ facts, lag_entries }) {
 export function memberTable(diagnosis) {
   return table(
     HEADINGS,
-    (diagnosis.members ?? []).map((member) => [
+    (diagnosis.members ?? []).map((member, _, all) => [
       [
-        html("b", {}, memberName(member)),
+        html(`b.legend.color-${colorOf(all, member)}`, {}, memberName(member)),
         html(
           "small.note",
           {},

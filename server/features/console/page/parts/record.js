@@ -3,11 +3,11 @@
 import { numberOf } from "../lib/api.js";
 import { visible } from "../lib/bytes.js";
 import { html } from "../lib/dom.js";
-import { clock, count, duration, rate, size } from "../lib/format.js";
+import { clock, count, duration, rate, size, timeZone } from "../lib/format.js";
 import { PERIODS, currentPeriod, downtimeOf, pointsOf, record } from "../lib/record.js";
 import { badge, card, choice, empty, loaded } from "./card.js";
 import { lineChart } from "./line-chart.js";
-import { memberName } from "./members.js";
+import { colorOf, memberName } from "./members.js";
 
 /** @import { RecordedEvent, RecordedMember } from "../lib/messages.js" */
 /** @import { Mark } from "./line-chart.js" */
@@ -43,9 +43,10 @@ const TONES = {
 
 /** Newest first. @param {RecordedMember[]} members */
 function eventsOf(members) {
-  const all = members.flatMap((member, at) =>
-    (member.events ?? []).map((event) => ({ event, member, color: at % 8, time: numberOf(event.time_ms) })),
-  );
+  const all = members.flatMap((member) => {
+    const color = colorOf(members, member);
+    return (member.events ?? []).map((event) => ({ event, member, color, time: numberOf(event.time_ms) }));
+  });
   return all.sort((one, other) => other.time - one.time);
 }
 
@@ -83,7 +84,7 @@ function charts(members) {
   const downtimes = members.map(downtimeOf);
   const chart = (/** @type {(typeof CHARTS)[number]} */ { id, title, series, reading }) => {
     const lines = members.map((member, at) => ({
-      color: at % 8,
+      color: colorOf(members, member),
       points: pointsOf(member, series, reading),
       downtime: downtimes[at],
     }));
@@ -106,15 +107,16 @@ function charts(members) {
 
 export function recordCharts() {
   const found = record(SERIES);
-  const names = (found.data?.members ?? []).map((member, at) =>
-    html(`span.legend.color-${at % 8}`, {}, memberName(member)),
+  const names = (found.data?.members ?? []).map((member, _, all) =>
+    html(`span.legend.color-${colorOf(all, member)}`, {}, memberName(member)),
   );
   const marks = Object.entries(LEGENDS).map(([kind, label]) => html(`span.legend.${kind}`, {}, label));
+  const zone = html("small.note", { id: "zone" }, `times in ${timeZone()}`);
   const periods = PERIODS.map(({ name, label }) => /** @type {[string, string]} */ ([name, label]));
   return html(
     "div.stack",
     { id: "record" },
-    html("header", {}, html("div.legends", {}, names, marks), choice("period", currentPeriod().name, periods)),
+    html("header", {}, html("div.legends", {}, names, marks, zone), choice("period", currentPeriod().name, periods)),
     loaded(found, ({ members = [] }) => charts(members)),
   );
 }
