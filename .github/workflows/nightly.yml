@@ -44,6 +44,7 @@ jobs:
           - tests/compat/kubernetes/run
           - tests/compat/kubernetes/run --undo
           - tests/compat/kubernetes/run --deletions
+          - tests/compat/kubernetes/run --healthy
           - tests/release/run
     runs-on: ubuntu-24.04
     timeout-minutes: 355
