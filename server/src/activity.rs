@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use mutants::ActivityFault;
 use tokio::sync::Notify;
+use usage::wall_ms;
 
 /// A member is idle after one to two of these without activity. At higher rates no request pays for a wake-up.
 pub(crate) const QUIET_PERIOD: Duration = Duration::from_secs(1);
@@ -95,10 +96,6 @@ impl Activity {
     pub(crate) fn unpark(&self) {
         self.thread.get().inspect(|thread| thread.unpark());
     }
-}
-
-fn wall_ms() -> i64 {
-    text::since_epoch().as_millis() as i64
 }
 
 #[cfg(test)]

@@ -40,3 +40,5 @@ pub use recording::Recording;
 pub use request_key::RequestKey;
 pub use scope::Scope;
 pub use space::{SpaceWorker, count_children};
+#[doc(hidden)]
+pub use times::wall_ms;

@@ -28,7 +28,7 @@ const AGE_PER_GAP: i64 = 512;
 const MAX_WAIT_FOR_CLOCK_MS: u64 = 60_000;
 
 /// Milliseconds since 1970.
-pub(crate) fn wall_ms() -> i64 {
+pub fn wall_ms() -> i64 {
     SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64)
 }
 
