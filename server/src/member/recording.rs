@@ -1,12 +1,13 @@
 //! Feeds the member's record (`usage::Record`) from the counters that exist anyway.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
 use admin_api::gravenpb::{Setting, StartCheck};
 use state::alarm::AlarmName;
+use state::auth::AuthPolicy;
 use tokio::sync::{Mutex as AsyncMutex, Semaphore};
 use usage::{Figure, Figures, Record};
 
@@ -36,6 +37,7 @@ struct Seen {
     is_serving: bool,
     /// The text and the detail of each source of changes.
     states: BTreeMap<&'static str, (String, String)>,
+    policy: Option<Arc<AuthPolicy>>,
 }
 
 impl Member {
@@ -149,23 +151,23 @@ impl Member {
         if !seen.is_serving {
             return;
         }
-        let mut has_new_limits = false;
-        for (source, text, detail) in self.cluster_states() {
+        let policy = self.authorizer.policy();
+        let old_policy = seen.policy.replace(Arc::clone(&policy));
+        for (source, text, detail) in self.cluster_states(&policy) {
             // The first state after a start is no change.
             let state = (text, detail);
             let before = seen.states.insert(source, state.clone());
-            let Some((old_text, _)) = before.filter(|before| *before != state) else { continue };
-            has_new_limits |= source == "limits";
-            // A limit is stored as a role, so it also raises the revision of users and roles.
-            if source != "auth" || !has_new_limits || old_text != state.0 {
+            let is_of_limits =
+                || source == "auth" && old_policy.as_ref().is_some_and(|old| differ_only_in_limits(old, &policy));
+            if before.is_some_and(|before| before != state) && !is_of_limits() {
                 recording.record.add_event("change", source, &state.0, || state.1.clone());
             }
         }
     }
 
     /// Each source of changes, with a text for all users and a detail for the root role.
-    fn cluster_states(&self) -> [(&'static str, String, String); 5] {
-        let (membership, alarms, policy) = (self.members.get(), self.alarms.get(), self.authorizer.policy());
+    fn cluster_states(&self, policy: &AuthPolicy) -> [(&'static str, String, String); 5] {
+        let (membership, alarms) = (self.members.get(), self.alarms.get());
         let list = |items: Vec<String>| if items.is_empty() { "none".to_owned() } else { items.join(", ") };
         let members = membership.members.iter();
         let members =
@@ -188,5 +190,36 @@ impl Member {
             ("auth", format!("authentication is {authentication}"), revision.unwrap_or_default()),
             ("version", format!("the cluster version is {version}"), String::new()),
         ]
+    }
+}
+
+/// A limit is stored as a role, so it also raises the revision of users and roles.
+fn differ_only_in_limits(old: &AuthPolicy, new: &AuthPolicy) -> bool {
+    let [old_limits, new_limits] = [old, new].map(|policy| limiter::limit_roles(policy).collect::<BTreeSet<_>>());
+    let old_roles = old.roles.iter().filter(|(name, _)| !old_limits.contains(name));
+    let new_roles = new.roles.iter().filter(|(name, _)| !new_limits.contains(name));
+    old_limits != new_limits
+        && old.enabled == new.enabled
+        && old_roles.eq(new_roles)
+        && old.users.values().map(|user| &user.record).eq(new.users.values().map(|user| &user.record))
+}
+
+#[cfg(test)]
+mod tests {
+    use state::auth::User;
+
+    use super::*;
+
+    #[test]
+    fn a_new_limit_hides_no_change_of_users_or_roles() {
+        let old = AuthPolicy::default();
+        let mut limited = old.clone();
+        limited.roles.insert("graven-limit:prefix=/a/,writes=1,version=1".into(), Arc::default());
+        let (mut with_role, mut with_user) = (limited.clone(), limited.clone());
+        with_role.roles.insert("reader".into(), Arc::default());
+        with_user.users.insert("alice".into(), Arc::new(User::new(Default::default())));
+        let enabled = AuthPolicy { enabled: true, ..limited.clone() };
+        let found = [&limited, &with_role, &with_user, &enabled, &old].map(|new| differ_only_in_limits(&old, new));
+        assert_eq!(found, [true, false, false, false, false]);
     }
 }

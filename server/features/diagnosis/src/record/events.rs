@@ -113,7 +113,6 @@ fn other(timeline: &Timeline<'_>, event: &RecordedEvent) -> Option<Symptom> {
         "setting" => {
             (Rank::Event, "setting-changed", format!("a start changed --{}", source.trim_start_matches('-')))
         }
-        "change" if source == "auth" && is_effect_of_limits(timeline, event) => return None,
         "change" if source == "alarms" && text.contains("NOSPACE") => (
             Rank::Event,
             "quota-exceeded",
@@ -156,14 +155,6 @@ fn other(timeline: &Timeline<'_>, event: &RecordedEvent) -> Option<Symptom> {
         symptom.severity = Warning;
     }
     Some(symptom)
-}
-
-/// Limits are stored as roles, so setting one raises the auth revision.
-fn is_effect_of_limits(timeline: &Timeline<'_>, auth: &RecordedEvent) -> bool {
-    let is_of_limits = |event: &RecordedEvent| {
-        event.kind == "change" && event.source == "limits" && event.time_ms.abs_diff(auth.time_ms) <= 1000
-    };
-    timeline.record.events.iter().any(is_of_limits)
 }
 
 fn how_often(count: u64) -> String {

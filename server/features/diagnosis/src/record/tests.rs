@@ -248,14 +248,12 @@ fn a_steady_load_on_a_young_cluster_is_not_blamed() {
 }
 
 #[test]
-fn setting_a_limit_is_no_change_of_authentication() {
+fn a_change_of_users_is_reported_beside_one_of_limits() {
     let troubles = diagnose(healthy(), DEFAULT_SINCE, |record| {
-        for (step, source) in [(100, "auth"), (150, "auth"), (150, "limits")] {
-            record.event(step, "change", source);
-        }
+        ["limits", "auth"].into_iter().for_each(|source| record.event(150, "change", source));
     });
-    let mentions = troubles.iter().map(|one| (one.since_ms, one.finding.cause.contains("auth")));
-    assert_eq!(mentions.collect::<Vec<_>>(), [(Some(750_000), false), (Some(500_000), true)]);
+    assert_eq!(summary(&troubles), "Note cluster-changed");
+    assert!(["limits", "auth"].iter().all(|word| troubles[0].finding.cause.contains(word)), "{troubles:#?}");
 }
 
 #[test]
