@@ -12,6 +12,7 @@ use crate::words::{display_name, moment, names, time_of_day};
 
 const MAX_NOTES: usize = 10;
 const MAX_RELATED: usize = 6;
+const MAX_RELATED_LOG_LINES: usize = 3;
 const REPEATED: &str = ", and less at other times";
 /// The rules count what has happened for about this long.
 const PRESENT_MS: i64 = 60_000;
@@ -258,13 +259,30 @@ fn complete_cause(Trouble { finding, since_ms, until_ms, related, .. }: &mut Tro
         }
         (None, _) => String::new(),
     };
-    let mut texts: Vec<_> = related.iter().take(MAX_RELATED).map(|(_, text)| text.clone()).collect();
-    if related.len() > MAX_RELATED {
-        texts.push(format!("{} more, which -w json lists", related.len() - MAX_RELATED));
+    let (lines, others): (Vec<_>, Vec<_>) = related.iter().partition(|(code, _)| code == "member-complains");
+    let lines = lines.iter().take(MAX_RELATED_LOG_LINES).map(|(_, text)| without_fields(text));
+    let mut texts: Vec<_> = others.iter().map(|(_, text)| text.clone()).chain(lines).take(MAX_RELATED).collect();
+    if related.len() > texts.len() {
+        texts.push(format!("and {} more", related.len() - texts.len()));
     }
     if !texts.is_empty() {
         finding.cause += &format!(" At the same time: {}.", texts.join("; "));
     }
+}
+
+/// Replaces the fields of a log line, as in `(id="7" error="EOF")`, by the error among them.
+fn without_fields(text: &str) -> String {
+    let is_field =
+        |rest: &str| rest.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || c == '-').starts_with('=');
+    let Some((at, _)) = text.match_indices(" (").find(|(at, _)| is_field(&text[at + 2..])) else {
+        return text.to_owned();
+    };
+    let (line, fields) = text.split_at(at);
+    let Some((_, error)) = fields.split_once("error=\"") else { return line.to_owned() };
+    let error = error.replace("\\\"", "'");
+    // The closing quote is missing if the fields were shortened.
+    let end = error.find('"').or_else(|| error.rfind(')')).unwrap_or(error.len());
+    format!("{line} ({})", &error[..end])
 }
 
 /// For a trouble that no rule knows.

@@ -257,6 +257,21 @@ fn a_change_of_users_is_reported_beside_one_of_limits() {
 }
 
 #[test]
+fn a_crash_quotes_few_log_lines_and_only_their_errors() {
+    let troubles = diagnose(healthy(), DEFAULT_SINCE, |record| {
+        record.crash_loop(NOW);
+        for line in 0..8 {
+            record.event(190, "warning", &format!("lost (stream {line})"));
+            record.0.events.last_mut().unwrap().detail = "local-id=\"7\" error=\"EOF\" is-active=false".into();
+        }
+    });
+    let Trouble { finding, related, .. } = &troubles[0];
+    assert_eq!(summary(&troubles), "Warning member-crashed");
+    assert!(finding.cause.contains(")\" (EOF); ") && finding.cause.ends_with("; and 6 more."), "{finding:?}");
+    assert!(!finding.cause.contains('=') && related.iter().any(|(_, text)| text.contains("local-id=")));
+}
+
+#[test]
 fn mild_latencies_hide_no_trouble() {
     let noise = |record: &mut Record| {
         for steps in [60..80, 120..126, 150..156] {
