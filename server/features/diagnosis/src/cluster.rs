@@ -7,6 +7,7 @@ use admin_api::gravenpb::{Finding, MemberDetails, MemberFacts, MemberReport, Rec
 
 use crate::observations::Observations;
 use crate::record::{self, Timeline};
+use crate::remedies::remedy;
 use crate::words::{display_name, names};
 
 /// What is known about a cluster.
@@ -115,6 +116,11 @@ impl Problem {
         remedy: impl Into<String>,
     ) -> Problem {
         Problem { severity, code, cause: cause.into(), remedy: remedy.into() }
+    }
+
+    /// With the remedy that the same symptom has in the record.
+    pub(crate) fn of_symptom(severity: Severity, code: &'static str, cause: impl Into<String>) -> Problem {
+        Problem::new(severity, code, cause, remedy(code))
     }
 
     /// Whether the two differ at most in their figures.

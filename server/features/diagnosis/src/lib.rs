@@ -19,6 +19,7 @@ mod migration;
 mod observations;
 mod record;
 mod rejections;
+mod remedies;
 mod rules;
 mod scrape;
 mod troubles;

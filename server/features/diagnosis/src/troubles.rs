@@ -8,6 +8,7 @@ use admin_api::gravenpb::finding::Severity;
 
 use crate::cluster::{Cluster, Findings, Problem};
 use crate::record::{self, Counted, GAP_MS, MILD, Rank, Symptom};
+use crate::remedies::remedy;
 use crate::words::{display_name, moment, names, time_of_day};
 
 const MAX_NOTES: usize = 10;
@@ -283,39 +284,4 @@ fn without_fields(text: &str) -> String {
     // The closing quote is missing if the fields were shortened.
     let end = error.find('"').or_else(|| error.rfind(')')).unwrap_or(error.len());
     format!("{line} ({})", &error[..end])
-}
-
-/// For a trouble that no rule knows.
-fn remedy(code: &str) -> &'static str {
-    match code {
-        "member-crashed" => {
-            "Read the end of the member's log. If it has no error, look for the OOM killer in the kernel's log, and \
-             for a failed liveness probe."
-        }
-        "member-restarted" => "Unless that was intended, check the service manager or the liveness probe.",
-        "keys-deleted" => {
-            "Unless that was intended, `gravenctl deleted` lists the deletions and how to undo them."
-        }
-        "resource-leak" => {
-            "A client may be leaking them. Find it with `gravenctl top`, and restart or fix it."
-        }
-        "disk-slow" | "disk-stalled" => {
-            "Look for other programs on the disk, a limit of IOPS, and the kernel's log."
-        }
-        "member-paused" => "Check the CPU limit, swapping, and pauses of the container or virtual machine.",
-        "slow-network" => "Check the network between these members, and their CPU limits.",
-        "backup-failing" => "Check the address, the credentials and the space of --backup-url.",
-        "limit-rejects" => "`gravenctl limit list` shows what each limit has rejected.",
-        "quota-exceeded" => {
-            "`gravenctl du` shows what fills the quota. Stop the writer, or raise --quota-backend-bytes."
-        }
-        "member-complains" => "The member's log has the full lines.",
-        "slow-requests" | "requests-failed" => {
-            "Start with what changed at the same time. `gravenctl top` shows the load and the slow requests. If \
-             nothing else changed, check the disks and the network."
-        }
-        _ => {
-            "Unless that was intended, ask what was deployed or changed then. `gravenctl top` shows the clients."
-        }
-    }
 }

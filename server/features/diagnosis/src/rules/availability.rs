@@ -225,11 +225,8 @@ fn partition(cluster: &Cluster, misaddressed: &[u64], findings: &mut Findings) {
 }
 
 fn lagging(facts: &MemberFacts) -> Option<Problem> {
-    let remedy =
-        "This ends by itself after a restart or a snapshot. Otherwise check its disk, CPU and network.";
-    facts
-        .is_lagging
-        .then(|| Problem::new(Warning, "member-lagging", "the member is seconds behind the leader", remedy))
+    let cause = "the member is seconds behind the leader";
+    facts.is_lagging.then(|| Problem::of_symptom(Warning, "member-lagging", cause))
 }
 
 fn leader_changes(cluster: &Cluster, findings: &mut Findings) {
@@ -256,15 +253,13 @@ fn paused(facts: &MemberFacts, details: &MemberDetails) -> Option<Problem> {
     let window_ms = recent(facts).window_ms.max(details.paused_ms);
     (details.paused_ms >= MIN_PAUSED_MS.max(window_ms / 100 * PAUSED_PERCENT)).then(|| {
         let (paused, window) = (millis(details.paused_ms), millis(window_ms));
-        let mut cause =
-            format!("the process was frozen or got no CPU time for {paused} of the last {window}");
-        let mut remedy =
-            "Check its CPU limit, swapping, and pauses of its container or virtual machine.".to_owned();
+        let cause = format!("the process was frozen or got no CPU time for {paused} of the last {window}");
+        let mut problem = Problem::of_symptom(Warning, "member-paused", cause);
         if facts.leader == facts.member_id && !facts.peers.is_empty() {
-            cause += ". It is the leader, so all members' requests wait";
-            remedy += " Until then, choose another leader with `gravenctl move-leader ID`.";
+            problem.cause += ". It is the leader, so all members' requests wait";
+            problem.remedy += " Until then, choose another leader with `gravenctl move-leader ID`.";
         }
-        Problem::new(Warning, "member-paused", cause, remedy)
+        problem
     })
 }
 

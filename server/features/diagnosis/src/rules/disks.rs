@@ -70,9 +70,7 @@ fn stalled(facts: &MemberFacts) -> Option<Problem> {
     } else {
         return None;
     };
-    let remedy = "Check the volume, the kernel's log, and snapshots or backups of the volume. If the disk does not \
-                  recover, replace the member.";
-    Some(Problem::new(severity, "disk-stalled", cause, remedy))
+    Some(Problem::of_symptom(severity, "disk-stalled", cause))
 }
 
 fn slow(facts: &MemberFacts) -> Option<Problem> {
@@ -80,9 +78,7 @@ fn slow(facts: &MemberFacts) -> Option<Problem> {
     (recent.syncs >= MIN_SYNCS && recent.sync_p50_us > SLOW_MEDIAN_MICROS).then(|| {
         let (median, p99) = (duration(recent.sync_p50_us), duration(recent.sync_p99_us));
         let cause = format!("the disk is slow: durable writes of the log take {median} (median), and {p99} at p99");
-        let remedy = "Look for other programs on the disk and for a limit of IOPS. `graven-disk qualify DIR` tests a \
-                      disk, and --wal-dir puts the log on a faster one.";
-        Problem::new(Warning, "disk-slow", cause, remedy)
+        Problem::of_symptom(Warning, "disk-slow", cause)
     })
 }
 

@@ -138,9 +138,7 @@ fn stuck_watcher(facts: &MemberFacts) -> Option<Problem> {
         }
         None => format!("watchers have been behind the store for {}", millis(behind_ms)),
     };
-    let remedy =
-        "The client acts on outdated data, and a compaction will cancel its watch. Restart or fix it.";
-    Some(Problem::new(Warning, "stuck-watcher", cause, remedy))
+    Some(Problem::of_symptom(Warning, "stuck-watcher", cause))
 }
 
 fn open_files(facts: &MemberFacts) -> Option<Problem> {
@@ -158,7 +156,6 @@ fn wrong_passwords(facts: &MemberFacts) -> Option<Problem> {
         let (count, window) = (recent.rejected_logins, millis(recent.window_ms));
         let cause =
             format!("{count} logins in the last {window} were rejected after too many wrong passwords");
-        let remedy = "A client may be guessing passwords. The member's log names the user.";
-        Problem::new(Warning, "wrong-passwords", cause, remedy)
+        Problem::of_symptom(Warning, "wrong-passwords", cause)
     })
 }

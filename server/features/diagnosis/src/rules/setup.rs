@@ -59,25 +59,18 @@ fn record(cluster: &Cluster, facts: &MemberFacts) -> Vec<Problem> {
         } else {
             format!(" ({})", check.error.replace('`', "'"))
         };
-        let (code, cause, remedy) = match check.name.as_str() {
-            "backup" => (
-                "backup-failing",
-                "the member cannot use its backup",
-                "Check --backup-key-file, and the address, the credentials and the space of --backup-url.",
-            ),
-            name => (
-                "next-start-fails",
-                match name {
-                    "client-tls" => "the next start will fail on the certificate, key or CA for clients",
-                    "peer-tls" => "the next start will fail on the certificate, key or CA for peers",
-                    "auth-token" => "the next start will fail on the keys of --auth-token",
-                    "users-file" => "the next start will fail on --users-file",
-                    _ => "the next start will fail on its configuration",
-                },
-                "The member still uses what it read earlier. Correct the files before it restarts.",
-            ),
+        let subject = match check.name.as_str() {
+            "backup" => {
+                let cause = format!("the member cannot use its backup{error}");
+                return Problem::of_symptom(Warning, "backup-failing", cause);
+            }
+            "client-tls" => "the certificate, key or CA for clients",
+            "peer-tls" => "the certificate, key or CA for peers",
+            "auth-token" => "the keys of --auth-token",
+            "users-file" => "--users-file",
+            _ => "its configuration",
         };
-        Problem::new(Warning, code, format!("{cause}{error}"), remedy)
+        Problem::of_symptom(Warning, "next-start-fails", format!("the next start will fail on {subject}{error}"))
     });
     let unsaved = (!record.save_error.is_empty() && !cluster.observations.since.is_zero()).then(|| {
         let cause = format!("the newest part of the record is only in memory ({})", record.save_error);
