@@ -380,6 +380,15 @@ fn the_advised_limit_expires_fits_the_harm_and_spares_others() {
             create(record);
             in_teams(record);
         }),
+        // Another client in a quiet namespace is below the rate, but one in a busy namespace would share it.
+        advice("/registry/configmaps/", |record| {
+            in_teams(record);
+            record.writes(160..161, "app", "/registry/configmaps/default/", 1, 100);
+        }),
+        advice("/registry/configmaps/", |record| {
+            in_teams(record);
+            record.writes(160..161, "app", "/registry/configmaps/team-1/", 1, 100);
+        }),
         // Another client writes there, all namespaces would share one rate, and nodes would fail.
         advice("/app/", |_| {}),
         advice("/registry/configmaps/", |_| {}),
@@ -391,6 +400,8 @@ fn the_advised_limit_expires_fits_the_harm_and_spares_others() {
         "/registry/configmaps/ci/ --keys 450 --for 1h",
         "/registry/configmaps/ --each child --write-bytes 40kB --yes --for 1h",
         "/registry/configmaps/ --each child --bytes 10MB --yes --for 1h",
+        "/registry/configmaps/ --each child --write-bytes 40kB --yes --for 1h",
+        "none",
         "none",
         "none",
         "none",

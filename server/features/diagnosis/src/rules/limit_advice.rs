@@ -1,10 +1,13 @@
 //! The narrowest limit that stops a harmful load, as a command that is safe to paste. It always expires, and there is
-//! none if the record shows other clients that it would hit. The record has only the busiest ones.
+//! none if a dry run on the record hits other clients. The record has only the busiest ones.
 
 use std::collections::BTreeSet;
 
-use admin_api::gravenpb::{LoadFacts, MemberFacts, RecordedLoad};
+use admin_api::gravenpb::limit_bound::Measure;
+use admin_api::gravenpb::limit_target::Scope;
+use admin_api::gravenpb::{LimitBound, LimitTarget, LoadFacts, MemberFacts};
 use kubernetes::{DEFAULT_ROOT, Keys, SEVERAL_NAMESPACES, risk_of_limit};
+use limiter::{Affected, Limit, dry_run};
 
 use crate::FIELD_MANAGER;
 use crate::cluster::Cluster;
@@ -35,21 +38,22 @@ pub(super) fn for_writer(cluster: &Cluster, facts: &MemberFacts, load: &LoadFact
         prefix.starts_with(DEFAULT_ROOT) && !prefix.ends_with(b"/") && prefix.len() < MAX_PREFIX_BYTES;
     let created = leader.filter(|_| !is_object).map_or(0, |timeline| created_keys(timeline, load));
     let keys = if is_object { Keys::One(prefix) } else { Keys::Prefix(prefix) };
-    let others = recent_loads(&timelines, prefix, |load| load.sums.unwrap_or_default().writes > 0);
-    let risk = risk_of_limit(DEFAULT_ROOT, keys);
-    let is_shared = has_other_clients(&others, load);
-    if !prefix.is_empty() && risk.is_none() && !is_shared {
-        let exact = if is_object { "--exact " } else { "" };
+    let (traffic, risk) = (Traffic::new(&timelines, load), risk_of_limit(DEFAULT_ROOT, keys));
+    let (scope, exact) = if is_object { (Scope::Key, "--exact ") } else { (Scope::Prefix, "") };
+    // A bound on keys may reject any write.
+    let max = if created > 0 { 0 } else { rounded(rate) };
+    if !prefix.is_empty() && risk.is_none() && traffic.spares_others(scope, Measure::WriteBytes, max, &[prefix]) {
         return match created {
-            0 => command("Slow it down", prefix, &format!("{exact}--write-bytes {}", kilobytes(rate))),
+            0 => command("Slow it down", prefix, &format!("{exact}--write-bytes {}kB", max / 1000)),
             _ => command("Reject new keys there", prefix, &format!("--keys {created}")),
         };
     }
-    let children = busy_children(&others, prefix);
+    let busy = traffic.busy_children();
+    let children = busy.len() as u64;
     if children == 0 || risk.is_some_and(|risk| risk != SEVERAL_NAMESPACES) {
         return no_limit(load);
     }
-    let confirmed = if risk.is_some() { " --yes" } else { "" };
+    let (confirmed, max) = (if risk.is_some() { " --yes" } else { "" }, rounded(rate / children));
     if created > 0 {
         // No other child can be near a size that is twice that of all data before the growth.
         let bytes =
@@ -58,8 +62,8 @@ pub(super) fn for_writer(cluster: &Cluster, facts: &MemberFacts, load: &LoadFact
             let bound = format!("--each child --bytes {}MB{confirmed}", bytes.div_ceil(1_000_000));
             return command("Stop the growth of the largest children", prefix, &bound);
         }
-    } else if is_enough_for_small_children(&others, rate / children) && !is_shared {
-        let bound = format!("--each child --write-bytes {}{confirmed}", kilobytes(rate / children));
+    } else if traffic.spares_others(Scope::EachChild, Measure::WriteBytes, max, &busy) {
+        let bound = format!("--each child --write-bytes {}kB{confirmed}", max / 1000);
         return command("Slow down the busiest children", prefix, &bound);
     }
     no_limit(load)
@@ -67,12 +71,12 @@ pub(super) fn for_writer(cluster: &Cluster, facts: &MemberFacts, load: &LoadFact
 
 /// A sentence for a client that lists a range again and again.
 pub(super) fn for_reader(cluster: &Cluster, load: &LoadFacts) -> String {
-    let (prefix, bound) = (argument(load), format!("--read-bytes {}", kilobytes(load.read_bytes / 10)));
-    let others = recent_loads(&cluster.timelines(), prefix, |load| load.sums.unwrap_or_default().reads > 0);
-    let is_risky = risk_of_limit(DEFAULT_ROOT, Keys::Prefix(prefix)).is_some();
-    match is_risky || has_other_clients(&others, load) {
-        true => no_limit(load),
-        false => command("Until then, slow it down", prefix, &bound),
+    let (prefix, max) = (argument(load), rounded(load.read_bytes / 10));
+    let is_safe = risk_of_limit(DEFAULT_ROOT, Keys::Prefix(prefix)).is_none()
+        && Traffic::new(&cluster.timelines(), load).spares_others(Scope::Prefix, Measure::ReadBytes, max, &[prefix]);
+    match is_safe {
+        true => command("Until then, slow it down", prefix, &format!("--read-bytes {}kB", max / 1000)),
+        false => no_limit(load),
     }
 }
 
@@ -112,51 +116,72 @@ fn size_before_growth(timeline: &Timeline<'_>) -> u64 {
     before.or(sizes.first().map(|first| first.value)).map_or(u64::MAX, |size| size as u64)
 }
 
-/// The loads below `prefix`, each with the length of its step in milliseconds.
-type Loads<'a> = Vec<(&'a RecordedLoad, u64)>;
-
-fn recent_loads<'a>(
-    timelines: &[Timeline<'a>],
-    prefix: &[u8],
-    is_counted: fn(&RecordedLoad) -> bool,
-) -> Loads<'a> {
-    let recent = timelines.iter().flat_map(|timeline| {
-        let (steps, step_ms) = (timeline.record.recorded_ms.len(), timeline.record.step_ms);
-        timeline.loads(steps.saturating_sub(BYSTANDER_STEPS)..=steps).map(move |load| (load, step_ms))
-    });
-    recent.filter(|(load, _)| load.prefix.starts_with(prefix) && is_counted(load)).collect()
+/// The recent loads of all members below the prefix of a harmful one.
+struct Traffic<'a> {
+    harmful: &'a LoadFacts,
+    /// Oldest first.
+    steps: Vec<Vec<LoadFacts>>,
+    step_seconds: u64,
 }
 
-fn has_other_clients(loads: &Loads<'_>, harmful: &LoadFacts) -> bool {
-    loads
-        .iter()
-        .any(|(load, _)| load.client.as_ref().is_none_or(|name| client_name(name) != client_of(harmful)))
-}
+impl<'a> Traffic<'a> {
+    fn new(timelines: &[Timeline<'_>], harmful: &'a LoadFacts) -> Traffic<'a> {
+        let mut steps = vec![Vec::new(); BYSTANDER_STEPS + 1];
+        for timeline in timelines {
+            let end = timeline.record.recorded_ms.len();
+            let loads = timeline.loads(end.saturating_sub(BYSTANDER_STEPS)..=end);
+            for load in loads.filter(|load| load.prefix.starts_with(argument(harmful))) {
+                let sums = load.sums.unwrap_or_default();
+                steps[BYSTANDER_STEPS - (end - load.step as usize)].push(LoadFacts {
+                    prefix: load.prefix.clone(),
+                    client: load.client.as_ref().map_or_else(|| "several clients".to_owned(), client_name),
+                    reads: sums.reads,
+                    read_bytes: sums.read_bytes,
+                    writes: sums.writes,
+                    write_bytes: sums.write_bytes,
+                });
+            }
+        }
+        let step_seconds = timelines.iter().map(|timeline| timeline.record.step_ms / 1000).fold(1, u64::max);
+        Traffic { harmful, steps, step_seconds }
+    }
 
-fn write_bytes(load: &RecordedLoad) -> u64 {
-    load.sums.unwrap_or_default().write_bytes
-}
+    /// Whether this rate hits nothing but the harmful client in `places`, if its load had been there in every step.
+    fn spares_others(&self, scope: Scope, measure: Measure, max: u64, places: &[&[u8]]) -> bool {
+        let harmful = self.harmful;
+        let target =
+            LimitTarget { name: argument(harmful).to_vec().into(), scope: scope.into(), ..LimitTarget::default() };
+        let Ok(limit) = Limit::new(Some(&target), &[LimitBound { measure: measure.into(), max }]) else {
+            return false;
+        };
+        let share = |rate: u64| rate.max(1).saturating_mul(self.step_seconds).div_ceil(places.len() as u64);
+        let continued = places.iter().map(|place| LoadFacts {
+            prefix: place.to_vec().into(),
+            client: client_of(harmful).to_owned(),
+            reads: share(harmful.reads),
+            read_bytes: share(harmful.read_bytes),
+            writes: share(harmful.writes),
+            write_bytes: share(harmful.write_bytes),
+        });
+        let steps: Vec<Vec<_>> =
+            self.steps.iter().map(|loads| loads.iter().cloned().chain(continued.clone()).collect()).collect();
+        let is_intended = |hit: &Affected| {
+            hit.client == client_of(harmful) && places.iter().any(|place| hit.prefix.starts_with(place))
+        };
+        dry_run(&limit, &steps, self.step_seconds).iter().all(is_intended)
+    }
 
-/// The loads with at least a [`CHILD_SHARE`]th of the largest one's bytes, and the others.
-fn split_by_size<'a>(loads: &Loads<'a>) -> (Loads<'a>, Loads<'a>) {
-    let largest = loads.iter().map(|(load, _)| write_bytes(load)).max().unwrap_or(0);
-    loads.iter().copied().partition(|(load, _)| write_bytes(load) >= largest / CHILD_SHARE)
-}
-
-fn child<'a>(load: &'a RecordedLoad, prefix: &[u8]) -> Option<&'a [u8]> {
-    let rest = load.prefix.get(prefix.len()..).filter(|_| prefix.ends_with(b"/"))?;
-    Some(&rest[..rest.iter().position(|byte| *byte == b'/')?])
-}
-
-fn busy_children(loads: &Loads<'_>, prefix: &[u8]) -> u64 {
-    let (busy, _) = split_by_size(loads);
-    busy.iter().filter_map(|(load, _)| child(load, prefix)).collect::<BTreeSet<_>>().len() as u64
-}
-
-/// Whether the small loads use less than half of this rate.
-fn is_enough_for_small_children(loads: &Loads<'_>, rate: u64) -> bool {
-    let (_, small) = split_by_size(loads);
-    small.iter().all(|(load, step_ms)| write_bytes(load) <= rate.saturating_mul(*step_ms) / 2000)
+    /// The children of the prefix that have a load with at least a [`CHILD_SHARE`]th of the largest one's bytes.
+    fn busy_children(&self) -> Vec<&[u8]> {
+        let (prefix, loads) = (argument(self.harmful), self.steps.iter().flatten());
+        let min_bytes = loads.clone().map(|load| load.write_bytes / CHILD_SHARE).fold(1, u64::max);
+        let busy = loads.filter(|load| load.write_bytes >= min_bytes && prefix.ends_with(b"/"));
+        let children = busy.filter_map(|load| {
+            let end = (prefix.len()..load.prefix.len()).find(|at| load.prefix[*at] == b'/')?;
+            Some(&load.prefix[..=end])
+        });
+        Vec::from_iter(children.collect::<BTreeSet<_>>())
+    }
 }
 
 fn command(purpose: &str, prefix: &[u8], bound: &str) -> String {
@@ -168,10 +193,10 @@ fn command(purpose: &str, prefix: &[u8], bound: &str) -> String {
     format!("{purpose} for an hour with `gravenctl limit set {arguments}`. {check}")
 }
 
-/// Rounded down to one digit.
-fn kilobytes(bytes: u64) -> String {
-    let kilobytes = (bytes / 1000).max(1);
-    format!("{}kB", kilobytes - kilobytes % 10_u64.pow(kilobytes.ilog10()))
+/// Rounded down to one digit, and at least 1 kB.
+fn rounded(bytes: u64) -> u64 {
+    let bytes = bytes.max(1000);
+    bytes - bytes % 10_u64.pow(bytes.ilog10())
 }
 
 /// One word for bash, without spaces or backticks, so that it stays intact in a wrapped sentence.
