@@ -84,6 +84,7 @@ impl RunRecord {
     }
 
     pub(super) fn attach(&self, config: &Config, member: &Member, data_dir: &DataDir) {
+        self.record.set_log_dir(config.storage.wal_dir.clone());
         self.record.attach(|| {
             let path = data_dir.locked(&files::member(&config.storage.data_dir).join(FILE));
             regular(files::lock_or_create(&path.map_err(|error| error.to_string())?))

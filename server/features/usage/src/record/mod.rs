@@ -22,6 +22,7 @@ mod slots;
 mod tests;
 
 use std::fs::File;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -148,6 +149,11 @@ impl Record {
         self.save();
     }
 
+    /// From now on, the recorded free space is also at most that of this directory's disk.
+    pub fn set_log_dir(&self, dir: Option<PathBuf>) {
+        self.slots.index().log_dir = dir;
+    }
+
     /// The member serves clients from now on.
     pub fn mark_serving(&self) {
         self.change_run(|run| run.has_served = true);
@@ -265,7 +271,8 @@ impl Record {
     /// Adds the figures that only the record knows.
     fn complete(&self, mut reading: Figures) -> Figures {
         reading.add(Figure::Warnings, "", self.warnings.load(Ordering::Relaxed));
-        reading.add(Figure::DiskFreeBytes, "", self.slots.index().free_bytes);
+        let index = self.slots.index();
+        reading.add(Figure::DiskFreeBytes, "", index.free_bytes.min(index.log_free_bytes.unwrap_or(u64::MAX)));
         reading
     }
 

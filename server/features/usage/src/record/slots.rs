@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -62,6 +63,9 @@ pub(super) struct Index {
     pub(super) error: String,
     /// 0 while unknown.
     pub(super) free_bytes: u64,
+    /// The log's directory, if it is outside the data directory, and the free bytes there.
+    pub(super) log_dir: Option<PathBuf>,
+    pub(super) log_free_bytes: Option<u64>,
     counts: [usize; 4],
     last_id: u64,
     file_slots: usize,
@@ -232,8 +236,11 @@ impl Slots {
         }
         let free_bytes = (self.free_space)(file)?.max(1);
         let is_deleted = file.metadata()?.nlink() == 0;
+        let log_dir = self.index().log_dir.clone();
+        let log_disk = log_dir.and_then(|dir| rustix::fs::statvfs(&dir).ok());
         let mut index = self.index();
         index.free_bytes = free_bytes;
+        index.log_free_bytes = log_disk.map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize).max(1));
         while let Some((entry, slot)) = index.next_to_save() {
             let header = Header { run: index.run.unwrap_or(0), ..entry.header };
             drop(index);

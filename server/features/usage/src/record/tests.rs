@@ -265,6 +265,19 @@ fn on_a_full_disk_the_file_does_not_grow_and_the_record_waits_in_memory() {
 }
 
 #[test]
+fn the_free_space_is_that_of_the_fuller_disk() {
+    let machine = Machine::new();
+    let record = machine.start(&[]);
+    record.set_log_dir(Some(machine.dir.path().to_owned()));
+    let [with_full_data_disk, with_huge_data_disk] = [1, 1 << 60].map(|free_bytes| {
+        machine.free_bytes.store(free_bytes, Ordering::Relaxed);
+        save(&record);
+        record.complete(Figures::default()).0[&(Figure::DiskFreeBytes, String::new())][0]
+    });
+    assert!(with_full_data_disk == 1 && (2..1 << 60).contains(&with_huge_data_disk), "{with_huge_data_disk}");
+}
+
+#[test]
 fn a_deleted_file_is_reported() {
     let machine = Machine::new();
     let record = machine.start(&[]);
