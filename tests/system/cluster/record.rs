@@ -3,7 +3,7 @@
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
-use api::etcdserverpb::{AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, LeaseGrantRequest};
+use api::etcdserverpb::{AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, LeaseGrantRequest, RangeRequest};
 use cluster_tests::{Member, Plan, eventually};
 use serde_json::{Value, json};
 use test_support::http;
@@ -91,6 +91,38 @@ async fn the_record_outlasts_a_stop_a_failed_start_and_a_kill() -> Result<()> {
     for request in [json!({"seconds": 172_801}), json!({"end_ms": -1}), json!({"step_seconds": 1_000_000})] {
         assert_eq!(call(member, "", &request)?.status, 400, "{request}");
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_corrupt_or_deleted_record_harms_nothing() -> Result<()> {
+    let mut cluster = Plan::of(1).start().await?;
+    let member = &mut cluster[0];
+    let file = member.data_dir().join("member/record");
+    for (round, is_deleted) in [false, true].into_iter().enumerate() {
+        // First under the running member, and then before its next start.
+        match is_deleted {
+            true => fs::remove_file(&file)?,
+            false => fs::write(&file, [0xa5; 20_001])?,
+        }
+        member.client().put(&round.to_string(), "value").await?;
+        records(member, "")?;
+        member.kill()?;
+        if !is_deleted {
+            fs::write(&file, [0x5a; 20_001])?;
+        }
+        member.start()?;
+        member.ready().await?;
+        eventually("a new record", async || {
+            let record = records(member, "")?.remove(0);
+            let starts = items(&record, "events").filter(|event| event["kind"] == "start").count();
+            ensure!(starts == 1 && record["error"].is_null() && record["save_error"].is_null(), "{record}");
+            Ok(())
+        })
+        .await?;
+    }
+    let all = RangeRequest { key: "0".into(), range_end: "2".into(), ..Default::default() };
+    assert_eq!(member.client().kv().range(all).await?.into_inner().count, 2);
     Ok(())
 }
 

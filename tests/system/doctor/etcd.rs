@@ -73,6 +73,11 @@ async fn a_mixed_cluster_from_either_kind_of_member() -> Result<()> {
         )
         .await?;
         assert!(report["findings"][1].is_null(), "{report:#}");
+        // Only Graven has a record, whichever member is asked.
+        let (past, _) = super::report(&cluster, &[asked], &[SAMPLE, "--since=1h"]).await?;
+        let findings = past["findings"].as_array().context("no findings")?;
+        let note = findings.iter().find(|one| one["code"] == "no-record").context("no note")?;
+        assert!(note["cause"].as_str().is_some_and(|cause| cause.starts_with("m0, m1: ")), "{past:#}");
     }
     Ok(())
 }
