@@ -1,11 +1,14 @@
-//! Reads again the files that a start reads, with the same code, so that `doctor` can warn before a restart fails.
+//! Reads again the files that a start reads, with the same code, so that `doctor` can warn before a restart fails. Also
+//! checks that the directories are writable, and that the backup's store responds.
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use admin_api::gravenpb::StartCheck;
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
+use backup::Location;
+use rustix::fs::Access;
 
 use super::continuous_backup::BackupSetup;
 use super::listener_tls;
@@ -13,6 +16,9 @@ use super::users::UsersFile;
 use crate::auth::Authorizer;
 use crate::config::{AuthTokens, Config, Flags, Parsed};
 use crate::logging::{self, error_chain};
+
+/// Less than a request for the record waits for these checks.
+const STORE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// It changes nothing, and logs nothing.
 pub(super) fn check(running: &Config, config_file: Option<&Path>) -> Vec<StartCheck> {
@@ -28,7 +34,8 @@ pub(super) fn check(running: &Config, config_file: Option<&Path>) -> Vec<StartCh
             ("peer-tls", listener_tls::check_peers(config)),
             ("auth-token", has_keys.then(read_keys)),
             ("users-file", config.users_file.is_some().then(|| UsersFile::read(config).map(drop))),
-            ("backup", config.backup.is_some().then(|| BackupSetup::prepare(config).map(drop))),
+            ("directories", Some(check_directories(config))),
+            ("backup", config.backup.as_ref().map(|backup| check_backup(config, &backup.options.location))),
         ];
         let results = results.into_iter().chain([("config-file", reread.map(|config| config.map(drop)))]);
         let checks = results.filter_map(|(name, result)| {
@@ -43,10 +50,75 @@ pub(super) fn check(running: &Config, config_file: Option<&Path>) -> Vec<StartCh
     })
 }
 
+fn check_directories(config: &Config) -> Result<()> {
+    let data_dir = &config.storage.data_dir;
+    check_writable(&files::member(data_dir))?;
+    check_writable(&config.storage.wal_dir.clone().unwrap_or_else(|| files::wal(data_dir)))
+}
+
+/// A bucket is only listed, so missing permission to write shows only when the member leads.
+fn check_backup(config: &Config, location: &Location) -> Result<()> {
+    BackupSetup::prepare(config)?;
+    match location.directory() {
+        Some(directory) => check_writable(directory),
+        None => Ok(location.check_access(STORE_TIMEOUT)?),
+    }
+}
+
+/// A start creates a missing directory, so then the nearest existing parent must be writable.
+fn check_writable(directory: &Path) -> Result<()> {
+    let existing = directory.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."));
+    ensure!(existing.is_dir(), "{} is not a directory", existing.display());
+    rustix::fs::access(existing, Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK)
+        .with_context(|| format!("cannot write to {}", existing.display()))
+}
+
 fn read_config(file: &Path) -> Result<Config> {
     let words = ["--config-file".to_owned(), file.to_string_lossy().into_owned()];
     let environment = std::env::vars_os()
         .map(|(name, value)| (name.to_string_lossy().into_owned(), value.to_string_lossy().into_owned()));
     let Parsed::Run(flags) = Flags::parse(words, environment)? else { bail!("the file asks for help") };
     Ok(Config::from_flags(&flags)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+
+    #[test]
+    fn the_directories_and_the_configuration_file_are_checked() {
+        let dir = tempfile::tempdir().unwrap();
+        let (root, file) = (dir.path().display(), dir.path().join("config"));
+        let write = |data: &str, wal: &str, backup: &str| {
+            let text = format!("data-dir: {root}/{data}\nwal-dir: {root}/{wal}\nbackup-url: {root}/{backup}\n");
+            fs::write(&file, text).unwrap();
+        };
+        write("data", "wal", "backup");
+        let running = read_config(&file).unwrap();
+        let failed = || {
+            let failed = check(&running, Some(&file)).into_iter().filter(|check| check.failed);
+            failed.map(|check| check.name).collect::<Vec<_>>().join(" ")
+        };
+        let read_only = dir.path().join("read-only");
+        fs::create_dir(&read_only).unwrap();
+        fs::set_permissions(&read_only, fs::Permissions::from_mode(0o500)).unwrap();
+        // Root may write there.
+        let if_denied = if fs::create_dir(read_only.join("probe")).is_err() { "directories" } else { "" };
+        for (data, wal, backup, expected) in [
+            ("data", "wal", "backup", ""),
+            ("config/data", "wal", "backup", "directories"),
+            ("data", "config", "backup", "directories"),
+            ("data", "read-only", "backup", if_denied),
+            ("data", "wal", "config/backup", "backup"),
+        ] {
+            write(data, wal, backup);
+            assert_eq!(failed(), expected, "{data} {wal} {backup}");
+        }
+        fs::write(&file, "max-txn-ops: many").unwrap();
+        assert_eq!(failed(), "config-file");
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 2, "the checks create nothing");
+    }
 }

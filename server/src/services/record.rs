@@ -114,11 +114,15 @@ async fn own_record(member: &Arc<Member>, request: &RecordRequest) -> RecordedMe
         spawn_blocking(read).await.ok()
     };
     let (record, checks) = tokio::join!(member.within(DISK_TIMEOUT, read), async {
-        if request.with_start_checks { member.within(DISK_TIMEOUT, start_checks(member)).await } else { None }
+        if !request.with_start_checks {
+            return Vec::new();
+        }
+        let checks = member.within(DISK_TIMEOUT, start_checks(member)).await.flatten();
+        checks.unwrap_or_else(|| vec![StartCheck { name: "timeout".to_owned(), ..StartCheck::default() }])
     });
     RecordedMember {
         id: member.member_id,
-        start_checks: checks.flatten().unwrap_or_default(),
+        start_checks: checks,
         backup_flags: recording.backup_flags.clone(),
         ..record.flatten().unwrap_or_else(|| missing("it could not read its record in time".to_owned()))
     }

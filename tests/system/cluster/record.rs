@@ -1,12 +1,14 @@
 //! The record of real processes: what it keeps across their ends, and who may read it.
 
 use std::fs;
+use std::net::TcpListener;
 
 use anyhow::{Context, Result, ensure};
 use api::etcdserverpb::{AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, LeaseGrantRequest, RangeRequest};
 use cluster_tests::{Member, Plan, eventually};
 use serde_json::{Value, json};
-use test_support::http;
+use test_support::{Port, http};
+use tls::testing::TestCa;
 
 fn call(member: &Member, token: &str, request: &Value) -> Result<http::Response> {
     let headers = if token.is_empty() { vec![] } else { vec![("Authorization", token)] };
@@ -163,14 +165,60 @@ async fn one_member_collects_all_records_and_only_root_sees_names() -> Result<()
     .await
 }
 
-#[tokio::test]
-async fn a_key_that_would_fail_the_next_start_is_reported() -> Result<()> {
-    let cluster = Plan::of(1).peer_tls().start().await?;
-    fs::write(cluster[0].flag("--peer-key-file").context("no key")?, "not a key")?;
-    eventually("a failed check", async || {
-        let checks = &records(&cluster[0], "")?[0]["start_checks"];
-        ensure!(checks[0]["name"] == "peer-tls" && checks[0]["failed"] == true, "{checks}");
-        Ok(())
+/// Returns root's token.
+async fn start_and_log_in(member: &mut Member) -> Result<String> {
+    member.start()?;
+    let client = member.client();
+    let root = eventually("a login", async || client.login("root", "root").await).await?;
+    Ok(root.token().context("no token")?.to_owned())
+}
+
+/// Returns the checks as JSON. They include all kinds but that of the configuration file.
+async fn expect_failed_checks(member: &Member, token: &str, expected: &[&str]) -> Result<String> {
+    eventually("the checks", async || {
+        let record = records(member, token)?.remove(0);
+        let failed = items(&record, "start_checks").filter(|check| check["failed"] == true);
+        let names: Vec<_> = failed.filter_map(|check| check["name"].as_str()).collect();
+        ensure!(items(&record, "start_checks").count() == 6 && names == expected, "{record}");
+        Ok(record["start_checks"].to_string())
     })
     .await
+}
+
+#[tokio::test]
+async fn each_file_of_the_next_start_and_a_silent_backup_store_are_reported() -> Result<()> {
+    let mut cluster = Plan::of(1).peer_tls().flags(&["--bcrypt-cost=4"]).prepare()?;
+    let (dir, port) = (cluster.dir().to_owned(), Port::reserve()?);
+    let (member, root) = (&mut cluster[0], dir.display());
+    TestCa::new().identity("server").write(&dir, "server");
+    fs::write(dir.join("secret"), "root")?;
+    fs::write(dir.join("jwt"), "a key that is long enough to sign tokens")?;
+    fs::write(dir.join("users"), r#"{"users": [{"name": "root", "passwordFile": "secret"}]}"#)?;
+    for flag in [
+        format!("--listen-client-urls={},https://{}", member.client_url(), port.address()),
+        format!("--cert-file={root}/server.crt"),
+        format!("--key-file={root}/server.key"),
+        format!("--auth-token=jwt,sign-method=HS256,priv-key={root}/jwt"),
+        format!("--users-file={root}/users"),
+        format!("--backup-url={root}/backup"),
+    ] {
+        member.set_flag(&flag);
+    }
+    let token = start_and_log_in(member).await?;
+    expect_failed_checks(member, &token, &[]).await?;
+
+    // A restart also discards the results of the checks.
+    member.kill()?;
+    let silent = TcpListener::bind("127.0.0.1:0")?;
+    let endpoint = format!("http://{}", silent.local_addr()?);
+    let variables = [("AWS_ENDPOINT", &*endpoint), ("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "hidden")];
+    member.environment.extend(variables.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    member.set_flag("--backup-url=s3://bucket/backup");
+    let token = start_and_log_in(member).await?;
+    fs::write(member.flag("--peer-key-file").context("no key")?, "not a key")?;
+    ["server.key", "jwt", "secret"].iter().try_for_each(|file| fs::remove_file(dir.join(file)))?;
+    let failed = ["client-tls", "peer-tls", "auth-token", "users-file", "backup"];
+    let checks = expect_failed_checks(member, &token, &failed).await?;
+    assert!(checks.contains("cannot list s3://bucket/backup/: timed out"), "{checks}");
+    member.kill()
 }

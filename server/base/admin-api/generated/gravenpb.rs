@@ -2442,7 +2442,8 @@ pub struct RecordedLoad {
 /// Something that a start reads, and that the member has just read again.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StartCheck {
-    /// "client-tls", "peer-tls", "auth-token", "users-file", "config-file" or "backup". Only those that are in use.
+    /// "client-tls", "peer-tls", "auth-token", "users-file", "directories", "config-file" or "backup". Only those that are
+    /// in use. If they have not ended in time, the only entry is "timeout".
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
     #[prost(bool, tag = "2")]

@@ -341,6 +341,9 @@ fn the_next_start_and_a_missing_record_are_reported() {
             vec![StartCheck { name: "peer-tls".into(), failed: true, error: "no key".into() }];
     });
     assert_eq!(summary(&troubles), "Warning next-start-fails");
+    let late = vec![StartCheck { name: "timeout".into(), ..StartCheck::default() }];
+    let troubles = diagnose(healthy(), Duration::ZERO, |record| record.0.start_checks.clone_from(&late));
+    assert_eq!(summary(&troubles), "Note not-examined");
     let without_record = |record: &mut Record| record.0 = RecordedMember::default();
     assert_eq!(summary(&diagnose(healthy(), Duration::from_secs(3600), without_record)), "Note no-record");
 }

@@ -67,6 +67,7 @@ fn record(cluster: &Cluster, facts: &MemberFacts) -> Vec<Problem> {
             "client-tls" => "the certificate, key or CA for clients",
             "peer-tls" => "the certificate, key or CA for peers",
             "auth-token" => "the keys of --auth-token",
+            "directories" => "the directory of its data or its log",
             "users-file" => "--users-file",
             _ => "its configuration",
         };
@@ -76,7 +77,11 @@ fn record(cluster: &Cluster, facts: &MemberFacts) -> Vec<Problem> {
         let cause = format!("the newest part of the record is only in memory ({})", record.save_error);
         Problem::new(Note, "no-record", cause, "A restart loses that part, and no other data.")
     });
-    problems.chain(unsaved).collect()
+    let unchecked = record.start_checks.iter().any(|check| check.name == "timeout").then(|| {
+        let cause = "the member could not check in time what its next start needs";
+        Problem::new(Note, "not-examined", cause, "If this repeats, check its disks, and DNS for --backup-url.")
+    });
+    problems.chain(unsaved).chain(unchecked).collect()
 }
 
 /// How far the member's clock is ahead of each clock that it disagrees with, by its own or the other's measurement.
