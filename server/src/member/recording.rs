@@ -157,8 +157,9 @@ impl Member {
             // The first state after a start is no change.
             let state = (text, detail);
             let before = seen.states.insert(source, state.clone());
-            let is_of_limits =
-                || source == "auth" && old_policy.as_ref().is_some_and(|old| differ_only_in_limits(old, &policy));
+            let is_of_limits = || {
+                source == "auth" && old_policy.as_ref().is_some_and(|old| differ_only_in_limits(old, &policy))
+            };
             if before.is_some_and(|before| before != state) && !is_of_limits() {
                 recording.record.add_event("change", source, &state.0, || state.1.clone());
             }
@@ -195,7 +196,8 @@ impl Member {
 
 /// A limit is stored as a role, so it also raises the revision of users and roles.
 fn differ_only_in_limits(old: &AuthPolicy, new: &AuthPolicy) -> bool {
-    let [old_limits, new_limits] = [old, new].map(|policy| limiter::limit_roles(policy).collect::<BTreeSet<_>>());
+    let [old_limits, new_limits] =
+        [old, new].map(|policy| limiter::limit_roles(policy).collect::<BTreeSet<_>>());
     let old_roles = old.roles.iter().filter(|(name, _)| !old_limits.contains(name));
     let new_roles = new.roles.iter().filter(|(name, _)| !new_limits.contains(name));
     old_limits != new_limits
@@ -219,7 +221,8 @@ mod tests {
         with_role.roles.insert("reader".into(), Arc::default());
         with_user.users.insert("alice".into(), Arc::new(User::new(Default::default())));
         let enabled = AuthPolicy { enabled: true, ..limited.clone() };
-        let found = [&limited, &with_role, &with_user, &enabled, &old].map(|new| differ_only_in_limits(&old, new));
+        let found =
+            [&limited, &with_role, &with_user, &enabled, &old].map(|new| differ_only_in_limits(&old, new));
         assert_eq!(found, [true, false, false, false, false]);
     }
 }

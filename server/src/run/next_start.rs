@@ -93,7 +93,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (root, file) = (dir.path().display(), dir.path().join("config"));
         let write = |data: &str, wal: &str, backup: &str| {
-            let text = format!("data-dir: {root}/{data}\nwal-dir: {root}/{wal}\nbackup-url: {root}/{backup}\n");
+            let text =
+                format!("data-dir: {root}/{data}\nwal-dir: {root}/{wal}\nbackup-url: {root}/{backup}\n");
             fs::write(&file, text).unwrap();
         };
         write("data", "wal", "backup");

@@ -4,7 +4,9 @@ use std::fs;
 use std::net::TcpListener;
 
 use anyhow::{Context, Result, ensure};
-use api::etcdserverpb::{AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, LeaseGrantRequest, RangeRequest};
+use api::etcdserverpb::{
+    AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, LeaseGrantRequest, RangeRequest,
+};
 use cluster_tests::{Member, Plan, eventually};
 use serde_json::{Value, json};
 use test_support::{Port, http};
@@ -211,7 +213,8 @@ async fn each_file_of_the_next_start_and_a_silent_backup_store_are_reported() ->
     member.kill()?;
     let silent = TcpListener::bind("127.0.0.1:0")?;
     let endpoint = format!("http://{}", silent.local_addr()?);
-    let variables = [("AWS_ENDPOINT", &*endpoint), ("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "hidden")];
+    let variables =
+        [("AWS_ENDPOINT", &*endpoint), ("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "hidden")];
     member.environment.extend(variables.map(|(name, value)| (name.to_owned(), value.to_owned())));
     member.set_flag("--backup-url=s3://bucket/backup");
     let token = start_and_log_in(member).await?;

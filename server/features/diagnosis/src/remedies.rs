@@ -30,7 +30,9 @@ pub(crate) fn remedy(code: &str) -> &'static str {
         "backup-failing" => {
             "Check --backup-key-file, and the address, the credentials and the space of --backup-url."
         }
-        "next-start-fails" => "The member still uses what it opened earlier. Correct that before it restarts.",
+        "next-start-fails" => {
+            "The member still uses what it opened earlier. Correct that before it restarts."
+        }
         "limit-rejects" => "`gravenctl limit list` shows what each limit has rejected.",
         "stuck-watcher" => {
             "The client acts on outdated data, and a compaction will cancel its watch. Restart or fix it."

@@ -262,7 +262,8 @@ fn complete_cause(Trouble { finding, since_ms, until_ms, related, .. }: &mut Tro
     };
     let (lines, others): (Vec<_>, Vec<_>) = related.iter().partition(|(code, _)| code == "member-complains");
     let lines = lines.iter().take(MAX_RELATED_LOG_LINES).map(|(_, text)| without_fields(text));
-    let mut texts: Vec<_> = others.iter().map(|(_, text)| text.clone()).chain(lines).take(MAX_RELATED).collect();
+    let mut texts: Vec<_> =
+        others.iter().map(|(_, text)| text.clone()).chain(lines).take(MAX_RELATED).collect();
     if related.len() > texts.len() {
         texts.push(format!("and {} more", related.len() - texts.len()));
     }
@@ -273,8 +274,9 @@ fn complete_cause(Trouble { finding, since_ms, until_ms, related, .. }: &mut Tro
 
 /// Replaces the fields of a log line, as in `(id="7" error="EOF")`, by the error among them.
 fn without_fields(text: &str) -> String {
-    let is_field =
-        |rest: &str| rest.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || c == '-').starts_with('=');
+    let is_field = |rest: &str| {
+        rest.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || c == '-').starts_with('=')
+    };
     let Some((at, _)) = text.match_indices(" (").find(|(at, _)| is_field(&text[at + 2..])) else {
         return text.to_owned();
     };

@@ -262,7 +262,8 @@ fn a_crash_quotes_few_log_lines_and_only_their_errors() {
         record.crash_loop(NOW);
         for line in 0..8 {
             record.event(190, "warning", &format!("lost (stream {line})"));
-            record.0.events.last_mut().unwrap().detail = "local-id=\"7\" error=\"EOF\" is-active=false".into();
+            record.0.events.last_mut().unwrap().detail =
+                "local-id=\"7\" error=\"EOF\" is-active=false".into();
         }
     });
     let Trouble { finding, related, .. } = &troubles[0];

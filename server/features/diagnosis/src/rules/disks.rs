@@ -77,7 +77,8 @@ fn slow(facts: &MemberFacts) -> Option<Problem> {
     let recent = recent(facts);
     (recent.syncs >= MIN_SYNCS && recent.sync_p50_us > SLOW_MEDIAN_MICROS).then(|| {
         let (median, p99) = (duration(recent.sync_p50_us), duration(recent.sync_p99_us));
-        let cause = format!("the disk is slow: durable writes of the log take {median} (median), and {p99} at p99");
+        let cause =
+            format!("the disk is slow: durable writes of the log take {median} (median), and {p99} at p99");
         Problem::of_symptom(Warning, "disk-slow", cause)
     })
 }

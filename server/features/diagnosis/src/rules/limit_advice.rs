@@ -42,7 +42,10 @@ pub(super) fn for_writer(cluster: &Cluster, facts: &MemberFacts, load: &LoadFact
     let (scope, exact) = if is_object { (Scope::Key, "--exact ") } else { (Scope::Prefix, "") };
     // A bound on keys may reject any write.
     let max = if created > 0 { 0 } else { rounded(rate) };
-    if !prefix.is_empty() && risk.is_none() && traffic.spares_others(scope, Measure::WriteBytes, max, &[prefix]) {
+    if !prefix.is_empty()
+        && risk.is_none()
+        && traffic.spares_others(scope, Measure::WriteBytes, max, &[prefix])
+    {
         return match created {
             0 => command("Slow it down", prefix, &format!("{exact}--write-bytes {}kB", max / 1000)),
             _ => command("Reject new keys there", prefix, &format!("--keys {created}")),
@@ -73,7 +76,12 @@ pub(super) fn for_writer(cluster: &Cluster, facts: &MemberFacts, load: &LoadFact
 pub(super) fn for_reader(cluster: &Cluster, load: &LoadFacts) -> String {
     let (prefix, max) = (argument(load), rounded(load.read_bytes / 10));
     let is_safe = risk_of_limit(DEFAULT_ROOT, Keys::Prefix(prefix)).is_none()
-        && Traffic::new(&cluster.timelines(), load).spares_others(Scope::Prefix, Measure::ReadBytes, max, &[prefix]);
+        && Traffic::new(&cluster.timelines(), load).spares_others(
+            Scope::Prefix,
+            Measure::ReadBytes,
+            max,
+            &[prefix],
+        );
     match is_safe {
         true => command("Until then, slow it down", prefix, &format!("--read-bytes {}kB", max / 1000)),
         false => no_limit(load),
@@ -149,8 +157,11 @@ impl<'a> Traffic<'a> {
     /// Whether this rate hits nothing but the harmful client in `places`, if its load had been there in every step.
     fn spares_others(&self, scope: Scope, measure: Measure, max: u64, places: &[&[u8]]) -> bool {
         let harmful = self.harmful;
-        let target =
-            LimitTarget { name: argument(harmful).to_vec().into(), scope: scope.into(), ..LimitTarget::default() };
+        let target = LimitTarget {
+            name: argument(harmful).to_vec().into(),
+            scope: scope.into(),
+            ..LimitTarget::default()
+        };
         let Ok(limit) = Limit::new(Some(&target), &[LimitBound { measure: measure.into(), max }]) else {
             return false;
         };

@@ -71,7 +71,11 @@ fn record(cluster: &Cluster, facts: &MemberFacts) -> Vec<Problem> {
             "users-file" => "--users-file",
             _ => "its configuration",
         };
-        Problem::of_symptom(Warning, "next-start-fails", format!("the next start will fail on {subject}{error}"))
+        Problem::of_symptom(
+            Warning,
+            "next-start-fails",
+            format!("the next start will fail on {subject}{error}"),
+        )
     });
     let unsaved = (!record.save_error.is_empty() && !cluster.observations.since.is_zero()).then(|| {
         let cause = format!("the newest part of the record is only in memory ({})", record.save_error);
@@ -79,7 +83,12 @@ fn record(cluster: &Cluster, facts: &MemberFacts) -> Vec<Problem> {
     });
     let unchecked = record.start_checks.iter().any(|check| check.name == "timeout").then(|| {
         let cause = "the member could not check in time what its next start needs";
-        Problem::new(Note, "not-examined", cause, "If this repeats, check its disks, and DNS for --backup-url.")
+        Problem::new(
+            Note,
+            "not-examined",
+            cause,
+            "If this repeats, check its disks, and DNS for --backup-url.",
+        )
     });
     problems.chain(unsaved).chain(unchecked).collect()
 }

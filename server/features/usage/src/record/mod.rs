@@ -272,7 +272,11 @@ impl Record {
     fn complete(&self, mut reading: Figures) -> Figures {
         reading.add(Figure::Warnings, "", self.warnings.load(Ordering::Relaxed));
         let index = self.slots.index();
-        reading.add(Figure::DiskFreeBytes, "", index.free_bytes.min(index.log_free_bytes.unwrap_or(u64::MAX)));
+        reading.add(
+            Figure::DiskFreeBytes,
+            "",
+            index.free_bytes.min(index.log_free_bytes.unwrap_or(u64::MAX)),
+        );
         reading
     }
 
