@@ -80,8 +80,7 @@ impl Cluster {
     }
 
     pub(crate) fn timelines(&self) -> Vec<Timeline<'_>> {
-        let now_ms = record::now_ms(&self.observations.records);
-        self.observations.records.iter().map(|record| Timeline { record, now_ms }).collect()
+        record::timelines(&self.observations.records)
     }
 
     /// The rows of the table.

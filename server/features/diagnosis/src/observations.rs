@@ -11,7 +11,7 @@ use admin_api::gravenpb::{FailedRequests, MemberDetails, RecordedMember};
 pub struct Observations {
     /// The first entry of a member counts.
     pub details: Vec<MemberDetails>,
-    /// The responses to `record_request` of the members that have a record.
+    /// The responses to `record_request`. A record that was not read has only its error.
     pub records: Vec<RecordedMember>,
     /// How far findings look back.
     pub since: Duration,

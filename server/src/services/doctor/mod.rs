@@ -66,7 +66,9 @@ async fn collect(
     let ((mut members, mut details, transfers), mut records) =
         tokio::join!(reports(member, token), super::record::records(member, &request, &scope, token));
     let is_still_root = is_root();
-    records.retain(|record| record.error.is_empty() && (is_still_root || !was_root));
+    if was_root && !is_still_root {
+        records.clear();
+    }
     if !is_still_root {
         members.iter_mut().filter_map(|report| report.facts.as_mut()).for_each(hide_names);
         details.iter_mut().for_each(hide_rejected_clients);

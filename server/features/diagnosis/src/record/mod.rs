@@ -79,9 +79,19 @@ pub(crate) struct Symptom {
 
 /// A member's clock may be wrong, so the median counts.
 pub(crate) fn now_ms(records: &[RecordedMember]) -> i64 {
-    let mut times: Vec<_> = records.iter().map(|record| record.now_ms).collect();
+    let mut times: Vec<_> =
+        records.iter().filter(|record| record.error.is_empty()).map(|record| record.now_ms).collect();
     times.sort_unstable();
     times.get(times.len() / 2).map_or(0, |time| (*time).clamp(0, 1 << 50))
+}
+
+pub(crate) fn timelines(records: &[RecordedMember]) -> Vec<Timeline<'_>> {
+    let now_ms = now_ms(records);
+    records
+        .iter()
+        .filter(|record| record.error.is_empty())
+        .map(|record| Timeline { record, now_ms })
+        .collect()
 }
 
 /// The symptoms of the last `since`, each once for all members that had it at the same time.

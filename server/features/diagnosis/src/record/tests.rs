@@ -345,6 +345,12 @@ fn the_next_start_and_a_missing_record_are_reported() {
     let late = vec![StartCheck { name: "timeout".into(), ..StartCheck::default() }];
     let troubles = diagnose(healthy(), Duration::ZERO, |record| record.0.start_checks.clone_from(&late));
     assert_eq!(summary(&troubles), "Note not-examined");
+    for (error, expected) in [("timeout", "Note no-record"), ("it is etcd, and keeps no record", "")] {
+        let unread = |record: &mut Record| {
+            record.0 = RecordedMember { id: record.0.id, error: error.into(), ..RecordedMember::default() };
+        };
+        assert_eq!(summary(&diagnose(healthy(), DEFAULT_SINCE, unread)), expected);
+    }
     let without_record = |record: &mut Record| record.0 = RecordedMember::default();
     assert_eq!(summary(&diagnose(healthy(), Duration::from_secs(3600), without_record)), "Note no-record");
 }

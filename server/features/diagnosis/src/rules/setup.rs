@@ -47,12 +47,18 @@ fn certificates(facts: &MemberFacts) -> Vec<Problem> {
 
 /// The checks of what the next start needs, and a note if the record is missing or unsaved.
 fn record(cluster: &Cluster, facts: &MemberFacts) -> Vec<Problem> {
-    let Some(record) = cluster.observations.records.iter().find(|record| record.id == facts.member_id) else {
+    let record = cluster.observations.records.iter().find(|record| record.id == facts.member_id);
+    let Some(record) = record.filter(|record| !record.error.ends_with("keeps no record")) else {
         let is_asked = !cluster.observations.since.is_zero() && cluster.observations.since != DEFAULT_SINCE;
         let (cause, remedy) =
             ("there is no record, so only the present was examined", "etcd and earlier releases keep none.");
         return Vec::from_iter(is_asked.then(|| Problem::new(Note, "no-record", cause, remedy)));
     };
+    if !record.error.is_empty() {
+        let cause = format!("the record was not read, so only the present was examined ({})", record.error);
+        let remedy = "Try again with this member among the --endpoints. If that fails too, check its disk.";
+        return vec![Problem::new(Note, "no-record", cause, remedy)];
+    }
     let problems = record.start_checks.iter().filter(|check| check.failed).map(|check| {
         let error = if check.error.is_empty() {
             String::new()

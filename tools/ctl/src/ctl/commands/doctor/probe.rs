@@ -273,13 +273,16 @@ impl Probe {
     }
 
     /// Empty if the member keeps no record.
-    pub(super) async fn records(&self, since: Duration) -> Vec<RecordedMember> {
-        let Ok(connection) = self.client.dial().await else { return Vec::new() };
+    pub(super) async fn records(&self, since: Duration) -> Result<Vec<RecordedMember>, String> {
+        let connection = self.client.dial().await?;
         let mut recorder =
             RecorderClient::new(connection.channel.clone()).max_decoding_message_size(self.client.limits().1);
         let request = self.client.request(diagnosis::record_request(since), None);
-        let response = self.within(recorder.read(request)).await.ok().and_then(Result::ok);
-        response.map(|response| response.into_inner().members).unwrap_or_default()
+        match self.within(recorder.read(request)).await? {
+            Ok(response) => Ok(response.into_inner().members),
+            Err(status) if status.code() == Code::Unimplemented => Ok(Vec::new()),
+            Err(status) => Err(status.message().to_owned()),
+        }
     }
 
     /// Whether the metrics show that there have never been users.

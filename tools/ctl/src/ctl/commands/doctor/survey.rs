@@ -1,6 +1,7 @@
 //! Asks the given endpoints, then the client URLs of members without facts, and merges the responses.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -90,21 +91,27 @@ impl Survey {
     }
 
     /// Each member collects the records of its peers, so a second one is asked only for those that are missing.
+    /// A record that could not be read has only its error.
     pub(super) async fn records(&self, since: Duration) -> Vec<RecordedMember> {
-        let mut records: Vec<RecordedMember> = Vec::new();
-        let lacks = |records: &[RecordedMember], id| records.iter().all(|record| record.id != id);
+        let mut records = BTreeMap::<u64, RecordedMember>::new();
+        let is_read = |record: &RecordedMember| record.error.is_empty();
         for probe in self.responding() {
-            if probe
-                .view
-                .as_ref()
-                .is_ok_and(|view| view.source == Source::Diagnose && lacks(&records, view.member_id))
-            {
-                let mut new = probe.records(since).await;
-                new.retain(|record| record.error.is_empty() && lacks(&records, record.id));
-                records.append(&mut new);
+            let Ok(view) = &probe.view else { continue };
+            if view.source != Source::Diagnose || records.get(&view.member_id).is_some_and(is_read) {
+                continue;
+            }
+            let new = probe.records(since).await.unwrap_or_else(|error| {
+                let ids = view.members.iter().map(|member| member.id);
+                ids.map(|id| RecordedMember { id, error: error.clone(), ..RecordedMember::default() })
+                    .collect()
+            });
+            for record in new {
+                if !records.get(&record.id).is_some_and(is_read) {
+                    records.insert(record.id, record);
+                }
             }
         }
-        records
+        records.into_values().collect()
     }
 
     pub(super) fn logged_in(&self) -> Option<&Client> {
