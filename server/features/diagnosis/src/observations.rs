@@ -13,6 +13,8 @@ pub struct Observations {
     pub details: Vec<MemberDetails>,
     /// The responses to `record_request`. A record that was not read has only its error.
     pub records: Vec<RecordedMember>,
+    /// The same with longer steps, for what began before the last `DEFAULT_SINCE`.
+    pub long_records: Vec<RecordedMember>,
     /// How far findings look back.
     pub since: Duration,
     /// The advertised client URLs of the members that reported facts.

@@ -91,7 +91,7 @@ pub(crate) fn collect(cluster: &Cluster, findings: Findings, ignored: &[String])
     let is_kept = |code: &str| !ignored.iter().any(|ignored| ignored == code);
     let mut all: Vec<Trouble> =
         findings.sorted().into_iter().filter(|one| is_kept(&one.code)).map(Trouble::from).collect();
-    let mut symptoms = record::symptoms(&cluster.timelines(), cluster.observations.since);
+    let mut symptoms = record::symptoms(&cluster.observations);
     symptoms.retain(|symptom| is_kept(symptom.code));
     all.extend(take_complaints_about_absent(cluster, &mut symptoms));
     all.extend(groups(symptoms).iter().map(|group| describe(cluster, group)));
@@ -192,7 +192,9 @@ fn describe(cluster: &Cluster, group: &[Symptom]) -> Trouble {
     let mut finding = Findings::default();
     finding.add(&members(first), Problem::new(first.severity, first.code, plain(&first.text), remedy));
     let counted = if first.code == "keys-deleted" { Counted::Writes } else { Counted::All };
-    let timelines = cluster.timelines();
+    let long = record::timelines(&cluster.observations.long_records);
+    let is_early = long.first().is_some_and(|timeline| record::is_early(first.since_ms, timeline.now_ms));
+    let timelines = if is_early { long } else { cluster.timelines() };
     // A load can begin before the harm that it does.
     let changes = group.iter().filter(|one| one.rank == Rank::Change && counted == Counted::All);
     let load_since_ms = changes.map(|one| one.since_ms).fold(first.since_ms, i64::min);

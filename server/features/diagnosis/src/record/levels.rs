@@ -60,7 +60,7 @@ pub(super) fn symptoms(timeline: &Timeline<'_>) -> Vec<Symptom> {
                 let is_leak = to >= harm && to >= from * LEAK_FACTOR;
                 let is_loss = name == "keys"
                     && from - to >= from * LOST_SHARE
-                    && (last - first) as i64 * timeline.step_ms() <= LOSS_MS;
+                    && (last - first) as i64 * timeline.step_ms() <= LOSS_MS.max(timeline.step_ms());
                 let (rank, code) = match (name, sign > 0.0) {
                     ("keys", false) => (if is_loss { Rank::Event } else { Rank::Change }, "keys-deleted"),
                     _ if is_leak => (Rank::Resource, "resource-leak"),

@@ -15,6 +15,7 @@ use std::time::Duration;
 use admin_api::gravenpb::finding::Severity;
 use admin_api::gravenpb::{RecordRequest, RecordedMember};
 
+use crate::Observations;
 pub use timeline::client_name;
 pub(crate) use timeline::{Counted, Timeline};
 
@@ -85,6 +86,11 @@ pub(crate) fn now_ms(records: &[RecordedMember]) -> i64 {
     times.get(times.len() / 2).map_or(0, |time| (*time).clamp(0, 1 << 50))
 }
 
+/// Whether only `Observations::long_records` can show what began then.
+pub(crate) fn is_early(since_ms: i64, now_ms: i64) -> bool {
+    now_ms - since_ms > DEFAULT_SINCE.as_millis() as i64
+}
+
 pub(crate) fn timelines(records: &[RecordedMember]) -> Vec<Timeline<'_>> {
     let now_ms = now_ms(records);
     records
@@ -95,16 +101,23 @@ pub(crate) fn timelines(records: &[RecordedMember]) -> Vec<Timeline<'_>> {
 }
 
 /// The symptoms of the last `since`, each once for all members that had it at the same time.
-pub(crate) fn symptoms(timelines: &[Timeline<'_>], since: Duration) -> Vec<Symptom> {
-    let starts: Vec<_> = timelines.iter().flat_map(events::starts).collect();
-    let mut all = Vec::new();
-    for timeline in timelines.iter().filter(|_| !since.is_zero()) {
-        let from_ms = timeline.now_ms - since.min(MAX_SINCE).as_millis() as i64;
+pub(crate) fn symptoms(observations: &Observations) -> Vec<Symptom> {
+    let (recent, long) = (timelines(&observations.records), timelines(&observations.long_records));
+    let starts: Vec<_> = recent.iter().chain(&long).flat_map(events::starts).collect();
+    let find = |timeline: &Timeline<'_>, since: Duration| {
+        let from_ms = timeline.now_ms - since.min(observations.since).as_millis() as i64;
         let found = [events::symptoms, figures::symptoms, levels::symptoms].map(|source| source(timeline));
         // A change that began earlier is the new normal.
         let is_recent =
-            |one: &Symptom| from_ms <= if one.rank == Rank::Change { one.since_ms } else { one.last_ms };
-        all.extend(found.into_iter().flatten().filter(is_recent));
+            move |one: &Symptom| from_ms <= if one.rank == Rank::Change { one.since_ms } else { one.last_ms };
+        found.into_iter().flatten().filter(is_recent)
+    };
+    let mut all = Vec::new();
+    for timeline in recent.iter().filter(|_| !observations.since.is_zero()) {
+        all.extend(find(timeline, DEFAULT_SINCE));
+    }
+    for timeline in &long {
+        all.extend(find(timeline, MAX_SINCE).filter(|one| is_early(one.since_ms, timeline.now_ms)));
     }
     all.retain_mut(|symptom| {
         let is_expected = events::is_part_of_a_start(symptom, &starts);

@@ -199,6 +199,29 @@ fn a_trouble_has_its_period_and_leaves_a_shorter_one() {
 }
 
 #[test]
+fn a_longer_period_adds_earlier_troubles_and_keeps_the_verdict() {
+    let record = |step_ms: u64, slow: Range<usize>| {
+        let (now_ms, recorded_ms) = (STEPS as i64 * 60_000, vec![step_ms; STEPS]);
+        let start_ms = now_ms - STEPS as i64 * step_ms as i64;
+        let mut record =
+            Record(RecordedMember { id: 1, now_ms, start_ms, step_ms, recorded_ms, ..Default::default() });
+        record.set("write_latency", 0..STEPS, |_| 2000);
+        record.set("write_latency", slow, |_| 400_000);
+        vec![record.0]
+    };
+    // The last 25 s are too short to show in the mean of a minute.
+    let observations = Observations {
+        records: record(5000, 195..STEPS),
+        long_records: record(60_000, 100..101),
+        since: Duration::from_secs(3 * 3600),
+        ..Observations::default()
+    };
+    let troubles = Cluster::new(healthy(), Vec::new()).with_observations(observations).troubles(None, &[]);
+    assert_eq!(summary(&troubles), "Warning slow-requests, Note no-record, Note slow-requests");
+    assert_eq!(troubles[2].since_ms, Some(6_000_000));
+}
+
+#[test]
 fn a_rise_within_the_first_load_has_its_own_start() {
     let troubles = diagnose(healthy(), DEFAULT_SINCE, |record| {
         record.set("requests/Range", START + 4..STEPS, |_| 200);

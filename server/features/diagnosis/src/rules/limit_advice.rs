@@ -30,7 +30,7 @@ pub(super) fn for_writer(cluster: &Cluster, facts: &MemberFacts, load: &LoadFact
     let timelines = cluster.timelines();
     let leader = timelines.iter().find(|timeline| timeline.record.id == facts.member_id);
     if leader.is_some_and(|timeline| timeline.record.step_ms > MAX_STEP_MS) {
-        return "For advice on a limit, run without --since.".to_owned();
+        return "No limit is advised, because the record is too coarse.".to_owned();
     }
     let rate = (load.write_bytes / 10).min(facts.quota_bytes / LIMITED_FILL_SECONDS);
     let prefix = argument(load);

@@ -98,7 +98,8 @@ fn examine(invocation: &mut Invocation<'_>) -> Result<Vec<Trouble>, Exit> {
             ClientPorts::open(client, survey.responding_addresses(), cluster.members(), timeout).await;
         let observations = Observations {
             details: survey.details(&settings),
-            records: survey.records(since).await,
+            records: survey.records(since.min(DEFAULT_SINCE)).await,
+            long_records: if since > DEFAULT_SINCE { survey.records(since).await } else { Vec::new() },
             since,
             client_urls: ports.url_checks(),
             data: if compares_data { ports.read_data().await } else { Default::default() },
