@@ -34,8 +34,7 @@ pub(super) fn for_writer(cluster: &Cluster, facts: &MemberFacts, load: &LoadFact
     }
     let rate = (load.write_bytes / 10).min(facts.quota_bytes / LIMITED_FILL_SECONDS);
     let prefix = argument(load);
-    let is_object =
-        prefix.starts_with(DEFAULT_ROOT) && !prefix.ends_with(b"/") && prefix.len() < MAX_PREFIX_BYTES;
+    let is_object = is_object(prefix);
     let created = leader.filter(|_| !is_object).map_or(0, |timeline| created_keys(timeline, load));
     let keys = if is_object { Keys::One(prefix) } else { Keys::Prefix(prefix) };
     let (traffic, risk) = (Traffic::new(&timelines, load), risk_of_limit(DEFAULT_ROOT, keys));
@@ -95,6 +94,11 @@ fn no_limit(load: &LoadFacts) -> String {
     format!("No limit is advised, because {reason}.")
 }
 
+/// Whether the prefix is the key of one object of Kubernetes.
+fn is_object(prefix: &[u8]) -> bool {
+    prefix.starts_with(DEFAULT_ROOT) && !prefix.ends_with(b"/") && prefix.len() < MAX_PREFIX_BYTES
+}
+
 fn client_of(load: &LoadFacts) -> &str {
     load.client.split(FIELD_MANAGER).next().unwrap_or_default()
 }
@@ -134,14 +138,18 @@ struct Traffic<'a> {
 
 impl<'a> Traffic<'a> {
     fn new(timelines: &[Timeline<'_>], harmful: &'a LoadFacts) -> Traffic<'a> {
+        // The record cuts keys after their last `/`, so the loads of the parent may be below the prefix too.
+        let prefix = argument(harmful);
+        let last_separator = prefix.iter().rposition(|byte| *byte == b'/').filter(|_| !is_object(prefix));
+        let parent = last_separator.map_or(prefix, |at| &prefix[..=at]);
         let mut steps = vec![Vec::new(); BYSTANDER_STEPS + 1];
         for timeline in timelines {
             let end = timeline.record.recorded_ms.len();
             let loads = timeline.loads(end.saturating_sub(BYSTANDER_STEPS)..=end);
-            for load in loads.filter(|load| load.prefix.starts_with(argument(harmful))) {
+            for load in loads.filter(|load| load.prefix.starts_with(prefix) || load.prefix == parent) {
                 let sums = load.sums.unwrap_or_default();
                 steps[BYSTANDER_STEPS - (end - load.step as usize)].push(LoadFacts {
-                    prefix: load.prefix.clone(),
+                    prefix: if load.prefix == parent { prefix.to_vec().into() } else { load.prefix.clone() },
                     client: load.client.as_ref().map_or_else(|| "several clients".to_owned(), client_name),
                     reads: sums.reads,
                     read_bytes: sums.read_bytes,
