@@ -102,7 +102,7 @@ families! {
     // Graven's own.
     passwords_compared_total: IntCounter "graven_passwords_compared_total" "Passwords verified against a bcrypt hash, which is slow." [] ;
     logins_refused_total: IntCounter "graven_logins_refused_total" "Logins rejected after too many wrong passwords." [] ;
-    refused_for_memory_total: IntCounter "graven_refused_for_memory_total" "Requests rejected because too many changes wait in memory for the next checkpoint." [] ;
+    refused_for_memory_total: IntCounter "graven_refused_for_memory_total" "Requests rejected because checkpoints or a compaction do not keep up with the writes." [] ;
     auto_defragments_total: IntCounter "graven_auto_defragments_total" "Automatic defragmentations of the database file." [] ;
     checkpoint_no_space_total: IntCounter "graven_checkpoint_no_space_total" "Checkpoints aborted because the file system had no space for the database to grow." [] ;
     database_stalls_total: IntCounter "graven_database_stalls_total" "Times that a database write was observed to exceed --disk-stall-warning." [] ;

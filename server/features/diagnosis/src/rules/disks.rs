@@ -87,8 +87,9 @@ fn checkpoints_behind(facts: &MemberFacts) -> Option<Problem> {
     let recent = recent(facts);
     (recent.rejected_for_memory > 0).then(|| {
         let (count, window) = (recent.rejected_for_memory, millis(recent.window_ms));
-        let cause =
-            format!("checkpoints do not keep up, so {count} writes were rejected in the last {window}");
+        let cause = format!(
+            "checkpoints or a compaction do not keep up, so {count} writes were rejected in the last {window}"
+        );
         let remedy =
             "Use a faster disk for the database, or raise --checkpoint-bytes if there is memory for it.";
         Problem::new(Warning, "checkpoints-behind", cause, remedy)
