@@ -3,6 +3,7 @@
 use chrono::DateTime;
 use serde_json::Value;
 
+use super::Previous;
 use crate::keys::ObjectKey;
 use crate::object::{Object, decode};
 
@@ -27,14 +28,15 @@ const USUALLY_OWNED: [&str; 3] = ["controllerrevisions", "pods", "replicasets"];
 pub(super) struct Deleted<'a> {
     pub(super) key: ObjectKey<'a>,
     pub(super) resource: String,
+    pub(super) mod_revision: i64,
     /// The last state before its deletion. Null if that is encrypted.
     fields: Value,
 }
 
 impl<'a> Deleted<'a> {
-    pub(super) fn new(key: ObjectKey<'a>, value: &[u8]) -> Deleted<'a> {
-        let fields = decode(value).map(Object::into_tree).unwrap_or_default();
-        Deleted { key, resource: key.resource(), fields }
+    pub(super) fn new(key: ObjectKey<'a>, previous: Previous<'_>) -> Deleted<'a> {
+        let fields = decode(previous.value).map(Object::into_tree).unwrap_or_default();
+        Deleted { key, resource: key.resource(), mod_revision: previous.mod_revision, fields }
     }
 
     pub(super) fn is_readable(&self) -> bool {

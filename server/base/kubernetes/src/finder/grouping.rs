@@ -19,15 +19,15 @@ const SAMPLE_KEYS: u64 = 32;
 
 impl Finder {
     /// Each Namespace is a root, because an undo restores only one.
-    pub(super) fn group_of_parent(&self, object: &Deleted<'_>) -> Option<usize> {
+    pub(super) fn group_of_parent(&self, object: &Deleted<'_>) -> Option<(usize, i64)> {
         let containers =
             [format!("{NAMESPACES} {}", object.key.namespace), format!("{DEFINITIONS} {}", object.resource)];
-        let at = object
+        let (at, root_revision) = object
             .parents()
             .iter()
             .chain(&containers)
             .find_map(|parent| self.parents.get(parent).copied())?;
-        (object.resource != NAMESPACES).then(|| self.resolve(at))
+        (object.resource != NAMESPACES).then(|| (self.resolve(at), root_revision))
     }
 
     /// `has_begun`: its deletion began before the history.
@@ -73,6 +73,12 @@ impl Finder {
             let (releases, gap_ms) = (&group.deletion.releases, self.elapsed_ms - group.root_ms);
             if let Some(release) = &release {
                 return releases.contains(release) && self.elapsed_ms - group.changed_ms <= STEP_GAP_MS;
+            }
+            // A program that creates and deletes objects all the time must not keep one deletion open.
+            let Deletion { id, time_ms, .. } = &group.deletion;
+            let is_newer = created.zip(*time_ms).is_some_and(|(created, began_ms)| created > began_ms / 1000);
+            if is_newer && object.mod_revision > id.revision {
+                return false;
             }
             // Helm may wait between two kinds, and an encrypted object does not show its release.
             if !object.is_readable() && !releases.is_empty() && !group.has_release_record {

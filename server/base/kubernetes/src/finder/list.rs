@@ -57,6 +57,8 @@ pub struct DeletedKey {
     pub(super) is_release_record: bool,
     /// Of the last value before its deletion.
     pub(super) mod_revision: i64,
+    /// When the deletion of its root began.
+    pub(super) root_revision: i64,
     /// The first revision of its deletion, before that became part of an earlier one.
     pub(super) part: i64,
 }

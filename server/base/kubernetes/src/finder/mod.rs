@@ -65,8 +65,8 @@ pub struct Finder {
     groups: Vec<Group>,
     /// The keys whose deletion has begun, and that were not created again. Of plain keys, only a sample.
     keys: HashMap<Vec<u8>, Tracked>,
-    /// The group of each deleted object, by the names that its dependents know.
-    parents: HashMap<String, usize>,
+    /// The group of each deleted object and the first revision of its root, by the names that its dependents know.
+    parents: HashMap<String, (usize, i64)>,
     /// With [`Detail::Full`]: the values and mod revisions that objects had when their namespace's deletion began, if
     /// controllers have updated them since.
     overwritten: HashMap<Vec<u8>, (Vec<u8>, i64)>,
@@ -168,10 +168,10 @@ impl Finder {
         let groups = self.groups.into_iter().filter(|group| group.merged_into.is_none());
         let mut deletions: Vec<Deletion> = groups.map(|group| group.deletion).collect();
         for Deletion { id, objects, .. } in &mut deletions {
-            // Other writes since the beginning are effects of the deletion.
+            // Other writes since the deletion of its root began are effects of that deletion.
             for object in objects {
-                let is_later =
-                    object.part > id.revision || (object.root.is_some() && !object.is_release_record);
+                let is_later = object.part > id.revision
+                    || (object.mod_revision < object.root_revision && !object.is_release_record);
                 object.value.take_if(|_| !is_later || object.mod_revision < id.revision);
             }
         }
@@ -208,24 +208,24 @@ impl Finder {
             return;
         }
         self.add_write(change.key);
-        let object = Deleted::new(key, previous.value);
-        let (at, is_root) = match self.group_of_parent(&object) {
-            Some(at) => (at, false),
+        let object = Deleted::new(key, previous);
+        let (at, root_revision, is_root) = match self.group_of_parent(&object) {
+            Some((at, root_revision)) => (at, root_revision, false),
             None if object.is_routine() => {
                 // The records of a release are deleted last, and an encrypted pod does not show its owner.
                 let may_join = key.helm_release().is_some() || !object.is_readable();
                 let Some(at) = may_join.then(|| self.groups_to_join(&object).pop_last()).flatten() else {
                     return;
                 };
-                (at, false)
+                (at, self.revision, false)
             }
-            None => (self.add_root(change.key, &object, has_begun), true),
+            None => (self.add_root(change.key, &object, has_begun), self.revision, true),
         };
         let mut identities = object.identities();
         if matches!(&object.resource[..], NAMESPACES | DEFINITIONS) {
             identities.push(format!("{} {}", object.resource, key.name));
         }
-        self.parents.extend(identities.iter().map(|identity| (identity.clone(), at)));
+        self.parents.extend(identities.iter().map(|identity| (identity.clone(), (at, root_revision))));
         self.keys.insert(change.key.to_vec(), Tracked { group: at, is_root, identities });
         self.tracked += 1;
         let (keeps_value, elapsed_ms) = (self.detail == Detail::Full && !has_begun, self.elapsed_ms);
@@ -247,6 +247,7 @@ impl Finder {
             root: is_root.then(|| label.trim_start_matches('/').to_owned()),
             is_release_record: key.helm_release().is_some(),
             mod_revision,
+            root_revision,
             part: namespace_began.unwrap_or(deletion.id.revision),
         });
     }

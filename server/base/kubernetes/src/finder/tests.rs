@@ -139,6 +139,35 @@ fn a_namespace_takes_in_what_has_just_emptied_it_and_keeps_later_writes() {
 }
 
 #[test]
+fn a_dependent_keeps_its_writes_from_before_the_deletion_of_its_root() {
+    let (mut history, mut metadata) = (History::new(), owned_by("deployments/a/web"));
+    history.create(&["configmaps/a/first", "deployments/a/web"], &json!({}));
+    history.put("secrets/a/changed-later", metadata.clone());
+    history.remove(&["configmaps/a/first"]);
+    metadata["name"] = "new".into();
+    history.put("secrets/a/new", metadata.clone());
+    history.remove(&["deployments/a/web"]);
+    metadata["name"] = "an effect of the deletion".into();
+    history.put("secrets/a/changed-later", metadata);
+    history.remove(&["secrets/a/new", "secrets/a/changed-later"]);
+    let [deletion] = &history.finder.finish()[..] else { panic!("not one deletion") };
+    let changed = deletion.objects.iter().filter_map(|object| crate::decode(object.value.as_ref()?).ok());
+    assert_eq!(Vec::from_iter(changed.map(|object| object.name().to_owned())), ["new"]);
+}
+
+#[test]
+fn an_object_that_was_created_after_a_deletion_began_starts_another() {
+    let mut history = History::new();
+    for second in [0, 2] {
+        let path = format!("configmaps/a/run-{second}");
+        history.put(&path, json!({ "creationTimestamp": format!("1970-01-01T00:00:0{second}Z") }));
+        history.remove(&[&path]);
+        history.time_ms += 2_000;
+    }
+    assert_eq!(history.list(), ["a/configmaps/run-0: 1", "a/configmaps/run-2: 1"]);
+}
+
+#[test]
 fn what_follows_an_undo_is_not_part_of_the_deletion() {
     let mut history = History::new();
     for _ in 0..2 {

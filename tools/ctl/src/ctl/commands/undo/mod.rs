@@ -160,7 +160,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     match (&deletion, &source.origin) {
         (Some(deletion), _) if deletion.last_root_revision > as_of && flags.is_changed("as-of") => {
             return Err(rejected(format_args!(
-                "more was deleted after the plan's revision {as_of}: make a new plan"
+                "more was deleted after the plan's revision {as_of}: make a new plan, or leave out --as-of to take that back too"
             )));
         }
         // Its ID has a hash of a key.
