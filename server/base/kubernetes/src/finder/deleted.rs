@@ -100,6 +100,8 @@ impl<'a> Deleted<'a> {
             return !matches!(self.text("/metadata/labels/status"), Some("deployed" | "uninstalling"));
         }
         match &self.resource[..] {
+            // A person writes the slices of a Service without a selector.
+            "endpointslices" if self.is_readable() => !self.owners().is_empty(),
             resource if ROUTINE.contains(&resource) => true,
             resource if !self.is_readable() => USUALLY_OWNED.contains(&resource),
             NAMESPACES => false,

@@ -168,6 +168,15 @@ fn an_object_that_was_created_after_a_deletion_began_starts_another() {
 }
 
 #[test]
+fn only_an_endpoint_slice_with_an_owner_is_routine() {
+    let mut history = History::new();
+    history.put("endpointslices/a/owned", owned_by("services/specs/a/web"));
+    history.put("endpointslices/a/manual", json!({}));
+    history.remove(&["endpointslices/a/owned", "endpointslices/a/manual"]);
+    assert_eq!(history.list(), ["a/endpointslices/manual: 1"]);
+}
+
+#[test]
 fn what_follows_an_undo_is_not_part_of_the_deletion() {
     let mut history = History::new();
     for _ in 0..2 {
