@@ -137,7 +137,10 @@ fn no_device_or_address_of_a_pod_is_given_out_twice() {
     let cluster = Fixture::start(&[]).with_shop();
     let pod = |owner: &[Value]| json!({ "metadata": { "ownerReferences": owner }, "spec": { "resourceClaims": [{}] } });
     cluster.object("pods/shop/train", pod(&[]));
-    cluster.object("pods/shop/web-1-b", pod(&[json!({ "name": "web-1", "uid": SHOP[1] })]));
+    for (path, is_controller) in [("pods/shop/web-1-b", true), ("pods/shop/only-owned", false)] {
+        cluster.object(path, pod(&[json!({ "name": "web-1", "uid": SHOP[1], "controller": is_controller })]));
+    }
+    cluster.object("pods/shop/extended", json!({ "status": { "extendedResourceClaimStatus": {} } }));
     let address = json!({ "status": { "podIPs": [{ "ip": "10.1.0.7" }] } });
     cluster.object("pods/shop/bare", address.clone());
     let cbor = b"\xd9\xd9\xf7\xa4\x44kind\x41K\x4aapiVersion\x42v1\x48metadata\xa1\x43uid\x41u\x46status\xa1\x4aallocation\xa0";
@@ -146,6 +149,8 @@ fn no_device_or_address_of_a_pod_is_given_out_twice() {
     cluster.object("pods/other/new", address);
     let parts = [
         "lost      pods/train: its devices were released",
+        "lost      pods/extended: its devices were released",
+        "lost      pods/only-owned",
         "recreated pods/web-1-b",
         "pods/bare: its address 10.1.0.7 belongs to Pod other/new now",
     ];

@@ -18,10 +18,11 @@ const HOLDERS: [(&str, &str, &str); 4] = [
     ("persistentvolumes", "persistentvolumes", "PersistentVolume"),
 ];
 
-/// The sources of a volume whose storage is not shared, each with the fields that identify that storage.
-const STORAGE: [(&str, &[&str]); 10] = [
+/// The sources of a volume that are compared, each with the fields that identify its storage.
+const STORAGE: [(&str, &[&str]); 11] = [
     ("csi", &["driver", "volumeHandle"]),
     ("local", &["path"]),
+    ("nfs", &["server", "path"]),
     ("iscsi", &["iqn", "lun"]),
     ("fc", &["targetWWNs", "lun", "wwids"]),
     ("awsElasticBlockStore", &["volumeID"]),
@@ -86,7 +87,9 @@ pub(super) fn release_devices(all: &mut [Item]) {
         match &item.object.resource[..] {
             "pods" => {
                 let pod = item.object.fields();
-                if !is_finished(&pod) && !items(&pod["spec"]["resourceClaims"]).is_empty() {
+                let has_claim = !items(&pod["spec"]["resourceClaims"]).is_empty()
+                    || pod["status"]["extendedResourceClaimStatus"].is_object();
+                if has_claim && !is_finished(&pod) {
                     leave_to_controller(item, "its devices were released");
                 }
             }
@@ -113,7 +116,10 @@ pub(super) fn node_ports(service: &Value) -> Vec<u64> {
 }
 
 fn leave_to_controller(item: &mut Item, why: &str) {
-    match item.object.resource == "pods" && !item.object.owners().is_empty() {
+    let fields = item.object.fields();
+    let has_controller =
+        items(&fields["metadata"]["ownerReferences"]).iter().any(|owner| owner["controller"] == true);
+    match item.object.resource == "pods" && has_controller {
         true => item.leave_out(Action::Recreated, format!("{why}; its controller creates another pod")),
         false => item.leave_out(Action::Lost, why),
     }
