@@ -37,6 +37,9 @@ fn a_deployment_comes_back_after_its_dependents_which_get_their_owners_last() {
     let first = &cluster.keys(deleted + 1)[&b"/registry/pods/shop/web-1-a"[..]].0;
     assert!(!String::from_utf8_lossy(first).contains("ownerReferences"));
     cluster.expect("deleted", 0, &["web (exists again)"]);
+    cluster.remove(SHOP[2]);
+    let (text, code) = paste(&plan);
+    assert!(code == INCOMPLETE && text.contains("lost      pods/web-1-a: it is missing"), "{text}");
 }
 
 #[test]

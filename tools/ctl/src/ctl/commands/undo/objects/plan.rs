@@ -343,6 +343,9 @@ impl Plan {
                 None => item.is_written_without_owners,
             };
             match found.get(&item.object.kv.key) {
+                None if self.phase == Phase::Restored && was_written && objects.namespace.is_none() => {
+                    item.leave_out(Action::Lost, "it is missing, although its owner is back");
+                }
                 _ if self.phase == Phase::Restored && was_written => {
                     item.leave_out(Action::Obsolete, "it has changed since it was restored");
                 }
