@@ -102,7 +102,7 @@ fn a_claim_in_use_is_never_removed_and_its_volume_is_saved_first() {
     let before = cluster.keys(0);
     cluster.terminate(CLAIM);
     let (undo, deleted) = (cluster.undo_of("shop/persistentvolumeclaims/data"), cluster.revision());
-    for line in ["deleted".to_owned(), format!("{undo} --yes")] {
+    for line in ["deleted".to_owned(), format!("deleted /registry/{CLAIM}"), format!("{undo} --yes")] {
         assert!(cluster.ctl(&line).lines().nth(1).unwrap().starts_with("  kubectl patch pv/pv-1 "));
     }
     assert_eq!((cluster.revision(), cluster.keys(0)), (deleted + 1, before));

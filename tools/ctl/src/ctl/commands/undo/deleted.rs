@@ -67,8 +67,12 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let (has_since, lists_all) = (flags.is_changed("since"), flags.bool("all"));
     let (keys, root) = (Prefix::new(&session, &prefix, Extent::Prefix), objects::root(flags));
     let until = keys.header()?.revision;
+    let advise = || objects::advise_on_volumes(&keys, &root, format == Format::Json, |_, _| true);
     if root.as_bytes().starts_with(&prefix) {
-        objects::advise_on_volumes(&keys, &root, format == Format::Json, |_, _| true)?;
+        advise()?;
+    } else if prefix.starts_with(root.as_bytes()) {
+        // The user may have no permission for the volumes.
+        _ = advise();
     }
     let is_etcd = keys.times(RevisionTimesRequest::default())?.is_none();
     let archive = flags.is_changed("backup-url").then(|| backup_flags::open(&invocation)).transpose()?;
