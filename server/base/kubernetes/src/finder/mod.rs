@@ -217,7 +217,8 @@ impl Finder {
                 let Some(at) = may_join.then(|| self.groups_to_join(&object).pop_last()).flatten() else {
                     return;
                 };
-                (at, self.revision, false)
+                // Its root is unknown, and its last value may be an encrypted one that is terminating.
+                (at, 0, false)
             }
             None => (self.add_root(change.key, &object, has_begun), self.revision, true),
         };
