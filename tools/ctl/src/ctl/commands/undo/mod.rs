@@ -148,7 +148,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         _ => (Source::open(search.invocation, &prefix, target, search.progress)?, None),
     };
     if let (Some(objects), Some(deletion)) = (&mut scope.objects, &deletion) {
-        objects.early_pods = objects::find_early_pods(&mut search, &source, deletion)?;
+        objects.early_pods = objects::find_early_pods(&mut search, &source, deletion);
     }
     let flags = &invocation.flags;
     if source.revision > as_of && !flags.bool("allow-other-cluster") {

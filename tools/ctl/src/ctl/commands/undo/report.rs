@@ -232,7 +232,7 @@ impl Report {
     pub(super) fn wait_for_check(&mut self, check_for: Duration) {
         if !check_for.is_zero() {
             self.progress.erase();
-            note(&format!("all writes are done; checking for {check_for:?} that the keys stay"));
+            note(&format!("checking for {check_for:?} that the restored keys stay"));
             std::thread::sleep(check_for);
         }
     }

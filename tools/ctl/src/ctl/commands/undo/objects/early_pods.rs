@@ -29,18 +29,35 @@ const EARLIER_REVISIONS: i64 = 2_000;
 const REASON: &str = "it was deleted before its owner, which replaces it if needed";
 
 /// The pods that were removed in the deletion's namespaces, shortly before it or during it, and are not part of it.
+/// The undo does not need them, so a failure is only a note.
 pub(in super::super) fn find_early_pods(
     search: &mut Search<'_, '_>,
     source: &Source,
     deletion: &Deletion,
-) -> Result<Vec<KeyValue>, Exit> {
+) -> Vec<KeyValue> {
+    let mut found = Vec::new();
+    if !read(search, source, deletion, &mut found).unwrap_or(false) {
+        search.note(
+            "cannot read the minute before the deletion, so pods that were deleted then may not be listed",
+        );
+    }
+    found
+}
+
+/// Returns whether the history was complete.
+fn read(
+    search: &Search<'_, '_>,
+    source: &Source,
+    deletion: &Deletion,
+    found: &mut Vec<KeyValue>,
+) -> Result<bool, Exit> {
     let (session, root) = (search.keys.session, search.root);
     let own: HashSet<&[u8]> = deletion.objects.iter().map(|object| &object.key[..]).collect();
     let keys = own.iter().filter_map(|key| ObjectKey::parse(root.as_bytes(), key));
     let namespaces: HashSet<&str> =
         keys.filter(|key| OWNERS.contains(&key.path)).map(|key| key.namespace).collect();
     if namespaces.is_empty() || deletion.prefix.is_some() {
-        return Ok(Vec::new());
+        return Ok(true);
     }
     let pods = Prefix::new(session, format!("{root}pods/").as_bytes(), Extent::Prefix);
     let after = search.earlier_by(deletion.id.revision, EARLIER_MS, EARLIER_REVISIONS)?.max(1);
@@ -67,7 +84,6 @@ pub(in super::super) fn find_early_pods(
         Ok(())
     })?;
     is_complete &= matches!(replayed, Replayed::Completely);
-    let mut found = Vec::new();
     for kv in removed {
         let key = Prefix::new(session, &kv.key, Extent::One);
         match Pages::new(&key, source.view.as_ref(), source.revision.min(kv.mod_revision - 1)).next() {
@@ -75,12 +91,7 @@ pub(in super::super) fn find_early_pods(
             Err(_) => is_complete = false,
         }
     }
-    if !is_complete {
-        search.note(
-            "the minute before the deletion is compacted, so pods that were deleted then may not be listed",
-        );
-    }
-    Ok(found)
+    Ok(is_complete)
 }
 
 /// Lists the `removed` pods and those that were terminating, if their owner comes back and wants pods.
