@@ -24,13 +24,14 @@ const BYSTANDER_STEPS: usize = 60;
 const CHILD_SHARE: u64 = 50;
 /// Longer steps hide whether a load creates keys.
 const MAX_STEP_MS: u64 = 10_000;
+const NO_RECORD: &str = "No limit is advised, because a member has no recent record of its clients.";
 
 /// A sentence for a writer that fills the quota of the leader, whose facts these are.
 pub(super) fn for_writer(cluster: &Cluster, facts: &MemberFacts, load: &LoadFacts) -> String {
     let timelines = cluster.timelines();
     let leader = timelines.iter().find(|timeline| timeline.record.id == facts.member_id);
-    if leader.is_some_and(|timeline| timeline.record.step_ms > MAX_STEP_MS) {
-        return "No limit is advised, because the record is too coarse.".to_owned();
+    if !has_all_records(cluster) {
+        return NO_RECORD.to_owned();
     }
     let rate = (load.write_bytes / 10).min(facts.quota_bytes / LIMITED_FILL_SECONDS);
     let prefix = argument(load);
@@ -73,6 +74,9 @@ pub(super) fn for_writer(cluster: &Cluster, facts: &MemberFacts, load: &LoadFact
 
 /// A sentence for a client that lists a range again and again.
 pub(super) fn for_reader(cluster: &Cluster, load: &LoadFacts) -> String {
+    if !has_all_records(cluster) {
+        return NO_RECORD.to_owned();
+    }
     let (prefix, max) = (argument(load), rounded(load.read_bytes / 10));
     let is_safe = risk_of_limit(DEFAULT_ROOT, Keys::Prefix(prefix)).is_none()
         && Traffic::new(&cluster.timelines(), load).spares_others(
@@ -85,6 +89,13 @@ pub(super) fn for_reader(cluster: &Cluster, load: &LoadFacts) -> String {
         true => command("Until then, slow it down", prefix, &format!("--read-bytes {}kB", max / 1000)),
         false => no_limit(load),
     }
+}
+
+fn has_all_records(cluster: &Cluster) -> bool {
+    let timelines = cluster.timelines();
+    cluster.examined().all(|(member, _)| {
+        timelines.iter().any(|one| one.record.id == member.id && one.record.step_ms <= MAX_STEP_MS)
+    })
 }
 
 /// Without the root role, a caller gets no names.
@@ -140,8 +151,8 @@ impl<'a> Traffic<'a> {
     fn new(timelines: &[Timeline<'_>], harmful: &'a LoadFacts) -> Traffic<'a> {
         // The record cuts keys after their last `/`, so the loads of the parent may be below the prefix too.
         let prefix = argument(harmful);
-        let last_separator = prefix.iter().rposition(|byte| *byte == b'/').filter(|_| !is_object(prefix));
-        let parent = last_separator.map_or(prefix, |at| &prefix[..=at]);
+        let parent_bytes = prefix.iter().rposition(|byte| *byte == b'/').map_or(0, |at| at + 1);
+        let parent = if is_object(prefix) { prefix } else { &prefix[..parent_bytes] };
         let mut steps = vec![Vec::new(); BYSTANDER_STEPS + 1];
         for timeline in timelines {
             let end = timeline.record.recorded_ms.len();
