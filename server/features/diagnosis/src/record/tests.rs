@@ -216,7 +216,13 @@ fn a_longer_period_adds_earlier_troubles_and_keeps_the_verdict() {
         since: Duration::from_secs(3 * 3600),
         ..Observations::default()
     };
-    let troubles = Cluster::new(healthy(), Vec::new()).with_observations(observations).troubles(None, &[]);
+    let diagnose = |observations| {
+        Cluster::new(healthy(), Vec::new()).with_observations(observations).troubles(None, &[])
+    };
+    let mut unread = observations.clone();
+    unread.long_records[0].error = "timeout".into();
+    assert!(diagnose(unread).iter().any(|one| one.finding.cause.contains("only the last half hour")));
+    let troubles = diagnose(observations);
     assert_eq!(summary(&troubles), "Warning slow-requests, Note no-record, Note slow-requests");
     assert_eq!(troubles[2].since_ms, Some(6_000_000));
 }

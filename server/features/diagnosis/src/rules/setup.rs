@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use admin_api::gravenpb::finding::Severity::{Critical, Note, Warning};
-use admin_api::gravenpb::{MemberFacts, MemberReport};
+use admin_api::gravenpb::{MemberFacts, MemberReport, RecordedMember};
 use text::byte_size;
 
 use crate::cluster::{Cluster, Findings, Problem};
@@ -54,11 +54,16 @@ fn record(cluster: &Cluster, facts: &MemberFacts) -> Vec<Problem> {
             ("there is no record, so only the present was examined", "etcd and earlier releases keep none.");
         return Vec::from_iter(is_asked.then(|| Problem::new(Note, "no-record", cause, remedy)));
     };
-    if !record.error.is_empty() {
-        let cause = format!("the record was not read, so only the present was examined ({})", record.error);
+    let unread = |record: &RecordedMember, examined: &str| {
+        let cause = format!("the record was not read, so only {examined} was examined ({})", record.error);
         let remedy = "Try again with this member among the --endpoints. If that fails too, check its disk.";
-        return vec![Problem::new(Note, "no-record", cause, remedy)];
+        Problem::new(Note, "no-record", cause, remedy)
+    };
+    if !record.error.is_empty() {
+        return vec![unread(record, "the present")];
     }
+    let long =
+        cluster.observations.long_records.iter().find(|long| long.id == record.id && !long.error.is_empty());
     let problems = record.start_checks.iter().filter(|check| check.failed).map(|check| {
         let error = if check.error.is_empty() {
             String::new()
@@ -96,7 +101,11 @@ fn record(cluster: &Cluster, facts: &MemberFacts) -> Vec<Problem> {
             "If this repeats, check its disks, and DNS for --backup-url.",
         )
     });
-    problems.chain(unsaved).chain(unchecked).collect()
+    problems
+        .chain(long.map(|long| unread(long, "the last half hour")))
+        .chain(unsaved)
+        .chain(unchecked)
+        .collect()
 }
 
 /// How far the member's clock is ahead of each clock that it disagrees with, by its own or the other's measurement.
