@@ -20,6 +20,11 @@ use crate::logging::{self, error_chain};
 /// Less than a request for the record waits for these checks.
 const STORE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// One slow response does not show that the store fails.
+#[derive(Debug, thiserror::Error)]
+#[error("the backup's store did not respond within {STORE_TIMEOUT:?}")]
+struct StoreTimeout;
+
 /// It changes nothing, and logs nothing.
 pub(super) fn check(running: &Config, config_file: Option<&Path>) -> Vec<StartCheck> {
     logging::muted(|| {
@@ -39,11 +44,12 @@ pub(super) fn check(running: &Config, config_file: Option<&Path>) -> Vec<StartCh
         ];
         let results = results.into_iter().chain([("config-file", reread.map(|config| config.map(drop)))]);
         let checks = results.filter_map(|(name, result)| {
-            let error = result?.err().map(|error| error_chain(error.as_ref()));
+            let error = result?.err();
+            let is_late = error.as_ref().is_some_and(|error| error.is::<StoreTimeout>());
             Some(StartCheck {
-                name: name.to_owned(),
-                failed: error.is_some(),
-                error: error.unwrap_or_default(),
+                name: if is_late { "timeout" } else { name }.to_owned(),
+                failed: error.is_some() && !is_late,
+                error: error.map(|error| error_chain(error.as_ref())).unwrap_or_default(),
             })
         });
         checks.collect()
@@ -59,9 +65,13 @@ fn check_directories(config: &Config) -> Result<()> {
 /// A bucket is only listed, so missing permission to write shows only when the member leads.
 fn check_backup(config: &Config, location: &Location) -> Result<()> {
     BackupSetup::prepare(config)?;
-    match location.directory() {
-        Some(directory) => check_writable(directory),
-        None => Ok(location.check_access(STORE_TIMEOUT)?),
+    if let Some(directory) = location.directory() {
+        return check_writable(directory);
+    }
+    let started = Instant::now();
+    match location.check_access(STORE_TIMEOUT) {
+        Err(_) if started.elapsed() >= STORE_TIMEOUT => Err(StoreTimeout.into()),
+        listed => Ok(listed?),
     }
 }
 

@@ -1,7 +1,7 @@
 //! The record of real processes: what it keeps across their ends, and who may read it.
 
 use std::fs;
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 
 use anyhow::{Context, Result, ensure};
 use api::etcdserverpb::{
@@ -167,6 +167,14 @@ async fn one_member_collects_all_records_and_only_root_sees_names() -> Result<()
     .await
 }
 
+fn use_bucket(member: &mut Member, store: SocketAddr) {
+    let endpoint = format!("http://{store}");
+    let variables =
+        [("AWS_ENDPOINT", &*endpoint), ("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "hidden")];
+    member.environment.extend(variables.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    member.set_flag("--backup-url=s3://bucket/backup");
+}
+
 /// Returns root's token.
 async fn start_and_log_in(member: &mut Member) -> Result<String> {
     member.start()?;
@@ -212,16 +220,27 @@ async fn each_file_of_the_next_start_and_a_silent_backup_store_are_reported() ->
     // A restart also discards the results of the checks.
     member.kill()?;
     let silent = TcpListener::bind("127.0.0.1:0")?;
-    let endpoint = format!("http://{}", silent.local_addr()?);
-    let variables =
-        [("AWS_ENDPOINT", &*endpoint), ("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "hidden")];
-    member.environment.extend(variables.map(|(name, value)| (name.to_owned(), value.to_owned())));
-    member.set_flag("--backup-url=s3://bucket/backup");
+    use_bucket(member, silent.local_addr()?);
     let token = start_and_log_in(member).await?;
     fs::write(member.flag("--peer-key-file").context("no key")?, "not a key")?;
     ["server.key", "jwt", "secret"].iter().try_for_each(|file| fs::remove_file(dir.join(file)))?;
-    let failed = ["client-tls", "peer-tls", "auth-token", "users-file", "backup"];
+    let failed = ["client-tls", "peer-tls", "auth-token", "users-file"];
     let checks = expect_failed_checks(member, &token, &failed).await?;
-    assert!(checks.contains("cannot list s3://bucket/backup/: timed out"), "{checks}");
+    assert!(checks.contains("the backup's store did not respond within 2s"), "{checks}");
     member.kill()
+}
+
+#[tokio::test]
+async fn a_backup_store_that_refuses_connections_is_reported() -> Result<()> {
+    let (mut cluster, closed) = (Plan::of(1).prepare()?, Port::reserve()?);
+    use_bucket(&mut cluster[0], closed.address());
+    cluster.start().await?;
+    eventually("a failed check", async || {
+        let check = &records(&cluster[0], "")?[0]["start_checks"][1];
+        ensure!(check["name"] == "backup" && check["failed"] == true, "{check}");
+        ensure!(check.to_string().contains("cannot list s3://bucket/backup/"), "{check}");
+        Ok(())
+    })
+    .await?;
+    cluster[0].kill()
 }

@@ -2443,7 +2443,7 @@ pub struct RecordedLoad {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StartCheck {
     /// "client-tls", "peer-tls", "auth-token", "users-file", "directories", "config-file" or "backup". Only those that are
-    /// in use. If they have not ended in time, the only entry is "timeout".
+    /// in use. An entry "timeout" stands for those that have not ended in time.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
     #[prost(bool, tag = "2")]

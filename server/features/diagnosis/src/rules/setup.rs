@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use admin_api::gravenpb::finding::Severity::{Critical, Note, Warning};
-use admin_api::gravenpb::{MemberFacts, MemberReport, RecordedMember};
+use admin_api::gravenpb::{MemberFacts, MemberReport, RecordedMember, StartCheck};
 use text::byte_size;
 
 use crate::cluster::{Cluster, Findings, Problem};
@@ -65,11 +65,7 @@ fn record(cluster: &Cluster, facts: &MemberFacts) -> Vec<Problem> {
     let long =
         cluster.observations.long_records.iter().find(|long| long.id == record.id && !long.error.is_empty());
     let problems = record.start_checks.iter().filter(|check| check.failed).map(|check| {
-        let error = if check.error.is_empty() {
-            String::new()
-        } else {
-            format!(" ({})", check.error.replace('`', "'"))
-        };
+        let error = error_of(check);
         let subject = match check.name.as_str() {
             "backup" => {
                 let cause = format!("the member cannot use its backup{error}");
@@ -92,13 +88,14 @@ fn record(cluster: &Cluster, facts: &MemberFacts) -> Vec<Problem> {
         let cause = format!("the newest part of the record is only in memory ({})", record.save_error);
         Problem::new(Note, "no-record", cause, "A restart loses that part, and no other data.")
     });
-    let unchecked = record.start_checks.iter().any(|check| check.name == "timeout").then(|| {
-        let cause = "the member could not check in time what its next start needs";
+    let unchecked = record.start_checks.iter().find(|check| check.name == "timeout").map(|check| {
+        let cause =
+            format!("the member could not check in time what its next start needs{}", error_of(check));
         Problem::new(
             Note,
             "not-examined",
             cause,
-            "If this repeats, check its disks, and DNS for --backup-url.",
+            "If this repeats, check its disks, and the store of --backup-url.",
         )
     });
     problems
@@ -106,6 +103,11 @@ fn record(cluster: &Cluster, facts: &MemberFacts) -> Vec<Problem> {
         .chain(unsaved)
         .chain(unchecked)
         .collect()
+}
+
+/// Only the root role gets it.
+fn error_of(check: &StartCheck) -> String {
+    if check.error.is_empty() { String::new() } else { format!(" ({})", check.error.replace('`', "'")) }
 }
 
 /// How far the member's clock is ahead of each clock that it disagrees with, by its own or the other's measurement.
