@@ -192,7 +192,9 @@ fn no_host_port_address_range_or_storage_is_given_out_twice() {
         ("persistentvolumes/other-node", local("b")),
     ];
     deleted.iter().for_each(|(path, spec)| create(path, spec.clone()));
+    create("persistentvolumes/shared", csi("y.io"));
     deleted.iter().for_each(|(path, _)| cluster.remove(path));
+    create("persistentvolumes/shared", csi("y.io"));
     create("pods/other/new", pod("a", "initContainers", "TCP"));
     create("minions/new", json!({ "podCIDRs": ["10.1.0.0/23", "fd00:1::/64"] }));
     create("persistentvolumes/new-csi", csi("x.io"));

@@ -56,8 +56,15 @@ pub(super) fn check(all: &mut [Item], since: i64, current: &Registry<'_>) -> Res
             })?;
         }
         current.scan(path, |kv| {
-            if let Some(other) = (is_service || kv.mod_revision > since).then(|| current.object(kv)).flatten()
-            {
+            let is_newer = match resource {
+                "services" => true,
+                // A volume keeps its storage, which it may have shared all along.
+                "persistentvolumes" => {
+                    kv.create_revision > since && !all.iter().any(|item| item.object.kv.key == kv.key)
+                }
+                _ => kv.mod_revision > since,
+            };
+            if let Some(other) = is_newer.then(|| current.object(kv)).flatten() {
                 for held in held_by(&other) {
                     holders.entry(held).or_default().push(other.full_name());
                 }
