@@ -23,7 +23,7 @@ const MIN_REQUESTS: f64 = 4.0;
 const NEVER: f64 = f64::INFINITY;
 const ANY: f64 = f64::MIN_POSITIVE;
 /// For other codes the rules decide on a warning, because they see the present more exactly.
-const WARNINGS: [&str; 3] = ["slow-requests", "requests-failed", "slow-network"];
+pub(super) const WARNINGS: [&str; 3] = ["slow-requests", "requests-failed", "slow-network"];
 
 struct Figure {
     series: &'static str,

@@ -117,7 +117,13 @@ pub(crate) fn symptoms(observations: &Observations) -> Vec<Symptom> {
         all.extend(find(timeline, DEFAULT_SINCE));
     }
     for timeline in &long {
-        all.extend(find(timeline, MAX_SINCE).filter(|one| is_early(one.since_ms, timeline.now_ms)));
+        for mut early in find(timeline, MAX_SINCE).filter(|one| is_early(one.since_ms, timeline.now_ms)) {
+            // Only short steps show whether the harm goes on.
+            if figures::WARNINGS.contains(&early.code) {
+                (early.severity, early.is_ongoing) = (Severity::Note, false);
+            }
+            all.push(early);
+        }
     }
     all.retain_mut(|symptom| {
         let is_expected = events::is_part_of_a_start(symptom, &starts);

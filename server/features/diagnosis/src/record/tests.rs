@@ -222,6 +222,9 @@ fn a_longer_period_adds_earlier_troubles_and_keeps_the_verdict() {
     let mut unread = observations.clone();
     unread.long_records[0].error = "timeout".into();
     assert!(diagnose(unread).iter().any(|one| one.finding.cause.contains("only the last half hour")));
+    let (records, long_records) = (record(5000, 0..190), record(60_000, 100..STEPS));
+    let ended = diagnose(Observations { records, long_records, ..observations.clone() });
+    assert_eq!(summary(&ended), "Note no-record, Note slow-requests");
     let troubles = diagnose(observations);
     assert_eq!(summary(&troubles), "Warning slow-requests, Note no-record, Note slow-requests");
     assert_eq!(troubles[2].since_ms, Some(6_000_000));
