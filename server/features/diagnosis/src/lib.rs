@@ -36,7 +36,7 @@ pub use migration::{EtcdSettings, FIRST_MATCHING_ETCD};
 #[doc(hidden)]
 pub use observations::{ClientUrlCheck, DataReading, FailureCounts, Observations};
 #[doc(hidden)]
-pub use record::{DEFAULT_SINCE, MAX_SINCE, client_name, record_request};
+pub use record::{DEFAULT_SINCE, MAX_SINCE, NO_RECORDER, client_name, record_request};
 pub use scrape::Scrape;
 #[doc(hidden)]
 pub use troubles::Trouble;

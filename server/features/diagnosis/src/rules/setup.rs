@@ -8,7 +8,7 @@ use text::byte_size;
 
 use crate::cluster::{Cluster, Findings, Problem};
 use crate::words::{millis, names};
-use crate::{BackupRisk, DEFAULT_SINCE};
+use crate::{BackupRisk, DEFAULT_SINCE, NO_RECORDER};
 
 const CERTIFICATE_WARNING_MS: i64 = 14 * 24 * 3600 * 1000;
 /// As in etcd.
@@ -48,7 +48,7 @@ fn certificates(facts: &MemberFacts) -> Vec<Problem> {
 /// The checks of what the next start needs, and a note if the record is missing or unsaved.
 fn record(cluster: &Cluster, facts: &MemberFacts) -> Vec<Problem> {
     let record = cluster.observations.records.iter().find(|record| record.id == facts.member_id);
-    let Some(record) = record.filter(|record| !record.error.ends_with("keeps no record")) else {
+    let Some(record) = record.filter(|record| !record.error.ends_with(NO_RECORDER)) else {
         let is_asked = !cluster.observations.since.is_zero() && cluster.observations.since != DEFAULT_SINCE;
         let (cause, remedy) =
             ("there is no record, so only the present was examined", "etcd and earlier releases keep none.");
