@@ -36,7 +36,7 @@ fn a_deployment_comes_back_after_its_dependents_which_get_their_owners_last() {
     assert_eq!(cluster.written_after(deleted), [SHOP[2], SHOP[1], SHOP[0], SHOP[2], SHOP[1]]);
     let first = &cluster.keys(deleted + 1)[&b"/registry/pods/shop/web-1-a"[..]].0;
     assert!(!String::from_utf8_lossy(first).contains("ownerReferences"));
-    cluster.expect("deleted", 0, &["web (exists again)"]);
+    cluster.expect("deleted", 0, &["web (written again)"]);
     cluster.remove(SHOP[2]);
     let (text, code) = paste(&plan);
     assert!(code == INCOMPLETE && text.contains("lost      pods/web-1-a: it is missing"), "{text}");
@@ -257,7 +257,11 @@ fn a_user_sees_only_readable_deletions_and_only_root_finds_the_backup() {
     let id = own.lines().nth(1).unwrap().split(' ').next().unwrap();
     cluster.expect(&format!("undo /a/ --deletion {id} --yes --user ann:a"), 1, &["permission denied"]);
     cluster.ctl("compaction 6 --user root:r");
-    cluster.expect("deleted /a/ --since 1 --user ann:a", INCOMPLETE, &["--backup-url may have them"]);
+    cluster.expect(
+        "deleted /a/ --user ann:a",
+        INCOMPLETE,
+        &["that could be read", "--backup-url may have them"],
+    );
     for (line, part) in
         [("deleted --since 1", "key /b/x"), (&format!("undo --deletion {id} --yes"), "1 created")]
     {

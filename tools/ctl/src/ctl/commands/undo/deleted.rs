@@ -92,10 +92,14 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     progress.erase();
     let text = match format {
         Format::Json => deletions.iter().map(as_json).collect(),
+        _ if deletions.is_empty() && !is_complete => {
+            "Found no deletion in the revisions that could be read.\n".to_owned()
+        }
         _ => as_text(deletions, if lists_all { usize::MAX } else { LISTED }, &prefix),
     };
     write_out(text.as_bytes());
-    if is_complete || !has_since { Ok(()) } else { Err(Exit::silent(Code::Incomplete)) }
+    // etcd has no times, so the default period is all that it still has.
+    if is_complete || (is_etcd && !has_since) { Ok(()) } else { Err(Exit::silent(Code::Incomplete)) }
 }
 
 fn as_text(mut deletions: Vec<Deletion>, listed: usize, prefix: &[u8]) -> String {
@@ -113,7 +117,7 @@ fn as_text(mut deletions: Vec<Deletion>, listed: usize, prefix: &[u8]) -> String
     for one in &deletions {
         let (id, state) = match (one.is_partial, one.is_recreated) {
             (true, _) => ("-".to_owned(), " (began before these revisions)"),
-            (_, true) => (one.id.to_string(), " (exists again)"),
+            (_, true) => (one.id.to_string(), " (written again)"),
             _ => (one.id.to_string(), ""),
         };
         out += &row(

@@ -72,7 +72,11 @@ impl<'a> Search<'a, '_> {
         reader.gaps.retain(|gap| !gap.is_empty() && *gap.end() > after);
         for gap in &reader.gaps {
             let (first, last) = ((after + 1).max(*gap.start()), gap.end());
-            let why = if base.is_some() { "the backup lacks them" } else { "--backup-url may have them" };
+            let why = if base.is_some() {
+                "the backup lacks them. If they are new, try again after its next upload"
+            } else {
+                "--backup-url may have them"
+            };
             self.note(&format!(
                 "revisions {first} to {last} are compacted, so their deletions are unknown; {why}"
             ));
@@ -82,8 +86,11 @@ impl<'a> Search<'a, '_> {
 
     /// One deletion, and the state just before it.
     pub(super) fn find(&mut self, id: DeletionId) -> Result<(Source, Deletion), Exit> {
-        let unknown =
-            || rejected(format_args!("found no deletion {id} in this cluster: `deleted` lists the IDs"));
+        let unknown = || {
+            rejected(format_args!(
+                "found no deletion {id} in this cluster: `deleted` with the same prefix lists the IDs"
+            ))
+        };
         let (before, until) = (id.revision - 1, self.keys.header()?.revision);
         if id.revision > until {
             return Err(unknown());
@@ -93,9 +100,12 @@ impl<'a> Search<'a, '_> {
         } else if self.find_backup() {
             Source::open(self.invocation, self.keys, Target::Revision(before), self.progress)?
         } else {
-            return Err(rejected(format_args!(
-                "the state before deletion {id} is compacted: add --backup-url"
-            )));
+            let advice = if self.invocation.flags.bool("no-backup") {
+                "leave out --no-backup"
+            } else {
+                "add --backup-url"
+            };
+            return Err(rejected(format_args!("the state before deletion {id} is compacted: {advice}")));
         };
         let base = Some(&source).filter(|source| source.view.is_some());
         let Reader { finder, gaps, .. } = self.read(base, before, until, Detail::Full)?;
