@@ -108,10 +108,11 @@ impl Stages {
         Vec::from_iter(used.map(|stage| format!("{} {}", stage.name, units::micros(stage.cpu_us)))).join(", ")
     }
 
-    /// `at most 500,000 a second, limited by stage apply`.
+    /// `at most 500,000 a second, limited by stage apply, at this batch size`. More clients make larger batches, which
+    /// cost less for each write.
     pub fn limit(&self) -> String {
         format!(
-            "at most {} a second, limited by stage {}",
+            "at most {} a second, limited by stage {}, at this batch size",
             units::rounded(self.max_per_second),
             self.limited_by
         )
@@ -158,10 +159,10 @@ mod tests {
     fn the_longest_stage_limits_the_rate() {
         let stages = totals(1_000_007, 1.5, 3.0).since(&totals(7, 1.0, 1.0)).unwrap();
         assert_eq!(stages.times(), "raft 500 ns, apply 2 us");
-        assert_eq!(stages.limit(), "at most 500,000 a second, limited by stage apply");
+        assert_eq!(stages.limit(), "at most 500,000 a second, limited by stage apply, at this batch size");
         let other = |raft| totals(1_000_000, raft, 1.0).since(&totals(0, 0.0, 0.0)).unwrap();
         let median = Stages::median(&[&stages, &other(4.0), &other(5.0)]).unwrap();
-        assert_eq!(median.limit(), "at most 250,000 a second, limited by stage raft");
+        assert_eq!(median.limit(), "at most 250,000 a second, limited by stage raft, at this batch size");
     }
 
     #[test]

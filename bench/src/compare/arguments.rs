@@ -28,7 +28,8 @@ const WATCHERS_PER_KEY: u32 = 3;
 /// `graven-bench compare`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Arguments {
-    /// The command that starts the first server. It must contain {dir}, {client-port} or {endpoint}, and {peer-port}.
+    /// The command that starts the first server. It must contain {flags}, or else {dir}, {client-port} or {endpoint},
+    /// and {peer-port}.
     #[arg(long, value_name = "CMD")]
     a: String,
     /// The command that starts the second server.

@@ -22,6 +22,8 @@ pub(super) fn lines(puts: &Puts) -> Vec<String> {
     let share = |busy: f64| percent(busy.min(1.0));
     let verdict = if stage >= SATURATED {
         format!("the CPU limits the member: stage {} uses {} of a core", stages.limited_by, share(stage))
+    } else if machine >= SATURATED && puts.others_cpu > 1.0 - SATURATED {
+        format!("the CPU limits the member: other processes use {} of the machine", share(puts.others_cpu))
     } else if machine >= SATURATED {
         format!("the CPU limits the member: the machine is {} busy", share(machine))
     } else if client >= SATURATED {
@@ -33,7 +35,7 @@ pub(super) fn lines(puts: &Puts) -> Vec<String> {
     };
     vec![
         format!("With {}, {verdict}", counted(puts.clients, "client")),
-        format!("Serial CPU per put: {}; {}", stages.times(), stages.limit()),
+        format!("Serial CPU per put: {}; with enough cores {}", stages.times(), stages.limit()),
     ]
 }
 
@@ -56,8 +58,10 @@ mod tests {
             (50_000.0, 2, 0.9, "neither"),
         ] {
             let lines = lines(&Puts { per_second, cpus: Some(cpus), disk_idle, ..base.clone() });
-            assert!(lines[0].contains(expected) && lines[1].ends_with("limited by stage apply"), "{lines:?}");
+            assert!(lines[0].contains(expected) && lines[1].contains("limited by stage apply"), "{lines:?}");
         }
+        let shared = lines(&Puts { per_second: 20_000.0, cpus: Some(2), others_cpu: 0.89, ..base });
+        assert!(shared[0].contains("other processes use 89"), "{shared:?}");
         assert!(lines(&Puts::default()).is_empty());
     }
 }
