@@ -99,6 +99,8 @@ fn restarts(timeline: &Timeline<'_>, ends: &[&RecordedEvent]) -> Symptom {
     let mut symptom = timeline.symptom(Rank::Event, code, text, (since_ms, last_ms));
     symptom.subject = code.to_owned();
     symptom.size = failures.saturating_add(count("stop")) as f64;
+    // A failure leads its finding, also if the next start changed a setting.
+    symptom.weight = if failures > 0 { 2.0 } else { 1.0 };
     if is_loop && timeline.now_ms - last_ms <= LOOP_MS {
         symptom.severity = Warning;
     }

@@ -289,6 +289,17 @@ fn a_change_of_users_is_reported_beside_one_of_limits() {
 }
 
 #[test]
+fn a_crash_comes_before_the_setting_that_its_restart_changed() {
+    let troubles = diagnose(healthy(), DEFAULT_SINCE, |record| {
+        record.event(100, "crash", "");
+        record.event(101, "start", "");
+        record.event(101, "setting", "quota-backend-bytes");
+    });
+    assert_eq!(summary(&troubles), "Note member-crashed");
+    assert!(troubles[0].finding.cause.contains("changed --quota-backend-bytes"), "{troubles:#?}");
+}
+
+#[test]
 fn a_crash_quotes_few_log_lines_and_only_their_errors() {
     let troubles = diagnose(healthy(), DEFAULT_SINCE, |record| {
         record.crash_loop(NOW);
