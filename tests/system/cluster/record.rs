@@ -119,6 +119,7 @@ async fn a_corrupt_or_deleted_record_harms_nothing() -> Result<()> {
         member.ready().await?;
         eventually("a new record", async || {
             let record = records(member, "")?.remove(0);
+            ensure!(record.to_string().contains("partly corrupt") != is_deleted, "{record}");
             let starts = items(&record, "events").filter(|event| event["kind"] == "start").count();
             ensure!(starts == 1 && record["error"].is_null() && record["save_error"].is_null(), "{record}");
             Ok(())

@@ -231,6 +231,12 @@ impl Slots {
     fn write_all(&self, file: &File) -> io::Result<()> {
         if self.index().run.is_none() {
             let headers = read_headers(file)?;
+            let is_cut = !file.metadata()?.len().is_multiple_of(SLOT_BYTES as u64);
+            if is_cut || headers.iter().any(Option::is_none) {
+                tracing::warn!(
+                    "the record is partly corrupt, so earlier events may be missing or have wrong times"
+                );
+            }
             self.index().load(headers);
             self.changed.notify_all();
         }
