@@ -445,6 +445,7 @@ fn the_advised_limit_expires_fits_the_harm_and_spares_others() {
         // Another client writes there, all namespaces would share one rate, and nodes would fail.
         advice("/app/", |_| {}),
         advice("/app/hot", |_| {}),
+        advice("/ci/", |record| record.set("limit_rejections", NOW, |_| 100)),
         advice("hot", |record| record.writes(NOW, "app", "", 1, 100)),
         advice("/ci/", |record| record.0.error = if record.0.id == 3 { "timeout" } else { "" }.into()),
         advice("/registry/configmaps/", |_| {}),
@@ -457,6 +458,7 @@ fn the_advised_limit_expires_fits_the_harm_and_spares_others() {
         "/registry/configmaps/ --each child --write-bytes 40kB --yes --for 1h",
         "/registry/configmaps/ --each child --bytes 10MB --yes --for 1h",
         "/registry/configmaps/ --each child --write-bytes 40kB --yes --for 1h",
+        "none",
         "none",
         "none",
         "none",

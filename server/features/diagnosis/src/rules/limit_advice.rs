@@ -33,6 +33,11 @@ pub(super) fn for_writer(cluster: &Cluster, facts: &MemberFacts, load: &LoadFact
     if !has_all_records(cluster) {
         return NO_RECORD.to_owned();
     }
+    // The load is then what that limit has left, and a tenth of it would be too little.
+    if timelines.iter().any(is_limited) {
+        return "No further limit is advised while one rejects requests: see `gravenctl limit list`."
+            .to_owned();
+    }
     let rate = (load.write_bytes / 10).min(facts.quota_bytes / LIMITED_FILL_SECONDS);
     let prefix = argument(load);
     let is_object = is_object(prefix);
@@ -89,6 +94,10 @@ pub(super) fn for_reader(cluster: &Cluster, load: &LoadFacts) -> String {
         true => command("Until then, slow it down", prefix, &format!("--read-bytes {}kB", max / 1000)),
         false => no_limit(load),
     }
+}
+
+fn is_limited(timeline: &Timeline<'_>) -> bool {
+    timeline.points_of("limit_rejections").iter().rev().take(GROWTH_STEPS).any(|point| point.value > 0.0)
 }
 
 fn has_all_records(cluster: &Cluster) -> bool {
