@@ -57,7 +57,11 @@ pub(crate) fn client(name: &str) -> String {
     if name.is_empty() { "a client".to_owned() } else { format!("the client {name}") }
 }
 
-/// The prefix is empty if the caller may not see it.
+/// The prefix is empty if the caller may not see it. Backticks are escaped, because they mark commands.
 pub(crate) fn under(prefix: &[u8]) -> String {
-    if prefix.is_empty() { String::new() } else { format!(" under {}", text::quote(prefix)) }
+    if prefix.is_empty() {
+        String::new()
+    } else {
+        format!(" under {}", text::quote(prefix).replace('`', "\\x60"))
+    }
 }

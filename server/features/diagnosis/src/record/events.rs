@@ -147,7 +147,17 @@ fn other(timeline: &Timeline<'_>, event: &RecordedEvent) -> Option<Symptom> {
         _ => return None,
     };
     let times = times(timeline, event);
-    let mut symptom = timeline.symptom(rank, code, format!("{words}{}{detail}", how_often(*count)), times);
+    // The repeats may outlast the trouble beside which they are quoted.
+    let period = match times.1.abs_diff(times.0) {
+        0..1000 => String::new(),
+        length_ms => format!(" in {}", millis(length_ms)),
+    };
+    let mut symptom =
+        timeline.symptom(rank, code, format!("{words}{}{period}{detail}", how_often(*count)), times);
+    if kind == "change" && source == "limits" {
+        symptom.remedy =
+            "`gravenctl limit list` shows the limits in force. One that was set with --for expires.";
+    }
     symptom.subject = if code == "election" { code.to_owned() } else { words };
     // Of several elections, the last one is shown.
     symptom.size = if code == "election" { times.1 as f64 } else { *count as f64 };

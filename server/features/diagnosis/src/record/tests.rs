@@ -156,10 +156,15 @@ fn each_trouble_is_one_finding_now_and_ten_minutes_later() {
         ("Warning resource-leak", "Warning resource-leak", "leases rose from 0 to 30000", |r, steps| {
             r.set("leases", steps.start..STEPS, |n| 2500 * (n + 1).min(12))
         }),
-        ("Note load-changed", "Note load-changed", "writes by the client ci under \"/jobs/\"", |r, steps| {
-            r.set("requests/Put", steps.clone(), |_| 5000);
-            r.writes(steps, "ci", "/jobs/", 4950, 50_000);
-        }),
+        (
+            "Note load-changed",
+            "Note load-changed",
+            "writes by the client ci under \"/jobs/\\x60/\"",
+            |r, steps| {
+                r.set("requests/Put", steps.clone(), |_| 5000);
+                r.writes(steps, "ci", "/jobs/`/", 4950, 50_000);
+            },
+        ),
         ("Note load-changed", "Note load-changed", "Put requests nearly stopped", |r, steps| {
             r.set("requests/Put", steps, |_| 0)
         }),
@@ -305,13 +310,17 @@ fn a_crash_quotes_few_log_lines_and_only_their_errors() {
         record.crash_loop(NOW);
         for line in 0..8 {
             record.event(190, "warning", &format!("lost (stream {line})"));
-            record.0.events.last_mut().unwrap().detail =
-                "local-id=\"7\" error=\"EOF\" is-active=false".into();
+            let event = record.0.events.last_mut().unwrap();
+            (event.count, event.last_ms) = (2, event.time_ms + 3000);
+            event.detail = "local-id=\"7\" error=\"EOF\" is-active=false".into();
         }
     });
     let Trouble { finding, related, .. } = &troubles[0];
     assert_eq!(summary(&troubles), "Warning member-crashed");
-    assert!(finding.cause.contains(")\" (EOF); ") && finding.cause.ends_with("; and 6 more."), "{finding:?}");
+    assert!(
+        finding.cause.contains(")\" 2 times in 3.0 s (EOF); ") && finding.cause.ends_with("; and 6 more."),
+        "{finding:?}"
+    );
     assert!(!finding.cause.contains('=') && related.iter().any(|(_, text)| text.contains("local-id=")));
 }
 
