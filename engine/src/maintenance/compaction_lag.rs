@@ -9,8 +9,10 @@
 //! 2. That may not be enough: it also waits for hashes, reads and checkpoints, and each new request restarts its
 //!    repacking. So at the limit it is *behind*, and the owner stops the writes that add data. They continue as soon as
 //!    the compaction has freed an extent, or has ended.
+//! 3. A compaction can be slow or stuck for reasons that stopping writes does not cure. So the limit itself rises by
+//!    [`MIN_RATE`] once it is near. A slower load is never stopped, and no stop lasts longer than half a second.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::mvcc::Store;
 use crate::schema;
@@ -20,14 +22,21 @@ pub(super) const MIN_OVERDUE_REVISIONS: i64 = 100_000;
 
 const MIN_GROWTH_BYTES: u64 = 1 << 30;
 
+/// The growth in bytes per second that is always allowed, also as a burst. A compaction without load is much faster.
+const MIN_RATE: u64 = 4 << 20;
+/// Writes that were accepted earlier may exceed the limit by more than this. The limit then follows them.
+const MAX_EXCESS_BYTES: u64 = MIN_RATE / 2;
+
 /// The time of an overdue compaction for each byte of new records. Applying a small put takes about as long.
 const NANOS_PER_BYTE: u64 = 10;
 const MAX_BUDGET: Duration = Duration::from_millis(20);
 
 #[derive(Debug)]
 pub(super) struct CompactionLag {
-    /// Tests lower it.
+    /// Tests lower these two.
     pub(super) min_growth_bytes: u64,
+    pub(super) min_rate: u64,
+    last_step: Instant,
     /// Set while a compaction is pending.
     limits: Option<Limits>,
     /// The bytes of all new records at the last step, and those since the step before it.
@@ -64,18 +73,33 @@ fn count_keys(store: &Store) -> u64 {
 }
 
 impl CompactionLag {
-    pub(super) fn new() -> CompactionLag {
-        CompactionLag { min_growth_bytes: MIN_GROWTH_BYTES, limits: None, appended_bytes: 0, new_bytes: 0 }
+    pub(super) fn new(now: Instant) -> CompactionLag {
+        CompactionLag {
+            min_growth_bytes: MIN_GROWTH_BYTES,
+            min_rate: MIN_RATE,
+            last_step: now,
+            limits: None,
+            appended_bytes: 0,
+            new_bytes: 0,
+        }
     }
 
     /// Call it before the slices of each step.
-    pub(super) fn observe(&mut self, store: &Store) {
+    pub(super) fn observe(&mut self, store: &Store, now: Instant) {
         self.new_bytes = store.appended_bytes().saturating_sub(self.appended_bytes);
         self.appended_bytes = store.appended_bytes();
         self.limits = match self.limits(store) {
             None if store.compaction_pending() => Some(self.new_limits(store)),
             limits => limits,
         };
+        let elapsed = now.saturating_duration_since(std::mem::replace(&mut self.last_step, now));
+        if let Some(limits) = &mut self.limits {
+            let bytes = limits.counted_bytes(store);
+            let raised =
+                limits.max_bytes.saturating_add((elapsed.as_secs_f64() * self.min_rate as f64) as u64);
+            let raised = raised.clamp(bytes.saturating_sub(MAX_EXCESS_BYTES), bytes.saturating_add(MIN_RATE));
+            limits.max_bytes = limits.max_bytes.max(raised);
+        }
     }
 
     /// Call it when a compaction has ended, because the next one may start before the next step.

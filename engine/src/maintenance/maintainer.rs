@@ -154,7 +154,7 @@ impl Maintainer {
             postponed: 0,
             compacted: None,
             checkpoint_in: None,
-            lag: CompactionLag::new(),
+            lag: CompactionLag::new(now),
             next_step: NextStep::After(Duration::ZERO),
             is_erasing: false,
         }
@@ -303,7 +303,7 @@ impl Maintainer {
         output.defragmenting = self.defragmenter.poll(store, now);
         store.tree.prefers_short_file = self.is_defragmenting();
         let dirty_bytes = store.checkpoint_backlog().dirty_bytes;
-        self.lag.observe(store);
+        self.lag.observe(store, now);
         output.memory = self.memory_pressure(store);
         if self.lag.is_behind(store) {
             output.memory = output.memory.max(MemoryPressure::Full);

@@ -332,6 +332,7 @@ fn writes_that_outrun_compaction_are_stopped_and_resume() {
     const BATCHES_PER_COMPACTION: u64 = 5;
     let mut fixture = Fixture::empty(CheckpointPolicy::default(), Duration::from_micros(10));
     fixture.maintainer.lag.min_growth_bytes = 512 << 10;
+    fixture.maintainer.lag.min_rate = 0;
     let (rng, mut peak, mut stops) = (&mut ChaCha8Rng::seed_from_u64(1), 0, 0);
     for batch in 1..=300 {
         fixture.put_all((0..BATCH).map(|_| rng.random_range(0..HOT_KEYS)));
@@ -353,6 +354,26 @@ fn writes_that_outrun_compaction_are_stopped_and_resume() {
 }
 
 #[test]
+fn a_stuck_compaction_stops_no_slow_load_and_a_fast_one_for_half_a_second() {
+    let mut fixture = Fixture::empty(CheckpointPolicy::default(), Duration::from_micros(10));
+    fixture.maintainer.lag.min_growth_bytes = 256 << 10;
+    fixture.put_all(0..100);
+    fixture.store.compact(fixture.store.revision()).unwrap();
+    let mut is_stopped_after = |puts: u64, millis| {
+        fixture.put_all((0..puts).map(|number| number % 100));
+        fixture.now += Duration::from_millis(millis);
+        fixture.input.holds_compaction = true;
+        fixture.step().memory >= MemoryPressure::Full
+    };
+    // About 3 MiB a second.
+    assert!((0..50).all(|_| !is_stopped_after(120, 20)));
+    assert_eq!(
+        [(15_000, 0), (0, 400), (0, 110)].map(|(puts, millis)| is_stopped_after(puts, millis)),
+        [true, true, false]
+    );
+}
+
+#[test]
 fn neither_a_larger_snapshot_nor_new_keys_count_as_growth() {
     let [mut fixture, snapshot] = [10, 100].map(|keys| {
         let mut fixture = Fixture::empty(CheckpointPolicy::default(), Duration::from_micros(10));
@@ -362,10 +383,10 @@ fn neither_a_larger_snapshot_nor_new_keys_count_as_growth() {
         fixture
     });
     fixture.maintainer.lag.min_growth_bytes = 0;
-    fixture.maintainer.lag.observe(&fixture.store);
+    fixture.maintainer.lag.observe(&fixture.store, fixture.now);
     fixture.store.install(snapshot.store);
     assert!(!fixture.maintainer.is_compaction_behind(&fixture.store));
-    fixture.maintainer.lag.observe(&fixture.store);
+    fixture.maintainer.lag.observe(&fixture.store, fixture.now);
     fixture.put_all(100..600);
     assert!(!fixture.maintainer.is_compaction_behind(&fixture.store));
     fixture.put_all(0..60);

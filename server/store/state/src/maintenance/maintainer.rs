@@ -319,7 +319,7 @@ impl Maintainer {
             self.was_compaction_behind = true;
             tracing::warn!(
                 compact_revision = store.compact_revision(),
-                "history grows faster than compaction removes it; writes that add data are rejected until it catches up"
+                "history grows faster than compaction removes it; some writes that add data are rejected until it catches up"
             );
         }
         // The rest of the views' limit is for the time until their readers have ended.
