@@ -1,4 +1,4 @@
-//! What keeps a compaction from falling behind the writes, at any rate.
+//! What keeps a compaction from falling behind the writes.
 //!
 //! When all requested compactions have ended, no extent is more than half dropped. So the extents have at most twice
 //! the bytes of their remaining records. Until the next such moment they may grow by half, and at least by
@@ -11,6 +11,7 @@
 //!    the compaction has freed an extent, or has ended.
 //! 3. A compaction can be slow or stuck for reasons that stopping writes does not cure. So the limit itself rises by
 //!    [`MIN_RATE`] once it is near. A slower load is never stopped, and no stop lasts longer than half a second.
+//!    The compaction must keep up with that rate, and with the writes that are in flight at each stop.
 
 use std::time::{Duration, Instant};
 
