@@ -5,7 +5,7 @@
 //! one at a time and in order. Apply takes that lock too, for all that must follow the queued batches.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::PoisonError;
 
 use bytes::BytesMut;
 use engine::DeferredChanges;
@@ -15,6 +15,7 @@ use mutants::fault;
 use state::apply::SimpleResponse;
 use state::metrics::Executed;
 
+use super::locks::{Mutex, MutexGuard};
 use super::request_times::{BatchTimes, RequestTimer};
 use super::{ChangeSink, Handles, Waiter};
 

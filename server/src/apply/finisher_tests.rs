@@ -1,6 +1,11 @@
 //! Batches are finished in order at any time after they are published, and simple writes share clock reads.
 
+#[path = "finisher.rs"]
+#[allow(dead_code, clippy::duplicate_mod, reason = "the product's file, with the scheduler's locks")]
+mod scheduled;
+
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -11,13 +16,14 @@ use prost::Message;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use replication::{Apply, Progress};
+use shuttle::sync as locks;
 use state::kv::Operation;
 use tokio::sync::oneshot;
 
-use super::ChangeSink;
 use super::finisher::{Batch, Finisher, MAX_QUEUED_BATCHES};
 use super::test_fixture::{CLOCK_READS, Fixture};
 use super::tests::put;
+use super::{ChangeSink, Handles, Waiter, request_times};
 
 #[derive(Default)]
 struct Observations {
@@ -115,6 +121,64 @@ fn finds_batches_that_are_finished_out_of_order() {
     for fault in [FinishesNewestFirst, RespondsBeforeEvents, SnapshotOvertakesEvents] {
         fault.plant();
         assert!(!finishes_in_order(0), "{fault:?}");
+    }
+}
+
+/// Apply starts a worker for each batch that it queues. Each worker returns only when its batch is finished.
+fn finishes_in_order_with_workers(handles: &Handles) -> bool {
+    const LAST: i64 = 21;
+    let (mut next_changes, observations) = (batches_of_one_put(), Arc::<Mutex<Observations>>::default());
+    let finisher = Arc::new(scheduled::Finisher::new(handles, Box::new(Arc::clone(&observations))));
+    let (mut batch, mut workers) = (scheduled::Batch::default(), Vec::new());
+    for revision in 2..=LAST {
+        let (changes, id) = (next_changes(), revision.cast_unsigned());
+        if revision % 10 == 0 {
+            finisher.installed(revision);
+            continue;
+        }
+        observations.lock().unwrap().responses.insert(revision, handles.notifier.expect(id));
+        batch.changes = changes;
+        batch.results.push((id, Ok(())));
+        if revision % 10 == 7 {
+            finisher.finish_with(&mut batch);
+            continue;
+        }
+        finisher.push(&mut batch);
+        let (finisher, seen) = (Arc::clone(&finisher), Arc::clone(&observations));
+        workers.push(shuttle::thread::spawn(move || {
+            finisher.finish();
+            seen.lock().unwrap().revisions.contains(&revision)
+        }));
+    }
+    let finished: Vec<bool> = workers.into_iter().map(|worker| worker.join().unwrap()).collect();
+    let mut seen = observations.lock().unwrap();
+    finished == [true; 16]
+        && seen.revisions.iter().copied().eq(2..=LAST)
+        && !seen.has_early_response
+        && seen.responses.values_mut().all(|response| response.try_recv().is_ok())
+}
+
+#[test]
+fn sixteen_workers_finish_batches_in_order_under_every_schedule() {
+    use ApplyFault::{FinishesNewestFirst, RespondsBeforeEvents, SnapshotOvertakesEvents};
+    const SEED: u64 = 1;
+    println!("seed {SEED}");
+    let fixture = Fixture::new();
+    let failed_schedules = |schedules| {
+        let (handles, failures) = (fixture.handles.clone(), Arc::new(AtomicUsize::new(0)));
+        let (counted, mut config) = (Arc::clone(&failures), shuttle::Config::new());
+        // Pages are copied on the stack.
+        config.stack_size = 1 << 20;
+        let scheduler = shuttle::scheduler::RandomScheduler::new_from_seed(SEED, schedules);
+        shuttle::Runner::new(scheduler, config).run(move || {
+            counted.fetch_add(usize::from(!finishes_in_order_with_workers(&handles)), Ordering::Relaxed);
+        });
+        failures.load(Ordering::Relaxed)
+    };
+    assert_eq!(failed_schedules(60), 0);
+    for fault in [FinishesNewestFirst, RespondsBeforeEvents, SnapshotOvertakesEvents] {
+        fault.plant();
+        assert_ne!(failed_schedules(15), 0, "{fault:?}");
     }
 }
 

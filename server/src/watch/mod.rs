@@ -60,6 +60,8 @@ mod progress;
 mod random_tests;
 mod response;
 mod router;
+#[cfg(test)]
+mod schedule_tests;
 mod stream;
 mod stream_state;
 #[cfg(test)]
@@ -67,6 +69,9 @@ mod test_harness;
 #[cfg(test)]
 mod tests;
 mod watcher;
+
+// For `router`, which `schedule_tests` compiles against other atomics.
+use std::sync::atomic;
 
 pub use events::EventBatch;
 pub use hub::{HeaderOf, Hub, WatchCounters, WatchOptions};

@@ -8,12 +8,12 @@
 //! checks that mark after it has routed, so one of the two sees the other.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering, fence};
 
 use engine::KeyRange;
 use front::loops::{LoopId, LoopInbox, PostQueue};
 use mutants::fault;
 
+use super::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering, fence};
 use super::events::EventBatch;
 use super::filter::{Filter, MAX_LOOPS};
 
