@@ -36,7 +36,7 @@ fn role_of(user: &str, role: &str) -> AuthUserGrantRoleRequest {
 }
 
 /// Users root and alice, who may write `a`. Authentication is enabled, at auth revision 7.
-fn fixture() -> Fixture {
+pub(super) fn fixture() -> Fixture {
     let mut fixture = Fixture::new();
     for name in ["root", "alice"] {
         let request = AuthUserAddRequest { name: name.into(), ..AuthUserAddRequest::default() };

@@ -11,7 +11,7 @@ use prost::Message;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use replication::{Apply, Entry, Maintain, Progress};
-use state::kv::Operation;
+use state::kv::{Header, Operation};
 use state::lease::ExpiredLease;
 
 use super::Ticket;
@@ -203,9 +203,15 @@ enum Mode {
 /// The responses, the events, the hash and the counted operations of the same requests.
 type Results = (Vec<(CallId, ProposalResult)>, Vec<Change>, u64, [u64; 5]);
 
+/// An odd seed enables authentication, and has some requests of a user who may write only one key.
 fn results(seed: u64, mode: Mode) -> Results {
     println!("seed {seed}, {mode:?}");
-    let (mut random, mut fixture) = (ChaCha8Rng::seed_from_u64(seed), Fixture::new());
+    let (mut random, has_auth) = (ChaCha8Rng::seed_from_u64(seed), seed % 2 == 1);
+    let mut fixture = if has_auth { super::auth_tests::fixture() } else { Fixture::new() };
+    let header_of = |id: u64| {
+        let username = if id.is_multiple_of(3) { "alice" } else { "root" };
+        if has_auth { Header { id, username, auth_revision: 7 } } else { Header::from(id) }
+    };
     let work = fixture.machine.concurrent_work().unwrap();
     let mut batches: Vec<Vec<Entry>> = Vec::new();
     for round in 0..40 {
@@ -217,7 +223,7 @@ fn results(seed: u64, mode: Mode) -> Results {
             }
             (operation, request)
         };
-        batches.push(fixture.entries(&(0..30).map(request).collect::<Vec<_>>()));
+        batches.push(fixture.entries_by(header_of, &(0..30).map(request).collect::<Vec<_>>()));
     }
     let mut stale = None;
     for (round, entries) in batches.iter().enumerate() {

@@ -164,8 +164,17 @@ impl Fixture {
 
     /// Entries for [`Fixture::apply_entries`], which assigns their indexes again.
     pub(super) fn entries(&self, requests: &[(Operation, Vec<u8>)]) -> Vec<Entry> {
+        self.entries_by(Header::from, requests)
+    }
+
+    /// `header_of` gets the index of an entry.
+    pub(super) fn entries_by(
+        &self,
+        header_of: impl Fn(u64) -> Header<'static>,
+        requests: &[(Operation, Vec<u8>)],
+    ) -> Vec<Entry> {
         let entry = |((operation, request), index): (&(Operation, Vec<u8>), u64)| {
-            let mut wrapped = Proposal::wrap(index, *operation, request);
+            let mut wrapped = Proposal::wrap(header_of(index), *operation, request);
             let data = wrapped.copy_to_bytes(wrapped.remaining());
             Entry { index, term: self.at.term, kind: EntryKind::Proposal, data }
         };
