@@ -54,15 +54,19 @@ const fn rate(series: &'static str, text: &'static str, floor: f64, min_seconds:
 
 const ERRORS: Figure = harm("errors", "", (ANY, ANY, 0), Clients, "requests-failed");
 const REQUESTS: Figure = rate("requests", "{label} requests arrived at {}", 20.0, 10);
+/// Each of these does much work, so a few in a row are unusual.
+const MAINTENANCE_METHODS: [&str; 5] = ["Compact", "Defragment", "Hash", "MoveLeader", "Snapshot"];
+const MAINTENANCE: Figure = rate("requests", "{label} requests arrived at {}", 0.1, 20);
 
 /// Times are microseconds, and counts are per second.
 #[rustfmt::skip]
-const FIGURES: [Figure; 25] = [
+const FIGURES: [Figure; 26] = [
     harm("disk_stall", "a write to the disk hung for {}", (1e6, 1e6, 0), Resource, "disk-stalled"),
     harm("sync_latency", "durable writes to the disk took {}", (5e3, 15e3, 15), Resource, "disk-slow"),
     harm("paused", "the process was frozen or got no CPU time for {}", (1e5, 1e5, 0), Resource, "member-paused"),
     harm("peer_round_trip", "a round trip to the member {label} took {}", (2e4, 2e5, 10), Resource, "slow-network"),
     harm("backup_failures", "the backup failed {} times", (ANY, ANY, 0), Resource, "backup-failing"),
+    harm("leader_changes", "the leader changed or was lost {} times", (ANY, ANY, 15), Resource, "leader-changes"),
     harm("write_latency", "writes took {}", (1e4, 1e5, 10), Clients, "slow-requests"),
     harm("read_latency", "reads took {}", (1e4, 1e5, 10), Clients, "slow-requests"),
     harm("limit_rejections", "limits rejected {} requests", (ANY, ANY, 0), Resource, "limit-rejects"),
@@ -96,7 +100,9 @@ pub(super) fn symptoms(timeline: &Timeline<'_>) -> Vec<Symptom> {
     for figure in &FIGURES {
         for series in timeline.series(figure.series) {
             if !OWN_METHODS.iter().any(|method| series.label.split(' ').next() == Some(method)) {
-                let points = timeline.points(series);
+                let is_maintenance = MAINTENANCE_METHODS.contains(&&*series.label);
+                let (points, figure) =
+                    (timeline.points(series), if is_maintenance { &MAINTENANCE } else { figure });
                 Reading { timeline, figure, series }.rises(&points, figure.harm, &mut found);
             }
         }

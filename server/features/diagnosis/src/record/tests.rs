@@ -165,6 +165,17 @@ fn each_trouble_is_one_finding_now_and_ten_minutes_later() {
                 r.writes(steps, "ci", "/jobs/`/", 4950, 50_000);
             },
         ),
+        ("Note load-changed", "Note load-changed", "Defragment requests arrived at 0.4/s", |r, steps| {
+            r.set("requests/Defragment", steps, |_| 2)
+        }),
+        ("Note leader-changes", "Note leader-changes", "changed or was lost 12 times", |r, steps| {
+            r.set("leader_changes", steps.clone(), |_| 1);
+            r.set("write_latency", steps, |_| 30_000)
+        }),
+        ("", "", "", |r, steps| {
+            r.set("leader_changes", steps.start..steps.start + 2, |_| 1);
+            r.set("requests/Compact", steps.start..steps.start + 1, |_| 1)
+        }),
         ("Note load-changed", "Note load-changed", "Put requests nearly stopped", |r, steps| {
             r.set("requests/Put", steps, |_| 0)
         }),
