@@ -201,7 +201,10 @@ fn describe(cluster: &Cluster, group: &[Symptom]) -> Trouble {
     let loads =
         timelines.iter().filter_map(|timeline| timeline.new_load(load_since_ms, first.last_ms, counted));
     let load = loads.max_by(|one, other| one.0.total_cmp(&other.0));
-    let load = load.filter(|(rate, _)| *rate >= MIN_NEW_LOAD || counted == Counted::Writes);
+    // One request can delete all keys, but leases expire without any.
+    let may_be_one_request =
+        counted == Counted::Writes && !group.iter().any(|one| one.subject.starts_with("leases_expired"));
+    let load = load.filter(|(rate, _)| *rate >= MIN_NEW_LOAD || may_be_one_request);
     let others = group[1..].iter().map(|one| (one.code, format!("{}: {}", names(&members(one)), one.text)));
     let related = load.map(|(_, text)| ("new-load", text)).into_iter().chain(others);
     Trouble {

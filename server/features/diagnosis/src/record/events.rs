@@ -123,6 +123,11 @@ fn other(timeline: &Timeline<'_>, event: &RecordedEvent) -> Option<Symptom> {
         "change" if source == "alarms" && text.ends_with("none") => {
             (Rank::Context, "cluster-changed", "the alarms were disarmed".to_owned())
         }
+        "change" if source == "auth" && !text.is_empty() => (
+            Rank::Event,
+            "cluster-changed",
+            format!("users, roles or authentication changed; {}", shorten(text)),
+        ),
         "change" if text.is_empty() => {
             (Rank::Event, "cluster-changed", format!("the cluster's {source} changed"))
         }

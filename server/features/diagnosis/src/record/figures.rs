@@ -226,7 +226,11 @@ impl Reading<'_> {
     /// Steady requests that have ceased.
     fn stops(&self, points: &[Point]) -> Vec<Symptom> {
         let periods = self.periods(points, |value, usual| usual >= 1.0 && value * 10.0 <= usual);
-        let long = periods.into_iter().filter(|period| self.length_ms(period.unusual.len()) >= GAP_MS);
+        // A short burst at the start is no steady load.
+        let long = periods.into_iter().filter(|period| {
+            self.length_ms(period.unusual.len()) >= GAP_MS
+                && self.length_ms(*period.indexes.start()) >= 2 * GAP_MS
+        });
         let symptom = |period: Period| {
             let (usual, method) = (period.usual?, &self.series.label);
             let text = format!("{method} requests nearly stopped (before: {}/s)", amount(usual, ""));

@@ -119,6 +119,7 @@ fn each_trouble_is_one_finding_now_and_ten_minutes_later() {
     type Plant = fn(&mut Record, Range<usize>);
     let cases: &[(&str, &str, &str, Plant)] = &[
         ("", "", "", |_, _| {}),
+        ("", "", "", |r, _| r.set("requests/Txn", START..START + 3, |_| 15)),
         ("Warning slow-requests", "Note slow-requests", "writes took 400 ms (before: 2.0 ms)", |r, steps| {
             r.set("write_latency", steps, |_| 400_000)
         }),
@@ -293,6 +294,18 @@ fn a_steady_load_on_a_young_cluster_is_not_blamed() {
     let troubles = diagnose(healthy(), DEFAULT_SINCE, |record| record.set("keys", START + 6..STEPS, |_| 4));
     assert_eq!(summary(&troubles), "Warning keys-deleted");
     assert!(!troubles[0].finding.cause.contains("/app/"), "{troubles:#?}");
+}
+
+#[test]
+fn no_client_is_blamed_for_keys_whose_leases_expired() {
+    let troubles = diagnose(healthy(), DEFAULT_SINCE, |record| {
+        record.set("keys", 100..STEPS, |_| 4);
+        record.set("leases_expired", 100..101, |_| 40);
+        record.writes(100..101, "bystander", "/pods/", 1, 30);
+    });
+    assert_eq!(summary(&troubles), "Warning keys-deleted");
+    let cause = &troubles[0].finding.cause;
+    assert!(cause.contains("leases expired") && !cause.contains("bystander"), "{cause}");
 }
 
 #[test]
