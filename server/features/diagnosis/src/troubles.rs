@@ -30,12 +30,14 @@ const GROWTH: &str = "quota-near no-compaction load-changed usage-changed";
 const SLOW: [&str; 5] = ["disk-slow", "disk-stalled", "member-paused", "slow-network", "slow-requests"];
 const REJECTIONS: [&str; 4] = ["requests-rejected", "handshakes-failed", "wrong-passwords", "limit-rejects"];
 
-/// Codes of causes, and the codes of their effects. No effect leads back to its cause.
-const EFFECTS: [(&str, &str); 12] = [
+/// Codes of findings, and the codes that they take in: their effects, or the change behind them. None leads back.
+const EFFECTS: [(&str, &str); 14] = [
     ("no-quorum no-leader member-down network-partition wrong-peer-url peers-rejected", UNAVAILABLE),
     ("disk-stalled disk-slow member-paused member-crashed", UNAVAILABLE),
     ("member-down network-partition member-paused member-crashed", "slow-network"),
     ("no-quorum", "member-down"),
+    ("member-not-started", "member-complains cluster-changed"),
+    ("requests-rejected", "cluster-changed limit-rejects"),
     ("disk-stalled", "disk-slow"),
     ("disk-full quota-exceeded", REJECTED),
     ("runaway-writer fast-growth", GROWTH),

@@ -6,8 +6,8 @@ use std::time::Duration;
 use admin_api::gravenpb::finding::Severity;
 use admin_api::gravenpb::recorded_series::Kind;
 use admin_api::gravenpb::{
-    ClientName, MemberReport, RecordedEvent, RecordedLoad, RecordedMember, RecordedSeries, StartCheck,
-    TrafficSums,
+    ClientName, FailedRequests, MemberDetails, MemberReport, RecordedEvent, RecordedLoad, RecordedMember,
+    RecordedSeries, StartCheck, TrafficSums,
 };
 
 use crate::rules::tests::healthy;
@@ -306,6 +306,21 @@ fn no_client_is_blamed_for_keys_whose_leases_expired() {
     assert_eq!(summary(&troubles), "Warning keys-deleted");
     let cause = &troubles[0].finding.cause;
     assert!(cause.contains("leases expired") && !cause.contains("bystander"), "{cause}");
+}
+
+#[test]
+fn rejections_and_the_change_before_them_are_one_finding() {
+    let failed = FailedRequests { method: "Put".into(), code: "PermissionDenied".into(), count: 100 };
+    let details = vec![MemberDetails { member_id: 1, failed_requests: vec![failed], ..Default::default() }];
+    let mut record = Record(RecordedMember { id: 1, now_ms: 1_000_000, step_ms: 5000, ..Default::default() });
+    record.event(195, "change", "auth");
+    let observations =
+        Observations { details, records: vec![record.0], since: DEFAULT_SINCE, ..Default::default() };
+    let troubles = Cluster::new(healthy(), Vec::new()).with_observations(observations).troubles(None, &[]);
+    assert_eq!(
+        (summary(&troubles).as_str(), troubles[0].since_ms),
+        ("Warning requests-rejected", Some(975_000))
+    );
 }
 
 #[test]
