@@ -18,6 +18,11 @@ pub(crate) fn remedy(code: &str) -> &'static str {
         "resource-leak" => {
             "A client may be leaking them. Find it with `gravenctl top`, and restart or fix it."
         }
+        "disk-full" => "Remove other files from the disk, or enlarge it. The member needs no restart.",
+        "leader-changes" => {
+            "Unless members were restarted or `move-leader` was called, look for stalls of disks, CPU limits and \
+             packet loss. --election-timeout should be ten round trips between members or more."
+        }
         "disk-slow" => {
             "Look for other programs on the disk and for a limit of IOPS. `graven-disk qualify DIR` tests a disk, and \
              --wal-dir puts the log on a faster one."

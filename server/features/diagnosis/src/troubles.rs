@@ -36,7 +36,7 @@ const EFFECTS: [(&str, &str); 14] = [
     ("disk-stalled disk-slow member-paused member-crashed", UNAVAILABLE),
     ("member-down network-partition member-paused member-crashed", "slow-network"),
     ("no-quorum", "member-down"),
-    ("member-not-started", "member-complains cluster-changed"),
+    ("member-not-started", "member-complains cluster-changed even-voters"),
     ("requests-rejected", "cluster-changed limit-rejects"),
     ("disk-stalled", "disk-slow"),
     ("disk-full quota-exceeded", REJECTED),
@@ -190,7 +190,14 @@ fn describe(cluster: &Cluster, group: &[Symptom]) -> Trouble {
     };
     // Backticks mark commands, so the text of a client or of a log line must have none.
     let plain = |text: &str| with_names(cluster, text).replace('`', "'");
-    let remedy = if first.remedy.is_empty() { remedy(first.code) } else { first.remedy };
+    let have_leases_expired = group.iter().any(|one| one.subject.starts_with("leases_expired"));
+    let remedy = match first.remedy {
+        _ if first.code == "keys-deleted" && have_leases_expired => {
+            "A client may have stopped renewing its leases. `gravenctl deleted` does not list keys with a lease."
+        }
+        "" => remedy(first.code),
+        own => own,
+    };
     let mut finding = Findings::default();
     finding.add(&members(first), Problem::new(first.severity, first.code, plain(&first.text), remedy));
     let counted = if first.code == "keys-deleted" { Counted::Writes } else { Counted::All };
@@ -204,8 +211,7 @@ fn describe(cluster: &Cluster, group: &[Symptom]) -> Trouble {
         timelines.iter().filter_map(|timeline| timeline.new_load(load_since_ms, first.last_ms, counted));
     let load = loads.max_by(|one, other| one.0.total_cmp(&other.0));
     // One request can delete all keys, but leases expire without any.
-    let may_be_one_request =
-        counted == Counted::Writes && !group.iter().any(|one| one.subject.starts_with("leases_expired"));
+    let may_be_one_request = counted == Counted::Writes && !have_leases_expired;
     let load = load.filter(|(rate, _)| *rate >= MIN_NEW_LOAD || may_be_one_request);
     let others = group[1..].iter().map(|one| (one.code, format!("{}: {}", names(&members(one)), one.text)));
     let related = load.map(|(_, text)| ("new-load", text)).into_iter().chain(others);

@@ -15,6 +15,7 @@ const LOST_SHARE: f64 = 0.8;
 const LOSS_MS: i64 = 10_000;
 /// A fall that takes back a rise within this time is no symptom of its own.
 const BRIEF_MS: i64 = 5 * 60 * 1000;
+const FULL_DISK_BYTES: f64 = 1e6;
 const NEVER: f64 = f64::INFINITY;
 
 /// The series, its name in a finding, the smallest rise and the smallest fall that count, and the harmful level.
@@ -63,6 +64,7 @@ pub(super) fn symptoms(timeline: &Timeline<'_>) -> Vec<Symptom> {
                     && (last - first) as i64 * timeline.step_ms() <= LOSS_MS.max(timeline.step_ms());
                 let (rank, code) = match (name, sign > 0.0) {
                     ("keys", false) => (if is_loss { Rank::Event } else { Rank::Change }, "keys-deleted"),
+                    ("disk_free_bytes", false) if to < FULL_DISK_BYTES => (Rank::Resource, "disk-full"),
                     _ if is_leak => (Rank::Resource, "resource-leak"),
                     _ => (Rank::Change, "usage-changed"),
                 };

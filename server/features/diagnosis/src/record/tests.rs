@@ -180,6 +180,11 @@ fn each_trouble_is_one_finding_now_and_ten_minutes_later() {
         ("Note load-changed", "Note load-changed", "Put requests nearly stopped", |r, steps| {
             r.set("requests/Put", steps, |_| 0)
         }),
+        ("Note disk-full", "Note disk-full", "Put requests failed with ResourceExhausted", |r, steps| {
+            r.set("disk_free_bytes", START..STEPS, |_| 9_000_000_000);
+            r.set("disk_free_bytes", steps.clone(), |_| 1);
+            r.set("errors/Put ResourceExhausted", steps, |_| 10)
+        }),
         ("Note usage-changed", "Note usage-changed", "disk fell from 9.0 GB to 2.0 GB", |r, steps| {
             r.set("disk_free_bytes", START..STEPS, |_| 9_000_000_000);
             r.set("disk_free_bytes", steps, |_| 2_000_000_000)
@@ -306,6 +311,7 @@ fn no_client_is_blamed_for_keys_whose_leases_expired() {
     assert_eq!(summary(&troubles), "Warning keys-deleted");
     let cause = &troubles[0].finding.cause;
     assert!(cause.contains("leases expired") && !cause.contains("bystander"), "{cause}");
+    assert!(troubles[0].finding.remedy.contains("stopped renewing"));
 }
 
 #[test]

@@ -233,9 +233,7 @@ fn leader_changes(cluster: &Cluster, findings: &mut Findings) {
     let changes = cluster.examined().map(|(_, facts)| recent(facts).leader_changes).max().unwrap_or(0);
     if changes >= MANY_LEADER_CHANGES {
         let cause = format!("the leader has changed {changes} times within five minutes");
-        let remedy = "Unless members were restarted, look for stalls of disks, CPU limits and packet loss. \
-                      --election-timeout should be ten round trips between members or more.";
-        findings.add(&[], Problem::new(Warning, "leader-changes", cause, remedy));
+        findings.add(&[], Problem::of_symptom(Warning, "leader-changes", cause));
     }
 }
 

@@ -5,6 +5,7 @@ use admin_api::gravenpb::finding::Severity::{Critical, Warning};
 use text::byte_size;
 
 use crate::cluster::{Cluster, Findings, Problem, recent};
+use crate::remedies::remedy;
 use crate::words::{duration, millis};
 
 /// The median decides, because a busy CPU also delays some writes.
@@ -41,7 +42,7 @@ fn corrupt(facts: &MemberFacts) -> Option<Problem> {
 
 fn full(facts: &MemberFacts) -> Option<Problem> {
     let (free, size) = (facts.disk_free_bytes, facts.disk_bytes);
-    let remedy = "Remove other files from the disk, or enlarge it. The member needs no restart.";
+    let remedy = remedy("disk-full");
     let space = format!("{} of {} are free", byte_size(free), byte_size(size));
     if facts.is_disk_full {
         let cause = format!("the disk is full, so requests that add data are rejected: {space}");
