@@ -4,7 +4,7 @@ use admin_api::gravenpb::RecordedEvent;
 use admin_api::gravenpb::finding::Severity::Warning;
 
 use super::{MILD, Rank, Symptom, Timeline};
-use crate::words::millis;
+use crate::words::{millis, time_of_day};
 
 /// A member that starts finds its peers and a leader within this time.
 const START_MS: i64 = 20_000;
@@ -109,8 +109,11 @@ fn restarts(timeline: &Timeline<'_>, ends: &[&RecordedEvent]) -> Symptom {
 
 fn other(timeline: &Timeline<'_>, event: &RecordedEvent) -> Option<Symptom> {
     let RecordedEvent { kind, source, text, count, .. } = event;
+    // The finding already names the member that these fields describe.
     let detail =
-        if event.detail.is_empty() { String::new() } else { format!(" ({})", shorten(&event.detail)) };
+        Vec::from_iter(event.detail.split(' ').filter(|word| !word.starts_with("local-member-"))).join(" ");
+    let detail = if detail.is_empty() { detail } else { format!(" ({})", shorten(&detail)) };
+    let times = times(timeline, event);
     let (rank, code, words) = match kind.as_str() {
         "setting" => {
             (Rank::Event, "setting-changed", format!("a start changed --{}", source.trim_start_matches('-')))
@@ -135,7 +138,11 @@ fn other(timeline: &Timeline<'_>, event: &RecordedEvent) -> Option<Symptom> {
             (Rank::Event, "cluster-changed", format!("the cluster's {source} changed: {}", shorten(text)))
         }
         "clock" => (Rank::Event, "clock-jumped", shorten(text)),
-        "election" => (Rank::Complaint, "election", format!("the leadership changed: {}", shorten(text))),
+        "election" => (
+            Rank::Complaint,
+            "election",
+            format!("the leadership changed at {}: {}", time_of_day(times.1), shorten(text)),
+        ),
         "warning" | "error" if IGNORED.iter().any(|start| text.starts_with(start)) => return None,
         "warning" | "error" => {
             let is_slow_request = SLOW_REQUESTS.iter().any(|words| text.contains(words));
@@ -151,7 +158,6 @@ fn other(timeline: &Timeline<'_>, event: &RecordedEvent) -> Option<Symptom> {
         }
         _ => return None,
     };
-    let times = times(timeline, event);
     // The repeats may outlast the trouble beside which they are quoted.
     let period = match times.1.abs_diff(times.0) {
         0..1000 => String::new(),

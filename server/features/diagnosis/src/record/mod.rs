@@ -148,8 +148,12 @@ pub(crate) fn symptoms(observations: &Observations) -> Vec<Symptom> {
             if later.size > first.size && later.severity >= first.severity {
                 first.size = later.size;
                 first.text = std::mem::take(&mut later.text);
+                std::mem::swap(&mut first.members, &mut later.members);
             }
-            first.members.append(&mut later.members);
+            // The text of a round trip names the peer of one member.
+            if first.code != "slow-network" {
+                first.members.append(&mut later.members);
+            }
             first.rank = first.rank.min(later.rank);
             first.severity = first.severity.max(later.severity);
             first.last_ms = first.last_ms.max(later.last_ms);

@@ -357,7 +357,7 @@ fn a_crash_quotes_few_log_lines_and_only_their_errors() {
             record.event(190, "warning", &format!("lost (stream {line})"));
             let event = record.0.events.last_mut().unwrap();
             (event.count, event.last_ms) = (2, event.time_ms + 3000);
-            event.detail = "local-id=\"7\" error=\"EOF\" is-active=false".into();
+            event.detail = "local-member-id=\"2\" peer-id=\"7\" error=\"EOF\" is-active=false".into();
         }
     });
     let Trouble { finding, related, .. } = &troubles[0];
@@ -366,7 +366,7 @@ fn a_crash_quotes_few_log_lines_and_only_their_errors() {
         finding.cause.contains(")\" 2 times in 3.0 s (EOF); ") && finding.cause.ends_with("; and 6 more."),
         "{finding:?}"
     );
-    assert!(!finding.cause.contains('=') && related.iter().any(|(_, text)| text.contains("local-id=")));
+    assert!(!finding.cause.contains('=') && related.iter().any(|(_, text)| text.contains(" (peer-id=")));
 }
 
 #[test]
@@ -409,6 +409,11 @@ fn a_figure_is_attributed_only_to_the_members_that_had_it() {
         record.set("sync_latency", PAST, |_| micros);
     });
     assert_eq!((summary(&troubles).as_str(), &troubles[0].finding.members[..]), ("Note disk-slow", &[2][..]));
+    let troubles = diagnose(healthy(), DEFAULT_SINCE, |record| {
+        let id = record.0.id;
+        record.set(&format!("peer_round_trip/{}", id % 3 + 1), PAST, |_| 300_000 + id);
+    });
+    assert!(troubles[0].finding.cause.starts_with("m3: a round trip to the member 1 "), "{troubles:#?}");
 }
 
 #[test]
