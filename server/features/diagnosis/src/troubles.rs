@@ -193,7 +193,8 @@ fn describe(cluster: &Cluster, group: &[Symptom]) -> Trouble {
     let have_leases_expired = group.iter().any(|one| one.subject.starts_with("leases_expired"));
     let remedy = match first.remedy {
         _ if first.code == "keys-deleted" && have_leases_expired => {
-            "A client may have stopped renewing its leases. `gravenctl deleted` does not list keys with a lease."
+            "A client may have stopped renewing its leases. For keys without a lease, `gravenctl deleted` lists the \
+             deletions and how to undo them."
         }
         "" => remedy(first.code),
         own => own,

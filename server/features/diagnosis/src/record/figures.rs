@@ -20,6 +20,8 @@ const SUSTAINED_MS: i64 = 20_000;
 const ONGOING_MS: i64 = 20_000;
 /// Fewer failed or slow requests are no finding by themselves.
 const MIN_REQUESTS: f64 = 4.0;
+/// A rolling restart of three members causes up to three.
+pub(crate) const MANY_LEADER_CHANGES: u64 = 4;
 const NEVER: f64 = f64::INFINITY;
 const ANY: f64 = f64::MIN_POSITIVE;
 /// For other codes the rules decide on a warning, because they see the present more exactly.
@@ -66,7 +68,7 @@ const FIGURES: [Figure; 26] = [
     harm("paused", "the process was frozen or got no CPU time for {}", (1e5, 1e5, 0), Resource, "member-paused"),
     harm("peer_round_trip", "a round trip to the member {label} took {}", (2e4, 2e5, 10), Resource, "slow-network"),
     harm("backup_failures", "the backup failed {} times", (ANY, ANY, 0), Resource, "backup-failing"),
-    harm("leader_changes", "the leader changed or was lost {} times", (ANY, ANY, 15), Resource, "leader-changes"),
+    harm("leader_changes", "the leader changed or was lost {} times", (ANY, ANY, 0), Resource, "leader-changes"),
     harm("write_latency", "writes took {}", (1e4, 1e5, 10), Clients, "slow-requests"),
     harm("read_latency", "reads took {}", (1e4, 1e5, 10), Clients, "slow-requests"),
     harm("limit_rejections", "limits rejected {} requests", (ANY, ANY, 0), Resource, "limit-rejects"),
@@ -107,6 +109,7 @@ pub(super) fn symptoms(timeline: &Timeline<'_>) -> Vec<Symptom> {
             }
         }
     }
+    found.retain(|one| one.code != "leader-changes" || one.size >= MANY_LEADER_CHANGES as f64);
     for figure in &TAILS {
         for mean in timeline.series(figure.series) {
             let series = &RecordedSeries { values: mean.p99_us.clone(), label: "p99".into(), ..mean.clone() };

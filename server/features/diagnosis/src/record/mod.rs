@@ -16,6 +16,7 @@ use admin_api::gravenpb::finding::Severity;
 use admin_api::gravenpb::{RecordRequest, RecordedMember};
 
 use crate::Observations;
+pub(crate) use figures::MANY_LEADER_CHANGES;
 pub use timeline::client_name;
 pub(crate) use timeline::{Counted, Timeline};
 

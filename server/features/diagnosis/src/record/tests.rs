@@ -174,7 +174,7 @@ fn each_trouble_is_one_finding_now_and_ten_minutes_later() {
             r.set("write_latency", steps, |_| 30_000)
         }),
         ("", "", "", |r, steps| {
-            r.set("leader_changes", steps.start..steps.start + 2, |_| 1);
+            r.set("leader_changes", steps.start..steps.start + 3, |_| 1);
             r.set("requests/Compact", steps.start..steps.start + 1, |_| 1)
         }),
         ("Note load-changed", "Note load-changed", "Put requests nearly stopped", |r, steps| {

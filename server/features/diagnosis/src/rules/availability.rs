@@ -7,12 +7,11 @@ use admin_api::gravenpb::finding::Severity::{Critical, Note, Warning};
 use admin_api::gravenpb::{MemberDetails, MemberFacts, MemberReport, PeerFacts};
 
 use crate::cluster::{Cluster, Endpoint, Findings, Problem, recent};
+use crate::record::MANY_LEADER_CHANGES;
 use crate::words::{display_name, millis, names};
 
 /// A member that has just started may not be connected yet.
 const MIN_UPTIME_MS: u64 = 5000;
-/// In five minutes. A rolling restart of three members causes up to three.
-const MANY_LEADER_CHANGES: u64 = 4;
 /// Pauses are a finding from this sum on, if they take this share of the time.
 const MIN_PAUSED_MS: u64 = 2000;
 const PAUSED_PERCENT: u64 = 20;
