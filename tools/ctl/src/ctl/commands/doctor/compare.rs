@@ -11,6 +11,7 @@ use tonic::{Response, Status};
 
 use super::super::super::client::Client;
 use super::super::super::dial::Connection;
+use super::probe::Probe;
 
 /// A write or a compaction during an attempt can make the hashes incomparable.
 const ATTEMPTS: usize = 3;
@@ -30,6 +31,11 @@ impl MemberConnection {
         let mut opened = MemberConnection { client, connection, timeout, header: ResponseHeader::default() };
         opened.header = opened.status().await?.header.unwrap_or_default();
         Ok(opened)
+    }
+
+    pub(super) fn probe(&self) -> Option<Probe> {
+        let client = self.client.to_endpoint(self.client.endpoints().first()?).ok()?;
+        Some(Probe::new(client, self.timeout))
     }
 
     async fn call<T>(&self, call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, String> {

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use admin_api::gravenpb::MemberReport;
+use admin_api::gravenpb::{MemberFacts, MemberReport};
 use diagnosis::{ClientUrlCheck, DataReading};
 use futures_util::future::join_all;
 
 use super::super::super::client::Client;
 use super::compare::{MemberConnection, read_data};
-use super::probe::is_about_permission;
+use super::probe::{Probe, is_about_permission};
 
 /// Connections to the members that have reported facts.
 pub(super) struct ClientPorts<'a> {
@@ -54,19 +54,25 @@ impl<'a> ClientPorts<'a> {
         checks.collect()
     }
 
+    fn connection_to(&self, member: &MemberReport) -> Option<&MemberConnection> {
+        let ids = (member.facts.as_ref()?.cluster_id, member.id);
+        self.by_address.values().flatten().find(|one| (one.header.cluster_id, one.header.member_id) == ids)
+    }
+
+    /// A probe for each member of Graven that responds, with its id.
+    pub(super) fn graven_probes(&self) -> Vec<(u64, Probe)> {
+        let is_graven = |facts: &MemberFacts| !facts.graven_version.is_empty();
+        let members = self.members.iter().filter(|member| member.facts.as_ref().is_some_and(is_graven));
+        members.filter_map(|member| Some((member.id, self.connection_to(member)?.probe()?))).collect()
+    }
+
     /// Learners do not serve `HashKV`.
     pub(super) async fn read_data(&self) -> BTreeMap<u64, Result<DataReading, String>> {
         let voters: Vec<_> = self.members.iter().filter(|member| !member.is_learner).collect();
         if voters.len() < 2 {
             return BTreeMap::new();
         }
-        let connections = voters.iter().filter_map(|member| {
-            let ids = (member.facts.as_ref()?.cluster_id, member.id);
-            self.by_address
-                .values()
-                .flatten()
-                .find(|one| (one.header.cluster_id, one.header.member_id) == ids)
-        });
+        let connections = voters.iter().filter_map(|member| self.connection_to(member));
         let mut data = read_data(&connections.collect::<Vec<_>>()).await;
         for member in voters {
             let error =

@@ -91,17 +91,21 @@ impl Survey {
     }
 
     /// Each member collects the records of its peers, so a second one is asked only for those that are missing.
-    /// A record that could not be read has only its error.
-    pub(super) async fn records(&self, since: Duration) -> Vec<RecordedMember> {
+    /// A record that could not be read has only its error. An earlier release collects none, so then the members that
+    /// no response has mentioned are asked through `others`.
+    pub(super) async fn records(&self, since: Duration, others: &[(u64, Probe)]) -> Vec<RecordedMember> {
         let mut records = BTreeMap::<u64, RecordedMember>::new();
         let is_read = |record: &RecordedMember| record.error.is_empty();
-        for probe in self.responding() {
-            let Ok(view) = &probe.view else { continue };
-            if view.source != Source::Diagnose || records.get(&view.member_id).is_some_and(is_read) {
+        let asked = self.responding().filter_map(|probe| {
+            let view = probe.view.as_ref().ok().filter(|view| view.source == Source::Diagnose)?;
+            Some((view.member_id, probe, true))
+        });
+        for (id, probe, is_endpoint) in asked.chain(others.iter().map(|(id, probe)| (*id, probe, false))) {
+            if records.get(&id).is_some_and(|record| is_read(record) || !is_endpoint) {
                 continue;
             }
             let new = probe.records(since).await.unwrap_or_else(|error| {
-                let ids = view.members.iter().map(|member| member.id);
+                let ids = self.members().into_iter().map(|member| member.id);
                 ids.map(|id| RecordedMember { id, error: error.clone(), ..RecordedMember::default() })
                     .collect()
             });
