@@ -23,6 +23,7 @@ const CATCHING_PANICS: &[(&str, &[&str])] = &[
             "replication/src/startup/replay/tests.rs",
             "server/library/tests/library/model/transactions.rs",
             "server/library/tests/library/workload.rs",
+            "server/net/front/tests/front/restarts.rs",
             "server/src/simulation/live_corruption.rs",
             "server/src/simulation/tests/failover.rs",
             "wal/tests/log/crash/mod.rs",
