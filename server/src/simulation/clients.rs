@@ -216,7 +216,13 @@ impl World {
         }
         self.run_event_loop(member);
         for (call, respond) in front::testing::take_completions(&self.process(member).shared.loops) {
-            if let Some(id) = self.end_call(member, call) {
+            let ended = self.end_call(member, call);
+            let is_overload =
+                respond.as_ref().is_err_and(|status| *status == front::grpc::REQUEST_TOO_MANY_REQUESTS);
+            if let Some(id) = ended.filter(|id| is_overload && self.oracle.position_of(*id).is_none()) {
+                // The queue has rejected it at the end of its loop's batch.
+                self.oracle.rejected(id, RejectReason::TooMany);
+            } else if let Some(id) = ended {
                 // Every response starts with its header.
                 let header = respond
                     .as_ref()

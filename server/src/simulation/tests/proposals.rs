@@ -78,8 +78,10 @@ fn writes_beyond_the_limits_get_too_many_requests() -> Result {
     puts.push(cluster.send(1, put_request("key", "")));
     let errors = Vec::from_iter(puts.into_iter().filter_map(|put| cluster.wait(put).err()));
     assert_eq!(errors, [grpc::REQUEST_TOO_MANY_REQUESTS, grpc::REQUEST_TOO_MANY_REQUESTS]);
+    cluster.run_until_idle();
     cluster.call(1, put_request("key", ""))?;
 
+    cluster.run_until_idle();
     cluster.world.process(1).member.memory.set(engine::MemoryPressure::Overfull);
     assert_eq!(cluster.call(1, put_request("key", "")), Err(grpc::REQUEST_TOO_MANY_REQUESTS));
     assert_eq!(cluster.world.process(1).member.metrics.refused_for_memory_total.get(), 1);
