@@ -2555,3 +2555,327 @@ pub mod recorder_client {
         }
     }
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AddWitnessRequest {
+    /// Without credentials, which are flags of each member.
+    #[prost(string, tag = "1")]
+    pub url: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AddWitnessResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<::api::etcdserverpb::ResponseHeader>,
+    #[prost(string, tag = "2")]
+    pub url: ::prost::alloc::string::String,
+    /// Its ID in raft.
+    #[prost(uint64, tag = "3")]
+    pub witness_id: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveWitnessRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveWitnessResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<::api::etcdserverpb::ResponseHeader>,
+    /// Empty if the cluster had no witness.
+    #[prost(string, tag = "2")]
+    pub url: ::prost::alloc::string::String,
+    /// Why the record could not be retired. Empty if it was.
+    #[prost(string, tag = "3")]
+    pub not_retired: ::prost::alloc::string::String,
+    /// The members whose directories an older release still rejects, because they have not finished the removal.
+    #[prost(uint64, repeated, tag = "4")]
+    pub unfinished_members: ::prost::alloc::vec::Vec<u64>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WitnessStatusRequest {
+    /// Do not ask the peer.
+    #[prost(bool, tag = "1")]
+    pub local: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WitnessStatusResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<::api::etcdserverpb::ResponseHeader>,
+    /// Empty if the cluster has no witness. Then the other fields are empty too.
+    #[prost(string, tag = "2")]
+    pub url: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub witness_id: u64,
+    /// The responding member comes first.
+    #[prost(message, repeated, tag = "4")]
+    pub members: ::prost::alloc::vec::Vec<WitnessView>,
+}
+/// What one member knows.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WitnessView {
+    #[prost(uint64, tag = "1")]
+    pub member_id: u64,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// False if the peer did not respond. Then the fields below are empty.
+    #[prost(bool, tag = "3")]
+    pub responded: bool,
+    /// 0 if it has none.
+    #[prost(uint64, tag = "4")]
+    pub leader: u64,
+    /// It leads, and its writes have one copy.
+    #[prost(bool, tag = "5")]
+    pub is_alone: bool,
+    /// While alone: the log from this index on may have one copy.
+    #[prost(uint64, tag = "6")]
+    pub alone_from_index: u64,
+    /// It has no leader and gets no vote, because this member went alone and may have later writes. Otherwise 0.
+    #[prost(uint64, tag = "7")]
+    pub waits_for: u64,
+    #[prost(int64, tag = "8")]
+    pub revision: i64,
+    #[prost(enumeration = "witness_view::Problem", tag = "9")]
+    pub problem: i32,
+    /// The problem in words, and what to do.
+    #[prost(string, tag = "10")]
+    pub problem_text: ::prost::alloc::string::String,
+    #[prost(string, tag = "11")]
+    pub remedy: ::prost::alloc::string::String,
+    /// The last record that it trusted. Absent before the first.
+    #[prost(message, optional, tag = "12")]
+    pub record: ::core::option::Option<WitnessRecord>,
+    /// The time since it read or wrote that record.
+    #[prost(uint64, tag = "13")]
+    pub record_age_ms: u64,
+    /// Its writes to the witness since it started.
+    #[prost(uint64, tag = "14")]
+    pub writes: u64,
+}
+/// Nested message and enum types in `WitnessView`.
+pub mod witness_view {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Problem {
+        None = 0,
+        /// The store does not respond, or rejects this member.
+        Unreachable = 1,
+        Missing = 2,
+        Malformed = 3,
+        /// It belongs to another cluster or witness.
+        Foreign = 4,
+        /// It is, or once was, older than one that this member had seen.
+        Older = 5,
+        Retired = 6,
+        /// This member cannot store the record's generation.
+        LocalDisk = 7,
+    }
+    impl Problem {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::None => "NONE",
+                Self::Unreachable => "UNREACHABLE",
+                Self::Missing => "MISSING",
+                Self::Malformed => "MALFORMED",
+                Self::Foreign => "FOREIGN",
+                Self::Older => "OLDER",
+                Self::Retired => "RETIRED",
+                Self::LocalDisk => "LOCAL_DISK",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "NONE" => Some(Self::None),
+                "UNREACHABLE" => Some(Self::Unreachable),
+                "MISSING" => Some(Self::Missing),
+                "MALFORMED" => Some(Self::Malformed),
+                "FOREIGN" => Some(Self::Foreign),
+                "OLDER" => Some(Self::Older),
+                "RETIRED" => Some(Self::Retired),
+                "LOCAL_DISK" => Some(Self::LocalDisk),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WitnessRecord {
+    /// Every write raises it.
+    #[prost(uint64, tag = "1")]
+    pub generation: u64,
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+    /// Member IDs. 0 is nobody.
+    #[prost(uint64, tag = "3")]
+    pub vote: u64,
+    #[prost(uint64, tag = "4")]
+    pub alone: u64,
+    /// A candidate's log must reach this position.
+    #[prost(uint64, tag = "5")]
+    pub mark_term: u64,
+    #[prost(uint64, tag = "6")]
+    pub mark_index: u64,
+    /// Seconds since 1970, on the clock of the member that wrote it.
+    #[prost(uint64, tag = "7")]
+    pub changed_at: u64,
+}
+/// Generated client implementations.
+#[cfg(feature = "client")]
+pub mod witness_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    #[derive(Debug, Clone)]
+    pub struct WitnessClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> WitnessClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> WitnessClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            WitnessClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Checks the store from every member, creates the record and adds the witness. A refusal is INVALID_ARGUMENT or
+        /// FAILED_PRECONDITION with the reason, and leaves the cluster unchanged.
+        pub async fn add(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AddWitnessRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AddWitnessResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/gravenpb.Witness/Add");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("gravenpb.Witness", "Add"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Needs no leader.
+        pub async fn status(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WitnessStatusRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::WitnessStatusResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/gravenpb.Witness/Status");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("gravenpb.Witness", "Status"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Removes the witness and retires its record. It needs every member, but not the witness.
+        pub async fn remove(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RemoveWitnessRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveWitnessResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/gravenpb.Witness/Remove");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("gravenpb.Witness", "Remove"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}

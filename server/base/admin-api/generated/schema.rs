@@ -20,7 +20,67 @@ Call { path: "/gravenpb.Usage/Clients", request: &GRAVENPB__CLIENTSREQUEST, resp
 Call { path: "/gravenpb.Usage/SlowRequests", request: &GRAVENPB__SLOWREQUESTSREQUEST, response: &GRAVENPB__SLOWREQUESTSRESPONSE },
 Call { path: "/gravenpb.Usage/RevisionTimes", request: &GRAVENPB__REVISIONTIMESREQUEST, response: &GRAVENPB__REVISIONTIMESRESPONSE },
 Call { path: "/gravenpb.Recorder/Read", request: &GRAVENPB__RECORDREQUEST, response: &GRAVENPB__RECORDRESPONSE },
+Call { path: "/gravenpb.Witness/Add", request: &GRAVENPB__ADDWITNESSREQUEST, response: &GRAVENPB__ADDWITNESSRESPONSE },
+Call { path: "/gravenpb.Witness/Status", request: &GRAVENPB__WITNESSSTATUSREQUEST, response: &GRAVENPB__WITNESSSTATUSRESPONSE },
+Call { path: "/gravenpb.Witness/Remove", request: &GRAVENPB__REMOVEWITNESSREQUEST, response: &GRAVENPB__REMOVEWITNESSRESPONSE },
 ];
+static GRAVENPB__REMOVEWITNESSRESPONSE: Message = Message { name: "gravenpb.RemoveWitnessResponse", fields: &[
+Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB__RESPONSEHEADER), repeated: false, oneof: None },
+Field { number: 2, name: "url", json_name: "url", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 3, name: "not_retired", json_name: "notRetired", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 4, name: "unfinished_members", json_name: "unfinishedMembers", kind: Kind::Uint64, repeated: true, oneof: None },
+] };
+static ETCDSERVERPB__RESPONSEHEADER: Message = Message { name: "etcdserverpb.ResponseHeader", fields: &[
+Field { number: 1, name: "cluster_id", json_name: "clusterId", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 2, name: "member_id", json_name: "memberId", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 3, name: "revision", json_name: "revision", kind: Kind::Int64, repeated: false, oneof: None },
+Field { number: 4, name: "raft_term", json_name: "raftTerm", kind: Kind::Uint64, repeated: false, oneof: None },
+] };
+static GRAVENPB__REMOVEWITNESSREQUEST: Message = Message { name: "gravenpb.RemoveWitnessRequest", fields: &[
+] };
+static GRAVENPB__WITNESSSTATUSRESPONSE: Message = Message { name: "gravenpb.WitnessStatusResponse", fields: &[
+Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB__RESPONSEHEADER), repeated: false, oneof: None },
+Field { number: 2, name: "url", json_name: "url", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 3, name: "witness_id", json_name: "witnessId", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 4, name: "members", json_name: "members", kind: Kind::Message(&GRAVENPB__WITNESSVIEW), repeated: true, oneof: None },
+] };
+static GRAVENPB__WITNESSVIEW: Message = Message { name: "gravenpb.WitnessView", fields: &[
+Field { number: 1, name: "member_id", json_name: "memberId", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 2, name: "name", json_name: "name", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 3, name: "responded", json_name: "responded", kind: Kind::Bool, repeated: false, oneof: None },
+Field { number: 4, name: "leader", json_name: "leader", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 5, name: "is_alone", json_name: "isAlone", kind: Kind::Bool, repeated: false, oneof: None },
+Field { number: 6, name: "alone_from_index", json_name: "aloneFromIndex", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 7, name: "waits_for", json_name: "waitsFor", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 8, name: "revision", json_name: "revision", kind: Kind::Int64, repeated: false, oneof: None },
+Field { number: 9, name: "problem", json_name: "problem", kind: Kind::Enum(&GRAVENPB__WITNESSVIEW__PROBLEM), repeated: false, oneof: None },
+Field { number: 10, name: "problem_text", json_name: "problemText", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 11, name: "remedy", json_name: "remedy", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 12, name: "record", json_name: "record", kind: Kind::Message(&GRAVENPB__WITNESSRECORD), repeated: false, oneof: None },
+Field { number: 13, name: "record_age_ms", json_name: "recordAgeMs", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 14, name: "writes", json_name: "writes", kind: Kind::Uint64, repeated: false, oneof: None },
+] };
+static GRAVENPB__WITNESSRECORD: Message = Message { name: "gravenpb.WitnessRecord", fields: &[
+Field { number: 1, name: "generation", json_name: "generation", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 2, name: "term", json_name: "term", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 3, name: "vote", json_name: "vote", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 4, name: "alone", json_name: "alone", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 5, name: "mark_term", json_name: "markTerm", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 6, name: "mark_index", json_name: "markIndex", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 7, name: "changed_at", json_name: "changedAt", kind: Kind::Uint64, repeated: false, oneof: None },
+] };
+static GRAVENPB__WITNESSVIEW__PROBLEM: Enum = Enum(&[("NONE", 0), ("UNREACHABLE", 1), ("MISSING", 2), ("MALFORMED", 3), ("FOREIGN", 4), ("OLDER", 5), ("RETIRED", 6), ("LOCAL_DISK", 7)]);
+static GRAVENPB__WITNESSSTATUSREQUEST: Message = Message { name: "gravenpb.WitnessStatusRequest", fields: &[
+Field { number: 1, name: "local", json_name: "local", kind: Kind::Bool, repeated: false, oneof: None },
+] };
+static GRAVENPB__ADDWITNESSRESPONSE: Message = Message { name: "gravenpb.AddWitnessResponse", fields: &[
+Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB__RESPONSEHEADER), repeated: false, oneof: None },
+Field { number: 2, name: "url", json_name: "url", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 3, name: "witness_id", json_name: "witnessId", kind: Kind::Uint64, repeated: false, oneof: None },
+] };
+static GRAVENPB__ADDWITNESSREQUEST: Message = Message { name: "gravenpb.AddWitnessRequest", fields: &[
+Field { number: 1, name: "url", json_name: "url", kind: Kind::String, repeated: false, oneof: None },
+] };
 static GRAVENPB__RECORDRESPONSE: Message = Message { name: "gravenpb.RecordResponse", fields: &[
 Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB__RESPONSEHEADER), repeated: false, oneof: None },
 Field { number: 2, name: "members", json_name: "members", kind: Kind::Message(&GRAVENPB__RECORDEDMEMBER), repeated: true, oneof: None },
@@ -85,12 +145,6 @@ Field { number: 6, name: "counts", json_name: "counts", kind: Kind::Uint64, repe
 Field { number: 7, name: "p99_us", json_name: "p99Us", kind: Kind::Uint64, repeated: true, oneof: None },
 ] };
 static GRAVENPB__RECORDEDSERIES__KIND: Enum = Enum(&[("COUNT", 0), ("LEVEL", 1), ("PEAK", 2), ("LATENCY", 3)]);
-static ETCDSERVERPB__RESPONSEHEADER: Message = Message { name: "etcdserverpb.ResponseHeader", fields: &[
-Field { number: 1, name: "cluster_id", json_name: "clusterId", kind: Kind::Uint64, repeated: false, oneof: None },
-Field { number: 2, name: "member_id", json_name: "memberId", kind: Kind::Uint64, repeated: false, oneof: None },
-Field { number: 3, name: "revision", json_name: "revision", kind: Kind::Int64, repeated: false, oneof: None },
-Field { number: 4, name: "raft_term", json_name: "raftTerm", kind: Kind::Uint64, repeated: false, oneof: None },
-] };
 static GRAVENPB__RECORDREQUEST: Message = Message { name: "gravenpb.RecordRequest", fields: &[
 Field { number: 1, name: "seconds", json_name: "seconds", kind: Kind::Uint32, repeated: false, oneof: None },
 Field { number: 2, name: "end_ms", json_name: "endMs", kind: Kind::Int64, repeated: false, oneof: None },
