@@ -112,6 +112,8 @@ mod storage;
 mod sync;
 #[cfg(feature = "raft")]
 mod transport;
+#[doc(hidden)]
+pub mod witness;
 
 #[cfg(test)]
 use driver::tests::scheduler as sync;

@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use crate::witness::WitnessStatus;
+
 /// Shared counters and gauges. Each is read independently of the others. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Status {
@@ -95,6 +97,7 @@ pub(crate) struct Cells {
     pub(crate) successor: AtomicU64,
     peers: Mutex<Vec<PeerProgress>>,
     wal: Mutex<Option<wal::Stats>>,
+    witness: Mutex<WitnessStatus>,
 }
 
 /// Writes only a new value, so that the readers keep the cell in their caches.
@@ -124,6 +127,10 @@ impl Status {
 
     pub(crate) fn peers_cell(&self) -> MutexGuard<'_, Vec<PeerProgress>> {
         self.cells.peers.lock().expect("no thread panics under this lock")
+    }
+
+    pub(crate) fn witness_cell(&self) -> MutexGuard<'_, WitnessStatus> {
+        self.cells.witness.lock().expect("no thread panics under this lock")
     }
 
     pub(crate) fn record_late_tick(&self) {
@@ -230,6 +237,12 @@ impl Status {
     /// The progress of the other members. Empty unless this member leads.
     pub fn peers(&self) -> Vec<PeerProgress> {
         self.peers_cell().clone()
+    }
+
+    /// This member's view of the witness. It takes a lock.
+    #[doc(hidden)]
+    pub fn witness(&self) -> WitnessStatus {
+        *self.witness_cell()
     }
 
     /// The match index of a member, including this one. `None` unless this member leads.

@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use crate::entry::Entry;
 use crate::state_machine::Snapshot;
+use crate::witness::Request;
 
 /// Bytes of entries.
 const MAX_SMALL_MESSAGE_BYTES: usize = 16 << 10;
@@ -163,6 +164,12 @@ pub trait Transport<V>: Send + 'static {
     fn disk_catch_up(&self) -> Option<DiskCatchUp> {
         None
     }
+
+    /// Starts a request to the witness, whose result goes to
+    /// [`PeerInbox::witness_responded`](crate::PeerInbox::witness_responded). Requests must be executed one at a time
+    /// and in order. A newer one supersedes those that have not started, which need no response.
+    #[doc(hidden)]
+    fn ask_witness(&mut self, _request: Request) {}
 }
 
 /// The part of a transport that runs outside raft's lock.

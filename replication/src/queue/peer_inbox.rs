@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, Weak};
 use crate::queue::handoff::Wake;
 use crate::state_machine::Snapshot;
 use crate::transport::{Message, SnapshotDelivery};
+use crate::witness::Response;
 
 /// Maximum memory of the messages that wait for the driver.
 pub(crate) const MAX_INBOX_BYTES: usize = 64 << 20;
@@ -56,6 +57,12 @@ impl<R: Send + 'static> PeerInbox<R> {
                 inbox.gone.push(member);
             }
         });
+    }
+
+    /// Reports the result of [`ask_witness`](crate::Transport::ask_witness).
+    #[doc(hidden)]
+    pub fn witness_responded(&self, response: Response) {
+        self.sink.fill(Wake::Worker, &mut |inbox| inbox.witness_responses.push(response));
     }
 
     /// Reports the result of [`send_snapshot`](crate::Transport::send_snapshot), with the same `to` and `term`.
@@ -110,6 +117,7 @@ pub(crate) struct Inbox {
     pub(crate) bytes: usize,
     pub(crate) unreachable: Vec<u64>,
     pub(crate) gone: Vec<u64>,
+    pub(crate) witness_responses: Vec<Response>,
     /// Receiver, term and result of each snapshot sent.
     pub(crate) deliveries: Vec<(u64, u64, SnapshotDelivery)>,
     /// A snapshot was put into the [`SnapshotSlot`].
@@ -123,6 +131,7 @@ impl Inbox {
         self.messages.is_empty()
             && self.unreachable.is_empty()
             && self.gone.is_empty()
+            && self.witness_responses.is_empty()
             && self.deliveries.is_empty()
             && !self.has_snapshot
             && self.divergence.is_none()

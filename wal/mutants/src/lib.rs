@@ -19,6 +19,7 @@ mod replay;
 mod transaction;
 mod wal;
 mod watch;
+mod witness;
 
 #[doc(hidden)]
 pub use activity::ActivityFault;
@@ -45,6 +46,8 @@ pub use transaction::TransactionFault;
 pub use wal::WalFault;
 #[doc(hidden)]
 pub use watch::WatchFault;
+#[doc(hidden)]
+pub use witness::WitnessFault;
 
 /// Runs a wrong statement if the fault is planted in this thread. The second form replaces a variable's value.
 ///
@@ -83,6 +86,14 @@ macro_rules! fault {
     };
     (WatchFault :: $name:ident, let $variable:ident = $wrong:expr) => {
         let $variable = if $crate::WatchFault::$name.is_planted() { $wrong } else { $variable };
+    };
+    (WitnessFault :: $name:ident, let $variable:ident = $wrong:expr) => {
+        let $variable = if $crate::WitnessFault::$name.is_planted() { $wrong } else { $variable };
+    };
+    (WitnessFault :: $name:ident, $wrong:expr) => {
+        if $crate::WitnessFault::$name.is_planted() {
+            $wrong;
+        }
     };
     ($set:ident :: $name:ident, let $variable:ident = $wrong:expr) => {
         let $variable = if $crate::mutated($crate::$set::$name) { $wrong } else { $variable };
