@@ -24,7 +24,7 @@
 //!
 //! While a leader is alone, nobody can be elected without its vote. So its reads need neither a clock nor the record.
 
-use graven_mutants::fault;
+use mutants::fault;
 
 use crate::entry::Position;
 
