@@ -11,7 +11,8 @@
 //!    the compaction has freed an extent, or has ended.
 //! 3. A compaction can be slow or stuck for reasons that stopping writes does not cure. So the limit itself rises by
 //!    [`MIN_RATE`] once it is near. A slower load is never stopped, and no stop lasts longer than half a second.
-//!    The compaction must keep up with that rate, and with the writes that are in flight at each stop.
+//! 4. The limit rises by at most the allowed growth once more. At this *hard limit*, writes stop for as long as the
+//!    compaction needs to free an extent. Only the writes that are in flight come on top.
 
 use std::time::{Duration, Instant};
 
@@ -34,8 +35,10 @@ const MAX_BUDGET: Duration = Duration::from_millis(20);
 
 #[derive(Debug)]
 pub(super) struct CompactionLag {
-    /// Tests lower these two.
+    /// Tests lower these three.
     pub(super) min_growth_bytes: u64,
+    /// How far the limit may rise in a small store.
+    pub(super) min_rise_bytes: u64,
     pub(super) min_rate: u64,
     last_step: Instant,
     /// Set while a compaction is pending.
@@ -56,6 +59,7 @@ struct Limits {
     overdue_revision: i64,
     overdue_bytes: u64,
     max_bytes: u64,
+    hard_max_bytes: u64,
 }
 
 impl Limits {
@@ -77,6 +81,7 @@ impl CompactionLag {
     pub(super) fn new(now: Instant) -> CompactionLag {
         CompactionLag {
             min_growth_bytes: MIN_GROWTH_BYTES,
+            min_rise_bytes: MIN_GROWTH_BYTES,
             min_rate: MIN_RATE,
             last_step: now,
             limits: None,
@@ -99,7 +104,7 @@ impl CompactionLag {
             let raised =
                 limits.max_bytes.saturating_add((elapsed.as_secs_f64() * self.min_rate as f64) as u64);
             let raised = raised.clamp(bytes.saturating_sub(MAX_EXCESS_BYTES), bytes.saturating_add(MIN_RATE));
-            limits.max_bytes = limits.max_bytes.max(raised);
+            limits.max_bytes = limits.max_bytes.max(raised).min(limits.hard_max_bytes);
         }
     }
 
@@ -115,6 +120,7 @@ impl CompactionLag {
     fn new_limits(&self, store: &Store) -> Limits {
         let bytes = store.extent_bytes();
         let growth = (bytes / 2).max(self.min_growth_bytes);
+        let max_bytes = bytes.saturating_add(growth);
         Limits {
             installs: store.installs(),
             revision: store.revision(),
@@ -124,7 +130,8 @@ impl CompactionLag {
                 .revision()
                 .saturating_add(store.revisions_to_compact().max(MIN_OVERDUE_REVISIONS)),
             overdue_bytes: bytes.saturating_add(growth / 2),
-            max_bytes: bytes.saturating_add(growth),
+            max_bytes,
+            hard_max_bytes: max_bytes.saturating_add((bytes / 2).max(self.min_rise_bytes)),
         }
     }
 
@@ -134,9 +141,17 @@ impl CompactionLag {
         })
     }
 
-    /// A full disk has its own rules for writes.
     pub(super) fn is_behind(&self, store: &Store) -> bool {
-        self.limits(store).is_some_and(|limits| limits.counted_bytes(store) >= limits.max_bytes)
+        self.has_reached(store, |limits| limits.max_bytes)
+    }
+
+    pub(super) fn is_at_hard_limit(&self, store: &Store) -> bool {
+        self.has_reached(store, |limits| limits.hard_max_bytes)
+    }
+
+    /// A full disk has its own rules for writes.
+    fn has_reached(&self, store: &Store, limit: fn(&Limits) -> u64) -> bool {
+        self.limits(store).is_some_and(|limits| limits.counted_bytes(store) >= limit(&limits))
             && store.tree.disk_state().can_grow()
     }
 

@@ -189,6 +189,12 @@ impl Maintainer {
         self.lag.is_behind(store)
     }
 
+    /// Whether the compaction is so far behind that these writes may have to wait for more than half a second.
+    #[doc(hidden)]
+    pub fn is_history_at_hard_limit(&self, store: &Store) -> bool {
+        self.lag.is_at_hard_limit(store)
+    }
+
     /// Whether the last checkpoint ran out of space.
     pub fn is_out_of_space(&self) -> bool {
         self.schedule.is_out_of_space()

@@ -363,7 +363,10 @@ fn a_stuck_compaction_stops_no_slow_load_and_a_fast_one_for_half_a_second() {
         fixture.put_all((0..puts).map(|number| number % 100));
         fixture.now += Duration::from_millis(millis);
         fixture.input.holds_compaction = true;
-        fixture.step().memory >= MemoryPressure::Full
+        let is_stopped = fixture.step().memory >= MemoryPressure::Full;
+        // That would make a leader transfer its leadership, and a follower drop entries.
+        assert!(!fixture.maintainer.is_history_at_hard_limit(&fixture.store));
+        is_stopped
     };
     // About 3 MiB a second.
     assert!((0..50).all(|_| !is_stopped_after(120, 20)));
@@ -371,6 +374,33 @@ fn a_stuck_compaction_stops_no_slow_load_and_a_fast_one_for_half_a_second() {
         [(15_000, 0), (0, 400), (0, 110)].map(|(puts, millis)| is_stopped_after(puts, millis)),
         [true, true, false]
     );
+}
+
+/// The load writes a batch whenever writes are accepted, as much as the limit rises in that time or much more.
+#[test]
+fn history_stops_growing_at_the_hard_limit_however_long_a_compaction_is_stuck() {
+    const GROWTH: u64 = 256 << 10;
+    for batch in [100, 6000] {
+        let mut fixture = Fixture::empty(CheckpointPolicy::default(), Duration::from_micros(10));
+        fixture.maintainer.lag.min_growth_bytes = GROWTH;
+        fixture.maintainer.lag.min_rise_bytes = 4 * GROWTH;
+        fixture.put_all(0..100);
+        fixture.store.compact(fixture.store.revision()).unwrap();
+        let hard_limit = fixture.store.extent_bytes() + 5 * GROWTH;
+        for _ in 0..100 {
+            fixture.now += Duration::from_secs(1);
+            fixture.input.holds_compaction = true;
+            let is_stopped = fixture.step().memory >= MemoryPressure::Full;
+            assert_eq!(fixture.maintainer.is_history_at_hard_limit(&fixture.store), is_stopped);
+            if !is_stopped {
+                fixture.put_all((0..batch).map(|number| number % 100));
+            }
+        }
+        let bytes = fixture.store.extent_bytes();
+        assert!((hard_limit..hard_limit + batch * (VALUE_BYTES + 60)).contains(&bytes), "{batch}: {bytes}");
+        fixture.until("writes resume", |output, _| output.memory < MemoryPressure::Full);
+        assert!(!fixture.maintainer.is_history_at_hard_limit(&fixture.store));
+    }
 }
 
 #[test]

@@ -229,7 +229,7 @@ impl Shared {
 
     /// Only changes count, not the pages that views hold: a thread with a view would wait for itself.
     pub(super) fn set_memory(&self, state: &StateMachine) {
-        let memory = match state.maintainer().is_full(state.store()) {
+        let memory = match state.maintainer().stops_writes(state.store()) {
             false => Memory::Available,
             true if state.maintainer().is_exhausted(state.store()) => Memory::Exhausted,
             true => Memory::Full,

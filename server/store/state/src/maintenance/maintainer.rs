@@ -244,9 +244,17 @@ impl Maintainer {
         self.full_bytes.min(store.max_dirty_bytes())
     }
 
-    /// Whether the member rejects writes, because too much dirty data is in memory or a compaction is too far behind.
+    /// Whether the member accepts no entries that add data, because too much dirty data is in memory or the history is
+    /// at its hard limit. A leader that stays full transfers its leadership.
     pub fn is_full(&self, store: &Store) -> bool {
-        store.checkpoint_backlog().dirty_bytes >= self.limit(store) || self.engine.is_compaction_behind(store)
+        store.checkpoint_backlog().dirty_bytes >= self.limit(store)
+            || self.engine.is_history_at_hard_limit(store)
+    }
+
+    /// Whether the member's own callers must wait. Unlike [`Maintainer::is_full`], it includes the short stops for a
+    /// compaction, which another leader would have too.
+    pub(crate) fn stops_writes(&self, store: &Store) -> bool {
+        self.is_full(store) || self.engine.is_compaction_behind(store)
     }
 
     /// Whether the member also rejects writes that free space.
