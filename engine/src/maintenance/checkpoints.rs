@@ -3,7 +3,7 @@
 //! A checkpoint costs two syncs regardless of its size, and it writes a page once however often the page has changed.
 //! So fewer checkpoints are cheaper, but they need more memory and a longer WAL replay. Under a steady load,
 //! checkpoints are at least [`CheckpointPolicy::spacing`] apart, and further apart if they take long. Only memory
-//! pressure or a long replay overrides the spacing.
+//! pressure, a long replay or many replaced pages override the spacing.
 //!
 //! A checkpoint also follows soon after the last entry. An operator whose cluster has lost its quorum may copy the file
 //! without the WAL, and a cluster without a quorum applies nothing.
@@ -176,6 +176,8 @@ pub(super) struct Schedule {
     extents_out_of_space: bool,
     /// A replay would read from the device for nearly every entry, so it is kept shorter.
     pub(super) exceeds_memory: bool,
+    /// The part of the file that the working state needs.
+    pub(super) in_use_bytes: u64,
 }
 
 impl Schedule {
@@ -189,6 +191,7 @@ impl Schedule {
             is_running: false,
             extents_out_of_space: false,
             exceeds_memory: false,
+            in_use_bytes: 0,
         }
     }
 
@@ -226,6 +229,7 @@ impl Schedule {
             || self.extents_out_of_space
             || policy.load(backlog.dirty_bytes) > MemoryPressure::Normal
             || backlog.record_bytes >= policy.max_record_bytes()
+            || backlog.replaced_bytes >= self.max_replaced_bytes()
             || (self.exceeds_memory
                 && backlog.record_bytes >= policy.dirty_bytes.max(MIN_COLD_REPLAY_BYTES) as u64)
         {
@@ -244,6 +248,12 @@ impl Schedule {
             (backlog.entries > 0 || backlog.dirty_bytes > 0).then(|| policy.interval.saturating_sub(since)),
         ];
         triggers.into_iter().flatten().min()
+    }
+
+    /// Replaced pages are free only after a checkpoint, and the file grows in their place. A late compaction replaces
+    /// several times as many as usual, so without a limit each longer delay would lengthen the file for good.
+    fn max_replaced_bytes(&self) -> u64 {
+        self.policy.max_record_bytes().max(self.in_use_bytes / 2)
     }
 
     /// Whether an early write of extents should start. `repacking` means that repacking has work, and may be waiting for
@@ -502,6 +512,20 @@ mod tests {
             schedule.is_due(later, with(bytes), Urgency::No)
                 && !schedule.is_due(later, with(bytes - 1), Urgency::No)
         );
+    }
+
+    #[test]
+    fn replaced_bytes_are_limited_whatever_the_spacing() {
+        const MIB: u64 = 1 << 20;
+        let now = Instant::now();
+        for (in_use, limit) in [(0, 192), (384, 192), (10_000, 5_000)] {
+            let schedule =
+                Schedule { in_use_bytes: in_use * MIB, ..Schedule::new(CheckpointPolicy::default(), now) };
+            let with = |replaced_bytes| CheckpointBacklog { replaced_bytes, ..backlog(1, 1) };
+            let is_due =
+                [limit * MIB - 1, limit * MIB].map(|bytes| schedule.is_due(now, with(bytes), Urgency::No));
+            assert_eq!(is_due, [false, true], "{in_use} MiB in use");
+        }
     }
 
     #[test]

@@ -288,6 +288,7 @@ impl Maintainer {
         store.tree.keep_reserve();
         self.schedule.limit_to(store.max_dirty_bytes());
         self.schedule.exceeds_memory = store.contents().exceeds_memory();
+        self.schedule.in_use_bytes = store.tree.in_use_bytes();
         if let Some(ahead) = read {
             self.reading = false;
             store.finish_read_ahead(ahead);
