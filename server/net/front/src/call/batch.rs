@@ -1,5 +1,5 @@
 //! The writes that a loop receives in one round over its ready connections reach the services' queue together. So do
-//! ranges, as long as they wait for another thread.
+//! ranges, as long as they wait for another thread and follow each other closely.
 //!
 //! The first call begins a batch (`Services::begin_batch`), and wakes a task that ends it. That task runs after the
 //! connections that are ready now, so no call waits for input that has not arrived. The batch ends earlier if the loop
@@ -17,6 +17,8 @@ use super::method::Method;
 use super::wakers::ConnectionWaker;
 
 const MAX_DELAY: Duration = Duration::from_micros(100);
+/// After two ranges within `MAX_DELAY`, this many are batched. The first of each round follows no other closely.
+const BATCHED_RANGES: u8 = 3;
 
 #[derive(Default)]
 pub(super) struct Batch {
@@ -25,13 +27,26 @@ pub(super) struct Batch {
     task: ConnectionWaker,
     /// The last range was not completed at once.
     do_ranges_wait: Cell<bool>,
+    last_waiting_range: Cell<Option<Instant>>,
+    ranges_to_batch: Cell<u8>,
+}
+
+impl Batch {
+    /// Returns whether other ranges are likely to join this one. Otherwise a batch would only delay it.
+    fn count_range(&self, now: Instant) -> bool {
+        let is_close = self.last_waiting_range.replace(Some(now)).is_some_and(|last| now < last + MAX_DELAY);
+        let left = if is_close { BATCHED_RANGES } else { self.ranges_to_batch.get() };
+        self.ranges_to_batch.set(left.saturating_sub(1));
+        left > 0
+    }
 }
 
 impl EventLoop {
+    /// Call it once for each call.
     #[inline]
-    pub(crate) fn is_batched(&self, method: Method) -> bool {
+    pub(crate) fn is_batched(&self, method: Method, now: Instant) -> bool {
         match method {
-            Method::Range => self.batch.do_ranges_wait.get(),
+            Method::Range => self.batch.do_ranges_wait.get() && self.batch.count_range(now),
             method => matches!(method, Method::Put | Method::Txn | Method::DeleteRange),
         }
     }
@@ -163,6 +178,14 @@ mod tests {
         }
         yield_now().await;
         std::mem::take(&mut *services.0.lock().unwrap())
+    }
+
+    #[test]
+    fn ranges_at_a_low_rate_are_not_batched() {
+        let (batch, start) = (Batch::default(), Instant::now());
+        let is_batched = [0, 2000, 4000, 4010, 5000, 5010, 7000, 9000, 11_000]
+            .map(|micros| batch.count_range(start + Duration::from_micros(micros)));
+        assert_eq!(is_batched, [false, false, false, true, true, true, true, true, false]);
     }
 
     #[tokio::test]

@@ -46,7 +46,7 @@ impl Connection {
             && event_loop.has_one_connection()
             && event_loop.single_client.is_single_client(connection);
         self.has_inline_work |= alone;
-        if !alone && event_loop.is_batched(method) {
+        if !alone && event_loop.is_batched(method, self.turn.latest()) {
             event_loop.begin_batch(self.turn.latest());
         }
         let timer = CallTimer::after(self.turn.timed_until);
