@@ -250,7 +250,11 @@ impl Recorder {
                 self.add(Effect::change(change.revision, change.kind, &change.record));
             }
             StoreEvent::System(bucket, key, value) => self.add(Effect::System(bucket, key, value)),
-            StoreEvent::Compaction(revision) => self.add(Effect::Compact(revision)),
+            StoreEvent::Compaction(revision) => {
+                // Forcing a member raises the revision without a change.
+                self.point.revision = self.point.revision.max(revision);
+                self.add(Effect::Compact(revision));
+            }
             StoreEvent::BatchEnd if self.is_open => {
                 self.close_batch();
                 self.buffer.unpark();
