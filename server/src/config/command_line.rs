@@ -269,7 +269,7 @@ pub(super) fn default_of(name: &str) -> &'static str {
 
 pub(super) fn redacted(flag: &Flag, value: &str) -> String {
     match flag.name {
-        "discovery-user" | "discovery-password" => "...".to_owned(),
+        "discovery-user" | "discovery-password" | "witness-user" | "witness-password" => "...".to_owned(),
         _ => urls::redact_passwords(value),
     }
 }

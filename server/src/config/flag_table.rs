@@ -405,6 +405,12 @@ pub const FLAGS: &[Flag] = &[
         "67108864",
         "Memory for changes that are not backed up yet; beyond it the backup has a gap.",
     ),
+    own("witness-cacert", Text, "", "PEM file of the CAs that the witness's store is verified with."),
+    own("witness-cert", Text, "", "Client certificate for the cluster that holds the witness."),
+    own("witness-key", Text, "", "Key of --witness-cert."),
+    own("witness-user", Text, "", "User in the cluster that holds the witness."),
+    own("witness-password", Text, "", "Password of --witness-user; prefer its variable, or a file."),
+    own("witness-password-file", Text, "", "File with the password of --witness-user."),
     own(
         "scrub-interval",
         Duration,

@@ -33,6 +33,7 @@ mod tls;
 mod traces;
 mod urls;
 mod values;
+mod witness;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -104,6 +105,9 @@ pub struct Config {
     pub storage: Storage,
     /// The continuous backup, if there is one.
     pub backup: Option<Backup>,
+    /// The credentials for the store of a witness.
+    #[doc(hidden)]
+    pub witness: ::witness::Credentials,
     /// How much history is kept.
     pub auto_compaction: AutoCompaction,
     /// Whether the oldest history is compacted when the quota is nearly used up.
@@ -158,6 +162,7 @@ impl Config {
             client_tls,
             peer_tls,
             backup: Backup::from_flags(flags, &storage.data_dir)?,
+            witness: witness::from_flags(flags)?,
             storage,
             auto_compaction,
             compact_before_quota: flags.bool("auto-compaction-before-quota"),

@@ -32,6 +32,7 @@ mod checkpoint;
 mod checkpointer;
 mod clock;
 mod compress;
+mod conditional;
 mod continuity;
 #[rustfmt::skip]
 mod deprecated;
@@ -74,6 +75,8 @@ pub use archive::{Archive, Plan};
 pub use buffer::{ChangeBuffer, MAX_BUFFER_BYTES};
 #[doc(hidden)]
 pub use changes::ChangeLog;
+#[doc(hidden)]
+pub use conditional::{ConditionalObject, ObjectError};
 #[doc(hidden)]
 pub use deprecated::*;
 pub use error::Error;

@@ -23,6 +23,8 @@ pub use error::Error;
 pub use hosts::{check_advertised, compare_urls};
 pub use registry::{register, register_while};
 pub use reverse::reverse_lookup;
+#[doc(hidden)]
+pub use service::Session;
 pub use service::{Credentials, Service};
 pub use srv::{ClientRecord, client_endpoints, client_records, members_in_dns};
 pub use text::redact_passwords;

@@ -66,9 +66,15 @@ impl fmt::Debug for Credentials {
 impl Service {
     /// Creates a channel that connects on its first call.
     pub(crate) fn channel(&self, endpoint: &str) -> Result<Channel, Error> {
-        let unusable = |why: String| Error::Unusable(format!("--discovery-endpoints {endpoint}: {why}"));
+        self.channel_with_flags("discovery", endpoint)
+    }
+
+    /// The same for another feature, whose flags start with `--PREFIX-`. It reads the files for TLS.
+    #[doc(hidden)]
+    pub fn channel_with_flags(&self, prefix: &str, endpoint: &str) -> Result<Channel, Error> {
+        let unusable = |why: String| Error::Unusable(format!("--{prefix}-endpoints {endpoint}: {why}"));
         let address = Address::parse(endpoint).map_err(unusable)?;
-        let tls = self.tls(&address)?;
+        let tls = self.tls(prefix, &address)?;
         let scheme = if tls.is_some() { "https" } else { "http" };
         let uri = match &address.place {
             Target::Host(authority) => format!("{scheme}://{authority}"),
@@ -84,7 +90,7 @@ impl Service {
             .connect_with_connector_lazy(tower::service_fn(connect)))
     }
 
-    fn tls(&self, address: &Address) -> Result<Option<TlsConnector>, Error> {
+    fn tls(&self, prefix: &str, address: &Address) -> Result<Option<TlsConnector>, Error> {
         let Service { cacert, cert, key, skip_verify, insecure_transport, .. } = self.clone();
         let is_wanted =
             !insecure_transport || skip_verify || [&cacert, &cert, &key].iter().any(|file| file.is_some());
@@ -95,7 +101,7 @@ impl Service {
             .config()
             .map_err(|error| {
                 let flag = error.flag.trim_start_matches('-');
-                Error::Unusable(format!("--discovery-{flag} {}: {error}", error.path.display()))
+                Error::Unusable(format!("--{prefix}-{flag} {}: {error}", error.path.display()))
             })?;
         Ok(Some(Arc::new(config).into()))
     }
@@ -105,13 +111,16 @@ async fn connect(address: Address, tls: Option<TlsConnector>) -> io::Result<Toki
     address.connect(tls.as_ref()).await.map(TokioIo::new)
 }
 
-pub(crate) struct Session {
+/// A channel, and the token of a login.
+#[derive(Clone)]
+pub struct Session {
     channel: Channel,
     token: Option<AsciiMetadataValue>,
 }
 
 impl Session {
-    pub(crate) async fn open(channel: Channel, login: Option<Credentials>) -> Result<Session, Status> {
+    /// Logs in, unless there are no credentials or the server has authentication off.
+    pub async fn open(channel: Channel, login: Option<Credentials>) -> Result<Session, Status> {
         let Some(Credentials { user: name, password }) = login else {
             return Ok(Session { channel, token: None });
         };
@@ -122,6 +131,16 @@ impl Session {
             Err(status) => return Err(status),
         };
         Ok(Session { channel, token })
+    }
+
+    /// Keeps the token for another channel to the same cluster.
+    pub fn with_channel(self, channel: Channel) -> Session {
+        Session { channel, ..self }
+    }
+
+    /// Sends the transaction once.
+    pub async fn txn(&self, txn: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
+        Ok(pb::kv_client::KvClient::new(self.channel.clone()).txn(self.request(txn)).await?.into_inner())
     }
 
     pub(crate) async fn range(&self, key: &str, end: &str) -> Result<pb::RangeResponse, Status> {

@@ -1,0 +1,41 @@
+//! The record of a witness: one key in another Graven or etcd, or one object in a bucket.
+//!
+//! ```text
+//!   raft's request -> Client: read, check, Record::decide, compare-and-swap -> Store -> a key or an object
+//! ```
+//!
+//! The rules of a witness are in `replication::witness`. This crate stores the record, and decides whether to trust it.
+//!
+//! - Every write is a compare-and-swap that raises the record's generation, so no two versions have the same bytes.
+//! - Only a write that the store has confirmed grants anything. A failed condition leads to a new read, so it does no
+//!   harm if a proxy repeats a write.
+//! - Only [`create`] writes where there is no record, and only `witness add` calls it.
+//!
+//! Everything but the two stores of [`open`] is deterministic, and reads no clock. All items are for the workspace.
+
+mod client;
+mod credentials;
+mod document;
+mod key_store;
+mod lifecycle;
+mod location;
+mod object_store;
+mod problem;
+mod store;
+
+#[doc(hidden)]
+pub use async_trait::async_trait;
+#[doc(hidden)]
+pub use client::{Client, Health};
+#[doc(hidden)]
+pub use credentials::Credentials;
+#[doc(hidden)]
+pub use document::{Document, Identity, Seen};
+#[doc(hidden)]
+pub use lifecycle::{check_conditions, create, discard, inspect, retire};
+#[doc(hidden)]
+pub use location::{Location, open};
+#[doc(hidden)]
+pub use problem::Problem;
+#[doc(hidden)]
+pub use store::{Store, Stored};

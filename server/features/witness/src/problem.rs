@@ -1,0 +1,113 @@
+//! Why a witness cannot be used, and what an operator does about it.
+
+/// Text from a store is truncated to this length.
+const MAX_REASON_CHARS: usize = 600;
+
+/// Why a witness cannot be used. No text contains a secret, or any part of the stored value.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Problem {
+    /// The URL, a flag, a variable or one of their files is invalid.
+    #[error("{0}")]
+    Invalid(String),
+    /// A request to the store has failed or timed out.
+    #[error("the witness is unreachable: {0}")]
+    Unreachable(String),
+    /// The store rejects this member's credentials.
+    #[error("the witness's store denies access: {0}")]
+    Denied(String),
+    /// There is no record.
+    #[error("the witness's record is missing")]
+    Missing,
+    /// The stored value is not a record that this release reads.
+    #[error("the value at the witness's URL is not a valid record: {0}")]
+    Malformed(String),
+    /// The record has another cluster's ID.
+    #[error("the witness's record belongs to another cluster, {cluster:x}")]
+    Foreign {
+        /// The ID in the record.
+        cluster: u64,
+    },
+    /// The record has this cluster's ID, but comes from another `witness add`.
+    #[error("the witness's record was replaced by that of another witness with this cluster's ID")]
+    Replaced,
+    /// The record is, or once was, older than one that this member has seen.
+    #[error("the witness's record was older than one that this member has seen, so it is not trusted")]
+    Older,
+    /// The witness was removed, or a member was forced to run without it or has found it older.
+    #[error(
+        "the witness's record is retired: the other member was forced, has removed the witness, or has found the \
+         record restored from a backup"
+    )]
+    Retired,
+    /// A new record would overwrite one that is not retired.
+    #[error("the URL already has the record of a witness of cluster {cluster:x}")]
+    InUse {
+        /// The ID in the record.
+        cluster: u64,
+    },
+    /// The key is in the cluster that needs the witness.
+    #[error("the URL leads to this cluster itself, or to one with the same ID")]
+    OwnCluster,
+    /// The store has failed the check of its conditional writes.
+    #[error("the store does not honor conditional writes: {0}")]
+    IgnoresConditions(&'static str),
+}
+
+impl Problem {
+    /// One word for logs, JSON and metrics.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Problem::Invalid(_) => "invalid",
+            Problem::Unreachable(_) => "unreachable",
+            Problem::Denied(_) => "denied",
+            Problem::Missing => "missing",
+            Problem::Malformed(_) => "malformed",
+            Problem::Foreign { .. } => "foreign",
+            Problem::Replaced => "replaced",
+            Problem::Older => "older",
+            Problem::Retired => "retired",
+            Problem::InUse { .. } => "in-use",
+            Problem::OwnCluster => "own-cluster",
+            Problem::IgnoresConditions(_) => "ignores-conditions",
+        }
+    }
+
+    /// What an operator does.
+    pub fn remedy(&self) -> &'static str {
+        match self {
+            Problem::Invalid(_) => "correct the URL, or the member's --witness-* flags and their files",
+            Problem::Unreachable(_) => {
+                "check that the store runs, that this member reaches it, and for TLS the member's --witness-cacert"
+            }
+            Problem::Denied(_) => {
+                "check the member's --witness-* flags or the bucket's variables; its user must read and write the \
+                 key or object, and in S3 also list the bucket"
+            }
+            Problem::Missing | Problem::Older => {
+                "while both members run, replace the witness: `gravenctl witness remove`, then `gravenctl witness \
+                 add URL`; do not restore the record from a backup"
+            }
+            Problem::Malformed(_) | Problem::Foreign { .. } => {
+                "give this cluster a URL that nothing else writes to: while both members run, `gravenctl witness \
+                 remove` if it has a witness, then `gravenctl witness add URL`"
+            }
+            Problem::Replaced | Problem::Retired => {
+                "if the other member was forced, delete this member's data and add it to that cluster again; \
+                 otherwise, while both run, `gravenctl witness remove`, then `gravenctl witness add URL`"
+            }
+            Problem::InUse { .. } => {
+                "choose another URL; or, if that cluster no longer uses the record, as after a restore or an \
+                 interrupted `witness add`, delete the key or object and try again"
+            }
+            Problem::OwnCluster => {
+                "use another cluster on a third machine, founded with its own --initial-cluster-token, or a bucket"
+            }
+            Problem::IgnoresConditions(_) => "use a key in another Graven or etcd, or another object store",
+        }
+    }
+}
+
+/// Makes a store's own text safe for logs and terminals.
+pub(crate) fn printable(reason: &str) -> String {
+    reason.chars().take(MAX_REASON_CHARS).map(|c| if c.is_ascii_graphic() { c } else { ' ' }).collect()
+}
