@@ -1,6 +1,7 @@
 //! A cluster as a whole: finding the leader and comparing the members.
 
 use std::fs;
+use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
 use std::path::Path;
 use std::sync::Arc;
@@ -101,6 +102,12 @@ impl Cluster {
     pub fn network(&self) -> &Network {
         assert!(self.shared.plan.proxied, "this cluster has no proxies");
         &self.shared.network
+    }
+
+    /// Opens a proxy in front of the store of a witness, and returns its address. With [`Plan::proxied`], its links can
+    /// be cut as those of [`WITNESS`](crate::WITNESS).
+    pub fn proxy_for_witness(&self, store: SocketAddr, round_trip: Duration) -> anyhow::Result<SocketAddr> {
+        Ok(self.shared.network.proxy_for_witness(store, round_trip / 2)?)
     }
 
     /// The members that are running and not paused.

@@ -23,7 +23,7 @@ pub use client::{Client, Connection, Token};
 pub use cluster::Cluster;
 pub use member::Member;
 pub use membership::Role;
-pub use network::{CLIENTS, Network};
+pub use network::{CLIENTS, Network, WITNESS};
 pub use plan::Plan;
 pub use reaper::Reaper;
 pub use test_support::{eventually, within};

@@ -109,6 +109,17 @@ impl Member {
         Client::new(self.client_port.address(), self.shared.client_tls.clone())
     }
 
+    /// Runs the `gravenctl` beside this member's binary against it, without TLS. Returns stdout, or fails with stderr.
+    pub async fn ctl(&self, words: &[&str]) -> anyhow::Result<String> {
+        let mut command = Command::new(self.program.with_file_name("gravenctl"));
+        command.env_clear().args(["--dial-timeout=1m", "--command-timeout=1m", "--endpoints"]);
+        command.arg(self.endpoint()).args(words);
+        let output = tokio::task::spawn_blocking(move || command.output()).await?.context("gravenctl")?;
+        let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+        ensure!(output.status.success(), "{stdout}{stderr}");
+        Ok(stdout.into_owned())
+    }
+
     /// The member id. The member must be running.
     pub async fn id(&self) -> anyhow::Result<u64> {
         let client = self.client();

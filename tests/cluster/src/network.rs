@@ -15,6 +15,9 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, netlink, socket_with};
 /// Stands for all clients that use [`Network::proxy_for_clients`], where the number of a member is expected.
 pub const CLIENTS: usize = usize::MAX;
 
+/// Stands for the store behind [`Cluster::proxy_for_witness`](crate::Cluster::proxy_for_witness), likewise.
+pub const WITNESS: usize = usize::MAX - 1;
+
 /// The links between members, which are identified by their numbers. Clients are cut off only behind their own proxy.
 #[derive(Debug, Default)]
 pub struct Network(Arc<Shared>);
@@ -33,6 +36,8 @@ struct State {
     refusals: BTreeSet<(usize, usize)>,
     /// The limit for each direction of each connection.
     bytes_per_second: Option<u32>,
+    /// Added to each direction of the connections to the witness.
+    witness_delay: Duration,
     pids: BTreeMap<usize, u32>,
     listeners: BTreeMap<usize, TcpListener>,
     links: Vec<Weak<Link>>,
@@ -101,6 +106,11 @@ impl Network {
     /// Opens a proxy in front of a client port, and returns its address. Isolating [`CLIENTS`] cuts it.
     pub fn proxy_for_clients(&self, target: SocketAddr) -> io::Result<SocketAddr> {
         self.proxy(CLIENTS, target)
+    }
+
+    pub(crate) fn proxy_for_witness(&self, target: SocketAddr, delay: Duration) -> io::Result<SocketAddr> {
+        self.0.state().witness_delay = delay;
+        self.proxy(WITNESS, target)
     }
 
     pub(crate) fn register(&self, member: usize, pid: u32) {
@@ -173,7 +183,13 @@ impl Shared {
         };
         to.set_nodelay(true)?;
         let mut buffer = vec![0; 64 << 10];
+        let delay = if link.callee == WITNESS { self.state().witness_delay } else { Duration::ZERO };
         loop {
+            if !delay.is_zero() {
+                // Bytes that arrive meanwhile are forwarded with the first, so a message is delayed only once.
+                from.peek(&mut buffer)?;
+                thread::sleep(delay);
+            }
             let length = from.read(&mut buffer)?;
             self.wait_while_cut(link, direction);
             if length == 0 {

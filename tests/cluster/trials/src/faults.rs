@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use clap::ValueEnum;
-use cluster_tests::Cluster;
+use cluster_tests::{Cluster, Member, WITNESS};
 use tests::SeededRng;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::disks::Disks;
-use crate::program::Members;
+use crate::hub::Hub;
+use crate::layers::Layers;
+use crate::program::{Members, check_exits};
 use crate::traffic::Traffic;
 
 #[derive(clap::Args)]
@@ -28,6 +30,15 @@ pub(crate) struct Options {
     /// Gives each member a tmpfs that may be filled. Run under `unshare --map-root-user --mount`
     #[arg(long)]
     full_disks: bool,
+    /// Gives each member a disk whose power can be cut. Needs root, /dev/fuse and graven-layer beside the binary
+    #[arg(long, conflicts_with = "full_disks")]
+    power_cuts: bool,
+    /// Runs two members with a witness instead, which is a key in a third process. Needs gravenctl beside the binary
+    #[arg(long)]
+    witness: bool,
+    /// In milliseconds; the heartbeat interval and the length of each fault are in proportion
+    #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(100..))]
+    election_timeout: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
@@ -52,6 +63,14 @@ enum Kind {
     Wipe,
     /// A member's disk has no space left
     FullDisk,
+    /// A member falls silent, and its disk loses what was not synced
+    PowerCut,
+    /// The members and the witness lose power at once, and start again
+    Blackout,
+    /// A member's disk stops responding
+    Stall,
+    /// The store of the witness is killed, or loses power
+    WitnessDown,
 }
 
 /// An active fault. A member is the victim of at most one.
@@ -67,6 +86,8 @@ struct Run<'r> {
     began: Instant,
     traffic: Traffic,
     disks: Disks,
+    layers: Layers,
+    hub: Option<Hub>,
     cluster: Cluster,
     /// The current members of the cluster.
     voters: Vec<usize>,
@@ -76,39 +97,62 @@ struct Run<'r> {
 
 pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Result<()> {
     let kinds = schedule(options, rng)?;
-    let mut cluster = options.members.prepare()?;
-    let mut disks = Disks::default();
+    let (members, election_ms) = (&options.members, options.election_timeout);
+    let plan = if options.witness { members.plan_of(2) } else { members.plan()? };
+    let flags =
+        [format!("--election-timeout={election_ms}"), format!("--heartbeat-interval={}", election_ms / 10)];
+    let mut cluster = members.prepare_from(plan.flags(&[&flags[0], &flags[1]]))?;
+    let mut hub = options.witness.then(|| Hub::prepare(&cluster)).transpose()?;
+    let (mut disks, mut layers) = (Disks::default(), Layers::default());
     if options.full_disks {
         cluster.iter().try_for_each(|member| disks.mount(member))?;
     }
+    if options.power_cuts {
+        cluster.iter().chain(hub.as_ref().map(Hub::member)).try_for_each(|member| layers.mount(member))?;
+    }
     cluster.start().await?;
+    if let Some(hub) = &mut hub {
+        hub.start().await?;
+        hub.add_to(&cluster).await?;
+    }
     let (traffic, voters) =
         (Traffic::start(&cluster, &options.members.programs, rng, options.rate), cluster.up());
-    let mut run =
-        Run { options, rng, began: Instant::now(), traffic, disks, cluster, voters, faults: Vec::new() };
+    let (began, faults) = (Instant::now(), Vec::new());
+    let mut run = Run { options, rng, began, traffic, disks, layers, hub, cluster, voters, faults };
     run.traffic.wait_for_writes().await?;
     for kind in kinds {
-        if kind.loses_member() && run.faults.iter().any(|fault| fault.kind.loses_member()) {
-            run.end_all().await?;
-        }
+        run.prepare_for(kind).await?;
         run.begin(kind).await?;
         run.wait(200, 1500).await;
         if run.faults.len() > run.voters.len() / 2 {
             run.end_one().await?;
         }
         run.wait(1500, 4000).await;
+        // Otherwise one of two members would nearly always be away, and the leader would rarely stop writing alone.
+        if options.witness && run.rng.one_in(2) {
+            run.recover().await?;
+        }
     }
     run.end_all().await?;
     for voter in &run.voters {
         run.cluster[*voter].ready().await?;
     }
     run.traffic.finish_and_check(&run.cluster).await?;
+    if let Some(hub) = &run.hub {
+        hub.wait_until_together(&run.cluster).await?;
+        println!("{} faults, {} writes to the witness", options.faults, hub.revision().await? - 1);
+    }
+    check_exits(&run.cluster)?;
+    run.cluster.iter_mut().try_for_each(Member::kill)?;
+    run.hub.as_mut().map(Hub::stop_checked).transpose()?;
+    drop(run.layers);
+    run.hub.into_iter().for_each(Hub::close);
     run.disks.close_checked(run.cluster)
 }
 
 fn schedule(options: &Options, rng: &mut SeededRng) -> anyhow::Result<Vec<Kind>> {
     let mut kinds = Kind::value_variants().to_vec();
-    kinds.retain(|kind| !options.without.contains(kind) && (options.full_disks || *kind != Kind::FullDisk));
+    kinds.retain(|kind| !options.without.contains(kind) && kind.is_possible(options));
     ensure!(!kinds.is_empty(), "--without leaves no kind of fault");
     let shuffled = std::iter::repeat_with(|| {
         kinds.sort_by_cached_key(|_| rng.next_u64());
@@ -117,15 +161,81 @@ fn schedule(options: &Options, rng: &mut SeededRng) -> anyhow::Result<Vec<Kind>>
     Ok(shuffled.flatten().take(options.faults).collect())
 }
 
+fn name(victim: usize) -> String {
+    if victim == WITNESS { "the witness".to_owned() } else { format!("m{victim}") }
+}
+
 impl Kind {
     fn loses_member(self) -> bool {
         matches!(self, Self::Replace | Self::Wipe)
     }
+
+    fn is_possible(self, options: &Options) -> bool {
+        match self {
+            Self::FullDisk => options.full_disks,
+            Self::PowerCut | Self::Blackout | Self::Stall => options.power_cuts,
+            Self::WitnessDown => options.witness,
+            _ => true,
+        }
+    }
 }
 
 impl Run<'_> {
+    /// The bounds are for an election timeout of a second.
     async fn wait(&mut self, min_ms: i64, max_ms: i64) {
-        sleep(Duration::from_millis(self.rng.between(min_ms, max_ms).unsigned_abs())).await;
+        let time = Duration::from_millis(self.rng.between(min_ms, max_ms).unsigned_abs());
+        sleep(time * self.options.election_timeout / 1000).await;
+    }
+
+    /// Ends the faults that this kind must not overlap.
+    async fn prepare_for(&mut self, kind: Kind) -> anyhow::Result<()> {
+        let conflicts = |fault: &Fault| {
+            (kind.loses_member() && (self.options.witness || fault.kind.loses_member()))
+                || (kind == Kind::WitnessDown && fault.kind == kind)
+        };
+        if self.faults.iter().any(conflicts) {
+            self.end_all().await?;
+        }
+        match &self.hub {
+            // Writes that were made alone have one copy.
+            Some(hub) if kind.loses_member() => hub.wait_until_together(&self.cluster).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Ends all faults. The next one comes while the members recover, or after they have.
+    async fn recover(&mut self) -> anyhow::Result<()> {
+        self.end_all().await?;
+        match &self.hub {
+            Some(hub) if self.rng.one_in(2) => hub.wait_until_together(&self.cluster).await?,
+            _ => self.wait(0, 3000).await,
+        }
+        Ok(())
+    }
+
+    /// A member, or the hub for [`WITNESS`].
+    fn process(&mut self, n: usize) -> &mut Member {
+        match &mut self.hub {
+            Some(hub) if n == WITNESS => hub.member_mut(),
+            _ => &mut self.cluster[n],
+        }
+    }
+
+    /// The processes stay paused, so that their connections are not closed.
+    fn cut_power(&mut self, victims: &[usize]) -> anyhow::Result<()> {
+        victims.iter().try_for_each(|n| self.process(*n).pause())?;
+        for n in victims {
+            let dir = self.process(*n).dir();
+            self.layers.cut_power(&dir, self.rng)?;
+        }
+        Ok(())
+    }
+
+    fn restore_power(&mut self, n: usize) -> anyhow::Result<()> {
+        self.process(n).kill()?;
+        let dir = self.process(n).dir();
+        self.layers.remount(&dir)?;
+        self.process(n).start()
     }
 
     /// The members without an active fault. Fails if one of them is not running.
@@ -144,8 +254,14 @@ impl Run<'_> {
         let healthy_members = self.healthy_members()?;
         let (any, at_leader) = (*self.rng.pick(&healthy_members), self.rng.one_in(2));
         let victim = leader.filter(|leader| at_leader && healthy_members.contains(leader)).unwrap_or(any);
+        let victim = match kind {
+            Kind::WitnessDown => WITNESS,
+            // The leader may begin to write alone at any moment.
+            _ if kind.loses_member() && self.options.witness => self.cluster.follower().await?,
+            _ => victim,
+        };
         let role = if leader == Some(victim) { ", the leader" } else { "" };
-        println!("{:>8.1?} {kind:?} of m{victim}{role}", self.began.elapsed());
+        println!("{:>8.1?} {kind:?} of {}{role}", self.began.elapsed(), name(victim));
         let cuts = self.cuts(kind, victim);
         match kind {
             Kind::Kill | Kind::Replace => self.cluster[victim].kill()?,
@@ -157,13 +273,21 @@ impl Run<'_> {
             Kind::Storm => self.storm(&healthy_members).await?,
             Kind::Wipe => self.wipe(victim)?,
             Kind::FullDisk => self.disks.fill(&self.cluster[victim]).await?,
+            Kind::WitnessDown if !self.options.power_cuts => self.process(victim).kill()?,
+            Kind::PowerCut | Kind::WitnessDown => self.cut_power(&[victim])?,
+            Kind::Blackout => self.blackout(healthy_members)?,
+            Kind::Stall => {
+                let length = Duration::from_millis(self.options.election_timeout.into()) * 4;
+                self.layers.stall(&self.cluster[victim].dir(), Some(length))?;
+            }
         }
         self.faults.push(Fault { kind, victim, cuts });
         Ok(())
     }
 
     fn cuts(&mut self, kind: Kind, victim: usize) -> Vec<(usize, usize)> {
-        let others: Vec<_> = self.voters.iter().copied().filter(|n| *n != victim).collect();
+        let witness = self.options.witness.then_some(WITNESS);
+        let others: Vec<_> = self.voters.iter().copied().chain(witness).filter(|n| *n != victim).collect();
         let both_directions = |other: &usize| [(victim, *other), (*other, victim)];
         match kind {
             Kind::Partition => others.iter().flat_map(both_directions).collect(),
@@ -186,6 +310,12 @@ impl Run<'_> {
         }
         members.iter().try_for_each(|n| self.cluster[*n].kill())?;
         members.iter().try_for_each(|n| self.cluster[*n].start())
+    }
+
+    fn blackout(&mut self, mut victims: Vec<usize>) -> anyhow::Result<()> {
+        victims.extend(self.hub.as_ref().filter(|hub| hub.member().is_up()).map(|_| WITNESS));
+        self.cut_power(&victims)?;
+        victims.into_iter().try_for_each(|n| self.restore_power(n))
     }
 
     fn wipe(&mut self, victim: usize) -> anyhow::Result<()> {
@@ -214,7 +344,7 @@ impl Run<'_> {
 
     async fn end_first(&mut self) -> anyhow::Result<()> {
         let Fault { kind, victim, cuts } = self.faults.remove(0);
-        println!("{:>8.1?} {kind:?} of m{victim} ends", self.began.elapsed());
+        println!("{:>8.1?} {kind:?} of {} ends", self.began.elapsed(), name(victim));
         match kind {
             Kind::Kill | Kind::Terminate => self.cluster[victim].start()?,
             Kind::Pause => self.cluster[victim].resume()?,
@@ -226,12 +356,15 @@ impl Run<'_> {
                 let own = cuts.iter().filter(|cut| self.faults.iter().all(|other| !other.cuts.contains(cut)));
                 own.for_each(|(from, to)| network.uncut(*from, *to));
             }
-            Kind::Storm => {}
+            Kind::Storm | Kind::Blackout => {}
+            Kind::WitnessDown if !self.options.power_cuts => self.process(victim).start()?,
+            Kind::PowerCut | Kind::WitnessDown => self.restore_power(victim)?,
+            Kind::Stall => self.layers.stall(&self.cluster[victim].dir(), None)?,
             Kind::Replace | Kind::Wipe => self.replace(victim).await?,
             Kind::FullDisk => {
                 self.disks.free(&self.cluster[victim])?;
                 // A member may exit for lack of space, and may be just about to.
-                self.wait(1000, 1000).await;
+                sleep(Duration::from_secs(1)).await;
                 if !self.cluster[victim].is_running() {
                     println!("m{victim} has ended on its full disk, and is started again");
                     self.cluster[victim].start()?;
@@ -251,6 +384,10 @@ impl Run<'_> {
         let new = members.program_of(&self.cluster[old]).add_to(&mut self.cluster, &members.programs).await?;
         if self.options.full_disks {
             self.disks.mount(&self.cluster[new])?;
+        }
+        if self.options.power_cuts {
+            self.layers.unmount(&self.cluster[old].dir());
+            self.layers.mount(&self.cluster[new])?;
         }
         self.cluster[new].start()?;
         self.cluster[new].ready().await?;

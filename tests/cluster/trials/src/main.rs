@@ -7,6 +7,8 @@ mod disks;
 mod drills;
 mod faults;
 mod history;
+mod hub;
+mod layers;
 mod limits;
 mod migration;
 mod mixed;
@@ -15,6 +17,7 @@ mod soak;
 mod takeover;
 mod traffic;
 mod upgrade;
+mod witness;
 
 use clap::{Parser, Subcommand};
 use tests::SeededRng;
@@ -66,6 +69,10 @@ enum Trial {
     Expiry(drills::expiry::Options),
     /// Measures how long a follower takes to catch up
     CatchUp(drills::catch_up::Options),
+    /// Measures two members with a witness: the time without writes after each kind of failure, and the cost without one
+    Witness(witness::Options),
+    /// A witness is refused beside an older release, which opens a directory again once the witness is removed
+    WitnessUpgrade(witness::upgrade::Options),
     /// One member with little memory and a small disk, under clients that reach all its limits
     Limits(limits::Options),
     /// A long mixed load with changes of leader, under which the heap in use must stay flat
@@ -91,6 +98,8 @@ impl Trial {
             Self::BitFlips(options) => drills::bit_flips::run(options, rng).await,
             Self::Expiry(options) => drills::expiry::run(options).await,
             Self::CatchUp(options) => drills::catch_up::run(options, rng).await,
+            Self::Witness(options) => witness::run(options, rng).await,
+            Self::WitnessUpgrade(options) => witness::upgrade::run(options).await,
             Self::Limits(options) => limits::run(options, rng).await,
             Self::Soak(options) => soak::run(options, rng).await,
         }

@@ -115,15 +115,25 @@ impl Members {
     /// A plan with default settings.
     pub(crate) fn plan(&self) -> anyhow::Result<Plan> {
         ensure!(self.programs.len() != 2, "two members cannot spare one: name one program, or three or more");
-        let programs = self.programs.iter().cycle().take(self.programs.len().max(3));
+        Ok(self.plan_of(self.programs.len().max(3)))
+    }
+
+    /// Like [`Members::plan`], with this many members.
+    pub(crate) fn plan_of(&self, size: usize) -> Plan {
+        let programs = self.programs.iter().cycle().take(size);
         let plan = Plan::mix(&programs.map(|program| program.path.as_path()).collect::<Vec<_>>());
         let plan = plan.real_timers().on_disk();
-        Ok(if self.peer_tls { plan.peer_tls() } else { plan })
+        if self.peer_tls { plan.peer_tls() } else { plan }
     }
 
     /// A cluster with the trial settings, behind proxies, not yet started.
     pub(crate) fn prepare(&self) -> anyhow::Result<Cluster> {
-        let mut cluster = self.plan()?.proxied().prepare()?;
+        self.prepare_from(self.plan()?)
+    }
+
+    /// Like [`Members::prepare`], from this plan.
+    pub(crate) fn prepare_from(&self, plan: Plan) -> anyhow::Result<Cluster> {
+        let mut cluster = plan.proxied().prepare()?;
         cluster.iter_mut().for_each(|member| self.program_of(member).configure(member, &self.programs));
         Ok(cluster)
     }
