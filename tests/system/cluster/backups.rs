@@ -9,7 +9,7 @@ use test_support::binary;
 
 use super::metrics::counter;
 
-fn restore(flags: &[&str]) -> Result<Vec<u8>> {
+pub(super) fn restore(flags: &[&str]) -> Result<Vec<u8>> {
     let output = Command::new(binary("gravenutl")).arg("restore").args(flags).output()?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     Ok(output.stdout)
@@ -18,7 +18,7 @@ fn restore(flags: &[&str]) -> Result<Vec<u8>> {
 /// Writes a value, and waits until the backup contains it and consists of this many histories without a gap.
 ///
 /// It also waits until all members have seen that, because only such a member continues the history as the next leader.
-async fn backed_up(cluster: &Cluster, url: &str, value: &str, histories: usize) -> Result<i64> {
+pub(super) async fn backed_up(cluster: &Cluster, url: &str, value: &str, histories: usize) -> Result<i64> {
     let revision = cluster.put("key", value).await?;
     eventually("the backup has the write", async || {
         let rows: Vec<Value> = serde_json::from_slice(&restore(&[url, "--list", "-w=json"])?)?;

@@ -27,3 +27,4 @@ mod snapshots;
 mod usage;
 mod users_file;
 mod versions;
+mod witness;

@@ -1,0 +1,128 @@
+//! The operator's other procedures on a cluster with a witness: each works, or says to remove the witness first.
+
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use cluster_tests::{Cluster, Member, Plan, Role};
+use test_support::{binary, memory_dir, server_binary};
+use tests::dir_contents;
+
+use super::super::snapshots::etcd;
+use super::super::{backups, restore};
+use super::{KEY, expect_refusal, status, wait_for_copies};
+
+const REMOVE_FIRST: &str = "witness remove";
+
+/// Returns the hub, and two members with a witness in it.
+async fn start(flags: &[&str]) -> Result<(Cluster, Cluster)> {
+    let (hub, pair) = (Plan::of(1).start().await?, Plan::of(2).flags(flags).start().await?);
+    pair[0].ctl(&["witness", "add", &url(&hub)]).await?;
+    wait_for_copies(&pair[0], 2).await?;
+    Ok((hub, pair))
+}
+
+fn url(hub: &Cluster) -> String {
+    format!("{}{KEY}", hub[0].client_url())
+}
+
+async fn expect_restored_without_witness(pair: &Cluster, value: &str) -> Result<()> {
+    for member in pair.iter() {
+        assert_eq!(member.client().get("key").await?.as_deref(), Some(value));
+        assert_eq!(status(member).await?["url"], "");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_restore_from_the_backup_or_a_snapshot_leaves_the_witness_out() -> Result<()> {
+    let dir = memory_dir();
+    let backup = format!("--backup-url={}", dir.path().display());
+    let (hub, mut pair) = start(&[&backup, "--backup-max-lag=1s"]).await?;
+    let (snapshot, record) = (pair.dir().join("snapshot"), hub[0].client().get(KEY).await?);
+    pair.put("key", "in the snapshot").await?;
+    pair.converged().await?;
+    pair[0].ctl(&["snapshot", "save", snapshot.to_str().unwrap()]).await?;
+    backups::backed_up(&pair, &backup, "in the backup", 1).await?;
+
+    // Neither member may find the other one gone.
+    pair.iter_mut().try_for_each(Member::pause)?;
+    let initial = format!("--initial-cluster={}", pair.initial_cluster(0..2));
+    for member in pair.iter_mut() {
+        member.wipe()?;
+        member.unset_flag("--backup-url");
+        member.unset_flag("--backup-max-lag");
+        backups::restore(&[
+            &backup,
+            &initial,
+            &format!("--name={}", member.name()),
+            &format!("--data-dir={}", member.data_dir().display()),
+            &format!("--initial-advertise-peer-urls={}", member.peer_url()),
+        ])?;
+    }
+    pair.start().await?;
+    expect_restored_without_witness(&pair, "in the backup").await?;
+
+    let tool = &*binary("gravenutl");
+    restore::restore(&mut pair, &[tool, tool], &snapshot, &[]).await?;
+    expect_restored_without_witness(&pair, "in the snapshot").await?;
+    assert_eq!(hub[0].client().get(KEY).await?, record);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_third_member_joins_only_without_the_witness() -> Result<()> {
+    let (hub, mut cluster) = start(&["--strict-reconfig-check=false"]).await?;
+    let third = cluster.prepare_member(server_binary())?;
+    let peer_urls = format!("--peer-urls={}", cluster[third].peer_url());
+    for role in ["--learner=true", "--learner=false"] {
+        let result = cluster[0].ctl(&["member", "add", "m2", &peer_urls, role]).await;
+        let reason = result.err().context("a third member was added")?.to_string();
+        assert!(reason.contains(REMOVE_FIRST), "{reason}");
+    }
+    cluster[0].ctl(&["witness", "remove"]).await?;
+    cluster.join(server_binary(), Role::Voter).await?;
+    cluster.put("key", "of three").await?;
+    cluster.converged().await?;
+    expect_refusal(&cluster[0], &url(&hub), &["two"]).await
+}
+
+fn export_in_place(member: &Member) -> Result<()> {
+    let mut command = Command::new(binary("gravenutl"));
+    let output = command.args(["export", "--in-place", "--data-dir"]).arg(member.data_dir()).output()?;
+    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs etcd in GRAVEN_ETCD"]
+async fn beside_etcd_the_way_back_needs_the_witness_removed_and_no_new_one_is_added() -> Result<()> {
+    let (hub, mut pair) = start(&[]).await?;
+    pair[1].terminate().await?;
+    pair.put("key", "written alone").await?;
+    let files = dir_contents(&pair[1].data_dir());
+    let reason = export_in_place(&pair[1]).err().context("a member with a witness was exported")?;
+    assert!(reason.to_string().contains(REMOVE_FIRST), "{reason}");
+    assert!(dir_contents(&pair[1].data_dir()) == files);
+    pair.start().await?;
+    wait_for_copies(&pair[0], 2).await?;
+    pair[0].ctl(&["witness", "remove"]).await?;
+
+    for n in [1, 0] {
+        pair.converged().await?;
+        pair[n].terminate().await?;
+        export_in_place(&pair[n])?;
+        pair[n].program = etcd()?;
+        pair.start().await?;
+        pair.put("other", "value").await?;
+        pair.converged().await?;
+        assert_eq!(pair[n].client().get_local("key").await?.as_deref(), Some("written alone"));
+        assert_eq!(pair[n].client().members().await?.len(), 2);
+        if n == 1 {
+            for leader in [0, 1] {
+                pair.move_leader(leader).await?;
+                expect_refusal(&pair[0], &url(&hub), &["m1", "etcd"]).await?;
+            }
+        }
+    }
+    Ok(())
+}
