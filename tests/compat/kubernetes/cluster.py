@@ -19,6 +19,7 @@ import tempfile
 import threading
 from collections.abc import Callable
 from functools import partial
+from typing import Any, Protocol
 
 from graven_harness.kubernetes import TOKEN, Cluster
 from graven_harness.processes import ProcessGroup
@@ -26,6 +27,16 @@ from graven_harness.processes import ProcessGroup
 WRITERS = 8
 OBJECTS_PER_OUTAGE = 400
 MAPS = "/api/v1/namespaces/default/configmaps"
+
+
+class Api(Protocol):
+    """What clients need of an API server."""
+
+    programs: ProcessGroup
+
+    def connect(self) -> http.client.HTTPSConnection: ...
+
+    def request(self, method: str, path: str, body: object = None) -> tuple[int, Any]: ...
 
 
 def kill_and_restart(cluster: Cluster) -> None:
@@ -52,8 +63,8 @@ def compact_revision(cluster: Cluster) -> int:
 class Writers:
     """Clients that create objects, retrying each until it exists."""
 
-    def __init__(self, cluster: Cluster) -> None:
-        self.cluster, self.lock, self.stopping = cluster, threading.Lock(), False
+    def __init__(self, cluster: Api, prefix: str = "w") -> None:
+        self.cluster, self.prefix, self.lock, self.stopping = cluster, prefix, threading.Lock(), False
         self.acknowledged: dict[str, str] = {}
         self.errors = 0
         self.threads = [threading.Thread(target=self.write, args=(number,), daemon=True) for number in range(WRITERS)]
@@ -63,7 +74,7 @@ class Writers:
     def write(self, writer: int) -> None:
         count = 0
         while not self.stopping:
-            name, value = f"w{writer}-{count}", f"{writer}:{count}" * 20
+            name, value = f"{self.prefix}{writer}-{count}", f"{writer}:{count}" * 20
             body = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": {"value": value}}
             status, _ = self.cluster.request("POST", MAPS, body)
             with self.lock:
@@ -84,16 +95,21 @@ class Writers:
 class Watcher(threading.Thread):
     """Records every added object, and resumes from the last version after a disconnect."""
 
-    def __init__(self, cluster: Cluster, version: str) -> None:
+    def __init__(self, cluster: Api, version: str) -> None:
         super().__init__(daemon=True)
         self.cluster, self.version = cluster, version
         self.seen: set[str] = set()
         self.duplicates: list[str] = []
         self.failure: object = None
+        self.stopping = False
         self.start()
 
+    def stop(self) -> None:
+        """It does not connect again."""
+        self.stopping = True
+
     def run(self) -> None:
-        while not self.failure:
+        while not (self.failure or self.stopping):
             try:
                 self.follow()
             except (OSError, http.client.HTTPException, ValueError):
@@ -124,7 +140,7 @@ class Watcher(threading.Thread):
                 self.cluster.programs.notify()
 
 
-def list_objects(cluster: Cluster) -> dict[str, str]:
+def list_objects(cluster: Api) -> dict[str, str]:
     """Lists all objects, page by page."""
     found, continue_token = {}, ""
     while True:

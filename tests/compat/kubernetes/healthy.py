@@ -15,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from control_plane import ControlPlane
-from graven_harness.processes import ProcessGroup, wait_until
+from graven_harness.processes import ProcessGroup
 from undo import NAMESPACES, metadata, workload
 
 DEPLOYMENTS = "/apis/apps/v1/namespaces/default/deployments"
@@ -37,22 +37,20 @@ def install(plane: ControlPlane, name: str) -> None:
         plane.call("POST", f"{NAMESPACES}/{name}/configmaps", {**metadata(f"part-{number}"), "data": {"a": "x" * 50_000}})
 
 
-def restart(programs: ProcessGroup, plane: ControlPlane) -> None:
-    [server] = [process for process in programs.processes if process.name == "the API server"]
-    server.stop()
-    server.start()
-    wait_until("the API server is ready", lambda: plane.request("GET", "/readyz")[0] == 200,
-               lambda error: isinstance(error, OSError), interval=1)
+def restart(plane: ControlPlane) -> None:
+    plane.process.stop()
+    plane.process.start()
+    plane.wait_until_ready()
 
 
-def work(programs: ProcessGroup, plane: ControlPlane, step_seconds: float, end: float) -> None:
+def work(plane: ControlPlane, step_seconds: float, end: float) -> None:
     for step in itertools.takewhile(lambda _: time.monotonic() < end, itertools.count()):
         began, name = time.monotonic(), f"release-{step // 5}"
         match step % 5:
             case 1:
                 install(plane, name)
             case 2:
-                restart(programs, plane)
+                restart(plane)
             case 4:
                 plane.call("DELETE", f"{NAMESPACES}/{name}")
             case _:
@@ -60,14 +58,14 @@ def work(programs: ProcessGroup, plane: ControlPlane, step_seconds: float, end: 
         time.sleep(max(0, min(began + step_seconds, end) - time.monotonic()))
 
 
-def count_warnings(programs: ProcessGroup, plane: ControlPlane, flags: argparse.Namespace) -> int:
+def count_warnings(plane: ControlPlane, flags: argparse.Namespace) -> int:
     plane.call("POST", "/api/v1/nodes", metadata("node"))
     for name in APPS:
         # No pod becomes ready, so a rolling update would not end.
         plane.call("POST", DEPLOYMENTS, {**metadata(name), "spec": {**workload(name, 4), "strategy": {"type": "Recreate"}}})
     end, runs, warnings = time.monotonic() + 60 * flags.minutes, 0, 0
     with ThreadPoolExecutor() as pool:
-        working = pool.submit(work, programs, plane, flags.step, end)
+        working = pool.submit(work, plane, flags.step, end)
         while not working.done():
             runs += 1
             for finding in json.loads(plane.ctl(DOCTOR))["findings"]:
@@ -91,7 +89,7 @@ def main() -> None:
     flags = parser.parse_args()
     with tempfile.TemporaryDirectory() as directory, ProcessGroup() as programs:
         plane = ControlPlane(programs, Path(directory), flags.kubernetes, flags.graven.resolve(), ["secrets"])
-        if count_warnings(programs, plane, flags) > 0:
+        if count_warnings(plane, flags) > 0:
             sys.exit("doctor on a healthy control plane: FAILED")
 
 

@@ -97,14 +97,18 @@ class Node:
         os.kill(postmaster, signal.SIGKILL)
 
 
-def check(programs: ProcessGroup, directory: str, binaries: str, etcd3: dict[str, str]) -> None:
-    """Runs the failover. Patroni logs a line in each loop iteration, which wakes the waits."""
-    first = Node(programs, "one", directory, binaries, etcd3)
+def start_nodes(programs: ProcessGroup, directory: str, binaries: str, etcd3: list[dict[str, str]]) -> tuple[Node, Node]:
+    """Returns the primary and the standby. Patroni logs a line in each loop iteration, which wakes the waits."""
+    first = Node(programs, "one", directory, binaries, etcd3[0])
     programs.wait("the first leads", lambda: first.is_up("primary"))
-    second = Node(programs, "two", directory, binaries, etcd3)
+    second = Node(programs, "two", directory, binaries, etcd3[1])
     programs.wait("the second follows, and writes wait for it", lambda: second.is_up("synchronous"))
     first.sql("CREATE TABLE kept AS SELECT generate_series(1, 1000) AS number")
     assert second.sql("SELECT count(*) FROM kept") == [(1000,)], "the second does not have the rows"
+    return first, second
+
+
+def fail_over(programs: ProcessGroup, first: Node, second: Node) -> None:
     first.kill()
     programs.wait("the second leads", lambda: second.is_up("primary"))
     # Patroni reports the role as soon as it holds the lock, shortly before PostgreSQL accepts writes.
@@ -119,7 +123,8 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as directory, ProcessGroup() as programs:
         os.chmod(directory, 0o755)
         try:
-            check(programs, directory, binaries, etcd_config(endpoint, pki[0] if pki else None))
+            etcd3 = etcd_config(endpoint, pki[0] if pki else None)
+            fail_over(programs, *start_nodes(programs, directory, binaries, [etcd3, etcd3]))
         except AssertionError as error:
             sys.exit(f"{programs.tails()}\nPatroni: FAILED: {error}")
         print(f"Patroni{' with a certificate and a login' if pki else ''}: the second server took over with all rows")

@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
 """Backs up to MinIO over HTTPS, with a private CA and a versioned bucket under Object Lock, and restores from it.
+Then keeps a witness there.
 
 Needs openssl, and curl 7.75 or later. Installs MinIO from conda-forge with micromamba, unless --minio names it.
 Every process gets made-up keys and an endpoint on loopback.
@@ -25,6 +26,7 @@ from xml.etree import ElementTree
 from graven_harness.member import Member, b64
 from graven_harness.paths import REPOSITORY
 from graven_harness.processes import Process, ProcessGroup, free_ports, wait_until
+from graven_harness.witness import Pair
 from stores import BUCKET, SECRET
 
 KEY_ID = "dummy"
@@ -178,9 +180,25 @@ def continues_an_earlier_release(site: Site, rng: random.Random, earlier: Path) 
         site.assert_restores("upgrade", f"--to-time={moment}", state)
 
 
+def keeps_a_witness(site: Site) -> None:
+    with ProcessGroup() as group:
+        members = [Member(site.programs / "graven", site.directory / name, [f"--witness-cacert={site.ca}"], name=name,
+                          group=group, options={"env": site.environment}) for name in ("first", "second")]
+        pair = Pair(members, f"s3://{BUCKET}/witness")
+        for victim, survivor in (members, reversed(members)):
+            pair.move_leader(victim)
+            victim.stop(signal.SIGKILL)
+            survivor.request("kv/put", key=b64(survivor.name), value=b64("alone"))
+            pair.wait_for_copies(survivor, 1)
+            pair.rejoin(victim)
+            assert state_of(victim) == state_of(survivor)
+        pair.ctl(members[0], "witness", "remove")
+    assert json.loads(site.s3("/witness"))["retired"]
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--programs", type=Path, default=REPOSITORY / "target/release", help="graven and gravenutl")
+    parser.add_argument("--programs", type=Path, default=REPOSITORY / "target/release", help="graven and its tools")
     parser.add_argument("--earlier", type=Path, help="the programs of an earlier release, whose backup is continued")
     parser.add_argument("--minio", type=Path)
     parser.add_argument("--seed", type=int, default=1)
@@ -195,6 +213,7 @@ def main() -> None:
         with site.store(minio):
             restores_across_restarts(site, rng)
             expires_under_the_lock(site, rng)
+            keeps_a_witness(site)
             if options.earlier:
                 continues_an_earlier_release(site, rng, options.earlier.resolve())
     print("all passed")
