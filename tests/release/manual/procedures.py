@@ -51,9 +51,10 @@ def close_shells(machines: list[Machine]) -> None:
         machine.close_shell()
 
 
-def configure(machine: Machine) -> None:
-    machine.paste("MACHINES: Configure the members", 1)
-    machine.run(f"NAME={machine.name} IP={machine.ip}")
+def configure(machine: Machine, section: str = "MACHINES: Configure the members", variables: str = "") -> None:
+    """The first block of `section` sets the variables, and `variables` changes some."""
+    machine.paste(section, 1)
+    machine.run(f"NAME={machine.name} IP={machine.ip} {variables}")
     machine.paste("MACHINES: Configure the members", 2)
     machine.paste("MACHINES: Describe the member for your shell")
 
@@ -76,6 +77,21 @@ def graven_cluster(site: Site) -> tuple[Machine, list[Machine]]:
     ctl(members[0], "put greeting hello")
     close_shells([workstation, *members])
     return workstation, members
+
+
+def smaller_cluster(workstation: Machine, members: list[Machine], section: str, variables: str = "") -> None:
+    """Follows MACHINES.md with these machines in `MEMBERS`, and the variables as in `configure`."""
+    listed = " ".join(f"{member.name}={member.ip}" for member in members)
+    workstation.paste("MACHINES: Create the certificates", 1)
+    workstation.run(f"sed -i 's/^MEMBERS=.*/MEMBERS=\"{listed}\"/' ~/graven-pki/pki.sh")
+    workstation.paste("MACHINES: Create the certificates", 2)
+    for member in members:
+        member.paste("INSTALL: Install the package")
+        configure(member, section, variables)
+    for member in members:
+        member.paste("MACHINES: Start the members", 1)
+    members[0].paste("MACHINES: Start the members", 2)
+    close_shells([workstation, *members])
 
 
 def etcd_cluster(site: Site) -> list[Machine]:

@@ -25,6 +25,7 @@ from procedures import (
     restore_snapshot,
     revision,
     save_snapshot,
+    smaller_cluster,
     switch_to_restored,
     voters,
 )
@@ -248,6 +249,66 @@ def continuous_backup(site: Site) -> None:
     assert rehearse() == 2
 
 
+def witness(site: Site) -> None:
+    m1, m2, hub, workstation, hub_workstation = (site.machine(number) for number in (1, 2, 3, 100, 101))
+    smaller_cluster(workstation, [m1, m2], "WITNESS: Start two members")
+    smaller_cluster(hub_workstation, [hub], "MACHINES: Configure the members",
+                    f"CLUSTER={hub.name}=https://{hub.ip}:2380 ENDPOINTS=https://{hub.ip}:2379")
+    hub.paste("SECURITY: Add users")
+    hub.paste("WITNESS: Prepare the hub", 1)
+    hub_workstation.paste("WITNESS: Prepare the hub", 2)
+    for member in (m1, m2):
+        member.paste("WITNESS: Add the witness", 1)
+    assert "Copies: 2" in m1.paste("WITNESS: Add the witness", 2)
+    assert set(voters(m1)) == {"m1", "m2"}
+
+    def pull_plug(machine: Machine) -> None:
+        machine.run("ip link set eth0 down; systemctl kill graven")
+
+    def wait_for_two_copies(machine: Machine) -> None:
+        machine.close_shell()
+        machine.paste("WITNESS: Pull the plug", 2)
+
+    # The first survivor is the leader when its own plug is pulled.
+    for victim, survivor in ((m1, m2), (m2, m1)):
+        pull_plug(victim)
+        assert "Copies: 1" in survivor.paste("WITNESS: Pull the plug", 1)
+        survivor.run(f"gravenctl put survivor {survivor.name}")
+        victim.run("ip link set eth0 up; systemctl start graven")
+        wait_for_two_copies(survivor)
+        expect([m1, m2], "survivor", survivor.name)
+
+    m1.paste("MACHINES: Restart a member")
+    wait_for_two_copies(m1)
+    m2.paste("UPGRADE: Upgrade a member")
+    wait_for_two_copies(m2)
+    lose_disk(m2)
+    remove(m2)
+    add(m2)
+    wait_for_two_copies(m2)
+    with rejected("leader"):
+        m2.paste("WITNESS: Force the remaining member")
+
+    pull_plug(m2)
+    m1.paste("WITNESS: Pull the plug", 1)
+    m1.run("gravenctl put survivor lost")
+    pull_plug(m1)
+    m2.run("ip link set eth0 up; systemctl start --no-block graven")
+    eventually("the member refuses", lambda: "refuses to lead" in m2.path("/var/log/journal").read_text())
+    m2.paste("WITNESS: Force the remaining member")
+    expect([m2], "survivor", "m1")
+    assert set(voters(m2)) == {"m2"} and revision(m2) > 1_000_000_000
+
+    m1.run("ip link set eth0 up")
+    close_shells([m1, m2])
+    add(m1)
+    assert "Copies: 2" in m1.paste("WITNESS: Add the witness", 2)
+    hub.run("systemctl stop graven")
+    m1.paste("WITNESS: Remove the witness")
+    assert "No witness" in ctl(m2, "witness status")
+    expect([m1, m2], "survivor", "m1")
+
+
 def check_migrated(three: list[Machine], graven: bool) -> None:
     """Checks which program serves, and that keys and users are there."""
     assert [is_graven(member) for member in three] == [graven] * 3
@@ -395,7 +456,7 @@ def kubeadm_disasters(site: Site) -> None:
 
 SCENARIOS = {
     scenario.__name__: scenario
-    for scenario in (single_member, members, security, full_quota, lost_quorum, snapshot, continuous_backup,
+    for scenario in (single_member, members, security, full_quota, lost_quorum, snapshot, continuous_backup, witness,
                      migrate_in_place, migrate_by_replacing, migrate_by_snapshot, migrate_by_import, kubeadm,
                      kubeadm_disasters)
 }
