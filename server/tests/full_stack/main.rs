@@ -25,6 +25,7 @@ mod single_client;
 mod slow_readers;
 mod untrusted_input;
 mod users;
+mod witness_hub;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};

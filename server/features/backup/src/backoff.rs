@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
 use std::time::Duration;
 
 use crate::clock::{Clock, micros};
+use crate::object::MAX_OBJECT_BYTES;
 use crate::point::Time;
 
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
@@ -28,6 +29,8 @@ pub(crate) struct RetryPolicy {
     pub(crate) clock: Arc<dyn Clock>,
     /// A request is retried for this long after its first failure.
     pub(crate) period: Duration,
+    /// A longer response is not downloaded.
+    pub(crate) max_response_bytes: u64,
     on_retry: fn(&str),
     next_note: AtomicI64,
     upload_halvings: AtomicU32,
@@ -53,6 +56,7 @@ impl RetryPolicy {
         RetryPolicy {
             clock,
             period,
+            max_response_bytes: MAX_OBJECT_BYTES,
             on_retry,
             next_note: AtomicI64::new(0),
             upload_halvings: AtomicU32::new(0),

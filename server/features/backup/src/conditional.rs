@@ -23,6 +23,8 @@ const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Some stores accept one write a second for each object, and reject more with status 429.
 const THROTTLE_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_THROTTLED_WRITES: usize = 3;
+/// Enough for a response with credentials.
+const MAX_RESPONSE_BYTES: u64 = 256 << 10;
 
 /// The object that a bucket's [`Location`] names. Its calls need a tokio runtime.
 pub struct ConditionalObject {
@@ -159,7 +161,9 @@ impl ConditionalObject {
         let by_variable = || settings.get("AWS_CA_BUNDLE").map(|file| ("AWS_CA_BUNDLE", PathBuf::from(file)));
         let ca_file = self.ca_file.clone().map(|file| (self.ca_flag, file)).or_else(by_variable);
         let transport = self.transport.clone().unwrap_or_else(|| Arc::new(Transport { ca_file }));
-        let policy = Arc::new(RetryPolicy::new(Arc::clone(&self.clock), Duration::ZERO, |_| {}));
+        let mut policy = RetryPolicy::new(Arc::clone(&self.clock), Duration::ZERO, |_| {});
+        policy.max_response_bytes = MAX_RESPONSE_BYTES;
+        let policy = Arc::new(policy);
         let store =
             settings.connect(*cloud, bucket, RetryingConnector { transport, policy }).map_err(invalid)?;
         let connection = Arc::new(Connection { store, cloud: *cloud, path: prefix.clone(), settings });

@@ -18,7 +18,6 @@ use reqwest::header::{CONTENT_LENGTH, RETRY_AFTER};
 use reqwest::{Method, StatusCode};
 
 use crate::backoff::{MAX_SILENCE, MAX_SILENCE_WITHIN_BODY, RetryPolicy, Transient, causes};
-use crate::object::MAX_OBJECT_BYTES;
 use crate::settings::error_code;
 
 /// The retry period while the store has never responded, which usually means a wrong endpoint.
@@ -90,9 +89,9 @@ impl RetryingClient {
         let (head, body) = response.inspect_err(|_| self.policy.response_timed_out(sent))??.into_parts();
         self.has_responded.store(true, Ordering::Relaxed);
         let number = |name| head.headers.get(name)?.to_str().ok()?.parse::<u64>().ok();
+        let max_bytes = self.policy.max_response_bytes;
         // The caller rejects such an object by its declared size.
-        if head.status.is_success() && number(CONTENT_LENGTH).is_some_and(|length| length > MAX_OBJECT_BYTES)
-        {
+        if head.status.is_success() && number(CONTENT_LENGTH).is_some_and(|length| length > max_bytes) {
             return Ok(HttpResponse::from_parts(head, body));
         }
         let (mut frames, mut received) = (body.bytes_stream(), Vec::new());
@@ -106,7 +105,7 @@ impl RetryingClient {
             if head.status.is_success() {
                 download.most_bytes = download.most_bytes.max(received.len());
             }
-            if received.len() as u64 > MAX_OBJECT_BYTES {
+            if received.len() as u64 > max_bytes {
                 return Err(permanent("the response is larger than any backup object".to_owned()));
             }
         }

@@ -156,7 +156,12 @@ impl KeyStore {
                 Failure::Token(Problem::Denied(why))
             }
             Code::PermissionDenied | Code::InvalidArgument => Failure::Other(Problem::Denied(why)),
-            Code::ResourceExhausted => Failure::Other(Problem::Unreachable(why)),
+            // A new connection would add to the hub's load.
+            code if code == Code::ResourceExhausted
+                || status.message() == "etcdserver: too many requests" =>
+            {
+                Failure::Other(Problem::Unreachable(why))
+            }
             _ => {
                 // Concurrent requests on one connection count once.
                 if state.failures == failures {

@@ -22,6 +22,8 @@ mod location;
 mod object_store;
 mod problem;
 mod store;
+#[cfg(test)]
+mod tests;
 
 #[doc(hidden)]
 pub use async_trait::async_trait;

@@ -24,6 +24,7 @@ mod settings;
 mod text;
 mod tls;
 mod traces;
+mod witnesses;
 
 pub use database::seal_meta;
 pub use log::position_seed;
@@ -82,4 +83,5 @@ pub const ALL: &[Target] = &[
     Target { name: "etcd_snapshot", feed: etcd::snapshot, examples: etcd::snapshots, rounds: 4_000 },
     Target { name: "lean_client", feed: client::frames, examples: client::responses, rounds: 100_000 },
     Target { name: "recording", feed: recording::read, examples: recording::examples, rounds: 50_000 },
+    Target { name: "witness", feed: witnesses::read, examples: witnesses::examples, rounds: 20_000 },
 ];

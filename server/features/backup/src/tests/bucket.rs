@@ -1,5 +1,5 @@
 //! An S3 bucket in memory, below the HTTP client. Like a locked bucket, it rejects writes without a checksum. It
-//! panics if an object is overwritten.
+//! panics if an object is overwritten without a condition.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Write as _;
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
-use hyper::{Method, Response};
+use hyper::{HeaderMap, Method, Response};
 use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody,
@@ -102,8 +102,9 @@ impl HttpService for Bucket {
             _ if head.method == Method::PUT && !head.headers.contains_key("x-amz-checksum-sha256") => {
                 (400, error_document("InvalidRequest"))
             }
-            _ => self.state().serve(&head.method, &url, body),
+            _ => self.state().serve(&head.method, &url, &head.headers, body),
         };
+        let e_tag = self.state().e_tag(&url).unwrap_or_else(|| "1".to_owned());
         if fault == Some(Fault::LostResponse) {
             return broken("connection reset");
         }
@@ -120,7 +121,8 @@ impl HttpService for Bucket {
             Ok(Frame::data(frame))
         });
         let response = Response::builder().status(status).header("content-length", contents.len());
-        let response = response.header("etag", "1").header("last-modified", "Fri, 15 Jan 2027 08:00:00 GMT");
+        let response =
+            response.header("etag", e_tag).header("last-modified", "Fri, 15 Jan 2027 08:00:00 GMT");
         let response = if status == 429 { response.header("retry-after", "1") } else { response };
         Ok(response
             .body(HttpResponseBody::new(StreamBody::new(Unshared(Mutex::new(frames.boxed())))))
@@ -149,9 +151,21 @@ impl State {
         (outage.or_else(|| self.faults.pop_front().flatten()), self.bytes_per_second)
     }
 
-    fn serve(&mut self, method: &Method, url: &Url, body: Bytes) -> (u16, Bytes) {
+    fn e_tag(&self, url: &Url) -> Option<String> {
+        let (contents, _) = self.objects.get(url.path().strip_prefix("/bucket/")?)?;
+        Some(format!("\"{:x}\"", crc32c::crc32c(contents)))
+    }
+
+    fn serve(&mut self, method: &Method, url: &Url, headers: &HeaderMap, body: Bytes) -> (u16, Bytes) {
         match (method.as_str(), url.path().strip_prefix("/bucket/")) {
             ("PUT", Some(name)) => {
+                let expected = headers.get("if-match").map(|e_tag| e_tag.to_str().unwrap().to_owned());
+                if expected.is_some() || headers.contains_key("if-none-match") {
+                    if expected != self.e_tag(url) {
+                        return (412, error_document("PreconditionFailed"));
+                    }
+                    self.objects.remove(name);
+                }
                 let modified = Time(self.machine.wall().0 / 1_000_000 * 1_000_000);
                 assert!(
                     self.objects.insert(name.to_owned(), (body, modified)).is_none(),

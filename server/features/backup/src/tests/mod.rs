@@ -4,6 +4,7 @@ mod access;
 mod bucket;
 mod changes;
 mod clocks;
+mod conditional;
 mod copies;
 mod machine;
 mod overflows;
