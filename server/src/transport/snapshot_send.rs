@@ -11,8 +11,8 @@ use api::graven::MemberRecord;
 use engine::{StoredForm, View};
 use peers::{Peers, SnapshotForm, SnapshotHeader};
 use replication::Snapshot;
-use snapshot::SnapshotWriter;
-use state::cluster::Membership;
+use snapshot::{SnapshotMeta, SnapshotWriter};
+use state::cluster::{Membership, Witness};
 use text::Counted;
 
 use super::snapshot_stored::prepare_stored;
@@ -95,7 +95,10 @@ pub(crate) fn prepare(snapshot: Snapshot<View>) -> Result<(SnapshotHeader, Snaps
         is_learner,
     };
     let members: Vec<_> = members.into_iter().map(to_etcd_member).collect();
-    let writer = SnapshotWriter::begin(snapshot.state)?;
+    // Only a snapshot for a peer has the witness.
+    let mut meta = SnapshotMeta::of(&snapshot.state)?;
+    meta.members.extend(Witness::load(snapshot.state.contents())?.map(|witness| witness.record()));
+    let writer = SnapshotWriter::with_meta(snapshot.state, meta)?;
     let head = SnapshotHeader {
         at: snapshot.at,
         membership: replication::Membership::decode(&snapshot.conf_state)?,

@@ -11,7 +11,7 @@ use replication::Snapshot;
 use ring::digest::{Context, SHA256};
 use snapshot::{Error, restore_stored};
 use state::apply::Received;
-use state::cluster::{self, Membership};
+use state::cluster::{self, Membership, Witness};
 use state::compression::Compression;
 
 use super::snapshot_staging::StagingDir;
@@ -59,7 +59,8 @@ pub(crate) fn receive_stored(
     if applied > at {
         return Err(Error::Target(format!("it was sent for {at:?}, and has {applied:?}")));
     }
-    let described = Membership::load(state.store.contents())?.members;
+    let mut described = Membership::load(state.store.contents())?.members;
+    described.extend(Witness::load(state.store.contents())?.map(|witness| witness.record()));
     if let Some(id) = head.membership.members().into_iter().find(|id| described.iter().all(|it| it.id != *id))
     {
         return Err(Error::Target(format!("it does not describe member {id:x}")));

@@ -13,7 +13,7 @@ use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 use replication::{Position, Snapshot};
 use snapshot::{DOWNGRADE_KEY, VERSION_KEY};
-use state::cluster::Membership;
+use state::cluster::{Effect, Membership, Witness, store_change};
 use state::compression::Compression;
 
 use super::snapshot_receive::{declared_bytes, read_start, receive};
@@ -287,6 +287,32 @@ fn the_stored_form_is_verified_and_installed() {
         };
         assert_eq!(state(&open(&dir.path().join("db"))), state(&leader));
     }
+}
+
+#[test]
+fn snapshots_for_peers_have_the_witness_and_those_for_clients_do_not() {
+    let dir = test_support::memory_dir();
+    let (staging, mut leader) = (staging_in(dir.path()), store(&dir.path().join("leader"), 3));
+    let witness = Witness::next(&Membership::default(), 7, "s3://bucket/shop".into()).unwrap();
+    store_change(&mut leader, &Effect::Upsert(witness.record())).unwrap();
+    leader.publish();
+    let saved = || Snapshot {
+        at: Position { index: 3, term: 2 },
+        conf_state: replication::Membership { voters: vec![1, witness.id], learners: vec![2] }.encode(),
+        state: leader.reader().view(),
+    };
+    let (head, writer) = prepare(saved()).unwrap();
+    let in_etcds_form = receive(&staging, &head, &mut &writer.write(Vec::new()).unwrap()[..]);
+    let ((head, form), mut file) = (prepare_stored(saved()).unwrap(), Vec::new());
+    form.write::<snapshot::Error>(&[], |bytes, _| std::io::Write::write_all(&mut file, bytes)).unwrap();
+    for received in [in_etcds_form, receive_stored(&staging, &head, &mut &file[..])] {
+        let store = received.unwrap().state.store;
+        assert_eq!(Witness::load(store.contents()).unwrap().as_ref(), Some(&witness));
+        assert_eq!(Membership::load(store.contents()).unwrap().members.len(), 2);
+    }
+    let for_client = snapshot::SnapshotWriter::for_client(leader.reader().view(), || true).unwrap();
+    let file = for_client.write(Vec::new()).unwrap();
+    assert!(!file.windows(witness.url.len()).any(|bytes| bytes == witness.url.as_bytes()));
 }
 
 #[test]

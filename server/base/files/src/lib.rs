@@ -20,7 +20,7 @@ pub use durable::{
 };
 pub use lock::{
     LockError, create_marker, create_marker_on, create_marker_with_format, lock_existing, lock_or_create,
-    raise_marker,
+    raise_marker, set_witness_format,
 };
 pub use optional_calls::OptionalCall;
 #[doc(hidden)]
@@ -38,8 +38,13 @@ pub fn shown(path: &Path) -> String {
 pub const MARKER: &str = "GRAVEN";
 /// The format of a new directory, and of one that has never held compressed data.
 pub const FORMAT: u32 = 2;
-/// The format of a directory that may hold compressed data, and the newest that this release reads.
+/// The format of a directory that may hold compressed data.
 pub const COMPRESSED_FORMAT: u32 = 3;
+/// While a member has a witness, its format is higher by this much.
+const WITNESS_OFFSET: u32 = 2;
+/// The newest format that this release reads.
+#[doc(hidden)]
+pub const MAX_FORMAT: u32 = COMPRESSED_FORMAT + WITNESS_OFFSET;
 /// The lock file in a separate log directory, which the marker's lock does not cover.
 pub const WAL_LOCK: &str = "LOCK";
 
@@ -57,7 +62,7 @@ const MAX_MARKER_BYTES: u64 = 4096;
 /// the new number.
 pub const FORMAT_AT: u64 = (FIRST_LINE.len() + "\nformat ".len()) as u64;
 
-const _: () = assert!(COMPRESSED_FORMAT < 10, "the format is one digit");
+const _: () = assert!(MAX_FORMAT < 10, "the format is one digit");
 
 /// The directory with a member's whole state, except for a separate log.
 pub fn member(data_dir: &Path) -> PathBuf {
@@ -149,7 +154,7 @@ impl fmt::Display for MarkerError {
             Self::Io(error) => fmt::Display::fmt(error, f),
             Self::Damaged(reason) => write!(f, "{reason}"),
             Self::Newer(found) => {
-                write!(f, "the directory has format {found}; this release reads up to {COMPRESSED_FORMAT}")
+                write!(f, "the directory has format {found}; this release reads up to {MAX_FORMAT}")
             }
         }
     }
@@ -191,7 +196,7 @@ pub fn read_format(marker: impl Read) -> Result<u32, MarkerError> {
     let format = lines.next().and_then(|line| line.strip_prefix("format "));
     match format.and_then(|number| number.parse::<u32>().ok()) {
         None | Some(0) => Err(MarkerError::Damaged("the second line is not \"format N\"")),
-        Some(found) if found > COMPRESSED_FORMAT => Err(MarkerError::Newer(found)),
+        Some(found) if found > MAX_FORMAT => Err(MarkerError::Newer(found)),
         Some(found) => Ok(found),
     }
 }
@@ -209,7 +214,7 @@ mod tests {
             (b"", "the first line"),
             (b"graven data directory\n", "the second line"),
             (b"graven data directory\nformat 0\n", "the second line"),
-            (b"graven data directory\nformat 4\n", "has format 4"),
+            (b"graven data directory\nformat 6\n", "has format 6"),
         ] {
             let message = check_marker(text).unwrap_err().to_string();
             assert!(message.contains(expected), "{message}");

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use crate::contents::{NEW_MARKER, exists};
 use crate::durable::rename_synced_on;
-use crate::{Disk, FORMAT_AT, OsDisk};
+use crate::{COMPRESSED_FORMAT, Disk, FORMAT, FORMAT_AT, OsDisk, WITNESS_OFFSET};
 
 /// A file could not be locked.
 #[derive(Debug)]
@@ -106,17 +106,30 @@ pub fn create_marker_with_format(disk: &dyn Disk, data_dir: &Path, format: u32) 
 
 /// Only one byte changes, so a crash leaves the old or the new number. A file that is not a valid marker is unchanged.
 #[doc(hidden)]
-pub fn raise_marker(disk: &dyn Disk, mut marker: &File, format: u32) -> io::Result<()> {
+pub fn raise_marker(disk: &dyn Disk, marker: &File, format: u32) -> io::Result<()> {
+    change_marker(disk, marker, |old| old.max(format + witness_offset(old)))
+}
+
+/// Raises the format for a witness, or lowers it again. Crashes are harmless, as in [`raise_marker`].
+#[doc(hidden)]
+pub fn set_witness_format(disk: &dyn Disk, marker: &File, has_witness: bool) -> io::Result<()> {
+    let offset = if has_witness { WITNESS_OFFSET } else { 0 };
+    change_marker(disk, marker, |old| (old - witness_offset(old)).max(FORMAT) + offset)
+}
+
+fn witness_offset(format: u32) -> u32 {
+    if format > COMPRESSED_FORMAT { WITNESS_OFFSET } else { 0 }
+}
+
+fn change_marker(disk: &dyn Disk, mut marker: &File, change: impl Fn(u32) -> u32) -> io::Result<()> {
     let mut text = Vec::new();
     marker.rewind()?;
     marker.take(2 * FORMAT_AT).read_to_end(&mut text)?;
     // An editor may have put a carriage return at the end of the first line.
     let at = FORMAT_AT + u64::from(text.iter().take(FORMAT_AT as usize).any(|byte| *byte == b'\r'));
-    let digit = b'0' + format as u8;
-    if crate::check_marker(&text[..]).is_err() {
-        return Ok(());
-    }
-    if text.get(at as usize).is_some_and(|old| (b'1'..digit).contains(old)) {
+    let Ok(old) = crate::read_format(&text[..]) else { return Ok(()) };
+    let digit = b'0' + change(old) as u8;
+    if text.get(at as usize).is_some_and(|found| *found == b'0' + old as u8 && *found != digit) {
         disk.write_at(marker, at, &[digit])?;
     }
     // Also if the number is current: a killed process may have written it without a sync.

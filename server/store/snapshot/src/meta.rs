@@ -3,6 +3,7 @@
 use api::graven::MemberRecord;
 use engine::{Applied, SystemBucket, View};
 use prost::Message as _;
+use replication::witness::is_witness;
 
 use crate::{Error, LeaseTimes, VERSION_KEY};
 
@@ -13,7 +14,7 @@ pub struct SnapshotMeta {
     pub applied: Applied,
     /// The cluster version; empty if it is not yet set.
     pub version: String,
-    /// The cluster's members.
+    /// The cluster's members. A witness is not among them.
     pub members: Vec<MemberRecord>,
     /// Which TTL its leases have.
     pub leases: LeaseTimes,
@@ -26,7 +27,7 @@ impl SnapshotMeta {
         let version = String::from_utf8_lossy(version).into_owned();
         let mut members = Vec::new();
         view.system_entries::<Error>(SystemBucket::Members, |_, record| {
-            members.extend(MemberRecord::decode(record).ok());
+            members.extend(MemberRecord::decode(record).ok().filter(|member| !is_witness(member.id)));
             Ok(())
         })?;
         Ok(SnapshotMeta { applied: view.applied(), version, members, leases: LeaseTimes::Remaining })

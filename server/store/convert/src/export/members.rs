@@ -5,6 +5,7 @@ use std::path::Path;
 use api::graven::MemberRecord;
 use engine::Applied;
 use etcd::{LogEntry, Members};
+use replication::witness::is_witness;
 
 use super::log::Log;
 use crate::members::{member_of, record_of};
@@ -32,6 +33,8 @@ pub(super) fn founders(log: &Log) -> Result<Option<(Applied, Vec<MemberRecord>)>
 pub(super) struct ExportedMembership {
     /// Whether the member is in the database, or an entry adds it.
     pub(super) is_listed: bool,
+    /// Whether an entry adds a witness.
+    pub(super) has_witness: bool,
     stored_learners: usize,
     /// The most learners at any entry.
     max_learners: usize,
@@ -51,6 +54,7 @@ impl ExportedMembership {
         let (stored_learners, mut is_removed) = (learners(&members), members.is_removed(id));
         let mut membership = ExportedMembership {
             is_listed: is_listed(&members),
+            has_witness: stored.iter().any(|member| is_witness(member.id)),
             stored_learners,
             max_learners: stored_learners,
         };
@@ -58,6 +62,7 @@ impl ExportedMembership {
             apply(&mut members, change, &log.dir)?;
             is_removed |= members.is_removed(id) && change.at.index <= log.hard_state.commit;
             membership.is_listed |= is_listed(&members);
+            membership.has_witness |= members.current().any(|member| is_witness(member.id));
             membership.max_learners = membership.max_learners.max(learners(&members));
         }
         if is_removed { Err(etcd::Error::Removed(id).into()) } else { Ok(membership) }

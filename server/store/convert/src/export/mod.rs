@@ -19,6 +19,7 @@ use std::time::Instant;
 use engine::{Options, OsFile, Store, SystemBucket, View};
 use etcd::{Cluster, LogStart, LogWriter, Position};
 use files::OsDisk;
+use replication::witness::is_witness;
 use snapshot::{LeaseTimes, SnapshotMeta, SnapshotWriter};
 use text::{Counted, Progress, ProgressReport};
 
@@ -137,6 +138,11 @@ impl Export {
             (meta.applied, meta.members) = members::founders(&log)?.ok_or_else(not_listed)?;
         }
         let membership = ExportedMembership::of(&log, meta.applied.index, &meta.members, &removed)?;
+        if membership.has_witness || self.stores_witness(&view)? {
+            let reason = "etcd cannot run with a witness: remove the witness first (gravenctl witness remove), and stop \
+                          the member with SIGTERM";
+            return Err(Error::unusable(self.dirs.data_dir(), reason));
+        }
         if !membership.is_listed {
             return Err(not_listed());
         }
@@ -220,6 +226,11 @@ impl Export {
     fn view(&self, file: OsFile) -> Result<View, Error> {
         let store = Store::open(Arc::new(file), Options::default()).map_err(Error::at(&self.database))?;
         Ok(store.reader().view())
+    }
+
+    fn stores_witness(&self, view: &View) -> Result<bool, Error> {
+        let members = view.contents().system_range(SystemBucket::Members).map_err(Error::at(&self.database))?;
+        Ok(members.iter().any(|(id, _)| id.first_chunk().is_some_and(|id| is_witness(u64::from_be_bytes(*id)))))
     }
 
     fn removed(&self, view: &View) -> Result<Vec<u64>, Error> {

@@ -205,6 +205,18 @@ fn the_learners_must_be_within_etcds_limit() {
 }
 
 #[test]
+fn a_witness_must_be_removed_first() {
+    let id = replication::witness::witness_id(1);
+    let (context, mut data) = (br#"{"peerURLs":["unix://w:0"]}"#, vec![0x10, ADD_VOTER, 0x18]);
+    prost::encoding::encode_varint(id, &mut data);
+    data.extend([&[0x22, context.len() as u8], &context[..]].concat());
+    let addition = LogEntry { at: Position::default(), is_membership: true, data: data.into() };
+    for member in [Stopped::new(5, &[1, OWN, id], |_| (), &[]), Stopped::new(5, &[1, OWN], |_| (), &[addition])] {
+        assert!(member.rejection(&member.export()).contains("remove the witness first"));
+    }
+}
+
+#[test]
 fn a_member_without_a_checkpoint_starts_from_its_founders() {
     let log =
         [change(ADD_VOTER, 1), change(ADD_VOTER, 2), change(ADD_VOTER, 3), put(1), change(ADD_LEARNER, 4)];

@@ -22,7 +22,7 @@ use super::simple_write::{CheckedWrite, changed_keys};
 use super::{Host, Received, SimpleResponse, delete, divergence, lease, put, txn};
 use crate::alarm::{ActiveAlarms, Alarms};
 use crate::auth::{Access, AuthPolicy};
-use crate::cluster::{self, Members, Membership};
+use crate::cluster::{self, Members, Membership, Witness};
 use crate::events::snapshot::Installation;
 use crate::kv::{
     CompactionHashes, Failure, Operation, Proposal, ProposalDecodeError, SimpleWrite, StoreSizes, Txn,
@@ -520,6 +520,7 @@ impl StateMachine {
         cluster::store_conf_state(&mut store, &conf_state)?;
         let (leases, membership) =
             (lease::stored(&store, &self.lessor)?, Membership::load(store.contents())?);
+        let witness = Witness::load(store.contents())?;
         let (active, policy) = (ActiveAlarms::load(store.contents())?, AuthPolicy::load(store.contents())?);
         keep().map_err(InstallError::NotPersisted)?;
         store.publish();
@@ -528,7 +529,7 @@ impl StateMachine {
         self.auth.publish();
         self.store.install(store);
         self.lessor.replace(leases);
-        self.membership.replace(membership);
+        self.membership.replace(membership, witness);
         self.alarms.replace(active);
         self.hashes.iter().for_each(|hashes| hashes.forget());
         self.sizes.set(&self.store);

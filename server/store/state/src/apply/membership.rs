@@ -3,10 +3,11 @@
 use api::membershippb::{ClusterMemberAttrSetRequest, ClusterVersionSetRequest, DowngradeInfoSetRequest};
 use bytes::Bytes;
 use engine::Store;
+use grpc::Status;
 use replication::MembershipChange;
 
 use super::errors::{decode, undecodable};
-use crate::cluster::{self, LearnerLimits, Members, Membership};
+use crate::cluster::{self, Effect, LearnerLimits, Members, Membership, Witness};
 use crate::events;
 use crate::kv::{Failure, Operation};
 
@@ -19,6 +20,7 @@ pub(super) struct MembershipApplier {
 
 impl MembershipApplier {
     pub(super) fn new(store: &Store, shared: Members) -> Result<MembershipApplier, engine::Error> {
+        shared.set_witness(Witness::load(store.contents())?);
         shared.set(Membership::load(store.contents())?);
         let learner_limits = LearnerLimits::new(shared.options().max_learners);
         Ok(MembershipApplier { shared, learner_limits, changed: false })
@@ -55,8 +57,12 @@ impl MembershipApplier {
     }
 
     pub(super) fn admits(&self, store: &Store, change: &MembershipChange) -> Result<bool, engine::Error> {
-        let membership = Membership::load(store.contents())?;
-        Ok(cluster::validate(&membership, change, self.learner_limits.of(change)).is_ok())
+        Ok(self.validate(store, change)?.is_ok())
+    }
+
+    fn validate(&self, store: &Store, change: &MembershipChange) -> Result<Result<Effect, Status>, engine::Error> {
+        let (membership, witness) = (Membership::load(store.contents())?, Witness::load(store.contents())?);
+        Ok(cluster::validate_with_witness(&membership, witness.as_ref(), change, self.learner_limits.of(change)))
     }
 
     /// Applies a membership change. `conf_state` is raft's state after the change, even if the change is invalid.
@@ -71,22 +77,27 @@ impl MembershipApplier {
         if let Err(error) = self.learner_limits.record(change) {
             tracing::warn!(%error, "failed to record --max-learners; do not change it before the next checkpoint");
         }
-        let membership = Membership::load(store.contents())?;
-        let effect = cluster::validate(&membership, change, self.learner_limits.of(change))?;
+        let effect = self.validate(store, change)??;
         self.changed = true;
         Ok(cluster::store_change(store, &effect)?)
     }
 
     pub(super) fn publish(&mut self, store: &Store) -> Result<(), engine::Error> {
         if std::mem::take(&mut self.changed) {
-            self.replace(Membership::load(store.contents())?);
+            self.replace(Membership::load(store.contents())?, Witness::load(store.contents())?);
         }
         Ok(())
     }
 
-    pub(super) fn replace(&self, membership: Membership) {
+    pub(super) fn replace(&self, membership: Membership, witness: Option<Witness>) {
         assert!(!self.changed, "a membership is replaced between two batches");
         log_differences(&self.shared.get(), &membership, &self.shared.options().version);
+        match (self.shared.witness().as_deref(), &witness) {
+            (before, Some(new)) if before != Some(new) => tracing::info!(url = new.url, "added witness"),
+            (Some(old), None) => tracing::info!(url = old.url, "removed witness"),
+            _ => {}
+        }
+        self.shared.set_witness(witness);
         self.shared.set(membership);
     }
 }

@@ -25,7 +25,7 @@ pub fn promotion_context(id: u64) -> Bytes {
     format!(r#"{{"id":{id},"peerURLs":null,"isPromote":true}}"#).into()
 }
 
-fn is_promotion(context: &[u8]) -> bool {
+pub(super) fn is_promotion(context: &[u8]) -> bool {
     super::json::field(context, "isPromote") == Some(true)
 }
 

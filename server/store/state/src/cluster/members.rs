@@ -6,17 +6,18 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use api::etcdserverpb;
 use api::graven::MemberRecord;
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use engine::{Contents, Store, SystemBucket};
 use prost::Message;
+use replication::witness::is_witness;
 use snapshot::{CONF_STATE_KEY, DOWNGRADE_KEY, VERSION_KEY, decode_member, encode_member};
 
-use super::{ClusterOptions, EtcdRelease, json};
+use super::{ClusterOptions, EtcdRelease, Witness, json};
 
 /// The members and the version of the cluster.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Membership {
-    /// Sorted by id.
+    /// Sorted by id. A witness is not among them.
     pub members: Vec<MemberRecord>,
     /// As `major.minor.patch`; `None` until it is decided.
     pub cluster_version: Option<String>,
@@ -32,7 +33,7 @@ impl Membership {
         let mut members = Vec::new();
         for (_, record) in contents.system_range(SystemBucket::Members)? {
             // The page passed its checksum, so the record decodes.
-            members.extend(MemberRecord::decode(record).ok());
+            members.extend(MemberRecord::decode(record).ok().filter(|member| !is_witness(member.id)));
         }
         members.sort_by_key(|member| member.id);
         let version = contents.system_get(SystemBucket::Cluster, VERSION_KEY)?;
@@ -109,6 +110,7 @@ pub struct Members(Arc<Shared>);
 #[derive(Default)]
 struct Shared {
     newest: ArcSwap<Membership>,
+    witness: ArcSwapOption<Witness>,
     options: ClusterOptions,
     allows_outdated_etcd: AtomicBool,
     observers: Mutex<Vec<Observer>>,
@@ -125,6 +127,17 @@ impl Members {
     /// The current membership.
     pub fn get(&self) -> Arc<Membership> {
         self.0.newest.load_full()
+    }
+
+    /// The current witness.
+    #[doc(hidden)]
+    pub fn witness(&self) -> Option<Arc<Witness>> {
+        self.0.witness.load_full()
+    }
+
+    /// Call it before [`Members::set`], which notifies the observers.
+    pub(crate) fn set_witness(&self, witness: Option<Witness>) {
+        self.0.witness.store(witness.map(Arc::new));
     }
 
     /// The options for membership changes.
@@ -211,7 +224,7 @@ pub fn store_attributes(
 ) -> Result<(), engine::Error> {
     let key = id.to_be_bytes();
     let Some(bytes) = store.system_get(SystemBucket::Members, &key)? else { return Ok(()) };
-    let Ok(member) = MemberRecord::decode(bytes) else { return Ok(()) };
+    let Some(member) = MemberRecord::decode(bytes).ok().filter(|_| !is_witness(id)) else { return Ok(()) };
     store_member(store, &MemberRecord { name, client_urls, ..member })
 }
 

@@ -10,6 +10,7 @@ mod members;
 mod options;
 mod strict_reconfig;
 mod versions;
+mod witness;
 
 pub use changes::{Effect, promotion_context, store_change, validate};
 pub use corruption::{Comparison, MemberHash, compare_compaction, first_offender};
@@ -24,3 +25,5 @@ pub use options::{ClusterOptions, ETCD_VERSION};
 pub use snapshot::{cluster_id, encode_member, member_id};
 pub use strict_reconfig::{Connections, is_caught_up};
 pub use versions::Version;
+#[doc(hidden)]
+pub use witness::{Witness, check_room, validate_with_witness};

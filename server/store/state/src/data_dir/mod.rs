@@ -13,6 +13,8 @@
 //!   member/revision-times when revisions were applied; safe to delete
 //!   member/record        figures and events of the last 48 hours; safe to delete
 //!   member/unsynced      writes of the library that are not yet in the log (see `storage::unsynced`)
+//!   member/witness       the last record of the witness that this member has seen
+//!   member/two-copies    with a witness: the peer has every committed entry; safe to delete
 //!   member/wal/          WAL segments (unless --wal-dir is set)
 //! ```
 //!
@@ -31,10 +33,12 @@
 //! | 1 | each log entry holds many requests, in Graven's own encoding |
 //! | 2 | log entries use etcd's encoding (see `replication`); entries of format 1 may precede them |
 //! | 3 | the log and the database may hold compressed data |
+//! | 4, 5 | like 2 and 3, while the member has a witness |
 //!
 //! A member opens all formats. It raises the number before it writes to the log or the database, so that an older
-//! version rejects the directory: to 3 if it compresses, otherwise to 2. The number is never lowered. An import, a
-//! takeover and a restore without `--compression` write nothing compressed, and create format 2.
+//! version rejects the directory: to 3 if it compresses, otherwise to 2. Only the removal of a witness
+//! lowers the number. An import, a takeover and a restore without `--compression` write nothing compressed, and create
+//! format 2.
 
 use std::fmt;
 use std::fs::{self, File, TryLockError};
@@ -45,7 +49,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use files::{
-    COMPRESSED_FORMAT, Contents, Disk, FORMAT, LockError, MARKER, MarkerError, OsDisk, raise_marker,
+    COMPRESSED_FORMAT, Contents, Disk, FORMAT, LockError, MARKER, MAX_FORMAT, MarkerError, OsDisk, raise_marker,
 };
 use tracing::{info, warn};
 use wal::Directory;
@@ -132,7 +136,7 @@ impl fmt::Display for DataDirError {
             }
             Self::Newer { path, found } => write!(
                 f,
-                "data directory {path} has format {found}; this version reads up to format {COMPRESSED_FORMAT}",
+                "data directory {path} has format {found}; this version reads up to format {MAX_FORMAT}",
                 path = path.display()
             ),
             Self::NoLog { engine, wal } => write!(
@@ -190,9 +194,8 @@ pub struct DataDir {
 /// Closing the files is not enough: a child process that another thread is starting has copies of them until it executes.
 impl Drop for DataDir {
     fn drop(&mut self) {
-        let markers = self.markers.iter().map(|(_, file)| file).chain(self.created_marker.get());
         // If this fails, closing the last copy unlocks the file.
-        markers.chain(&self.wal_lock).chain([self.member.file()]).for_each(|file| _ = file.unlock());
+        self.open_markers().chain(&self.wal_lock).chain([self.member.file()]).for_each(|file| _ = file.unlock());
     }
 }
 
@@ -243,6 +246,10 @@ impl DataDir {
 
     /// For a process with many stores: keeps fewer descriptors, and gives the log's files `file_mode`.
     pub(crate) fn for_library(mut self, file_mode: Option<u32>) -> Result<Self, DataDirError> {
+        if self.has_witness_format()? {
+            let why = "its member has a witness; remove the witness first (gravenctl witness remove)";
+            return Err(failed("open", &self.path)(io::Error::new(io::ErrorKind::InvalidData, why)));
+        }
         let log = Arc::get_mut(&mut self.wal).expect("the directory was just opened");
         log.set_file_mode(file_mode);
         log.save_descriptors(&self.member).map_err(failed("open", log.path()))?;
@@ -338,6 +345,25 @@ impl DataDir {
     /// directory before this returns.
     pub fn raise_format_for(&self, compression: &Compression) -> Result<(), DataDirError> {
         self.raise_format_to(if compression.is_enabled() { COMPRESSED_FORMAT } else { FORMAT })
+    }
+
+    /// Whether the format keeps out the releases that know no witness.
+    #[doc(hidden)]
+    pub fn has_witness_format(&self) -> Result<bool, DataDirError> {
+        self.open_markers().try_fold(false, |found, marker| {
+            Ok(found || stated_format(marker).map_err(failed("read the marker of", &self.path))? > COMPRESSED_FORMAT)
+        })
+    }
+
+    /// Raises the format for a witness, or lowers it. Lower it only after a checkpoint without the witness.
+    #[doc(hidden)]
+    pub fn set_witness_format(&self, has_witness: bool) -> Result<(), DataDirError> {
+        let set = |marker| files::set_witness_format(&*self.disk, marker, has_witness);
+        self.open_markers().try_for_each(set).map_err(failed("write the marker of", &self.path))
+    }
+
+    fn open_markers(&self) -> impl Iterator<Item = &File> {
+        self.markers.iter().map(|(_, file)| file).chain(self.created_marker.get())
     }
 
     /// The file that caches the fastest durable-write method of the log.

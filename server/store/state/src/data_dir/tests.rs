@@ -140,16 +140,34 @@ fn only_compression_raises_the_format_to_3_and_nothing_lowers_it() {
 }
 
 #[test]
+fn a_witness_raises_the_format_until_it_is_removed() {
+    let (on, off) = (Compression::default(), Compression::default().enabled(false));
+    let tmp = with_files(&[("GRAVEN", &marker_text(2)), ("member/db", "")]);
+    for (compression, has_witness, format) in
+        [(&off, true, 4), (&off, false, 2), (&off, true, 4), (&on, true, 5), (&off, true, 5), (&off, false, 3)]
+    {
+        let dir = DataDir::open(tmp.path(), None).unwrap();
+        dir.raise_format_for(compression).unwrap();
+        dir.set_witness_format(has_witness).unwrap();
+        dir.raise_format().unwrap();
+        let texts = files::markers(tmp.path()).into_iter().map(|file| fs::read_to_string(file).unwrap());
+        assert_eq!(texts.collect::<Vec<_>>(), [marker_text(format), marker_text(format)]);
+        let refusal = dir.for_library(None).err().map(|error| error.to_string());
+        assert_eq!(refusal.is_some_and(|text| text.contains("remove the witness first")), has_witness);
+    }
+}
+
+#[test]
 fn a_rejected_directory_is_unchanged() {
-    let newer = marker_text(4);
+    let newer = marker_text(6);
     let cases: &[(&[(&str, &str)], &str)] = &[
         (
             &[("member/snap/db", "")],
             "it belongs to etcd; take over what is in it with: gravenutl import --from /",
         ),
-        (&[("member/GRAVEN", &newer)], "has format 4"),
-        (&[("GRAVEN", &newer), ("member/db", "")], "has format 4"),
-        (&[("GRAVEN", &marker_text(2)), ("member/GRAVEN", &newer), ("member/db", "")], "has format 4"),
+        (&[("member/GRAVEN", &newer)], "has format 6"),
+        (&[("GRAVEN", &newer), ("member/db", "")], "has format 6"),
+        (&[("GRAVEN", &marker_text(2)), ("member/GRAVEN", &newer), ("member/db", "")], "has format 6"),
         (&[("member/GRAVEN", "hello\n")], "is corrupt: the first line"),
         (&[("member/GRAVEN", "graven data directory\n")], "is corrupt: the second line"),
         (&[("member/db", "")], "no member/GRAVEN file: put the missing files back"),
