@@ -15,7 +15,7 @@ use state::kv::{CompactionHashes, Quota, StoreSizes};
 use state::lease::{Clock, Lessor};
 use state::maintenance::{self, Events, MemoryPressure};
 
-use super::TaskNotifier;
+use super::{TaskNotifier, WitnessHandle};
 use crate::activity::Activity;
 use crate::auth::Authorizer;
 use crate::fetch::FetchThreads;
@@ -52,6 +52,7 @@ pub(crate) struct Handles {
     /// Tells tasks the results of their proposals, and changes of leadership.
     pub(crate) notifier: Arc<TaskNotifier>,
     pub(crate) activity: Arc<Activity>,
+    pub(crate) witness: Arc<WitnessHandle>,
     /// Hashes computed at compactions, for `HashKV`.
     pub(crate) hashes: Arc<CompactionHashes>,
     /// The result of this member's last auto-compaction.
@@ -94,6 +95,7 @@ impl Handles {
             authorizer,
             activity: Arc::clone(&notifier.activity),
             notifier,
+            witness: Arc::default(),
             hashes: Arc::default(),
             compactions: Arc::default(),
             defragments: Arc::new(DefragmentRequests::new(completions.clone())),

@@ -66,6 +66,8 @@ pub(crate) struct Availability {
     is_stalled: AtomicBool,
     /// A learner accepts clients before it is ready, and serves only its status.
     is_unready_learner: AtomicBool,
+    /// So does a member that the witness does not elect.
+    waits_for_peer: AtomicBool,
     /// Whether watch streams end: those without `require-leader`, and those with it.
     ends_watches: [AtomicBool; 2],
     /// How often the member has had no leader for a while.
@@ -107,6 +109,14 @@ impl Availability {
 
     pub(crate) fn is_unready_learner(&self) -> bool {
         self.is_unready_learner.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_waits_for_peer(&self, waits: bool) {
+        self.waits_for_peer.store(waits, Ordering::Release);
+    }
+
+    pub(crate) fn waits_for_peer(&self) -> bool {
+        self.waits_for_peer.load(Ordering::Acquire)
     }
 
     pub(crate) fn is_removed(&self) -> bool {

@@ -3,11 +3,13 @@
 //!
 //! No other file of `member`, `tasks` or `services` reads the system's clocks.
 
+use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use peers::{Peers, Request, Response};
+use witness::{Location, Seen, Store};
 
 use crate::Member;
 
@@ -31,16 +33,57 @@ pub(crate) trait Environment: Send + Sync {
 
     /// Runs work that is too slow for the thread of the tasks.
     fn run_blocking(&self, work: Box<dyn FnOnce() + Send>);
+
+    /// `None` if this member cannot have a witness.
+    fn witness_host(&self) -> Option<Arc<dyn WitnessHost>> {
+        None
+    }
+}
+
+/// The stores of witnesses, and the member's files for its own. A write is durable when it returns. The defaults suit a
+/// member without a data directory.
+pub(crate) trait WitnessHost: Send + Sync {
+    /// Does no I/O.
+    fn open(&self, location: &Location) -> Arc<dyn Store>;
+
+    /// A random number.
+    fn new_instance(&self) -> u64;
+
+    /// The default if none is stored.
+    fn load_seen(&self) -> Seen;
+
+    fn save_seen(&self, seen: &Seen) -> io::Result<()>;
+
+    /// Whether the directory had the format of a member with a witness at the start.
+    fn had_format(&self) -> bool {
+        false
+    }
+
+    fn set_format(&self, _has_witness: bool) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Records whether the peer has every committed entry, so that this member may repair itself.
+    fn set_two_copies(&self, _has_two_copies: bool) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// The environment of a server. Its futures must run on a tokio runtime.
 #[derive(Clone, Default)]
-pub(crate) struct ServerEnvironment(Arc<OnceLock<Peers>>);
+pub(crate) struct ServerEnvironment {
+    peers: Arc<OnceLock<Peers>>,
+    witness_host: Option<Arc<dyn WitnessHost>>,
+}
 
 impl ServerEnvironment {
+    pub(crate) fn with_witness_host(host: Arc<dyn WitnessHost>) -> ServerEnvironment {
+        ServerEnvironment { peers: Arc::default(), witness_host: Some(host) }
+    }
+
     /// Sets the transport, also for all clones. Peers are unreachable until then.
     pub(crate) fn connect(&self, peers: Peers) {
-        assert!(self.0.set(peers).is_ok(), "a member has one transport");
+        assert!(self.peers.set(peers).is_ok(), "a member has one transport");
     }
 }
 
@@ -58,7 +101,7 @@ impl Environment for ServerEnvironment {
     }
 
     fn request(&self, peer: u64, request: Request, limit: Duration) -> BoxFuture<Option<Response>> {
-        let peers = self.0.get().cloned();
+        let peers = self.peers.get().cloned();
         Box::pin(async move {
             let response = peers?.request(peer, &request, limit).await;
             response
@@ -70,11 +113,15 @@ impl Environment for ServerEnvironment {
     }
 
     fn peers(&self) -> Option<&Peers> {
-        self.0.get()
+        self.peers.get()
     }
 
     fn run_blocking(&self, work: Box<dyn FnOnce() + Send>) {
         tokio::task::spawn_blocking(work);
+    }
+
+    fn witness_host(&self) -> Option<Arc<dyn WitnessHost>> {
+        self.witness_host.clone()
     }
 }
 

@@ -6,9 +6,10 @@ use api::graven::MemberRecord;
 use bytes::Bytes;
 use front::grpc::{self, Status};
 use peers::{Request, Response};
+use replication::witness::is_witness;
 use replication::{MembershipChange, MembershipKind};
 use state::cluster::{
-    Connections, encode_member, is_caught_up, learner_context, member_id, members_from_json,
+    Connections, check_room, encode_member, is_caught_up, learner_context, member_id, members_from_json,
     promotion_context, validate,
 };
 
@@ -46,6 +47,11 @@ impl Member {
     }
 
     pub(crate) async fn add_member(&self, new: &MemberRecord) -> Result<(), Status> {
+        // etcd and older releases would apply this entry if they joined later, so it must stay out of the log.
+        if self.members.witness().is_some() {
+            self.catch_up().await?;
+            check_room(&self.members.get(), self.members.witness().as_deref())?;
+        }
         self.check_strict_reconfig("add", new.id, self.members.get().may_add(new, &self.connections()))?;
         if !new.is_learner {
             return self.change(MembershipKind::AddVoter, new.id, encode_member(new)).await;
@@ -67,6 +73,9 @@ impl Member {
 
     pub(crate) async fn remove_member(&self, id: u64) -> Result<(), Status> {
         self.check_strict_reconfig("remove", id, self.members.get().may_remove(id, &self.connections()))?;
+        if self.members.options().strict_reconfig_check {
+            self.check_strict_reconfig("remove", id, self.check_removal_beside_witness(id).await)?;
+        }
         let removed = self.change(MembershipKind::Remove, id, Bytes::new()).await;
         // A peer may report this member's removal before the entry is applied here.
         removed.or_else(|status| match id == self.member_id && self.availability.is_removed() {
@@ -133,15 +142,20 @@ impl Member {
     }
 
     async fn change(&self, kind: MembershipKind, member_id: u64, context: Bytes) -> Result<(), Status> {
-        if member_id == 0 {
+        if member_id == 0 || is_witness(member_id) {
             return Err(grpc::MEMBER_NOT_FOUND);
         }
-        if context.len() > self.limits.max_request_bytes {
+        self.propose_change(MembershipChange { id: 0, kind, member_id, context }).await
+    }
+
+    /// Gives the change its request id, and waits until it is applied.
+    pub(super) async fn propose_change(&self, change: MembershipChange) -> Result<(), Status> {
+        if change.context.len() > self.limits.max_request_bytes {
             return Err(grpc::REQUEST_TOO_LARGE);
         }
-        let propose = |id, waiter| {
-            self.proposer.propose_membership(MembershipChange { id, kind, member_id, context }, waiter)
-        };
+        let MembershipChange { kind, member_id, .. } = change;
+        let propose =
+            |id, waiter| self.proposer.propose_membership(MembershipChange { id, ..change }, waiter);
         self.with_timeout(self.wait_for_proposal(metrics::Request::ConfChange, propose)).await?;
         events::cluster::change_applied(kind, member_id);
         Ok(())

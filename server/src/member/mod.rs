@@ -32,14 +32,16 @@ pub(crate) mod running;
 mod small_writes;
 mod snapshot_slots;
 mod task_queue;
+mod witness_changes;
+mod witness_status;
 
 pub use crate::deprecated::member::*;
 pub(crate) use assembly::{AssembledMember, Assembly, Options, assemble};
 pub(crate) use availability::{LEARNER_NOT_READY, NOT_PROPOSED};
 pub(crate) use continuation::Continuations;
-pub(crate) use environment::ServerEnvironment;
 #[cfg(test)]
 pub(crate) use environment::{BoxFuture, Environment};
+pub(crate) use environment::{ServerEnvironment, WitnessHost};
 pub(crate) use idle::IDLE_INTERVAL;
 pub(crate) use key_reads::Consistency;
 pub(crate) use lease_renewal::{EXPIRING, RenewResult, WAITS_HEADER};
@@ -53,3 +55,5 @@ pub(crate) use read_threads::Start;
 pub use request_limits::RequestLimits;
 pub(crate) use running::RaftHandles;
 pub use snapshot_slots::SnapshotSlots;
+pub(crate) use witness_changes::{CHECK_FAILED, WITNESS_CARRY_ON_PATH, WITNESS_STORE_PATH};
+pub(crate) use witness_status::WITNESS_VIEW_PATH;

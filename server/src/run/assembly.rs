@@ -19,6 +19,7 @@ use super::peer_links::PeerLinks;
 use super::repair::PeersFileWriter;
 use super::storage::{Opened, add_paths, prepare_replay};
 use super::warm_up::WarmUpThread;
+use super::witness_host::ServerWitnessHost;
 use super::{quota, readiness};
 use crate::Member;
 use crate::apply::{Applier, Dependencies, Handles};
@@ -118,7 +119,8 @@ pub(super) fn assemble(
     let clock = Arc::new(Instant::now);
     let fail_stop = hosting.fail_stop_in(&data_dir);
     let dependencies = Dependencies { identity, authorizer, sizes, quota, metrics, clock, fail_stop };
-    let environment = Box::new(ServerEnvironment::default());
+    let witness_host = ServerWitnessHost::new(config.witness.clone(), &data_dir)?;
+    let environment = Box::new(ServerEnvironment::with_witness_host(Arc::new(witness_host)));
     environment.connect(links.peers.clone());
     if let Some(name) = crate::transport::stored_form_name(&config.storage.compression) {
         links.peers.set_stored_form(name);
@@ -160,9 +162,10 @@ pub(super) fn assemble(
             Arc::clone(&handles.metrics),
             Arc::clone(&handles.fail_stop),
         );
-        let driver =
-            replication::start_with(replication, log, machine, Box::new(links.guard(transport.clone())))
-                .map_err(|error| add_paths(error, &data_dir))?;
+        let guarded = Box::new(links.guard(transport.clone(), Arc::clone(&handles.witness)));
+        let driver = replication::start_with(replication, log, machine, guarded)
+            .map_err(|error| add_paths(error, &data_dir))?;
+        handles.witness.connect(driver.peers().clone());
         proposer.get_or_init(|| driver.proposer().clone());
         transport.connect(driver.peers().clone(), handles.reader.clone());
         let raft = RaftHandles::of(&driver, log_watch.clone());

@@ -26,6 +26,7 @@ mod storage;
 mod takeover;
 mod users;
 mod warm_up;
+mod witness_host;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -157,6 +158,7 @@ impl Server {
         takeover::keep_version(config, &server.assembled.data_dir);
         server.backup = backup_setup.start(config, &server.assembled.member)?;
         server.assembled.member.availability.set_unready_learner(false);
+        server.assembled.member.availability.set_waits_for_peer(false);
         server.assembled.member.record_serving();
         info!("ready to serve client requests");
         events::health::serving_status_changed(None);

@@ -14,6 +14,7 @@ use super::bootstrap::{self, InitialPeers, Origin};
 use super::duplicate::{self, DuplicateError};
 use super::hosting::Hosting;
 use super::removal::Removal;
+use crate::apply::WitnessHandle;
 use crate::config::Cluster;
 use crate::config::{Config, MemberSource};
 use crate::metrics::Metrics;
@@ -139,8 +140,13 @@ impl PeerLinks {
     }
 
     /// Wraps `transport` so that it sends nothing until this member is [confirmed](PeerLinks::confirm).
-    pub(super) fn guard<T>(&self, transport: T) -> GatedTransport<T> {
-        GatedTransport { transport, may_send: Arc::clone(&self.may_send), hosting: self.hosting.clone() }
+    pub(super) fn guard<T>(&self, transport: T, witness: Arc<WitnessHandle>) -> GatedTransport<T> {
+        GatedTransport {
+            transport,
+            witness,
+            may_send: Arc::clone(&self.may_send),
+            hosting: self.hosting.clone(),
+        }
     }
 
     /// Lets raft send if the member is confirmed, and returns whether it is. If it is not, queries the peers again and
@@ -167,6 +173,7 @@ impl Drop for PeerLinks {
 /// Drops the votes and acknowledgments of a member that may have been wiped, has not compared its hash yet, or has failed.
 pub(super) struct GatedTransport<T> {
     transport: T,
+    witness: Arc<WitnessHandle>,
     may_send: Arc<AtomicBool>,
     hosting: Hosting,
 }
@@ -181,6 +188,12 @@ impl<V, T: Transport<V>> Transport<V> for GatedTransport<T> {
     fn send_snapshot(&mut self, to: u64, term: u64, snapshot: Snapshot<V>) {
         if !self.hosting.has_failed() {
             self.transport.send_snapshot(to, term, snapshot);
+        }
+    }
+
+    fn ask_witness(&mut self, request: replication::witness::Request) {
+        if self.may_send.load(Ordering::Acquire) && !self.hosting.has_failed() {
+            self.witness.ask(request);
         }
     }
 

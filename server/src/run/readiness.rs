@@ -1,6 +1,7 @@
 //! Waits until a started member can serve clients. Without a quorum it waits forever, as etcd does. Meanwhile peers,
 //! metrics and probes are served, clients wait in the listen backlog, and a signal exits immediately. Only a learner that
-//! receives a snapshot, which may take hours, accepts clients earlier, and tells them its status.
+//! receives a snapshot, which may take hours, accepts clients earlier, and tells them its status. So does a member that
+//! its witness does not elect.
 
 use std::path::Path;
 use std::sync::{Arc, mpsc};
@@ -67,6 +68,12 @@ pub(super) fn wait(
             member.availability.set_unready_learner(true);
             accept()?;
         }
+        if let Some(accept) =
+            accept_clients.take_if(|_| started.elapsed() >= EARLY_CLIENTS_DELAY && waits_for_peer(member))
+        {
+            member.availability.set_waits_for_peer(true);
+            accept()?;
+        }
         if warned.elapsed() > timeout {
             warn!(error = not_ready_reason, "failed to publish local member to cluster through raft");
             warned = Instant::now();
@@ -90,6 +97,11 @@ fn receives_long_snapshot(member: &Member) -> bool {
         .transfers
         .receiving_since(member.member_id)
         .is_some_and(|began| began.elapsed() >= EARLY_CLIENTS_DELAY)
+}
+
+fn waits_for_peer(member: &Member) -> bool {
+    member.status.leader() == 0
+        && member.witness_view().is_some_and(|view| view.waits_for != 0 || !view.problem_text.is_empty())
 }
 
 /// Warns if the cluster lists other peer URLs than the member advertises. It keeps them, because they may come from
@@ -153,8 +165,10 @@ pub(crate) fn not_ready_reason(
     }
 }
 
+/// Whether the member is a quorum by itself.
 fn is_single_member(member: &Member) -> bool {
     matches!(member.members.get().members.as_slice(), [only] if only.id == member.member_id)
+        && member.members.witness().is_none()
 }
 
 fn has_caught_up(member: &Member, timeout: Duration) -> bool {

@@ -6,7 +6,7 @@ use state::auth::Access;
 use super::admission::{Admission, no_validation};
 use super::key_queries::{self, KeyHistory};
 use super::usage::{usage_clients, usage_revision_times, usage_slow_requests, usage_space, usage_traffic};
-use super::{about, doctor, limit_admin, record};
+use super::{about, doctor, limit_admin, record, witness_admin};
 
 /// `path` is one of [`admin_api::calls`]. Learners serve these methods too.
 pub(super) fn dispatch(path: &str, admission: Admission<'_>) -> Outcome {
@@ -57,6 +57,13 @@ pub(super) fn dispatch(path: &str, admission: Admission<'_>) -> Outcome {
         }
         ("Recorder", "Read") => {
             admission.admit_unary(usage::check_record, |_| Access::Identity, record::read)
+        }
+        ("Witness", "Add") => admission.admit_unary(no_validation, |_| Access::Admin, witness_admin::add),
+        ("Witness", "Status") => {
+            admission.admit_unary(no_validation, |_| Access::Admin, witness_admin::status)
+        }
+        ("Witness", "Remove") => {
+            admission.admit_unary(no_validation, |_| Access::Admin, witness_admin::remove)
         }
         ("About", "Version") => admission.admit_unary(|_| Ok(()), |_| Access::Identity, about::version),
         (service, method) => Status::unknown_method(service, method).into(),

@@ -34,6 +34,7 @@ mod tracing_spans;
 mod usage;
 mod watch;
 mod while_available;
+mod witness_admin;
 
 pub use crate::deprecated::services::*;
 pub(crate) use conversion_probes::ConversionProbes;

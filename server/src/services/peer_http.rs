@@ -15,9 +15,13 @@ use super::doctor::{FACTS_PATH, facts_for_peer};
 use super::http::plain_error;
 use super::probes::http_version;
 use super::record::{RECORD_PATH, record_for_peer};
+use super::witness_admin::{check_carry_on_for_peer, check_store_for_peer};
 use crate::Member;
 use crate::auth::Credentials;
-use crate::member::{EXPIRING, PROMOTION_ERRORS, RenewResult, WAITS_HEADER};
+use crate::member::{
+    EXPIRING, PROMOTION_ERRORS, RenewResult, WAITS_HEADER, WITNESS_CARRY_ON_PATH, WITNESS_STORE_PATH,
+    WITNESS_VIEW_PATH,
+};
 use crate::tasks::{CHECKSUM_PATH, LIMIT_REPORT_PATH, RevisionBody, local_checksum, local_hash};
 
 const PROMOTE: &str = "/members/promote/";
@@ -75,6 +79,13 @@ async fn route(member: &Arc<Member>, request: &HttpRequest) -> Page {
         ("GET", FACTS_PATH) => Ok(encoded_protobuf(facts_for_peer(member, request).await)),
         ("POST", RECORD_PATH) => {
             record_for_peer(member, request).await.map(encoded_protobuf).ok_or_else(bad_request)
+        }
+        ("GET", WITNESS_VIEW_PATH) => Ok(protobuf(&member.witness_view_for_peer())),
+        ("POST", WITNESS_STORE_PATH) => {
+            check_store_for_peer(member, &request.body).await.ok_or_else(bad_request)
+        }
+        ("POST", WITNESS_CARRY_ON_PATH) => {
+            check_carry_on_for_peer(member, &request.body).await.ok_or_else(bad_request)
         }
         ("POST", "/leases") => renew(member, request).await,
         ("POST", LIMIT_REPORT_PATH) => {

@@ -66,6 +66,9 @@ impl Router {
                 grpc::NOT_SUPPORTED_FOR_LEARNER
             });
         }
+        if member.availability.waits_for_peer() && !is_diagnosis(call) {
+            return Err(crate::member::NOT_PROPOSED);
+        }
         if member.status.is_learner() && !for_learners {
             return Err(grpc::NOT_SUPPORTED_FOR_LEARNER);
         }
@@ -196,6 +199,13 @@ pub(super) fn dispatch(admission: Admission<'_>) -> Outcome {
         Method::HealthList => admission.admit_unary(no_validation, |_| Access::Open, health::list),
         method => Status::unknown_method(method.service(), method.name()).into(),
     }
+}
+
+/// The calls with which an operator finds out why a member is not ready. None reads keys.
+fn is_diagnosis(call: &Call<'_>) -> bool {
+    let services = ["/gravenpb.Witness/", "/gravenpb.Doctor/", "/gravenpb.Recorder/", "/gravenpb.About/"];
+    matches!(call.method, Method::Status | Method::MemberList)
+        || call.metadata.extension().is_some_and(|path| services.iter().any(|name| path.starts_with(name)))
 }
 
 impl Services for Router {

@@ -4,8 +4,8 @@
 //!   `auto_compaction` and the NOSPACE alarm. An idle member ends this thread (`lease_thread`).
 //!
 //! - `graven-cluster` runs the tasks that wait for the log or for peers (`run_cluster_tasks`): `publish`, `versions`,
-//!   `lease_checkpoint` and `corruption_check`. It also runs leader-loss detection, `limit_counters`, and the futures
-//!   that requests spawn through `Member::tasks`.
+//!   `lease_checkpoint`, `corruption_check` and `witness_requests`. It also runs leader-loss detection,
+//!   `limit_counters`, and the futures that requests spawn through `Member::tasks`.
 //!
 //! Neither group uses a runtime, a socket or the system's clock directly, only the member's `Environment`. The
 //! simulation steps the first and polls the second in its own time.
@@ -20,6 +20,7 @@ mod lease_thread;
 mod limit_counters;
 mod publish;
 mod versions;
+mod witness_requests;
 
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
@@ -45,6 +46,7 @@ pub(crate) use limit_counters::{LIMIT_REPORT_PATH, maintain_limits};
 use publish::{promote_itself, publish};
 use versions::{PeerKinds, monitor_downgrade, monitor_versions};
 pub(crate) use versions::{check_version, set_downgrade};
+use witness_requests::serve_witness;
 
 /// The running background tasks. Dropping this stops them.
 pub struct BackgroundTasks {
@@ -159,6 +161,7 @@ pub(crate) async fn run_cluster_tasks(member: &Arc<Member>, attributes: Attribut
         checkpoint_leases(member, &peer_kinds),
         monitor_hashes(member),
         monitor_compaction_hashes(member),
+        serve_witness(member),
     );
 }
 

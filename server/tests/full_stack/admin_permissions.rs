@@ -33,6 +33,9 @@ const REQUIREMENTS: &[(&str, Requirement, &str)] = &[
     ("/gravenpb.Limits/DryRun", Requirement::Root, r#"{"target":{"name":"bA=="},"bounds":[{"max":1}]}"#),
     ("/gravenpb.Limits/Remove", Requirement::Root, r#"{"target":{"name":"bA=="}}"#),
     ("/gravenpb.Limits/List", Requirement::Root, "{}"),
+    ("/gravenpb.Witness/Add", Requirement::Root, r#"{"url":"http://127.0.0.1:1/key"}"#),
+    ("/gravenpb.Witness/Status", Requirement::Root, "{}"),
+    ("/gravenpb.Witness/Remove", Requirement::Root, "{}"),
     ("/gravenpb.Usage/Traffic", Requirement::Identity, "{}"),
     ("/gravenpb.Usage/Clients", Requirement::Root, "{}"),
     ("/gravenpb.Usage/SlowRequests", Requirement::Identity, "{}"),
@@ -69,7 +72,9 @@ fn s04_every_admin_method_with_every_identity() {
                     let path = path.replace("/gravenpb.", "/v3/graven/").to_lowercase();
                     let (status, body) = send(&member, "POST", &path, &header, json);
                     assert_eq!(rejection_in(&body), expected, "{identity:?} calls {path}: {body}");
-                    assert_eq!(status == 200, expected.is_none(), "{identity:?} calls {path}: {body}");
+                    // A single member gets no witness.
+                    let is_served = status == 200 || body.contains("a witness needs two voting members");
+                    assert_eq!(is_served, expected.is_none(), "{identity:?} calls {path}: {body}");
                 }
             }
         }

@@ -2640,12 +2640,18 @@ pub struct WitnessView {
     /// The last record that it trusted. Absent before the first.
     #[prost(message, optional, tag = "12")]
     pub record: ::core::option::Option<WitnessRecord>,
-    /// The time since it read or wrote that record.
+    /// The time since the store last served this member. 0 if it has not since the member started.
     #[prost(uint64, tag = "13")]
     pub record_age_ms: u64,
     /// Its writes to the witness since it started.
     #[prost(uint64, tag = "14")]
     pub writes: u64,
+    /// Without a leader: the last time at which it is known to have had every write, since 1970. 0 if unknown.
+    #[prost(int64, tag = "15")]
+    pub complete_at_ms: i64,
+    /// Its directory has the format of a member with a witness.
+    #[prost(bool, tag = "16")]
+    pub rejects_older_releases: bool,
 }
 /// Nested message and enum types in `WitnessView`.
 pub mod witness_view {

@@ -59,6 +59,8 @@ Field { number: 11, name: "remedy", json_name: "remedy", kind: Kind::String, rep
 Field { number: 12, name: "record", json_name: "record", kind: Kind::Message(&GRAVENPB__WITNESSRECORD), repeated: false, oneof: None },
 Field { number: 13, name: "record_age_ms", json_name: "recordAgeMs", kind: Kind::Uint64, repeated: false, oneof: None },
 Field { number: 14, name: "writes", json_name: "writes", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 15, name: "complete_at_ms", json_name: "completeAtMs", kind: Kind::Int64, repeated: false, oneof: None },
+Field { number: 16, name: "rejects_older_releases", json_name: "rejectsOlderReleases", kind: Kind::Bool, repeated: false, oneof: None },
 ] };
 static GRAVENPB__WITNESSRECORD: Message = Message { name: "gravenpb.WitnessRecord", fields: &[
 Field { number: 1, name: "generation", json_name: "generation", kind: Kind::Uint64, repeated: false, oneof: None },

@@ -7,6 +7,7 @@ use front::grpc::Frame;
 use replication::{Maintain, Maintenance};
 
 use super::Applier;
+use crate::apply::Handles;
 
 impl Maintain for Applier {
     fn run_maintenance(&mut self) -> Maintenance {
@@ -14,12 +15,14 @@ impl Maintain for Applier {
             return Maintenance::default();
         }
         self.defragment_calls.poll(self.machine.maintainer_mut());
-        let maintenance = self
-            .machine
-            .run_maintenance(|store| self.handles.quota.wants_checkpoint(store.checkpoint_backlog()));
+        let Handles { quota, witness, .. } = &self.handles;
+        let maintenance = self.machine.run_maintenance(|store| {
+            quota.wants_checkpoint(store.checkpoint_backlog()) || witness.wants_checkpoint()
+        });
         let Ok(maintenance) = maintenance.inspect_err(|error| self.fail(error)) else {
             return Maintenance::default();
         };
+        witness.checkpoint_reached(self.machine.store().durable_applied().index);
         if let Some(run) = self.machine.maintainer_mut().take_defragmented() {
             self.defragment_calls.ended(run, self.machine.maintainer().erasure_failure());
         }

@@ -3,6 +3,7 @@
 //! ```text
 //!   member/peers      this member's identity and its peers, stored outside both      peers.rs
 //!   member/repairs    one line per detected corruption: time and cause               history.rs
+//!   member/two-copies marker: the cluster has a witness, and this member is not alone
 //!   member/repair     marker: a repair has begun, and not all files are moved yet
 //!   member/damaged/   the corrupt files, by time of repair; never read again         quarantine.rs
 //!                     deleted if the disk needs their space                          reclaim.rs
@@ -15,7 +16,8 @@
 //! `replication` keeps it from voting until it has every entry that it may have acknowledged. A member inside another
 //! program stops instead of re-executing it, and does not delete quarantined files to make space.
 //!
-//! A member that the quorum depends on is not repaired, because it may have the only copy of an entry.
+//! A member that the quorum depends on is not repaired, because it may have the only copy of an entry. With a
+//! witness, that is a member which runs alone.
 
 mod corruption;
 mod history;
@@ -25,12 +27,12 @@ mod reclaim;
 mod reserve;
 mod restart;
 
-use std::env;
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::{env, fs, io};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use files::{Disk, OsDisk};
 use state::data_dir::{DataDir, has_wal};
 use text::since_epoch;
@@ -51,6 +53,7 @@ pub(super) use reclaim::size_of_files;
 pub(super) use restart::exec;
 
 const REPAIR_MARKER: &str = "repair";
+const TWO_COPIES_MARKER: &str = "two-copies";
 
 /// The `member` directory of this process. The thread that decides a repair holds the lock.
 static PROCESS: Mutex<Option<PathBuf>> = Mutex::new(None);
@@ -96,18 +99,43 @@ pub(super) fn schedule(dir: &Path, failure: &(dyn Error + 'static)) -> bool {
 /// Records the decision to repair. False for a single-member cluster.
 fn decide(dir: &Path, reason: &str, now: u64) -> Result<bool> {
     let Some(known) = peers::read(dir)? else { return Ok(false) };
-    ensure!(has_quorum_without(&known), "the other members have no quorum without it");
+    let is_dispensable = || has_quorum_without(&known, dir.join(TWO_COPIES_MARKER).exists());
+    ensure!(is_dispensable(), "the other members have no quorum without it");
     reserve::release(dir);
     History::read(dir).add(now, reason)?;
     let decided = dir.join(REPAIR_MARKER);
     files::write_atomic(&decided, 0o600, b"")
         .with_context(|| format!("cannot write {}", decided.display()))?;
+    // Of this and `set_two_copies`, at least one sees the other's marker.
+    if !is_dispensable() {
+        fs::remove_file(&decided).and_then(|()| files::sync_dir(dir))?;
+        bail!("it has gone alone meanwhile");
+    }
     Ok(true)
 }
 
-fn has_quorum_without(known: &InitialPeers) -> bool {
+/// A witness counts only if the peer has every committed entry.
+fn has_quorum_without(known: &InitialPeers, has_two_copies: bool) -> bool {
     let voters = || known.members.iter().filter(|member| !member.is_learner);
-    voters().filter(|voter| voter.id != known.identity.member_id).count() > voters().count() / 2
+    let witnesses = usize::from(has_two_copies);
+    let others = voters().filter(|voter| voter.id != known.identity.member_id).count();
+    others + witnesses > (voters().count() + witnesses) / 2
+}
+
+/// Call this with `false` before the member goes alone. That fails if a repair has been decided.
+pub(super) fn set_two_copies(dir: &Path, has_two_copies: bool) -> io::Result<()> {
+    let marker = dir.join(TWO_COPIES_MARKER);
+    if has_two_copies {
+        return files::write_synced(&marker, 0o600, b"").and_then(|()| files::sync_dir(dir));
+    }
+    if marker.try_exists()? {
+        fs::remove_file(marker)?;
+    }
+    files::sync_dir(dir)?;
+    match dir.join(REPAIR_MARKER).try_exists()? {
+        true => Err(io::Error::other("the member is about to repair itself")),
+        false => Ok(()),
+    }
 }
 
 /// Carries out a pending repair, and makes disk space for it. Call it before storage is opened, and keep the result
@@ -198,8 +226,6 @@ pub(super) fn remove_old_quarantines(data_dir: &DataDir) {
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-
     use api::graven::MemberRecord;
     use fake_disk::directory::{self, Tree};
     use replication::Identity;
@@ -241,6 +267,19 @@ mod tests {
         let dir = among("VV");
         assert!(!schedule(dir.path(), &corruption) && !dir.path().join(REPAIR_MARKER).exists());
         assert!(decide(dir.path(), "a page", 1).unwrap_err().to_string().contains("no quorum without it"));
+    }
+
+    #[test]
+    fn with_a_witness_only_a_member_that_is_not_alone_repairs_itself() {
+        for (letters, has_two_copies, repairs) in
+            [("VV", true, true), ("VV", false, false), ("VL", true, false)]
+        {
+            let dir = among(letters);
+            set_two_copies(dir.path(), true).unwrap();
+            set_two_copies(dir.path(), has_two_copies).unwrap();
+            assert_eq!(decide(dir.path(), "a page", 1).is_ok(), repairs, "{letters} {has_two_copies}");
+            assert_eq!(set_two_copies(dir.path(), false).is_err(), repairs, "it must not go alone anymore");
+        }
     }
 
     #[test]

@@ -229,8 +229,11 @@ impl Export {
     }
 
     fn stores_witness(&self, view: &View) -> Result<bool, Error> {
-        let members = view.contents().system_range(SystemBucket::Members).map_err(Error::at(&self.database))?;
-        Ok(members.iter().any(|(id, _)| id.first_chunk().is_some_and(|id| is_witness(u64::from_be_bytes(*id)))))
+        let members =
+            view.contents().system_range(SystemBucket::Members).map_err(Error::at(&self.database))?;
+        Ok(members
+            .iter()
+            .any(|(id, _)| id.first_chunk().is_some_and(|id| is_witness(u64::from_be_bytes(*id)))))
     }
 
     fn removed(&self, view: &View) -> Result<Vec<u64>, Error> {

@@ -211,7 +211,9 @@ fn a_witness_must_be_removed_first() {
     prost::encoding::encode_varint(id, &mut data);
     data.extend([&[0x22, context.len() as u8], &context[..]].concat());
     let addition = LogEntry { at: Position::default(), is_membership: true, data: data.into() };
-    for member in [Stopped::new(5, &[1, OWN, id], |_| (), &[]), Stopped::new(5, &[1, OWN], |_| (), &[addition])] {
+    for member in
+        [Stopped::new(5, &[1, OWN, id], |_| (), &[]), Stopped::new(5, &[1, OWN], |_| (), &[addition])]
+    {
         assert!(member.rejection(&member.export()).contains("remove the witness first"));
     }
 }

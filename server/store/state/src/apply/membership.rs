@@ -60,9 +60,18 @@ impl MembershipApplier {
         Ok(self.validate(store, change)?.is_ok())
     }
 
-    fn validate(&self, store: &Store, change: &MembershipChange) -> Result<Result<Effect, Status>, engine::Error> {
+    fn validate(
+        &self,
+        store: &Store,
+        change: &MembershipChange,
+    ) -> Result<Result<Effect, Status>, engine::Error> {
         let (membership, witness) = (Membership::load(store.contents())?, Witness::load(store.contents())?);
-        Ok(cluster::validate_with_witness(&membership, witness.as_ref(), change, self.learner_limits.of(change)))
+        Ok(cluster::validate_with_witness(
+            &membership,
+            witness.as_ref(),
+            change,
+            self.learner_limits.of(change),
+        ))
     }
 
     /// Applies a membership change. `conf_state` is raft's state after the change, even if the change is invalid.

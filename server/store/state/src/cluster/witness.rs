@@ -145,9 +145,12 @@ mod tests {
         let (witness, addition) = (first(), first().addition());
         assert_eq!(result("VV", None, &addition), Ok(Effect::Upsert(witness.record())));
         assert_eq!(result("VV", Some(&witness), &addition), Err(EXISTS));
-        for (letters, refusal) in
-            [("V", NEEDS_TWO_VOTERS), ("VL", NEEDS_TWO_VOTERS), ("VVL", TOO_MANY_MEMBERS), ("VVV", TOO_MANY_MEMBERS)]
-        {
+        for (letters, refusal) in [
+            ("V", NEEDS_TWO_VOTERS),
+            ("VL", NEEDS_TWO_VOTERS),
+            ("VVL", TOO_MANY_MEMBERS),
+            ("VVV", TOO_MANY_MEMBERS),
+        ] {
             assert_eq!(result(letters, None, &addition), Err(refusal), "{letters}");
         }
         for context in ["", "{", r#"{"name":"witness 7 s3://b/k"}"#] {
@@ -158,7 +161,8 @@ mod tests {
 
     #[test]
     fn a_member_can_be_replaced_beside_a_witness_but_no_third_one_added() {
-        let (witness, record) = (first(), MemberRecord { peer_urls: vec!["new".into()], ..Default::default() });
+        let (witness, record) =
+            (first(), MemberRecord { peer_urls: vec!["new".into()], ..Default::default() });
         let change =
             |kind, member_id| MembershipChange { id: 0, kind, member_id, context: encode_member(&record) };
         let rejection = |letters, change: MembershipChange| result(letters, Some(&witness), &change).err();
@@ -167,7 +171,10 @@ mod tests {
             assert_eq!(rejection("V", change(kind, 3)), None);
         }
         assert_eq!(rejection("VL", change(AddVoter, 3)), Some(NO_THIRD_MEMBER));
-        assert_eq!(rejection("VL", MembershipChange { context: promotion_context(2), ..change(AddVoter, 2) }), None);
+        assert_eq!(
+            rejection("VL", MembershipChange { context: promotion_context(2), ..change(AddVoter, 2) }),
+            None
+        );
         assert_eq!([Remove, Update].map(|kind| rejection("VV", change(kind, 2))), [None, None]);
         assert_eq!(rejection("V", change(Remove, 1)), Some(grpc::MEMBER_NOT_ENOUGH_STARTED));
         assert_eq!(rejection("V", witness.removal()), None);
@@ -179,7 +186,10 @@ mod tests {
     #[test]
     fn an_id_is_never_used_again() {
         let membership = Membership { removed: vec![9, first().id], ..Membership::from_letters("VV") };
-        assert_eq!(validate_with_witness(&membership, None, &first().addition(), 1), Err(grpc::MEMBER_NOT_FOUND));
+        assert_eq!(
+            validate_with_witness(&membership, None, &first().addition(), 1),
+            Err(grpc::MEMBER_NOT_FOUND)
+        );
         assert_eq!(Witness::next(&membership, 7, String::new()).unwrap().id, witness_id(2));
     }
 

@@ -49,7 +49,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use files::{
-    COMPRESSED_FORMAT, Contents, Disk, FORMAT, LockError, MARKER, MAX_FORMAT, MarkerError, OsDisk, raise_marker,
+    COMPRESSED_FORMAT, Contents, Disk, FORMAT, LockError, MARKER, MAX_FORMAT, MarkerError, OsDisk,
+    raise_marker,
 };
 use tracing::{info, warn};
 use wal::Directory;
@@ -195,7 +196,10 @@ pub struct DataDir {
 impl Drop for DataDir {
     fn drop(&mut self) {
         // If this fails, closing the last copy unlocks the file.
-        self.open_markers().chain(&self.wal_lock).chain([self.member.file()]).for_each(|file| _ = file.unlock());
+        self.open_markers()
+            .chain(&self.wal_lock)
+            .chain([self.member.file()])
+            .for_each(|file| _ = file.unlock());
     }
 }
 
@@ -351,7 +355,9 @@ impl DataDir {
     #[doc(hidden)]
     pub fn has_witness_format(&self) -> Result<bool, DataDirError> {
         self.open_markers().try_fold(false, |found, marker| {
-            Ok(found || stated_format(marker).map_err(failed("read the marker of", &self.path))? > COMPRESSED_FORMAT)
+            Ok(found
+                || stated_format(marker).map_err(failed("read the marker of", &self.path))?
+                    > COMPRESSED_FORMAT)
         })
     }
 

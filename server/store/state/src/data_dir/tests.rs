@@ -143,9 +143,14 @@ fn only_compression_raises_the_format_to_3_and_nothing_lowers_it() {
 fn a_witness_raises_the_format_until_it_is_removed() {
     let (on, off) = (Compression::default(), Compression::default().enabled(false));
     let tmp = with_files(&[("GRAVEN", &marker_text(2)), ("member/db", "")]);
-    for (compression, has_witness, format) in
-        [(&off, true, 4), (&off, false, 2), (&off, true, 4), (&on, true, 5), (&off, true, 5), (&off, false, 3)]
-    {
+    for (compression, has_witness, format) in [
+        (&off, true, 4),
+        (&off, false, 2),
+        (&off, true, 4),
+        (&on, true, 5),
+        (&off, true, 5),
+        (&off, false, 3),
+    ] {
         let dir = DataDir::open(tmp.path(), None).unwrap();
         dir.raise_format_for(compression).unwrap();
         dir.set_witness_format(has_witness).unwrap();

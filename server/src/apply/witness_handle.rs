@@ -1,0 +1,101 @@
+//! What raft and the state machine share with the witness's task (`tasks/witness_requests.rs`).
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+
+use replication::PeerInbox;
+use replication::witness::{Operation, Request, Response};
+use state::apply::Received;
+use tokio::sync::Notify;
+
+#[derive(Default)]
+pub(crate) struct WitnessHandle {
+    /// The newest request that has not started.
+    next: Mutex<Option<Request>>,
+    changed: Notify,
+    raft: OnceLock<PeerInbox<Received>>,
+    /// The index that a checkpoint must reach; 0 once one has.
+    wanted_checkpoint: AtomicU64,
+    report: Mutex<WitnessReport>,
+    /// Held while this member adds or removes a witness.
+    pub(crate) admin: tokio::sync::Mutex<()>,
+}
+
+/// What the task knows.
+#[derive(Clone, Default)]
+pub(crate) struct WitnessReport {
+    pub(crate) health: witness::Health,
+    /// The confirmed writes since the start.
+    pub(crate) writes: u64,
+    /// Why the member's files for the witness are not up to date.
+    pub(crate) disk_error: Option<String>,
+    /// Whether older releases reject the data directory.
+    pub(crate) has_format: bool,
+}
+
+impl WitnessHandle {
+    /// Call this once raft runs, before the member's tasks start.
+    pub(crate) fn connect(&self, raft: PeerInbox<Received>) {
+        self.raft.get_or_init(|| raft);
+    }
+
+    /// Queues a request of raft, in place of one that has not started. Does not block.
+    pub(crate) fn ask(&self, request: Request) {
+        *self.next() = Some(request);
+        self.wake();
+    }
+
+    pub(crate) fn respond(&self, response: Response) {
+        if let Some(raft) = self.raft.get() {
+            raft.witness_responded(response);
+        }
+    }
+
+    pub(crate) fn take_request(&self) -> Option<Request> {
+        self.next().take()
+    }
+
+    fn next(&self) -> MutexGuard<'_, Option<Request>> {
+        self.next.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn wake(&self) {
+        self.changed.notify_one();
+    }
+
+    /// Waits for [`WitnessHandle::wake`], unless that was called since the last wait. Only the task may wait.
+    pub(crate) async fn woken(&self) {
+        self.changed.notified().await;
+    }
+
+    /// Waits until an election or a commit depends on the next request.
+    pub(crate) async fn urgent_request(&self) {
+        let is_urgent = || self.next().is_some_and(|request| request.operation != Operation::Read);
+        while !is_urgent() {
+            self.woken().await;
+        }
+    }
+
+    pub(crate) fn request_checkpoint(&self, index: u64) {
+        self.wanted_checkpoint.store(index, Ordering::Release);
+    }
+
+    pub(crate) fn wants_checkpoint(&self) -> bool {
+        self.wanted_checkpoint.load(Ordering::Acquire) != 0
+    }
+
+    /// The last checkpoint has applied `index`.
+    pub(super) fn checkpoint_reached(&self, index: u64) {
+        let wanted = self.wanted_checkpoint.load(Ordering::Acquire);
+        // The exchange fails if a later checkpoint was requested meanwhile.
+        if (1..=index).contains(&wanted)
+            && self.wanted_checkpoint.compare_exchange(wanted, 0, Ordering::AcqRel, Ordering::Acquire).is_ok()
+        {
+            self.wake();
+        }
+    }
+
+    pub(crate) fn report(&self) -> MutexGuard<'_, WitnessReport> {
+        self.report.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

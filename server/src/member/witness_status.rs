@@ -1,0 +1,118 @@
+//! What a member and its peer know about the witness. None of it needs a leader.
+
+use admin_api::gravenpb::witness_view::Problem as ProblemKind;
+use admin_api::gravenpb::{RevisionTimesRequest, WitnessRecord, WitnessStatusResponse, WitnessView};
+use peers::Request;
+use prost::Message as _;
+use witness::{Document, Problem};
+
+use crate::Member;
+use crate::apply::WitnessReport;
+
+/// The peer endpoint that returns a [`WitnessView`], also without a witness.
+pub(crate) const WITNESS_VIEW_PATH: &str = "/graven/witness";
+
+impl Member {
+    /// This member's view. `None` if the cluster has no witness.
+    pub(crate) fn witness_view(&self) -> Option<WitnessView> {
+        self.members.witness().map(|_| self.witness_view_for_peer())
+    }
+
+    pub(crate) fn witness_view_for_peer(&self) -> WitnessView {
+        let WitnessReport { health, writes, disk_error, has_format } = self.witness.report().clone();
+        let (raft, membership, leader) = (self.status.witness(), self.members.get(), self.status.leader());
+        let (problem, problem_text, remedy) = match (&health.problem, disk_error) {
+            (Some(problem), _) => (kind_of(problem), problem.to_string(), problem.remedy()),
+            (None, Some(error)) => (
+                ProblemKind::LocalDisk,
+                format!("the member cannot store what it has seen of the witness: {error}"),
+                "free space on the disk of its data directory, or repair that disk",
+            ),
+            (None, None) => (ProblemKind::None, String::new(), ""),
+        };
+        // A member that was removed while it was alone is only in the record.
+        let alone = health.last.map(|last| last.record.alone).filter(|id| ![0, self.member_id].contains(id));
+        let other = alone.or_else(|| membership.others(self.member_id).next().map(|peer| peer.id));
+        let age = health.last_contact.map(|time| self.environment.unix_time().saturating_sub(time));
+        let revision = self.reader.view().revision();
+        WitnessView {
+            member_id: self.member_id,
+            name: membership.member(self.member_id).map(|own| own.name.clone()).unwrap_or_default(),
+            responded: true,
+            leader,
+            is_alone: raft.is_alone,
+            alone_from_index: raft.alone_from_index,
+            waits_for: other.filter(|_| raft.is_locked_out).unwrap_or(0),
+            revision,
+            problem: problem as i32,
+            problem_text,
+            remedy: remedy.to_owned(),
+            record: health.last.map(record_of),
+            record_age_ms: age.map_or(0, |age| age.as_millis() as u64),
+            writes,
+            complete_at_ms: if leader == 0 { self.earliest_time_of(revision + 1) } else { 0 },
+            rejects_older_releases: has_format,
+        }
+    }
+
+    fn earliest_time_of(&self, revision: i64) -> i64 {
+        let request = RevisionTimesRequest { revisions: vec![revision], ..RevisionTimesRequest::default() };
+        let (_, response) = self.metrics.accounts.revision_times(&request, &self.reader);
+        response.times.first().map_or(0, |time| time.earliest_ms)
+    }
+
+    /// With `is_local` it does not ask the peer.
+    pub(crate) async fn witness_status(&self, is_local: bool) -> WitnessStatusResponse {
+        let header = Some(self.header_now());
+        let Some(witness) = self.members.witness() else {
+            return WitnessStatusResponse { header, ..WitnessStatusResponse::default() };
+        };
+        let members = if is_local { vec![self.witness_view_for_peer()] } else { self.witness_views().await };
+        WitnessStatusResponse { header, url: witness.url.clone(), witness_id: witness.id, members }
+    }
+
+    /// The views of all members, with this one's first.
+    pub(super) async fn witness_views(&self) -> Vec<WitnessView> {
+        let (request, membership) = (Request::get(WITNESS_VIEW_PATH), self.members.get());
+        let responses = self.request_all_peers(&request, self.members.options().election).await;
+        let of_peers = responses.into_iter().map(|(member_id, response)| {
+            let response = response.filter(|response| response.status == 200);
+            let view = response.and_then(|response| WitnessView::decode(response.body).ok());
+            let name = membership.member(member_id).map(|peer| peer.name.clone()).unwrap_or_default();
+            WitnessView {
+                name,
+                member_id,
+                ..view.filter(|view| view.member_id == member_id).unwrap_or_default()
+            }
+        });
+        [self.witness_view_for_peer()].into_iter().chain(of_peers).collect()
+    }
+}
+
+fn kind_of(problem: &Problem) -> ProblemKind {
+    match problem {
+        Problem::Invalid(_)
+        | Problem::Unreachable(_)
+        | Problem::Denied(_)
+        | Problem::IgnoresConditions(_) => ProblemKind::Unreachable,
+        Problem::Missing => ProblemKind::Missing,
+        Problem::Malformed(_) => ProblemKind::Malformed,
+        Problem::Foreign { .. } | Problem::Replaced | Problem::InUse { .. } | Problem::OwnCluster => {
+            ProblemKind::Foreign
+        }
+        Problem::Older => ProblemKind::Older,
+        Problem::Retired => ProblemKind::Retired,
+    }
+}
+
+fn record_of(Document { generation, record, changed, .. }: Document) -> WitnessRecord {
+    WitnessRecord {
+        generation,
+        term: record.term,
+        vote: record.vote,
+        alone: record.alone,
+        mark_term: record.mark.term,
+        mark_index: record.mark.index,
+        changed_at: changed.as_secs(),
+    }
+}

@@ -1,0 +1,61 @@
+//! The Witness service, and its endpoints for peers.
+
+use std::sync::Arc;
+
+use admin_api::gravenpb::{AddWitnessRequest, RemoveWitnessRequest, WitnessStatusRequest};
+use front::grpc::{self, Call, Outcome, Status};
+use front::http::HttpResponse;
+use state::cluster::Witness;
+use tokio::sync::oneshot;
+
+use super::admission::Admitted;
+use crate::Member;
+use crate::member::CHECK_FAILED;
+
+pub(super) fn add(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<AddWitnessRequest>) -> Outcome {
+    let owned = Arc::clone(member);
+    let result = run_to_end(member, async move { owned.add_witness(&admitted.request.url).await });
+    member.respond_from_task(call.id, |_| result)
+}
+
+pub(super) fn remove(member: &Arc<Member>, call: Call<'_>, _: Admitted<RemoveWitnessRequest>) -> Outcome {
+    let owned = Arc::clone(member);
+    let result = run_to_end(member, async move { owned.remove_witness().await });
+    member.respond_from_task(call.id, |_| result)
+}
+
+pub(super) fn status(
+    member: &Arc<Member>,
+    call: Call<'_>,
+    admitted: Admitted<WitnessStatusRequest>,
+) -> Outcome {
+    member.respond_from_task(call.id, async move |member| {
+        Ok(member.witness_status(admitted.request.local).await)
+    })
+}
+
+/// Starts a task that goes on if its client leaves, so that no record is left behind.
+fn run_to_end<T: Send + 'static, F: Future<Output = Result<T, Status>> + Send + 'static>(
+    member: &Member,
+    task: F,
+) -> impl Future<Output = Result<T, Status>> + use<T, F> {
+    let (sender, result) = oneshot::channel();
+    member.tasks.spawn(async move { _ = sender.send(task.await) });
+    async move { result.await.unwrap_or(Err(grpc::STOPPED)) }
+}
+
+/// `None` if the request is malformed.
+pub(super) async fn check_store_for_peer(member: &Member, body: &[u8]) -> Option<HttpResponse> {
+    let witness = Witness::decode(body)?;
+    Some(response_to_check(member.check_witness_store(&witness).await))
+}
+
+/// `None` if the request is malformed.
+pub(super) async fn check_carry_on_for_peer(member: &Member, body: &[u8]) -> Option<HttpResponse> {
+    let leaving = str::from_utf8(body).ok()?.parse().ok()?;
+    Some(response_to_check(member.check_carries_on(leaving).await))
+}
+
+fn response_to_check(result: Result<(), String>) -> HttpResponse {
+    result.map_or_else(|reason| HttpResponse::text(CHECK_FAILED, reason), |()| HttpResponse::text(200, ""))
+}

@@ -1,0 +1,157 @@
+//! Executes raft's requests to the witness, one at a time and in order, and keeps the member's files for the witness
+//! up to date. It needs no leader, because an election may depend on it.
+//!
+//! The files follow from the applied membership and the record, so a restart or a forced removal needs no other step.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use replication::witness::{Operation, Outcome, Request, Response};
+use state::cluster::Witness;
+use witness::{Client, Health, Seen};
+
+use crate::Member;
+use crate::member::WitnessHost;
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Never returns if the member can have a witness.
+pub(super) async fn serve_witness(member: &Member) {
+    let Some(host) = member.environment.witness_host() else { return };
+    let handle = Arc::clone(&member.witness);
+    member.members.on_change(move |_| handle.wake());
+    member.witness.report().has_format = host.had_format();
+    let task = Task { member, host };
+    loop {
+        match member.members.witness() {
+            Some(witness) => task.serve(&witness).await,
+            None if task.has_format() => task.finish_removal().await,
+            None => member.witness.woken().await,
+        }
+    }
+}
+
+struct Task<'m> {
+    member: &'m Member,
+    host: Arc<dyn WitnessHost>,
+}
+
+/// What the member's files say.
+struct Stored {
+    seen: Seen,
+    /// `None` until it is written.
+    has_two_copies: Option<bool>,
+}
+
+impl Task<'_> {
+    /// Returns when the cluster no longer has this witness.
+    async fn serve(&self, witness: &Witness) {
+        let (member, handle) = (self.member, &self.member.witness);
+        let is_current = || member.members.witness().as_deref() == Some(witness);
+        let store = match member.open_witness(&witness.url) {
+            Ok(store) => store,
+            Err(problem) => {
+                handle.report().health.problem = Some(problem);
+                return handle.woken().await;
+            }
+        };
+        let seen = self.host.load_seen();
+        let mut client = Client::new(store, member.witness_identity(witness), member.member_id, seen);
+        let mut stored = Stored { seen: client.seen(), has_two_copies: None };
+        handle.report().health = client.health();
+        while is_current() {
+            if !self.has_format() && !self.set_format(true).await {
+                member.sleep(RETRY_INTERVAL).await;
+            } else if let Some(request) = handle.take_request() {
+                let outcome = self.execute(&mut client, &mut stored, request).await;
+                handle.respond(Response { id: request.id, outcome });
+            } else {
+                handle.woken().await;
+            }
+        }
+        handle.report().health = Health::default();
+    }
+
+    async fn execute(&self, client: &mut Client, stored: &mut Stored, request: Request) -> Outcome {
+        let (member, handle) = (self.member, &self.member.witness);
+        let is_read = request.operation == Operation::Read;
+        let outcome = tokio::select! {
+            biased;
+            response = client.execute(request, member.environment.unix_time()) => response.outcome,
+            // A periodic read of a slow store must not delay a failover.
+            () = handle.urgent_request(), if is_read => return Outcome::Failed,
+        };
+        let is_write = !is_read && !matches!(request.operation, Operation::PreVote { .. });
+        let is_granted = matches!(outcome, Outcome::Granted(_));
+        handle.report().writes += u64::from(is_write && is_granted);
+
+        let seen = client.seen();
+        let has_two_copies = seen.last.is_some_and(|last| last.record.alone != member.member_id)
+            && !member.status.witness().is_alone;
+        if stored.has_two_copies != Some(has_two_copies) {
+            let is_written = self.write(move |host| host.set_two_copies(has_two_copies)).await;
+            stored.has_two_copies = is_written.then_some(has_two_copies);
+        }
+        // The member goes on if this fails. It then detects a restored record only until it restarts.
+        if stored.seen != seen && self.write(move |host| host.save_seen(&seen)).await {
+            stored.seen = seen;
+        }
+        let mut report = handle.report();
+        report.health = client.health();
+        if stored.seen == seen && stored.has_two_copies.is_some() {
+            report.disk_error = None;
+        }
+        // A self-repair would discard the only copy.
+        let is_going_alone = is_granted && matches!(request.operation, Operation::GoAlone { .. });
+        if is_going_alone && stored.has_two_copies != Some(false) { Outcome::Failed } else { outcome }
+    }
+
+    /// Lowers the format once a checkpoint has the removal. An older release then replays no entry from the time of
+    /// the witness, and so accepts no member that this release has rejected.
+    async fn finish_removal(&self) {
+        let (member, handle) = (self.member, &self.member.witness);
+        let has_no_witness = || member.members.witness().is_none();
+        // The rest of the log may add one.
+        if member.status.has_applied_initial_log() {
+            handle.request_checkpoint(member.reader.view().applied().index);
+            member.proposer.request_maintenance();
+            while handle.wants_checkpoint() && has_no_witness() {
+                handle.woken().await;
+            }
+            if !has_no_witness()
+                || (self.write(|host| host.set_two_copies(false)).await && self.set_format(false).await)
+            {
+                return;
+            }
+        }
+        member.within(RETRY_INTERVAL, handle.woken()).await;
+    }
+
+    fn has_format(&self) -> bool {
+        self.member.witness.report().has_format
+    }
+
+    async fn set_format(&self, has_witness: bool) -> bool {
+        let is_written = self.write(move |host| host.set_format(has_witness)).await;
+        if is_written {
+            self.member.witness.report().has_format = has_witness;
+        }
+        is_written
+    }
+
+    /// Returns whether it has succeeded. The caller must not cancel it, or the next write could overtake it.
+    async fn write(&self, write: impl FnOnce(&dyn WitnessHost) -> io::Result<()> + Send + 'static) -> bool {
+        let host = Arc::clone(&self.host);
+        match self.member.run_blocking(move || write(&*host)).await {
+            Some(Ok(())) => true,
+            Some(Err(error)) => {
+                if self.member.witness.report().disk_error.replace(error.to_string()).is_none() {
+                    tracing::warn!(%error, "failed to write the files for the witness in the data directory");
+                }
+                false
+            }
+            None => false,
+        }
+    }
+}
