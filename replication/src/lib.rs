@@ -22,6 +22,7 @@
 //! | preparing entries and finishing batches beside apply | `raft_core/concurrent.rs`, `preparation.rs` |
 //! | linearizable reads (ReadIndex) | `read_index/` |
 //! | replacing a lost leader | `node/election.rs` |
+//! | two members and a witness | `witness.rs`, `node/witness.rs` |
 //! | serving followers from the log on disk | `raft_core/catch_up.rs`, `node/stored.rs`, `storage/reads.rs` |
 //! | snapshots, leader transfer | `raft_core/snapshots.rs`, `raft_core/leader_transfer.rs` |
 //! | full disks, members that cannot keep up | `storage/space.rs`, `raft_core/quorum_space.rs`, `raft_core/lag.rs` |

@@ -24,6 +24,7 @@ pub(crate) mod ready;
 mod recovery;
 pub(crate) mod stored;
 pub(crate) mod validate;
+pub(crate) mod witness;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -32,6 +33,7 @@ use mutants::fault;
 use self::election::{FALLBACK_TICKS, LeaderLoss};
 use self::leader::{Follower, Retention};
 use self::raft_rs::{Raft, StateRole};
+use self::witness::Witness;
 use crate::consistency::LogRange;
 use crate::entry::{Entry, Position};
 use crate::error::Error;
@@ -146,6 +148,7 @@ pub struct Node {
     /// Messages that are not raft's, and need not wait for the disk.
     messages: Vec<Message>,
     recovery: Option<Recovery>,
+    witness: Witness,
     staged: Vec<Entry>,
     staged_bytes: usize,
     max_uncommitted_bytes: u64,
@@ -194,12 +197,14 @@ impl Node {
             announced: 0,
             messages: Vec::new(),
             recovery: None,
+            witness: Witness::new(config.election_ticks as u64),
             staged: Vec::new(),
             staged_bytes: 0,
             max_uncommitted_bytes: config.uncommitted_bytes,
             writes: VecDeque::new(),
             next_committed: applied.index + 1,
         };
+        node.update_witness();
         node.after_input();
         Ok(node)
     }
@@ -219,6 +224,7 @@ impl Node {
         self.reads.tick();
         self.outbox.tick();
         self.tick_followers();
+        self.tick_witness();
     }
 
     /// Advances the election timer by all but two ticks.
@@ -262,6 +268,7 @@ impl Node {
                     tracing::error!(member_id = change.member_id, %error, "membership change has no effect")
                 }
             }
+            self.update_witness();
             if self.is_leader() && !self.membership.voters.contains(&self.id) {
                 // raft-rs would keep leading, and panic at the next commit.
                 self.raft.step_down(self.successor());
@@ -377,6 +384,7 @@ impl Node {
             self.announced = 0;
             self.followers.clear();
             self.reads.leadership_changed(leadership);
+            self.reset_witness_for_leadership();
         }
     }
 }

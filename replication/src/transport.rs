@@ -149,7 +149,8 @@ pub trait Transport<V>: Send + 'static {
     /// [`PeerInbox::snapshot_ended`](crate::PeerInbox::snapshot_ended); until then the peer gets no entries.
     fn send_snapshot(&mut self, to: u64, term: u64, snapshot: Snapshot<V>);
 
-    /// Reports the IDs of all members, including learners and this one, after a membership change is published.
+    /// Reports the IDs of all members, including learners and this one but no witness, after a membership change is
+    /// published.
     fn members(&mut self, ids: &[u64]);
 
     /// Once this has returned `Some`, `send` may only queue the messages: the driver calls [`Flush::flush`] after it.

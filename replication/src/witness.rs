@@ -3,10 +3,11 @@
 //! Raft sees three voters: two members and W. Nothing is sent to W. Each member makes up W's responses from the record
 //! (`node/witness`). This file has the record's rules, and the requests that the transport executes.
 //!
-//! | rule | |
+//! | rule | what it says |
 //! |---|---|
 //! | witness-acks-nothing | Normally W acknowledges nothing, so a commit needs both members |
 //! | alone-after-write | A leader acknowledges for W, and so is *alone*, only after it has written that to the record |
+//! | mark-in-own-term | It writes that only when an entry of its term is durable, so that the mark has its term |
 //! | alone-yields-to-later-term | A leader does not overwrite a record of a later term. It steps down |
 //! | alone-always-writes | It writes even if the record names it, so that a delayed write of a return fails |
 //! | alone-acks-durable | It acknowledges for W only what is durable in its own log |
@@ -18,8 +19,10 @@
 //! | return-stops-acks-first | A leader stops acknowledging for W before it writes that nobody is alone |
 //! | return-waits-for-peer | It writes that only when its peer has all that it has acknowledged for W |
 //! | unknown-is-failure | A request without a known outcome is not granted |
+//! | latest-request-only | Only the response to the last request counts, and only in the same term |
 //! | distrust-older-record | A record that is older than one seen before grants nothing |
 //! | no-alone-when-removed | A leader is not alone with its own removal in its log |
+//! | remove-self-after-return | It appends its own removal only if no write of its term can name it as alone |
 //! | no-alone-while-stopping | A leader that stops does not go alone, which would lock out its peer |
 //!
 //! While a leader is alone, nobody can be elected without its vote. So its reads need neither a clock nor the record.
@@ -182,10 +185,10 @@ pub struct WitnessStatus {
     pub witness: u64,
     /// This member leads and commits without its peer, or has done so and the peer still lacks those entries.
     pub is_alone: bool,
-    /// While `is_alone`, the first index that may have only one copy; otherwise 0.
+    /// While `is_alone`, the first index that it has committed alone; otherwise 0.
     pub alone_from_index: u64,
     /// How often this process has gone alone.
     pub times_alone: u64,
-    /// This member has no leader, and the witness has refused its vote because the other member has later entries.
+    /// This member has no leader, and the witness refuses its vote because the other member may have later entries.
     pub is_locked_out: bool,
 }

@@ -88,6 +88,9 @@ impl Node {
 
     pub(crate) fn propose_encoded_change(&mut self, data: Bytes) -> Result<Placement, RejectReason> {
         debug_assert!(self.may_change_membership());
+        if !self.admit_change_beside_witness(&data) {
+            return Err(RejectReason::NoLeader);
+        }
         self.step_proposal(vec![to_raft(Entry { index: 0, term: 0, kind: EntryKind::Membership, data })])
     }
 

@@ -22,6 +22,7 @@ use super::raft_rs::{RaftError, RaftMessage, StateRole};
 use crate::entry::Position;
 use crate::hints::Hints;
 use crate::transport::{Message, MessageKind};
+use crate::witness::is_witness;
 
 /// How long a candidate waits for a better one, and how long a grant counts. Followers tick at different moments, so
 /// they notice a silent leader up to one tick apart.
@@ -50,6 +51,7 @@ impl Node {
         if member == self.leadership.leader && self.has_notice {
             self.lose_leader();
         }
+        self.record_peer_gone(member);
         self.unreachable(member);
     }
 
@@ -98,8 +100,9 @@ impl Node {
             self.after_input();
         } else if loss.last_request != Some(now) {
             // Rule early-pre-vote.
-            let requests: Vec<Message> = others().map(|voter| self.early_pre_vote(voter)).collect();
+            let requests: Vec<Message> = others().filter(|voter| !is_witness(*voter)).map(|voter| self.early_pre_vote(voter)).collect();
             self.messages.extend(requests);
+            self.request_witness_pre_vote();
             self.loss.iter_mut().for_each(|loss| loss.last_request = Some(now));
         }
     }

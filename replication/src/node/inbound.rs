@@ -28,6 +28,11 @@ impl Node {
         validated?;
         let Message { kind, from, term, index, .. } = message;
         self.leader_unreachable &= from != self.leadership.leader;
+        self.record_peer_message(&message);
+        // A recovering peer repeats its request for an election.
+        if kind == MessageKind::TimeoutNow && self.is_alone_without_witness() {
+            return Ok(());
+        }
         if let Hints::Notice { durable_index } = *hints {
             return self.on_notice(from, term, durable_index);
         }
@@ -62,6 +67,7 @@ impl Node {
                     self.append_if_continued(&mut message);
                 }
                 let message = message_to_raft(message).expect("raft has every other kind");
+                let was_alone = self.is_acking_for_witness();
                 let stepped = match kind {
                     MessageKind::PreVote | MessageKind::Vote => self.step_vote_request(message),
                     MessageKind::HeartbeatResponse => self.step_heartbeat_response(message),
@@ -69,6 +75,10 @@ impl Node {
                     _ => self.raft.step(message),
                 };
                 self.after_input();
+                // The peer has come back with the term of an election that it could not win.
+                if was_alone && is_response && !self.is_leader() {
+                    self.campaign_now();
+                }
                 stepped.map_err(|_| DropReason::OutOfPlace)?;
             }
         }
@@ -109,6 +119,7 @@ impl Node {
         }
         if self.raft.has_snapshot() {
             self.membership = membership;
+            self.update_witness();
         }
         self.after_input();
         stepped.map_err(|_| DropReason::OutOfPlace)

@@ -10,6 +10,7 @@ use crate::config::Limits;
 use crate::node::outbox::MAX_MESSAGE_BYTES;
 use crate::status::PeerProgress;
 use crate::transport::SnapshotDelivery;
+use crate::witness::is_witness;
 
 /// Election timeouts without a new entry, after which the log counts as idle.
 const IDLE_ELECTION_TIMEOUTS: u64 = 10;
@@ -77,7 +78,7 @@ impl Default for Retention {
 impl Node {
     /// Requests a leader transfer to member `to`.
     pub fn transfer_leader(&mut self, to: u64) {
-        if to != 0 {
+        if to != 0 && !is_witness(to) {
             self.raft.transfer_leader(to);
             self.after_input();
         }
@@ -256,10 +257,10 @@ impl Node {
         })
     }
 
-    /// The progress of all other members. Empty unless this member leads.
+    /// The progress of all other members, without a witness. Empty unless this member leads.
     pub(crate) fn peers(&self) -> impl Iterator<Item = PeerProgress> {
         let ids = self.membership.voters.iter().chain(&self.membership.learners);
-        ids.filter(|id| self.is_leader() && **id != self.id).filter_map(move |id| {
+        ids.filter(|id| self.is_leader() && **id != self.id && !is_witness(**id)).filter_map(move |id| {
             let progress = self.raft.progress(*id)?;
             Some(PeerProgress {
                 id: *id,

@@ -12,6 +12,7 @@ use crate::node::log::from_raft;
 use crate::node::ready::{Output, Persist, hard_state, message_from_raft};
 use crate::preparation::position;
 use crate::transport::{Message, MessageKind};
+use crate::witness::is_witness;
 
 impl Node {
     /// Whether `ready` would return an output.
@@ -47,6 +48,7 @@ impl Node {
         let mut ready = self.raft.ready();
         let mut messages = ready.take_messages();
         messages.append(&mut ready.take_persisted_messages());
+        let to_witness: Vec<_> = messages.extract_if(.., |message| is_witness(message.to)).collect();
         let snapshots = messages.iter().filter(|message| message.msg_type == MessageType::MsgSnapshot);
         for state in ready.take_read_states() {
             self.reads.on_read_state(&state.request_ctx, state.index);
@@ -91,6 +93,9 @@ impl Node {
             response.encode_hints(Hints::Response { room: None, notice_state: Some(self.notice_state()) });
         }
         self.split_by_durability(messages, &mut output);
+        for message in to_witness {
+            self.on_message_to_witness(message, output.number);
+        }
         Some(output)
     }
 
@@ -150,6 +155,7 @@ impl Node {
         if let Some(last) = last {
             self.raft.on_persist_entries(last);
         }
+        self.ack_for_witness();
         self.commit_announced();
         self.advance_early_election();
     }

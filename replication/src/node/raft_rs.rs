@@ -91,6 +91,10 @@ impl Raft {
         self.raw.campaign()
     }
 
+    pub(super) fn ping(&mut self) {
+        self.raw.ping();
+    }
+
     pub(super) fn read_index(&mut self, context: Vec<u8>) {
         self.raw.read_index(context);
     }
@@ -320,6 +324,20 @@ impl Raft {
             raft.send_timeout_now(successor);
         }
         raft.become_follower(raft.term, 0);
+    }
+
+    /// Becomes a follower without a leader, in `term` if that is later. Assumes the same as `step_down`.
+    pub(super) fn follow_nobody(&mut self, term: u64) {
+        let raft = &mut self.raw.raft;
+        raft.become_follower(raft.term.max(term), 0);
+    }
+
+    /// Makes raft build no appends for a voter until the term or the role changes. Assumes that in the state `Snapshot`
+    /// raft still counts acknowledgments, and leaves that state only when they reach the snapshot.
+    pub(super) fn stop_appends_to(&mut self, member: u64) {
+        if let Some(progress) = self.raw.raft.mut_prs().get_mut(member) {
+            progress.become_snapshot(u64::MAX);
+        }
     }
 
     /// Steps a heartbeat response without sending an append. Assumes that in the state `Snapshot` raft neither sends

@@ -13,12 +13,13 @@ use crate::hints::Hints;
 use crate::membership::{Membership, MembershipChange};
 use crate::transport::Message;
 use crate::transport::MessageKind::*;
+use crate::witness::is_witness;
 
 /// Why a message was dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum DropReason {
-    /// The receiver is another member, or the sender is 0 or this member.
+    /// The receiver is another member, or the sender is 0, a witness or this member.
     Address,
     /// The term is missing, too large, or set in a message that must have none.
     Term,
@@ -94,7 +95,7 @@ pub(crate) struct LogView {
 }
 
 /// No real term or index is larger. The limit keeps arithmetic from overflowing.
-const MAX_TERM_OR_INDEX: u64 = 1 << 62;
+pub(super) const MAX_TERM_OR_INDEX: u64 = 1 << 62;
 /// For ReadIndex and campaign contexts. etcd's have 8 and 16 bytes.
 const MAX_CONTEXT_BYTES: usize = 256;
 
@@ -134,7 +135,8 @@ fn validate_fields(message: &Message, hints: &Hints, view: &LogView) -> Result<(
     let is_forwarded = matches!(message.kind, Propose | ReadRequest);
     let is_misaddressed = message.to != view.id;
     fault!(Mutant::OtherMembersMessages, let is_misaddressed = false);
-    if is_misaddressed || message.from == 0 || (message.from == view.id && !is_forwarded) {
+    let is_nobody = message.from == 0 || is_witness(message.from);
+    if is_misaddressed || is_nobody || (message.from == view.id && !is_forwarded) {
         return Err(DropReason::Address);
     }
     let numbers = [message.log_term, message.index, message.commit, message.reject_hint];
@@ -165,7 +167,7 @@ pub(crate) fn validate_snapshot(
     commit: Position,
     view: &LogView,
 ) -> Result<(), DropReason> {
-    if from == 0 || from == view.id {
+    if from == 0 || is_witness(from) || from == view.id {
         return Err(DropReason::Address);
     }
     if at.index == 0 || at.index > MAX_TERM_OR_INDEX {

@@ -40,6 +40,7 @@ pub(crate) struct Inputs<T> {
     pub(crate) canceled: Vec<u128>,
     /// This member was removed from its cluster.
     pub(crate) is_removed: bool,
+    pub(crate) will_stop: bool,
     pub(crate) wants_maintenance: bool,
     /// The apply stage has left a published batch to another worker.
     pub(crate) wants_finishing: bool,
@@ -70,6 +71,7 @@ impl<T> Default for Inputs<T> {
             transfer_to: None,
             canceled: Vec::new(),
             is_removed: false,
+            will_stop: false,
             wants_maintenance: false,
             wants_finishing: false,
             spare_callers: Vec::new(),
@@ -96,7 +98,7 @@ impl<T> Inputs<T> {
 
     /// Whether there is anything but proposals and reads.
     fn has_events(&self) -> bool {
-        let has_command = self.transfer_to.is_some() || self.is_removed || !self.canceled.is_empty();
+        let has_command = self.transfer_to.is_some() || self.is_removed || self.will_stop || !self.canceled.is_empty();
         let wants_job = self.wants_maintenance || self.wants_finishing;
         has_command || wants_job || !self.changes.is_empty() || !self.inbox.is_empty()
     }
@@ -339,6 +341,10 @@ impl<T> Queue<T> {
 
     pub(crate) fn report_removal(&self) {
         let _ = self.push_and_wake(|inputs| inputs.is_removed = true);
+    }
+
+    pub(crate) fn report_stopping(&self) {
+        let _ = self.push_and_wake(|inputs| inputs.will_stop = true);
     }
 
     pub(crate) fn request_maintenance(&self) {

@@ -112,6 +112,12 @@ impl<T> Proposer<T> {
     pub fn report_removal(&self) {
         self.queue.report_removal();
     }
+
+    /// Reports that this member has begun to stop. It no longer goes alone, which would lock out its peer.
+    #[doc(hidden)]
+    pub fn report_stopping(&self) {
+        self.queue.report_stopping();
+    }
 }
 
 impl<T> Clone for Proposer<T> {

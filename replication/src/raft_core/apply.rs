@@ -330,7 +330,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.applied = self.apply.publishing.take().unwrap_or(self.applied);
         if mem::take(&mut self.members_changed) {
             self.quorum_space.retain_voters(&self.node.membership().voters);
-            self.transport.members(&self.node.membership().members());
+            self.report_members();
         }
         maintenance.map_or(Ok(()), |maintenance| self.handle_maintenance(maintenance))
     }

@@ -56,6 +56,9 @@ impl<S: ReplicatedState> RaftCore<S> {
         for member in inbox.gone.drain(..).filter(|_| !self.storage.is_blocked()) {
             self.node.gone(member);
         }
+        for response in inbox.witness_responses.drain(..) {
+            self.node.witness_responded(response);
+        }
         for (to, term, delivery) in inbox.deliveries.drain(..) {
             self.node.snapshot_ended(to, term, delivery);
         }

@@ -5,7 +5,7 @@
 //! state machine (`apply`, `concurrent`, `snapshots`), whose results come back before a later step. `resend` carries requests across
 //! a change of leader. `reject` fails requests that cannot complete, `lag` all requests of a member that cannot keep
 //! up, and `cancel` those whose callers have left. `divergence` stops a member whose history is not the leader's.
-//! `catch_up` serves followers from the log on disk, and `idle` skips ticks without work.
+//! `catch_up` serves followers from the log on disk, and `idle` skips ticks without work. `witness` sends requests to the witness.
 //! Every step ends with the assertions in `invariants`.
 
 mod apply;
@@ -29,6 +29,7 @@ mod reject;
 mod resend;
 mod snapshots;
 mod state;
+mod witness;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
@@ -68,6 +69,7 @@ use crate::storage::Storage;
 use crate::storage::markers::{MarkerFile, Markers};
 use crate::storage::space::SpaceBudget;
 use crate::transport::{Flush, Message, Transport};
+use crate::witness::WitnessStatus;
 
 /// The callers of proposals that are staged in the node.
 struct Staged<T> {
@@ -133,6 +135,7 @@ pub(crate) struct RaftCore<S: ReplicatedState> {
     members_changed: bool,
     /// As of the last status update.
     had_followers: bool,
+    witness_status: WitnessStatus,
     /// Senders logged at warning level in the last minute, with the tick.
     warned: BTreeMap<u64, u64>,
     /// Empty between steps.
@@ -164,6 +167,8 @@ pub(crate) struct RaftCore<S: ReplicatedState> {
     pub(crate) cores: Cores,
     /// No further input comes, and no maintenance runs.
     pub(crate) is_stopping: bool,
+    /// The member has begun to stop, and still serves its last requests.
+    will_stop: bool,
     is_finished: bool,
     needs_trim: bool,
     /// No entries are accepted until the log has restarted.
@@ -254,6 +259,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             snapshots: Vec::new(),
             members_changed: false,
             had_followers: false,
+            witness_status: WitnessStatus::default(),
             warned: BTreeMap::new(),
             tick: 0,
             request_timeout: config.ticks_in(REQUEST_TIMEOUT) + 2 * election_ticks,
@@ -263,6 +269,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             election_ends: 0,
             cores: Cores::Spare,
             is_stopping: false,
+            will_stop: false,
             is_finished: false,
             needs_trim: false,
             log_corrupt: false,
@@ -271,7 +278,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         };
         core.release_log(None, false)?;
         core.node.trim(&core.limits);
-        core.transport.members(&core.node.membership().members());
+        core.report_members();
         let cells = core.status.cells();
         cells.member_id.store(identity.member_id, Ordering::Relaxed);
         cells.cluster_id.store(identity.cluster_id, Ordering::Relaxed);
@@ -320,6 +327,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             self.handle_ready();
         }
         self.flush_messages();
+        self.ask_witness();
         self.update_status();
         self.report_applied();
         self.send_snapshots();
@@ -346,6 +354,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         let tick = self.tick;
         self.changes.extend(inputs.changes.drain(..).map(|(change, ticket)| (tick, change, ticket)));
         self.is_removed |= mem::take(&mut inputs.is_removed);
+        self.will_stop |= mem::take(&mut inputs.will_stop);
         self.apply.needs_maintenance |= mem::take(&mut inputs.wants_maintenance);
         self.concurrent.wants_finishing |= mem::take(&mut inputs.wants_finishing);
         if let Some(why) = self.unavailable() {
@@ -466,5 +475,6 @@ impl<S: ReplicatedState> RaftCore<S> {
         cells.proposals_pending.store(self.queue.pending() as u64, Ordering::Relaxed);
         cells.proposals_failed.store(self.failed + self.queue.rejected_count(), Ordering::Relaxed);
         self.queue.set_forwards(!self.node.is_leader());
+        self.publish_witness_status();
     }
 }

@@ -9,6 +9,7 @@
 //!   compacts and then writes should not fail while the members are still reclaiming the space.
 //! - A leader whose disk is full transfers the leadership to a member with room (`leader_transfer.rs`).
 //! - A follower that has no room for committed entries stops serving clients (`lag.rs`).
+//! - A witness needs no room. The leader goes alone when its peer reports a full disk (`node/witness.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -81,7 +82,8 @@ impl<S: ReplicatedState> RaftCore<S> {
     /// The room that a quorum has, among this leader and the voters to which it can send entries.
     pub(super) fn quorum_room(&self) -> u64 {
         let followers = self.node.replicating_voters().map(|peer| self.room_of(&peer));
-        let mut rooms: Vec<u64> = followers.chain([self.own_room()]).collect();
+        let witness = self.node.can_commit_alone().then_some(UNLIMITED);
+        let mut rooms: Vec<u64> = followers.chain([self.own_room()]).chain(witness).collect();
         rooms.sort_unstable();
         rooms[rooms.len().saturating_sub(self.node.quorum())]
     }

@@ -37,6 +37,14 @@ pub enum WitnessFault {
     NoAloneWhenRemoved,
     /// A leader goes alone while it stops.
     NoAloneWhileStopping,
+    /// A leader appends its own removal although the record may name it as alone.
+    RemoveSelfAfterReturn,
+    /// A leader goes alone before an entry of its term is durable.
+    MarkInOwnTerm,
+    /// A leader is alone after a late response to a request that a later one has superseded.
+    LatestRequestOnly,
+    /// A member that finds an older record leaves it as it is, so that its peer trusts it.
+    RetireOlderRecord,
 }
 
 #[cfg(feature = "planting")]

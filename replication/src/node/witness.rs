@@ -1,0 +1,441 @@
+//! Plays the part of the witness W for raft, from the responses to requests. `crate::witness` has the rules.
+//!
+//! Raft's messages to W never leave the node. A vote request becomes a request to the witness, a heartbeat gets a
+//! response while this leader is alone, and the others are dropped. A leader is in one of three modes:
+//!
+//! ```text
+//!              GoAlone is requested               it is granted
+//!   Together  --------------------->  Unsettled  --------------->  Alone
+//!             <---------------------             <---------------
+//!               Return is granted                 the peer is steady
+//! ```
+
+mod peer_monitor;
+mod requests;
+
+use mutants::fault;
+
+use self::peer_monitor::{Cause, PeerMonitor};
+use self::requests::Requests;
+use super::Node;
+use super::raft_rs::{MessageType, RaftMessage, StateRole};
+use super::ready::message_to_raft;
+use super::validate::MAX_TERM_OR_INDEX;
+use crate::entry::{EntryKind, Position};
+use crate::hints::Hints;
+use crate::membership::{MembershipChange, MembershipKind};
+use crate::transport::{Message, MessageKind};
+use crate::witness::{Decision, Operation, Outcome, Record, Request, Response, WitnessStatus, is_witness};
+
+/// A new leader reads the record after this many ticks. An earlier read could delay its write.
+const FIRST_READ_TICKS: u64 = 2;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Mode {
+    Together,
+    /// The record names a member as alone, or a delayed write may still do that. W acknowledges nothing.
+    Unsettled,
+    Alone,
+}
+
+/// What the node cannot see by itself.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct WitnessInputs {
+    pub(crate) is_stopping: bool,
+    /// This member's log accepts no writes, so the peer would be the better leader.
+    pub(crate) is_disk_stalled: bool,
+    pub(crate) is_peer_disk_full: bool,
+}
+
+pub(super) struct Witness {
+    /// 0 if the cluster has none.
+    id: u64,
+    /// The other member that votes, or 0.
+    peer: u64,
+    monitor: PeerMonitor,
+    requests: Requests,
+    /// From the last response.
+    record: Record,
+    /// Raft's request for a vote or a pre-vote, and the output that must be durable before it is made.
+    vote: Option<(u64, Operation)>,
+    mode: Mode,
+    /// The last index acknowledged for W in this term.
+    acked: u64,
+    /// The first index committed alone, until the peer has all of them; otherwise 0.
+    alone_from: u64,
+    times_alone: u64,
+    /// The index of this leader's own removal, or 0.
+    removal: u64,
+}
+
+impl Witness {
+    pub(super) fn new(election_ticks: u64) -> Witness {
+        Witness {
+            id: 0,
+            peer: 0,
+            monitor: PeerMonitor::new(election_ticks),
+            requests: Requests::new(election_ticks),
+            record: Record::default(),
+            vote: None,
+            mode: Mode::Together,
+            acked: 0,
+            alone_from: 0,
+            times_alone: 0,
+            removal: 0,
+        }
+    }
+}
+
+/// What the core calls.
+impl Node {
+    #[inline]
+    pub(crate) fn has_witness(&self) -> bool {
+        self.witness.id != 0
+    }
+
+    /// Whether this leader commits without its peer, or can expect to do so after one write.
+    pub(crate) fn can_commit_alone(&self) -> bool {
+        self.has_witness() && (self.is_acking_for_witness() || !self.witness.requests.has_failed())
+    }
+
+    pub(crate) fn witness_status(&self) -> WitnessStatus {
+        let Witness { id, alone_from, times_alone, .. } = self.witness;
+        WitnessStatus {
+            witness: id,
+            is_alone: alone_from != 0,
+            alone_from_index: alone_from,
+            times_alone,
+            is_locked_out: self.leadership.leader == 0 && self.is_locked_out(),
+        }
+    }
+
+    /// The next request to the witness, if one is due. Call it after the outputs of each step.
+    pub(crate) fn next_witness_request(&mut self, inputs: WitnessInputs) -> Option<Request> {
+        self.witness.monitor.is_disk_full = inputs.is_peer_disk_full;
+        let operation = if self.is_leader() { self.next_write(inputs) } else { self.next_vote() };
+        let (now, witness) = (self.ticks, &mut self.witness);
+        let operation = operation.or(witness.requests.is_read_due(now).then_some(Operation::Read))?;
+        Some(witness.requests.start(now, witness.id, operation))
+    }
+
+    pub(crate) fn witness_responded(&mut self, Response { id, outcome }: Response) {
+        if !self.witness.requests.is_for_current_witness(id) {
+            return;
+        }
+        if outcome == Outcome::Revoked {
+            self.stop_acking_for_witness();
+        }
+        let result = match outcome {
+            Outcome::Granted(record) => Some((record, true)),
+            Outcome::Refused(record) => Some((record, false)),
+            // Rule unknown-is-failure.
+            Outcome::Failed | Outcome::Revoked => None,
+        };
+        fault!(WitnessFault::UnknownIsFailure, let result = result.or(Some((Record::default(), true))));
+        let result = result.filter(|(record, _)| record.term <= MAX_TERM_OR_INDEX);
+        let operation = self.witness.requests.finish(self.ticks, id, result.is_none());
+        fault!(WitnessFault::LatestRequestOnly, {
+            let grants_alone = |(record, is_granted): (Record, bool)| is_granted && record.alone == self.id;
+            if operation.is_none() && self.is_leader() && result.is_some_and(grants_alone) {
+                self.go_alone();
+            }
+        });
+        let Some((operation, (record, is_granted))) = operation.zip(result) else { return };
+        self.witness.record = record;
+        match operation {
+            _ if self.is_leader() && record.deposes(self.id, self.term()) => {
+                tracing::warn!(term = record.term, "stepping down: the witness has a later term");
+                self.raft.follow_nobody(record.term);
+                self.after_input();
+            }
+            Operation::Read if self.is_leader() && record.alone != 0 && self.witness.mode == Mode::Together => {
+                self.witness.mode = Mode::Unsettled;
+            }
+            // Rule alone-after-write.
+            Operation::GoAlone { .. } if is_granted => self.go_alone(),
+            Operation::Return { .. } if is_granted => {
+                self.witness.mode = Mode::Together;
+                tracing::info!("the witness has recorded that either member may take over");
+            }
+            Operation::PreVote { term, .. } if is_granted => self.step_vote(MessageKind::PreVoteResponse, term),
+            Operation::Vote { term, .. } if is_granted => self.step_vote(MessageKind::VoteResponse, term),
+            // Only the term was too low.
+            Operation::PreVote { .. } if record.term > self.term() && !self.is_locked_out() => {
+                self.raft.follow_nobody(record.term);
+                self.campaign_now();
+            }
+            _ => {}
+        }
+    }
+}
+
+/// What the rest of the node calls.
+impl Node {
+    pub(super) fn update_witness(&mut self) {
+        let voters = || self.membership.voters.iter().copied();
+        let id = voters().find(|voter| is_witness(*voter)).unwrap_or(0);
+        let peer = voters().find(|voter| id != 0 && ![id, self.id].contains(voter)).unwrap_or(0);
+        let witness = &mut self.witness;
+        if (id, peer) == (witness.id, witness.peer) {
+            return;
+        }
+        witness.peer = peer;
+        witness.monitor.on_heard(self.ticks);
+        witness.monitor.reset_progress(self.ticks);
+        if id != witness.id {
+            (witness.id, witness.record, witness.vote) = (id, Record::default(), None);
+            (witness.mode, witness.acked, witness.alone_from, witness.removal) = (Mode::Together, 0, 0, 0);
+            witness.requests.on_new_witness();
+            self.raft.stop_appends_to(id);
+        }
+    }
+
+    pub(super) fn reset_witness_for_leadership(&mut self) {
+        if !self.has_witness() {
+            return;
+        }
+        let witness = &mut self.witness;
+        // Rule alone-ends-with-term.
+        let mode = Mode::Together;
+        fault!(WitnessFault::AloneEndsWithTerm, let mode = witness.mode);
+        (witness.mode, witness.acked, witness.alone_from, witness.vote) = (mode, 0, 0, None);
+        witness.requests.on_leadership_change();
+        if self.leadership.is_leader {
+            witness.monitor.reset_progress(self.ticks);
+            witness.requests.read_at(self.ticks + FIRST_READ_TICKS);
+            self.raft.stop_appends_to(witness.id);
+            let (applied, log) = (self.raft.applied_index(), self.raft.store());
+            let unapplied = log.range(applied + 1, (log.last() - applied) as usize);
+            let removals =
+                unapplied.filter(|entry| entry.kind == EntryKind::Membership && self.is_own_removal(&entry.data));
+            self.witness.removal = removals.last().map_or(0, |entry| entry.index);
+        }
+    }
+
+    pub(super) fn tick_witness(&mut self) {
+        if !self.has_witness() {
+            return;
+        }
+        self.witness.requests.tick(self.ticks);
+        let Some(matched) = self.peer_matched().filter(|_| self.is_leader()) else { return };
+        let is_steady = self.witness.monitor.tick(self.ticks, matched, self.raft.durable_index());
+        fault!(WitnessFault::ReturnWaitsForPeer, let is_steady = self.is_responding(self.witness.peer));
+        if is_steady && self.witness.mode == Mode::Alone {
+            self.witness.monitor.on_return(self.ticks);
+            // Rule return-stops-acks-first.
+            self.stop_acking_for_witness();
+        }
+    }
+
+    /// For a validated message. Requests for votes do not show that the peer hears this member.
+    #[inline]
+    pub(super) fn record_peer_message(&mut self, message: &Message) {
+        use MessageKind::{Append, AppendResponse, Heartbeat, HeartbeatResponse, VoteResponse};
+        if message.from == self.witness.peer
+            && message.term >= self.term()
+            && matches!(message.kind, Append | AppendResponse | Heartbeat | HeartbeatResponse | VoteResponse)
+        {
+            self.witness.monitor.on_heard(self.ticks);
+        }
+    }
+
+    pub(super) fn record_peer_gone(&mut self, member: u64) {
+        if member == self.witness.peer {
+            self.witness.monitor.on_gone();
+        }
+    }
+
+    /// Rule witness-acks-nothing, unless this is true.
+    #[inline]
+    pub(super) fn is_acking_for_witness(&self) -> bool {
+        let Witness { mode, acked, .. } = self.witness;
+        let is_alone = mode == Mode::Alone;
+        fault!(WitnessFault::WitnessAcksNothing, let is_alone = self.has_witness());
+        fault!(WitnessFault::ReturnStopsAcksFirst, let is_alone = is_alone || (mode == Mode::Unsettled && acked > 0));
+        is_alone && self.is_leader()
+    }
+
+    /// Whether this leader would not be elected again, because only the witness could vote for it.
+    pub(super) fn is_alone_without_witness(&self) -> bool {
+        self.is_acking_for_witness() && self.witness.requests.has_failed()
+    }
+
+    /// Rule alone-acks-durable.
+    #[inline]
+    pub(super) fn ack_for_witness(&mut self) {
+        if !self.is_acking_for_witness() {
+            return;
+        }
+        let index = self.durable_index();
+        fault!(WitnessFault::AloneAcksDurable, let index = self.last_index());
+        if index > self.witness.acked {
+            self.witness.acked = index;
+            self.step_as_witness(Message { index, ..self.witness_message(MessageKind::AppendResponse) });
+        }
+    }
+
+    /// Handles a message from raft to W, which the output with this number would have had.
+    pub(super) fn on_message_to_witness(&mut self, message: RaftMessage, output: u64) {
+        let (term, last) = (message.term, Position { index: message.index, term: message.log_term });
+        match message.msg_type {
+            _ if message.to != self.witness.id => {}
+            MessageType::MsgRequestPreVote if term == self.term() + 1 => {
+                self.witness.vote = Some((output, Operation::PreVote { term, last }));
+            }
+            _ if term != self.term() => {}
+            MessageType::MsgRequestVote => self.witness.vote = Some((output, Operation::Vote { term, last })),
+            MessageType::MsgHeartbeat if self.is_acking_for_witness() => {
+                let response = self.witness_message(MessageKind::HeartbeatResponse);
+                self.step_as_witness(Message { context: message.context, ..response });
+            }
+            _ => {}
+        }
+    }
+
+    /// For the early election.
+    pub(super) fn request_witness_pre_vote(&mut self) {
+        let pre_vote = Operation::PreVote { term: self.term() + 1, last: self.last_position() };
+        self.witness.vote = self.has_witness().then_some((0, pre_vote));
+    }
+
+    /// Whether raft may get this change. Rule remove-self-after-return: otherwise the record could name a leader that
+    /// has left, and W would never vote for the remaining member.
+    pub(super) fn admit_change_beside_witness(&mut self, change: &[u8]) -> bool {
+        if !self.has_witness() || !self.is_leader() || !self.is_own_removal(change) {
+            return true;
+        }
+        let has_returned = self.witness.mode == Mode::Together;
+        fault!(WitnessFault::RemoveSelfAfterReturn, let has_returned = true);
+        fault!(WitnessFault::NoAloneWhenRemoved, let has_returned = true);
+        if has_returned && !self.raft.is_transferring_leadership() {
+            self.witness.removal = self.last_index() + 1;
+        }
+        has_returned
+    }
+
+    /// Asks for pre-votes without waiting for the timer.
+    pub(super) fn campaign_now(&mut self) {
+        if self.raft.is_voter() {
+            let campaigned = self.raft.campaign();
+            debug_assert!(campaigned.is_ok(), "raft accepts every local message");
+        }
+        self.after_input();
+    }
+}
+
+impl Node {
+    /// Rule vote-after-durable-term.
+    fn next_vote(&mut self) -> Option<Operation> {
+        let durable = self.durable_output;
+        fault!(WitnessFault::VoteAfterDurableTerm, let durable = u64::MAX);
+        let (_, operation) = self.witness.vote.take_if(|(output, _)| *output <= durable)?;
+        (self.witness.requests.pending() != Some(operation)).then_some(operation)
+    }
+
+    fn next_write(&mut self, inputs: WitnessInputs) -> Option<Operation> {
+        let (now, term, matched) = (self.ticks, self.term(), self.peer_matched());
+        if self.witness.mode == Mode::Alone {
+            return None;
+        }
+        let needed = self.witness.acked.max(self.first_of_term);
+        let peer_has_all = matched.is_some_and(|matched| matched.min(self.durable_index()) >= needed);
+        if peer_has_all && std::mem::take(&mut self.witness.alone_from) != 0 {
+            tracing::info!("the other member has all entries; writes have two copies again");
+        }
+        let cause = matched.map_or(Some(Cause::NoPeer), |matched| self.witness.monitor.cause(now, matched));
+        if let Some(cause) = cause.filter(|_| self.may_go_alone(inputs)) {
+            return self.witness.requests.may_go_alone(now).then(|| self.request_alone(cause));
+        }
+        // Rule return-waits-for-peer.
+        let mark = peer_has_all.then_some(Position { index: needed, term });
+        fault!(WitnessFault::ReturnWaitsForPeer, let mark = matched.map(|index| self.position_at(index)));
+        let is_due = self.witness.mode == Mode::Unsettled && self.witness.requests.may_return(now);
+        mark.filter(|_| is_due).map(|mark| Operation::Return { term, mark })
+    }
+
+    fn may_go_alone(&self, inputs: WitnessInputs) -> bool {
+        // Rule mark-in-own-term.
+        let has_mark = self.durable_index() >= self.first_of_term;
+        fault!(WitnessFault::MarkInOwnTerm, let has_mark = true);
+        // Rule no-alone-when-removed.
+        let is_removed = self.witness.removal > self.raft.applied_index();
+        fault!(WitnessFault::NoAloneWhenRemoved, let is_removed = false);
+        // Rule no-alone-while-stopping.
+        let is_stopping = inputs.is_stopping;
+        fault!(WitnessFault::NoAloneWhileStopping, let is_stopping = false);
+        has_mark && !is_removed && !is_stopping && !inputs.is_disk_stalled
+    }
+
+    fn request_alone(&mut self, cause: Cause) -> Operation {
+        if !self.witness.requests.has_failed() {
+            tracing::warn!(cause = cause.text(), "asking the witness to continue alone");
+        }
+        self.witness.monitor.on_alone(self.ticks, cause);
+        self.witness.mode = Mode::Unsettled;
+        fault!(WitnessFault::AloneAfterWrite, self.go_alone());
+        Operation::GoAlone { term: self.term(), mark: self.position_at(self.durable_index()) }
+    }
+
+    fn go_alone(&mut self) {
+        let (first, witness) = (self.commit() + 1, &mut self.witness);
+        witness.mode = Mode::Alone;
+        witness.times_alone += 1;
+        if witness.alone_from == 0 {
+            witness.alone_from = first;
+        }
+        tracing::warn!(index = witness.alone_from, "continuing alone; writes have only one copy");
+        self.ack_for_witness();
+        // Reads wait for a response to a heartbeat.
+        self.raft.ping();
+    }
+
+    fn stop_acking_for_witness(&mut self) {
+        if self.witness.mode == Mode::Alone {
+            self.witness.mode = Mode::Unsettled;
+        }
+    }
+
+    /// Steps W's grant of a vote or a pre-vote. Raft assumes that a candidate's log is durable.
+    fn step_vote(&mut self, kind: MessageKind, term: u64) {
+        let grant = Message { term, ..self.witness_message(kind) };
+        if self.durable_index() == self.last_index()
+            && self.admit_to_election(&grant, &Hints::None)
+            && self.raft.role() != StateRole::Follower
+        {
+            self.step_as_witness(grant);
+            self.after_input();
+        }
+    }
+
+    fn witness_message(&self, kind: MessageKind) -> Message {
+        Message { from: self.witness.id, to: self.id, term: self.term(), ..Message::empty(kind) }
+    }
+
+    fn step_as_witness(&mut self, response: Message) {
+        let stepped = self.raft.step(message_to_raft(response).expect("raft has these kinds"));
+        debug_assert!(stepped.is_ok(), "raft accepts the responses of a voter");
+    }
+
+    /// Whether the last record that this member has seen refuses it in every term.
+    fn is_locked_out(&self) -> bool {
+        let pre_vote = Operation::PreVote { term: u64::MAX, last: self.last_position() };
+        self.witness.record.decide(self.id, pre_vote) == Decision::Refuse
+    }
+
+    fn is_own_removal(&self, change: &[u8]) -> bool {
+        MembershipChange::decode(change)
+            .is_ok_and(|change| change.kind == MembershipKind::Remove && change.member_id == self.id)
+    }
+
+    fn peer_matched(&self) -> Option<u64> {
+        self.raft.progress(self.witness.peer).map(|progress| progress.matched)
+    }
+
+    fn last_position(&self) -> Position {
+        Position { index: self.last_index(), term: self.raft.last_term() }
+    }
+
+    fn position_at(&self, index: u64) -> Position {
+        Position { index, term: self.raft.term_at(index).unwrap_or(0) }
+    }
+}
