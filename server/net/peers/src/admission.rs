@@ -19,11 +19,23 @@ pub(crate) fn check_cluster(head: &HeaderMap, options: &Options) -> Result<(), R
     Ok(())
 }
 
+/// Records whether the peer can run beside a witness, and rejects it if it would have to.
+pub(crate) fn check_witness(shared: &Shared, peer: &Peer, head: &HeaderMap) -> Result<(), Rejection> {
+    peer.set_supports_witness(headers::supports_witness(head));
+    require_witness_support(shared, peer)
+}
+
+fn require_witness_support(shared: &Shared, peer: &Peer) -> Result<(), Rejection> {
+    if shared.has_witness() && !peer.supports_witness() { Err(Rejection::Witness) } else { Ok(()) }
+}
+
 pub(crate) fn check_message(shared: &Shared, peer: &Peer, message: Message) -> Result<Message, Rejection> {
     use MessageKind::{Append, Heartbeat, PreVote, Propose, ReadRequest, ReadResponse, TransferLeader, Vote};
     if message.to != shared.options.member_id {
         return Err(Rejection::Receiver);
     }
+    // The stream may be older than the witness.
+    require_witness_support(shared, peer)?;
     // A follower forwards these to the leader with their original sender.
     let is_forwarded = matches!(message.kind, Propose | ReadRequest | TransferLeader);
     if message.from != peer.id && (!is_forwarded || lock(&shared.membership).is_removed(message.from)) {

@@ -83,6 +83,7 @@ impl Request {
             .header(headers::MIN_VERSION, headers::OLDEST_VERSION)
             .header(headers::CLUSTER, &headers::hex(options.cluster_id))
             .header(headers::URLS, &options.peer_urls.join(","))
+            .header(headers::WITNESS, headers::WITNESS_VERSION)
     }
 
     /// Adds the header that identifies this process, and asks for the receiver's.

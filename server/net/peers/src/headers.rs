@@ -27,6 +27,9 @@ pub(crate) const HISTORY: &str = "X-Graven-History";
 /// On requests between members, and on the responses to those that have it: `MEMBER-RANDOM`, which differs for every
 /// start of a member. etcd ignores it.
 pub(crate) const PROCESS: &str = "X-Graven-Process";
+/// On requests between members and on streams: the sender can run beside a witness. etcd ignores it.
+pub(crate) const WITNESS: &str = "X-Graven-Witness";
+pub(crate) const WITNESS_VERSION: &str = "1";
 
 /// The oldest version that etcd 3 accepts.
 pub(crate) const OLDEST_VERSION: &str = "3.0.0";
@@ -46,6 +49,10 @@ fn major_minor(version: &str) -> Option<(u32, u32)> {
 
 pub(crate) fn has_stream_compression(headers: &HeaderMap) -> bool {
     text(headers, STREAM_COMPRESSION) == Some(ZSTD)
+}
+
+pub(crate) fn supports_witness(headers: &HeaderMap) -> bool {
+    text(headers, WITNESS) == Some(WITNESS_VERSION)
 }
 
 pub(crate) fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {

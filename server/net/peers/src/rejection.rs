@@ -46,6 +46,8 @@ pub(crate) enum Rejection {
          the next one will have etcd's format"
     )]
     StoredForm(String),
+    #[error("the cluster has a witness, which etcd and older releases of Graven do not support; remove the witness first")]
+    Witness,
     #[error("too much data is in flight")]
     Busy,
     #[error("too many connections")]
@@ -71,6 +73,7 @@ impl Rejection {
             | Rejection::Cluster
             | Rejection::Receiver
             | Rejection::Certificate
+            | Rejection::Witness
             | Rejection::StoredForm(_) => 412,
             Rejection::Snapshot(_) => 500,
             Rejection::Busy | Rejection::TooManyConnections => 503,

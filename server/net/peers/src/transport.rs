@@ -47,6 +47,7 @@ impl Peers {
             compression: Default::default(),
             stored_form: Default::default(),
             clock_drift: OnceLock::new(),
+            has_witness: Default::default(),
             membership: Mutex::default(),
             log_limiter: LogLimiter::default(),
             raft: watch::Sender::new(None),
@@ -87,6 +88,18 @@ impl Peers {
     pub fn set_members(&self, members: Vec<(u64, Vec<String>)>, removed: &[u64]) {
         let start = |id, urls| tasks::start_peer(&self.0, id, urls, PeerKind::Member);
         lock(&self.0.membership).set(self.0.options.member_id, members, removed, start);
+    }
+
+    /// While the cluster has a witness, peers that cannot run beside one are rejected.
+    #[doc(hidden)]
+    pub fn set_has_witness(&self, has_witness: bool) {
+        self.0.has_witness.store(has_witness, Ordering::Relaxed);
+    }
+
+    /// Whether the peer's last request or stream has said that it can run beside a witness.
+    #[doc(hidden)]
+    pub fn supports_witness(&self, id: u64) -> bool {
+        lock(&self.0.membership).member(id).is_some_and(|peer| peer.supports_witness())
     }
 
     /// Starts serving the listeners, and requests the peers' streams.

@@ -61,6 +61,7 @@ pub(crate) struct Peer {
     /// The index in its last acknowledgment, and whether the current stream to it has had entries.
     acknowledged: AtomicU64,
     has_streamed_entries: AtomicBool,
+    supports_witness: AtomicBool,
     state: Mutex<State>,
 }
 
@@ -109,6 +110,7 @@ impl Peer {
             pipeline,
             acknowledged: AtomicU64::new(0),
             has_streamed_entries: AtomicBool::new(false),
+            supports_witness: AtomicBool::new(false),
             state: Mutex::new(State { urls, ..State::default() }),
         });
         (peer, queued)
@@ -281,6 +283,14 @@ impl Peer {
 
     pub(crate) fn set_version(&self, version: Option<&str>) {
         lock(&self.state).version = version.map(str::to_owned);
+    }
+
+    pub(crate) fn supports_witness(&self) -> bool {
+        self.supports_witness.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_supports_witness(&self, supports: bool) {
+        self.supports_witness.store(supports, Ordering::Relaxed);
     }
 
     pub(crate) fn set_process(&self, stream: StreamKind, process: Option<&str>) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use front::tls::PeerCertificate;
 use http::HeaderMap;
 
-use crate::admission::check_cluster;
+use crate::admission::{check_cluster, check_witness};
 use crate::peer::{Peer, PeerKind};
 use crate::rejection::Rejection;
 use crate::shared::Shared;
@@ -37,7 +37,8 @@ pub(crate) fn check_caller(
     let Some(peer) = membership.member(from) else {
         let urls = headers::text(head, headers::URLS).filter(|_| access == Access::Post && !options.bind_ids);
         let start = |id, urls| tasks::start_peer(shared, id, urls, PeerKind::Unknown);
-        return urls.and_then(|urls| membership.admit_unknown(from, urls, start)).ok_or(Rejection::Unknown);
+        let peer = urls.and_then(|urls| membership.admit_unknown(from, urls, start)).ok_or(Rejection::Unknown)?;
+        return check_witness(shared, &peer, head).map(|()| peer);
     };
     drop(membership);
     if options.bind_ids && !certificate_matches(&peer, certificate) {
@@ -47,6 +48,7 @@ pub(crate) fn check_caller(
         return Err(Rejection::Duplicate);
     }
     peer.set_version(headers::text(head, headers::VERSION));
+    check_witness(shared, &peer, head)?;
     Ok(peer)
 }
 

@@ -2,7 +2,7 @@
 
 pub(crate) mod log;
 
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use prometheus::GaugeVec;
@@ -38,6 +38,7 @@ pub(crate) struct Shared {
     pub(crate) compression: OnceLock<Option<StreamCompression>>,
     /// The name of the form, besides etcd's, in which this member sends and accepts snapshots.
     pub(crate) stored_form: OnceLock<String>,
+    pub(crate) has_witness: AtomicBool,
     pub(crate) membership: Mutex<Membership>,
     pub(crate) log_limiter: LogLimiter,
     /// Present from `serve` until `stop`.
@@ -49,6 +50,10 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    pub(crate) fn has_witness(&self) -> bool {
+        self.has_witness.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn stream_compression(&self) -> Option<&StreamCompression> {
         self.compression.get()?.as_ref()
     }

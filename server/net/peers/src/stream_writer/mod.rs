@@ -34,7 +34,7 @@ use self::socket::Socket;
 use self::unsent::Unsent;
 use crate::codec::{Output, StreamKind};
 use crate::error::Error;
-use crate::headers::{CLUSTER, PROCESS, STREAM_COMPRESSION, VERSION, ZSTD};
+use crate::headers::{CLUSTER, PROCESS, STREAM_COMPRESSION, VERSION, WITNESS, WITNESS_VERSION, ZSTD};
 use crate::lock;
 use crate::options::Options;
 
@@ -107,7 +107,7 @@ impl StreamWriter {
             if blocks.is_some() { format!("{STREAM_COMPRESSION}: {ZSTD}\r\n") } else { String::new() };
         let head = format!(
             "HTTP/1.1 200 OK\r\n{CLUSTER}: {:x}\r\n{VERSION}: {}\r\n{PROCESS}: {process}\r\n\
-             {agreement}Transfer-Encoding: chunked\r\n\r\n",
+             {WITNESS}: {WITNESS_VERSION}\r\n{agreement}Transfer-Encoding: chunked\r\n\r\n",
             options.cluster_id, options.version
         );
         let measures_link = kind == StreamKind::Appends && blocks.is_some();

@@ -3,6 +3,7 @@
 //! Rule gone-peer: a peer is reported as gone if its streams in both directions have ended, a new dial is refused, and
 //! the stream from another member has stayed open. A proxy in front of the peer ends only the streams that this member
 //! has dialed, and a proxy for all members ends the streams of all, so the restart of neither looks like that.
+//! Beside a witness there is no other member. The record then decides which member continues.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -86,7 +87,8 @@ impl Reader<'_> {
         let is_refused =
             matches!(error, Error::Dial { .. } | Error::Broken(_) | Error::Refused { status: 502 | 503, .. });
         let closed_since = is_refused.then(|| self.peer.dial_refused()).flatten();
-        if closed_since.is_some_and(|since| lock(&self.shared.membership).has_stream_since(since)) {
+        let has_other_stream = |since| lock(&self.shared.membership).has_stream_since(since);
+        if closed_since.is_some_and(|since| self.shared.has_witness() || has_other_stream(since)) {
             self.raft.gone(self.peer.id);
         }
     }
@@ -115,7 +117,9 @@ impl Reader<'_> {
             shared::log::stream_rejected(shared, peer, &response);
             return Err(shared.error_from(&response));
         }
-        if let Err(rejection) = admission::check_cluster(&stream.headers, options) {
+        let admitted = admission::check_cluster(&stream.headers, options)
+            .and_then(|()| admission::check_witness(shared, peer, &stream.headers));
+        if let Err(rejection) = admitted {
             shared.record_rejected_request(peer.id, &rejection, Some(&stream.headers));
             return Err(Error::Broken(rejection.to_string()));
         }

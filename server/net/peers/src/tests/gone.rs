@@ -48,3 +48,13 @@ fn a_peer_is_not_gone_if_no_other_stream_has_stayed_open() {
     refuse_dials(&proxy);
     assert_eq!(one.gone.try_recv().ok(), None);
 }
+
+#[test]
+fn beside_a_witness_the_only_peer_is_gone_when_its_process_ends() {
+    let [one, two] = [1, 2].map(Member::start);
+    one.peers.set_has_witness(true);
+    one.connect_to(&two);
+    assert!(one.peers.supports_witness(2));
+    drop(two);
+    assert_eq!(one.gone.recv_timeout(TIMEOUT), Ok(2));
+}

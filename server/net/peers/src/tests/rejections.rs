@@ -147,3 +147,22 @@ fn rejections_outside_raft_are_counted() {
     }
     assert_eq!(one.rejections("2"), 2);
 }
+
+#[test]
+fn beside_a_witness_a_peer_that_does_not_support_one_is_rejected() {
+    let (one, (etcd, url)) = (Member::start(1), listen("http"));
+    one.add_peer(2, &url);
+    let mut stream = caller(&etcd, "GET /raft/stream/message/");
+    stream.write_all(GRANTED.as_bytes()).unwrap();
+    wait_until("the stream is open", || one.peers.active_since(2).is_some());
+    assert!(!one.peers.supports_witness(2));
+
+    one.peers.set_has_witness(true);
+    stream.write_all(&framed(StreamKind::Messages, &[message(Heartbeat, 2, 1)])).unwrap();
+    wait_until("the message is rejected", || one.rejections("2") == 1);
+    for line in ["POST /raft", "POST /raft/snapshot", "GET /raft/stream/message/2"] {
+        assert_eq!(one.raw_request(line, "Content-Length: 100\r\n").0.status, 412, "{line}");
+    }
+    assert!(one.messages.try_recv().is_err());
+    assert_eq!(one.call(posted(&message(Heartbeat, 2, 1))).0, 204);
+}
