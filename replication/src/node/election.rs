@@ -100,7 +100,10 @@ impl Node {
             self.after_input();
         } else if loss.last_request != Some(now) {
             // Rule early-pre-vote.
-            let requests: Vec<Message> = others().filter(|voter| !is_witness(*voter)).map(|voter| self.early_pre_vote(voter)).collect();
+            let requests: Vec<Message> = others()
+                .filter(|voter| !is_witness(*voter))
+                .map(|voter| self.early_pre_vote(voter))
+                .collect();
             self.messages.extend(requests);
             self.request_witness_pre_vote();
             self.loss.iter_mut().for_each(|loss| loss.last_request = Some(now));

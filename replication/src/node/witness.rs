@@ -148,7 +148,9 @@ impl Node {
                 self.raft.follow_nobody(record.term);
                 self.after_input();
             }
-            Operation::Read if self.is_leader() && record.alone != 0 && self.witness.mode == Mode::Together => {
+            Operation::Read
+                if self.is_leader() && record.alone != 0 && self.witness.mode == Mode::Together =>
+            {
                 self.witness.mode = Mode::Unsettled;
             }
             // Rule alone-after-write.
@@ -157,7 +159,9 @@ impl Node {
                 self.witness.mode = Mode::Together;
                 tracing::info!("the witness has recorded that either member may take over");
             }
-            Operation::PreVote { term, .. } if is_granted => self.step_vote(MessageKind::PreVoteResponse, term),
+            Operation::PreVote { term, .. } if is_granted => {
+                self.step_vote(MessageKind::PreVoteResponse, term)
+            }
             Operation::Vote { term, .. } if is_granted => self.step_vote(MessageKind::VoteResponse, term),
             // Only the term was too low.
             Operation::PreVote { .. } if record.term > self.term() && !self.is_locked_out() => {
@@ -206,8 +210,8 @@ impl Node {
             self.raft.stop_appends_to(witness.id);
             let (applied, log) = (self.raft.applied_index(), self.raft.store());
             let unapplied = log.range(applied + 1, (log.last() - applied) as usize);
-            let removals =
-                unapplied.filter(|entry| entry.kind == EntryKind::Membership && self.is_own_removal(&entry.data));
+            let removals = unapplied
+                .filter(|entry| entry.kind == EntryKind::Membership && self.is_own_removal(&entry.data));
             self.witness.removal = removals.last().map_or(0, |entry| entry.index);
         }
     }

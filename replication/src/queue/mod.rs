@@ -98,7 +98,8 @@ impl<T> Inputs<T> {
 
     /// Whether there is anything but proposals and reads.
     fn has_events(&self) -> bool {
-        let has_command = self.transfer_to.is_some() || self.is_removed || self.will_stop || !self.canceled.is_empty();
+        let has_command =
+            self.transfer_to.is_some() || self.is_removed || self.will_stop || !self.canceled.is_empty();
         let wants_job = self.wants_maintenance || self.wants_finishing;
         has_command || wants_job || !self.changes.is_empty() || !self.inbox.is_empty()
     }

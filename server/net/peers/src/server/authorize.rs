@@ -37,7 +37,8 @@ pub(crate) fn check_caller(
     let Some(peer) = membership.member(from) else {
         let urls = headers::text(head, headers::URLS).filter(|_| access == Access::Post && !options.bind_ids);
         let start = |id, urls| tasks::start_peer(shared, id, urls, PeerKind::Unknown);
-        let peer = urls.and_then(|urls| membership.admit_unknown(from, urls, start)).ok_or(Rejection::Unknown)?;
+        let peer =
+            urls.and_then(|urls| membership.admit_unknown(from, urls, start)).ok_or(Rejection::Unknown)?;
         return check_witness(shared, &peer, head).map(|()| peer);
     };
     drop(membership);
