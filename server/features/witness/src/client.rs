@@ -68,7 +68,9 @@ impl Client {
         };
         self.problem = result.err();
         // Rule retire-older-record: the other member may never have seen the later record, and would trust this one.
-        if self.seen.is_distrusted && !self.has_retired {
+        let must_retire = self.seen.is_distrusted && !self.has_retired;
+        fault!(WitnessFault::RetireOlderRecord, let must_retire = false);
+        if must_retire {
             self.has_retired = matches!(retire(&*self.store, self.identity, now).await, Ok(Some(_)));
         }
         Response { id: request.id, outcome }
