@@ -1,6 +1,7 @@
 //! Two members with a witness in each kind of store. `tests/cluster/run witness` has the failures that take a timeout.
 
 mod bucket;
+mod changes;
 mod procedures;
 
 use std::path::Path;
