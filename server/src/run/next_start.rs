@@ -68,11 +68,8 @@ fn check_backup(config: &Config, location: &Location) -> Result<()> {
     if let Some(directory) = location.directory() {
         return check_writable(directory);
     }
-    let started = Instant::now();
-    match location.check_access(STORE_TIMEOUT) {
-        Err(_) if started.elapsed() >= STORE_TIMEOUT => Err(StoreTimeout.into()),
-        listed => Ok(listed?),
-    }
+    ensure!(location.check_access(STORE_TIMEOUT)?, StoreTimeout);
+    Ok(())
 }
 
 /// A start creates a missing directory, so then the nearest existing parent must be writable.

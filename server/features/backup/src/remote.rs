@@ -283,16 +283,16 @@ impl Remote {
 }
 
 impl Location {
-    /// Lists the backup's histories with the credentials of the environment, and changes nothing. For a bucket, it
-    /// returns within `timeout`.
+    /// Lists the backup's histories with the credentials of the environment, and changes nothing. Returns false if a
+    /// bucket has not responded within `timeout`.
     #[doc(hidden)]
-    pub fn check_access(&self, timeout: Duration) -> Result<()> {
+    pub fn check_access(&self, timeout: Duration) -> Result<bool> {
         let policy = RetryPolicy::new(crate::clock::system(), timeout / 4, |_| {});
         let remote = Remote::new(self.clone(), None, policy)?;
         let list = remote.send("list", "", async |store| store.list_with_delimiter(None).await);
         let result = match remote.runtime.block_on(async { tokio::time::timeout(timeout, list).await }) {
-            Ok(listed) => listed.map(drop),
-            Err(_) => Err(remote.failed("list", "", &std::io::Error::from(std::io::ErrorKind::TimedOut))),
+            Ok(listed) => listed.map(|_| true),
+            Err(_) => Ok(false),
         };
         // Dropping the runtime would wait for a name lookup that hangs.
         remote.runtime.shutdown_background();
