@@ -224,6 +224,7 @@ impl Server {
             }
         }
         info!("closing etcd server");
+        self.assembled.member.proposer.report_stopping();
         crate::tasks::clear_checkpoints_before_stop(&self.assembled.member);
         self.assembled.member.transfer_leadership_before_stop();
         // A defragmentation may take minutes, so do not wait for it.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use peers::{Client, DialOptions, Peers};
 use replication::{Flush, Message, Snapshot, Transport};
-use state::cluster::{Members, Membership};
+use state::cluster::Members;
 
 use super::bootstrap::{self, InitialPeers, Origin};
 use super::duplicate::{self, DuplicateError};
@@ -127,13 +127,15 @@ impl PeerLinks {
     pub(super) fn follow(&self, members: &Members) {
         let (peers, removal, first) = (self.peers.clone(), self.removal.clone(), self.first.clone());
         let own = first.identity.member_id;
-        members.on_change(move |membership: &Membership| {
+        members.on_change_with_witness(move |membership, witness| {
             if membership.removed.contains(&own) {
                 return removal.announce();
             }
             // A joining member applies old membership entries until it reaches its own. Those addresses may be
-            // obsolete.
-            let current = if membership.member(own).is_some() { &membership.members } else { &first.members };
+            // obsolete, and so may a witness.
+            let is_listed = membership.member(own).is_some();
+            peers.set_has_witness(is_listed && witness.is_some());
+            let current = if is_listed { &membership.members } else { &first.members };
             let urls = current.iter().map(|member| (member.id, member.peer_urls.clone()));
             peers.set_members(urls.collect(), &membership.removed);
         });

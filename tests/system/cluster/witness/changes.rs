@@ -16,7 +16,8 @@ async fn start(plan: Plan) -> Result<(Cluster, Cluster, String)> {
 }
 
 async fn expect_error(member: &Member, words: &[&str], text: &str) -> Result<()> {
-    let reason = member.ctl(words).await.err().with_context(|| format!("{words:?} has succeeded"))?.to_string();
+    let reason =
+        member.ctl(words).await.err().with_context(|| format!("{words:?} has succeeded"))?.to_string();
     assert!(reason.contains(text), "{words:?}: {reason}");
     Ok(())
 }
@@ -126,7 +127,10 @@ mod timed {
 
         pair[1].start()?;
         let status = status(&pair[1]).await?;
-        assert_eq!([&status["members"][0]["state"], &status["members"][1]["state"]], ["refused", "no response"]);
+        assert_eq!(
+            [&status["members"][0]["state"], &status["members"][1]["state"]],
+            ["refused", "no response"]
+        );
         let read = pair[1].client().get_local("key").await.unwrap_err();
         assert_eq!(read.code(), tonic::Code::Unavailable);
         expect_error(&pair[1], &["witness", "remove"], "no leader").await?;

@@ -101,7 +101,7 @@ pub fn members_from_json(page: &[u8]) -> Option<Vec<MemberRecord>> {
     objects.map(|member| decode_member(member?.as_raw_str().as_bytes())).collect()
 }
 
-type Observer = Box<dyn Fn(&Membership) + Send + Sync>;
+type Observer = Box<dyn Fn(&Membership, Option<&Witness>) + Send + Sync>;
 
 /// A shared handle to the current membership and its options.
 #[derive(Clone, Default)]
@@ -147,8 +147,17 @@ impl Members {
 
     /// Calls `observer` now, and in the apply stage after each change. It must not block.
     pub fn on_change(&self, observer: impl Fn(&Membership) + Send + Sync + 'static) {
+        self.on_change_with_witness(move |membership, _| observer(membership));
+    }
+
+    /// Like [`Members::on_change`].
+    #[doc(hidden)]
+    pub fn on_change_with_witness(
+        &self,
+        observer: impl Fn(&Membership, Option<&Witness>) + Send + Sync + 'static,
+    ) {
         let mut observers = self.0.observers.lock().unwrap_or_else(PoisonError::into_inner);
-        observer(&self.get());
+        observer(&self.get(), self.witness().as_deref());
         observers.push(Box::new(observer));
     }
 
@@ -194,7 +203,7 @@ impl Members {
     pub fn set(&self, membership: Membership) {
         let observers = self.0.observers.lock().unwrap_or_else(PoisonError::into_inner);
         self.0.newest.store(Arc::new(membership));
-        observers.iter().for_each(|observer| observer(&self.get()));
+        observers.iter().for_each(|observer| observer(&self.get(), self.witness().as_deref()));
     }
 }
 
