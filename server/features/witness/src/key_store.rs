@@ -20,7 +20,7 @@ use crate::store::{Store, Stored};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// A request on a new connection may take this much longer.
-const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
+const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// After a hub has restarted, all its sites wait for their logins. A short timeout would only add more of them.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// A password that the hub has rejected is not sent again for this long.
