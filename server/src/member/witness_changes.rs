@@ -25,8 +25,9 @@ pub(crate) const WITNESS_CARRY_ON_PATH: &str = "/graven/witness/check-carry-on";
 /// The status with which these endpoints return the reason of a failed check.
 pub(crate) const CHECK_FAILED: u16 = 409;
 
-/// Below gravenctl's default timeout, so that its user gets the reason.
-const STORE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Long enough to skip a frozen host of the store, and below gravenctl's default timeout, so that its user gets the
+/// reason.
+const STORE_TIMEOUT: Duration = Duration::from_millis(4500);
 /// How long a response waits for the members to change the formats of their directories.
 const FORMAT_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_REASON_CHARS: usize = 1000;
@@ -137,6 +138,9 @@ impl Member {
     }
 
     async fn discard_record(&self, store: &dyn Store, witness: &Witness) {
+        if self.members.witness().as_deref() == Some(witness) {
+            return;
+        }
         let discarded = witness::discard(store, self.witness_identity(witness), self.environment.unix_time());
         if let Some(Err(problem)) = self.within(STORE_TIMEOUT, discarded).await {
             tracing::debug!(url = witness.url, error = %problem, "failed to discard the record of a witness");

@@ -40,6 +40,8 @@ struct Task<'m> {
 /// What the member's files say.
 struct Stored {
     seen: Seen,
+    /// The file was about a witness with a higher ID, which the rest of the log may add.
+    is_of_later_witness: bool,
     /// `None` until it is written.
     has_two_copies: Option<bool>,
 }
@@ -58,7 +60,8 @@ impl Task<'_> {
         };
         let seen = self.host.load_seen();
         let mut client = Client::new(store, member.witness_identity(witness), member.member_id, seen);
-        let mut stored = Stored { seen: client.seen(), has_two_copies: None };
+        let is_of_later_witness = seen.last.is_some_and(|last| last.identity.witness > witness.id);
+        let mut stored = Stored { seen: client.seen(), is_of_later_witness, has_two_copies: None };
         handle.report().health = client.health();
         while is_current() {
             if !self.has_format() && !self.set_format(true).await {
@@ -86,20 +89,27 @@ impl Task<'_> {
         let is_granted = matches!(outcome, Outcome::Granted(_));
         handle.report().writes += u64::from(is_write && is_granted);
 
-        let seen = client.seen();
-        let has_two_copies = seen.last.is_some_and(|last| last.record.alone != member.member_id)
-            && !member.status.witness().is_alone;
-        if stored.has_two_copies != Some(has_two_copies) {
-            let is_written = self.write(move |host| host.set_two_copies(has_two_copies)).await;
-            stored.has_two_copies = is_written.then_some(has_two_copies);
+        // Only a record that was just read or written shows that this member is not alone.
+        let has_two_copies = match outcome {
+            Outcome::Granted(record) | Outcome::Refused(record) => {
+                Some(record.alone != member.member_id && !member.status.witness().is_alone)
+            }
+            Outcome::Revoked => Some(false),
+            Outcome::Failed => stored.has_two_copies,
+        };
+        if let Some(wanted) = has_two_copies.filter(|_| has_two_copies != stored.has_two_copies) {
+            let is_written = self.write(move |host| host.set_two_copies(wanted)).await;
+            stored.has_two_copies = is_written.then_some(wanted);
         }
+        let seen = client.seen();
+        let is_replaying = stored.is_of_later_witness && !member.status.has_applied_initial_log();
         // The member goes on if this fails. It then detects a restored record only until it restarts.
-        if stored.seen != seen && self.write(move |host| host.save_seen(&seen)).await {
+        if stored.seen != seen && !is_replaying && self.write(move |host| host.save_seen(&seen)).await {
             stored.seen = seen;
         }
         let mut report = handle.report();
         report.health = client.health();
-        if stored.seen == seen && stored.has_two_copies.is_some() {
+        if stored.seen == seen && stored.has_two_copies == has_two_copies {
             report.disk_error = None;
         }
         // A self-repair would discard the only copy.
@@ -112,16 +122,14 @@ impl Task<'_> {
     async fn finish_removal(&self) {
         let (member, handle) = (self.member, &self.member.witness);
         let has_no_witness = || member.members.witness().is_none();
-        // The rest of the log may add one.
-        if member.status.has_applied_initial_log() {
+        // The rest of the log may add a witness.
+        if self.write(|host| host.set_two_copies(false)).await && member.status.has_applied_initial_log() {
             handle.request_checkpoint(member.reader.view().applied().index);
             member.proposer.request_maintenance();
             while handle.wants_checkpoint() && has_no_witness() {
                 handle.woken().await;
             }
-            if !has_no_witness()
-                || (self.write(|host| host.set_two_copies(false)).await && self.set_format(false).await)
-            {
+            if !has_no_witness() || self.set_format(false).await {
                 return;
             }
         }
