@@ -17,8 +17,13 @@ use std::hash::Hash;
 use stateright::{Checker, HasDiscoveries, Model};
 
 use election::{Election, NO_SPLIT_VOTE, NOT_DEPOSED};
-use instances::{bad_links, commits, failover, lost_log, promotion, reads, resends};
-use replication::{NO_DOUBLED_WRITE, NO_LOST_WRITE, NO_STALE_READ, ONE_LOG, Replication};
+use instances::{
+    bad_links, commits, failover, lost_log, member_replacement, pair, pair_commits, pair_crashes,
+    pair_elections, pair_reads, promotion, reads, resends, restored_disk, restored_record,
+};
+use replication::{
+    NO_DOUBLED_WRITE, NO_LOCKOUT, NO_LOST_WRITE, NO_STALE_READ, ONE_LOG, Replication, TWO_COPIES,
+};
 use rules::Rule;
 
 /// Visits every reachable state, and fails with the shortest run that violates a property.
@@ -97,4 +102,39 @@ removals! {
     needs_no_vote_while_recovering: NoVoteWhileRecovering, Replication lost_log(), NO_LOST_WRITE;
     needs_follow_from_fence: FollowFromFence, Replication lost_log(), NO_LOST_WRITE;
     needs_recover_until_applied: RecoverUntilApplied, Replication lost_log(), NO_LOST_WRITE;
+    needs_witness_acks_nothing: WitnessAcksNothing, Replication pair(), NO_LOST_WRITE;
+    needs_alone_after_write: AloneAfterWrite, Replication pair(), NO_LOST_WRITE;
+    needs_alone_yields_to_later_term: AloneYieldsToLaterTerm, Replication pair(), NO_LOST_WRITE;
+    needs_alone_always_writes: AloneAlwaysWrites, Replication pair(), NO_LOST_WRITE;
+    needs_alone_acks_durable: AloneAcksDurable, Replication pair_commits(), NO_LOST_WRITE;
+    needs_alone_ends_with_term: AloneEndsWithTerm, Replication pair_elections(), NO_LOST_WRITE;
+    needs_mark_in_own_term: MarkInOwnTerm, Replication pair_elections(), NO_LOST_WRITE;
+    needs_witness_votes_once: WitnessVotesOnce, Replication pair_elections(), ONE_LOG;
+    needs_vote_needs_mark: VoteNeedsMark, Replication restored_disk(), NO_LOST_WRITE;
+    needs_vote_needs_alone: VoteNeedsAlone, Replication pair_reads(), NO_STALE_READ;
+    needs_vote_after_durable_term: VoteAfterDurableTerm, Replication pair_crashes(), ONE_LOG;
+    needs_return_stops_acks_first: ReturnStopsAcksFirst, Replication pair(), NO_LOST_WRITE;
+    needs_return_waits_for_peer: ReturnWaitsForPeer, Replication pair(), TWO_COPIES;
+    needs_unknown_is_failure: UnknownIsFailure, Replication pair(), NO_LOST_WRITE;
+    needs_latest_request_only: LatestRequestOnly, Replication pair(), NO_LOST_WRITE;
+    needs_distrust_older_record: DistrustOlderRecord, Replication restored_record(), NO_LOST_WRITE;
+    needs_retire_older_record: RetireOlderRecord, Replication restored_record(), NO_LOST_WRITE;
+    needs_no_alone_when_removed: NoAloneWhenRemoved, Replication member_replacement(), NO_LOCKOUT;
+    needs_remove_self_after_return: RemoveSelfAfterReturn, Replication member_replacement(), NO_LOCKOUT;
+}
+
+/// These two rules are redundant while both disks are intact: either prevents a lost write. So the tests above need a
+/// restored disk for the first, and another property for the second.
+#[test]
+fn needs_vote_needs_mark_or_return_waits_for_peer() {
+    let (without, also_without) = (Some(Rule::VoteNeedsMark), Some(Rule::ReturnWaitsForPeer));
+    assert_violates(NO_LOST_WRITE, Replication { without, also_without, ..pair() });
+}
+
+/// The limits that the manual states are real.
+#[test]
+fn other_restores_lose_writes() {
+    for model in [restored_disk(), restored_record()] {
+        assert_violates(NO_LOST_WRITE, Replication { has_any_restore: true, ..model });
+    }
 }

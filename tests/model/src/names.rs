@@ -7,13 +7,14 @@ use std::path::Path;
 use crate::RULES;
 
 /// These rules only decide when a member acts. The models let it act at any time, which includes them.
-const TIMING_RULES: [&str; 6] = [
+const TIMING_RULES: [&str; 7] = [
     "lost-leader",
     "gone-peer",
     "early-pre-vote",
     "resend-within-deadline",
     "repeat-reads",
     "announce-if-distant",
+    "no-alone-while-stopping",
 ];
 
 /// Collects the names that comments give as `rule some-name`, or in the first column of a table of rules.
@@ -37,7 +38,12 @@ fn collect(path: &Path, names: &mut BTreeSet<String>) {
 fn the_code_and_the_models_name_the_same_rules() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut in_code = BTreeSet::new();
-    for dir in ["replication/src", "server/net/peers/src", "server/store/state/src/maintenance"] {
+    for dir in [
+        "replication/src",
+        "server/features/witness/src",
+        "server/net/peers/src",
+        "server/store/state/src/maintenance",
+    ] {
         collect(&root.join(dir), &mut in_code);
     }
     let in_models: BTreeSet<String> =

@@ -38,7 +38,7 @@ impl Log {
         self.entry(index) % 4 == kind as u8
     }
 
-    pub(super) fn indexes_of(self, kind: Kind) -> impl Iterator<Item = u8> {
+    pub(super) fn indexes_of(self, kind: Kind) -> impl DoubleEndedIterator<Item = u8> {
         (1..=self.len()).filter(move |index| self.is(*index, kind))
     }
 

@@ -1,5 +1,5 @@
 //! Raft with Graven's additions: commits at followers, resent writes, the ReadIndex shortcut, applying before the own
-//! write, and recovery from a lost log.
+//! write, recovery from a lost log, and the witness.
 //!
 //! A [`Term`] holds everything that its leader and its followers have ever sent. A member can take any part of that at
 //! any later time, repeatedly or never, which covers delayed, reordered, duplicated and lost messages. Only a proposal
@@ -8,11 +8,18 @@
 //! A member applies an entry when it knows that the entry is committed, even if its own disk lacks it. A membership
 //! change is applied in a step of its own. Term and vote are durable at once.
 //!
+//! A leader transfer is no step of its own. It only starts an election without a pre-vote while the leader lives, and
+//! here any voter may do that at any time.
+//!
 //! A run starts with member 0 as the leader of term 1, and one entry that all members have committed.
 
 mod log;
 mod raft;
 mod read;
+mod record;
+mod restore;
+mod runs;
+mod witness;
 mod write;
 
 use stateright::{Model, Property};
@@ -20,18 +27,25 @@ use stateright::{Model, Property};
 use crate::rules::Rule;
 use log::{Kind, Log};
 use read::{Read, ReadStep};
+use record::Store;
+use restore::{Backups, RestoreStep};
+pub(crate) use witness::WITNESSES;
+use witness::{Client, WitnessStep, witness_in};
 use write::{Write, WriteStep};
 
 pub(crate) const ONE_LOG: &str = "all members apply the same entries, and each term has one leader";
 pub(crate) const NO_LOST_WRITE: &str = "a later leader has every applied entry";
 pub(crate) const NO_DOUBLED_WRITE: &str = "a write is applied at most once, and never if it was rejected";
 pub(crate) const NO_STALE_READ: &str = "a read sees every entry that was applied before it began";
+pub(crate) const TWO_COPIES: &str =
+    "every voter has every applied entry, unless the record says that one is alone";
+pub(crate) const NO_LOCKOUT: &str = "the witness would vote for one of the voters";
 
-const MAX_MEMBERS: usize = 5;
+const MAX_MEMBERS: usize = 4;
 const MAX_LEADERS: usize = 4;
 
-/// A set of members, as a bit mask.
-type Members = u8;
+/// A set of members and witnesses, as a bit mask.
+pub(crate) type Members = u8;
 
 fn has(set: Members, member: usize) -> bool {
     set & 1 << member != 0
@@ -41,7 +55,7 @@ fn has(set: Members, member: usize) -> bool {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Budget {
     pub(crate) elections: u8,
-    /// Entries beyond the first of each term, the write and the membership change.
+    /// Entries beyond the first of each term, the write and the membership changes.
     pub(crate) entries: u8,
     pub(crate) crashes: u8,
     pub(crate) lost_logs: u8,
@@ -57,8 +71,8 @@ pub(crate) struct Replication {
     /// Members that are not voters are learners.
     pub(crate) members: usize,
     pub(crate) voters: Members,
-    /// The voters after the membership change, if there is one.
-    pub(crate) new_voters: Option<Members>,
+    /// The voters after each membership change.
+    pub(crate) changes: &'static [Members],
     pub(crate) budget: Budget,
     pub(crate) has_read: bool,
     pub(crate) has_announcements: bool,
@@ -66,7 +80,13 @@ pub(crate) struct Replication {
     pub(crate) has_slow_disks: bool,
     /// Whether each vote is a step of its own. Otherwise an election is one step, and succeeds.
     pub(crate) has_slow_votes: bool,
+    pub(crate) has_restored_disk: bool,
+    pub(crate) has_restored_record: bool,
+    /// Whether a restore also happens where it is not safe (`restore.rs`).
+    pub(crate) has_any_restore: bool,
     pub(crate) without: Option<Rule>,
+    /// For two rules that can replace each other.
+    pub(crate) also_without: Option<Rule>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -88,7 +108,10 @@ struct Member {
     log: Log,
     disk: Log,
     commit: u8,
-    has_applied_change: bool,
+    applied_changes: u8,
+    /// Only without rule vote-after-durable-term.
+    has_unsynced_term: bool,
+    client: Client,
 }
 
 impl Member {
@@ -113,6 +136,8 @@ struct Term {
 pub(crate) struct State {
     members: [Member; MAX_MEMBERS],
     terms: [Term; MAX_LEADERS],
+    stores: [Store; WITNESSES.len()],
+    backups: Backups,
     budget: Budget,
     write: Write,
     read: Read,
@@ -135,6 +160,13 @@ impl State {
     /// The slot of the member's term, if it is the leader.
     fn led_by(&self, member: usize) -> Option<usize> {
         self.slot_of(member).filter(|_| self.members[member].role == Role::Leader)
+    }
+
+    /// Replaces a member's process, which ends its calls.
+    fn restart(&mut self, id: usize, member: Member) {
+        self.members[id] = member;
+        self.write.abandon_at(id);
+        self.read.abandon_at(id);
     }
 }
 
@@ -176,16 +208,26 @@ pub(crate) enum Step {
     },
     Read(ReadStep),
     Write(WriteStep),
+    Witness(WitnessStep),
+    Restore(RestoreStep),
 }
 
 impl Replication {
     fn follows(&self, rule: Rule) -> bool {
-        self.without != Some(rule)
+        self.without != Some(rule) && self.also_without != Some(rule)
+    }
+
+    fn has_witness(&self) -> bool {
+        witness_in(self.changes.iter().fold(self.voters, |all, voters| all | voters)).is_some()
+    }
+
+    fn voters_after(&self, changes: usize) -> Members {
+        *self.changes[..changes].last().unwrap_or(&self.voters)
     }
 
     /// The voters in the membership that the member has applied.
     fn voters_of(&self, member: &Member) -> Members {
-        self.new_voters.filter(|_| member.has_applied_change).unwrap_or(self.voters)
+        self.voters_after(member.applied_changes.into())
     }
 
     fn is_quorum(&self, member: &Member, set: Members) -> bool {
@@ -219,6 +261,8 @@ impl Model for Replication {
             self.raft_steps(state, id, &mut add);
             self.read_steps(state, id, &mut |step| add(Step::Read(step)));
             self.write_steps(state, id, &mut |step| add(Step::Write(step)));
+            self.witness_steps(state, id, &mut |step| add(Step::Witness(step)));
+            self.restore_steps(state, id, &mut |step| add(Step::Restore(step)));
         }
     }
 
@@ -247,6 +291,8 @@ impl Model for Replication {
                 state.applied.indexes_of(Kind::Write).count() <= usize::from(!state.write.was_rejected())
             }),
             Property::always(NO_STALE_READ, |_, state: &State| state.read != Read::Stale),
+            Property::always(TWO_COPIES, Replication::has_two_copies_unless_alone),
+            Property::always(NO_LOCKOUT, Replication::witness_accepts_a_voter),
         ]
     }
 }

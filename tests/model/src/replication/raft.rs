@@ -1,13 +1,15 @@
 //! Elections, the log, commits, crashes and recovery.
 
-use super::log::Kind;
+use super::log::{Kind, Log};
+use super::record::Operation;
+use super::witness::{Client, Delivery, WitnessStep};
 use super::{Member, Replication, Role, State, Step, Term, has};
 use crate::rules::Rule;
 
 /// Like the real margin, it exceeds the number of elections that can fail in a row.
 const FENCE_MARGIN: u8 = 8;
 
-fn require(condition: bool) -> Option<()> {
+pub(super) fn require(condition: bool) -> Option<()> {
     condition.then_some(())
 }
 
@@ -25,6 +27,9 @@ impl Replication {
                 add_if(self.has_slow_votes, Step::Campaign { after_fence });
                 for votes in (0..1 << self.members).filter(|votes| !self.has_slow_votes && has(*votes, id)) {
                     add_if(self.is_quorum(member, votes), Step::Elect { after_fence, votes });
+                    let with_witness = votes | self.witness_if(member, true);
+                    let is_other_quorum = with_witness != votes && self.is_quorum(member, with_witness);
+                    add_if(is_other_quorum, Step::Elect { after_fence, votes: with_witness });
                 }
             }
         }
@@ -45,7 +50,12 @@ impl Replication {
         let is_leader = member.role == Role::Leader;
         add_if(matches!(member.role, Role::Candidate(_)), Step::Win);
         add_if(is_leader && budget.entries > 0, Step::Append);
-        add_if(is_leader && self.new_voters.is_some() && change_index(member).is_none(), Step::AppendChange);
+        add_if(
+            is_leader
+                && usize::from(member.applied_changes) < self.changes.len()
+                && next_change(member).is_none(),
+            Step::AppendChange,
+        );
         add_if(is_leader && self.has_announcements, Step::Announce);
         add_if(member.disk != member.log, Step::Sync);
         add_if(has_unapplied_change(member), Step::ApplyChange);
@@ -65,6 +75,9 @@ impl Replication {
                 self.campaign(state, id, after_fence)?;
                 let mut voters = (0..self.members).filter(|voter| *voter != id && has(votes, *voter));
                 voters.try_for_each(|voter| self.vote(state, voter, id))?;
+                if votes & self.witness_if(&member, true) != 0 {
+                    self.step_witness(state, id, WitnessStep::Request(Operation::Vote, Delivery::Immediate))?;
+                }
                 self.win(state, id)?;
             }
             Step::Append => {
@@ -73,6 +86,8 @@ impl Replication {
             }
             Step::AppendChange => {
                 require(member.log.term(member.commit) == member.term)?;
+                let voters = self.changes[usize::from(member.applied_changes)];
+                require(has(voters, id) || self.may_remove_itself(&member))?;
                 state.members[id].log.push(member.term, Kind::MembershipChange);
             }
             Step::Receive { slot, len } => {
@@ -82,6 +97,9 @@ impl Replication {
                 if !member.log.starts_with(log.prefix(len)) {
                     member.log = log.prefix(len);
                 }
+                let (commit, implied) = (member.commit, implied_commit(member.log));
+                member.commit = commit.max(implied);
+                self.on_committed(state, id, commit + 1..=implied);
             }
             Step::InstallSnapshot { slot } => {
                 let Term { number, log, commit, .. } = state.terms[slot];
@@ -91,12 +109,15 @@ impl Replication {
                 member.log = log.prefix(commit);
                 member.disk = member.log;
                 member.commit = commit;
-                member.has_applied_change = change_index(member).is_some();
+                member.applied_changes = member.log.indexes_of(Kind::MembershipChange).count() as u8;
                 if self.follows(Rule::NoResendAfterSnapshot) {
                     state.write.abandon_at(id);
                 }
             }
-            Step::Sync => state.members[id].disk = member.log,
+            Step::Sync => {
+                state.members[id].disk = member.log;
+                state.members[id].has_unsynced_term = false;
+            }
             Step::Commit(index) => {
                 require(self.can_commit(state, id, index))?;
                 state.members[id].commit = index;
@@ -104,28 +125,37 @@ impl Replication {
             }
             Step::Announce => self.announce(state, id)?,
             Step::ApplyChange => {
-                require(change_index(&member)? <= member.durable())?;
-                state.members[id].has_applied_change = true;
-                if member.role == Role::Leader && !has(self.new_voters?, id) {
-                    state.members[id].role = Role::Follower;
+                require(next_change(&member)? <= member.durable())?;
+                let changed = &mut state.members[id];
+                changed.applied_changes += 1;
+                if member.role == Role::Leader && !has(self.voters_of(changed), id) {
+                    changed.role = Role::Follower;
+                }
+                if self.witness_of(changed) != self.witness_of(&member) {
+                    self.end_alone(changed);
                 }
             }
-            Step::Crash { has_checkpoint } => self.crash(state, id, has_checkpoint),
+            Step::Crash { has_checkpoint } => {
+                state.budget.crashes -= 1;
+                state.restart(id, self.restarted(member, has_checkpoint));
+            }
             Step::LoseLog => {
                 state.budget.lost_logs -= 1;
-                state.members[id] = Member { role: Role::Recovering { fence: None }, ..Member::default() };
-                state.write.abandon_at(id);
-                state.read.abandon_at(id);
+                state.restart(id, Member { role: Role::Recovering { fence: None }, ..Member::default() });
             }
             Step::SetFence { leader } => {
                 let leader = state.members[leader];
                 let responders =
                     self.members_that(|other| other != id && state.members[other].term <= leader.term);
-                require(self.is_quorum(&leader, responders))?;
+                require(
+                    self.is_quorum(&leader, responders | self.witness_if(&leader, self.is_alone(&leader))),
+                )?;
                 state.members[id].role = Role::Recovering { fence: Some(leader.term + FENCE_MARGIN) };
             }
             Step::Read(step) => self.step_read(state, id, step)?,
             Step::Write(step) => self.step_write(state, id, step)?,
+            Step::Witness(step) => self.step_witness(state, id, step)?,
+            Step::Restore(step) => self.step_restore(state, id, step)?,
         }
         Some(())
     }
@@ -135,6 +165,9 @@ impl Replication {
         if !self.has_slow_disks {
             state.members[id].disk = state.members[id].log;
         }
+        if self.has_witness() {
+            self.complete_witness_step(state);
+        }
         let member = state.members[id];
         if let Some(slot) = state.led_by(id) {
             // A leader sends its entries before they are durable.
@@ -143,7 +176,6 @@ impl Replication {
         } else if let Some(slot) = state.slot_of(id)
             && member.log.term(member.durable()) == member.term
             && usize::from(state.terms[slot].leader) != id
-            && member.durable() > state.terms[slot].commit
         {
             let acknowledged = &mut state.terms[slot].acknowledged[id];
             *acknowledged = member.durable().max(*acknowledged);
@@ -169,7 +201,9 @@ impl Replication {
         for term in state.terms.iter_mut().filter(|term| term.number != 0) {
             let leader = &state.members[usize::from(term.leader)];
             let has_leader = leader.role == Role::Leader && leader.term == term.number;
-            let useless = term.acknowledged.iter_mut().filter(|index| !has_leader || **index <= term.commit);
+            // A leader that returns waits for the acknowledgment of committed entries.
+            let needless = if self.has_witness() { 0 } else { term.commit };
+            let useless = term.acknowledged.iter_mut().filter(|index| !has_leader || **index <= needless);
             useless.for_each(|index| *index = 0);
             term.announced.iter_mut().filter(|index| **index <= term.commit).for_each(|index| *index = 0);
         }
@@ -196,6 +230,7 @@ impl Replication {
         member.term = member.term.max(fence) + 1;
         member.role = Role::Candidate(1 << id);
         member.disk = member.log;
+        self.end_alone(member);
         Some(())
     }
 
@@ -235,7 +270,8 @@ impl Replication {
             let holders = self.members_that(|other| {
                 if other == id { counts_itself } else { term.acknowledged[other] >= index }
             });
-            return is_of_term && self.is_quorum(member, holders);
+            let witness = self.witness_if(member, member.client.acknowledged >= index);
+            return is_of_term && self.is_quorum(member, holders | witness);
         }
         let is_committed_by_leader = index <= term.commit.min(member.log.common_len(term.log));
         let is_announced = member.role == Role::Follower
@@ -248,7 +284,7 @@ impl Replication {
     fn announce(&self, state: &mut State, id: usize) -> Option<()> {
         let (leader, slot) = (state.members[id], state.led_by(id)?);
         let index = if self.follows(Rule::AnnounceDurable) { leader.durable() } else { leader.log.len() };
-        let has_pending_change = change_index(&leader).is_some() && !leader.has_applied_change;
+        let has_pending_change = next_change(&leader).is_some();
         for follower in (0..self.members).filter(|follower| *follower != id) {
             let is_quorum = self.is_quorum(&leader, 1 << id | 1 << follower) && !has_pending_change;
             if is_quorum || !self.follows(Rule::AnnounceToQuorum) {
@@ -258,15 +294,11 @@ impl Replication {
         Some(())
     }
 
-    /// The member restarts from its disk, and from its latest possible checkpoint or its earliest.
-    fn crash(&self, state: &mut State, id: usize, has_checkpoint: bool) {
-        state.budget.crashes -= 1;
-        state.write.abandon_at(id);
-        state.read.abandon_at(id);
-        let member = &mut state.members[id];
+    /// The member after a restart from its disk, and from its latest possible checkpoint or its earliest.
+    pub(super) fn restarted(&self, mut member: Member, has_checkpoint: bool) -> Member {
         if !has_checkpoint {
-            member.commit =
-                change_index(member).filter(|_| member.has_applied_change).unwrap_or(1).min(member.commit);
+            let applied = member.log.indexes_of(Kind::MembershipChange).take(member.applied_changes.into());
+            member.commit = applied.last().unwrap_or(1).max(implied_commit(member.disk)).min(member.commit);
         }
         if self.follows(Rule::CheckpointAfterLog) {
             member.commit = member.commit.min(member.durable());
@@ -276,12 +308,15 @@ impl Replication {
             Role::Recovering { .. } => Role::Recovering { fence: None },
             _ => Role::Follower,
         };
+        member.term -= u8::from(member.has_unsynced_term);
+        Member { has_unsynced_term: false, client: Client::default(), ..member }
     }
 }
 
 /// Takes a message of a leader or a candidate. The member votes for nobody else in that term.
 pub(super) fn follow(member: &mut Member, term: u8) {
     member.term = term;
+    member.has_unsynced_term = false;
     if !matches!(member.role, Role::Recovering { .. }) {
         member.role = Role::Follower;
     }
@@ -295,10 +330,16 @@ fn fence(state: &State) -> Option<u8> {
     })
 }
 
-fn change_index(member: &Member) -> Option<u8> {
-    member.log.indexes_of(Kind::MembershipChange).next()
+/// The index of the first membership change that the member has not applied.
+fn next_change(member: &Member) -> Option<u8> {
+    member.log.indexes_of(Kind::MembershipChange).nth(member.applied_changes.into())
+}
+
+/// A membership change arrives, and is written, with a commit index that covers the change before it.
+fn implied_commit(log: Log) -> u8 {
+    log.indexes_of(Kind::MembershipChange).rev().nth(1).unwrap_or(0)
 }
 
 fn has_unapplied_change(member: &Member) -> bool {
-    !member.has_applied_change && change_index(member).is_some_and(|index| index <= member.commit)
+    next_change(member).is_some_and(|index| index <= member.commit)
 }

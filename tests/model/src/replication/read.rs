@@ -88,7 +88,7 @@ impl Replication {
                 Read::Confirming { slot, responders: responders | 1 << id }
             }
             (ReadStep::Confirm, Read::Confirming { responders, .. })
-                if self.is_quorum(&member, responders) =>
+                if self.is_quorum(&member, responders | self.witness_if(&member, self.is_alone(&member))) =>
             {
                 Read::Stale
             }
