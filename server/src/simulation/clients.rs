@@ -229,7 +229,7 @@ impl World {
                     .ok()
                     .and_then(|frame| CompactionResponse::decode(frame.message()).unwrap().header);
                 let at = self.oracle.check_response(id, header.map(|header| header.revision));
-                if id % AUDIT_EVERY == 0 || self.host(member).has_disk_fault() {
+                if id % AUDIT_EVERY == 0 || self.audits_all || self.host(member).has_disk_fault() {
                     self.audit_response(member, at);
                 }
             }

@@ -4,6 +4,7 @@ use std::mem;
 use std::path::Path;
 use std::sync::Arc;
 
+use replication::witness::{Record, is_witness};
 use replication::{Membership, Message, MessageKind, Position, Status};
 use wal::Recovered;
 
@@ -40,10 +41,13 @@ fn has_entry(log: &Recovered, index: u64, term: Option<u64>) -> bool {
 }
 
 impl World {
-    /// Checks that an acknowledged entry would survive a power cut of all members right now.
+    /// Checks that an acknowledged entry would survive a power cut of all members right now. A witness counts
+    /// as a second copy of the member that its record names as alone, because it votes for no other.
     pub(super) fn audit(&mut self, at: Position) {
         let holds = |id: &&u64| {
-            self.hosts.get(id).is_none_or(|host| host.has_lost_data() || self.has_durably(host, at))
+            let id = if is_witness(**id) { self.witness.record(**id).alone } else { **id };
+            id != 0
+                && self.hosts.get(&id).is_none_or(|host| host.has_lost_data() || self.has_durably(host, at))
         };
         let has_quorum =
             |members: &Membership| 2 * members.voters.iter().filter(holds).count() > members.voters.len();
@@ -105,6 +109,16 @@ impl World {
             "{message:?} is not durable: {stored:?}"
         );
         self.count(if vote.is_some() { "votes checked" } else { "acknowledgments checked" });
+    }
+
+    /// Checks that a member that writes the witness's vote for itself has that term on its disk.
+    pub(super) fn check_witness_vote(&mut self, member: u64, record: &Record) {
+        let host = &self.hosts[&member];
+        if record.vote == member && !host.has_lost_data() {
+            let log = self.durable_log(host).expect("the log of a running member opens");
+            let stored = log.hard_state.unwrap_or_default();
+            assert!(stored.term >= record.term, "the term of {record:?} is not durable: {stored:?}");
+        }
     }
 
     /// Checks that the stored state never goes back, and is never ahead of the durable log.

@@ -8,7 +8,9 @@ use rand_chacha::ChaCha8Rng;
 use super::database::DATABASE;
 use super::disk_faults::Disk;
 use super::durability::DurableState;
+use super::operator::Goal;
 use super::plan::{ELECTION, Fault, Kind, Millis};
+use super::witness_store::WITNESS;
 use super::world::{Event, World};
 
 /// A follower's disk at the time when it started to ignore syncs.
@@ -47,7 +49,9 @@ impl World {
         self.trace_line(format_args!("it strikes {member}"));
         let (runs, can_spare) = (
             self.hosts[&member].process.is_some(),
-            self.is_stable() && self.oracle.membership.voters.len() >= 3,
+            self.is_stable()
+                && self.oracle.membership.voters.len() >= 3
+                && (!self.settings.has_witness || self.has_two_copies()),
         );
         match kind {
             Kind::Crash | Kind::PowerCut => {
@@ -85,7 +89,8 @@ impl World {
                 (0..rng.random_range(1..16)).for_each(|_| _ = self.write(member));
             }
             Kind::BitFlip if can_spare => {
-                let ending = if rng.random() { DATABASE } else { ".wal" };
+                // A flip at the end of a log can go unnoticed, and only a third member makes up for that.
+                let ending = if rng.random() || self.settings.has_witness { DATABASE } else { ".wal" };
                 self.crash(member, lasts / 4);
                 self.host(member).disk.flip_bit(ending, &mut rng);
                 self.host(member).corrupted = Some(ending);
@@ -115,13 +120,19 @@ impl World {
             {
                 self.change_members(member, &mut rng)
             }
+            Kind::PeerCut => self.cut_links(until, |from, to| from != WITNESS && to != WITNESS),
+            Kind::BadWitnessLink => self.begin_fault(WITNESS, Kind::BadNetwork, until),
+            Kind::WitnessChange if self.is_stable() => {
+                self.goals.extend([(WITNESS, Goal::NoWitness), (WITNESS, Goal::Witness)])
+            }
             _ => return,
         }
         self.count(&format!("fault {kind:?}"));
     }
 
     pub(super) fn cut_links(&mut self, until: Millis, mut is_cut: impl FnMut(u64, u64) -> bool) {
-        let links = self.hosts.keys().flat_map(|from| self.hosts.keys().map(|to| (*from, *to)));
+        let parties = || self.hosts.keys().copied().chain(self.settings.has_witness.then_some(WITNESS));
+        let links = parties().flat_map(|from| parties().map(move |to| (from, to)));
         self.network
             .cut_until
             .extend(links.filter(|(from, to)| is_cut(*from, *to)).map(|link| (link, until)));

@@ -1,8 +1,8 @@
 //! A simulated machine with its disk and clock, and the starts and crashes of its member.
 
 use std::mem;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use rand::RngExt as _;
@@ -16,6 +16,7 @@ use super::durability::DurableState;
 use super::plan::{ELECTION, Fault, Kind, Millis, TICK};
 use super::process::Process;
 use super::stages::Schedule;
+use super::witness_store::WitnessFiles;
 use super::world::{Event, World};
 use crate::metrics::Metrics;
 use crate::version::ETCD_VERSION;
@@ -25,6 +26,7 @@ const OUTDATED_VERSION: &str = "3.6.14";
 pub(super) struct Host {
     pub(super) id: u64,
     pub(super) disk: Disk,
+    pub(super) witness_files: Arc<Mutex<WitnessFiles>>,
     pub(super) bootstrap: Bootstrap,
     pub(super) is_forced: bool,
     /// The version that it reports.
@@ -100,6 +102,7 @@ impl World {
         let host = Host {
             id,
             disk,
+            witness_files: Arc::default(),
             bootstrap,
             is_forced: false,
             version: if id == self.settings.outdated_member { OUTDATED_VERSION } else { ETCD_VERSION },
@@ -170,6 +173,7 @@ impl World {
         let host = self.hosts.get_mut(&id).unwrap();
         let process = host.process.as_mut().unwrap();
         let (outbox, status) = (mem::take(&mut *process.shared.port.outbox()), &process.stepper.status);
+        outbox.witness_requests.into_iter().for_each(|request| process.member.witness.ask(request));
         let is_recovering = status.is_recovering();
         if status.is_leader() {
             self.oracle.leads(id, status.term());
@@ -185,6 +189,7 @@ impl World {
         }
         outbox.renewals.into_iter().for_each(|(lease, ttl, at)| self.oracle.promised(lease, ttl, at));
         self.send_peer_calls(id, outbox.requests, outbox.responses);
+        outbox.store_requests.into_iter().for_each(|request| self.send_to_witness(id, request));
         for message in outbox.messages {
             self.oracle.sent(&message, is_recovering && result.is_ok());
             self.check_promise(id, &message);

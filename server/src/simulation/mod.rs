@@ -17,6 +17,8 @@
 //! GRAVEN_SIM_SEEDS=1500 cargo test -p graven-server --lib simulation::clusters -- --nocapture
 //! ```
 //!
+//! `simulation::pairs` does the same with two members and a witness, whose store is `witness_store`.
+//!
 //! `GRAVEN_SIM_FIRST` is the first seed. `GRAVEN_SIM_SHRINK=0` turns shrinking off. `GRAVEN_SIM_MUTANT` limits
 //! `simulation::historical` to one mutant.
 
@@ -42,13 +44,16 @@ mod request;
 mod rpc_checks;
 mod scenario;
 mod scenario_clients;
+mod scenario_witness;
 mod slow_link;
 mod stages;
+mod steady_client;
 mod task_checks;
 mod tasks;
 mod tests;
 mod unequal_disks;
 mod watcher;
+mod witness_store;
 mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -60,6 +65,7 @@ use plan::Case;
 use world::{Counts, World};
 
 const SEEDS: u64 = 12;
+const WITNESS_SEEDS: u64 = 4;
 /// Each mutant must be found within this many seeds.
 const MUTANT_SEEDS: u64 = 60;
 
@@ -92,6 +98,19 @@ const SITUATIONS: &[&str] = &[
     "task: publish",
 ];
 
+/// The same for two members with a witness, each with the number of seeds that must contain it.
+const WITNESS_SITUATIONS: &[(&str, u64)] = &[
+    ("fault PowerCut", WITNESS_SEEDS),
+    ("witness: conflicts", WITNESS_SEEDS),
+    ("witness: leaders that go alone", WITNESS_SEEDS),
+    ("witness: returns", WITNESS_SEEDS),
+    ("witness: votes", WITNESS_SEEDS),
+    ("fault Replacement", 100),
+    ("repairs", 100),
+    ("witness: abandoned writes that take effect", 100),
+    ("witness: removals", 100),
+];
+
 /// Returns the final world, or the failure.
 fn run(case: Case) -> Result<World, String> {
     let mut world = World::new(case);
@@ -121,14 +140,8 @@ fn command(case: Case) -> String {
     format!("GRAVEN_SIM_CASE={case} cargo test -p graven-server --lib simulation::clusters -- --nocapture")
 }
 
-#[test]
-fn clusters_keep_their_promises() {
-    if let Ok(case) = env::var("GRAVEN_SIM_CASE") {
-        let mut world = World::new(Case::parse(&case).expect("GRAVEN_SIM_CASE is SEED:FAULTS:MUTANT"));
-        world.is_verbose = true;
-        return world.simulate();
-    }
-    let (first, count) = (number("GRAVEN_SIM_FIRST", 0), number("GRAVEN_SIM_SEEDS", SEEDS));
+/// Runs these seeds on all cores, and prints and returns the sums of their counts.
+fn run_seeds(first: u64, count: u64) -> Counts {
     let (seeds, totals, failed) =
         (Mutex::new(first..first + count), Mutex::new(Counts::new()), Mutex::new(Vec::new()));
     let search = || {
@@ -159,8 +172,37 @@ fn clusters_keep_their_promises() {
         panic!("{}", command(if number("GRAVEN_SIM_SHRINK", 1) == 1 { shrink(*case) } else { *case }));
     }
     assert!(totals["responses"] > 100 * count, "the clusters do little");
+    totals
+}
+
+#[test]
+fn clusters_keep_their_promises() {
+    if let Ok(case) = env::var("GRAVEN_SIM_CASE") {
+        let mut world = World::new(Case::parse(&case).expect("GRAVEN_SIM_CASE is SEED:FAULTS:MUTANT"));
+        world.is_verbose = true;
+        return world.simulate();
+    }
+    let (first, count) = (number("GRAVEN_SIM_FIRST", 0), number("GRAVEN_SIM_SEEDS", SEEDS));
+    let totals = run_seeds(first, count);
     let missing: Vec<_> = SITUATIONS.iter().filter(|what| !totals.contains_key(**what)).collect();
     assert!(count < SEEDS || missing.is_empty(), "no run has {missing:?}");
+}
+
+#[test]
+fn pairs_with_a_witness_keep_their_promises() {
+    let count = number("GRAVEN_SIM_SEEDS", WITNESS_SEEDS);
+    let totals = run_seeds(plan::FIRST_WITNESS_SEED + number("GRAVEN_SIM_FIRST", 0), count);
+    let faults: u64 =
+        totals.iter().filter(|(what, _)| what.starts_with("fault ")).map(|(_, count)| count).sum();
+    let power_cuts = totals.get("fault PowerCut").unwrap_or(&0);
+    println!(
+        "{faults} faults, {power_cuts} of them power cuts of both members, and {} responses",
+        totals["responses"]
+    );
+    assert!(faults >= 25 * count, "few faults take effect");
+    let is_due = |(what, seeds): &&(&str, u64)| count >= *seeds && !totals.contains_key(*what);
+    let missing: Vec<_> = WITNESS_SITUATIONS.iter().filter(is_due).collect();
+    assert!(missing.is_empty(), "no run has {missing:?}");
 }
 
 #[test]

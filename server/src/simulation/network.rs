@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use engine::View;
 use rand::RngExt as _;
+use replication::witness::is_witness;
 use replication::{Message, MessageKind, Snapshot, SnapshotDelivery};
 
 use super::database;
@@ -31,6 +32,7 @@ impl World {
     }
 
     pub(super) fn send(&mut self, from: u64, mut message: Message) {
+        assert!(!is_witness(message.to), "member {from} sends {message:?}");
         if self.network.drops_appends && message.kind == MessageKind::Append {
             return;
         }
@@ -108,6 +110,7 @@ impl World {
     }
 
     pub(super) fn send_snapshot(&mut self, from: u64, to: u64, term: u64, snapshot: Snapshot<View>) {
+        assert!(!is_witness(to), "member {from} sends a snapshot to the witness");
         let delay = self.rng.random_range(0..2 * ELECTION);
         self.count("snapshots sent");
         let saved = match delay % 4 {

@@ -8,6 +8,7 @@ use api::etcdserverpb::RangeRequest;
 use bytes::Bytes;
 use engine::{SystemBucket, View};
 use front::grpc::CallId;
+use replication::witness::is_witness;
 use replication::{
     Apply, ConcurrentWork, Detached, Inspect, Leadership, Maintain, Maintenance, Membership,
     MembershipChange, Position, Prepared, Progress, RejectReason, Snapshot, Snapshots, SpaceEffect,
@@ -149,7 +150,7 @@ impl Observed {
         KEYS.filter(may_read).collect()
     }
 
-    /// Checks that the members listed to clients are raft's voters and learners.
+    /// Checks that the members listed to clients are raft's voters and learners, without the witness.
     fn check_members(&self) {
         if self.disk.faults().flipped.is_some() {
             return;
@@ -158,7 +159,10 @@ impl Observed {
         let ids = |learns| {
             listed.iter().filter(|member| member.is_learner == learns).map(|member| member.id).collect()
         };
-        let counted = Membership::decode(&self.stored_conf_state()).unwrap();
+        let mut counted = Membership::decode(&self.stored_conf_state()).unwrap();
+        let witness: Vec<u64> = counted.voters.extract_if(.., |id| is_witness(*id)).collect();
+        let stored = cluster::Witness::load(self.machine.store().contents()).unwrap();
+        assert_eq!(Vec::from_iter(stored.map(|it| it.id)), witness, "two witnesses");
         assert_eq!(Membership { voters: ids(false), learners: ids(true) }, counted, "two memberships");
     }
 }

@@ -1,11 +1,16 @@
 //! A simulated operator who changes the membership: one goal at a time, retried on random members until it is reached.
 
+use std::sync::Arc;
+
+use admin_api::gravenpb::RemoveWitnessResponse;
 use api::graven::MemberRecord;
 use bytes::Bytes;
+use front::grpc::Status;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use replication::{Bootstrap, MembershipChange, MembershipKind};
 use state::cluster;
+use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::plan::ELECTION;
 use super::world::{Event, World};
@@ -20,6 +25,9 @@ pub(super) enum Goal {
     Removed,
     /// Proposed only once.
     Updated,
+    /// These two go through the production code of `gravenctl witness`, and ignore the member's id.
+    Witness,
+    NoWitness,
 }
 
 pub(super) fn context_of(id: u64, is_learner: bool) -> Bytes {
@@ -74,6 +82,8 @@ impl World {
             Goal::Voter if !votes => (MembershipKind::AddVoter, context_of(member_id, false)),
             Goal::Promoted if !votes => (MembershipKind::AddVoter, cluster::promotion_context(member_id)),
             Goal::Removed if votes || learns => (MembershipKind::Remove, Bytes::new()),
+            Goal::Witness => return self.change_witness(true),
+            Goal::NoWitness => return self.change_witness(false),
             Goal::Updated => {
                 self.goals.pop_front();
                 (MembershipKind::Update, context_of(member_id, false))
@@ -95,4 +105,43 @@ impl World {
             self.wake(target);
         }
     }
+
+    /// Makes one attempt at a time. Each addition has its own URL, because a failed one may leave its record.
+    fn change_witness(&mut self, is_wanted: bool) {
+        if self.is_witness_changing.as_mut().is_some_and(|is_running| is_running()) {
+            return;
+        }
+        self.is_witness_changing = None;
+        if self.witness_id().is_some() == is_wanted {
+            self.goals.pop_front();
+            return self.count(if is_wanted { "witness: additions" } else { "witness: removals" });
+        }
+        let running = self.running();
+        let Some(&member) = running.get(self.rng.random_range(0..self.hosts.len())) else { return };
+        self.is_witness_changing = Some(match is_wanted {
+            true => is_running(self.add_witness(member, format!("http://hub:2379/{}", self.now))),
+            false => is_running(self.remove_witness(member)),
+        });
+    }
+
+    /// Dropping the result cancels it, as for `remove_witness`.
+    pub(super) fn add_witness(&mut self, id: u64, url: String) -> oneshot::Receiver<Result<(), Status>> {
+        self.wake(id);
+        let member = Arc::clone(&self.process(id).member);
+        self.process(id).member.tasks.run(async move { member.add_witness(&url).await.map(drop) }, || {})
+    }
+
+    pub(super) fn remove_witness(
+        &mut self,
+        id: u64,
+    ) -> oneshot::Receiver<Result<RemoveWitnessResponse, Status>> {
+        self.wake(id);
+        let member = Arc::clone(&self.process(id).member);
+        self.process(id).member.tasks.run(async move { member.remove_witness().await }, || {})
+    }
+}
+
+/// A task also ends with its process.
+fn is_running<T: 'static>(mut result: oneshot::Receiver<T>) -> Box<dyn FnMut() -> bool> {
+    Box::new(move || matches!(result.try_recv(), Err(TryRecvError::Empty)))
 }

@@ -9,6 +9,7 @@
 //!   replaced snapshot.
 //! - The worst power cut (`durability`): an acknowledged write is on a quorum, votes and acknowledgments are durable
 //!   when they are sent, and no checkpoint goes back or is ahead of the log.
+//! - A witness (`witness_store`): it gets no message, and its record names each member that has the only copy.
 //! - Tasks (`task_checks`): leases expire but never early, a new leader continues from lease checkpoints,
 //!   auto-compaction keeps its period, the cluster version follows the oldest member, every member publishes its name,
 //!   and only a member with wrong hashes gets the alarm CORRUPT.

@@ -33,6 +33,9 @@ impl World {
         self.run_until(FAULTS_END + 5 * ELECTION);
         self.within(20 * ELECTION, "a leader", |world| world.leader().is_some());
         self.converge();
+        if self.settings.has_witness {
+            return (0..2).for_each(|_| self.survive_with_witness());
+        }
         self.block_leaders_apply();
         self.stall_leaders_disk();
         self.truncate_stalled_write();
@@ -132,6 +135,21 @@ impl World {
             Some(follower) if self.settings.scenario % 3 == 1 => self.wipe(follower),
             _ => self.force_new_cluster(),
         }
+    }
+
+    /// After any faults, the members return to two copies by themselves, and the follower survives the leader.
+    fn survive_with_witness(&mut self) {
+        self.within(60 * ELECTION, "two copies", |world| world.has_two_copies() && world.is_quiescent());
+        let leader = self.leader().unwrap();
+        self.report_gone(leader);
+        self.crash(leader, 30 * ELECTION);
+        let survivor = self.running()[0];
+        self.within(5 * ELECTION, "a leader that is alone", |world| {
+            world.process(survivor).stepper.status.witness().is_alone
+        });
+        self.serve(survivor, "the lost member");
+        self.host(leader).busy_until = 0;
+        self.converge();
     }
 
     /// The followers serve without the leader's apply, and it stays their leader.

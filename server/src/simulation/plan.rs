@@ -20,6 +20,8 @@ pub(super) const FIRST_SHARED_TEXT_SEED: u64 = 100;
 pub(super) const FIRST_DISK_CATCH_UP_SEED: u64 = 201;
 /// From this seed on, most faults are [`Kind::LiveBitFlip`]. It needs a stable cluster, which other faults make rare.
 pub(super) const FIRST_LIVE_CORRUPTION_SEED: u64 = 1_000_000;
+/// From this seed on, the cluster has two members and a witness instead.
+pub(super) const FIRST_WITNESS_SEED: u64 = 2_000_000;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Case {
@@ -89,6 +91,12 @@ pub(super) enum Kind {
     /// The disk is lost, and a new member takes over the address.
     Replacement,
     MemberChange,
+    /// The link between the members is cut, and they still reach the witness.
+    PeerCut,
+    /// Requests to the witness and its responses are lost and delayed.
+    BadWitnessLink,
+    /// The witness is removed, and another one is added.
+    WitnessChange,
 }
 
 const KINDS: [Kind; 23] = [
@@ -117,6 +125,10 @@ const KINDS: [Kind; 23] = [
     Kind::MemberChange,
 ];
 
+/// These are in every run with a witness.
+const WITNESS_KINDS: [Kind; 5] =
+    [Kind::PowerCut, Kind::PeerCut, Kind::BadWitnessLink, Kind::BadWitnessLink, Kind::WitnessChange];
+
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Fault {
     pub(super) kind: Kind,
@@ -130,6 +142,8 @@ pub(super) struct Fault {
 pub(super) struct Settings {
     pub(super) voters: u64,
     pub(super) learners: u64,
+    /// The members can have a witness, and a seeded run adds one. `voters` does not count it.
+    pub(super) has_witness: bool,
     pub(super) segment_bytes: u64,
     pub(super) checkpoint_entries: u64,
     pub(super) catch_up_entries: u64,
@@ -168,9 +182,11 @@ pub(super) struct Settings {
 pub(super) fn plan(case: Case) -> (Settings, Vec<Fault>) {
     let mut rng = ChaCha8Rng::seed_from_u64(case.seed);
     let mut one_of = |choices: &[u64]| choices[rng.random_range(0..choices.len())];
-    let settings = Settings {
+    let has_witness = case.seed >= FIRST_WITNESS_SEED;
+    let mut settings = Settings {
         voters: [3, 1, 3, 5, 3][(case.seed % 5) as usize],
         learners: one_of(&[0, 0, 1, 2]),
+        has_witness,
         segment_bytes: one_of(&[32 << 10, 64 << 10]),
         checkpoint_entries: one_of(&[5, 30, 200]),
         catch_up_entries: one_of(&[0, 10, 50]),
@@ -193,18 +209,25 @@ pub(super) fn plan(case: Case) -> (Settings, Vec<Fault>) {
         scenario: case.seed,
         outdated_member: one_of(&[0, 1]),
     };
-    let kinds: Vec<Kind> = KINDS
+    let mut kinds: Vec<Kind> = KINDS
         .into_iter()
         .filter(|kind| matches!(kind, Kind::Crash | Kind::StalledAndIsolated) || rng.random_ratio(2, 3))
         .collect();
+    if has_witness {
+        (settings.voters, settings.learners) = (2, 0);
+        settings.catches_up_from_disk = !case.seed.is_multiple_of(4);
+        // Two members do not survive a disk that loses writes unnoticed, and there is no place for a third.
+        kinds.retain(|kind| !matches!(kind, Kind::RollBack | Kind::MemberChange));
+        kinds.extend(WITNESS_KINDS);
+    }
+    let flips_live_bits = case.seed >= FIRST_LIVE_CORRUPTION_SEED && !has_witness;
     let mut faults = Vec::new();
     for number in 0..60 {
         let kind = kinds[rng.random_range(0..kinds.len())];
-        let kind =
-            if case.seed >= FIRST_LIVE_CORRUPTION_SEED && number % 3 > 0 { Kind::LiveBitFlip } else { kind };
+        let kind = if flips_live_bits && number % 3 > 0 { Kind::LiveBitFlip } else { kind };
         let longest = match kind {
             Kind::FullDisk => 40,
-            Kind::BadNetwork => 20,
+            Kind::BadNetwork | Kind::BadWitnessLink => 20,
             Kind::Pause => 8,
             Kind::StalledAndIsolated => 4,
             Kind::StalledDisk | Kind::StuckApply => [1, 3, 14][rng.random_range(0..3)],

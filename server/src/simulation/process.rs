@@ -24,6 +24,7 @@ use super::plan::{ELECTION, Millis, Settings};
 use super::stages::{ApplyPhase, Writes};
 use super::tasks::{PeerCall, SimulatedEnvironment, Tasks};
 use super::watcher::Watcher;
+use super::witness_store::{SimulatedWitnessHost, StoreRequest};
 use crate::Member;
 use crate::apply::{Applier, Dependencies, FailStop, Handles};
 use crate::auth::Authorizer;
@@ -46,6 +47,9 @@ pub(super) struct Outbox {
     pub(super) snapshots: Vec<(u64, u64, Snapshot<View>)>,
     pub(super) requests: Vec<PeerCall<peers::Request>>,
     pub(super) responses: Vec<PeerCall<peers::Response>>,
+    /// From raft to the task of the witness, and from that task to the store.
+    pub(super) witness_requests: Vec<replication::witness::Request>,
+    pub(super) store_requests: Vec<StoreRequest>,
     /// Acknowledged renewals: (lease, TTL, start of the request).
     pub(super) renewals: Vec<(i64, i64, Millis)>,
     /// The reason, if the state machine has stopped the process.
@@ -80,6 +84,10 @@ impl Transport<View> for Port {
     }
 
     fn members(&mut self, _: &[u64]) {}
+
+    fn ask_witness(&mut self, request: replication::witness::Request) {
+        self.outbox().witness_requests.push(request);
+    }
 
     fn disk_catch_up(&self) -> Option<DiskCatchUp> {
         self.outbox().disk_catch_up.clone()
@@ -131,7 +139,13 @@ impl Process {
             free_bytes: Arc::new(|| Some(u64::MAX)),
         });
         let epoch = host.clock()() - Duration::from_millis(now);
-        let environment = Box::new(SimulatedEnvironment { clock: host.clock(), epoch, port: port.clone() });
+        let mut environment =
+            SimulatedEnvironment { clock: host.clock(), epoch, port: port.clone(), witness_host: None };
+        if settings.has_witness {
+            let (member, files) = (host.id, Arc::clone(&host.witness_files));
+            let witness_host = SimulatedWitnessHost { member, files, environment: environment.clone() };
+            environment.witness_host = Some(Arc::new(witness_host));
+        }
         let start_raft = |mut applier: Applier, handles: &Handles| {
             let maintainer = applier.maintainer_mut();
             maintainer.inline.turn_on(settings.checkpoint_turns);
@@ -144,6 +158,7 @@ impl Process {
             log.compress(::state::kv::entry_filter(&Default::default()).expect("compression is the default"));
             let mut stepper = Stepper::new(&config, log, state, Box::new(port.clone()))?;
             stepper.set_write_depth(settings.write_depth);
+            handles.witness.connect(stepper.peers.clone());
             let raft = RaftHandles {
                 proposer: stepper.proposer.clone(),
                 reads: stepper.reads.clone(),
@@ -154,7 +169,7 @@ impl Process {
         };
         let options = member_options(host, settings);
         let member::AssembledMember { member, raft: stepper, loops, .. } =
-            member::assemble(store, options, dependencies(host, &port)?, environment, start_raft)?;
+            member::assemble(store, options, dependencies(host, &port)?, Box::new(environment), start_raft)?;
         let watcher = Watcher::new(Arc::clone(&member.hub), host.clock());
         let shared = Shared { port, loops, watcher, handles: Handles::clone(&member) };
         let tasks = Tasks::start(&member, settings);

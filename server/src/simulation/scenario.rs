@@ -16,7 +16,8 @@
 //! ```
 //!
 //! Members have the ids 1, 2 and so on. This file has time, faults and membership; `scenario_clients.rs` has the RPCs,
-//! and `tests` the scenarios. The oracle checks its invariants at every step, as in a seeded run.
+//! `scenario_witness.rs` the witness, `steady_client.rs` a load, and `tests` the scenarios. The oracle checks its
+//! invariants at every step, as in a seeded run.
 //!
 //! **Time** passes only while a test waits: in `run_until_idle`, `run_until` and `run_for`, and for a response. A fault
 //! starts at once, and lasts until the test ends it. So a fault between `send` and `wait` meets a request in flight. No

@@ -10,6 +10,7 @@ use api::membershippb::Attributes;
 use front::http::{HttpRequest, HttpResponse};
 use peers::{HttpHandler as _, Request, Response};
 use rand::RngExt as _;
+use replication::witness::is_witness;
 use state::lease::Clock;
 use tokio::runtime::{self, Runtime};
 use tokio::sync::{mpsc, oneshot};
@@ -19,7 +20,7 @@ use super::process::Port;
 use super::world::{Event, World};
 use crate::Member;
 use crate::config::AutoCompaction;
-use crate::member::{BoxFuture, Environment};
+use crate::member::{BoxFuture, Environment, WitnessHost};
 use crate::services::PeerHttpHandler;
 use crate::tasks::{LocalTasks, run_cluster_tasks};
 
@@ -35,11 +36,13 @@ pub(super) struct PeerCall<T> {
     reply: oneshot::Sender<Response>,
 }
 
+#[derive(Clone)]
 pub(super) struct SimulatedEnvironment {
     pub(super) clock: Clock,
     /// The time of `clock` that counts as 1970.
     pub(super) epoch: Instant,
     pub(super) port: Port,
+    pub(super) witness_host: Option<Arc<dyn WitnessHost>>,
 }
 
 impl Environment for SimulatedEnvironment {
@@ -71,6 +74,10 @@ impl Environment for SimulatedEnvironment {
 
     fn run_blocking(&self, work: Box<dyn FnOnce() + Send>) {
         work();
+    }
+
+    fn witness_host(&self) -> Option<Arc<dyn WitnessHost>> {
+        self.witness_host.clone()
     }
 }
 
@@ -174,6 +181,10 @@ impl World {
         requests: Vec<PeerCall<Request>>,
         responses: Vec<PeerCall<Response>>,
     ) {
+        assert!(
+            requests.iter().all(|call| !is_witness(call.to)),
+            "member {from} calls the witness as a peer"
+        );
         let requests = requests.into_iter().map(|call| Event::PeerRequest(from, Box::new(call)));
         let responses = responses.into_iter().map(|call| Event::PeerResponse(from, Box::new(call)));
         for event in requests.chain(responses) {

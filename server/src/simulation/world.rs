@@ -19,7 +19,9 @@ use super::oracle::Oracle;
 use super::plan::{Case, Fault, Kind, Millis, Settings, plan};
 use super::process::Process;
 use super::stages::Stage;
+use super::steady_client::SteadyClient;
 use super::tasks::PeerCall;
+use super::witness_store::{StoreRequest, StoreResponse, WITNESS, WitnessStore};
 use crate::metrics::Metrics;
 
 pub(super) enum Event {
@@ -41,7 +43,11 @@ pub(super) enum Event {
     /// With the sender.
     PeerRequest(u64, Box<PeerCall<peers::Request>>),
     PeerResponse(u64, Box<PeerCall<peers::Response>>),
+    /// With the member that uses the witness's store.
+    StoreRequest(u64, Box<StoreRequest>),
+    StoreResponse(u64, Box<StoreResponse>),
     Clients,
+    SteadyClient,
     Operator,
     Fault(Fault),
     RollBack(DiskSnapshot),
@@ -64,11 +70,17 @@ pub(super) struct World {
     pub(super) last_member: u64,
     pub(super) metrics: Arc<Metrics>,
     pub(super) network: Network,
+    pub(super) witness: WitnessStore,
     pub(super) rpcs: Rpcs,
+    pub(super) steady_client: Option<SteadyClient>,
     /// (member, fault, end time) for ongoing faults.
     pub(super) lasting: Vec<(u64, Kind, Millis)>,
     pub(super) goals: VecDeque<(u64, Goal)>,
+    /// Polls the operator's attempt to add or remove the witness.
+    pub(super) is_witness_changing: Option<Box<dyn FnMut() -> bool>>,
     pub(super) oracle: Oracle,
+    /// The durability of every response is checked, not only of a sample.
+    pub(super) audits_all: bool,
     pub(super) counts: Counts,
     /// A hash of each event's time and number, and of the log's length then.
     pub(super) trace: u64,
@@ -81,6 +93,7 @@ impl World {
         let (settings, faults) = plan(case);
         let mut world = World::idle(case.seed, settings);
         world.network.distance = case.seed % 2;
+        world.goals.extend(settings.has_witness.then_some((WITNESS, Goal::Witness)));
         faults.into_iter().for_each(|fault| world.after(fault.at, Event::Fault(fault)));
         world.after(0, Event::Clients);
         world.after(0, Event::Operator);
@@ -100,10 +113,14 @@ impl World {
             last_member: 0,
             metrics: Arc::new(Metrics::new(1, crate::version::ETCD_VERSION)),
             network: Network::default(),
+            witness: WitnessStore::default(),
             rpcs: Rpcs::default(),
+            steady_client: None,
             lasting: Vec::new(),
             goals: VecDeque::new(),
+            is_witness_changing: None,
             oracle: Oracle::new(&settings),
+            audits_all: false,
             counts: Counts::new(),
             trace: 0,
             is_verbose: false,
@@ -146,7 +163,10 @@ impl World {
                 }
                 Event::PeerRequest(from, call) => self.deliver_request(from, *call),
                 Event::PeerResponse(from, call) => self.deliver_response(from, *call),
+                Event::StoreRequest(from, request) => self.deliver_to_witness(from, *request),
+                Event::StoreResponse(to, response) => self.deliver_from_witness(to, *response),
                 Event::Clients => self.run_clients(),
+                Event::SteadyClient => self.run_steady_client(),
                 Event::Operator => self.operate(),
                 Event::Fault(fault) => self.inject(fault),
                 Event::RollBack(past) => self.try_roll_back(past),

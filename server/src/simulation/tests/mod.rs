@@ -17,6 +17,9 @@ mod readiness;
 mod restored_disks;
 mod snapshots;
 mod versions;
+mod witness_changes;
+mod witness_failures;
+mod witness_rules;
 
 /// Lets a scenario use `?` on the result of an RPC.
 type Result<T = ()> = std::result::Result<T, front::grpc::Status>;

@@ -5,7 +5,7 @@ use crate::simulation::plan::ELECTION;
 use crate::simulation::scenario::{Scenario, cluster, cluster_with};
 
 /// Writes more entries than a log retains, over several segments.
-fn fill(cluster: &mut Scenario) -> Result {
+pub(super) fn fill(cluster: &mut Scenario) -> Result {
     let value = "v".repeat(2000);
     (0..120).try_for_each(|n| cluster.put(cluster.leader(), &format!("fill/{n}"), &value).map(drop))
 }

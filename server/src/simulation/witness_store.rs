@@ -1,0 +1,301 @@
+//! The store of the witness's record, and the members' links to it. The members use the production client.
+//!
+//! A request and its response each take [`ONE_WAY`]. Partitions cut either of them, and a bad network loses or delays
+//! them, also beyond the client's timeout. So a write can take effect after its member has given up or has crashed.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use std::{io, mem};
+
+use rand::RngExt as _;
+use replication::witness::{Record, is_witness};
+use tokio::sync::oneshot;
+use witness::{Document, Location, Problem, Seen, Store, Stored, async_trait};
+
+use super::host::Host;
+use super::plan::{ELECTION, Kind, Millis};
+use super::tasks::SimulatedEnvironment;
+use super::world::{Event, World};
+use crate::member::{Environment as _, WitnessHost};
+
+/// The store's number in partitions and faults.
+pub(super) const WITNESS: u64 = u64::MAX;
+const ONE_WAY: Millis = 10;
+/// The store's own sync, before it responds to a write.
+const SYNC_TIME: Millis = 2;
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The object after a read or a write. `None` if it is missing, or if the write's condition has failed.
+type Response = Result<Option<Stored>, Problem>;
+
+enum Operation {
+    Read,
+    Write { bytes: Vec<u8>, version: Option<String> },
+    Delete,
+}
+
+/// A request on its way to the store.
+pub(super) struct StoreRequest {
+    url: String,
+    operation: Operation,
+    /// `None` if the member already has an error.
+    reply: Option<oneshot::Sender<Response>>,
+}
+
+impl StoreRequest {
+    /// What a leader or a candidate writes. `witness add` writes only the term 0.
+    fn document(&self) -> Option<Document> {
+        let Operation::Write { bytes, .. } = &self.operation else { return None };
+        let document = Document::decode(bytes).expect("a member writes a valid record");
+        (!document.is_retired && document.record.term > 0).then_some(document)
+    }
+}
+
+/// A response on its way to a member.
+pub(super) struct StoreResponse(oneshot::Sender<Response>, Response);
+
+/// Selects the writes that stay in the network until [`World::release_witness_writes`].
+#[derive(Clone, Copy)]
+pub(super) enum Hold {
+    /// Their members go on waiting.
+    Delayed(fn(&Record) -> bool),
+    /// Their members get an error at once.
+    Abandoned(fn(&Record) -> bool),
+}
+
+#[derive(Default)]
+pub(super) struct WitnessStore {
+    /// By URL. A scenario may change them.
+    pub(super) objects: BTreeMap<String, Stored>,
+    /// The last record that a leader or a candidate has written, by the witness's ID.
+    records: BTreeMap<u64, Record>,
+    /// It refuses connections.
+    pub(super) is_down: bool,
+    pub(super) hold: Option<Hold>,
+    /// With their senders.
+    pub(super) held: Vec<(u64, StoreRequest)>,
+    pub(super) reads: u64,
+    /// Those that members have sent, whatever became of them.
+    pub(super) writes: u64,
+    writes_in_flight: u64,
+    last_version: u64,
+}
+
+impl WitnessStore {
+    pub(super) fn record(&self, witness: u64) -> Record {
+        self.records.get(&witness).copied().unwrap_or_default()
+    }
+
+    pub(super) fn put(&mut self, url: &str, bytes: Vec<u8>) -> Stored {
+        self.last_version += 1;
+        let stored = Stored { bytes, version: self.last_version.to_string() };
+        self.objects.insert(url.to_owned(), stored.clone());
+        stored
+    }
+}
+
+/// What a machine keeps for its member's witness across restarts.
+#[derive(Default)]
+pub(super) struct WitnessFiles {
+    seen: Seen,
+    has_format: bool,
+    instances: u64,
+}
+
+pub(super) struct SimulatedWitnessHost {
+    pub(super) member: u64,
+    pub(super) files: Arc<Mutex<WitnessFiles>>,
+    pub(super) environment: SimulatedEnvironment,
+}
+
+impl WitnessHost for SimulatedWitnessHost {
+    fn open(&self, location: &Location) -> Arc<dyn Store> {
+        Arc::new(Connection { url: location.to_string(), environment: self.environment.clone() })
+    }
+
+    fn new_instance(&self) -> u64 {
+        let mut files = self.files.lock().unwrap();
+        files.instances += 1;
+        self.member << 32 | files.instances
+    }
+
+    fn load_seen(&self) -> Seen {
+        self.files.lock().unwrap().seen
+    }
+
+    fn save_seen(&self, seen: &Seen) -> io::Result<()> {
+        self.files.lock().unwrap().seen = *seen;
+        Ok(())
+    }
+
+    fn had_format(&self) -> bool {
+        self.files.lock().unwrap().has_format
+    }
+
+    fn set_format(&self, has_witness: bool) -> io::Result<()> {
+        self.files.lock().unwrap().has_format = has_witness;
+        Ok(())
+    }
+}
+
+/// A member's connection to one object.
+struct Connection {
+    url: String,
+    environment: SimulatedEnvironment,
+}
+
+impl Connection {
+    async fn call(&self, operation: Operation) -> Response {
+        let (reply, response) = oneshot::channel();
+        let request = StoreRequest { url: self.url.clone(), operation, reply: Some(reply) };
+        self.environment.port.outbox().store_requests.push(request);
+        tokio::select! {
+            biased;
+            Ok(response) = response => response,
+            () = self.environment.sleep(TIMEOUT) => Err(Problem::Unreachable("no response".to_owned())),
+        }
+    }
+}
+
+#[async_trait]
+impl Store for Connection {
+    async fn read(&self) -> Response {
+        self.call(Operation::Read).await
+    }
+
+    async fn write(&self, bytes: &[u8], expected: Option<&Stored>) -> Result<Option<String>, Problem> {
+        let version = expected.map(|stored| stored.version.clone());
+        let stored = self.call(Operation::Write { bytes: bytes.to_vec(), version }).await?;
+        Ok(stored.map(|stored| stored.version))
+    }
+
+    async fn delete(&self) -> Result<(), Problem> {
+        self.call(Operation::Delete).await.map(drop)
+    }
+}
+
+impl World {
+    /// The ID of the cluster's witness.
+    pub(super) fn witness_id(&self) -> Option<u64> {
+        self.oracle.membership.voters.iter().copied().find(|id| is_witness(*id))
+    }
+
+    /// Both members have every committed entry, and the witness would vote for either.
+    pub(super) fn has_two_copies(&self) -> bool {
+        let mut statuses = self.hosts.values().filter_map(Host::status);
+        self.witness_id().is_some_and(|id| self.witness.record(id).alone == 0)
+            && self.witness.writes_in_flight == 0
+            && statuses.all(|status| !status.witness().is_alone)
+    }
+
+    /// The delay of a request or a response of this member. `None` if it is lost.
+    fn witness_delay(&mut self, member: u64) -> Option<Millis> {
+        if !self.has_fault(member, Kind::BadNetwork) && !self.has_fault(WITNESS, Kind::BadNetwork) {
+            return Some(ONE_WAY);
+        }
+        let longest =
+            [Some(30), Some(30), Some(ELECTION), Some(4 * ELECTION), None][self.rng.random_range(0..5)];
+        longest.map(|longest| self.rng.random_range(1..longest))
+    }
+
+    pub(super) fn send_to_witness(&mut self, from: u64, mut request: StoreRequest) {
+        let record = request.document().map(|document| document.record);
+        let is_read = matches!(request.operation, Operation::Read);
+        self.witness.reads += u64::from(is_read);
+        self.witness.writes += u64::from(!is_read);
+        if let Some(record) = record {
+            self.trace_line(format_args!("{from} > witness: {record:?}"));
+            self.check_witness_vote(from, &record);
+            match self.witness.hold {
+                Some(Hold::Delayed(selects)) if selects(&record) => {
+                    return self.witness.held.push((from, request));
+                }
+                Some(Hold::Abandoned(selects)) if selects(&record) => {
+                    self.reset_connection(from, &mut request);
+                    return self.witness.held.push((from, request));
+                }
+                _ => {}
+            }
+        }
+        if let Some(delay) = self.witness_delay(from) {
+            self.witness.writes_in_flight += u64::from(!is_read);
+            self.after(delay, Event::StoreRequest(from, Box::new(request)));
+        }
+    }
+
+    fn reset_connection(&mut self, member: u64, request: &mut StoreRequest) {
+        let error = Err(Problem::Unreachable("the connection is reset".to_owned()));
+        if let Some(reply) = request.reply.take() {
+            self.after(ONE_WAY, Event::StoreResponse(member, Box::new(StoreResponse(reply, error))));
+        }
+    }
+
+    /// Ends the hold. The writes arrive now, in their order.
+    pub(super) fn release_witness_writes(&mut self) {
+        self.witness.hold = None;
+        for (from, request) in mem::take(&mut self.witness.held) {
+            self.execute_at_witness(from, request);
+        }
+    }
+
+    pub(super) fn deliver_to_witness(&mut self, from: u64, mut request: StoreRequest) {
+        self.witness.writes_in_flight -= u64::from(!matches!(request.operation, Operation::Read));
+        if self.witness.is_down {
+            self.reset_connection(from, &mut request);
+        } else if !self.is_cut(from, WITNESS) {
+            self.execute_at_witness(from, request);
+        }
+    }
+
+    fn execute_at_witness(&mut self, from: u64, request: StoreRequest) {
+        let document = request.document();
+        let StoreRequest { url, operation, reply } = request;
+        let current = self.witness.objects.get(&url).cloned();
+        let (result, time) = match operation {
+            Operation::Read => (current.clone(), 0),
+            Operation::Delete => (self.witness.objects.remove(&url), SYNC_TIME),
+            Operation::Write { bytes, version }
+                if version.as_ref() == current.as_ref().map(|it| &it.version) =>
+            {
+                (Some(self.witness.put(&url, bytes)), SYNC_TIME)
+            }
+            Operation::Write { .. } => {
+                if document.is_some() {
+                    self.count("witness: conflicts");
+                }
+                (None, 0)
+            }
+        };
+        let reply = reply.filter(|reply| !reply.is_closed());
+        if let Some(document) = document.filter(|_| result.is_some()) {
+            let before =
+                Document::decode(&current.expect("only `witness add` creates a record").bytes).unwrap();
+            self.observe_record(before.record, document);
+            if reply.is_none() {
+                self.count("witness: abandoned writes that take effect");
+            }
+        }
+        if let Some((reply, delay)) = reply.zip(self.witness_delay(from)) {
+            self.after(time + delay, Event::StoreResponse(from, Box::new(StoreResponse(reply, Ok(result)))));
+        }
+    }
+
+    fn observe_record(&mut self, before: Record, Document { identity, record, .. }: Document) {
+        self.witness.records.insert(identity.witness, record);
+        assert!(record.term >= before.term, "the witness is back at {record:?} after {before:?}");
+        self.count(match record.alone {
+            _ if record.mark == before.mark && record.term > before.term => "witness: votes",
+            0 => "witness: returns",
+            _ => "witness: leaders that go alone",
+        });
+        // The new record must not let a member without the last entry lead.
+        self.audit(self.oracle.last());
+    }
+
+    pub(super) fn deliver_from_witness(&mut self, to: u64, StoreResponse(reply, response): StoreResponse) {
+        if !self.is_cut(WITNESS, to) && reply.send(response).is_ok() {
+            self.wake(to);
+        }
+    }
+}
