@@ -5,7 +5,7 @@ use cluster_tests::Plan;
 use tests::SeededRng;
 
 use super::run::Run;
-use super::{conditions, library, limits, quota};
+use super::{conditions, library, limits, quota, witness};
 use Stage::{Change, Create, Once, Ready, Round};
 
 /// A condition of a store or its member.
@@ -64,6 +64,7 @@ pub(crate) const FEATURES: &[Feature] = &[
         plan: Plan::on_disk,
         ..feature("cold", &[(Ready, conditions::evict), (Round, conditions::has_read_device)])
     },
+    feature("alone with a witness", &[(Once, witness::go_alone)]),
 ];
 
 /// Each feature is in four of seven consecutive seeds, so any two features share a seed.

@@ -18,6 +18,7 @@ mod model;
 mod quota;
 mod requests;
 mod run;
+mod witness;
 
 use std::collections::BTreeSet;
 use std::env;

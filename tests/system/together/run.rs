@@ -63,6 +63,8 @@ pub(crate) struct Run {
     pub(crate) quota: Option<Quota>,
     pub(crate) around: Around,
     pub(crate) cluster: Cluster,
+    /// The cluster that stores the witness, if there is one.
+    pub(crate) hub: Option<Cluster>,
     /// The number of the member that has the store.
     pub(crate) current: usize,
     /// `None` while the member is down.
@@ -91,6 +93,7 @@ impl Run {
             quota: None,
             around: Box::new(|_, _, send| send()),
             cluster: plan.prepare()?,
+            hub: None,
             current: 0,
             endpoint: None,
             features,
@@ -141,6 +144,7 @@ impl Run {
     /// Returns the features that held and the options that had an effect. Dropping a run prints the member's log.
     pub(crate) fn close(self) -> BTreeSet<&'static str> {
         self.cluster.close();
+        self.hub.into_iter().for_each(Cluster::close);
         &self.held | &self.options
     }
 
