@@ -8,7 +8,8 @@ use admin_api::gravenpb::{Finding, MemberDetails, MemberFacts, MemberReport, Rec
 use crate::observations::Observations;
 use crate::record::{self, Timeline};
 use crate::remedies::remedy;
-use crate::words::{display_name, names};
+use crate::witness::has_witness;
+use crate::words::{display_name, names, sentence};
 
 /// What is known about a cluster.
 #[derive(Clone, Debug, Default)]
@@ -88,6 +89,10 @@ impl Cluster {
         &self.members
     }
 
+    pub(crate) fn has_witness(&self) -> bool {
+        self.examined().any(|(_, facts)| has_witness(facts))
+    }
+
     /// The members that reported facts.
     pub(crate) fn examined(&self) -> impl Iterator<Item = (&MemberReport, &MemberFacts)> {
         self.members.iter().filter_map(|member| Some((member, member.facts.as_ref()?)))
@@ -138,9 +143,8 @@ impl Findings {
     /// `members` is empty for a problem of the whole cluster.
     pub(crate) fn add(&mut self, members: &[&MemberReport], problem: Problem) {
         let Problem { severity, code, cause, remedy } = problem;
-        let mut letters = cause.chars();
         let cause = match members {
-            [] => format!("{}{}.", letters.next().unwrap_or_default().to_uppercase(), letters.as_str()),
+            [] => sentence(&cause),
             _ => format!("{}: {cause}.", names(members)),
         };
         let members = members.iter().map(|member| member.id).collect();

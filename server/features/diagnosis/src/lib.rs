@@ -23,6 +23,7 @@ mod remedies;
 mod rules;
 mod scrape;
 mod troubles;
+mod witness;
 mod words;
 
 #[doc(hidden)]
@@ -40,4 +41,6 @@ pub use record::{DEFAULT_SINCE, MAX_SINCE, NO_RECORDER, client_name, record_requ
 pub use scrape::Scrape;
 #[doc(hidden)]
 pub use troubles::Trouble;
+#[doc(hidden)]
+pub use witness::{WitnessState, data_of_member};
 pub use words::{display_name, duration};

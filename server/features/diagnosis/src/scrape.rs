@@ -3,7 +3,7 @@
 use admin_api::gravenpb::{AlarmFacts, BackupFacts, CertificateFacts, MemberFacts, PeerFacts};
 use text::Series;
 
-use crate::{BackupRisk, Counters, FailureCounts};
+use crate::{BackupRisk, Counters, FailureCounts, WitnessState};
 
 /// A follower's metrics say that it has a leader, but not which.
 const UNKNOWN_LEADER: u64 = u64::MAX;
@@ -164,7 +164,20 @@ impl Scrape {
         if let Some(risk) = BackupRisk::from_label(&self.label("graven_backup_at_risk", "file_system")) {
             risk.add_to(&mut facts);
         }
+        if self.value("graven_witness_reachable").is_some() {
+            let states = WitnessState::ALL.into_iter().filter(|state| self.has_witness_state(*state));
+            WitnessState::add_to(&states.collect::<Vec<_>>(), &mut facts);
+        }
         facts
+    }
+
+    fn has_witness_state(&self, state: WitnessState) -> bool {
+        match state {
+            WitnessState::Alone => self.count("graven_witness_alone") > 0,
+            WitnessState::Refused => self.count("graven_witness_refused") > 0,
+            WitnessState::Unreachable => self.count("graven_witness_reachable") == 0,
+            WitnessState::Changed => self.count("graven_witness_changed") > 0,
+        }
     }
 
     /// Releases before 0.2 do not report their version.

@@ -31,11 +31,13 @@ const SLOW: [&str; 5] = ["disk-slow", "disk-stalled", "member-paused", "slow-net
 const REJECTIONS: [&str; 4] = ["requests-rejected", "handshakes-failed", "wrong-passwords", "limit-rejects"];
 
 /// Codes of findings, and the codes that they take in: their effects, or the change behind them. None leads back.
-const EFFECTS: [(&str, &str); 14] = [
+const EFFECTS: [(&str, &str); 16] = [
     ("no-quorum no-leader member-down network-partition wrong-peer-url peers-rejected", UNAVAILABLE),
     ("disk-stalled disk-slow member-paused member-crashed", UNAVAILABLE),
     ("member-down network-partition member-paused member-crashed", "slow-network"),
-    ("no-quorum", "member-down"),
+    ("no-quorum witness-refused", "member-down"),
+    ("witness-refused", UNAVAILABLE),
+    ("one-copy witness-unreachable witness-changed", "member-complains"),
     ("member-not-started", "member-complains cluster-changed even-voters"),
     ("requests-rejected", "cluster-changed limit-rejects"),
     ("disk-stalled", "disk-slow"),

@@ -7,6 +7,12 @@ pub fn display_name(member: &MemberReport) -> String {
     if member.name.is_empty() { format!("{:x}", member.id) } else { member.name.clone() }
 }
 
+/// Adds the first capital and the final period.
+pub(crate) fn sentence(text: &str) -> String {
+    let mut letters = text.chars();
+    format!("{}{}.", letters.next().unwrap_or_default().to_uppercase(), letters.as_str())
+}
+
 /// A duration in one unit, with about two digits.
 pub fn duration(micros: u64) -> String {
     const SECOND: u64 = 1_000_000;

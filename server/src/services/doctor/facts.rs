@@ -10,7 +10,7 @@ use admin_api::gravenpb::{
     TrafficRequest, WatcherFacts,
 };
 use backup::{Health, Risk};
-use diagnosis::{BackupRisk, summarize_loads};
+use diagnosis::{BackupRisk, WitnessState, summarize_loads};
 use prometheus::IntGauge;
 use replication::Lag;
 use rustix::io::Errno;
@@ -71,6 +71,9 @@ pub(super) async fn own_facts(member: &Member) -> MemberFacts {
             Some(Risk::Data) => BackupRisk::Data.add_to(&mut facts),
             None => {}
         }
+    }
+    if let Some(view) = member.witness_view() {
+        WitnessState::add_to(&WitnessState::of(&view), &mut facts);
     }
     facts
 }

@@ -2,12 +2,17 @@
 
 import { query } from "./resources.js";
 
-/** @import { Responses } from "./messages.js" */
+/** @import { MemberReport, Responses } from "./messages.js" */
 
 const REFRESH_MS = 5000;
 
 export function health() {
   return query("diagnose", {}, REFRESH_MS);
+}
+
+/** A member states what it knows of its witness as alarms. @param {MemberReport} member @param {string} name */
+export function hasAlarm({ facts }, name) {
+  return (facts?.alarms ?? []).some((alarm) => alarm.name === name);
 }
 
 /** The member that serves the page. @param {Responses["diagnose"]} diagnosis */

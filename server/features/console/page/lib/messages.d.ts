@@ -19,6 +19,7 @@ export type MemberFacts = Message<{
   quota_bytes: Int;
   quota_used_bytes: Int;
   in_use_bytes: Int;
+  alarms: Message<{ name: string }>[];
   backup: Message<{ is_restorable: boolean; age_ms: Int }>;
   recent: Message<{ syncs: Int; sync_p50_us: Int; sync_p99_us: Int }>;
 }>;

@@ -4,7 +4,7 @@ import { numberOf } from "../lib/api.js";
 import { visible } from "../lib/bytes.js";
 import { html } from "../lib/dom.js";
 import { count, duration, id, integer, size, span } from "../lib/format.js";
-import { ownMember } from "../lib/health.js";
+import { hasAlarm, ownMember } from "../lib/health.js";
 import { badge, meter, table } from "./card.js";
 
 /** @import { Child } from "../lib/dom.js" */
@@ -36,8 +36,11 @@ export function colorOf(members, member) {
 }
 
 /** @param {MemberReport} member */
-function role({ error, is_leader, is_learner }) {
+function role(member) {
+  const { error, is_leader, is_learner } = member;
   if (error) return html("span", { title: visible(error) }, badge("no response", "critical"));
+  if (hasAlarm(member, "WITNESS_ALONE")) return badge("leader, one copy", "warning");
+  if (hasAlarm(member, "WITNESS_REFUSED")) return badge("refuses to lead", "critical");
   return is_leader ? badge("leader", "accent") : badge(is_learner ? "learner" : "follower");
 }
 

@@ -3,7 +3,7 @@
 import { numberOf } from "../lib/api.js";
 import { html } from "../lib/dom.js";
 import { id, plural } from "../lib/format.js";
-import { health, ownMember } from "../lib/health.js";
+import { hasAlarm, health, ownMember } from "../lib/health.js";
 import { card, loaded } from "../parts/card.js";
 import { deletionList } from "../parts/deletions.js";
 import { heatMap } from "../parts/heat-map.js";
@@ -20,7 +20,8 @@ function summary(data) {
   const leader = members.some(({ is_leader }) => is_leader)
     ? `term ${numberOf(ownMember(data)?.facts?.term)}`
     : "no leader";
-  return [up, leader, `cluster ${id(header?.cluster_id)}`].join(" \u00b7 ");
+  const witness = members.some((member) => hasAlarm(member, "WITNESS")) ? ["with a witness"] : [];
+  return [up, ...witness, leader, `cluster ${id(header?.cluster_id)}`].join(" \u00b7 ");
 }
 
 export function clusterView() {

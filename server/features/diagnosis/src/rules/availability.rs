@@ -6,6 +6,7 @@
 use admin_api::gravenpb::finding::Severity::{Critical, Note, Warning};
 use admin_api::gravenpb::{MemberDetails, MemberFacts, MemberReport, PeerFacts};
 
+use crate::WitnessState;
 use crate::cluster::{Cluster, Endpoint, Findings, Problem, recent};
 use crate::record::MANY_LEADER_CHANGES;
 use crate::words::{display_name, millis, names};
@@ -118,6 +119,9 @@ fn quorum(cluster: &Cluster, findings: &mut Findings) {
         return;
     }
     let (running, down) = voters(cluster);
+    if cluster.has_witness() && !down.is_empty() {
+        return super::witness::without_leader(cluster, &down, findings);
+    }
     let (count, all) = (running.len(), running.len() + down.len());
     let quorum = all / 2 + 1;
     let problem = if count < quorum {
@@ -196,7 +200,8 @@ fn without_facts(cluster: &Cluster, member: &MemberReport) -> Option<Problem> {
         let cause = format!("the member is stopped, frozen or cut off ({error}){risk}");
         let mut remedy = "Start it, or read the last line of its log.".to_owned();
         // A removal needs a quorum.
-        if running.len() > down.len() {
+        let is_alone = cluster.examined().any(|(_, facts)| WitnessState::Alone.is_in(facts));
+        if running.len() > down.len() || is_alone {
             remedy +=
                 &format!(" If its data is lost, run `gravenctl member remove {id:x}` and add it again.");
         }

@@ -14,6 +14,7 @@ mod setup;
 mod space;
 #[cfg(test)]
 pub(crate) mod tests;
+mod witness;
 
 use crate::cluster::{Cluster, Findings};
 
@@ -24,6 +25,7 @@ pub(crate) fn apply(cluster: &Cluster, findings: &mut Findings) {
         clients::rejected_connections(cluster.details(facts.member_id)?, clients::Port::Peer)
     });
     availability::apply(cluster, findings);
+    witness::apply(cluster, findings);
     data::apply(cluster, findings);
     load::apply(cluster, findings);
     space::apply(cluster, findings);

@@ -193,9 +193,12 @@ fn differences(cluster: &Cluster, findings: &mut Findings) {
         findings.add(&[], Problem::new(Note, "versions-differ", cause, "Complete the upgrade or migration."));
     }
     let (learners, voters): (Vec<_>, Vec<_>) = cluster.members().iter().partition(|member| member.is_learner);
-    if !voters.is_empty() && voters.len().is_multiple_of(2) {
+    if !voters.is_empty() && voters.len().is_multiple_of(2) && !cluster.has_witness() {
         let cause = format!("{} voters survive no more failures than {}", voters.len(), voters.len() - 1);
         let remedy = match learners.as_slice() {
+            [] if voters.len() == 2 && cluster.examined().all(|(_, facts)| !facts.graven_version.is_empty()) => {
+                "Add a third member, or a witness with `gravenctl witness add URL`.".to_owned()
+            }
             [] => "Add or remove a member.".to_owned(),
             learners => format!("Promote {} with `gravenctl member promote`.", names(learners)),
         };
