@@ -6,7 +6,7 @@ use super::super::flags::{Flag, Kind};
 use super::super::print::{EndpointStatus, Format, Health, Output, write_err};
 use super::super::session::Session;
 use super::super::tree::{Action, Arguments, Command, Group, Invocation, Mode};
-use super::member;
+use super::{member, witness};
 use admin_api::gravenpb::VersionRequest;
 use admin_api::gravenpb::about_client::AboutClient;
 use api::etcdserverpb as pb;
@@ -129,7 +129,11 @@ fn status(mut invocation: Invocation<'_>) -> Result<(), Exit> {
             }
         }
     }
+    let responding: Vec<_> = all.iter().map(|status| status.endpoint.clone()).collect();
     session.print(&Output::Status(all))?;
+    if session.style.mode == Mode::Native {
+        responding.iter().try_for_each(|endpoint| witness::note_problems(&session, endpoint))?;
+    }
     result
 }
 

@@ -40,6 +40,7 @@ mod version;
 mod watch;
 mod watch_args;
 mod watch_stream;
+mod witness;
 
 #[cfg(feature = "testing")]
 pub(crate) fn read_script(text: &[u8]) {
@@ -128,7 +129,8 @@ pub(crate) static ROOT: Command = Command {
         &du::DU,
         &limit::LIMIT,
         &top::TOP,
-        &undo::UNDO
+        &undo::UNDO,
+        &witness::WITNESS
     ],
     etcd_variant: Some(&ETCDCTL),
     ..COMMON

@@ -1,0 +1,261 @@
+//! The `witness` commands: a record in another store, with which either of two members can continue alone.
+
+use super::super::client::{CallError, Client, Deadline, Retry};
+use super::super::exit::Exit;
+use super::super::print::write_out;
+use super::super::session::Session;
+use super::super::tree::{Action, Arguments, Command, Group, Invocation};
+use super::{du, endpoint};
+use crate::cli::columns::align;
+use crate::cli::output::{note, printable};
+use admin_api::gravenpb::{self as pb, witness_client::WitnessClient, witness_view::Problem};
+use diagnosis::WitnessState;
+use serde_json::{Value, json};
+use std::time::{Duration, Instant};
+
+/// The default for `add` and `remove`, which wait for many requests to the witness's store.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
+
+pub(super) static WITNESS: Command = Command {
+    usage: "witness",
+    short: "Lets either of two members continue when the other fails",
+    group: Some(Group::ClusterMaintenance),
+    subcommands: &[&ADD, &STATUS, &REMOVE],
+    action: Action::Overview,
+    ..Command::EMPTY
+};
+
+static ADD: Command = Command {
+    usage: "add <URL>",
+    short: "Adds a witness to a cluster of two members",
+    long: "Adds a witness to a cluster of two members: a key in another Graven or etcd, or an object in a bucket.
+
+Each member needs its own credentials for that store, in its --witness flags. Both check that the store honors
+conditional writes. The writes that a member makes while the other is down have one copy.
+",
+    examples: "  {ctl} witness add https://hub:2379/sites/shop-17\n  {ctl} witness add s3://bucket/shop-17",
+    action: Action::Run(add),
+    ..Command::EMPTY
+};
+
+static STATUS: Command = Command {
+    usage: "status",
+    short: "Shows how many copies writes have, and what each member knows of the witness",
+    arguments: Arguments::Rejected,
+    action: Action::Run(status),
+    ..Command::EMPTY
+};
+
+static REMOVE: Command = Command {
+    usage: "remove",
+    short: "Removes the witness. It needs all members, but not the witness",
+    arguments: Arguments::Rejected,
+    action: Action::Run(remove),
+    ..Command::EMPTY
+};
+
+fn change_deadline(session: &Session, invocation: &Invocation<'_>) -> Deadline {
+    if invocation.flags.is_changed("command-timeout") {
+        return session.deadline();
+    }
+    Some(Instant::now() + CHANGE_TIMEOUT)
+}
+
+fn add(mut invocation: Invocation<'_>) -> Result<(), Exit> {
+    let [url] = &invocation.args[..] else { return Err(Exit::bad_args("witness add needs one URL")) };
+    let url = String::from_utf8(url.clone()).map_err(|_| Exit::bad_args("the URL is not UTF-8"))?;
+    let session = Session::open(&mut invocation)?;
+    let (is_json, deadline) = (du::is_json(&session)?, change_deadline(&session, &invocation));
+    let send = async |channel| {
+        let request = pb::AddWitnessRequest { url: url.clone() };
+        WitnessClient::new(channel).add(session.client.request(request, deadline)).await
+    };
+    let url = printable(session.call(Retry::No, deadline, send).map_err(explain_change)?.url);
+    print(if is_json { json!({ "added": true, "url": url }).to_string() } else { format!("Witness added: {url}") });
+    Ok(())
+}
+
+fn remove(mut invocation: Invocation<'_>) -> Result<(), Exit> {
+    let session = Session::open(&mut invocation)?;
+    let (is_json, deadline) = (du::is_json(&session)?, change_deadline(&session, &invocation));
+    let send = async |channel| {
+        WitnessClient::new(channel).remove(session.client.request(pb::RemoveWitnessRequest {}, deadline)).await
+    };
+    let response = session.call(Retry::No, deadline, send).map_err(explain_change)?;
+    if response.url.is_empty() {
+        return Err(Exit::error("the cluster has no witness"));
+    }
+    write_out(if is_json { b"{\"removed\":true}\n" } else { b"Witness removed\n" });
+    if !response.not_retired.is_empty() {
+        let (url, error) = (printable(&response.url), printable(&response.not_retired));
+        note(&format!("the record was not retired ({error}). Delete {url} before you use that URL again"));
+    }
+    for id in response.unfinished_members {
+        note(&format!("member {id:x} has not finished the removal, so an older release cannot open its data yet"));
+    }
+    Ok(())
+}
+
+fn status(mut invocation: Invocation<'_>) -> Result<(), Exit> {
+    let session = Session::open(&mut invocation)?;
+    let (is_json, deadline) = (du::is_json(&session)?, session.deadline());
+    let send = async |channel| {
+        let request = pb::WitnessStatusRequest { local: false };
+        WitnessClient::new(channel).status(session.client.request(request, deadline)).await
+    };
+    let response = session.call(Retry::Yes, deadline, send).map_err(explain)?;
+    print(if is_json { status_json(&response).to_string() } else { status_text(&response) });
+    Ok(())
+}
+
+/// For `endpoint status`. These are not in the response's `errors`, which other tools take for ill health. Prints
+/// nothing if the call fails, as it does on etcd.
+pub(super) fn note_problems(session: &Session, address: &str) -> Result<(), Exit> {
+    let outcome = endpoint::call_endpoint(session, address, async |client: &Client, channel, deadline| {
+        WitnessClient::new(channel).status(client.request(pb::WitnessStatusRequest { local: true }, deadline)).await
+    })?;
+    for (cause, remedy) in outcome.iter().flat_map(|response| &response.members).flat_map(problems) {
+        note(&format!("{address}: {cause}. {remedy}"));
+    }
+    Ok(())
+}
+
+/// The escaped causes and remedies.
+fn problems(view: &pb::WitnessView) -> Vec<(String, String)> {
+    let states = WitnessState::of(view).into_iter().map(|state| (state.cause(view), state.remedy(view)));
+    let local = (view.problem() == Problem::LocalDisk).then(|| (view.problem_text.clone(), view.remedy.clone()));
+    states.chain(local).map(|(cause, remedy)| (printable(cause), printable(remedy))).collect()
+}
+
+/// The copies of a new write. 0 if no member has a leader.
+fn copies(members: &[pb::WitnessView]) -> u8 {
+    // The record may be some seconds old, so it counts only if the leader has not responded.
+    let is_alone = match members.iter().find(|view| view.responded && view.leader == view.member_id) {
+        Some(leader) => leader.is_alone,
+        None if members.iter().all(|view| view.leader == 0) => return 0,
+        None => members.iter().any(|view| view.record.is_some_and(|record| record.alone != 0)),
+    };
+    if is_alone { 1 } else { 2 }
+}
+
+fn member_state(view: &pb::WitnessView) -> &'static str {
+    match view.leader {
+        _ if !view.responded => "no response",
+        _ if view.is_alone => "alone",
+        _ if view.waits_for != 0 => "refused",
+        0 => "no leader",
+        leader if leader == view.member_id => "leader",
+        _ => "follower",
+    }
+}
+
+fn witness_state(view: &pb::WitnessView) -> &'static str {
+    match WitnessState::of(view).last() {
+        Some(WitnessState::Unreachable) => "unreachable",
+        Some(WitnessState::Changed) => "changed",
+        _ if view.record.is_some() => "ok",
+        _ => "unknown",
+    }
+}
+
+fn name(view: &pb::WitnessView) -> String {
+    if view.name.is_empty() { format!("{:x}", view.member_id) } else { printable(&view.name) }
+}
+
+fn status_text(response: &pb::WitnessStatusResponse) -> String {
+    if response.url.is_empty() {
+        return "No witness is set.".to_owned();
+    }
+    let copies = match copies(&response.members) {
+        0 => "0 (there is no leader, so writes fail)",
+        1 => "1 (a member is alone, so its writes have one copy)",
+        _ => "2",
+    };
+    let row = |view: &pb::WitnessView| -> Vec<String> {
+        let revision = if view.responded { view.revision.to_string() } else { "-".to_owned() };
+        let states = [member_state(view), witness_state(view)].map(str::to_owned);
+        [name(view), format!("{:x}", view.member_id)].into_iter().chain(states).chain([revision]).collect()
+    };
+    let mut lines = vec![format!("Witness: {}\nCopies: {copies}\n", printable(&response.url))];
+    let rows = response.members.iter().map(row).collect();
+    lines.extend(align(&["MEMBER", "ID", "STATE", "WITNESS", "REVISION"], 0, rows));
+    for view in &response.members {
+        let paragraph = |(cause, remedy)| format!("\n{}: {cause}.\n{remedy}", name(view));
+        lines.extend(problems(view).into_iter().map(paragraph));
+    }
+    lines.join("\n")
+}
+
+fn status_json(response: &pb::WitnessStatusResponse) -> Value {
+    let member = |view: &pb::WitnessView| {
+        let (causes, remedies): (Vec<_>, Vec<_>) = problems(view).into_iter().unzip();
+        json!({
+            "name": printable(&view.name),
+            "id": format!("{:x}", view.member_id),
+            "state": member_state(view),
+            "witness": witness_state(view),
+            "problem": causes.join("; "),
+            "remedy": remedies.join(" "),
+            "revision": view.responded.then_some(view.revision),
+            "complete_at_ms": (view.complete_at_ms > 0).then_some(view.complete_at_ms),
+            "generation": view.record.map(|record| record.generation),
+            "writes": view.responded.then_some(view.writes),
+        })
+    };
+    let copies = (!response.url.is_empty()).then(|| copies(&response.members));
+    let members: Vec<_> = response.members.iter().map(member).collect();
+    json!({ "url": printable(&response.url), "copies": copies, "members": members })
+}
+
+fn print(text: String) {
+    write_out((text + "\n").as_bytes());
+}
+
+fn explain(failure: CallError) -> Exit {
+    let CallError::Status(status) = &failure else { return Exit::error(printable(failure.to_string())) };
+    match (status.code, status.message.strip_prefix("etcdserver: ")) {
+        (tonic::Code::Unimplemented, _) => {
+            Exit::error("the server supports no witness: it is etcd, a proxy, or an earlier release of Graven")
+        }
+        (_, Some(reason)) => Exit::error(printable(reason)),
+        _ => Exit::error(printable(failure.to_string())),
+    }
+}
+
+fn explain_change(failure: CallError) -> Exit {
+    match failure {
+        CallError::TimedOut => {
+            Exit::error(format!("{failure}. The change may still happen: see `gravenctl witness status`"))
+        }
+        failure @ CallError::Status(_) => explain(failure),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn view(member_id: u64, leader: u64, alone: u64) -> pb::WitnessView {
+        let record = Some(pb::WitnessRecord { alone, ..Default::default() });
+        pb::WitnessView { member_id, leader, responded: true, record, ..Default::default() }
+    }
+
+    #[test]
+    fn the_leader_knows_the_copies_better_than_the_record() {
+        let alone = pb::WitnessView { is_alone: true, ..view(1, 1, 1) };
+        let silent = pb::WitnessView { member_id: 1, ..Default::default() };
+        assert_eq!(copies(&[view(2, 1, 1), view(1, 1, 0)]), 2);
+        assert_eq!(copies(&[view(2, 1, 0), alone]), 1);
+        assert_eq!(copies(&[view(2, 1, 1), silent.clone()]), 1);
+        assert_eq!(copies(&[view(2, 0, 1), silent]), 0);
+    }
+
+    #[test]
+    fn text_from_the_server_is_escaped() {
+        let text = || "\x1b[2J".to_owned();
+        let problem = Problem::Malformed.into();
+        let member = pb::WitnessView { name: text(), problem, problem_text: text(), remedy: text(), ..view(1, 1, 0) };
+        let shown = status_text(&pb::WitnessStatusResponse { url: text(), members: vec![member], ..Default::default() });
+        assert!(shown.contains("witness has been changed") && !shown.contains('\x1b'), "{shown}");
+    }
+}
