@@ -33,6 +33,9 @@ use crate::entry::Position;
 
 const ID_PREFIX: u64 = 0xffff_ffff_ffff;
 
+/// The context with which `--force-new-cluster` removes a witness. The peer may have committed entries that are lost.
+pub const FORCED_REMOVAL: &[u8] = b"forced";
+
 /// Whether this raft ID is reserved for a witness.
 #[inline]
 pub const fn is_witness(id: u64) -> bool {

@@ -84,7 +84,11 @@ fn flags(help: &str) -> (BTreeSet<String>, BTreeSet<String>) {
     (etcds.into_iter().map(|(name, _)| name).chain(own.iter().cloned()).collect(), own)
 }
 
-fn families(metrics: &str) -> BTreeSet<String> {
+pub(crate) fn witness_metrics() -> BTreeSet<String> {
+    rows(&page(METRICS), "### With a witness")
+}
+
+pub(crate) fn families(metrics: &str) -> BTreeSet<String> {
     let types = metrics.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
     types.map(str::to_owned).collect()
 }
@@ -126,6 +130,8 @@ fn the_manual_has_the_metrics_of_a_member() {
     let listed: BTreeSet<String> =
         headings.iter().flat_map(|heading| rows(&page(METRICS), heading)).collect();
     assert_eq!(listed, own, "left: {METRICS}, right: a member");
+    // `ctl::witness` compares these with a member that has a witness.
+    all.extend(witness_metrics());
     for name in SERVER_PAGES {
         let mut named = code(&page(name));
         named.retain(|span| ["etcd_", "graven_", "grpc_"].iter().any(|start| span.starts_with(start)));

@@ -16,6 +16,7 @@ use crate::error::Error;
 use crate::membership::{MembershipChange, MembershipKind};
 use crate::node::InitialState;
 use crate::node::ready::{HardState, Persist};
+use crate::witness::{FORCED_REMOVAL, is_witness};
 
 /// Appends committed changes that make `id` the only member. Returns what to persist, or `None` if it already is.
 pub(crate) fn remove_other_members(
@@ -53,7 +54,8 @@ pub(crate) fn remove_other_members(
     let change = |kind, member_id, context| MembershipChange { id: 0, kind, member_id, context };
     let votes = log.membership.voters.contains(&id);
     let promoted = (!votes).then(|| change(MembershipKind::AddVoter, id, promotion.clone()));
-    let removed = others.into_iter().map(|other| change(MembershipKind::Remove, other, Bytes::new()));
+    let context = |other| if is_witness(other) { Bytes::from_static(FORCED_REMOVAL) } else { Bytes::new() };
+    let removed = others.into_iter().map(|other| change(MembershipKind::Remove, other, context(other)));
     let kept = removals.first().copied().unwrap_or(log.entries.len());
     let rewritten =
         (kept..).zip(&log.entries[kept..]).map(|(offset, entry)| match removals.contains(&offset) {

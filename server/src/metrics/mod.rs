@@ -24,6 +24,7 @@ mod stages;
 mod traced;
 mod transfers;
 mod wal_sync;
+mod witness_series;
 
 pub use definitions::Families;
 use definitions::PrivateFamilies;
@@ -37,6 +38,7 @@ pub(crate) use requests::{ReadTimes, Times};
 pub(crate) use stages::{count_ending_threads, render_stages};
 pub(crate) use transfers::Transfers;
 pub(crate) use wal_sync::render as render_wal_sync;
+pub(crate) use witness_series::render_witness;
 
 /// Default of `--warning-apply-duration`.
 const SLOW_APPLY: Duration = Duration::from_millis(100);

@@ -14,13 +14,14 @@ use tracing::info;
 
 use super::auto_join::{Admission, AutoJoin};
 use super::directory_check::DirectoryCheck;
+use super::force::ForceRequests;
 use super::hosting::Hosting;
 use super::peer_links::PeerLinks;
 use super::repair::PeersFileWriter;
 use super::storage::{Opened, add_paths, prepare_replay};
 use super::warm_up::WarmUpThread;
 use super::witness_host::ServerWitnessHost;
-use super::{quota, readiness};
+use super::{force, quota, readiness};
 use crate::Member;
 use crate::apply::{Applier, Dependencies, Handles};
 use crate::auth::Authorizer;
@@ -28,7 +29,7 @@ use crate::config::Config;
 use crate::limits::GRPC_OVERHEAD_BYTES;
 use crate::maintenance::{OnStall, Stall, Watchdog, WatchedDisk, Writes};
 use crate::member::{self, RaftHandles, RequestLimits, ServerEnvironment};
-use crate::metrics::Metrics;
+use crate::metrics::{Metrics, render_witness};
 use crate::services::PeerHttpHandler;
 use crate::tasks::BackgroundTasks;
 use crate::transport::RaftTransport;
@@ -162,6 +163,8 @@ pub(super) fn assemble(
             Arc::clone(&handles.metrics),
             Arc::clone(&handles.fail_stop),
         );
+        let forced_witness = handles.members.witness().filter(|_| replication.force_new_cluster.is_some());
+        let retired = forced_witness.map(|witness| force::retire_record(config, identity.cluster_id, &witness));
         let guarded = Box::new(links.guard(transport.clone(), Arc::clone(&handles.witness)));
         let driver = replication::start_with(replication, log, machine, guarded)
             .map_err(|error| add_paths(error, &data_dir))?;
@@ -169,6 +172,7 @@ pub(super) fn assemble(
         proposer.get_or_init(|| driver.proposer().clone());
         transport.connect(driver.peers().clone(), handles.reader.clone());
         let raft = RaftHandles::of(&driver, log_watch.clone());
+        force::finish(config, &data_dir, &retired.unwrap_or_default())?;
         Ok((Raft { driver, transport, peers_file }, raft))
     };
     let warm_up = WarmUpThread::start(store.reader());
@@ -179,7 +183,8 @@ pub(super) fn assemble(
     links.removal.attach(&member);
     hosting.register(|resources| resources.member = Some(Arc::clone(&member)));
     let watchdog = start_watchdog(config, &member, log_watch, database_writes)?;
-    directory_check.attach(&member, super::accounts::start(config, &member, &data_dir)?);
+    let force_requests = ForceRequests::new(config, &data_dir, hosting)?;
+    directory_check.attach(&member, super::accounts::start(config, &member, &data_dir)?, force_requests);
     let attributes =
         Attributes { name: config.name.clone(), client_urls: config.clients.advertise_urls.clone() };
     if config.compact_before_quota {
@@ -187,6 +192,7 @@ pub(super) fn assemble(
     }
     let tasks = BackgroundTasks::spawn(Arc::clone(&member), attributes, config.auto_compaction)?;
     member.connect_metrics(&config.gates);
+    connect_witness_metrics(&member);
     member.start_health_history(config);
     Ok((
         Assembled {
@@ -203,6 +209,16 @@ pub(super) fn assemble(
         },
         loops,
     ))
+}
+
+fn connect_witness_metrics(member: &Arc<Member>) {
+    // The member owns the metrics.
+    let weak = Arc::downgrade(member);
+    member.metrics.on_render(move |text| {
+        if let Some(view) = weak.upgrade().and_then(|member| member.witness_view()) {
+            render_witness(&view, text);
+        }
+    });
 }
 
 /// Sets the compression of the streams to peers, and the metrics of their sizes and the log's.

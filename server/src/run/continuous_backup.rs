@@ -41,7 +41,7 @@ impl BackupSetup {
         store: &mut engine::Store,
     ) -> Result<()> {
         self.history_file = data_dir.locked(&config.storage.data_dir.join(HISTORY_FILE))?;
-        if config.cluster.force_new {
+        if super::force::is_forced(config) {
             // Other members may have backed up entries that this member drops. The file may not exist.
             let _ = std::fs::remove_file(&self.history_file);
         }

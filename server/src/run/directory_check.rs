@@ -1,5 +1,5 @@
 //! The thread `graven-datadir`, which stops a member whose directory was moved or deleted. It also advances the
-//! accounts, whose file is in that directory.
+//! accounts, whose file is in that directory. With a witness, it logs its states and takes the requests to force.
 //!
 //! It has the only short timer of an idle member, so it detects that member's pauses too.
 
@@ -13,8 +13,10 @@ use anyhow::{Context as _, Result};
 use state::data_dir::DataDir;
 use usage::Recording;
 
+use super::force::ForceRequests;
 use crate::Member;
 use crate::apply::FailStop;
+use crate::logging::events::witness::WitnessLog;
 
 const INTERVAL: Duration = Recording::TICK;
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -37,6 +39,8 @@ pub(super) struct DirectoryCheck {
 struct Attached {
     recording: Recording,
     member: Arc<Member>,
+    witness_log: WitnessLog,
+    force: ForceRequests,
 }
 
 impl DirectoryCheck {
@@ -63,18 +67,18 @@ impl DirectoryCheck {
     }
 
     /// From now on the thread advances the accounts, and wakes less often while `member` is idle.
-    pub(super) fn attach(&self, member: &Arc<Member>, recording: Recording) {
+    pub(super) fn attach(&self, member: &Arc<Member>, recording: Recording, force: ForceRequests) {
         self.thread.iter().for_each(|thread| member.activity.register(thread.thread().clone()));
         // The thread may have ended already, and has then reported why.
-        let _ = self.attach.send(Attached { recording, member: Arc::clone(member) });
+        let _ = self.attach.send(Attached { recording, member: Arc::clone(member), witness_log: WitnessLog::default(), force });
     }
 }
 
 impl Attached {
     fn step_and_sleep(&mut self, stopped: &AtomicBool) {
-        let activity = &self.member.activity;
         self.recording.step();
-        if !activity.is_idle() {
+        self.observe_witness();
+        if !self.member.activity.is_idle() {
             return thread::park_timeout(INTERVAL);
         }
         let mut left = if self.member.is_sole_member() { SOLE_IDLE_INTERVAL } else { IDLE_INTERVAL };
@@ -84,6 +88,14 @@ impl Attached {
             left -= INTERVAL;
         }
         self.sleep_while_idle(left, stopped);
+    }
+
+    fn observe_witness(&mut self) {
+        let (view, now) = (self.member.witness_view(), Instant::now());
+        self.witness_log.observe(view.as_ref(), now);
+        if let Some(view) = view {
+            self.force.poll(&self.member, &view, now);
+        }
     }
 
     fn sleep_while_idle(&self, time: Duration, stopped: &AtomicBool) {

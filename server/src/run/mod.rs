@@ -8,6 +8,7 @@ mod continuous_backup;
 mod directory_check;
 mod duplicate;
 mod embedded;
+mod force;
 mod hosting;
 mod listener_tls;
 mod memory_limit;

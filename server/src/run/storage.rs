@@ -14,7 +14,7 @@ use tracing::{info, warn};
 use super::bootstrap::{self, InitialPeers, Origin};
 use super::hosting::Hosting;
 use super::repair;
-use super::{has_log, start_log};
+use super::{force, has_log, start_log};
 use crate::config::{Config, MemberSource};
 use crate::limits::batch_bytes;
 use crate::memory;
@@ -40,7 +40,7 @@ pub(super) fn open(
     hosting: &Hosting,
 ) -> Result<Opened> {
     let is_restart = has_log(config);
-    let is_forced = config.cluster.force_new && is_restart;
+    let is_forced = force::is_forced(config) && is_restart;
     let (data_dir, mut first) = lock_directory(config, client, entered, hosting)?;
     // Before anything can write a checkpoint, or find corruption and begin a repair that later deletes the files.
     let marker = data_dir.wal_dir().join(replication::MarkerFile::Diverged.name());
@@ -74,7 +74,8 @@ pub(super) fn open(
         repair::keep_quarantines(&data_dir)?;
         first.confirm(&data_dir.locked(&data_dir.first_peers_file())?)?;
         replication.force_new_cluster = Some(state::cluster::promotion_context(member_id));
-        warn!("forcing a new cluster of this member alone; start it without --force-new-cluster from now on");
+        let advice = if config.cluster.force_new { "; start it without --force-new-cluster from now on" } else { "" };
+        warn!("forcing a new cluster of this member alone{advice}");
     }
     if first.origin != Origin::Unconfirmed && lists_member(&store, member_id)? {
         InitialPeers::forget(&data_dir.locked(&data_dir.first_peers_file())?)?;

@@ -6,6 +6,7 @@ mod limit;
 mod long_running;
 mod tls;
 mod usage;
+mod witness;
 
 use std::io::Write;
 use std::path::Path;

@@ -4,6 +4,8 @@
 mod contents;
 mod disk;
 mod durable;
+#[doc(hidden)]
+pub mod force;
 mod lock;
 mod optional_calls;
 mod temporary;

@@ -34,6 +34,10 @@ impl LockTimeout {
         }
     }
 
+    pub(crate) fn duration(self) -> Duration {
+        self.0
+    }
+
     /// Locks `file`, which is at `path`. `resource` is the file or directory that the lock protects.
     pub(crate) fn lock(
         self,

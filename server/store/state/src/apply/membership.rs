@@ -5,11 +5,15 @@ use bytes::Bytes;
 use engine::Store;
 use grpc::Status;
 use replication::MembershipChange;
+use replication::witness::{FORCED_REMOVAL, is_witness};
 
 use super::errors::{decode, undecodable};
 use crate::cluster::{self, Effect, LearnerLimits, Members, Membership, Witness};
 use crate::events;
 use crate::kv::{Failure, Operation};
+
+/// More than a lost member can have written alone.
+const FORCED_REVISIONS: i64 = 1_000_000_000;
 
 /// Changes the membership in the store, and publishes it at the end of a batch.
 pub(super) struct MembershipApplier {
@@ -86,6 +90,10 @@ impl MembershipApplier {
         if let Err(error) = self.learner_limits.record(change) {
             tracing::warn!(%error, "failed to record --max-learners; do not change it before the next checkpoint");
         }
+        // Also if the change is invalid, because an entry that was not known to be committed has removed the witness.
+        if is_witness(change.member_id) && change.context == FORCED_REMOVAL {
+            skip_lost_revisions(store)?;
+        }
         let effect = self.validate(store, change)??;
         self.changed = true;
         Ok(cluster::store_change(store, &effect)?)
@@ -109,6 +117,17 @@ impl MembershipApplier {
         self.shared.set_witness(witness);
         self.shared.set(membership);
     }
+}
+
+/// Clients may have seen later revisions on the lost member. Those are never used again, and their watches are canceled.
+/// Only the forced member applies this entry, before it has a watcher: a new member starts from a snapshot.
+fn skip_lost_revisions(store: &mut Store) -> Result<(), engine::Error> {
+    let revision = store.revision().saturating_add(FORCED_REVISIONS);
+    store.bump_revision(revision)?;
+    // This fails only if the history is compacted at the highest possible revision.
+    let _ = store.compact(revision);
+    tracing::warn!(revision, "raised the revision and compacted the history of the forced member");
+    Ok(())
 }
 
 fn log_differences(before: &Membership, after: &Membership, server_version: &str) {

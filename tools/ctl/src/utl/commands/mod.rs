@@ -8,6 +8,7 @@ mod migrate;
 mod restore;
 mod verify;
 mod version;
+mod witness;
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -44,6 +45,7 @@ pub(super) static ROOT: Command = Command {
         &SNAPSHOT,
         &verify::VERIFY,
         &version::VERSION,
+        &witness::WITNESS,
     ],
     action: Action::Overview,
     etcd_variant: Some(&ETCDUTL),

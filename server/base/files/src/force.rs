@@ -1,0 +1,21 @@
+//! The files in `member/` through which `gravenutl witness force` talks to a running member, which may serve no client.
+
+use std::path::{Path, PathBuf};
+
+/// The first line of a response after the member was forced. Any other one is a refusal.
+pub const FORCED: &str = "forced";
+
+/// The command creates it, and holds its lock while it waits. The member takes the request by removing the file.
+pub fn request(data_dir: &Path) -> PathBuf {
+    crate::member(data_dir).join("force-request")
+}
+
+/// The member has accepted a request, and its next start forces it. The file says up to where it has the data.
+pub fn marker(data_dir: &Path) -> PathBuf {
+    crate::member(data_dir).join("force")
+}
+
+/// The member's response, as lines of text. The command removes it.
+pub fn response(data_dir: &Path) -> PathBuf {
+    crate::member(data_dir).join("force-response")
+}

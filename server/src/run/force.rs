@@ -1,0 +1,169 @@
+//! Forces a member with a witness to continue without its peer, for `gravenutl witness force` and `--force-new-cluster`.
+//!
+//! 1. The running member accepts the command's request, writes a marker ([`files::force`]), and re-executes itself.
+//! 2. A start with that marker, or with the flag, retires the record, so that the peer can no longer serve alone.
+//! 3. One write to the log removes the peer and the witness. Applying it raises the revision and compacts the history.
+//! 4. The member removes the marker and responds, before it serves anybody.
+//!
+//! After a crash the next start repeats the steps from 2 on. Once the write is durable, it finds nothing to remove.
+
+use std::fs::{self, File, TryLockError};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use admin_api::gravenpb::WitnessView;
+use anyhow::{Context as _, Result};
+use state::cluster::Witness;
+use state::data_dir::DataDir;
+use tracing::{error, warn};
+
+use super::hosting::Hosting;
+use super::record::RunRecord;
+use super::repair;
+use crate::Member;
+use crate::config::Config;
+use crate::logging::error_chain;
+
+/// Unless the witness has refused its vote, a member is forced only after this many election timeouts without a leader.
+const LEADERLESS_ELECTIONS: u32 = 5;
+const RETIRE_TIMEOUT: Duration = Duration::from_secs(15);
+const MODE: u32 = 0o600;
+
+/// Whether this start makes the member a cluster of its own.
+pub(super) fn is_forced(config: &Config) -> bool {
+    config.cluster.force_new || files::force::marker(&config.storage.data_dir).exists()
+}
+
+/// The paths of the files, valid while the directory is locked.
+struct ForceFiles {
+    request: PathBuf,
+    marker: PathBuf,
+    response: PathBuf,
+}
+
+impl ForceFiles {
+    fn of(config: &Config, data_dir: &DataDir) -> Result<ForceFiles> {
+        let path = &config.storage.data_dir;
+        Ok(ForceFiles {
+            request: data_dir.locked(&files::force::request(path))?,
+            marker: data_dir.locked(&files::force::marker(path))?,
+            response: data_dir.locked(&files::force::response(path))?,
+        })
+    }
+
+    fn respond(&self, text: &str) {
+        if let Err(error) = files::write_atomic(&self.response, MODE, text.as_bytes()) {
+            warn!(%error, "cannot respond to gravenutl witness force");
+        }
+    }
+}
+
+/// Serves the requests of the command in a running member.
+pub(super) struct ForceRequests {
+    files: ForceFiles,
+    is_embedded: bool,
+    election: Duration,
+    leaderless_since: Option<Instant>,
+}
+
+impl ForceRequests {
+    pub(super) fn new(config: &Config, data_dir: &DataDir, hosting: &Hosting) -> Result<ForceRequests> {
+        let (files, election) = (ForceFiles::of(config, data_dir)?, config.cluster.election);
+        Ok(ForceRequests { files, is_embedded: hosting.is_embedded(), election, leaderless_since: None })
+    }
+
+    /// Call it regularly while the member has a witness. It does not return if it accepts a request.
+    pub(super) fn poll(&mut self, member: &Member, view: &WitnessView, now: Instant) {
+        self.leaderless_since = (view.leader == 0).then(|| self.leaderless_since.unwrap_or(now));
+        if !is_locked(&self.files.request) {
+            return;
+        }
+        let refusal = self.refusal(member, view);
+        let may_be_elected = view.waits_for == 0
+            && self.leaderless_since.is_some_and(|since| now - since < LEADERLESS_ELECTIONS * self.election);
+        // The removal fails if the command has withdrawn its request.
+        if (refusal.is_none() && may_be_elected) || fs::remove_file(&self.files.request).is_err() {
+            return;
+        }
+        let reason = refusal.map_or_else(|| error_chain(self.restart(view).as_ref()), str::to_owned);
+        warn!(reason, "the member was not forced");
+        self.files.respond(&format!("refused\n{reason}"));
+    }
+
+    fn refusal(&self, member: &Member, view: &WitnessView) -> Option<&'static str> {
+        if view.leader != 0 {
+            Some("the member has a leader, so it needs no forcing. To replace a lost member, use `gravenctl member remove`")
+        } else if member.members.get().others(member.member_id).any(|peer| member.is_connected_to(peer.id)) {
+            Some("the member is connected to its peer, which may have later writes. Repair the peer, or stop it first")
+        } else if self.is_embedded {
+            Some("the member runs inside another program. Start it once with the setting force-new-cluster")
+        } else {
+            None
+        }
+    }
+
+    /// Returns only after a failure.
+    fn restart(&self, view: &WitnessView) -> anyhow::Error {
+        let data = diagnosis::data_of_member(view);
+        let text = format!("It has {data}. Later writes of the other member are lost.\n");
+        if let Err(error) = files::write_atomic(&self.files.marker, MODE, text.as_bytes()) {
+            // Only the sync of its name may have failed.
+            let _ = fs::remove_file(&self.files.marker);
+            return anyhow::Error::from(error).context("cannot write member/force");
+        }
+        warn!("the member restarts to force a cluster of its own, with {data}");
+        RunRecord::of_process().end(None);
+        anyhow::Error::from(repair::exec()).context("cannot restart the member; its next start forces it")
+    }
+}
+
+/// The request of a command that has ended is not locked, and does not count.
+fn is_locked(request: &Path) -> bool {
+    request.is_file()
+        && File::open(request).is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
+}
+
+/// Step 2. Returns a line for the operator.
+pub(super) fn retire_record(config: &Config, cluster_id: u64, witness: &Witness) -> String {
+    match try_retire(config, cluster_id, witness) {
+        Ok(()) => {
+            warn!(url = witness.url, "retired the witness's record");
+            "The witness's record is retired.\n".to_owned()
+        }
+        Err(error) => {
+            let (error, advice) =
+                (error_chain(error.as_ref()), "Keep the other member off: it could serve its own data");
+            error!(url = witness.url, error, "cannot retire the witness's record. {advice}");
+            format!("The witness's record is NOT retired ({error}). {advice}.\n")
+        }
+    }
+}
+
+fn try_retire(config: &Config, cluster_id: u64, witness: &Witness) -> Result<()> {
+    let failed = |problem: witness::Problem| anyhow::anyhow!("{problem}");
+    let identity = witness::Identity { cluster: cluster_id, witness: witness.id, instance: witness.instance };
+    let location: witness::Location = witness.url.parse().map_err(failed)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let retired = runtime.block_on(async {
+        let store = witness::open(&location, &config.witness);
+        tokio::time::timeout(RETIRE_TIMEOUT, witness::retire(&*store, identity, text::since_epoch())).await
+    });
+    // A lookup of a name may still block.
+    runtime.shutdown_background();
+    retired?.map(drop).map_err(failed)
+}
+
+/// Step 4. `retired` is the result of step 2, or empty.
+pub(super) fn finish(config: &Config, data_dir: &DataDir, retired: &str) -> Result<()> {
+    let force = ForceFiles::of(config, data_dir)?;
+    let data = match fs::read(&force.marker) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        data => data.context("cannot read member/force")?,
+    };
+    // With the marker, a later start would remove the members that are added from now on.
+    let removed = fs::remove_file(&force.marker).and_then(|()| files::sync_parent(&force.marker));
+    removed.context("cannot remove member/force")?;
+    force.respond(&format!("{}\n{}{retired}", files::force::FORCED, String::from_utf8_lossy(&data)));
+    Ok(())
+}

@@ -1,0 +1,128 @@
+//! The `witness force` command. The running member decides and acts; [`files::force`] has the files between the two.
+
+use std::fs::{self, File, Permissions};
+use std::io::{self, Read as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use files::force;
+
+use super::required;
+use crate::cli::exit::Exit;
+use crate::cli::flags::{Flag, Kind};
+use crate::cli::output::{printable, write_out};
+use crate::cli::tree::{Action, Arguments, Command, Invocation};
+use crate::utl::data_dir::{open_regular, path_error};
+use crate::utl::lock::{EXCLUSIVE, LockTimeout, SHARED};
+
+pub(super) static WITNESS: Command = Command {
+    usage: "witness <subcommand>",
+    short: "Recovers a cluster of two members and a witness",
+    subcommands: &[&FORCE],
+    action: Action::Overview,
+    ..Command::EMPTY
+};
+
+static FORCE: Command = Command {
+    usage: "force --data-dir {directory}",
+    short: "Makes a running member without a leader continue without its lost peer",
+    long: "Makes a running member without a leader continue without its lost peer. The writes that only the peer has are lost.
+
+The member restarts as a cluster of one, without the witness. It raises the revision and compacts all history, so that
+watchers list again. It refuses while it has a leader or is connected to its peer.
+",
+    flags: &[Flag::new("data-dir", Kind::Text(""), "Required. The data directory of the running member.")],
+    arguments: Arguments::Rejected,
+    action: Action::Run(run),
+    ..Command::EMPTY
+};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The member reads its log again, and waits for the witness's store.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(120);
+const MAX_RESPONSE_BYTES: u64 = 64 << 10;
+
+fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
+    required(&invocation, &["data-dir"])?;
+    let (data_dir, timeout) = (Path::new(invocation.flags.text("data-dir")), LockTimeout::of(&invocation));
+    check_member(data_dir).and_then(|()| send_request(data_dir, timeout)).map_err(Exit::error)?;
+    let response = take_response(data_dir).map_err(Exit::error)?;
+    let mut lines = response.lines().map(printable);
+    let is_forced = lines.next().is_some_and(|first| first == force::FORCED);
+    let text = lines.collect::<Vec<_>>().join("\n");
+    if !is_forced {
+        return Err(Exit::error(text));
+    }
+    let next = "Watchers must list again. Add a member, and then a witness.";
+    write_out(format!("The member is now a cluster of one.\n{text}\n{next}\n").as_bytes());
+    Ok(())
+}
+
+fn check_member(data_dir: &Path) -> Result<(), String> {
+    let (path, dir) = (files::marker(data_dir), data_dir.display());
+    let marker = open_regular(&path).map_err(|error| path_error(&path, &error))?;
+    let format = files::read_format(&marker).map_err(|error| format!("the marker of {dir}: {error}"))?;
+    if format <= files::COMPRESSED_FORMAT {
+        return Err(format!("the member in {dir} has no witness. Without one, use --force-new-cluster"));
+    }
+    match LockTimeout::NONE.lock(data_dir, &marker, &path, SHARED) {
+        Ok(()) => Err(format!("no member runs in {dir}. Start it first: only it can check that it has no leader")),
+        Err(_) => Ok(()),
+    }
+}
+
+/// Returns once the member has taken the request.
+fn send_request(data_dir: &Path, timeout: LockTimeout) -> Result<(), String> {
+    let path = force::request(data_dir);
+    let failed = |error: io::Error| path_error(&path, &error);
+    remove(&force::response(data_dir))?;
+    remove(&path)?;
+    let request = File::create_new(&path).map_err(failed)?;
+    // The member may run as another user.
+    request.set_permissions(Permissions::from_mode(0o644)).map_err(failed)?;
+    timeout.lock(data_dir, &request, &path, EXCLUSIVE)?;
+    wait_until(timeout.duration(), || !path.exists());
+    if remove(&path)? {
+        return Err("the member has not taken the request, and nothing was changed. It may still be starting, or in an \
+                    election: read its log, and try again"
+            .to_owned());
+    }
+    Ok(())
+}
+
+fn take_response(data_dir: &Path) -> Result<String, String> {
+    let path = force::response(data_dir);
+    if !wait_until(RESTART_TIMEOUT, || path.exists()) {
+        return Err(format!(
+            "the member has not responded: read its log. While {} exists, its next start forces it",
+            force::marker(data_dir).display()
+        ));
+    }
+    let mut response = String::new();
+    let read = open_regular(&path).and_then(|file| file.take(MAX_RESPONSE_BYTES).read_to_string(&mut response));
+    read.map_err(|error| path_error(&path, &error))?;
+    // The next request removes it too.
+    let _ = remove(&path);
+    Ok(response)
+}
+
+/// Returns whether the file existed.
+fn remove(path: &Path) -> Result<bool, String> {
+    match fs::remove_file(path) {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(path_error(path, &error)),
+    }
+}
+
+fn wait_until(timeout: Duration, condition: impl Fn() -> bool) -> bool {
+    let started = Instant::now();
+    while !condition() {
+        if started.elapsed() >= timeout {
+            return false;
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    true
+}
