@@ -22,6 +22,23 @@ tests:
           - {labels: '{alertname="GravenDiskNotResponding", instance="database"}', value: 1}
           - {labels: '{alertname="GravenDiskStalls", instance="often"}', value: 1}
 
+  - name: witness
+    interval: 1m
+    input_series:
+      - {series: 'graven_witness_alone{instance="alone"}', values: 0x10 1x20}
+      - {series: 'graven_witness_alone{instance="peer restarts"}', values: 0x17 1x3}
+      - {series: 'graven_witness_reachable{instance="cut off"}', values: 1x10 0x20}
+      - {series: 'graven_witness_reachable{instance="hub restarts"}', values: 1x17 0x3}
+      - {series: 'graven_witness_changed{instance="deleted"}', values: 0x17 1x3}
+      - {series: 'graven_witness_changed{instance="removing"}', values: 0x19 1 stale}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="GravenOneCopy", instance="alone"}', value: 1}
+          - {labels: '{alertname="GravenWitnessUnreachable", instance="cut off"}', value: 1}
+          - {labels: '{alertname="GravenWitnessChanged", instance="deleted"}', value: 1}
+
   - name: space
     interval: 1m
     input_series:

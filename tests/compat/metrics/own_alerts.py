@@ -92,6 +92,9 @@ def check_series(address):
             # The peer never connects, and its alert must hold without this series.
             if selector == "etcd_network_active_peers":
                 continue
+            # This member has no witness. tests/system/ctl/witness.rs checks these series.
+            if selector.startswith("graven_witness_"):
+                continue
             wait_until(selector, lambda selector=selector: query(address, f"count_over_time({selector}[5m])"))
     print(f"{len(expressions)} expressions evaluated")
 

@@ -82,6 +82,30 @@ groups:
           summary: TLS handshakes fail, as with an expired client certificate.
           description: 'Connections to the {{ $labels.port }} port of {{ $labels.instance }} fail.'
 
+  - name: graven-witness
+    rules:
+      - alert: GravenOneCopy
+        expr: graven_witness_alone == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: A member is alone, so its writes have one copy.
+          description: 'Start, reconnect or replace the peer of {{ $labels.instance }}.'
+      - alert: GravenWitnessUnreachable
+        expr: graven_witness_reachable == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The witness is unreachable, so a failure of either member would stop writes.
+          description: 'The log of {{ $labels.instance }} has the error.'
+      - alert: GravenWitnessChanged
+        expr: graven_witness_changed == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The witness has been changed, so a failure of either member would stop writes.
+          description: '{{ $labels.instance }} does not trust the record. Remove the witness and add it again.'
+
   - name: graven-disk
     rules:
       - alert: GravenDiskNotResponding
