@@ -7,10 +7,18 @@ pub(crate) fn render_witness(view: &WitnessView, text: &mut String) {
     let states = WitnessState::of(view);
     let gauge = |state| u64::from(states.contains(&state));
     for (name, value, help) in [
-        ("alone", gauge(Alone), "Whether this member commits without its peer, so that writes have one copy."),
+        (
+            "alone",
+            gauge(Alone),
+            "Whether this member commits without its peer, so that writes have one copy.",
+        ),
         ("reachable", 1 - gauge(Unreachable), "Whether the witness's store responds to this member."),
         ("changed", gauge(Changed), "Whether this member does not trust the witness's record."),
-        ("refused", gauge(Refused), "Whether this member may not lead, because its peer may have later writes."),
+        (
+            "refused",
+            gauge(Refused),
+            "Whether this member may not lead, because its peer may have later writes.",
+        ),
         ("writes_total", view.writes, "Writes of this member to the witness."),
     ] {
         let kind = if name.ends_with("_total") { "counter" } else { "gauge" };

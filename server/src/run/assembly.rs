@@ -164,7 +164,8 @@ pub(super) fn assemble(
             Arc::clone(&handles.fail_stop),
         );
         let forced_witness = handles.members.witness().filter(|_| replication.force_new_cluster.is_some());
-        let retired = forced_witness.map(|witness| force::retire_record(config, identity.cluster_id, &witness));
+        let retired =
+            forced_witness.map(|witness| force::retire_record(config, identity.cluster_id, &witness));
         let guarded = Box::new(links.guard(transport.clone(), Arc::clone(&handles.witness)));
         let driver = replication::start_with(replication, log, machine, guarded)
             .map_err(|error| add_paths(error, &data_dir))?;

@@ -70,7 +70,12 @@ impl DirectoryCheck {
     pub(super) fn attach(&self, member: &Arc<Member>, recording: Recording, force: ForceRequests) {
         self.thread.iter().for_each(|thread| member.activity.register(thread.thread().clone()));
         // The thread may have ended already, and has then reported why.
-        let _ = self.attach.send(Attached { recording, member: Arc::clone(member), witness_log: WitnessLog::default(), force });
+        let _ = self.attach.send(Attached {
+            recording,
+            member: Arc::clone(member),
+            witness_log: WitnessLog::default(),
+            force,
+        });
     }
 }
 

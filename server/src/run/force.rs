@@ -93,9 +93,13 @@ impl ForceRequests {
 
     fn refusal(&self, member: &Member, view: &WitnessView) -> Option<&'static str> {
         if view.leader != 0 {
-            Some("the member has a leader, so it needs no forcing. To replace a lost member, use `gravenctl member remove`")
+            Some(
+                "the member has a leader, so it needs no forcing. To replace a lost member, use `gravenctl member remove`",
+            )
         } else if member.members.get().others(member.member_id).any(|peer| member.is_connected_to(peer.id)) {
-            Some("the member is connected to its peer, which may have later writes. Repair the peer, or stop it first")
+            Some(
+                "the member is connected to its peer, which may have later writes. Repair the peer, or stop it first",
+            )
         } else if self.is_embedded {
             Some("the member runs inside another program. Start it once with the setting force-new-cluster")
         } else {
@@ -121,7 +125,8 @@ impl ForceRequests {
 /// The request of a command that has ended is not locked, and does not count.
 fn is_locked(request: &Path) -> bool {
     request.is_file()
-        && File::open(request).is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
+        && File::open(request)
+            .is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
 
 /// Step 2. Returns a line for the operator.

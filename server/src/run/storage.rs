@@ -74,7 +74,8 @@ pub(super) fn open(
         repair::keep_quarantines(&data_dir)?;
         first.confirm(&data_dir.locked(&data_dir.first_peers_file())?)?;
         replication.force_new_cluster = Some(state::cluster::promotion_context(member_id));
-        let advice = if config.cluster.force_new { "; start it without --force-new-cluster from now on" } else { "" };
+        let advice =
+            if config.cluster.force_new { "; start it without --force-new-cluster from now on" } else { "" };
         warn!("forcing a new cluster of this member alone{advice}");
     }
     if first.origin != Origin::Unconfirmed && lists_member(&store, member_id)? {

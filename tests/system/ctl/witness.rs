@@ -112,9 +112,11 @@ async fn every_tool_reports_one_copy_and_a_changed_or_unreachable_witness() -> R
     let alone = &pair[leader];
     expect_everywhere(alone, "one copy", "one-copy", "graven_witness_alone 1").await?;
     hub[0].ctl(&["del", KEY]).await?;
-    expect_everywhere(alone, "witness has been changed", "witness-changed", "graven_witness_changed 1").await?;
+    expect_everywhere(alone, "witness has been changed", "witness-changed", "graven_witness_changed 1")
+        .await?;
     hub[0].kill()?;
-    expect_everywhere(alone, "witness is unreachable", "witness-unreachable", "graven_witness_reachable 0").await?;
+    expect_everywhere(alone, "witness is unreachable", "witness-unreachable", "graven_witness_reachable 0")
+        .await?;
     // Kubernetes and kubeadm take these for ill health.
     assert!(alone.client().status().await?.errors.is_empty());
     Ok(())

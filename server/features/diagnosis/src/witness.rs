@@ -138,9 +138,12 @@ mod tests {
 
     #[test]
     fn every_untrusted_record_counts_as_changed() {
-        let states =
-            |problem: Problem| WitnessState::of(&WitnessView { problem: problem.into(), ..Default::default() });
-        for problem in [Problem::Missing, Problem::Malformed, Problem::Foreign, Problem::Older, Problem::Retired] {
+        let states = |problem: Problem| {
+            WitnessState::of(&WitnessView { problem: problem.into(), ..Default::default() })
+        };
+        for problem in
+            [Problem::Missing, Problem::Malformed, Problem::Foreign, Problem::Older, Problem::Retired]
+        {
             assert_eq!(states(problem), [WitnessState::Changed]);
         }
         assert_eq!(states(Problem::Unreachable), [WitnessState::Unreachable]);

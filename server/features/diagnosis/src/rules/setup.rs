@@ -196,7 +196,9 @@ fn differences(cluster: &Cluster, findings: &mut Findings) {
     if !voters.is_empty() && voters.len().is_multiple_of(2) && !cluster.has_witness() {
         let cause = format!("{} voters survive no more failures than {}", voters.len(), voters.len() - 1);
         let remedy = match learners.as_slice() {
-            [] if voters.len() == 2 && cluster.examined().all(|(_, facts)| !facts.graven_version.is_empty()) => {
+            [] if voters.len() == 2
+                && cluster.examined().all(|(_, facts)| !facts.graven_version.is_empty()) =>
+            {
                 "Add a third member, or a witness with `gravenctl witness add URL`.".to_owned()
             }
             [] => "Add or remove a member.".to_owned(),

@@ -8,7 +8,8 @@ use crate::cluster::{Cluster, Findings, Problem};
 use crate::words::names;
 
 pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
-    for (state, code) in [(Alone, "one-copy"), (Changed, "witness-changed"), (Unreachable, "witness-unreachable")]
+    for (state, code) in
+        [(Alone, "one-copy"), (Changed, "witness-changed"), (Unreachable, "witness-unreachable")]
     {
         findings.for_each(cluster, |facts| {
             state.is_in(facts).then(|| Problem::new(Warning, code, state.summary(), state.general_remedy()))
@@ -40,7 +41,8 @@ pub(super) fn without_leader(cluster: &Cluster, down: &[&MemberReport], findings
         findings.add(&[], Problem::new(Critical, "no-quorum", cause, remedy));
     } else {
         let cause = "there is no leader, although a member and the witness respond";
-        let remedy = "An election takes a few seconds. If this lasts, check that member's disk, and read its log.";
+        let remedy =
+            "An election takes a few seconds. If this lasts, check that member's disk, and read its log.";
         findings.add(&[], Problem::new(Critical, "no-leader", cause, remedy));
     }
 }
@@ -92,7 +94,10 @@ mod tests {
     #[test]
     fn two_members_without_a_witness_are_advised_to_add_one() {
         let found = findings(None, 1, false);
-        assert!(found[0].code == "even-voters" && found[0].remedy.contains("gravenctl witness add"), "{found:?}");
+        assert!(
+            found[0].code == "even-voters" && found[0].remedy.contains("gravenctl witness add"),
+            "{found:?}"
+        );
     }
 
     #[test]

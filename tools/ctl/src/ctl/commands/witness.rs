@@ -71,7 +71,11 @@ fn add(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         WitnessClient::new(channel).add(session.client.request(request, deadline)).await
     };
     let url = printable(session.call(Retry::No, deadline, send).map_err(explain_change)?.url);
-    print(if is_json { json!({ "added": true, "url": url }).to_string() } else { format!("Witness added: {url}") });
+    print(if is_json {
+        json!({ "added": true, "url": url }).to_string()
+    } else {
+        format!("Witness added: {url}")
+    });
     Ok(())
 }
 
@@ -79,7 +83,9 @@ fn remove(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let session = Session::open(&mut invocation)?;
     let (is_json, deadline) = (du::is_json(&session)?, change_deadline(&session, &invocation));
     let send = async |channel| {
-        WitnessClient::new(channel).remove(session.client.request(pb::RemoveWitnessRequest {}, deadline)).await
+        WitnessClient::new(channel)
+            .remove(session.client.request(pb::RemoveWitnessRequest {}, deadline))
+            .await
     };
     let response = session.call(Retry::No, deadline, send).map_err(explain_change)?;
     if response.url.is_empty() {
@@ -91,7 +97,9 @@ fn remove(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         note(&format!("the record was not retired ({error}). Delete {url} before you use that URL again"));
     }
     for id in response.unfinished_members {
-        note(&format!("member {id:x} has not finished the removal, so an older release cannot open its data yet"));
+        note(&format!(
+            "member {id:x} has not finished the removal, so an older release cannot open its data yet"
+        ));
     }
     Ok(())
 }
@@ -112,7 +120,9 @@ fn status(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 /// nothing if the call fails, as it does on etcd.
 pub(super) fn note_problems(session: &Session, address: &str) -> Result<(), Exit> {
     let outcome = endpoint::call_endpoint(session, address, async |client: &Client, channel, deadline| {
-        WitnessClient::new(channel).status(client.request(pb::WitnessStatusRequest { local: true }, deadline)).await
+        WitnessClient::new(channel)
+            .status(client.request(pb::WitnessStatusRequest { local: true }, deadline))
+            .await
     })?;
     for (cause, remedy) in outcome.iter().flat_map(|response| &response.members).flat_map(problems) {
         note(&format!("{address}: {cause}. {remedy}"));
@@ -123,7 +133,8 @@ pub(super) fn note_problems(session: &Session, address: &str) -> Result<(), Exit
 /// The escaped causes and remedies.
 fn problems(view: &pb::WitnessView) -> Vec<(String, String)> {
     let states = WitnessState::of(view).into_iter().map(|state| (state.cause(view), state.remedy(view)));
-    let local = (view.problem() == Problem::LocalDisk).then(|| (view.problem_text.clone(), view.remedy.clone()));
+    let local =
+        (view.problem() == Problem::LocalDisk).then(|| (view.problem_text.clone(), view.remedy.clone()));
     states.chain(local).map(|(cause, remedy)| (printable(cause), printable(remedy))).collect()
 }
 
@@ -214,9 +225,9 @@ fn print(text: String) {
 fn explain(failure: CallError) -> Exit {
     let CallError::Status(status) = &failure else { return Exit::error(printable(failure.to_string())) };
     match (status.code, status.message.strip_prefix("etcdserver: ")) {
-        (tonic::Code::Unimplemented, _) => {
-            Exit::error("the server supports no witness: it is etcd, a proxy, or an earlier release of Graven")
-        }
+        (tonic::Code::Unimplemented, _) => Exit::error(
+            "the server supports no witness: it is etcd, a proxy, or an earlier release of Graven",
+        ),
         (_, Some(reason)) => Exit::error(printable(reason)),
         _ => Exit::error(printable(failure.to_string())),
     }
@@ -254,8 +265,13 @@ mod tests {
     fn text_from_the_server_is_escaped() {
         let text = || "\x1b[2J".to_owned();
         let problem = Problem::Malformed.into();
-        let member = pb::WitnessView { name: text(), problem, problem_text: text(), remedy: text(), ..view(1, 1, 0) };
-        let shown = status_text(&pb::WitnessStatusResponse { url: text(), members: vec![member], ..Default::default() });
+        let member =
+            pb::WitnessView { name: text(), problem, problem_text: text(), remedy: text(), ..view(1, 1, 0) };
+        let shown = status_text(&pb::WitnessStatusResponse {
+            url: text(),
+            members: vec![member],
+            ..Default::default()
+        });
         assert!(shown.contains("witness has been changed") && !shown.contains('\x1b'), "{shown}");
     }
 }

@@ -67,7 +67,9 @@ fn check_member(data_dir: &Path) -> Result<(), String> {
         return Err(format!("the member in {dir} has no witness. Without one, use --force-new-cluster"));
     }
     match LockTimeout::NONE.lock(data_dir, &marker, &path, SHARED) {
-        Ok(()) => Err(format!("no member runs in {dir}. Start it first: only it can check that it has no leader")),
+        Ok(()) => {
+            Err(format!("no member runs in {dir}. Start it first: only it can check that it has no leader"))
+        }
         Err(_) => Ok(()),
     }
 }
@@ -100,7 +102,8 @@ fn take_response(data_dir: &Path) -> Result<String, String> {
         ));
     }
     let mut response = String::new();
-    let read = open_regular(&path).and_then(|file| file.take(MAX_RESPONSE_BYTES).read_to_string(&mut response));
+    let read =
+        open_regular(&path).and_then(|file| file.take(MAX_RESPONSE_BYTES).read_to_string(&mut response));
     read.map_err(|error| path_error(&path, &error))?;
     // The next request removes it too.
     let _ = remove(&path);
