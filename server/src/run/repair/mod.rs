@@ -99,6 +99,8 @@ pub(super) fn schedule(dir: &Path, failure: &(dyn Error + 'static)) -> bool {
 /// Records the decision to repair. False for a single-member cluster.
 fn decide(dir: &Path, reason: &str, now: u64) -> Result<bool> {
     let Some(known) = peers::read(dir)? else { return Ok(false) };
+    let is_forced = dir.parent().is_some_and(|data_dir| files::force::marker(data_dir).exists());
+    ensure!(!is_forced, "it is being forced, so no peer has its data");
     let is_dispensable = || has_quorum_without(&known, dir.join(TWO_COPIES_MARKER).exists());
     ensure!(is_dispensable(), "the other members have no quorum without it");
     reserve::release(dir);
@@ -280,6 +282,17 @@ mod tests {
             assert_eq!(decide(dir.path(), "a page", 1).is_ok(), repairs, "{letters} {has_two_copies}");
             assert_eq!(set_two_copies(dir.path(), false).is_err(), repairs, "it must not go alone anymore");
         }
+    }
+
+    #[test]
+    fn a_member_that_is_being_forced_keeps_its_corrupt_files() {
+        let data_dir = tempfile::tempdir().unwrap();
+        let dir = files::member(data_dir.path());
+        fs::create_dir(&dir).unwrap();
+        fs::copy(among("VV").path().join(peers::FILE), dir.join(peers::FILE)).unwrap();
+        set_two_copies(&dir, true).unwrap();
+        fs::write(files::force::marker(data_dir.path()), "").unwrap();
+        assert!(decide(&dir, "a page", 1).unwrap_err().to_string().contains("being forced"));
     }
 
     #[test]
