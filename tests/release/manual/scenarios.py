@@ -293,6 +293,7 @@ def witness(site: Site) -> None:
     m1.paste("WITNESS: Pull the plug", 1)
     m1.run("gravenctl put survivor lost")
     pull_plug(m1)
+    m2.write("/var/log/journal", "")
     m2.run("ip link set eth0 up; systemctl start --no-block graven")
     eventually("the member refuses", lambda: "refuses to lead" in m2.path("/var/log/journal").read_text())
     m2.paste("WITNESS: Force the remaining member")

@@ -51,6 +51,12 @@ enum Measurement {
     FreezeFollower,
     /// The link between the members drops everything
     CutLink,
+    /// The leader reaches neither its peer nor the witness
+    IsolateLeader,
+    /// The leader's disk stops responding
+    StallLeader,
+    /// The follower's disk stops responding
+    StallFollower,
     /// The rate of puts with and without a witness
     Puts,
     /// Writes to the witness without a failure
@@ -72,7 +78,8 @@ pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Resul
     for &measurement in if options.only.is_empty() { all } else { &options.only[..] } {
         // A proxy would accept connections for a member whose process has ended.
         let plan = Plan::mix(&[options.graven.as_path(); 2]).real_timers().on_disk();
-        let plan = if measurement == Measurement::CutLink { plan.proxied() } else { plan };
+        let cuts_links = matches!(measurement, Measurement::CutLink | Measurement::IsolateLeader);
+        let plan = if cuts_links { plan.proxied() } else { plan };
         let mut site = Site::start(plan).await?;
         let mut repeat = async |failure| failures::measure(&mut site, failure, options.failures, rng).await;
         let meets_goal = match measurement {
@@ -81,6 +88,9 @@ pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Resul
             Measurement::FreezeLeader => repeat(Failure::FreezeLeader).await?,
             Measurement::FreezeFollower => repeat(Failure::FreezeFollower).await?,
             Measurement::CutLink => repeat(Failure::CutLink).await?,
+            Measurement::IsolateLeader => repeat(Failure::IsolateLeader).await?,
+            Measurement::StallLeader => repeat(Failure::StallLeader).await?,
+            Measurement::StallFollower => repeat(Failure::StallFollower).await?,
             Measurement::Puts => {
                 costs::compare_puts(&mut site, &bench(&options.graven), options.turns).await?
             }
