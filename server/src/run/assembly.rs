@@ -173,7 +173,7 @@ pub(super) fn assemble(
         proposer.get_or_init(|| driver.proposer().clone());
         transport.connect(driver.peers().clone(), handles.reader.clone());
         let raft = RaftHandles::of(&driver, log_watch.clone());
-        force::finish(config, &data_dir, &retired.unwrap_or_default())?;
+        force::finish(config, &data_dir, retired.as_deref())?;
         Ok((Raft { driver, transport, peers_file }, raft))
     };
     let warm_up = WarmUpThread::start(store.reader());

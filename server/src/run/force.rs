@@ -52,6 +52,10 @@ impl ForceFiles {
         })
     }
 
+    fn remove_marker(&self) -> io::Result<()> {
+        fs::remove_file(&self.marker).and_then(|()| files::sync_parent(&self.marker))
+    }
+
     fn respond(&self, text: &str) {
         if let Err(error) = files::write_atomic(&self.response, MODE, text.as_bytes()) {
             warn!(%error, "cannot respond to gravenutl witness force");
@@ -111,14 +115,22 @@ impl ForceRequests {
     fn restart(&self, view: &WitnessView) -> anyhow::Error {
         let data = diagnosis::data_of_member(view);
         let text = format!("It has {data}. Later writes of the other member are lost.\n");
-        if let Err(error) = files::write_atomic(&self.files.marker, MODE, text.as_bytes()) {
-            // Only the sync of its name may have failed.
-            let _ = fs::remove_file(&self.files.marker);
-            return anyhow::Error::from(error).context("cannot write member/force");
+        let failure = match files::write_atomic(&self.files.marker, MODE, text.as_bytes()) {
+            Ok(()) => {
+                warn!("the member restarts to force a cluster of its own, with {data}");
+                RunRecord::of_process().end(None);
+                anyhow::Error::from(repair::exec())
+                    .context("cannot restart the member; use --force-new-cluster")
+            }
+            Err(error) => anyhow::Error::from(error).context("cannot write member/force"),
+        };
+        // The peer may return, and a much later start must not split the cluster.
+        match self.files.remove_marker() {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                failure.context(format!("delete member/force, or the next start forces the member ({error})"))
+            }
+            _ => failure,
         }
-        warn!("the member restarts to force a cluster of its own, with {data}");
-        RunRecord::of_process().end(None);
-        anyhow::Error::from(repair::exec()).context("cannot restart the member; its next start forces it")
     }
 }
 
@@ -159,16 +171,16 @@ fn try_retire(config: &Config, cluster_id: u64, witness: &Witness) -> Result<()>
     retired?.map(drop).map_err(failed)
 }
 
-/// Step 4. `retired` is the result of step 2, or empty.
-pub(super) fn finish(config: &Config, data_dir: &DataDir, retired: &str) -> Result<()> {
+/// Step 4. `retired` is the result of step 2, unless the applied log had no witness.
+pub(super) fn finish(config: &Config, data_dir: &DataDir, retired: Option<&str>) -> Result<()> {
     let force = ForceFiles::of(config, data_dir)?;
     let data = match fs::read(&force.marker) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         data => data.context("cannot read member/force")?,
     };
     // With the marker, a later start would remove the members that are added from now on.
-    let removed = fs::remove_file(&force.marker).and_then(|()| files::sync_parent(&force.marker));
-    removed.context("cannot remove member/force")?;
+    force.remove_marker().context("cannot remove member/force")?;
+    let retired = retired.unwrap_or("The witness's record may not be retired. Keep the other member off.\n");
     force.respond(&format!("{}\n{}{retired}", files::force::FORCED, String::from_utf8_lossy(&data)));
     Ok(())
 }

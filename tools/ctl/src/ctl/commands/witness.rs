@@ -140,11 +140,13 @@ fn problems(view: &pb::WitnessView) -> Vec<(String, String)> {
 
 /// The copies of a new write. 0 if no member has a leader.
 fn copies(members: &[pb::WitnessView]) -> u8 {
-    // The record may be some seconds old, so it counts only if the leader has not responded.
+    let names_somebody = |view: &pb::WitnessView| view.record.is_some_and(|record| record.alone != 0);
+    // A follower's record may be some seconds old, so it counts only if the leader has not responded.
     let is_alone = match members.iter().find(|view| view.responded && view.leader == view.member_id) {
-        Some(leader) => leader.is_alone,
+        // Until the leader has written its return, its peer could not take over.
+        Some(leader) => leader.is_alone || (leader.problem() == Problem::None && names_somebody(leader)),
         None if members.iter().all(|view| view.leader == 0) => return 0,
-        None => members.iter().any(|view| view.record.is_some_and(|record| record.alone != 0)),
+        None => members.iter().any(names_somebody),
     };
     if is_alone { 1 } else { 2 }
 }
@@ -256,6 +258,7 @@ mod tests {
         let alone = pb::WitnessView { is_alone: true, ..view(1, 1, 1) };
         let silent = pb::WitnessView { member_id: 1, ..Default::default() };
         assert_eq!(copies(&[view(2, 1, 1), view(1, 1, 0)]), 2);
+        assert_eq!(copies(&[view(2, 1, 0), view(1, 1, 1)]), 1, "the return is not written yet");
         assert_eq!(copies(&[view(2, 1, 0), alone]), 1);
         assert_eq!(copies(&[view(2, 1, 1), silent.clone()]), 1);
         assert_eq!(copies(&[view(2, 0, 1), silent]), 0);

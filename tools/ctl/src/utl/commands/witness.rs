@@ -97,7 +97,7 @@ fn take_response(data_dir: &Path) -> Result<String, String> {
     let path = force::response(data_dir);
     if !wait_until(RESTART_TIMEOUT, || path.exists()) {
         return Err(format!(
-            "the member has not responded: read its log. While {} exists, its next start forces it",
+            "the member has not responded: read its log. While {} exists, its next start forces it; delete that file to cancel",
             force::marker(data_dir).display()
         ));
     }
