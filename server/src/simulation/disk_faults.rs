@@ -10,10 +10,13 @@ use rand_chacha::ChaCha8Rng;
 use super::capacity::Capacity;
 use super::database::DATABASE;
 use super::live_corruption::Flipped;
+use super::witness_store::WitnessFiles;
 
 #[derive(Clone)]
 pub(super) struct Disk {
     pub(super) fake: fake_disk::Disk,
+    /// They are not on the fake disk, because each is replaced atomically.
+    pub(super) witness_files: Arc<Mutex<WitnessFiles>>,
     faults: Arc<Mutex<DiskFaults>>,
 }
 
@@ -78,7 +81,7 @@ impl Disk {
         });
         let injected = Arc::clone(&faults);
         fake.set_hook(move |op| injected.lock().unwrap().inject(op));
-        Disk { fake, faults }
+        Disk { fake, witness_files: Arc::default(), faults }
     }
 
     pub(super) fn faults(&self) -> MutexGuard<'_, DiskFaults> {
@@ -110,6 +113,7 @@ impl Disk {
 
     /// A new disk with what the worst power cut would leave.
     pub(super) fn durable_copy(&self) -> Disk {
-        Disk::new(self.fake.durable_image(), false)
+        let witness_files = Arc::new(Mutex::new(*self.witness_files.lock().unwrap()));
+        Disk { witness_files, ..Disk::new(self.fake.durable_image(), false) }
     }
 }

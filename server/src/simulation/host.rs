@@ -1,8 +1,8 @@
 //! A simulated machine with its disk and clock, and the starts and crashes of its member.
 
 use std::mem;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use rand::RngExt as _;
@@ -16,7 +16,6 @@ use super::durability::DurableState;
 use super::plan::{ELECTION, Fault, Kind, Millis, TICK};
 use super::process::Process;
 use super::stages::Schedule;
-use super::witness_store::WitnessFiles;
 use super::world::{Event, World};
 use crate::metrics::Metrics;
 use crate::version::ETCD_VERSION;
@@ -26,7 +25,6 @@ const OUTDATED_VERSION: &str = "3.6.14";
 pub(super) struct Host {
     pub(super) id: u64,
     pub(super) disk: Disk,
-    pub(super) witness_files: Arc<Mutex<WitnessFiles>>,
     pub(super) bootstrap: Bootstrap,
     pub(super) is_forced: bool,
     /// The version that it reports.
@@ -102,7 +100,6 @@ impl World {
         let host = Host {
             id,
             disk,
-            witness_files: Arc::default(),
             bootstrap,
             is_forced: false,
             version: if id == self.settings.outdated_member { OUTDATED_VERSION } else { ETCD_VERSION },

@@ -142,7 +142,7 @@ impl Process {
         let mut environment =
             SimulatedEnvironment { clock: host.clock(), epoch, port: port.clone(), witness_host: None };
         if settings.has_witness {
-            let (member, files) = (host.id, Arc::clone(&host.witness_files));
+            let (member, files) = (host.id, Arc::clone(&host.disk.witness_files));
             let witness_host = SimulatedWitnessHost { member, files, environment: environment.clone() };
             environment.witness_host = Some(Arc::new(witness_host));
         }

@@ -95,8 +95,8 @@ impl WitnessStore {
     }
 }
 
-/// What a machine keeps for its member's witness across restarts.
-#[derive(Default)]
+/// What a member's disk keeps for its witness.
+#[derive(Clone, Copy, Default)]
 pub(super) struct WitnessFiles {
     seen: Seen,
     has_format: bool,

@@ -24,24 +24,22 @@ enum Role {
     Follower,
 }
 
-/// Runs a failure of the member with this role under load at the other, which must go alone. Then ends the failure,
-/// and waits for the return. Returns the longest time without a write.
+/// Runs a failure of the member with this role under load at the other, which must go alone. The load goes on
+/// until the failure has ended and the member has returned. Returns the longest time without a write.
 fn survive(cluster: &mut Scenario, role: Role, fail: impl FnOnce(&mut Scenario, u64)) -> Millis {
     let [leader, follower] = cluster.leader_first();
     let (victim, survivor) = if role == Role::Leader { (leader, follower) } else { (follower, leader) };
-    let gap = cluster.under_load(survivor, |cluster| {
+    cluster.under_load(survivor, |cluster| {
         let phase = cluster.world.rng.random_range(TICK..2 * TICK);
         cluster.run_for(phase);
         fail(cluster, victim);
         cluster.run_until_alone(survivor);
-        cluster.run_for(TICK);
-    });
-    let revision = cluster.put(survivor, "alone", "").unwrap();
-    cluster.end_faults();
-    cluster.run_until_two_copies();
-    let read = cluster.call(victim, get_request("alone")).unwrap();
-    assert_eq!(read.kvs[0].mod_revision, revision);
-    gap
+        let revision = cluster.put(survivor, "alone", "").unwrap();
+        cluster.end_faults();
+        cluster.run_until_two_copies();
+        let read = cluster.call(victim, get_request("alone")).unwrap();
+        assert_eq!(read.kvs[0].mod_revision, revision);
+    })
 }
 
 fn meets(goal: Millis, role: Role, fail: fn(&mut Scenario, u64)) {
@@ -49,7 +47,11 @@ fn meets(goal: Millis, role: Role, fail: fn(&mut Scenario, u64)) {
         let cluster = &mut pair(1 + failure % 2);
         // The failures meet the timers in different phases.
         cluster.run_for(failure * 37);
-        survive(cluster, role, fail)
+        survive(cluster, role, |cluster, victim| {
+            fail(cluster, victim);
+            // The first failure outlasts the TTL of the client's lease.
+            cluster.run_for(if failure == 0 { 3 * ELECTION } else { 0 });
+        })
     };
     let gaps: Vec<Millis> = (0..number("GRAVEN_SIM_SEEDS", FAILURES)).map(gap).collect();
     println!("ms without a write after a failure of the {role:?}: {gaps:?}");

@@ -17,39 +17,43 @@ use crate::simulation::witness_store::Hold;
 /// Starts with two members and a witness, of which member 1 leads.
 type Steps = fn(&mut Scenario) -> Result;
 
+const CAN_BE_LOST: &str = "is acknowledged, and not on the disks of a quorum";
+const NO_LEADER: &str = "ms without a leader";
+
 macro_rules! scenarios {
-    ($($fault:ident => $steps:ident,)*) => {
+    ($($fault:ident => $steps:ident, $failure:expr;)*) => {
         const FAULTS: &[WitnessFault] = &[$(WitnessFault::$fault),*];
 
-        fn steps_for(fault: WitnessFault) -> Steps {
+        /// The scenario, and a part of the message with which it must fail.
+        fn scenario_for(fault: WitnessFault) -> (Steps, &'static str) {
             match fault {
-                $(WitnessFault::$fault => $steps,)*
+                $(WitnessFault::$fault => ($steps, $failure),)*
             }
         }
     };
 }
 
 scenarios! {
-    WitnessAcksNothing => peer_and_witness_fail,
-    AloneAfterWrite => peer_and_witness_fail,
-    UnknownIsFailure => peer_and_witness_fail,
-    MarkInOwnTerm => peer_has_the_first_entry_of_the_term,
-    AloneYieldsToLaterTerm => deposed_leader_resumes,
-    AloneAlwaysWrites => abandoned_return_arrives_late,
-    AloneAcksDurable => disk_stalls_while_alone,
-    AloneEndsWithTerm => former_leader_is_elected_again,
-    LatestRequestOnly => old_grant_arrives_late,
-    WitnessVotesOnce => both_members_campaign,
-    VoteNeedsMark => candidate_has_a_restored_disk,
-    VoteNeedsAlone => leader_fails_while_alone,
-    VoteAfterDurableTerm => disk_of_the_candidate_stalls,
-    ReturnStopsAcksFirst => link_fails_during_a_return,
-    ReturnWaitsForPeer => peer_responds_without_catching_up,
-    DistrustOlderRecord => record_is_restored_after_the_peer_has_read_it,
-    RetireOlderRecord => record_is_restored_while_the_peer_is_down,
-    NoAloneWhenRemoved => leader_is_removed_while_alone,
-    RemoveSelfAfterReturn => leader_is_removed_while_alone,
-    NoAloneWhileStopping => link_fails_while_the_leader_stops,
+    WitnessAcksNothing => peer_and_witness_fail, CAN_BE_LOST;
+    AloneAfterWrite => peer_and_witness_fail, CAN_BE_LOST;
+    UnknownIsFailure => peer_and_witness_fail, CAN_BE_LOST;
+    MarkInOwnTerm => peer_has_the_first_entry_of_the_term, CAN_BE_LOST;
+    AloneYieldsToLaterTerm => deposed_leader_resumes, "the witness is back at";
+    AloneAlwaysWrites => abandoned_return_arrives_late, CAN_BE_LOST;
+    AloneAcksDurable => disk_stalls_while_alone, CAN_BE_LOST;
+    AloneEndsWithTerm => former_leader_is_elected_again, CAN_BE_LOST;
+    LatestRequestOnly => old_grant_arrives_late, CAN_BE_LOST;
+    WitnessVotesOnce => both_members_campaign, "two leaders";
+    VoteNeedsMark => candidate_has_a_restored_disk, "applies another entry";
+    VoteNeedsAlone => leader_fails_while_alone, CAN_BE_LOST;
+    VoteAfterDurableTerm => disk_of_the_candidate_stalls, "is not durable";
+    ReturnStopsAcksFirst => link_fails_during_a_return, CAN_BE_LOST;
+    ReturnWaitsForPeer => peer_responds_without_catching_up, CAN_BE_LOST;
+    DistrustOlderRecord => record_is_restored_after_the_peer_has_read_it, CAN_BE_LOST;
+    RetireOlderRecord => record_is_restored_while_the_peer_is_down, CAN_BE_LOST;
+    NoAloneWhenRemoved => leader_is_removed_while_alone, NO_LEADER;
+    RemoveSelfAfterReturn => leader_is_removed_while_alone, NO_LEADER;
+    NoAloneWhileStopping => link_fails_while_the_leader_stops, NO_LEADER;
 }
 
 /// The fault is planted only when the cluster runs, so that it is the scenario that finds it.
@@ -59,7 +63,7 @@ fn run(fault: WitnessFault, is_planted: bool) -> Result {
     if is_planted {
         fault.plant();
     }
-    steps_for(fault)(cluster)
+    scenario_for(fault).0(cluster)
 }
 
 #[test]
@@ -68,10 +72,12 @@ fn the_planted_fault_of_each_rule_is_found() -> Result {
     for &fault in FAULTS {
         println!("{fault:?}");
         run(fault, false)?;
-        if matches!(catch_unwind(|| run(fault, true)), Ok(Ok(()))) {
-            missed.push(fault);
-        }
+        let failure =
+            catch_unwind(|| run(fault, true)).err().and_then(|panic| panic.downcast::<String>().ok());
         WitnessFault::clear();
+        if !failure.as_ref().is_some_and(|text| text.contains(scenario_for(fault).1)) {
+            missed.push((fault, failure));
+        }
     }
     assert_eq!(missed, []);
     Ok(())
@@ -287,6 +293,7 @@ fn leader_is_removed_while_alone(cluster: &mut Scenario) -> Result {
     cluster.run_for(10 * ELECTION);
     cluster.heal();
     cluster.run_until("the removal", |cluster| cluster.world.goals.is_empty());
+    cluster.run_until_alone(2);
     assert_eq!(cluster.get(2, "key")?.as_deref(), Some("one copy"));
     Ok(())
 }
@@ -296,5 +303,6 @@ fn link_fails_while_the_leader_stops(cluster: &mut Scenario) -> Result {
     cluster.cut_peer_link();
     cluster.run_for(ELECTION - 2 * TICK);
     cluster.kill(1);
+    cluster.run_until_alone(2);
     cluster.put(2, "key", "").map(drop)
 }
