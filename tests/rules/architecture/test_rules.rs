@@ -26,6 +26,7 @@ const CATCHING_PANICS: &[(&str, &[&str])] = &[
             "server/net/front/tests/front/restarts.rs",
             "server/src/simulation/live_corruption.rs",
             "server/src/simulation/tests/failover.rs",
+            "server/src/simulation/tests/witness_rules.rs",
             "wal/tests/log/crash/mod.rs",
             "wal/tests/log/handoff.rs",
         ],
