@@ -188,7 +188,7 @@ pub struct WitnessStatus {
     pub witness: u64,
     /// This member leads and commits without its peer, or has done so and the peer still lacks those entries.
     pub is_alone: bool,
-    /// While `is_alone`, the first index that it has committed alone; otherwise 0.
+    /// While `is_alone`, the first index that the peer may lack, or 1 if that is unknown; otherwise 0.
     pub alone_from_index: u64,
     /// How often this process has gone alone.
     pub times_alone: u64,

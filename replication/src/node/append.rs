@@ -88,10 +88,20 @@ impl Node {
 
     pub(crate) fn propose_encoded_change(&mut self, data: Bytes) -> Result<Placement, RejectReason> {
         debug_assert!(self.may_change_membership());
-        if !self.admit_change_beside_witness(&data) {
+        let is_own_removal = self.removes_leader_beside_witness(&data);
+        if is_own_removal && !self.may_append_own_removal() {
             return Err(RejectReason::NoLeader);
         }
-        self.step_proposal(vec![to_raft(Entry { index: 0, term: 0, kind: EntryKind::Membership, data })])
+        let placement = self.step_proposal(vec![to_raft(Entry {
+            index: 0,
+            term: 0,
+            kind: EntryKind::Membership,
+            data,
+        })])?;
+        if is_own_removal {
+            self.record_own_removal();
+        }
+        Ok(placement)
     }
 
     fn step_proposal(&mut self, entries: Vec<RaftEntry>) -> Result<Placement, RejectReason> {

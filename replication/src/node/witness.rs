@@ -11,21 +11,21 @@
 //! ```
 
 mod peer_monitor;
+mod removal;
 mod requests;
+mod votes;
 
 use mutants::fault;
 
 use self::peer_monitor::{Cause, PeerMonitor};
 use self::requests::Requests;
 use super::Node;
-use super::raft_rs::{MessageType, RaftMessage, StateRole};
+use super::raft_rs::{MessageType, RaftMessage};
 use super::ready::message_to_raft;
 use super::validate::MAX_TERM_OR_INDEX;
-use crate::entry::{EntryKind, Position};
-use crate::hints::Hints;
-use crate::membership::{MembershipChange, MembershipKind};
+use crate::entry::Position;
 use crate::transport::{Message, MessageKind};
-use crate::witness::{Decision, Operation, Outcome, Record, Request, Response, WitnessStatus, is_witness};
+use crate::witness::{Operation, Outcome, Record, Request, Response, WitnessStatus, is_witness};
 
 /// A new leader reads the record after this many ticks. An earlier read could delay its write.
 const FIRST_READ_TICKS: u64 = 2;
@@ -61,7 +61,8 @@ pub(super) struct Witness {
     mode: Mode,
     /// The last index acknowledged for W in this term.
     acked: u64,
-    /// The first index committed alone, until the peer has all of them; otherwise 0.
+    /// The first index committed alone, until the peer has all of them; otherwise 0. It is 1 if an earlier process
+    /// has committed it.
     alone_from: u64,
     times_alone: u64,
     /// The index of this leader's own removal, or 0.
@@ -100,10 +101,12 @@ impl Node {
 
     pub(crate) fn witness_status(&self) -> WitnessStatus {
         let Witness { id, alone_from, times_alone, .. } = self.witness;
+        let is_alone = alone_from != 0 && self.is_leader();
+        let lacked = || alone_from.max(self.peer_matched().unwrap_or(0) + 1);
         WitnessStatus {
             witness: id,
-            is_alone: alone_from != 0,
-            alone_from_index: alone_from,
+            is_alone,
+            alone_from_index: if is_alone { lacked() } else { 0 },
             times_alone,
             is_locked_out: self.leadership.leader == 0 && self.is_locked_out(),
         }
@@ -202,17 +205,19 @@ impl Node {
         // Rule alone-ends-with-term.
         let mode = Mode::Together;
         fault!(WitnessFault::AloneEndsWithTerm, let mode = witness.mode);
-        (witness.mode, witness.acked, witness.alone_from, witness.vote) = (mode, 0, 0, None);
+        (witness.mode, witness.acked, witness.vote) = (mode, 0, None);
         witness.requests.on_leadership_change();
         if self.leadership.is_leader {
+            if witness.record.alone == self.id {
+                witness.alone_from = witness.alone_from.max(1);
+            }
             witness.monitor.reset_progress(self.ticks);
             witness.requests.read_at(self.ticks + FIRST_READ_TICKS);
             self.raft.stop_appends_to(witness.id);
-            let (applied, log) = (self.raft.applied_index(), self.raft.store());
-            let unapplied = log.range(applied + 1, (log.last() - applied) as usize);
-            let removals = unapplied
-                .filter(|entry| entry.kind == EntryKind::Membership && self.is_own_removal(&entry.data));
-            self.witness.removal = removals.last().map_or(0, |entry| entry.index);
+            self.witness.removal = self.find_own_removal();
+        } else if self.leadership.leader != 0 {
+            // That leader has all committed entries, and will change the record.
+            (witness.alone_from, witness.record) = (0, Record::default());
         }
     }
 
@@ -234,10 +239,15 @@ impl Node {
     /// For a validated message. Requests for votes do not show that the peer hears this member.
     #[inline]
     pub(super) fn record_peer_message(&mut self, message: &Message) {
-        use MessageKind::{Append, AppendResponse, Heartbeat, HeartbeatResponse, VoteResponse};
+        use MessageKind::{
+            Append, AppendResponse, Heartbeat, HeartbeatResponse, PreVoteResponse, VoteResponse,
+        };
         if message.from == self.witness.peer
             && message.term >= self.term()
-            && matches!(message.kind, Append | AppendResponse | Heartbeat | HeartbeatResponse | VoteResponse)
+            && matches!(
+                message.kind,
+                Append | AppendResponse | Heartbeat | HeartbeatResponse | PreVoteResponse | VoteResponse
+            )
         {
             self.witness.monitor.on_heard(self.ticks);
         }
@@ -295,47 +305,9 @@ impl Node {
             _ => {}
         }
     }
-
-    /// For the early election.
-    pub(super) fn request_witness_pre_vote(&mut self) {
-        let pre_vote = Operation::PreVote { term: self.term() + 1, last: self.last_position() };
-        self.witness.vote = self.has_witness().then_some((0, pre_vote));
-    }
-
-    /// Whether raft may get this change. Rule remove-self-after-return: otherwise the record could name a leader that
-    /// has left, and W would never vote for the remaining member.
-    pub(super) fn admit_change_beside_witness(&mut self, change: &[u8]) -> bool {
-        if !self.has_witness() || !self.is_leader() || !self.is_own_removal(change) {
-            return true;
-        }
-        let has_returned = self.witness.mode == Mode::Together;
-        fault!(WitnessFault::RemoveSelfAfterReturn, let has_returned = true);
-        fault!(WitnessFault::NoAloneWhenRemoved, let has_returned = true);
-        if has_returned && !self.raft.is_transferring_leadership() {
-            self.witness.removal = self.last_index() + 1;
-        }
-        has_returned
-    }
-
-    /// Asks for pre-votes without waiting for the timer.
-    pub(super) fn campaign_now(&mut self) {
-        if self.raft.is_voter() {
-            let campaigned = self.raft.campaign();
-            debug_assert!(campaigned.is_ok(), "raft accepts every local message");
-        }
-        self.after_input();
-    }
 }
 
 impl Node {
-    /// Rule vote-after-durable-term.
-    fn next_vote(&mut self) -> Option<Operation> {
-        let durable = self.durable_output;
-        fault!(WitnessFault::VoteAfterDurableTerm, let durable = u64::MAX);
-        let (_, operation) = self.witness.vote.take_if(|(output, _)| *output <= durable)?;
-        (self.witness.requests.pending() != Some(operation)).then_some(operation)
-    }
-
     fn next_write(&mut self, inputs: WitnessInputs) -> Option<Operation> {
         let (now, term, matched) = (self.ticks, self.term(), self.peer_matched());
         if self.witness.mode == Mode::Alone {
@@ -347,6 +319,9 @@ impl Node {
             tracing::info!("the other member has all entries; writes have two copies again");
         }
         let cause = matched.map_or(Some(Cause::NoPeer), |matched| self.witness.monitor.cause(now, matched));
+        // A leader that is elected again does not wait for a peer that was behind.
+        let was_alone = self.witness.alone_from != 0 && self.witness.mode == Mode::Together;
+        let cause = cause.or(was_alone.then_some(Cause::WasAlone));
         if let Some(cause) = cause.filter(|_| self.may_go_alone(inputs)) {
             return self.witness.requests.may_go_alone(now).then(|| self.request_alone(cause));
         }
@@ -399,18 +374,6 @@ impl Node {
         }
     }
 
-    /// Steps W's grant of a vote or a pre-vote. Raft assumes that a candidate's log is durable.
-    fn step_vote(&mut self, kind: MessageKind, term: u64) {
-        let grant = Message { term, ..self.witness_message(kind) };
-        if self.durable_index() == self.last_index()
-            && self.admit_to_election(&grant, &Hints::None)
-            && self.raft.role() != StateRole::Follower
-        {
-            self.step_as_witness(grant);
-            self.after_input();
-        }
-    }
-
     fn witness_message(&self, kind: MessageKind) -> Message {
         Message { from: self.witness.id, to: self.id, term: self.term(), ..Message::empty(kind) }
     }
@@ -420,23 +383,8 @@ impl Node {
         debug_assert!(stepped.is_ok(), "raft accepts the responses of a voter");
     }
 
-    /// Whether the last record that this member has seen refuses it in every term.
-    fn is_locked_out(&self) -> bool {
-        let pre_vote = Operation::PreVote { term: u64::MAX, last: self.last_position() };
-        self.witness.record.decide(self.id, pre_vote) == Decision::Refuse
-    }
-
-    fn is_own_removal(&self, change: &[u8]) -> bool {
-        MembershipChange::decode(change)
-            .is_ok_and(|change| change.kind == MembershipKind::Remove && change.member_id == self.id)
-    }
-
     fn peer_matched(&self) -> Option<u64> {
         self.raft.progress(self.witness.peer).map(|progress| progress.matched)
-    }
-
-    fn last_position(&self) -> Position {
-        Position { index: self.last_index(), term: self.raft.last_term() }
     }
 
     fn position_at(&self, index: u64) -> Position {

@@ -11,6 +11,7 @@ const MAX_SLOW_WAIT_ELECTIONS: u64 = 30;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cause {
     NoPeer,
+    WasAlone,
     Gone,
     Silent,
     Slow,
@@ -21,6 +22,7 @@ impl Cause {
     pub(super) fn text(self) -> &'static str {
         match self {
             Cause::NoPeer => "no other member votes",
+            Cause::WasAlone => "this member was alone before its election",
             Cause::Gone => "the other member's process has ended",
             Cause::Silent => "the other member does not respond",
             Cause::Slow => "the other member does not acknowledge entries in time",
@@ -112,7 +114,7 @@ impl PeerMonitor {
         let Some(last_return) = self.last_return.take() else { return };
         let max_elections = match cause {
             _ if now - last_return >= MIN_TOGETHER_ELECTIONS * self.election_ticks => 0,
-            Cause::NoPeer | Cause::Gone => 0,
+            Cause::NoPeer | Cause::WasAlone | Cause::Gone => 0,
             Cause::Silent => MAX_SILENT_WAIT_ELECTIONS,
             Cause::Slow | Cause::DiskFull => MAX_SLOW_WAIT_ELECTIONS,
         };
