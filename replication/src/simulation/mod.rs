@@ -7,6 +7,7 @@ mod canaries;
 mod elections;
 mod invalid_messages;
 mod scenarios;
+mod witness;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -3,7 +3,7 @@
 use super::*;
 use crate::format_v1::writer;
 
-fn seeds() -> u64 {
+pub(super) fn seeds() -> u64 {
     std::env::var("GRAVEN_SIM_SEEDS").ok().and_then(|count| count.parse().ok()).unwrap_or(40)
 }
 

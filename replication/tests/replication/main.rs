@@ -18,3 +18,4 @@ mod stages;
 mod storage_faults;
 mod support;
 mod three_members;
+mod witness;

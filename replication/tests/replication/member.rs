@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
+use replication::witness::Request;
 use replication::{
     Config, DiskCatchUp, Error, LogOpener, Message, ReadGate, RejectReason, Snapshot, SpaceEffect, Stepper,
     Transport,
@@ -13,6 +14,7 @@ use crate::support::{self, Callers, Recorder, Response, State};
 struct ChannelTransport {
     messages: Sender<Message>,
     snapshots: Sender<u64>,
+    requests: Sender<Request>,
     disk_catch_up: Option<DiskCatchUp>,
 }
 
@@ -28,6 +30,10 @@ impl Transport<State> for ChannelTransport {
 
     fn members(&mut self, _: &[u64]) {}
 
+    fn ask_witness(&mut self, request: Request) {
+        self.requests.send(request).unwrap();
+    }
+
     fn disk_catch_up(&self) -> Option<DiskCatchUp> {
         self.disk_catch_up.clone()
     }
@@ -38,6 +44,8 @@ pub(crate) struct Member {
     pub(crate) sent: Receiver<Message>,
     /// The indexes of the snapshots that it sends.
     pub(crate) snapshots: Receiver<u64>,
+    /// To the witness.
+    pub(crate) requests: Receiver<Request>,
 }
 
 impl Member {
@@ -53,9 +61,10 @@ impl Member {
     ) -> Result<Member, Error> {
         let log = LogOpener::begin(config, io, state.at)?.replay(&mut state)?;
         let ((messages, sent), (snapshots, sent_snapshots)) = (channel(), channel());
-        let transport = ChannelTransport { messages, snapshots, disk_catch_up };
+        let (requests, sent_requests) = channel();
+        let transport = ChannelTransport { messages, snapshots, requests, disk_catch_up };
         let stepper = Stepper::new(config, log, state, Box::new(transport))?;
-        let mut member = Member { stepper, sent, snapshots: sent_snapshots };
+        let mut member = Member { stepper, sent, snapshots: sent_snapshots, requests: sent_requests };
         member.run_until_idle()?;
         member.sent.try_iter().for_each(drop);
         Ok(member)
