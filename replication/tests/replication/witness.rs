@@ -31,6 +31,8 @@ struct Machine {
     is_cut_from_witness: bool,
     is_disk_stalled: bool,
     stalled_write: Option<LogWrite>,
+    delays_go_alone: bool,
+    delayed: Vec<witness::Request>,
 }
 
 struct Pair {
@@ -102,8 +104,13 @@ impl Pair {
         }
         let (messages, requests): (Vec<_>, Vec<_>) =
             (member.sent.try_iter().collect(), member.requests.try_iter().collect());
-        let has_sent = !messages.is_empty() || !requests.is_empty();
-        for request in requests {
+        let mut has_sent = !messages.is_empty();
+        machine.delayed.extend(requests);
+        let may_run = |request: &mut witness::Request| {
+            !machine.delays_go_alone || !matches!(request.operation, Operation::GoAlone { .. })
+        };
+        for request in machine.delayed.extract_if(.., may_run) {
+            has_sent = true;
             let outcome = match self.record.decide(at as u64 + 1, request.operation) {
                 _ if machine.is_cut_from_witness => Outcome::Failed,
                 _ if self.is_revoked => Outcome::Revoked,
@@ -312,6 +319,18 @@ fn a_leader_repairs_a_late_write_and_steps_down_for_a_later_term() {
     (pair.record.term, pair.record.vote) = (9, 7);
     pair.ticks(8 * ELECTION_TICKS);
     assert!(pair.status(LEADER).term() > 9 && pair.put(LEADER) == 0);
+}
+
+#[test]
+fn a_new_leader_waits_for_a_store_that_delays_its_second_write() {
+    let mut pair = Pair::new();
+    pair.machines[FOLLOWER].delays_go_alone = true;
+    pair.kill(LEADER);
+    let read = pair.read(FOLLOWER);
+    pair.ticks(2 * ELECTION_TICKS);
+    assert!(read.try_recv().is_err(), "no read completes before the write");
+    pair.machines[FOLLOWER].delays_go_alone = false;
+    assert_eq!((pair.put(FOLLOWER), pair.status(FOLLOWER).term()), (0, 3));
 }
 
 #[test]
