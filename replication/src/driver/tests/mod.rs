@@ -182,6 +182,25 @@ fn a_member_that_runs_maintenance_keeps_one_worker() {
 }
 
 #[test]
+fn a_worker_that_cannot_start_is_started_after_later_ticks() {
+    with_idle_member(|_, caller| {
+        caller.history.events().members[0].maintenance_delay = Duration::MAX;
+        check!(caller.propose(FIRST_ID, 40, Route::Worker).is_ok(), "the first proposal is rejected");
+        caller.history.wait_for_response(FIRST_ID);
+        tick_times(340);
+        check!(scheduler::threads() == 1, "a worker is left");
+        scheduler::fail_next_spawns(2);
+        check!(caller.propose(FIRST_ID + 1, 40, Route::Worker).is_ok(), "the second proposal is rejected");
+        scheduler::wait_until_idle();
+        let has_response = || caller.history.events().responses.contains_key(&(FIRST_ID + 1));
+        check!(!has_response(), "a response without a worker");
+        tick_times(8);
+        check!(has_response(), "no worker has started");
+        Ok(())
+    });
+}
+
+#[test]
 fn the_last_worker_ends_after_a_long_pause_and_starts_again_for_a_proposal() {
     with_idle_member(|_, caller| {
         caller.history.events().members[0].maintenance_delay = Duration::MAX;

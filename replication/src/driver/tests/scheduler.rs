@@ -25,6 +25,7 @@ thread_local! {
     static NOW: Cell<Instant> = Cell::new(Instant::now());
     static CPU_TIME: Cell<Duration> = const { Cell::new(Duration::ZERO) };
     static THREADS: Cell<usize> = const { Cell::new(0) };
+    static FAILING_SPAWNS: Cell<usize> = const { Cell::new(0) };
     static WAITING_FOR_TICK: RefCell<Vec<Thread>> = const { RefCell::new(Vec::new()) };
     /// Timers that skip ticks, with the ends of their timeouts.
     static SKIPPING_TICKS: RefCell<Vec<(Instant, Thread)>> = const { RefCell::new(Vec::new()) };
@@ -40,6 +41,7 @@ pub(crate) fn run<R: Send + 'static>(
     SKIPPING_TICKS.take();
     WAITING_FOR_IDLE.take();
     THREADS.take();
+    FAILING_SPAWNS.take();
     let mut config = shuttle::Config::new();
     config.stack_size = 1 << 20;
     config.max_steps = shuttle::MaxSteps::FailAfter(MAX_SWITCHES);
@@ -68,12 +70,19 @@ pub(crate) fn spawn<R: Send + 'static>(
     name: String,
     run: impl FnOnce() -> R + Send + 'static,
 ) -> io::Result<JoinHandle<R>> {
+    if FAILING_SPAWNS.replace(FAILING_SPAWNS.get().saturating_sub(1)) > 0 {
+        return Err(io::Error::other("no thread"));
+    }
     THREADS.set(THREADS.get() + 1);
     shuttle::thread::Builder::new().name(name).spawn(move || {
         let result = run();
         THREADS.set(THREADS.get() - 1);
         result
     })
+}
+
+pub(super) fn fail_next_spawns(count: usize) {
+    FAILING_SPAWNS.set(count);
 }
 
 /// The number of the drivers' threads that have not ended.
