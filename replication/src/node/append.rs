@@ -131,14 +131,76 @@ impl Node {
     /// append after them, which raft acknowledges in the same output that writes them.
     pub(super) fn append_if_continued(&mut self, append: &mut Message) {
         let Some(&Entry { index, term, .. }) = append.entries.last() else { return };
+        let last_term = self.raft.last_term();
+        fault!(DriverFault::AppendsAfterConflict, let last_term = append.log_term);
         if self.raft.role() == StateRole::Follower
             && (append.from, append.term) == (self.leadership.leader, self.term())
-            && (append.index, append.log_term) == (self.last_index(), self.raft.last_term())
+            && (append.index, append.log_term) == (self.last_index(), last_term)
             && self.raft.can_append_to_store()
         {
             self.raft.append_to_store(std::mem::take(&mut append.entries));
             append.index = index;
             append.log_term = term;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mutants::{DriverFault, plant_fault};
+
+    use super::*;
+    use crate::membership::Membership;
+    use crate::node::ready::HardState;
+    use crate::node::{InitialState, NodeConfig};
+
+    /// The last index of a follower with entry 4 of term 2, after a later leader sends entry 5.
+    fn last_index_after(previous_term: u64) -> u64 {
+        let config = NodeConfig {
+            id: 1,
+            election_ticks: 10,
+            seed: 1,
+            uncommitted_bytes: u64::MAX,
+            committed_bytes: u64::MAX,
+        };
+        let start = Position { index: 3, term: 1 };
+        let state = InitialState {
+            before: start,
+            entries: Vec::new(),
+            hard_state: HardState { term: 1, vote: 0, commit: 3 },
+            applied: start,
+            membership: Membership { voters: (1..=3).collect(), ..Membership::default() },
+        };
+        let mut node = Node::new(&config, state).unwrap();
+        for (from, term, index, log_term) in [(2, 2, 3, 1), (3, 4, 4, previous_term)] {
+            let heartbeat = Message { from, to: 1, term, ..Message::empty(MessageKind::Heartbeat) };
+            let entries =
+                vec![Entry { index: index + 1, term, kind: EntryKind::Proposal, data: Bytes::new() }];
+            let append = Message {
+                from,
+                to: 1,
+                term,
+                index,
+                log_term,
+                entries,
+                ..Message::empty(MessageKind::Append)
+            };
+            for message in [heartbeat, append] {
+                node.step(message).unwrap();
+                while let Some(output) = node.ready() {
+                    node.persisted(output.number);
+                }
+            }
+        }
+        node.last_index()
+    }
+
+    #[test]
+    fn a_follower_appends_directly_only_after_the_same_entry() {
+        assert_eq!([2, 3].map(last_index_after), [5, 4]);
+        plant_fault(Some(DriverFault::AppendsAfterConflict.into()));
+        let with_fault = last_index_after(3);
+        plant_fault(None);
+        assert_eq!(with_fault, 5, "the planted fault is not found");
     }
 }

@@ -40,6 +40,8 @@ pub enum DriverFault {
     ResolvesTooFewEntries,
     /// A placeholder is resolved although a later leader has replaced its entries.
     ResolvesReplacedEntries,
+    /// A follower appends a leader's entries directly to its log, although its last entry has another term.
+    AppendsAfterConflict,
     /// An idle event loop ends its thread, and overlooks an item that has arrived meanwhile.
     LoopEndsWithItem,
 }
