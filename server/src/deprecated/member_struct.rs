@@ -157,6 +157,7 @@ impl Member {
         let lessor = Arc::clone(&self.lessor);
         let handles = Handles {
             fetch: Arc::default(),
+            witness: Arc::default(),
             cluster_id: self.cluster_id,
             member_id: self.member_id,
             reader: self.reader.clone(),

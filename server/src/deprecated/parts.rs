@@ -62,6 +62,7 @@ impl Applier {
     pub fn new(store: Store, parts: Parts) -> Result<Applier, engine::Error> {
         let handles = Handles {
             fetch: Arc::default(),
+            witness: Arc::default(),
             cluster_id: parts.cluster_id,
             member_id: parts.member_id,
             reader: store.reader(),
