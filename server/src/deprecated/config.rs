@@ -74,15 +74,11 @@ area! {
 }
 
 impl Clients {
-    pub fn all_listeners(&self) -> Vec<Listener> {
-        self.clone().current(StartOptions::default()).all_listeners()
-    }
+    pub fn all_listeners(&self) -> Vec<Listener> { self.clone().current(StartOptions::default()).all_listeners() }
 }
 
 impl Cluster {
-    pub fn request_timeout(&self) -> Duration {
-        self.clone().current(StartOptions::default()).request_timeout()
-    }
+    pub fn request_timeout(&self) -> Duration { self.clone().current(StartOptions::default()).request_timeout() }
 }
 
 #[deprecated(note = "use `MemberConfig`")]
@@ -111,91 +107,28 @@ pub struct Config {
 impl Config {
     pub fn from_flags(flags: &Flags) -> Result<Config, ConfigError> {
         let MemberConfig {
-            name,
-            auth,
-            clients,
-            cluster,
-            membership,
-            client_tls,
-            peer_tls,
-            storage,
-            backup,
-            auto_compaction,
-            logging,
-            slow,
-            traces,
-            extensive_metrics,
-            reuse_port,
-            gates,
-            warnings,
-            notes,
-            ..
+            name, auth, clients, cluster, membership, client_tls, peer_tls, storage, backup, auto_compaction, logging,
+            slow, traces, extensive_metrics, reuse_port, gates, warnings, notes, ..
         } = MemberConfig::from_flags(flags)?;
         Ok(Config {
-            clients: Clients::of(clients),
-            cluster: Cluster::of(cluster),
-            storage: Storage::of(storage),
-            notices: warnings,
-            remarks: notes,
-            name,
-            auth,
-            membership,
-            client_tls,
-            peer_tls,
-            backup,
-            auto_compaction,
-            logging,
-            slow,
-            traces,
-            extensive_metrics,
-            reuse_port,
-            gates,
+            clients: Clients::of(clients), cluster: Cluster::of(cluster), storage: Storage::of(storage),
+            notices: warnings, remarks: notes,
+            name, auth, membership, client_tls, peer_tls, backup, auto_compaction, logging, slow, traces,
+            extensive_metrics, reuse_port, gates,
         })
     }
 
     pub(super) fn current(&self, options: StartOptions) -> MemberConfig {
         let Config {
-            name,
-            auth,
-            clients,
-            cluster,
-            membership,
-            client_tls,
-            peer_tls,
-            storage,
-            backup,
-            auto_compaction,
-            logging,
-            slow,
-            traces,
-            extensive_metrics,
-            reuse_port,
-            gates,
-            notices,
-            remarks,
+            name, auth, clients, cluster, membership, client_tls, peer_tls, storage, backup, auto_compaction, logging,
+            slow, traces, extensive_metrics, reuse_port, gates, notices, remarks,
         } = self.clone();
         MemberConfig {
-            clients: clients.current(options),
-            cluster: cluster.current(options),
-            storage: storage.current(options),
-            users_file: options.users_file.map(PathBuf::from),
-            warnings: notices,
-            notes: remarks,
-            compact_before_quota: options.compact_before_quota,
-            witness: Default::default(),
-            name,
-            auth,
-            membership,
-            client_tls,
-            peer_tls,
-            backup,
-            auto_compaction,
-            logging,
-            slow,
-            traces,
-            extensive_metrics,
-            reuse_port,
-            gates,
+            clients: clients.current(options), cluster: cluster.current(options), storage: storage.current(options),
+            users_file: options.users_file.map(PathBuf::from), warnings: notices, notes: remarks,
+            compact_before_quota: options.compact_before_quota, witness: Default::default(),
+            name, auth, membership, client_tls, peer_tls, backup, auto_compaction, logging, slow, traces,
+            extensive_metrics, reuse_port, gates,
         }
     }
 }
@@ -220,8 +153,7 @@ pub struct StartOptions {
 
 impl StartOptions {
     pub fn from_flags(flags: &Flags) -> StartOptions {
-        let auto_join =
-            Some(AutoJoinFlags::from_flags(flags)).filter(|given| *given != AutoJoinFlags::default());
+        let auto_join = Some(AutoJoinFlags::from_flags(flags)).filter(|given| *given != AutoJoinFlags::default());
         StartOptions {
             allow_outdated_etcd: flags.bool("allow-outdated-etcd"),
             adopt_etcd_data: flags.bool("adopt-etcd-data"),
@@ -231,9 +163,7 @@ impl StartOptions {
             skip_request_counts: !flags.bool("count-requests"),
             skip_compression: !flags.bool("compression"),
             compact_before_quota: flags.bool("auto-compaction-before-quota"),
-            uncompressed_prefixes: flags
-                .nonempty_text("uncompressed-prefixes")
-                .map(|list| &*list.to_owned().leak()),
+            uncompressed_prefixes: flags.nonempty_text("uncompressed-prefixes").map(|list| &*list.to_owned().leak()),
             auto_join: auto_join.map(|given| &*Box::leak(Box::new(given))),
             users_file: flags.nonempty_text("users-file").map(|path| &*path.to_owned().leak()),
         }
@@ -242,30 +172,20 @@ impl StartOptions {
 
 impl Server {
     #[deprecated(note = "use `Server::open`")]
-    pub fn start(config: &Config) -> anyhow::Result<Server> {
-        Server::start_with(config, StartOptions::default())
-    }
+    pub fn start(config: &Config) -> anyhow::Result<Server> { Server::start_with(config, StartOptions::default()) }
 
     #[deprecated(note = "use `Server::open`")]
-    pub fn start_with(config: &Config, options: StartOptions) -> anyhow::Result<Server> {
-        Server::open(&config.current(options))
-    }
+    pub fn start_with(config: &Config, options: StartOptions) -> anyhow::Result<Server> { Server::open(&config.current(options)) }
 }
 
 #[deprecated(note = "only the program `graven` needs this")]
-pub fn log_settings(flags: &Flags, config: &Config) {
-    run::log_settings(flags, &config.current(StartOptions::default()))
-}
+pub fn log_settings(flags: &Flags, config: &Config) { run::log_settings(flags, &config.current(StartOptions::default())) }
 
 #[deprecated(note = "only the program `graven` needs this")]
-pub fn allow_repair(config: &Config) {
-    run::allow_repair(&config.current(StartOptions::default()))
-}
+pub fn allow_repair(config: &Config) { run::allow_repair(&config.current(StartOptions::default())) }
 
 #[deprecated(note = "only the program `graven` needs this")]
-pub fn is_failed_start_fatal(config: &Config, error: &str) -> bool {
-    run::is_failed_start_fatal(&config.current(StartOptions::default()), error)
-}
+pub fn is_failed_start_fatal(config: &Config, error: &str) -> bool { run::is_failed_start_fatal(&config.current(StartOptions::default()), error) }
 
 #[cfg(test)]
 mod tests {
@@ -281,21 +201,10 @@ mod tests {
     #[test]
     fn the_two_values_convert_to_the_configuration_of_the_same_flags() {
         let lines = [
-            "",
-            "--allow-outdated-etcd",
-            "--adopt-etcd-data",
-            "--reported-version 3.6.0",
-            "--console",
-            "--auto-join",
-            "--founding-record f",
-            "--statefulset s",
-            "--users-file u",
-            "--response-memory-bytes 33554432",
-            "--count-requests=false",
-            "--cors http://a:1 --snapshot-count 7 --election-timeout 900",
-            "--compression=false",
-            "--uncompressed-prefixes /a/,/b/",
-            "--auto-compaction-before-quota",
+            "", "--allow-outdated-etcd", "--adopt-etcd-data", "--reported-version 3.6.0", "--console", "--auto-join",
+            "--founding-record f", "--statefulset s", "--users-file u", "--response-memory-bytes 33554432",
+            "--count-requests=false", "--cors http://a:1 --snapshot-count 7 --election-timeout 900",
+            "--compression=false", "--uncompressed-prefixes /a/,/b/", "--auto-compaction-before-quota",
         ];
         for line in lines {
             let flags = flags(line);
