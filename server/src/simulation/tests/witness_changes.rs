@@ -142,7 +142,8 @@ fn a_changed_record_is_reported_and_grants_nothing_until_the_witness_is_replaced
         let bytes = change(stored(cluster)).encode();
         cluster.world.witness.put(URL, bytes);
     }
-    let changes: [(Problem, fn(&mut Scenario)); 5] = [
+    type Change = fn(&mut Scenario);
+    let changes: [(Problem, Change); 5] = [
         (Problem::Missing, |cluster| cluster.world.witness.objects.clear()),
         (Problem::Malformed, |cluster| _ = cluster.world.witness.put(URL, b"{\"term\":".to_vec())),
         (Problem::Foreign, |cluster| {
