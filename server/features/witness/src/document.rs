@@ -19,8 +19,8 @@ use crate::problem::Problem;
 const FORMAT: u64 = 1;
 /// A record has less than 400 bytes.
 pub(crate) const MAX_BYTES: usize = 4096;
-/// Larger numbers are rejected, so that no increment overflows.
-const MAX_NUMBER: u64 = u64::MAX / 2;
+/// Larger numbers are rejected. Members continue from the record's term, and drop messages with a term above 2^62.
+const MAX_NUMBER: u64 = 1 << 60;
 /// The end of the year 9999. Later times cannot be printed.
 const MAX_TIME_MS: u64 = 253_402_300_799_999;
 /// Precedes the record in a member's file once that member has read an older one.

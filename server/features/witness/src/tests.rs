@@ -155,6 +155,7 @@ fn the_stored_format_is_stable() {
         ("\"alone\"", "\"planted\"", "alone is missing"),
         ("\"a\"", "\"planted\"", "vote is missing or invalid"),
         (":2,", ":18446744073709551615,", "generation is missing or invalid"),
+        ("\"term\":2,", "\"term\":4611686018427387904,", "term is missing or invalid"),
         ("}", "planted", "not JSON"),
         (text, "[\"planted\"]", "graven_witness is missing"),
     ] {
