@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use api::graven::MemberRecord;
 use bytes::Bytes;
-use front::grpc::{self, Status};
+use front::grpc::{self, Code, Status};
 use peers::{Request, Response};
 use replication::witness::is_witness;
 use replication::{MembershipChange, MembershipKind};
@@ -36,6 +36,13 @@ pub(crate) const PROMOTION_ERRORS: [(Status, u16, &str); 8] = [
     (grpc::AUTH_OLD_REVISION, 401, "auth: revision in header is old"),
     (grpc::PERMISSION_DENIED, 403, "auth: permission denied"),
 ];
+
+/// For raft's rule remove-self-after-return.
+const REMOVES_LEADER_ALONE: Status = Status::fixed(
+    Code::FailedPrecondition,
+    "etcdserver: the member to remove runs alone, so the other one could never lead; wait until both have caught up \
+     and reach the witness",
+);
 
 impl Member {
     /// The id for a member that is added now.
@@ -77,11 +84,14 @@ impl Member {
             self.check_strict_reconfig("remove", id, self.check_removal_beside_witness(id).await)?;
         }
         let removed = self.change(MembershipKind::Remove, id, Bytes::new()).await;
-        // A peer may report this member's removal before the entry is applied here.
-        removed.or_else(|status| match id == self.member_id && self.availability.is_removed() {
-            true => Ok(()),
-            false => Err(status),
-        })
+        let leads_with_witness = || self.status.is_leader() && self.members.witness().is_some();
+        match removed {
+            _ if id != self.member_id => removed,
+            // A peer may report this member's removal before the entry is applied here.
+            Err(_) if self.availability.is_removed() => Ok(()),
+            Err(status) if status == grpc::NO_LEADER && leads_with_witness() => Err(REMOVES_LEADER_ALONE),
+            _ => removed,
+        }
     }
 
     pub(crate) async fn update_member(&self, id: u64, peer_urls: Vec<String>) -> Result<(), Status> {

@@ -37,7 +37,7 @@ async fn wait_for_two_copies_marker(member: &Member, exists: bool) -> Result<()>
 
 #[tokio::test]
 async fn a_refused_change_leaves_the_cluster_and_the_record_as_they_were() -> Result<()> {
-    let (mut hub, mut pair, url) = start(Plan::of(2)).await?;
+    let (mut hub, mut pair, url) = start(Plan::of(2).flags(&["--strict-reconfig-check=false"])).await?;
     expect_refusal(&hub[0], &url, &["two voting members"]).await?;
     expect_refusal(&pair[0], "ftp://host/key", &[]).await?;
     hub.put(KEY, "somebody's data").await?;
@@ -56,7 +56,7 @@ async fn a_refused_change_leaves_the_cluster_and_the_record_as_they_were() -> Re
     pair[leader].client().put("key", "written alone").await?;
     expect_error(&pair[leader], &["witness", "remove"], "the cluster would stop").await?;
     let own_id = format!("{:x}", pair[leader].id().await?);
-    pair[leader].ctl(&["member", "remove", &own_id]).await.err().context("the only copy was removed")?;
+    expect_error(&pair[leader], &["member", "remove", &own_id], "the member to remove runs alone").await?;
     pair.start().await?;
     wait_for_copies(&pair[leader], 2).await?;
 
