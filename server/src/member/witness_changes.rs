@@ -25,9 +25,11 @@ pub(crate) const WITNESS_CARRY_ON_PATH: &str = "/graven/witness/check-carry-on";
 /// The status with which these endpoints return the reason of a failed check.
 pub(crate) const CHECK_FAILED: u16 = 409;
 
-/// Long enough to skip a frozen host of the store, and below gravenctl's default timeout, so that its user gets the
-/// reason.
+/// Long enough to skip a frozen host of the store, and below the default timeout of `gravenctl member remove`, so that
+/// its user gets the reason.
 const STORE_TIMEOUT: Duration = Duration::from_millis(4500);
+/// The peer's check takes nine round trips to the store, and some stores accept only one write a second.
+const PEER_CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a response waits for the members to change the formats of their directories.
 const FORMAT_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_REASON_CHARS: usize = 1000;
@@ -124,7 +126,8 @@ impl Member {
         };
         here.await.map_err(|problem| self.cannot_use_witness(self.member_id, &with_remedy(&problem)))?;
         let request = Request::post(WITNESS_STORE_PATH).body(witness.addition().context);
-        self.check_on_peer(peer, request).await.map_err(|reason| self.cannot_use_witness(peer, &reason))?;
+        let checked = self.check_on_peer(peer, request, PEER_CHECK_TIMEOUT).await;
+        checked.map_err(|reason| self.cannot_use_witness(peer, &reason))?;
         // The checks have taken time, and the result holds only for this peer.
         self.catch_up().await?;
         match self.validate_addition(witness)? == peer {
@@ -165,8 +168,8 @@ impl Member {
         })
     }
 
-    async fn check_on_peer(&self, peer: u64, request: Request) -> Result<(), String> {
-        match self.request_peer(peer, request, self.limits.request_timeout).await {
+    async fn check_on_peer(&self, peer: u64, request: Request, limit: Duration) -> Result<(), String> {
+        match self.request_peer(peer, request, limit).await {
             Some(response) if response.status == 200 => Ok(()),
             Some(response) if response.status == CHECK_FAILED => {
                 let reason = String::from_utf8_lossy(&response.body);
@@ -244,8 +247,8 @@ impl Member {
         let checked = if remaining == self.member_id {
             self.check_carries_on(leaving).await
         } else {
-            self.check_on_peer(remaining, Request::post(WITNESS_CARRY_ON_PATH).body(leaving.to_string()))
-                .await
+            let request = Request::post(WITNESS_CARRY_ON_PATH).body(leaving.to_string());
+            self.check_on_peer(remaining, request, self.limits.request_timeout).await
         };
         checked.map_err(|reason| {
             refusal(format_args!("{} could not carry on alone: {reason}", self.describe_member(remaining)))

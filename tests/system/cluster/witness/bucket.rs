@@ -5,6 +5,7 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::thread;
+use std::time::Duration;
 
 pub(super) const URL: &str = "s3://bucket/shop-17";
 
@@ -29,13 +30,24 @@ struct Object {
 
 impl Bucket {
     pub(super) fn start(conditions: Conditions) -> io::Result<Self> {
+        Self::listen(Arc::default(), conditions, Duration::ZERO)
+    }
+
+    /// The same object at another address, where each request takes this long.
+    pub(super) fn with_delay(&self, delay: Duration) -> io::Result<Self> {
+        Self::listen(self.object.clone(), Conditions::Honored, delay)
+    }
+
+    fn listen(object: Arc<Mutex<Object>>, conditions: Conditions, delay: Duration) -> io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
-        let bucket = Self { address: listener.local_addr()?, object: Arc::default() };
-        let object = bucket.object.clone();
+        let bucket = Self { address: listener.local_addr()?, object: object.clone() };
         thread::spawn(move || {
             while let Ok((stream, _)) = listener.accept() {
                 let object = object.clone();
-                thread::spawn(move || serve(&stream, &object, conditions));
+                thread::spawn(move || {
+                    thread::sleep(delay);
+                    serve(&stream, &object, conditions)
+                });
             }
         });
         Ok(bucket)

@@ -114,7 +114,22 @@ async fn a_member_that_is_not_alone_repairs_itself_from_its_peer() -> Result<()>
 }
 
 mod timed {
+    use std::time::Duration;
+
+    use super::super::bucket::{self, Bucket, Conditions};
     use super::*;
+
+    #[tokio::test]
+    #[ignore = "timed: run by .ci/run timed"]
+    async fn the_check_of_a_slow_store_may_outlast_the_request_timeout() -> Result<()> {
+        let near = Bucket::start(Conditions::Honored)?;
+        let far = near.with_delay(Duration::from_millis(900))?;
+        let mut pair = Plan::of(2).real_timers().prepare()?;
+        pair[0].environment = near.environment();
+        pair[1].environment = far.environment();
+        pair.start().await?;
+        pair[0].ctl(&["witness", "add", bucket::URL]).await.map(drop)
+    }
 
     #[tokio::test]
     #[ignore = "timed: run by .ci/run timed"]
