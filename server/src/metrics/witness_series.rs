@@ -19,6 +19,11 @@ pub(crate) fn render_witness(view: &WitnessView, text: &mut String) {
             gauge(Refused),
             "Whether this member may not lead, because its peer may have later writes.",
         ),
+        (
+            "complete_at_seconds",
+            view.complete_at_ms.max(0).cast_unsigned() / 1000,
+            "Without a leader, the last time at which this member is known to have had every write.",
+        ),
         ("writes_total", view.writes, "Writes of this member to the witness."),
     ] {
         let kind = if name.ends_with("_total") { "counter" } else { "gauge" };

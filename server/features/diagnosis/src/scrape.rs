@@ -1,6 +1,7 @@
 //! Facts from metrics in Prometheus' text format, under etcd's names and Graven's.
 
-use admin_api::gravenpb::{AlarmFacts, BackupFacts, CertificateFacts, MemberFacts, PeerFacts};
+use admin_api::gravenpb::witness_view::Problem;
+use admin_api::gravenpb::{AlarmFacts, BackupFacts, CertificateFacts, MemberFacts, PeerFacts, WitnessView};
 use text::Series;
 
 use crate::{BackupRisk, Counters, FailureCounts, WitnessState};
@@ -132,11 +133,7 @@ impl Scrape {
             cluster_version: self.label("etcd_cluster_version", "cluster_version"),
             time_ms,
             uptime_ms: time_ms.saturating_sub(started_ms).max(0).cast_unsigned(),
-            leader: match self.count("etcd_server_has_leader") {
-                _ if is_leader => member_id,
-                0 => 0,
-                _ => UNKNOWN_LEADER,
-            },
+            leader: self.leader(),
             commit_index: self.count("etcd_server_proposals_committed_total"),
             applied_index: self.count("etcd_server_proposals_applied_total"),
             peers: self.peers(is_leader),
@@ -164,20 +161,45 @@ impl Scrape {
         if let Some(risk) = BackupRisk::from_label(&self.label("graven_backup_at_risk", "file_system")) {
             risk.add_to(&mut facts);
         }
-        if self.value("graven_witness_reachable").is_some() {
-            let states = WitnessState::ALL.into_iter().filter(|state| self.has_witness_state(*state));
-            WitnessState::add_to(&states.collect::<Vec<_>>(), &mut facts);
+        if let Some(view) = self.witness_view() {
+            WitnessState::add_to(&WitnessState::of(&view), &mut facts);
         }
         facts
     }
 
-    fn has_witness_state(&self, state: WitnessState) -> bool {
-        match state {
-            WitnessState::Alone => self.count("graven_witness_alone") > 0,
-            WitnessState::Refused => self.count("graven_witness_refused") > 0,
-            WitnessState::Unreachable => self.count("graven_witness_reachable") == 0,
-            WitnessState::Changed => self.count("graven_witness_changed") > 0,
+    fn leader(&self) -> u64 {
+        match self.count("etcd_server_has_leader") {
+            _ if self.count("etcd_server_is_leader") > 0 => self.member_id(),
+            0 => 0,
+            _ => UNKNOWN_LEADER,
         }
+    }
+
+    /// The part of a member's view that its metrics contain. `None` if it has no witness.
+    #[doc(hidden)]
+    pub fn witness_view(&self) -> Option<WitnessView> {
+        let problem = if self.value("graven_witness_reachable")? < 1.0 {
+            Problem::Unreachable
+        } else if self.count("graven_witness_changed") > 0 {
+            // The metrics do not say how the record has changed.
+            Problem::Malformed
+        } else {
+            Problem::None
+        };
+        Some(WitnessView {
+            member_id: self.member_id(),
+            responded: true,
+            leader: self.leader(),
+            is_alone: self.count("graven_witness_alone") > 0,
+            waits_for: if self.count("graven_witness_refused") > 0 { UNKNOWN_LEADER } else { 0 },
+            revision: self.count("etcd_debugging_mvcc_current_revision").cast_signed(),
+            problem: problem.into(),
+            problem_text: "the member's log has the reason".to_owned(),
+            remedy: "start the other member, or follow the remedy in that log".to_owned(),
+            writes: self.count("graven_witness_writes_total"),
+            complete_at_ms: self.value("graven_witness_complete_at_seconds").map_or(0, millis),
+            ..WitnessView::default()
+        })
     }
 
     /// Releases before 0.2 do not report their version.

@@ -109,7 +109,11 @@ mod tests {
         };
         assert_eq!(states("etcd_server_has_leader 1\n"), None);
         assert_eq!(states("graven_witness_reachable 1\ngraven_witness_alone 1\n"), Some(vec![Alone]));
-        let text = "graven_witness_reachable 0\ngraven_witness_refused 1\ngraven_witness_changed 1\n";
-        assert_eq!(states(text), Some(vec![Refused, Unreachable, Changed]));
+        assert_eq!(states("graven_witness_reachable 1\ngraven_witness_changed 1\n"), Some(vec![Changed]));
+        let text = "graven_witness_reachable 0\ngraven_witness_refused 1\ngraven_witness_complete_at_seconds 61\n\
+                    etcd_debugging_mvcc_current_revision 17\n";
+        assert_eq!(states(text), Some(vec![Refused, Unreachable]));
+        let data = crate::data_of_member(&Scrape::parse(text).witness_view().unwrap());
+        assert_eq!(data, "the data up to revision 17, with every write until 1970-01-01 00:01:01 UTC");
     }
 }

@@ -1,15 +1,15 @@
 //! The `witness` commands: a record in another store, with which either of two members can continue alone.
 
 use super::super::client::{CallError, Client, Deadline, Retry};
-use super::super::exit::Exit;
+use super::super::exit::{Code, Exit};
 use super::super::print::write_out;
 use super::super::session::Session;
 use super::super::tree::{Action, Arguments, Command, Group, Invocation};
-use super::{du, endpoint};
+use super::{doctor, du, endpoint};
 use crate::cli::columns::align;
 use crate::cli::output::{note, printable};
 use admin_api::gravenpb::{self as pb, witness_client::WitnessClient, witness_view::Problem};
-use diagnosis::WitnessState;
+use diagnosis::{Scrape, WitnessState};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -105,15 +105,47 @@ fn remove(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 }
 
 fn status(mut invocation: Invocation<'_>) -> Result<(), Exit> {
-    let session = Session::open(&mut invocation)?;
-    let (is_json, deadline) = (du::is_json(&session)?, session.deadline());
+    let session = Session::unauthenticated(&mut invocation)?;
+    let is_json = du::is_json(&session)?;
+    let response = match session.run(session.client.log_in(session.deadline())) {
+        Ok(()) => request_status(&session)?,
+        Err(failure) => status_without_login(&session, failure)?,
+    };
+    print(if is_json { status_json(&response).to_string() } else { status_text(&response) });
+    Ok(())
+}
+
+fn request_status(session: &Session) -> Result<pb::WitnessStatusResponse, Exit> {
+    let deadline = session.deadline();
     let send = async |channel| {
         let request = pb::WitnessStatusRequest { local: false };
         WitnessClient::new(channel).status(session.client.request(request, deadline)).await
     };
-    let response = session.call(Retry::Yes, deadline, send).map_err(explain)?;
-    print(if is_json { status_json(&response).to_string() } else { status_text(&response) });
-    Ok(())
+    session.call(Retry::Yes, deadline, send).map_err(explain)
+}
+
+/// A login needs a leader, but `/metrics` does not. If there is a leader, the login's failure is the result.
+fn status_without_login(session: &Session, failure: CallError) -> Result<pb::WitnessStatusResponse, Exit> {
+    let mut members = Vec::new();
+    for endpoint in session.client.endpoints() {
+        let client = session.client.to_endpoint(endpoint)?;
+        let deadline = session.deadline().unwrap_or_else(Instant::now);
+        let get = doctor::http::get(&client, "/metrics");
+        if let Ok(Ok(page)) = session.run(async { tokio::time::timeout_at(deadline.into(), get).await })
+            && let Some(view) = Scrape::parse(&page.text).witness_view()
+        {
+            members.push(pb::WitnessView { name: endpoint.clone(), ..view });
+        }
+    }
+    if members.is_empty() || members.iter().any(|view| view.leader != 0) {
+        return Err(Exit::new(Code::BadConnection, failure));
+    }
+    note("a login needs a leader, so this status is from the metrics of the endpoints that respond");
+    Ok(pb::WitnessStatusResponse {
+        url: "(unknown without a login)".to_owned(),
+        members,
+        ..Default::default()
+    })
 }
 
 /// For `endpoint status`. These are not in the response's `errors`, which other tools take for ill health. Prints

@@ -10,8 +10,8 @@ use super::super::super::client::Client;
 /// etcd's metrics take less than 1 MiB.
 const MAX_BODY_BYTES: usize = 16 << 20;
 
-pub(super) struct Page {
-    pub(super) text: String,
+pub(crate) struct Page {
+    pub(crate) text: String,
     /// The server's time in milliseconds, rounded down to a second.
     pub(super) date_ms: Option<i64>,
 }
@@ -19,7 +19,7 @@ pub(super) struct Page {
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
 /// Fails unless the status is 200. Redirects are not followed.
-pub(super) async fn get(client: &Client, path: &str) -> Result<Page, Error> {
+pub(crate) async fn get(client: &Client, path: &str) -> Result<Page, Error> {
     let address = Address::parse(&client.endpoints()[0])?;
     let stream = connect(client, &address).await?;
     let host = match &address.place {

@@ -4,7 +4,7 @@
 //! members' client ports, [`diagnosis`] has the rules, and `print` writes the result.
 
 mod compare;
-mod http;
+pub(super) mod http;
 mod observe;
 mod print;
 mod probe;
