@@ -60,7 +60,7 @@ pub(super) fn dispatch(path: &str, admission: Admission<'_>) -> Outcome {
         }
         ("Witness", "Add") => admission.admit_unary(no_validation, |_| Access::Admin, witness_admin::add),
         ("Witness", "Status") => {
-            admission.admit_unary(no_validation, |_| Access::Admin, witness_admin::status)
+            admission.admit_unary(no_validation, |_| Access::Identity, witness_admin::status)
         }
         ("Witness", "Remove") => {
             admission.admit_unary(no_validation, |_| Access::Admin, witness_admin::remove)

@@ -2,9 +2,12 @@
 
 use std::sync::Arc;
 
-use admin_api::gravenpb::{AddWitnessRequest, RemoveWitnessRequest, WitnessStatusRequest};
+use admin_api::gravenpb::{
+    AddWitnessRequest, RemoveWitnessRequest, WitnessStatusRequest, WitnessStatusResponse,
+};
 use front::grpc::{self, Call, Outcome, Status};
 use front::http::HttpResponse;
+use state::auth::Access;
 use state::cluster::Witness;
 use tokio::sync::oneshot;
 
@@ -30,8 +33,23 @@ pub(super) fn status(
     admitted: Admitted<WitnessStatusRequest>,
 ) -> Outcome {
     member.respond_from_task(call.id, async move |member| {
-        Ok(member.witness_status(admitted.request.local).await)
+        let mut response = member.witness_status(admitted.request.local).await;
+        if member.authorizer.recheck(&admitted.caller, Access::Admin, &member.reader).is_err() {
+            hide_store(&mut response);
+        }
+        Ok(response)
     })
+}
+
+/// Leaves the states, which `/metrics` shows to anyone. The store's errors may name its address or a user.
+fn hide_store(response: &mut WitnessStatusResponse) {
+    let texts = response.members.iter_mut().map(|view| &mut view.problem_text);
+    for text in texts.filter(|text| !text.is_empty()) {
+        "only the root role sees the error".clone_into(text);
+    }
+    if !response.url.is_empty() {
+        "(only the root role sees the URL)".clone_into(&mut response.url);
+    }
 }
 
 /// Starts a task that goes on if its client leaves, so that no record is left behind.
