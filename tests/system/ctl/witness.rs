@@ -151,6 +151,44 @@ async fn one_command_forces_a_restarted_member_and_watchers_list_again() -> Resu
 }
 
 #[tokio::test]
+async fn with_passwords_any_user_sees_the_states_and_forcing_needs_no_login() -> Result<()> {
+    const ROOT: &str = "--user=root:secret";
+    const GUEST: &str = "--user=guest:secret";
+    let (hub, mut pair) =
+        (Plan::of(1).start().await?, Plan::of(2).flags(&["--bcrypt-cost=4"]).start().await?);
+    add_witness(&pair, &hub).await?;
+    let (leader, kept) = (pair.leader().await?, pair.put("key", "kept").await?);
+    let left = 1 - leader;
+    for line in ["user add root:secret", "user add guest:secret", "user grant-role root root", "auth enable"]
+    {
+        pair[left].ctl(&line.split(' ').collect::<Vec<_>>()).await?;
+    }
+    pair[left].terminate().await?;
+    pair[leader].ctl(&[ROOT, "put", "key", "lost"]).await?;
+    let notes = ctl(&pair[leader], &[GUEST, "endpoint", "status"]).await?.1;
+    assert!(notes.contains("one copy"), "{notes}");
+    for (user, sees_url) in [(ROOT, true), (GUEST, false)] {
+        let status = pair[leader].ctl(&[user, "witness", "status"]).await?;
+        assert!(status.contains("Copies: 1") && status.contains(KEY) == sees_url, "{status}");
+    }
+    assert!(pair[leader].ctl(&["--user=root:wrong", "witness", "status"]).await.is_err());
+
+    pair[leader].kill()?;
+    pair[left].start()?;
+    pair[left].logs("refuses to lead").await?;
+    eventually("the status is shown although the login times out", async || {
+        let status = pair[left].ctl(&[ROOT, "--command-timeout=500ms", "witness", "status"]).await?;
+        ensure!(status.contains(&format!("later writes. It has the data up to revision {kept}")), "{status}");
+        Ok(())
+    })
+    .await?;
+    force(&pair[left]).await?;
+    assert_eq!(pair[left].ctl(&[ROOT, "get", "key"]).await?, "key\nkept\n");
+    assert!(pair[left].ctl(&["get", "key"]).await.is_err(), "authentication is off");
+    Ok(())
+}
+
+#[tokio::test]
 async fn forcing_continues_after_a_crash_raises_the_revision_once_and_needs_no_witness() -> Result<()> {
     let (mut hub, mut pair) = (Plan::of(1).start().await?, Plan::of(2).start().await?);
     add_witness(&pair, &hub).await?;

@@ -3,7 +3,8 @@
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use cluster_tests::{Cluster, Member, Plan, Role};
+use cluster_tests::{Cluster, Member, Plan, Role, eventually};
+use serde_json::Value;
 use test_support::{binary, memory_dir, server_binary};
 use tests::dir_contents;
 
@@ -33,6 +34,50 @@ async fn expect_restored_without_witness(pair: &Cluster, value: &str) -> Result<
     Ok(())
 }
 
+/// Replaces the data of both members, and starts them without a backup.
+async fn restore_backup(pair: &mut Cluster, source: &[&str]) -> Result<()> {
+    let initial = format!("--initial-cluster={}", pair.initial_cluster(0..2));
+    for member in pair.iter_mut() {
+        member.wipe()?;
+        member.unset_flag("--backup-url");
+        member.unset_flag("--backup-max-lag");
+        let name = format!("--name={}", member.name());
+        let data_dir = format!("--data-dir={}", member.data_dir().display());
+        let peer_urls = format!("--initial-advertise-peer-urls={}", member.peer_url());
+        backups::restore(&[source, &[initial.as_str(), &name, &data_dir, &peer_urls]].concat())?;
+    }
+    pair.start().await
+}
+
+#[tokio::test]
+async fn a_forced_member_begins_another_history_and_the_old_one_keeps_the_lost_write() -> Result<()> {
+    let dir = memory_dir();
+    let backup = format!("--backup-url={}", dir.path().display());
+    let (_hub, mut pair) = start(&[&backup, "--backup-max-lag=1s"]).await?;
+    let leader = pair.leader().await?;
+    backups::backed_up(&pair, &backup, "kept", 1).await?;
+    pair[1 - leader].kill()?;
+    let lost = backups::backed_up(&pair, &backup, "lost", 1).await?;
+    pair[leader].kill()?;
+
+    // `gravenutl witness force` makes the member write this marker and restart.
+    std::fs::write(pair[1 - leader].data_dir().join("member/force"), "")?;
+    pair[1 - leader].start()?;
+    let forced = pair.put("other", "forced").await?;
+    let history = eventually("only a new history has the write", async || {
+        let mut rows: Vec<Value> =
+            serde_json::from_slice(&backups::restore(&[&backup, "--list", "-w=json"])?)?;
+        rows.sort_by_key(|row| row["to"]["revision"].as_i64());
+        let ends: Vec<_> = rows.iter().filter_map(|row| row["to"]["revision"].as_i64()).collect();
+        ensure!(ends == [lost, forced] && rows[0]["history"] != rows[1]["history"], "{rows:?}");
+        Ok(format!("--history={}", rows[1]["history"].as_str().context("no name")?))
+    })
+    .await?;
+    restore_backup(&mut pair, &[&backup, &history]).await?;
+    assert_eq!(pair.converged().await?, forced);
+    expect_restored_without_witness(&pair, "kept").await
+}
+
 #[tokio::test]
 async fn a_restore_from_the_backup_or_a_snapshot_leaves_the_witness_out() -> Result<()> {
     let dir = memory_dir();
@@ -46,20 +91,7 @@ async fn a_restore_from_the_backup_or_a_snapshot_leaves_the_witness_out() -> Res
 
     // Neither member may find the other one gone.
     pair.iter_mut().try_for_each(Member::pause)?;
-    let initial = format!("--initial-cluster={}", pair.initial_cluster(0..2));
-    for member in pair.iter_mut() {
-        member.wipe()?;
-        member.unset_flag("--backup-url");
-        member.unset_flag("--backup-max-lag");
-        backups::restore(&[
-            &backup,
-            &initial,
-            &format!("--name={}", member.name()),
-            &format!("--data-dir={}", member.data_dir().display()),
-            &format!("--initial-advertise-peer-urls={}", member.peer_url()),
-        ])?;
-    }
-    pair.start().await?;
+    restore_backup(&mut pair, &[&backup]).await?;
     expect_restored_without_witness(&pair, "in the backup").await?;
 
     let tool = &*binary("gravenutl");
