@@ -437,6 +437,33 @@ def test_a_visitor_sees_what_its_user_may_read(tab, members):
     tab.browser.events.clear()
 
 
+def test_the_states_of_a_witness_are_shown(tab, members):
+    """Two more members use the cluster as their hub."""
+    with cluster(2, "--console", *FLAGS, stem="site") as pair:
+        run(GRAVENCTL, f"--endpoints={pair[0].endpoint}", *TIMEOUTS, "witness", "add", f"{members[0].url}/witness")
+        leader, follower = sorted(pair, key=lambda member: -member.metric("etcd_server_is_leader"))
+        tab.visit(leader, "")
+        tab.wait_for_text("#members", "2 of 2 members responding", "with a witness")
+        tab.wait("texts('#members .badge.accent').join() == 'leader'")
+        follower.stop(signal.SIGKILL)
+        tab.wait_for_text("#members .badge.warning", "leader, one copy")
+        tab.wait_for_text("#findings", "its writes have one copy")
+        tab.visit(members[0], "")
+        leader.stop(signal.SIGKILL)
+        follower.start("--console", *FLAGS, cluster=pair)
+        follower.group.wait_for_log(follower.process, "refuses to lead")
+        tab.visit(follower, "")
+        tab.wait_for_text("#members .badge.critical", "refuses to lead")
+        tab.wait_for_text("#findings .critical", "gravenutl witness force")
+        # This member rejects the requests for keys.
+        assert [error for error in tab.errors() if "Failed to load resource" not in error] == []
+        tab.browser.close(tab.target)
+        tab.target = None
+        tab.visit(members[0], "")
+        follower.stop(signal.SIGKILL)
+    members[0].request("kv/deleterange", key=b64("/witness"))
+
+
 def test_it_works_without_a_quorum(tab, members):
     """The last test, because it stops members."""
     for member in members[1:]:
