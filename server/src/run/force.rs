@@ -1,4 +1,4 @@
-//! Forces a member with a witness to continue without its peer, for `gravenutl witness force` and `--force-new-cluster`.
+//! Makes a member with a witness continue without its peer, for `gravenutl witness force` and `--force-new-cluster`.
 //!
 //! 1. The running member accepts the command's request, writes a marker ([`files::force`]), and re-executes itself.
 //! 2. A start with that marker, or with the flag, retires the record, so that the peer can no longer serve alone.

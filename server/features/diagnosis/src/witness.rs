@@ -1,6 +1,7 @@
 //! What a member reports about its witness, in the words that all tools and the log use.
 //!
-//! Released messages can get no field, so [`MemberFacts`] has these states in its list of alarms. They reject no request.
+//! Released messages can get no field, so [`MemberFacts`] has these states in its list of alarms. They reject no
+//! request.
 
 use admin_api::gravenpb::witness_view::Problem;
 use admin_api::gravenpb::{AlarmFacts, MemberFacts, WitnessView};

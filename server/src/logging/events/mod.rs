@@ -1,4 +1,5 @@
-//! The events that etcd logs too, and those of the witness. Those of storage, snapshots and membership are in `state::events`.
+//! The events that etcd logs too, and those of the witness. Those of storage, snapshots and membership are in
+//! `state::events`.
 
 pub(crate) mod health;
 pub(crate) mod witness;
