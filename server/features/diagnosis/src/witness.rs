@@ -77,7 +77,10 @@ impl WitnessState {
         match self {
             Self::Alone => self.summary().to_owned(),
             Self::Refused => format!("{}. It has {}", self.summary(), data_of_member(view)),
-            Self::Unreachable | Self::Changed => format!("{} ({})", self.summary(), view.problem_text),
+            Self::Unreachable | Self::Changed => {
+                let details = view.problem_text.trim_start_matches("the witness is unreachable: ");
+                format!("{} ({details})", self.summary())
+            }
         }
     }
 
@@ -135,6 +138,13 @@ mod tests {
         };
         assert!(cause(90_061_999).ends_with("revision 17, with every write until 1970-01-02 01:01:01 UTC"));
         assert!([0, i64::MAX].map(cause).iter().all(|cause| cause.ends_with("up to revision 17")));
+    }
+
+    #[test]
+    fn the_details_do_not_repeat_the_summary() {
+        let view =
+            WitnessView { problem_text: "the witness is unreachable: timeout".into(), ..Default::default() };
+        assert!(WitnessState::Unreachable.cause(&view).ends_with("can go alone (timeout)"));
     }
 
     #[test]
