@@ -5,7 +5,7 @@ use std::sync::Arc;
 use admin_api::gravenpb::{
     AddWitnessRequest, RemoveWitnessRequest, WitnessStatusRequest, WitnessStatusResponse,
 };
-use front::grpc::{self, Call, Outcome, Status};
+use front::grpc::{self, Call, Outcome, Status, Timeout};
 use front::http::HttpResponse;
 use state::auth::Access;
 use state::cluster::Witness;
@@ -13,12 +13,17 @@ use tokio::sync::oneshot;
 
 use super::admission::Admitted;
 use crate::Member;
+use crate::limits::MAINTENANCE_TIMEOUT;
 use crate::member::CHECK_FAILED;
 
 pub(super) fn add(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<AddWitnessRequest>) -> Outcome {
     let owned = Arc::clone(member);
     let result = run_to_end(member, async move { owned.add_witness(&admitted.request.url).await });
-    member.respond_from_task(call.id, |_| result)
+    // A slow store takes many request timeouts. Each step has its own.
+    match member.respond_from_task(call.id, |_| result) {
+        Outcome::Pending(timeout) => Outcome::Pending(Timeout { limit: MAINTENANCE_TIMEOUT, ..timeout }),
+        outcome => outcome,
+    }
 }
 
 pub(super) fn remove(member: &Arc<Member>, call: Call<'_>, _: Admitted<RemoveWitnessRequest>) -> Outcome {
