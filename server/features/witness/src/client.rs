@@ -11,6 +11,9 @@ use crate::lifecycle::{MAX_CONFLICTS, retire, too_many_conflicts};
 use crate::problem::Problem;
 use crate::store::{Store, Stored};
 
+/// Reads may succeed while writes fail, as in a full hub. So a failed write is reported until the next is likely.
+const FAILED_WRITE_REPORTED: Duration = Duration::from_secs(15);
+
 /// One member's access to one witness.
 pub struct Client {
     store: Arc<dyn Store>,
@@ -23,6 +26,8 @@ pub struct Client {
     has_retired: bool,
     last_contact: Option<Duration>,
     problem: Option<Problem>,
+    /// The time and the error of the last write, if it has failed.
+    failed_write: Option<(Duration, Problem)>,
 }
 
 /// What a member knows about its witness.
@@ -33,7 +38,7 @@ pub struct Health {
     pub last: Option<Document>,
     /// When the store has last served a request, since the epoch.
     pub last_contact: Option<Duration>,
-    /// Why the last request has failed.
+    /// Why the last request has failed, or else a recent write.
     pub problem: Option<Problem>,
 }
 
@@ -51,6 +56,7 @@ impl Client {
             has_retired: false,
             last_contact: None,
             problem: None,
+            failed_write: None,
         }
     }
 
@@ -66,7 +72,8 @@ impl Client {
             Err(Problem::Older | Problem::Retired | Problem::Replaced) => Outcome::Revoked,
             Err(_) => Outcome::Failed,
         };
-        self.problem = result.err();
+        self.failed_write.take_if(|(time, _)| now.abs_diff(*time) >= FAILED_WRITE_REPORTED);
+        self.problem = result.err().or_else(|| self.failed_write.clone().map(|(_, problem)| problem));
         // Rule retire-older-record: the other member may never have seen the later record, and would trust this one.
         let must_retire = self.seen.is_distrusted && !self.has_retired;
         fault!(WitnessFault::RetireOlderRecord, let must_retire = false);
@@ -104,7 +111,9 @@ impl Client {
             };
             let next = Document { record, ..document.next(now) };
             let bytes = next.encode();
-            let version = self.store.write(&bytes, Some(&stored)).await?;
+            let written = self.store.write(&bytes, Some(&stored)).await;
+            self.failed_write = written.as_ref().err().map(|problem| (now, problem.clone()));
+            let version = written?;
             self.last_contact = Some(now);
             self.cached = version.map(|version| (Stored { bytes, version }, next));
             if self.cached.is_some() {

@@ -203,6 +203,19 @@ fn an_unknown_outcome_endless_conflicts_and_another_witness_are_failures() {
 }
 
 #[test]
+fn reads_hide_a_failed_write_only_after_a_while() {
+    let (store, mut a, _) = pair();
+    store.state().fault = Some(Fault::LosesResponses);
+    assert_eq!(ask(&mut a, GO_ALONE), Outcome::Failed);
+    for (seconds, is_reported) in [(14, true), (15, false)] {
+        let read = Request { id: 6, witness: OWN.witness, operation: Operation::Read };
+        let response = ready(a.execute(read, NOW + Duration::from_secs(seconds)));
+        assert!(matches!(response.outcome, Outcome::Granted(_)));
+        assert_eq!(a.health().problem.is_some(), is_reported);
+    }
+}
+
+#[test]
 fn a_record_that_is_not_trusted_grants_nothing_and_is_not_written() {
     for (value, name, outcome) in [
         (None, "missing", Outcome::Failed),
