@@ -68,12 +68,16 @@ impl WitnessHandle {
         self.changed.notified().await;
     }
 
-    /// Waits until an election or a commit depends on the next request.
-    pub(crate) async fn urgent_request(&self) {
-        let is_urgent = || self.next().is_some_and(|request| request.operation != Operation::Read);
-        while !is_urgent() {
+    /// Like [`WitnessHandle::woken`], until the condition holds.
+    pub(crate) async fn wait_until(&self, condition: impl Fn() -> bool) {
+        while !condition() {
             self.woken().await;
         }
+    }
+
+    /// Whether an election or a commit depends on the next request.
+    pub(crate) fn has_urgent_request(&self) -> bool {
+        self.next().is_some_and(|request| request.operation != Operation::Read)
     }
 
     pub(crate) fn request_checkpoint(&self, index: u64) {

@@ -79,11 +79,15 @@ impl Task<'_> {
     async fn execute(&self, client: &mut Client, stored: &mut Stored, request: Request) -> Outcome {
         let (member, handle) = (self.member, &self.member.witness);
         let is_read = request.operation == Operation::Read;
+        // No request to a slow store may delay a removal, and no periodic read may delay a failover.
+        let is_superseded = || {
+            member.members.witness().is_none_or(|witness| witness.id != request.witness)
+                || (is_read && handle.has_urgent_request())
+        };
         let outcome = tokio::select! {
             biased;
             response = client.execute(request, member.environment.unix_time()) => response.outcome,
-            // A periodic read of a slow store must not delay a failover.
-            () = handle.urgent_request(), if is_read => return Outcome::Failed,
+            () = handle.wait_until(is_superseded) => return Outcome::Failed,
         };
         let is_write = !is_read && !matches!(request.operation, Operation::PreVote { .. });
         let is_granted = matches!(outcome, Outcome::Granted(_));
@@ -126,9 +130,7 @@ impl Task<'_> {
         if self.write(|host| host.set_two_copies(false)).await && member.status.has_applied_initial_log() {
             handle.request_checkpoint(member.reader.view().applied().index);
             member.proposer.request_maintenance();
-            while handle.wants_checkpoint() && has_no_witness() {
-                handle.woken().await;
-            }
+            handle.wait_until(|| !handle.wants_checkpoint() || !has_no_witness()).await;
             if !has_no_witness() || self.set_format(false).await {
                 return;
             }

@@ -133,6 +133,19 @@ mod timed {
 
     #[tokio::test]
     #[ignore = "timed: run by .ci/run timed"]
+    async fn a_hung_store_does_not_delay_the_formats_after_a_removal() -> Result<()> {
+        let (mut hub, pair, url) = start(Plan::of(2).real_timers()).await?;
+        pair[0].ctl(&["witness", "add", &url]).await?;
+        hub[0].pause()?;
+        // The next read then begins, and takes longer than the command.
+        pair[0].logs("witness is unreachable").await?;
+        pair[0].ctl(&["witness", "remove"]).await?;
+        assert_eq!([format_of(&pair[0])?, format_of(&pair[1])?], ['3', '3']);
+        Ok(())
+    }
+
+    #[tokio::test]
+    #[ignore = "timed: run by .ci/run timed"]
     async fn a_restarted_member_that_gets_no_vote_serves_only_its_status() -> Result<()> {
         let (_hub, mut pair, url) = start(Plan::of(2).real_timers()).await?;
         pair[0].ctl(&["witness", "add", &url]).await?;
