@@ -30,17 +30,14 @@ struct Object {
 
 impl Bucket {
     pub(super) fn start(conditions: Conditions) -> io::Result<Self> {
-        Self::listen(Arc::default(), conditions, Duration::ZERO)
+        Self::with_delay(conditions, Duration::ZERO)
     }
 
-    /// The same object at another address, where each request takes this long.
-    pub(super) fn with_delay(&self, delay: Duration) -> io::Result<Self> {
-        Self::listen(self.object.clone(), Conditions::Honored, delay)
-    }
-
-    fn listen(object: Arc<Mutex<Object>>, conditions: Conditions, delay: Duration) -> io::Result<Self> {
+    /// Each request takes this long.
+    pub(super) fn with_delay(conditions: Conditions, delay: Duration) -> io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
-        let bucket = Self { address: listener.local_addr()?, object: object.clone() };
+        let bucket = Self { address: listener.local_addr()?, object: Arc::default() };
+        let object = bucket.object.clone();
         thread::spawn(move || {
             while let Ok((stream, _)) = listener.accept() {
                 let object = object.clone();

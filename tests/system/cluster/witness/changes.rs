@@ -122,11 +122,9 @@ mod timed {
     #[tokio::test]
     #[ignore = "timed: run by .ci/run timed"]
     async fn the_check_of_a_slow_store_may_outlast_the_request_timeout() -> Result<()> {
-        let near = Bucket::start(Conditions::Honored)?;
-        let far = near.with_delay(Duration::from_millis(900))?;
+        let bucket = Bucket::with_delay(Conditions::Honored, Duration::from_millis(900))?;
         let mut pair = Plan::of(2).real_timers().prepare()?;
-        pair[0].environment = near.environment();
-        pair[1].environment = far.environment();
+        pair.iter_mut().for_each(|member| member.environment = bucket.environment());
         pair.start().await?;
         pair[0].ctl(&["witness", "add", bucket::URL]).await.map(drop)
     }
