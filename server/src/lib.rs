@@ -43,6 +43,7 @@ mod systemd;
 mod transport;
 mod version;
 mod wal_method;
+mod witness_handle;
 
 use listen::os_error;
 use member::running::Member;

@@ -15,10 +15,11 @@ use state::kv::{CompactionHashes, Quota, StoreSizes};
 use state::lease::{Clock, Lessor};
 use state::maintenance::{self, Events, MemoryPressure};
 
-use super::{TaskNotifier, WitnessHandle};
+use super::TaskNotifier;
 use crate::activity::Activity;
 use crate::auth::Authorizer;
 use crate::fetch::FetchThreads;
+use crate::witness_handle::WitnessHandle;
 use crate::maintenance::{DefragmentRequests, Maintainer};
 use crate::metrics::Metrics;
 

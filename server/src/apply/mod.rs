@@ -14,7 +14,6 @@ mod prefetch;
 mod request_times;
 mod stopwatch;
 mod ticket;
-mod witness_handle;
 
 #[cfg(test)]
 mod alarm_tests;
@@ -51,4 +50,3 @@ pub use notifier::TaskNotifier;
 pub(crate) use prefetch::{fetch_write, uncached_write};
 pub(crate) use ticket::InternalTicket;
 pub use ticket::{InternalProposal, Ticket, Waiter};
-pub(crate) use witness_handle::{WitnessHandle, WitnessReport};

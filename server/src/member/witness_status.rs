@@ -7,7 +7,7 @@ use prost::Message as _;
 use witness::{Document, Problem};
 
 use crate::Member;
-use crate::apply::WitnessReport;
+use crate::witness_handle::WitnessReport;
 
 /// The peer endpoint that returns a [`WitnessView`], also without a witness.
 pub(crate) const WITNESS_VIEW_PATH: &str = "/graven/witness";

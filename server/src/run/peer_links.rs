@@ -14,7 +14,7 @@ use super::bootstrap::{self, InitialPeers, Origin};
 use super::duplicate::{self, DuplicateError};
 use super::hosting::Hosting;
 use super::removal::Removal;
-use crate::apply::WitnessHandle;
+use crate::witness_handle::WitnessHandle;
 use crate::config::Cluster;
 use crate::config::{Config, MemberSource};
 use crate::metrics::Metrics;

@@ -10,6 +10,7 @@ mod instances;
 mod names;
 mod replication;
 mod rules;
+mod runs;
 
 use std::fmt::Debug;
 use std::hash::Hash;

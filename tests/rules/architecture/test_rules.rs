@@ -20,6 +20,7 @@ const CATCHING_PANICS: &[(&str, &[&str])] = &[
             "engine/tests/store/model/canaries.rs",
             "replication/src/driver/tests/scheduler.rs",
             "replication/src/simulation/canaries.rs",
+            "replication/src/simulation/witness.rs",
             "replication/src/startup/replay/tests.rs",
             "server/library/tests/library/model/transactions.rs",
             "server/library/tests/library/workload.rs",

@@ -118,12 +118,15 @@ fn no_request_fails_beside_a_full_disk() {
 }
 
 /// Each of the six links can fail alone. The oracle checks the writes and reads that both members attempt meanwhile.
+/// The members lead in turn. With `GRAVEN_SIM_SEEDS`, each leads in every partition.
 #[test]
 fn every_partition_is_safe_and_a_member_that_reaches_the_witness_carries_on() -> Result {
-    for (leader, follower) in [(1, 2), (2, 1)] {
-        let links = [(leader, follower), (leader, WITNESS), (follower, WITNESS)]
-            .map(|(one, other)| [(one, other), (other, one)]);
-        for cuts in 0..64 {
+    for round in 0..number("GRAVEN_SIM_SEEDS", 1).min(2) {
+        for cuts in 0..64_u64 {
+            let leader = 1 + (round + u64::from(cuts.count_ones())) % 2;
+            let follower = 3 - leader;
+            let links = [(leader, follower), (leader, WITNESS), (follower, WITNESS)]
+                .map(|(one, other)| [(one, other), (other, one)]);
             let cut: Vec<_> =
                 (0..6).filter(|n| cuts >> n & 1 == 1).map(|n| links.as_flattened()[n]).collect();
             println!("leader {leader}, cut {cut:?}");
@@ -150,18 +153,20 @@ fn every_partition_is_safe_and_a_member_that_reaches_the_witness_carries_on() ->
             }
             cluster.heal();
             cluster.run_until_two_copies();
-            cluster.put(leader, "key", "healed")?;
-            assert_eq!(cluster.get(follower, "key")?.as_deref(), Some("healed"));
+            // The puts of "key" may still be in flight.
+            cluster.put(leader, "other", "healed")?;
+            assert_eq!(cluster.get(follower, "other")?.as_deref(), Some("healed"));
         }
     }
     Ok(())
 }
 
+/// `GRAVEN_SIM_SEEDS=20` makes it an hour.
 #[test]
-fn the_witness_gets_no_write_in_an_hour_without_a_failure() -> Result {
-    let cluster = &mut pair(1);
+fn the_witness_gets_no_write_without_a_failure() -> Result {
+    let (cluster, minutes) = (&mut pair(1), 3 * number("GRAVEN_SIM_SEEDS", 1));
     let (reads, writes) = (cluster.world.witness.reads, cluster.world.witness.writes);
-    for minute in 0..60 {
+    for minute in 0..minutes {
         cluster.put(1 + minute % 2, "key", "")?;
         cluster.get(1 + minute % 2, "key")?;
         if minute % 20 == 0 {
@@ -171,7 +176,7 @@ fn the_witness_gets_no_write_in_an_hour_without_a_failure() -> Result {
     }
     assert_eq!(cluster.world.witness.writes, writes);
     let reads = cluster.world.witness.reads - reads;
-    assert!((120..=2 * 3700 / 5).contains(&reads), "each member reads at most every 5 s: {reads}");
+    assert!((2 * minutes..=2 * 62 * minutes / 5).contains(&reads), "each member reads at most every 5 s: {reads}");
     Ok(())
 }
 

@@ -102,7 +102,10 @@ fn assert_waits_for(cluster: &mut Scenario, holder: u64) -> Result {
     cluster.run_for(4 * ELECTION);
     assert_eq!(cluster.world.leader(), None);
     cluster.end_faults();
-    cluster.run_until("a leader", |cluster| cluster.status(3 - holder).leader() == holder);
+    cluster.run_until("a leader", |cluster| {
+        let follower = cluster.status(3 - holder);
+        follower.leader() == holder && follower.lag().is_none()
+    });
     assert_eq!(cluster.get(3 - holder, "key")?.as_deref(), Some("one copy"));
     Ok(())
 }

@@ -18,7 +18,6 @@ mod raft;
 mod read;
 mod record;
 mod restore;
-mod runs;
 mod witness;
 mod write;
 
@@ -29,8 +28,9 @@ use log::{Kind, Log};
 use read::{Read, ReadStep};
 use record::Store;
 use restore::{Backups, RestoreStep};
-pub(crate) use witness::WITNESSES;
-use witness::{Client, WitnessStep, witness_in};
+pub(crate) use record::Operation;
+pub(crate) use witness::{Delivery, WITNESSES, WitnessStep};
+use witness::{Client, witness_in};
 use write::{Write, WriteStep};
 
 pub(crate) const ONE_LOG: &str = "all members apply the same entries, and each term has one leader";
@@ -148,6 +148,14 @@ pub(crate) struct State {
 }
 
 impl State {
+    pub(crate) fn is_follower(&self, id: usize) -> bool {
+        self.members[id].role == Role::Follower
+    }
+
+    pub(crate) fn applied_entries(&self) -> usize {
+        self.applied.len().into()
+    }
+
     fn terms(&self) -> impl Iterator<Item = &Term> {
         self.terms.iter().take_while(|term| term.number != 0)
     }

@@ -2,10 +2,8 @@
 
 use stateright::Model;
 
-use super::record::Operation;
-use super::witness::{Delivery, WitnessStep};
-use super::{Replication, Role, State, Step};
 use crate::instances::{A, B, C, W, follower_replacement, pair};
+use crate::replication::{Delivery, Operation, Replication, State, Step, WitnessStep};
 
 const GO_ALONE: Step = Step::Witness(WitnessStep::Request(Operation::GoAlone, Delivery::Immediate));
 const RETURN: Step = Step::Witness(WitnessStep::Request(Operation::Return, Delivery::Immediate));
@@ -32,7 +30,7 @@ fn a_leader_that_is_alone_transfers_its_leadership() {
     let state = run(&model, state, 1, &[Step::Receive { slot: 0, len: 2 }]);
     assert_eq!(model.next_state(&state, (1, elect(B | W))), None);
     let state = run(&model, state, 1, &[elect(A | B), GO_ALONE, Step::Commit(3)]);
-    assert_eq!((state.members[0].role, state.applied.len()), (Role::Follower, 3));
+    assert_eq!((state.is_follower(0), state.applied_entries()), (true, 3));
 }
 
 #[test]
@@ -46,5 +44,5 @@ fn the_replacement_of_a_member_takes_over() {
     state = run(&model, state, 2, &[Step::ApplyChange, Step::ApplyChange]);
     state = run(&model, state, 0, &[Step::Witness(WitnessStep::StopAcknowledging), RETURN]);
     state = run(&model, state, 2, &[elect(C | W), GO_ALONE, Step::Commit(4)]);
-    assert_eq!(state.applied.len(), 4);
+    assert_eq!(state.applied_entries(), 4);
 }

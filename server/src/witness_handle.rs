@@ -89,7 +89,7 @@ impl WitnessHandle {
     }
 
     /// The last checkpoint has applied `index`.
-    pub(super) fn checkpoint_reached(&self, index: u64) {
+    pub(crate) fn checkpoint_reached(&self, index: u64) {
         let wanted = self.wanted_checkpoint.load(Ordering::Acquire);
         // The exchange fails if a later checkpoint was requested meanwhile.
         if (1..=index).contains(&wanted)
