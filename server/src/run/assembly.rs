@@ -163,7 +163,11 @@ pub(super) fn assemble(
             Arc::clone(&handles.metrics),
             Arc::clone(&handles.fail_stop),
         );
-        let forced_witness = handles.members.witness().filter(|_| replication.force_new_cluster.is_some());
+        let forced_witness = match replication.force_new_cluster {
+            Some(_) => force::last_witness(&handles.members, &log, machine.last_applied().index)
+                .map_err(|error| add_paths(error, &data_dir))?,
+            None => None,
+        };
         let retired =
             forced_witness.map(|witness| force::retire_record(config, identity.cluster_id, &witness));
         let guarded = Box::new(links.guard(transport.clone(), Arc::clone(&handles.witness)));

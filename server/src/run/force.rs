@@ -14,7 +14,8 @@ use std::time::{Duration, Instant};
 
 use admin_api::gravenpb::WitnessView;
 use anyhow::{Context as _, Result};
-use state::cluster::Witness;
+use replication::{Log, LoggedChange, MembershipKind};
+use state::cluster::{Members, Witness};
 use state::data_dir::DataDir;
 use tracing::{error, warn};
 
@@ -141,6 +142,24 @@ fn is_locked(request: &Path) -> bool {
             .is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
 
+/// The last witness that the state or the rest of the log has. The replay at a start applies no membership change.
+pub(super) fn last_witness(
+    members: &Members,
+    log: &Log,
+    applied: u64,
+) -> Result<Option<Witness>, replication::Error> {
+    let mut last = members.witness().as_deref().cloned();
+    let mut is_current = last.is_some();
+    for LoggedChange { change, .. } in log.membership_changes(applied)? {
+        let is_last = last.as_ref().is_some_and(|witness| witness.id == change.member_id);
+        is_current &= !(is_last && change.kind == MembershipKind::Remove);
+        if !is_current && let Some(added) = Witness::decode(&change.context) {
+            (last, is_current) = (Some(added), true);
+        }
+    }
+    Ok(last)
+}
+
 /// Step 2. Returns a line for the operator.
 pub(super) fn retire_record(config: &Config, cluster_id: u64, witness: &Witness) -> String {
     match try_retire(config, cluster_id, witness) {
@@ -171,7 +190,7 @@ fn try_retire(config: &Config, cluster_id: u64, witness: &Witness) -> Result<()>
     retired?.map(drop).map_err(failed)
 }
 
-/// Step 4. `retired` is the result of step 2, unless the applied log had no witness.
+/// Step 4. `retired` is the result of step 2, unless a checkpoint already has the removal.
 pub(super) fn finish(config: &Config, data_dir: &DataDir, retired: Option<&str>) -> Result<()> {
     let force = ForceFiles::of(config, data_dir)?;
     let data = match fs::read(&force.marker) {

@@ -34,9 +34,13 @@ async fn expect_restored_without_witness(pair: &Cluster, value: &str) -> Result<
     Ok(())
 }
 
-/// Replaces the data of both members, and starts them without a backup.
+/// Replaces the data of both members, and starts them without a backup. `source` begins with the backup's URL.
 async fn restore_backup(pair: &mut Cluster, source: &[&str]) -> Result<()> {
     let initial = format!("--initial-cluster={}", pair.initial_cluster(0..2));
+    pair.iter_mut().try_for_each(Member::kill)?;
+    let rows: Vec<Value> = serde_json::from_slice(&backups::restore(&[source[0], "--list", "-w=json"])?)?;
+    let newest = rows.iter().max_by_key(|row| row["to"]["revision"].as_i64()).context("no history")?;
+    let time = format!("--to-time={}", newest["to"]["time"].as_str().context("no time")?);
     for member in pair.iter_mut() {
         member.wipe()?;
         member.unset_flag("--backup-url");
@@ -44,7 +48,7 @@ async fn restore_backup(pair: &mut Cluster, source: &[&str]) -> Result<()> {
         let name = format!("--name={}", member.name());
         let data_dir = format!("--data-dir={}", member.data_dir().display());
         let peer_urls = format!("--initial-advertise-peer-urls={}", member.peer_url());
-        backups::restore(&[source, &[initial.as_str(), &name, &data_dir, &peer_urls]].concat())?;
+        backups::restore(&[source, &[initial.as_str(), &time, &name, &data_dir, &peer_urls]].concat())?;
     }
     pair.start().await
 }
