@@ -19,9 +19,9 @@ use super::TaskNotifier;
 use crate::activity::Activity;
 use crate::auth::Authorizer;
 use crate::fetch::FetchThreads;
-use crate::witness_handle::WitnessHandle;
 use crate::maintenance::{DefragmentRequests, Maintainer};
 use crate::metrics::Metrics;
+use crate::witness_handle::WitnessHandle;
 
 /// Called once, with the cause, when storage is corrupt. In the program `graven` it does not return.
 pub type FailStop = Arc<dyn Fn(&(dyn std::error::Error + 'static)) + Send + Sync>;

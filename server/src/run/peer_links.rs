@@ -14,10 +14,10 @@ use super::bootstrap::{self, InitialPeers, Origin};
 use super::duplicate::{self, DuplicateError};
 use super::hosting::Hosting;
 use super::removal::Removal;
-use crate::witness_handle::WitnessHandle;
 use crate::config::Cluster;
 use crate::config::{Config, MemberSource};
 use crate::metrics::Metrics;
+use crate::witness_handle::WitnessHandle;
 use crate::{Member, descriptors};
 
 /// How long a peer may take to report whether this founder has run before.

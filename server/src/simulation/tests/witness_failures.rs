@@ -176,7 +176,10 @@ fn the_witness_gets_no_write_without_a_failure() -> Result {
     }
     assert_eq!(cluster.world.witness.writes, writes);
     let reads = cluster.world.witness.reads - reads;
-    assert!((2 * minutes..=2 * 62 * minutes / 5).contains(&reads), "each member reads at most every 5 s: {reads}");
+    assert!(
+        (2 * minutes..=2 * 62 * minutes / 5).contains(&reads),
+        "each member reads at most every 5 s: {reads}"
+    );
     Ok(())
 }
 

@@ -26,11 +26,11 @@ use stateright::{Model, Property};
 use crate::rules::Rule;
 use log::{Kind, Log};
 use read::{Read, ReadStep};
+pub(crate) use record::Operation;
 use record::Store;
 use restore::{Backups, RestoreStep};
-pub(crate) use record::Operation;
-pub(crate) use witness::{Delivery, WITNESSES, WitnessStep};
 use witness::{Client, witness_in};
+pub(crate) use witness::{Delivery, WITNESSES, WitnessStep};
 use write::{Write, WriteStep};
 
 pub(crate) const ONE_LOG: &str = "all members apply the same entries, and each term has one leader";
