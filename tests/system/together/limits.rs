@@ -32,6 +32,8 @@ const PAGE_KEYS: i64 = 9;
 #[derive(Default)]
 pub(crate) struct Limits {
     sizes: Vec<SizeLimit>,
+    /// The other voters, whether they run or not.
+    pub(crate) peers: usize,
     /// By key, if `TOUCHED` has a limit.
     write_rates: Option<BTreeMap<Bytes, Rate>>,
 }
@@ -67,7 +69,13 @@ impl SizeLimit {
     }
 
     /// Whether the limit may reject these puts, and whether it must. A request that is limited reserves nothing.
-    fn judge(&mut self, puts: &BTreeMap<&Bytes, usize>, model: &Model, is_limited: bool) -> (bool, bool) {
+    fn judge(
+        &mut self,
+        puts: &BTreeMap<&Bytes, usize>,
+        model: &Model,
+        peers: usize,
+        is_limited: bool,
+    ) -> (bool, bool) {
         let reserved: usize = self.reserved.values().map(|(growth, _)| growth).sum();
         let mut total = 0;
         for (&key, &bytes) in puts.iter().filter(|(key, _)| key.starts_with(self.prefix.as_bytes())) {
@@ -82,8 +90,10 @@ impl SizeLimit {
         if total == 0 {
             return (false, false);
         }
-        let needed = self.used(model).0 + total;
-        (needed + reserved > self.max, needed > self.max)
+        let free = self.max.saturating_sub(self.used(model).0);
+        // A write without others in flight may take all of the free space.
+        let share = if reserved > 0 { free / (peers + 1) } else { free };
+        (reserved + total > share, total > free)
     }
 }
 
@@ -115,7 +125,7 @@ impl Limits {
         let is_accepted = !matches!(response, Response::Rejected(..));
         let (is_limited, mut may_reject) = (is_limited(response), false);
         for limit in &mut self.sizes {
-            let (may, must) = limit.judge(&puts, model, is_limited);
+            let (may, must) = limit.judge(&puts, model, self.peers, is_limited);
             ensure!(!(must && is_accepted), "a write has passed the limit on the size of {}", limit.prefix);
             may_reject |= may;
         }

@@ -19,6 +19,7 @@ pub(crate) fn go_alone(run: &mut Run) -> Result<bool> {
     block_on(publish_peer_url(run.member()))?;
     let peer = block_on(run.cluster.join(server_binary(), Role::Learner))?;
     block_on(run.cluster.promote(peer))?;
+    run.limits.peers = 1;
     block_on(WitnessClient::new(run.channel()).add(request))?;
     run.random_requests(REQUESTS)?;
 
