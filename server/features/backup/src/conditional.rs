@@ -111,7 +111,11 @@ impl ConditionalObject {
             match self.send(&connection, timeout, Box::pin(connection.put(bytes, expected))).await? {
                 Reply::Object { version, .. } => return connection.version(version).map(Some),
                 Reply::Throttled => {}
-                Reply::Nothing | Reply::TooLong => return Ok(None),
+                Reply::Nothing | Reply::TooLong => {
+                    // MinIO closes the connection after a failed condition, and does not announce that.
+                    *self.cached() = None;
+                    return Ok(None);
+                }
             }
         }
         Err(ObjectError::Failed("the store rejects writes as too frequent (status 429)".to_owned()))

@@ -42,6 +42,8 @@ pub(super) struct State {
     pub(super) bytes_per_second: Option<f64>,
     pub(super) rejects_deletes: bool,
     pub(super) requests: Vec<(Method, Url)>,
+    /// The HTTP clients that were created, each with its own pool of connections.
+    pub(super) clients: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,6 +70,7 @@ impl Bucket {
             bytes_per_second: None,
             rejects_deletes: false,
             requests: Vec::new(),
+            clients: 0,
         })))
     }
 
@@ -78,6 +81,7 @@ impl Bucket {
 
 impl HttpConnector for Bucket {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        self.state().clients += 1;
         Ok(HttpClient::new(self.clone()))
     }
 }

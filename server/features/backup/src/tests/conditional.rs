@@ -35,6 +35,19 @@ fn a_conditional_object_is_written_only_at_its_current_version() {
 }
 
 #[test]
+fn connections_are_reused_except_after_a_failed_conditional_write() {
+    let (bucket, object) = object();
+    wait(async {
+        assert!(object.write(b"a", None).await.unwrap().is_some());
+        let clients = bucket.state().clients;
+        assert_eq!(object.write(b"b", None).await, Ok(None));
+        assert_eq!(bucket.state().clients, clients);
+        assert!(object.read(9).await.unwrap().is_some());
+        assert!(bucket.state().clients > clients);
+    });
+}
+
+#[test]
 fn a_conditional_write_with_an_unknown_outcome_is_an_error_and_not_repeated() {
     for fault in [Fault::LostResponse, Fault::Status(500), Fault::Status(503), Fault::Refused, Fault::Silence]
     {
