@@ -76,7 +76,10 @@ impl Removal {
         self.removed.get_or_init(|| {
             warn!(error = %Removed, "server error");
             warn!("data-dir used by this member must be removed");
-            warn!("if the cluster was restarted with --force-new-cluster, keep a copy: it may have writes that the cluster lacks");
+            warn!(
+                note = "keep it also after gravenutl witness force",
+                "if the cluster was restarted with --force-new-cluster, keep a copy: it may have writes that the cluster lacks"
+            );
             Removed
         });
         if let Some(member) = self.member.get().and_then(Weak::upgrade) {

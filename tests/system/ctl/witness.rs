@@ -90,6 +90,7 @@ async fn expect_forced(member: &Member, revision: i64) -> Result<()> {
 async fn expect_old_peer_to_stop(peer: &mut Member) -> Result<()> {
     peer.start()?;
     peer.exited().await?;
+    assert!(peer.log().contains("keep it also after gravenutl witness force"));
     assert!(peer.log().contains("permanently removed") && peer.data_dir().join("member/db").exists());
     Ok(())
 }
