@@ -48,7 +48,7 @@ impl Member {
             problem_text,
             remedy: remedy.to_owned(),
             record: health.last.map(record_of),
-            record_age_ms: age.map_or(0, |age| age.as_millis() as u64),
+            record_age_ms: age.map_or(0, |age| (age.as_millis() as u64).max(1)),
             writes,
             complete_at_ms: if leader == 0 { self.earliest_time_of(revision + 1) } else { 0 },
             rejects_older_releases: has_format,

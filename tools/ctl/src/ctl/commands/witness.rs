@@ -198,7 +198,8 @@ fn witness_state(view: &pb::WitnessView) -> &'static str {
     match WitnessState::of(view).last() {
         Some(WitnessState::Unreachable) => "unreachable",
         Some(WitnessState::Changed) => "changed",
-        _ if view.record.is_some() => "ok",
+        // After a start, the record comes from the member's file.
+        _ if view.record.is_some() && view.record_age_ms > 0 => "ok",
         _ => "unknown",
     }
 }
@@ -294,6 +295,12 @@ mod tests {
         assert_eq!(copies(&[view(2, 1, 0), alone]), 1);
         assert_eq!(copies(&[view(2, 1, 1), silent.clone()]), 1);
         assert_eq!(copies(&[view(2, 0, 1), silent]), 0);
+    }
+
+    #[test]
+    fn the_witness_is_ok_only_after_the_member_has_reached_it() {
+        let state = |record_age_ms| witness_state(&pb::WitnessView { record_age_ms, ..view(1, 1, 0) });
+        assert_eq!([0, 1].map(state), ["unknown", "ok"]);
     }
 
     #[test]
