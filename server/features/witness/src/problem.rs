@@ -76,6 +76,17 @@ impl Problem {
     pub fn remedy(&self) -> &'static str {
         match self {
             Problem::Invalid(_) => "correct the URL, or the member's --witness-* flags and their files",
+            Problem::Unreachable(why) if why.contains("database space exceeded") => {
+                "the hub is full: free space there, and disarm its NOSPACE alarm if it has one"
+            }
+            Problem::Unreachable(why)
+                if why.contains("NoSuchBucket") || why.contains("ContainerNotFound") =>
+            {
+                "create the bucket, or correct its name in the URL"
+            }
+            Problem::Unreachable(why) if why.starts_with("http://") => {
+                "check that the store runs, that this member reaches it, and whether it needs https:// in the URL"
+            }
             Problem::Unreachable(_) => {
                 "check that the store runs, that this member reaches it, and for TLS the member's --witness-cacert"
             }
@@ -109,5 +120,33 @@ impl Problem {
 
 /// Makes a store's own text safe for logs and terminals.
 pub(crate) fn printable(reason: &str) -> String {
-    reason.chars().take(MAX_REASON_CHARS).map(|c| if c.is_ascii_graphic() { c } else { ' ' }).collect()
+    let to_ascii = |c: char| match c {
+        // The micro sign, in durations.
+        '\u{b5}' => 'u',
+        _ if c.is_ascii_graphic() => c,
+        _ => ' ',
+    };
+    reason.chars().take(MAX_REASON_CHARS).map(to_ascii).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_remedy_depends_on_the_error_of_the_store() {
+        for (why, advice) in [
+            ("http://hub:1: etcdserver: mvcc: database space exceeded", "hub is full"),
+            ("404 Not Found: NoSuchBucket", "create the bucket"),
+            ("http://hub:1: broken pipe", "https://"),
+            ("https://hub:1: broken pipe", "--witness-cacert"),
+        ] {
+            assert!(Problem::Unreachable(why.to_owned()).remedy().contains(advice), "{why}");
+        }
+    }
+
+    #[test]
+    fn a_duration_keeps_its_unit() {
+        assert_eq!(printable("in 632\u{b5}s\x1b"), "in 632us ");
+    }
 }
