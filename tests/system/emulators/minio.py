@@ -26,7 +26,7 @@ from xml.etree import ElementTree
 from graven_harness.member import Member, b64
 from graven_harness.paths import REPOSITORY
 from graven_harness.processes import Process, ProcessGroup, free_ports, wait_until
-from graven_harness.witness import Pair
+from graven_harness.witness import survive_either_kill
 from stores import BUCKET, SECRET
 
 KEY_ID = "dummy"
@@ -184,15 +184,7 @@ def keeps_a_witness(site: Site) -> None:
     with ProcessGroup() as group:
         members = [Member(site.programs / "graven", site.directory / name, [f"--witness-cacert={site.ca}"], name=name,
                           group=group, options={"env": site.environment}) for name in ("first", "second")]
-        pair = Pair(members, f"s3://{BUCKET}/witness")
-        for victim, survivor in (members, reversed(members)):
-            pair.move_leader(victim)
-            victim.stop(signal.SIGKILL)
-            survivor.request("kv/put", key=b64(survivor.name), value=b64("alone"))
-            pair.wait_for_copies(survivor, 1)
-            pair.rejoin(victim)
-            assert state_of(victim) == state_of(survivor)
-        pair.ctl(members[0], "witness", "remove")
+        survive_either_kill(members, f"s3://{BUCKET}/witness")
     assert json.loads(site.s3("/witness"))["retired"]
 
 

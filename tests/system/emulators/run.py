@@ -1,10 +1,12 @@
 #!/usr/bin/env python3
 """Runs the continuous backup tests at full size: with a local directory, and with emulators of S3, GCS and Azure.
+Each emulator then holds the witness of two members.
 
 Installs the emulators with pip and npm. GRAVEN_BIN names the server; 5,000 writes per second need a release build.
 """
 
 import argparse
+import json
 import os
 import shlex
 import socket
@@ -19,7 +21,10 @@ from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
+from graven_harness.member import Member
 from graven_harness.paths import REPOSITORY
+from graven_harness.processes import ProcessGroup
+from graven_harness.witness import survive_either_kill
 from stores import BUCKET, BY_SCHEME, SECRET, Store
 
 TESTS = ["any_moment", "leases_users", "a_long_outage", "old_moments", "only_root_finds_the_backup"]
@@ -31,14 +36,26 @@ CLEAN_ENV = {
 } | {"NO_PROXY": "127.0.0.1"}
 
 
+def stored_generation(port: int, method: str, path: str, body: bytes | None = None) -> str:
+    """Calls the JSON API of GCS. A missing object has the generation 0."""
+    with closing(HTTPConnection("127.0.0.1", port)) as emulator:
+        emulator.request(method, path, body)
+        response = emulator.getresponse()
+        return "0" if response.status == 404 else json.load(response)["generation"]
+
+
 def relay_to(port: int, scheme: str, switch: Path) -> ThreadingHTTPServer:
     """Starts a proxy that forwards requests while `switch` is a directory, and otherwise closes the connection."""
+    upload_lock = threading.Lock()
 
     class Relay(BaseHTTPRequestHandler):
         def relay(self) -> None:
             length = int(self.headers.get("Content-Length", 0))
             body = self.rfile.read(length)
             if len(body) < length or not switch.is_dir():
+                return
+            if generation := self.headers.get("x-goog-if-generation-match"):
+                self.upload_if(generation, body)
                 return
             # fake-gcs-server accepts XML API uploads only as signed URLs, and responds to them without an ETag.
             is_adapted = (scheme, self.command) == ("gs", "PUT")
@@ -52,6 +69,19 @@ def relay_to(port: int, scheme: str, switch: Path) -> ThreadingHTTPServer:
                         self.send_header(name, value)
                 self.end_headers()
                 self.wfile.write(response.read())
+
+        def upload_if(self, generation: str, body: bytes) -> None:
+            """fake-gcs-server ignores this condition, so the relay checks it."""
+            name = self.path.removeprefix(f"/{BUCKET}/")
+            with upload_lock:
+                if stored_generation(port, "GET", f"/storage/v1/b/{BUCKET}/o/{name}") == generation:
+                    upload = f"/upload/storage/v1/b/{BUCKET}/o?uploadType=media&name={name}"
+                    self.send_response_only(200)
+                    self.send_header("ETag", '"none"')
+                    self.send_header("x-goog-generation", stored_generation(port, "POST", upload, body))
+                else:
+                    self.send_response_only(412)
+            self.end_headers()
 
         def handle(self) -> None:
             # Members are killed in the middle of requests.
@@ -98,6 +128,15 @@ def emulated(scheme: str, directory: Path) -> Iterator[dict[str, str]]:
         yield store.environment | {f"BACKUP_TEST_{name}": value for name, value in settings.items()}
 
 
+def keeps_a_witness(programs: Path, environment: dict[str, str]) -> None:
+    Path(environment["BACKUP_TEST_DOOR"]).mkdir(exist_ok=True)
+    with tempfile.TemporaryDirectory() as directory, ProcessGroup() as group:
+        members = [Member(programs / "graven", Path(directory, name), name=name, group=group,
+                          options={"env": CLEAN_ENV | environment}) for name in ("first", "second")]
+        survive_either_kill(members, f"{environment['BACKUP_TEST_URL']}/witness")
+    print("two members survive either kill with their witness there")
+
+
 def main() -> int:
     schemes = ["folder", *BY_SCHEME]
     parser = argparse.ArgumentParser(description=__doc__)
@@ -106,6 +145,7 @@ def main() -> int:
     parser.add_argument("--restores", default="50")
     parser.add_argument("--emulators", type=Path, default=REPOSITORY / "target/emulators", help="where they are installed")
     parser.add_argument("--tests", default="cargo test --workspace --test system --", help="the command that runs the tests")
+    parser.add_argument("--programs", type=Path, default=REPOSITORY / "target/debug", help="for the witness")
     options = parser.parse_args()
     size = {"BACKUP_TEST_WRITES": options.writes, "BACKUP_TEST_RESTORES": options.restores}
     command = [*shlex.split(options.tests), "--test-threads=1", "--nocapture", *TESTS]
@@ -115,6 +155,8 @@ def main() -> int:
         with emulated(scheme, options.emulators.resolve()) as environment:
             if subprocess.run(command, env=CLEAN_ENV | size | environment, cwd=REPOSITORY, check=False).returncode:
                 failed.append(scheme)
+            if scheme != "folder":
+                keeps_a_witness(options.programs.resolve(), environment)
     print(f"FAILED: {', '.join(failed)}" if failed else "all passed")
     return len(failed)
 

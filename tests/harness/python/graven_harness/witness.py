@@ -1,10 +1,11 @@
 """Two members of Graven with a witness, operated with gravenctl."""
 
 import json
+import signal
 from collections.abc import Sequence
 from pathlib import Path
 
-from .member import TIMEOUTS, Member
+from .member import TIMEOUTS, Member, b64
 from .processes import run, wait_until
 
 
@@ -46,3 +47,16 @@ class Pair:
             [leader] = [member for member in self.members if member is not to]
             self.ctl(leader, "move-leader", f"{found['header']['member_id']:x}")
         self.wait_for_copies(to, 2)
+
+
+def survive_either_kill(members: Sequence[Member], url: str) -> None:
+    """Adds the witness, kills each member while it leads, and removes the witness."""
+    pair = Pair(members, url)
+    for victim, survivor in (members, reversed(members)):
+        pair.move_leader(victim)
+        victim.stop(signal.SIGKILL)
+        survivor.request("kv/put", key=b64(survivor.name), value=b64("alone"))
+        pair.wait_for_copies(survivor, 1)
+        pair.rejoin(victim)
+        assert victim.request("kv/range", key=b64(survivor.name))["kvs"][0]["value"] == b64("alone")
+    pair.ctl(members[0], "witness", "remove")
