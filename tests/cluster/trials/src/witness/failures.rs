@@ -69,8 +69,9 @@ pub(super) async fn measure(
     let at_return = outages.iter().map(|outage| outage.gap_at_return).max().unwrap_or_default();
     let errors: usize = outages.iter().map(|outage| outage.errors).sum();
     let goal = failure.goal().map(|goal| format!(" (goal {goal:?})")).unwrap_or_default();
+    let [from, median, to] = [shortest, p50, longest].map(|gap| gap.as_millis());
     println!(
-        "{failure:?}, {count} times: no write for {shortest:.0?} to {longest:.0?}, p50 {p50:.0?}{goal}; \
+        "{failure:?}, {count} times: no write for {from} to {to} ms, p50 {median} ms{goal}; \
          at the return for up to {at_return:.0?}; {errors} failed requests (goal 0); {} writes to the witness",
         site.hub.generation().await? - before
     );
