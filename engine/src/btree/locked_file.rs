@@ -1,9 +1,9 @@
 //! Exclusive use of the file, for one write, sync or change of its length.
 //!
 //! Two threads can grow the file (see `disk_state`). The lock also tells the tree's thread that the other one is
-//! waiting for the disk.
+//! waiting for the disk. A failure poisons the tree before the lock is released, so that the other thread leaves the
+//! file alone.
 
-use std::ops::Deref;
 use std::sync::{MutexGuard, PoisonError};
 
 use crate::error::Error;
@@ -32,6 +32,17 @@ impl<'a> LockedFile<'a> {
         Some(LockedFile { file, shared, _guard: shared.growth.file_lock.try_lock().ok()? })
     }
 
+    /// A copy-on-write file system, or one without preallocation, may report a full disk only now.
+    pub(super) fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), Error> {
+        let to_error = |e| Error::writing(self.shared.name(), offset, bytes.len() as u64, e);
+        self.file.write_at(offset, bytes).map_err(|e| self.shared.failed(to_error(e)))
+    }
+
+    /// `offset` is for the error.
+    pub(super) fn sync(&self, offset: u64) -> Result<(), Error> {
+        self.file.sync().map_err(|e| self.shared.failed(Error::io("sync", offset, e)))
+    }
+
     /// Makes the file at least `pages` pages longer than `old`, and if possible `min_step` pages. Returns the end of the
     /// pages to use.
     pub(super) fn lengthen(&self, old: u64, pages: u64, min_step: u64) -> Result<u64, Error> {
@@ -56,7 +67,8 @@ impl<'a> LockedFile<'a> {
         let bytes = end * PAGE_BYTES as u64;
         let wanted = (end - self.shared.file_pages()) * PAGE_BYTES as u64;
         grow_map(self.file, &self.shared.map, bytes, self.shared.max_pages() * PAGE_BYTES as u64)?;
-        self.file.set_len(bytes).map_err(|e| Error::growing(self.shared.name(), bytes, wanted, e))?;
+        let to_error = |e| Error::growing(self.shared.name(), bytes, wanted, e);
+        self.file.set_len(bytes).map_err(|e| self.shared.failed(to_error(e)))?;
         self.shared.set_file_pages(end);
         Ok(end)
     }
@@ -65,14 +77,6 @@ impl<'a> LockedFile<'a> {
     pub(super) fn truncate(&self, end: u64) -> Result<(), Error> {
         self.shared.set_file_pages(end);
         let bytes = end * PAGE_BYTES as u64;
-        self.file.set_len(bytes).map_err(|e| Error::io("set length", bytes, e))
-    }
-}
-
-impl<'a> Deref for LockedFile<'a> {
-    type Target = dyn File + 'a;
-
-    fn deref(&self) -> &Self::Target {
-        self.file
+        self.file.set_len(bytes).map_err(|e| self.shared.failed(Error::io("set length", bytes, e)))
     }
 }

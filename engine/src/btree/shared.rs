@@ -182,6 +182,15 @@ impl Shared {
         self.poisoned.store(true, Ordering::Release);
     }
 
+    /// Poisons the tree after an error of a write, unless that is a lack of space. Returns it with the file's name.
+    pub(super) fn failed(&self, error: Error) -> Error {
+        fault!(EngineFault::NotPoisoned, return error.with_file_name(&self.name));
+        if !error.is_lack_of_space() {
+            self.poison();
+        }
+        error.with_file_name(&self.name)
+    }
+
     pub(crate) fn check_poison(&self) -> Result<(), Error> {
         if self.poisoned.load(Ordering::Acquire) { Err(Error::Poisoned) } else { Ok(()) }
     }

@@ -214,13 +214,7 @@ pub(super) fn run_poisoning<T>(
     shared: &Shared,
     write: impl FnOnce() -> Result<T, Error>,
 ) -> Result<T, Error> {
-    let done = shared.check_poison().and_then(|()| write());
-    let failed = done.as_ref().is_err_and(|e| !e.is_lack_of_space());
-    fault!(EngineFault::NotPoisoned, let failed = false);
-    if failed {
-        shared.poison();
-    }
-    done.map_err(|e| e.with_file_name(shared.name()))
+    shared.check_poison().and_then(|()| write()).map_err(|e| shared.failed(e))
 }
 
 /// The reads of one step of the read-back, and the number of the sorted placements that they cover.
@@ -338,7 +332,7 @@ impl<'a> PageWriter<'a> {
             return Err(e);
         }
         if sync_first && !self.syncs_each_chunk {
-            self.file().sync().map_err(|e| Error::io("sync", 0, e))?;
+            self.file().sync(0)?;
         }
         let placed = std::mem::take(&mut self.placed);
         let mut unverified = placed.clone();
@@ -551,12 +545,12 @@ impl<'a> PageWriter<'a> {
 
     fn sync_pages(&self) -> Result<(), Error> {
         fault!(EngineFault::MetaBeforeData, return Ok(()));
-        self.file().sync().map_err(|e| Error::io("sync", 0, e))
+        self.file().sync(0)
     }
 
     fn sync_meta(&self, meta: &Meta) -> Result<(), Error> {
         fault!(EngineFault::NoMetaSync, return Ok(()));
-        self.file().sync().map_err(|e| Error::io("sync", u64::from(meta.slot()) * PAGE_BYTES as u64, e))
+        self.file().sync(u64::from(meta.slot()) * PAGE_BYTES as u64)
     }
 
     fn put(&mut self, page: u32, bytes: &PageBytes) -> Result<(), Error> {
@@ -588,11 +582,9 @@ impl<'a> PageWriter<'a> {
             return Ok(());
         }
         let at = u64::from(self.buffer_at) * PAGE_BYTES as u64;
-        // A copy-on-write file system, or one without preallocation, may report a full disk only now.
-        let to_error = |e| Error::writing(self.shared.name(), at, bytes.len() as u64, e);
-        self.file().write_at(at, bytes).map_err(to_error)?;
+        self.file().write_at(at, bytes)?;
         if self.syncs_each_chunk {
-            self.file().sync().map_err(|e| Error::io("sync", at, e))?;
+            self.file().sync(at)?;
         }
         if self.overlap_read_back && !self.reads_back_directly() {
             self.shared.prefetch_written(at, bytes.len());

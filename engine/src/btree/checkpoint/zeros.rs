@@ -27,6 +27,6 @@ impl PageWriter<'_> {
             }
         }
         self.flush()?;
-        if has_written { self.file().sync().map_err(|e| Error::io("sync", 0, e)) } else { Ok(()) }
+        if has_written { self.file().sync(0) } else { Ok(()) }
     }
 }

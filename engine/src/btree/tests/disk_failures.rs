@@ -10,8 +10,10 @@ use super::{
     Model, assert_intact, change, checkpoint, dump, env_size, file_with, open, plant, random, small_options,
     user_meta,
 };
+use crate::btree::locked_file::LockedFile;
 use crate::btree::{Tree, Weight};
 use crate::error::Error;
+use crate::limits::PAGE_BYTES;
 use crate::schema;
 
 /// Runs a fixed workload until the first failure, and collects the published states.
@@ -162,4 +164,23 @@ fn pages_leaked_on_a_full_disk_are_found() {
     plant(EngineFault::LeakWithoutSpace);
     let found = (0..10).find_map(|number| full_script(0, number).err());
     println!("{}", found.expect("leaked pages must be found"));
+}
+
+/// Otherwise the tree's thread could take the lock next, and grow the file after the failure.
+#[test]
+fn a_failure_poisons_the_tree_while_the_file_is_locked() {
+    let operations: [fn(&LockedFile<'_>, u64) -> bool; 4] = [
+        |file, pages| file.write_at((pages - 1) * PAGE_BYTES as u64, &[0; PAGE_BYTES]).is_ok(),
+        |file, _| file.sync(0).is_ok(),
+        |file, pages| file.lengthen(pages, 1, 1).is_ok(),
+        |file, pages| file.truncate(pages).is_ok(),
+    ];
+    for (number, succeeds) in operations.into_iter().enumerate() {
+        let disk = Disk::default();
+        let tree = Tree::open(Arc::new(disk.database()), small_options()).unwrap();
+        disk.fail_at(0, Fault::Eio);
+        let file = LockedFile::new(&*tree.file, &tree.shared);
+        assert!(!succeeds(&file, tree.shared.file_pages()), "operation {number}");
+        assert!(matches!(tree.shared.check_poison(), Err(Error::Poisoned)), "operation {number}");
+    }
 }
