@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use admin_api::gravenpb::WitnessView;
 use anyhow::{Context as _, Result};
-use replication::{Log, LoggedChange, MembershipKind};
+use replication::{Log, MembershipChange, MembershipKind};
 use state::cluster::{Members, Witness};
 use state::data_dir::DataDir;
 use tracing::{error, warn};
@@ -148,16 +148,21 @@ pub(super) fn last_witness(
     log: &Log,
     applied: u64,
 ) -> Result<Option<Witness>, replication::Error> {
-    let mut last = members.witness().as_deref().cloned();
+    let changes = log.membership_changes(applied)?.into_iter().map(|logged| logged.change);
+    Ok(last_after(members.witness().as_deref().cloned(), changes))
+}
+
+/// An addition beside a witness that has not been removed is invalid, and does not count.
+fn last_after(mut last: Option<Witness>, changes: impl Iterator<Item = MembershipChange>) -> Option<Witness> {
     let mut is_current = last.is_some();
-    for LoggedChange { change, .. } in log.membership_changes(applied)? {
+    for change in changes {
         let is_last = last.as_ref().is_some_and(|witness| witness.id == change.member_id);
         is_current &= !(is_last && change.kind == MembershipKind::Remove);
         if !is_current && let Some(added) = Witness::decode(&change.context) {
             (last, is_current) = (Some(added), true);
         }
     }
-    Ok(last)
+    last
 }
 
 /// Step 2. Returns a line for the operator.
@@ -202,4 +207,28 @@ pub(super) fn finish(config: &Config, data_dir: &DataDir, retired: Option<&str>)
     let retired = retired.unwrap_or("The witness's record may not be retired. Keep the other member off.\n");
     force.respond(&format!("{}\n{}{retired}", files::force::FORCED, String::from_utf8_lossy(&data)));
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use state::cluster::Membership;
+
+    use super::*;
+
+    #[test]
+    fn the_record_to_retire_is_that_of_the_last_valid_addition() {
+        let first = Witness::next(&Membership::default(), 1, "s3://bucket/first".to_owned()).unwrap();
+        let mut second = first.clone();
+        (second.id, second.url) = (replication::witness::witness_id(2), "s3://bucket/second".to_owned());
+        for (applied, logged, expected) in [
+            (None, vec![], None),
+            (None, vec![first.addition()], Some(&first)),
+            (Some(&first), vec![first.removal()], Some(&first)),
+            (Some(&first), vec![second.addition()], Some(&first)),
+            (Some(&first), vec![second.removal(), second.addition()], Some(&first)),
+            (Some(&first), vec![first.removal(), second.addition()], Some(&second)),
+        ] {
+            assert_eq!(last_after(applied.cloned(), logged.iter().cloned()).as_ref(), expected, "{logged:?}");
+        }
+    }
 }

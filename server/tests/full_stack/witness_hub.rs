@@ -69,7 +69,7 @@ fn a_site_needs_only_its_witness_key_and_logs_in_once_for_each_token() {
         let change = AuthUserChangePasswordRequest { name, password, ..Default::default() };
         users.auth.user_change_password(by(&users.root, change)).await.unwrap();
         for _ in 0..3 {
-            assert_eq!(store.read().await.unwrap_err().name(), "denied");
+            assert!(matches!(store.read().await, Err(Problem::Denied(_))));
         }
         assert_eq!(logins(&hub), before + 2.0);
         std::fs::write(&file, "next\n").unwrap();
@@ -78,7 +78,7 @@ fn a_site_needs_only_its_witness_key_and_logs_in_once_for_each_token() {
         assert_eq!(logins(&hub), before + 3.0);
 
         for other in [open(&format!("{url}0"), &credentials), open(&url, &Credentials::default())] {
-            assert_eq!(other.read().await.unwrap_err().name(), "denied");
+            assert!(matches!(other.read().await, Err(Problem::Denied(_))));
         }
         hub.stop();
     });
@@ -92,7 +92,7 @@ fn after_a_broken_connection_a_witness_read_goes_to_the_next_host_but_a_write_fa
         let url = format!("http://{},{}/k", broken.local_addr().unwrap(), hub.address);
         tokio::spawn(async move { while broken.accept().await.is_ok() {} });
         let writer = open(&url, &Credentials::default());
-        assert_eq!(writer.write(b"a", None).await.unwrap_err().name(), "unreachable");
+        assert!(matches!(writer.write(b"a", None).await, Err(Problem::Unreachable(_))));
         assert_eq!(open(&url, &Credentials::default()).read().await, Ok(None));
         assert!(writer.write(b"a", None).await.unwrap().is_some());
         hub.stop();

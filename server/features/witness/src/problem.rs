@@ -54,24 +54,6 @@ pub enum Problem {
 }
 
 impl Problem {
-    /// One word for logs, JSON and metrics.
-    pub fn name(&self) -> &'static str {
-        match self {
-            Problem::Invalid(_) => "invalid",
-            Problem::Unreachable(_) => "unreachable",
-            Problem::Denied(_) => "denied",
-            Problem::Missing => "missing",
-            Problem::Malformed(_) => "malformed",
-            Problem::Foreign { .. } => "foreign",
-            Problem::Replaced => "replaced",
-            Problem::Older => "older",
-            Problem::Retired => "retired",
-            Problem::InUse { .. } => "in-use",
-            Problem::OwnCluster => "own-cluster",
-            Problem::IgnoresConditions(_) => "ignores-conditions",
-        }
-    }
-
     /// What an operator does.
     pub fn remedy(&self) -> &'static str {
         match self {

@@ -195,7 +195,7 @@ fn an_unknown_outcome_endless_conflicts_and_another_witness_are_failures() {
     assert_eq!((store.take_requests().as_str(), store.document().record.alone), ("rw", A));
     store.state().fault = Some(Fault::RejectsWrites);
     assert_eq!(ask(&mut a, GO_ALONE), Outcome::Failed);
-    assert_eq!(a.health().problem.unwrap().name(), "unreachable");
+    assert!(matches!(a.health().problem, Some(Problem::Unreachable(_))));
     store.state().fault = None;
     let request = Request { id: 1, witness: witness_id(2), operation: GO_ALONE };
     assert_eq!(ready(a.execute(request, NOW)).outcome, Outcome::Failed);
@@ -219,8 +219,8 @@ fn reads_hide_a_failed_write_only_after_a_while() {
 fn a_record_that_is_not_trusted_grants_nothing_and_is_not_written() {
     for (value, name, outcome) in [
         (None, "missing", Outcome::Failed),
-        (Some(b"{}".to_vec()), "malformed", Outcome::Failed),
-        (Some(record_of(Identity { cluster: 2, ..OWN }).encode()), "foreign", Outcome::Failed),
+        (Some(b"{}".to_vec()), "not a valid record", Outcome::Failed),
+        (Some(record_of(Identity { cluster: 2, ..OWN }).encode()), "another cluster", Outcome::Failed),
         (Some(record_of(Identity { instance: 8, ..OWN }).encode()), "replaced", Outcome::Revoked),
         (
             Some(Document { is_retired: true, ..record_of(OWN).next(NOW) }.encode()),
@@ -233,7 +233,7 @@ fn a_record_that_is_not_trusted_grants_nothing_and_is_not_written() {
         store.state().value.clone_from(&value);
         for operation in [GO_ALONE, Operation::Read, PRE_VOTE, VOTE, RETURN] {
             assert_eq!(ask(&mut a, operation), outcome, "{name}");
-            assert_eq!(a.health().problem.unwrap().name(), name);
+            assert!(a.health().problem.unwrap().to_string().contains(name), "{name}");
         }
         assert_eq!(store.value(), value);
         store.state().value = Some(first_record());
@@ -297,7 +297,7 @@ fn only_a_retired_record_is_replaced_and_only_the_own_one_is_retired_or_discarde
     assert_eq!(store.value(), None);
 
     let store = Memory::with(Some(b"user data".to_vec()));
-    assert_eq!(ready(create(&*store, OWN, Record::default(), NOW)).unwrap_err().name(), "malformed");
+    assert!(matches!(ready(create(&*store, OWN, Record::default(), NOW)), Err(Problem::Malformed(_))));
     ready(discard(&*store, OWN, NOW)).unwrap();
     assert_eq!(store.take_requests(), "rr");
 }

@@ -96,12 +96,6 @@ impl Peers {
         self.0.has_witness.store(has_witness, Ordering::Relaxed);
     }
 
-    /// Whether the peer's last request or stream has said that it can run beside a witness.
-    #[doc(hidden)]
-    pub fn supports_witness(&self, id: u64) -> bool {
-        lock(&self.0.membership).member(id).is_some_and(|peer| peer.supports_witness())
-    }
-
     /// Starts serving the listeners, and requests the peers' streams.
     pub fn serve(&self, listeners: Vec<Listener>, raft: Arc<dyn Raft>, handler: Arc<dyn HttpHandler>) {
         self.0.raft.send_replace(Some(Arc::clone(&raft)));

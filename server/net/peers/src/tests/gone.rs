@@ -54,7 +54,6 @@ fn beside_a_witness_the_only_peer_is_gone_when_its_process_ends() {
     let [one, two] = [1, 2].map(Member::start);
     one.peers.set_has_witness(true);
     one.connect_to(&two);
-    assert!(one.peers.supports_witness(2));
     drop(two);
     assert_eq!(one.gone.recv_timeout(TIMEOUT), Ok(2));
 }

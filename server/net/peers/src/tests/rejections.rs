@@ -155,7 +155,6 @@ fn beside_a_witness_a_peer_that_does_not_support_one_is_rejected() {
     let mut stream = caller(&etcd, "GET /raft/stream/message/");
     stream.write_all(GRANTED.as_bytes()).unwrap();
     wait_until("the stream is open", || one.peers.active_since(2).is_some());
-    assert!(!one.peers.supports_witness(2));
 
     one.peers.set_has_witness(true);
     stream.write_all(&framed(StreamKind::Messages, &[message(Heartbeat, 2, 1)])).unwrap();
