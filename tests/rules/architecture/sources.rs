@@ -71,8 +71,8 @@ fn unsafe_code_is_in_four_modules() {
         modules,
         [
             "engine/src/mmap",
-            "server/net/resolver/src/glibc.rs",
             "server/src/allocator.rs",
+            "server/net/resolver/src/glibc.rs",
             "wal/src/io/uring.rs"
         ]
     );

@@ -14,6 +14,7 @@ use crate::btree::locked_file::LockedFile;
 use crate::btree::{Tree, Weight};
 use crate::error::Error;
 use crate::limits::PAGE_BYTES;
+use crate::mmap::PageBuffer;
 use crate::schema;
 
 /// Runs a fixed workload until the first failure, and collects the published states.
@@ -170,7 +171,7 @@ fn pages_leaked_on_a_full_disk_are_found() {
 #[test]
 fn a_failure_poisons_the_tree_while_the_file_is_locked() {
     let operations: [fn(&LockedFile<'_>, u64) -> bool; 4] = [
-        |file, pages| file.write_at((pages - 1) * PAGE_BYTES as u64, &[0; PAGE_BYTES]).is_ok(),
+        |file, _| file.write_at(0, PageBuffer::new(PAGE_BYTES).unwrap().fill(PAGE_BYTES)).is_ok(),
         |file, _| file.sync(0).is_ok(),
         |file, pages| file.lengthen(pages, 1, 1).is_ok(),
         |file, pages| file.truncate(pages).is_ok(),
