@@ -15,7 +15,6 @@ use crate::btree::search::run_table::RunTables;
 use crate::btree::space::allocator::Preference;
 use crate::btree::space::defragment::Defragmenter;
 use crate::btree::space::disk_state::DiskState;
-use crate::btree::space::epochs::{RELEASE_SLOTS, RELEASE_SLOTS_AT_PUBLISH};
 use crate::btree::tail::OpenValue;
 use crate::btree::tree::Tree;
 
@@ -50,7 +49,7 @@ impl Tree {
         } else {
             self.pages.sweep();
         }
-        self.pages.release(RELEASE_SLOTS_AT_PUBLISH);
+        self.pages.release_surplus();
         self.unmap_outgrown();
         ReadTxn { view: Arc::clone(self.pages.newest()) }
     }
@@ -195,7 +194,7 @@ impl Tree {
 
     /// Returns one slice of unused arena memory to the OS. Returns whether more remains.
     pub(crate) fn release_memory(&mut self) -> bool {
-        self.pages.sweep() | self.pages.release(RELEASE_SLOTS)
+        self.pages.sweep() | self.pages.release()
     }
 
     /// See [`Epochs::slots_to_populate`](crate::btree::space::epochs::Epochs::slots_to_populate).

@@ -70,6 +70,7 @@ impl Tree {
     pub(crate) fn swap_begin(&mut self, done: CheckpointDone) {
         let CheckpointDone { txn, space, meta, map, placed, locations, has_runs } = done;
         assert!(self.swap.is_none() && self.write_in_progress, "one checkpoint at a time");
+        self.pages.record_checkpoint_slots();
         self.pages.return_space(space, meta.generation);
         self.durable_epoch = txn.view.epoch;
         self.durable = meta;
@@ -98,7 +99,7 @@ impl Tree {
         self.pages.end_checkpoint();
         drop(swap);
         self.pages.sweep();
-        self.pages.release(crate::btree::space::epochs::RELEASE_SLOTS_AT_PUBLISH);
+        self.pages.release_surplus();
         Ok(false)
     }
 

@@ -7,13 +7,14 @@ use mutants::EngineFault;
 use rand::RngExt;
 
 use super::{
-    Model, assert_intact, change, dump, env_size, memory_file, open, plant, random, random_key, user_meta,
+    Model, assert_intact, change, checkpoint, dump, env_size, memory_file, open, plant, random, random_key,
+    user_meta,
 };
 use crate::btree::page::Ref;
-use crate::btree::{ReadTxn, Tree};
+use crate::btree::{ReadTxn, Tree, Weight};
 use crate::file::File;
 use crate::limits::PAGE_BYTES;
-use crate::schema::Bucket;
+use crate::schema::{self, Bucket};
 use crate::tests::campaign::smoke_or;
 
 /// Counts the arena pages that are reachable from `page`.
@@ -124,4 +125,24 @@ fn a_swap_that_skips_is_found() {
     // A retired slot that is still referenced may also make the writer panic.
     let found = std::panic::catch_unwind(skips).unwrap_or_else(|_| Some("the writer stopped".into()));
     println!("{}", found.expect("references that were left out must be found"));
+}
+
+#[test]
+fn free_memory_stays_until_the_load_falls_or_pauses() {
+    // Of more than 8,000 pages, about 4,100 always stay.
+    let load = |tree: &mut Tree, values: u32| {
+        for key in 0..values {
+            tree.put(schema::KEYS, &key.to_be_bytes(), &[7; 250 * PAGE_BYTES], Weight::Live).unwrap();
+        }
+        tree.publish();
+        checkpoint(tree).unwrap();
+        (0..200).for_each(|_| drop(tree.publish()));
+        tree.pages.resident_free_slots()
+    };
+    let mut tree = open(&memory_file()).unwrap();
+    assert!(load(&mut tree, 33) > 8000, "the next checkpoint may need as much");
+    assert!(load(&mut tree, 1) < 5000, "the load has fallen");
+    assert!(load(&mut tree, 33) > 8000);
+    while tree.release_memory() {}
+    assert!(tree.pages.resident_free_slots() < 5000, "the writer is idle");
 }

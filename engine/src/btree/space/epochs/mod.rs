@@ -61,6 +61,8 @@ pub(crate) struct Epochs {
     slots: Space,
     /// The free slots that are still backed by physical memory.
     resident: Space,
+    /// The slots that were in use when the last checkpoint completed. A steady load needs as many again.
+    slots_at_checkpoint: u64,
     /// Single slots that were just freed and are in neither of these sets. They are still in the CPU cache.
     recent: Vec<u32>,
     /// Its slots count as free too.
@@ -118,8 +120,8 @@ pub(crate) struct Epochs {
 }
 
 /// Slots whose memory is released per step (25 us) and per publish (6 us).
-pub(crate) const RELEASE_SLOTS: u32 = 256;
-pub(crate) const RELEASE_SLOTS_AT_PUBLISH: u32 = 64;
+const RELEASE_SLOTS: u32 = 256;
+const RELEASE_SLOTS_AT_PUBLISH: u32 = 64;
 /// Per sweep: the views checked, and the pages reclaimed on top of twice the newly retired ones.
 const SWEEP_VIEWS: usize = 256;
 const RECLAIM_PAGES: usize = 1024;
@@ -132,6 +134,7 @@ impl Epochs {
             arena,
             slots: Space::new(0),
             resident: Space::new(0),
+            slots_at_checkpoint: 0,
             recent: Vec::new(),
             previous: PreviousCopies::default(),
             copies: [0; 2],

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use mutants::fault;
 
-use super::{Epochs, Garbage};
+use super::{Epochs, Garbage, RELEASE_SLOTS, RELEASE_SLOTS_AT_PUBLISH};
 use crate::btree::address_space::NO_ADDRESS_SPACE;
 use crate::btree::edit;
 use crate::btree::page::{Page, Ref};
@@ -337,11 +337,31 @@ impl Epochs {
         self.resident.free(slot, pages);
     }
 
-    /// Returns the memory of up to `max` free slots to the OS. Returns whether more may remain. Memory that the OS
-    /// rejects stays available for later puts.
-    pub(crate) fn release(&mut self, max: u32) -> bool {
+    /// Call it before the pages of a completed checkpoint are freed.
+    pub(crate) fn record_checkpoint_slots(&mut self) {
+        self.slots_at_checkpoint = self.slots.pages() - self.slots.free_pages();
+    }
+
+    /// Returns some memory that the current load does not need to the OS. To release and populate the rest at every
+    /// checkpoint would take a tenth of the writer's time.
+    pub(crate) fn release_surplus(&mut self) {
+        self.release_beyond(self.slots_at_checkpoint, RELEASE_SLOTS_AT_PUBLISH);
+    }
+
+    /// Returns the memory of some free slots to the OS. Returns whether more may remain.
+    pub(crate) fn release(&mut self) -> bool {
+        self.release_beyond(0, RELEASE_SLOTS)
+    }
+
+    #[cfg(test)]
+    pub(crate) fn resident_free_slots(&self) -> u64 {
+        self.resident.free_pages()
+    }
+
+    /// Releases up to `max` slots. Memory that the OS rejects stays available for later puts.
+    fn release_beyond(&mut self, needed: u64, max: u32) -> bool {
         let used = self.slots.pages() - self.slots.free_pages();
-        let from = u32::try_from(used + RESIDENT_SLOTS).expect("slots have 31 bits");
+        let from = u32::try_from(used.max(needed) + RESIDENT_SLOTS).expect("slots have 31 bits");
         let Some((slot, pages)) = self.resident.first_run(from, max) else { return false };
         self.resident.take(slot, pages);
         self.arena.release(slot, pages).is_ok()
