@@ -1,8 +1,5 @@
 //! `graven`: one member, or a proxy.
 
-#[cfg(all(target_os = "linux", target_env = "gnu"))]
-mod allocator;
-
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -19,8 +16,6 @@ use signal_hook::iterator::Signals;
 use tracing::{error, info};
 
 fn main() -> ExitCode {
-    #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    allocator::limit_retained_memory();
     if server::program::run_system_call_probe() {
         return ExitCode::SUCCESS;
     }

@@ -56,7 +56,7 @@ fn apply_reads_no_clock_and_never_waits() {
 }
 
 #[test]
-fn unsafe_code_is_in_four_modules() {
+fn unsafe_code_is_in_three_modules() {
     let sources: Vec<_> =
         product_members().iter().flat_map(|member| with_tests(&format!("{member}/src"))).collect();
     let files = files_with(&sources, |line| {
@@ -67,15 +67,7 @@ fn unsafe_code_is_in_four_modules() {
         .map(|file| if file.starts_with("engine/src/mmap/") { "engine/src/mmap" } else { file })
         .collect();
     modules.dedup();
-    assert_eq!(
-        modules,
-        [
-            "engine/src/mmap",
-            "server/src/allocator.rs",
-            "server/net/resolver/src/glibc.rs",
-            "wal/src/io/uring.rs"
-        ]
-    );
+    assert_eq!(modules, ["engine/src/mmap", "server/net/resolver/src/glibc.rs", "wal/src/io/uring.rs"]);
 }
 
 #[test]
