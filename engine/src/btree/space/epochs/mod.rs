@@ -61,7 +61,7 @@ pub(crate) struct Epochs {
     slots: Space,
     /// The free slots that are still backed by physical memory.
     resident: Space,
-    /// The slots that were in use when the last checkpoint completed. A steady load needs as many again.
+    /// The slots that changes used when the last checkpoint completed. A steady load needs as many again.
     slots_at_checkpoint: u64,
     /// Single slots that were just freed and are in neither of these sets. They are still in the CPU cache.
     recent: Vec<u32>,

@@ -337,13 +337,14 @@ impl Epochs {
         self.resident.free(slot, pages);
     }
 
-    /// Call it before the pages of a completed checkpoint are freed.
+    /// Records how many slots the changes need. Call it before the pages of a completed checkpoint are freed.
     pub(crate) fn record_checkpoint_slots(&mut self) {
-        self.slots_at_checkpoint = self.slots.pages() - self.slots.free_pages();
+        let used = self.slots.pages() - self.slots.free_pages();
+        self.slots_at_checkpoint = used.saturating_sub(self.reader_slots());
     }
 
-    /// Returns some memory that the current load does not need to the OS. To release and populate the rest at every
-    /// checkpoint would take a tenth of the writer's time.
+    /// Like [`Epochs::release`], but keeps the memory that the last checkpoint needed. Releasing that and faulting it in
+    /// again would take a tenth of the writer's time.
     pub(crate) fn release_surplus(&mut self) {
         self.release_beyond(self.slots_at_checkpoint, RELEASE_SLOTS_AT_PUBLISH);
     }
