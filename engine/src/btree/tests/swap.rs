@@ -139,7 +139,8 @@ fn free_memory_stays_until_the_load_falls_or_pauses() {
         (0..200).for_each(|_| drop(tree.publish()));
         tree.pages.resident_free_slots()
     };
-    let mut tree = open(&memory_file()).unwrap();
+    let file: Arc<dyn File> = Arc::new(memory_file());
+    let mut tree = open(&file).unwrap();
     assert!(load(&mut tree, 33) > 8000, "the next checkpoint may need as much");
     assert!(load(&mut tree, 1) < 5000, "the load has fallen");
     assert!(load(&mut tree, 33) > 8000);
