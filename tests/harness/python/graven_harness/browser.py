@@ -131,6 +131,9 @@ class Browser:
         own = url_of(page).partition("#")[0]
         found = []
         for event in self.events:
+            # A tab that was just closed may still send events, such as the request for its icon.
+            if self.session and event.get("sessionId") != self.session:
+                continue
             params = event.get("params", {})
             match event.get("method"):
                 case "Network.requestWillBeSent":
