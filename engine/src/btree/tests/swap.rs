@@ -147,3 +147,23 @@ fn free_memory_stays_until_the_load_falls_or_pauses() {
     while tree.release_memory() {}
     assert!(tree.pages.resident_free_slots() < 5000, "the writer is idle");
 }
+
+#[test]
+fn memory_that_only_an_old_view_needed_is_released_under_load() {
+    let file: Arc<dyn File> = Arc::new(memory_file());
+    let mut tree = open(&file).unwrap();
+    let keys = || (0..33_u32).map(u32::to_be_bytes);
+    for key in keys() {
+        tree.put(schema::KEYS, &key, &[7; 250 * PAGE_BYTES], Weight::Live).unwrap();
+    }
+    let old_view = tree.publish();
+    for key in keys() {
+        tree.put(schema::KEYS, &key, b"small", Weight::Live).unwrap();
+    }
+    tree.publish();
+    checkpoint(&mut tree).unwrap();
+    assert!(tree.pages.reader_slots() > 8000);
+    drop(old_view);
+    (0..200).for_each(|_| drop(tree.publish()));
+    assert!(tree.pages.slots_in_use() < 100 && tree.pages.resident_free_slots() < 5000);
+}
