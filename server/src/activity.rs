@@ -15,7 +15,7 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 use std::thread::Thread;
 use std::time::Duration;
 
-use mutants::ActivityFault;
+use mutants::fault;
 use tokio::sync::Notify;
 use usage::wall_ms;
 
@@ -53,9 +53,8 @@ impl Activity {
         if self.state.swap(RECENT, Ordering::AcqRel) == IDLE {
             let period = self.idle_since_ms.load(Ordering::Relaxed)..now_ms;
             *self.last_idle_ms.lock().unwrap_or_else(PoisonError::into_inner) = period;
-            if !ActivityFault::SkipsNotification.is_planted() {
-                self.resumed.notify_waiters();
-            }
+            fault!(ActivityFault::SkipsNotification, return);
+            self.resumed.notify_waiters();
         }
     }
 
@@ -141,7 +140,7 @@ mod tests {
     #[test]
     fn only_the_first_activity_after_an_idle_period_wakes_the_tasks() {
         assert!(wakes_exactly_after_idle_periods());
-        ActivityFault::SkipsNotification.plant();
+        mutants::ActivityFault::SkipsNotification.plant();
         assert!(!wakes_exactly_after_idle_periods());
     }
 }

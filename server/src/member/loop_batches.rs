@@ -9,7 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Buf;
 use front::loops::LoopId;
-use mutants::BatchFault;
+use mutants::fault;
 use replication::{ProposalBuffer, Proposer, Rejected, SpaceEffect};
 
 use super::continuation::ParkedRead;
@@ -77,14 +77,13 @@ impl Member {
         if let Some(mut batch) = self.batches.open(id) {
             batch.is_open = false;
             self.hand_over(&mut batch);
-            if batch.reads.is_empty() || BatchFault::LeavesReadsWaiting.is_planted() {
+            fault!(BatchFault::LeavesReadsWaiting, return);
+            if batch.reads.is_empty() {
                 return;
             }
             let next = Vec::with_capacity(batch.reads.len());
             let reads = all_reads(id, std::mem::replace(&mut batch.reads, next));
-            if BatchFault::SkipsReadIndex.is_planted() {
-                return self.continuations.post_read(id, reads, Ok(()));
-            }
+            fault!(BatchFault::SkipsReadIndex, return self.continuations.post_read(id, reads, Ok(())));
             self.request_read_index(id, reads);
         }
     }

@@ -2,6 +2,7 @@
 
 mod crates;
 mod exports;
+mod faults;
 mod modules;
 mod orphans;
 mod sources;

@@ -72,8 +72,10 @@ fn unsafe_code_is_in_three_modules() {
 
 #[test]
 fn faults_are_planted_only_by_the_macro() {
-    let is_woven = |line: &str| line.contains("mutated(") || line.find("fault!(").is_some_and(|at| at > 0);
-    assert_eq!(files_with(&product(), is_woven), ["wal/mutants/src/lib.rs"]);
+    let reads_switch =
+        |line: &str| ["mutated(", "planted(", "planted_fault("].iter().any(|call| line.contains(call));
+    let is_woven = |line: &str| reads_switch(line) || line.find("fault!(").is_some_and(|at| at > 0);
+    assert_eq!(files_with(&product(), is_woven), ["wal/mutants/src/lib.rs", "wal/mutants/src/registry.rs"]);
 }
 
 #[test]

@@ -1,5 +1,4 @@
-//! Faults of simple writes, and of the work that follows the apply stage. They have their own switch, because the
-//! released [`Fault`](crate::Fault) is exhaustive.
+//! Faults of simple writes, and of the work that follows the apply stage.
 
 /// A bug in apply.
 #[doc(hidden)]
@@ -15,27 +14,4 @@ pub enum ApplyFault {
     RespondsBeforeEvents,
     /// Watchers are told of a snapshot before the events of earlier batches.
     SnapshotOvertakesEvents,
-}
-
-#[cfg(feature = "planting")]
-thread_local! {
-    static PLANTED: std::cell::Cell<Option<ApplyFault>> = const { std::cell::Cell::new(None) };
-}
-
-impl ApplyFault {
-    /// Plants it in this thread, replacing the previous one.
-    #[cfg(feature = "planting")]
-    pub fn plant(self) {
-        PLANTED.set(Some(self));
-    }
-
-    /// Whether it is planted in this thread. Production code uses [`fault!`](crate::fault) instead.
-    #[inline(always)]
-    pub fn is_planted(self) -> bool {
-        #[cfg(feature = "planting")]
-        let planted = PLANTED.get();
-        #[cfg(not(feature = "planting"))]
-        let planted = None;
-        planted == Some(self)
-    }
 }

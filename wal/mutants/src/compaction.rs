@@ -1,5 +1,4 @@
-//! Faults in the use of compaction work that a background thread has prepared. They have their own switch, because the
-//! released [`Fault`](crate::Fault) is exhaustive.
+//! Faults in the use of compaction work that a background thread has prepared.
 
 /// A check or a step that is left out.
 #[doc(hidden)]
@@ -13,27 +12,4 @@ pub enum CompactionFault {
     SkipsTombstones,
     /// The summary of an extent is used for another one with the same key.
     StaleSummaryUsed,
-}
-
-#[cfg(feature = "planting")]
-thread_local! {
-    static PLANTED: std::cell::Cell<Option<CompactionFault>> = const { std::cell::Cell::new(None) };
-}
-
-impl CompactionFault {
-    /// Plants it in this thread, replacing the previous one.
-    #[cfg(feature = "planting")]
-    pub fn plant(self) {
-        PLANTED.set(Some(self));
-    }
-
-    /// Whether it is planted in this thread. Production code uses [`fault!`](crate::fault) instead.
-    #[inline(always)]
-    pub fn is_planted(self) -> bool {
-        #[cfg(feature = "planting")]
-        let planted = PLANTED.get();
-        #[cfg(not(feature = "planting"))]
-        let planted = None;
-        planted == Some(self)
-    }
 }

@@ -1,5 +1,4 @@
-//! Faults of the erasure by a requested defragmentation. They have their own switch, because the released
-//! [`Fault`](crate::Fault) is exhaustive.
+//! Faults of the erasure by a requested defragmentation.
 
 /// A part of the erasure that is left out.
 #[doc(hidden)]
@@ -15,27 +14,4 @@ pub enum ErasureFault {
     KeepsSeparators,
     /// The free pages are not overwritten.
     KeepsFreePages,
-}
-
-#[cfg(feature = "planting")]
-thread_local! {
-    static PLANTED: std::cell::Cell<Option<ErasureFault>> = const { std::cell::Cell::new(None) };
-}
-
-impl ErasureFault {
-    /// Plants it in this thread, replacing the previous one.
-    #[cfg(feature = "planting")]
-    pub fn plant(self) {
-        PLANTED.set(Some(self));
-    }
-
-    /// Whether it is planted in this thread. Production code uses [`fault!`](crate::fault) instead.
-    #[inline(always)]
-    pub fn is_planted(self) -> bool {
-        #[cfg(feature = "planting")]
-        let planted = PLANTED.get();
-        #[cfg(not(feature = "planting"))]
-        let planted = None;
-        planted == Some(self)
-    }
 }

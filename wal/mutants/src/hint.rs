@@ -1,5 +1,4 @@
-//! Faults of the engine's shortcuts for writes. They have their own switch, because the released [`Fault`](crate::Fault)
-//! is exhaustive.
+//! Faults of the engine's shortcuts for writes.
 
 /// A validation that is left out.
 #[doc(hidden)]
@@ -15,27 +14,4 @@ pub enum HintFault {
     OverwritesUsedHeader,
     /// A leaf is extended although a running checkpoint contains it.
     ExtendsDuringCheckpoint,
-}
-
-#[cfg(feature = "planting")]
-thread_local! {
-    static PLANTED: std::cell::Cell<Option<HintFault>> = const { std::cell::Cell::new(None) };
-}
-
-impl HintFault {
-    /// Plants it in this thread, replacing the previous one.
-    #[cfg(feature = "planting")]
-    pub fn plant(self) {
-        PLANTED.set(Some(self));
-    }
-
-    /// Whether it is planted in this thread. Production code uses [`fault!`](crate::fault) instead.
-    #[inline(always)]
-    pub fn is_planted(self) -> bool {
-        #[cfg(feature = "planting")]
-        let planted = PLANTED.get();
-        #[cfg(not(feature = "planting"))]
-        let planted = None;
-        planted == Some(self)
-    }
 }

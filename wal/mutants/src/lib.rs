@@ -2,6 +2,10 @@
 //!
 //! Production code marks each site with [`fault!`], on a line of its own. A test switches one fault on for its thread.
 //! Only dev-dependencies enable the feature `planting`; without it every site is dead code and is compiled away.
+//!
+//! Each subject has a file, and each enum in it is a set of faults. To add a fault, add a variant at the end of a set
+//! that is `#[doc(hidden)]` or `#[non_exhaustive]`. The other sets are released and cannot grow. If the subject has only
+//! such a set, declare a hidden one beside it, export it here, and list it in `registry.rs`.
 
 mod activity;
 mod apply;
@@ -15,6 +19,7 @@ mod failover;
 mod hint;
 mod historical;
 mod operator;
+mod registry;
 mod replay;
 mod transaction;
 mod wal;
@@ -39,8 +44,9 @@ pub use failover::FailoverFault;
 pub use hint::HintFault;
 pub use historical::{MUTANTS, Mutant};
 pub use operator::OperatorFault;
-#[cfg(feature = "planting")]
-pub use planting::{plant, plant_fault, planted_fault};
+#[doc(hidden)]
+pub use registry::AnyFault;
+pub use registry::Fault;
 pub use replay::ReplayFault;
 pub use transaction::TransactionFault;
 pub use wal::WalFault;
@@ -57,115 +63,37 @@ pub use witness::WitnessFault;
 /// ```
 #[macro_export]
 macro_rules! fault {
-    (ApplyFault :: $name:ident, let $variable:ident = $wrong:expr) => {
-        let $variable = if $crate::ApplyFault::$name.is_planted() { $wrong } else { $variable };
-    };
-    (ApplyFault :: $name:ident, $wrong:expr) => {
-        if $crate::ApplyFault::$name.is_planted() {
-            $wrong;
-        }
-    };
-    (CompactionFault :: $name:ident, let $variable:ident = $wrong:expr) => {
-        let $variable = if $crate::CompactionFault::$name.is_planted() { $wrong } else { $variable };
-    };
-    (CompactionFault :: $name:ident, $wrong:expr) => {
-        if $crate::CompactionFault::$name.is_planted() {
-            $wrong;
-        }
-    };
-    (ErasureFault :: $name:ident, let $variable:ident = $wrong:expr) => {
-        let $variable = if $crate::ErasureFault::$name.is_planted() { $wrong } else { $variable };
-    };
-    (ErasureFault :: $name:ident, $wrong:expr) => {
-        if $crate::ErasureFault::$name.is_planted() {
-            $wrong;
-        }
-    };
-    (HintFault :: $name:ident, let $variable:ident = $wrong:expr) => {
-        let $variable = if $crate::HintFault::$name.is_planted() { $wrong } else { $variable };
-    };
-    (WatchFault :: $name:ident, let $variable:ident = $wrong:expr) => {
-        let $variable = if $crate::WatchFault::$name.is_planted() { $wrong } else { $variable };
-    };
-    (WitnessFault :: $name:ident, let $variable:ident = $wrong:expr) => {
-        let $variable = if $crate::WitnessFault::$name.is_planted() { $wrong } else { $variable };
-    };
-    (WitnessFault :: $name:ident, $wrong:expr) => {
-        if $crate::WitnessFault::$name.is_planted() {
-            $wrong;
-        }
-    };
     ($set:ident :: $name:ident, let $variable:ident = $wrong:expr) => {
-        let $variable = if $crate::mutated($crate::$set::$name) { $wrong } else { $variable };
+        let $variable = if $crate::$set::$name.is_planted() { $wrong } else { $variable };
     };
     ($set:ident :: $name:ident, $wrong:expr) => {
-        if $crate::mutated($crate::$set::$name) {
+        if $crate::$set::$name.is_planted() {
             $wrong;
         }
     };
 }
-
-macro_rules! fault_sets {
-    ($($set:ident($faults:ident)),*) => {
-        /// A fault of any set.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum Fault {
-            $(#[doc = concat!("A [`", stringify!($faults), "`].")] $set($faults),)*
-        }
-
-        $(impl From<$faults> for Fault {
-            fn from(fault: $faults) -> Fault {
-                Fault::$set(fault)
-            }
-        })*
-    };
-}
-
-fault_sets!(
-    Historical(Mutant),
-    Operator(OperatorFault),
-    Engine(EngineFault),
-    Failover(FailoverFault),
-    Replay(ReplayFault),
-    Wal(WalFault),
-    Backup(BackupFault),
-    Driver(DriverFault),
-    Transaction(TransactionFault)
-);
 
 /// Whether the fault is planted in this thread. Production code uses [`fault!`] instead.
 #[inline(always)]
 pub fn mutated(fault: impl Into<Fault>) -> bool {
-    #[cfg(feature = "planting")]
-    let planted = planted_fault();
-    #[cfg(not(feature = "planting"))]
-    let planted = None;
-    planted == Some(fault.into())
+    AnyFault::planted() == Some(AnyFault::from(fault.into()))
 }
 
+/// Plants a fault in this thread, replacing the previous one. `None` removes it.
 #[cfg(feature = "planting")]
-mod planting {
-    use std::cell::Cell;
+pub fn plant_fault(fault: Option<Fault>) {
+    AnyFault::set_planted(fault.map(AnyFault::from));
+}
 
-    use super::{Fault, Mutant};
+/// [`plant_fault`] for one of etcd's historical bugs.
+#[cfg(feature = "planting")]
+pub fn plant(mutant: Option<Mutant>) {
+    plant_fault(mutant.map(Fault::from));
+}
 
-    thread_local! {
-        static PLANTED: Cell<Option<Fault>> = const { Cell::new(None) };
-    }
-
-    /// Plants a fault in this thread, replacing the previous one. `None` removes it.
-    pub fn plant_fault(fault: Option<Fault>) {
-        PLANTED.set(fault);
-    }
-
-    /// [`plant_fault`] for one of etcd's historical bugs.
-    pub fn plant(mutant: Option<Mutant>) {
-        plant_fault(mutant.map(Fault::from));
-    }
-
-    /// The fault planted in this thread, for a test to pass on to the threads that it starts.
-    #[inline]
-    pub fn planted_fault() -> Option<Fault> {
-        PLANTED.get()
-    }
+/// The fault planted in this thread, for a test to pass on to the threads that it starts. `None` for a fault of a
+/// hidden set, which only `AnyFault::planted` returns.
+#[cfg(feature = "planting")]
+pub fn planted_fault() -> Option<Fault> {
+    AnyFault::planted()?.released()
 }

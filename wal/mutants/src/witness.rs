@@ -1,5 +1,4 @@
-//! Faults in the rules of the witness. They have their own switch, because the released [`Fault`](crate::Fault) is
-//! exhaustive.
+//! Faults in the rules of the witness.
 
 /// Each breaks the rule that it is named after; see `replication/src/witness.rs`.
 #[doc(hidden)]
@@ -45,33 +44,4 @@ pub enum WitnessFault {
     LatestRequestOnly,
     /// A member that finds an older record leaves it as it is, so that its peer trusts it.
     RetireOlderRecord,
-}
-
-#[cfg(feature = "planting")]
-thread_local! {
-    static PLANTED: std::cell::Cell<Option<WitnessFault>> = const { std::cell::Cell::new(None) };
-}
-
-impl WitnessFault {
-    /// Plants it in this thread, replacing the previous one.
-    #[cfg(feature = "planting")]
-    pub fn plant(self) {
-        PLANTED.set(Some(self));
-    }
-
-    /// Removes the one that is planted in this thread.
-    #[cfg(feature = "planting")]
-    pub fn clear() {
-        PLANTED.set(None);
-    }
-
-    /// Whether it is planted in this thread. Production code uses [`fault!`](crate::fault) instead.
-    #[inline(always)]
-    pub fn is_planted(self) -> bool {
-        #[cfg(feature = "planting")]
-        let planted = PLANTED.get();
-        #[cfg(not(feature = "planting"))]
-        let planted = None;
-        planted == Some(self)
-    }
 }
