@@ -16,11 +16,7 @@ pub(crate) struct Fields<'b>(pub(crate) &'b [u8]);
 impl<'b> Fields<'b> {
     #[inline(always)]
     fn varint(&mut self) -> Result<u64, Malformed> {
-        if let [small @ 0..0x80, ref rest @ ..] = *self.0 {
-            self.0 = rest;
-            return Ok(small.into());
-        }
-        state::wire::take_varint(&mut self.0).ok_or(Malformed)
+        api::varint::take_lenient(&mut self.0).ok_or(Malformed)
     }
 
     fn take(&mut self, length: u64) -> Result<&'b [u8], Malformed> {

@@ -2,6 +2,8 @@
 
 use prost::encoding::WireType;
 
+use crate::varint;
+
 /// The unread part of a message.
 ///
 /// A method that does not find its field, or finds it malformed, consumes nothing. So the caller asks for each field
@@ -13,7 +15,8 @@ impl<'m> Fields<'m> {
     /// The next field, if it has this number and is a varint.
     #[inline(always)]
     pub fn number(&mut self, field: u32) -> Option<u64> {
-        let (number, rest) = varint(self.after_key(field, WireType::Varint)?)?;
+        let mut rest = self.after_key(field, WireType::Varint)?;
+        let number = varint::take_strict(&mut rest)?;
         self.0 = rest;
         Some(number)
     }
@@ -21,7 +24,8 @@ impl<'m> Fields<'m> {
     /// The next field, if it has this number and is length-delimited.
     #[inline(always)]
     pub fn bytes(&mut self, field: u32) -> Option<&'m [u8]> {
-        let (length, rest) = varint(self.after_key(field, WireType::LengthDelimited)?)?;
+        let mut rest = self.after_key(field, WireType::LengthDelimited)?;
+        let length = varint::take_strict(&mut rest)?;
         let (contents, rest) = rest.split_at_checked(usize::try_from(length).ok()?)?;
         self.0 = rest;
         Some(contents)
@@ -45,30 +49,8 @@ impl<'m> Fields<'m> {
 
     #[inline(always)]
     fn after_key(self, field: u32, wire_type: WireType) -> Option<&'m [u8]> {
-        let (key, rest) = varint(self.0)?;
+        let mut rest = self.0;
+        let key = varint::take_strict(&mut rest)?;
         (key == u64::from(field << 3 | wire_type as u32)).then_some(rest)
     }
-}
-
-/// Like prost, this rejects a varint of more than 64 bits.
-#[inline(always)]
-fn varint(bytes: &[u8]) -> Option<(u64, &[u8])> {
-    match *bytes {
-        [] => None,
-        [low @ 0..0x80, ref rest @ ..] => Some((u64::from(low), rest)),
-        [low, high @ 0..0x80, ref rest @ ..] => Some((u64::from(low & 0x7f) | u64::from(high) << 7, rest)),
-        _ => long_varint(bytes),
-    }
-}
-
-#[inline]
-fn long_varint(bytes: &[u8]) -> Option<(u64, &[u8])> {
-    let mut value = 0;
-    for (at, byte) in bytes.iter().take(10).enumerate() {
-        value |= u64::from(byte & 0x7f) << (7 * at);
-        if *byte < 0x80 {
-            return (at < 9 || *byte <= 1).then_some((value, &bytes[at + 1..]));
-        }
-    }
-    None
 }

@@ -14,6 +14,8 @@ mod flat;
 #[macro_use]
 mod macros;
 pub mod schema;
+#[doc(hidden)]
+pub mod varint;
 
 #[doc(hidden)]
 pub use fields::Fields;

@@ -213,3 +213,42 @@ fn flat_requests_are_decoded_as_prost_does() {
         }
     }
 }
+
+#[test]
+fn strict_and_lenient_varints_differ_only_beyond_64_bits() {
+    let high = |count, last| [vec![0xff; count], vec![last]].concat();
+    for (bytes, strict, lenient) in [
+        (vec![], None, None),
+        (vec![0x80], None, None),
+        (vec![0xac, 2], Some(300), Some(300)),
+        (vec![0x81, 0x80, 0], Some(1), Some(1)),
+        (high(1, 0x80), None, None),
+        (high(9, 1), Some(u64::MAX), Some(u64::MAX)),
+        (high(9, 2), None, Some(u64::MAX >> 1)),
+        (high(9, 0x7f), None, Some(u64::MAX)),
+        (high(9, 0x80), None, None),
+        (high(10, 0), None, None),
+    ] {
+        let expected = |value: Option<u64>| (value, if value.is_some() { 0 } else { bytes.len() });
+        let mut rest = &bytes[..];
+        assert_eq!((api::varint::take_strict(&mut rest), rest.len()), expected(strict), "{bytes:x?}");
+        let mut rest = &bytes[..];
+        assert_eq!((api::varint::take_lenient(&mut rest), rest.len()), expected(lenient), "{bytes:x?}");
+    }
+}
+
+#[test]
+fn strict_varints_of_every_length_equal_those_of_prost() {
+    for (count, last) in (0..=10).flat_map(|count| (0..=u8::MAX).map(move |last| (count, last))) {
+        for (filler, after) in [(0x80, &[][..]), (0xff, &[]), (0xd5, &[1, 7])] {
+            let bytes = [&vec![filler; count][..], &[last], after].concat();
+            let (mut ours, mut theirs) = (&bytes[..], &bytes[..]);
+            let expected = prost::encoding::decode_varint(&mut theirs).ok().map(|value| (value, theirs));
+            assert_eq!(
+                api::varint::take_strict(&mut ours).map(|value| (value, ours)),
+                expected,
+                "{bytes:x?}"
+            );
+        }
+    }
+}

@@ -65,13 +65,5 @@ pub(crate) fn next_field<'a>(rest: &mut &'a [u8]) -> Result<Option<(u64, Raw<'a>
 }
 
 fn varint(rest: &mut &[u8]) -> Result<u64, DecodeError> {
-    let mut value = 0;
-    for shift in (0..u64::BITS).step_by(7) {
-        let byte = *rest.split_off_first().ok_or(DecodeError::Malformed)?;
-        value |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Ok(value);
-        }
-    }
-    Err(DecodeError::Malformed)
+    api::varint::take_lenient(rest).ok_or(DecodeError::Malformed)
 }

@@ -22,21 +22,6 @@ pub fn varint(out: &mut BytesMut, value: u64) {
     }
 }
 
-/// Consumes a varint. `None` if it is truncated or longer than ten bytes. Drops the bits beyond 64, as etcd 3.6 does.
-#[doc(hidden)]
-#[inline]
-pub fn take_varint(rest: &mut &[u8]) -> Option<u64> {
-    let mut value = 0;
-    for (at, byte) in rest.iter().take(10).enumerate() {
-        value |= u64::from(byte & 0x7f) << (7 * at);
-        if byte & 0x80 == 0 {
-            *rest = &rest[at + 1..];
-            return Some(value);
-        }
-    }
-    None
-}
-
 #[inline]
 fn key(out: &mut BytesMut, tag: u32, wire_type: WireType) {
     varint(out, u64::from(tag << 3 | wire_type as u32));
@@ -122,23 +107,6 @@ pub fn int64_len(tag: u32, value: i64) -> usize {
 mod tests {
     use super::*;
     use prost::Message;
-
-    #[test]
-    fn takes_padded_and_overflowing_varints_but_no_truncated_or_longer_ones() {
-        let high = |count, last| [vec![0xff; count], vec![last]].concat();
-        for (bytes, value, left) in [
-            (vec![], None, 0),
-            (vec![0xac, 2, 7], Some(300), 1),
-            (vec![0x81, 0x80, 0], Some(1), 0),
-            (high(1, 0x80), None, 2),
-            (high(9, 1), Some(u64::MAX), 0),
-            (high(9, 0x7e), Some(u64::MAX >> 1), 0),
-            (high(10, 0), None, 11),
-        ] {
-            let mut rest = &bytes[..];
-            assert_eq!((take_varint(&mut rest), rest.len()), (value, left), "{bytes:x?}");
-        }
-    }
 
     #[test]
     fn nested_lengths_of_every_size() {

@@ -1,10 +1,9 @@
 //! Protobuf fields one at a time, so that repeated ones are counted before being stored. Written tags are below 16.
 
+use api::varint::MAX_BYTES as MAX_VARINT_BYTES;
 use prost::encoding::encoded_len_varint;
 
 use super::DecodeError;
-
-const MAX_VARINT_BYTES: usize = 10;
 
 pub(super) enum Value<'a> {
     Number(u64),
@@ -43,16 +42,7 @@ pub(super) fn next<'a>(rest: &mut &'a [u8]) -> Result<Option<(u64, Value<'a>)>, 
 
 #[inline]
 fn varint(rest: &mut &[u8]) -> Result<u64, DecodeError> {
-    let (bytes, mut number) = (*rest, 0);
-    for (at, &byte) in bytes.iter().take(MAX_VARINT_BYTES).enumerate() {
-        number |= u64::from(byte & 0x7f) << (7 * at);
-        if byte < 0x80 {
-            *rest = &bytes[at + 1..];
-            let overflows = at == MAX_VARINT_BYTES - 1 && byte > 1;
-            return if overflows { Err(DecodeError::Garbled) } else { Ok(number) };
-        }
-    }
-    Err(DecodeError::Garbled)
+    api::varint::take_strict(rest).ok_or(DecodeError::Garbled)
 }
 
 fn take<'a>(rest: &mut &'a [u8], length: u64) -> Result<&'a [u8], DecodeError> {

@@ -5,11 +5,11 @@
 //! Rejecting such an entry would make this member diverge.
 
 use api::schema::{CALLS, Kind, Message};
+use api::varint;
 use bytes::Bytes;
 use prost::encoding::{WireType, encode_key, encode_varint};
 
 use super::{Operation, Proposal};
-use crate::wire::take_varint;
 
 const VARINT: u64 = WireType::Varint as u64;
 const FIXED_64: u64 = WireType::SixtyFourBit as u64;
@@ -53,7 +53,7 @@ fn copy_known_fields(mut of: &'static Message, mut rest: &[u8]) -> Option<Bytes>
             (of, rest) = (parent.of, parent.rest);
             continue;
         }
-        let key = take_varint(&mut rest)?;
+        let key = varint::take_lenient(&mut rest)?;
         let Some(field) = of.fields.iter().find(|field| u64::from(field.number) == key >> 3) else {
             skip(key, &mut rest)?;
             continue;
@@ -75,7 +75,7 @@ fn copy_known_fields(mut of: &'static Message, mut rest: &[u8]) -> Option<Bytes>
                 VARINT,
             ) => {
                 encode_key(field.number, WireType::Varint, &mut out);
-                encode_varint(take_varint(&mut rest)?, &mut out);
+                encode_varint(varint::take_lenient(&mut rest)?, &mut out);
             }
             _ => skip(key, &mut rest)?,
         }
@@ -113,7 +113,7 @@ fn skip(mut key: u64, rest: &mut &[u8]) -> Option<()> {
     let mut depth = 0_usize;
     loop {
         match key & 7 {
-            VARINT => _ = take_varint(rest)?,
+            VARINT => _ = varint::take_lenient(rest)?,
             FIXED_64 => _ = rest.split_off(..8)?,
             DELIMITED => _ = delimited(rest)?,
             START_GROUP => depth += 1,
@@ -124,12 +124,12 @@ fn skip(mut key: u64, rest: &mut &[u8]) -> Option<()> {
         if depth == 0 {
             return Some(());
         }
-        key = take_varint(rest)?;
+        key = varint::take_lenient(rest)?;
     }
 }
 
 fn delimited<'b>(rest: &mut &'b [u8]) -> Option<&'b [u8]> {
-    let length = usize::try_from(take_varint(rest)?).ok()?;
+    let length = usize::try_from(varint::take_lenient(rest)?).ok()?;
     rest.split_off(..length)
 }
 

@@ -2,6 +2,7 @@
 
 use api::etcdserverpb::RangeRequest;
 use api::etcdserverpb::range_request::SortTarget;
+use api::varint;
 use bytes::BytesMut;
 use engine::{Contents, Head, Item, KeyRange};
 use prost::encoding::encoded_len_varint;
@@ -84,10 +85,10 @@ fn split(record: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     let mut rest = record;
     while !rest.is_empty() {
         let before = &record[..record.len() - rest.len()];
-        let key = wire::take_varint(&mut rest)?;
+        let key = varint::take_lenient(&mut rest)?;
         match (key >> 3, key & 7) {
             (field, 2) => {
-                let length = usize::try_from(wire::take_varint(&mut rest)?).ok()?;
+                let length = usize::try_from(varint::take_lenient(&mut rest)?).ok()?;
                 let (contents, after) = rest.split_at_checked(length)?;
                 rest = after;
                 if field == u64::from(VALUE) {
@@ -95,7 +96,7 @@ fn split(record: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
                 }
             }
             (_, 0) => {
-                wire::take_varint(&mut rest)?;
+                varint::take_lenient(&mut rest)?;
             }
             _ => return None,
         }
