@@ -49,7 +49,7 @@ pub const fn witness_id(number: u16) -> u64 {
 
 /// The part of the stored record that raft uses. The member ID 0 means nobody.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Record {
+pub struct WitnessRecord {
     /// The term of the last write.
     pub term: u64,
     /// The member that W has voted for in that term.
@@ -95,7 +95,7 @@ pub enum Operation {
     },
 }
 
-/// The result of [`Record::decide`].
+/// The result of [`WitnessRecord::decide`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {
     /// The operation is refused.
@@ -103,17 +103,17 @@ pub enum Decision {
     /// It is granted without a write.
     Grant,
     /// It is granted once this record has replaced the one that decided, even if they are equal.
-    Write(Record),
+    Write(WitnessRecord),
 }
 
-impl Record {
+impl WitnessRecord {
     /// Applies W's rules to an operation of `member`.
     pub fn decide(&self, member: u64, operation: Operation) -> Decision {
         match operation {
             Operation::Read => Decision::Grant,
             Operation::PreVote { term, last } if self.grants_vote(member, term, last) => Decision::Grant,
             Operation::Vote { term, last } if self.grants_vote(member, term, last) => {
-                Decision::Write(Record { term, vote: member, ..*self })
+                Decision::Write(WitnessRecord { term, vote: member, ..*self })
             }
             Operation::GoAlone { term, mark } if !self.deposes(member, term) => {
                 fault!(WitnessFault::AloneAlwaysWrites, {
@@ -121,10 +121,10 @@ impl Record {
                         return Decision::Grant;
                     }
                 });
-                Decision::Write(Record { term, vote: member, alone: member, mark })
+                Decision::Write(WitnessRecord { term, vote: member, alone: member, mark })
             }
             Operation::Return { term, mark } if !self.deposes(member, term) => {
-                Decision::Write(Record { term, vote: member, alone: 0, mark })
+                Decision::Write(WitnessRecord { term, vote: member, alone: 0, mark })
             }
             _ => Decision::Refuse,
         }
@@ -162,9 +162,9 @@ pub struct Request {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// With the record after the operation.
-    Granted(Record),
+    Granted(WitnessRecord),
     /// With the record that refused it.
-    Refused(Record),
+    Refused(WitnessRecord),
     /// The outcome is unknown, or the record is unreachable or not trusted.
     Failed,
     /// The record is older than one seen before, or retired. A leader stops acknowledging for W.

@@ -35,7 +35,7 @@ pub enum WriteDepth {
 /// Whether a write had the device to itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Overlap {
-    Alone,
+    Exclusive,
     /// It began alone, and another began during it.
     Leading,
     /// It began during another.
@@ -46,7 +46,7 @@ pub(crate) struct DepthPolicy {
     setting: WriteDepth,
     depth: usize,
     recent: Samples<7>,
-    alone: Samples<7>,
+    exclusive: Samples<7>,
     following: Samples<15>,
     baseline: Duration,
     baseline_age: u32,
@@ -68,7 +68,7 @@ impl DepthPolicy {
                 WriteDepth::Fixed(depth) => depth.clamp(1, MAX_WRITES_IN_FLIGHT),
             },
             recent: Samples::new(),
-            alone: Samples::new(),
+            exclusive: Samples::new(),
             following: Samples::new(),
             baseline: Duration::ZERO,
             baseline_age: 0,
@@ -115,8 +115,8 @@ impl DepthPolicy {
         self.writes_until_increase = self.writes_until_increase.saturating_sub(1);
         self.baseline_age = self.baseline_age.saturating_add(1);
         match overlap {
-            Overlap::Alone => {
-                if let Some(median) = self.alone.push_and_take_median(latency) {
+            Overlap::Exclusive => {
+                if let Some(median) = self.exclusive.push_and_take_median(latency) {
                     self.set_baseline(median);
                 }
             }
@@ -129,7 +129,7 @@ impl DepthPolicy {
         }
         if self.depth > 1 && self.baseline_age > MAX_BASELINE_AGE_WRITES {
             self.suspended_depth = Some(self.depth);
-            self.alone = Samples::new();
+            self.exclusive = Samples::new();
             self.set_depth(1);
         }
     }
@@ -212,7 +212,7 @@ mod tests {
     fn run(policy: &mut DepthPolicy, micros: u64, parallel: usize, writes: usize) -> Vec<usize> {
         let write = |_| {
             let depth = policy.depth();
-            let overlap = if depth == 1 { Overlap::Alone } else { Overlap::Following };
+            let overlap = if depth == 1 { Overlap::Exclusive } else { Overlap::Following };
             policy.record(Duration::from_micros(micros * depth.div_ceil(parallel) as u64), overlap);
             depth
         };

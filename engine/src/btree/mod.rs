@@ -198,7 +198,7 @@ pub use scrub::{ScrubCursor, ScrubProgress};
 pub(crate) use search::copying_cursor::CopyingCursor;
 pub(crate) use search::cursor::{Cursor, Direction, Skip};
 pub(crate) use search::descent::Descent;
-pub(crate) use search::hints::{Copies, Hints};
+pub(crate) use search::hints::{Copies, TreeHints};
 pub(crate) use search::interleaved_search::InterleavedSearch;
 pub(crate) use search::read::{BucketView, Floor, ReadTxn};
 pub(crate) use search::run_table::RunTable;

@@ -19,7 +19,7 @@ use super::checkpoint::swap::Swap;
 use super::edit::{self, Entry, Shape, build, entry, put_u32, run_bytes, set_child};
 use super::page::{Child, Page, RUN_HEADER_BYTES, Ref, RunRef, VALUE_DEAD, VALUE_IN_RUN, run_pages};
 use super::search::descent::Descent;
-use super::search::hints::Hints;
+use super::search::hints::TreeHints;
 use super::search::read::{BucketView, SEARCHED_BYTES, View};
 use super::search::run_table::RunTables;
 use super::shared::{ExpectedPage, Shared};
@@ -74,7 +74,7 @@ pub(crate) struct Tree {
     pub(super) path: Vec<Step>,
     /// Counts the descents, each of which replaces `path`.
     pub(super) descents: u64,
-    pub(super) hints: Hints,
+    pub(super) hints: TreeHints,
     /// By bucket: the number of puts and deletes.
     pub(super) changes: [u64; BUCKETS],
     /// A run in the file was retired since the last publish, so the next view must not use the existing run tables.
@@ -167,7 +167,7 @@ impl Tree {
             open: None,
             path: Vec::new(),
             descents: 0,
-            hints: Hints::default(),
+            hints: TreeHints::default(),
             changes: [0; BUCKETS],
             retired_file_run: false,
         })

@@ -2,7 +2,7 @@
 
 use super::layout::long_keys::is_long;
 use super::{Reader, Store};
-use crate::btree::{Copies, Hints};
+use crate::btree::{Copies, TreeHints};
 use crate::schema;
 
 /// Fewer keys are not worth the allocations.
@@ -15,7 +15,7 @@ const MIN_STORED_KEYS: u64 = if cfg!(any(test, debug_assertions)) { 1 } else { 1
 /// The result of [`Reader::prepare_writes`]. Hints never change the result of a write, only its cost. They pin no view.
 #[doc(hidden)]
 #[derive(Debug, Default)]
-pub struct WriteHints(Hints);
+pub struct WriteHints(TreeHints);
 
 impl Reader {
     /// Finds and copies the leaves of the first 1,024 keys that a batch will put or delete, in the order of their use.

@@ -25,7 +25,7 @@ use super::ready::message_to_raft;
 use super::validate::MAX_TERM_OR_INDEX;
 use crate::entry::Position;
 use crate::transport::{Message, MessageKind};
-use crate::witness::{Operation, Outcome, Record, Request, Response, WitnessStatus, is_witness};
+use crate::witness::{Operation, Outcome, Request, Response, WitnessRecord, WitnessStatus, is_witness};
 
 /// A new leader reads the record after this many ticks. An earlier read could delay its write.
 const FIRST_READ_TICKS: u64 = 2;
@@ -55,7 +55,7 @@ pub(super) struct Witness {
     monitor: PeerMonitor,
     requests: Requests,
     /// From the last response.
-    record: Record,
+    record: WitnessRecord,
     /// Raft's request for a vote or a pre-vote, and the output that must be durable before it is made.
     vote: Option<(u64, Operation)>,
     mode: Mode,
@@ -76,7 +76,7 @@ impl Witness {
             peer: 0,
             monitor: PeerMonitor::new(election_ticks),
             requests: Requests::new(election_ticks),
-            record: Record::default(),
+            record: WitnessRecord::default(),
             vote: None,
             mode: Mode::Together,
             acked: 0,
@@ -134,11 +134,12 @@ impl Node {
             // Rule unknown-is-failure.
             Outcome::Failed | Outcome::Revoked => None,
         };
-        fault!(WitnessFault::UnknownIsFailure, let result = result.or(Some((Record::default(), true))));
+        fault!(WitnessFault::UnknownIsFailure, let result = result.or(Some((WitnessRecord::default(), true))));
         let result = result.filter(|(record, _)| record.term <= MAX_TERM_OR_INDEX);
         let operation = self.witness.requests.finish(self.ticks, id, result.is_none());
         fault!(WitnessFault::LatestRequestOnly, {
-            let grants_alone = |(record, is_granted): (Record, bool)| is_granted && record.alone == self.id;
+            let grants_alone =
+                |(record, is_granted): (WitnessRecord, bool)| is_granted && record.alone == self.id;
             if operation.is_none() && self.is_leader() && result.is_some_and(grants_alone) {
                 self.go_alone();
             }
@@ -190,7 +191,7 @@ impl Node {
         witness.monitor.on_heard(self.ticks);
         witness.monitor.reset_progress(self.ticks);
         if id != witness.id {
-            (witness.id, witness.record, witness.vote) = (id, Record::default(), None);
+            (witness.id, witness.record, witness.vote) = (id, WitnessRecord::default(), None);
             (witness.mode, witness.acked, witness.alone_from, witness.removal) = (Mode::Together, 0, 0, 0);
             witness.requests.on_new_witness();
             self.raft.stop_appends_to(id);
@@ -217,7 +218,7 @@ impl Node {
             self.witness.removal = self.find_own_removal();
         } else if self.leadership.leader != 0 {
             // That leader has all committed entries, and will change the record.
-            (witness.alone_from, witness.record) = (0, Record::default());
+            (witness.alone_from, witness.record) = (0, WitnessRecord::default());
         }
     }
 

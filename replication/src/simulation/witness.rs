@@ -7,13 +7,13 @@ use mutants::WitnessFault;
 use super::scenarios::seeds;
 use super::*;
 use crate::node::witness::WitnessInputs;
-use crate::witness::{self, Decision, Record, Request, Response, witness_id};
+use crate::witness::{self, Decision, Request, Response, WitnessRecord, witness_id};
 
 /// A write that succeeds only if the record still has this generation.
 #[derive(Clone, Copy)]
 struct Swap {
     generation: u64,
-    record: Record,
+    record: WitnessRecord,
 }
 
 /// Executes the requests of one process, one at a time.
@@ -27,7 +27,7 @@ struct Client {
 
 struct Pair {
     cluster: Cluster,
-    record: Record,
+    record: WitnessRecord,
     generation: u64,
     clients: [Client; 2],
     /// Writes for which nobody waits any more.
@@ -43,7 +43,7 @@ impl Pair {
         (1..=2).for_each(|id| cluster.add_member(id, disk.clone()));
         Pair {
             cluster,
-            record: Record::default(),
+            record: WitnessRecord::default(),
             generation: 0,
             clients: Default::default(),
             abandoned: Vec::new(),

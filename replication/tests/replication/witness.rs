@@ -6,7 +6,7 @@ use std::sync::mpsc::{Receiver, channel};
 use bytes::Bytes;
 use fake_disk::Disk;
 use mutants::WitnessFault;
-use replication::witness::{self, Decision, Operation, Outcome, Record, witness_id};
+use replication::witness::{self, Decision, Operation, Outcome, WitnessRecord, witness_id};
 use replication::{
     Bootstrap, InitialMember, LogWrite, MembershipKind, Message, MessageKind, Position, ReadGate,
     RejectReason, SpaceEffect, Status,
@@ -38,7 +38,7 @@ struct Machine {
 struct Pair {
     machines: [Machine; 2],
     is_link_cut: bool,
-    record: Record,
+    record: WitnessRecord,
     is_revoked: bool,
     writes: usize,
     callers: Callers,
@@ -48,7 +48,7 @@ struct Pair {
 impl Pair {
     /// `LEADER` leads, and is not alone.
     fn new() -> Pair {
-        let (machines, record, callers) = (Default::default(), Record::default(), Callers::new());
+        let (machines, record, callers) = (Default::default(), WitnessRecord::default(), Callers::new());
         let mut pair =
             Pair { machines, is_link_cut: false, record, is_revoked: false, writes: 0, callers, puts: 0 };
         pair.start(LEADER);
@@ -514,7 +514,7 @@ fn a_return_waits_for_the_peer_and_ignores_late_responses() {
 #[test]
 fn the_record_grants_only_what_its_rules_allow() {
     const MARK: Position = Position { index: 20, term: 5 };
-    const RECORD: Record = Record { term: 5, vote: 1, alone: 1, mark: MARK };
+    const RECORD: WitnessRecord = WitnessRecord { term: 5, vote: 1, alone: 1, mark: MARK };
     fn refuses(member: u64, term: u64, last: Position) -> bool {
         RECORD.decide(member, Operation::Vote { term, last }) == Decision::Refuse
     }

@@ -21,13 +21,13 @@ pub(crate) struct AutoJoinSettings {
     pub(crate) listed: InitialCluster,
     /// The position of this member in `listed`.
     pub(crate) position: usize,
-    pub(crate) founding_record: Option<RecordLocation>,
+    pub(crate) founding_record: Option<FoundingRecordLocation>,
     /// The StatefulSet whose replicas say how many of `listed` are wanted.
     pub(crate) stateful_set: Option<String>,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum RecordLocation {
+pub(crate) enum FoundingRecordLocation {
     File(PathBuf),
     ConfigMap(String),
 }
@@ -77,8 +77,8 @@ impl AutoJoinFlags {
             ));
         };
         let location = |text: &str| match text.strip_prefix(CONFIG_MAP) {
-            Some(name) => object_name("founding-record", name).map(RecordLocation::ConfigMap),
-            None => Ok(RecordLocation::File(Path::new(text).to_owned())),
+            Some(name) => object_name("founding-record", name).map(FoundingRecordLocation::ConfigMap),
+            None => Ok(FoundingRecordLocation::File(Path::new(text).to_owned())),
         };
         Ok(Some(AutoJoinSettings {
             listed,

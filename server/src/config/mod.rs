@@ -39,7 +39,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 pub use auth::{Auth, AuthTokens, JwtOptions};
-pub(crate) use auto_join::{AutoJoinFlags, AutoJoinSettings, RecordLocation};
+pub(crate) use auto_join::{AutoJoinFlags, AutoJoinSettings, FoundingRecordLocation};
 pub use backup::Backup;
 pub use bootstrap::{Bootstrap, InitialCluster, InitialMember, MemberSource};
 pub use clients::Clients;

@@ -38,7 +38,7 @@ pub(crate) trait Measure: Describe {
     /// `response` is the encoded response, and empty after an error.
     fn measure(&self, response: &[u8]) -> Sizes;
 
-    /// The key under which the accounts list it.
+    /// The key under which the statistics list it.
     fn account_key(&self) -> RequestKey {
         RequestKey::default()
     }
@@ -191,7 +191,7 @@ impl RequestStats {
         RequestStats::of(&(), None)
     }
 
-    /// Logs the request and keeps it in the accounts. `slow_requests` counts the requests that the line stands for.
+    /// Logs the request and keeps it in the statistics. `slow_requests` counts the requests that the line stands for.
     pub(crate) fn warn(
         &self,
         kind: Request,
@@ -215,7 +215,7 @@ impl RequestStats {
             send_us,
             ..SlowRequest::default()
         };
-        metrics.accounts.record_slow(caller, client, self.key.clone(), request);
+        metrics.statistics.record_slow(caller, client, self.key.clone(), request);
     }
 
     fn warn_of_rpc(

@@ -20,14 +20,14 @@ use self::sinks::Sink;
 use crate::config::{LogFormat, LogOutput, Logging};
 
 /// Gets the warnings and errors, whatever the level of the log.
-static RECORD: OnceLock<Arc<usage::Record>> = OnceLock::new();
+static RECORD: OnceLock<Arc<usage::DiagnosticRecord>> = OnceLock::new();
 
 thread_local! {
     static IS_MUTED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Adds this process's warnings and errors to `record` from now on.
-pub(crate) fn record_warnings(record: Arc<usage::Record>) {
+pub(crate) fn record_warnings(record: Arc<usage::DiagnosticRecord>) {
     RECORD.get_or_init(|| record);
 }
 

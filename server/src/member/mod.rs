@@ -11,7 +11,7 @@ mod idle;
 #[cfg(test)]
 mod install_tests;
 mod key_reads;
-mod large_writes;
+mod large_write_responses;
 mod leadership;
 mod lease_renewal;
 mod limit_checks;

@@ -51,10 +51,11 @@ impl Member {
         space_effect: SpaceEffect,
     ) -> Outcome {
         let waiter = Waiter { ticket: Ticket::Call(call.id), kind: operation.kind(), since: call.now };
-        // `call.alone`: the event loop serves only this connection, one call at a time, so it may run the write itself.
+        // The event loop of a single client has no other call to serve, so it may run the write itself.
         // A request that frees space triggers maintenance, which must not run on an event loop. Nor must a write that may
         // wait for a read from the device.
-        let may_run_inline = call.alone && space_effect == SpaceEffect::Needs && !self.reader.is_cold();
+        let may_run_inline =
+            call.is_single_client() && space_effect == SpaceEffect::Needs && !self.reader.is_cold();
         match self.submit(
             waiter,
             may_run_inline,

@@ -1,4 +1,4 @@
-//! Feeds the member's record (`usage::Record`) from the counters that exist anyway.
+//! Feeds the member's diagnostic record (`usage::DiagnosticRecord`) from the counters that exist anyway.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -9,7 +9,7 @@ use admin_api::gravenpb::{Setting, StartCheck};
 use state::alarm::AlarmName;
 use state::auth::AuthPolicy;
 use tokio::sync::{Mutex as AsyncMutex, Semaphore};
-use usage::{Figure, Figures, Record};
+use usage::{DiagnosticRecord, Figure, Figures};
 
 use crate::Member;
 
@@ -20,7 +20,7 @@ pub(crate) type CheckStart = Arc<dyn Fn() -> Vec<StartCheck> + Send + Sync>;
 type LastChecks = Option<(Instant, Vec<StartCheck>)>;
 
 pub(crate) struct Recording {
-    pub(crate) record: Arc<Record>,
+    pub(crate) record: Arc<DiagnosticRecord>,
     pub(crate) backup_flags: Vec<Setting>,
     pub(crate) check_start: CheckStart,
     /// Each is held by the thread that uses the files, so that a hung disk blocks no second thread.
@@ -44,7 +44,7 @@ impl Member {
     /// The task of the health history continues the record from now on.
     pub(crate) fn start_recording(
         &self,
-        record: Arc<Record>,
+        record: Arc<DiagnosticRecord>,
         backup_flags: Vec<Setting>,
         check_start: CheckStart,
     ) {
@@ -80,7 +80,7 @@ impl Member {
     pub(crate) fn record_frame(&self, is_idle: bool) {
         if let Some(recording) = self.health.recording.get() {
             let reading = self.read_figures(recording);
-            recording.record.add_frame(reading, &self.metrics.accounts, is_idle);
+            recording.record.add_frame(reading, &self.metrics.statistics, is_idle);
         }
     }
 

@@ -9,7 +9,7 @@ use engine::Applied;
 use front::grpc::{Code, Status};
 use peers::Request;
 use replication::Position;
-use replication::witness::Record;
+use replication::witness::WitnessRecord;
 use state::cluster::{GRAVEN_HEADER, Witness, validate_with_witness};
 use witness::{Identity, Location, Problem, Store};
 
@@ -119,7 +119,7 @@ impl Member {
         let (identity, now) = (self.witness_identity(witness), self.environment.unix_time());
         // Both members have these entries once the addition commits.
         let Applied { index, term } = self.reader.view().applied();
-        let record = Record { mark: Position { index, term }, ..Record::default() };
+        let record = WitnessRecord { mark: Position { index, term }, ..WitnessRecord::default() };
         let here = async {
             witness::create(store, identity, record, now).await?;
             witness::check_conditions(store, identity, now).await

@@ -61,7 +61,7 @@ pub struct Metrics {
     times: Box<[Times]>,
     /// The spans of traced calls that wait for their proposals.
     pub(crate) traced: Traced,
-    pub(crate) accounts: Arc<usage::Accounts>,
+    pub(crate) statistics: Arc<usage::Statistics>,
     pub(crate) transfers: Transfers,
     backup: OnceLock<backup_series::BackupReader>,
     slow_apply: Duration,
@@ -94,7 +94,7 @@ impl Metrics {
             front: Arc::new(Counters::new(loops)),
             times: (0..loops.max(1) + 1).map(|_| Times::default()).collect(),
             traced: Traced::default(),
-            accounts: Arc::default(),
+            statistics: Arc::default(),
             slow_apply: SLOW_APPLY,
             slow_request: SLOW_REQUEST,
             transfers: Transfers::default(),

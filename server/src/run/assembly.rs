@@ -13,10 +13,10 @@ use state::maintenance::{self, CheckpointPolicy, LONG_VIEW_THRESHOLD, ScrubParts
 use tracing::info;
 
 use super::auto_join::{Admission, AutoJoin};
-use super::directory_check::DirectoryCheck;
 use super::force::ForceRequests;
 use super::hosting::Hosting;
 use super::peer_links::PeerLinks;
+use super::periodic_thread::PeriodicThread;
 use super::repair::PeersFileWriter;
 use super::storage::{Opened, add_paths, prepare_replay};
 use super::warm_up::WarmUpThread;
@@ -45,7 +45,7 @@ pub(super) struct Assembled {
     driver: Driver<Applier>,
     _watchdog: Option<Watchdog>,
     _peers_file: PeersFileWriter,
-    _directory_check: DirectoryCheck,
+    _periodic_thread: PeriodicThread,
     pub(super) data_dir: Arc<DataDir>,
 }
 
@@ -96,7 +96,7 @@ pub(super) fn assemble(
     let Opened { data_dir, io, replication, store, opener, first } = opened;
     let data_dir = Arc::new(data_dir);
     hosting.register(|resources| resources.data_dir = Some(Arc::clone(&data_dir)));
-    let directory_check = DirectoryCheck::start(Arc::clone(&data_dir), hosting.fail_stop())?;
+    let periodic_thread = PeriodicThread::start(Arc::clone(&data_dir), hosting.fail_stop())?;
     let links = PeerLinks::new(config, first, client, &metrics, hosting);
     links.peers.limit_unsent_entries(replication.limits.unsent_bytes() as usize);
     let log_watch = replication.wal.watch.clone();
@@ -189,7 +189,7 @@ pub(super) fn assemble(
     hosting.register(|resources| resources.member = Some(Arc::clone(&member)));
     let watchdog = start_watchdog(config, &member, log_watch, database_writes)?;
     let force_requests = ForceRequests::new(config, &data_dir, hosting)?;
-    directory_check.attach(&member, super::accounts::start(config, &member, &data_dir)?, force_requests);
+    periodic_thread.attach(&member, super::statistics::start(config, &member, &data_dir)?, force_requests);
     let attributes =
         Attributes { name: config.name.clone(), client_urls: config.clients.advertise_urls.clone() };
     if config.compact_before_quota {
@@ -209,7 +209,7 @@ pub(super) fn assemble(
             driver: raft.driver,
             _watchdog: watchdog,
             _peers_file: raft.peers_file,
-            _directory_check: directory_check,
+            _periodic_thread: periodic_thread,
             data_dir,
         },
         loops,

@@ -19,8 +19,8 @@ use state::cluster::{Members, Witness};
 use state::data_dir::DataDir;
 use tracing::{error, warn};
 
+use super::diagnostic_record::RecordedRun;
 use super::hosting::Hosting;
-use super::record::RunRecord;
 use super::repair;
 use crate::Member;
 use crate::config::Config;
@@ -119,7 +119,7 @@ impl ForceRequests {
         let failure = match files::write_atomic(&self.files.marker, MODE, text.as_bytes()) {
             Ok(()) => {
                 warn!("the member restarts to force a cluster of its own, with {data}");
-                RunRecord::of_process().end(None);
+                RecordedRun::of_process().end(None);
                 anyhow::Error::from(repair::exec())
                     .context("cannot restart the member; use --force-new-cluster")
             }

@@ -14,10 +14,10 @@ use engine::OsFile;
 use state::data_dir::DataDir;
 use tracing::{error, warn};
 
-use super::directory_check::DirectoryGone;
 use super::duplicate::DuplicateError;
 use super::embedded::EmbeddedError;
-use super::{record, repair};
+use super::periodic_thread::DirectoryGone;
+use super::{diagnostic_record, repair};
 use crate::Member;
 use crate::apply::FailStop;
 use crate::config::Config;
@@ -110,7 +110,7 @@ fn with_cache_checks(file: OsFile) -> OsFile {
 }
 
 fn exit(error: &(dyn Error + 'static)) -> ! {
-    record::end_process(&error_chain(error));
+    diagnostic_record::end_process(&error_chain(error));
     repair::attempt(error);
     let cause = match error.downcast_ref() {
         Some(replication::Error::Diverged { .. }) => "the data is from another history than the leader's",

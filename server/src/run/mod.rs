@@ -1,11 +1,10 @@
 //! Starts a member in this order: storage, state machine and driver, peers, clients. Stops it in reverse order.
 
-mod accounts;
 mod assembly;
 mod auto_join;
 mod bootstrap;
 mod continuous_backup;
-mod directory_check;
+mod diagnostic_record;
 mod duplicate;
 mod embedded;
 mod force;
@@ -14,15 +13,16 @@ mod listener_tls;
 mod memory_limit;
 mod next_start;
 mod peer_links;
+mod periodic_thread;
 mod quota;
 mod readiness;
-mod record;
 mod removal;
 mod repair;
 #[cfg(test)]
 pub(crate) mod simulated;
 mod sockets;
 mod start_log;
+mod statistics;
 mod storage;
 mod takeover;
 mod users;
@@ -51,13 +51,13 @@ use assembly::Assembled;
 use auto_join::AutoJoin;
 use bootstrap::InitialPeers;
 use continuous_backup::BackupSetup;
+use diagnostic_record::RecordedRun;
+pub use diagnostic_record::{begin_record, record_invalid_flags};
 pub use embedded::{EmbeddedError, EmbeddedServer};
 use hosting::Hosting;
 use listener_tls::ListenerTls;
 #[cfg(test)]
 pub(crate) use readiness::not_ready_reason;
-use record::RunRecord;
-pub use record::{begin_record, record_invalid_flags};
 pub use removal::{Removal, Removed};
 pub use repair::allow_repair;
 use sockets::{Audience, Sockets};
@@ -74,7 +74,7 @@ pub struct Server {
     join: Option<Arc<AutoJoin>>,
     grace: Duration,
     client_addresses: Vec<SocketAddr>,
-    record: Arc<RunRecord>,
+    record: Arc<RecordedRun>,
 }
 
 impl Server {
@@ -83,7 +83,7 @@ impl Server {
     /// # Errors
     /// The error may be [`Removed`].
     pub fn open(config: &Config) -> Result<Server> {
-        let record = RunRecord::of_process();
+        let record = RecordedRun::of_process();
         let record_failure = |error: &anyhow::Error| {
             if error.is::<Removed>() {
                 record.end(None);
@@ -111,7 +111,7 @@ impl Server {
         join: Option<&Arc<AutoJoin>>,
         (mut sockets, admitted): (Sockets, Option<InitialPeers>),
         hosting: &Hosting,
-        record: &Arc<RunRecord>,
+        record: &Arc<RecordedRun>,
     ) -> Result<Server> {
         let mut listener_tls = ListenerTls::open(config)?;
         let mut backup_setup = BackupSetup::prepare(config)?;
@@ -172,7 +172,7 @@ impl Server {
         assembled: Assembled,
         loops: PreparedLoops,
         client_addresses: Vec<SocketAddr>,
-        record: &Arc<RunRecord>,
+        record: &Arc<RecordedRun>,
     ) -> Result<Server> {
         let router = Router::for_member(Arc::clone(&assembled.member), config.clients.http.clone());
         let services =

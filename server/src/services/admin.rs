@@ -6,7 +6,7 @@ use state::auth::Access;
 use super::admission::{Admission, no_validation};
 use super::key_queries::{self, KeyHistory};
 use super::usage::{usage_clients, usage_revision_times, usage_slow_requests, usage_space, usage_traffic};
-use super::{about, doctor, limit_admin, record, witness_admin};
+use super::{about, diagnostic_record, doctor, limit_admin, witness_admin};
 
 /// `path` is one of [`admin_api::calls`]. Learners serve these methods too.
 pub(super) fn dispatch(path: &str, admission: Admission<'_>) -> Outcome {
@@ -56,7 +56,7 @@ pub(super) fn dispatch(path: &str, admission: Admission<'_>) -> Outcome {
             admission.admit_unary(usage::check_times, |_| Access::Identity, usage_revision_times)
         }
         ("Recorder", "Read") => {
-            admission.admit_unary(usage::check_record, |_| Access::Identity, record::read)
+            admission.admit_unary(usage::check_record, |_| Access::Identity, diagnostic_record::read)
         }
         ("Witness", "Add") => admission.admit_unary(no_validation, |_| Access::Admin, witness_admin::add),
         ("Witness", "Status") => {

@@ -62,7 +62,7 @@ pub(super) fn deletions(
     let owned = Arc::clone(member);
     let times = move |revisions| {
         let request = RevisionTimesRequest { revisions, times_ms: Vec::new() };
-        owned.metrics.accounts.revision_times(&request, &owned.reader).1.times
+        owned.metrics.statistics.revision_times(&request, &owned.reader).1.times
     };
     query_keys(member, &call, caller, async move |contents, readable, pacer, header| {
         Ok(DeletionsResponse {

@@ -159,7 +159,7 @@ fn risk_of_client(member: &Member, view: &View, name: &str) -> Result<Option<Str
         limit: 1000,
         ..Default::default()
     };
-    let rows = member.metrics.accounts.traffic(&request, &Scope::ROOT).rows;
+    let rows = member.metrics.statistics.traffic(&request, &Scope::ROOT).rows;
     let (policy, place) = (member.authorizer.policy(), quote(root));
     let may_read = |key: &[u8]| match policy.readable(Principal { name, revision: policy.revision }) {
         Ok(Some(ranges)) => ranges.iter().any(|range| range.contains(key)),

@@ -42,7 +42,7 @@ pub(super) fn dry_run(
         let work = move || {
             let sizes = if with_sizes { sizes(&owned, &limit, &task) } else { Ok(Vec::new()) };
             let covers = |user: &str, key: &[u8]| limit.target.covers(user, key);
-            (sizes, owned.metrics.accounts.traffic_steps(RECENT_SECONDS, covers))
+            (sizes, owned.metrics.statistics.traffic_steps(RECENT_SECONDS, covers))
         };
         let (sizes, (steps, step_seconds)) = member.run_blocking(work).await.ok_or(grpc::STOPPED)?;
         member.authorizer.confirm(&caller)?;

@@ -11,10 +11,10 @@ use prost::Message;
 use state::auth::Access;
 use state::cluster::{GRAVEN_HEADER, members_to_json};
 
+use super::diagnostic_record::{RECORD_PATH, record_for_peer};
 use super::doctor::{FACTS_PATH, facts_for_peer};
 use super::http::plain_error;
 use super::probes::http_version;
-use super::record::{RECORD_PATH, record_for_peer};
 use super::witness_admin::{check_carry_on_for_peer, check_store_for_peer};
 use crate::Member;
 use crate::auth::Credentials;

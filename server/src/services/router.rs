@@ -226,7 +226,7 @@ impl Services for Router {
     }
 
     fn observe(&self, connection: NewConnection<'_>) -> Option<Rc<dyn ConnectionObserver>> {
-        self.member.metrics.accounts.observe(&connection)
+        self.member.metrics.statistics.observe(&connection)
     }
 
     fn unary(&self, call: Call<'_>, request: Bytes) -> Outcome {

@@ -1,4 +1,4 @@
-//! The service `gravenpb.Usage`. The crate `usage` keeps the accounts; this adds permissions and the header.
+//! The service `gravenpb.Usage`. The crate `usage` keeps the statistics; this adds permissions and the header.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -48,7 +48,7 @@ pub(super) fn usage_traffic(
 ) -> Outcome {
     report(member, call, admitted, |member, request, scope| {
         require_counting(member)?;
-        let response = member.metrics.accounts.traffic(request, scope);
+        let response = member.metrics.statistics.traffic(request, scope);
         Ok(pb::TrafficResponse { header: Some(member.header_now()), ..response })
     })
 }
@@ -71,7 +71,7 @@ pub(super) fn usage_slow_requests(
     report(member, call, admitted, |member, request, scope| {
         Ok(pb::SlowRequestsResponse {
             header: Some(member.header_now()),
-            requests: member.metrics.accounts.slow_requests(request.limit, scope),
+            requests: member.metrics.statistics.slow_requests(request.limit, scope),
             threshold_us: member.metrics.slow_request().as_micros() as u64,
         })
     })
@@ -83,7 +83,7 @@ pub(super) fn usage_revision_times(
     admitted: Admitted<pb::RevisionTimesRequest>,
 ) -> Outcome {
     report(member, call, admitted, |member, request, _| {
-        let (revision, response) = member.metrics.accounts.revision_times(request, &member.reader);
+        let (revision, response) = member.metrics.statistics.revision_times(request, &member.reader);
         Ok(pb::RevisionTimesResponse { header: Some(member.header(revision)), ..response })
     })
 }
@@ -98,7 +98,7 @@ pub(super) fn clients(member: &Member, request: &pb::ClientsRequest) -> pb::Clie
     });
     pb::ClientsResponse {
         header: Some(member.header_now()),
-        ..member.metrics.accounts.clients(request, &watchers)
+        ..member.metrics.statistics.clients(request, &watchers)
     }
 }
 
@@ -136,5 +136,5 @@ fn encode_for(member: &Member, caller: &Caller, response: &impl Message) -> Resu
 }
 
 pub(super) fn require_counting(member: &Member) -> Result<(), Status> {
-    if member.metrics.accounts.counts_requests() { Ok(()) } else { Err(NOT_COUNTED) }
+    if member.metrics.statistics.counts_requests() { Ok(()) } else { Err(NOT_COUNTED) }
 }

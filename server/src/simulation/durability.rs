@@ -4,7 +4,7 @@ use std::mem;
 use std::path::Path;
 use std::sync::Arc;
 
-use replication::witness::{Record, is_witness};
+use replication::witness::{WitnessRecord, is_witness};
 use replication::{Membership, Message, MessageKind, Position, Status};
 use wal::Recovered;
 
@@ -112,7 +112,7 @@ impl World {
     }
 
     /// Checks that a member that writes the witness's vote for itself has that term on its disk.
-    pub(super) fn check_witness_vote(&mut self, member: u64, record: &Record) {
+    pub(super) fn check_witness_vote(&mut self, member: u64, record: &WitnessRecord) {
         let host = &self.hosts[&member];
         if record.vote == member && !host.has_lost_data() {
             let log = self.durable_log(host).expect("the log of a running member opens");

@@ -3,7 +3,7 @@
 
 use admin_api::gravenpb::{RemoveWitnessResponse, WitnessView};
 use front::grpc::Status;
-use replication::witness::Record;
+use replication::witness::WitnessRecord;
 use tokio::sync::oneshot;
 
 use super::plan::{Millis, Settings};
@@ -75,7 +75,7 @@ impl Scenario {
     }
 
     /// The last record that a leader or a candidate has written.
-    pub(super) fn witness_record(&self) -> Record {
+    pub(super) fn witness_record(&self) -> WitnessRecord {
         self.world.witness.record(self.world.witness_id().expect("the cluster has a witness"))
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use std::{io, mem};
 
 use rand::RngExt as _;
-use replication::witness::{Record, is_witness};
+use replication::witness::{WitnessRecord, is_witness};
 use tokio::sync::oneshot;
 use witness::{Document, Location, Problem, Seen, Store, Stored, async_trait};
 
@@ -59,9 +59,9 @@ pub(super) struct StoreResponse(oneshot::Sender<Response>, Response);
 #[derive(Clone, Copy)]
 pub(super) enum Hold {
     /// Their members go on waiting.
-    Delayed(fn(&Record) -> bool),
+    Delayed(fn(&WitnessRecord) -> bool),
     /// Their members get an error at once.
-    Abandoned(fn(&Record) -> bool),
+    Abandoned(fn(&WitnessRecord) -> bool),
 }
 
 #[derive(Default)]
@@ -69,7 +69,7 @@ pub(super) struct WitnessStore {
     /// By URL. A scenario may change them.
     pub(super) objects: BTreeMap<String, Stored>,
     /// The last record that a leader or a candidate has written, by the witness's ID.
-    records: BTreeMap<u64, Record>,
+    records: BTreeMap<u64, WitnessRecord>,
     /// It refuses connections.
     pub(super) is_down: bool,
     pub(super) hold: Option<Hold>,
@@ -83,7 +83,7 @@ pub(super) struct WitnessStore {
 }
 
 impl WitnessStore {
-    pub(super) fn record(&self, witness: u64) -> Record {
+    pub(super) fn record(&self, witness: u64) -> WitnessRecord {
         self.records.get(&witness).copied().unwrap_or_default()
     }
 
@@ -281,7 +281,7 @@ impl World {
         }
     }
 
-    fn observe_record(&mut self, before: Record, Document { identity, record, .. }: Document) {
+    fn observe_record(&mut self, before: WitnessRecord, Document { identity, record, .. }: Document) {
         self.witness.records.insert(identity.witness, record);
         assert!(record.term >= before.term, "the witness is back at {record:?} after {before:?}");
         self.count(match record.alone {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::etcdserverpb::AuthUserChangePasswordRequest;
-use replication::witness::Record;
+use replication::witness::WitnessRecord;
 use test_support::MetricsPage;
 use witness::{Credentials, Identity, Problem, Store, Stored};
 
@@ -41,7 +41,10 @@ fn a_witness_key_is_written_only_if_its_revision_and_its_value_are_current() {
         store.delete().await.unwrap();
 
         let own = Identity { cluster: 0xcdf8_1819_4e3a_8c32, ..SITE };
-        assert_eq!(witness::create(&*store, own, Record::default(), NOW).await, Err(Problem::OwnCluster));
+        assert_eq!(
+            witness::create(&*store, own, WitnessRecord::default(), NOW).await,
+            Err(Problem::OwnCluster)
+        );
         assert_eq!(store.read().await, Ok(None));
         hub.stop();
     });
@@ -60,7 +63,7 @@ fn a_site_needs_only_its_witness_key_and_logs_in_once_for_each_token() {
         credentials.password_file = Some(file.clone());
         let url = format!("http://{}/sites/17", hub.address);
         let (store, before) = (open(&url, &credentials), logins(&hub));
-        witness::create(&*store, SITE, Record::default(), NOW).await.unwrap();
+        witness::create(&*store, SITE, WitnessRecord::default(), NOW).await.unwrap();
         witness::check_conditions(&*store, SITE, NOW).await.unwrap();
         assert_eq!(logins(&hub), before + 1.0);
 

@@ -210,9 +210,9 @@ impl Wal {
         previous_segment: Option<SegmentEnd>,
     ) {
         let overlap = match self.in_flight.front_mut() {
-            None => Overlap::Alone,
+            None => Overlap::Exclusive,
             Some(oldest) => {
-                if oldest.overlap == Overlap::Alone {
+                if oldest.overlap == Overlap::Exclusive {
                     oldest.overlap = Overlap::Leading;
                 }
                 Overlap::Following

@@ -44,7 +44,7 @@ const PREFETCH_DISTANCE: usize = 4;
 const PREFETCH_GROUP: usize = 2 * PREFETCH_DISTANCE;
 
 #[derive(Debug, Default)]
-pub(crate) struct Hints {
+pub(crate) struct TreeHints {
     /// It identifies the tree, and gets the unused slots back.
     pool: Option<Arc<SlotPool>>,
     bucket: u8,
@@ -62,7 +62,7 @@ pub(crate) struct Hints {
 pub(in crate::btree) struct PathHint {
     /// By level: the number of entries that are not above the key.
     bounds: [u16; LEVELS],
-    /// The index in [`Hints::leaves`].
+    /// The index in [`TreeHints::leaves`].
     leaf: u16,
     /// For prefetching: the branch above the leaf, and the lines that the writer reads in it and in the leaf.
     parent: Ref,
@@ -112,15 +112,15 @@ impl PathHint {
 
 impl ReadTxn {
     /// Hints for changes of `keys`, in this order. A key whose pages cannot be read gets a useless hint.
-    pub(crate) fn prepare(&self, bucket: Bucket, keys: &[&[u8]], copies: Copies) -> Hints {
+    pub(crate) fn prepare(&self, bucket: Bucket, keys: &[&[u8]], copies: Copies) -> TreeHints {
         assert!(keys.len() < usize::from(u16::MAX), "the index of a leaf has 16 bits");
         let (shared, misses) = (&self.view.shared, Misses::default());
         let view = BucketView { context: context(shared, &misses), ..self.bucket(bucket) };
-        let Ok(Some(root)) = view.root_page() else { return Hints::default() };
+        let Ok(Some(root)) = view.root_page() else { return TreeHints::default() };
         if root.is_leaf() {
-            return Hints::default();
+            return TreeHints::default();
         }
-        let mut hints = Hints {
+        let mut hints = TreeHints {
             pool: Some(Arc::clone(&shared.slot_pool)),
             bucket: bucket.0,
             epoch: self.view.epoch,
@@ -130,7 +130,7 @@ impl ReadTxn {
             next: AtomicUsize::new(0),
         };
         if !hints.find_leaves(view, root, keys) {
-            return Hints::default();
+            return TreeHints::default();
         }
         hints.copy_leaves(view, copies);
         hints.search_leaves(shared, keys);
@@ -138,7 +138,7 @@ impl ReadTxn {
     }
 }
 
-impl Hints {
+impl TreeHints {
     /// Returns false if the first keys are in so few leaves that the writer finds them in its CPU cache.
     fn find_leaves<'t>(&mut self, view: BucketView<'t>, root: Page<'t>, keys: &[&[u8]]) -> bool {
         // A hash table of indexes in `leaves`. A collision only costs a second copy.
@@ -258,7 +258,7 @@ impl Hints {
     }
 }
 
-impl Drop for Hints {
+impl Drop for TreeHints {
     fn drop(&mut self) {
         if let Some(pool) = &self.pool {
             pool.slots().extend(self.leaves.drain(..).filter_map(|leaf| leaf.copy));
@@ -268,9 +268,9 @@ impl Drop for Hints {
 
 impl Tree {
     /// Replaces the hints for the lookups and changes of the writer.
-    pub(crate) fn offer_hints(&mut self, hints: Hints) {
+    pub(crate) fn offer_hints(&mut self, hints: TreeHints) {
         let is_own = hints.pool.as_ref().is_some_and(|pool| Arc::ptr_eq(pool, &self.shared.slot_pool));
-        self.hints = if is_own { hints } else { Hints::default() };
+        self.hints = if is_own { hints } else { TreeHints::default() };
         if is_own {
             self.prefetch_group(0);
             (0..PREFETCH_DISTANCE).for_each(|index| self.prefetch_hint(index));
@@ -282,7 +282,7 @@ impl Tree {
         // The view before is usually unused now, and its slots are still in the CPU cache.
         self.pages.sweep_views();
         if self.hints.pool.is_some() {
-            self.hints = Hints::default();
+            self.hints = TreeHints::default();
         }
         self.pages.refill_pool();
     }

@@ -11,7 +11,7 @@ use super::{
     Model, assert_intact, change, checkpoint, dump, memory_file, open, random, random_key, random_value,
     user_meta, weight,
 };
-use crate::btree::{Copies, Hints, ReadTxn, Tree, Weight};
+use crate::btree::{Copies, ReadTxn, Tree, TreeHints, Weight};
 use crate::file::File;
 use crate::schema::{self, Bucket};
 use crate::tests::campaign::{on_all_cores, scaled, smoke_or};
@@ -125,7 +125,7 @@ fn put_at(random: &mut ChaCha8Rng, tree: &mut Tree, model: &mut Model, keys: u64
 struct Prepared {
     bucket: Bucket,
     keys: Vec<Vec<u8>>,
-    hints: Hints,
+    hints: TreeHints,
 }
 
 fn prepare(random: &mut ChaCha8Rng, tree: &mut Tree, keys: u64) -> Prepared {

@@ -5,8 +5,8 @@ use std::cmp::Reverse;
 use admin_api::gravenpb::finding::Severity;
 use admin_api::gravenpb::{Finding, MemberDetails, MemberFacts, MemberReport, RecentFacts};
 
+use crate::diagnostic_record::{self, Timeline};
 use crate::observations::Observations;
-use crate::record::{self, Timeline};
 use crate::remedies::remedy;
 use crate::witness::has_witness;
 use crate::words::{display_name, names, sentence};
@@ -81,7 +81,7 @@ impl Cluster {
     }
 
     pub(crate) fn timelines(&self) -> Vec<Timeline<'_>> {
-        record::timelines(&self.observations.records)
+        diagnostic_record::timelines(&self.observations.records)
     }
 
     /// The rows of the table.

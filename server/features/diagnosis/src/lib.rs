@@ -4,8 +4,8 @@
 //! etcd's metrics ([`Scrape`]). Facts come from the network, so no rule may panic on any figure. A figure that a member
 //! does not report is 0, and causes no finding.
 //!
-//! `record` finds symptoms in what the members have recorded, whatever their cause. `rules` know causes and remedies,
-//! and see the present, also of etcd. `troubles` makes one finding of what belongs together.
+//! `diagnostic_record` finds symptoms in what the members have recorded, whatever their cause. `rules` know causes and
+//! remedies, and see the present, also of etcd. `troubles` makes one finding of what belongs together.
 //!
 //! Load alone is never a warning. A warning reports harm, such as a quota that will soon be full, and names the load
 //! that causes it.
@@ -14,10 +14,10 @@ mod backup_risk;
 mod cluster;
 mod counters;
 mod diagnose;
+mod diagnostic_record;
 mod loads;
 mod migration;
 mod observations;
-mod record;
 mod rejections;
 mod remedies;
 mod rules;
@@ -32,12 +32,12 @@ pub use cluster::{Cluster, Endpoint};
 pub use counters::Counters;
 #[doc(hidden)]
 pub use diagnose::{SNAPSHOT_TRANSFER, add_transfers};
+#[doc(hidden)]
+pub use diagnostic_record::{DEFAULT_SINCE, MAX_SINCE, NO_RECORDER, client_name, record_request};
 pub use loads::{FIELD_MANAGER, has_large_reads, summarize_loads};
 pub use migration::{EtcdSettings, FIRST_MATCHING_ETCD};
 #[doc(hidden)]
 pub use observations::{ClientUrlCheck, DataReading, FailureCounts, Observations};
-#[doc(hidden)]
-pub use record::{DEFAULT_SINCE, MAX_SINCE, NO_RECORDER, client_name, record_request};
 pub use scrape::Scrape;
 #[doc(hidden)]
 pub use troubles::Trouble;

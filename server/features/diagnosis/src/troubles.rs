@@ -7,7 +7,7 @@ use admin_api::gravenpb::Finding;
 use admin_api::gravenpb::finding::Severity;
 
 use crate::cluster::{Cluster, Findings, Problem};
-use crate::record::{self, Counted, GAP_MS, MILD, Rank, Symptom};
+use crate::diagnostic_record::{self, Counted, GAP_MS, MILD, Rank, Symptom};
 use crate::remedies::remedy;
 use crate::words::{display_name, moment, names, time_of_day};
 
@@ -95,11 +95,11 @@ pub(crate) fn collect(cluster: &Cluster, findings: Findings, ignored: &[String])
     let is_kept = |code: &str| !ignored.iter().any(|ignored| ignored == code);
     let mut all: Vec<Trouble> =
         findings.sorted().into_iter().filter(|one| is_kept(&one.code)).map(Trouble::from).collect();
-    let mut symptoms = record::symptoms(&cluster.observations);
+    let mut symptoms = diagnostic_record::symptoms(&cluster.observations);
     symptoms.retain(|symptom| is_kept(symptom.code));
     all.extend(take_complaints_about_absent(cluster, &mut symptoms));
     all.extend(groups(symptoms).iter().map(|group| describe(cluster, group)));
-    let now_ms = record::now_ms(&cluster.observations.records);
+    let now_ms = diagnostic_record::now_ms(&cluster.observations.records);
     let mut troubles = fold(all, now_ms);
     troubles.sort_by_key(|trouble| Reverse(trouble.finding.severity));
     let is_past_note = |one: &Trouble| one.is_from_record && one.finding.severity() == Severity::Note;
@@ -118,7 +118,7 @@ pub(crate) fn collect(cluster: &Cluster, findings: Findings, ignored: &[String])
 
 /// A member that is down has no record to show. The log lines that name it tell since when.
 fn take_complaints_about_absent(cluster: &Cluster, symptoms: &mut Vec<Symptom>) -> Option<Trouble> {
-    let now_ms = record::now_ms(&cluster.observations.records);
+    let now_ms = diagnostic_record::now_ms(&cluster.observations.records);
     let absent = cluster.members().iter().filter(|member| member.facts.is_none() && !member.error.is_empty());
     let ids: Vec<_> = absent.map(|member| format!("id=\"{:x}\"", member.id)).collect();
     let is_about_absent =
@@ -204,8 +204,9 @@ fn describe(cluster: &Cluster, group: &[Symptom]) -> Trouble {
     let mut finding = Findings::default();
     finding.add(&members(first), Problem::new(first.severity, first.code, plain(&first.text), remedy));
     let counted = if first.code == "keys-deleted" { Counted::Writes } else { Counted::All };
-    let long = record::timelines(&cluster.observations.long_records);
-    let is_early = long.first().is_some_and(|timeline| record::is_early(first.since_ms, timeline.now_ms));
+    let long = diagnostic_record::timelines(&cluster.observations.long_records);
+    let is_early =
+        long.first().is_some_and(|timeline| diagnostic_record::is_early(first.since_ms, timeline.now_ms));
     let timelines = if is_early { long } else { cluster.timelines() };
     // A load can begin before the harm that it does.
     let changes = group.iter().filter(|one| one.rank == Rank::Change && counted == Counted::All);

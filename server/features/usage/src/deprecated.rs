@@ -8,9 +8,13 @@ use std::thread::{self, JoinHandle};
 
 use engine::Reader;
 
-use crate::{Accounts, Recording};
+use crate::{Statistics, StatisticsUpdater};
 
-/// A thread that advances the accounts. Dropping it saves the times and ends the thread.
+/// Another name for [`Statistics`].
+#[deprecated(note = "use `Statistics`")]
+pub type Accounts = Statistics;
+
+/// A thread that advances the statistics. Dropping it saves the times and ends the thread.
 pub struct Recorder {
     stop: mpsc::Sender<()>,
     thread: Option<JoinHandle<()>>,
@@ -24,18 +28,19 @@ impl Recorder {
     /// If the thread cannot start.
     #[deprecated(note = "a member confirms each time with a ReadIndex request, which `is_current` cannot do")]
     pub fn start(
-        accounts: Arc<Accounts>,
+        statistics: Arc<Statistics>,
         reader: Reader,
         file: (PathBuf, [u64; 2]),
         mut is_current: Box<dyn FnMut() -> bool + Send>,
     ) -> io::Result<Recorder> {
         // A closed channel reports a failed read.
         let read_index = move || (!is_current()).then(|| mpsc::channel().1);
-        let mut recording = Recording::open(accounts, reader, file, Box::new(read_index), Box::new(|| 0..0));
+        let mut updater =
+            StatisticsUpdater::open(statistics, reader, file, Box::new(read_index), Box::new(|| 0..0));
         let (stop, stopped) = mpsc::channel();
         let thread = thread::Builder::new().name("graven-accounts".to_owned()).spawn(move || {
-            while stopped.recv_timeout(Recording::TICK) == Err(RecvTimeoutError::Timeout) {
-                recording.step();
+            while stopped.recv_timeout(StatisticsUpdater::TICK) == Err(RecvTimeoutError::Timeout) {
+                updater.step();
             }
         })?;
         Ok(Recorder { stop, thread: Some(thread) })

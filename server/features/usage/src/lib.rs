@@ -1,4 +1,5 @@
-//! A member's accounts, behind the service `gravenpb.Usage`. They are local, bounded in memory, and no input of apply.
+//! A member's usage statistics, behind the service `gravenpb.Usage`. They are local, bounded in memory, and no input
+//! of apply.
 //!
 //! ```text
 //!   event loops --observer--> counters of each connection -----> clients      exact
@@ -11,34 +12,37 @@
 //!
 //! A request pays only for the observer: a few additions to counters that no other thread writes, and no clock read.
 
-mod accounts;
 mod clients;
 mod deprecated;
+mod diagnostic_record;
 mod limits;
 mod lock;
 mod observer;
 mod prefix;
-mod record;
-mod recording;
 mod request_key;
 mod scope;
 mod space;
+mod statistics;
 mod times;
 mod traffic;
+mod updater;
 
-pub use accounts::Accounts;
 pub use clients::{ConnectionId, Watchers};
-pub use deprecated::Recorder;
+#[expect(deprecated, reason = "a released name")]
+pub use deprecated::{Accounts, Recorder};
+#[doc(hidden)]
+pub use diagnostic_record::{
+    DiagnosticRecord, Figure, Figures, fuzz_record, record_examples, restrict_record,
+};
 #[doc(hidden)]
 pub use limits::MAX_SAMPLED_KEY_BYTES;
 pub use limits::{check_clients, check_record, check_space, check_times, check_traffic};
 pub use observer::note_user;
-#[doc(hidden)]
-pub use record::{Figure, Figures, Record, fuzz_record, record_examples, restrict_record};
-#[doc(hidden)]
-pub use recording::Recording;
 pub use request_key::RequestKey;
 pub use scope::Scope;
 pub use space::{SpaceWorker, count_children};
+pub use statistics::Statistics;
 #[doc(hidden)]
 pub use times::wall_ms;
+#[doc(hidden)]
+pub use updater::StatisticsUpdater;

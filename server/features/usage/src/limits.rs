@@ -1,4 +1,4 @@
-//! The bounds of the accounts' memory, and of requests for them.
+//! The bounds of the statistics' memory, and of requests for them.
 
 use admin_api::gravenpb::{self as pb, clients_request, space_request};
 use front::grpc::{Code, Status};

@@ -1,4 +1,4 @@
-//! The accounts' part of every request, on its event loop.
+//! The statistics' part of every request, on its event loop.
 
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use front::grpc::{CallId, Code, ConnectionObserver, Kind, Method, NewConnection, OnResponse};
 
-use crate::accounts::Accounts;
 use crate::clients::{Connection, ConnectionId, Counter};
 use crate::request_key::{RequestKey, has_range_end};
+use crate::statistics::Statistics;
 use crate::traffic::{Sample, Sampler, Sums};
 
 const LARGE_REQUEST_BYTES: usize = 16 << 10;
@@ -30,7 +30,7 @@ thread_local! {
 }
 
 struct Observer {
-    accounts: Arc<Accounts>,
+    statistics: Arc<Statistics>,
     connection: Arc<Connection>,
     /// A copy of the connection's user that needs no lock.
     user: RefCell<String>,
@@ -47,7 +47,7 @@ pub fn note_user(call: CallId, user: &str) {
     }
 }
 
-impl Accounts {
+impl Statistics {
     /// Counts the calls of a connection.
     pub fn observe(self: &Arc<Self>, connection: &NewConnection<'_>) -> Option<Rc<dyn ConnectionObserver>> {
         self.counts_requests().then(|| Observer::new(self, connection) as _)
@@ -55,11 +55,11 @@ impl Accounts {
 }
 
 impl Observer {
-    fn new(accounts: &Arc<Accounts>, new: &NewConnection<'_>) -> Rc<Observer> {
+    fn new(statistics: &Arc<Statistics>, new: &NewConnection<'_>) -> Rc<Observer> {
         let user = new.common_name.unwrap_or_default();
-        let connection = accounts.clients.open(ConnectionId::of(new.call), new.address, user);
+        let connection = statistics.clients.open(ConnectionId::of(new.call), new.address, user);
         let observer = Rc::new(Observer {
-            accounts: Arc::clone(accounts),
+            statistics: Arc::clone(statistics),
             connection,
             user: user.to_owned().into(),
             was_rejected: Rc::default(),
@@ -75,7 +75,7 @@ impl Observer {
     #[cold]
     fn sample(&self, method: Method, message: &[u8], weight: u32) -> OnResponse {
         let ((key, is_write), request_bytes) = (RequestKey::parse(method, message), message.len());
-        let (accounts, connection) = (Arc::clone(&self.accounts), Arc::clone(&self.connection));
+        let (statistics, connection) = (Arc::clone(&self.statistics), Arc::clone(&self.connection));
         let was_rejected = Rc::clone(&self.was_rejected);
         Box::new(move |response_bytes| {
             // A failed call has no response, and gets here right after `end`. A rejected write has stored nothing.
@@ -83,7 +83,7 @@ impl Observer {
                 return;
             }
             let sums = Sums::of_requests(weight, is_write, request_bytes + response_bytes);
-            accounts.traffic.record(Sample { key: Arc::new(key), client: connection.name(), sums });
+            statistics.traffic.record(Sample { key: Arc::new(key), client: connection.name(), sums });
         })
     }
 }
@@ -132,6 +132,6 @@ impl ConnectionObserver for Observer {
 
 impl Drop for Observer {
     fn drop(&mut self) {
-        self.accounts.clients.close(&self.connection);
+        self.statistics.clients.close(&self.connection);
     }
 }

@@ -11,7 +11,7 @@
 use std::time::Duration;
 
 use replication::Position;
-use replication::witness::Record;
+use replication::witness::WitnessRecord;
 use serde_json::Value;
 
 use crate::problem::Problem;
@@ -45,7 +45,7 @@ pub struct Document {
     /// Rises with every write.
     pub generation: u64,
     /// The part that raft uses.
-    pub record: Record,
+    pub record: WitnessRecord,
     /// The time of the last write since the epoch, by the writer's clock. It is only shown to operators.
     pub changed: Duration,
     /// The record grants nothing anymore, and `witness add` may replace it.
@@ -57,7 +57,7 @@ impl Document {
     pub fn encode(&self) -> Vec<u8> {
         let Document { identity, generation, record, changed, is_retired } = *self;
         let Identity { cluster, witness, instance } = identity;
-        let Record { term, vote, alone, mark } = record;
+        let WitnessRecord { term, vote, alone, mark } = record;
         format!(
             "{{\"graven_witness\":{FORMAT},\"cluster\":\"{cluster:x}\",\"witness\":\"{witness:x}\",\
              \"instance\":\"{instance:x}\",\"generation\":{generation},\"term\":{term},\"vote\":\"{vote:x}\",\
@@ -95,7 +95,7 @@ impl Document {
                 instance: id("instance")?,
             },
             generation: number("generation")?,
-            record: Record { term: number("term")?, vote: id("vote")?, alone: id("alone")?, mark },
+            record: WitnessRecord { term: number("term")?, vote: id("vote")?, alone: id("alone")?, mark },
             changed: Duration::from_millis(number("changed_unix_ms")?.min(MAX_TIME_MS)),
             is_retired: json["retired"].as_bool().ok_or_else(|| invalid("retired"))?,
         })

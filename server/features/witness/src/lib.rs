@@ -1,7 +1,7 @@
 //! The record of a witness: one key in another Graven or etcd, or one object in a bucket.
 //!
 //! ```text
-//!   raft's request -> Client: read, check, Record::decide, compare-and-swap -> Store -> a key or an object
+//!   raft's request -> Client: read, check, WitnessRecord::decide, compare-and-swap -> Store -> a key or an object
 //! ```
 //!
 //! The rules of a witness are in `replication::witness`. This crate stores the record, and decides whether to trust it.

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use replication::witness::Record;
+use replication::witness::WitnessRecord;
 
 use crate::document::{Document, Identity};
 use crate::problem::Problem;
@@ -23,7 +23,7 @@ const RACING_WRITERS: u64 = 4;
 pub async fn create(
     store: &dyn Store,
     identity: Identity,
-    record: Record,
+    record: WitnessRecord,
     now: Duration,
 ) -> Result<(), Problem> {
     let bytes = Document { identity, record, ..Document::default() }.next(now).encode();

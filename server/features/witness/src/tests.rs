@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use replication::Position;
-use replication::witness::{Operation, Outcome, Record, Request, witness_id};
+use replication::witness::{Operation, Outcome, Request, WitnessRecord, witness_id};
 
 use crate::*;
 
@@ -257,7 +257,7 @@ fn an_older_record_is_distrusted_after_a_restart_and_retired_for_the_peer() {
     store.state().value = newest;
     assert_eq!(ask(&mut client(&store, A, restart(&a)), GO_ALONE), Outcome::Revoked);
     let next = Identity { instance: 8, ..OWN };
-    ready(create(&*store, next, Record::default(), NOW)).unwrap();
+    ready(create(&*store, next, WitnessRecord::default(), NOW)).unwrap();
     assert!(grants(&mut Client::new(store.clone(), next, A, a.seen()), GO_ALONE));
 }
 
@@ -275,20 +275,20 @@ fn only_a_retired_record_is_replaced_and_only_the_own_one_is_retired_or_discarde
     let store = Memory::with(None);
     assert_eq!(ready(retire(&*store, OWN, NOW)), Ok(None));
     for _ in 0..2 {
-        assert_eq!(ready(create(&*store, OWN, Record::default(), NOW)), Ok(()));
+        assert_eq!(ready(create(&*store, OWN, WitnessRecord::default(), NOW)), Ok(()));
     }
     let (clone, foreign) = (Identity { instance: 8, ..OWN }, Identity { cluster: 2, ..OWN });
     for other in [clone, foreign] {
         assert_eq!(
-            ready(create(&*store, other, Record::default(), NOW)),
+            ready(create(&*store, other, WitnessRecord::default(), NOW)),
             Err(Problem::InUse { cluster: 0xc1 })
         );
         assert!(ready(retire(&*store, other, NOW)).is_err() && ready(discard(&*store, other, NOW)).is_ok());
         assert_eq!(store.value(), Some(first_record()));
     }
     assert_eq!(ready(retire(&*store, OWN, NOW)), Ok(Some(record_of(OWN))));
-    assert_eq!(ready(create(&*store, OWN, Record::default(), NOW)), Err(Problem::Retired));
-    ready(create(&*store, foreign, Record::default(), NOW)).unwrap();
+    assert_eq!(ready(create(&*store, OWN, WitnessRecord::default(), NOW)), Err(Problem::Retired));
+    ready(create(&*store, foreign, WitnessRecord::default(), NOW)).unwrap();
     store.state().fault = Some(Fault::RejectsDeletes);
     ready(discard(&*store, foreign, NOW)).unwrap();
     assert!(store.document().is_retired);
@@ -297,7 +297,7 @@ fn only_a_retired_record_is_replaced_and_only_the_own_one_is_retired_or_discarde
     assert_eq!(store.value(), None);
 
     let store = Memory::with(Some(b"user data".to_vec()));
-    assert!(matches!(ready(create(&*store, OWN, Record::default(), NOW)), Err(Problem::Malformed(_))));
+    assert!(matches!(ready(create(&*store, OWN, WitnessRecord::default(), NOW)), Err(Problem::Malformed(_))));
     ready(discard(&*store, OWN, NOW)).unwrap();
     assert_eq!(store.take_requests(), "rr");
 }

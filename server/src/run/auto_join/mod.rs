@@ -4,7 +4,7 @@
 //!   has a log ────────────────────> starts as usual ── told that it is removed ──┐ marks its data, restarts
 //!   empty, or data marked removed ─> waits (waiting.rs) <────────────────────────┘
 //!        ├── a member with a quorum admits it (admission.rs) ──> learner ──> catches up ──> voter
-//!        └── it claims the founding record (record.rs) ──> a cluster of one, which admits the others
+//!        └── it claims the founding record (founding_record.rs) ──> a cluster of one, which admits the others
 //!   no longer among the StatefulSet's replicas ──> removed before it stops (shrink.rs)
 //! ```
 //!
@@ -43,9 +43,9 @@
 //! | some of the surplus members were removed | the leader removes those that are down, if it has a quorum |
 
 mod admission;
+mod founding_record;
 mod kubernetes;
 mod local_state;
-mod record;
 mod shrink;
 mod waiting;
 
@@ -57,15 +57,15 @@ use state::data_dir::DataDir;
 use tracing::{error, warn};
 
 use crate::Member;
-use crate::config::{AutoJoinSettings, Config, InitialMember, RecordLocation};
+use crate::config::{AutoJoinSettings, Config, FoundingRecordLocation, InitialMember};
 use crate::logging::error_chain;
 pub(super) use admission::Admission;
 #[cfg(test)]
 pub(crate) use admission::AdmissionStep;
+use founding_record::FoundingRecord;
 use kubernetes::Kubernetes;
 pub(crate) use local_state::LocalState;
 pub(super) use local_state::warn_of_data_set_aside;
-use record::FoundingRecord;
 
 /// The path at which a member takes requests to join.
 const JOIN_PATH: &str = "/members/join";
@@ -94,11 +94,11 @@ impl AutoJoin {
         };
         let record = match (founding_record, &stateful_set) {
             (None, _) => None,
-            (Some(RecordLocation::File(path)), _) => Some(FoundingRecord::File(path)),
-            (Some(RecordLocation::ConfigMap(name)), Some((api, _))) => {
+            (Some(FoundingRecordLocation::File(path)), _) => Some(FoundingRecord::File(path)),
+            (Some(FoundingRecordLocation::ConfigMap(name)), Some((api, _))) => {
                 Some(FoundingRecord::ConfigMap(api.clone(), name))
             }
-            (Some(RecordLocation::ConfigMap(name)), None) => {
+            (Some(FoundingRecordLocation::ConfigMap(name)), None) => {
                 Some(FoundingRecord::ConfigMap(Kubernetes::of_pod().context("--founding-record")?, name))
             }
         };

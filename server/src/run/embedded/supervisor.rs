@@ -14,8 +14,8 @@ use crate::config::Config;
 use crate::logging::error_chain;
 use crate::run::auto_join::AutoJoin;
 use crate::run::bootstrap::InitialPeers;
+use crate::run::diagnostic_record::RecordedRun;
 use crate::run::hosting::{EmbeddedState, Hosting, Interrupted};
-use crate::run::record::RunRecord;
 use crate::run::sockets::Sockets;
 use crate::run::{Removed, Server, log_settings, repair};
 
@@ -84,7 +84,7 @@ impl Supervisor {
             config.log_notes();
             log_settings(&flags, &config);
             let Finish(state, progress) = &finish;
-            let record = RunRecord::new(Some(&flags));
+            let record = RecordedRun::new(Some(&flags));
             let result = start(&config, (sockets, admitted), state, &record)
                 .and_then(|server| server.map_or(Ok(()), |server| serve(server, state, progress)));
             let result = state.failure().map_or(result, Err);
@@ -136,7 +136,7 @@ fn start(
     config: &Config,
     (sockets, admitted): (Sockets, Option<InitialPeers>),
     state: &Arc<EmbeddedState>,
-    record: &Arc<RunRecord>,
+    record: &Arc<RecordedRun>,
 ) -> Result<Option<Server>, EmbeddedError> {
     let join = AutoJoin::new(config).map_err(EmbeddedError::start)?;
     let hosting = Hosting::Embedded(Arc::clone(state));

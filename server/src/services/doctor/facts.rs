@@ -158,7 +158,7 @@ fn is_disk_full(member: &Member, free_bytes: u64) -> bool {
 
 async fn loads(member: &Member) -> Vec<LoadFacts> {
     let request = TrafficRequest { limit: TRAFFIC_ROWS, ..TrafficRequest::default() };
-    let traffic = member.metrics.accounts.traffic(&request, &Scope::ROOT);
+    let traffic = member.metrics.statistics.traffic(&request, &Scope::ROOT);
     let rate = |sum: u64| sum.saturating_mul(1000).div_ceil(traffic.duration_ms.max(1000));
     let loads = traffic.rows.iter().map(|row| {
         let sums = row.sums.unwrap_or_default();

@@ -63,8 +63,10 @@ async fn collect(
     let was_root = is_root();
     let (token, request) = (token.as_deref().filter(|_| was_root), diagnosis::record_request(DEFAULT_SINCE));
     let scope = if was_root { Scope::ROOT } else { Scope::new(Some(Vec::new())) };
-    let ((mut members, mut details, transfers), mut records) =
-        tokio::join!(reports(member, token), super::record::records(member, &request, &scope, token));
+    let ((mut members, mut details, transfers), mut records) = tokio::join!(
+        reports(member, token),
+        super::diagnostic_record::records(member, &request, &scope, token)
+    );
     let is_still_root = is_root();
     if was_root && !is_still_root {
         records.clear();
@@ -85,7 +87,7 @@ async fn collect(
 pub(super) async fn facts_for_peer(member: &Member, request: &HttpRequest) -> Vec<u8> {
     let mut facts = own_facts(member).await;
     let mut details = own_details(member);
-    if !super::record::peer_may_see_names(member, request) {
+    if !super::diagnostic_record::peer_may_see_names(member, request) {
         hide_names(&mut facts);
         hide_rejected_clients(&mut details);
     }

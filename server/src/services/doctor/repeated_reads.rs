@@ -41,7 +41,7 @@ async fn is_repeated(member: &Member, load: &LoadFacts, time_left: Duration) -> 
         with_steps: true,
         ..Default::default()
     };
-    let traffic = member.metrics.accounts.traffic(&request, &Scope::ROOT);
+    let traffic = member.metrics.statistics.traffic(&request, &Scope::ROOT);
     if is_sustained(&traffic, load) {
         return true;
     }

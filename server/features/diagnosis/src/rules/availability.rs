@@ -8,7 +8,7 @@ use admin_api::gravenpb::{MemberDetails, MemberFacts, MemberReport, PeerFacts};
 
 use crate::WitnessState;
 use crate::cluster::{Cluster, Endpoint, Findings, Problem, recent};
-use crate::record::MANY_LEADER_CHANGES;
+use crate::diagnostic_record::MANY_LEADER_CHANGES;
 use crate::words::{display_name, millis, names};
 
 /// A member that has just started may not be connected yet.

@@ -11,7 +11,7 @@ use limiter::{Affected, Limit, dry_run};
 
 use crate::FIELD_MANAGER;
 use crate::cluster::Cluster;
-use crate::record::{Timeline, client_name};
+use crate::diagnostic_record::{Timeline, client_name};
 
 /// At the suggested rate, a client that overwrites keys needs this long to fill the quota with history.
 const LIMITED_FILL_SECONDS: u64 = 2 * 3600;

@@ -1,6 +1,6 @@
 //! Recent reads and writes by prefix.
 //!
-//! The accounts keep weighted samples of requests, and no table of prefixes. So their memory does not depend on the
+//! The statistics keep weighted samples of requests, and no table of prefixes. So their memory does not depend on the
 //! number of prefixes, and each report can choose its own prefix, separator and rights.
 
 mod rows;
@@ -80,7 +80,7 @@ impl Sample {
     }
 }
 
-/// Times are milliseconds since the accounts were created.
+/// Times are milliseconds since the statistics were created.
 pub(crate) struct Traffic {
     /// The only lock that the event loops take.
     uncollected: Mutex<Vec<Sample>>,

@@ -158,8 +158,8 @@ impl Expiry {
 impl Dispatch<'_> {
     /// Runs a unary call.
     #[inline]
-    pub(crate) fn unary(self, request: Bytes, alone: bool, timer: &CallTimer) -> UnaryOutcome {
-        match self.run_unary(request, alone, timer) {
+    pub(crate) fn unary(self, request: Bytes, is_single_client: bool, timer: &CallTimer) -> UnaryOutcome {
+        match self.run_unary(request, is_single_client, timer) {
             Outcome::Ready(response) => UnaryOutcome::Ready(response),
             Outcome::Pending(timeout) => {
                 UnaryOutcome::Pending(Expiry::new(timeout, self.metadata.deadline, self.now))
@@ -169,8 +169,8 @@ impl Dispatch<'_> {
 
     /// Like `unary`, but does not move the result. The caller makes the [`Expiry`].
     #[inline(always)]
-    pub(crate) fn run_unary(&self, request: Bytes, alone: bool, timer: &CallTimer) -> Outcome {
-        self.with_call(alone, timer, |call| self.event_loop.services.unary(call, request))
+    pub(crate) fn run_unary(&self, request: Bytes, is_single_client: bool, timer: &CallTimer) -> Outcome {
+        self.with_call(is_single_client, timer, |call| self.event_loop.services.unary(call, request))
     }
 
     pub(crate) fn open_stream(self) -> Result<StreamHandler, Status> {
@@ -183,12 +183,22 @@ impl Dispatch<'_> {
     }
 
     #[inline(always)]
-    fn with_call<R>(&self, alone: bool, timer: &CallTimer, run: impl FnOnce(Call<'_>) -> R) -> R {
+    fn with_call<R>(&self, is_single_client: bool, timer: &CallTimer, run: impl FnOnce(Call<'_>) -> R) -> R {
         let Dispatch { event_loop, origin, method, id, metadata, now } = *self;
         let (common_name, address) =
             (origin.common_name.as_deref(), origin.address.map(|client| client.ip()));
         let buffer = &mut *event_loop.arena.borrow_mut();
-        run(Call { method, id, metadata, common_name, address, now, alone, laps: timer, buffer })
+        run(Call {
+            method,
+            id,
+            metadata,
+            common_name,
+            address,
+            now,
+            alone: is_single_client,
+            laps: timer,
+            buffer,
+        })
     }
 }
 

@@ -57,8 +57,8 @@ pub trait Services: Send + Sync + 'static {
         let _ = id;
     }
 
-    /// Called at the end of an iteration in which `Call::alone` was set (see `call/single_client.rs`). If `here` is
-    /// true, the call is still alone and its queued work may run on this thread. Otherwise the service must wake the
+    /// Called at the end of an iteration with a call of a single client (see `call/single_client.rs`). If `here` is
+    /// true, it is still the only call and its queued work may run on this thread. Otherwise the service must wake the
     /// thread that does the work. Returns whether the work ran: its completion is then in the inbox.
     fn work_alone(&self, here: bool) -> bool {
         let _ = here;
@@ -129,12 +129,20 @@ pub struct Call<'a> {
     pub address: Option<IpAddr>,
     /// When the connection's current iteration started.
     pub now: Instant,
-    /// The loop has served only this connection for a while, one call at a time: see `Services::work_alone`.
+    /// The value of [`Call::is_single_client`].
     pub alone: bool,
     /// The timer for work that completes inline.
     pub laps: &'a CallTimer,
     /// The loop's arena, in which `Frame::encode` and `Frame::build` build the response.
     pub buffer: &'a mut BytesMut,
+}
+
+impl Call<'_> {
+    /// The loop has served only this connection for a while, one call at a time: see `Services::work_alone`.
+    #[inline]
+    pub fn is_single_client(&self) -> bool {
+        self.alone
+    }
 }
 
 /// Identifies a call in flight, on any thread. A later call gets another id, so late completions are dropped.

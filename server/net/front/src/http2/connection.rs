@@ -137,7 +137,7 @@ impl Connection {
         let was_over = self.turn.renew();
         let input = self.handle_input(buffers, cx);
         self.event_loop.end_batch_soon();
-        self.work_alone();
+        self.run_inline_work();
         let input = input?;
         // Responses that became ready meanwhile share the write.
         self.event_loop.deliver();
@@ -242,7 +242,7 @@ impl Connection {
     }
 
     /// Runs the work that this turn's calls queued, or wakes the driver for it.
-    fn work_alone(&mut self) {
+    fn run_inline_work(&mut self) {
         if std::mem::take(&mut self.has_inline_work) {
             let here = self.slots.occupied() == 1 && self.event_loop.has_one_connection();
             self.turn.timed_until = None;

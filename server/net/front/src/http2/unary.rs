@@ -42,11 +42,11 @@ impl Connection {
         let (event_loop, origin, connection) = (&*self.event_loop, &self.origin, self.mailbox.index);
         let (method, now, length) = (request.head.method, self.turn.now, message.len());
         let is_only_call = self.slots.occupied() == 0;
-        let alone = is_only_call
+        let is_single_client = is_only_call
             && event_loop.has_one_connection()
             && event_loop.single_client.is_single_client(connection);
-        self.has_inline_work |= alone;
-        if !alone && event_loop.is_batched(method, self.turn.latest()) {
+        self.has_inline_work |= is_single_client;
+        if !is_single_client && event_loop.is_batched(method, self.turn.latest()) {
             event_loop.begin_batch(self.turn.latest());
         }
         let timer = CallTimer::after(self.turn.timed_until);
@@ -55,7 +55,7 @@ impl Connection {
         let call = Dispatch { event_loop, origin, method, id: key.id, metadata: &metadata, now };
         let active = ActiveCall::start(&call, &self.mailbox);
         active.count_request(event_loop, &message);
-        let outcome = call.run_unary(message, alone, &timer);
+        let outcome = call.run_unary(message, is_single_client, &timer);
         drop(metadata);
         let is_pending = matches!(outcome, Outcome::Pending(_));
         event_loop.single_client.record_call(connection, is_only_call && is_pending);

@@ -1,4 +1,4 @@
-//! A member's record of its last 48 hours, behind the service `gravenpb.Recorder`.
+//! A member's diagnostic record of its last 48 hours, behind the service `gravenpb.Recorder`.
 //!
 //! ```text
 //!   counters and gauges --every 5 s--> frame --+--> 2,900 steps      four hours
@@ -36,8 +36,8 @@ use format::{Frame, Header, Kind, MAX_DETAIL_BYTES, MAX_SOURCE_BYTES, MAX_TEXT_B
 pub use report::restrict_record;
 use slots::{Entry, FreeSpace, Slots, THIS_RUN};
 
-use crate::accounts::Accounts;
 use crate::lock::lock;
+use crate::statistics::Statistics;
 use crate::times::wall_ms;
 use crate::traffic::Sample;
 
@@ -64,8 +64,8 @@ impl Time {
     }
 }
 
-/// The record of one run of a member. Only [`Record::read`] and [`Record::end`] may wait for the disk.
-pub struct Record {
+/// The record of one run of a member. Only [`Self::read`] and [`Self::end`] may wait for the disk.
+pub struct DiagnosticRecord {
     clock: Box<dyn Fn() -> Time + Send + Sync>,
     /// Frames end at multiples of 5 s of the wall clock as it was at the start.
     first_offset_ms: i64,
@@ -95,9 +95,9 @@ struct RecentEvent {
     is_changed: bool,
 }
 
-impl Record {
+impl DiagnosticRecord {
     /// Begins a run, in memory. `settings` are the flags that differ from their defaults, without secrets.
-    pub fn new(settings: Option<&[(&str, String)]>) -> Record {
+    pub fn new(settings: Option<&[(&str, String)]>) -> DiagnosticRecord {
         // Unlike `Instant`, it also advances while the machine is suspended.
         let boot_ms = || {
             let time = clock_gettime(ClockId::Boottime);
@@ -112,15 +112,15 @@ impl Record {
             let disk = rustix::fs::fstatvfs(file)?;
             Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
         };
-        Record::with(settings, Box::new(clock), Box::new(free_space))
+        DiagnosticRecord::with(settings, Box::new(clock), Box::new(free_space))
     }
 
     fn with(
         settings: Option<&[(&str, String)]>,
         clock: Box<dyn Fn() -> Time + Send + Sync>,
         free_space: FreeSpace,
-    ) -> Record {
-        let record = Record {
+    ) -> DiagnosticRecord {
+        let record = DiagnosticRecord {
             first_offset_ms: clock().offset_ms,
             clock,
             progress: Mutex::new(Progress { run: Run::new(settings), ..Progress::default() }),
@@ -199,7 +199,7 @@ impl Record {
         }
     }
 
-    /// Whether to call [`Record::add_frame`]: every 5 s while the member is active or has events, and when it becomes idle.
+    /// Whether to call [`Self::add_frame`]: every 5 s while the member is active or has events, and when it becomes idle.
     pub fn is_frame_due(&self, is_idle: bool) -> bool {
         let mut progress = lock(&self.progress);
         progress.was_idle &= is_idle;
@@ -211,14 +211,14 @@ impl Record {
     }
 
     /// Records the interval since the previous reading, and starts to save it. The first reading only begins an interval.
-    pub fn add_frame(&self, reading: Figures, accounts: &Accounts, is_idle: bool) {
-        let samples = std::mem::take(&mut *accounts.unrecorded_samples());
+    pub fn add_frame(&self, reading: Figures, statistics: &Statistics, is_idle: bool) {
+        let samples = std::mem::take(&mut *statistics.unrecorded_samples());
         self.store_frame(reading, &samples, is_idle);
         self.save();
     }
 
     /// Responds to a valid request as for the root role, with the interval up to `reading`.
-    pub fn read(&self, request: &RecordRequest, reading: Figures, accounts: &Accounts) -> RecordedMember {
+    pub fn read(&self, request: &RecordRequest, reading: Figures, statistics: &Statistics) -> RecordedMember {
         self.slots.wait_until_loaded(DISK_TIMEOUT);
         self.store_events();
         let (reading, progress) = (self.complete(reading), lock(&self.progress));
@@ -226,7 +226,7 @@ impl Record {
         let (mut entries, file, save_error) =
             (index.entries.clone(), index.file.clone(), index.error.clone());
         drop(index);
-        let samples = accounts.unrecorded_samples().clone();
+        let samples = statistics.unrecorded_samples().clone();
         drop(progress);
         if let Some(last) = last {
             let body = frame(&last, (now, &reading), &samples).encode();

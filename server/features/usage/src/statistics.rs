@@ -1,4 +1,4 @@
-//! The accounts that a member's threads share.
+//! The statistics that a member's threads share.
 
 use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
@@ -26,21 +26,21 @@ const DEFAULT_SLOW_REQUESTS: usize = 20;
 pub(crate) type LastIdle = Box<dyn Fn() -> Range<i64> + Send>;
 
 /// Everything but space. The responses have no header. They need neither a disk nor a quorum, but may take milliseconds.
-pub struct Accounts {
+pub struct Statistics {
     created: Instant,
     counts_requests: AtomicBool,
     pub(crate) clients: Clients,
     pub(crate) traffic: Traffic,
     pub(crate) times: Mutex<RevisionTimes>,
-    /// Set while a `Recording` exists.
+    /// Set while a `StatisticsUpdater` exists.
     pub(crate) sampler: Mutex<Option<(Sampler, LastIdle)>>,
     /// Newest first.
     slow: Mutex<VecDeque<(RequestKey, pb::SlowRequest)>>,
 }
 
-impl Default for Accounts {
-    fn default() -> Accounts {
-        Accounts {
+impl Default for Statistics {
+    fn default() -> Statistics {
+        Statistics {
             created: Instant::now(),
             counts_requests: AtomicBool::new(true),
             clients: Clients::default(),
@@ -52,13 +52,13 @@ impl Default for Accounts {
     }
 }
 
-impl Accounts {
+impl Statistics {
     /// Leaves later connections out of traffic and clients.
     pub fn stop_counting_requests(&self) {
         self.counts_requests.store(false, Ordering::Relaxed);
     }
 
-    /// False after [`Accounts::stop_counting_requests`].
+    /// False after [`Statistics::stop_counting_requests`].
     pub fn counts_requests(&self) -> bool {
         self.counts_requests.load(Ordering::Relaxed)
     }

@@ -1,4 +1,4 @@
-//! Starts the accounts of the service `gravenpb.Usage`.
+//! Starts the statistics of the service `gravenpb.Usage`.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
@@ -14,10 +14,14 @@ use crate::config::Config;
 const REVISION_TIMES: &str = "revision-times";
 
 /// Call this before clients connect, and drop the result before `data_dir`.
-pub(super) fn start(config: &Config, member: &Member, data_dir: &DataDir) -> Result<usage::Recording> {
-    let accounts = Arc::clone(&member.metrics.accounts);
+pub(super) fn start(
+    config: &Config,
+    member: &Member,
+    data_dir: &DataDir,
+) -> Result<usage::StatisticsUpdater> {
+    let statistics = Arc::clone(&member.metrics.statistics);
     if !config.clients.count_requests {
-        accounts.stop_counting_requests();
+        statistics.stop_counting_requests();
     }
     let path = data_dir.member().resolve(&data_dir.member().path().join(REVISION_TIMES))?;
     let file = (path, [member.cluster_id, member.member_id]);
@@ -25,7 +29,7 @@ pub(super) fn start(config: &Config, member: &Member, data_dir: &DataDir) -> Res
     let read_index = Box::new(move || start_read_index(&reads));
     let activity = Arc::clone(&member.activity);
     let last_idle = Box::new(move || activity.last_idle_ms());
-    Ok(usage::Recording::open(accounts, member.reader.clone(), file, read_index, last_idle))
+    Ok(usage::StatisticsUpdater::open(statistics, member.reader.clone(), file, read_index, last_idle))
 }
 
 /// Starts a ReadIndex request that confirms the time of a revision. `None` if the member needs no confirmation.
@@ -34,7 +38,7 @@ fn start_read_index(reads: &Reads) -> Option<Receiver<()>> {
     let (confirm, response) = channel();
     waiter.then(move |result| {
         if result.is_ok() {
-            // The channel is closed only after the accounts have stopped.
+            // The channel is closed only after the statistics have stopped.
             let _ = confirm.send(());
         }
     });

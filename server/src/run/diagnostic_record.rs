@@ -1,4 +1,4 @@
-//! Begins and ends a run in the member's record, and opens its file.
+//! Begins and ends a run in the member's diagnostic record, and opens its file.
 //!
 //! A start that rejects the directory must leave it unchanged. So the file is opened only after the log is replayed, or
 //! for a failure that came before the directory was examined.
@@ -12,7 +12,7 @@ use std::time::Duration;
 use admin_api::gravenpb::Setting;
 use files::Contents;
 use state::data_dir::DataDir;
-use usage::Record;
+use usage::DiagnosticRecord;
 
 use super::next_start;
 use crate::Member;
@@ -24,17 +24,17 @@ const FILE: &str = "record";
 const PANIC_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Set only in the program `graven`.
-static PROCESS: OnceLock<Arc<RunRecord>> = OnceLock::new();
+static PROCESS: OnceLock<Arc<RecordedRun>> = OnceLock::new();
 
-pub(super) struct RunRecord {
-    record: Arc<Record>,
+pub(super) struct RecordedRun {
+    record: Arc<DiagnosticRecord>,
     config_file: Option<PathBuf>,
     has_examined_directory: AtomicBool,
 }
 
 /// Begins the record of this process, with its warnings and panics. Call it only from `main`.
 pub fn begin_record(flags: &Flags) {
-    let record = Arc::clone(&PROCESS.get_or_init(|| RunRecord::new(Some(flags))).record);
+    let record = Arc::clone(&PROCESS.get_or_init(|| RecordedRun::new(Some(flags))).record);
     logging::record_warnings(Arc::clone(&record));
     if cfg!(panic = "abort") {
         let report = std::panic::take_hook();
@@ -64,21 +64,21 @@ pub(super) fn end_process(error: &str) {
     PROCESS.get().inspect(|record| record.end(Some(error)));
 }
 
-impl RunRecord {
-    pub(super) fn new(flags: Option<&Flags>) -> Arc<RunRecord> {
-        Arc::new(RunRecord {
-            record: Arc::new(Record::new(flags.map(Flags::changed_settings).as_deref())),
+impl RecordedRun {
+    pub(super) fn new(flags: Option<&Flags>) -> Arc<RecordedRun> {
+        Arc::new(RecordedRun {
+            record: Arc::new(DiagnosticRecord::new(flags.map(Flags::changed_settings).as_deref())),
             config_file: flags.and_then(Flags::file).map(Path::to_owned),
             has_examined_directory: AtomicBool::new(false),
         })
     }
 
     /// That of the program `graven`, or else a new one.
-    pub(super) fn of_process() -> Arc<RunRecord> {
-        PROCESS.get().cloned().unwrap_or_else(|| RunRecord::new(None))
+    pub(super) fn of_process() -> Arc<RecordedRun> {
+        PROCESS.get().cloned().unwrap_or_else(|| RecordedRun::new(None))
     }
 
-    /// From now on, a failure is recorded only after [`RunRecord::attach`].
+    /// From now on, a failure is recorded only after [`RecordedRun::attach`].
     pub(super) fn mark_directory_examined(&self) {
         self.has_examined_directory.store(true, Ordering::Relaxed);
     }

@@ -40,21 +40,21 @@ impl Machine {
         self.boot_ms.fetch_add(ms, Ordering::Relaxed);
     }
 
-    fn start(&self, settings: &[(&str, String)]) -> Record {
+    fn start(&self, settings: &[(&str, String)]) -> DiagnosticRecord {
         let free_bytes = Arc::clone(&self.free_bytes);
         let record = self.start_with(settings, Box::new(move |_| Ok(free_bytes.load(Ordering::Relaxed))));
         save(&record);
         record
     }
 
-    fn start_with(&self, settings: &[(&str, String)], free_space: FreeSpace) -> Record {
+    fn start_with(&self, settings: &[(&str, String)], free_space: FreeSpace) -> DiagnosticRecord {
         let (boot_ms, error_ms) = (Arc::clone(&self.boot_ms), Arc::clone(&self.clock_error_ms));
         let started_ms = boot_ms.load(Ordering::Relaxed);
         let clock = move || Time {
             run_ms: boot_ms.load(Ordering::Relaxed) - started_ms,
             offset_ms: EPOCH_MS + started_ms + error_ms.load(Ordering::Relaxed),
         };
-        let record = Record::with(Some(settings), Box::new(clock), free_space);
+        let record = DiagnosticRecord::with(Some(settings), Box::new(clock), free_space);
         let mut options = File::options();
         record.attach(|| {
             Ok(options.read(true).write(true).create(true).truncate(false).open(self.path()).unwrap())
@@ -65,7 +65,7 @@ impl Machine {
     }
 
     /// A frame for each of these totals of puts, `ms` apart.
-    fn run(&self, record: &Record, ms: i64, totals: impl IntoIterator<Item = u64>) {
+    fn run(&self, record: &DiagnosticRecord, ms: i64, totals: impl IntoIterator<Item = u64>) {
         for total in totals {
             self.wait(ms);
             record.store_frame(reading(total), &[], false);
@@ -81,24 +81,24 @@ fn reading(puts: u64) -> Figures {
 }
 
 /// After this, dropping the record is like a kill.
-fn save(record: &Record) {
+fn save(record: &DiagnosticRecord) {
     record.save();
     while record.slots.index().is_saving {
         std::thread::yield_now();
     }
 }
 
-/// `Record::end` alone waits only for a second.
-fn end(record: &Record, error: Option<&str>) {
+/// `DiagnosticRecord::end` alone waits only for a second.
+fn end(record: &DiagnosticRecord, error: Option<&str>) {
     record.end(error);
     save(record);
 }
 
-fn read(record: &Record, seconds: u32, step_seconds: u32) -> RecordedMember {
+fn read(record: &DiagnosticRecord, seconds: u32, step_seconds: u32) -> RecordedMember {
     let request =
         RecordRequest { seconds, step_seconds, with_events: true, with_loads: true, ..Default::default() };
     let last = lock(&record.progress).last.clone().unwrap().1;
-    record.read(&request, last, &Accounts::default())
+    record.read(&request, last, &Statistics::default())
 }
 
 fn series<'a>(member: &'a RecordedMember, name: &str) -> &'a RecordedSeries {
@@ -292,7 +292,7 @@ fn a_hung_disk_blocks_neither_frames_nor_reads_nor_the_end() {
     let hung = Mutex::new(hung);
     let record = machine.start_with(&[], Box::new(move |_| Ok(u64::from(lock(&hung).recv().is_ok()))));
     machine.wait(STEP_MS);
-    record.add_frame(reading(7), &Accounts::default(), false);
+    record.add_frame(reading(7), &Statistics::default(), false);
     assert_eq!(series(&read(&record, 5, 0), "puts").values[0], 7);
     record.end(None);
     assert_eq!(machine.file_bytes(), 0);

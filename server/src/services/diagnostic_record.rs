@@ -1,4 +1,4 @@
-//! The service `gravenpb.Recorder`: the record of this member, and those of its peers.
+//! The service `gravenpb.Recorder`: the diagnostic record of this member, and those of its peers.
 //!
 //! Nothing here needs a quorum. Files are read on a thread of their own, with a timeout.
 
@@ -106,11 +106,11 @@ async fn own_record(member: &Arc<Member>, request: &RecordRequest) -> RecordedMe
     };
     let read = async {
         let permit = Arc::clone(&recording.reading).acquire_owned().await.ok()?;
-        let (record, accounts) = (Arc::clone(&recording.record), Arc::clone(&member.metrics.accounts));
+        let (record, statistics) = (Arc::clone(&recording.record), Arc::clone(&member.metrics.statistics));
         let (request, reading) = (request.clone(), member.read_figures(recording));
         let read = move || {
             let _permit = permit;
-            record.read(&request, reading, &accounts)
+            record.read(&request, reading, &statistics)
         };
         spawn_blocking(read).await.ok()
     };

@@ -1,7 +1,9 @@
-//! The thread `graven-datadir`, which stops a member whose directory was moved or deleted. It also advances the
-//! accounts, whose file is in that directory. With a witness, it logs its states and takes the requests to force.
+//! The thread `graven-datadir`. It has the only short timer of an idle member, so these periodic jobs share it:
 //!
-//! It has the only short timer of an idle member, so it detects that member's pauses too.
+//! - It stops a member whose directory was moved or deleted.
+//! - It advances the usage statistics.
+//! - With a witness, it logs its states and takes the requests to force.
+//! - It detects the pauses of an idle member.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,14 +13,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use state::data_dir::DataDir;
-use usage::Recording;
+use usage::StatisticsUpdater;
 
 use super::force::ForceRequests;
 use crate::Member;
 use crate::apply::FailStop;
 use crate::logging::events::witness::WitnessLog;
 
-const INTERVAL: Duration = Recording::TICK;
+const INTERVAL: Duration = StatisticsUpdater::TICK;
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// A sole member needs no polls for the times of revisions, and its next call wakes this thread.
 const SOLE_IDLE_INTERVAL: Duration = Duration::from_secs(2);
@@ -29,7 +31,7 @@ const SOLE_IDLE_INTERVAL: Duration = Duration::from_secs(2);
 pub(super) struct DirectoryGone(pub(super) io::Error);
 
 /// Dropping it ends the thread.
-pub(super) struct DirectoryCheck {
+pub(super) struct PeriodicThread {
     is_stopped: Arc<AtomicBool>,
     attach: mpsc::Sender<Attached>,
     thread: Option<JoinHandle<()>>,
@@ -37,14 +39,14 @@ pub(super) struct DirectoryCheck {
 
 /// What the thread gets once the log is replayed.
 struct Attached {
-    recording: Recording,
+    updater: StatisticsUpdater,
     member: Arc<Member>,
     witness_log: WitnessLog,
     force: ForceRequests,
 }
 
-impl DirectoryCheck {
-    pub(super) fn start(data_dir: Arc<DataDir>, fail_stop: FailStop) -> Result<DirectoryCheck> {
+impl PeriodicThread {
+    pub(super) fn start(data_dir: Arc<DataDir>, fail_stop: FailStop) -> Result<PeriodicThread> {
         data_dir.check()?;
         let (is_stopped, (attach, inbox)) = (Arc::new(AtomicBool::new(false)), mpsc::channel());
         let stopped = Arc::clone(&is_stopped);
@@ -63,15 +65,15 @@ impl DirectoryCheck {
         };
         let thread = thread::Builder::new().name("graven-datadir".into()).spawn(run);
         let thread = thread.context("cannot start the thread that checks the data directory")?;
-        Ok(DirectoryCheck { is_stopped, attach, thread: Some(thread) })
+        Ok(PeriodicThread { is_stopped, attach, thread: Some(thread) })
     }
 
-    /// From now on the thread advances the accounts, and wakes less often while `member` is idle.
-    pub(super) fn attach(&self, member: &Arc<Member>, recording: Recording, force: ForceRequests) {
+    /// From now on the thread advances the statistics, and wakes less often while `member` is idle.
+    pub(super) fn attach(&self, member: &Arc<Member>, updater: StatisticsUpdater, force: ForceRequests) {
         self.thread.iter().for_each(|thread| member.activity.register(thread.thread().clone()));
         // The thread may have ended already, and has then reported why.
         let _ = self.attach.send(Attached {
-            recording,
+            updater,
             member: Arc::clone(member),
             witness_log: WitnessLog::default(),
             force,
@@ -81,15 +83,15 @@ impl DirectoryCheck {
 
 impl Attached {
     fn step_and_sleep(&mut self, stopped: &AtomicBool) {
-        self.recording.step();
+        self.updater.step();
         self.observe_witness();
         if !self.member.activity.is_idle() {
             return thread::park_timeout(INTERVAL);
         }
         let mut left = if self.member.is_sole_member() { SOLE_IDLE_INTERVAL } else { IDLE_INTERVAL };
-        if self.recording.is_confirming() {
+        if self.updater.is_confirming() {
             self.sleep_while_idle(INTERVAL, stopped);
-            self.recording.take_confirmation();
+            self.updater.take_confirmation();
             left -= INTERVAL;
         }
         self.sleep_while_idle(left, stopped);
@@ -112,7 +114,7 @@ impl Attached {
     }
 }
 
-impl Drop for DirectoryCheck {
+impl Drop for PeriodicThread {
     fn drop(&mut self) {
         self.is_stopped.store(true, Ordering::Release);
         if let Some(thread) = self.thread.take() {

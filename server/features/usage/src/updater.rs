@@ -1,4 +1,4 @@
-//! Advances the accounts and saves the times of revisions, in steps that the member's thread calls.
+//! Advances the statistics and saves the times of revisions, in steps that the member's thread calls.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -6,22 +6,22 @@ use std::time::{Duration, Instant};
 
 use engine::Reader;
 
-use crate::accounts::{Accounts, LastIdle};
 use crate::lock::lock;
+use crate::statistics::{LastIdle, Statistics};
 use crate::times::{ReadIndex, RevisionTimes, Sampler, TimesFile};
 
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Dropping it saves the times.
 #[doc(hidden)]
-pub struct Recording {
-    accounts: Arc<Accounts>,
+pub struct StatisticsUpdater {
+    statistics: Arc<Statistics>,
     reader: Reader,
     file: TimesFile,
     saved_at: Instant,
 }
 
-impl Recording {
+impl StatisticsUpdater {
     /// The time between two steps of an active member.
     pub const TICK: Duration = Duration::from_millis(100);
 
@@ -29,43 +29,43 @@ impl Recording {
     /// cannot be read or written costs only a warning and the older times. A time is recorded only after `read_index`
     /// has confirmed that the store had the cluster's revision.
     pub fn open(
-        accounts: Arc<Accounts>,
+        statistics: Arc<Statistics>,
         reader: Reader,
         (path, ids): (PathBuf, [u64; 2]),
         read_index: ReadIndex,
         last_idle: LastIdle,
-    ) -> Recording {
+    ) -> StatisticsUpdater {
         let (file, marks) = TimesFile::open(path, ids);
-        *lock(&accounts.times) = RevisionTimes::new(marks);
-        *lock(&accounts.sampler) = Some((Sampler::new(read_index), last_idle));
-        accounts.tick(&reader);
-        Recording { accounts, reader, file, saved_at: Instant::now() }
+        *lock(&statistics.times) = RevisionTimes::new(marks);
+        *lock(&statistics.sampler) = Some((Sampler::new(read_index), last_idle));
+        statistics.tick(&reader);
+        StatisticsUpdater { statistics, reader, file, saved_at: Instant::now() }
     }
 
     /// Advances everything that depends on time. It may wait for the disk.
     pub fn step(&mut self) {
-        self.accounts.tick(&self.reader);
+        self.statistics.tick(&self.reader);
         if self.saved_at.elapsed() >= SAVE_INTERVAL {
             self.saved_at = Instant::now();
-            self.file.save(&self.accounts.times);
+            self.file.save(&self.statistics.times);
         }
     }
 
     /// Whether a ReadIndex request is in flight.
     pub fn is_confirming(&self) -> bool {
-        self.accounts.is_confirming()
+        self.statistics.is_confirming()
     }
 
     /// Takes the response to that request. Call it before a long pause: after the next write, it confirms nothing.
     pub fn take_confirmation(&self) {
-        self.accounts.take_confirmation(&self.reader);
+        self.statistics.take_confirmation(&self.reader);
     }
 }
 
-impl Drop for Recording {
+impl Drop for StatisticsUpdater {
     fn drop(&mut self) {
-        self.accounts.tick(&self.reader);
-        self.file.save(&self.accounts.times);
-        *lock(&self.accounts.sampler) = None;
+        self.statistics.tick(&self.reader);
+        self.file.save(&self.statistics.times);
+        *lock(&self.statistics.sampler) = None;
     }
 }
