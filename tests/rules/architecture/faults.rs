@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mutants::{AnyFault, ApplyFault, EngineFault, WalFault, fault, mutated, plant_fault, planted_fault};
+use mutants::{AnyFault, ApplyFault, WalFault, fault, mutated, plant_fault, planted_fault};
 
 use crate::{code_lines, product, relative, with_tests, words};
 
