@@ -1,7 +1,6 @@
-//! Whether the machine has cores for more threads than a write needs.
+//! Whether a member has cores for more threads than a write needs.
 
-use std::sync::LazyLock;
-use std::thread;
+use core_count::CoreCount;
 
 /// With fewer cores, a handoff to another thread costs more than it gains.
 const MIN_SPARE_CORES: usize = 4;
@@ -16,10 +15,16 @@ pub enum Cores {
 }
 
 impl Cores {
-    /// Those of this process, as of the first call.
-    pub fn available() -> Cores {
-        static COUNT: LazyLock<usize> =
-            LazyLock::new(|| thread::available_parallelism().map_or(1, usize::from));
-        if *COUNT < MIN_SPARE_CORES { Cores::Few } else { Cores::Spare }
+    /// The mode for this many cores.
+    pub fn of(count: CoreCount) -> Cores {
+        if count.get() < MIN_SPARE_CORES { Cores::Few } else { Cores::Spare }
+    }
+
+    /// The mode's name in the log.
+    pub fn name(self) -> &'static str {
+        match self {
+            Cores::Few => "few-cores",
+            Cores::Spare => "many-cores",
+        }
     }
 }

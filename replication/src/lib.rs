@@ -127,6 +127,9 @@ pub use cores::Cores;
 #[doc(hidden)]
 pub use deprecated::*;
 #[cfg(feature = "raft")]
+#[doc(hidden)]
+pub use driver::start_with_cores;
+#[cfg(feature = "raft")]
 pub use driver::{Driver, start, start_with};
 pub use entry::{Entry, EntryKind, HardState, Position};
 pub use error::Error;

@@ -3,6 +3,7 @@
 //! A member without free descriptors cannot create the next log segment. It then waits as on a full disk, and clients
 //! must not be able to cause that.
 
+use core_count::CoreCount;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Reserved for log segments, the database, outgoing connections, and connections that are being rejected.
@@ -39,10 +40,11 @@ pub(crate) fn for_peers() -> usize {
     peers_within(limit().unwrap_or(u64::MAX))
 }
 
-/// The most event loops that a member starts by default: they may use a quarter of the hard limit.
-pub(crate) fn max_default_loops() -> usize {
+/// One event loop for each core, as long as they use at most a quarter of the hard limit.
+#[doc(hidden)]
+pub fn default_loops(cores: CoreCount) -> usize {
     let limit = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
-    usize::try_from(limit / 4 / PER_LOOP).unwrap_or(usize::MAX).max(1)
+    usize::try_from(limit / 4 / PER_LOOP).unwrap_or(usize::MAX).clamp(1, cores.get())
 }
 
 fn clients_within(limit: u64, loops: usize, listeners: usize) -> usize {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, Result};
+use core_count::CoreCount;
 use resolver as _;
 use server::{
     ConfigError, FlagError, Flags, Logging, MemberConfig, Parsed, Removal, Removed, Server, ServiceManager,
@@ -107,7 +108,7 @@ fn run_proxy(command: &proxy::Command) -> Result<ExitCode> {
     server::start_log(&Logging { level, format: server::LogFormat::Json, outputs, rotation: None })
         .map_err(anyhow::Error::msg)?;
     server::raise_descriptor_limit();
-    let proxy = command.start()?;
+    let proxy = command.start_with_loops(server::program::default_loops(CoreCount::from_environment()))?;
     let manager = ServiceManager::from_environment(|name| std::env::var_os(name));
     manager.ready();
     let signal = signals.next();

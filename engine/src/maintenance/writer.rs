@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
-use std::sync::{Arc, LazyLock, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::thread::{self, ThreadId};
 use std::time::{Duration, Instant};
 
@@ -14,9 +14,6 @@ use crate::mvcc::{BackgroundWrite, BackgroundWriteDone};
 
 /// A thread that was started on demand ends after this time without a write.
 const MAX_IDLE: Duration = Duration::from_secs(3);
-
-/// Compression uses half of the cores, up to this many.
-const MAX_COMPRESSION_THREADS: usize = 4;
 
 /// A progress event from the background writer's thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,9 +69,7 @@ impl ThreadWork for Worker {
 
 impl Worker {
     fn run_one(&self, mut writing: BackgroundWrite) {
-        static CORES: LazyLock<usize> =
-            LazyLock::new(|| thread::available_parallelism().map_or(1, usize::from));
-        writing.set_max_threads((*CORES / 2).clamp(1, MAX_COMPRESSION_THREADS));
+        writing.allow_threads();
         let (begun, is_checkpoint) = (Instant::now(), matches!(writing, BackgroundWrite::Checkpoint(_)));
         let result = write(writing, &self.rate, &self.notify);
         if is_checkpoint {

@@ -1,10 +1,15 @@
 //! Background writes: checkpoints, and the compression and early writes of extents.
 
+use core_count::CoreCount;
+
 use super::compression::{Job, JobDone};
 use super::store::{Checkpoint, CheckpointDone, Store};
 use crate::btree;
 use crate::error::Error;
 use crate::schema::{self, Bucket};
+
+/// Compression uses half of the cores, up to this many.
+const MAX_COMPRESSION_THREADS: usize = 4;
 
 /// A job for a background thread, which calls [`BackgroundWrite::run`]. Dropping the job aborts it. The next job can
 /// start only after the store has received the result of this one.
@@ -36,10 +41,10 @@ impl BackgroundWrite {
         }
     }
 
-    /// Lets compression use up to this many threads, the caller's included.
-    pub(crate) fn set_max_threads(&mut self, threads: usize) {
+    /// Lets compression use [`Store::compression_threads`], instead of only the caller's thread.
+    pub(crate) fn allow_threads(&mut self) {
         if let BackgroundWrite::Extents(ExtentWrite { compression: Some(job), .. }) = self {
-            job.max_threads = threads;
+            job.may_spawn = true;
         }
     }
 
@@ -96,6 +101,18 @@ impl ExtentWrite {
 }
 
 impl Store {
+    /// Replaces the machine's count. [`Store::install`] keeps the setting.
+    #[doc(hidden)]
+    pub fn set_cores(&mut self, cores: CoreCount) {
+        self.cores = cores;
+    }
+
+    /// The most threads on which a [`BackgroundWriter`](crate::BackgroundWriter) compresses, including its own.
+    #[doc(hidden)]
+    pub fn compression_threads(&self) -> usize {
+        self.cores.half().min(MAX_COMPRESSION_THREADS)
+    }
+
     /// Starts an early write of about `bytes` bytes of closed extents, oldest first. Returns `None` if a background
     /// write is in progress, no extent is waiting, or a change is unpublished.
     pub fn begin_extents(&mut self, bytes: usize) -> Option<ExtentWrite> {

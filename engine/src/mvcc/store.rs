@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use core_count::CoreCount;
 use mutants::fault;
 
 use super::append::Tail;
@@ -131,6 +132,7 @@ pub struct Store {
     pub(crate) abandoned: bool,
     pub(super) observer: Option<Observer>,
     pub(super) compressor: Compressor,
+    pub(super) cores: CoreCount,
     /// The values that were decompressed through [`Store::contents`] since the last write or publish.
     pub(super) retained: Retained,
 }
@@ -177,6 +179,7 @@ impl Store {
             abandoned: false,
             observer: None,
             compressor: Compressor::default(),
+            cores: CoreCount::detected(),
             retained: Retained::default(),
         })
     }
@@ -195,6 +198,7 @@ impl Store {
         let replaced = std::mem::replace(self, other);
         self.ignore_read_ahead_of(&replaced);
         self.set_compression(replaced.compressor.settings);
+        self.cores = replaced.cores;
         assert!(replaced.deferred.as_ref().is_none_or(Vec::is_empty), "all changes were taken");
         self.deferred = replaced.deferred;
         let own = std::mem::replace(&mut self.reader, replaced.reader);

@@ -31,6 +31,7 @@ use crate::status::Status;
 use crate::stepper::Stepper;
 use crate::sync::{self, JoinHandle};
 use crate::transport::Transport;
+use core_count::CoreCount;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stop {
@@ -46,6 +47,7 @@ pub struct Driver<S: ReplicatedState> {
     reads: Reads,
     peers: PeerInbox<S::Received>,
     status: Status,
+    cores: Cores,
     stop: Arc<OnceLock<Stop>>,
     thread: Option<JoinHandle<Result<S, Error>>>,
 }
@@ -73,8 +75,20 @@ pub fn start_with<S: ReplicatedState>(
     state: S,
     transport: Box<dyn Transport<S::View>>,
 ) -> Result<Driver<S>, Error> {
+    start_with_cores(config, log, state, transport, CoreCount::detected())
+}
+
+/// Like [`start_with`], in the mode for this many cores instead of the machine's.
+#[doc(hidden)]
+pub fn start_with_cores<S: ReplicatedState>(
+    config: Config,
+    log: Log,
+    state: S,
+    transport: Box<dyn Transport<S::View>>,
+    cores: CoreCount,
+) -> Result<Driver<S>, Error> {
     let mut stepper = Stepper::new(&config, log, state, transport)?;
-    stepper.core.cores = Cores::available();
+    stepper.core.cores = Cores::of(cores);
     stepper.core.storage.set_write_depth(wal::WriteDepth::Adaptive);
     Driver::spawn(config, stepper)
 }
@@ -84,6 +98,7 @@ impl<S: ReplicatedState> Driver<S> {
         let Stepper { core, proposer, reads, peers, status, .. } = stepper;
         let stop = Arc::<OnceLock<Stop>>::default();
         let timer_stop = Arc::clone(&stop);
+        let cores = core.cores;
         let thread = spawn("replication".to_owned(), move || {
             let status = core.status.clone();
             let pool = Arc::new(Pool::new(core));
@@ -93,7 +108,7 @@ impl<S: ReplicatedState> Driver<S> {
             let timer = Timer { pool, workers: Workers::default(), stop: timer_stop, status };
             timer.run(config.tick, &config.fail_stop)
         })?;
-        Ok(Driver { proposer, reads, peers, status, stop, thread: Some(thread) })
+        Ok(Driver { proposer, reads, peers, status, cores, stop, thread: Some(thread) })
     }
 
     /// The handle for submitting proposals.
@@ -114,6 +129,12 @@ impl<S: ReplicatedState> Driver<S> {
     /// The current status and counters.
     pub fn status(&self) -> &Status {
         &self.status
+    }
+
+    /// The mode of the write path.
+    #[doc(hidden)]
+    pub fn cores(&self) -> Cores {
+        self.cores
     }
 
     /// Applies or rejects everything queued, closes the log, joins the threads and returns the state machine. An error

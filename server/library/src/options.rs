@@ -3,6 +3,7 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use core_count::CoreCount;
 use state::local::{self, AutoCompaction, OpenMode};
 
 use crate::{Error, Result, Retention, file_modes};
@@ -26,6 +27,7 @@ pub struct Options {
     is_read_only: bool,
     creates: bool,
     memory_bytes: Option<usize>,
+    cores: Option<usize>,
     member: local::Options,
 }
 
@@ -40,6 +42,7 @@ impl Options {
             is_read_only: false,
             creates: true,
             memory_bytes: None,
+            cores: None,
             member,
         }
     }
@@ -114,6 +117,15 @@ impl Options {
         self
     }
 
+    /// Sets how many cores the store plans for, like the server's `--cores`. It compresses on half of them, with one to
+    /// four threads. With 0, opening fails with [`Error::InvalidArgument`].
+    ///
+    /// The default is the cores that the process may use. The library ignores `GOMAXPROCS`.
+    pub fn cores(mut self, count: usize) -> Options {
+        self.cores = Some(count);
+        self
+    }
+
     /// Keeps the log in a directory of its own, such as on a faster disk, like the server's `--wal-dir`. It must be
     /// given each time the store is opened. The log of another store is rejected with [`Error::Unusable`].
     pub fn wal_dir(mut self, dir: impl Into<PathBuf>) -> Options {
@@ -167,6 +179,11 @@ impl Options {
             member.checkpoints.dirty_bytes = bytes / 8;
             member.max_changed_bytes = Some(bytes / 2);
         }
+        if let Some(count) = self.cores {
+            member.cores = CoreCount::new(count).ok_or_else(|| Error::InvalidArgument {
+                reason: "the number of cores must be at least 1".into(),
+            })?;
+        }
         if let Retention::Period(period) = self.retention {
             if period.is_zero() {
                 return Err(Error::InvalidArgument {
@@ -195,6 +212,7 @@ impl fmt::Debug for Options {
             .field("buffer_writes", &self.member.buffers_writes)
             .field("file_mode", &self.member.file_mode.map(|mode| format!("{mode:#o}")))
             .field("memory_bytes", &self.memory_bytes)
+            .field("cores", &self.cores)
             .field("wal_dir", &self.member.wal_dir)
             .field("compression", &self.member.compression.is_enabled())
             .finish_non_exhaustive()

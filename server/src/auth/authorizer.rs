@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
+use core_count::CoreCount;
 use engine::{KeyRange, Reader, View};
 use front::LogRateLimiter;
 use front::grpc::{self, Call, Metadata, Status};
@@ -132,6 +133,17 @@ impl Caller {
 impl Authorizer {
     /// Loads the JWT keys, if any. Authentication is disabled until a policy is published.
     pub fn new(config: &Auth, loops: usize, clock: Clock) -> Result<Authorizer, KeyError> {
+        Authorizer::with_cores(config, loops, CoreCount::detected(), clock)
+    }
+
+    /// Like [`Authorizer::new`], for this many cores instead of the machine's.
+    #[doc(hidden)]
+    pub fn with_cores(
+        config: &Auth,
+        loops: usize,
+        cores: CoreCount,
+        clock: Clock,
+    ) -> Result<Authorizer, KeyError> {
         let kind = match &config.tokens {
             AuthTokens::Simple => Kind::Simple,
             AuthTokens::Jwt(options) => Kind::Jwt(Box::new(Jwt::open(options)?)),
@@ -145,7 +157,7 @@ impl Authorizer {
             kind,
             rejections: LogRateLimiter::default(),
             tokens: Tokens::new(config.token_ttl, loops, Arc::clone(&clock)),
-            passwords: Passwords::new(config.bcrypt_cost, clock),
+            passwords: Passwords::new(config.bcrypt_cost, cores, clock),
             limits_changed: Notify::new(),
         })
     }

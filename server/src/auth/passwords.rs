@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bcrypt::{BcryptError, Version};
+use core_count::CoreCount;
 use front::LogRateLimiter;
 use front::grpc::{self, Code, Status};
 use ring::hmac;
@@ -83,7 +84,7 @@ pub(crate) struct Passwords {
 }
 
 impl Passwords {
-    pub(super) fn new(cost: u32, clock: Clock) -> Passwords {
+    pub(super) fn new(cost: u32, cores: CoreCount, clock: Clock) -> Passwords {
         let key = hmac::Key::generate(hmac::HMAC_SHA256, &SystemRandom::new());
         Passwords {
             cost,
@@ -92,11 +93,15 @@ impl Passwords {
             repeated_failures: LogRateLimiter::default(),
             key: key.expect("the system provides random bytes"),
             dummy_hash: OnceLock::new(),
-            threads: ThreadPool::default(),
-            signers: ThreadPool::default(),
+            threads: ThreadPool::new(cores.half()),
+            signers: ThreadPool::new(cores.half()),
             compared: AtomicU64::new(0),
             rejected: AtomicU64::new(0),
         }
+    }
+
+    pub(crate) fn max_threads(&self) -> usize {
+        self.threads.max_threads()
     }
 
     /// Runs `job` on a password thread. Returns false immediately if the queue is full.
@@ -234,7 +239,7 @@ mod tests {
     use super::*;
 
     fn passwords() -> Passwords {
-        Passwords::new(4, Arc::new(Instant::now))
+        Passwords::new(4, CoreCount::new(4).unwrap(), Arc::new(Instant::now))
     }
 
     fn record(password: impl Into<Bytes>) -> authpb::User {
@@ -288,7 +293,7 @@ mod tests {
     fn tokens_are_signed_while_all_threads_hash() {
         let (passwords, hashing) = (passwords(), Arc::new(Mutex::new(())));
         let _held = hashing.lock().unwrap();
-        for _ in 0..std::thread::available_parallelism().unwrap().get() {
+        for _ in 0..passwords.max_threads() {
             let hashing = Arc::clone(&hashing);
             assert!(passwords.run(move || drop(hashing.lock())));
         }

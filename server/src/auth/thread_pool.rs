@@ -20,14 +20,6 @@ pub(super) struct ThreadPool {
     max: usize,
 }
 
-impl Default for ThreadPool {
-    /// Uses half of the cores.
-    fn default() -> ThreadPool {
-        let max = thread::available_parallelism().map_or(1, |cores| (cores.get() / 2).max(1));
-        ThreadPool { queue: Arc::default(), max }
-    }
-}
-
 #[derive(Default)]
 struct Queue {
     state: Mutex<QueueState>,
@@ -45,6 +37,14 @@ struct QueueState {
 }
 
 impl ThreadPool {
+    pub(super) fn new(max: usize) -> ThreadPool {
+        ThreadPool { queue: Arc::default(), max }
+    }
+
+    pub(super) fn max_threads(&self) -> usize {
+        self.max
+    }
+
     /// Queues `job`. Returns false immediately if the queue is full.
     pub(super) fn run(&self, job: impl FnOnce() + Send + 'static) -> bool {
         let mut state = self.queue.state.lock().unwrap_or_else(PoisonError::into_inner);
@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn a_full_queue_rejects_immediately() {
-        let threads = ThreadPool { max: 1, queue: Arc::default() };
+        let threads = ThreadPool::new(1);
         let (open, gate) = mpsc::channel::<()>();
         let (sender, done) = mpsc::channel();
         assert!(threads.run(move || gate.recv().unwrap()));

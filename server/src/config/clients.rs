@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use core_count::CoreCount;
+
 use super::command_line::Flags;
 use super::http::HttpOptions;
 use super::urls::{self, Listener};
@@ -61,7 +63,11 @@ impl Clients {
             .collect()
     }
 
-    pub(super) fn from_flags(flags: &Flags, warnings: &mut Vec<String>) -> Result<Clients, ConfigError> {
+    pub(super) fn from_flags(
+        flags: &Flags,
+        cores: CoreCount,
+        warnings: &mut Vec<String>,
+    ) -> Result<Clients, ConfigError> {
         // As in etcd, a configuration file that sets only one of them keeps the default of the other.
         let lacks_advertised =
             flags.is_given("listen-client-urls") && !flags.is_given("advertise-client-urls");
@@ -111,7 +117,7 @@ impl Clients {
                 given => given.max(MIN_PROGRESS),
             },
             http: HttpOptions::from_flags(flags)?,
-            loops: loops(flags)?,
+            loops: loops(flags, cores)?,
             console: flags.bool("console"),
             response_memory_bytes,
             count_requests: flags.bool("count-requests"),
@@ -133,11 +139,9 @@ fn reject_shared_address(clients: &[Listener], http: &[Listener]) -> Result<(), 
     }
 }
 
-fn loops(flags: &Flags) -> Result<usize, ConfigError> {
+fn loops(flags: &Flags, cores: CoreCount) -> Result<usize, ConfigError> {
     match flags.uint("loops") {
-        0 => Ok(std::thread::available_parallelism()
-            .map_or(1, usize::from)
-            .min(descriptors::max_default_loops())),
+        0 => Ok(descriptors::default_loops(cores)),
         n if n <= MAX_LOOPS as u64 => Ok(n as usize),
         n => reject(format!("--loops must be at most {MAX_LOOPS} (set to {n})")),
     }

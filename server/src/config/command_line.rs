@@ -10,6 +10,8 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use core_count::CoreCount;
+
 use super::flag_table::{Effect, FLAGS, Flag, IGNORED, Kind};
 use super::former_flags::{FormerFlag, FormerSetting};
 use super::notes::ConfigNote;
@@ -62,6 +64,8 @@ pub struct Flags {
     pub(super) former: Vec<FormerSetting>,
     /// The configuration file, if the values come from one.
     pub(super) file: Option<PathBuf>,
+    /// `GOMAXPROCS`, if it is valid. It also holds beside a configuration file.
+    pub(super) go_max_procs: Option<CoreCount>,
     /// Warnings to log once logging has started.
     pub(crate) warnings: Vec<String>,
     /// Other messages to log then.
@@ -100,6 +104,7 @@ impl Flags {
             }
             None => flags.read_environment(&environment)?,
         }
+        flags.read_go_max_procs(&environment);
         flags.resolve_former();
         flags.note_deprecated();
         flags.note_no_fsync();

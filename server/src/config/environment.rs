@@ -43,7 +43,7 @@ impl Flags {
         (!names.is_empty()).then(|| ConfigNote::BesideFile(names.join(", ")))
     }
 
-    /// Reads the only variable that holds beside a configuration file.
+    /// Reads the only `ETCD_` variable that holds beside a configuration file.
     pub(super) fn read_image_default(&mut self, environment: &[(String, String)]) -> Result<(), FlagError> {
         let variable = environment.iter().filter(|(name, _)| *name == env_name(IMAGE_DEFAULT));
         self.read_environment(&variable.cloned().collect::<Vec<_>>())

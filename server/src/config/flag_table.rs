@@ -365,6 +365,12 @@ pub const FLAGS: &[Flag] = &[
     ),
     own("console", Bool, "false", "Serve a read-only web console below /console/ on the client port."),
     own("count-requests", Bool, "true", "Count requests by prefix and by client, for gravenctl top."),
+    own(
+        "cores",
+        Uint,
+        "0",
+        "Cores to use, at least 1; if not given, GOMAXPROCS or else those of the machine.",
+    ),
     own("loops", Uint, "0", "Network threads; 0 is one per core."),
     own(
         "auto-compaction-before-quota",

@@ -16,6 +16,7 @@ mod clients;
 mod cluster;
 mod command_line;
 mod compaction;
+mod cores;
 mod default_dir;
 mod embedded;
 mod environment;
@@ -37,6 +38,8 @@ mod witness;
 
 use std::path::PathBuf;
 use std::time::Duration;
+
+use core_count::CoreCount;
 
 pub use auth::{Auth, AuthTokens, JwtOptions};
 pub(crate) use auto_join::{AutoJoinFlags, AutoJoinSettings, RecordLocation};
@@ -87,6 +90,8 @@ fn reject<T>(text: impl Into<String>) -> Result<T, ConfigError> {
 pub struct Config {
     /// The member's name.
     pub name: String,
+    /// Selects the write mode, and sizes the thread pools.
+    pub(crate) cores: CoreCount,
     /// Authentication settings.
     pub auth: Auth,
     /// The file of users that the member creates when it starts.
@@ -139,7 +144,8 @@ impl Config {
         if name == "default" {
             warnings.push("the server is using default name; --name sets another".to_owned());
         }
-        let clients = Clients::from_flags(flags, &mut warnings)?;
+        let cores = cores::from_flags(flags)?;
+        let clients = Clients::from_flags(flags, cores, &mut warnings)?;
         let auth = Auth::from_flags(flags, &mut warnings)?;
         let gates = gates::parse(flags.text("feature-gates")).expect("validated during parsing");
         let cluster = Cluster::from_flags(flags, &gates)?;
@@ -154,6 +160,7 @@ impl Config {
         let reuse_port = flags.bool("socket-reuse-port");
         Ok(Config {
             name,
+            cores,
             auth,
             users_file: flags.nonempty_text("users-file").map(PathBuf::from),
             clients,

@@ -5,6 +5,8 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use core_count::CoreCount;
+
 use crate::config::AutoJoinFlags;
 use crate::*;
 
@@ -127,6 +129,7 @@ impl Config {
             clients: clients.current(options), cluster: cluster.current(options), storage: storage.current(options),
             users_file: options.users_file.map(PathBuf::from), warnings: notices, notes: remarks,
             compact_before_quota: options.compact_before_quota, witness: Default::default(),
+            cores: options.cores.unwrap_or_else(CoreCount::detected),
             name, auth, membership, client_tls, peer_tls, backup, auto_compaction, logging, slow, traces,
             extensive_metrics, reuse_port, gates,
         }
@@ -145,6 +148,7 @@ pub struct StartOptions {
     pub skip_request_counts: bool,
     skip_compression: bool,
     compact_before_quota: bool,
+    cores: Option<CoreCount>,
     // The struct is `Copy`, so these live as long as the process.
     auto_join: Option<&'static AutoJoinFlags>,
     users_file: Option<&'static str>,
@@ -163,6 +167,7 @@ impl StartOptions {
             skip_request_counts: !flags.bool("count-requests"),
             skip_compression: !flags.bool("compression"),
             compact_before_quota: flags.bool("auto-compaction-before-quota"),
+            cores: flags.cores(),
             uncompressed_prefixes: flags.nonempty_text("uncompressed-prefixes").map(|list| &*list.to_owned().leak()),
             auto_join: auto_join.map(|given| &*Box::leak(Box::new(given))),
             users_file: flags.nonempty_text("users-file").map(|path| &*path.to_owned().leak()),
@@ -204,7 +209,7 @@ mod tests {
             "", "--allow-outdated-etcd", "--adopt-etcd-data", "--reported-version 3.6.0", "--console", "--auto-join",
             "--founding-record f", "--statefulset s", "--users-file u", "--response-memory-bytes 33554432",
             "--count-requests=false", "--cors http://a:1 --snapshot-count 7 --election-timeout 900",
-            "--compression=false", "--uncompressed-prefixes /a/,/b/", "--auto-compaction-before-quota",
+            "--compression=false", "--uncompressed-prefixes /a/,/b/", "--auto-compaction-before-quota", "--cores 7",
         ];
         for line in lines {
             let flags = flags(line);

@@ -171,7 +171,7 @@ pub(super) fn assemble(
         let retired =
             forced_witness.map(|witness| force::retire_record(config, identity.cluster_id, &witness));
         let guarded = Box::new(links.guard(transport.clone(), Arc::clone(&handles.witness)));
-        let driver = replication::start_with(replication, log, machine, guarded)
+        let driver = replication::start_with_cores(replication, log, machine, guarded, config.cores)
             .map_err(|error| add_paths(error, &data_dir))?;
         handles.witness.connect(driver.peers().clone());
         proposer.get_or_init(|| driver.proposer().clone());
@@ -182,8 +182,18 @@ pub(super) fn assemble(
     };
     let warm_up = WarmUpThread::start(store.reader());
     let options = member_options(config, scrub, &data_dir)?;
+    let compression_threads = store.compression_threads();
     let member::AssembledMember { member, raft, loops, database_writes } =
         member::assemble(store, options, dependencies, environment, start_raft)?;
+    info!(
+        cores = config.cores.get(),
+        write_mode = raft.driver.cores().name(),
+        loops = loops.inbox().loops(),
+        compression_threads,
+        password_threads = member.authorizer.passwords.max_threads(),
+        offloads_peer_writes = links.peers.offloads_writes(),
+        "configured threads"
+    );
 
     links.removal.attach(&member);
     hosting.register(|resources| resources.member = Some(Arc::clone(&member)));

@@ -116,7 +116,8 @@ impl Server {
         let mut listener_tls = ListenerTls::open(config)?;
         let mut backup_setup = BackupSetup::prepare(config)?;
         let users = UsersFile::read(config)?;
-        let authorizer = Authorizer::new(&config.auth, config.clients.loops, Arc::new(Instant::now))?;
+        let authorizer =
+            Authorizer::with_cores(&config.auth, config.clients.loops, config.cores, Arc::new(Instant::now))?;
         let client = peer_links::client(config)?;
         hosting.register(|resources| resources.client = Some(client.clone()));
         record.mark_directory_examined();

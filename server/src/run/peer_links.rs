@@ -84,7 +84,7 @@ impl PeerLinks {
             max_connections: descriptors::for_peers(),
             bind_ids: cluster.bind_ids,
         };
-        let peers = Peers::new(client, options, crate::transport::meters(metrics));
+        let peers = Peers::with_cores(client, options, crate::transport::meters(metrics), config.cores);
         peers.report_clock_drift(metrics.private.peer_clock_drift_seconds.clone());
         let removal = Removal::new(hosting);
         let reported = removal.clone();

@@ -1,5 +1,6 @@
 //! etcd's log lines about a start. Start scripts wait for them, and support tools read the settings from them.
 
+use core_count::CoreCount;
 use files::Contents;
 use replication::Identity;
 use tracing::info;
@@ -55,8 +56,8 @@ pub fn log_settings(flags: &Flags, config: &Config) {
         graven_version = env!("CARGO_PKG_VERSION"),
         go_os = std::env::consts::OS,
         go_arch = crate::arch::name(),
-        max_cpu_set = clients.loops,
-        max_cpu_available = std::thread::available_parallelism().map_or(1, usize::from),
+        max_cpu_set = config.cores.get(),
+        max_cpu_available = CoreCount::detected().get(),
         member_initialized,
         name = config.name,
         %data_dir,

@@ -64,7 +64,8 @@ pub(super) fn open(
     stored.recover_unsynced(&replication.wal)?;
     let opener = stored.begin_log(&replication)?;
     repair::check_identity(&data_dir, opener.identity())?;
-    let (store, mut opener) = stored.open_database(opener)?;
+    let (mut store, mut opener) = stored.open_database(opener)?;
+    store.set_cores(config.cores);
     let Identity { cluster_id, member_id } = opener.identity();
     if !matches!(first.origin, Origin::Joiner | Origin::Recovering) {
         opener = reject_foreign_database(&store, opener, &data_dir)?;

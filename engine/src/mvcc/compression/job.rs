@@ -43,7 +43,9 @@ pub(crate) struct Job {
     /// The encoder of the previous job.
     pub(super) encoder: Option<Box<Encoder>>,
     /// Includes the thread that runs the job.
-    pub(in crate::mvcc) max_threads: usize,
+    pub(super) max_threads: usize,
+    /// Whether the job may start threads.
+    pub(in crate::mvcc) may_spawn: bool,
 }
 
 pub(crate) struct JobDone {
@@ -77,7 +79,8 @@ impl Job {
             done.dictionary = self.choose_dictionary(&contents, encoder)?;
         }
         let encoder = done.encoder.as_deref_mut().map(|encoder| (encoder, done.dictionary));
-        let parts = self.max_threads.min(self.extents.len() / MIN_PART_EXTENTS);
+        let parts =
+            if self.may_spawn { self.max_threads.min(self.extents.len() / MIN_PART_EXTENTS) } else { 1 };
         (done.groups, done.last) = match encoder {
             Some((encoder, id)) if parts > 1 && !self.is_rewrite && !encoder.dictionary().is_empty() => {
                 self.encode_in_parallel(parts, encoder, id)?

@@ -337,7 +337,8 @@ impl Store {
             is_rewrite,
             only_old_dictionaries: is_rewrite && replacement.is_some_and(|part| part.repeated_passes > 0),
             encoder,
-            max_threads: 1,
+            max_threads: self.compression_threads(),
+            may_spawn: false,
         })
     }
 

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use core_count::CoreCount;
 use mutants::EngineFault;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -176,7 +177,8 @@ fn only_the_first_part_of_a_parallel_job_extends_the_dictionary() {
         fixture.put_all(prefix, |number| similar(kind, number));
     }
     let hash = fixture.store.contents().hash_all().unwrap();
-    let job = Job { max_threads: 3, ..fixture.store.begin_compression(usize::MAX).unwrap() };
+    fixture.store.set_cores(CoreCount::new(6).unwrap());
+    let job = Job { may_spawn: true, ..fixture.store.begin_compression(usize::MAX).unwrap() };
     fixture.store.end_compression(job.run(&mut |_| ()).unwrap()).unwrap();
     let compressed =
         ["a/100", "b/100", "c/100", "d/100", "e/100", "f/100"].map(|key| fixture.is_compressed(key));
@@ -184,6 +186,17 @@ fn only_the_first_part_of_a_parallel_job_extends_the_dictionary() {
     assert_eq!(fixture.store.contents().hash_all().unwrap(), hash);
     fixture.store.publish();
     fixture.settle();
+}
+
+#[test]
+fn jobs_get_half_of_the_cores_also_after_an_install() {
+    for (cores, threads) in [(1, 1), (6, 3), (100, 4)] {
+        let mut fixture = Fixture::new(settings());
+        fixture.store.set_cores(CoreCount::new(cores).unwrap());
+        fixture.store.install(Fixture::new(None).store);
+        fixture.put_all("pod/", |number| similar(1, number));
+        assert_eq!(fixture.store.begin_compression(usize::MAX).unwrap().max_threads, threads);
+    }
 }
 
 fn secrets_stay_apart() -> bool {

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 use std::{fmt, io, mem};
 
+use core_count::CoreCount;
 use front::loops::Listener;
 use prometheus::GaugeVec;
 use replication::{Cores, Flush, Message, MessageKind};
@@ -35,9 +36,15 @@ pub struct Peers(Arc<Shared>);
 impl Peers {
     /// Creates a transport without peers.
     pub fn new(client: Client, options: Options, metrics: Metrics) -> Peers {
+        Peers::with_cores(client, options, metrics, CoreCount::detected())
+    }
+
+    /// Like [`Peers::new`], for this many cores instead of the machine's.
+    #[doc(hidden)]
+    pub fn with_cores(client: Client, options: Options, metrics: Metrics, cores: CoreCount) -> Peers {
         Peers(Arc::new(Shared {
             unflushed: Mutex::default(),
-            max_inline_bytes: if Cores::available() == Cores::Few { usize::MAX } else { MAX_INLINE_BYTES },
+            max_inline_bytes: if Cores::of(cores) == Cores::Few { usize::MAX } else { MAX_INLINE_BYTES },
             client,
             label: hex(options.member_id),
             process: duplicate::new_process_id(options.member_id),
@@ -55,6 +62,12 @@ impl Peers {
             rejected_as_duplicate: Notify::new(),
             tasks: Mutex::new(Some(JoinSet::new())),
         }))
+    }
+
+    /// Whether a flush leaves large writes to other threads.
+    #[doc(hidden)]
+    pub fn offloads_writes(&self) -> bool {
+        self.0.max_inline_bytes != usize::MAX
     }
 
     /// Sets how many bytes of entries may wait for each peer's socket, between 64 KiB and the default of 64 MiB. One

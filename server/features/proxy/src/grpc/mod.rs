@@ -56,7 +56,7 @@ pub(crate) struct GrpcProxy {
 }
 
 impl GrpcProxy {
-    pub(crate) fn start(flags: &Flags, runtime: &Handle) -> Result<GrpcProxy, Error> {
+    pub(crate) fn start(flags: &Flags, runtime: &Handle, loops: usize) -> Result<GrpcProxy, Error> {
         reject_experimental(flags)?;
         let member_list = MemberList::from_flags(flags)?;
         let sync_interval = config::duration(flags, "endpoints-auto-sync-interval")?;
@@ -76,8 +76,8 @@ impl GrpcProxy {
         let upstream = Upstream::start(client_options, endpoints);
         let namespace = Namespace::new(flags.text("namespace"));
         let context = Arc::new(Context::new(upstream, namespace, cache, runtime.clone()));
-        let prepared = Loops::prepare(Loops::cores());
-        let counters = Arc::new(Counters::new(Loops::cores()));
+        let prepared = Loops::prepare(loops);
+        let counters = Arc::new(Counters::new(loops));
         let router = Router::new(
             Arc::clone(&context),
             member_list.clone(),

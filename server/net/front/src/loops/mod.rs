@@ -99,7 +99,7 @@ impl Loops {
 
     /// The number of cores that this process may use.
     pub fn cores() -> usize {
-        std::thread::available_parallelism().map_or(1, usize::from)
+        core_count::CoreCount::detected().get()
     }
 
     /// Starts accepting on more listeners. Until now their connections waited in the kernel's backlog.

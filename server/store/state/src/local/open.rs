@@ -188,10 +188,11 @@ fn open_files(
             changes => membership::check_sole(paths, Membership::default(), &changes, id)?,
         }
     }
-    let (store, mut opener) = match options.mode {
+    let (mut store, mut opener) = match options.mode {
         OpenMode::ReadOnly => (stored.open_database_unverified().map_err(failed)?, opener),
         OpenMode::Create | OpenMode::Existing => stored.open_database(opener).map_err(failed)?,
     };
+    store.set_cores(options.cores);
     let has_peer_file = directory::has_peer_file(paths);
     // A read-only member finds a foreign database after its replay, which does not list it.
     if !has_peer_file && options.mode != OpenMode::ReadOnly {

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use core_count::CoreCount;
 use engine::{CheckpointPolicy, TimedSlice};
 
 use super::Error;
@@ -32,6 +33,9 @@ pub struct MaintenanceStep<'a> {
     pub slices: &'a [TimedSlice],
     /// The records that compaction has removed in it.
     pub removed_records: usize,
+    /// The most threads on which a write that it has begun compresses.
+    #[doc(hidden)]
+    pub compression_threads: usize,
 }
 
 /// What opening may do to the directory.
@@ -63,6 +67,9 @@ pub struct Options {
     pub scrub_interval: Option<Duration>,
     /// What is compressed in the log and the database.
     pub compression: Compression,
+    /// Limits the threads of compression.
+    #[doc(hidden)]
+    pub cores: CoreCount,
     /// When the database is written.
     pub checkpoints: CheckpointPolicy,
     /// The log's segments and write method. [`wal::Method::Auto`] uses the server's measurement, if there is one.
@@ -116,6 +123,7 @@ impl Default for Options {
             auto_defragment: true,
             scrub_interval: Some(Duration::from_secs(24 * 3600)),
             compression: Compression::default(),
+            cores: CoreCount::detected(),
             checkpoints: CheckpointPolicy {
                 dirty_bytes: CheckpointPolicy::dirty_bytes_for(process_memory),
                 ..CheckpointPolicy::default()

@@ -105,6 +105,7 @@ impl Progress {
                 took: began.elapsed(),
                 slices: &step.slices,
                 removed_records: step.removed_records,
+                compression_threads: store.compression_threads(),
             });
         }
         shared.set_memory(state);

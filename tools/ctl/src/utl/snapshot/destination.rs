@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use core_count::CoreCount;
 use snapshot::{Compacted, InitialLog, NewMember};
 use state::compression::Compression;
 
@@ -87,6 +88,7 @@ impl Destination {
     /// Creates the directories and an empty store.
     pub(crate) fn begin(&self) -> Result<NewMember, snapshot::Error> {
         let mut new = NewMember::begin(&self.data_dir, self.wal_dir.as_deref())?;
+        new.store().set_cores(CoreCount::from_environment());
         if let Some(settings) = self.compression.of_database() {
             new.compress(settings)?;
         }

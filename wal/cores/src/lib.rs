@@ -1,0 +1,75 @@
+//! The number of cores that a member or a store uses. It selects the write mode and sizes the thread pools.
+//!
+//! Only this crate asks the machine. A member or a store decides its count once, and passes the value to its parts. So
+//! two of them in one process may differ.
+
+use std::sync::LazyLock;
+use std::{env, thread};
+
+/// Memory is allocated for each core, so a count exceeds this only if the machine's does.
+const MAX_CORES: usize = 256;
+
+/// A positive number of cores. It may be more than the machine has.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CoreCount(usize);
+
+impl CoreCount {
+    /// The environment variable that limits the cores of etcd.
+    pub const VARIABLE: &str = "GOMAXPROCS";
+
+    /// `None` for 0. A huge count is lowered to 256, or to the machine's count if that is higher.
+    pub fn new(count: usize) -> Option<CoreCount> {
+        (count > 0).then(|| CoreCount(count.min(MAX_CORES.max(CoreCount::detected().0))))
+    }
+
+    /// The cores that the CPU affinity and the cgroup's quota allow, as of the first call.
+    pub fn detected() -> CoreCount {
+        static COUNT: LazyLock<usize> =
+            LazyLock::new(|| thread::available_parallelism().map_or(1, usize::from));
+        CoreCount(*COUNT)
+    }
+
+    /// Parses a value of [`CoreCount::VARIABLE`]. As in Go, anything but a positive decimal `i32` is ignored.
+    pub fn from_variable(value: &str) -> Option<CoreCount> {
+        CoreCount::new(value.parse::<i32>().ok()?.try_into().ok()?)
+    }
+
+    /// For a program without `--cores`: the count in [`CoreCount::VARIABLE`], or else the machine's.
+    pub fn from_environment() -> CoreCount {
+        let value = env::var(CoreCount::VARIABLE).unwrap_or_default();
+        CoreCount::from_variable(&value).unwrap_or_else(CoreCount::detected)
+    }
+
+    /// At least 1.
+    pub fn get(self) -> usize {
+        self.0
+    }
+
+    /// The threads for work that must leave cores for requests. At least 1.
+    pub fn half(self) -> usize {
+        (self.0 / 2).max(1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_variable_is_parsed_as_in_go() {
+        for (value, count) in [("1", 1), ("+6", 6), ("010", 10)] {
+            assert_eq!(CoreCount::from_variable(value), Some(CoreCount(count)), "{value}");
+        }
+        for value in ["", "0", "-4", " 4", "4\n", "4.0", "0x4", "1_0", "500m", "2147483648"] {
+            assert_eq!(CoreCount::from_variable(value), None, "{value:?}");
+        }
+    }
+
+    #[test]
+    fn a_huge_count_is_lowered() {
+        let max = Some(CoreCount(CoreCount::detected().get().max(256)));
+        assert_eq!(CoreCount::new(usize::MAX), max);
+        assert_eq!(CoreCount::from_variable("2147483647"), max);
+    }
+}
