@@ -53,7 +53,7 @@ jobs:
       # As in gate.yml.
       options: --privileged --init --shm-size=8g
     env:
-      GRAVEN_CORES: 4
+      GRAVEN_BUILD_JOBS: 4
     steps:
       - uses: actions/checkout@v5
         with:

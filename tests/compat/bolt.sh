@@ -4,6 +4,7 @@
 #
 # usage: tests/compat/bolt.sh BOLT OURS        (the program of tests/compat/go/bolt, and the example of graven-bolt)
 set -euo pipefail
+source "$(dirname "$0")/../harness/environment.sh"
 
 bolt=$1 ours=$2
 dir=$(mktemp -d)

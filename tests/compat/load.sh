@@ -4,6 +4,7 @@
 #
 # usage: load.sh GRAVEN-BENCH ETCDCTL ENDPOINT
 set -euo pipefail
+source "$(dirname "$0")/../harness/environment.sh"
 
 bench=$1
 endpoint=$3

@@ -4,6 +4,7 @@
 #
 # usage: tests/compat/tls.sh ETCD GRAVEN        (needs openssl and curl)
 set -euo pipefail
+source "$(dirname "$0")/../harness/environment.sh"
 
 dir=$(mktemp -d)
 pids=()

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use test_support::{Server, http, server_binary};
+use test_support::{Server, TestCommand, http, server_binary};
 
 const WIDTH: usize = 120;
 
@@ -95,7 +95,7 @@ pub(crate) fn families(metrics: &str) -> BTreeSet<String> {
 
 #[test]
 fn the_manual_has_the_flags_of_the_program() {
-    let help = Command::new(server_binary()).arg("--help").output().unwrap();
+    let help = Command::for_test(server_binary()).arg("--help").output().unwrap();
     let (all, own) = flags(&String::from_utf8(help.stdout).unwrap());
     assert!(!own.is_empty() && own.len() < all.len());
     let listed = rows(&page(FLAGS), "## Flags that etcd does not have");

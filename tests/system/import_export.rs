@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use test_support::{Server, binary, memory_dir, server_binary};
+use test_support::{Server, TestCommand, binary, memory_dir, server_binary};
 use tests::twin::{difference, populate};
 use tests::{dir_contents, enable_auth, visible_state};
 
@@ -14,7 +14,7 @@ const SEED: u64 = 20;
 
 /// Runs gravenutl. Returns its stderr and whether it succeeded.
 fn run(args: &[&OsStr]) -> (String, bool) {
-    let output = Command::new(binary("gravenutl")).args(args).output().unwrap();
+    let output = Command::for_test(binary("gravenutl")).args(args).output().unwrap();
     (String::from_utf8_lossy(&output.stderr).into_owned(), output.status.success())
 }
 

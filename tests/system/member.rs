@@ -8,7 +8,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Command, ExitStatus};
 
-use test_support::{Process, server_binary};
+use test_support::{Process, TestCommand, http, server_binary};
 
 /// Raises the request timeout to 35 s, so that no write times out on a busy machine. A single member starts at once.
 pub(crate) const LONG_ELECTION: &str = "--election-timeout=15000";
@@ -21,7 +21,7 @@ const MAX_MEMORY_KIB: u64 = 1 << 20;
 
 /// The command of a member with this data directory. Flags that the test adds later override these.
 pub(crate) fn graven(data: &Path) -> Command {
-    let mut command = Command::new(server_binary());
+    let mut command = Command::for_test(server_binary());
     command
         .args(["--data-dir".as_ref(), data.as_os_str()])
         .args(["--listen-client-urls=http://127.0.0.1:0", "--advertise-client-urls=http://127.0.0.1:1"])
@@ -31,7 +31,7 @@ pub(crate) fn graven(data: &Path) -> Command {
 
 /// Runs the program and arguments of `command` through a wrapper, such as `unshare` and its flags.
 pub(crate) fn wrapped(wrapper: &[impl AsRef<OsStr>], command: &Command) -> Command {
-    let mut wrapped = Command::new(&wrapper[0]);
+    let mut wrapped = Command::for_test(&wrapper[0]);
     wrapped.args(&wrapper[1..]).arg(command.get_program()).args(command.get_args());
     wrapped
 }
@@ -40,6 +40,21 @@ pub(crate) fn wrapped(wrapper: &[impl AsRef<OsStr>], command: &Command) -> Comma
 pub(crate) fn address_in(line: &str) -> SocketAddr {
     let words = line.split('"').map(|word| word.rsplit_once("://").map_or(word, |(_, address)| address));
     words.flat_map(str::parse).next().expect("the line has an address")
+}
+
+/// Starts up to 16 event loops, which run while the result lives.
+pub(crate) fn connect_to_all_loops(address: SocketAddr) -> impl Sized {
+    [(); 16].map(|()| {
+        let mut connection = http::Connection::open(address).unwrap();
+        connection.exchange(http::request("GET", "/version", &[("Connection", "keep-alive")], "")).unwrap();
+        connection
+    })
+}
+
+pub(crate) fn loop_threads(pid: u32) -> usize {
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
+    let names = threads.flat_map(|thread| fs::read_to_string(thread.path().join("comm")));
+    names.filter(|name| name.starts_with("loop-")).count()
 }
 
 /// A [`Process`] with methods that panic on failure.

@@ -29,12 +29,12 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use serde_json::Value;
-use test_support::{Port, memory_dir, poll};
+use test_support::{Port, TestCommand, memory_dir, poll};
 
 use fake::Fake;
 
 fn command(arguments: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_graven-bench"));
+    let mut command = Command::for_test(env!("CARGO_BIN_EXE_graven-bench"));
     command.args(arguments).stdin(Stdio::null());
     command
 }

@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::*;
 use api::graven::MemberRecord;
 use api::membershippb::Attributes;
+use core_count::CoreCount;
 use front::loops::{Listener, Loops, Options, Protocols, Security};
-use replication::{Bootstrap, Driver, Identity, InitialMember, NoPeers};
+use replication::{Apply as _, Bootstrap, Driver, Identity, InitialMember, LogOpener, NoPeers};
 use server::apply::{Applier, FailStop};
 use server::auth::Authorizer;
 use server::cluster::{cluster_id, encode_member, member_id};
@@ -94,6 +95,8 @@ impl Running {
     pub(crate) fn start_with(dir: &Path, setup: Setup) -> Running {
         let file = setup.file.unwrap_or_else(|| Arc::new(engine::OsFile::open(&dir.join("db")).unwrap()));
         let mut store = engine::Store::open(file, engine::Options::default()).unwrap();
+        let cores = CoreCount::new(test_support::cores()).unwrap();
+        store.set_cores(cores);
         store.set_compression(setup.compression);
         let reader = store.reader();
         let peer_urls = vec!["http://localhost:2380".to_string()];
@@ -116,14 +119,15 @@ impl Running {
         let Setup { io, clock, fail_stop, checkpoints, long_view, events, .. } = setup;
         let (sizes, metrics) = (Arc::<StoreSizes>::default(), Arc::new(Metrics::new(2, "3.7.1")));
         let quota = (Quota::new(setup.quota_bytes, sizes.clone()), sizes);
-        let rights = Arc::new(Authorizer::new(&setup.auth, 2, clock.clone()).unwrap());
+        let rights = Arc::new(Authorizer::with_cores(&setup.auth, 2, cores, clock.clone()).unwrap());
         let hooks = Hooks { clock, fail_stop, checkpoints, long_view, events };
         let components =
             Components::new(&config, identity, reader.clone(), quota, (rights, metrics.clone()), hooks);
         let log_watch = raft.wal.watch.clone();
         let scrub = || wal::Scrub::new(&dir.join("wal"), io.clone(), log_watch.clone());
-        let (machine, _) = components.machine(&config, store, scrub).unwrap();
-        let driver = replication::start(raft, io, machine, Box::new(NoPeers)).unwrap();
+        let (mut machine, _) = components.machine(&config, store, scrub).unwrap();
+        let log = LogOpener::begin(&raft, io, machine.last_applied()).unwrap().replay(&mut machine).unwrap();
+        let driver = replication::start_with_cores(raft, log, machine, Box::new(NoPeers), cores).unwrap();
         let (mut member, prepared) = components.into_member(&config, &driver, log_watch);
         member.limits.request_timeout = setup.request_timeout;
         let (defragments, member) = (member.defragments.clone(), Arc::new(member));

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use test_support::{Port, Process, Signal};
+use test_support::{Port, Process, Signal, TestCommand};
 use tokio_rustls::rustls::ClientConfig;
 
 use crate::{Client, Network, Plan, Reaper, eventually};
@@ -111,8 +111,8 @@ impl Member {
 
     /// Runs the `gravenctl` beside this member's binary against it, without TLS. Returns stdout, or fails with stderr.
     pub async fn ctl(&self, words: &[&str]) -> anyhow::Result<String> {
-        let mut command = Command::new(self.program.with_file_name("gravenctl"));
-        command.env_clear().args(["--dial-timeout=1m", "--command-timeout=1m", "--endpoints"]);
+        let mut command = Command::for_test(self.program.with_file_name("gravenctl"));
+        command.env_reset().args(["--dial-timeout=1m", "--command-timeout=1m", "--endpoints"]);
         command.arg(self.endpoint()).args(words);
         let output = tokio::task::spawn_blocking(move || command.output()).await?.context("gravenctl")?;
         let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
@@ -147,7 +147,7 @@ impl Member {
     pub fn start(&mut self) -> anyhow::Result<()> {
         ensure!(!self.is_running(), "{} is still running", self.name());
         let log = File::options().create(true).read(true).append(true).open(self.log_path())?;
-        let mut command = Command::new(&self.program);
+        let mut command = Command::for_test(&self.program);
         command.args(&self.flags).envs(self.environment.clone());
         self.shared.plan.timers.apply(&mut command, LONG_ELECTION);
         self.shared.plan.storage.apply(&mut command);

@@ -4,6 +4,8 @@ use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 
+use test_support::TestCommand;
+
 /// A shell that leads a new process group, and kills that group when its stdin closes.
 #[derive(Debug)]
 pub struct Reaper(Child);
@@ -11,7 +13,7 @@ pub struct Reaper(Child);
 impl Reaper {
     /// Starts the shell.
     pub fn start() -> io::Result<Self> {
-        let mut shell = Command::new("sh");
+        let mut shell = Command::for_test("sh");
         shell.args(["-c", "trap '' HUP; read -r _; kill -s KILL -- -$$"]).process_group(0);
         shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().map(Self)
     }

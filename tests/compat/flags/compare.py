@@ -18,6 +18,8 @@ import tempfile
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
+from graven_harness.environment import TEST_ENV
+
 HERE = os.path.dirname(os.path.abspath(__file__))
 TIMEOUT = 120
 CONCURRENCY = 12
@@ -112,7 +114,7 @@ def run(program, case):
             words += [] if "ETCD_CONFIG_FILE" in case.env else ["--config-file", variables["f"]]
         elif not case.is_bare:
             words = [word for name, value in case.base().items() for word in (f"--{name}", fill(value))] + words
-        env = {"PATH": os.environ["PATH"], **{name: fill(value) for name, value in case.env.items()}}
+        env = {"PATH": os.environ["PATH"], **TEST_ENV, **{name: fill(value) for name, value in case.env.items()}}
         process = subprocess.Popen([program, *words], env=env, cwd=directory, stdin=subprocess.DEVNULL,
                                    stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
         timer = threading.Timer(TIMEOUT, process.kill)

@@ -12,6 +12,7 @@ import subprocess
 from pathlib import Path
 from typing import Any
 
+from graven_harness.environment import TEST_ENV
 from graven_harness.member import Member
 from graven_harness.processes import ProcessGroup, free_ports, free_url, wait_until
 
@@ -126,7 +127,7 @@ class ControlPlane(ApiServer):
     def shell(self, line: str, code: int = 0) -> str:
         """Runs a command as an operator pastes it, and checks its exit code."""
         env = {"PATH": f"{self.graven}:{self.kubernetes}:{os.environ['PATH']}", "HOME": str(self.directory),
-               "KUBECONFIG": f"{self.directory}/super-admin.conf"}
+               "KUBECONFIG": f"{self.directory}/super-admin.conf", **TEST_ENV}
         done = subprocess.run(["bash", "-c", line], env=env, check=False,
                               stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
         assert done.returncode == code, f"{line}: exit {done.returncode}\n{done.stdout}"

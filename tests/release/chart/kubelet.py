@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Any
 
 from control_plane import ADDRESS, PORT, ControlPlane, run
+from graven_harness.environment import TEST_ENV
 
 DNS_DELAY = 0.5
 RESTART_DELAY = 1
@@ -186,7 +187,7 @@ class Pod:
 
     def environment(self) -> dict[str, str]:
         found = {"PATH": "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "ETCD_ADOPT_ETCD_DATA": "true",
-                 "KUBERNETES_SERVICE_HOST": ADDRESS, "KUBERNETES_SERVICE_PORT": str(PORT)}
+                 "KUBERNETES_SERVICE_HOST": ADDRESS, "KUBERNETES_SERVICE_PORT": str(PORT), **TEST_ENV}
         for variable in self.container["env"]:
             source = variable.get("valueFrom")
             found[variable["name"]] = self.field(source["fieldRef"]) if source else expand(variable["value"], found)

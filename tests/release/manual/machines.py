@@ -10,6 +10,7 @@ import tomllib
 from collections.abc import Callable
 from pathlib import Path
 
+from graven_harness.environment import TEST_ENV
 from graven_harness.paths import REPOSITORY
 from graven_harness.processes import TIMEOUT, wait_until
 from pages import blocks
@@ -18,6 +19,7 @@ PASTED = "pasted: "
 
 # What systemd gives to every service. No leader may change on a busy machine, because the procedures do not retry.
 SERVICE_VARIABLES = "ETCD_ELECTION_TIMEOUT=6000\nETCD_DISK_STALL_WARNING=0\nETCD_WAL_SEGMENT_BYTES=3276800\n"
+SERVICE_VARIABLES += "".join(f"{name}={value}\n" for name, value in TEST_ENV.items())
 
 # An interactive shell reads the block as if it was pasted. Unlike a person's, it exits at the first command that fails,
 # also within an && list, and it keeps its variables, functions and directory in a file for the next block.
@@ -97,7 +99,7 @@ class Machine:
         self.shell = ["bash", "--rcfile", str(work / "shell-rc"), "--noediting", "-i"]
         version = tomllib.loads((REPOSITORY / "Cargo.toml").read_text())["workspace"]["package"]["version"]
         self.env = {"PATH": f"{work}/bin:{os.environ['PATH']}", "HOME": "/var/root", "MANUAL_WORK": str(work),
-                    "MANUAL_VERSION": version, "TMPDIR": "/var/tmp", "ETCDCTL_DIAL_TIMEOUT": "20s"}
+                    "MANUAL_VERSION": version, "TMPDIR": "/var/tmp", "ETCDCTL_DIAL_TIMEOUT": "20s", **TEST_ENV}
         self.run(f"ip link set lo up; ip address add {self.ip}/24 dev eth0; ip link set eth0 up")
 
     def create_files(self) -> None:

@@ -19,6 +19,9 @@ from graven_harness.browser import Browser
 from graven_harness.loads import LARGE_FILL_FLAGS, p99
 from graven_harness.member import b64
 
+# A measurement uses the cores of the machine.
+del os.environ["GOMAXPROCS"]
+
 KEYS = int(os.environ.get("GRAVEN_KEYS", "10000000"))
 SECONDS = int(os.environ.get("GRAVEN_SECONDS", "5"))
 ROUNDS = int(os.environ.get("GRAVEN_ROUNDS", "5"))

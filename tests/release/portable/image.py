@@ -19,6 +19,7 @@ import tempfile
 import urllib.request
 from pathlib import Path
 
+from graven_harness.environment import TEST_ENV
 from graven_harness.paths import REPOSITORY
 from graven_harness.processes import TIMEOUT, ProcessGroup, free_ports
 
@@ -55,12 +56,14 @@ class Image:
 
     def command(self, *words):
         """Runs `words` as a pod with the host's network would, with `volume` of the work directory mounted."""
+        variables = [f"{name}={value}" for name, value in TEST_ENV.items()]
         if not self.uses_runc:
-            variables = [one.replace("PATH=", f"PATH={self.root}") for one in self.config["Env"]]
+            variables += [one.replace("PATH=", f"PATH={self.root}") for one in self.config["Env"]]
             program = re.sub("^/usr/local/bin/", "", words[0])
             return ["env", "-i", "-C", f"{self.root}{self.config['WorkingDir']}", *variables, program, *words[1:]]
         spec = json.loads(self.spec.read_text())
         spec["process"] |= {"args": words, "terminal": False, "rlimits": []}
+        spec["process"]["env"] += variables
         spec["root"] = {"path": str(self.root), "readonly": self.is_read_only}
         spec["linux"]["namespaces"] = [one for one in spec["linux"]["namespaces"] if one["type"] != "network"]
         volume = str(self.work / "volume")

@@ -84,3 +84,31 @@ fn handlers_and_tasks_read_time_through_the_member() {
         |line: &str| ["Instant::now", "SystemTime::now", ".elapsed()"].iter().any(|call| line.contains(call));
     assert_eq!(files_with(&dirs.concat(), reads_clock), ["server/src/member/environment.rs"]);
 }
+
+/// The measuring tools describe the machine, so they ask it too.
+#[test]
+fn one_file_asks_the_machine_for_its_cores() {
+    let mut files = files_with(&product(), |line| line.contains("available_parallelism"));
+    files.retain(|file| !file.starts_with("bench/"));
+    assert_eq!(files, ["wal/cores/src/lib.rs"]);
+}
+
+/// A system tool that runs no other program needs none of the variables.
+#[test]
+fn tests_start_programs_through_test_command() {
+    let dirs = [
+        "bench/tests",
+        "tests/cluster",
+        "tests/harness/src",
+        "tests/harness/support",
+        "tests/system",
+        "tools/tests",
+    ];
+    let files = files_with(&dirs.map(with_tests).concat(), |line| {
+        let is_tool = |rest: &str| {
+            rest.starts_with('"') && !matches!(words(rest).next(), Some("sh" | "bash" | "env" | "unshare"))
+        };
+        line.contains("env_clear") || !line.split("Command::new(").skip(1).all(is_tool)
+    });
+    assert_eq!(files, ["tests/harness/support/src/environment.rs"], "use `for_test` and `env_reset`");
+}

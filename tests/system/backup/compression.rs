@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use api::etcdserverpb::{CompactionRequest, HashKvRequest, PutRequest};
-use test_support::{Server, binary, incompressible, server_binary};
+use test_support::{Server, TestCommand, binary, incompressible, server_binary};
 use tests::Clients;
 
 use super::{BackupStore, SMALL, succeeds, wait_for_metric};
@@ -61,9 +61,9 @@ async fn a_restore_compresses_on_request_but_never_secrets() {
     }
     wait_for_metric(&server, "revision", 3 * PUTS as i64 + 6);
     let (expected, snapshot) = (everything(&server).await, store.dir.path().join("snapshot"));
-    let mut save = Command::new(binary("gravenctl"));
+    let mut save = Command::for_test(binary("gravenctl"));
     succeeds(save.args(["--endpoints", &server.endpoint(), "snapshot", "save"]).arg(&snapshot));
-    let mut from_file = Command::new(binary("gravenutl"));
+    let mut from_file = Command::for_test(binary("gravenutl"));
     from_file.args(["snapshot", "restore"]).arg(&snapshot);
     for (mut restore, compresses) in [(store.restore(), false), (store.restore(), true), (from_file, true)] {
         restore.args([&format!("--compression={compresses}"), "--uncompressed-prefixes=/other/, /vault/"]);

@@ -13,7 +13,7 @@ use std::process::Command;
 
 use serde_json::Value;
 use tempfile::TempDir;
-use test_support::{MetricsPage, Server, Storage, binary, server_binary, wait_until};
+use test_support::{MetricsPage, Server, Storage, TestCommand, binary, server_binary, wait_until};
 
 const KEY: &str = "5ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2e75ec2";
 /// Flags for a member that starts quickly and uses little disk space.
@@ -68,7 +68,7 @@ impl BackupStore {
     }
 
     fn restore(&self) -> Command {
-        let mut command = Command::new(binary("gravenutl"));
+        let mut command = Command::for_test(binary("gravenutl"));
         command.arg("restore").args(self.flags()).current_dir(&self.dir);
         command
     }

@@ -105,9 +105,8 @@ async fn old_moments_expire() {
 async fn an_unresponsive_store_blocks_neither_startup_nor_writes_nor_shutdown() {
     let (silent, dir) = (TcpListener::bind("127.0.0.1:0").unwrap(), memory_dir());
     let endpoint = format!("AWS_ENDPOINT=http://{}", silent.local_addr().unwrap());
-    let wrapper = ["env", "-i", &endpoint, "AWS_ACCESS_KEY_ID=dummy", "AWS_SECRET_ACCESS_KEY=dummy"]
-        .map(Into::into)
-        .into();
+    let wrapper =
+        test_support::env_wrapper([&*endpoint, "AWS_ACCESS_KEY_ID=dummy", "AWS_SECRET_ACCESS_KEY=dummy"]);
     let launcher = Launcher { wrapper, flags: vec!["--backup-url=s3://bucket".into()] };
     let Outcome::Serving(member, endpoint) = launcher.serve(dir.path()).unwrap() else {
         panic!("the member exited")
@@ -132,7 +131,7 @@ fn a_member_without_system_cas_starts_and_signs_with_its_profiles_key() {
         format!("SSL_CERT_FILE={home}/none"),
         format!("SSL_CERT_DIR={home}/none"),
     ];
-    let wrapper = ["env".to_owned(), "-i".to_owned()].into_iter().chain(variables).collect();
+    let wrapper = test_support::env_wrapper(variables);
     let launcher = Launcher { wrapper, flags: vec!["--backup-url=s3://bucket".into()] };
     let Outcome::Serving(_member, _) = launcher.serve(&dir.path().join("data")).unwrap() else {
         panic!("the member exited")

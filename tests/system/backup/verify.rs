@@ -4,13 +4,13 @@ use std::process::Command;
 
 use api::etcdserverpb::PutRequest;
 use serde_json::Value;
-use test_support::binary;
+use test_support::{TestCommand, binary};
 use tests::Clients;
 
 use super::{BackupStore, wait_for_metric};
 
 fn verify(flags: &[&str]) -> (String, i32) {
-    let output = Command::new(binary("gravenutl")).arg("verify").args(flags).output().unwrap();
+    let output = Command::for_test(binary("gravenutl")).arg("verify").args(flags).output().unwrap();
     (String::from_utf8([output.stdout, output.stderr].concat()).unwrap(), output.status.code().unwrap())
 }
 

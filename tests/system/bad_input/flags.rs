@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use test_support::{Process, is_graven, memory_dir, server_binary};
+use test_support::{Process, TestCommand, is_graven, memory_dir, server_binary};
 
 struct Case {
     arguments: &'static [&'static str],
@@ -149,7 +149,7 @@ fn names_an_invalid_flag_and_creates_nothing() {
     for case in &cases {
         let dir = memory_dir();
         let data = dir.path().join("data");
-        let mut command = Command::new(server_binary());
+        let mut command = Command::for_test(server_binary());
         command.args(["--data-dir".as_ref(), data.as_os_str()]).args(case.arguments).current_dir(dir.path());
         command.envs(case.environment.iter().copied());
         let process = Process::spawn(&mut command).unwrap();

@@ -5,12 +5,12 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use cluster_tests::{Cluster, Member, Plan, eventually};
 use serde_json::Value;
-use test_support::binary;
+use test_support::{TestCommand, binary};
 
 use super::metrics::counter;
 
 pub(super) fn restore(flags: &[&str]) -> Result<Vec<u8>> {
-    let output = Command::new(binary("gravenutl")).arg("restore").args(flags).output()?;
+    let output = Command::for_test(binary("gravenutl")).arg("restore").args(flags).output()?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     Ok(output.stdout)
 }

@@ -9,7 +9,7 @@ mod timed {
     use api::etcdserverpb::watch_request::RequestUnion;
     use api::etcdserverpb::{PutRequest, WatchCreateRequest, WatchRequest};
     use cluster_tests::{CLIENTS, Client, Plan, eventually};
-    use test_support::{Process, binary, incompressible};
+    use test_support::{Process, TestCommand, binary, incompressible};
     use tonic::codegen::tokio_stream::{self, StreamExt as _};
 
     const PUTS: usize = 64;
@@ -41,7 +41,7 @@ mod timed {
         let mut responses = Client::at(address).watch().watch(requests).await?.into_inner();
         let dir = tempfile::tempdir()?;
         let save = |name: &str, flags: &[&str]| {
-            let mut command = Command::new(binary("gravenctl"));
+            let mut command = Command::for_test(binary("gravenctl"));
             command.arg(format!("--endpoints={address}")).args(["snapshot", "save"]);
             Process::spawn(command.arg(dir.path().join(name)).args(flags))
         };

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role, eventually};
-use test_support::{Port, binary, http, server_binary, until};
+use test_support::{Port, TestCommand, binary, http, server_binary, until};
 use tls::testing::TestCa;
 
 const READY: &str = "ready to serve client requests";
@@ -238,7 +238,7 @@ async fn bootstrap_by_discovery(service: &Path, plan: Plan) -> Result<()> {
     service.put("/_etcd/registry/garbled/_config/size", "2").await?;
     service.put("/_etcd/registry/garbled/members/1", "other=nonsense").await?;
     for words in ["user add root:secret", "auth enable"] {
-        let mut ctl = std::process::Command::new(binary("gravenctl"));
+        let mut ctl = std::process::Command::for_test(binary("gravenctl"));
         ctl.args(["--dial-timeout=60s", "--command-timeout=60s", "--endpoints", &service[0].endpoint()])
             .args(words.split(' '));
         ensure!(ctl.output()?.status.success(), "{words}");

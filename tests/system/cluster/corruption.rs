@@ -5,7 +5,7 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use api::etcdserverpb::{AlarmRequest, AlarmType, CompactionRequest, SnapshotRequest};
 use cluster_tests::{Cluster, Plan};
-use test_support::{binary, until};
+use test_support::{TestCommand, binary, until};
 
 use super::bootstrap::expect_start_failure;
 use super::retry::{expect_error, final_outcome};
@@ -32,7 +32,7 @@ async fn diverged(flags: &[&str]) -> Result<Cluster> {
     let file = cluster.dir().join("snapshot");
     for (n, member) in cluster.iter().enumerate() {
         std::fs::write(&file, if n == DIVERGED { &wrong } else { &right })?;
-        let restored = Command::new(binary("gravenutl"))
+        let restored = Command::for_test(binary("gravenutl"))
             .args(["snapshot", "restore"])
             .arg(&file)
             .arg("--data-dir")

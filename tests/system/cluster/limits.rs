@@ -5,7 +5,7 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use api::etcdserverpb::{DeleteRangeRequest, RangeRequest};
 use cluster_tests::{Client, Member, Plan, eventually};
-use test_support::{MetricsPage, binary, server_binary, wait_until};
+use test_support::{MetricsPage, TestCommand, binary, server_binary, wait_until};
 use tokio::task::JoinSet;
 use tonic::Code;
 
@@ -15,8 +15,8 @@ use crate::ctl::TIMEOUTS;
 
 /// Returns stdout and stderr.
 fn ctl(member: &Member, line: &str) -> String {
-    let mut command = Command::new(binary("gravenctl"));
-    command.env_clear().args(["--endpoints", &member.endpoint()]).args(TIMEOUTS).args(line.split(' '));
+    let mut command = Command::for_test(binary("gravenctl"));
+    command.env_reset().args(["--endpoints", &member.endpoint()]).args(TIMEOUTS).args(line.split(' '));
     let output = command.output().unwrap();
     assert!(output.status.success(), "{line}: {output:?}");
     String::from_utf8([output.stdout, output.stderr].concat()).unwrap()

@@ -8,7 +8,7 @@ use std::process::{Command, Output};
 
 use anyhow::{Result, ensure};
 use cluster_tests::{Member, Plan, Role};
-use test_support::{binary, server_binary};
+use test_support::{TestCommand, binary, server_binary};
 
 use super::restore::wait_for_checkpoint;
 
@@ -16,7 +16,7 @@ const DATABASE: &str = "member/db";
 const FIRST_PEERS: &str = "member/first-peers";
 
 fn check(member: &Member) -> Result<Output> {
-    Ok(Command::new(binary("gravenutl")).arg("check").arg(member.data_dir()).output()?)
+    Ok(Command::for_test(binary("gravenutl")).arg("check").arg(member.data_dir()).output()?)
 }
 
 fn ensure_intact(member: &Member) -> Result<()> {

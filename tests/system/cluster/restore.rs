@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 use anyhow::{Result, ensure};
 use api::etcdserverpb::{CompactionRequest, DeleteRangeRequest};
 use cluster_tests::{Cluster, Member, Plan, Role, eventually};
-use test_support::{binary, server_binary};
+use test_support::{TestCommand, binary, server_binary};
 
 use super::snapshots::etcd;
 
@@ -21,7 +21,7 @@ pub(super) async fn restore(
     let (initial, mut stderr) = (cluster.initial_cluster(0..tools.len()), String::new());
     for (member, tool) in cluster.iter_mut().zip(tools) {
         member.wipe()?;
-        let mut command = Command::new(tool);
+        let mut command = Command::for_test(tool);
         command.args(["snapshot", "restore"]).arg(file).arg("--data-dir").arg(member.data_dir()).args(flags);
         command.args(["--name", &member.name(), "--initial-cluster", &initial]);
         let output = command.args(["--initial-advertise-peer-urls", &member.peer_url()]).output()?;
@@ -44,7 +44,7 @@ pub(crate) async fn wait_for_checkpoint(member: &Member, index: u64) -> Result<(
 
 /// Restores from `file`, which may be relative to the directory of the member's database.
 fn restore_beside(member: &Member, file: &Path, target: &Path) -> Result<Output> {
-    let mut command = Command::new(binary("gravenutl"));
+    let mut command = Command::for_test(binary("gravenutl"));
     command.args(["snapshot", "restore", "--skip-hash-check", "--timeout=1ms"]).arg(file);
     Ok(command.arg("--data-dir").arg(target).current_dir(member.data_dir().join("member")).output()?)
 }
@@ -94,12 +94,12 @@ async fn beside_etcd_a_bumped_revision_leaves_hashes_equal() -> Result<()> {
         cluster.put("key", "saved").await?;
         cluster.converged().await?;
         let file = cluster.dir().join("saved");
-        let saved = Command::new(&ctl)
+        let saved = Command::for_test(&ctl)
             .args(["--dial-timeout=60s", "--endpoints", &cluster[from].endpoint(), "snapshot", "save"])
             .arg(&file)
             .output()?;
         ensure!(saved.status.success(), "{saved:?}");
-        let [theirs, ours] = tools.map(|tool| Command::new(tool).arg("hashkv").arg(&file).output());
+        let [theirs, ours] = tools.map(|tool| Command::for_test(tool).arg("hashkv").arg(&file).output());
         assert_eq!(String::from_utf8(ours?.stdout)?, String::from_utf8(theirs?.stdout)?);
         restore(
             &mut cluster,

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail, ensure};
 use api::authpb::UserAddOptions;
 use api::etcdserverpb::*;
 use cluster_tests::{Cluster, Plan, Role, eventually};
-use test_support::{binary, server_binary};
+use test_support::{TestCommand, binary, server_binary};
 
 const SHORT_LOG: &[&str] =
     &["--snapshot-catchup-entries=5", "--snapshot-count=10", "--strict-reconfig-check=false"];
@@ -178,7 +178,7 @@ async fn a_follower_without_compression_gets_a_snapshot_in_etcds_format() -> Res
 #[ignore = "needs etcd in GRAVEN_ETCD"]
 async fn beside_etcd_snapshots_go_both_ways() -> Result<()> {
     let (etcd, graven) = (&*etcd()?, server_binary());
-    let is_old = Command::new(etcd).arg("--version").output()?.stdout.starts_with(b"etcd Version: 3.5.");
+    let is_old = Command::for_test(etcd).arg("--version").output()?.stdout.starts_with(b"etcd Version: 3.5.");
     for programs in [[etcd, etcd, graven], [graven, graven, etcd]] {
         let mut cluster = Plan::mix(&programs).flags(SHORT_LOG).peer_tls().prepare()?;
         for member in cluster.iter_mut().filter(|member| is_old && member.program == etcd) {
@@ -194,7 +194,7 @@ async fn beside_etcd_snapshots_go_both_ways() -> Result<()> {
 /// Runs a gravenutl command on a data directory. Returns its exit code and its JSON report.
 fn run_gravenutl(command: &str, data_dir: &Path) -> Result<(Option<i32>, serde_json::Value)> {
     let output =
-        Command::new(binary("gravenutl")).args([command, "--write-out=json"]).arg(data_dir).output()?;
+        Command::for_test(binary("gravenutl")).args([command, "--write-out=json"]).arg(data_dir).output()?;
     Ok((output.status.code(), serde_json::from_slice(&output.stdout)?))
 }
 
@@ -230,7 +230,7 @@ async fn check_honors_the_marker_files_in_the_wal_directory() -> Result<()> {
         assert_eq!(code, Some(expected), "{marker}: {report}");
         assert!(report["findings"].to_string().contains(marker), "{marker}: {report}");
     }
-    let mut export = Command::new(binary("gravenutl"));
+    let mut export = Command::for_test(binary("gravenutl"));
     export.args(["export", "--data-dir"]).arg(&data).arg("--to").arg(cluster.dir().join("out"));
     let output = export.output()?;
     assert!(String::from_utf8_lossy(&output.stderr).contains("has lost data"), "{output:?}");

@@ -5,7 +5,7 @@ use std::process::Command;
 use anyhow::Result;
 use cluster_tests::{Member, Plan, eventually};
 use serde_json::{Value, json};
-use test_support::{binary, http, poll};
+use test_support::{TestCommand, binary, http, poll};
 
 fn revision_times(member: &Member, request: &Value) -> Value {
     let response =
@@ -14,9 +14,9 @@ fn revision_times(member: &Member, request: &Value) -> Value {
 }
 
 fn report(member: &Member, words: &[&str]) -> Value {
-    let mut command = Command::new(binary("gravenctl"));
+    let mut command = Command::for_test(binary("gravenctl"));
     command
-        .env_clear()
+        .env_reset()
         .args(["--endpoints", &member.endpoint(), "--command-timeout=2m", "-w", "json"])
         .args(words);
     let output = command.output().unwrap();

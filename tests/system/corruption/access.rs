@@ -6,6 +6,8 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use test_support::TestCommand;
+
 use super::{Case, Expect, Origin};
 use crate::member::Launcher;
 
@@ -26,7 +28,7 @@ fn is_root() -> bool {
 pub(crate) fn cases() -> Vec<Case> {
     let mut wrapper = Vec::new();
     if is_root() {
-        if !works(Command::new(WITHOUT_CAPABILITIES[0]).args(&WITHOUT_CAPABILITIES[1..]).arg("true")) {
+        if !works(Command::for_test(WITHOUT_CAPABILITIES[0]).args(&WITHOUT_CAPABILITIES[1..]).arg("true")) {
             println!("skipped modes and owners: running as root, and setpriv does not work");
             return Vec::new();
         }
@@ -65,6 +67,6 @@ pub(crate) fn cases() -> Vec<Case> {
 pub(crate) fn read_only(data: &Path) -> Option<Launcher> {
     let data = data.to_str()?;
     let words = ["unshare", "--mount", "sh", "-c", READ_ONLY, data].map(str::to_owned).to_vec();
-    works(Command::new(&words[0]).args(&words[1..]).arg("true"))
+    works(Command::for_test(&words[0]).args(&words[1..]).arg("true"))
         .then(|| Launcher { wrapper: words, ..Launcher::default() })
 }

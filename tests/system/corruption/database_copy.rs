@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use api::etcdserverpb::HashKvRequest;
 use cluster_tests::{Cluster, Plan, eventually};
-use test_support::{binary, memory_dir};
+use test_support::{TestCommand, binary, memory_dir};
 
 /// Puts some keys, and returns the line that `gravenutl hashkv` prints for a database with all of them.
 async fn put_keys(cluster: &Cluster) -> Result<String> {
@@ -23,7 +23,7 @@ fn hash_of_copy(cluster: &Cluster) -> Result<String> {
     let dir = memory_dir();
     fs::copy(cluster[0].data_dir().join("member/db"), dir.path().join("copy"))?;
     let run = |args: &[&str]| {
-        let output = Command::new(binary("gravenutl")).args(args).current_dir(&dir).output()?;
+        let output = Command::for_test(binary("gravenutl")).args(args).current_dir(&dir).output()?;
         ensure!(output.status.success(), "{output:?}");
         Ok(String::from_utf8(output.stdout)?.trim().to_owned())
     };

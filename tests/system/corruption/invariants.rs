@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::{Context, bail, ensure};
 use serde_json::Value;
-use test_support::{binary, memory_dir};
+use test_support::{TestCommand, binary, memory_dir};
 use tests::dir_contents;
 
 use super::base::{self, Base, Bases};
@@ -73,7 +73,7 @@ pub(crate) fn run_case(bases: &Bases, case: &Case, checker: Checker) -> anyhow::
 
 fn check(command: &str, launcher: &Launcher, data: &Path, checker: Checker) -> anyhow::Result<CheckReport> {
     let output = launcher
-        .wrap(Command::new(binary("gravenutl")).args([command, "--write-out=json"]).arg(data))
+        .wrap(Command::for_test(binary("gravenutl")).args([command, "--write-out=json"]).arg(data))
         .output()?;
     let (out, err) =
         (String::from_utf8(output.stdout)?, String::from_utf8_lossy(&output.stderr).into_owned());

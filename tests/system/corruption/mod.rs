@@ -33,7 +33,7 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use test_support::binary;
+use test_support::{TestCommand, binary};
 use tests::{SeededRng, dir_contents};
 
 use crate::member::{Launcher, Outcome};
@@ -184,7 +184,8 @@ fn only_check_works_on_a_read_only_file_system() {
     };
     let before = dir_contents(data);
     let launcher = Launcher { wrapper: read_only.wrapper, ..base::launcher() };
-    let output = launcher.wrap(Command::new(binary("gravenutl")).arg("check").arg(data)).output().unwrap();
+    let output =
+        launcher.wrap(Command::for_test(binary("gravenutl")).arg("check").arg(data)).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     match launcher.serve(data).unwrap() {
         Outcome::Exited(status, log) => {

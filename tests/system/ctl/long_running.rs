@@ -5,11 +5,11 @@ use std::process::{Child, Command, Output, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 
 use rustix::process::{Pid, Signal, kill_process};
-use test_support::{Server, TIMEOUT, binary, memory_dir, wait_until};
+use test_support::{Server, TIMEOUT, TestCommand, binary, memory_dir, wait_until};
 
 fn command(server: &Server, words: &[&str]) -> Command {
-    let mut command = Command::new(binary("gravenctl"));
-    command.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
+    let mut command = Command::for_test(binary("gravenctl"));
+    command.env_reset().env("PATH", std::env::var_os("PATH").unwrap_or_default());
     command.args(["--endpoints", &server.endpoint()]).args(super::TIMEOUTS).args(words).stdin(Stdio::null());
     command
 }

@@ -12,15 +12,15 @@ use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use test_support::{Server, binary, memory_dir};
+use test_support::{Server, TestCommand, binary, memory_dir};
 
 /// gravenctl's default timeouts are too short for a busy machine.
 pub(crate) const TIMEOUTS: [&str; 2] = ["--dial-timeout=2m", "--command-timeout=2m"];
 
 /// stdout, stderr, exit code.
 pub(crate) fn run(program: &Path, server: &Server, words: &[&str], stdin: &[u8]) -> (Vec<u8>, String, i32) {
-    let mut command = Command::new(program);
-    command.env_clear().args(["--endpoints", &server.endpoint()]).args(TIMEOUTS).args(words);
+    let mut command = Command::for_test(program);
+    command.env_reset().args(["--endpoints", &server.endpoint()]).args(TIMEOUTS).args(words);
     let command = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("gravenctl starts");
     // The command may exit before it reads its input.

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use test_support::{binary, memory_dir};
+use test_support::{TestCommand, binary, memory_dir};
 use tls::testing::TestCa;
 
 use crate::member::{Member, graven};
@@ -33,9 +33,9 @@ fn fails_with(dir: &Path, words: &[&str], error: &str) {
 
 /// stdout, stderr, exit code.
 fn run(dir: &Path, words: &[&str]) -> (String, String, i32) {
-    let mut command = Command::new(binary("gravenctl"));
+    let mut command = Command::for_test(binary("gravenctl"));
     let output =
-        command.env_clear().current_dir(dir).args(super::TIMEOUTS).args(words).stdin(Stdio::null()).output();
+        command.env_reset().current_dir(dir).args(super::TIMEOUTS).args(words).stdin(Stdio::null()).output();
     let output = output.expect("gravenctl starts");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     (text(&output.stdout), text(&output.stderr), output.status.code().unwrap_or(-1))

@@ -15,7 +15,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{LocalModes, tcgetattr};
 use serde_json::{Value, json};
-use test_support::{MetricsPage, Server, binary, http, poll, wait_until};
+use test_support::{MetricsPage, Server, TestCommand, binary, http, poll, wait_until};
 use tests::Clients;
 use tonic::codegen::tokio_stream::{self, StreamExt};
 
@@ -294,8 +294,8 @@ fn names_are_escaped_and_the_live_screen_restores_the_terminal() {
         grantpt(&terminal).and_then(|()| unlockpt(&terminal)).unwrap();
         let path = ptsname(&terminal, Vec::new()).unwrap().into_string().unwrap();
         let side = || File::options().read(true).write(true).open(&path).unwrap();
-        let mut child = Command::new(binary("gravenctl"))
-            .env_clear()
+        let mut child = Command::for_test(binary("gravenctl"))
+            .env_reset()
             .args(["--endpoints", &server.endpoint(), "top", "--window=1h"])
             .args(TIMEOUTS)
             .stdin(side())

@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role, eventually};
 use serde_json::Value;
-use test_support::{binary, http, server_binary};
+use test_support::{TestCommand, binary, http, server_binary};
 
 use super::TIMEOUTS;
 use crate::docs::{families, witness_metrics};
@@ -16,8 +16,8 @@ const BILLION: i64 = 1_000_000_000;
 
 /// Returns stdout and stderr, and whether it succeeded.
 async fn run(program: &str, words: &[&str]) -> Result<(String, String, bool)> {
-    let mut command = Command::new(binary(program));
-    command.env_clear().args(words);
+    let mut command = Command::for_test(binary(program));
+    command.env_reset().args(words);
     let output = tokio::task::spawn_blocking(move || command.output()).await??;
     Ok((String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?, output.status.success()))
 }

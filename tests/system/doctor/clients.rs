@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Result, ensure};
 use cluster_tests::{Plan, eventually};
-use test_support::{MetricsPage, Port, binary};
+use test_support::{MetricsPage, Port, TestCommand, binary};
 use tls::testing::TestCa;
 
 use super::access::enable_authentication;
@@ -28,7 +28,12 @@ async fn expired_client_certificate() -> Result<()> {
     enable_authentication(&cluster).await?;
     eventually("three handshakes fail", async || {
         let flags = ["--endpoints", &secure, "--cacert=ca.crt", "--cert=old.crt", "--key=old.key"];
-        Command::new(binary("gravenctl")).env_clear().current_dir(&dir).arg("doctor").args(flags).output()?;
+        Command::for_test(binary("gravenctl"))
+            .env_reset()
+            .current_dir(&dir)
+            .arg("doctor")
+            .args(flags)
+            .output()?;
         ensure!(MetricsPage::get(cluster[0].endpoint())?.sum(&["graven_failed_handshakes_total"]) >= 3.0);
         Ok(())
     })

@@ -6,12 +6,12 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use api::etcdserverpb::CompactionRequest;
 use cluster_tests::{Cluster, Plan};
-use test_support::binary;
+use test_support::{TestCommand, binary};
 
 use super::{expect_first, expect_none};
 
 fn run(command: &mut Command) -> Result<()> {
-    let output = command.env_clear().output()?;
+    let output = command.env_reset().output()?;
     ensure!(output.status.success(), "{output:?}");
     Ok(())
 }
@@ -23,7 +23,7 @@ async fn save_snapshot(values: &[&str], file: &Path) -> Result<()> {
         source.put("key", value).await?;
     }
     let flags = ["--dial-timeout=2m", "--endpoints", &source[0].endpoint()];
-    run(Command::new(binary("gravenctl")).args(flags).args(["snapshot", "save"]).arg(file))
+    run(Command::for_test(binary("gravenctl")).args(flags).args(["snapshot", "save"]).arg(file))
 }
 
 /// Three members, of which the last is restored from a snapshot with these values instead of only `one`.
@@ -33,7 +33,7 @@ async fn restored_with(values: &[&str]) -> Result<Cluster> {
     save_snapshot(&["one"], &right).await?;
     save_snapshot(values, &wrong).await?;
     for (member, file) in cluster.iter().zip([&right, &right, &wrong]) {
-        run(Command::new(binary("gravenutl"))
+        run(Command::for_test(binary("gravenutl"))
             .args(["snapshot", "restore", "--name", &member.name(), "--data-dir"])
             .args([&member.data_dir(), file])
             .args(["--initial-cluster", &cluster.initial_cluster(0..3)])

@@ -17,7 +17,7 @@ use anyhow::{Context, Result, ensure};
 use api::etcdserverpb::RangeRequest;
 use cluster_tests::{Client, Cluster, eventually};
 use serde_json::Value;
-use test_support::binary;
+use test_support::{TestCommand, binary};
 
 #[derive(Debug)]
 struct Output {
@@ -29,8 +29,8 @@ struct Output {
 /// Runs `gravenctl doctor` with the endpoints of these members.
 async fn doctor(cluster: &Cluster, members: &[usize], flags: &[&str]) -> Result<Output> {
     let endpoints: Vec<_> = members.iter().map(|n| cluster[*n].endpoint()).collect();
-    let mut command = Command::new(binary("gravenctl"));
-    command.env_clear().args(["doctor", "--endpoints", &endpoints.join(",")]).args(flags);
+    let mut command = Command::for_test(binary("gravenctl"));
+    command.env_reset().args(["doctor", "--endpoints", &endpoints.join(",")]).args(flags);
     // The harness keeps the data in memory, and the machine may be busy.
     if !flags.iter().any(|flag| flag.starts_with("--ignore")) {
         command.arg("--ignore=data-at-risk,member-paused");

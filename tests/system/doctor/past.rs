@@ -5,7 +5,7 @@ use std::fs;
 use anyhow::{Result, ensure};
 use api::etcdserverpb::DeleteRangeRequest;
 use cluster_tests::Plan;
-use test_support::{Port, http};
+use test_support::{Port, TestCommand, http};
 use tls::testing::TestCa;
 
 use super::{expect_first, expect_none, fill, repeat};
@@ -81,9 +81,9 @@ mod timed {
         let remedy = report["findings"][0]["remedy"].as_str().unwrap_or_default();
         let words =
             remedy.split('`').find_map(|part| part.strip_prefix("gravenctl ")).unwrap_or_default().split(' ');
-        let mut command = std::process::Command::new(test_support::binary("gravenctl"));
+        let mut command = std::process::Command::for_test(test_support::binary("gravenctl"));
         let output =
-            command.env_clear().args(["--endpoints", &cluster[0].endpoint()]).args(words).output()?;
+            command.env_reset().args(["--endpoints", &cluster[0].endpoint()]).args(words).output()?;
         ensure!(output.status.success(), "{output:?}");
         let mut round = 0;
         while client.put(&format!("/registry/configmaps/team-0/more-{round}"), &value).await.is_ok() {

@@ -13,7 +13,7 @@ use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{MemberUpdateRequest, WatchCreateRequest, WatchRequest};
 use cluster_tests::{Cluster, Plan, Role, eventually};
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
-use test_support::{Port, Process, binary, server_binary};
+use test_support::{Port, Process, TestCommand, binary, server_binary};
 use tls::testing::TestCa;
 use tonic::codegen::tokio_stream::{self, StreamExt};
 
@@ -52,7 +52,7 @@ impl FaultyDisk {
         let dir = test_support::memory_dir();
         let paths = ["backing", "mounted"].map(|name| dir.path().join(name));
         paths.iter().try_for_each(fs::create_dir)?;
-        let mut layer = Process::spawn(Command::new(binary("graven-layer")).arg("mount").args(paths))?;
+        let mut layer = Process::spawn(Command::for_test(binary("graven-layer")).arg("mount").args(paths))?;
         layer.wait_for_line("mounted ")?;
         Ok(FaultyDisk { layer, dir })
     }

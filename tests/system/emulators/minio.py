@@ -23,6 +23,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from xml.etree import ElementTree
 
+from graven_harness.environment import TEST_ENV
 from graven_harness.member import Member, b64
 from graven_harness.paths import REPOSITORY
 from graven_harness.processes import Process, ProcessGroup, free_ports, wait_until
@@ -65,7 +66,7 @@ class Site:
     def __init__(self, directory: Path, programs: Path) -> None:
         self.directory, self.programs, self.port = directory, programs, free_ports(1)[0]
         self.endpoint, self.ca = f"https://127.0.0.1:{self.port}", directory / "ca.pem"
-        self.base = {"PATH": os.environ["PATH"], "HOME": str(directory)}
+        self.base = {"PATH": os.environ["PATH"], "HOME": str(directory), **TEST_ENV}
         self.environment = self.base | {
             "AWS_ENDPOINT": self.endpoint,
             "AWS_ACCESS_KEY_ID": KEY_ID,

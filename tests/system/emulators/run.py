@@ -21,6 +21,7 @@ from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
+from graven_harness.environment import TEST_ENV
 from graven_harness.member import Member
 from graven_harness.paths import REPOSITORY
 from graven_harness.processes import ProcessGroup
@@ -33,7 +34,7 @@ CLEAN_ENV = {
     name: value
     for name, value in os.environ.items()
     if not name.startswith(("AWS_", "GOOGLE_", "AZURE_", "IDENTITY_", "BACKUP_TEST_URL"))
-} | {"NO_PROXY": "127.0.0.1"}
+} | TEST_ENV | {"NO_PROXY": "127.0.0.1"}
 
 
 def stored_generation(port: int, method: str, path: str, body: bytes | None = None) -> str:

@@ -8,7 +8,9 @@ use anyhow::{Result, ensure};
 use api::etcdserverpb::{LeaseGrantRequest, MemberUpdateRequest, PutRequest, RangeRequest};
 use cluster_tests::{Member, Plan, Role, eventually};
 use graven::{Batch, Condition, Error, KeyRange, Store};
-use test_support::{Process, Server, binary, child_argument, child_command, memory_dir, server_binary};
+use test_support::{
+    Process, Server, TestCommand, binary, child_argument, child_command, memory_dir, server_binary,
+};
 use tests::{dir_contents, enable_auth, visible_state};
 
 use super::contents::Contents;
@@ -206,7 +208,7 @@ async fn gravenutl_restores_a_snapshot_of_the_library() -> Result<()> {
     store.put("later", "is not in the snapshot")?;
 
     let server = Server::start_prepared(server_binary(), &[], |restored| {
-        let mut command = Command::new(binary("gravenutl"));
+        let mut command = Command::for_test(binary("gravenutl"));
         let output =
             command.args(["snapshot", "restore"]).arg(&file).arg("--data-dir").arg(restored).output()?;
         ensure!(output.status.success(), "{output:?}");

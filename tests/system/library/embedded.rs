@@ -13,7 +13,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use test_support::{Port, assert_process_unchanged, memory_dir};
 use tests::{dir_contents, enable_auth};
 
-use crate::member::LONG_ELECTION;
+use crate::member::{LONG_ELECTION, connect_to_all_loops, loop_threads};
 
 pub(super) fn address(server: &Server) -> SocketAddr {
     server.endpoint().trim_start_matches("http://").parse().unwrap()
@@ -21,6 +21,12 @@ pub(super) fn address(server: &Server) -> SocketAddr {
 
 pub(super) fn data_dir(path: &Path) -> String {
     format!("--data-dir={}", path.display())
+}
+
+/// An embedded member ignores the environment, so it gets the cores of the tests as a flag.
+pub(super) fn with_cores(flags: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<String> {
+    let flags = flags.into_iter().map(|flag| flag.as_ref().to_owned());
+    flags.chain([format!("--cores={}", test_support::cores())]).collect()
 }
 
 /// Runs `body` inside a runtime, which is gone afterward.
@@ -73,7 +79,7 @@ fn stop_ends_the_threads_that_requests_have_started() {
     let test = "library::embedded::stop_ends_the_threads_that_requests_have_started";
     in_own_process(test, &[], || {
         block_on(async {
-            let server = Server::start_with([LONG_ELECTION, "--bcrypt-cost=4"]).unwrap();
+            let server = Server::start_with(with_cores([LONG_ELECTION, "--bcrypt-cost=4"])).unwrap();
             let (client, value) = (Client::at(address(&server)), "v".repeat(1 << 20));
             client.put("a", &value).await.unwrap();
             let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
@@ -106,7 +112,8 @@ fn a_hundred_starts_on_one_port_and_directory_leak_nothing() {
         let (dir, port) = (memory_dir(), Port::reserve().unwrap());
         let listen = format!("--listen-client-urls=http://{}", port.address());
         for round in 0..100 {
-            let server = Server::start_with([&data_dir(dir.path()), &listen, LONG_ELECTION]).unwrap();
+            let server =
+                Server::start_with(with_cores([&data_dir(dir.path()), &listen, LONG_ELECTION])).unwrap();
             block_on(async {
                 let revision = Client::at(port.address()).put("key", "value").await.unwrap();
                 assert_eq!(revision, round + 2, "every earlier put is there");
@@ -126,7 +133,7 @@ fn a_failed_write_stops_the_member_and_not_the_process() {
         let dir = memory_dir();
         let flags = [&data_dir(dir.path()), LONG_ELECTION];
         block_on(async {
-            let server = Server::start_with(flags).unwrap();
+            let server = Server::start_with(with_cores(flags)).unwrap();
             let client = Client::at(address(&server));
             client.put("key", "acknowledged").await.unwrap();
             let limit = getrlimit(Resource::Fsize);
@@ -144,7 +151,7 @@ fn a_failed_write_stops_the_member_and_not_the_process() {
             assert!(client.put("key", "later").await.is_err() && client.get_local("key").await.is_err());
             assert_eq!((server.check(), server.stop()), (Err(error.clone()), Err(error)));
         });
-        let server = Server::start_with(flags).unwrap();
+        let server = Server::start_with(with_cores(flags)).unwrap();
         block_on(async {
             assert_eq!(Client::at(address(&server)).get("key").await.unwrap().unwrap(), "acknowledged");
         });
@@ -158,7 +165,7 @@ fn corruption_that_a_read_finds_stops_the_member_and_not_the_process() {
         let (dir, value) = (memory_dir(), "the value ".repeat(2000));
         // Scrubbing or compression could read the value first.
         let flags = [&data_dir(dir.path()), "--scrub-interval=0", "--compression=false", LONG_ELECTION];
-        let server = Server::start_with(flags).unwrap();
+        let server = Server::start_with(with_cores(flags)).unwrap();
         block_on(async {
             let client = Client::at(address(&server));
             client.put("key", &value).await.unwrap();
@@ -170,7 +177,7 @@ fn corruption_that_a_read_finds_stops_the_member_and_not_the_process() {
         server.stop().unwrap();
         corrupt(dir.path(), "the value ");
 
-        let server = Server::start_with(flags).unwrap();
+        let server = Server::start_with(with_cores(flags)).unwrap();
         block_on(async {
             let client = Client::at(address(&server));
             assert!(client.get("key").await.is_err());
@@ -182,11 +189,22 @@ fn corruption_that_a_read_finds_stops_the_member_and_not_the_process() {
 }
 
 #[test]
+fn the_members_of_one_process_have_their_own_core_counts() {
+    let test = "library::embedded::the_members_of_one_process_have_their_own_core_counts";
+    in_own_process(test, &[], || {
+        let servers = ["--cores=1", "--cores=5"].map(|flag| Server::start_with([flag]).unwrap());
+        let _connections = servers.each_ref().map(|server| connect_to_all_loops(address(server)));
+        assert_eq!(loop_threads(std::process::id()), 1 + 5);
+    });
+}
+
+#[test]
 fn a_start_that_fails_returns_the_reason() {
     in_own_process("library::embedded::a_start_that_fails_returns_the_reason", &[], || {
         for (flag, text) in [
             ("--no-such-flag", "flag provided but not defined: -no-such-flag"),
             ("--max-txn-ops=0", "--max-txn-ops must be >0"),
+            ("--cores=0", "--cores must be >0"),
             ("--help", "do not start a member"),
             ("--version", "do not start a member"),
             ("--log-outputs=stderr", "--log-outputs cannot be used inside a program"),
@@ -238,7 +256,7 @@ fn measure_the_start() {
     for _ in 0..21 {
         for (flags, times) in &mut rows {
             let started = Instant::now();
-            let server = Server::start_with(&*flags).unwrap();
+            let server = Server::start_with(with_cores(&*flags)).unwrap();
             let ready = started.elapsed();
             block_on(async { _ = Client::at(address(&server)).put("key", "value").await.unwrap() });
             let written = started.elapsed();

@@ -7,7 +7,7 @@ use cluster_tests::{Client, eventually};
 use graven::{Server, ServerError};
 use test_support::{Port, TIMEOUT, http, memory_dir, wait_until};
 
-use super::embedded::{address, block_on, corrupt, data_dir, in_own_process};
+use super::embedded::{address, block_on, corrupt, data_dir, in_own_process, with_cores};
 use crate::member::LONG_ELECTION;
 
 fn put(server: &Server, key: &str, value: &str) {
@@ -39,7 +39,7 @@ fn three_members_form_a_cluster_and_repair_one_at_its_next_start() {
                 format!("--initial-cluster=m0={},m1={},m2={}", url(0), url(1), url(2)),
                 "--scrub-interval=1s".to_owned(),
             ];
-            Server::spawn(flags).unwrap()
+            Server::spawn(with_cores(flags)).unwrap()
         };
         let ready = |server: Server| server.wait_until_ready(TIMEOUT).map(|()| server).unwrap();
         let [first, second, third] = [0, 1, 2].map(spawn).map(ready);
@@ -75,7 +75,10 @@ fn an_added_member_takes_a_snapshot_and_stops_when_it_is_removed() {
             ["--snapshot-catchup-entries=1", "--snapshot-count=1", "--strict-reconfig-check=false"];
         // Membership changes are not retried, so a stall must not cause an election.
         let start = || {
-            Server::start_with([&[&*data_dir(dir.path()), LONG_ELECTION], &short_log[..]].concat()).unwrap()
+            Server::start_with(with_cores(
+                [&[&*data_dir(dir.path()), LONG_ELECTION], &short_log[..]].concat(),
+            ))
+            .unwrap()
         };
         let first = start();
         (0..10).for_each(|n| put(&first, "key", &n.to_string()));
@@ -92,7 +95,7 @@ fn an_added_member_takes_a_snapshot_and_stops_when_it_is_removed() {
         let error = first.add_member([data_dir(dir.path())]);
         assert!(matches!(error, Err(ServerError::Flags(_))), "{error:?}");
 
-        let second = first.add_member([LONG_ELECTION]).unwrap();
+        let second = first.add_member(with_cores([LONG_ELECTION])).unwrap();
         assert_value(&second, "key", "9");
         let metrics = http::get(address(&second), "/metrics").unwrap().body;
         assert!(
@@ -126,8 +129,8 @@ fn a_cluster_that_grew_from_a_store_restarts_without_flags_for_its_peer_ports() 
         let store = graven::Store::open(dir.path().join("0")).unwrap();
         store.keyspace("users").unwrap().put("ada", "Ada").unwrap();
         drop(store);
-        let first = Server::start_with(with_port(0)).unwrap();
-        first.add_member(with_port(1)).unwrap().stop().unwrap();
+        let first = Server::start_with(with_cores(with_port(0))).unwrap();
+        first.add_member(with_cores(with_port(1))).unwrap().stop().unwrap();
         first.stop().unwrap();
 
         let listener = std::net::TcpListener::bind(ports[0].address()).unwrap();
@@ -137,7 +140,7 @@ fn a_cluster_that_grew_from_a_store_restarts_without_flags_for_its_peer_ports() 
             "{error}"
         );
         drop(listener);
-        for server in &[0, 1].map(|n| Server::spawn(flags(n)).unwrap()) {
+        for server in &[0, 1].map(|n| Server::spawn(with_cores(flags(n))).unwrap()) {
             server.wait_until_ready(TIMEOUT).unwrap();
             assert_value(server, "users/ada", "Ada");
         }

@@ -5,12 +5,12 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
-use test_support::{binary, memory_dir, server_binary};
+use test_support::{TestCommand, binary, memory_dir, server_binary};
 
 use crate::member::{Member, graven};
 
 fn gravenctl(address: SocketAddr, args: &[&str]) -> String {
-    let mut command = Command::new(binary("gravenctl"));
+    let mut command = Command::for_test(binary("gravenctl"));
     command.args([&format!("--endpoints={address}"), "--dial-timeout=60s", "--command-timeout=60s"]);
     let output = command.args(args).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -66,7 +66,7 @@ fn a_member_does_not_start_empty_beside_etcds_default_directory() {
     let dir = memory_dir();
     fs::create_dir_all(dir.path().join("m1.etcd/member/snap")).unwrap();
     fs::write(dir.path().join("m1.etcd/member/snap/db"), "bolt").unwrap();
-    let mut command = Command::new(server_binary());
+    let mut command = Command::for_test(server_binary());
     command.args(graven(Path::new("")).get_args()).arg("--name=m1").current_dir(dir.path());
     let member = Member::start(command);
     assert_eq!(member.exit_code(), 1);
@@ -91,7 +91,7 @@ fn a_restored_database_does_not_take_the_log_from_before() {
     gravenctl(address, &["del", "key"]);
     member.kill().unwrap();
     fs::remove_dir_all(&data).unwrap();
-    let gravenutl = |args: &[&str]| Command::new(binary("gravenutl")).args(args).output().unwrap();
+    let gravenutl = |args: &[&str]| Command::for_test(binary("gravenutl")).args(args).output().unwrap();
     assert!(gravenutl(&["snapshot", "restore", &path("snapshot"), "--data-dir", &data]).status.success());
 
     let member = start();
@@ -108,7 +108,7 @@ fn a_member_does_not_start_empty_inside_etcds_member_directory() {
     let dir = memory_dir();
     std::fs::create_dir(dir.path().join("snap")).unwrap();
     std::fs::write(dir.path().join("snap/db"), "etcd's").unwrap();
-    let mut command = std::process::Command::new(test_support::server_binary());
+    let mut command = std::process::Command::for_test(test_support::server_binary());
     command.args(
         ["--listen-client-urls", "--advertise-client-urls", "--listen-peer-urls"]
             .map(|flag| format!("{flag}=http://127.0.0.1:0")),

@@ -4,14 +4,14 @@ use std::fs::File;
 use std::path::Path;
 use std::process::Command;
 
-use test_support::{binary, memory_dir};
+use test_support::{TestCommand, binary, memory_dir};
 
 use crate::member::{Member, graven};
 
 const WAITING: &str = "waiting for a write of an earlier process";
 
 fn gravenutl(args: &[&str], data: &Path) -> Command {
-    let mut command = Command::new(binary("gravenutl"));
+    let mut command = Command::for_test(binary("gravenutl"));
     command.args(args).arg(data);
     command
 }

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::sync::Arc;
 
 use rustls::{ClientConnection, DEFAULT_VERSIONS, StreamOwned};
-use test_support::{Signal, TIMEOUT, http, memory_dir, server_binary};
+use test_support::{Signal, TIMEOUT, TestCommand, http, memory_dir, server_binary};
 use tls::testing::{Identity, TestCa, client_config};
 
 use super::listeners::status;
@@ -54,7 +54,7 @@ fn the_kubeadm_pod_starts_and_passes_its_probes() {
     fs::create_dir(&pki).unwrap();
     fs::write(pki.join("ca.crt"), ca.pem()).unwrap();
     ca.identity("server").write(&pki, "server");
-    let mut command = Command::new(server_binary());
+    let mut command = Command::for_test(server_binary());
     let [data, pki] = [&data, &pki].map(|path| path.to_str().unwrap());
     command.args(ARGUMENTS.map(|argument| argument.replace("{dir}", data).replace("{pki}", pki)));
     let mut member = Member::start(command);

@@ -1,7 +1,9 @@
 //! The server process as systemd, a shell or a container runtime sees it: startup, signals, listeners, logs and traces.
 
+mod cores;
 mod data_dir;
 mod earlier_writes;
+mod harness;
 mod kubeadm;
 mod listeners;
 mod moved_directory;

@@ -4,12 +4,12 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use test_support::{Signal, memory_dir, server_binary};
+use test_support::{Signal, TestCommand, memory_dir, server_binary};
 
 use crate::member::{Member, graven};
 
 fn with_file(path: &Path) -> Member {
-    let mut command = Command::new(server_binary());
+    let mut command = Command::for_test(server_binary());
     command.arg("--config-file").arg(path).env("ETCD_NAME", "ignored");
     Member::start(command)
 }

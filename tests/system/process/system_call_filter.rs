@@ -5,7 +5,7 @@ use std::process::Command;
 use std::{env, fs, thread};
 
 use seccompiler::{BpfProgram, SeccompAction, SeccompFilter, TargetArch};
-use test_support::{Signal, binary, child_argument, child_command, memory_dir, wait_until};
+use test_support::{Signal, TestCommand, binary, child_argument, child_command, memory_dir, wait_until};
 
 use crate::member::{Member, graven};
 
@@ -53,7 +53,7 @@ fn a_member_leaves_out_only_the_calls_that_would_kill_it() {
         assert!(line.contains(name) && line.contains("SIGSYS"), "{line}");
         let endpoint = format!("--endpoints={}", member.address());
         for args in [&["put", "key", "value"][..], &["du"]] {
-            let mut gravenctl = Command::new(binary("gravenctl"));
+            let mut gravenctl = Command::for_test(binary("gravenctl"));
             gravenctl.args([&endpoint, "--dial-timeout=60s", "--command-timeout=60s"]).args(args);
             assert!(gravenctl.output().unwrap().status.success(), "{args:?}: {}", member.log());
         }

@@ -3,7 +3,7 @@
 use std::net::TcpListener;
 use std::process::Command;
 
-use test_support::{Port, Process, memory_dir, server_binary};
+use test_support::{Port, Process, TestCommand, memory_dir, server_binary};
 
 #[test]
 fn a_bad_flag_is_named_and_nothing_starts() {
@@ -50,7 +50,7 @@ fn a_bad_flag_is_named_and_nothing_starts() {
     ];
     for (kind, own) in [("gateway", &of_gateway[..]), ("grpc-proxy", &of_grpc[..])] {
         for (flags, expected) in of_both.iter().chain(own) {
-            let mut command = Command::new(server_binary());
+            let mut command = Command::for_test(server_binary());
             command.args([
                 kind,
                 "start",

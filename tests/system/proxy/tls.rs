@@ -3,15 +3,15 @@
 use std::fs;
 use std::process::Command;
 
-use test_support::{Proxy, Server, binary, memory_dir, server_binary, wait_until};
+use test_support::{Proxy, Server, TestCommand, binary, memory_dir, server_binary, wait_until};
 use tls::testing::TestCa;
 
 use super::start;
 
 /// Whether `gravenctl put` succeeds through the proxy.
 fn can_put(proxy: &Proxy, timeout: &str, flags: &[&str]) -> bool {
-    let mut ctl = Command::new(binary("gravenctl"));
-    ctl.env_clear().arg(format!("--endpoints=https://{}", proxy.address())).args(flags);
+    let mut ctl = Command::for_test(binary("gravenctl"));
+    ctl.env_reset().arg(format!("--endpoints=https://{}", proxy.address())).args(flags);
     ctl.args(["--dial-timeout", timeout, "--command-timeout", timeout, "put", "key", "value"]);
     ctl.output().unwrap().status.success()
 }

@@ -9,7 +9,7 @@ use std::process::Command;
 
 use api::etcdserverpb::{RangeRequest, RangeResponse};
 use seccompiler::{BpfProgram, SeccompAction, SeccompFilter, TargetArch};
-use test_support::{Signal, memory_dir};
+use test_support::{Signal, TestCommand, memory_dir};
 
 use super::client::{Client, RANGE};
 use crate::member::{Member, graven, wrapped};
@@ -70,7 +70,7 @@ async fn s31_a_member_needs_no_privileges_and_no_io_uring() {
     let program = dir.path().join("graven");
     // Not `fs::copy`: a child that another test forks would inherit the open file, and the start would fail with ETXTBSY.
     assert!(Command::new("cp").arg(plain.get_program()).arg(&program).status().unwrap().success());
-    let mut command = Command::new(&program);
+    let mut command = Command::for_test(&program);
     command.args(plain.get_args()).current_dir(dir.path());
     if rustix::process::geteuid().is_root() {
         fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();

@@ -10,7 +10,7 @@ use api::etcdserverpb::{
     TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest, WatchResponse, watch_request,
 };
 use prost::Message;
-use test_support::{http, memory_dir, wait_until};
+use test_support::{TestCommand, http, memory_dir, wait_until};
 
 use super::client::{Client, PUT, RANGE, Rejected, framed};
 use crate::member::{Member, graven, wrapped};
@@ -289,7 +289,7 @@ async fn s16_many_watchers_on_one_stream_use_little_memory_and_time() {
 #[test]
 fn a_memory_budget_that_is_too_small_is_rejected_by_name() {
     let dir = memory_dir();
-    let mut command = std::process::Command::new(test_support::server_binary());
+    let mut command = std::process::Command::for_test(test_support::server_binary());
     command.args(["--response-memory-bytes", "4096"]).current_dir(dir.path());
     let process = test_support::Process::spawn(&mut command).unwrap();
     assert_eq!(process.wait().unwrap().code(), Some(1));

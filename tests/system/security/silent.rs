@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
-use test_support::{http, memory_dir, until};
+use test_support::{TestCommand, http, memory_dir, until};
 
 use super::client::Client;
 use crate::member::{Member, address_in, graven, wrapped};
@@ -53,7 +53,7 @@ const PREFIXES: [Prefix; 7] = [
 
 /// Starts a client process and waits until it has connected. It keeps its connections until its stdin is closed.
 fn client_process(plain: SocketAddr, secure: SocketAddr) -> Child {
-    let mut command = Command::new(std::env::current_exe().unwrap());
+    let mut command = Command::for_test(std::env::current_exe().unwrap());
     command
         .args(["s14_silent_connections", "--ignored", "--nocapture"])
         .env(CLIENT_PROCESS_ENV, format!("{plain} {secure}"));

@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use api::etcdserverpb::*;
 use cluster_tests::Role;
-use test_support::{binary, eventually, server_binary, wait_until};
+use test_support::{TestCommand, binary, eventually, server_binary, wait_until};
 use tests::twin::{Request, Response};
 use tokio::task::JoinHandle;
 
@@ -47,7 +47,7 @@ pub(crate) fn restore(run: &mut Run) -> Result<bool> {
     }
     fs::write(&file, bytes)?;
     run.member_mut().wipe()?;
-    let (member, mut command) = (run.member(), Command::new(binary("gravenutl")));
+    let (member, mut command) = (run.member(), Command::for_test(binary("gravenutl")));
     command.args(["snapshot", "restore"]).arg(file).arg("--data-dir").arg(member.data_dir());
     command.args(["--name", &member.name(), "--initial-advertise-peer-urls", &member.peer_url()]);
     let output = command.args(["--initial-cluster", &run.cluster.initial_cluster([run.current])]).output()?;

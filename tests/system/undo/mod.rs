@@ -18,7 +18,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde_json::Value;
-use test_support::{Server, binary};
+use test_support::{Server, TestCommand, binary};
 use tests::Clients;
 use tokio::runtime::Runtime;
 
@@ -115,8 +115,8 @@ impl Fixture {
     }
 
     fn command(&self, line: &str) -> Command {
-        let mut command = Command::new(binary("gravenctl"));
-        command.env_clear().args(["--endpoints", &self.server.endpoint()]).args(TIMEOUTS).args(words(line));
+        let mut command = Command::for_test(binary("gravenctl"));
+        command.env_reset().args(["--endpoints", &self.server.endpoint()]).args(TIMEOUTS).args(words(line));
         command
     }
 
@@ -175,9 +175,9 @@ fn keys_with(action: &str, lines: &[Value]) -> Vec<Bytes> {
 
 /// A command line that `undo` has printed, as a shell runs it.
 fn pasted(line: &str) -> Command {
-    let mut command = Command::new("bash");
+    let mut command = Command::for_test("bash");
     let path = format!("{}:/usr/bin:/bin", binary("gravenctl").parent().unwrap().display());
-    command.env_clear().env("PATH", path).args(["--norc", "-c", line]);
+    command.env_reset().env("PATH", path).args(["--norc", "-c", line]);
     command
 }
 

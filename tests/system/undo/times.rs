@@ -1,5 +1,7 @@
 //! Times in place of revisions.
 
+use test_support::TestCommand;
+
 use super::*;
 
 /// The time bounds of a revision, once the member knows both.
@@ -87,8 +89,8 @@ async fn a_member_that_was_behind_claims_no_exact_revision() -> anyhow::Result<(
     cluster.network().heal();
     wait_for_time(mistake);
 
-    let mut undo = Command::new(binary("gravenctl"));
-    undo.env_clear().args(["--endpoints", &endpoint]).args(TIMEOUTS);
+    let mut undo = Command::for_test(binary("gravenctl"));
+    undo.env_reset().args(["--endpoints", &endpoint]).args(TIMEOUTS);
     let output = undo.args(["undo", "/a/", "--to-time", &time, "--yes"]).output()?;
     let message = String::from_utf8(output.stderr)?;
     assert!(!output.status.success() && message.contains(&format!("between {} and", good - 1)), "{message}");
@@ -108,8 +110,8 @@ async fn a_backup_whose_writer_was_behind_does_not_take_back_good_writes() -> an
     cluster.start().await?;
     let endpoint = cluster[other].endpoint();
     let plan = |more: &[&str]| {
-        let mut undo = Command::new(binary("gravenctl"));
-        undo.env_clear().args(["--endpoints", &endpoint]).args(TIMEOUTS).args(["undo", "/a/"]);
+        let mut undo = Command::for_test(binary("gravenctl"));
+        undo.env_reset().args(["--endpoints", &endpoint]).args(TIMEOUTS).args(["undo", "/a/"]);
         let output = undo.args(more).output().unwrap();
         output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
     };

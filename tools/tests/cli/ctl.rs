@@ -3,13 +3,13 @@
 use std::io::Write;
 use std::process::{Command, Output, Stdio};
 
-use test_support::wait_until;
+use test_support::{TestCommand, wait_until};
 
 use crate::reserve_port;
 
 fn run(line: &str, variables: &[(&str, &str)], stdin: &str) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_gravenctl"));
-    command.env_clear().envs(variables.iter().copied()).args(line.split_whitespace());
+    let mut command = Command::for_test(env!("CARGO_BIN_EXE_gravenctl"));
+    command.env_reset().envs(variables.iter().copied()).args(line.split_whitespace());
     let mut child =
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     // The process may have exited before reading stdin.
@@ -230,8 +230,8 @@ fn behaves_like_etcdctl_under_that_name() {
     let link = dir.path().join("etcdctl");
     std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_gravenctl"), &link).unwrap();
     let etcdctl = |line: &str| {
-        let mut command = Command::new(&link);
-        let command = command.env_clear().args(line.split(' ')).stdin(Stdio::null());
+        let mut command = Command::for_test(&link);
+        let command = command.env_reset().args(line.split(' ')).stdin(Stdio::null());
         texts(&command.output().unwrap())
     };
     let version = "etcdctl version: 3.7.1\nAPI version: 3.7\n";
@@ -250,8 +250,8 @@ fn spawn_at_terminal(line: &str) -> (std::fs::File, std::process::Child) {
     grantpt(&terminal).and_then(|()| unlockpt(&terminal)).unwrap();
     let path = ptsname(&terminal, Vec::new()).unwrap().into_string().unwrap();
     let typed = std::fs::File::options().read(true).write(true).open(path).unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_gravenctl"));
-    command.env_clear().args(line.split(' ')).stdin(typed).stdout(Stdio::null()).stderr(Stdio::piped());
+    let mut command = Command::for_test(env!("CARGO_BIN_EXE_gravenctl"));
+    command.env_reset().args(line.split(' ')).stdin(typed).stdout(Stdio::null()).stderr(Stdio::piped());
     (terminal.into(), command.spawn().unwrap())
 }
 

@@ -6,10 +6,11 @@ use std::process::Command;
 use std::sync::Arc;
 
 use sha2::{Digest as _, Sha256};
+use test_support::TestCommand;
 
 /// Returns stdout, stderr and the exit code.
 fn run(args: &[&Path]) -> (String, String, i32) {
-    let output = Command::new(env!("CARGO_BIN_EXE_gravenutl")).args(args).output().unwrap();
+    let output = Command::for_test(env!("CARGO_BIN_EXE_gravenutl")).args(args).output().unwrap();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     (text(&output.stdout), text(&output.stderr), output.status.code().unwrap_or(-1))
 }
@@ -198,8 +199,10 @@ fn save_in(dir: &Path, mut store: engine::Store) {
 /// Runs a command line in `dir` with a file size limit in 512-byte blocks. Returns stderr on failure.
 fn run_with_size_limit(dir: &Path, blocks: &str, line: &str) -> Result<(), String> {
     let script = format!("trap '' XFSZ; ulimit -f {blocks}; exec \"$0\" {line}");
-    let output =
-        Command::new("sh").args(["-c", &script, env!("CARGO_BIN_EXE_gravenutl")]).current_dir(dir).output();
+    let output = Command::for_test("sh")
+        .args(["-c", &script, env!("CARGO_BIN_EXE_gravenutl")])
+        .current_dir(dir)
+        .output();
     let output = output.unwrap();
     if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }
 }
@@ -337,7 +340,7 @@ fn a_killed_restore_is_never_taken_for_a_member() {
     fs::write(dir.path().join("a/GRAVEN"), "graven data directory\nformat 2\n").unwrap();
     let script =
         "ulimit -c 0; ulimit -f 100; exec \"$0\" snapshot restore saved --skip-hash-check --data-dir a";
-    let mut restore = Command::new("sh");
+    let mut restore = Command::for_test("sh");
     restore.args(["-c", script, env!("CARGO_BIN_EXE_gravenutl")]).current_dir(dir.path());
     assert_eq!(restore.output().unwrap().status.code(), None, "SIGXFSZ kills it");
     let (out, _, code) = run(&[Path::new("check"), &dir.path().join("a")]);

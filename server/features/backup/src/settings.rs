@@ -57,6 +57,12 @@ impl Settings {
         bucket: &str,
         connector: impl HttpConnector,
     ) -> Result<Box<dyn ObjectStore>, Error> {
+        // Google's endpoint can be set only for a whole process, so other clouds are left to the tests of processes.
+        #[cfg(test)]
+        assert!(
+            self.get("AWS_METADATA_ENDPOINT").is_some_and(|url| url.starts_with("http://127.0.0.1:")),
+            "a unit test must use S3 with a metadata endpoint on loopback"
+        );
         // Only an endpoint set by the operator can use plain HTTP. The connector has the timeouts.
         let client = ClientOptions::new().with_allow_http(true).with_timeout_disabled();
         // The library's own retries would log the responses.

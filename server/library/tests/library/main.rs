@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "tests")]
 
 mod batches;
+mod cores;
 mod disk_faults;
 mod errors;
 mod examples;

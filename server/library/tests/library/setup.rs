@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use graven::{Options, Store};
 use tempfile::TempDir;
 
-/// Options with small log segments.
+/// Options with small log segments, and the cores of the tests.
 pub(crate) fn small() -> Options {
-    Options::new().member_options(|options| options.wal.segment_bytes = 1 << 20)
+    Options::new().cores(test_support::cores()).member_options(|options| options.wal.segment_bytes = 1 << 20)
 }
 
 /// Bind the directory first, so that it is dropped last.

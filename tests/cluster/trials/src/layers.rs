@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use cluster_tests::Member;
-use test_support::Process;
+use test_support::{Process, TestCommand};
 use tests::SeededRng;
 
 /// The backing files are never synced, so only the injected delay counts.
@@ -59,7 +59,7 @@ impl Layers {
         let backing = dir.with_extension("disk");
         fs::create_dir_all(&backing)?;
         let mut process =
-            Process::spawn(Command::new(&program).arg("mount").arg(&backing).arg(dir).args(SETTINGS))?;
+            Process::spawn(Command::for_test(&program).arg("mount").arg(&backing).arg(dir).args(SETTINGS))?;
         process.wait_for_line("mounted ").context("graven-layer needs root and /dev/fuse")?;
         self.0.insert(dir.to_owned(), Layer { program, process });
         Ok(())

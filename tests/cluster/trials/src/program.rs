@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use anyhow::{Context, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role};
+use test_support::TestCommand;
 
 /// Graven logs this when it replaces corrupt files with the data of its peers.
 pub(crate) const REPAIRED: &str = "put the damaged files aside";
@@ -22,7 +23,7 @@ impl FromStr for Program {
     type Err = anyhow::Error;
 
     fn from_str(path: &str) -> anyhow::Result<Self> {
-        let output = Command::new(path).arg("--version").output()?.stdout;
+        let output = Command::for_test(path).arg("--version").output()?.stdout;
         let output = String::from_utf8_lossy(&output).to_lowercase();
         let version = output.lines().find_map(|line| line.strip_prefix("etcd version: "));
         let etcd_version = match output.contains("graven") {

@@ -5,7 +5,7 @@ use std::process::{Command, ExitCode};
 
 use anyhow::{Context, bail, ensure};
 use clap::Parser;
-use test_support::{Server, ServerBuilder};
+use test_support::{Server, ServerBuilder, TestCommand};
 use tests::twin::{difference, populate};
 use tests::{SeededRng, VisibleState, enable_auth, visible_state};
 
@@ -111,7 +111,7 @@ impl Moves {
     }
 
     fn run(&self, args: &[&Path]) -> anyhow::Result<()> {
-        let output = Command::new(&self.utl).args(args).output()?;
+        let output = Command::for_test(&self.utl).args(args).output()?;
         if !output.status.success() {
             bail!("gravenutl {args:?}: {}", String::from_utf8_lossy(&output.stderr));
         }

@@ -9,7 +9,7 @@ use std::process::{Command, ExitCode};
 
 use anyhow::Context;
 use clap::Parser;
-use test_support::{Proxy, Server};
+use test_support::{Proxy, Server, TestCommand};
 
 #[derive(Parser)]
 #[command(about)]
@@ -67,8 +67,10 @@ fn serve(flags: &Flags) -> anyhow::Result<ExitCode> {
             .fold(word.clone(), |word, (n, endpoint)| word.replace(&format!("{{{n}}}"), endpoint))
     });
     let program = words.next().context("clap requires a command")?;
-    let status =
-        Command::new(&program).args(words).status().with_context(|| format!("{program} does not run"))?;
+    let status = Command::for_test(&program)
+        .args(words)
+        .status()
+        .with_context(|| format!("{program} does not run"))?;
     drop(proxies);
     for (program, server) in flags.servers.iter().zip(&servers) {
         // etcd exits by re-raising the signal, so the status is not checked.

@@ -7,6 +7,8 @@ use std::sync::LazyLock;
 
 use anyhow::{Context, ensure};
 
+use crate::TestCommand;
+
 /// The path of `graven`, `gravenctl`, `gravenutl` or `graven-layer`.
 ///
 /// `GRAVEN_BIN` replaces `graven`, for example with etcd. If `GRAVEN_PROGRAMS` names a directory, the binaries are taken
@@ -33,7 +35,7 @@ pub fn server_binary() -> &'static Path {
 /// # Panics
 /// If it does not run.
 pub fn is_graven() -> bool {
-    let version = Command::new(server_binary()).arg("--version").env_clear().output();
+    let version = Command::for_test(server_binary()).arg("--version").env_reset().output();
     let version = version.expect("the server under test runs");
     String::from_utf8_lossy(&version.stdout).to_lowercase().contains("graven")
 }
@@ -42,7 +44,7 @@ pub fn is_graven() -> bool {
 fn build() -> anyhow::Result<PathBuf> {
     let executable = env::current_exe()?;
     let dir = executable.ancestors().skip(1).find(|dir| !dir.ends_with("deps")).context("no parent")?;
-    let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    let mut cargo = Command::for_test(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.args(["build", "--quiet", "--workspace", "--bin=graven", "--bin=gravenctl", "--bin=gravenutl"]);
     cargo.arg("--bin=graven-layer");
     // Selecting a test gives the dependencies the same features as `cargo test` does, so nothing is built twice.

@@ -1,6 +1,7 @@
 //! Support for the tests of any crate: the harness that starts a member, and a raw HTTP/1.1 client.
 //!
 //! - [`binary`] finds a binary of the workspace.
+//! - [`TestCommand`] gives a program its [`cores`], and keeps it from the clouds' metadata endpoints.
 //! - [`Process`] runs a command, collects its log, and waits for log lines and for its exit.
 //! - [`Server`] is a single-member cluster in a [`Process`], with its own data directory and [`Port`]s.
 //! - [`Proxy`] is a gateway or a gRPC proxy in a [`Process`].
@@ -14,6 +15,7 @@
 
 mod binary;
 mod conditions;
+mod environment;
 pub mod http;
 mod metrics;
 mod noise;
@@ -26,6 +28,7 @@ mod wait;
 
 pub use binary::{binary, is_graven, server_binary};
 pub use conditions::{Storage, Timers, memory_dir};
+pub use environment::{TestCommand, cores, env_wrapper};
 pub use metrics::MetricsPage;
 pub use noise::{half_compressible, incompressible};
 pub use own_process::{assert_process_unchanged, child_argument, child_command};

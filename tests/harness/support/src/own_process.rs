@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use signal_hook::consts::{SIGBUS, SIGXFSZ};
 
-use crate::{Process, TIMEOUT, poll, wait_until};
+use crate::{Process, TIMEOUT, TestCommand, poll, wait_until};
 
 const ARGUMENT: &str = "GRAVEN_TEST_CHILD";
 const BEGIN: &str = "\nthe body begins\n";
@@ -22,10 +22,11 @@ const END: &str = "the body has ended\n";
 /// # Panics
 /// If the running executable is not found.
 pub fn child_command(test: &str, argument: impl AsRef<OsStr>) -> Command {
-    let mut command = Command::new(env::current_exe().expect("the test's executable"));
+    let mut command = Command::for_test(env::current_exe().expect("the test's executable"));
     command
         .args([test, "--exact", "--include-ignored", "--nocapture", "--test-threads=1"])
-        .env(ARGUMENT, argument);
+        .env(ARGUMENT, argument)
+        .env("GRAVEN_TEST_CORES", crate::cores().to_string());
     command
 }
 

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use anyhow::Context;
 
-use crate::{Port, Process};
+use crate::{Port, Process, TestCommand};
 
 /// Graven and etcd both log one of these when the proxy accepts clients.
 const READY: [&str; 2] = ["started gRPC proxy", "ready to proxy client requests"];
@@ -23,7 +23,7 @@ impl Proxy {
     /// Runs `BINARY KIND start FLAGS` and waits until it is ready. `kind` is `gateway` or `grpc-proxy`.
     pub fn start(binary: &Path, kind: &str, flags: &[&str]) -> anyhow::Result<Self> {
         let port = Port::reserve()?;
-        let mut command = Command::new(binary);
+        let mut command = Command::for_test(binary);
         command.args([kind, "start", &format!("--listen-addr={}", port.address())]);
         if kind == "grpc-proxy" {
             command.arg(format!("--advertise-client-url={}", port.address()));

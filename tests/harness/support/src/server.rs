@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use tempfile::TempDir;
 
-use crate::{Port, Process, Storage, Timers, server_binary};
+use crate::{Port, Process, Storage, TestCommand, Timers, server_binary};
 
 /// Graven and etcd both log this when they accept clients.
 const READY: &str = "ready to serve client requests";
@@ -134,7 +134,7 @@ impl ServerBuilder {
         let scheme = if flags.iter().any(|flag| flag.starts_with("--cert-file")) { "https" } else { "http" };
         let client_url = format!("{scheme}://{}", client_port.address());
         let peer_url = format!("http://{}", peer_port.address());
-        let mut command = Command::new(self.binary);
+        let mut command = Command::for_test(self.binary);
         command
             .args(["--name", "default", "--data-dir"])
             .arg(dir.path().join("data"))

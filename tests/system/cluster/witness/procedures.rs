@@ -5,7 +5,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use cluster_tests::{Cluster, Member, Plan, Role, eventually};
 use serde_json::Value;
-use test_support::{binary, memory_dir, server_binary};
+use test_support::{TestCommand, binary, memory_dir, server_binary};
 use tests::dir_contents;
 
 use super::super::snapshots::etcd;
@@ -123,7 +123,7 @@ async fn a_third_member_joins_only_without_the_witness() -> Result<()> {
 }
 
 fn export_in_place(member: &Member) -> Result<()> {
-    let mut command = Command::new(binary("gravenutl"));
+    let mut command = Command::for_test(binary("gravenutl"));
     let output = command.args(["export", "--in-place", "--data-dir"]).arg(member.data_dir()).output()?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     Ok(())

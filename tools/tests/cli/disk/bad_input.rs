@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use tempfile::TempDir;
+use test_support::TestCommand;
 
 use super::{assert_rejected, disk, entries, quick};
 use crate::reserve_port;
@@ -148,12 +149,12 @@ fn in_namespace(script: &str) -> Output {
     let dir = TempDir::new().unwrap();
     let program = env!("CARGO_BIN_EXE_graven-disk");
     let unshare = |extra: &[&str]| {
-        let mut command = Command::new("unshare");
+        let mut command = Command::for_test("unshare");
         command.args(extra).args(["--mount", "sh", "-euc", script, "sh"]).arg(dir.path()).arg(program);
         command.output().unwrap()
     };
     let probe = |extra: &[&str]| {
-        let mut command = Command::new("unshare");
+        let mut command = Command::for_test("unshare");
         command.args(extra).args(["--mount", "true"]).output().is_ok_and(|output| output.status.success())
     };
     // Root needs no user namespace. Other users may be allowed to create one.

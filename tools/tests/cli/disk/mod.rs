@@ -15,8 +15,10 @@ use std::fs;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 
+use test_support::TestCommand;
+
 fn disk(arguments: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_graven-disk"));
+    let mut command = Command::for_test(env!("CARGO_BIN_EXE_graven-disk"));
     command.args(arguments).stdin(Stdio::null());
     command
 }

@@ -23,8 +23,12 @@ use crate::clock::Clock as _;
 use crate::point::Time;
 
 /// No socket is opened, but the library must find keys and an endpoint so that it looks for no others.
-pub(super) const VARIABLES: [(&str, &str); 3] =
-    [("AWS_ENDPOINT", "http://127.0.0.1:1"), ("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "hush")];
+pub(super) const VARIABLES: [(&str, &str); 4] = [
+    ("AWS_ENDPOINT", "http://127.0.0.1:1"),
+    ("AWS_ACCESS_KEY_ID", "id"),
+    ("AWS_SECRET_ACCESS_KEY", "hush"),
+    ("AWS_METADATA_ENDPOINT", "http://127.0.0.1:1"),
+];
 const FRAME_BYTES: usize = 16 << 10;
 
 #[derive(Clone, Debug)]

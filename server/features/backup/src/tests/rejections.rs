@@ -98,6 +98,7 @@ fn variables_are_validated_and_errors_omit_their_secrets() {
             ("AWS_ENDPOINT", "http://127.0.0.1:1"),
             ("AWS_ACCESS_KEY_ID", "id\n"),
             ("AWS_SECRET_ACCESS_KEY", "hush"),
+            ("AWS_METADATA_ENDPOINT", "http://127.0.0.1:1"),
             last,
         ];
         Settings::of(Cloud::S3, all.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())))
@@ -111,4 +112,15 @@ fn variables_are_validated_and_errors_omit_their_secrets() {
         "PUT /b?sig=s with hush:\n<Error><Code>InvalidToken</Code><Token>t</Token></Error>",
     );
     assert_eq!(settings(("", "")).describe(&error), "PUT /b with $AWS_SECRET_ACCESS_KEY: InvalidToken");
+}
+
+/// The bucket is simulated, and gets no request.
+#[test]
+#[should_panic(expected = "metadata endpoint on loopback")]
+fn a_test_cannot_build_a_client_with_the_default_metadata_endpoint() {
+    _ = Settings::of(Cloud::S3, owned(&VARIABLES[..3])).connect(
+        Cloud::S3,
+        "bucket",
+        Bucket::new(Machine::new()),
+    );
 }

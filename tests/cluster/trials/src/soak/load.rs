@@ -11,6 +11,7 @@ use api::etcdserverpb::{
 };
 use api::v3lockpb::LockRequest;
 use cluster_tests::Client;
+use test_support::TestCommand;
 use tokio::sync::mpsc;
 use tonic::Streaming;
 use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
@@ -25,7 +26,7 @@ pub(super) const LOADS: [(&str, u32); 4] = [
 
 /// Runs one load for a minute on new connections. Requests may fail, because the leader changes.
 pub(super) async fn run_bench(bench: &Path, load: &str, rate: u32, endpoints: &str) -> anyhow::Result<()> {
-    let mut command = Command::new(bench);
+    let mut command = Command::for_test(bench);
     command.args(load.split(' ')).args(["--endpoints", endpoints, "--rate", &rate.to_string()]);
     command.args(["--duration", "60s", "--allow-other-keys"]).stdin(Stdio::null());
     let output = tokio::task::spawn_blocking(move || command.output()).await?;

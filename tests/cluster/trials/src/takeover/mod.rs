@@ -15,6 +15,7 @@ use anyhow::ensure;
 use api::etcdserverpb::request_op::Request;
 use api::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
 use cluster_tests::{Cluster, Member, Plan, eventually};
+use test_support::TestCommand;
 use tests::SeededRng;
 
 use crate::program::{Program, REPAIRED};
@@ -56,7 +57,7 @@ impl Programs {
     }
 
     fn export_command(&self, member: &Member) -> Command {
-        let mut command = Command::new(self.graven.path.with_file_name("gravenutl"));
+        let mut command = Command::for_test(self.graven.path.with_file_name("gravenutl"));
         command.args(["export", "--in-place", "--data-dir"]).arg(member.data_dir());
         if let Some(dir) = wal_dir(member) {
             command.arg("--wal-dir").arg(dir);

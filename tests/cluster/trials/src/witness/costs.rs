@@ -12,7 +12,7 @@ use cluster_tests::Client;
 use futures_util::future::try_join_all;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::Value;
-use test_support::MetricsPage;
+use test_support::{MetricsPage, TestCommand};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -57,7 +57,7 @@ pub(super) async fn compare_puts(site: &mut Site, bench: &Path, turns: u32) -> a
 
 async fn put_rate(site: &Site, bench: &Path) -> anyhow::Result<f64> {
     let (leader, file) = (&site.cluster[site.cluster.leader().await?], site.cluster.dir().join("puts.json"));
-    let mut command = Command::new(bench);
+    let mut command = Command::for_test(bench);
     command.args(PUT_LOAD).args(["--endpoints", &leader.endpoint(), "--json"]).arg(&file);
     let output = tokio::task::spawn_blocking(move || command.output()).await?.context("graven-bench")?;
     ensure!(output.status.success(), "{output:?}");

@@ -9,7 +9,7 @@ use api::etcdserverpb::*;
 use cluster_tests::{Role, eventually};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use test_support::{Port, http};
+use test_support::{Port, TestCommand, http};
 use tonic::Code;
 
 use super::super::round_trips::put_v2_key;
@@ -218,7 +218,7 @@ impl History<'_> {
         for n in &self.current {
             let member = &mut self.cluster[*n];
             member.wipe()?;
-            let mut command = Command::new(program);
+            let mut command = Command::for_test(program);
             command.args(["snapshot", "restore"]).arg(&path).args(&flags).args(["--name", &member.name()]);
             command.args(["--initial-advertise-peer-urls", &member.peer_url()]);
             succeeds(command.arg("--data-dir").arg(member.data_dir()))?;
