@@ -17,7 +17,7 @@ use crate::format_v1::BatchV1;
 use crate::membership::MembershipChange;
 use crate::preparation::{MIN_PREPARED_ENTRIES, Preparation, position, prepare_next};
 use crate::queue::Queue;
-use crate::startup::replay::{PREPARE_ENTRIES, prepare};
+use crate::startup::replay::{PREFETCH_ENTRIES, prefetch};
 use crate::state_machine::{
     ConcurrentWork, Leadership, Maintenance, Progress, RejectReason, ReplicatedState,
 };
@@ -25,7 +25,7 @@ use crate::status::Status;
 
 /// Entries between two calls of `poll`.
 const POLL_ENTRIES: usize = 16;
-const _: () = assert!(PREPARE_ENTRIES.is_multiple_of(POLL_ENTRIES));
+const _: () = assert!(PREFETCH_ENTRIES.is_multiple_of(POLL_ENTRIES));
 
 /// The thread that runs the stage.
 pub(crate) trait StageThread {
@@ -257,13 +257,13 @@ impl<S: ReplicatedState> ApplyStage<S> {
         let (mut done, mut proposals) = (0usize, 0);
         while done < lists.entries.len() {
             let (entries, tickets) = (&mut lists.entries[done..], &mut lists.tickets[done..]);
-            if done.is_multiple_of(PREPARE_ENTRIES) {
-                prepare(&mut self.state, entries.iter().zip(tickets.iter().map(Option::is_some)));
+            if done.is_multiple_of(PREFETCH_ENTRIES) {
+                prefetch(&mut self.state, entries.iter().zip(tickets.iter().map(Option::is_some)));
             }
             if entries[0].index >= self.prepared_before {
                 self.offer_prepared(entries, thread);
             }
-            let interval = if thread.poll() { POLL_ENTRIES } else { PREPARE_ENTRIES };
+            let interval = if thread.poll() { POLL_ENTRIES } else { PREFETCH_ENTRIES };
             let max_count =
                 (interval - done % interval).min((self.prepared_before - entries[0].index) as usize);
             let count = entries.iter().take(max_count).take_while(|entry| entry.is_request()).count();

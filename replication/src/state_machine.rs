@@ -135,6 +135,11 @@ pub trait Apply {
     fn stored_conf_state(&self) -> Vec<u8>;
 
     /// Announces the next proposals and whether each has a ticket, so that their data can be read from disk together.
+    fn prefetch(&mut self, proposals: &mut dyn Iterator<Item = (&Bytes, bool)>) {
+        self.prepare(proposals);
+    }
+
+    /// Another name of `prefetch`, whose default calls it. Implement `prefetch` instead.
     fn prepare(&mut self, _proposals: &mut dyn Iterator<Item = (&Bytes, bool)>) {}
 
     /// Applies one proposal. It has a ticket if this process proposed it.

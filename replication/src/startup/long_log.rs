@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::Log;
 use super::logged_changes::decode_change_in;
-use super::replay::{PREPARE_ENTRIES, apply_proposals, prepare};
+use super::replay::{PREFETCH_ENTRIES, apply_proposals, prefetch};
 use crate::config::Config;
 use crate::entry::{Entry, Position, from_wal};
 use crate::error::Error;
@@ -121,8 +121,8 @@ impl<'a, S: ReplicatedState> Window<'a, S> {
             self.bytes -= memory_of(&entry);
             self.before = Position { index: entry.index, term: entry.term };
             if entry.index > self.initial.index {
-                if entry.index.is_multiple_of(PREPARE_ENTRIES as u64) {
-                    prepare(
+                if entry.index.is_multiple_of(PREFETCH_ENTRIES as u64) {
+                    prefetch(
                         self.state,
                         [&entry].into_iter().chain(&self.entries).map(|entry| (entry, false)),
                     );

@@ -21,8 +21,8 @@ use crate::state_machine::{Progress, ReplicatedState};
 /// Bytes of entries between two published views. Each view causes pages to be copied when they change again.
 const PUBLISH_INTERVAL_BYTES: usize = if cfg!(test) { 1 << 10 } else { 32 << 20 };
 
-/// Entries between two calls of [`prepare`].
-pub(crate) const PREPARE_ENTRIES: usize = 64;
+/// Entries between two calls of [`prefetch`].
+pub(crate) const PREFETCH_ENTRIES: usize = 64;
 /// Appends wait for further ones only up to this size.
 const MAX_WAITING_BYTES: usize = 4 << 20;
 
@@ -37,7 +37,7 @@ pub(crate) struct Replay<'a, S> {
     uncommitted: VecDeque<Entry>,
     commit: u64,
     /// The last entry that was announced to the state.
-    prepared: u64,
+    prefetched: u64,
     proposals: u64,
     unpublished_bytes: usize,
     phase: Phase,
@@ -70,7 +70,7 @@ impl<'a, S: ReplicatedState> Replay<'a, S> {
             waiting: Waiting::default(),
             uncommitted: VecDeque::new(),
             commit: 0,
-            prepared: 0,
+            prefetched: 0,
             proposals: 0,
             unpublished_bytes: 0,
             phase: Phase::Running,
@@ -81,7 +81,7 @@ impl<'a, S: ReplicatedState> Replay<'a, S> {
         self.waiting.entries += batch.entries.len().max(1);
         self.waiting.bytes += batch.entries.iter().map(|entry| entry.data.len()).sum::<usize>();
         self.waiting.batches.push(batch);
-        if self.waiting.entries >= PREPARE_ENTRIES || self.waiting.bytes >= MAX_WAITING_BYTES {
+        if self.waiting.entries >= PREFETCH_ENTRIES || self.waiting.bytes >= MAX_WAITING_BYTES {
             self.replay_waiting();
         }
     }
@@ -91,13 +91,13 @@ impl<'a, S: ReplicatedState> Replay<'a, S> {
         let new =
             batches.iter().flat_map(|batch| &batch.entries).filter(|entry| entry.index > self.applied.index);
         let next: Vec<Entry> =
-            new.take(PREPARE_ENTRIES).map_while(|entry| from_wal(entry.clone()).ok()).collect();
+            new.take(PREFETCH_ENTRIES).map_while(|entry| from_wal(entry.clone()).ok()).collect();
         if let (Phase::Running, Some(last)) = (&self.phase, next.last()) {
             // Earlier entries that were not announced still need their turn.
-            if self.prepared.max(self.applied.index) + 1 >= next[0].index {
-                self.prepared = last.index;
+            if self.prefetched.max(self.applied.index) + 1 >= next[0].index {
+                self.prefetched = last.index;
             }
-            prepare(self.state, next.iter().map(|entry| (entry, false)));
+            prefetch(self.state, next.iter().map(|entry| (entry, false)));
         }
         batches.into_iter().for_each(|batch| self.replay(batch));
     }
@@ -165,12 +165,12 @@ impl<'a, S: ReplicatedState> Replay<'a, S> {
         fault!(ReplayFault::AppliesPastCommit, let commit = commit + 1);
         while let Some(entry) = self.uncommitted.pop_front_if(|entry| entry.index <= commit) {
             let at = Position { index: entry.index, term: entry.term };
-            if at.index > self.prepared {
-                prepare(
+            if at.index > self.prefetched {
+                prefetch(
                     self.state,
                     [&entry].into_iter().chain(&self.uncommitted).map(|entry| (entry, false)),
                 );
-                self.prepared = at.index + self.uncommitted.len().min(PREPARE_ENTRIES - 1) as u64;
+                self.prefetched = at.index + self.uncommitted.len().min(PREFETCH_ENTRIES - 1) as u64;
             }
             let bytes = entry.data.len();
             if !self.try_apply(at, entry) {
@@ -230,12 +230,12 @@ impl<'a, S: ReplicatedState> Replay<'a, S> {
 }
 
 /// Announces the first of `entries`, each with whether it has a ticket.
-pub(crate) fn prepare<'e, S: ReplicatedState>(
+pub(crate) fn prefetch<'e, S: ReplicatedState>(
     state: &mut S,
     entries: impl Iterator<Item = (&'e Entry, bool)>,
 ) {
-    let proposals = entries.take(PREPARE_ENTRIES).filter(|(entry, _)| entry.kind == EntryKind::Proposal);
-    state.prepare(&mut proposals.map(|(entry, has_ticket)| (&entry.data, has_ticket)));
+    let proposals = entries.take(PREFETCH_ENTRIES).filter(|(entry, _)| entry.kind == EntryKind::Proposal);
+    state.prefetch(&mut proposals.map(|(entry, has_ticket)| (&entry.data, has_ticket)));
 }
 
 /// Applies an entry that is no membership change, and returns the number of its proposals. A malformed entry has no

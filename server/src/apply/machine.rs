@@ -257,12 +257,17 @@ impl Apply for Applier {
         self.conf_state_in(self.store().contents())
     }
 
-    fn prepare(&mut self, proposals: &mut dyn Iterator<Item = (&Bytes, bool)>) {
+    fn prefetch(&mut self, proposals: &mut dyn Iterator<Item = (&Bytes, bool)>) {
         let mut count = 0;
         let mut proposals = proposals.inspect(|(proposal, _)| count += usize::from(!proposal.is_empty()));
         self.inspector.prefetcher.finish(proposals.by_ref());
         proposals.for_each(drop);
         self.stopwatch.announce(count);
+    }
+
+    /// For a state machine that wraps this one.
+    fn prepare(&mut self, proposals: &mut dyn Iterator<Item = (&Bytes, bool)>) {
+        self.prefetch(proposals);
     }
 
     fn concurrent_work(&self) -> Option<Arc<dyn ConcurrentWork>> {

@@ -183,7 +183,7 @@ impl Fixture {
 
     /// Announces entries as the driver does, and applies each with a caller. `before_each` sees its index in `at`.
     pub(super) fn apply_entries(&mut self, entries: Vec<Entry>, before_each: impl Fn(&Fixture)) {
-        self.machine.prepare(&mut entries.iter().map(|entry| (&entry.data, true)));
+        self.machine.prefetch(&mut entries.iter().map(|entry| (&entry.data, true)));
         for entry in entries {
             self.at.index += 1;
             before_each(self);

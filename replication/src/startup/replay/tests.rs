@@ -45,8 +45,8 @@ struct State {
     max_unpublished_bytes: usize,
     /// Memory is full from this index on.
     full_at: Option<u64>,
-    /// The number of proposals in each call of `prepare`.
-    prepared: Vec<usize>,
+    /// The number of proposals in each call of `prefetch`.
+    prefetched: Vec<usize>,
 }
 
 impl State {
@@ -70,8 +70,9 @@ impl Apply for State {
         Membership { voters: vec![IDENTITY.member_id], learners: Vec::new() }.encode()
     }
 
+    /// The default of `prefetch` must call it.
     fn prepare(&mut self, proposals: &mut dyn Iterator<Item = (&Bytes, bool)>) {
-        self.prepared.push(proposals.count());
+        self.prefetched.push(proposals.count());
     }
 
     fn apply_proposal(&mut self, at: Position, proposal: Bytes, _: Option<()>) {
@@ -511,5 +512,5 @@ fn entries_that_were_written_one_by_one_are_announced_together() {
         });
     }
     assert_eq!(replay.finish(|_| Some(1)).unwrap(), 149);
-    assert_eq!(state.prepared, [64, 64, 22]);
+    assert_eq!(state.prefetched, [64, 64, 22]);
 }
