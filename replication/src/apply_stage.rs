@@ -60,7 +60,6 @@ pub(crate) struct ApplyStage<S: ReplicatedState> {
     pub(crate) work: Option<Arc<dyn ConcurrentWork>>,
     /// The entries before this index have been prepared, or need not be.
     prepared_before: u64,
-    min_prepared: usize,
     queue: Arc<Queue<S::Ticket>>,
     status: Status,
 }
@@ -81,6 +80,8 @@ pub(crate) struct ApplyBatch<T> {
     pub(crate) change: Option<AppliedChange<T>>,
     /// For `committed` and `early`.
     pub(crate) preparations: VecDeque<Arc<Preparation>>,
+    /// Fewer entries are not prepared by the stage itself.
+    pub(crate) min_prepared: usize,
     pub(crate) committed: Entries<T>,
     /// The progress to publish, and the term of the last applied entry.
     pub(crate) publish: Option<(Progress, u64)>,
@@ -146,6 +147,7 @@ impl<T> Default for ApplyBatch<T> {
             notices: Notices::default(),
             change: None,
             preparations: VecDeque::new(),
+            min_prepared: MIN_PREPARED_ENTRIES,
             committed: Entries::default(),
             publish: None,
             finishing: Finishing::WithPublish,
@@ -178,18 +180,8 @@ impl<S: ReplicatedState> ApplyStage<S> {
             erases_log: false,
             maintenance_delay: None,
             prepared_before: 0,
-            min_prepared: MIN_PREPARED_ENTRIES,
             queue,
             status,
-        }
-    }
-
-    /// The batches of a simulation are small. So that it takes all paths, every other one is treated like a large one.
-    pub(crate) fn vary_for_simulation(&mut self) {
-        let is_large = self.prepared_before.is_multiple_of(2);
-        self.min_prepared = if is_large { 1 } else { MIN_PREPARED_ENTRIES };
-        if is_large {
-            self.batch.finishing = Finishing::SameThread;
         }
     }
 
@@ -291,13 +283,12 @@ impl<S: ReplicatedState> ApplyStage<S> {
 
     /// `entries` are the next ones to apply.
     fn offer_prepared(&mut self, entries: &[Entry], thread: &mut dyn StageThread) {
-        let preparations = &mut self.batch.preparations;
+        let (preparations, min_prepared) = (&mut self.batch.preparations, self.batch.min_prepared);
         let mut next = (None, entries.len());
         if let Some(work) = self.work.as_deref()
-            && (entries.len() >= self.min_prepared || !preparations.is_empty())
+            && (entries.len() >= min_prepared || !preparations.is_empty())
         {
-            thread
-                .run_concurrent(&mut || next = prepare_next(work, entries, preparations, self.min_prepared));
+            thread.run_concurrent(&mut || next = prepare_next(work, entries, preparations, min_prepared));
         }
         let (prepared, count) = next;
         self.prepared_before = entries[0].index + count as u64;

@@ -145,6 +145,9 @@ pub use queue::peer_inbox::PeerInbox;
 #[cfg(feature = "raft")]
 pub use queue::proposer::{Proposer, Rejected};
 #[cfg(feature = "raft")]
+#[doc(hidden)]
+pub use raft_core::concurrent::ConcurrentJob;
+#[cfg(feature = "raft")]
 pub use read_index::ReadIndexResult;
 #[cfg(feature = "raft")]
 pub use read_index::gate::{ReadGate, ReadWaiter, Reads};

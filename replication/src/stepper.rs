@@ -7,12 +7,14 @@ use std::time::Duration;
 
 use crate::apply_stage::ApplyStage;
 use crate::config::Config;
+use crate::cores::Cores;
 use crate::due::Due;
 use crate::error::Error;
 use crate::queue::Inputs;
 use crate::queue::peer_inbox::PeerInbox;
 use crate::queue::proposer::Proposer;
 use crate::raft_core::RaftCore;
+use crate::raft_core::concurrent::ConcurrentJob;
 use crate::read_index::gate::Reads;
 use crate::startup::Log;
 use crate::state_machine::ReplicatedState;
@@ -23,13 +25,15 @@ use crate::transport::Transport;
 /// The time that one step of raft takes, for the deadlines of held proposals and deferred messages.
 const STEP_TIME: Duration = Duration::from_micros(700);
 
-/// Runs the work of a [`Driver`](crate::Driver) one step at a time. Drop it after an error.
+/// Runs the work of a [`Driver`](crate::Driver) with spare cores, one step at a time. Drop it after an error.
 pub struct Stepper<S: ReplicatedState> {
     pub(crate) core: RaftCore<S>,
     taken: Inputs<S::Ticket>,
     /// The apply stage, from `start_apply` to `finish_apply`.
     applying: Option<Box<ApplyStage<S>>>,
     now: Duration,
+    /// The steps of raft leave the concurrent jobs to the caller.
+    lends_concurrent_jobs: bool,
     /// The handle for submitting proposals.
     pub proposer: Proposer<S::Ticket>,
     /// The handle for linearizable reads.
@@ -59,6 +63,7 @@ impl<S: ReplicatedState> Stepper<S> {
             taken: Inputs::default(),
             applying: None,
             now: Duration::ZERO,
+            lends_concurrent_jobs: false,
         })
     }
 
@@ -81,8 +86,16 @@ impl<S: ReplicatedState> Stepper<S> {
             self.finish_write(write)?;
             self.step_raft()?;
         }
+        self.run_concurrent_jobs();
         self.step_apply()?;
         Ok(self.step_raft()? || !self.is_idle() || self.core.has_apply_job())
+    }
+
+    fn run_concurrent_jobs(&mut self) {
+        while let Some(job) = self.start_concurrent_job() {
+            job.run();
+            self.complete_concurrent_job(&job);
+        }
     }
 
     /// Steps only raft, with the queued inputs and the results of the other stages. Returns whether it has more to do
@@ -104,6 +117,9 @@ impl<S: ReplicatedState> Stepper<S> {
         self.core.queue.take(&mut self.taken);
         self.core.step(&mut self.taken, self.now, ticked)?;
         self.core.flush_now();
+        if !self.lends_concurrent_jobs {
+            self.run_concurrent_jobs();
+        }
         Ok(self.core.request().due != Due::Never)
     }
 
@@ -145,7 +161,6 @@ impl<S: ReplicatedState> Stepper<S> {
             self.core.install_snapshot()?;
         }
         self.applying = self.core.take_apply(None)?;
-        self.applying.iter_mut().for_each(|stage| stage.vary_for_simulation());
         Ok(self.applying.is_some())
     }
 
@@ -157,7 +172,7 @@ impl<S: ReplicatedState> Stepper<S> {
     /// Reports the batch to raft. Returns whether the stage has more to do.
     pub fn finish_apply(&mut self) -> Result<bool, Error> {
         self.applying.take().map_or(Ok(()), |stage| self.core.complete_apply(stage))?;
-        Ok(self.core.can_install() || self.core.has_apply_job())
+        Ok(self.has_apply_job())
     }
 
     /// Whether no stage has work, apart from maintenance and the queued inputs.
@@ -171,6 +186,62 @@ impl<S: ReplicatedState> Stepper<S> {
             Some(stage) => &mut stage.state,
             None => self.core.state.machine(),
         }
+    }
+}
+
+// For the simulation of whole clusters.
+impl<S: ReplicatedState> Stepper<S> {
+    /// Call it before the first step. From then on `step_raft` and `tick_raft` run no concurrent job.
+    ///
+    /// With few cores, the steps depend on the clock in the log's options. `min_entries` replaces the sizes from which
+    /// a batch is prepared, and finished separately, because the batches of a simulation are small.
+    #[doc(hidden)]
+    pub fn set_mode(&mut self, cores: Cores, min_entries: Option<usize>) {
+        self.core.cores = cores;
+        self.core.concurrent.min_entries = min_entries;
+        self.lends_concurrent_jobs = true;
+    }
+
+    /// Whether a driver would wake a worker for `start_write`.
+    #[doc(hidden)]
+    pub fn has_log_job(&self) -> bool {
+        self.core.storage.has_job() || self.core.has_read()
+    }
+
+    /// The same for `start_apply`.
+    #[doc(hidden)]
+    pub fn has_apply_job(&self) -> bool {
+        self.core.can_install() || self.core.has_apply_job()
+    }
+
+    /// The same for `start_concurrent_job`.
+    #[doc(hidden)]
+    pub fn has_concurrent_job(&self) -> bool {
+        self.core.concurrent.has_job()
+    }
+
+    /// Run the job and pass it to `complete_concurrent_job`. Any steps and other jobs may come between the three.
+    #[doc(hidden)]
+    pub fn start_concurrent_job(&mut self) -> Option<ConcurrentJob> {
+        self.core.concurrent.take_job()
+    }
+
+    /// Reports a job that has run. Call `step_raft` next.
+    #[doc(hidden)]
+    pub fn complete_concurrent_job(&mut self, job: &ConcurrentJob) {
+        self.core.concurrent.complete(job);
+    }
+
+    /// The number of appends that were merged into earlier ones since the last call.
+    #[doc(hidden)]
+    pub fn take_merged_appends(&mut self) -> u64 {
+        self.core.take_merged_appends()
+    }
+
+    /// Whether a leader holds proposals that it would append if it had spare cores.
+    #[doc(hidden)]
+    pub fn holds_for_few_cores(&self) -> bool {
+        self.core.holds_for_few_cores()
     }
 }
 

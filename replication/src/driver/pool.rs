@@ -100,11 +100,8 @@ impl<S: ReplicatedState> Slot<S> {
 
 impl<S: ReplicatedState> Pool<S> {
     /// Call it on the driver's thread.
-    pub(super) fn new(mut core: RaftCore<S>) -> Pool<S> {
+    pub(super) fn new(core: RaftCore<S>) -> Pool<S> {
         let cores = if core.state.is_detached() { core.cores } else { Cores::Few };
-        if cores == Cores::Spare {
-            core.enable_concurrent_jobs();
-        }
         Pool {
             cores,
             queue: Arc::clone(&core.queue),

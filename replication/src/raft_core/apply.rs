@@ -204,6 +204,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             self.plan_early(&mut batch);
         }
         self.concurrent.lend_up_to(self.apply.started.index, &mut batch.preparations);
+        batch.min_prepared = self.concurrent.min_prepared();
         *self.state.batch() = batch;
         Ok(Some(self.state.borrow()))
     }

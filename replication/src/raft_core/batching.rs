@@ -43,6 +43,14 @@ impl<S: ReplicatedState> RaftCore<S> {
         if is_busy && self.now < deadline && !self.is_stopping { Due::At(deadline) } else { Due::Now }
     }
 
+    /// Whether a leader holds proposals that it would append if it had spare cores.
+    pub(crate) fn holds_for_few_cores(&self) -> bool {
+        !self.waiting.is_empty()
+            && self.node.is_leader()
+            && !self.storage.is_busy()
+            && matches!(self.proposals_due(), Due::At(_))
+    }
+
     /// Backpressure on a leader: too much waits for its apply stage or its log.
     pub(super) fn is_backlogged(&self) -> bool {
         self.apply.bytes > self.limits.committed_bytes_per_turn

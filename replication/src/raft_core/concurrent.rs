@@ -2,10 +2,12 @@
 //! it. Only a member with spare cores has them. Elsewhere the apply stage's thread does that work.
 
 use std::collections::VecDeque;
+use std::fmt;
 use std::sync::Arc;
 
 use super::RaftCore;
 use crate::apply_stage::Finishing;
+use crate::cores::Cores;
 use crate::entry::Entry;
 use crate::preparation::{MAX_PREPARED_ENTRIES, MIN_PREPARED_ENTRIES, Preparation};
 use crate::state_machine::{ConcurrentWork, ReplicatedState};
@@ -15,12 +17,14 @@ pub(crate) const MAX_PREPARING: usize = 4;
 /// Limits the memory of results that wait for their entries to commit.
 const MAX_PREPARATIONS: usize = 8;
 /// A smaller batch is finished faster than another thread is woken.
-const MIN_UNFINISHED_ENTRIES: u64 = 16;
+const MIN_UNFINISHED_ENTRIES: usize = 16;
 
 #[derive(Default)]
 pub(crate) struct ConcurrentJobs {
-    /// `None` unless other workers do it.
+    /// `None` if the state machine has none, or runs under raft's lock.
     work: Option<Arc<dyn ConcurrentWork>>,
+    /// Replaces `MIN_PREPARED_ENTRIES` and `MIN_UNFINISHED_ENTRIES` in a simulation.
+    pub(crate) min_entries: Option<usize>,
     /// For entries that the apply stage has not got yet, in log order.
     preparations: VecDeque<Arc<Preparation>>,
     /// Those that no worker has taken. The apply stage may have them already.
@@ -30,18 +34,21 @@ pub(crate) struct ConcurrentJobs {
     is_finishing: bool,
 }
 
-pub(crate) struct ConcurrentJob {
+/// Prepares entries, or finishes the published batches.
+pub struct ConcurrentJob {
     work: Arc<dyn ConcurrentWork>,
     /// `None` for finishing.
     preparation: Option<Arc<Preparation>>,
 }
 
 impl ConcurrentJob {
-    pub(crate) fn is_finishing(&self) -> bool {
+    /// Whether it finishes batches.
+    pub fn is_finishing(&self) -> bool {
         self.preparation.is_none()
     }
 
-    pub(crate) fn run(&self) {
+    /// Does the work, outside raft's lock.
+    pub fn run(&self) {
         match &self.preparation {
             Some(preparation) => preparation.run(&*self.work),
             None => self.work.finish(),
@@ -49,12 +56,31 @@ impl ConcurrentJob {
     }
 }
 
+impl fmt::Debug for ConcurrentJob {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ConcurrentJob").field("is_finishing", &self.is_finishing()).finish_non_exhaustive()
+    }
+}
+
 impl ConcurrentJobs {
-    pub(super) fn appended(&mut self, entries: &[Entry]) {
-        if self.work.is_none() {
+    pub(super) fn new(work: Option<Arc<dyn ConcurrentWork>>) -> ConcurrentJobs {
+        ConcurrentJobs { work, ..ConcurrentJobs::default() }
+    }
+
+    fn are_enabled(&self, cores: Cores) -> bool {
+        cores == Cores::Spare && self.work.is_some()
+    }
+
+    pub(super) fn min_prepared(&self) -> usize {
+        self.min_entries.unwrap_or(MIN_PREPARED_ENTRIES)
+    }
+
+    pub(super) fn appended(&mut self, entries: &[Entry], cores: Cores) {
+        if !self.are_enabled(cores) {
             return;
         }
-        let chunks = entries.chunks(MAX_PREPARED_ENTRIES).filter(|chunk| chunk.len() >= MIN_PREPARED_ENTRIES);
+        let min_count = self.min_prepared();
+        let chunks = entries.chunks(MAX_PREPARED_ENTRIES).filter(|chunk| chunk.len() >= min_count);
         for chunk in chunks.take(MAX_PREPARATIONS - self.preparations.len()) {
             let preparation = Arc::new(Preparation::new(chunk));
             self.unstarted.push_back(Arc::clone(&preparation));
@@ -118,21 +144,18 @@ impl ConcurrentJobs {
 }
 
 impl<S: ReplicatedState> RaftCore<S> {
-    /// For a driver with spare cores. Call it before the first step.
-    pub(crate) fn enable_concurrent_jobs(&mut self) {
-        self.concurrent.work = self.state.concurrent_work();
-    }
-
     /// Who finishes the batch that publishes all entries that the apply stage has got.
     pub(super) fn plan_finishing(&self) -> Finishing {
         let (started, jobs) = (self.apply.started.index, &self.concurrent);
-        if started.saturating_sub(self.applied.index) < MIN_UNFINISHED_ENTRIES {
+        if started.saturating_sub(self.applied.index)
+            < jobs.min_entries.unwrap_or(MIN_UNFINISHED_ENTRIES) as u64
+        {
             return Finishing::WithPublish;
         }
         // A wake-up delays the responses, so it is only for a stage that has more to do. And if finishing falls behind, the
         // stage waits for it.
         let has_more = self.node.last_index() > started;
-        if jobs.work.is_some() && has_more && !jobs.wants_finishing {
+        if jobs.are_enabled(self.cores) && has_more && !jobs.wants_finishing {
             Finishing::OtherWorker
         } else {
             Finishing::SameThread

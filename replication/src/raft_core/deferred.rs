@@ -42,6 +42,8 @@ pub(super) struct DeferredMessages {
     last_deferred: Option<Duration>,
     /// This step has a tick.
     is_tick: bool,
+    /// The appends whose entries have joined deferred ones. Only simulations read it.
+    pub(super) merged_appends: u64,
 }
 
 #[derive(Default)]
@@ -135,7 +137,9 @@ impl DeferredMessages {
                 self.last_commit = Some(now);
             }
             let deadline = follower.append.as_ref().map_or(now + MAX_DELAY, |(deadline, _)| *deadline);
+            let index = message.index;
             follower.merge_into(&mut message, out);
+            self.merged_appends += u64::from(has_new_entries && message.index < index);
             let may_wait = if message.entries.is_empty() {
                 self.append_follows
             } else {

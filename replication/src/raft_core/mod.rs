@@ -210,6 +210,8 @@ impl<S: ReplicatedState> RaftCore<S> {
             node.advance_election();
         }
         let (queue, status) = (Arc::new(Queue::new(limits.clone())), Status::default());
+        let state = State::new(state, Arc::clone(&queue), status.clone());
+        let concurrent = ConcurrentJobs::new(state.concurrent_work().filter(|_| state.is_detached()));
         let mut core = RaftCore {
             id: identity.member_id,
             space: SpaceBudget::new(config.wal.segment_bytes, election_ticks),
@@ -221,9 +223,9 @@ impl<S: ReplicatedState> RaftCore<S> {
             node,
             storage,
             markers,
-            state: State::new(state, Arc::clone(&queue), status.clone()),
+            state,
             apply: ApplyQueue::new(applied),
-            concurrent: ConcurrentJobs::default(),
+            concurrent,
             flusher: transport.flusher(),
             needs_flush: false,
             transport,
@@ -396,6 +398,10 @@ impl<S: ReplicatedState> RaftCore<S> {
     fn publish_position(&self) {
         self.status.cells().applied_term.store(self.applied.term, Ordering::Release);
         self.status.cells().applied.store(self.applied.index, Ordering::Release);
+    }
+
+    pub(crate) fn take_merged_appends(&mut self) -> u64 {
+        mem::take(&mut self.deferred.merged_appends)
     }
 
     pub(crate) fn is_only_member(&self) -> bool {

@@ -44,7 +44,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
         self.apply.extend(output.committed);
         self.state.appended(&output.persist.entries);
-        self.concurrent.appended(&output.persist.entries);
+        self.concurrent.appended(&output.persist.entries, self.cores);
         self.storage.push(output.number, output.persist);
         let space = MAX_WAITING_MESSAGES.saturating_sub(self.after_write.len());
         self.after_write

@@ -15,7 +15,7 @@ use replication::{ReadGate, RejectReason};
 
 use super::event_loop::is_rpc;
 use super::observed::{Applied, Seen};
-use super::plan::{ELECTION, FAULTS_END, TICK};
+use super::plan::{ELECTION, FAULTS_END, Fault, TICK};
 use super::request::{KEYS, Key, Request};
 use super::world::{Event, World};
 use crate::apply::Ticket;
@@ -27,6 +27,11 @@ pub(super) const LONG_TTL: i64 = 25;
 const MEDIUM_TTL: i64 = 10;
 /// Durability is audited for one in this many responses, and for every response from a host with a disk fault.
 const AUDIT_EVERY: u64 = 16;
+/// One in this many faults comes during a series of puts at a high rate.
+const FAST_PUTS_EVERY: u64 = 10;
+const FAST_PUTS: u64 = 28;
+/// Disks and links keep up with this many of them, so a leader with few cores merges appends. It holds the last puts.
+const UNDELAYED_PUTS: u64 = 16;
 
 /// A linearizable read that started after revision `floor` was acknowledged.
 pub(super) struct Read {
@@ -52,6 +57,24 @@ impl World {
         if self.now + pause < FAULTS_END {
             self.after(pause, Event::Clients);
         }
+    }
+
+    pub(super) fn plan_fast_puts(&mut self, fault: &Fault) {
+        if fault.seed.is_multiple_of(FAST_PUTS_EVERY) {
+            let lead = self.rng.random_range(UNDELAYED_PUTS / 2..FAST_PUTS);
+            self.after(fault.at - lead, Event::FastPut(0));
+        }
+    }
+
+    /// Sends the leader one put in each millisecond.
+    pub(super) fn put_fast(&mut self, number: u64) {
+        let Some(leader) = self.leader().filter(|_| number < FAST_PUTS) else { return };
+        if number == 0 {
+            self.fast_until = self.now + UNDELAYED_PUTS;
+        }
+        let (key, value) = (self.rng.random_range(KEYS), self.oracle.next_id().to_string().into());
+        self.propose(leader, Request::Put { key, value, lease: 0 });
+        self.after(1, Event::FastPut(number + 1));
     }
 
     /// Deletes a key, and compacts up to the expected revision of that deletion.
@@ -243,7 +266,7 @@ impl World {
             }
         }
         // A busy event loop finds its timers due together with new events.
-        if has_news || self.now >= FAULTS_END || self.rng.random_ratio(1, 16) {
+        if has_news || self.now >= FAULTS_END || self.rng.random_ratio(1, 8) {
             self.run_watcher(member);
         }
     }

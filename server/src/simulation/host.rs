@@ -52,7 +52,7 @@ pub(super) struct Host {
     /// The revision at which its watcher resumes after a restart.
     watched: i64,
     /// By `Stage`.
-    pub(super) schedules: [Schedule; 3],
+    pub(super) schedules: [Schedule; 4],
     /// A crash or power cut that waits for a log write.
     pub(super) next_crash: Option<Fault>,
 }
@@ -226,6 +226,7 @@ impl World {
 
     pub(super) fn crash(&mut self, id: u64, down: Millis) {
         self.interrupt_writes(id);
+        self.count_interrupted_jobs(id);
         self.close_connections(id);
         let host = self.hosts.get_mut(&id).unwrap();
         host.schedules.iter_mut().for_each(|schedule| schedule.busy_until = 0);

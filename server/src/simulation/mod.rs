@@ -24,6 +24,7 @@
 
 mod capacity;
 mod clients;
+mod concurrent_jobs;
 mod database;
 mod disk_faults;
 mod durability;
@@ -81,6 +82,11 @@ const SITUATIONS: &[&str] = &[
     "checkpoints checked",
     "checkpoints with compressed values",
     "starts with compressed values",
+    "appends merged",
+    "proposals held for few cores",
+    "jobs that prepare",
+    "jobs that send responses",
+    "crashes during a job",
     "votes checked",
     "durable indexes announced",
     "peers reported gone",

@@ -70,9 +70,9 @@ impl World {
             };
             self.after(passed - self.now + self.network.distance, Event::Message(message));
         } else {
+            let latency = if self.now < self.fast_until { 1 } else { self.settings.latency };
             let arrival = self.network.arrival.entry((from, to)).or_default();
-            *arrival = (self.now + self.network.distance + self.rng.random_range(0..self.settings.latency))
-                .max(*arrival);
+            *arrival = (self.now + self.network.distance + self.rng.random_range(0..latency)).max(*arrival);
             let delay = *arrival - self.now;
             self.after(delay, Event::Message(message));
         }

@@ -5,6 +5,7 @@ use std::fmt;
 use mutants::{MUTANTS, Mutant};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
+use replication::Cores;
 
 pub(super) type Millis = u64;
 
@@ -22,6 +23,8 @@ pub(super) const FIRST_DISK_CATCH_UP_SEED: u64 = 201;
 pub(super) const FIRST_LIVE_CORRUPTION_SEED: u64 = 1_000_000;
 /// From this seed on, the cluster has two members and a witness instead.
 pub(super) const FIRST_WITNESS_SEED: u64 = 2_000_000;
+/// For [`Settings::spare_cores`].
+pub(super) const ODD_IDS: u64 = 0xaaaa_aaaa_aaaa_aaaa;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Case {
@@ -176,6 +179,16 @@ pub(super) struct Settings {
     pub(super) catches_up_from_disk: bool,
     /// Selects the scenarios after convergence.
     pub(super) scenario: u64,
+    /// One bit for each member id, which is set if that member has spare cores.
+    pub(super) spare_cores: u64,
+    /// Overrides the entries from which a batch is prepared, and finished separately.
+    pub(super) min_job_entries: Option<usize>,
+}
+
+impl Settings {
+    pub(super) fn cores_of(&self, member: u64) -> Cores {
+        if self.spare_cores >> (member % 64) & 1 == 1 { Cores::Spare } else { Cores::Few }
+    }
 }
 
 /// Each run uses only some kinds of faults, so that those often coincide.
@@ -208,6 +221,13 @@ pub(super) fn plan(case: Case) -> (Settings, Vec<Fault>) {
             && !case.seed.is_multiple_of(4),
         scenario: case.seed,
         outdated_member: one_of(&[0, 1]),
+        // The periods share no factor with those of the other settings.
+        spare_cores: [ODD_IDS, u64::MAX, !ODD_IDS, ODD_IDS, 0, u64::MAX, 0][(case.seed % 7) as usize],
+        min_job_entries: match case.seed % 11 {
+            0..6 => Some(1),
+            6..9 => Some(2),
+            _ => None,
+        },
     };
     let mut kinds: Vec<Kind> = KINDS
         .into_iter()

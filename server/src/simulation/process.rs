@@ -17,6 +17,7 @@ use state::kv::{Quota, StoreSizes};
 use state::maintenance::{self, CheckpointPolicy};
 
 use super::clients::Read;
+use super::concurrent_jobs::StartedJob;
 use super::database;
 use super::host::Host;
 use super::observed::Observed;
@@ -25,6 +26,7 @@ use super::stages::{ApplyPhase, Writes};
 use super::tasks::{PeerCall, SimulatedEnvironment, Tasks};
 use super::watcher::Watcher;
 use super::witness_store::{SimulatedWitnessHost, StoreRequest};
+use super::world::log_clock;
 use crate::Member;
 use crate::apply::{Applier, Dependencies, FailStop, Handles};
 use crate::auth::Authorizer;
@@ -99,6 +101,8 @@ pub(super) struct Process {
     pub(super) member: Arc<Member>,
     pub(super) tasks: Tasks,
     pub(super) writes: Writes,
+    /// By their number in the world.
+    pub(super) jobs: BTreeMap<u64, StartedJob>,
     pub(super) apply_phase: ApplyPhase,
     /// Raft has ticked since apply last took a batch.
     pub(super) has_ticked: bool,
@@ -158,6 +162,7 @@ impl Process {
             log.compress(::state::kv::entry_filter(&Default::default()).expect("compression is the default"));
             let mut stepper = Stepper::new(&config, log, state, Box::new(port.clone()))?;
             stepper.set_write_depth(settings.write_depth);
+            stepper.set_mode(settings.cores_of(host.id), settings.min_job_entries);
             handles.witness.connect(stepper.peers.clone());
             let raft = RaftHandles {
                 proposer: stepper.proposer.clone(),
@@ -178,6 +183,7 @@ impl Process {
             member,
             tasks,
             writes: Writes::default(),
+            jobs: BTreeMap::new(),
             apply_phase: ApplyPhase::Idle,
             has_ticked: false,
             has_new_snapshot: false,
@@ -207,7 +213,7 @@ fn config(host: &Host, settings: &Settings, seed: u64) -> Config {
     let identity = Identity { cluster_id: CLUSTER, member_id: host.id };
     let mut config = Config::new(identity, host.bootstrap.clone(), "/".into(), seed, Arc::new(|_| {}));
     config.force_new_cluster = host.is_forced.then(|| cluster::promotion_context(host.id));
-    config.wal = log_options(settings);
+    config.wal = wal::Options { clock: log_clock, ..log_options(settings) };
     config.limits.pending = MAX_PENDING;
     (config.limits.proposal_bytes, config.limits.batch_bytes) = (MAX_PROPOSAL_BYTES, 8 << 10);
     config.limits.catch_up_entries = settings.catch_up_entries;

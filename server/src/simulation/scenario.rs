@@ -30,6 +30,9 @@
 //! GRAVEN_SIM_FIRST=7 cargo test -p graven-server --lib simulation::tests::outages
 //! ```
 //!
+//! **Cores**: every other member has spare cores, and the rest have few. The full size of the tests swaps them, and so
+//! does the next seed.
+//!
 //! **Not simulated** are sockets, flags, signals, and `crate::run`, which starts and stops a member. Test those in
 //! `tests/system/cluster`. Also:
 //!
@@ -50,7 +53,7 @@ use super::disk_faults::Disk;
 use super::durability::DurableState;
 use super::number;
 use super::operator::Goal;
-use super::plan::{Case, ELECTION, Millis, Settings, TICK, plan};
+use super::plan::{Case, ELECTION, Millis, ODD_IDS, Settings, TICK, plan};
 use super::world::{Event, World};
 
 /// The limit of every wait. The longest timer is the retry of a checkpoint on a full disk, after a minute.
@@ -77,6 +80,7 @@ pub(super) fn cluster_with(voters: u64, adjust: impl FnOnce(&mut Settings)) -> S
         retention: None,
         hash_check_interval: 0,
         outdated_member: 0,
+        spare_cores: if seed.is_multiple_of(2) == test_size::is_full() { !ODD_IDS } else { ODD_IDS },
         ..plan(Case::of(seed, None)).0
     };
     adjust(&mut settings);

@@ -1,9 +1,10 @@
-//! Schedules the three stages of a member independently.
+//! Schedules the stages of a member independently.
 //!
 //! ```text
 //!  raft    steps when an input arrives, and at each tick
 //!  log     starts a write ... the disk runs it ... raft learns of it       several at a time, each with its own delays
 //!  apply   takes a batch ... applies and publishes it ... raft learns of it
+//!  jobs    with spare cores, other workers prepare entries and finish batches: `concurrent_jobs.rs`
 //! ```
 //!
 //! A sync outside a log write, such as a checkpoint's, blocks only the stage that waits for it.
@@ -27,6 +28,7 @@ pub(super) enum Stage {
     Raft,
     Log,
     Apply,
+    Jobs,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -72,10 +74,10 @@ impl World {
     }
 
     /// The time for which a stage cannot step.
-    fn blocked_for(&self, id: u64, stage: Stage) -> Millis {
+    pub(super) fn blocked_for(&self, id: u64, stage: Stage) -> Millis {
         let host = &self.hosts[&id];
         let stuck_until = match stage {
-            Stage::Raft | Stage::Log => 0,
+            Stage::Raft | Stage::Log | Stage::Jobs => 0,
             Stage::Apply => self.fault_end(id, Kind::StuckApply),
         };
         host.busy_until
@@ -94,6 +96,7 @@ impl World {
             (0, Stage::Raft) => self.step_raft(id, false),
             (0, Stage::Log) => self.step_log(id),
             (0, Stage::Apply) => self.step_apply(id),
+            (0, Stage::Jobs) => self.start_jobs(id),
             // A restart may end the wait.
             (wait, _) => self.schedule(id, stage, wait.min(TICK)),
         }
@@ -128,18 +131,34 @@ impl World {
             started.is_truncated |= started.write.last_index().is_some_and(is_gone);
         }
         process.has_ticked |= ticked;
+        let (merged, holds) = (process.stepper.take_merged_appends(), process.stepper.holds_for_few_cores());
+        (0..merged).for_each(|_| self.count("appends merged"));
+        if holds {
+            self.count("proposals held for few cores");
+        }
         let Some(more) = self.end_step(id, more) else { return };
         if more {
             self.wake(id);
         }
-        let (log_delay, apply_delay) =
-            (self.delay(self.settings.log_delay), self.delay(self.settings.apply_delay));
-        self.schedule(id, Stage::Log, log_delay);
-        self.schedule(id, Stage::Apply, apply_delay);
+        let stepper = &self.process(id).stepper;
+        for (has_job, stage) in [
+            (stepper.has_log_job(), Stage::Log),
+            (stepper.has_apply_job(), Stage::Apply),
+            (stepper.has_concurrent_job(), Stage::Jobs),
+        ] {
+            if has_job {
+                let wait = self.delay(match stage {
+                    Stage::Log if self.now < self.fast_until => 0,
+                    Stage::Log => self.settings.log_delay,
+                    _ => self.settings.apply_delay,
+                });
+                self.schedule(id, stage, wait);
+            }
+        }
     }
 
     /// Mostly none or a short one.
-    fn delay(&mut self, longest: Millis) -> Millis {
+    pub(super) fn delay(&mut self, longest: Millis) -> Millis {
         let longest = [0, 0, longest / 10, longest][self.rng.random_range(0..4)];
         self.rng.random_range(0..=longest)
     }
@@ -148,6 +167,7 @@ impl World {
     fn sync_time(&mut self, id: u64) -> Millis {
         let longest = match self.settings.sync_time {
             _ if self.has_fault(id, Kind::SlowDisk) => 6 * TICK,
+            _ if self.now < self.fast_until => 0,
             usual if id == self.settings.slow_member => SLOW_MEMBER_FACTOR * usual,
             usual => usual,
         };
@@ -184,7 +204,9 @@ impl World {
                 self.after(wait, Event::Crash(id));
             }
             self.after(wait, Event::Write(id, number));
-            self.schedule(id, Stage::Log, 0);
+            if self.process(id).stepper.has_log_job() {
+                self.schedule(id, Stage::Log, 0);
+            }
         }
     }
 

@@ -1,9 +1,11 @@
 //! Simulated time and its event queue.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
+use std::time::{Duration, Instant};
 
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
@@ -24,11 +26,24 @@ use super::tasks::PeerCall;
 use super::witness_store::{StoreRequest, StoreResponse, WITNESS, WitnessStore};
 use crate::metrics::Metrics;
 
+thread_local! {
+    /// The time of the world that this thread has run last.
+    static NOW: Cell<Millis> = const { Cell::new(0) };
+}
+
+/// Times the writes of the logs. A leader with few cores holds proposals longer if its writes are fast.
+pub(super) fn log_clock() -> Instant {
+    static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
+    *EPOCH + Duration::from_millis(NOW.get())
+}
+
 pub(super) enum Event {
     Tick(u64),
     Turn(u64, Stage),
     /// The next step of this member's log write with this number.
     Write(u64, u64),
+    /// The same for a concurrent job.
+    Job(u64, u64),
     /// Carries out the member's `next_crash`.
     Crash(u64),
     Message(Message),
@@ -47,6 +62,8 @@ pub(super) enum Event {
     StoreRequest(u64, Box<StoreRequest>),
     StoreResponse(u64, Box<StoreResponse>),
     Clients,
+    /// The put with this number in a series at a high rate.
+    FastPut(u64),
     SteadyClient,
     Operator,
     Fault(Fault),
@@ -73,6 +90,8 @@ pub(super) struct World {
     pub(super) witness: WitnessStore,
     pub(super) rpcs: Rpcs,
     pub(super) steady_client: Option<SteadyClient>,
+    /// Until this time, healthy disks and links have no delay.
+    pub(super) fast_until: Millis,
     /// (member, fault, end time) for ongoing faults.
     pub(super) lasting: Vec<(u64, Kind, Millis)>,
     pub(super) goals: VecDeque<(u64, Goal)>,
@@ -94,6 +113,7 @@ impl World {
         let mut world = World::idle(case.seed, settings);
         world.network.distance = case.seed % 2;
         world.goals.extend(settings.has_witness.then_some((WITNESS, Goal::Witness)));
+        faults.iter().for_each(|fault| world.plan_fast_puts(fault));
         faults.into_iter().for_each(|fault| world.after(fault.at, Event::Fault(fault)));
         world.after(0, Event::Clients);
         world.after(0, Event::Operator);
@@ -116,6 +136,7 @@ impl World {
             witness: WitnessStore::default(),
             rpcs: Rpcs::default(),
             steady_client: None,
+            fast_until: 0,
             lasting: Vec::new(),
             goals: VecDeque::new(),
             is_witness_changing: None,
@@ -150,6 +171,7 @@ impl World {
                 Event::Tick(member) => self.tick(member),
                 Event::Turn(member, stage) => self.turn(member, stage),
                 Event::Write(member, number) => self.advance_write(member, number),
+                Event::Job(member, number) => self.advance_job(member, number),
                 Event::Crash(member) => self.carry_out_crash(member),
                 Event::Message(message) => {
                     let Message { from, to, kind, term, index, commit, reject, ref entries, .. } = message;
@@ -166,6 +188,7 @@ impl World {
                 Event::StoreRequest(from, request) => self.deliver_to_witness(from, *request),
                 Event::StoreResponse(to, response) => self.deliver_from_witness(to, *response),
                 Event::Clients => self.run_clients(),
+                Event::FastPut(number) => self.put_fast(number),
                 Event::SteadyClient => self.run_steady_client(),
                 Event::Operator => self.operate(),
                 Event::Fault(fault) => self.inject(fault),
@@ -179,6 +202,7 @@ impl World {
     fn set_time(&mut self, now: Millis) {
         self.oracle.now += now - self.now;
         self.now = now;
+        NOW.set(now);
         self.time.store(now, Ordering::Relaxed);
     }
 
