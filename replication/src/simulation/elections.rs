@@ -77,7 +77,7 @@ fn best_survivor_wins(seed: u64, voters: u64, notice: fn(&mut Cluster, usize)) -
 }
 
 fn elections(notice: fn(&mut Cluster, usize)) -> CheckResult {
-    (0..40).try_for_each(|seed| {
+    (0..test_size::sized(8, 40)).try_for_each(|seed| {
         [3, 5].into_iter().try_for_each(|voters| best_survivor_wins(seed, voters, notice))
     })
 }

@@ -96,7 +96,7 @@ fn handle_all_outputs(node: &mut Node, applied: &mut u64) {
 
 #[test]
 fn no_peer_message_causes_a_panic() {
-    let seeds = std::env::var("GRAVEN_SIM_SEEDS").ok().and_then(|count| count.parse().ok()).unwrap_or(40);
+    let seeds = super::scenarios::seeds();
     let mut accepted = 0;
     for seed in 0..seeds {
         println!("seed {seed}");

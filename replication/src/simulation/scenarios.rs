@@ -4,7 +4,7 @@ use super::*;
 use crate::format_v1::writer;
 
 pub(super) fn seeds() -> u64 {
-    std::env::var("GRAVEN_SIM_SEEDS").ok().and_then(|count| count.parse().ok()).unwrap_or(40)
+    test_size::variable("GRAVEN_SIM_SEEDS").unwrap_or(test_size::sized(4, 40))
 }
 
 fn stable_cluster(voters: u64) -> Cluster {

@@ -120,21 +120,23 @@ fn two_members_and_a_witness_agree_under_random_faults() {
 #[test]
 fn random_faults_find_broken_rules_of_the_witness() {
     use WitnessFault::*;
-    for fault in [
-        WitnessAcksNothing,
-        AloneAfterWrite,
-        AloneYieldsToLaterTerm,
-        AloneEndsWithTerm,
-        VoteNeedsAlone,
-        UnknownIsFailure,
+    // The quick size tries the known seed first. If that misses, the search prints its replacement.
+    for (fault, known) in [
+        (WitnessAcksNothing, 0),
+        (AloneAfterWrite, 6),
+        (AloneYieldsToLaterTerm, 25),
+        (AloneEndsWithTerm, 6),
+        (VoteNeedsAlone, 0),
+        (UnknownIsFailure, 13),
     ] {
         fault.plant();
         let fails = |seed| {
             catch_unwind(AssertUnwindSafe(|| Pair::new(seed).run(6000))).map_or(true, |run| run.is_err())
         };
-        let seed = (0..200).find(|seed| fails(*seed));
+        let seed = test_size::sized(Some(known), None).into_iter().chain(0..200).find(|seed| fails(*seed));
         WitnessFault::clear();
         println!("{fault:?} is found with seed {seed:?}");
         assert!(seed.is_some(), "{fault:?} is not found");
+        assert!(!seed.is_some_and(fails), "the seed fails without {fault:?}");
     }
 }

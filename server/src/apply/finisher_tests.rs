@@ -175,7 +175,7 @@ fn sixteen_workers_finish_batches_in_order_under_every_schedule() {
         });
         failures.load(Ordering::Relaxed)
     };
-    assert_eq!(failed_schedules(60), 0);
+    assert_eq!(failed_schedules(test_size::sized(15, 60)), 0);
     for fault in [FinishesNewestFirst, RespondsBeforeEvents, SnapshotOvertakesEvents] {
         fault.plant();
         assert_ne!(failed_schedules(15), 0, "{fault:?}");

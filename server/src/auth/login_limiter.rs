@@ -242,8 +242,9 @@ mod tests {
     fn s18_checks_ten_wrong_passwords_a_second() {
         for (addresses, max) in [(1, 20 + 10 * 5), (100, 10 + 10 * 10)] {
             let (limiter, started) = (LoginLimiter::default(), Instant::now());
-            let compared = (0..1_000_000_u64).filter(|number| {
-                let now = started + 10 * SECOND / 1_000_000 * *number as u32;
+            let attempts: u32 = test_size::sized(50_000, 1_000_000);
+            let compared = (0..u64::from(attempts)).filter(|number| {
+                let now = started + 10 * SECOND / attempts * *number as u32;
                 is_compared(&limiter, &attempt("root", (number % addresses) as u8, *number), now)
             });
             let compared = compared.count();

@@ -7,10 +7,12 @@ use engine::VERIFICATION_LIFETIME;
 use mutants::EngineFault;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
+use test_size::sized;
 
 use super::database::DATABASE;
 use super::host::Host;
 use super::plan::{Case, FIRST_LIVE_CORRUPTION_SEED, Millis};
+use super::planted_faults::{assert_passes_without_the_fault, find};
 use super::world::{Event, World};
 use super::{command, number, run};
 
@@ -80,7 +82,7 @@ fn cases() -> impl Iterator<Item = Case> {
 
 #[test]
 fn a_flipped_bit_does_not_spread() {
-    let (count, mut flips) = (number("GRAVEN_SIM_SEEDS", 4), 0);
+    let (count, mut flips) = (number("GRAVEN_SIM_SEEDS", sized(1, 4)), 0);
     for case in cases().take(count as usize) {
         let world = run(case).unwrap_or_else(|why| panic!("{}\nfails {why}", command(case)));
         println!("case {case}: {:?}", world.counts);
@@ -91,10 +93,7 @@ fn a_flipped_bit_does_not_spread() {
 
 #[test]
 fn a_bit_that_spreads_is_found() {
-    let fails = |case| {
-        let mut world = World::new(case);
-        mutants::plant_fault(Some(EngineFault::CopyUnverified.into()));
-        std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| world.simulate())).is_err()
-    };
-    assert!(cases().take(20).any(fails));
+    let (fault, seeds) = (EngineFault::CopyUnverified, cases().take(20).map(|case| case.seed));
+    let found = find(fault, || mutants::plant_fault(Some(fault.into())), FIRST_LIVE_CORRUPTION_SEED, seeds);
+    assert_passes_without_the_fault(found.expect("the fault is found"));
 }

@@ -20,7 +20,7 @@
 //! `simulation::pairs` does the same with two members and a witness, whose store is `witness_store`.
 //!
 //! `GRAVEN_SIM_FIRST` is the first seed. `GRAVEN_SIM_SHRINK=0` turns shrinking off. `GRAVEN_SIM_MUTANT` limits
-//! `simulation::historical` to one mutant.
+//! `planted_faults::historical` to one mutant.
 
 mod capacity;
 mod clients;
@@ -40,6 +40,7 @@ mod operator;
 mod oracle;
 mod phases;
 mod plan;
+mod planted_faults;
 mod process;
 mod request;
 mod rpc_checks;
@@ -61,14 +62,14 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 use std::{env, thread};
 
-use mutants::MUTANTS;
-use plan::Case;
+use plan::{Case, FAULTS_END};
+use test_size::{sized, variable};
 use world::{Counts, World};
 
+const QUICK_SEEDS: u64 = 4;
 const SEEDS: u64 = 12;
+const QUICK_WITNESS_SEEDS: u64 = 1;
 const WITNESS_SEEDS: u64 = 4;
-/// Each mutant must be found within this many seeds.
-const MUTANT_SEEDS: u64 = 60;
 
 /// What the usual seeds must contain, or their checks would prove little.
 const SITUATIONS: &[&str] = &[
@@ -106,11 +107,11 @@ const SITUATIONS: &[&str] = &[
 
 /// The same for two members with a witness, each with the number of seeds that must contain it.
 const WITNESS_SITUATIONS: &[(&str, u64)] = &[
-    ("fault PowerCut", WITNESS_SEEDS),
-    ("witness: conflicts", WITNESS_SEEDS),
-    ("witness: leaders that go alone", WITNESS_SEEDS),
-    ("witness: returns", WITNESS_SEEDS),
-    ("witness: votes", WITNESS_SEEDS),
+    ("fault PowerCut", QUICK_WITNESS_SEEDS),
+    ("witness: conflicts", QUICK_WITNESS_SEEDS),
+    ("witness: leaders that go alone", QUICK_WITNESS_SEEDS),
+    ("witness: returns", QUICK_WITNESS_SEEDS),
+    ("witness: votes", QUICK_WITNESS_SEEDS),
     ("fault Replacement", 100),
     ("repairs", 100),
     ("witness: abandoned writes that take effect", 100),
@@ -120,17 +121,22 @@ const WITNESS_SITUATIONS: &[(&str, u64)] = &[
 /// Returns the final world, or the failure.
 fn run(case: Case) -> Result<World, String> {
     let mut world = World::new(case);
-    let Err(panic) = catch_unwind(AssertUnwindSafe(|| world.simulate())) else { return Ok(world) };
+    check(&mut world, World::simulate).map(|()| world)
+}
+
+/// Describes the violation that `phases` meets, if any.
+fn check(world: &mut World, phases: impl FnOnce(&mut World)) -> Result<(), String> {
+    let Err(panic) = catch_unwind(AssertUnwindSafe(|| phases(world))) else { return Ok(()) };
     let why = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
     Err(format!("at {} ms: {}", world.now, why.unwrap_or_default()))
 }
 
 /// Removes faults, in large groups and then smaller ones, as long as the case still fails.
-fn shrink(mut case: Case) -> Case {
+fn shrink(mut case: Case, fails: impl Fn(Case) -> bool) -> Case {
     for width in [16, 4, 1] {
         for first in (0..u64::BITS).step_by(width) {
             let smaller = Case { faults: case.faults & !(((1 << width) - 1) << first), ..case };
-            if smaller.faults != case.faults && run(smaller).is_err() {
+            if smaller.faults != case.faults && fails(smaller) {
                 case = smaller;
             }
         }
@@ -138,8 +144,8 @@ fn shrink(mut case: Case) -> Case {
     case
 }
 
-fn number(variable: &str, usual: u64) -> u64 {
-    env::var(variable).map_or(usual, |text| text.parse().expect(variable))
+fn number(name: &str, usual: u64) -> u64 {
+    variable(name).unwrap_or(usual)
 }
 
 fn command(case: Case) -> String {
@@ -175,7 +181,14 @@ fn run_seeds(first: u64, count: u64) -> Counts {
     let totals = totals.into_inner().unwrap();
     println!("totals: {totals:?}");
     if let Some(case) = failed.into_inner().unwrap().first() {
-        panic!("{}", command(if number("GRAVEN_SIM_SHRINK", 1) == 1 { shrink(*case) } else { *case }));
+        panic!(
+            "{}",
+            command(if number("GRAVEN_SIM_SHRINK", 1) == 1 {
+                shrink(*case, |case| run(case).is_err())
+            } else {
+                *case
+            })
+        );
     }
     assert!(totals["responses"] > 100 * count, "the clusters do little");
     totals
@@ -188,16 +201,21 @@ fn clusters_keep_their_promises() {
         world.is_verbose = true;
         return world.simulate();
     }
-    let (first, count) = (number("GRAVEN_SIM_FIRST", 0), number("GRAVEN_SIM_SEEDS", SEEDS));
+    let (first, count) =
+        (number("GRAVEN_SIM_FIRST", 0), number("GRAVEN_SIM_SEEDS", sized(QUICK_SEEDS, SEEDS)));
     let totals = run_seeds(first, count);
     let missing: Vec<_> = SITUATIONS.iter().filter(|what| !totals.contains_key(**what)).collect();
-    assert!(count < SEEDS || missing.is_empty(), "no run has {missing:?}");
+    assert!(
+        count < if first == 0 { QUICK_SEEDS } else { SEEDS } || missing.is_empty(),
+        "no run has {missing:?}"
+    );
 }
 
 #[test]
 fn pairs_with_a_witness_keep_their_promises() {
-    let count = number("GRAVEN_SIM_SEEDS", WITNESS_SEEDS);
-    let totals = run_seeds(plan::FIRST_WITNESS_SEED + number("GRAVEN_SIM_FIRST", 0), count);
+    let count = number("GRAVEN_SIM_SEEDS", sized(QUICK_WITNESS_SEEDS, WITNESS_SEEDS));
+    let first = number("GRAVEN_SIM_FIRST", 0);
+    let totals = run_seeds(plan::FIRST_WITNESS_SEED + first, count);
     let faults: u64 =
         totals.iter().filter(|(what, _)| what.starts_with("fault ")).map(|(_, count)| count).sum();
     let power_cuts = totals.get("fault PowerCut").unwrap_or(&0);
@@ -206,14 +224,16 @@ fn pairs_with_a_witness_keep_their_promises() {
         totals["responses"]
     );
     assert!(faults >= 25 * count, "few faults take effect");
-    let is_due = |(what, seeds): &&(&str, u64)| count >= *seeds && !totals.contains_key(*what);
+    // Only the first seed is known to have them all.
+    let is_enough = first == 0 || count >= WITNESS_SEEDS;
+    let is_due = |(what, seeds): &&(&str, u64)| is_enough && count >= *seeds && !totals.contains_key(*what);
     let missing: Vec<_> = WITNESS_SITUATIONS.iter().filter(is_due).collect();
     assert!(missing.is_empty(), "no run has {missing:?}");
 }
 
 #[test]
 fn clusters_keep_their_promises_while_followers_are_served_from_disk() {
-    for case in (plan::FIRST_DISK_CATCH_UP_SEED + 1..).take(2).map(|seed| Case::of(seed, None)) {
+    for case in (plan::FIRST_DISK_CATCH_UP_SEED + 1..).take(sized(1, 2)).map(|seed| Case::of(seed, None)) {
         let world = run(case).unwrap_or_else(|why| panic!("{} fails {why}", command(case)));
         assert!(world.settings.catches_up_from_disk);
     }
@@ -221,47 +241,14 @@ fn clusters_keep_their_promises_while_followers_are_served_from_disk() {
 
 #[test]
 fn runs_are_deterministic() {
-    let trace = |seed| run(Case::of(seed, None)).unwrap().trace;
-    assert_eq!(trace(0), trace(0));
-}
-
-#[test]
-fn historical_faults_are_found() {
-    let mut missed = Vec::new();
-    for &mutant in
-        MUTANTS.iter().filter(|mutant| **mutant as u64 == number("GRAVEN_SIM_MUTANT", **mutant as u64))
-    {
-        let found = (0..number("GRAVEN_SIM_SEEDS", MUTANT_SEEDS))
-            .find_map(|seed| Some((seed, run(Case::of(seed, Some(mutant))).err()?)));
-        let Some((seed, why)) = found else {
-            missed.push(mutant);
-            continue;
-        };
-        println!("found {mutant:?} with seed {seed} {why:.160}");
-        assert!(seed < SEEDS || run(Case::of(seed, None)).is_ok(), "seed {seed} fails without the mutant");
-    }
-    assert_eq!(missed, []);
-}
-
-/// The long values of the usual seeds repeat themselves, so they compress with an empty dictionary.
-#[test]
-fn dictionaries_survive_the_faults() {
-    let case = Case::of(plan::FIRST_SHARED_TEXT_SEED, None);
-    let counts = run(case).unwrap().counts;
-    assert!(counts.contains_key("starts with compressed values"));
-    // The fault shows only if a member crashes at the right time.
-    let is_found = (case.seed..case.seed + 8).any(|seed| {
-        let mut world = World::new(Case::of(seed, None));
-        mutants::plant_fault(Some(mutants::EngineFault::DictionaryNotDurable.into()));
-        catch_unwind(AssertUnwindSafe(|| world.simulate())).is_err()
-    });
-    assert!(is_found, "the planted fault is not found");
-}
-
-#[test]
-fn a_failure_is_shrunk_and_can_be_repeated() {
-    let mut cases = (1..MUTANT_SEEDS).map(|seed| Case::of(seed, Some(mutants::Mutant::AuthRevisionDrifts)));
-    let shrunk = shrink(cases.find(|case| run(*case).is_err()).unwrap());
-    assert!(shrunk.faults.count_ones() < 5, "a restart is all it takes: {shrunk}");
-    assert!(run(Case::parse(&shrunk.to_string()).unwrap()).is_err());
+    let trace = || {
+        let mut world = World::new(Case::of(0, None));
+        if test_size::is_full() {
+            world.simulate()
+        } else {
+            world.run_faults_until(FAULTS_END / 5)
+        }
+        world.trace
+    };
+    assert_eq!(trace(), trace());
 }

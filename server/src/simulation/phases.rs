@@ -13,13 +13,18 @@ use super::request::Request;
 use super::world::World;
 
 impl World {
-    pub(super) fn simulate(&mut self) {
+    /// The first part of `simulate`, up to this time.
+    pub(super) fn run_faults_until(&mut self, end: Millis) {
         self.trace_line(format_args!("{:?}", self.settings));
         self.run_until(FAULTS_START);
         assert_eq!(self.oracle.rejections, 0, "requests fail without a fault");
         assert!(self.oracle.leaders.len() <= 1, "the leader changes without a fault");
         (0..self.settings.learners).for_each(|_| _ = self.join(Goal::Learner));
-        self.run_until(FAULTS_END);
+        self.run_until(end.max(FAULTS_START));
+    }
+
+    pub(super) fn simulate(&mut self) {
+        self.run_faults_until(FAULTS_END);
         for host in self.hosts.values_mut() {
             let mut faults = host.disk.faults();
             (

@@ -14,6 +14,7 @@ use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use replication::{RejectReason, Status};
+use test_size::sized;
 
 use super::capacity::Volume;
 use super::number;
@@ -206,12 +207,12 @@ impl Workload {
 
 #[test]
 fn a_cluster_serves_while_its_disks_fill_up() {
-    let (first, count) = (number("GRAVEN_SIM_FIRST", 0), number("GRAVEN_SIM_SEEDS", SEEDS));
+    let (first, count) = (number("GRAVEN_SIM_FIRST", 0), number("GRAVEN_SIM_SEEDS", sized(1, SEEDS)));
     let (mut lagging_members, mut full_clusters) = (0, 0);
     for seed in first..first + count {
         let mut workload = Workload::new(seed);
         println!("GRAVEN_SIM_FIRST={seed} GRAVEN_SIM_SEEDS=1: {:?}", workload.cluster.world.settings);
-        workload.cluster.world.is_verbose = count == 1;
+        workload.cluster.world.is_verbose = number("GRAVEN_SIM_SEEDS", 0) == 1;
         workload.run();
         lagging_members += workload.cluster.world.counts.get("lagging members").unwrap_or(&0);
         full_clusters += workload.cluster.world.counts.get("full clusters").unwrap_or(&0);

@@ -10,6 +10,7 @@ use front::loops::LoopId;
 use mutants::WatchFault;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use test_size::sized;
 
 use super::test_harness::Harness;
 use super::tests::{cancel, progress, request};
@@ -113,14 +114,14 @@ impl Client {
 #[test]
 fn events_arrive_once_in_order_and_before_progress() {
     let (mut requested, mut periodic) = (0, 0);
-    for seed in 0..60 {
+    for seed in 0..sized(6, 60) {
         // Shown when the test fails.
         println!("seed {seed}");
         let client = run(seed);
         requested += client.requested;
         periodic += client.periodic;
     }
-    assert!(requested > 200 && periodic > 200, "{requested} and {periodic} notifications");
+    assert!(requested.min(periodic) > sized(20, 200), "{requested} and {periodic} notifications");
 }
 
 fn run(seed: u64) -> Client {
@@ -174,11 +175,12 @@ fn run(seed: u64) -> Client {
 }
 
 const LOOPS: usize = 16;
+const QUICK_LOOP_SEEDS: u64 = 3;
 const LOOP_SEEDS: u64 = 16;
 
 #[test]
 fn progress_neither_overtakes_nor_stalls_on_many_loops() {
-    (0..LOOP_SEEDS).for_each(run_on_many_loops);
+    (0..sized(QUICK_LOOP_SEEDS, LOOP_SEEDS)).for_each(run_on_many_loops);
 }
 
 #[test]
@@ -187,7 +189,7 @@ fn planted_faults_of_routing_are_found() {
     for fault in [IgnoresQueuedBatch, LeavesLoopWaiting, ClearsSharedBucket] {
         let run = std::thread::spawn(move || {
             fault.plant();
-            (0..LOOP_SEEDS).for_each(run_on_many_loops);
+            (0..sized(QUICK_LOOP_SEEDS, LOOP_SEEDS)).for_each(run_on_many_loops);
         });
         assert!(run.join().is_err(), "{fault:?} was not found");
     }

@@ -21,7 +21,6 @@ const LOOPS: u16 = 16;
 const KEYS: i64 = 4;
 const LAST_REVISION: i64 = 5;
 const SEED: u64 = 1;
-const SCHEDULES: usize = 30;
 
 struct Member {
     router: Router,
@@ -98,7 +97,7 @@ fn failed_loops() -> usize {
             counted.fetch_add(usize::from(!is_correct), Ordering::Relaxed);
         }
     };
-    shuttle::check_random_with_seed(schedule, SEED, SCHEDULES);
+    shuttle::check_random_with_seed(schedule, SEED, test_size::sized(8, 30));
     failures.load(Ordering::Relaxed)
 }
 

@@ -16,10 +16,12 @@ mod scenario;
 pub(crate) mod scheduler;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use mutants::{DriverFault, Fault, Mutant, plant_fault};
+use test_size::{sized, variable};
 
 use self::cluster::{APPLY_COST, Caller, Cluster, FLUSH_COST, QUEUE_COST, Route, Setup, WRITE_COST};
 use self::scenario::{FIRST_ID, Scenario};
@@ -34,11 +36,13 @@ const MANY_LOOPS_SEEDS: u64 = 60;
 fn explore(
     draw: fn(u64, usize) -> Scenario,
     members: usize,
-    default_seeds: u64,
+    quick_seeds: Range<u64>,
+    full_seeds: u64,
 ) -> Option<BTreeMap<&'static str, u64>> {
-    let number = |name| std::env::var(name).ok().map(|value| value.parse::<u64>().unwrap());
-    let first = number("GRAVEN_SIM_FIRST").unwrap_or(0);
-    let count = number("GRAVEN_SIM_SEEDS").unwrap_or(default_seeds);
+    let usual = sized(quick_seeds, 0..full_seeds);
+    let count = variable("GRAVEN_SIM_SEEDS");
+    let first = variable("GRAVEN_SIM_FIRST").unwrap_or(if count.is_some() { 0 } else { usual.start });
+    let count = count.unwrap_or(usual.end - usual.start);
     let mut runs_by_path = BTreeMap::new();
     for seed in first..first + count {
         let scenario = draw(seed, members);
@@ -48,18 +52,18 @@ fn explore(
         }
     }
     println!("seeds {first} to {}: {runs_by_path:#?}", first + count - 1);
-    (count >= default_seeds).then_some(runs_by_path)
+    (count >= full_seeds || usual == (first..first + count)).then_some(runs_by_path)
 }
 
 #[test]
 fn schedules_of_a_single_member() {
-    let paths = explore(Scenario::random, 1, SINGLE_MEMBER_SEEDS);
+    let paths = explore(Scenario::random, 1, 0..100, SINGLE_MEMBER_SEEDS);
     assert!(paths.is_none_or(|paths| paths.len() == 8), "every rare path is taken");
 }
 
 #[test]
 fn schedules_of_three_members() {
-    if let Some(paths) = explore(Scenario::random, 3, THREE_MEMBER_SEEDS) {
+    if let Some(paths) = explore(Scenario::random, 3, 0..15, THREE_MEMBER_SEEDS) {
         assert!(paths.contains_key("several writes are in flight") && paths.contains_key("a write fails"));
         assert!(!paths.contains_key("an event loop completes a proposal"), "it would wait for the peers");
         assert!(!paths.contains_key("an entry is applied early"), "another leader could replace it");
@@ -68,64 +72,74 @@ fn schedules_of_three_members() {
 
 #[test]
 fn schedules_of_sixteen_event_loops() {
-    if let Some(paths) = explore(Scenario::with_many_loops, 1, MANY_LOOPS_SEEDS) {
+    // Few seeds take both paths. Those of the quick size are known to.
+    if let Some(paths) = explore(Scenario::with_many_loops, 1, 50..53, MANY_LOOPS_SEEDS) {
         assert!(paths.contains_key("another worker prepares entries"));
         assert!(paths.contains_key("another worker finishes a batch"));
     }
-    explore(Scenario::with_many_loops, 3, MANY_LOOPS_SEEDS / 4);
+    explore(Scenario::with_many_loops, 3, 10..11, MANY_LOOPS_SEEDS / 4);
+}
+
+/// Whether a seed fails with the fault, and passes without it. The quick size tries the known seed first. If that misses,
+/// the search prints its replacement.
+fn is_found(fault: Fault, known: u64, seeds: u64, draw: impl Fn(u64) -> Scenario) -> bool {
+    plant_fault(Some(fault));
+    let mut seeds = sized(Some(known), None).into_iter().chain(0..seeds);
+    let found = seeds.find_map(|seed| Some((seed, draw(seed).run(seed).err()?)));
+    plant_fault(None);
+    let Some((seed, why)) = found else { return false };
+    println!("found {fault:?} with seed {seed} (known: {known}): {why:.100}");
+    assert_eq!(draw(seed).run(seed).err(), None, "seed {seed} fails without {fault:?}");
+    true
 }
 
 #[test]
 fn planted_faults_of_many_event_loops_are_found() {
+    // With the number of members, and the known seed.
     let faults = [
-        (DriverFault::BufferWakesNoWorker, 1),
-        (DriverFault::LosesFinishing, 1),
-        (DriverFault::OffersOtherPreparation, 1),
-        (DriverFault::SkipsBroadcast, 3),
-        (DriverFault::ResolvesTooFewEntries, 3),
+        (DriverFault::BufferWakesNoWorker, 1, 51),
+        (DriverFault::LosesFinishing, 1, 45),
+        (DriverFault::OffersOtherPreparation, 1, 10),
+        (DriverFault::SkipsBroadcast, 3, 1),
+        (DriverFault::ResolvesTooFewEntries, 3, 1),
     ];
-    let is_missed = |&(fault, members): &(DriverFault, usize)| {
-        plant_fault(Some(fault.into()));
+    let is_missed = |&(fault, members, known): &(DriverFault, usize, u64)| {
         let seeds = if members == 1 { 20 * MANY_LOOPS_SEEDS } else { MANY_LOOPS_SEEDS / 4 };
-        (0..seeds).all(|seed| Scenario::with_many_loops(seed, members).run(seed).is_ok())
+        !is_found(fault.into(), known, seeds, |seed| Scenario::with_many_loops(seed, members))
     };
     let missed: Vec<_> = faults.into_iter().filter(is_missed).collect();
-    plant_fault(None);
     assert_eq!(missed, []);
 }
 
 #[test]
 fn a_seed_repeats_its_run() {
     let run = |seed| Scenario::random(seed, 1).run(seed);
-    assert!((0..50).all(|seed| run(seed) == run(seed)));
+    assert!((0..sized(5, 50)).all(|seed| run(seed) == run(seed)));
 }
 
-/// The tests above pass with the same seeds, so only the fault can cause a failure.
 #[test]
 fn planted_faults_are_found() {
-    let faults: [(Fault, usize); _] = [
-        (DriverFault::SkipsWakeup.into(), 1),
-        (DriverFault::OverlooksJob.into(), 1),
-        (DriverFault::CallerStaysActive.into(), 1),
-        (DriverFault::MissesDeadline.into(), 3),
-        (DriverFault::SkipsTimerWakeup.into(), 1),
-        (DriverFault::LosesStateMachine.into(), 1),
-        (DriverFault::ReversesBatches.into(), 1),
-        (DriverFault::SkipsFlush.into(), 3),
-        (DriverFault::StartsNoWorker.into(), 1),
-        (Mutant::AnsweredBeforeDurable.into(), 1),
-        (Mutant::LogNotSynced.into(), 3),
+    // With the number of members, and the known seed.
+    let faults: [(Fault, usize, u64); _] = [
+        (DriverFault::SkipsWakeup.into(), 1, 1),
+        (DriverFault::OverlooksJob.into(), 1, 0),
+        (DriverFault::CallerStaysActive.into(), 1, 78),
+        (DriverFault::MissesDeadline.into(), 3, 1),
+        (DriverFault::SkipsTimerWakeup.into(), 1, 42),
+        (DriverFault::LosesStateMachine.into(), 1, 42),
+        (DriverFault::ReversesBatches.into(), 1, 25),
+        (DriverFault::SkipsFlush.into(), 3, 2),
+        (DriverFault::StartsNoWorker.into(), 1, 22),
+        (Mutant::AnsweredBeforeDurable.into(), 1, 2),
+        (Mutant::LogNotSynced.into(), 3, 0),
     ];
     let mut missed = Vec::new();
-    for (fault, members) in faults {
-        plant_fault(Some(fault));
+    for (fault, members, known) in faults {
         let seeds = if members == 1 { SINGLE_MEMBER_SEEDS } else { THREE_MEMBER_SEEDS };
-        match (0..seeds).find_map(|seed| Some((seed, Scenario::random(seed, members).run(seed).err()?))) {
-            Some((seed, why)) => println!("found {fault:?} with seed {seed}: {why:.100}"),
-            None => missed.push(fault),
+        if !is_found(fault, known, seeds, |seed| Scenario::random(seed, members)) {
+            missed.push(fault);
         }
     }
-    plant_fault(None);
     assert_eq!(missed, []);
 }
 
@@ -154,7 +168,7 @@ fn run_idle(setup: Setup, seed: u64, test: IdleTest) -> Result<(), String> {
 
 /// Runs `test` on an idle single member, under several schedules.
 fn with_idle_member(test: IdleTest) {
-    for seed in 0..20 {
+    for seed in 0..sized(2, 20) {
         run_idle(IDLE_MEMBER, seed, test).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
     }
 }
@@ -313,7 +327,7 @@ fn propose_and_work_completes_a_small_proposal_inline_and_leaves_a_large_one_to_
 
 /// Runs `test` on an idle cluster of three, under several schedules.
 fn with_idle_cluster(test: IdleTest) {
-    for seed in 0..5 {
+    for seed in 0..sized(1, 5) {
         let setup = Setup { members: 3, ..IDLE_MEMBER };
         run_idle(setup, seed, test).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
     }

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use mutants::{ReplayFault, plant_fault};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
+use test_size::sized;
 
 use super::{PUBLISH_INTERVAL_BYTES, Replay};
 use crate::config::{Bootstrap, Config, Identity, InitialMember};
@@ -352,17 +353,19 @@ fn check_replay(seed: u64, coverage: &mut Coverage) -> Result<(), String> {
     Ok(())
 }
 
-const SEEDS: u64 = 3000;
+fn seeds() -> u64 {
+    sized(100, 3000)
+}
 
 #[test]
 fn replay_applies_exactly_the_committed_entries() {
     let mut coverage = Coverage::default();
-    for seed in 0..SEEDS {
+    for seed in 0..seeds() {
         check_replay(seed, &mut coverage).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
     }
     let Coverage { replayed, stale, full, changes, views } = coverage;
     let rarest = [replayed, stale, full, changes, views].into_iter().min().unwrap_or(0);
-    assert!(rarest > SEEDS / 50, "{replayed} {stale} {full} {changes} {views}");
+    assert!(rarest > seeds() / 50, "{replayed} {stale} {full} {changes} {views}");
 }
 
 #[test]
@@ -382,10 +385,10 @@ fn detects_every_planted_fault() {
             let run = || check_replay(*seed, &mut Coverage::default());
             catch_unwind(AssertUnwindSafe(run)).map_or(true, |result| result.is_err())
         };
-        let found = (0..SEEDS).filter(found).count() as u64;
+        let found = (0..seeds()).filter(found).count() as u64;
         plant_fault(None);
-        println!("{fault:?} is found with {found} of {SEEDS} seeds");
-        assert!(found > SEEDS / 200, "{fault:?} is found with {found} of {SEEDS} seeds");
+        println!("{fault:?} is found with {found} of {} seeds", seeds());
+        assert!(found > seeds() / 200, "{fault:?} is found with {found} of {} seeds", seeds());
     }
 }
 
@@ -479,7 +482,7 @@ const STARTS: u64 = 36;
 
 #[test]
 fn replay_and_driver_apply_the_whole_log_once() {
-    for seed in 0..STARTS {
+    for seed in 0..sized(6, STARTS) {
         let end = [End::Closed, End::Killed, End::TornWrite][seed as usize % 3];
         start(seed, end).unwrap_or_else(|why| panic!("seed {seed}, {end:?}: {why}"));
     }

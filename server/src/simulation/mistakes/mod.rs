@@ -27,6 +27,7 @@ mod starts;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use mutants::OperatorFault;
+use test_size::sized;
 
 use super::number;
 use super::world::Counts;
@@ -60,7 +61,7 @@ fn run(seed: u64, fault: Option<OperatorFault>) -> Result<Counts, String> {
 
 #[test]
 fn members_survive_the_mistakes_of_operators() {
-    let (first, count) = (number("GRAVEN_SIM_FIRST", 0), number("GRAVEN_SIM_SEEDS", SEEDS));
+    let (first, count) = (number("GRAVEN_SIM_FIRST", 0), number("GRAVEN_SIM_SEEDS", sized(1, SEEDS)));
     let (mut totals, mut failures) = (Counts::new(), Vec::new());
     for seed in first..first + count {
         match run(seed, None) {

@@ -1,6 +1,7 @@
 //! A member behind a link that is slow, bursty, or silent for a while catches up, and gets little twice.
 
 use rand::RngExt as _;
+use test_size::sized;
 
 use super::Result;
 use crate::simulation::plan::ELECTION;
@@ -12,7 +13,7 @@ const VALUE_BYTES: u64 = 2000;
 
 type Connect = fn(u64) -> SlowLink;
 
-/// Each needs about 20 election timeouts for the keys.
+/// Each needs about 20 election timeouts for the keys. At the quick size, each is in one of the tests.
 const LINKS: [(&str, Connect); 3] = [
     ("slow", |member| SlowLink::new(member, 10, 0, ELECTION)),
     ("bursty", |member| SlowLink::new(member, 100, 9 * ELECTION / 10, ELECTION)),
@@ -49,7 +50,7 @@ fn catch_up(cluster: &mut Scenario, name: &str, link: SlowLink) -> Result<u64> {
 
 #[test]
 fn a_follower_catches_up_from_the_log() -> Result {
-    for (name, link) in LINKS {
+    for (name, link) in LINKS.into_iter().skip(sized(2, 0)) {
         // A follower takes at most half a segment of one append.
         let cluster = &mut cluster_with(3, |settings| {
             (settings.catch_up_entries, settings.segment_bytes) = (1000, 1 << 20);
@@ -64,7 +65,7 @@ fn a_follower_catches_up_from_the_log() -> Result {
 
 #[test]
 fn a_new_member_needs_one_snapshot() -> Result {
-    for (name, link) in LINKS {
+    for (name, link) in LINKS.into_iter().take(sized(2, 3)) {
         let cluster = &mut cluster_with(1, |settings| settings.catches_up_from_disk = true);
         fill(cluster)?;
         let learner = cluster.add_learner();

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use rand::RngExt as _;
+use test_size::sized;
 
 use super::Result;
 use crate::simulation::number;
@@ -53,7 +54,7 @@ fn meets(goal: Millis, role: Role, fail: fn(&mut Scenario, u64)) {
             cluster.run_for(if failure == 0 { 3 * ELECTION } else { 0 });
         })
     };
-    let gaps: Vec<Millis> = (0..number("GRAVEN_SIM_SEEDS", FAILURES)).map(gap).collect();
+    let gaps: Vec<Millis> = (0..number("GRAVEN_SIM_SEEDS", sized(1, FAILURES))).map(gap).collect();
     println!("ms without a write after a failure of the {role:?}: {gaps:?}");
     assert!(gaps.iter().all(|gap| *gap <= goal), "the goal is {goal} ms");
 }
@@ -118,11 +119,12 @@ fn no_request_fails_beside_a_full_disk() {
 }
 
 /// Each of the six links can fail alone. The oracle checks the writes and reads that both members attempt meanwhile.
-/// The members lead in turn. With `GRAVEN_SIM_SEEDS`, each leads in every partition.
+/// The members lead in turn. With `GRAVEN_SIM_SEEDS`, each leads in every partition. The quick size has ten partitions.
 #[test]
 fn every_partition_is_safe_and_a_member_that_reaches_the_witness_carries_on() -> Result {
+    let step = if number("GRAVEN_SIM_SEEDS", 0) > 0 { 1 } else { sized(7, 1) };
     for round in 0..number("GRAVEN_SIM_SEEDS", 1).min(2) {
-        for cuts in 0..64_u64 {
+        for cuts in (0..64_u64).step_by(step) {
             let leader = 1 + (round + u64::from(cuts.count_ones())) % 2;
             let follower = 3 - leader;
             let links = [(leader, follower), (leader, WITNESS), (follower, WITNESS)]
