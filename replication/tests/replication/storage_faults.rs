@@ -30,7 +30,7 @@ fn a_storage_failure_at_any_operation_stops_everything_and_loses_nothing() {
     let mut failed_at_start = 0;
     let mut failed_later = 0;
     // The later runs get past the end of the first segment.
-    for operation in 0..130 {
+    for operation in (0..10).chain((10..130).step_by(test_size::sized(7, 1))) {
         let disk = Disk::default();
         disk.stop_at(operation, Fault::Eio);
         let mut state = Recorder::default();
