@@ -17,7 +17,7 @@ use crate::format_v1::BatchV1;
 use crate::membership::MembershipChange;
 use crate::preparation::{MIN_PREPARED_ENTRIES, Preparation, position, prepare_next};
 use crate::queue::Queue;
-use crate::startup::replay::{PREPARE_ENTRIES, prepare};
+use crate::startup::replay::{PREFETCH_ENTRIES, prefetch};
 use crate::state_machine::{
     ConcurrentWork, Leadership, Maintenance, Progress, RejectReason, ReplicatedState,
 };
@@ -25,7 +25,7 @@ use crate::status::Status;
 
 /// Entries between two calls of `poll`.
 const POLL_ENTRIES: usize = 16;
-const _: () = assert!(PREPARE_ENTRIES.is_multiple_of(POLL_ENTRIES));
+const _: () = assert!(PREFETCH_ENTRIES.is_multiple_of(POLL_ENTRIES));
 
 /// The thread that runs the stage.
 pub(crate) trait StageThread {
@@ -60,7 +60,6 @@ pub(crate) struct ApplyStage<S: ReplicatedState> {
     pub(crate) work: Option<Arc<dyn ConcurrentWork>>,
     /// The entries before this index have been prepared, or need not be.
     prepared_before: u64,
-    min_prepared: usize,
     queue: Arc<Queue<S::Ticket>>,
     status: Status,
 }
@@ -81,6 +80,8 @@ pub(crate) struct ApplyBatch<T> {
     pub(crate) change: Option<AppliedChange<T>>,
     /// For `committed` and `early`.
     pub(crate) preparations: VecDeque<Arc<Preparation>>,
+    /// Fewer entries are not prepared by the stage itself.
+    pub(crate) min_prepared: usize,
     pub(crate) committed: Entries<T>,
     /// The progress to publish, and the term of the last applied entry.
     pub(crate) publish: Option<(Progress, u64)>,
@@ -146,6 +147,7 @@ impl<T> Default for ApplyBatch<T> {
             notices: Notices::default(),
             change: None,
             preparations: VecDeque::new(),
+            min_prepared: MIN_PREPARED_ENTRIES,
             committed: Entries::default(),
             publish: None,
             finishing: Finishing::WithPublish,
@@ -178,18 +180,8 @@ impl<S: ReplicatedState> ApplyStage<S> {
             erases_log: false,
             maintenance_delay: None,
             prepared_before: 0,
-            min_prepared: MIN_PREPARED_ENTRIES,
             queue,
             status,
-        }
-    }
-
-    /// The batches of a simulation are small. So that it takes all paths, every other one is treated like a large one.
-    pub(crate) fn vary_for_simulation(&mut self) {
-        let is_large = self.prepared_before.is_multiple_of(2);
-        self.min_prepared = if is_large { 1 } else { MIN_PREPARED_ENTRIES };
-        if is_large {
-            self.batch.finishing = Finishing::SameThread;
         }
     }
 
@@ -257,13 +249,13 @@ impl<S: ReplicatedState> ApplyStage<S> {
         let (mut done, mut proposals) = (0usize, 0);
         while done < lists.entries.len() {
             let (entries, tickets) = (&mut lists.entries[done..], &mut lists.tickets[done..]);
-            if done.is_multiple_of(PREPARE_ENTRIES) {
-                prepare(&mut self.state, entries.iter().zip(tickets.iter().map(Option::is_some)));
+            if done.is_multiple_of(PREFETCH_ENTRIES) {
+                prefetch(&mut self.state, entries.iter().zip(tickets.iter().map(Option::is_some)));
             }
             if entries[0].index >= self.prepared_before {
                 self.offer_prepared(entries, thread);
             }
-            let interval = if thread.poll() { POLL_ENTRIES } else { PREPARE_ENTRIES };
+            let interval = if thread.poll() { POLL_ENTRIES } else { PREFETCH_ENTRIES };
             let max_count =
                 (interval - done % interval).min((self.prepared_before - entries[0].index) as usize);
             let count = entries.iter().take(max_count).take_while(|entry| entry.is_request()).count();
@@ -291,13 +283,12 @@ impl<S: ReplicatedState> ApplyStage<S> {
 
     /// `entries` are the next ones to apply.
     fn offer_prepared(&mut self, entries: &[Entry], thread: &mut dyn StageThread) {
-        let preparations = &mut self.batch.preparations;
+        let (preparations, min_prepared) = (&mut self.batch.preparations, self.batch.min_prepared);
         let mut next = (None, entries.len());
         if let Some(work) = self.work.as_deref()
-            && (entries.len() >= self.min_prepared || !preparations.is_empty())
+            && (entries.len() >= min_prepared || !preparations.is_empty())
         {
-            thread
-                .run_concurrent(&mut || next = prepare_next(work, entries, preparations, self.min_prepared));
+            thread.run_concurrent(&mut || next = prepare_next(work, entries, preparations, min_prepared));
         }
         let (prepared, count) = next;
         self.prepared_before = entries[0].index + count as u64;
