@@ -85,8 +85,9 @@ impl Problem {
                  remove` if it has a witness, then `gravenctl witness add URL`"
             }
             Problem::Replaced | Problem::Retired => {
-                "if the other member was forced, delete this member's data and add it to that cluster again; \
-                 otherwise, while both run, `gravenctl witness remove`, then `gravenctl witness add URL`"
+                "if the other member was forced, move this member's data aside and keep it: it may be the only copy \
+                 of some writes. Then add this member to that cluster again. If no member was forced, while both \
+                 run, `gravenctl witness remove`, then `gravenctl witness add URL`"
             }
             Problem::InUse { .. } => {
                 "choose another URL; or, if that cluster no longer uses the record, as after a restore or an \
@@ -125,6 +126,7 @@ mod tests {
         ] {
             assert!(Problem::Unreachable(why.to_owned()).remedy().contains(advice), "{why}");
         }
+        assert!(Problem::Retired.remedy().contains("keep it: it may be the only copy of some writes"));
     }
 
     #[test]
