@@ -222,7 +222,7 @@ groups:
         expr: increase(graven_refused_for_memory_total[10m]) > 0
         labels: {severity: critical}
         annotations:
-          summary: A member rejects writes because its checkpoints do not keep up.
+          summary: A member rejects writes because its checkpoints or compactions do not keep up.
           description: '{{ $labels.instance }} rejected {{ $value | printf "%.0f" }} writes in 10 minutes.'
 
   - name: graven-limits
