@@ -21,6 +21,7 @@ from pathlib import Path
 
 from graven_harness.paths import REPOSITORY
 from graven_harness.processes import TIMEOUT, ProcessGroup, free_ports
+from graven_harness.size import skip
 
 MAX_COMPRESSED_BYTES = 30_000_000
 PATIENT = ["--dial-timeout=60s", "--command-timeout=60s"]
@@ -208,7 +209,9 @@ def main():
         check_contents(image, tag)
         check_default_command(image)
         check_kubeadm_pod(image, root_image, etcd)
-    print("the image ran with runc" if uses_runc else "the image ran unpacked; NOT TESTED: its user and process 1")
+    print("the image ran with runc" if uses_runc else "the image ran unpacked")
+    if not uses_runc:
+        skip("the checks of the image's user and of process 1 need runc")
 
 
 if __name__ == "__main__":
