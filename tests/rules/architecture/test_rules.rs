@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use crate::{code_lines, read, relative, root, rust_files, with_tests, words, write};
 
 const TIMED: &str = "#[ignore = \"timed: run by .ci/run timed\"]";
+const LONG: &str = "#[ignore = \"long: run by .ci/run full\"]";
 
 /// The reasons to catch a panic, each with its files. Trying a test again is not among them.
 const CATCHING_PANICS: &[(&str, &[&str])] = &[
@@ -57,24 +58,28 @@ const CATCHING_PANICS: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// Whether a file is a module called `timed`, or lies in one. The name of a test target is no part of its tests' names.
-fn is_in_timed_module(file: &Path) -> bool {
+/// Whether a file is a module of this name, or lies in one. The name of a test target is no part of its tests' names.
+fn is_in_module(file: &Path, module: &str) -> bool {
     let mut modules = file.ancestors().take_while(|path| !path.join("Cargo.toml").exists());
     modules.any(|path| {
         let is_target = path
             .parent()
             .is_some_and(|dir| dir.ends_with("tests") && dir.with_file_name("Cargo.toml").exists());
-        path.file_stem().is_some_and(|name| name == "timed") && !is_target
+        path.file_stem().is_some_and(|name| name == module) && !is_target
     })
 }
 
-/// The tests of a file that have the attribute `TIMED` outside of a module `timed`, or lack it inside one.
-fn misplaced_tests(file: &Path) -> Vec<String> {
-    let is_timed_file = is_in_timed_module(file);
+/// The tests of a file that have the attribute outside of a module of this name, or lack it inside one.
+fn misplaced_tests(file: &Path, module: &str, attribute: &str) -> Vec<String> {
+    let is_whole_file = is_in_module(file, module);
+    let opening_line = format!("mod {module} {{");
     let text = read(file);
     let mut misplaced = Vec::new();
+    if !is_whole_file && !text.contains(&opening_line) && !text.contains(attribute) {
+        return misplaced;
+    }
     let mut attributes = Vec::new();
-    // The line that closes the inline module `timed`, while inside it.
+    // The line that closes the inline module, while inside it.
     let mut closing_line = None;
     for line in text.lines() {
         let code = line.trim_start();
@@ -82,13 +87,13 @@ fn misplaced_tests(file: &Path) -> Vec<String> {
             attributes.push(code);
         } else if code.starts_with("//") {
             continue;
-        } else if code.ends_with("mod timed {") {
+        } else if code.ends_with(&opening_line) {
             closing_line = Some(format!("{}}}", &line[..line.len() - code.len()]));
         } else if closing_line.as_deref() == Some(line) {
             closing_line = None;
         } else if let Some(name) = words(code).skip_while(|word| *word != "fn").nth(1) {
             let is_test = attributes.iter().any(|one| *one == "#[test]" || one.starts_with("#[tokio::test"));
-            if is_test && attributes.contains(&TIMED) != (is_timed_file || closing_line.is_some()) {
+            if is_test && attributes.contains(&attribute) != (is_whole_file || closing_line.is_some()) {
                 misplaced.push(name.to_owned());
             }
             attributes.clear();
@@ -97,11 +102,14 @@ fn misplaced_tests(file: &Path) -> Vec<String> {
     misplaced
 }
 
-/// `.ci/run timed` selects tests by both, so a test with only one of them would run in the wrong step, or never.
+/// `.ci/run` selects tests by both, so a test with only one of them would run in the wrong step, or never.
 #[test]
-fn timed_tests_have_both_the_module_and_the_attribute() {
-    let files = rust_files(&root()).into_iter().map(|file| (relative(&file), misplaced_tests(&file)));
-    assert_eq!(files.filter(|(_, tests)| !tests.is_empty()).collect::<Vec<_>>(), []);
+fn timed_and_long_tests_have_both_the_module_and_the_attribute() {
+    let files = rust_files(&root());
+    for (module, attribute) in [("timed", TIMED), ("long", LONG)] {
+        let found = files.iter().map(|file| (relative(file), misplaced_tests(file, module, attribute)));
+        assert_eq!(found.filter(|(_, tests)| !tests.is_empty()).collect::<Vec<_>>(), [], "{module}");
+    }
 }
 
 #[test]
@@ -110,7 +118,7 @@ fn finds_timed_tests_without_the_module_or_the_attribute() {
     write(dir.path(), "Cargo.toml", "");
     let found = |name: &str, text: &str| {
         write(dir.path(), name, text);
-        misplaced_tests(&dir.path().join(name))
+        misplaced_tests(&dir.path().join(name), "timed", TIMED)
     };
     let tests = format!(
         "#[test]\n{TIMED}\nfn marked() {{}}\n#[tokio::test]\nasync fn plain() {{}}\nfn helper() {{}}\n"
@@ -128,7 +136,9 @@ fn finds_timed_tests_without_the_module_or_the_attribute() {
 }
 
 fn catching_panics(sources: &[(PathBuf, String)]) -> BTreeSet<String> {
-    let catches = |text| code_lines(text).any(|line| words(line).any(|word| word == "catch_unwind"));
+    let catches = |text: &str| {
+        text.contains("catch_unwind") && code_lines(text).flat_map(words).any(|word| word == "catch_unwind")
+    };
     sources.iter().filter(|(_, text)| catches(text)).map(|(path, _)| relative(path)).collect()
 }
 
