@@ -104,27 +104,6 @@ async fn flags_disable_stall_warnings_scrubbing_and_auto_defragmentation() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_fragmented_database_is_defragmented_automatically() {
-    let server = Server::start(&["--checkpoint-bytes=1048576"]).unwrap();
-    let mut kv = Clients::connect(&server.endpoint()).await.unwrap().kv;
-    for number in 0..60 {
-        // Checkpoints this small fall behind on a busy disk, and the member applies backpressure.
-        let started = std::time::Instant::now();
-        while let Err(status) =
-            kv.put(put(&format!("k{number:02}"), &test_support::incompressible(1 << 20))).await
-        {
-            assert_eq!(status.message(), "etcdserver: too many requests");
-            assert!(started.elapsed() < test_support::TIMEOUT, "the backpressure never ends");
-        }
-    }
-    let all_but_one = DeleteRangeRequest { key: "k".into(), range_end: "k59".into(), prev_kv: false };
-    let revision = kv.delete_range(all_but_one).await.unwrap().into_inner().header.unwrap().revision;
-    kv.compact(CompactionRequest { revision, physical: true }).await.unwrap();
-    await_metrics(&server, &["graven_auto_defragments_total"]);
-    server.terminate().unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn flags_choose_what_the_log_compresses() {
     for (flag, is_compressed) in [
         ("--compression=true", true),
@@ -141,5 +120,31 @@ async fn flags_choose_what_the_log_compresses() {
             is_compressed,
             "{flag}"
         );
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    #[ignore = "long: run by .ci/run full"]
+    async fn a_fragmented_database_is_defragmented_automatically() {
+        let server = Server::start(&["--checkpoint-bytes=1048576"]).unwrap();
+        let mut kv = Clients::connect(&server.endpoint()).await.unwrap().kv;
+        for number in 0..60 {
+            // Checkpoints this small fall behind on a busy disk, and the member applies backpressure.
+            let started = std::time::Instant::now();
+            while let Err(status) =
+                kv.put(put(&format!("k{number:02}"), &test_support::incompressible(1 << 20))).await
+            {
+                assert_eq!(status.message(), "etcdserver: too many requests");
+                assert!(started.elapsed() < test_support::TIMEOUT, "the backpressure never ends");
+            }
+        }
+        let all_but_one = DeleteRangeRequest { key: "k".into(), range_end: "k59".into(), prev_kv: false };
+        let revision = kv.delete_range(all_but_one).await.unwrap().into_inner().header.unwrap().revision;
+        kv.compact(CompactionRequest { revision, physical: true }).await.unwrap();
+        await_metrics(&server, &["graven_auto_defragments_total"]);
+        server.terminate().unwrap();
     }
 }

@@ -29,7 +29,7 @@ fn export(from: &Path, to: &Path) -> (String, bool) {
 #[tokio::test]
 async fn export_and_import_preserve_the_data() {
     let dir = memory_dir();
-    let first = Server::start(&[]).unwrap();
+    let first = Server::start(&["--bcrypt-cost=4"]).unwrap();
     populate(&first.endpoint(), SEED, 400).await.unwrap();
     enable_auth(&first.endpoint()).await.unwrap();
     let expected = visible_state(&first.endpoint()).await.unwrap();

@@ -1,11 +1,13 @@
 //! Feeds every parser of external input with seeded mutations of valid input.
 //!
 //! `GRAVEN_PARSERS_SEED` overrides the seed, and `GRAVEN_PARSERS_ROUNDS` multiplies the number of inputs. Without it
-//! a parser gets a fifth of its inputs. A failing input is printed as a literal to paste into the examples.
+//! a parser gets a hundredth of its inputs, or a fifth at the full size. A failing input is printed as a literal to
+//! paste into the examples.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use fuzz::{ALL, Target};
+use test_size::{sized, variable};
 use tests::SeededRng;
 
 /// No parser here needs longer input.
@@ -71,9 +73,10 @@ fn feed(target: &Target, seed: u64, rounds: u32) -> Result<(), String> {
 
 #[test]
 fn no_parser_panics_on_mutated_input() {
-    let seed = std::env::var("GRAVEN_PARSERS_SEED").map_or(27, |text| text.parse().unwrap());
-    let times: Option<u32> = std::env::var("GRAVEN_PARSERS_ROUNDS").ok().map(|text| text.parse().unwrap());
-    let rounds = |target: &Target| times.map_or(target.rounds / 5, |times| target.rounds * times);
+    let seed = variable("GRAVEN_PARSERS_SEED").unwrap_or(27);
+    let times: Option<u32> = variable("GRAVEN_PARSERS_ROUNDS");
+    let rounds =
+        |target: &Target| times.map_or(target.rounds.div_ceil(sized(100, 5)), |times| target.rounds * times);
     println!("seed {seed}");
     let failed: Vec<String> = std::thread::scope(|scope| {
         let half = |from: usize| {

@@ -98,6 +98,9 @@ fn check_measure(name: &str, measure: &Value) {
         assert_eq!(values.is_empty(), verdict == "not_measured", "{what}");
     }
     if values.is_empty() {
+        if what.contains("fio") && !measure::fio::is_installed() {
+            test_size::skip("fio is not installed");
+        }
         return assert!(depends_on_the_machine(&what), "{what} has no value");
     }
     let number = |field: &str| measure[field].as_f64().unwrap_or_else(|| panic!("{what} has no {field}"));

@@ -379,11 +379,9 @@ fn metrics_after_a_known_sequence() {
             assert_eq!(metric(&member, name), expected, "{name}");
         }
         lease.lease_grant(LeaseGrantRequest { ttl: 1, id: 8 }).await.unwrap();
-        let started = Instant::now();
-        while metric(&member, "etcd_debugging_server_lease_expired_total") == 0.0 {
-            assert!(started.elapsed() < test_support::TIMEOUT, "the lease never expires");
-            tokio::task::yield_now().await;
-        }
+        test_support::wait_until("the lease expires", || {
+            metric(&member, "etcd_debugging_server_lease_expired_total") > 0.0
+        });
         assert_eq!(metric(&member, "etcd_debugging_lease_revoked_total"), 2.0);
 
         for path in ["/health", "/health?serializable=true", "/readyz", "/livez", "/livez/serializable_read"]

@@ -43,9 +43,9 @@ async fn leave_holes(kv: &mut KvClient<Channel>, dir: &Path) {
         }
     }
     wait_until("checkpoints have stored the values", || file_bytes(dir) > 40 << 20);
-    for at in (0..3000).filter(|at| at % 8 != 0) {
-        let key = format!("k{at:05}");
-        kv.delete_range(DeleteRangeRequest { key: key.into(), ..DeleteRangeRequest::default() })
+    for kept in (0..3000).step_by(8) {
+        let [key, range_end] = [kept + 1, kept + 8].map(|at| format!("k{at:05}").into());
+        kv.delete_range(DeleteRangeRequest { key, range_end, ..DeleteRangeRequest::default() })
             .await
             .unwrap();
     }
@@ -76,96 +76,6 @@ async fn put_until_rejected(kv: &mut KvClient<Channel>) -> (usize, (Code, String
 
 fn file_bytes(dir: &Path) -> u64 {
     std::fs::metadata(dir.join("db")).unwrap().len()
-}
-
-#[test]
-fn a_file_is_defragmented_while_the_member_serves() {
-    run(|dir| async move {
-        let member = Running::start_with(dir.path(), Setup { checkpoints: eager(), ..Setup::default() });
-        let channel = member.channel().await;
-        let mut kv = KvClient::new(channel.clone());
-        leave_holes(&mut kv, dir.path()).await;
-        let before = file_bytes(dir.path());
-        assert!(before > 40 << 20, "{before}");
-
-        let stop = Arc::new(AtomicBool::new(false));
-        let (stopped, mut other) = (stop.clone(), kv.clone());
-        let writer = tokio::spawn(async move {
-            let (mut longest, mut puts) = (Duration::ZERO, 0);
-            while !stopped.load(Ordering::Relaxed) {
-                let started = Instant::now();
-                other.put(put("w", &puts.to_string())).await.unwrap();
-                longest = longest.max(started.elapsed());
-                puts += 1;
-            }
-            (longest, puts)
-        });
-        let calls = (0..2).map(|_| {
-            let mut maintenance = MaintenanceClient::new(channel.clone());
-            tokio::spawn(
-                async move { maintenance.defragment(DefragmentRequest {}).await.unwrap().into_inner() },
-            )
-        });
-        for call in calls.collect::<Vec<_>>() {
-            assert_eq!(call.await.unwrap(), DefragmentResponse { header: None });
-        }
-        stop.store(true, Ordering::Relaxed);
-        let (longest, puts) = writer.await.unwrap();
-        let after = file_bytes(dir.path());
-        assert!(after < before / 3, "{before} -> {after}");
-        assert!(puts > 0);
-        println!("{puts} puts meanwhile, the longest took {longest:?}; {before} -> {after} bytes");
-        assert_eq!(
-            metric(&member, "etcd_disk_backend_defrag_duration_seconds_count"),
-            1.0,
-            "the second joined"
-        );
-        assert_eq!(metric(&member, "etcd_disk_defrag_inflight"), 0.0);
-        // The reported size includes the writer's last puts, which the file has only after the next checkpoint.
-        let mut maintenance = MaintenanceClient::new(channel);
-        let status = loop {
-            let status = maintenance.status(StatusRequest {}).await.unwrap().into_inner();
-            if metric(&member, "graven_db_file_bytes") as u64 == file_bytes(dir.path()) {
-                break status;
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        };
-        assert!(status.db_size_in_use <= status.db_size);
-        check_kept(&mut kv).await;
-        member.stop();
-
-        let member = Running::start(dir.path());
-        let mut kv = KvClient::new(member.channel().await);
-        check_kept(&mut kv).await;
-        let last = kv.range(get("w", "")).await.unwrap().into_inner();
-        assert_eq!(last.kvs[0].value, (puts - 1).to_string());
-        member.stop();
-    });
-}
-
-#[test]
-fn stopping_completes_pending_defragment_calls() {
-    run(|dir| async move {
-        let member = Running::start_with(dir.path(), Setup { checkpoints: eager(), ..Setup::default() });
-        let channel = member.channel().await;
-        leave_holes(&mut KvClient::new(channel.clone()), dir.path()).await;
-        let mut maintenance = MaintenanceClient::new(channel);
-        let call = tokio::spawn(async move { maintenance.defragment(DefragmentRequest {}).await });
-        while metric(&member, "etcd_disk_defrag_inflight") == 0.0
-            && metric(&member, "etcd_disk_backend_defrag_duration_seconds_count") == 0.0
-        {
-            tokio::task::yield_now().await;
-        }
-        tokio::task::spawn_blocking(move || member.stop()).await.unwrap();
-        match call.await.unwrap() {
-            // The defragmentation finished first.
-            Ok(_) => {}
-            Err(status) => assert_eq!(status.code(), Code::Unavailable),
-        }
-        let member = Running::start(dir.path());
-        check_kept(&mut KvClient::new(member.channel().await)).await;
-        member.stop();
-    });
 }
 
 #[test]
@@ -353,11 +263,6 @@ fn status_parts(status: tonic::Status) -> (Code, String) {
 }
 
 #[test]
-fn corruption_in_a_closed_segment_loses_nothing() {
-    recovers_from_log_corruption(800, 77, false);
-}
-
-#[test]
 fn corruption_in_the_active_segment_loses_nothing() {
     recovers_from_log_corruption(200, 77, true);
 }
@@ -487,4 +392,106 @@ fn a_member_recovers_from_a_full_database_disk() {
         assert_eq!(kept.count, written as i64 - 1);
         member.stop();
     });
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn a_file_is_defragmented_while_the_member_serves() {
+        run(|dir| async move {
+            let member = Running::start_with(dir.path(), Setup { checkpoints: eager(), ..Setup::default() });
+            let channel = member.channel().await;
+            let mut kv = KvClient::new(channel.clone());
+            leave_holes(&mut kv, dir.path()).await;
+            let before = file_bytes(dir.path());
+            assert!(before > 40 << 20, "{before}");
+
+            let stop = Arc::new(AtomicBool::new(false));
+            let (stopped, mut other) = (stop.clone(), kv.clone());
+            let writer = tokio::spawn(async move {
+                let (mut longest, mut puts) = (Duration::ZERO, 0);
+                while !stopped.load(Ordering::Relaxed) {
+                    let started = Instant::now();
+                    other.put(put("w", &puts.to_string())).await.unwrap();
+                    longest = longest.max(started.elapsed());
+                    puts += 1;
+                }
+                (longest, puts)
+            });
+            let calls = (0..2).map(|_| {
+                let mut maintenance = MaintenanceClient::new(channel.clone());
+                tokio::spawn(async move {
+                    maintenance.defragment(DefragmentRequest {}).await.unwrap().into_inner()
+                })
+            });
+            for call in calls.collect::<Vec<_>>() {
+                assert_eq!(call.await.unwrap(), DefragmentResponse { header: None });
+            }
+            stop.store(true, Ordering::Relaxed);
+            let (longest, puts) = writer.await.unwrap();
+            let after = file_bytes(dir.path());
+            assert!(after < before / 3, "{before} -> {after}");
+            assert!(puts > 0);
+            println!("{puts} puts meanwhile, the longest took {longest:?}; {before} -> {after} bytes");
+            assert_eq!(
+                metric(&member, "etcd_disk_backend_defrag_duration_seconds_count"),
+                1.0,
+                "the second joined"
+            );
+            assert_eq!(metric(&member, "etcd_disk_defrag_inflight"), 0.0);
+            // The reported size includes the writer's last puts, which the file has only after the next checkpoint.
+            let mut maintenance = MaintenanceClient::new(channel);
+            let status = loop {
+                let status = maintenance.status(StatusRequest {}).await.unwrap().into_inner();
+                if metric(&member, "graven_db_file_bytes") as u64 == file_bytes(dir.path()) {
+                    break status;
+                }
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            };
+            assert!(status.db_size_in_use <= status.db_size);
+            check_kept(&mut kv).await;
+            member.stop();
+
+            let member = Running::start(dir.path());
+            let mut kv = KvClient::new(member.channel().await);
+            check_kept(&mut kv).await;
+            let last = kv.range(get("w", "")).await.unwrap().into_inner();
+            assert_eq!(last.kvs[0].value, (puts - 1).to_string());
+            member.stop();
+        });
+    }
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn stopping_completes_pending_defragment_calls() {
+        run(|dir| async move {
+            let member = Running::start_with(dir.path(), Setup { checkpoints: eager(), ..Setup::default() });
+            let channel = member.channel().await;
+            leave_holes(&mut KvClient::new(channel.clone()), dir.path()).await;
+            let mut maintenance = MaintenanceClient::new(channel);
+            let call = tokio::spawn(async move { maintenance.defragment(DefragmentRequest {}).await });
+            while metric(&member, "etcd_disk_defrag_inflight") == 0.0
+                && metric(&member, "etcd_disk_backend_defrag_duration_seconds_count") == 0.0
+            {
+                tokio::task::yield_now().await;
+            }
+            tokio::task::spawn_blocking(move || member.stop()).await.unwrap();
+            match call.await.unwrap() {
+                // The defragmentation finished first.
+                Ok(_) => {}
+                Err(status) => assert_eq!(status.code(), Code::Unavailable),
+            }
+            let member = Running::start(dir.path());
+            check_kept(&mut KvClient::new(member.channel().await)).await;
+            member.stop();
+        });
+    }
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn corruption_in_a_closed_segment_loses_nothing() {
+        recovers_from_log_corruption(800, 77, false);
+    }
 }

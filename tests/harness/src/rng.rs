@@ -17,10 +17,8 @@ impl SeededRng {
     /// The seed in the environment variable `name`, or one taken from the clock. The caller should print it.
     #[must_use]
     pub fn seed(name: &str) -> u64 {
-        match std::env::var(name) {
-            Ok(text) => text.parse().unwrap_or_else(|_| panic!("{name} is not a number: {text}")),
-            Err(_) => std::time::UNIX_EPOCH.elapsed().map_or(1, |age| u64::from(age.subsec_nanos())),
-        }
+        test_size::variable(name)
+            .unwrap_or_else(|| std::time::UNIX_EPOCH.elapsed().map_or(1, |age| u64::from(age.subsec_nanos())))
     }
 
     /// A uniformly distributed number.

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::{DeleteRangeRequest, HashKvRequest, PutRequest, RangeRequest};
 use bytes::Bytes;
+use test_size::{sized, variable};
 use test_support::{Server, wait_until};
 use tests::{Clients, SeededRng};
 use tokio::task::JoinSet;
@@ -24,17 +25,15 @@ type Record = Arc<Mutex<BTreeMap<i64, (Bytes, Option<Bytes>)>>>;
 /// Each key's value and mod revision.
 type Keys = BTreeMap<Bytes, (Bytes, i64)>;
 
-fn number(name: &str, default: usize) -> usize {
-    std::env::var(format!("BACKUP_TEST_{name}")).map_or(default, |text| text.parse().unwrap())
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn any_moment_can_be_restored() {
-    let (store, record, seed) = (BackupStore::new(), Record::default(), number("SEED", 15));
+    let (store, record) = (BackupStore::new(), Record::default());
+    let seed = variable("BACKUP_TEST_SEED").unwrap_or(15);
     println!("seed {seed}");
-    let mut rng = SeededRng::new(seed as u64);
+    let mut rng = SeededRng::new(seed);
     // Frequent checkpoints, so that after a kill the WAL no longer has all that the backup lacks.
-    let mut server = store.member(&["--checkpoint-bytes=131072", "--backup-checkpoint-interval=3s"]);
+    let checkpoints = sized("--checkpoint-bytes=16384", "--checkpoint-bytes=131072");
+    let mut server = store.member(&[checkpoints, "--backup-checkpoint-interval=3s"]);
     for (is_reachable, is_killed) in
         [(true, true), (false, false), (true, false), (false, true), (true, false)]
     {
@@ -59,7 +58,8 @@ async fn any_moment_can_be_restored() {
     wait_for_metric(&server, "revision", newest);
     wait_until("one history without a gap", || matches!(store.ranges()[..], [(1, _, false)]));
 
-    let mut revisions: Vec<i64> = (0..number("RESTORES", 15)).map(|_| rng.between(2, newest)).collect();
+    let restores = variable("BACKUP_TEST_RESTORES").unwrap_or(sized(3, 15));
+    let mut revisions: Vec<i64> = (0..restores).map(|_| rng.between(2, newest)).collect();
     revisions.push(newest);
     let (record, mut keys) = (record.lock().unwrap().clone(), Keys::new());
     for revision in 2..=newest {
@@ -92,7 +92,8 @@ async fn load(server: &Server, record: &Record, rng: &mut SeededRng) -> JoinSet<
     let writers = (0..WRITERS)
         .map(|_| write(clients.clone(), Arc::clone(record), SeededRng::new(rng.next_u64())))
         .collect();
-    wait_until("writes", || count() >= before + number("WRITES", 2000));
+    let writes: usize = variable("BACKUP_TEST_WRITES").unwrap_or(sized(250, 2000));
+    wait_until("writes", || count() >= before + writes);
     println!("{:.0} writes per second", (count() - before) as f64 / begun.elapsed().as_secs_f64());
     writers
 }

@@ -31,49 +31,58 @@ fn inspect(data: &Path) -> (String, [bool; 3]) {
     (marker.lines().nth(1).unwrap().to_owned(), PREFIXES.map(is_plain))
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_restore_compresses_on_request_but_never_secrets() {
-    let store = BackupStore::new();
-    let server = store.member(&[]);
-    let mut clients = Clients::connect(&server.endpoint()).await.unwrap();
-    let text: String = incompressible(VALUE_BYTES).iter().map(|byte| char::from(b'a' + byte % 26)).collect();
-    // Compression must go on after a batch that it cannot shrink.
-    for value in incompressible(5 << 20).chunks(1 << 20) {
-        let put = PutRequest {
-            key: value[..8].to_vec().into(),
-            value: value.to_vec().into(),
-            ..Default::default()
-        };
-        clients.kv.put(put).await.unwrap();
-    }
-    for number in 0..PUTS {
-        for prefix in PREFIXES {
-            let (key, value) = (format!("{prefix}{number}"), format!("a value below {prefix}{text}"));
-            clients
-                .kv
-                .put(PutRequest { key: key.into(), value: value.into(), ..Default::default() })
-                .await
-                .unwrap();
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "long: run by .ci/run full"]
+    async fn a_restore_compresses_on_request_but_never_secrets() {
+        let store = BackupStore::new();
+        let server = store.member(&[]);
+        let mut clients = Clients::connect(&server.endpoint()).await.unwrap();
+        let text: String =
+            incompressible(VALUE_BYTES).iter().map(|byte| char::from(b'a' + byte % 26)).collect();
+        // Compression must go on after a batch that it cannot shrink.
+        for value in incompressible(5 << 20).chunks(1 << 20) {
+            let put = PutRequest {
+                key: value[..8].to_vec().into(),
+                value: value.to_vec().into(),
+                ..Default::default()
+            };
+            clients.kv.put(put).await.unwrap();
         }
-        if number == PUTS - 10 {
-            clients.kv.compact(CompactionRequest { revision: 1000, physical: true }).await.unwrap();
+        for number in 0..PUTS {
+            for prefix in PREFIXES {
+                let (key, value) = (format!("{prefix}{number}"), format!("a value below {prefix}{text}"));
+                clients
+                    .kv
+                    .put(PutRequest { key: key.into(), value: value.into(), ..Default::default() })
+                    .await
+                    .unwrap();
+            }
+            if number == PUTS - 10 {
+                clients.kv.compact(CompactionRequest { revision: 1000, physical: true }).await.unwrap();
+            }
         }
-    }
-    wait_for_metric(&server, "revision", 3 * PUTS as i64 + 6);
-    let (expected, snapshot) = (everything(&server).await, store.dir.path().join("snapshot"));
-    let mut save = Command::new(binary("gravenctl"));
-    succeeds(save.args(["--endpoints", &server.endpoint(), "snapshot", "save"]).arg(&snapshot));
-    let mut from_file = Command::new(binary("gravenutl"));
-    from_file.args(["snapshot", "restore"]).arg(&snapshot);
-    for (mut restore, compresses) in [(store.restore(), false), (store.restore(), true), (from_file, true)] {
-        restore.args([&format!("--compression={compresses}"), "--uncompressed-prefixes=/other/, /vault/"]);
-        let make = |data: &Path| {
-            succeeds(restore.arg("--data-dir").arg(data));
-            let format = if compresses { "format 3" } else { "format 2" };
-            assert_eq!(inspect(data), (format.to_owned(), [!compresses, true, true]));
-            Ok(())
-        };
-        let restored = Server::start_prepared(server_binary(), &SMALL, make).unwrap();
-        assert_eq!(everything(&restored).await, expected);
+        wait_for_metric(&server, "revision", 3 * PUTS as i64 + 6);
+        let (expected, snapshot) = (everything(&server).await, store.dir.path().join("snapshot"));
+        let mut save = Command::new(binary("gravenctl"));
+        succeeds(save.args(["--endpoints", &server.endpoint(), "snapshot", "save"]).arg(&snapshot));
+        let mut from_file = Command::new(binary("gravenutl"));
+        from_file.args(["snapshot", "restore"]).arg(&snapshot);
+        for (mut restore, compresses) in
+            [(store.restore(), false), (store.restore(), true), (from_file, true)]
+        {
+            restore
+                .args([&format!("--compression={compresses}"), "--uncompressed-prefixes=/other/, /vault/"]);
+            let make = |data: &Path| {
+                succeeds(restore.arg("--data-dir").arg(data));
+                let format = if compresses { "format 3" } else { "format 2" };
+                assert_eq!(inspect(data), (format.to_owned(), [!compresses, true, true]));
+                Ok(())
+            };
+            let restored = Server::start_prepared(server_binary(), &SMALL, make).unwrap();
+            assert_eq!(everything(&restored).await, expected);
+        }
     }
 }

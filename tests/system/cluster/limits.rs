@@ -108,34 +108,6 @@ async fn overwrite(client: Client, times: usize) -> Result<i64> {
 }
 
 #[tokio::test]
-async fn only_live_data_raises_nospace() -> Result<()> {
-    let flags = ["--quota-backend-bytes=2000000", "--auto-compaction-before-quota"];
-    let cluster = Plan::of(3).flags(&flags).start().await?;
-    let client = cluster[cluster.leader().await?].client();
-    let metric = |name| MetricsPage::get(cluster[0].endpoint()).unwrap().value(name).unwrap();
-
-    // 90 % of the quota: a tenth of it is compacted, although no write waits.
-    overwrite(client.clone(), 90).await?;
-    wait_until("a compaction", || metric("etcd_debugging_mvcc_compact_revision") > 0.0);
-    client.kv().range(RangeRequest { key: "key".into(), revision: 30, ..Default::default() }).await?;
-
-    let writers: JoinSet<_> = (0..6).map(|writer| overwrite(cluster[writer % 3].client(), 50)).collect();
-    writers.join_all().await.into_iter().try_for_each(|result| result.map(drop))?;
-    assert_eq!(ctl(&cluster[0], "alarm list"), "");
-
-    for key in 0..110 {
-        if let Err(status) = client.put(&format!("live/{key}"), &"v".repeat(20_000)).await {
-            assert!(key >= 97 && status.code() == Code::ResourceExhausted, "{key}: {status}");
-            break;
-        }
-    }
-    assert!(ctl(&cluster[0], "alarm list").contains("NOSPACE"));
-    // The alarm does not keep an operator from setting a limit.
-    ctl(&cluster[0], "limit set live/ --keys 10");
-    Ok(())
-}
-
-#[tokio::test]
 async fn a_write_may_exceed_the_quota_by_what_the_next_compaction_frees() -> Result<()> {
     let flags = ["--quota-backend-bytes=200000", "--auto-compaction-before-quota"];
     let cluster = Plan::of(1).flags(&flags).start().await?;
@@ -149,4 +121,37 @@ async fn a_write_may_exceed_the_quota_by_what_the_next_compaction_frees() -> Res
     assert_eq!(ctl(&cluster[0], "alarm list"), "");
     assert_eq!(client.put("other", &large).await.unwrap_err().code(), Code::ResourceExhausted);
     Ok(())
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn only_live_data_raises_nospace() -> Result<()> {
+        let flags = ["--quota-backend-bytes=2000000", "--auto-compaction-before-quota"];
+        let cluster = Plan::of(3).flags(&flags).start().await?;
+        let client = cluster[cluster.leader().await?].client();
+        let metric = |name| MetricsPage::get(cluster[0].endpoint()).unwrap().value(name).unwrap();
+
+        // 90 % of the quota: a tenth of it is compacted, although no write waits.
+        overwrite(client.clone(), 90).await?;
+        wait_until("a compaction", || metric("etcd_debugging_mvcc_compact_revision") > 0.0);
+        client.kv().range(RangeRequest { key: "key".into(), revision: 30, ..Default::default() }).await?;
+
+        let writers: JoinSet<_> = (0..6).map(|writer| overwrite(cluster[writer % 3].client(), 50)).collect();
+        writers.join_all().await.into_iter().try_for_each(|result| result.map(drop))?;
+        assert_eq!(ctl(&cluster[0], "alarm list"), "");
+
+        for key in 0..110 {
+            if let Err(status) = client.put(&format!("live/{key}"), &"v".repeat(20_000)).await {
+                assert!(key >= 97 && status.code() == Code::ResourceExhausted, "{key}: {status}");
+                break;
+            }
+        }
+        assert!(ctl(&cluster[0], "alarm list").contains("NOSPACE"));
+        // The alarm does not keep an operator from setting a limit.
+        ctl(&cluster[0], "limit set live/ --keys 10");
+        Ok(())
+    }
 }

@@ -97,28 +97,6 @@ async fn a_lagging_follower_deletes_a_partial_snapshot_and_catches_up_by_another
     Ok(())
 }
 
-#[tokio::test]
-async fn with_default_flags_a_follower_that_returns_catches_up_from_the_log_on_disk() -> Result<()> {
-    let mut cluster = Plan::of(3).on_disk().start().await?;
-    let (leader, follower) = (cluster.leader().await?, cluster.follower().await?);
-    cluster.put("before", "the stop").await?;
-    cluster.converged().await?;
-    // Memory keeps 64 MiB of entries, and more until the follower has missed three heartbeats. A fast machine may
-    // finish the first attempt before then.
-    for mebibytes in [70, 400] {
-        cluster[follower].terminate().await?;
-        fill(&cluster, mebibytes, 1 << 20).await?;
-        cluster[follower].start()?;
-        cluster[follower].ready().await?;
-        cluster.converged().await?;
-        assert!(!cluster[follower].log().contains(RECEIVED));
-        if cluster[leader].log().contains("sending a follower entries from the log on disk") {
-            return Ok(());
-        }
-    }
-    bail!("the leader has not read its log");
-}
-
 /// The leader cannot dial the learner, and the test begins a snapshot in its place.
 #[tokio::test]
 async fn a_learner_that_receives_a_snapshot_serves_only_its_status() -> Result<()> {
@@ -266,4 +244,31 @@ async fn beside_etcd_a_member_with_the_first_log_format_adds_a_learner() -> Resu
         cluster.converged().await?;
     }
     Ok(())
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn with_default_flags_a_follower_that_returns_catches_up_from_the_log_on_disk() -> Result<()> {
+        let mut cluster = Plan::of(3).on_disk().start().await?;
+        let (leader, follower) = (cluster.leader().await?, cluster.follower().await?);
+        cluster.put("before", "the stop").await?;
+        cluster.converged().await?;
+        // Memory keeps 64 MiB of entries, and more until the follower has missed three heartbeats. A fast machine may
+        // finish the first attempt before then.
+        for mebibytes in [70, 400] {
+            cluster[follower].terminate().await?;
+            fill(&cluster, mebibytes, 1 << 20).await?;
+            cluster[follower].start()?;
+            cluster[follower].ready().await?;
+            cluster.converged().await?;
+            assert!(!cluster[follower].log().contains(RECEIVED));
+            if cluster[leader].log().contains("sending a follower entries from the log on disk") {
+                return Ok(());
+            }
+        }
+        bail!("the leader has not read its log");
+    }
 }

@@ -27,7 +27,7 @@ pub(crate) fn cases() -> Vec<Case> {
     let mut wrapper = Vec::new();
     if is_root() {
         if !works(Command::new(WITHOUT_CAPABILITIES[0]).args(&WITHOUT_CAPABILITIES[1..]).arg("true")) {
-            println!("skipped modes and owners: running as root, and setpriv does not work");
+            test_size::skip("root ignores file modes, and setpriv does not work");
             return Vec::new();
         }
         wrapper.extend(WITHOUT_CAPABILITIES.map(str::to_owned));
@@ -54,6 +54,8 @@ pub(crate) fn cases() -> Vec<Case> {
             Expect::Rejected,
             owner,
         ));
+    } else {
+        test_size::skip("only root can give a directory to another user");
     }
     cases
         .into_iter()
@@ -64,7 +66,10 @@ pub(crate) fn cases() -> Vec<Case> {
 /// A launcher under which `data` is read-only. `None` if this machine does not permit the mount.
 pub(crate) fn read_only(data: &Path) -> Option<Launcher> {
     let data = data.to_str()?;
-    let words = ["unshare", "--mount", "sh", "-c", READ_ONLY, data].map(str::to_owned).to_vec();
+    let mut words = ["unshare", "--mount", "sh", "-c", READ_ONLY, data].map(str::to_owned).to_vec();
+    if !is_root() {
+        words.insert(1, "--map-root-user".to_owned());
+    }
     works(Command::new(&words[0]).args(&words[1..]).arg("true"))
         .then(|| Launcher { wrapper: words, ..Launcher::default() })
 }

@@ -62,6 +62,13 @@ impl Bases {
     }
 }
 
+impl Base {
+    /// One directory with a complete WAL.
+    pub(crate) fn make(data: &Path) -> anyhow::Result<Base> {
+        make(data, 20, "one")
+    }
+}
+
 /// The launcher with the flags that all these directories need.
 pub(crate) fn launcher() -> Launcher {
     Launcher { flags: FLAGS.map(str::to_owned).to_vec(), ..Launcher::default() }

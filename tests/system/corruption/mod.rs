@@ -15,7 +15,8 @@
 //! is unreadable and the WAL still covers it; a missing or empty database is rebuilt from a complete WAL.
 //!
 //! Every case runs `check`. The server runs for the individual cases, and for one in `SERVER_SAMPLE` of the bulk cases.
-//! Of the other bulk cases, one in `GRAVEN_DAMAGE_STRIDE` runs: by default one in seven, and all in `tests/campaigns`.
+//! Of the other bulk cases, one in `GRAVEN_DAMAGE_STRIDE` runs: one in seven at the full size, and all in
+//! `tests/campaigns`. The quick size runs fewer bulk cases, and the server for a sample of each kind.
 //! The seed that selects the locations is fixed; `GRAVEN_DAMAGE_SEED` overrides it.
 
 mod access;
@@ -29,15 +30,17 @@ mod pages;
 mod running;
 mod served_state;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use test_support::binary;
+use test_size::{sized, variable};
+use test_support::{binary, memory_dir};
 use tests::{SeededRng, dir_contents};
 
 use crate::member::{Launcher, Outcome};
-use base::Bases;
+use base::{Base, Bases};
 use invariants::Checker;
 
 /// One in this many bulk cases also runs the server.
@@ -114,6 +117,16 @@ fn catalog(bases: &Bases, rng: &mut SeededRng) -> Vec<Case> {
     cases
 }
 
+/// Of the cases that run the server, leaves it to the first of each kind and every fifth after it.
+fn serve_a_sample(cases: &mut [Case]) {
+    let mut counts = BTreeMap::new();
+    for case in cases.iter_mut().filter(|case| case.serve) {
+        let count = counts.entry(case.kind).or_insert(0_usize);
+        case.serve = count.is_multiple_of(5);
+        *count += 1;
+    }
+}
+
 /// Runs all cases on two threads and returns the failures.
 fn run_cases(bases: &Bases, cases: &[Case], checker: Checker) -> Vec<String> {
     let next = AtomicUsize::new(0);
@@ -134,15 +147,18 @@ fn run_cases(bases: &Bases, cases: &[Case], checker: Checker) -> Vec<String> {
 
 #[test]
 fn check_and_the_server_agree_on_every_kind_of_corruption() {
-    let seed = std::env::var("GRAVEN_DAMAGE_SEED").map_or(14, |text| text.parse().unwrap());
+    let seed = variable("GRAVEN_DAMAGE_SEED").unwrap_or(14);
     println!("seed {seed}");
     let bases = Bases::make().unwrap();
-    let stride = std::env::var("GRAVEN_DAMAGE_STRIDE").map_or(7, |text| text.parse().unwrap());
+    let stride = variable("GRAVEN_DAMAGE_STRIDE").unwrap_or(sized(53, 7));
     let all = catalog(&bases, &mut SeededRng::new(seed)).into_iter().enumerate();
-    let cases: Vec<_> = all
+    let mut cases: Vec<_> = all
         .filter(|(number, case)| case.serve || number.is_multiple_of(stride))
         .map(|(_, case)| case)
         .collect();
+    if !test_size::is_full() {
+        serve_a_sample(&mut cases);
+    }
     let served = cases.iter().filter(|case| case.serve).count();
     println!("{} cases, {served} of them with a server", cases.len());
     let failures = run_cases(&bases, &cases, Checker::Real);
@@ -176,11 +192,10 @@ fn check_and_the_server_agree_on_every_kind_of_corruption() {
 /// `check` works on a read-only file system, but the server does not start.
 #[test]
 fn only_check_works_on_a_read_only_file_system() {
-    let bases = Bases::make().unwrap();
-    let data = &bases.of(Origin::FullWal).data;
+    let dir = memory_dir();
+    let data = &Base::make(&dir.path().join("data")).unwrap().data;
     let Some(read_only) = access::read_only(data) else {
-        println!("skipped: cannot create a read-only mount");
-        return;
+        return test_size::skip("cannot create a read-only mount");
     };
     let before = dir_contents(data);
     let launcher = Launcher { wrapper: read_only.wrapper, ..base::launcher() };

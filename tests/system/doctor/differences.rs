@@ -60,23 +60,6 @@ async fn member_from_a_later_snapshot() -> Result<()> {
 }
 
 #[tokio::test]
-async fn follower_with_a_short_election_timeout() -> Result<()> {
-    let mut cluster = Plan::of(3).start().await?;
-    let follower = cluster.follower().await?;
-    cluster[follower].kill()?;
-    cluster[follower].set_flag("--heartbeat-interval=10");
-    cluster[follower].set_flag("--election-timeout=50");
-    cluster[follower].start()?;
-    let (asked, name) = ([(follower + 1) % 3], format!("m{follower}: "));
-    let ignore = "--ignore=member-paused,member-lagging";
-    expect_first(&cluster, &asked, &[ignore], "leader-contact-lost", &[&name]).await?;
-    let flags = [ignore, "--ignore=leader-contact-lost"];
-    expect_first(&cluster, &asked, &flags, "settings-differ", &[&name, "--election-timeout differs"])
-        .await
-        .map(drop)
-}
-
-#[tokio::test]
 async fn force_new_cluster_left_on_and_data_in_memory() -> Result<()> {
     let dir = tempfile::tempdir_in("/dev/shm")?;
     let mut cluster = Plan::of(1).flags(&["--force-new-cluster=true"]).prepare()?;
@@ -85,4 +68,26 @@ async fn force_new_cluster_left_on_and_data_in_memory() -> Result<()> {
     expect_first(&cluster, &[0], &[], "force-new-cluster", &["m0: "]).await?;
     let flags = ["--ignore=member-paused,force-new-cluster"];
     expect_first(&cluster, &[0], &flags, "data-at-risk", &["m0: ", "tmpfs"]).await.map(drop)
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn follower_with_a_short_election_timeout() -> Result<()> {
+        let mut cluster = Plan::of(3).start().await?;
+        let follower = cluster.follower().await?;
+        cluster[follower].kill()?;
+        cluster[follower].set_flag("--heartbeat-interval=10");
+        cluster[follower].set_flag("--election-timeout=50");
+        cluster[follower].start()?;
+        let (asked, name) = ([(follower + 1) % 3], format!("m{follower}: "));
+        let ignore = "--ignore=member-paused,member-lagging";
+        expect_first(&cluster, &asked, &[ignore], "leader-contact-lost", &[&name]).await?;
+        let flags = [ignore, "--ignore=leader-contact-lost"];
+        expect_first(&cluster, &asked, &flags, "settings-differ", &[&name, "--election-timeout differs"])
+            .await
+            .map(drop)
+    }
 }

@@ -159,23 +159,6 @@ async fn quota_exceeded() -> Result<()> {
 }
 
 #[tokio::test]
-async fn no_compaction() -> Result<()> {
-    let cluster = Plan::of(3).flags(&[QUOTA_OF_8_MB]).start().await?;
-    for _ in 0..40 {
-        fill(&cluster[0].client(), "/app/", 5, 10_000).await?;
-    }
-    expect_first(
-        &cluster,
-        &[0],
-        &["--ignore=member-paused,runaway-writer,fast-growth"],
-        "no-compaction",
-        &["never compacted", "of 5 keys"],
-    )
-    .await
-    .map(drop)
-}
-
-#[tokio::test]
 async fn expiring_certificate() -> Result<()> {
     let (mut cluster, ca) = (Plan::of(3).peer_tls().prepare()?, TestCa::new());
     let dir = cluster.dir().to_owned();
@@ -394,5 +377,27 @@ mod timed {
             client.put(&format!("/events/{round}"), &"x".repeat(20_000)).await
         });
         expect_first(&cluster, &[0], &[], "runaway-writer", &["127.0.0.1", "\"/events/"]).await.map(drop)
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn no_compaction() -> Result<()> {
+        let cluster = Plan::of(3).flags(&[QUOTA_OF_8_MB]).start().await?;
+        for _ in 0..40 {
+            fill(&cluster[0].client(), "/app/", 5, 10_000).await?;
+        }
+        expect_first(
+            &cluster,
+            &[0],
+            &["--ignore=member-paused,runaway-writer,fast-growth"],
+            "no-compaction",
+            &["never compacted", "of 5 keys"],
+        )
+        .await
+        .map(drop)
     }
 }

@@ -26,11 +26,6 @@ use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 
 use check::{Round, State, modified};
 
-fn number(name: &str, default: usize) -> usize {
-    std::env::var(name)
-        .map_or(default, |text| text.parse().unwrap_or_else(|_| panic!("{name}: not a number: {text}")))
-}
-
 /// Returns the number of acknowledged writes, the numbers of compactions and defragmentations, and the duration of the
 /// load. History up to `compacted` may have been compacted.
 async fn one_round(
@@ -153,7 +148,7 @@ mod timed {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "timed: run by .ci/run timed"]
     async fn acknowledged_writes_survive_kill_9() {
-        let rounds = number("GRAVEN_KILL_ROUNDS", 3);
+        let rounds = test_size::variable::<usize>("GRAVEN_KILL_ROUNDS").unwrap_or(3);
         let seed = SeededRng::seed("GRAVEN_KILL_SEED");
         println!("seed {seed}, {rounds} rounds");
         let mut rng = SeededRng::new(seed);
@@ -186,7 +181,7 @@ mod timed {
              {defragmentations} times defragmented"
         );
         assert!(
-            rate >= number("GRAVEN_KILL_RATE", 0) as f64,
+            rate >= test_size::variable::<usize>("GRAVEN_KILL_RATE").unwrap_or(0) as f64,
             "the load was too light: {rate:.0} writes per second"
         );
         assert!(

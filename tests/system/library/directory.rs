@@ -173,10 +173,9 @@ async fn a_server_replays_the_largest_write_and_sends_it_to_a_new_peer() -> Resu
     child.kill()?;
 
     cluster.start().await?;
-    assert!(
-        cluster[0].log().contains(r#""applied-index":0,"revision":1"#),
-        "the write was not only in the log"
-    );
+    let is_empty_at_start =
+        |line: &str| line.contains("opened data directory") && line.ends_with(r#""revision":1}"#);
+    assert!(cluster[0].log().lines().any(is_empty_at_start), "the write was not only in the log");
     publish_peer_url(&cluster[0]).await?;
     let new = cluster.join(server_binary(), Role::Learner).await?;
     let all = RangeRequest {

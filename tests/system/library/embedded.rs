@@ -100,12 +100,12 @@ fn thread_names() -> Vec<String> {
 }
 
 #[test]
-fn a_hundred_starts_on_one_port_and_directory_leak_nothing() {
-    let test = "library::embedded::a_hundred_starts_on_one_port_and_directory_leak_nothing";
+fn many_starts_on_one_port_and_directory_leak_nothing() {
+    let test = "library::embedded::many_starts_on_one_port_and_directory_leak_nothing";
     in_own_process(test, &[], || {
         let (dir, port) = (memory_dir(), Port::reserve().unwrap());
         let listen = format!("--listen-client-urls=http://{}", port.address());
-        for round in 0..100 {
+        for round in 0..test_size::sized(6, 100) {
             let server = Server::start_with([&data_dir(dir.path()), &listen, LONG_ELECTION]).unwrap();
             block_on(async {
                 let revision = Client::at(port.address()).put("key", "value").await.unwrap();

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use anyhow::{Result, ensure};
 use api::etcdserverpb::{HashKvRequest, RangeRequest};
@@ -17,15 +17,10 @@ use super::directory::assert_rejected_as_member;
 pub(crate) fn unpack(archive: &str, dir: &Path) -> Result<Vec<Vec<String>>> {
     let (path, parent) =
         (Path::new(env!("CARGO_MANIFEST_DIR")).join("compat/formats").join(archive), dir.parent().unwrap());
-    let mut tar = Command::new("tar");
-    ensure!(
-        tar.args(["--zstd", "-xf"])
-            .arg(path.with_extension("tar.zst"))
-            .arg("-C")
-            .arg(parent)
-            .status()?
-            .success()
-    );
+    let compressed = fs::File::open(path.with_extension("tar.zst"))?;
+    let mut tar = Command::new("tar").args(["-xf", "-", "-C"]).arg(parent).stdin(Stdio::piped()).spawn()?;
+    zstd::stream::copy_decode(compressed, tar.stdin.take().unwrap())?;
+    ensure!(tar.wait()?.success());
     fs::rename(parent.join(path.with_extension("graven").file_name().unwrap()), dir)?;
     let expected = fs::read_to_string(path.with_extension("expected"))?;
     Ok(expected.lines().map(|line| line.split(' ').map(str::to_owned).collect()).collect())

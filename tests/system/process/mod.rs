@@ -103,8 +103,7 @@ fn pid_1_exits_with_success_on_sigterm() {
     let unshare = ["unshare", "--user", "--map-root-user", "--pid", "--fork", "--kill-child"];
     let possible = wrapped(&unshare, &Command::new("true")).status();
     if !possible.is_ok_and(|status| status.success()) {
-        println!("skipped: cannot create a PID namespace");
-        return;
+        return test_size::skip("cannot create a PID namespace");
     }
     // A signal right after the address is logged may still count as one during startup.
     let stop_after_startup = || {

@@ -46,7 +46,6 @@ fn a_config_file_overrides_the_environment_and_sets_several_log_outputs() {
     );
 }
 
-/// The permission to lock memory depends on the user who runs the test, so both outcomes are accepted.
 #[test]
 fn memory_mlock_locks_the_database_or_fails_the_start() {
     let dir = memory_dir();
@@ -57,7 +56,7 @@ fn memory_mlock_locks_the_database_or_fails_the_start() {
         member.find_line(&["ready to serve client requests", "failed to start or run"]).unwrap().unwrap();
     if line.contains("failed") {
         assert!(line.contains("CAP_IPC_LOCK"), "{line}");
-        return;
+        return test_size::skip("this user may not lock memory");
     }
     assert_ne!(member.proc_status("VmLck"), "0 kB");
 }

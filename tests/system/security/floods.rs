@@ -60,7 +60,8 @@ struct Flood {
 }
 
 fn floods() -> Vec<Flood> {
-    let flood = |name, prelude, rounds, round| Flood { name, prelude, round, rounds };
+    let divisor = test_size::sized(20, 1);
+    let flood = |name, prelude, rounds: u32, round| Flood { name, prelude, round, rounds: rounds / divisor };
     let open = |path| frame(HEADERS, END_HEADERS, 1, &head(path));
     vec![
         flood("rapid resets", Vec::new(), 100_000, |stream| {

@@ -10,6 +10,7 @@ use api::etcdserverpb::{
     TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest, WatchResponse, watch_request,
 };
 use prost::Message;
+use test_size::sized;
 use test_support::{http, memory_dir, wait_until};
 
 use super::client::{Client, PUT, RANGE, Rejected, framed};
@@ -167,8 +168,7 @@ fn is_closed(mut stream: &TcpStream) -> bool {
 /// Many clients send the most expensive valid requests at once. Memory stays bounded, and other clients are served.
 #[tokio::test]
 async fn s16_expensive_txns_use_bounded_memory() {
-    const CLIENTS: usize = 100;
-    const ROUNDS: usize = 2;
+    let (clients, rounds) = sized((10, 1), (100, 2));
     let dir = memory_dir();
     let mut member = Member::start(graven(dir.path()));
     let address = member.address();
@@ -186,11 +186,11 @@ async fn s16_expensive_txns_use_bounded_memory() {
     });
     let deep = framed(&deep);
     let mut greedy = tokio::task::JoinSet::new();
-    for _ in 0..CLIENTS {
+    for _ in 0..clients {
         let (reads, deep) = (reads.clone(), deep.clone());
         greedy.spawn(async move {
             let client = Client::connect(address).await;
-            for _ in 0..ROUNDS {
+            for _ in 0..rounds {
                 for request in [&reads, &deep] {
                     let response = client.send("/etcdserverpb.KV/Txn", &[], request.clone()).await;
                     // A temporary rejection with an etcd error is acceptable.
@@ -211,16 +211,16 @@ async fn s16_expensive_txns_use_bounded_memory() {
     other.put("other", "after").await.unwrap();
     println!("{} MiB more than before, {served} puts of another client", max >> 20);
     assert!(served > 0);
-    assert!(max < 2 << 30, "{} MiB more than before", max >> 20);
+    assert!(max < sized(256 << 20, 2 << 30), "{} MiB more than before", max >> 20);
 }
 
 /// Clients request all keys and read nothing. Their buffered responses are bounded. Other reads wait until those
 /// clients are disconnected, and none is rejected.
 #[tokio::test]
 async fn s16_unread_responses_use_bounded_memory() {
-    const CLIENTS: usize = 60;
     const VALUES: usize = 8;
     const BUDGET: usize = 384 << 20;
+    let clients = sized(20, 60);
     let dir = memory_dir();
     let mut command = graven(dir.path());
     command.arg(format!("--response-memory-bytes={BUDGET}"));
@@ -234,7 +234,7 @@ async fn s16_unread_responses_use_bounded_memory() {
     let before = member.resident_bytes();
     let mut greedy = Vec::new();
     let mut max = 0;
-    for _ in 0..CLIENTS {
+    for _ in 0..clients {
         let socket = tokio::net::TcpStream::connect(address).await.unwrap();
         let client = Client::with_window(socket, 65_535).await.unwrap();
         for _ in 0..3 {
@@ -255,32 +255,31 @@ async fn s16_unread_responses_use_bounded_memory() {
 }
 
 /// A client may create many watchers, so each must use little memory and time. A request that visits all watchers of its
-/// stream makes this exceed the timeout.
+/// stream makes the full size exceed the timeout.
 #[tokio::test]
 async fn s16_many_watchers_on_one_stream_use_little_memory_and_time() {
-    const WATCHERS: i64 = 200_000;
-    const BATCH: i64 = 20_000;
+    let (watchers, batch): (i64, i64) = sized((12_000, 4000), (200_000, 20_000));
     let dir = memory_dir();
     let mut member = Member::start(graven(dir.path()));
     let client = Client::connect(member.address()).await;
     let before = member.resident_bytes();
     let (mut responses, mut sending) = client.open("/etcdserverpb.Watch/Watch", &[]).await.unwrap();
     let create_all = async {
-        for first in (0..WATCHERS).step_by(BATCH as usize) {
+        for first in (0..watchers).step_by(batch as usize) {
             // From the current revision, from the history, and from the future.
-            let start_revision = [0, 1, 1000][(first / BATCH) as usize % 3];
+            let start_revision = [0, 1, 1000][(first / batch) as usize % 3];
             let create = WatchCreateRequest { key: "k".into(), start_revision, ..Default::default() };
             let request =
                 WatchRequest { request_union: Some(watch_request::RequestUnion::CreateRequest(create)) };
-            sending.send_data(framed(&request).repeat(BATCH as usize).into(), false).unwrap();
-            for number in first..first + BATCH {
+            sending.send_data(framed(&request).repeat(batch as usize).into(), false).unwrap();
+            for number in first..first + batch {
                 let response = WatchResponse::decode(responses.next().await.unwrap().unwrap()).unwrap();
                 assert_eq!((response.watch_id, response.created, response.canceled), (number, true, false));
             }
         }
     };
     tokio::time::timeout(test_support::TIMEOUT, create_all).await.unwrap();
-    let each = member.resident_bytes().saturating_sub(before) / WATCHERS.unsigned_abs();
+    let each = member.resident_bytes().saturating_sub(before) / watchers.unsigned_abs();
     assert!(each < 4 << 10, "{each} bytes for each watcher");
     let _: RangeResponse =
         client.call(RANGE, &RangeRequest { key: "k".into(), ..RangeRequest::default() }).await.unwrap();

@@ -18,33 +18,38 @@ async fn start_snapshot(address: std::net::SocketAddr) -> Result<Messages, Rejec
     Ok(messages)
 }
 
-#[tokio::test]
-async fn s28_concurrent_snapshots_are_limited_and_a_disconnect_frees_a_slot() {
-    let dir = memory_dir();
-    let mut member = Member::start(graven(dir.path()));
-    let address = member.address();
-    let other = Client::connect(address).await;
-    for number in 0..6 {
-        other.put(&format!("k{number}"), &"v".repeat(1 << 20)).await.unwrap();
-    }
-    let slow: Vec<_> = (0..MAX_SNAPSHOTS).map(|_| tokio::spawn(start_snapshot(address))).collect();
-    let mut held = Vec::new();
-    for each in slow {
-        held.push(each.await.unwrap().unwrap());
-    }
-    let rejected = Rejected("8 etcdserver: no further snapshot: 64 are being sent".into());
-    assert_eq!(start_snapshot(address).await.err(), Some(rejected));
-    other.put("other", "1").await.unwrap();
-    until("a metric reports the bytes that the snapshots retain", async || {
-        other.put("other", "2").await.unwrap();
-        Ok(MetricsPage::get(address)?.value("graven_held_by_views_bytes") > Some(0.0))
-    })
-    .await
-    .unwrap();
-    drop(held);
-    // A blocking wait would keep this runtime from closing the connections.
-    until("the member notices", async || Ok(member.log().contains("database snapshot was not sent")))
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn s28_concurrent_snapshots_are_limited_and_a_disconnect_frees_a_slot() {
+        let dir = memory_dir();
+        let mut member = Member::start(graven(dir.path()));
+        let address = member.address();
+        let other = Client::connect(address).await;
+        for number in 0..6 {
+            other.put(&format!("k{number}"), &"v".repeat(1 << 20)).await.unwrap();
+        }
+        let slow: Vec<_> = (0..MAX_SNAPSHOTS).map(|_| tokio::spawn(start_snapshot(address))).collect();
+        let mut held = Vec::new();
+        for each in slow {
+            held.push(each.await.unwrap().unwrap());
+        }
+        let rejected = Rejected("8 etcdserver: no further snapshot: 64 are being sent".into());
+        assert_eq!(start_snapshot(address).await.err(), Some(rejected));
+        other.put("other", "1").await.unwrap();
+        until("a metric reports the bytes that the snapshots retain", async || {
+            other.put("other", "2").await.unwrap();
+            Ok(MetricsPage::get(address)?.value("graven_held_by_views_bytes") > Some(0.0))
+        })
         .await
         .unwrap();
-    until("a slot is free", async || Ok(start_snapshot(address).await.is_ok())).await.unwrap();
+        drop(held);
+        // A blocking wait would keep this runtime from closing the connections.
+        until("the member notices", async || Ok(member.log().contains("database snapshot was not sent")))
+            .await
+            .unwrap();
+        until("a slot is free", async || Ok(start_snapshot(address).await.is_ok())).await.unwrap();
+    }
 }

@@ -80,6 +80,17 @@ pub(crate) fn draw(seed: u64) -> Vec<&'static Feature> {
     features.filter(|(_, set)| set >> (seed % SEEDS_PER_GROUP) & 1 == 1).map(|(feature, _)| feature).collect()
 }
 
+/// The fewest seeds of the first group that have every feature between them.
+pub(crate) fn seeds_with_every_feature() -> Vec<u64> {
+    let drawn: Vec<_> = (0..SEEDS_PER_GROUP).map(draw).collect();
+    let has = |seed: u64, name| drawn[seed as usize].iter().any(|feature| feature.name == name);
+    (0..1_u32 << SEEDS_PER_GROUP)
+        .map(|set| (0..SEEDS_PER_GROUP).filter(|seed| set >> seed & 1 == 1).collect::<Vec<_>>())
+        .filter(|seeds| FEATURES.iter().all(|feature| seeds.iter().any(|seed| has(*seed, feature.name))))
+        .min_by_key(Vec::len)
+        .expect("the whole group has every feature")
+}
+
 /// In the order of the table.
 pub(crate) fn named(names: &[&str]) -> Vec<&'static Feature> {
     let features: Vec<_> = FEATURES.iter().filter(|feature| names.contains(&feature.name)).collect();

@@ -2,7 +2,8 @@
 //! every option of the API. A model checks each response of the member and of the library, the limits and the quota.
 //!
 //! `features.rs` has the table of features, and `requests.rs` that of the options. Over seven seeds, each feature must
-//! have held together with every other feature and with every option.
+//! have held together with every other feature and with every option. The quick size runs the fewest of these seeds
+//! that have every feature between them.
 //!
 //! `GRAVEN_TOGETHER_SEEDS` is the number of seeds, `GRAVEN_TOGETHER_FIRST` the first, and `GRAVEN_TOGETHER_SIZE` a factor
 //! for the data. A seed repeats its requests, except where they follow what the member does in the background.
@@ -21,31 +22,29 @@ mod run;
 mod witness;
 
 use std::collections::BTreeSet;
-use std::env;
 
 use admin_api::gravenpb::limits_client::LimitsClient;
 use admin_api::gravenpb::{ListLimitsRequest, RemoveLimitRequest};
 use anyhow::{Result, bail, ensure};
 use mutants::TransactionFault;
+use test_size::variable;
 use tests::twin::PlantedFault;
 
-use features::{FEATURES, SEEDS_PER_GROUP, draw, named};
+use features::{FEATURES, SEEDS_PER_GROUP, draw, named, seeds_with_every_feature};
 use run::{Run, block_on};
 
 const ROUNDS: usize = 6;
 
-fn number(variable: &str, usual: u64) -> u64 {
-    env::var(variable).map_or(usual, |text| text.parse().expect(variable))
-}
-
 #[test]
 fn features_hold_where_they_meet() -> Result<()> {
-    let (first, count) =
-        (number("GRAVEN_TOGETHER_FIRST", 0), number("GRAVEN_TOGETHER_SEEDS", SEEDS_PER_GROUP));
-    let size = number("GRAVEN_TOGETHER_SIZE", 1) as usize;
+    let (first, count) = (variable::<u64>("GRAVEN_TOGETHER_FIRST"), variable("GRAVEN_TOGETHER_SEEDS"));
+    let is_quick = first.or(count).is_none() && !test_size::is_full();
+    let (first, count) = (first.unwrap_or(0), count.unwrap_or(SEEDS_PER_GROUP));
+    let seeds = if is_quick { seeds_with_every_feature() } else { (first..first + count).collect() };
+    let size = variable("GRAVEN_TOGETHER_SIZE").unwrap_or(1);
     let mut runs: Vec<BTreeSet<&str>> = Vec::new();
     let mut failed = Vec::new();
-    for seed in first..first + count {
+    for seed in seeds {
         let features = draw(seed);
         println!("seed {seed}: {:?}", features.iter().map(|feature| feature.name).collect::<Vec<_>>());
         let run = Run::prepare(seed, size, features).and_then(|mut run| {
@@ -63,8 +62,12 @@ fn features_hold_where_they_meet() -> Result<()> {
     if let Some(seed) = failed.first() {
         bail!("seeds {failed:?} fail; repeat one with GRAVEN_TOGETHER_FIRST={seed} GRAVEN_TOGETHER_SEEDS=1");
     }
-    if first.next_multiple_of(SEEDS_PER_GROUP) + SEEDS_PER_GROUP <= first + count {
-        let features = || FEATURES.iter().map(|feature| feature.name);
+    let features = || FEATURES.iter().map(|feature| feature.name);
+    if is_quick {
+        for name in features().chain(requests::option_names()) {
+            ensure!(runs.iter().any(|run| run.contains(name)), "no seed has `{name}`");
+        }
+    } else if first.next_multiple_of(SEEDS_PER_GROUP) + SEEDS_PER_GROUP <= first + count {
         for one in features() {
             for other in features().chain(requests::option_names()) {
                 let have_met = runs.iter().any(|run| run.contains(one) && run.contains(other));

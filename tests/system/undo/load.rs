@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::DeleteRangeRequest;
+use test_size::{sized, variable};
 use tests::SeededRng;
 
 use super::*;
@@ -29,7 +30,8 @@ fn from_the_backup_after_a_compaction() {
 }
 
 fn undo_beside_writers(cluster: &Fixture, backup: Option<&BackupStore>) {
-    let count = std::env::var("UNDO_TEST_KEYS").map_or(8000, |text| text.parse().unwrap());
+    // The output must overflow a pipe, so that the undo cannot end before it is killed.
+    let count = variable("UNDO_TEST_KEYS").unwrap_or(sized(4000, 8000));
     let seed = SeededRng::seed("UNDO_TEST_SEED");
     println!("seed {seed}");
     cluster.fill("/a/", 0..count, &"good".repeat(25));

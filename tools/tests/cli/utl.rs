@@ -409,8 +409,10 @@ fn defrag_leaves_the_new_log_to_the_owner_of_the_database() {
     save_in(dir.path(), two_hundred_keys(&dir.path().join("db")));
     let run = |line: &str| run_line(&line.replace("DIR", dir.path().to_str().unwrap()));
     assert_eq!(run("snapshot restore DIR/saved --skip-hash-check --data-dir DIR/a").2, 0);
-    let caller = rustix::process::geteuid();
-    let owner = if caller.is_root() { 65534 } else { caller.as_raw() };
+    if !rustix::process::geteuid().is_root() {
+        return test_size::skip("only root can give a file to another user");
+    }
+    let owner = 65534;
     chown(dir.path().join("a/member/db"), Some(owner), None).unwrap();
     assert_eq!(run("defrag --data-dir DIR/a").2, 0);
     let log = fs::read_dir(dir.path().join("a/member/wal")).unwrap();

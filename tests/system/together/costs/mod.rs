@@ -1,8 +1,8 @@
 //! Cost beside correctness: holds the pages that requests and background tasks read to the table in `COSTS.md`.
 //!
-//! A run brings its store into the drawn condition, at the usual size and at ten times that. The member then stops, and
-//! its state machine continues on this thread, where the engine counts the pages. Each operation starts after a
-//! checkpoint and without any verified page, so it must read whatever it needs from the file.
+//! A run brings its store into the drawn condition. The member then stops, and its state machine continues on this
+//! thread, where the engine counts the pages. Each operation starts after a checkpoint and without any verified page,
+//! so it must read whatever it needs from the file. The full size repeats the run with ten times the data.
 
 mod charges;
 mod machine;
@@ -17,11 +17,11 @@ use api::etcdserverpb::compare::{CompareResult, CompareTarget};
 use api::etcdserverpb::*;
 use engine::{PageCounts, count_pages};
 use limiter::Limiter;
+use test_size::{sized, variable};
 use tests::twin::Request;
 
 use super::data::{self, OBJECT_BYTES, OBJECT_COUNT, OBJECTS};
 use super::features::{Feature, SEEDS_PER_GROUP, draw, named};
-use super::number;
 use super::requests::{prefix, put};
 use super::run::Run;
 use charges::Charges;
@@ -37,9 +37,10 @@ const DICTIONARY_PAGES: usize = (1 << 20) / PAGE_BYTES;
 #[test]
 fn each_operation_reads_what_the_manual_says() -> Result<()> {
     let is_plain = |seed: &u64| draw(*seed).iter().all(|feature| feature.name != "compressed");
-    let first = number("GRAVEN_TOGETHER_FIRST", (0..SEEDS_PER_GROUP).find(is_plain).unwrap_or(0));
-    for seed in first..first + number("GRAVEN_TOGETHER_SEEDS", 1) {
-        for size in [1, 10] {
+    let first =
+        variable("GRAVEN_TOGETHER_FIRST").or_else(|| (0..SEEDS_PER_GROUP).find(is_plain)).unwrap_or(0);
+    for seed in first..first + variable::<u64>("GRAVEN_TOGETHER_SEEDS").unwrap_or(1) {
+        for size in sized(vec![1], vec![1, 10]) {
             let features = draw(seed);
             println!("seed {seed}, size {size}: {:?}", features.iter().map(|it| it.name).collect::<Vec<_>>());
             let result = Costs::start(seed, size, features).and_then(Costs::check_all);

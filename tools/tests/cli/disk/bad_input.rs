@@ -199,9 +199,7 @@ fn rejects_a_block_device() {
     let script = r#"mount -t tmpfs -o nodev none "$1"; mknod "$1/disk" b 60 0 || exit 77; exec "$2" qualify --quick "$1/disk""#;
     let output = in_namespace(script);
     if output.status.code() == Some(77) && !rustix::process::geteuid().is_root() {
-        // Not through `eprintln!`, which the test harness would hide.
-        std::io::Write::write_all(&mut std::io::stderr(), b"skipped: only root can make a block device\n")
-            .unwrap();
+        test_size::skip("only root can make a block device");
     } else {
         assert_rejected(&output, "is a block device, and writing to it");
     }

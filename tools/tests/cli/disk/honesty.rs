@@ -10,6 +10,7 @@ use std::sync::mpsc;
 use layer::{Cut, Layer, Options};
 use tempfile::TempDir;
 
+use test_size::{sized, variable};
 use test_support::{Port, TIMEOUT, wait_until};
 
 use crate::reserve_port;
@@ -168,10 +169,10 @@ impl Fixture {
     }
 }
 
-/// `GRAVEN_HONESTY_SEEDS` sets the number of seeds per kind of cut. The default is two.
+/// `GRAVEN_HONESTY_SEEDS` sets the number of seeds per kind of cut.
 #[test]
 fn an_honest_disk_always_passes() {
-    let seeds = std::env::var("GRAVEN_HONESTY_SEEDS").map_or(2, |seeds| seeds.parse().unwrap());
+    let seeds = variable("GRAVEN_HONESTY_SEEDS").unwrap_or(sized(1, 2));
     for cut in [Cut::Lost, Cut::Reordered, Cut::Torn, Cut::Nothing] {
         for seed in 1..=seeds {
             let fixture = Fixture::new(&[]);
@@ -187,7 +188,7 @@ fn an_honest_disk_always_passes() {
 #[test]
 fn reports_the_writes_lost_by_dropped_syncs() {
     for (cut, word) in [(Cut::Lost, "lost"), (Cut::Torn, "torn"), (Cut::Reordered, "reordered")] {
-        for seed in 1..=2 {
+        for seed in 1..=sized(1, 2) {
             let fixture = Fixture::new(&[]);
             fixture.write_until_cut(seed, Some("1"), 600, cut);
             let json = fixture.witness_dir.path().join("found.json");
