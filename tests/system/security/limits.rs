@@ -214,46 +214,6 @@ async fn s16_expensive_txns_use_bounded_memory() {
     assert!(max < sized(256 << 20, 2 << 30), "{} MiB more than before", max >> 20);
 }
 
-/// Clients request all keys and read nothing. Their buffered responses are bounded. Other reads wait until those
-/// clients are disconnected, and none is rejected.
-#[tokio::test]
-async fn s16_unread_responses_use_bounded_memory() {
-    const VALUES: usize = 8;
-    const BUDGET: usize = 384 << 20;
-    let clients = sized(20, 60);
-    let dir = memory_dir();
-    let mut command = graven(dir.path());
-    command.arg(format!("--response-memory-bytes={BUDGET}"));
-    let mut member = Member::start(command);
-    let address = member.address();
-    let other = Client::connect(address).await;
-    for number in 0..VALUES {
-        other.put(&format!("k{number}"), &"v".repeat(1 << 20)).await.unwrap();
-    }
-    let all = RangeRequest { key: "k".into(), range_end: "l".into(), ..RangeRequest::default() };
-    let before = member.resident_bytes();
-    let mut greedy = Vec::new();
-    let mut max = 0;
-    for _ in 0..clients {
-        let socket = tokio::net::TcpStream::connect(address).await.unwrap();
-        let client = Client::with_window(socket, 65_535).await.unwrap();
-        for _ in 0..3 {
-            let (response, mut sending) = client.open(RANGE, &[]).await.unwrap();
-            sending.send_data(framed(&all), true).unwrap();
-            greedy.push((client.clone(), response));
-        }
-        other.put("other", "1").await.unwrap();
-        let response: RangeResponse = other.call(RANGE, &all).await.unwrap();
-        assert_eq!(response.count, VALUES as i64);
-        max = max.max(member.resident_bytes().saturating_sub(before));
-    }
-    println!("{} MiB more than before", max >> 20);
-    assert!(max < BUDGET as u64 * 3 / 4, "{} MiB more than before", max >> 20);
-    // The stalled clients have not left, and together they asked for more than the budget.
-    member.line(" does not read ");
-    drop(greedy);
-}
-
 /// A client may create many watchers, so each must use little memory and time. A request that visits all watchers of its
 /// stream makes the full size exceed the timeout.
 #[tokio::test]
@@ -294,4 +254,49 @@ fn a_memory_budget_that_is_too_small_is_rejected_by_name() {
     assert_eq!(process.wait().unwrap().code(), Some(1));
     assert!(process.log().contains("--response-memory-bytes must be 0 or at least 16777216"));
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
+}
+
+mod long {
+    use super::*;
+
+    /// Clients request all keys and read nothing. Their buffered responses are bounded. Other reads wait until those
+    /// clients are disconnected, and none is rejected.
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn s16_unread_responses_use_bounded_memory() {
+        const CLIENTS: usize = 60;
+        const VALUES: usize = 8;
+        const BUDGET: usize = 384 << 20;
+        let dir = memory_dir();
+        let mut command = graven(dir.path());
+        command.arg(format!("--response-memory-bytes={BUDGET}"));
+        let mut member = Member::start(command);
+        let address = member.address();
+        let other = Client::connect(address).await;
+        for number in 0..VALUES {
+            other.put(&format!("k{number}"), &"v".repeat(1 << 20)).await.unwrap();
+        }
+        let all = RangeRequest { key: "k".into(), range_end: "l".into(), ..RangeRequest::default() };
+        let before = member.resident_bytes();
+        let mut greedy = Vec::new();
+        let mut max = 0;
+        for _ in 0..CLIENTS {
+            let socket = tokio::net::TcpStream::connect(address).await.unwrap();
+            let client = Client::with_window(socket, 65_535).await.unwrap();
+            for _ in 0..3 {
+                let (response, mut sending) = client.open(RANGE, &[]).await.unwrap();
+                sending.send_data(framed(&all), true).unwrap();
+                greedy.push((client.clone(), response));
+            }
+            other.put("other", "1").await.unwrap();
+            let response: RangeResponse = other.call(RANGE, &all).await.unwrap();
+            assert_eq!(response.count, VALUES as i64);
+            max = max.max(member.resident_bytes().saturating_sub(before));
+        }
+        println!("{} MiB more than before", max >> 20);
+        assert!(max < BUDGET as u64 * 3 / 4, "{} MiB more than before", max >> 20);
+        // The stalled clients have not left, and together they asked for more than the budget.
+        member.line(" does not read ");
+        drop(greedy);
+    }
 }

@@ -23,12 +23,6 @@ fn from_history() {
     undo_beside_writers(&Fixture::start(&[]), None);
 }
 
-#[test]
-fn from_the_backup_after_a_compaction() {
-    let store = BackupStore::new();
-    undo_beside_writers(&Fixture::of(store.member(&[])), Some(&store));
-}
-
 fn undo_beside_writers(cluster: &Fixture, backup: Option<&BackupStore>) {
     // The output must overflow a pipe, so that the undo cannot end before it is killed.
     let count = variable("UNDO_TEST_KEYS").unwrap_or(sized(4000, 8000));
@@ -110,4 +104,15 @@ async fn write(mut clients: Clients, count: usize, mut rng: SeededRng, stop: Arc
         tokio::time::sleep(WRITE_INTERVAL).await;
     }
     writes
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn from_the_backup_after_a_compaction() {
+        let store = BackupStore::new();
+        undo_beside_writers(&Fixture::of(store.member(&[])), Some(&store));
+    }
 }
