@@ -407,8 +407,11 @@ mod tests {
         file.write_at(0, page(7).filled()).unwrap();
         // tmpfs stores files in the page cache.
         let in_memory = rustix::fs::fstatfs(&file.file).unwrap().f_type as u64 == 0x0102_1994;
-        assert!(!file.is_direct() || in_memory || !is_cached(&file.file));
-        println!("direct: {}", file.is_direct());
+        if file.is_direct() && !in_memory {
+            assert!(!is_cached(&file.file));
+        } else {
+            test_size::skip("the temporary directory is in memory, or has no O_DIRECT");
+        }
         let mut found = page(0);
         file.read_device_at(0, found.fill(PAGE_BYTES)).unwrap();
         assert_eq!(found.filled(), page(7).filled());
@@ -467,6 +470,8 @@ mod tests {
         if let Some(direct) = &file.direct {
             let rejected = direct.accepts(Err(Errno::INVAL.into()));
             assert!(rejected.is_none() && !file.is_direct());
+        } else {
+            test_size::skip("the temporary directory has no O_DIRECT");
         }
         file.write_at(0, page(4).filled()).unwrap();
         let mut found = page(0);
@@ -482,7 +487,11 @@ mod tests {
         file.write_at(0, page(3).filled()).unwrap();
         file.load_written(0, true);
         let has_huge_pages = Path::new("/sys/kernel/mm/transparent_hugepage").exists();
-        assert!(!has_huge_pages || !file.is_direct() || is_cached(&file.file));
+        if has_huge_pages && file.is_direct() {
+            assert!(is_cached(&file.file));
+        } else {
+            test_size::skip("no transparent huge pages, or no O_DIRECT");
+        }
         let map = file.map(8 << 20).unwrap();
         assert_eq!(map.page(1), page(0).filled());
         file.write_at(PAGE_BYTES as u64, page(4).filled()).unwrap();

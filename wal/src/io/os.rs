@@ -486,6 +486,7 @@ mod tests {
 
     /// Only one at a time, only after a first synchronous write, and not with another explicitly requested method.
     #[test]
+    #[cfg(all(target_os = "linux", not(feature = "portable")))]
     fn writes_asynchronously_where_supported() {
         let dir = tempfile::tempdir().unwrap();
         let io = OsIo::new();
@@ -503,8 +504,7 @@ mod tests {
         }
         assert!(named.begin_durable(0, buffer(2), 8192).is_err());
         let Ok(mut begun) = file.begin_durable(4096, buffer(2), 8192) else {
-            eprintln!("SKIPPED: no ring here, or no O_DIRECT: {:?}", file.chosen());
-            return;
+            return test_size::skip(&format!("no io_uring, or no O_DIRECT: {:?}", file.chosen()));
         };
         assert!(file.begin_durable(0, buffer(3), 8192).is_err(), "one at a time");
         while !begun.has_ended() {

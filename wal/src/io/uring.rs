@@ -385,7 +385,7 @@ mod tests {
         match RingWriter::new(file.into(), &[7; 8192], depth, sync) {
             Ok(writer) => Some(writer),
             Err(error) => {
-                eprintln!("SKIPPED: no ring here: {error}");
+                test_size::skip(&format!("no io_uring: {error}"));
                 None
             }
         }
@@ -420,7 +420,7 @@ mod tests {
         };
         // The filter holds only for the thread that installs it.
         let run = || {
-            let Some(submitted) = begin(0) else { return eprintln!("SKIPPED: no ring here") };
+            let Some(submitted) = begin(0) else { return test_size::skip("no io_uring") };
             let (rules, arch) =
                 ([(IO_URING_ENTER, Vec::new())], TargetArch::try_from(std::env::consts::ARCH));
             let filter = SeccompFilter::new(

@@ -69,8 +69,12 @@ mod tests {
 
     /// The loopback addresses of this machine.
     fn loopbacks() -> Vec<IpAddr> {
-        let both = [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()];
-        both.into_iter().filter(|ip| TcpListener::bind((*ip, 0)).is_ok()).collect()
+        let mut addresses = vec![Ipv4Addr::LOCALHOST.into()];
+        match TcpListener::bind((Ipv6Addr::LOCALHOST, 0)) {
+            Ok(_) => addresses.push(Ipv6Addr::LOCALHOST.into()),
+            Err(error) => test_size::skip(&format!("no IPv6 loopback address: {error}")),
+        }
+        addresses
     }
 
     #[test]
