@@ -5,6 +5,7 @@ use std::sync::Arc;
 use mutants::CompactionFault;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use test_size::sized;
 
 use super::memory_file;
 use crate::{Compression, Options, Store, count_pages};
@@ -126,15 +127,15 @@ fn compact_beside_changes(seed: u64, uses_read_ahead: bool) -> (usize, u32, u64)
     (removed, store.contents().hash_all().unwrap(), store.data_bytes())
 }
 
-fn compare_with_plain_slices() {
-    for seed in 0..6 {
+fn compare_with_plain_slices(seeds: u64) {
+    for seed in 0..seeds {
         assert_eq!(compact_beside_changes(seed, true), compact_beside_changes(seed, false), "seed {seed}");
     }
 }
 
 #[test]
 fn outdated_results_are_discarded() {
-    compare_with_plain_slices();
+    compare_with_plain_slices(sized(2, 6));
 }
 
 #[test]
@@ -143,7 +144,7 @@ fn planted_faults_are_found() {
     for fault in [StaleDropAdopted, StaleRepackAdopted, SkipsTombstones, StaleSummaryUsed] {
         let run = std::thread::spawn(move || {
             fault.plant();
-            compare_with_plain_slices();
+            compare_with_plain_slices(6);
         });
         assert!(run.join().is_err(), "{fault:?} was not found");
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use engine::{Defragment, KeyRange, Options, Store, View};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use test_size::sized;
 
 use super::memory_file;
 use crate::maintenance::Defragmentation;
@@ -93,7 +94,7 @@ fn a_table_serves_later_views_until_a_run_is_retired() {
 #[test]
 fn held_and_new_views_agree_with_a_model() {
     let mut with_table = 0;
-    for seed in 0..4 {
+    for seed in 0..sized(1, 4) {
         println!("seed {seed}");
         let (mut store, mut model, mut rng) = (open(), Model::new(), ChaCha8Rng::seed_from_u64(seed));
         let mut held = Vec::new();
@@ -113,5 +114,5 @@ fn held_and_new_views_agree_with_a_model() {
             }
         }
     }
-    assert!(with_table > 60, "only {with_table} views had a table");
+    assert!(with_table > sized(15, 60), "only {with_table} views had a table");
 }

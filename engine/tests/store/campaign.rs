@@ -6,16 +6,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use engine::OsFile;
 use mutants::EngineFault;
+use test_size::{sized, variable};
 
-/// `amount` times `GRAVEN_CRASH_SCALE`, which defaults to a quarter.
+/// `amount` times `GRAVEN_CRASH_SCALE`, whose default depends on the size of the tests.
 pub(crate) fn scaled(amount: u64) -> u64 {
-    let scale = std::env::var("GRAVEN_CRASH_SCALE").map_or(0.25, |text| text.parse().expect("a number"));
+    let scale = variable("GRAVEN_CRASH_SCALE").unwrap_or(sized(0.02, 0.25));
     (amount as f64 * scale).ceil() as u64
 }
 
-/// `full` if `GRAVEN_CRASH_SCALE` is set, and else `smoke`: for the suites that would take most of `cargo test`.
-pub(crate) fn smoke_or(smoke: u64, full: u64) -> u64 {
-    if std::env::var_os("GRAVEN_CRASH_SCALE").is_some() { full } else { smoke }
+/// The value for the size of the tests, or `campaign` if `GRAVEN_CRASH_SCALE` is set.
+pub(crate) fn by_size<T>(quick: T, full: T, campaign: T) -> T {
+    if variable::<f64>("GRAVEN_CRASH_SCALE").is_some() { campaign } else { sized(quick, full) }
 }
 
 /// Runs `work` for every seed on all cores, with the fault that is planted in this thread. Returns the results in any
@@ -26,10 +27,12 @@ pub(crate) fn on_all_cores<T: Send>(
 ) -> Result<Vec<T>, String> {
     let next = AtomicU64::new(seeds.start);
     let results = Mutex::new(Ok(Vec::new()));
+    // The quick size has few seeds, and usually finds a planted fault with the first.
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let threads = by_size(1, cores, cores);
     let fault = mutants::planted_fault();
     std::thread::scope(|scope| {
-        for _ in 0..cores {
+        for _ in 0..threads {
             scope.spawn(|| {
                 mutants::plant_fault(fault);
                 loop {

@@ -92,37 +92,42 @@ fn a_read_ahead_on_an_older_view_makes_the_scan_skip_nothing() {
     assert_eq!(finish(&mut store), 1);
 }
 
-/// The changes replace more records than one list holds.
-#[test]
-fn the_result_does_not_depend_on_memory_crashes_or_further_compactions() {
-    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let (path, copy) = (create(dir.path(), 100_000), dir.path().join("copy"));
-    let result = |store: &Store, removed: usize| {
-        let view = store.reader().view();
-        assert_eq!(view.audit().unwrap(), [""; 0]);
-        (removed, view.hash_all().unwrap(), view.changes(0).count())
-    };
-    std::fs::copy(&path, &copy).unwrap();
-    let mut store = open(&copy, LARGE_MEMORY);
-    let last = store.revision();
-    store.compact(last).unwrap();
-    let removed = finish(&mut store);
-    let expected = result(&store, removed);
-    drop(store);
+mod long {
+    use super::*;
 
-    let (mut store, mut removed) = (open(&path, SMALL_MEMORY), 0);
-    // The growing intervals interrupt each of the three steps of a range.
-    for (steps, revision) in (3..).step_by(11).zip(last - 14..last) {
-        store.compact(revision).unwrap();
-        (0..steps).for_each(|_| step(&mut store, &mut removed));
-        if revision % 2 == 0 {
-            store.checkpoint_now().unwrap();
-            step(&mut store, &mut 0);
-            drop(store);
-            store = open(&path, SMALL_MEMORY);
+    /// The changes replace more records than one list holds.
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn the_result_does_not_depend_on_memory_crashes_or_further_compactions() {
+        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let (path, copy) = (create(dir.path(), 100_000), dir.path().join("copy"));
+        let result = |store: &Store, removed: usize| {
+            let view = store.reader().view();
+            assert_eq!(view.audit().unwrap(), [""; 0]);
+            (removed, view.hash_all().unwrap(), view.changes(0).count())
+        };
+        std::fs::copy(&path, &copy).unwrap();
+        let mut store = open(&copy, LARGE_MEMORY);
+        let last = store.revision();
+        store.compact(last).unwrap();
+        let removed = finish(&mut store);
+        let expected = result(&store, removed);
+        drop(store);
+
+        let (mut store, mut removed) = (open(&path, SMALL_MEMORY), 0);
+        // The growing intervals interrupt each of the three steps of a range.
+        for (steps, revision) in (3..).step_by(11).zip(last - 14..last) {
+            store.compact(revision).unwrap();
+            (0..steps).for_each(|_| step(&mut store, &mut removed));
+            if revision % 2 == 0 {
+                store.checkpoint_now().unwrap();
+                step(&mut store, &mut 0);
+                drop(store);
+                store = open(&path, SMALL_MEMORY);
+            }
         }
+        store.compact(last).unwrap();
+        removed += finish(&mut store);
+        assert_eq!(result(&store, removed), expected);
     }
-    store.compact(last).unwrap();
-    removed += finish(&mut store);
-    assert_eq!(result(&store, removed), expected);
 }

@@ -16,6 +16,7 @@ use std::fmt::Debug;
 use std::hash::Hash;
 
 use stateright::{Checker, HasDiscoveries, Model};
+use test_size::sized;
 
 use election::{Election, NO_SPLIT_VOTE, NOT_DEPOSED};
 use instances::{
@@ -27,15 +28,19 @@ use replication::{
 };
 use rules::Rule;
 
-/// Visits every reachable state, and fails with the shortest run that violates a property.
-fn verify<M>(name: &str, model: M)
+const ALL_STEPS: usize = usize::MAX;
+
+/// Visits the reachable states, the nearest first, until it has taken about `max_steps`. Fails with the shortest run
+/// that violates a property.
+fn verify<M>(name: &str, model: M, max_steps: usize)
 where
     M: Model<State: Clone + Debug + Hash + PartialEq + Send + Sync, Action: Clone + Debug + PartialEq>
         + Send
         + Sync
         + 'static,
 {
-    let checker = model.checker().finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
+    let checker = model.checker().target_state_count(max_steps);
+    let checker = checker.finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
     if let Some((property, path)) = checker.discoveries().into_iter().next() {
         panic!("{name}: violates \"{property}\" after {:?}", path.into_actions());
     }
@@ -55,17 +60,21 @@ where
 
 #[test]
 fn small_instances_keep_all_properties() {
-    instances::small().into_iter().for_each(|(name, model)| verify(name, model));
+    for (name, model) in instances::small() {
+        // The quick size is exhaustive only for one instance of three voters and one with a witness.
+        let quick_steps = if matches!(name, "commits" | "pair") { ALL_STEPS } else { 20_000 };
+        verify(name, model, sized(quick_steps, ALL_STEPS));
+    }
     for voters in [3, 5] {
-        verify(&format!("failover of {voters}"), failover(voters));
-        verify(&format!("bad links of {voters}"), bad_links(voters));
+        verify(&format!("failover of {voters}"), failover(voters), ALL_STEPS);
+        verify(&format!("bad links of {voters}"), bad_links(voters), ALL_STEPS);
     }
 }
 
 #[test]
 #[ignore = "run by tests/campaigns model"]
 fn large_instances_keep_all_properties() {
-    instances::large().into_iter().for_each(|(name, model)| verify(name, model));
+    instances::large().into_iter().for_each(|(name, model)| verify(name, model, ALL_STEPS));
 }
 
 /// Defines one test for each rule, and the list of all rules.

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use fake_disk::{Disk, Fault, SECTOR};
+use test_size::{sized, variable};
 use wal::{Batch, Entry, Error, Evidence, HardState, Metadata, Options, SegmentContent, Start, Wal, inspect};
 
-use crate::support::{self, Model, append, contents, create, dir, entry, open, options, size};
+use crate::support::{self, Model, append, contents, create, dir, entry, open, options};
 
 const SEGMENT: u64 = 8 << 10;
 
@@ -82,18 +83,19 @@ impl TestLog {
 }
 
 /// Flips each bit of each segment: the log must be rejected or complete. For recycled or sealed logs it flips one bit
-/// per byte, unless `GRAVEN_WAL_ALL_BITS=1`.
+/// per byte, unless `GRAVEN_WAL_ALL_BITS=1`. The quick size takes a sample of the bytes.
 #[test]
 fn detects_a_flipped_bit_anywhere() {
     for (files, sealed) in [(Files::Fresh, false), (Files::Fresh, true), (Files::Recycled, false)] {
-        let all_bits = (files, sealed) == (Files::Fresh, false) || size("GRAVEN_WAL_ALL_BITS", 0) > 0;
+        let all_bits =
+            (files, sealed) == (Files::Fresh, false) || variable("GRAVEN_WAL_ALL_BITS").unwrap_or(0_u64) > 0;
         let log = build(files, 55, sealed);
         assert!(log.newest > log.oldest + 1, "several segments");
         let before = contents(&log.io);
         let mut detected = 0u64;
         let mut harmless = 0u64;
         for segment in log.segments() {
-            for byte in 0..log.io.bytes(&segment).len() {
+            for byte in (0..log.io.bytes(&segment).len()).step_by(sized(61, 1)) {
                 for bit in 0..8 {
                     if !all_bits && bit as usize != (byte + byte / 8) % 8 {
                         continue;
@@ -222,7 +224,9 @@ fn recovers_from_a_tear_at_every_byte_of_the_last_batch() {
     for (kind, write) in LastWrite::each() {
         let range = write.changed();
         let mut whole_from = None;
-        for cut in range.start..=range.end {
+        let stride = sized(31, 1);
+        let is_tried = |cut: &usize| (range.end - cut).is_multiple_of(stride) || cut.is_multiple_of(SECTOR);
+        for cut in (range.start..=range.end).filter(is_tried) {
             let written = &write.after[..cut];
             let zeros = [written, &vec![0; write.after.len() - cut]].concat();
             write.rejects_truncation_at(cut, &format!("{kind}: ends at {cut}"));
@@ -268,7 +272,7 @@ fn recovers_from_every_subset_of_the_last_sectors() {
 #[test]
 fn the_last_batch_is_safe_without_a_seal() {
     for (kind, write) in LastWrite::each() {
-        for byte in write.changed() {
+        for byte in write.changed().step_by(sized(61, 1)) {
             for bit in 0..8 {
                 let io = write.log.io.fork();
                 io.put_file(&write.segment, write.after.clone());

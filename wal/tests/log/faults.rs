@@ -2,9 +2,10 @@
 //! log, and the batch in flight is atomic.
 
 use fake_disk::{Disk, Fault};
+use test_size::{sized, variable};
 use wal::{Batch, Entry, Error, HardState, Maintenance, NextSegment, Options, Recovered, Wal, exists};
 
-use crate::support::{Model, append, create, dir, entry, open, options, size};
+use crate::support::{Model, append, create, dir, entry, open, options};
 
 /// A script's progress, and the contents that recovery must find.
 #[derive(Default)]
@@ -179,7 +180,7 @@ fn a_fault_at_every_operation() {
 
 #[test]
 fn power_fails_during_every_operation() {
-    let seeds = size("GRAVEN_WAL_CRASH_SEEDS", 12);
+    let seeds: u64 = variable("GRAVEN_WAL_CRASH_SEEDS").unwrap_or(sized(4, 12));
     for number in 0..operations() {
         for seed in 0..seeds {
             let what = format!("operation {number} seed {seed}");

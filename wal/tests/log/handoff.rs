@@ -91,6 +91,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use shuttle::rand::{Rng, thread_rng};
+use test_size::sized;
 use under_test::{Handoff, Taken, Worker};
 
 /// Serializes these tests, because the flags in `sync` are global.
@@ -227,7 +228,7 @@ fn run_random(failures: &AtomicU64, waits: &AtomicU64) {
 }
 
 fn schedules() -> usize {
-    crate::crash::scaled(12_000).max(10_000) as usize
+    crate::crash::scaled(12_000).max(sized(1000, 10_000)) as usize
 }
 
 #[test]
@@ -242,7 +243,7 @@ fn nothing_hangs_and_nothing_is_lost() {
     shuttle::check_pct(run, half, 4);
     let (failures, waits) = (failures.load(Ordering::Relaxed), waits.load(Ordering::Relaxed));
     println!("{} schedules, {failures} failed attempts, {waits} waits", 2 * half);
-    assert!(2 * half >= 10_000 && failures > 1000 && waits > 1000);
+    assert!(failures.min(waits) > sized(100, 1000));
 }
 
 /// The backoff timer alone retries a failed preallocation, without a new request or release.
@@ -270,13 +271,13 @@ fn retries_a_failed_preallocation_after_the_backoff() {
                 count.fetch_add(done.lock().unwrap().failures, Ordering::Relaxed);
             },
             2,
-            2000,
+            sized(200, 2000),
         );
     }));
     sync::ALWAYS_TIME_OUT.store(false, Ordering::Relaxed);
     run.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
     let failures = failures.load(Ordering::Relaxed);
-    assert!(failures > 500, "{failures} attempts failed");
+    assert!(failures > sized(50, 500), "{failures} attempts failed");
 }
 
 #[test]

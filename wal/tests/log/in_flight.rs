@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use fake_disk::{Disk, Fault, Op, SECTOR};
 use mutants::{DriverFault, WalFault};
+use test_size::sized;
 use wal::{
     Batch, Entry, Error, MAX_WRITES_IN_FLIGHT, Method, Options, OsIo, Scrub, Start, Wal, Write, WriteDepth,
     inspect,
@@ -93,7 +94,7 @@ fn recovers_the_longest_prefix_and_never_the_rest() {
     wal.complete(durable).unwrap();
     prepare::<4>(&mut wal, 2).iter_mut().for_each(Write::wait);
     let losses = [0..0, 0..8, 0..1, 1..2, 4..5];
-    for case in 0..losses.len().pow(4) {
+    for case in (0..losses.len().pow(4)).step_by(sized(7, 1)) {
         let lost = [0, 1, 2, 3].map(|write| &losses[case / losses.len().pow(write) % losses.len()]);
         let (crashed, mut bytes) = (disk.fork(), disk.bytes(FIRST));
         for (block, sectors) in bytes.chunks_mut(BLOCK).skip(1).zip(lost) {

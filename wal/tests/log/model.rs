@@ -7,9 +7,10 @@ use std::sync::Arc;
 use fake_disk::Disk;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use test_size::{sized, variable};
 use wal::{Batch, Entry, Fill, HardState, Io, Maintenance, Method, Options, OsIo, Start, Wal};
 
-use crate::support::{self, Model, compress, entry, metadata, similar_data, size};
+use crate::support::{self, Model, compress, entry, metadata, similar_data};
 
 enum Storage {
     Memory(Disk),
@@ -109,7 +110,7 @@ fn run_random(disk: &mut Storage, dir: &Path, options: &Options, seed: u64, step
 
 #[test]
 fn in_memory() {
-    for seed in 0..size("GRAVEN_WAL_MODEL_SEEDS", 60) {
+    for seed in 0..variable("GRAVEN_WAL_MODEL_SEEDS").unwrap_or(sized(12, 60)) {
         let options = Options {
             segment_bytes: 8192 << (seed % 3),
             spares: (seed % 4) as usize,

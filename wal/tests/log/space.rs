@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use fake_disk::{Disk, Fault, Hooked, Operation, Outcome};
+use test_size::sized;
 use wal::{
     Access, Batch, Entry, Error, Fill, Io, Maintenance, Method, NextSegment, Options, Scrub, Start, Wal,
 };
@@ -478,7 +479,8 @@ fn no_spare_is_lost_on_a_full_disk() {
 #[test]
 fn survives_a_full_copy_on_write_disk() {
     let (mut rejected, mut found) = (0, 0);
-    for seed in 0..200 {
+    let seeds = sized(30, 200);
+    for seed in 0..seeds {
         let mut io = Disk::default();
         io.configure(|disk| disk.copy_on_write = true);
         io.configure(|disk| disk.seed = seed * 1000);
@@ -534,5 +536,5 @@ fn survives_a_full_copy_on_write_disk() {
         model.check(&recovered, 0).unwrap_or_else(|lost| panic!("seed {seed}: {lost}"));
     }
     println!("{rejected} appends rejected, {found} of them recovered");
-    assert!(rejected == 1200 && found > 0);
+    assert!(rejected == 6 * seeds && found > 0);
 }

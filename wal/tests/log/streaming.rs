@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use fake_disk::Disk;
+use test_size::sized;
 use wal::{
     Entry, Error, Fill, HardState, Io, Maintenance, Metadata, Options, OsIo, Recovered, RecoveredBatch,
     Start, Wal,
@@ -113,14 +114,14 @@ fn streams_all_but_the_last_append() {
     all_but_the_last_append(|after| stream(dir.path(), Arc::new(OsIo::new()), &options, after));
 }
 
-fn outcome(opened: Result<(Wal, Recovered), Error>) -> String {
+fn outcome(opened: Result<(Wal, Recovered), Error>) -> Result<(Vec<Entry>, String), String> {
     match opened {
-        Ok((_, recovered)) => format!("{:?} {:?}", recovered.entries, recovered.torn_tail),
-        Err(error) => error.to_string(),
+        Ok((_, recovered)) => Ok((recovered.entries, format!("{:?}", recovered.torn_tail))),
+        Err(error) => Err(error.to_string()),
     }
 }
 
-/// Corrupts about every hundredth byte of every file, and removes or truncates each file.
+/// Corrupts a sample of the bytes of every file, and removes or truncates each file.
 #[test]
 fn streaming_rejects_the_same_corruption() {
     let (io, options) = small();
@@ -141,7 +142,7 @@ fn streaming_rejects_the_same_corruption() {
     };
     for name in io.names() {
         let bytes = io.bytes(&name);
-        for at in (0..bytes.len()).step_by(97) {
+        for at in (0..bytes.len()).step_by(sized(997, 97)) {
             let corrupt = io.fork();
             corrupt.flip_bits(&name, at, 1 << (at % 8));
             compare(&corrupt, &format!("{name}, byte {at}"));
@@ -161,7 +162,7 @@ fn streaming_rejects_the_same_corruption() {
         compare(&corrupt, &format!("{name} missing"));
     }
     assert!(
-        rejected > 500 && streamed_before_error > 300,
+        rejected > sized(50, 500) && streamed_before_error > sized(30, 300),
         "{rejected} rejected, {streamed_before_error} after streaming began"
     );
 }
@@ -173,7 +174,7 @@ fn streaming_rejects_the_same_corruption_with_several_readers() {
     let names: Vec<_> = std::fs::read_dir(dir.path()).unwrap().map(|file| file.unwrap().path()).collect();
     let mut streamed_before_error = 0;
     for name in names {
-        for offset in [0, 1 << 20, 3 << 20, (5 << 20) + 777] {
+        for offset in sized(vec![3 << 20], vec![0, 1 << 20, 3 << 20, (5 << 20) + 777]) {
             let file = OpenOptions::new().read(true).write(true).open(&name).unwrap();
             let mut old = [0; 3000];
             file.read_exact_at(&mut old, offset).unwrap();

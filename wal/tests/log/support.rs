@@ -104,8 +104,3 @@ impl Model {
         ))
     }
 }
-
-/// The size of a slow test, from the environment variable `name` or the default.
-pub(crate) fn size(name: &str, default: u64) -> u64 {
-    std::env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(default)
-}

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use rand::RngExt;
+use test_size::variable;
 
-use super::{Model, change, checkpoint, dump, env_size, memory_file, open, random, user_meta};
+use super::{Model, change, checkpoint, dump, memory_file, open, random, user_meta};
 use crate::btree::checkpoint::meta;
 use crate::btree::shared::Shared;
 use crate::btree::space::freelist::read_map;
@@ -12,7 +13,7 @@ use crate::error::Error;
 use crate::file::File;
 use crate::limits::PAGE_BYTES;
 use crate::mmap::Arena;
-use crate::tests::campaign::smoke_or;
+use crate::tests::campaign::by_size;
 
 /// By page: whether it is free.
 fn free_pages(file: &dyn File) -> Vec<bool> {
@@ -51,7 +52,7 @@ fn every_flipped_bit_is_found() {
     let free = free_pages(&*file);
     assert!(free.iter().any(|free| *free) && free.iter().filter(|free| !**free).count() > 20);
     let newest = 0;
-    let stride = env_size("GRAVEN_TREE_FLIP_STRIDE", smoke_or(23, 5)) as usize;
+    let stride: usize = variable("GRAVEN_TREE_FLIP_STRIDE").unwrap_or(by_size(199, 23, 5));
     let image = {
         let map = file.map(1 << 30).unwrap();
         map.bytes(0, file.len().unwrap() as usize).to_vec()

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use fake_disk::Disk;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
+use test_size::{sized, variable};
 
 use super::{
-    Model, assert_intact, change, checkpoint, dump, env_size, memory_file, open, random, small_options,
-    user_meta,
+    Model, assert_intact, change, checkpoint, dump, memory_file, open, random, small_options, user_meta,
 };
 use crate::btree::{Tree, Weight};
 use crate::error::Error;
@@ -74,9 +74,10 @@ fn run(seed: u64) -> usize {
 
 #[test]
 fn early_writes_preserve_the_contents() {
-    let written: usize = (0..env_size("GRAVEN_TREE_EARLY_SEEDS", 40)).map(run).sum();
+    let seeds = variable("GRAVEN_TREE_EARLY_SEEDS").unwrap_or(sized(6, 40));
+    let written: usize = (0..seeds).map(run).sum();
     println!("{written} writes");
-    assert!(written > 1000);
+    assert!(written as u64 > 25 * seeds);
 }
 
 /// The same key is put repeatedly in one epoch, so its values reuse the same slots.

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
+use test_size::{sized, variable};
 
-use super::{Model, change, checkpoint, dump, env_size, file_with, memory_file, open, random, user_meta};
+use super::{Model, change, checkpoint, dump, file_with, memory_file, open, random, user_meta};
 use crate::btree::Weight;
 use crate::btree::checkpoint::meta;
 use crate::btree::edit::put_u32;
@@ -16,7 +17,7 @@ use crate::file::File;
 use crate::limits::PAGE_BYTES;
 use crate::mmap::PageBytes;
 use crate::schema::{self, Bucket};
-use crate::tests::campaign::smoke_or;
+use crate::tests::campaign::by_size;
 
 /// The pages from a bucket's root to a leaf, with the index chosen in each.
 struct Path(Vec<(u32, usize)>);
@@ -127,7 +128,7 @@ fn forged_pages_are_errors_or_harmless() {
     let intact = image(random);
     let bucket = schema::KEYS;
     let (mut rejected, mut harmless) = (0, 0);
-    for round in 0..env_size("GRAVEN_TREE_FORGED", smoke_or(600, 3000)) {
+    for round in 0..variable("GRAVEN_TREE_FORGED").unwrap_or(by_size(100, 600, 3000)) {
         let mut image = intact.clone();
         let path = random_path(random, &image, bucket);
         let depth = random.random_range(0..path.0.len());
@@ -157,7 +158,7 @@ fn forged_pages_are_errors_or_harmless() {
         }
     }
     println!("{rejected} rejected, {harmless} harmless");
-    assert!(rejected > 100);
+    assert!(rejected > sized(16, 100));
 }
 
 /// Runs changes and checkpoints on a file with a forged free map.
@@ -185,7 +186,7 @@ fn a_forged_free_map_is_an_error_or_harmless() {
     let map = newest(&intact).free_map;
     assert_eq!(map.level, 0, "the map is one page");
     let (mut rejected, mut harmless) = (0, 0);
-    for round in 0..env_size("GRAVEN_TREE_FORGED_MAPS", 300) {
+    for round in 0..variable("GRAVEN_TREE_FORGED_MAPS").unwrap_or(sized(50, 300)) {
         let mut image = intact.clone();
         let mut meta = newest(&image);
         let start = map.page as usize * PAGE_BYTES;
@@ -212,7 +213,7 @@ fn a_forged_free_map_is_an_error_or_harmless() {
         }
     }
     println!("{rejected} rejected, {harmless} harmless");
-    assert!(rejected > 100);
+    assert!(rejected > sized(16, 100));
 }
 
 #[test]

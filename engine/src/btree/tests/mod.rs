@@ -31,11 +31,6 @@ use crate::tests::campaign::{Campaign, assert_all_found, memory_file, plant};
 
 type Model = BTreeMap<(u8, Vec<u8>), (Vec<u8>, bool)>;
 
-/// The size of a heavy test: the value of the environment variable, or the default.
-fn env_size(name: &str, default: u64) -> u64 {
-    std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
-}
-
 fn random(seed: u64) -> ChaCha8Rng {
     ChaCha8Rng::seed_from_u64(seed)
 }

@@ -14,7 +14,7 @@ use super::{
 use crate::btree::{Copies, Hints, ReadTxn, Tree, Weight};
 use crate::file::File;
 use crate::schema::{self, Bucket};
-use crate::tests::campaign::{on_all_cores, scaled, smoke_or};
+use crate::tests::campaign::{by_size, on_all_cores, scaled};
 
 fn run(seed: u64, steps: u64, keys: u64) {
     let random = &mut random(seed);
@@ -215,8 +215,8 @@ const OPERATIONS: u64 = 100_000;
 
 #[test]
 fn agrees_with_a_map() {
-    let seeds = scaled(SEEDS);
-    let length = smoke_or(OPERATIONS / 5, OPERATIONS);
+    let seeds = scaled(SEEDS).max(4);
+    let length = by_size(OPERATIONS / 50, OPERATIONS / 5, OPERATIONS);
     on_all_cores(0..seeds, |seed| {
         run(seed, length, [1200, 200, 60, 20][seed as usize % 4]);
         Ok(())

@@ -2,6 +2,7 @@
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use test_size::sized;
 
 use crate::btree::edit::{Entry, Shape, build};
 use crate::btree::page::Page;
@@ -28,7 +29,7 @@ fn numbers(rng: &mut ChaCha8Rng) -> Vec<u128> {
 #[test]
 fn floor_matches_a_linear_scan() {
     let mut results = 0;
-    for seed in 0..400 {
+    for seed in 0..sized(40, 400) {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let all = numbers(&mut rng);
         let bytes: Vec<_> = all.iter().map(|number| number.to_be_bytes()).collect();
@@ -76,5 +77,5 @@ fn floor_matches_a_linear_scan() {
             }
         }
     }
-    assert!(results > 10_000, "{results} results");
+    assert!(results > sized(1000, 10_000), "{results} results");
 }

@@ -5,8 +5,9 @@ use std::sync::{Arc, Mutex};
 
 use mutants::EngineFault;
 use rand::RngExt;
+use test_size::{sized, variable};
 
-use super::{Model, assert_intact, change, dump, env_size, memory_file, open, plant, random, user_meta};
+use super::{Model, assert_intact, change, dump, memory_file, open, plant, random, user_meta};
 use crate::btree::{ReadTxn, Tree, TreeOptions, Weight};
 use crate::file::File;
 use crate::schema::KEYS;
@@ -103,8 +104,8 @@ pub(crate) fn run(seed: u64, steps: u64, mode: Checkpoints) -> Result<(), String
 
 #[test]
 fn views_do_not_change_during_writes() {
-    for seed in 0..env_size("GRAVEN_TREE_READER_SEEDS", 3) {
-        run(seed, env_size("GRAVEN_TREE_READER_STEPS", 250), Checkpoints::Concurrent)
+    for seed in 0..variable("GRAVEN_TREE_READER_SEEDS").unwrap_or(sized(1, 3)) {
+        run(seed, variable("GRAVEN_TREE_READER_STEPS").unwrap_or(sized(100, 250)), Checkpoints::Concurrent)
             .unwrap_or_else(|e| panic!("seed {seed}: {e}"));
     }
 }

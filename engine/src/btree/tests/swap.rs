@@ -5,17 +5,17 @@ use std::sync::Arc;
 
 use mutants::EngineFault;
 use rand::RngExt;
+use test_size::variable;
 
 use super::{
-    Model, assert_intact, change, checkpoint, dump, env_size, memory_file, open, plant, random, random_key,
-    user_meta,
+    Model, assert_intact, change, checkpoint, dump, memory_file, open, plant, random, random_key, user_meta,
 };
 use crate::btree::page::Ref;
 use crate::btree::{ReadTxn, Tree, Weight};
 use crate::file::File;
 use crate::limits::PAGE_BYTES;
 use crate::schema::{self, Bucket};
-use crate::tests::campaign::smoke_or;
+use crate::tests::campaign::by_size;
 
 /// Counts the arena pages that are reachable from `page`.
 fn in_memory(tree: &Tree, page: Ref) -> usize {
@@ -109,7 +109,7 @@ pub(crate) fn run(seed: u64, checkpoints: u64, keys: u64) -> Result<u64, String>
 #[test]
 fn a_swap_may_stop_anywhere() {
     let mut slices = 0;
-    let seeds = env_size("GRAVEN_TREE_SWAP_SEEDS", smoke_or(3, 12));
+    let seeds = variable("GRAVEN_TREE_SWAP_SEEDS").unwrap_or(by_size(2, 3, 12));
     for seed in 0..seeds {
         let keys = if seed % 3 == 0 { 200 } else { 3000 };
         slices += run(seed, 12, keys).unwrap_or_else(|e| panic!("seed {seed}: {e}"));

@@ -288,42 +288,6 @@ fn an_overdue_compaction_gets_time_in_proportion_to_the_new_records() {
     assert_eq!([1, 300].map(slices_after), [2, 3]);
 }
 
-/// Random puts into an empty store, and after every ten seconds a compaction to the revision of ten seconds before.
-#[test]
-fn under_a_load_that_never_ends_the_file_the_memory_and_the_work_level_off() {
-    const PUTS_A_SECOND: u64 = 400;
-    let policy = CheckpointPolicy { dirty_bytes: 2 << 20, ..CheckpointPolicy::default() };
-    let mut fixture = Fixture::empty(policy, Duration::from_micros(10));
-    fixture.maintainer = Maintainer::new(policy, Some(AutoDefragment::new(fixture.now)), fixture.now);
-    let (rng, mut marked) = (&mut ChaCha8Rng::seed_from_u64(1), 1);
-    // For each minute: the file, the peaks of the data, the memory and the summaries, and the bytes written for a put.
-    let mut minutes = Vec::new();
-    for _ in 0..6 {
-        let (mut data, mut memory, mut summaries) = (0, 0, 0);
-        for tenth in 1..=600 {
-            fixture.put_all((0..PUTS_A_SECOND / 10).map(|_| rng.random_range(0..3 * KEYS)));
-            let store = &mut fixture.store;
-            if tenth % 100 == 0 {
-                assert!(!store.compaction_pending(), "the last compaction has ended");
-                store.compact(std::mem::replace(&mut marked, store.revision())).unwrap();
-                store.publish();
-            }
-            data = data.max(store.data_bytes());
-            memory = memory.max(store.memory_bytes());
-            summaries = summaries.max(store.summary_bytes() as u64);
-            fixture.now += Duration::from_millis(100);
-            assert!(fixture.step().defragmenting.is_none(), "the load needs the free pages");
-        }
-        let written = std::mem::take(&mut fixture.transferred_bytes) / 2 / (60 * PUTS_A_SECOND);
-        minutes.push([fixture.store.sizes().file_bytes, data, memory, summaries, written]);
-    }
-    let (earlier, last @ [file, data, .., written]) = (minutes[3], minutes[5]);
-    assert!(earlier.iter().zip(last).all(|(earlier, last)| last <= earlier + earlier / 4), "{minutes:?}");
-    // These two minutes have written 25 MB of records.
-    assert!(file - earlier[0] <= 3 << 20 && file <= 4 * data, "{minutes:?}");
-    assert!(written < 7 * VALUE_BYTES / 2, "{minutes:?}");
-}
-
 /// The worst case of any rate: the compaction runs only while no write is accepted.
 #[test]
 fn writes_that_outrun_compaction_are_stopped_and_resume() {
@@ -464,4 +428,46 @@ fn requests_come_first_unless_memory_runs_out() {
     let output = fixture.step();
     assert!(output.memory > MemoryPressure::Normal);
     assert!(fixture.maintainer.rate().load(Ordering::Relaxed) > CHECKPOINT_RATE);
+}
+
+mod long {
+    use super::*;
+
+    /// Random puts into an empty store, and after every ten seconds a compaction to the revision of ten seconds before.
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn under_a_load_that_never_ends_the_file_the_memory_and_the_work_level_off() {
+        const PUTS_A_SECOND: u64 = 400;
+        let policy = CheckpointPolicy { dirty_bytes: 2 << 20, ..CheckpointPolicy::default() };
+        let mut fixture = Fixture::empty(policy, Duration::from_micros(10));
+        fixture.maintainer = Maintainer::new(policy, Some(AutoDefragment::new(fixture.now)), fixture.now);
+        let (rng, mut marked) = (&mut ChaCha8Rng::seed_from_u64(1), 1);
+        // For each minute: the file, the peaks of the data, the memory and the summaries, and the bytes
+        // written for a put.
+        let mut minutes = Vec::new();
+        for _ in 0..6 {
+            let (mut data, mut memory, mut summaries) = (0, 0, 0);
+            for tenth in 1..=600 {
+                fixture.put_all((0..PUTS_A_SECOND / 10).map(|_| rng.random_range(0..3 * KEYS)));
+                let store = &mut fixture.store;
+                if tenth % 100 == 0 {
+                    assert!(!store.compaction_pending(), "the last compaction has ended");
+                    store.compact(std::mem::replace(&mut marked, store.revision())).unwrap();
+                    store.publish();
+                }
+                data = data.max(store.data_bytes());
+                memory = memory.max(store.memory_bytes());
+                summaries = summaries.max(store.summary_bytes() as u64);
+                fixture.now += Duration::from_millis(100);
+                assert!(fixture.step().defragmenting.is_none(), "the load needs the free pages");
+            }
+            let written = std::mem::take(&mut fixture.transferred_bytes) / 2 / (60 * PUTS_A_SECOND);
+            minutes.push([fixture.store.sizes().file_bytes, data, memory, summaries, written]);
+        }
+        let (earlier, last @ [file, data, .., written]) = (minutes[3], minutes[5]);
+        assert!(earlier.iter().zip(last).all(|(earlier, last)| last <= earlier + earlier / 4), "{minutes:?}");
+        // These two minutes have written 25 MB of records.
+        assert!(file - earlier[0] <= 3 << 20 && file <= 4 * data, "{minutes:?}");
+        assert!(written < 7 * VALUE_BYTES / 2, "{minutes:?}");
+    }
 }

@@ -13,7 +13,7 @@ use rand_chacha::ChaCha8Rng;
 use super::script::Step::{self, Batch, Checkpoint, Compact, DeleteRange, Extents, Slice, Slices};
 use super::script::Values::{Large, LongKeys, Mixed, Small};
 use super::script::{NoLog, Runner, fingerprint, options};
-use crate::campaign::{memory_file, on_all_cores, plant, scaled, smoke_or};
+use crate::campaign::{by_size, memory_file, on_all_cores, plant, scaled};
 use crate::crash_loop::ImageLoader;
 
 const PAGE: usize = 4096;
@@ -182,7 +182,7 @@ impl Sample {
         let pages = self.used.len();
         let page = |bytes: &[u8], page: usize| bytes[page * PAGE..][..PAGE].to_vec();
         for one in 0..pages {
-            for _ in 0..6 {
+            for _ in 0..by_size(1, 6, 6) {
                 let other = random.random_range(0..pages);
                 let (here, there) = (page(&self.bytes, one), page(&self.bytes, other));
                 if here == there {
@@ -249,16 +249,16 @@ fn read(file: &Arc<dyn File>) -> Result<u32, Error> {
     fingerprint(&store.reader().view())
 }
 
-/// Corrupts every file. `PARTS` only splits the work among the cores.
+/// Corrupts every file. Each part has other contents, and a share of the corruptions.
 pub(crate) fn campaign(corruptions: u64) -> Result<Tally, String> {
-    const PARTS: u64 = 4;
-    let tallies = on_all_cores(0..SAMPLES.len() as u64 * PARTS, |job| {
-        let (at, part) = ((job / PARTS) as usize, job % PARTS);
+    let parts = by_size(1, 4, 4);
+    let tallies = on_all_cores(0..SAMPLES.len() as u64 * parts, |job| {
+        let (at, part) = ((job / parts) as usize, job % parts);
         let sample = sample(SAMPLES[at], 1 + part);
         let random = &mut ChaCha8Rng::seed_from_u64(job);
         let mut tally = Tally::default();
         let inside = |e: String| format!("file {at}: {e}");
-        sample.bytes(random, corruptions / (SAMPLES.len() as u64 * PARTS), &mut tally).map_err(inside)?;
+        sample.bytes(random, corruptions / (SAMPLES.len() as u64 * parts), &mut tally).map_err(inside)?;
         sample.pages(random, &mut tally).map_err(inside)?;
         sample.lengths(&mut tally).map_err(inside)?;
         Ok(tally)
@@ -272,7 +272,7 @@ pub(crate) fn campaign(corruptions: u64) -> Result<Tally, String> {
 #[test]
 fn corruption_is_detected_before_use() {
     plant(EngineFault::DenseLabels);
-    let tried = smoke_or(30_000, scaled(TRIED));
+    let tried = by_size(2000, 30_000, scaled(TRIED));
     let tally = campaign(tried).unwrap();
     println!("{} corruptions detected, {} in unused pages", tally.detected, tally.unused);
     assert!(tally.detected >= MIN_DETECTED * tried / TRIED, "{tally:?}");

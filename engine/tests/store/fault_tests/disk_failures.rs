@@ -13,7 +13,7 @@ use rand_chacha::ChaCha8Rng;
 use super::power_cuts::{open, recover};
 use super::script::{NoLog, Runner, Step, fingerprint};
 use super::scripts::SCRIPTS;
-use crate::campaign::{on_all_cores, plant, smoke_or};
+use crate::campaign::{by_size, on_all_cores, plant};
 use crate::crash_loop::ImageLoader;
 
 const SAMPLING: Sampling = Sampling { exhaustive_up_to: 2, samples: 4 };
@@ -136,21 +136,25 @@ fn poisoned(disk: &Disk, mut runner: Runner<NoLog>, failed: &Op, early: bool) ->
     Ok(())
 }
 
-/// Runs all scripts and returns the number of failures injected.
+/// Runs the scripts and returns the number of failures injected.
 pub(crate) fn campaign() -> Result<u64, String> {
-    // In a smoke run, each operation fails in only one of the three ways.
-    run(&[Fault::Eio, Fault::Enospc, Fault::Short], smoke_or(3, 1))
+    // At the full size each operation fails in one of the three ways, and at the quick size only a sample.
+    let scripts = Vec::from_iter(SCRIPTS.iter().copied().step_by(by_size(4, 1, 1)));
+    run(&scripts, &[Fault::Eio, Fault::Enospc, Fault::Short], by_size(12, 3, 1))
 }
 
-/// Fails every operation with EIO, also in a smoke run, which may miss the few syncs that follow an early write.
+/// Fails every operation with EIO, because a sample may miss the few syncs that follow an early write.
 pub(crate) fn eio_campaign() -> Result<u64, String> {
-    run(&[Fault::Eio], 1)
+    let mut scripts = SCRIPTS.to_vec();
+    // The scripts with early writes come first.
+    scripts.sort_by_key(|(_, steps)| !steps.iter().any(|step| matches!(step, Step::Extents(_))));
+    run(&scripts, &[Fault::Eio], 1)
 }
 
 /// Injects each of `faults` at one of `stride` operations.
-fn run(faults: &[Fault], stride: u64) -> Result<u64, String> {
-    let runs = on_all_cores(0..SCRIPTS.len() as u64, |at| {
-        let (name, script) = SCRIPTS[at as usize];
+fn run(scripts: &[(&str, &[Step])], faults: &[Fault], stride: u64) -> Result<u64, String> {
+    let runs = on_all_cores(0..scripts.len() as u64, |at| {
+        let (name, script) = scripts[at as usize];
         let mut loader = ImageLoader::new();
         let mut runs = 0;
         for (turn, &fault) in (0..).zip(faults) {
@@ -176,6 +180,6 @@ fn a_failure_at_every_operation_of_every_script() {
     assert_eq!((names.len(), steps.len()), (SCRIPTS.len(), SCRIPTS.len()), "names and scripts are unique");
     plant(EngineFault::DenseLabels);
     let all = campaign().unwrap();
-    println!("{all} failures in {} scripts", SCRIPTS.len());
-    assert!(all >= smoke_or(1000, 3000), "{all}");
+    println!("{all} failures");
+    assert!(all >= by_size(60, 1000, 3000), "{all}");
 }

@@ -13,7 +13,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::full_disk::Driver;
 use super::script::options;
-use crate::campaign::{on_all_cores, smoke_or};
+use crate::campaign::{by_size, on_all_cores};
 use crate::crash_loop::ImageLoader;
 
 /// It is in everything that gets deleted, and in nothing else.
@@ -227,7 +227,7 @@ fn no_mark_remains_and_the_search_finds_each_part_that_is_left_out() {
     use ErasureFault::{
         KeepsDictionaries, KeepsDroppedRecords, KeepsFreePages, KeepsSeparators, KeepsUnusedBytes,
     };
-    on_all_cores(0..smoke_or(2, 400), erase_beside_writes).unwrap();
+    on_all_cores(0..by_size(2, 2, 400), erase_beside_writes).unwrap();
     for fault in [KeepsDroppedRecords, KeepsDictionaries, KeepsUnusedBytes, KeepsSeparators, KeepsFreePages] {
         fault.plant();
         assert!(erase_beside_writes(0).is_err(), "{fault:?} was not found");
@@ -247,8 +247,11 @@ fn a_power_cut_during_an_erasure_loses_nothing() {
     let (start, mut loader) = (subject.disk.image(), ImageLoader::new());
     subject.request();
     subject.run_while(Subject::is_defragmenting);
-    let sampling = Sampling { exhaustive_up_to: 1, samples: smoke_or(2, 50) as usize };
+    let sampling = Sampling { exhaustive_up_to: 1, samples: by_size(1, 2, 50) };
     crash_points(start, &subject.disk.journal(), |point| {
+        if !point.number.is_multiple_of(by_size(3, 1, 1)) {
+            return Ok(());
+        }
         let check = |image: &Image| {
             let file = loader.load(&image.files[0]);
             let is_intact = engine::check(&*file).unwrap().findings.is_empty()

@@ -7,11 +7,11 @@ use super::{corruption, disk_failures, live_corruption, power_cuts, restart};
 use crate::campaign::{Campaign, assert_all_found};
 use crate::model::canaries;
 
-const POWER_CUTS: Campaign = || power_cuts::campaign(60).map(drop);
+const POWER_CUTS: Campaign = || power_cuts::campaign(0..60).map(drop);
 const RESTARTS: Campaign = || restart::campaign(30).map(drop);
 const DISK_FAILURES: Campaign = || disk_failures::campaign().map(drop);
 const EVERY_EIO: Campaign = || disk_failures::eio_campaign().map(drop);
-const CORRUPTION: Campaign = || corruption::campaign(20_000).map(drop);
+const CORRUPTION: Campaign = || corruption::campaign(test_size::sized(2000, 20_000)).map(drop);
 const LIVE_CORRUPTION: Campaign = || live_corruption::campaign(60).map(drop);
 const MODEL: Campaign = canaries::model;
 
@@ -24,7 +24,7 @@ fn every_planted_fault_is_found() {
         (EngineFault::FreeMapOmitsPages, "power cuts", POWER_CUTS),
         (EngineFault::OpensUnsynced, "restarts, then power cuts", RESTARTS),
         (EngineFault::OpensFromCache, "restarts, then power cuts", RESTARTS),
-        (EngineFault::DictionaryFreedEarly, "power cuts", POWER_CUTS),
+        (EngineFault::DictionaryFreedEarly, "power cuts", || power_cuts::campaign(4..60).map(drop)),
         (EngineFault::DictionaryNotDurable, "power cuts", POWER_CUTS),
         (EngineFault::NotPoisoned, "disk failures", DISK_FAILURES),
         (EngineFault::TrustsAfterFailure, "disk failures", EVERY_EIO),

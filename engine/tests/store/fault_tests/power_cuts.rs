@@ -2,6 +2,7 @@
 //! or the one in progress.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use engine::{Error, File, Store};
@@ -124,8 +125,8 @@ impl Subject for StoreSubject {
     }
 }
 
-pub(crate) fn campaign(runs: u64) -> Result<Tried, String> {
-    let tried = on_all_cores(0..runs, |seed| {
+pub(crate) fn campaign(seeds: Range<u64>) -> Result<Tried, String> {
+    let tried = on_all_cores(seeds, |seed| {
         let random = &mut ChaCha8Rng::seed_from_u64(seed);
         let first = record(random, Image::default(), 0, 24).map_err(|e| e.to_string())?;
         let mut tried = Tried::default();
@@ -138,7 +139,7 @@ pub(crate) fn campaign(runs: u64) -> Result<Tried, String> {
 #[test]
 fn every_state_of_a_store_opens_to_a_checkpoint() {
     plant(EngineFault::DenseLabels);
-    let tried = campaign(scaled(RUNS)).unwrap();
+    let tried = campaign(0..scaled(RUNS)).unwrap();
     let all: u64 = tried.iter().sum();
     println!("{all} states of the store's file, by crashes in a row: {tried:?}");
     assert!(all >= scaled(MIN_STATES), "{all}");

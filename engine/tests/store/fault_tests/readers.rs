@@ -10,6 +10,7 @@ use engine::{BackgroundWrite, Defragment, Error, File, KeyRange, Options, Store,
 use mutants::{EngineFault, plant_fault, planted_fault};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use test_size::sized;
 
 use crate::campaign::{memory_file, plant, scaled};
 
@@ -426,15 +427,15 @@ fn run(seed: u64, steps: u64) -> Result<Coverage, String> {
 #[test]
 fn views_do_not_change_during_writes_and_maintenance() {
     let mut all = Coverage::default();
-    // With slow checkpoints, two seeds have too few slices of a swap.
-    for seed in 0..scaled(SEEDS).max(3) {
+    // With slow checkpoints, two seeds have too few slices of a swap for the full size.
+    for seed in 0..scaled(SEEDS).max(sized(1, 3)) {
         let coverage = run(seed, STEPS).unwrap_or_else(|e| panic!("seed {seed}: {e}"));
         println!("seed {seed}: {coverage:?}");
         all += coverage;
     }
     let min =
         [all.views / 20, all.checkpoints / 5, all.extents / 5, all.swap_slices / 20, all.compactions / 5];
-    assert!(min.iter().all(|count| *count >= SEEDS), "{all:?}");
+    assert!(min.iter().all(|count| *count >= sized(1, SEEDS)), "{all:?}");
     assert!(all.defragmented > 0 && all.truncations > 0, "{all:?}");
 }
 

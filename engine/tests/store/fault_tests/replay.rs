@@ -6,6 +6,7 @@ use engine::{Applied, Error, KeyRange, Options, Store};
 use fake_disk::{Disk, Fault};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use test_size::{sized, variable};
 
 enum Entry {
     Put(Vec<u8>, Vec<u8>, i64),
@@ -88,9 +89,9 @@ fn fingerprint(store: &mut Store) -> (Vec<u32>, Vec<u64>, Vec<Vec<u8>>, Vec<usiz
 
 #[test]
 fn a_fault_at_any_operation_loses_nothing_durable() {
-    let seed = std::env::var("GRAVEN_MVCC_SEED").map_or(1, |text| text.parse().unwrap());
+    let seed = variable("GRAVEN_MVCC_SEED").unwrap_or(1);
     println!("seed {seed}");
-    let log = log(80, &mut ChaCha8Rng::seed_from_u64(seed));
+    let log = log(sized(56, 80), &mut ChaCha8Rng::seed_from_u64(seed));
     let open = |disk: &Disk| Store::open(Arc::new(disk.database()), Options::default());
     let intact = Disk::default();
     let mut store = open(&intact).unwrap();

@@ -1,6 +1,9 @@
 //! Short runs of the model test, which must find each of these planted faults.
 
+use std::collections::BTreeSet;
+
 use mutants::EngineFault;
+use test_size::sized;
 
 use super::run::{Run, Shape};
 use crate::campaign::plant;
@@ -29,18 +32,32 @@ const DEEP: Shape = Shape {
     repack: 0.0,
 };
 
+/// The seeds that find the faults which seed 1 misses.
+const KNOWN_SEEDS: [(EngineFault, u64); 4] = [
+    (EngineFault::SkipsKeptTombstones, 2),
+    (EngineFault::CountDrifts, 10),
+    (EngineFault::TailNotInCheckpoint, 10),
+    (EngineFault::ContinuedAsAppended, 10),
+];
+
+/// The known seed of the fault that is planted in this thread, and then a search.
+fn seeds() -> impl Iterator<Item = u64> {
+    let known = KNOWN_SEEDS.into_iter().find(|(fault, _)| mutants::planted_fault() == Some((*fault).into()));
+    known.map(|(_, seed)| seed).into_iter().chain(1..40)
+}
+
 /// Runs the model test with the fault that is planted in this thread.
 pub(crate) fn model() -> Result<(), String> {
-    (1..40).try_for_each(|seed| {
+    seeds().try_for_each(|seed| {
+        println!("seed {seed}");
         Run::new(seed, SHAPE).steps(300)?;
         if seed < 4 { Run::new(seed, DEEP).steps(400) } else { Ok(()) }
     })
 }
 
-/// Runs the model test for a few seeds, or for more seeds if there is a fault to find.
-fn verdict(fault: Option<EngineFault>, shape: Shape, steps: usize) -> Result<(), String> {
-    plant(fault.unwrap_or(EngineFault::DenseLabels));
-    (1..if fault.is_some() { 40 } else { 4 }).try_for_each(|seed| Run::new(seed, shape).steps(steps))
+fn verdict(fault: EngineFault, shape: Shape, steps: usize) -> Result<(), String> {
+    plant(fault);
+    seeds().try_for_each(|seed| Run::new(seed, shape).steps(steps))
 }
 
 #[test]
@@ -59,60 +76,66 @@ fn an_audit_finds_a_deleted_key_that_is_still_attached() {
 
 #[test]
 fn a_store_without_bugs_passes() {
-    assert_eq!(verdict(None, SHAPE, 300), Ok(()));
-    assert_eq!(verdict(None, DEEP, 400), Ok(()));
+    plant(EngineFault::DenseLabels);
+    let first_seeds = 1..sized(2, 4);
+    for seed in BTreeSet::from_iter(first_seeds.clone().chain(KNOWN_SEEDS.map(|(_, seed)| seed))) {
+        assert_eq!(Run::new(seed, SHAPE).steps(300), Ok(()), "seed {seed}");
+    }
+    for seed in first_seeds {
+        assert_eq!(Run::new(seed, DEEP).steps(400), Ok(()), "seed {seed}");
+    }
 }
 
 #[test]
 fn a_compaction_that_drops_a_tombstone_at_its_revision_is_found() {
-    let found = verdict(Some(EngineFault::DropsNewestTombstone), SHAPE, 300).unwrap_err();
+    let found = verdict(EngineFault::DropsNewestTombstone, SHAPE, 300).unwrap_err();
     assert!(found.contains("record"), "{found}");
 }
 
 #[test]
 fn a_compaction_that_skips_kept_tombstones_is_found() {
-    assert!(verdict(Some(EngineFault::SkipsKeptTombstones), SHAPE, 300).unwrap_err().contains("records"));
+    assert!(verdict(EngineFault::SkipsKeptTombstones, SHAPE, 300).unwrap_err().contains("records"));
 }
 
 #[test]
 fn a_walk_that_goes_too_far_is_found() {
-    assert!(verdict(Some(EngineFault::WalkTooFar), DEEP, 400).is_err());
+    assert!(verdict(EngineFault::WalkTooFar, DEEP, 400).is_err());
 }
 
 #[test]
 fn a_lease_that_keeps_deleted_keys_is_found() {
-    assert!(verdict(Some(EngineFault::LeaseNotDetached), SHAPE, 300).is_err());
+    assert!(verdict(EngineFault::LeaseNotDetached, SHAPE, 300).is_err());
 }
 
 #[test]
 fn a_checkpoint_without_the_open_extent_is_found() {
-    let stopped = std::panic::catch_unwind(|| verdict(Some(EngineFault::TailNotInCheckpoint), SHAPE, 300));
+    let stopped = std::panic::catch_unwind(|| verdict(EngineFault::TailNotInCheckpoint, SHAPE, 300));
     assert!(stopped.is_err(), "the tree rejects a checkpoint while a value is open");
 }
 
 #[test]
 fn a_lost_bitmap_is_found() {
-    let found = verdict(Some(EngineFault::BitmapLost), SHAPE, 300).unwrap_err();
+    let found = verdict(EngineFault::BitmapLost, SHAPE, 300).unwrap_err();
     assert!(found.contains("records") || found.contains("audit"), "{found}");
 }
 
 #[test]
 fn repacking_that_loses_a_record_is_found() {
-    assert!(verdict(Some(EngineFault::RepackLosesRecord), SHAPE, 300).is_err());
+    assert!(verdict(EngineFault::RepackLosesRecord, SHAPE, 300).is_err());
 }
 
 #[test]
 fn unmarked_repacked_extents_are_found() {
-    assert!(verdict(Some(EngineFault::RepackedAsAppended), SHAPE, 300).is_err());
-    assert!(verdict(Some(EngineFault::ContinuedAsAppended), SHAPE, 300).is_err());
+    assert!(verdict(EngineFault::RepackedAsAppended, SHAPE, 300).is_err());
+    assert!(verdict(EngineFault::ContinuedAsAppended, SHAPE, 300).is_err());
 }
 
 #[test]
 fn a_search_that_is_off_by_one_is_found() {
-    assert!(verdict(Some(EngineFault::SearchOffByOne), SHAPE, 300).is_err());
+    assert!(verdict(EngineFault::SearchOffByOne, SHAPE, 300).is_err());
 }
 
 #[test]
 fn a_view_that_sees_more_than_was_published_is_found() {
-    assert!(verdict(Some(EngineFault::TailGrowsInView), SHAPE, 300).is_err());
+    assert!(verdict(EngineFault::TailGrowsInView, SHAPE, 300).is_err());
 }

@@ -7,17 +7,19 @@ mod check;
 mod naive;
 mod run;
 
-use crate::campaign::{on_all_cores, scaled, smoke_or};
+use crate::campaign::{by_size, on_all_cores, scaled};
 use run::{Run, Shape};
+use test_size::variable;
 
 const SEEDS: u64 = 20;
 const OPERATIONS: u64 = 100_000;
 
 #[test]
 fn random_histories_agree_with_the_model() {
-    let first = std::env::var("GRAVEN_MVCC_SEED").map_or(1, |text| text.parse().expect("a number"));
-    let length = smoke_or(OPERATIONS / 5, OPERATIONS);
-    let done = on_all_cores(first..first + scaled(SEEDS), |seed| {
+    let first = variable("GRAVEN_MVCC_SEED").unwrap_or(1);
+    let seeds = scaled(SEEDS).max(2);
+    let length = by_size(OPERATIONS / 40, OPERATIONS / 5, OPERATIONS);
+    let done = on_all_cores(first..first + seeds, |seed| {
         let shape = Shape {
             keys: [3, 40, 150][seed as usize % 3],
             long: [0.0, 0.7, 0.1, 0.0, 0.3][seed as usize % 5],
@@ -26,7 +28,8 @@ fn random_histories_agree_with_the_model() {
             checkpoint: 0.03,
             restart: 0.002,
             check_pinned_views: 0.004,
-            large: [0.0, 0.0003, 0.001][seed as usize % 3],
+            // A short run needs a greater share of large values to compress any.
+            large: [0.0, 0.0003, 0.001][seed as usize % 3] * by_size(10.0, 1.0, 1.0),
             repack: [0.02, 0.0][seed as usize % 2],
         };
         let mut run = Run::new(seed, shape);
@@ -38,5 +41,5 @@ fn random_histories_agree_with_the_model() {
     println!("{} seeds, {} operations", done.len(), done.iter().sum::<u64>());
     println!("views with compressed values, by seed: {compressed:?}");
     assert!(compressed.iter().sum::<u64>() > 0);
-    assert!(done.len() as u64 == scaled(SEEDS) && done.iter().all(|operations| *operations >= length));
+    assert!(done.len() as u64 == seeds && done.iter().all(|operations| *operations >= length));
 }

@@ -5,10 +5,9 @@ use api::schema::{CALLS, Enum, Field, Kind, Message};
 use bytes::BytesMut;
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use test_size::{sized, variable};
 
 use crate::{Values, append_text, read, write};
-
-const MESSAGES: usize = 3000;
 
 fn object(rng: &mut ChaCha8Rng, of: &'static Message, depth: usize, out: &mut String) {
     out.push('{');
@@ -86,10 +85,11 @@ fn values(chunks: &[&[u8]]) -> Vec<Result<Vec<u8>, String>> {
 
 #[test]
 fn random_json_round_trips_or_is_rejected() {
-    let seed = std::env::var("GRAVEN_JSON_SEED").map_or(1, |seed| seed.parse().expect("a number"));
+    let seed = variable("GRAVEN_JSON_SEED").unwrap_or(1);
+    let messages: usize = sized(500, 3000);
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let (mut kept, mut rejected) = (0, 0);
-    for number in 0..MESSAGES {
+    for number in 0..messages {
         let call = &CALLS[rng.random_range(0..CALLS.len())];
         let of = if rng.random() { call.request } else { call.response };
         let mut json = String::new();
@@ -130,5 +130,5 @@ fn random_json_round_trips_or_is_rejected() {
         rng.fill_bytes(&mut noise);
         let _ = write(&noise, of, &mut String::new());
     }
-    assert!(kept > MESSAGES / 100 && rejected > MESSAGES / 100, "{kept} kept, {rejected} rejected");
+    assert!(kept > messages / 100 && rejected > messages / 100, "{kept} kept, {rejected} rejected");
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use graven::{Batch, Condition, Error, KeyRange, Options};
+use test_size::sized;
 
 use crate::setup::{contents, new_store, small, text};
 
@@ -61,27 +62,28 @@ fn ranges_that_end_at_the_lowest_keys_are_empty() {
 
 /// A quadratic step would take hours here.
 #[test]
-fn loads_fifty_thousand_keys_in_one_batch() {
+fn loads_many_keys_in_one_batch() {
+    let keys = sized(5000, 50_000);
     let (dir, store) = new_store(&Options::new());
     let key = |number: u32| format!("{:048}", number.wrapping_mul(2_654_435_761));
     let mut batch = Batch::new();
-    for number in 0..50_000 {
+    for number in 0..keys {
         batch.put(key(number), [b'v'; 256]);
     }
     assert_eq!(store.write(&batch), Ok(2));
 
     // Every operation overlaps with earlier ones.
     batch.clear();
-    for number in 0..25_000 {
+    for number in 0..keys / 2 {
         batch.delete_range(key(number)..).put(key(number), "first");
     }
-    for number in 0..25_000 {
+    for number in 0..keys / 2 {
         batch.put(key(number), "second");
     }
     assert_eq!(store.write(&batch), Ok(3));
     drop(store);
     let store = graven::Store::open(&dir).unwrap();
-    assert_eq!(store.view_at(2).unwrap().count(..), Ok(50_000));
+    assert_eq!(store.view_at(2).unwrap().count(..), Ok(u64::from(keys)));
     let contents = contents(&store);
-    assert!(contents.len() == 25_000 && contents.iter().all(|(_, value)| value == "second"));
+    assert!(contents.len() == keys as usize / 2 && contents.iter().all(|(_, value)| value == "second"));
 }

@@ -7,6 +7,7 @@ use fake_disk::{Disk, Fault, Image};
 use graven::{Error, Store};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use test_size::sized;
 use test_support::{TIMEOUT, memory_dir, poll};
 
 use crate::workload::{self, Record};
@@ -60,7 +61,7 @@ fn a_failed_operation_poisons_the_store_and_loses_nothing() {
     let healthy = Disk::new(Image::default());
     assert!(!run_with_fault(&healthy, memory_dir().path(), &mut Vec::new()));
     let faults = [Fault::Eio, Fault::Torn, Fault::LosesData, Fault::Short, Fault::Interrupted, Fault::Enospc];
-    let (trials, mut poisoned) = (36 * workload::scale(), 0);
+    let (trials, mut poisoned) = (sized(12, 36) * workload::scale(), 0);
     for (seed, fault) in (0..trials).zip(faults.into_iter().cycle()) {
         let number = ChaCha8Rng::seed_from_u64(seed).random_range(0..healthy.operations());
         println!("seed {seed}: {fault:?} at operation {number}");
@@ -83,7 +84,7 @@ fn a_failed_operation_poisons_the_store_and_loses_nothing() {
 
 #[test]
 fn a_full_disk_rejects_writes_until_there_is_space() {
-    for seed in 0..2 * workload::scale() {
+    for seed in 0..sized(1, 2) * workload::scale() {
         println!("seed {seed}");
         let (disk, dir, mut records) = (Disk::new(Image::default()), memory_dir(), Vec::new());
         let store = workload::options_on(&disk).open(&dir).unwrap();

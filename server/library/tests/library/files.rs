@@ -153,23 +153,6 @@ fn write_when_there_is_space(store: &Store, batch: &Batch) -> graven::Result<Rev
     test_support::poll(write).expect("there is space")
 }
 
-/// The scattered deletions change every leaf of an index that is several times as large as the reserve.
-#[test]
-fn a_store_whose_disk_has_filled_while_it_was_closed_can_free_space() {
-    let dir = test_support::memory_dir();
-    let (store, disk) = reopened_on_full_disk(dir.path(), 50_000);
-    for numbers in Vec::from_iter((0..50_000).step_by(20).chain(0..25_000)).chunks(2500) {
-        for numbers in numbers.chunks(50) {
-            write_when_there_is_space(&store, &deletion_of(numbers)).unwrap();
-        }
-        store.compact(store.revision().unwrap()).unwrap();
-    }
-    store.member().wait_for_compaction().and_then(|()| store.member().checkpoint()).unwrap();
-    write_when_there_is_space(&store, Batch::new().put("k", "v")).unwrap();
-    store.close().unwrap();
-    assert_eq!(open_on_full_disk(dir.path(), &disk).view().unwrap().count(..).unwrap(), 23_751);
-}
-
 #[test]
 fn a_deletion_whose_leaves_exceed_the_reserve_is_rejected() {
     let dir = test_support::memory_dir();
@@ -199,25 +182,49 @@ fn deletions_beside_a_view_stop_before_the_free_pages_are_used_up() {
     write_when_there_is_space(&store, &deletion_of(refused)).unwrap();
 }
 
-/// The scattered deletions come first, and leave the free pages as single ones. The power is cut now and then.
-#[test]
-fn deletions_leave_room_for_their_compaction() {
-    let dir = test_support::memory_dir();
-    let (mut store, mut disk) = reopened_on_full_disk(dir.path(), 50_000);
-    let mut compactions = 0;
-    for (step, numbers) in Vec::from_iter((0..50_000).step_by(41).chain(0..20_000)).chunks(16).enumerate() {
-        if step % 200 == 199 {
-            disk = Disk::new(disk.durable_image());
-            store.close().unwrap();
-            store = open_on_full_disk(dir.path(), &disk);
+mod long {
+    use super::*;
+
+    /// The scattered deletions come first, and leave the free pages as single ones. The power is cut now and then.
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn deletions_leave_room_for_their_compaction() {
+        let dir = test_support::memory_dir();
+        let (mut store, mut disk) = reopened_on_full_disk(dir.path(), 50_000);
+        let mut compactions = 0;
+        for (step, numbers) in Vec::from_iter((0..50_000).step_by(41).chain(0..20_000)).chunks(16).enumerate()
+        {
+            if step % 200 == 199 {
+                disk = Disk::new(disk.durable_image());
+                store.close().unwrap();
+                store = open_on_full_disk(dir.path(), &disk);
+            }
+            if let Err(error) = write_when_there_is_space(&store, &deletion_of(numbers)) {
+                assert!(error.to_string().contains("compact, and repeat"), "{error}");
+                store.compact(store.revision().unwrap()).unwrap();
+                compactions += 1;
+                write_when_there_is_space(&store, &deletion_of(numbers)).unwrap();
+            }
         }
-        if let Err(error) = write_when_there_is_space(&store, &deletion_of(numbers)) {
-            assert!(error.to_string().contains("compact, and repeat"), "{error}");
-            store.compact(store.revision().unwrap()).unwrap();
-            compactions += 1;
-            write_when_there_is_space(&store, &deletion_of(numbers)).unwrap();
-        }
+        assert!(compactions > 0);
+        store.member().checkpoint().unwrap();
     }
-    assert!(compactions > 0);
-    store.member().checkpoint().unwrap();
+
+    /// The scattered deletions change every leaf of an index that is several times as large as the reserve.
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn a_store_whose_disk_has_filled_while_it_was_closed_can_free_space() {
+        let dir = test_support::memory_dir();
+        let (store, disk) = reopened_on_full_disk(dir.path(), 50_000);
+        for numbers in Vec::from_iter((0..50_000).step_by(20).chain(0..25_000)).chunks(2500) {
+            for numbers in numbers.chunks(50) {
+                write_when_there_is_space(&store, &deletion_of(numbers)).unwrap();
+            }
+            store.compact(store.revision().unwrap()).unwrap();
+        }
+        store.member().wait_for_compaction().and_then(|()| store.member().checkpoint()).unwrap();
+        write_when_there_is_space(&store, Batch::new().put("k", "v")).unwrap();
+        store.close().unwrap();
+        assert_eq!(open_on_full_disk(dir.path(), &disk).view().unwrap().count(..).unwrap(), 23_751);
+    }
 }

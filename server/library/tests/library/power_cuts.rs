@@ -6,11 +6,9 @@ use fake_disk::{Disk, Image, Note, Op, Sampling, crash_points};
 use graven::Error;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use test_size::sized;
 
 use crate::workload::{self, Record};
-
-/// The images that one life of the store is checked on.
-const IMAGES: usize = 60;
 
 /// Opens the store, writes, and closes it. The journal has a note for each new record.
 fn record_life(dir: &std::path::Path, image: &Image, records: &Mutex<Vec<Record>>) -> Vec<Op> {
@@ -28,6 +26,7 @@ fn record_life(dir: &std::path::Path, image: &Image, records: &Mutex<Vec<Record>
 
 #[test]
 fn nothing_acknowledged_is_lost() {
+    let images_per_life = sized(8, 60);
     for seed in 0..workload::scale() {
         let (mut rng, dir) = (ChaCha8Rng::seed_from_u64(seed), test_support::memory_dir());
         let (mut image, mut records) = (Image::default(), Vec::new());
@@ -47,7 +46,7 @@ fn nothing_acknowledged_is_lost() {
             let heir = rng.random_range(points / 2..points);
             let mut next = None;
             crash_points(image.clone(), &journal, |point| {
-                if point.number != heir && rng.random_range(0..points) >= IMAGES {
+                if point.number != heir && rng.random_range(0..points) >= images_per_life {
                     return Ok(());
                 }
                 let known = inherited + point.notes.len();

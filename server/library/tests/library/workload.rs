@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use fake_disk::Disk;
 use graven::{Batch, Condition, Error, KeyRange, LeaseId, Options, Revision, Store, View};
+use test_size::variable;
 
 const WRITERS: u64 = 4;
 /// The keys that a writer overwrites and deletes.
@@ -18,7 +19,7 @@ const LEASED: &str = "leased/";
 
 /// Multiplies the number of trials.
 pub(crate) fn scale() -> u64 {
-    std::env::var("GRAVEN_CRASH_SCALE").map_or(1, |scale| scale.parse().expect("a number"))
+    variable("GRAVEN_CRASH_SCALE").unwrap_or(1)
 }
 
 /// Short segments and frequent checkpoints, so that a short load rotates and releases the log.

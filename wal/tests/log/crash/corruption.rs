@@ -8,6 +8,7 @@ use fake_disk::{Disk, Image, Op};
 use mutants::WalFault;
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use test_size::sized;
 use wal::{Error, Options, SegmentContent, inspect};
 
 use super::workload::{Expected, Workload, open};
@@ -180,14 +181,14 @@ fn run(seed: u64) -> Result<[u64; 3], String> {
 
 fn bytes(log: &Log, name: &str, file: usize, rng: &mut ChaCha8Rng, count: &mut Count) -> Result<(), String> {
     let length = log.image.files[file].len();
-    for at in 0..length {
+    for at in (0..length).step_by(sized(11, 1)) {
         let bit = rng.random_range(0..8);
         let what = || format!("bit {bit} of byte {at} of {name}");
         log.corruption(Class::Bytes, &[(file, at / BLOCK * BLOCK)], count, what, |image| {
             image.file_mut(file)[at] ^= 1 << bit;
         })?;
     }
-    for at in (0..length - 7).step_by(8) {
+    for at in (0..length - 7).step_by(8 * sized(11, 1)) {
         let what = || format!("zeros at {at} of {name}");
         log.corruption(Class::Bytes, &[(file, at / BLOCK * BLOCK)], count, what, |image| {
             image.file_mut(file)[at..at + 8].fill(0);
@@ -261,7 +262,7 @@ fn every_corruption_is_rejected_or_harmless() {
     println!(
         "{logs} logs: {all} corruptions, {rejected} rejected, {harmless} harmless, {older} open as an older log"
     );
-    assert!(all >= scaled(150_000) && rejected * 3 > all && older * 100 < all);
+    assert!(all >= scaled(sized(50_000, 150_000)) && rejected * 3 > all && older * 100 < all);
 }
 
 #[test]

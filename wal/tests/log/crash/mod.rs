@@ -3,7 +3,7 @@
 //! The opened log must contain exactly the acknowledged batches, plus a prefix of those that were in flight. Corruption
 //! must be rejected or harmless. Each kind of test also runs against planted faults, and must find them.
 //!
-//! `GRAVEN_CRASH_SCALE` (default 0.25) multiplies the work: `GRAVEN_CRASH_SCALE=20 cargo test -p graven-wal crash::`.
+//! `GRAVEN_CRASH_SCALE` multiplies the work: `GRAVEN_CRASH_SCALE=20 cargo test -p graven-wal crash::`.
 
 mod corruption;
 mod faults;
@@ -15,10 +15,12 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
-/// Multiplies by `GRAVEN_CRASH_SCALE`.
+use test_size::{sized, variable};
+
+/// Multiplies by `GRAVEN_CRASH_SCALE`, whose default depends on the size of the tests.
 pub(crate) fn scaled(default: u64) -> u64 {
-    let scale = std::env::var("GRAVEN_CRASH_SCALE").ok().and_then(|scale| scale.parse::<f64>().ok());
-    ((default as f64 * scale.unwrap_or(0.25)).ceil() as u64).max(1)
+    let scale = variable("GRAVEN_CRASH_SCALE").unwrap_or(sized(0.02, 0.25));
+    ((default as f64 * scale).ceil() as u64).max(1)
 }
 
 /// Runs the seeds on two threads and sums their counts. Panics at the first failure, with its seed.
@@ -53,7 +55,11 @@ pub(crate) fn must_find<T>(
 ) {
     let fault = fault.into();
     mutants::plant_fault(Some(fault));
-    let found = catch_unwind(AssertUnwindSafe(|| (0..seeds).try_for_each(|seed| run(seed).map(drop))));
+    let found = catch_unwind(AssertUnwindSafe(|| {
+        (0..seeds).try_for_each(|seed| {
+            run(seed).map(drop).map_err(|message| format!("after {seed} other seeds: {message}"))
+        })
+    }));
     mutants::plant_fault(None);
     match found {
         Ok(Ok(())) => panic!("{fault:?} was not found"),

@@ -5,6 +5,7 @@ use fake_disk::{Disk, Fault, Image, Note, Op, crash_points};
 use mutants::{Mutant, WalFault};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use test_size::sized;
 use wal::{Options, exists};
 
 use super::workload::{Expected, GROWING, OVERLAPPING, Workload, grows, open, overlaps};
@@ -132,10 +133,22 @@ fn campaign(seeds: u64, run: impl Fn(u64) -> Result<[u64; 3], String> + Sync) ->
     [states, twice, torn]
 }
 
+/// Tries the seed that is known to find the fault, and then the others.
+fn must_find_from(fault: WalFault, known_seed: u64, run: impl Fn(u64) -> Result<[u64; 3], String>) {
+    const SEEDS: u64 = 100;
+    run(known_seed).expect("the seed passes without the fault");
+    must_find(fault, SEEDS, |offset| run((known_seed + offset) % SEEDS));
+}
+
+/// Workloads differ much in their numbers of states, so the few of the quick size get a wider margin.
+fn min_states(unscaled: u64) -> u64 {
+    scaled(unscaled) / sized(3, 1)
+}
+
 #[test]
 fn survives_a_power_cut_at_every_sync() {
     let [states, twice, torn] = campaign(scaled(800), run);
-    assert!(states + twice >= scaled(100_000) && twice * 10 >= states && torn * 4 >= states);
+    assert!(states + twice >= min_states(100_000) && twice * 10 >= states && torn * 4 >= states);
 }
 
 /// The sectors of the failed write may be on the device, or not, at every later crash point.
@@ -146,13 +159,13 @@ fn survives_power_cuts_after_a_write_fails_with_enospc() {
         workload.disk.fail_at(number, Fault::Full);
         explore(workload, seed)
     });
-    assert!(states + twice >= scaled(30_000));
+    assert!(states + twice >= min_states(30_000));
 }
 
 #[test]
 fn survives_power_cuts_with_several_writes_in_flight() {
     let [states, twice, torn] = campaign(scaled(40), |seed| run(OVERLAPPING + seed));
-    assert!(states + twice >= scaled(20_000) && twice * 10 >= states && torn * 4 >= states);
+    assert!(states + twice >= min_states(20_000) && twice * 10 >= states && torn * 4 >= states);
 }
 
 #[test]
@@ -168,7 +181,7 @@ fn survives_power_cuts_after_enospc_with_several_writes_in_flight() {
         });
         explore(workload, OVERLAPPING + seed)
     });
-    assert!(states + twice >= scaled(12_000));
+    assert!(states + twice >= min_states(12_000));
 }
 
 #[test]
@@ -180,7 +193,7 @@ fn survives_power_cuts_while_segments_grow_and_shrink() {
         }
         explore(workload, GROWING + seed)
     });
-    assert!(states + twice >= scaled(20_000) && twice > 0 && torn > 0);
+    assert!(states + twice >= min_states(20_000) && twice > 0 && torn > 0);
     for fault in [WalFault::KeepsOldHeader, WalFault::ReleasesEarly] {
         must_find(fault, 40, |seed| run(GROWING + seed));
     }
@@ -206,17 +219,18 @@ fn survives_power_cuts_after_a_rejected_batch_is_replaced() {
     };
     // Three partial writes stay pending at every later crash point, so few workloads give many states.
     let [states, twice, _] = campaign(scaled(40), run);
-    assert!(states + twice >= scaled(50_000));
-    must_find(WalFault::OverwritesFailedFrame, 100, run);
+    assert!(states + twice >= min_states(50_000));
+    must_find_from(WalFault::OverwritesFailedFrame, 5, run);
 }
 
 #[test]
 fn planted_faults_are_found() {
-    must_find(WalFault::ContinuesContext, 100, |seed| {
+    let with_full_disk = |seed: u64| {
         let (workload, number) = with_random_operation(6 * seed + 4)?;
         workload.disk.fail_at(number, Fault::Full);
         explore(workload, seed)
-    });
+    };
+    must_find_from(WalFault::ContinuesContext, 15, with_full_disk);
     must_find(Mutant::LogNotSynced, 40, run);
     for fault in [
         WalFault::KeepsOldHeader,

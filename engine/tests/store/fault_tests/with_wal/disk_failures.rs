@@ -2,7 +2,7 @@
 //! error is typed, all acknowledged entries survive a restart, and the member continues from there.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use fake_disk::{DATABASE, Disk, Fault, Image, Op, Sampling, crash_points};
 use rand::SeedableRng;
@@ -10,7 +10,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::member::{Failure, Member, Mistake, open, visible};
 use super::power_cuts::{allowed, record, recover};
-use crate::campaign::{on_all_cores, smoke_or};
+use crate::campaign::{by_size, on_all_cores};
 use crate::fault_tests::script::Step::{
     self, Batch, Checkpoint, CheckpointUnderLoad, Compact, Defragment, DeleteRange, Hold, Release,
     ReleaseMemory, Reopen, Repack, Slice, Slices,
@@ -18,6 +18,7 @@ use crate::fault_tests::script::Step::{
 use crate::fault_tests::script::Values::{Large, Mixed, Small};
 use crate::fault_tests::script::{Entry, options};
 
+const FAULTS: [Fault; 3] = [Fault::Eio, Fault::Enospc, Fault::Torn];
 const SAMPLING: Sampling = Sampling { exhaustive_up_to: 2, samples: 4 };
 
 /// The kind of the operations that change nothing. The WAL's own tests cover their failures.
@@ -269,12 +270,13 @@ fn fail(
 
 /// Runs all scripts and returns the number of failures injected, by kind.
 fn campaign(mistake: Mistake) -> Result<BTreeMap<&'static str, u64>, String> {
+    // Without `GRAVEN_CRASH_SCALE`, each operation fails in only one of the three ways.
+    let stride: u64 = by_size(3, 3, 1);
     let runs = on_all_cores(0..SCRIPTS.len() as u64, |at| {
         let (name, script) = SCRIPTS[at as usize];
         let mut injected = BTreeMap::<_, u64>::new();
-        for (turn, fault) in (0..).zip([Fault::Eio, Fault::Enospc, Fault::Torn]) {
-            // In a smoke run, each operation fails in only one of the three ways.
-            for number in (smoke_or((turn + at) % 3, 0)..).step_by(smoke_or(3, 1) as usize) {
+        for (turn, fault) in (0..).zip(FAULTS) {
+            for number in ((turn + at) % stride..).step_by(stride as usize) {
                 let kind = fail(script, number, fault, mistake)
                     .map_err(|e| format!("{name}, {fault:?} at operation {number}: {e}"))?;
                 let Some(kind) = kind else { break };
@@ -291,12 +293,37 @@ fn campaign(mistake: Mistake) -> Result<BTreeMap<&'static str, u64>, String> {
     Ok(all)
 }
 
+/// Fails the last operation of each kind, in the script that has all kinds.
+fn fail_each_kind_once() {
+    let (_, script) = SCRIPTS.iter().find(|(name, _)| *name == "rotation and release").unwrap();
+    let (disk, kinds) = (Disk::recording(Image::default()), Arc::new(Mutex::new(Vec::new())));
+    let recorded = Arc::clone(&kinds);
+    disk.set_hook(move |op| {
+        recorded.lock().unwrap().push(kind(op));
+        None
+    });
+    drive(&disk, script, Mistake::None, &mut Run::default()).unwrap_or_else(|failure| panic!("{failure}"));
+    let mut last_numbers: BTreeMap<_, u64> = kinds.lock().unwrap().iter().copied().zip(0..).collect();
+    last_numbers.remove(READ);
+    assert_eq!(last_numbers.len(), 10, "{last_numbers:?}");
+    for ((kind, number), fault) in last_numbers.into_iter().zip(FAULTS.into_iter().cycle()) {
+        assert_eq!(
+            fail(script, number, fault, Mistake::None),
+            Ok(Some(kind)),
+            "{fault:?} at operation {number}"
+        );
+    }
+}
+
 #[test]
 fn a_failure_at_every_operation_loses_nothing_acknowledged() {
+    if by_size(true, false, false) {
+        return fail_each_kind_once();
+    }
     let injected = campaign(Mistake::None).unwrap();
     let all: u64 = injected.values().sum();
     println!("{all} failures in {} scripts of database and log: {injected:?}", SCRIPTS.len());
-    assert!(all >= smoke_or(500, 1500), "{all}");
+    assert!(all >= by_size(500, 500, 1500), "{all}");
     assert_eq!(injected.len(), 10, "every kind of operation has failed: {injected:?}");
 }
 

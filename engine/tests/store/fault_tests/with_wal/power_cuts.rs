@@ -8,7 +8,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::member::{Failure, Mistake, open};
-use crate::campaign::{on_all_cores, scaled, smoke_or};
+use crate::campaign::{by_size, on_all_cores, scaled};
 use crate::crash_loop::{DEPTH, Tried, sum};
 use crate::fault_tests::script::{Step, random_script};
 
@@ -162,7 +162,7 @@ fn campaign(runs: u64, mistake: Mistake) -> Result<Tried, String> {
 
 #[test]
 fn nothing_acknowledged_is_lost() {
-    let runs = smoke_or(10, scaled(RUNS));
+    let runs = by_size(1, 10, scaled(RUNS));
     let tried = campaign(runs, Mistake::None).unwrap();
     let all: u64 = tried.iter().sum();
     println!("{all} states of database and log, by crashes in a row: {tried:?}");

@@ -9,6 +9,7 @@ use mutants::{BackupFault, plant_fault};
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
+use test_size::{sized, variable};
 
 use super::*;
 
@@ -47,10 +48,9 @@ struct Simulation {
 
 #[test]
 fn every_restore_is_the_recorded_state_or_is_rejected_with_its_reason() {
-    let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
-    let first = number("GRAVEN_BACKUP_FIRST_SEED").unwrap_or(0);
+    let first: u64 = variable("GRAVEN_BACKUP_FIRST_SEED").unwrap_or(sized(5, 0));
     let (mut restored, mut asked) = (0, 0);
-    for seed in first..first + number("GRAVEN_BACKUP_SEEDS").unwrap_or(9) {
+    for seed in first..first + variable("GRAVEN_BACKUP_SEEDS").unwrap_or(sized(1, 9)) {
         let results = simulate(seed, None).unwrap();
         (restored, asked) = (restored + results.iter().flatten().count(), asked + results.len());
     }
@@ -58,11 +58,11 @@ fn every_restore_is_the_recorded_state_or_is_rejected_with_its_reason() {
     assert!(2 * restored > asked);
 }
 
-/// The test above passes with these seeds.
+/// The test above passes with these seeds; at the quick size it runs the first.
 #[test]
 fn detects_every_planted_fault() {
     for (fault, seeds) in
-        [(BackupFault::AssumesDescent, [3, 5, 7]), (BackupFault::TrustsWrongClock, [1, 5, 7])]
+        [(BackupFault::AssumesDescent, [5, 3, 7]), (BackupFault::TrustsWrongClock, [5, 1, 7])]
     {
         let restores_wrong_state = |seed| {
             let message = simulate(seed, Some(fault)).err().and_then(|panic| panic.downcast::<String>().ok());

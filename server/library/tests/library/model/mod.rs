@@ -16,6 +16,7 @@ use std::time::Duration;
 use graven::{Batch, Error, LeaseId, Store, View, Watcher};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
+use test_size::{sized, variable};
 
 use features::{Environment, Features};
 use inputs::Inputs;
@@ -28,10 +29,12 @@ const TTL: Duration = Duration::from_secs(1_000_000);
 
 #[test]
 fn the_store_agrees_with_the_model() {
-    let number = |name, default| std::env::var(name).map_or(default, |text: String| text.parse().unwrap());
-    let first: u64 = number("GRAVEN_LIBRARY_SEED", DEFAULT_SEEDS.start);
+    let first: u64 = variable("GRAVEN_LIBRARY_SEED").unwrap_or(DEFAULT_SEEDS.start);
     let mut outcomes = BTreeSet::new();
-    for seed in first..first + number("GRAVEN_LIBRARY_SEEDS", DEFAULT_SEEDS.end - DEFAULT_SEEDS.start) {
+    for seed in first
+        ..first
+            + variable("GRAVEN_LIBRARY_SEEDS").unwrap_or(sized(2, DEFAULT_SEEDS.end - DEFAULT_SEEDS.start))
+    {
         run_seed(seed, &mut outcomes);
     }
     let of_writes = ["condition false", "condition true", "unknown lease"];

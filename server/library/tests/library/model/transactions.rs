@@ -170,6 +170,7 @@ impl Test<'_> {
     }
 }
 
+/// The first two seeds find them all, and pass without a fault at both sizes.
 #[test]
 fn the_model_finds_planted_faults() {
     for fault in [

@@ -7,6 +7,7 @@ use std::thread;
 use graven::{Batch, Error, Result, Retention, Store, Transaction};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
+use test_size::sized;
 
 use super::{increment, number};
 use crate::held_log::Log;
@@ -125,7 +126,9 @@ fn concurrent_writes_equal_their_serial_execution_in_the_order_of_revisions() {
     let (_dir, store) = new_store(&small().retention(Retention::None));
     let history: BTreeMap<_, _> = thread::scope(|scope| {
         let work = |thread: u64| {
-            (0..300).filter_map(|step| random_write(&store, thread * 301 + step)).collect::<Vec<_>>()
+            (0..sized(50, 300))
+                .filter_map(|step| random_write(&store, thread * 301 + step))
+                .collect::<Vec<_>>()
         };
         let threads: Vec<_> = (0..12).map(|thread| scope.spawn(move || work(thread))).collect();
         threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()

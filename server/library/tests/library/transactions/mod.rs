@@ -79,10 +79,6 @@ fn a_transaction_past_a_limit_changes_nothing_even_if_the_error_is_ignored() {
         assert_eq!((txn.get("first"), txn.commit()), (Err(error.clone()), Err(error.clone())));
         assert_eq!(store.transaction(|txn| txn.put("first", "v").map(|()| _ = write(txn))), Err(error));
     }
-    let many = |txn: &mut Transaction| {
-        (0..=MAX_BATCH_OPERATIONS as u32).try_for_each(|key| txn.delete(key.to_be_bytes()))
-    };
-    assert!(matches!(store.transaction(many), Err(Error::TooManyOperations { .. })));
     assert_eq!((store.revision(), contents(&store)), (Ok(1), vec![]));
 
     // Only the last write of a key counts.
@@ -100,4 +96,19 @@ fn an_open_transaction_blocks_no_write_and_fails_after_closing() {
     assert_eq!((txn.range(..).next(), txn.commit()), (Some(Err(Error::Closed)), Err(Error::Closed)));
     let keys: Vec<_> = contents(&small().open(&dir).unwrap()).into_iter().map(|(key, _)| key).collect();
     assert_eq!(keys, ["committed", "direct"]);
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn a_transaction_with_too_many_operations_changes_nothing() {
+        let (_dir, store) = new_store(&small());
+        let many = |txn: &mut Transaction| {
+            (0..=MAX_BATCH_OPERATIONS as u32).try_for_each(|key| txn.delete(key.to_be_bytes()))
+        };
+        assert!(matches!(store.transaction(many), Err(Error::TooManyOperations { .. })));
+        assert_eq!((store.revision(), contents(&store)), (Ok(1), vec![]));
+    }
 }

@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 use futures_util::FutureExt as _;
 use mutants::{DriverFault, plant_fault};
 use shuttle::sync::atomic::{AtomicBool, AtomicUsize};
+use test_size::sized;
 
 use self::under_test::Parking;
 
@@ -62,10 +63,10 @@ fn run_loops() {
 #[test]
 fn no_schedule_loses_the_restart_of_a_loop() {
     println!("seed {SEED}");
-    let explore = || shuttle::check_random_with_seed(run_loops, SEED, SCHEDULES);
-    explore();
+    let explore = |schedules| shuttle::check_random_with_seed(run_loops, SEED, schedules);
+    explore(sized(SCHEDULES / 10, SCHEDULES));
     plant_fault(Some(DriverFault::LoopEndsWithItem.into()));
-    let result = catch_unwind(explore);
+    let result = catch_unwind(|| explore(SCHEDULES));
     plant_fault(None);
     let panic = result.expect_err("the planted fault is not found");
     assert!(panic.downcast_ref::<String>().is_some_and(|text| text.contains("deadlock")));

@@ -3,6 +3,7 @@
 use http2::hpack::{DecodeError, Decoded, Decoder, Encoder, write_literal};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use test_size::sized;
 
 use crate::random_encoder::{RandomEncoder, huffman};
 use crate::wire::{Field, fields, hex};
@@ -179,7 +180,7 @@ fn generated_blocks_decode_to_their_fields_and_repeat_within_a_generation() {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     let (mut encoder, mut decoder) = (RandomEncoder::default(), Decoder::new(MAX_LIST_BYTES));
     let (mut cached, mut repeats) = (None::<(u64, Vec<u8>, Vec<Field>)>, 0);
-    for _ in 0..20_000 {
+    for _ in 0..sized(2000, 20_000) {
         let field = |_| {
             let length =
                 [0, 1, 10, 300, 2000, 4063, 4064][random.random_range(0..7) / random.random_range(1..4)];
@@ -197,7 +198,7 @@ fn generated_blocks_decode_to_their_fields_and_repeat_within_a_generation() {
             cached = Some((decoder.generation(), block, all));
         }
     }
-    assert!(repeats > 1000, "{repeats}");
+    assert!(repeats > sized(100, 1000), "{repeats}");
 }
 
 #[test]

@@ -10,6 +10,7 @@ use crate::support::{Buckets, random_buckets, write_file};
 use bolt::{Error, Reader, Source};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
+use test_size::sized;
 
 const PAGE: usize = 4096;
 
@@ -156,7 +157,8 @@ fn random_corruption_never_panics() {
         fs::read(path).expect("a fixture")
     });
     let mut rejected = 0;
-    for seed in 0..600 {
+    let seeds = sized(60, 600);
+    for seed in 0..seeds {
         let random = &mut ChaCha8Rng::seed_from_u64(seed);
         let mut file = match random.random_range(0..5) {
             0 if seed % 10 == 0 => write_file(&random_buckets(random)).expect("it can be written"),
@@ -181,7 +183,7 @@ fn random_corruption_never_panics() {
         let outcome = std::panic::catch_unwind(|| read(&file).is_err());
         rejected += u32::from(outcome.unwrap_or_else(|_| panic!("seed {seed} made the reader panic")));
     }
-    assert!(rejected > 200, "only {rejected} of 600 corrupt files were rejected");
+    assert!(u64::from(rejected) > seeds / 3, "only {rejected} of {seeds} corrupt files were rejected");
 }
 
 /// A file of 1 TiB with zeros after its first bytes. Records the largest read.

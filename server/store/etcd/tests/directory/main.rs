@@ -11,6 +11,7 @@ use etcd::{Cluster, Directory, Error, Member};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use support::{APPLIED, IDENTITY, TestDir, database, make, member, put, records, varint};
+use test_size::sized;
 
 /// Some are longer than a sector, and some shorter.
 fn entries() -> Vec<Bytes> {
@@ -86,7 +87,7 @@ fn discards_a_record_in_which_the_file_ends() {
     let whole = fs::read(&test_dir.log).expect("the log");
     let starts = records(&whole);
     let (start, end) = (starts[starts.len() - 4], starts[starts.len() - 3]);
-    for length in start + 1..end {
+    for length in (start + 1..end).step_by(sized(7, 1)) {
         fs::write(&test_dir.log, &whole[..length]).expect("written");
         let directory = Directory::open(test_dir.dir.path(), None).expect("a torn write is accepted");
         assert_eq!(directory.torn_tail().expect("the tail is torn").offset, start as u64);
@@ -116,7 +117,7 @@ fn a_corrupt_length_is_no_torn_write() {
 fn rejects_flipped_bits() {
     let test_dir = make(single_member(), &entries());
     let whole = fs::read(&test_dir.log).expect("the log");
-    for seed in 0..4000 {
+    for seed in 0..sized(300, 4000) {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let mut file = whole.clone();
         let (at, bit) = (random.random_range(0..file.len()), random.random_range(0..8));

@@ -13,12 +13,12 @@ use prost::Message;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use test_size::sized;
 
 use super::access::Access;
 use super::policy::{AuthPolicy, Principal, User};
 use crate::kv::{Failure, Txn};
 
-const TREES: usize = 50_000;
 /// The transactions checked against each random policy.
 const TREES_PER_WORLD: usize = 250;
 const USERS: [&str; 4] = ["root", "ann", "bob", "nobody"];
@@ -166,8 +166,9 @@ fn s05_authorization_matches_a_key_by_key_check() {
             write.finish_into(&mut Vec::new()).unwrap();
         }
     }
+    let trees = sized(4000, 50_000);
     let mut allowed = 0;
-    for _ in 0..TREES / TREES_PER_WORLD {
+    for _ in 0..trees / TREES_PER_WORLD {
         let world = World::new(&mut rng);
         for _ in 0..TREES_PER_WORLD {
             let request = tree(&mut rng, 4);
@@ -191,5 +192,5 @@ fn s05_authorization_matches_a_key_by_key_check() {
             allowed += usize::from(decided.is_ok());
         }
     }
-    assert!((TREES / 10..TREES * 9 / 10).contains(&allowed), "{allowed} of {TREES} were allowed");
+    assert!((trees / 10..trees * 9 / 10).contains(&allowed), "{allowed} of {trees} were allowed");
 }

@@ -8,6 +8,7 @@ use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use test_size::{sized, variable};
 
 use super::flat_txn::{Op, Txn};
 use super::validate::{check_delete, check_put, check_range, check_range_stream, check_txn};
@@ -247,7 +248,7 @@ fn random_branch(random: &mut ChaCha8Rng, depth: u32) -> Vec<RequestOp> {
 
 #[test]
 fn overlap_agrees_with_brute_force() {
-    let rounds: u64 = std::env::var("GRAVEN_OVERLAP_ROUNDS").map_or(20_000, |text| text.parse().unwrap());
+    let rounds: u64 = variable("GRAVEN_OVERLAP_ROUNDS").unwrap_or(sized(1000, 20_000));
     let mut random = ChaCha8Rng::seed_from_u64(7);
     let (mut conflicts, mut none) = (0, 0);
     for round in 0..rounds {
@@ -319,7 +320,8 @@ fn append(out: &mut Vec<u8>, field: u32, contents: &[u8]) {
 fn a_flat_transaction_is_what_prost_decodes() {
     let mut random = ChaCha8Rng::seed_from_u64(11);
     let (mut whole, mut nested) = (0, 0);
-    for round in 0..20_000 {
+    let rounds = sized(1000, 20_000);
+    for round in 0..rounds {
         let mut bytes = shuffled(&mut random, 4);
         if random.random_bool(0.2) && !bytes.is_empty() {
             bytes.truncate(random.random_range(0..bytes.len()));
@@ -334,7 +336,7 @@ fn a_flat_transaction_is_what_prost_decodes() {
             "round {round}: {bytes:?}"
         );
     }
-    assert!(whole > 10_000 && nested > 2000, "{whole} were whole and {nested} nested");
+    assert!(whole > rounds / 2 && nested > rounds / 10, "{whole} were whole and {nested} nested");
 }
 
 /// This depth would overflow the stack if decoding were recursive.

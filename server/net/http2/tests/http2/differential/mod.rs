@@ -14,6 +14,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use http2::frame::{Frame, HEADER_BYTES, PREFACE, flag, kind};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use test_size::{sized, variable};
 
 use self::differences::{DATA_AFTER_REFUSAL, DIFFERENCES};
 use self::divergence::Divergence;
@@ -122,8 +123,9 @@ fn compare(seed: u64, fault: Fault, counts: &mut Counts) -> Result<(), String> {
 
 #[test]
 fn behaves_like_h2() {
-    let number = |name: &str, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
-    let (first, streams) = (number("GRAVEN_HTTP2_SEED", 0), number("GRAVEN_HTTP2_STREAMS", 10_000));
+    let default_streams = sized(500, 10_000);
+    let first: u64 = variable("GRAVEN_HTTP2_SEED").unwrap_or(0);
+    let streams: u64 = variable("GRAVEN_HTTP2_STREAMS").unwrap_or(default_streams);
     let mut counts = Counts::default();
     let failures: Vec<_> = (first..first + streams)
         .filter_map(|seed| compare(seed, |_| (), &mut counts).err())
@@ -131,7 +133,7 @@ fn behaves_like_h2() {
         .collect();
     println!("{streams} byte streams from seed {first}: {counts:#?}");
     assert!(failures.is_empty(), "{}", failures.join("\n"));
-    if streams >= 10_000 {
+    if streams >= default_streams {
         let streams = streams as usize;
         assert!(counts.stopped_early < streams / 4 && counts.panics_of_h2 <= streams / 100_000);
         assert!(counts.responses > streams && counts.repeated_requests > streams / 20);
@@ -141,27 +143,32 @@ fn behaves_like_h2() {
 
 #[test]
 fn finds_planted_faults() {
-    let faults: [(&str, Fault); 6] = [
-        ("padding is taken for data", |frame| {
+    let faults: [(&str, u64, Fault); 6] = [
+        ("padding is taken for data", 0, |frame| {
             frame[4] &= if frame[3] == kind::DATA { !flag::PADDED } else { 0xff }
         }),
-        ("an acknowledgment is acknowledged", |frame| {
+        ("an acknowledgment is acknowledged", 0, |frame| {
             frame[4] &= if frame[3] == kind::PING { 0 } else { 0xff }
         }),
-        ("resets are ignored", |frame| frame[3] |= if frame[3] == kind::RST_STREAM { 0x80 } else { 0 }),
-        ("pushes are ignored", |frame| frame[3] |= if frame[3] == kind::PUSH_PROMISE { 0x80 } else { 0 }),
-        ("a window is one byte too large", |frame| {
+        ("resets are ignored", 113, |frame| frame[3] |= if frame[3] == kind::RST_STREAM { 0x80 } else { 0 }),
+        ("pushes are ignored", 1760, |frame| {
+            frame[3] |= if frame[3] == kind::PUSH_PROMISE { 0x80 } else { 0 }
+        }),
+        ("a window is one byte too large", 99, |frame| {
             if let [kind::WINDOW_UPDATE, .., increment @ 100] = &mut frame[3..] {
                 *increment += 1;
             }
         }),
-        ("a connection frame may name a stream", |frame| {
+        ("a connection frame may name a stream", 133, |frame| {
             if frame[3] == kind::SETTINGS {
                 frame[5..HEADER_BYTES].fill(0);
             }
         }),
     ];
-    for (what, fault) in faults {
-        assert!((0..10_000).any(|seed| compare(seed, fault, &mut Counts::default()).is_err()), "{what}");
+    for (what, known_seed, fault) in faults {
+        assert_eq!(compare(known_seed, |_| (), &mut Counts::default()), Ok(()));
+        let mut seeds = std::iter::once(known_seed).chain(0..10_000);
+        let found = seeds.find(|seed| compare(*seed, fault, &mut Counts::default()).is_err());
+        println!("{what}: seed {}", found.expect(what));
     }
 }

@@ -8,6 +8,7 @@ use api::mvccpb::{Event, KeyValue};
 use prost::Message;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use test_size::{sized, variable};
 
 use super::super::outbox::Next;
 use super::*;
@@ -251,7 +252,7 @@ impl World {
 
 #[test]
 fn every_watcher_gets_each_event_once_in_any_schedule() {
-    let seeds = std::env::var("GRAVEN_PROXY_SEEDS").map_or(20, |seeds| seeds.parse().unwrap());
+    let seeds = variable("GRAVEN_PROXY_SEEDS").unwrap_or(sized(3, 20));
     let (metrics, mut notifications) = (Arc::new(Metrics::default()), 0);
     for seed in 0..seeds {
         println!("seed {seed}");
