@@ -146,6 +146,14 @@ fn building_the_tools_does_not_compile_the_server_again() {
 }
 
 #[test]
+fn testing_only_the_server_compiles_nothing_again() {
+    let workspace = features(&["--workspace", "--edges=dev"]);
+    for (name, features) in features(&["--package=graven-server", "--edges=dev"]) {
+        assert_eq!(workspace.get(&name), Some(&features), "{name}");
+    }
+}
+
+#[test]
 fn the_library_has_no_raft_async_runtime_tls_or_http_by_default() {
     let found = |package: &str| {
         let crates = features(&[package]);
