@@ -72,14 +72,6 @@ fn a_release_build_extends_a_leaf_only_after_a_thousand_other_copies() {
     }
 }
 
-#[test]
-fn a_random_put_copies_less_than_half_a_leaf_on_average() {
-    for uses_release_limit in [false, true] {
-        USES_RELEASE_LIMIT.set(uses_release_limit);
-        assert_random_puts_copy_little();
-    }
-}
-
 fn assert_random_puts_copy_little() {
     const SCATTERED: u64 = 40_000;
     let scattered = |numbers: std::ops::Range<u64>| {
@@ -331,5 +323,18 @@ fn a_light_early_write_reaches_the_device_in_small_chunks() {
             }
         }
         assert!(expected.contains(&most) && unsynced == 0, "{most} and {unsynced} bytes");
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn a_random_put_copies_less_than_half_a_leaf_on_average() {
+        for uses_release_limit in [false, true] {
+            USES_RELEASE_LIMIT.set(uses_release_limit);
+            assert_random_puts_copy_little();
+        }
     }
 }

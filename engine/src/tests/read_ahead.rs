@@ -194,40 +194,45 @@ fn a_slice_waits_for_read_ahead() {
     assert!(run.store.compaction_awaits_read_ahead());
 }
 
-/// An earlier compaction has dropped a few records of every extent. The changes leave some extents sparse.
-#[test]
-fn a_compaction_and_its_hash_cost_no_more_in_a_larger_store() {
-    let put = |store: &mut Store, numbers: &mut dyn Iterator<Item = u64>| {
-        for number in numbers {
-            let mut write = store.begin();
-            write.put(&key(number), &[7; 2000], 0).unwrap();
-            write.finish().unwrap();
-        }
-        store.publish();
-    };
-    let cost = |keys: u64| {
-        let mut run = Run::open(Arc::new(memory_file()), true);
-        put(&mut run.store, &mut (0..keys).chain((0..keys).step_by(8)));
-        run.compact(run.store.revision()).unwrap();
-        put(&mut run.store, &mut (0..200).filter(|number| number % 8 > 1));
-        run.reopen();
-        let (view, mut slices) = (run.store.reader().view(), 0);
-        let dropped_before = view.contents().dropped_bytes();
-        let pages = verifying(|| {
-            let mut walk = view.contents().hash_begin_changes(view.revision()).unwrap();
-            view.hash_slice(&mut walk, usize::MAX).unwrap();
-            run.store.compact(view.revision()).unwrap();
-            while run.store.compaction_pending() {
-                if let Some(ahead) = run.store.compaction_read_ahead() {
-                    run.store.finish_read_ahead(ahead.read(&run.store.reader().view(), 40_000).unwrap());
-                }
-                slices += u64::from(run.store.compaction_is_repacking());
-                run.slice(|store| store.compact_slice(1).unwrap());
+mod long {
+    use super::*;
+
+    /// An earlier compaction has dropped a few records of every extent. The changes leave some extents sparse.
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn a_compaction_and_its_hash_cost_no_more_in_a_larger_store() {
+        let put = |store: &mut Store, numbers: &mut dyn Iterator<Item = u64>| {
+            for number in numbers {
+                let mut write = store.begin();
+                write.put(&key(number), &[7; 2000], 0).unwrap();
+                write.finish().unwrap();
             }
-        });
-        assert!(run.store.contents().dropped_bytes() < dropped_before, "the sparse extents are repacked");
-        (pages, slices)
-    };
-    let (small, large) = (cost(400), cost(4000));
-    assert!(large.0 <= small.0 + 8 && large.1 <= small.1 + 2, "pages and slices: {small:?}, {large:?}");
+            store.publish();
+        };
+        let cost = |keys: u64| {
+            let mut run = Run::open(Arc::new(memory_file()), true);
+            put(&mut run.store, &mut (0..keys).chain((0..keys).step_by(8)));
+            run.compact(run.store.revision()).unwrap();
+            put(&mut run.store, &mut (0..200).filter(|number| number % 8 > 1));
+            run.reopen();
+            let (view, mut slices) = (run.store.reader().view(), 0);
+            let dropped_before = view.contents().dropped_bytes();
+            let pages = verifying(|| {
+                let mut walk = view.contents().hash_begin_changes(view.revision()).unwrap();
+                view.hash_slice(&mut walk, usize::MAX).unwrap();
+                run.store.compact(view.revision()).unwrap();
+                while run.store.compaction_pending() {
+                    if let Some(ahead) = run.store.compaction_read_ahead() {
+                        run.store.finish_read_ahead(ahead.read(&run.store.reader().view(), 40_000).unwrap());
+                    }
+                    slices += u64::from(run.store.compaction_is_repacking());
+                    run.slice(|store| store.compact_slice(1).unwrap());
+                }
+            });
+            assert!(run.store.contents().dropped_bytes() < dropped_before, "the sparse extents are repacked");
+            (pages, slices)
+        };
+        let (small, large) = (cost(400), cost(4000));
+        assert!(large.0 <= small.0 + 8 && large.1 <= small.1 + 2, "pages and slices: {small:?}, {large:?}");
+    }
 }

@@ -66,20 +66,6 @@ fn create(dir: &Path, changes: u64) -> PathBuf {
 }
 
 #[test]
-fn each_extent_is_read_about_once() {
-    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let path = create(dir.path(), 8000);
-    let mut store = open(&path, SMALL_MEMORY);
-    // This also waits for the kernel's read-ahead, whose pages could not be dropped.
-    let file_bytes = std::fs::read(&path).unwrap().len() as u64;
-    fadvise(std::fs::File::open(&path).unwrap(), 0, None, Advice::DontNeed).unwrap();
-    store.compact(store.revision()).unwrap();
-    assert!(finish(&mut store) > 7000);
-    let (_, bytes) = store.reader().view().device_reads();
-    assert!((file_bytes / 4..file_bytes * 7 / 4).contains(&bytes), "{bytes} bytes of {file_bytes}");
-}
-
-#[test]
 fn a_read_ahead_on_an_older_view_makes_the_scan_skip_nothing() {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let mut store = open(&create(dir.path(), 0), SMALL_MEMORY);
@@ -129,5 +115,20 @@ mod long {
         store.compact(last).unwrap();
         removed += finish(&mut store);
         assert_eq!(result(&store, removed), expected);
+    }
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn each_extent_is_read_about_once() {
+        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let path = create(dir.path(), 8000);
+        let mut store = open(&path, SMALL_MEMORY);
+        // This also waits for the kernel's read-ahead, whose pages could not be dropped.
+        let file_bytes = std::fs::read(&path).unwrap().len() as u64;
+        fadvise(std::fs::File::open(&path).unwrap(), 0, None, Advice::DontNeed).unwrap();
+        store.compact(store.revision()).unwrap();
+        assert!(finish(&mut store) > 7000);
+        let (_, bytes) = store.reader().view().device_reads();
+        assert!((file_bytes / 4..file_bytes * 7 / 4).contains(&bytes), "{bytes} bytes of {file_bytes}");
     }
 }

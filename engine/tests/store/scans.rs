@@ -75,87 +75,6 @@ fn list(view: &View) {
 }
 
 #[test]
-fn a_full_scan_keeps_the_hot_keys_and_adds_little_to_the_page_cache() {
-    type Scan = fn(&View);
-    let scans: [(&str, Scan); 5] = [
-        ("list", list),
-        ("hash", |view| _ = view.hash_kv(0).unwrap()),
-        ("snapshot", |view| {
-            let mut records = view.export_records().unwrap();
-            while records.try_next().unwrap().is_some() {}
-        }),
-        ("du", |view| {
-            _ = view.contents().key_sizes(&KeyRange::all(), |_, _| ControlFlow::Continue(())).unwrap();
-        }),
-        ("scrub", |view| assert!(view.scrub_slice(&mut ScrubCursor::default(), 1 << 30).unwrap().done)),
-    ];
-    let (database, hot) = (Database::new(), Vec::from_iter((0..KEYS).step_by(20)));
-    for (name, scan) in scans {
-        let store = database.open_uncached(MEMORY_BYTES);
-        let view = store.reader().view();
-        hot.iter().for_each(|number| get(view.contents(), *number).unwrap());
-        let before = cached_keys(&store);
-        scan(&view);
-        let after = cached_keys(&store);
-        assert!(hot.iter().all(|number| after.contains(number)), "{name}: {after:?}");
-        assert!(after.len() <= before.len() + MAX_ADDED_KEYS, "{name}: {} keys are cached", after.len());
-    }
-
-    let store = database.open_uncached(1 << 30);
-    list(&store.reader().view());
-    assert_eq!(cached_keys(&store).len(), KEYS, "a store that fits stays cached");
-    drop(store);
-
-    // A short list loads ten keys, and the first five become hot.
-    let store = database.open_uncached(MEMORY_BYTES);
-    let view = store.reader().view();
-    let range = KeyRange::from_etcd(key(500).into(), key(510).into());
-    view.range(&range, 0).key_values().for_each(|found| _ = found.unwrap());
-    (0..2).for_each(|_| store.expire_verifications());
-    (500..505).for_each(|number| get(view.contents(), number).unwrap());
-    list(&view);
-    let cached = cached_keys(&store);
-    assert!((500..505).all(|number| cached.contains(&number)), "{cached:?}");
-}
-
-#[test]
-fn compaction_and_defragmentation_add_little_to_the_page_cache() {
-    let database = Database::new();
-    let mut store = database.open_uncached(MEMORY_BYTES);
-    store.require_read_ahead();
-    let read_ahead = |store: &mut Store, ahead: Option<engine::ReadAhead>| {
-        store.publish();
-        if let Some(ahead) = ahead {
-            store.finish_read_ahead(ahead.read(&store.reader().view(), engine::READ_AHEAD_BYTES).unwrap());
-        }
-    };
-    store.compact(store.revision()).unwrap();
-    while !store.compact_slice(100).unwrap().done {
-        let ahead = store.compaction_read_ahead();
-        read_ahead(&mut store, ahead);
-    }
-    store.checkpoint_now().unwrap();
-    let cached = cached_keys(&store).len();
-    assert!(cached <= MAX_ADDED_KEYS, "{cached} keys are cached after compaction");
-
-    let before = store.sizes().file_bytes;
-    store.defragment_begin().unwrap();
-    let after = loop {
-        let ahead = store.defragment_read_ahead();
-        read_ahead(&mut store, ahead);
-        match store.defragment_slice(500).unwrap() {
-            Defragment::More => {}
-            Defragment::NeedsCheckpoint => store.checkpoint_now().unwrap(),
-            Defragment::Done { file_bytes } => break file_bytes,
-        }
-    };
-    store.publish();
-    assert!(after < before / 3 * 2, "{before} bytes became {after}");
-    let cached = cached_keys(&store).len();
-    assert!(cached <= MAX_ADDED_KEYS, "{cached} keys are cached after defragmentation");
-}
-
-#[test]
 fn a_long_copy_takes_few_reads_and_reports_a_corrupt_page() {
     let database = Database::new();
     let expected = database.open(1 << 30).reader().view().hash_kv(0).unwrap();
@@ -209,17 +128,6 @@ fn open_observed(path: &std::path::Path) -> (Store, Arc<FailingFile>) {
 }
 
 #[test]
-fn after_a_failed_direct_read_a_copy_uses_only_the_map() {
-    let database = Database::new();
-    let expected = database.open(1 << 30).reader().view().hash_kv(0).unwrap();
-    drop(database.open_uncached(MEMORY_BYTES));
-    let (store, file) = open_observed(&database.0);
-    file.readable_bytes.store(0, Ordering::Relaxed);
-    assert_eq!(store.reader().view().hash_kv(0).unwrap(), expected);
-    assert_eq!(file.failed_reads.load(Ordering::Relaxed), 1);
-}
-
-#[test]
 fn a_checkpoint_tells_the_file_which_blocks_to_load_again() {
     let dir = tempfile::tempdir().unwrap();
     let (mut store, file) = open_observed(&dir.path().join("db"));
@@ -265,5 +173,105 @@ fn the_read_ahead_of_the_kernel_is_off_only_during_scans() {
     for expected in [true, false] {
         store.expire_verifications();
         assert_eq!(is_off(), expected);
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn a_full_scan_keeps_the_hot_keys_and_adds_little_to_the_page_cache() {
+        type Scan = fn(&View);
+        let scans: [(&str, Scan); 5] = [
+            ("list", list),
+            ("hash", |view| _ = view.hash_kv(0).unwrap()),
+            ("snapshot", |view| {
+                let mut records = view.export_records().unwrap();
+                while records.try_next().unwrap().is_some() {}
+            }),
+            ("du", |view| {
+                _ = view.contents().key_sizes(&KeyRange::all(), |_, _| ControlFlow::Continue(())).unwrap();
+            }),
+            ("scrub", |view| assert!(view.scrub_slice(&mut ScrubCursor::default(), 1 << 30).unwrap().done)),
+        ];
+        let (database, hot) = (Database::new(), Vec::from_iter((0..KEYS).step_by(20)));
+        for (name, scan) in scans {
+            let store = database.open_uncached(MEMORY_BYTES);
+            let view = store.reader().view();
+            hot.iter().for_each(|number| get(view.contents(), *number).unwrap());
+            let before = cached_keys(&store);
+            scan(&view);
+            let after = cached_keys(&store);
+            assert!(hot.iter().all(|number| after.contains(number)), "{name}: {after:?}");
+            assert!(after.len() <= before.len() + MAX_ADDED_KEYS, "{name}: {} keys are cached", after.len());
+        }
+
+        let store = database.open_uncached(1 << 30);
+        list(&store.reader().view());
+        assert_eq!(cached_keys(&store).len(), KEYS, "a store that fits stays cached");
+        drop(store);
+
+        // A short list loads ten keys, and the first five become hot.
+        let store = database.open_uncached(MEMORY_BYTES);
+        let view = store.reader().view();
+        let range = KeyRange::from_etcd(key(500).into(), key(510).into());
+        view.range(&range, 0).key_values().for_each(|found| _ = found.unwrap());
+        (0..2).for_each(|_| store.expire_verifications());
+        (500..505).for_each(|number| get(view.contents(), number).unwrap());
+        list(&view);
+        let cached = cached_keys(&store);
+        assert!((500..505).all(|number| cached.contains(&number)), "{cached:?}");
+    }
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn after_a_failed_direct_read_a_copy_uses_only_the_map() {
+        let database = Database::new();
+        let expected = database.open(1 << 30).reader().view().hash_kv(0).unwrap();
+        drop(database.open_uncached(MEMORY_BYTES));
+        let (store, file) = open_observed(&database.0);
+        file.readable_bytes.store(0, Ordering::Relaxed);
+        assert_eq!(store.reader().view().hash_kv(0).unwrap(), expected);
+        assert_eq!(file.failed_reads.load(Ordering::Relaxed), 1);
+    }
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn compaction_and_defragmentation_add_little_to_the_page_cache() {
+        let database = Database::new();
+        let mut store = database.open_uncached(MEMORY_BYTES);
+        store.require_read_ahead();
+        let read_ahead = |store: &mut Store, ahead: Option<engine::ReadAhead>| {
+            store.publish();
+            if let Some(ahead) = ahead {
+                store
+                    .finish_read_ahead(ahead.read(&store.reader().view(), engine::READ_AHEAD_BYTES).unwrap());
+            }
+        };
+        store.compact(store.revision()).unwrap();
+        while !store.compact_slice(100).unwrap().done {
+            let ahead = store.compaction_read_ahead();
+            read_ahead(&mut store, ahead);
+        }
+        store.checkpoint_now().unwrap();
+        let cached = cached_keys(&store).len();
+        assert!(cached <= MAX_ADDED_KEYS, "{cached} keys are cached after compaction");
+
+        let before = store.sizes().file_bytes;
+        store.defragment_begin().unwrap();
+        let after = loop {
+            let ahead = store.defragment_read_ahead();
+            read_ahead(&mut store, ahead);
+            match store.defragment_slice(500).unwrap() {
+                Defragment::More => {}
+                Defragment::NeedsCheckpoint => store.checkpoint_now().unwrap(),
+                Defragment::Done { file_bytes } => break file_bytes,
+            }
+        };
+        store.publish();
+        assert!(after < before / 3 * 2, "{before} bytes became {after}");
+        let cached = cached_keys(&store).len();
+        assert!(cached <= MAX_ADDED_KEYS, "{cached} keys are cached after defragmentation");
     }
 }

@@ -83,48 +83,6 @@ fn a_checkpoint_reports_a_full_disk() {
     fixture.maintain_until(|fixture| fixture.machine.store().durable_applied().index == fixture.at.index);
 }
 
-/// Repacking extents needs new pages first, and only a checkpoint frees the old ones. With too little free space for
-/// all extents, the compaction proceeds in parts.
-#[test]
-fn a_compaction_ends_on_a_disk_that_is_nearly_full() {
-    let dir = tempfile::tempdir().unwrap();
-    let file = Arc::new(FailingFile::open(&dir.path().join("db")));
-    let policy = CheckpointPolicy { spacing: Duration::ZERO, ..CheckpointPolicy::default() };
-    let mut fixture = Fixture::over(file.clone(), dir, policy);
-    let value = "v".repeat(4 << 10);
-    for key in 0..32 << 10 {
-        fixture.apply(Operation::Put, &put(&format!("{key:05}"), &value).encode_to_vec(), None);
-        if key % 256 == 255 {
-            fixture.end_batch();
-            fixture.machine.run_maintenance();
-        }
-    }
-    // A quarter of each extent stays: 32 of 128 MiB.
-    for key in (0..32 << 10).filter(|key| key % 4 != 0) {
-        let request = DeleteRangeRequest { key: format!("{key:05}").into(), ..Default::default() };
-        fixture.apply(Operation::DeleteRange, &request.encode_to_vec(), None);
-    }
-    fixture.end_batch();
-    let stored = |fixture: &mut Fixture| {
-        fixture.pass(Duration::from_millis(100));
-        fixture.machine.store().durable_applied().index == fixture.at.index
-    };
-    fixture.maintain_until(stored);
-    let revision = fixture.view().revision();
-    file.max_bytes.store(fixture.machine.store().sizes().file_bytes + (24 << 20), Ordering::Relaxed);
-    let response = fixture.propose(Operation::Compaction, &CompactionRequest { revision, physical: false });
-    response.expect("a response").expect("success");
-    fixture.maintain_until(|fixture| {
-        fixture.pass(Duration::from_millis(10));
-        !fixture.machine.store().compaction_pending() && fixture.machine.store().is_checkpointed()
-    });
-    let sizes = fixture.machine.store().sizes();
-    assert!(sizes.in_use_bytes < 48 << 20, "{sizes:?}");
-    let all =
-        RangeRequest { key: "\0".into(), range_end: "\0".into(), count_only: true, ..Default::default() };
-    assert_eq!(read(&fixture, &all).count, 8 << 10);
-}
-
 #[test]
 fn the_threads_of_maintenance_ask_for_the_next_iteration() {
     let mut fixture = Fixture::new();
@@ -156,5 +114,53 @@ fn a_compaction_is_hashed_also_in_a_file_that_exceeds_the_memory() {
         fixture.done::<CompactionResponse>(Operation::Compaction, &compaction);
         fixture.maintain_until(|fixture| !fixture.machine.maintainer_mut().is_hashing());
         assert!(fixture.hashes.at(2).is_some());
+    }
+}
+
+mod long {
+    use super::*;
+
+    /// Repacking extents needs new pages first, and only a checkpoint frees the old ones. With too little free space for
+    /// all extents, the compaction proceeds in parts.
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn a_compaction_ends_on_a_disk_that_is_nearly_full() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = Arc::new(FailingFile::open(&dir.path().join("db")));
+        let policy = CheckpointPolicy { spacing: Duration::ZERO, ..CheckpointPolicy::default() };
+        let mut fixture = Fixture::over(file.clone(), dir, policy);
+        let value = "v".repeat(4 << 10);
+        for key in 0..32 << 10 {
+            fixture.apply(Operation::Put, &put(&format!("{key:05}"), &value).encode_to_vec(), None);
+            if key % 256 == 255 {
+                fixture.end_batch();
+                fixture.machine.run_maintenance();
+            }
+        }
+        // A quarter of each extent stays: 32 of 128 MiB.
+        for key in (0..32 << 10).filter(|key| key % 4 != 0) {
+            let request = DeleteRangeRequest { key: format!("{key:05}").into(), ..Default::default() };
+            fixture.apply(Operation::DeleteRange, &request.encode_to_vec(), None);
+        }
+        fixture.end_batch();
+        let stored = |fixture: &mut Fixture| {
+            fixture.pass(Duration::from_millis(100));
+            fixture.machine.store().durable_applied().index == fixture.at.index
+        };
+        fixture.maintain_until(stored);
+        let revision = fixture.view().revision();
+        file.max_bytes.store(fixture.machine.store().sizes().file_bytes + (24 << 20), Ordering::Relaxed);
+        let response =
+            fixture.propose(Operation::Compaction, &CompactionRequest { revision, physical: false });
+        response.expect("a response").expect("success");
+        fixture.maintain_until(|fixture| {
+            fixture.pass(Duration::from_millis(10));
+            !fixture.machine.store().compaction_pending() && fixture.machine.store().is_checkpointed()
+        });
+        let sizes = fixture.machine.store().sizes();
+        assert!(sizes.in_use_bytes < 48 << 20, "{sizes:?}");
+        let all =
+            RangeRequest { key: "\0".into(), range_end: "\0".into(), count_only: true, ..Default::default() };
+        assert_eq!(read(&fixture, &all).count, 8 << 10);
     }
 }

@@ -167,24 +167,29 @@ fn streaming_rejects_the_same_corruption() {
     );
 }
 
-#[test]
-fn streaming_rejects_the_same_corruption_with_several_readers() {
-    let (dir, options) = large();
-    let io = || Arc::new(OsIo::new());
-    let names: Vec<_> = std::fs::read_dir(dir.path()).unwrap().map(|file| file.unwrap().path()).collect();
-    let mut streamed_before_error = 0;
-    for name in names {
-        for offset in sized(vec![3 << 20], vec![0, 1 << 20, 3 << 20, (5 << 20) + 777]) {
-            let file = OpenOptions::new().read(true).write(true).open(&name).unwrap();
-            let mut old = [0; 3000];
-            file.read_exact_at(&mut old, offset).unwrap();
-            file.write_all_at(&[0x5a; 3000], offset).unwrap();
-            let plain = Wal::open(dir.path(), io(), options.clone());
-            let (streamed, followed) = stream(dir.path(), io(), &options, 0);
-            streamed_before_error += usize::from(followed.is_err() && streamed.batches > 0);
-            assert_eq!(outcome(followed), outcome(plain), "{} at {offset}", name.display());
-            file.write_all_at(&old, offset).unwrap();
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn streaming_rejects_the_same_corruption_with_several_readers() {
+        let (dir, options) = large();
+        let io = || Arc::new(OsIo::new());
+        let names: Vec<_> = std::fs::read_dir(dir.path()).unwrap().map(|file| file.unwrap().path()).collect();
+        let mut streamed_before_error = 0;
+        for name in names {
+            for offset in sized(vec![3 << 20], vec![0, 1 << 20, 3 << 20, (5 << 20) + 777]) {
+                let file = OpenOptions::new().read(true).write(true).open(&name).unwrap();
+                let mut old = [0; 3000];
+                file.read_exact_at(&mut old, offset).unwrap();
+                file.write_all_at(&[0x5a; 3000], offset).unwrap();
+                let plain = Wal::open(dir.path(), io(), options.clone());
+                let (streamed, followed) = stream(dir.path(), io(), &options, 0);
+                streamed_before_error += usize::from(followed.is_err() && streamed.batches > 0);
+                assert_eq!(outcome(followed), outcome(plain), "{} at {offset}", name.display());
+                file.write_all_at(&old, offset).unwrap();
+            }
         }
+        assert!(streamed_before_error > 0);
     }
-    assert!(streamed_before_error > 0);
 }

@@ -237,18 +237,6 @@ fn a_dictionary_goes_with_its_last_record_but_an_old_view_keeps_it() {
     assert_eq!(old.get_key_value(b"pod/107", 0).unwrap().unwrap().value, similar(1, 107));
 }
 
-#[test]
-fn a_full_dictionary_is_followed_by_a_new_one() {
-    let mut fixture = Fixture::new(settings());
-    for round in 0..3 {
-        // Six kinds of 60,000 bytes, each in a row, so that the probe sees repeats.
-        fixture.put_all("pod/", |number| random(round * 10 + number / 34, 60_000));
-        fixture.settle();
-    }
-    assert_eq!(fixture.dictionaries().len(), 2);
-    assert!(fixture.store.saved_bytes() * 10 > fixture.store.data_bytes() * 9);
-}
-
 /// Each round replaces another tenth of the shared bytes, so none of the first sample remains.
 #[test]
 fn the_dictionary_follows_values_that_drift() {
@@ -558,5 +546,22 @@ fn planted_faults_are_found() {
         let result = std::panic::catch_unwind(compress_beside_compactions);
         mutants::plant_fault(None);
         assert!(result.is_err(), "{fault:?} was not found");
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn a_full_dictionary_is_followed_by_a_new_one() {
+        let mut fixture = Fixture::new(settings());
+        for round in 0..3 {
+            // Six kinds of 60,000 bytes, each in a row, so that the probe sees repeats.
+            fixture.put_all("pod/", |number| random(round * 10 + number / 34, 60_000));
+            fixture.settle();
+        }
+        assert_eq!(fixture.dictionaries().len(), 2);
+        assert!(fixture.store.saved_bytes() * 10 > fixture.store.data_bytes() * 9);
     }
 }

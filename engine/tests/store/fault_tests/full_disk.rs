@@ -82,35 +82,6 @@ impl Driver {
     }
 }
 
-/// A quarter of each extent stays live: 16 of 64 MiB.
-#[test]
-fn a_compaction_leaves_space_for_its_final_checkpoint() {
-    for free_bytes in [3 << 20, 12 << 20] {
-        let dir = tempfile::tempdir().unwrap();
-        let file = Arc::new(FailingFile::open(&dir.path().join("db")));
-        let mut store = Store::open(file.clone(), Options::default()).unwrap();
-        let mut driver = Driver::new();
-        for key in 0..KEYS {
-            let mut write = store.begin();
-            write.put(format!("{key:05}").as_bytes(), &[b'v'; 4 << 10], 0).unwrap();
-            write.finish().unwrap();
-        }
-        for key in (0..KEYS).filter(|key| key % 4 != 0) {
-            let mut write = store.begin();
-            write.delete(format!("{key:05}").as_bytes()).unwrap();
-            write.finish().unwrap();
-        }
-        store.publish();
-        driver.compact(&mut store).unwrap();
-        file.max_bytes.store(store.sizes().file_bytes + free_bytes, Ordering::Relaxed);
-        store.compact(store.revision()).unwrap();
-        let no_space = driver.compact(&mut store).unwrap();
-        assert_eq!(no_space, 0, "with {free_bytes} bytes left");
-        let sizes = store.sizes();
-        assert!(sizes.in_use_bytes < 24 << 20, "{sizes:?}");
-    }
-}
-
 /// The end of such a compaction changes no page, so there are no dirty bytes that make a checkpoint due.
 #[test]
 fn checkpoints_the_end_of_a_compaction_that_removes_nothing() {
@@ -297,22 +268,57 @@ fn a_rewrite_that_fills_the_disk_skips_no_value() {
     }
 }
 
-#[test]
-fn views_expire_before_they_fill_the_disk() {
-    for (free_bytes, freed_later, expires) in
-        [(16 << 20, 0, true), (64 << 20, 0, false), (16 << 20, 48 << 20, false)]
-    {
-        let dir = tempfile::tempdir().unwrap();
-        let file = Arc::new(FailingFile::open(&dir.path().join("db")));
-        let (mut store, mut driver) = with_reserve_in(&file, free_bytes);
-        let view = store.reader().view();
-        (0..48).for_each(|key| put(&mut store, key, 256 << 10));
-        store.compact(store.revision()).unwrap();
-        store.publish();
-        driver.compact(&mut store).unwrap();
-        store.publish();
-        file.max_bytes.fetch_add(freed_later, Ordering::Relaxed);
-        store.expire_views(u64::MAX);
-        assert_eq!((view.is_expired(), store.room_on_full_disk()), (expires, None));
+mod long {
+    use super::*;
+
+    /// A quarter of each extent stays live: 16 of 64 MiB.
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn a_compaction_leaves_space_for_its_final_checkpoint() {
+        for free_bytes in [3 << 20, 12 << 20] {
+            let dir = tempfile::tempdir().unwrap();
+            let file = Arc::new(FailingFile::open(&dir.path().join("db")));
+            let mut store = Store::open(file.clone(), Options::default()).unwrap();
+            let mut driver = Driver::new();
+            for key in 0..KEYS {
+                let mut write = store.begin();
+                write.put(format!("{key:05}").as_bytes(), &[b'v'; 4 << 10], 0).unwrap();
+                write.finish().unwrap();
+            }
+            for key in (0..KEYS).filter(|key| key % 4 != 0) {
+                let mut write = store.begin();
+                write.delete(format!("{key:05}").as_bytes()).unwrap();
+                write.finish().unwrap();
+            }
+            store.publish();
+            driver.compact(&mut store).unwrap();
+            file.max_bytes.store(store.sizes().file_bytes + free_bytes, Ordering::Relaxed);
+            store.compact(store.revision()).unwrap();
+            let no_space = driver.compact(&mut store).unwrap();
+            assert_eq!(no_space, 0, "with {free_bytes} bytes left");
+            let sizes = store.sizes();
+            assert!(sizes.in_use_bytes < 24 << 20, "{sizes:?}");
+        }
+    }
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn views_expire_before_they_fill_the_disk() {
+        for (free_bytes, freed_later, expires) in
+            [(16 << 20, 0, true), (64 << 20, 0, false), (16 << 20, 48 << 20, false)]
+        {
+            let dir = tempfile::tempdir().unwrap();
+            let file = Arc::new(FailingFile::open(&dir.path().join("db")));
+            let (mut store, mut driver) = with_reserve_in(&file, free_bytes);
+            let view = store.reader().view();
+            (0..48).for_each(|key| put(&mut store, key, 256 << 10));
+            store.compact(store.revision()).unwrap();
+            store.publish();
+            driver.compact(&mut store).unwrap();
+            store.publish();
+            file.max_bytes.fetch_add(freed_later, Ordering::Relaxed);
+            store.expire_views(u64::MAX);
+            assert_eq!((view.is_expired(), store.room_on_full_disk()), (expires, None));
+        }
     }
 }

@@ -52,33 +52,6 @@ fn a_store_with_one_key_is_small_while_open_and_after_many_runs() {
 }
 
 #[test]
-fn a_closed_store_is_about_as_large_as_its_data() {
-    let dir = test_support::memory_dir();
-    let store = Store::open(&dir).unwrap();
-    load(&store, 400, 100 * KIB);
-    store.close().unwrap();
-    assert!(space(&dir.path().join("member/wal")) <= 140 * KIB);
-    // A value fills whole pages (4 %), and 2 MiB are the reserve for a full disk.
-    let database = dir.path().join("member/db");
-    let (data, found) = (400 * 100 * KIB, space(&database));
-    assert!((data + 3 * MIB..=data + data / 20 + 3 * MIB).contains(&found), "{found} bytes for {data}");
-
-    let store = Store::open(&dir).unwrap();
-    assert_eq!(store.get("k399").unwrap().unwrap(), value(399, 100 * KIB));
-    // This runs a step of maintenance.
-    store.sync().unwrap();
-    store.close().unwrap();
-    assert!(space(&database) <= found, "a run without a write has grown the files");
-
-    let store = Store::open(&dir).unwrap();
-    store.put("k", "v").unwrap();
-    assert!(space(&database) >= data + data / 25 + data / 8, "the reserve is an eighth again");
-    delete_and_compact(&store, ..);
-    store.close().unwrap();
-    assert!(space(dir.path()) <= MIB, "{} bytes for nothing", space(dir.path()));
-}
-
-#[test]
 fn a_power_cut_while_the_files_shrink_loses_nothing() {
     let (dir, disk) = (test_support::memory_dir(), Disk::recording(Image::default()));
     let store = workload::options_on(&disk).open(&dir).unwrap();
@@ -169,19 +142,6 @@ fn a_deletion_whose_leaves_exceed_the_reserve_is_rejected() {
     store.write(&deletion_of(&Vec::from_iter(0..250))).unwrap();
 }
 
-#[test]
-fn deletions_beside_a_view_stop_before_the_free_pages_are_used_up() {
-    let dir = test_support::memory_dir();
-    let (store, _) = reopened_on_full_disk(dir.path(), 20_000);
-    let (view, numbers) = (store.view().unwrap(), Vec::from_iter((0..20_000).step_by(10)));
-    let refused = numbers.chunks(16).find(|numbers| store.write(&deletion_of(numbers)).is_err()).unwrap();
-    store.compact(store.revision().unwrap()).unwrap();
-    store.write(&deletion_of(&numbers[numbers.len() - 200..])).unwrap_err();
-    drop(view);
-    store.member().wait_for_compaction().and_then(|()| store.member().checkpoint()).unwrap();
-    write_when_there_is_space(&store, &deletion_of(refused)).unwrap();
-}
-
 mod long {
     use super::*;
 
@@ -226,5 +186,47 @@ mod long {
         write_when_there_is_space(&store, Batch::new().put("k", "v")).unwrap();
         store.close().unwrap();
         assert_eq!(open_on_full_disk(dir.path(), &disk).view().unwrap().count(..).unwrap(), 23_751);
+    }
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn a_closed_store_is_about_as_large_as_its_data() {
+        let dir = test_support::memory_dir();
+        let store = Store::open(&dir).unwrap();
+        load(&store, 400, 100 * KIB);
+        store.close().unwrap();
+        assert!(space(&dir.path().join("member/wal")) <= 140 * KIB);
+        // A value fills whole pages (4 %), and 2 MiB are the reserve for a full disk.
+        let database = dir.path().join("member/db");
+        let (data, found) = (400 * 100 * KIB, space(&database));
+        assert!((data + 3 * MIB..=data + data / 20 + 3 * MIB).contains(&found), "{found} bytes for {data}");
+
+        let store = Store::open(&dir).unwrap();
+        assert_eq!(store.get("k399").unwrap().unwrap(), value(399, 100 * KIB));
+        // This runs a step of maintenance.
+        store.sync().unwrap();
+        store.close().unwrap();
+        assert!(space(&database) <= found, "a run without a write has grown the files");
+
+        let store = Store::open(&dir).unwrap();
+        store.put("k", "v").unwrap();
+        assert!(space(&database) >= data + data / 25 + data / 8, "the reserve is an eighth again");
+        delete_and_compact(&store, ..);
+        store.close().unwrap();
+        assert!(space(dir.path()) <= MIB, "{} bytes for nothing", space(dir.path()));
+    }
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn deletions_beside_a_view_stop_before_the_free_pages_are_used_up() {
+        let dir = test_support::memory_dir();
+        let (store, _) = reopened_on_full_disk(dir.path(), 20_000);
+        let (view, numbers) = (store.view().unwrap(), Vec::from_iter((0..20_000).step_by(10)));
+        let refused = numbers.chunks(16).find(|numbers| store.write(&deletion_of(numbers)).is_err()).unwrap();
+        store.compact(store.revision().unwrap()).unwrap();
+        store.write(&deletion_of(&numbers[numbers.len() - 200..])).unwrap_err();
+        drop(view);
+        store.member().wait_for_compaction().and_then(|()| store.member().checkpoint()).unwrap();
+        write_when_there_is_space(&store, &deletion_of(refused)).unwrap();
     }
 }

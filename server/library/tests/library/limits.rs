@@ -26,20 +26,6 @@ fn the_largest_write_is_stored_and_one_more_byte_is_rejected() {
     assert!(Store::open(&dir).unwrap().get("k").unwrap().unwrap() == value[overhead..]);
 }
 
-/// Each put splits the deleted range, so the log entry has its key three times.
-#[test]
-fn the_largest_batch_may_put_keys_into_a_range_that_it_deletes() {
-    let (_dir, store) = new_store(&small());
-    store.put("old", "").unwrap();
-    let mut batch = Batch::new();
-    batch.delete_range(..);
-    while batch.size_bytes() + 1032 <= MAX_WRITE_BYTES {
-        batch.put(format!("{:<1000}", batch.len()), "");
-    }
-    assert_eq!(store.write(&batch), Ok(3));
-    assert_eq!(store.view().unwrap().count(..), Ok(batch.len() as u64 - 1));
-}
-
 #[test]
 fn oversized_writes_do_not_reach_the_log() {
     let (_dir, store) = new_store(&small());
@@ -104,5 +90,24 @@ fn arguments_out_of_range_are_rejected() {
         let store = small().retention(retention).open(&other).unwrap();
         store.put("k", "v").unwrap();
         assert_eq!(store.oldest_revision(), Ok(1));
+    }
+}
+
+mod long {
+    use super::*;
+
+    /// Each put splits the deleted range, so the log entry has its key three times.
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn the_largest_batch_may_put_keys_into_a_range_that_it_deletes() {
+        let (_dir, store) = new_store(&small());
+        store.put("old", "").unwrap();
+        let mut batch = Batch::new();
+        batch.delete_range(..);
+        while batch.size_bytes() + 1032 <= MAX_WRITE_BYTES {
+            batch.put(format!("{:<1000}", batch.len()), "");
+        }
+        assert_eq!(store.write(&batch), Ok(3));
+        assert_eq!(store.view().unwrap().count(..), Ok(batch.len() as u64 - 1));
     }
 }

@@ -45,17 +45,6 @@ fn keeps_a_size_of_history() {
 }
 
 #[test]
-fn keeps_a_size_of_history_across_runs_that_each_write_less_than_a_step() {
-    let options = small().retention(Retention::Bytes(1_000_000));
-    let dir = test_support::memory_dir();
-    for _ in 0..50 {
-        let store = options.open(&dir).unwrap();
-        let revision = store.put("k", vec![b'v'; 100_000]).unwrap();
-        assert!((9.min(revision - 1)..=20).contains(&kept_revisions(&store)), "at {revision}");
-    }
-}
-
-#[test]
 fn keeps_a_period_of_history() {
     let clock = Clock::default();
     let (_dir, store) = new_store(&clock.options().retention(Retention::Period(Duration::from_secs(3600))));
@@ -95,30 +84,6 @@ fn with_large_values(retention: Retention) -> (tempfile::TempDir, Store) {
 }
 
 #[test]
-fn deleted_values_count_as_history_and_closing_gives_their_space_back() {
-    let deletions: [fn(&Store); 4] = [
-        |store| _ = store.delete_range(..).unwrap(),
-        |store| (0..30).for_each(|key| _ = store.delete([b'c', key]).unwrap()),
-        |store| _ = store.write(Batch::new().delete_range(..).put("k", "v")).unwrap(),
-        |store| store.transaction(|txn| (0..30).try_for_each(|key| txn.delete([b'c', key]))).unwrap(),
-    ];
-    for retention in [Retention::Bytes(500_000), Retention::None] {
-        for delete in deletions {
-            let (dir, store) = with_large_values(retention);
-            delete(&store);
-            let readable = store.view_at(store.oldest_revision().unwrap()).unwrap().count("c".."d").unwrap();
-            assert!(
-                readable <= if retention == Retention::None { 5 } else { 2 },
-                "{retention:?}: {readable} values"
-            );
-            drop(store);
-            let bytes = std::fs::metadata(files::database(dir.path())).unwrap().len();
-            assert!(bytes < 2_500_000, "{retention:?}: {bytes} bytes");
-        }
-    }
-}
-
-#[test]
 fn deletions_within_the_retention_stay_readable_and_count_in_the_next_run() {
     let retention = Retention::Bytes(5_000_000);
     let (dir, store) = with_large_values(retention);
@@ -153,4 +118,46 @@ fn keeps_no_history_beyond_a_step_and_none_after_closing() {
     drop(store);
     let store = small().open(&dir).unwrap();
     assert_eq!((kept_revisions(&store), store.get("k")), (0, Ok(Some(b"last".to_vec()))));
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn deleted_values_count_as_history_and_closing_gives_their_space_back() {
+        let deletions: [fn(&Store); 4] = [
+            |store| _ = store.delete_range(..).unwrap(),
+            |store| (0..30).for_each(|key| _ = store.delete([b'c', key]).unwrap()),
+            |store| _ = store.write(Batch::new().delete_range(..).put("k", "v")).unwrap(),
+            |store| store.transaction(|txn| (0..30).try_for_each(|key| txn.delete([b'c', key]))).unwrap(),
+        ];
+        for retention in [Retention::Bytes(500_000), Retention::None] {
+            for delete in deletions {
+                let (dir, store) = with_large_values(retention);
+                delete(&store);
+                let readable =
+                    store.view_at(store.oldest_revision().unwrap()).unwrap().count("c".."d").unwrap();
+                assert!(
+                    readable <= if retention == Retention::None { 5 } else { 2 },
+                    "{retention:?}: {readable} values"
+                );
+                drop(store);
+                let bytes = std::fs::metadata(files::database(dir.path())).unwrap().len();
+                assert!(bytes < 2_500_000, "{retention:?}: {bytes} bytes");
+            }
+        }
+    }
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn keeps_a_size_of_history_across_runs_that_each_write_less_than_a_step() {
+        let options = small().retention(Retention::Bytes(1_000_000));
+        let dir = test_support::memory_dir();
+        for _ in 0..50 {
+            let store = options.open(&dir).unwrap();
+            let revision = store.put("k", vec![b'v'; 100_000]).unwrap();
+            assert!((9.min(revision - 1)..=20).contains(&kept_revisions(&store)), "at {revision}");
+        }
+    }
 }

@@ -78,11 +78,6 @@ fn members_survive_the_mistakes_of_operators() {
 }
 
 #[test]
-fn the_copy_of_a_sole_member_is_another_cluster() {
-    assert!(run(118, None).unwrap().contains_key("reads at a sole member's copy"));
-}
-
-#[test]
 fn planted_faults_are_found() {
     // With the first seed that found each when this table was written, which only shortens the search.
     for (fault, first, expected) in [
@@ -98,5 +93,15 @@ fn planted_faults_are_found() {
         let (seed, why) = found.unwrap_or_else(|| panic!("{fault:?} is not found"));
         println!("found {fault:?}: {why:.200}");
         assert_eq!(run(seed, None).err(), None, "it fails without the fault");
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn the_copy_of_a_sole_member_is_another_cluster() {
+        assert!(run(118, None).unwrap().contains_key("reads at a sole member's copy"));
     }
 }

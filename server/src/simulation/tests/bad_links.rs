@@ -63,13 +63,18 @@ fn a_follower_catches_up_from_the_log() -> Result {
     Ok(())
 }
 
-#[test]
-fn a_new_member_needs_one_snapshot() -> Result {
-    for (name, link) in LINKS.into_iter().take(sized(2, 3)) {
-        let cluster = &mut cluster_with(1, |settings| settings.catches_up_from_disk = true);
-        fill(cluster)?;
-        let learner = cluster.add_learner();
-        assert_eq!(catch_up(cluster, name, link(learner))?, 1, "{name}");
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn a_new_member_needs_one_snapshot() -> Result {
+        for (name, link) in LINKS.into_iter().take(sized(2, 3)) {
+            let cluster = &mut cluster_with(1, |settings| settings.catches_up_from_disk = true);
+            fill(cluster)?;
+            let learner = cluster.add_learner();
+            assert_eq!(catch_up(cluster, name, link(learner))?, 1, "{name}");
+        }
+        Ok(())
     }
-    Ok(())
 }

@@ -84,27 +84,6 @@ fn remaining_ttls_and_renewals_survive_a_full_restart() -> Result {
     Ok(())
 }
 
-/// A new member may be etcd. As the leader, it would renew a lease only for the TTL of its checkpoint.
-#[test]
-fn checkpoints_are_cleared_as_soon_as_a_member_is_added() -> Result {
-    // The leader's periodic pass comes once a second, so it cannot cover all of these.
-    for delay in [0, 330, 660] {
-        let mut cluster = cluster(3);
-        let lease = cluster.grant(1, 290)?;
-        cluster.run_for(20_000 + delay);
-        let leader = cluster.leader();
-        let member = Arc::clone(&cluster.world.process(leader).member);
-        assert_eq!(member.lessor.with_checkpoints(), [lease]);
-
-        cluster.begin_adding_learner();
-        cluster.run_until("the new member", |_| member.members.get().members.len() == 4);
-        let added_at = cluster.world.now;
-        cluster.run_until("cleared checkpoints", |_| member.lessor.with_checkpoints().is_empty());
-        assert!(cluster.world.now - added_at < 300, "after {} ms", cluster.world.now - added_at);
-    }
-    Ok(())
-}
-
 #[test]
 fn a_pass_of_checkpoints_ends_when_a_member_turns_out_to_be_etcd() -> Result {
     const LEASES: usize = 200;
@@ -151,4 +130,30 @@ fn a_lease_expires_on_time_in_an_idle_cluster() -> Result {
         }
     }
     Ok(())
+}
+
+mod long {
+    use super::*;
+
+    /// A new member may be etcd. As the leader, it would renew a lease only for the TTL of its checkpoint.
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn checkpoints_are_cleared_as_soon_as_a_member_is_added() -> Result {
+        // The leader's periodic pass comes once a second, so it cannot cover all of these.
+        for delay in [0, 330, 660] {
+            let mut cluster = cluster(3);
+            let lease = cluster.grant(1, 290)?;
+            cluster.run_for(20_000 + delay);
+            let leader = cluster.leader();
+            let member = Arc::clone(&cluster.world.process(leader).member);
+            assert_eq!(member.lessor.with_checkpoints(), [lease]);
+
+            cluster.begin_adding_learner();
+            cluster.run_until("the new member", |_| member.members.get().members.len() == 4);
+            let added_at = cluster.world.now;
+            cluster.run_until("cleared checkpoints", |_| member.lessor.with_checkpoints().is_empty());
+            assert!(cluster.world.now - added_at < 300, "after {} ms", cluster.world.now - added_at);
+        }
+        Ok(())
+    }
 }

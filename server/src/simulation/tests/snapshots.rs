@@ -35,23 +35,6 @@ fn a_follower_serves_the_old_state_until_the_snapshot_is_installed() -> Result {
 }
 
 #[test]
-fn a_learner_that_crashes_while_a_snapshot_arrives_catches_up() -> Result {
-    for moment in ["snapshots sent", "snapshots received", "snapshots installed"] {
-        let mut cluster = cluster(1);
-        fill(&mut cluster)?;
-        let learner = cluster.add_learner();
-        cluster.start(learner);
-        cluster.run_until(moment, |cluster| cluster.count(moment) > 0);
-        cluster.restart(&[learner]);
-        cluster.run_until_idle();
-        cluster.promote(learner);
-        cluster.run_until_idle();
-        assert!(cluster.get(learner, "fill/119")?.is_some(), "after {moment}");
-    }
-    Ok(())
-}
-
-#[test]
 fn a_follower_needs_no_snapshot_while_the_leader_has_its_entries_on_disk() -> Result {
     for catches_up_from_disk in [true, false] {
         let mut cluster = cluster_with(3, |settings| {
@@ -69,4 +52,26 @@ fn a_follower_needs_no_snapshot_while_the_leader_has_its_entries_on_disk() -> Re
         assert_eq!(cluster.count("snapshots sent") == 0, catches_up_from_disk);
     }
     Ok(())
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn a_learner_that_crashes_while_a_snapshot_arrives_catches_up() -> Result {
+        for moment in ["snapshots sent", "snapshots received", "snapshots installed"] {
+            let mut cluster = cluster(1);
+            fill(&mut cluster)?;
+            let learner = cluster.add_learner();
+            cluster.start(learner);
+            cluster.run_until(moment, |cluster| cluster.count(moment) > 0);
+            cluster.restart(&[learner]);
+            cluster.run_until_idle();
+            cluster.promote(learner);
+            cluster.run_until_idle();
+            assert!(cluster.get(learner, "fill/119")?.is_some(), "after {moment}");
+        }
+        Ok(())
+    }
 }

@@ -257,20 +257,6 @@ impl bolt::Source for TrackedSource<'_> {
 }
 
 #[test]
-fn s27_history_goes_to_disk_while_it_is_read() {
-    let mut stores = Stores::new();
-    let (mut store, mut restored) = (stores.store(), stores.store());
-    rewrite(&mut store, 70, 0);
-    let (file, ahead) = (save(store.reader().view()), Cell::new(0));
-    let tracked = TrackedSource { snapshot: &file, store: stores.dir.path().join("2"), ahead: &ahead };
-    restore(&Reader::open(tracked).unwrap(), &mut restored, Compacted::AsSaved).unwrap();
-    assert!((1..40 << 20).contains(&ahead.get()), "{} bytes were in memory only", ahead.get());
-    drop(restored);
-    stores.created -= 1;
-    assert!(save(stores.store().reader().view()) == file, "the store differs after reopening");
-}
-
-#[test]
 fn s28_a_slow_reader_pins_only_its_own_view() {
     let mut store = Stores::new().store();
     (0..4).for_each(|round| rewrite(&mut store, 8, round));
@@ -381,5 +367,24 @@ fn all_bytes_of_secrets_and_passwords_are_marked() {
             !public.windows(4).any(|bytes| bytes == SECRET) && 2 * public.len() > all.len(),
             "seed {seed}"
         );
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn s27_history_goes_to_disk_while_it_is_read() {
+        let mut stores = Stores::new();
+        let (mut store, mut restored) = (stores.store(), stores.store());
+        rewrite(&mut store, 70, 0);
+        let (file, ahead) = (save(store.reader().view()), Cell::new(0));
+        let tracked = TrackedSource { snapshot: &file, store: stores.dir.path().join("2"), ahead: &ahead };
+        restore(&Reader::open(tracked).unwrap(), &mut restored, Compacted::AsSaved).unwrap();
+        assert!((1..40 << 20).contains(&ahead.get()), "{} bytes were in memory only", ahead.get());
+        drop(restored);
+        stores.created -= 1;
+        assert!(save(stores.store().reader().view()) == file, "the store differs after reopening");
     }
 }

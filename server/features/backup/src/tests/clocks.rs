@@ -26,27 +26,6 @@ fn restart(site: &Site, member: Running, error: i64, reboots: bool) -> Running {
 }
 
 #[test]
-fn times_around_a_wrong_clock_are_restored_and_those_within_are_rejected() {
-    let sites: [(fn() -> Site, bool); 3] =
-        [(Site::new, false), (Site::with_bucket, false), (Site::with_bucket, true)];
-    for ((new_site, reboots), error) in sites.into_iter().flat_map(|site| [(site, HOUR), (site, -15)]) {
-        let site = new_site();
-        let mut member = site.start_single(Data::new());
-        let before = moment(&mut member);
-        let mut member = restart(&site, member, error, reboots);
-        let (within, _) = moment(&mut member);
-        let mut member = restart(&site, member, 0, reboots);
-        let after = moment(&mut member);
-        member.work(1);
-        for (target, contents) in [before, after] {
-            assert_eq!(site.contents(target), contents, "{error} s, reboots: {reboots}");
-        }
-        site.assert_rejects(within, JUMPED);
-        assert_eq!(site.archive(None).faults().filter(|note| note.contains(JUMPED)).count(), 2);
-    }
-}
-
-#[test]
 fn a_jump_and_its_correction_between_two_rounds_change_no_time() {
     let site = Site::new();
     let mut member = site.start_single(Data::new());
@@ -207,4 +186,30 @@ fn a_time_that_a_shared_clock_showed_twice_is_rejected() {
     site.machine.set_error(-15);
     moment(&mut member);
     site.assert_rejects(twice, JUMPED);
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn times_around_a_wrong_clock_are_restored_and_those_within_are_rejected() {
+        let sites: [(fn() -> Site, bool); 3] =
+            [(Site::new, false), (Site::with_bucket, false), (Site::with_bucket, true)];
+        for ((new_site, reboots), error) in sites.into_iter().flat_map(|site| [(site, HOUR), (site, -15)]) {
+            let site = new_site();
+            let mut member = site.start_single(Data::new());
+            let before = moment(&mut member);
+            let mut member = restart(&site, member, error, reboots);
+            let (within, _) = moment(&mut member);
+            let mut member = restart(&site, member, 0, reboots);
+            let after = moment(&mut member);
+            member.work(1);
+            for (target, contents) in [before, after] {
+                assert_eq!(site.contents(target), contents, "{error} s, reboots: {reboots}");
+            }
+            site.assert_rejects(within, JUMPED);
+            assert_eq!(site.archive(None).faults().filter(|note| note.contains(JUMPED)).count(), 2);
+        }
+    }
 }

@@ -95,33 +95,6 @@ fn a_write_whose_response_is_lost_is_not_repeated() {
     }
 }
 
-/// docs/reference/CONTINUOUS-BACKUP.md has these numbers.
-#[test]
-fn an_idle_cluster_stays_healthy_with_few_requests() {
-    let defaults = (10 * SECOND, 360 * MINUTE, 7 * LONG);
-    let site = Site {
-        max_lag: defaults.0,
-        checkpoint_interval: defaults.1,
-        retention: defaults.2,
-        ..Site::with_bucket()
-    };
-    let mut members = pair(&site);
-    run(&mut members, 60 * MINUTE, SECOND);
-    requests(&site);
-    let time = distinct_time();
-    run(&mut members, LONG, 5 * SECOND);
-    let requests = requests(&site);
-    let writes = requests.iter().filter(|(method, _)| method == Method::PUT).count();
-    assert!(writes <= 125 && requests.len() <= 1100, "{writes} writes in {} requests", requests.len());
-    assert!(members.iter().all(|member| member.shared.health().is_healthy));
-    assert_eq!(site.contents(Target::Time(time)), members[0].data.contents());
-
-    members.iter_mut().for_each(|member| member.data.work(1));
-    assert!(members.iter().all(|member| member.shared.health().is_healthy));
-    run(&mut members, 6 * SECOND, SECOND);
-    assert!(members.iter().all(|member| member.shared.health().restorable.unwrap().revision == 4));
-}
-
 #[test]
 fn a_busy_round_costs_three_requests_of_the_leader_and_two_of_a_follower() {
     let site = Site { max_lag: 10 * SECOND, ..Site::with_bucket() };
@@ -160,4 +133,36 @@ fn a_bucket_that_rejects_deletes_stays_healthy() {
     let health = members[0].shared.health();
     assert!(health.is_healthy && health.failures > 0);
     assert_eq!(site.ranges(), [(1, 5, false)]);
+}
+
+mod long {
+    use super::*;
+
+    /// docs/reference/CONTINUOUS-BACKUP.md has these numbers.
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn an_idle_cluster_stays_healthy_with_few_requests() {
+        let defaults = (10 * SECOND, 360 * MINUTE, 7 * LONG);
+        let site = Site {
+            max_lag: defaults.0,
+            checkpoint_interval: defaults.1,
+            retention: defaults.2,
+            ..Site::with_bucket()
+        };
+        let mut members = pair(&site);
+        run(&mut members, 60 * MINUTE, SECOND);
+        requests(&site);
+        let time = distinct_time();
+        run(&mut members, LONG, 5 * SECOND);
+        let requests = requests(&site);
+        let writes = requests.iter().filter(|(method, _)| method == Method::PUT).count();
+        assert!(writes <= 125 && requests.len() <= 1100, "{writes} writes in {} requests", requests.len());
+        assert!(members.iter().all(|member| member.shared.health().is_healthy));
+        assert_eq!(site.contents(Target::Time(time)), members[0].data.contents());
+
+        members.iter_mut().for_each(|member| member.data.work(1));
+        assert!(members.iter().all(|member| member.shared.health().is_healthy));
+        run(&mut members, 6 * SECOND, SECOND);
+        assert!(members.iter().all(|member| member.shared.health().restorable.unwrap().revision == 4));
+    }
 }

@@ -35,36 +35,6 @@ fn three_checkpoints() -> Site {
 }
 
 #[test]
-fn names_each_corrupt_or_missing_object_and_what_is_left() {
-    let site = three_checkpoints();
-    let sound = verify_and_compare(&site, 7);
-    assert!(sound.faults.is_empty() && sound.notes.is_empty() && sound.ranges.len() == 1, "{sound:#?}");
-    let (checkpoints, log) = (site.names("/checkpoint/"), site.names("/log/"));
-    assert!(checkpoints.len() >= 3 && log.len() >= 4, "{checkpoints:?} {log:?}");
-    for name in checkpoints.iter().chain(&log) {
-        let path = site.directory().join(name);
-        let good = fs::read(&path).unwrap();
-        fs::write(&path, &good[1..]).unwrap();
-        let verified = verify_and_compare(&site, 7);
-        assert_eq!(verified.faults, [format!("object {name} is corrupt: its checksum does not match")]);
-        for (from, to) in verified.ranges {
-            for time in [from.time, to.time] {
-                site.restore(None, Target::Time(time)).unwrap();
-            }
-        }
-        fs::write(&path, good).unwrap();
-        without(&path, || {
-            let faults = verify_and_compare(&site, 7).faults.concat();
-            let start = name.split_inclusive("-t").next().unwrap().trim_end_matches('t');
-            assert!(
-                !log.contains(name) || faults.contains(&format!("{start}* is missing")),
-                "{name}: {faults}"
-            );
-        });
-    }
-}
-
-#[test]
 fn finds_contents_that_do_not_continue_the_log_despite_a_valid_checksum() {
     let site = three_checkpoints();
     let (log, remote) = (site.names("/log/"), site.remote());
@@ -116,5 +86,40 @@ fn names_a_missing_part_of_a_checkpoint() {
             let faults = verify_and_compare(&site, 6).faults;
             assert_eq!(faults, [format!("object {} is missing", name.trim_end_matches("-last"))]);
         });
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn names_each_corrupt_or_missing_object_and_what_is_left() {
+        let site = three_checkpoints();
+        let sound = verify_and_compare(&site, 7);
+        assert!(sound.faults.is_empty() && sound.notes.is_empty() && sound.ranges.len() == 1, "{sound:#?}");
+        let (checkpoints, log) = (site.names("/checkpoint/"), site.names("/log/"));
+        assert!(checkpoints.len() >= 3 && log.len() >= 4, "{checkpoints:?} {log:?}");
+        for name in checkpoints.iter().chain(&log) {
+            let path = site.directory().join(name);
+            let good = fs::read(&path).unwrap();
+            fs::write(&path, &good[1..]).unwrap();
+            let verified = verify_and_compare(&site, 7);
+            assert_eq!(verified.faults, [format!("object {name} is corrupt: its checksum does not match")]);
+            for (from, to) in verified.ranges {
+                for time in [from.time, to.time] {
+                    site.restore(None, Target::Time(time)).unwrap();
+                }
+            }
+            fs::write(&path, good).unwrap();
+            without(&path, || {
+                let faults = verify_and_compare(&site, 7).faults.concat();
+                let start = name.split_inclusive("-t").next().unwrap().trim_end_matches('t');
+                assert!(
+                    !log.contains(name) || faults.contains(&format!("{start}* is missing")),
+                    "{name}: {faults}"
+                );
+            });
+        }
     }
 }

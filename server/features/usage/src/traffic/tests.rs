@@ -85,28 +85,6 @@ fn memory_is_bounded_and_sums_are_kept() {
 }
 
 #[test]
-fn memory_is_flat_after_ten_minutes_and_old_steps_still_show_a_prefix() {
-    let (traffic, mut kept) = (Traffic::default(), Vec::new());
-    for minute in 0..60 {
-        for number in 0..2000 {
-            let key = format!("/{}/{minute}/{number}", if number % 4 == 0 { "quarter" } else { "rest" });
-            record(&traffic, (&key, ""), 0, Sums::of_requests(1, false, 0));
-        }
-        traffic.collect(minute * 60_000);
-        kept.push(lock(&traffic.slots)[1].since(0).count());
-    }
-    assert!(kept[10..].iter().all(|count| count.abs_diff(kept[10]) <= LONG_STEP_SAMPLES / 2), "{kept:?}");
-    let request = pb::TrafficRequest {
-        prefix: "/quarter/".into(),
-        seconds: 3600,
-        with_steps: true,
-        ..Default::default()
-    };
-    let steps = traffic.report(&request, &Scope::ROOT, 3_599_000).total.unwrap().steps;
-    assert!(steps.len() == 60 && steps.iter().all(|step| step.reads.abs_diff(500) <= 40), "{steps:?}");
-}
-
-#[test]
 fn a_caller_sees_only_requests_that_lie_within_its_rights() {
     let traffic = Traffic::default();
     for request in [("/a/1", ""), ("/a/", "/a0"), ("/b/1", ""), ("/", "0"), ("/c", ""), ("/c", "/d")] {
@@ -118,4 +96,31 @@ fn a_caller_sees_only_requests_that_lie_within_its_rights() {
     assert_eq!(response.rows.iter().map(reads).collect::<Vec<_>>(), [("/a/", 2), ("/c", 1)]);
     let total = response.total.unwrap();
     assert_eq!((reads(&total).1, &total.top_client, &response.rows[0].top_client), (3, &None, &None));
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn memory_is_flat_after_ten_minutes_and_old_steps_still_show_a_prefix() {
+        let (traffic, mut kept) = (Traffic::default(), Vec::new());
+        for minute in 0..60 {
+            for number in 0..2000 {
+                let key = format!("/{}/{minute}/{number}", if number % 4 == 0 { "quarter" } else { "rest" });
+                record(&traffic, (&key, ""), 0, Sums::of_requests(1, false, 0));
+            }
+            traffic.collect(minute * 60_000);
+            kept.push(lock(&traffic.slots)[1].since(0).count());
+        }
+        assert!(kept[10..].iter().all(|count| count.abs_diff(kept[10]) <= LONG_STEP_SAMPLES / 2), "{kept:?}");
+        let request = pb::TrafficRequest {
+            prefix: "/quarter/".into(),
+            seconds: 3600,
+            with_steps: true,
+            ..Default::default()
+        };
+        let steps = traffic.report(&request, &Scope::ROOT, 3_599_000).total.unwrap().steps;
+        assert!(steps.len() == 60 && steps.iter().all(|step| step.reads.abs_diff(500) <= 40), "{steps:?}");
+    }
 }

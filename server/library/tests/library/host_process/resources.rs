@@ -108,26 +108,6 @@ fn the_memory_is_read_again_after_a_write_unless_its_limit_is_set() {
     }
 }
 
-#[test]
-fn an_idle_store_gives_back_the_space_of_expired_leases() {
-    for (retention, leases) in [(Retention::None, 1), (Retention::Bytes(MIB), 40)] {
-        let (clock, value) = (Clock::default(), incompressible(512 << 10));
-        let (_dir, store) = new_store(&clock.options().retention(retention));
-        let leases =
-            Vec::from_iter((0..leases).map(|_| store.grant_lease(Duration::from_secs(3600)).unwrap()));
-        for (key, lease) in (0..40).zip(leases.iter().cycle()) {
-            store.put_with_lease([key], &value, *lease).unwrap();
-        }
-        store.member().checkpoint().unwrap();
-        assert!(store.database_bytes().unwrap() > 20 * MIB);
-        clock.advance(3600);
-        wait_until("the file has shrunk", || {
-            clock.advance(1);
-            store.database_bytes().unwrap() < 8 * MIB
-        });
-    }
-}
-
 /// The distinct modes of the directories and of the files, from `path` down.
 fn modes(path: &Path, found: &mut [Vec<u32>; 2]) {
     // The log renames its files in the background.
@@ -171,5 +151,30 @@ fn files_and_new_directories_get_the_mode_of_the_options() {
             matches!(error, Error::InvalidArgument { .. }) && !top.path().join("rejected").exists(),
             "{error}"
         );
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn an_idle_store_gives_back_the_space_of_expired_leases() {
+        for (retention, leases) in [(Retention::None, 1), (Retention::Bytes(MIB), 40)] {
+            let (clock, value) = (Clock::default(), incompressible(512 << 10));
+            let (_dir, store) = new_store(&clock.options().retention(retention));
+            let leases =
+                Vec::from_iter((0..leases).map(|_| store.grant_lease(Duration::from_secs(3600)).unwrap()));
+            for (key, lease) in (0..40).zip(leases.iter().cycle()) {
+                store.put_with_lease([key], &value, *lease).unwrap();
+            }
+            store.member().checkpoint().unwrap();
+            assert!(store.database_bytes().unwrap() > 20 * MIB);
+            clock.advance(3600);
+            wait_until("the file has shrunk", || {
+                clock.advance(1);
+                store.database_bytes().unwrap() < 8 * MIB
+            });
+        }
     }
 }

@@ -60,32 +60,6 @@ fn a_write_to_the_store_within_a_closure_is_an_error() {
 }
 
 #[test]
-fn a_transaction_past_a_limit_changes_nothing_even_if_the_error_is_ignored() {
-    type Case<'a> = (&'a dyn Fn(&mut Transaction) -> Result<()>, fn(&Error) -> bool);
-    let (_dir, store) = new_store(&small());
-    let half = vec![0; MAX_WRITE_BYTES / 2];
-    let is_too_large = |error: &Error| matches!(error, Error::TooLarge { limit: MAX_WRITE_BYTES, .. });
-    let cases: [Case<'_>; 4] = [
-        (&|txn| txn.put("a", &half).and_then(|()| txn.put("b", &half)), is_too_large),
-        (&|txn| txn.put("a", &half).and_then(|()| txn.delete_range(&half[..]..&[0, 1][..])), is_too_large),
-        (&|txn| txn.put("", "v"), |error| *error == Error::EmptyKey),
-        (&|txn| txn.delete(""), |error| *error == Error::EmptyKey),
-    ];
-    for (write, is_expected) in cases {
-        let mut txn = store.begin().unwrap();
-        txn.put("first", "v").unwrap();
-        let error = write(&mut txn).unwrap_err();
-        assert!(is_expected(&error), "{error:?}");
-        assert_eq!((txn.get("first"), txn.commit()), (Err(error.clone()), Err(error.clone())));
-        assert_eq!(store.transaction(|txn| txn.put("first", "v").map(|()| _ = write(txn))), Err(error));
-    }
-    assert_eq!((store.revision(), contents(&store)), (Ok(1), vec![]));
-
-    // Only the last write of a key counts.
-    store.transaction(|txn| (0..3).try_for_each(|_| txn.put("a", &half))).unwrap();
-}
-
-#[test]
 fn an_open_transaction_blocks_no_write_and_fails_after_closing() {
     let (dir, store) = new_store(&small());
     store.transaction(|txn| txn.put("committed", "v")).unwrap();
@@ -110,5 +84,35 @@ mod long {
         };
         assert!(matches!(store.transaction(many), Err(Error::TooManyOperations { .. })));
         assert_eq!((store.revision(), contents(&store)), (Ok(1), vec![]));
+    }
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn a_transaction_past_a_limit_changes_nothing_even_if_the_error_is_ignored() {
+        type Case<'a> = (&'a dyn Fn(&mut Transaction) -> Result<()>, fn(&Error) -> bool);
+        let (_dir, store) = new_store(&small());
+        let half = vec![0; MAX_WRITE_BYTES / 2];
+        let is_too_large = |error: &Error| matches!(error, Error::TooLarge { limit: MAX_WRITE_BYTES, .. });
+        let cases: [Case<'_>; 4] = [
+            (&|txn| txn.put("a", &half).and_then(|()| txn.put("b", &half)), is_too_large),
+            (
+                &|txn| txn.put("a", &half).and_then(|()| txn.delete_range(&half[..]..&[0, 1][..])),
+                is_too_large,
+            ),
+            (&|txn| txn.put("", "v"), |error| *error == Error::EmptyKey),
+            (&|txn| txn.delete(""), |error| *error == Error::EmptyKey),
+        ];
+        for (write, is_expected) in cases {
+            let mut txn = store.begin().unwrap();
+            txn.put("first", "v").unwrap();
+            let error = write(&mut txn).unwrap_err();
+            assert!(is_expected(&error), "{error:?}");
+            assert_eq!((txn.get("first"), txn.commit()), (Err(error.clone()), Err(error.clone())));
+            assert_eq!(store.transaction(|txn| txn.put("first", "v").map(|()| _ = write(txn))), Err(error));
+        }
+        assert_eq!((store.revision(), contents(&store)), (Ok(1), vec![]));
+
+        // Only the last write of a key counts.
+        store.transaction(|txn| (0..3).try_for_each(|_| txn.put("a", &half))).unwrap();
     }
 }

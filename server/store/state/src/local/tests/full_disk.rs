@@ -76,26 +76,6 @@ fn deleting_old_keys_makes_room() {
     }
 }
 
-#[test]
-fn the_reserve_outlasts_a_defragmentation_and_a_restart() {
-    let cases: [(bool, Values); 3] =
-        [(false, incompressible), (true, incompressible), (true, half_compressible)];
-    for (case, (compresses, values)) in cases.into_iter().enumerate() {
-        println!("case {case}");
-        let dir = tempfile::tempdir().unwrap();
-        let (member, options) = on_full_disk(dir.path(), compresses, |member| {
-            put_keys(member, "old", values, 200_000);
-            put_keys(member, "hole", values, 200_000);
-            delete_and_compact(member, &range("hole/", "hole0")).unwrap();
-            member.wait_for_compaction().unwrap();
-            member.defragment().unwrap();
-        });
-        let accepted = put_until_rejected(&member, values, 200_000);
-        kill(member);
-        assert_has_room_again(&try_open(&dir.path().join("data"), options).unwrap(), accepted);
-    }
-}
-
 /// The number of keys that the rejection of a deletion allows.
 fn allowed_keys(error: &Error) -> usize {
     let message = error.to_string();
@@ -115,19 +95,6 @@ fn a_deletion_beyond_the_reserve_is_rejected_and_succeeds_in_parts() {
 #[test]
 fn the_parts_of_a_deletion_need_not_wait_for_their_compactions() {
     delete_in_parts(|_| ());
-}
-
-#[test]
-fn a_few_long_names_do_not_make_a_deletion_too_large() {
-    let dir = tempfile::tempdir().unwrap();
-    let (member, _) = on_full_disk(dir.path(), true, |member| {
-        put_keys(member, "other", incompressible, 500_000);
-        for key in 0..1000 {
-            put(member, &format!("old/{key:04}/{}", "n".repeat(if key < 64 { 4000 } else { 0 })), b"v")
-                .unwrap();
-        }
-    });
-    delete_and_compact(&member, &range("old/", "old0")).unwrap();
 }
 
 /// Follows the advice of the rejections, and returns the number of parts. The deletions of these keys take as much
@@ -167,4 +134,43 @@ fn delete_in_parts(after_each: impl Fn(&LocalMember)) -> usize {
     member.checkpoint().unwrap();
     assert!((0..accepted).all(|key| get(&member, &format!("new/{key}")).is_some()));
     parts
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn a_few_long_names_do_not_make_a_deletion_too_large() {
+        let dir = tempfile::tempdir().unwrap();
+        let (member, _) = on_full_disk(dir.path(), true, |member| {
+            put_keys(member, "other", incompressible, 500_000);
+            for key in 0..1000 {
+                put(member, &format!("old/{key:04}/{}", "n".repeat(if key < 64 { 4000 } else { 0 })), b"v")
+                    .unwrap();
+            }
+        });
+        delete_and_compact(&member, &range("old/", "old0")).unwrap();
+    }
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn the_reserve_outlasts_a_defragmentation_and_a_restart() {
+        let cases: [(bool, Values); 3] =
+            [(false, incompressible), (true, incompressible), (true, half_compressible)];
+        for (case, (compresses, values)) in cases.into_iter().enumerate() {
+            println!("case {case}");
+            let dir = tempfile::tempdir().unwrap();
+            let (member, options) = on_full_disk(dir.path(), compresses, |member| {
+                put_keys(member, "old", values, 200_000);
+                put_keys(member, "hole", values, 200_000);
+                delete_and_compact(member, &range("hole/", "hole0")).unwrap();
+                member.wait_for_compaction().unwrap();
+                member.defragment().unwrap();
+            });
+            let accepted = put_until_rejected(&member, values, 200_000);
+            kill(member);
+            assert_has_room_again(&try_open(&dir.path().join("data"), options).unwrap(), accepted);
+        }
+    }
 }
