@@ -54,33 +54,6 @@ fn reports_the_log_of_a_member_that_fails_to_start() {
 }
 
 #[test]
-fn clusters_are_compared_at_leader_and_followers() {
-    let dir = memory_dir();
-    let out = memory_dir();
-    let json = out.path().join("compare.json");
-    let line = graven_member();
-    let more = [
-        "--members",
-        "3",
-        "--rounds",
-        "1",
-        "--retries",
-        "0",
-        "--loads",
-        "put,range-followers",
-        "--clients",
-        "2",
-        "--json",
-    ];
-    let output = compare(dir.path(), &line, &line, &more).arg(&json).output().unwrap();
-    assert_eq!(output.status.code(), Some(0), "{}", text(&output.stderr));
-    let document: Value = serde_json::from_slice(&std::fs::read(&json).unwrap()).unwrap();
-    assert_eq!(document["settings"]["members"], 3);
-    assert_eq!(document["servers"][1]["loads"][1]["name"], "range-followers");
-    assert_eq!(entries(dir.path()).len(), 0);
-}
-
-#[test]
 fn rejects_options_that_cannot_form_a_cluster() {
     let dir = memory_dir();
     for (more, why) in
@@ -92,5 +65,37 @@ fn rejects_options_that_cannot_form_a_cluster() {
             "{}",
             text(&output.stderr)
         );
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn clusters_are_compared_at_leader_and_followers() {
+        let dir = memory_dir();
+        let out = memory_dir();
+        let json = out.path().join("compare.json");
+        let line = graven_member();
+        let more = [
+            "--members",
+            "3",
+            "--rounds",
+            "1",
+            "--retries",
+            "0",
+            "--loads",
+            "put,range-followers",
+            "--clients",
+            "2",
+            "--json",
+        ];
+        let output = compare(dir.path(), &line, &line, &more).arg(&json).output().unwrap();
+        assert_eq!(output.status.code(), Some(0), "{}", text(&output.stderr));
+        let document: Value = serde_json::from_slice(&std::fs::read(&json).unwrap()).unwrap();
+        assert_eq!(document["settings"]["members"], 3);
+        assert_eq!(document["servers"][1]["loads"][1]["name"], "range-followers");
+        assert_eq!(entries(dir.path()).len(), 0);
     }
 }

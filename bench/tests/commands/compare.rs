@@ -45,66 +45,6 @@ fn start_long_comparison(dir: &Path, a: &str) -> (Child, Lines<BufReader<ChildSt
     (child, lines)
 }
 
-/// Compares a server that uses mutual TLS with the same server without TLS.
-#[test]
-fn uses_tls_for_a_command_with_https() {
-    let dir = memory_dir();
-    let out = memory_dir();
-    let json = out.path().join("compare.json");
-    let plain = graven_command();
-    let secure = plain
-        .replace("http://{endpoint}", "https://{endpoint}")
-        .replace("http://127.0.0.1:{client-port}", "https://127.0.0.1:{client-port}");
-    let files = "--cert-file {cert} --key-file {key} --trusted-ca-file {cacert} --client-cert-auth";
-    let more = ["--rounds", "1", "--loads", "put", "--clients", "2", "--retries", "0"];
-    let mut command = compare(dir.path(), &format!("{secure} {files}"), &plain, &more);
-    command.args(["--name-a", "tls", "--name-b", "plain"]);
-    let output = command.arg("--json").arg(&json).output().unwrap();
-    let stderr = text(&output.stderr);
-    assert_eq!(output.status.code(), Some(0), "{}{stderr}", text(&output.stdout));
-    let document: Value = serde_json::from_slice(&fs::read(&json).unwrap()).unwrap();
-    let loads = |at: usize| document["servers"][at]["loads"].as_array().unwrap();
-    assert_eq!((loads(0).len(), loads(1).len()), (1, 1));
-    (0..2).for_each(|at| check_load(&loads(at)[0]));
-    assert_eq!(entries(dir.path()), Vec::<String>::new(), "the certificates are gone too");
-}
-
-#[test]
-fn lists_and_watches_generated_pods() {
-    let (dir, graven) = (memory_dir(), graven_command());
-    // The list has two pages.
-    let more = "--rounds 1 --retries 0 --loads list,watch --clients 2 --value-size pods --key-space 510";
-    let more: Vec<&str> = more.split(' ').collect();
-    let (document, _) = crate::measured(compare_for("200ms", dir.path(), &graven, &graven, &more), 0);
-    let samples = document["turns"][0]["samples"].as_array().unwrap();
-    assert_eq!(samples.iter().map(|sample| &sample["name"]).collect::<Vec<_>>(), ["list", "watch"]);
-    assert!(samples.iter().all(|sample| sample["requests"].as_u64().unwrap() > 0), "{samples:?}");
-}
-
-#[test]
-fn a_sustained_load_starts_empty_and_runs_alone() {
-    let (dir, graven) = (memory_dir(), graven_command());
-    let more = "--rounds 1 --retries 0 --loads sustained --clients 4 --compact-every 20ms";
-    let more: Vec<&str> = more.split(' ').collect();
-    let (document, output) = crate::measured(compare_for("200ms", dir.path(), &graven, &graven, &more), 0);
-    assert_eq!(document["settings"]["key_space"], 5_000_000);
-    assert!(document["servers"][0]["loads"][0]["compactions"].is_number(), "{document}");
-    assert!(text(&output.stdout).contains("worst 10 s, of the first"));
-    assert_rejected(dir.path(), &graven, &graven, &["--loads", "sustained,put"], "needs an empty store");
-}
-
-#[test]
-fn confines_a_single_server_to_a_number_of_cores() {
-    let dir = memory_dir();
-    let server = format!("test $(nproc) = 1 && {}", graven_command());
-    let more = "--cores 1 --name-a one --rounds 1 --retries 0 --loads put --clients 16 --key-space 100";
-    let mut command = command(&["compare", "--a", &server, "--warm-up", "0", "--probe", "50ms"]);
-    command.args(more.split(' ')).args(["--duration", "200ms", "--dir"]).arg(dir.path());
-    let (document, _) = crate::measured(command, 0);
-    assert_eq!(document["servers"][0]["cores"], 1);
-    check_load(&document["servers"][0]["loads"][0]);
-}
-
 #[test]
 fn names_the_server_and_the_load_of_a_pause() {
     let (dir, out, fake) = (memory_dir(), memory_dir(), fake_process::command(None));
@@ -203,49 +143,6 @@ fn servers_exit_if_compare_is_killed() {
     child.kill().unwrap();
     child.wait().unwrap();
     wait_for_exit(pid);
-}
-
-/// The first round is complete when the second begins. Its results must survive an early exit.
-#[test]
-fn reports_finished_turns_after_an_early_exit() {
-    in_parallel([(130, "interrupted"), (2, "lost")], |(code, ending)| {
-        let dir = memory_dir();
-        let out = memory_dir();
-        let (json, flag) = (out.path().join("compare.json"), out.path().join("no-more"));
-        let command = fake_process::command(None);
-        let failing = format!("test ! -e {} || exit 9; {command}", flag.display());
-        let mut child = compare(dir.path(), &command, &failing, &["--rounds", "100", "--loads", "put"])
-            .args(["--name-a", "one", "--name-b", "mortal", "--clients", "2", "--retries", "0", "--json"])
-            .arg(&json)
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();
-        wait_for(&mut lines, "round 2 of 100");
-        if code == 130 {
-            send_ctrl_c(&child);
-        } else {
-            fs::write(&flag, "").unwrap();
-        }
-        let rest: Vec<_> = lines.map_while(Result::ok).collect();
-        let output = child.wait_with_output().unwrap();
-        assert_eq!(output.status.code(), Some(code), "{rest:?}");
-        let document: Value = serde_json::from_slice(&fs::read(&json).unwrap()).unwrap();
-        match ending {
-            "lost" => {
-                let why = document["ending"][ending].as_str().unwrap();
-                assert!(why.contains("--b: does not start: it exited with exit code 9"), "{why}");
-                assert!(rest.last().unwrap().contains(why), "{rest:?}");
-            }
-            _ => assert_eq!(document["ending"], ending),
-        }
-        assert!(document["turns"].as_array().unwrap().len() >= 2);
-        let stdout = text(&output.stdout);
-        assert!(stdout.contains("CAUTION: the comparison ended early, after "), "{stdout}");
-        assert!(stdout.contains("| put, 2 clients "), "{stdout}");
-        assert_eq!(entries(dir.path()), Vec::<String>::new());
-    });
 }
 
 #[test]
@@ -390,5 +287,118 @@ mod timed {
             .collect();
         assert_eq!(order, [(1, "honest"), (1, "liar"), (2, "liar"), (2, "honest")]);
         assert!(turns.iter().all(|turn| turn["dropped"] == false || turn["moved"] == true));
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn lists_and_watches_generated_pods() {
+        let (dir, graven) = (memory_dir(), graven_command());
+        // The list has two pages.
+        let more = "--rounds 1 --retries 0 --loads list,watch --clients 2 --value-size pods --key-space 510";
+        let more: Vec<&str> = more.split(' ').collect();
+        let (document, _) = crate::measured(compare_for("200ms", dir.path(), &graven, &graven, &more), 0);
+        let samples = document["turns"][0]["samples"].as_array().unwrap();
+        assert_eq!(samples.iter().map(|sample| &sample["name"]).collect::<Vec<_>>(), ["list", "watch"]);
+        assert!(samples.iter().all(|sample| sample["requests"].as_u64().unwrap() > 0), "{samples:?}");
+    }
+
+    /// Compares a server that uses mutual TLS with the same server without TLS.
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn uses_tls_for_a_command_with_https() {
+        let dir = memory_dir();
+        let out = memory_dir();
+        let json = out.path().join("compare.json");
+        let plain = graven_command();
+        let secure = plain
+            .replace("http://{endpoint}", "https://{endpoint}")
+            .replace("http://127.0.0.1:{client-port}", "https://127.0.0.1:{client-port}");
+        let files = "--cert-file {cert} --key-file {key} --trusted-ca-file {cacert} --client-cert-auth";
+        let more = ["--rounds", "1", "--loads", "put", "--clients", "2", "--retries", "0"];
+        let mut command = compare(dir.path(), &format!("{secure} {files}"), &plain, &more);
+        command.args(["--name-a", "tls", "--name-b", "plain"]);
+        let output = command.arg("--json").arg(&json).output().unwrap();
+        let stderr = text(&output.stderr);
+        assert_eq!(output.status.code(), Some(0), "{}{stderr}", text(&output.stdout));
+        let document: Value = serde_json::from_slice(&fs::read(&json).unwrap()).unwrap();
+        let loads = |at: usize| document["servers"][at]["loads"].as_array().unwrap();
+        assert_eq!((loads(0).len(), loads(1).len()), (1, 1));
+        (0..2).for_each(|at| check_load(&loads(at)[0]));
+        assert_eq!(entries(dir.path()), Vec::<String>::new(), "the certificates are gone too");
+    }
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn a_sustained_load_starts_empty_and_runs_alone() {
+        let (dir, graven) = (memory_dir(), graven_command());
+        let more = "--rounds 1 --retries 0 --loads sustained --clients 4 --compact-every 20ms";
+        let more: Vec<&str> = more.split(' ').collect();
+        let (document, output) =
+            crate::measured(compare_for("200ms", dir.path(), &graven, &graven, &more), 0);
+        assert_eq!(document["settings"]["key_space"], 5_000_000);
+        assert!(document["servers"][0]["loads"][0]["compactions"].is_number(), "{document}");
+        assert!(text(&output.stdout).contains("worst 10 s, of the first"));
+        assert_rejected(dir.path(), &graven, &graven, &["--loads", "sustained,put"], "needs an empty store");
+    }
+
+    /// The first round is complete when the second begins. Its results must survive an early exit.
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn reports_finished_turns_after_an_early_exit() {
+        in_parallel([(130, "interrupted"), (2, "lost")], |(code, ending)| {
+            let dir = memory_dir();
+            let out = memory_dir();
+            let (json, flag) = (out.path().join("compare.json"), out.path().join("no-more"));
+            let command = fake_process::command(None);
+            let failing = format!("test ! -e {} || exit 9; {command}", flag.display());
+            let mut child = compare(dir.path(), &command, &failing, &["--rounds", "100", "--loads", "put"])
+                .args(["--name-a", "one", "--name-b", "mortal", "--clients", "2", "--retries", "0", "--json"])
+                .arg(&json)
+                .stdout(Stdio::piped())
+                .stderr(Stdio::piped())
+                .spawn()
+                .unwrap();
+            let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();
+            wait_for(&mut lines, "round 2 of 100");
+            if code == 130 {
+                send_ctrl_c(&child);
+            } else {
+                fs::write(&flag, "").unwrap();
+            }
+            let rest: Vec<_> = lines.map_while(Result::ok).collect();
+            let output = child.wait_with_output().unwrap();
+            assert_eq!(output.status.code(), Some(code), "{rest:?}");
+            let document: Value = serde_json::from_slice(&fs::read(&json).unwrap()).unwrap();
+            match ending {
+                "lost" => {
+                    let why = document["ending"][ending].as_str().unwrap();
+                    assert!(why.contains("--b: does not start: it exited with exit code 9"), "{why}");
+                    assert!(rest.last().unwrap().contains(why), "{rest:?}");
+                }
+                _ => assert_eq!(document["ending"], ending),
+            }
+            assert!(document["turns"].as_array().unwrap().len() >= 2);
+            let stdout = text(&output.stdout);
+            assert!(stdout.contains("CAUTION: the comparison ended early, after "), "{stdout}");
+            assert!(stdout.contains("| put, 2 clients "), "{stdout}");
+            assert_eq!(entries(dir.path()), Vec::<String>::new());
+        });
+    }
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn confines_a_single_server_to_a_number_of_cores() {
+        let dir = memory_dir();
+        let server = format!("test $(nproc) = 1 && {}", graven_command());
+        let more = "--cores 1 --name-a one --rounds 1 --retries 0 --loads put --clients 16 --key-space 100";
+        let mut command = command(&["compare", "--a", &server, "--warm-up", "0", "--probe", "50ms"]);
+        command.args(more.split(' ')).args(["--duration", "200ms", "--dir"]).arg(dir.path());
+        let (document, _) = crate::measured(command, 0);
+        assert_eq!(document["servers"][0]["cores"], 1);
+        check_load(&document["servers"][0]["loads"][0]);
     }
 }

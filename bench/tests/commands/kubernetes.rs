@@ -108,15 +108,6 @@ fn reports_a_lost_server() {
 }
 
 #[test]
-fn ctrl_c_deletes_all_keys_and_leases() {
-    let fake = Fake::start(Faults::default());
-    let (stdout, _) =
-        interrupt_load(&fake, &[&CLUSTER[..], &["--duration", "10m"]].concat(), || fake.leases().0 > 0);
-    assert!(fake.keys().is_empty() && fake.leases().0 == 0, "{:?} {:?}", fake.keys(), fake.leases());
-    assert!(stdout.contains("lease renewal"));
-}
-
-#[test]
 fn rejects_conflicting_options() {
     let cases: &[(&[&str], &str)] = &[
         (&["kubernetes", "--rate", "5"], "give --speed"),
@@ -138,5 +129,19 @@ fn rejects_conflicting_options() {
     for (arguments, fragment) in cases {
         let message = rejected(arguments);
         assert!(message.contains(fragment), "{arguments:?}: {message}");
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn ctrl_c_deletes_all_keys_and_leases() {
+        let fake = Fake::start(Faults::default());
+        let (stdout, _) =
+            interrupt_load(&fake, &[&CLUSTER[..], &["--duration", "10m"]].concat(), || fake.leases().0 > 0);
+        assert!(fake.keys().is_empty() && fake.leases().0 == 0, "{:?} {:?}", fake.keys(), fake.leases());
+        assert!(stdout.contains("lease renewal"));
     }
 }

@@ -10,41 +10,6 @@ fn micros(document: &Value, which: &str) -> f64 {
     document["results"]["latency"][which].as_f64().unwrap()
 }
 
-#[test]
-fn every_load_sends_and_counts_its_requests() {
-    let fake = Fake::start(Faults::default());
-    let cases: &[(&[&str], &[&str])] = &[
-        (&["put", "--key-space", "500", "--distribution", "sequential"], &["put"]),
-        (&["put", "--keys", "kubernetes", "--distribution", "zipf", "--value-size", "0-3000"], &["put"]),
-        (&["range", "--key-space", "500", "--serializable"], &["range"]),
-        (&["range", "key-", "--prefix", "--limit", "7"], &["range"]),
-        (&["range", "", "--prefix", "--count-only"], &["range"]),
-        (&["range", "key-", "key-000000000100", "--keys-only"], &["range"]),
-        (&["txn-put", "--operations", "5"], &["txn put"]),
-        (&["txn-mixed", "--reads", "30", "--operations", "3"], &["txn range", "txn put"]),
-        (&["mixed", "--reads", "80"], &["range", "put"]),
-    ];
-    for (arguments, kinds) in cases {
-        let before = fake.request_count();
-        let shared = ["--total", "600", "--connections", "3", "--clients", "20"];
-        let (document, output) = measured(load(&fake, &[*arguments, &shared].concat()), 0);
-        assert_eq!(fake.request_count() - before, 600, "{arguments:?}");
-        assert_eq!(document["results"]["requests"], 600, "{arguments:?}");
-        assert_eq!(failures(&document), []);
-        let named = document["results"]["kinds"].as_array().unwrap();
-        let named: Vec<&str> = named.iter().map(|kind| kind["name"].as_str().unwrap()).collect();
-        assert_eq!(named, *kinds);
-        let stdout = text(&output.stdout);
-        for fragment in [kinds[0], "failures: none", "of CPU per request", "3.7.1-fake", "p99.99"] {
-            assert!(stdout.contains(fragment), "{fragment} is not in\n{stdout}");
-        }
-    }
-    let keys = fake.keys();
-    let begin = |prefix: &str| keys.iter().filter(|key| key.starts_with(prefix.as_bytes())).count();
-    assert!(begin("/registry/pods/namespace-") > 50 && begin("key-0") >= 500);
-    assert!(keys.iter().any(|key| &key[..] == b"key-000000000499"));
-}
-
 /// Failed logins are classified by the server's error message.
 #[test]
 fn logs_in_with_right_and_wrong_passwords() {
@@ -220,25 +185,6 @@ fn reports_the_loss_of_one_of_two_servers() {
 }
 
 #[test]
-fn works_with_tls_and_authentication() {
-    let fake = Fake::start(Faults { requires_token: true, tls: true, ..Faults::default() });
-    let arguments =
-        ["mixed", "--user", "root:right:one", "--total", "1000", "--connections", "2", "--clients", "8"];
-    let endpoint = fake.address.to_string();
-    let large = ["--value-size", "20000"];
-    let (document, _) = measured(load(&fake, &[&arguments[..], &large].concat()), 0);
-    assert_eq!((&document["results"]["requests"], &document["server"]["tls"]), (&1000.into(), &true.into()));
-    let streams = ["lease", "--user", "root:right:one", "--total", "200"];
-    measured(load(&fake, &streams), 0);
-    let skip = ["--endpoints", &endpoint, "--insecure-skip-tls-verify", "--warm-up", "0"];
-    let output = command(&[&arguments[..], &skip].concat()).output().unwrap();
-    assert!(output.status.success(), "{}", text(&output.stderr));
-    let plain = Fake::start(Faults { requires_token: true, ..Faults::default() });
-    let (document, _) = measured(load(&plain, &arguments), 0);
-    assert_eq!(document["results"]["requests"], 1000);
-}
-
-#[test]
 fn logs_in_again_when_the_token_expires() {
     for (line, uses) in [
         ("put --total 300 --clients 8 --connections 2 --threads 2", 40),
@@ -305,4 +251,67 @@ fn reports_a_pause_of_its_own_process() {
     crate::send_ctrl_c(&child);
     let stdout = text(&child.wait_with_output().unwrap().stdout);
     assert!(running.is_some() && stdout.contains("pauses: the machine paused this program"), "{stdout}");
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn every_load_sends_and_counts_its_requests() {
+        let fake = Fake::start(Faults::default());
+        let cases: &[(&[&str], &[&str])] = &[
+            (&["put", "--key-space", "500", "--distribution", "sequential"], &["put"]),
+            (&["put", "--keys", "kubernetes", "--distribution", "zipf", "--value-size", "0-3000"], &["put"]),
+            (&["range", "--key-space", "500", "--serializable"], &["range"]),
+            (&["range", "key-", "--prefix", "--limit", "7"], &["range"]),
+            (&["range", "", "--prefix", "--count-only"], &["range"]),
+            (&["range", "key-", "key-000000000100", "--keys-only"], &["range"]),
+            (&["txn-put", "--operations", "5"], &["txn put"]),
+            (&["txn-mixed", "--reads", "30", "--operations", "3"], &["txn range", "txn put"]),
+            (&["mixed", "--reads", "80"], &["range", "put"]),
+        ];
+        for (arguments, kinds) in cases {
+            let before = fake.request_count();
+            let shared = ["--total", "600", "--connections", "3", "--clients", "20"];
+            let (document, output) = measured(load(&fake, &[*arguments, &shared].concat()), 0);
+            assert_eq!(fake.request_count() - before, 600, "{arguments:?}");
+            assert_eq!(document["results"]["requests"], 600, "{arguments:?}");
+            assert_eq!(failures(&document), []);
+            let named = document["results"]["kinds"].as_array().unwrap();
+            let named: Vec<&str> = named.iter().map(|kind| kind["name"].as_str().unwrap()).collect();
+            assert_eq!(named, *kinds);
+            let stdout = text(&output.stdout);
+            for fragment in [kinds[0], "failures: none", "of CPU per request", "3.7.1-fake", "p99.99"] {
+                assert!(stdout.contains(fragment), "{fragment} is not in\n{stdout}");
+            }
+        }
+        let keys = fake.keys();
+        let begin = |prefix: &str| keys.iter().filter(|key| key.starts_with(prefix.as_bytes())).count();
+        assert!(begin("/registry/pods/namespace-") > 50 && begin("key-0") >= 500);
+        assert!(keys.iter().any(|key| &key[..] == b"key-000000000499"));
+    }
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn works_with_tls_and_authentication() {
+        let fake = Fake::start(Faults { requires_token: true, tls: true, ..Faults::default() });
+        let arguments =
+            ["mixed", "--user", "root:right:one", "--total", "1000", "--connections", "2", "--clients", "8"];
+        let endpoint = fake.address.to_string();
+        let large = ["--value-size", "20000"];
+        let (document, _) = measured(load(&fake, &[&arguments[..], &large].concat()), 0);
+        assert_eq!(
+            (&document["results"]["requests"], &document["server"]["tls"]),
+            (&1000.into(), &true.into())
+        );
+        let streams = ["lease", "--user", "root:right:one", "--total", "200"];
+        measured(load(&fake, &streams), 0);
+        let skip = ["--endpoints", &endpoint, "--insecure-skip-tls-verify", "--warm-up", "0"];
+        let output = command(&[&arguments[..], &skip].concat()).output().unwrap();
+        assert!(output.status.success(), "{}", text(&output.stderr));
+        let plain = Fake::start(Faults { requires_token: true, ..Faults::default() });
+        let (document, _) = measured(load(&plain, &arguments), 0);
+        assert_eq!(document["results"]["requests"], 1000);
+    }
 }

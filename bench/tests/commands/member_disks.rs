@@ -60,24 +60,6 @@ fn layer_of(parent: u32) -> Pid {
 }
 
 #[test]
-fn each_member_uses_its_own_directory() {
-    let dirs = [(); 3].map(|()| memory_dir());
-    let out = memory_dir();
-    let paths = dirs.each_ref().map(|dir| dir.path().canonicalize().unwrap().display().to_string());
-    let line = format!("echo {{dir}} > {}/{{name}}; {}", out.path().display(), graven_member());
-    let flags = "--members 3 --rounds 1 --retries 0 --loads put --clients 2 --clients-at 1,3 --key-space 100 \
-                 --warm-up 0 --duration 200ms --probe 50ms";
-    let mut run = command(&["compare", "--a", &line, "--b", &line, "--member-dirs", &paths.join(",")]);
-    let output = run.args(flags.split_whitespace()).output().unwrap();
-    assert_eq!(output.status.code(), Some(0), "{}", text(&output.stderr));
-    assert!(text(&output.stdout).contains("on the members' disks"), "{}", text(&output.stdout));
-    for (at, path) in paths.iter().enumerate() {
-        let used = fs::read_to_string(out.path().join(format!("m{}", at + 1))).unwrap();
-        assert!(used.starts_with(&format!("{path}/")) && entries(Path::new(path)).is_empty(), "{used}");
-    }
-}
-
-#[test]
 fn rejects_flags_that_do_not_fit_the_members() {
     let dir = memory_dir();
     let line = "true {flags}";
@@ -197,5 +179,28 @@ mod timed {
         let stderr = text(&output.stderr);
         assert!(stderr.contains("graven-bench: liar: acknowledges puts before they are durable"), "{stderr}");
         assert_eq!((output.status.code(), mounts(dir.path())), (Some(1), 0));
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn each_member_uses_its_own_directory() {
+        let dirs = [(); 3].map(|()| memory_dir());
+        let out = memory_dir();
+        let paths = dirs.each_ref().map(|dir| dir.path().canonicalize().unwrap().display().to_string());
+        let line = format!("echo {{dir}} > {}/{{name}}; {}", out.path().display(), graven_member());
+        let flags = "--members 3 --rounds 1 --retries 0 --loads put --clients 2 --clients-at 1,3 --key-space 100 \
+                     --warm-up 0 --duration 200ms --probe 50ms";
+        let mut run = command(&["compare", "--a", &line, "--b", &line, "--member-dirs", &paths.join(",")]);
+        let output = run.args(flags.split_whitespace()).output().unwrap();
+        assert_eq!(output.status.code(), Some(0), "{}", text(&output.stderr));
+        assert!(text(&output.stdout).contains("on the members' disks"), "{}", text(&output.stdout));
+        for (at, path) in paths.iter().enumerate() {
+            let used = fs::read_to_string(out.path().join(format!("m{}", at + 1))).unwrap();
+            assert!(used.starts_with(&format!("{path}/")) && entries(Path::new(path)).is_empty(), "{used}");
+        }
     }
 }

@@ -187,28 +187,40 @@ fn compare_clusters(line: &str, more: &[&str]) -> (Value, String) {
     (document["turns"][0].clone(), text(&output.stdout))
 }
 
-#[test]
-fn compare_reports_the_bytes_of_a_replay() {
-    let dir = memory_dir();
-    let file = write_history(&dir);
-    let (turn, stdout) =
-        compare_clusters(&graven_member(), &["--replay", file.to_str().unwrap(), "--copies", "1"]);
-    let key = "/graven-bench/copy-0000:/a".len();
-    assert_eq!(turn["bytes"]["payload"], 4 * key + "first".len() + "second".len() + VALUE.len());
-    assert_eq!(turn["bytes"]["live"], key + VALUE.len());
-    assert!(turn["bytes"]["sent"].as_u64().unwrap() > 0, "{turn}");
-    assert!(stdout.contains("stored per byte"), "{stdout}");
-}
+mod long {
+    use super::*;
 
-#[test]
-fn compare_reports_each_failure_of_a_leader() {
-    let line = format!("{} {{flags}} --wal-segment-bytes=4194304", server_binary().display());
-    let (turn, stdout) =
-        compare_clusters(&line, &["--loads", "leader-killed", "--failures", "1", "--key-space", "10"]);
-    let [failover] = &turn["failovers"].as_array().unwrap()[..] else { panic!("{turn}") };
-    assert_eq!((failover["name"].as_str(), failover["clients"].as_u64()), (Some("leader-killed"), Some(16)));
-    // An election and a put each take a round trip. A relay can only be slower than its setting.
-    assert!(failover["gap_us"].as_f64().unwrap() >= 2000.0, "{failover}");
-    assert!(failover["longest_us"].as_f64().unwrap() >= 2000.0 && failover["failed"].is_u64(), "{failover}");
-    assert!(stdout.contains("time without a write"), "{stdout}");
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn compare_reports_the_bytes_of_a_replay() {
+        let dir = memory_dir();
+        let file = write_history(&dir);
+        let (turn, stdout) =
+            compare_clusters(&graven_member(), &["--replay", file.to_str().unwrap(), "--copies", "1"]);
+        let key = "/graven-bench/copy-0000:/a".len();
+        assert_eq!(turn["bytes"]["payload"], 4 * key + "first".len() + "second".len() + VALUE.len());
+        assert_eq!(turn["bytes"]["live"], key + VALUE.len());
+        assert!(turn["bytes"]["sent"].as_u64().unwrap() > 0, "{turn}");
+        assert!(stdout.contains("stored per byte"), "{stdout}");
+    }
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn compare_reports_each_failure_of_a_leader() {
+        let line = format!("{} {{flags}} --wal-segment-bytes=4194304", server_binary().display());
+        let (turn, stdout) =
+            compare_clusters(&line, &["--loads", "leader-killed", "--failures", "1", "--key-space", "10"]);
+        let [failover] = &turn["failovers"].as_array().unwrap()[..] else { panic!("{turn}") };
+        assert_eq!(
+            (failover["name"].as_str(), failover["clients"].as_u64()),
+            (Some("leader-killed"), Some(16))
+        );
+        // An election and a put each take a round trip. A relay can only be slower than its setting.
+        assert!(failover["gap_us"].as_f64().unwrap() >= 2000.0, "{failover}");
+        assert!(
+            failover["longest_us"].as_f64().unwrap() >= 2000.0 && failover["failed"].is_u64(),
+            "{failover}"
+        );
+        assert!(stdout.contains("time without a write"), "{stdout}");
+    }
 }

@@ -97,43 +97,6 @@ fn an_stm_document_keeps_its_fields() {
     assert_eq!(golden::fields(&document), golden::expected("stm-1"));
 }
 
-/// The warnings about an early end or an overloaded server appear whenever the document is shown.
-#[test]
-fn repeats_the_warnings_of_a_load() {
-    let dir = memory_dir();
-    let rendered = |name: &str, change: &dyn Fn(&mut Value)| {
-        let mut document = golden::document("load-1");
-        change(&mut document);
-        let (file, page) = (dir.path().join(name), dir.path().join("page.html"));
-        fs::write(&file, document.to_string()).unwrap();
-        let output = report(&file, &[]);
-        assert!(output.status.success(), "{name}: {}", text(&output.stderr));
-        assert!(report(&file, &["--html", page.to_str().unwrap()]).status.success());
-        (text(&output.stdout), fs::read_to_string(page).unwrap())
-    };
-    let both = |name: &str, fragment: &str, change: &dyn Fn(&mut Value)| {
-        let (printed, page) = rendered(name, change);
-        assert!(printed.contains(fragment), "{name}: {printed}");
-        assert!(page.contains(&fragment.replace('\'', "&#39;")) || page.contains(fragment), "{name}");
-    };
-    both("interrupted", "the load was interrupted", &|document| document["ending"] = "interrupted".into());
-    both("lost", "the load ended early: gone", &|document| {
-        document["ending"] = serde_json::json!({ "lost": "gone" });
-    });
-    both(
-        "behind",
-        "the server did not keep up with 1,000,000 requests/s: the last response arrived",
-        &|document| {
-            document["load"]["rate"] = 1_000_000.0.into();
-            document["load"]["total"] = Value::Null;
-            document["load"]["duration_seconds"] = 0.3.into();
-            document["results"]["seconds"] = 28.7.into();
-        },
-    );
-    let (printed, _) = rendered("whole", &|_| {});
-    assert!(!printed.contains("CAUTION") && !printed.contains("interrupted"), "{printed}");
-}
-
 #[test]
 fn does_not_overwrite_its_input() {
     let dir = memory_dir();
@@ -208,4 +171,48 @@ fn rejects_files_that_it_cannot_show() {
         "only loads have latencies over time",
     );
     assert!(!log.exists());
+}
+
+mod long {
+    use super::*;
+
+    /// The warnings about an early end or an overloaded server appear whenever the document is shown.
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn repeats_the_warnings_of_a_load() {
+        let dir = memory_dir();
+        let rendered = |name: &str, change: &dyn Fn(&mut Value)| {
+            let mut document = golden::document("load-1");
+            change(&mut document);
+            let (file, page) = (dir.path().join(name), dir.path().join("page.html"));
+            fs::write(&file, document.to_string()).unwrap();
+            let output = report(&file, &[]);
+            assert!(output.status.success(), "{name}: {}", text(&output.stderr));
+            assert!(report(&file, &["--html", page.to_str().unwrap()]).status.success());
+            (text(&output.stdout), fs::read_to_string(page).unwrap())
+        };
+        let both = |name: &str, fragment: &str, change: &dyn Fn(&mut Value)| {
+            let (printed, page) = rendered(name, change);
+            assert!(printed.contains(fragment), "{name}: {printed}");
+            assert!(page.contains(&fragment.replace('\'', "&#39;")) || page.contains(fragment), "{name}");
+        };
+        both("interrupted", "the load was interrupted", &|document| {
+            document["ending"] = "interrupted".into()
+        });
+        both("lost", "the load ended early: gone", &|document| {
+            document["ending"] = serde_json::json!({ "lost": "gone" });
+        });
+        both(
+            "behind",
+            "the server did not keep up with 1,000,000 requests/s: the last response arrived",
+            &|document| {
+                document["load"]["rate"] = 1_000_000.0.into();
+                document["load"]["total"] = Value::Null;
+                document["load"]["duration_seconds"] = 0.3.into();
+                document["results"]["seconds"] = 28.7.into();
+            },
+        );
+        let (printed, _) = rendered("whole", &|_| {});
+        assert!(!printed.contains("CAUTION") && !printed.contains("interrupted"), "{printed}");
+    }
 }

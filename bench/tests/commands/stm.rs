@@ -11,28 +11,6 @@ fn count(document: &serde_json::Value, fragment: &str) -> u64 {
     found.map_or(0, |one| one["count"].as_u64().unwrap())
 }
 
-#[test]
-fn conflicting_transactions_lose_no_increment() {
-    let fake = Fake::start(Faults::default());
-    for isolation in ISOLATIONS {
-        let arguments = ["stm", "--verify", "--isolation", isolation, "--total", "500"];
-        let few = ["--keys-per-txn", "3", "--txn-keyspace", "6", "--clients", "10", "--connections", "2"];
-        let (document, output) = measured(load(&fake, &[&arguments[..], &few].concat()), 0);
-        assert_eq!(document["results"]["requests"], 500);
-        assert_eq!(failures(&document), []);
-        assert!(count(&document, "conflicts") > 50, "{isolation}");
-        assert_eq!(count(&document, "transactions committed"), 500);
-        let verified = &document["results"]["verified"];
-        assert_eq!((&verified["committed"], &verified["found"]), (&1500.into(), &1500.into()));
-        let stdout = text(&output.stdout);
-        for fragment in
-            [isolation, "3 keys each, verified", "the counters add up to 1,500", "of CPU per transaction"]
-        {
-            assert!(stdout.contains(fragment), "{fragment} is not in\n{stdout}");
-        }
-    }
-}
-
 /// Without compares no transaction conflicts, so updates may be lost.
 #[test]
 fn read_committed_never_conflicts() {
@@ -82,4 +60,31 @@ fn rejections_are_not_lost_updates() {
     let number = |which: &str| verified[which].as_u64().unwrap();
     let (committed, unknown, found) = (number("committed"), number("unknown"), number("found"));
     assert!(unknown > 0 && (committed..=committed + unknown).contains(&found), "{verified}");
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn conflicting_transactions_lose_no_increment() {
+        let fake = Fake::start(Faults::default());
+        for isolation in ISOLATIONS {
+            let arguments = ["stm", "--verify", "--isolation", isolation, "--total", "500"];
+            let few = ["--keys-per-txn", "3", "--txn-keyspace", "6", "--clients", "10", "--connections", "2"];
+            let (document, output) = measured(load(&fake, &[&arguments[..], &few].concat()), 0);
+            assert_eq!(document["results"]["requests"], 500);
+            assert_eq!(failures(&document), []);
+            assert!(count(&document, "conflicts") > 50, "{isolation}");
+            assert_eq!(count(&document, "transactions committed"), 500);
+            let verified = &document["results"]["verified"];
+            assert_eq!((&verified["committed"], &verified["found"]), (&1500.into(), &1500.into()));
+            let stdout = text(&output.stdout);
+            for fragment in
+                [isolation, "3 keys each, verified", "the counters add up to 1,500", "of CPU per transaction"]
+            {
+                assert!(stdout.contains(fragment), "{fragment} is not in\n{stdout}");
+            }
+        }
+    }
 }

@@ -78,28 +78,6 @@ fn file_bytes(dir: &Path) -> u64 {
     std::fs::metadata(dir.join("db")).unwrap().len()
 }
 
-#[test]
-fn auto_defragment_shrinks_the_file() {
-    run(|dir| async move {
-        let (events, mut received) = event_channel();
-        let setup = Setup { checkpoints: eager(), auto_defragment: true, events, ..Setup::default() };
-        let member = Running::start_with(dir.path(), setup);
-        let mut kv = KvClient::new(member.channel().await);
-        leave_holes(&mut kv, dir.path()).await;
-        // On a busy machine a first run may begin before the compaction has ended.
-        let is_small = || file_bytes(dir.path()) < 16 << 20;
-        while !(received.recv().await.unwrap() == Event::AutoDefragmented && is_small()) {}
-        assert!(metric(&member, "graven_auto_defragments_total") >= 1.0);
-        assert_eq!(
-            metric(&member, "etcd_disk_backend_defrag_duration_seconds_count"),
-            0.0,
-            "no defragmentation was requested"
-        );
-        check_kept(&mut kv).await;
-        member.stop();
-    });
-}
-
 /// Collects maintenance events in order.
 fn event_channel() -> (Events, UnboundedReceiver<Event>) {
     let (sender, received) = unbounded_channel();
@@ -311,56 +289,6 @@ fn a_page_that_cannot_be_read_stops_the_member() {
     });
 }
 
-/// The log cannot allocate a segment: requests that need space get etcd's error, and the others succeed.
-#[test]
-fn a_full_wal_disk_still_accepts_deletes() {
-    run(|dir| async move {
-        let full = Arc::new(AtomicBool::new(false));
-        let is_full = full.clone();
-        let io = Hooked::new(move |operation| match operation {
-            Operation::Grow if is_full.load(Ordering::SeqCst) => Err(rustix::io::Errno::NOSPC.into()),
-            _ => Ok(()),
-        });
-        // No checkpoints, because they would release segments and so free space.
-        let setup = Setup { checkpoints: idle(), io: Arc::new(io), ..Setup::default() };
-        let member = Running::start_with(dir.path(), setup);
-        let mut kv = KvClient::new(member.channel().await);
-        kv.put(put("first", "1")).await.unwrap();
-        full.store(true, Ordering::SeqCst);
-        let (written, rejected) = put_until_rejected(&mut kv).await;
-        let no_space = (Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded".to_string());
-        assert_eq!(rejected, no_space);
-        let may_put = TxnRequest {
-            success: vec![RequestOp { request: Some(request_op::Request::RequestPut(put("t", &value(1)))) }],
-            ..TxnRequest::default()
-        };
-        assert_eq!(error_of(kv.txn(may_put).await), no_space);
-        let probe = |path| test_support::http::get(member.address, path).unwrap().status;
-        while probe("/health") != 503 {
-            tokio::task::yield_now().await;
-        }
-        assert_eq!(["/health?exclude=NOSPACE", "/readyz"].map(probe), [200, 200]);
-        let all = RangeRequest { count_only: true, ..get("k", "l") };
-        assert_eq!(kv.range(all).await.unwrap().into_inner().count, written as i64);
-        let delete = DeleteRangeRequest { key: "k00000".into(), ..DeleteRangeRequest::default() };
-        let deleted = kv.delete_range(delete).await.unwrap().into_inner();
-        assert_eq!(deleted.deleted, 1);
-        let revision = deleted.header.unwrap().revision;
-        kv.compact(CompactionRequest { revision, physical: false }).await.unwrap();
-        // Space becomes available, and the member notices by itself.
-        full.store(false, Ordering::SeqCst);
-        while let Err(status) = kv.put(put("last", "1")).await {
-            assert_eq!(status_parts(status), no_space);
-        }
-        member.stop();
-        let member = Running::start(dir.path());
-        let mut kv = KvClient::new(member.channel().await);
-        let kept = kv.range(RangeRequest { count_only: true, ..get("k", "l") }).await.unwrap().into_inner();
-        assert_eq!(kept.count, written as i64 - 1);
-        member.stop();
-    });
-}
-
 #[test]
 fn a_member_recovers_from_a_full_database_disk() {
     run(|dir| async move {
@@ -441,7 +369,8 @@ mod long {
                 "the second joined"
             );
             assert_eq!(metric(&member, "etcd_disk_defrag_inflight"), 0.0);
-            // The reported size includes the writer's last puts, which the file has only after the next checkpoint.
+            // The reported size includes the writer's last puts, which the file has only after the next
+            // checkpoint.
             let mut maintenance = MaintenanceClient::new(channel);
             let status = loop {
                 let status = maintenance.status(StatusRequest {}).await.unwrap().into_inner();
@@ -493,5 +422,82 @@ mod long {
     #[ignore = "long: run by .ci/run full"]
     fn corruption_in_a_closed_segment_loses_nothing() {
         recovers_from_log_corruption(800, 77, false);
+    }
+
+    /// The log cannot allocate a segment: requests that need space get etcd's error, and the others succeed.
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn a_full_wal_disk_still_accepts_deletes() {
+        run(|dir| async move {
+            let full = Arc::new(AtomicBool::new(false));
+            let is_full = full.clone();
+            let io = Hooked::new(move |operation| match operation {
+                Operation::Grow if is_full.load(Ordering::SeqCst) => Err(rustix::io::Errno::NOSPC.into()),
+                _ => Ok(()),
+            });
+            // No checkpoints, because they would release segments and so free space.
+            let setup = Setup { checkpoints: idle(), io: Arc::new(io), ..Setup::default() };
+            let member = Running::start_with(dir.path(), setup);
+            let mut kv = KvClient::new(member.channel().await);
+            kv.put(put("first", "1")).await.unwrap();
+            full.store(true, Ordering::SeqCst);
+            let (written, rejected) = put_until_rejected(&mut kv).await;
+            let no_space = (Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded".to_string());
+            assert_eq!(rejected, no_space);
+            let may_put = TxnRequest {
+                success: vec![RequestOp {
+                    request: Some(request_op::Request::RequestPut(put("t", &value(1)))),
+                }],
+                ..TxnRequest::default()
+            };
+            assert_eq!(error_of(kv.txn(may_put).await), no_space);
+            let probe = |path| test_support::http::get(member.address, path).unwrap().status;
+            while probe("/health") != 503 {
+                tokio::task::yield_now().await;
+            }
+            assert_eq!(["/health?exclude=NOSPACE", "/readyz"].map(probe), [200, 200]);
+            let all = RangeRequest { count_only: true, ..get("k", "l") };
+            assert_eq!(kv.range(all).await.unwrap().into_inner().count, written as i64);
+            let delete = DeleteRangeRequest { key: "k00000".into(), ..DeleteRangeRequest::default() };
+            let deleted = kv.delete_range(delete).await.unwrap().into_inner();
+            assert_eq!(deleted.deleted, 1);
+            let revision = deleted.header.unwrap().revision;
+            kv.compact(CompactionRequest { revision, physical: false }).await.unwrap();
+            // Space becomes available, and the member notices by itself.
+            full.store(false, Ordering::SeqCst);
+            while let Err(status) = kv.put(put("last", "1")).await {
+                assert_eq!(status_parts(status), no_space);
+            }
+            member.stop();
+            let member = Running::start(dir.path());
+            let mut kv = KvClient::new(member.channel().await);
+            let kept =
+                kv.range(RangeRequest { count_only: true, ..get("k", "l") }).await.unwrap().into_inner();
+            assert_eq!(kept.count, written as i64 - 1);
+            member.stop();
+        });
+    }
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn auto_defragment_shrinks_the_file() {
+        run(|dir| async move {
+            let (events, mut received) = event_channel();
+            let setup = Setup { checkpoints: eager(), auto_defragment: true, events, ..Setup::default() };
+            let member = Running::start_with(dir.path(), setup);
+            let mut kv = KvClient::new(member.channel().await);
+            leave_holes(&mut kv, dir.path()).await;
+            // On a busy machine a first run may begin before the compaction has ended.
+            let is_small = || file_bytes(dir.path()) < 16 << 20;
+            while !(received.recv().await.unwrap() == Event::AutoDefragmented && is_small()) {}
+            assert!(metric(&member, "graven_auto_defragments_total") >= 1.0);
+            assert_eq!(
+                metric(&member, "etcd_disk_backend_defrag_duration_seconds_count"),
+                0.0,
+                "no defragmentation was requested"
+            );
+            check_kept(&mut kv).await;
+            member.stop();
+        });
     }
 }

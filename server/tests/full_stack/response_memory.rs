@@ -445,48 +445,61 @@ fn long_lists_of_leases_and_of_their_keys_wait_for_memory() {
     });
 }
 
-/// Each connection sends all but the end of one large request, over HTTP/2 or to the gateway.
-#[test]
-fn incomplete_requests_of_many_connections_are_bounded_and_expire() {
-    run(|dir| async move {
-        let member = Running::start(dir.path());
-        let (budget, mut kv) = (budget(&member, 2 * MIB), client(&member).await);
-        let mut stalled = Vec::new();
-        for _ in 0..12 {
-            let socket = tokio::net::TcpStream::connect(member.address).await.unwrap();
-            let (sender, connection) = h2::client::handshake(socket).await.unwrap();
-            tokio::spawn(connection);
-            let head = http::Request::post("http://member/etcdserverpb.KV/Put")
-                .header("content-type", "application/grpc");
-            let (response, mut body) =
-                sender.ready().await.unwrap().send_request(head.body(()).unwrap(), false).unwrap();
-            let mut message = vec![0; MIB];
-            message[1..5].copy_from_slice(&(MIB as u32).to_be_bytes());
-            body.send_data(message.into(), false).unwrap();
-            stalled.push((tokio::spawn(response), body));
-            // On a busy machine the first requests may already have expired.
-            let held = || stalled.iter().filter(|(response, _)| !response.is_finished()).count();
-            until("it is held or reset", async || {
-                Ok(budget.request_bytes() >= held() * (MIB - LARGE_RESPONSE_BYTES))
-            })
-            .await
-            .unwrap();
-        }
-        assert!(budget.request_bytes() <= 4 * MIB + 2 * LARGE_RESPONSE_BYTES);
-        kv.put(put("small", "")).await.unwrap();
-        until("stalled requests are reset", async || Ok(budget.request_bytes() <= 2 * MIB)).await.unwrap();
-        kv.put(put("large", &"v".repeat(MIB))).await.unwrap();
-        for (response, _) in stalled.into_iter().filter(|(response, _)| response.is_finished()) {
-            assert_eq!(response.await.unwrap().unwrap_err().reason(), Some(h2::Reason::ENHANCE_YOUR_CALM));
-        }
+mod long {
+    use super::*;
 
-        // The server has read this whole body when it rejects it, so closing does not discard the response.
-        budget.set_limit(1);
-        let (address, body) =
-            (member.address, format!("{{\"key\":\"{}", "A".repeat(LARGE_RESPONSE_BYTES - 8)));
-        let request = format!("POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: {MIB}\r\n\r\n{body}");
-        let response = tokio::task::spawn_blocking(move || test_support::http::raw(address, request)).await;
-        assert!(response.unwrap().unwrap().starts_with("HTTP/1.1 429"));
-        member.stop();
-    });
+    /// Each connection sends all but the end of one large request, over HTTP/2 or to the gateway.
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn incomplete_requests_of_many_connections_are_bounded_and_expire() {
+        run(|dir| async move {
+            let member = Running::start(dir.path());
+            let (budget, mut kv) = (budget(&member, 2 * MIB), client(&member).await);
+            let mut stalled = Vec::new();
+            for _ in 0..12 {
+                let socket = tokio::net::TcpStream::connect(member.address).await.unwrap();
+                let (sender, connection) = h2::client::handshake(socket).await.unwrap();
+                tokio::spawn(connection);
+                let head = http::Request::post("http://member/etcdserverpb.KV/Put")
+                    .header("content-type", "application/grpc");
+                let (response, mut body) =
+                    sender.ready().await.unwrap().send_request(head.body(()).unwrap(), false).unwrap();
+                let mut message = vec![0; MIB];
+                message[1..5].copy_from_slice(&(MIB as u32).to_be_bytes());
+                body.send_data(message.into(), false).unwrap();
+                stalled.push((tokio::spawn(response), body));
+                // On a busy machine the first requests may already have expired.
+                let held = || stalled.iter().filter(|(response, _)| !response.is_finished()).count();
+                until("it is held or reset", async || {
+                    Ok(budget.request_bytes() >= held() * (MIB - LARGE_RESPONSE_BYTES))
+                })
+                .await
+                .unwrap();
+            }
+            assert!(budget.request_bytes() <= 4 * MIB + 2 * LARGE_RESPONSE_BYTES);
+            kv.put(put("small", "")).await.unwrap();
+            until("stalled requests are reset", async || Ok(budget.request_bytes() <= 2 * MIB))
+                .await
+                .unwrap();
+            kv.put(put("large", &"v".repeat(MIB))).await.unwrap();
+            for (response, _) in stalled.into_iter().filter(|(response, _)| response.is_finished()) {
+                assert_eq!(
+                    response.await.unwrap().unwrap_err().reason(),
+                    Some(h2::Reason::ENHANCE_YOUR_CALM)
+                );
+            }
+
+            // The server has read this whole body when it rejects it, so closing does not discard the
+            // response.
+            budget.set_limit(1);
+            let (address, body) =
+                (member.address, format!("{{\"key\":\"{}", "A".repeat(LARGE_RESPONSE_BYTES - 8)));
+            let request =
+                format!("POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: {MIB}\r\n\r\n{body}");
+            let response =
+                tokio::task::spawn_blocking(move || test_support::http::raw(address, request)).await;
+            assert!(response.unwrap().unwrap().starts_with("HTTP/1.1 429"));
+            member.stop();
+        });
+    }
 }

@@ -79,31 +79,37 @@ async fn the_initial_check_stops_a_diverged_member() -> Result<()> {
     cluster[0].logs("found different hash values from remote peer").await
 }
 
-/// Scenarios show that each of the two checks raises the alarm without the other.
-#[tokio::test]
-async fn flags_enable_the_checks_of_a_running_cluster_and_they_raise_an_alarm() -> Result<()> {
-    let flags = [
-        "--corrupt-check-time=200ms",
-        "--feature-gates=CompactHashCheck=true",
-        "--compact-hash-check-time=200ms",
-    ];
-    let mut cluster = diverged(&flags).await?;
-    let request = CompactionRequest { revision: cluster.put("other", "value").await?, physical: true };
-    _ = final_outcome(async || cluster[0].client().kv().compact(request).await).await?;
-    for line in ["failed hash kv request", "finished peer corruption check", "finished compaction hash check"]
-    {
-        until(line, async || Ok(cluster.iter().any(|member| member.log().contains(line)))).await?;
-    }
-    assert!(members_with_corrupt_alarm(&cluster).await?.is_empty());
-    cluster.start().await?;
-    let diverged_id = cluster[DIVERGED].id().await?;
-    until("the alarm is raised", async || {
-        // The periodic check assumes that the leader is correct.
-        if cluster.leader().await? == DIVERGED {
-            cluster.move_leader(0).await?;
+mod long {
+    use super::*;
+
+    /// Scenarios show that each of the two checks raises the alarm without the other.
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn flags_enable_the_checks_of_a_running_cluster_and_they_raise_an_alarm() -> Result<()> {
+        let flags = [
+            "--corrupt-check-time=200ms",
+            "--feature-gates=CompactHashCheck=true",
+            "--compact-hash-check-time=200ms",
+        ];
+        let mut cluster = diverged(&flags).await?;
+        let request = CompactionRequest { revision: cluster.put("other", "value").await?, physical: true };
+        _ = final_outcome(async || cluster[0].client().kv().compact(request).await).await?;
+        for line in
+            ["failed hash kv request", "finished peer corruption check", "finished compaction hash check"]
+        {
+            until(line, async || Ok(cluster.iter().any(|member| member.log().contains(line)))).await?;
         }
-        Ok(members_with_corrupt_alarm(&cluster).await?.contains(&diverged_id))
-    })
-    .await?;
-    expect_error("corrupt cluster", async || cluster[0].client().put("key", "value").await).await
+        assert!(members_with_corrupt_alarm(&cluster).await?.is_empty());
+        cluster.start().await?;
+        let diverged_id = cluster[DIVERGED].id().await?;
+        until("the alarm is raised", async || {
+            // The periodic check assumes that the leader is correct.
+            if cluster.leader().await? == DIVERGED {
+                cluster.move_leader(0).await?;
+            }
+            Ok(members_with_corrupt_alarm(&cluster).await?.contains(&diverged_id))
+        })
+        .await?;
+        expect_error("corrupt cluster", async || cluster[0].client().put("key", "value").await).await
+    }
 }

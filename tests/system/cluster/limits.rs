@@ -27,63 +27,6 @@ async fn is_limited(member: &Member, key: &str) -> bool {
 }
 
 #[tokio::test]
-async fn limits_hold_for_the_cluster_and_survive_a_restart_and_a_restore() -> Result<()> {
-    let mut cluster = Plan::of(3).start().await?;
-    let (leader, follower) = (cluster.leader().await?, cluster.follower().await?);
-    ctl(&cluster[follower], "limit set closed --writes 0");
-    ctl(&cluster[follower], "limit set k --write-bytes 1kB");
-    for member in cluster.iter() {
-        wait_until("the member has the limit", || ctl(member, "limit list").contains("1.0 kB/s"));
-    }
-    cluster[leader].client().put("k", &"v".repeat(1_000_000)).await?;
-    for member in cluster.iter() {
-        eventually("the member has counted the leader's put", async || {
-            ensure!(is_limited(member, "k").await);
-            Ok(())
-        })
-        .await?;
-    }
-    cluster.converged().await?;
-
-    cluster[follower].kill()?;
-    cluster[follower].start()?;
-    cluster[follower].ready().await?;
-    assert!(is_limited(&cluster[follower], "closed").await);
-
-    let file = cluster.dir().join("snapshot");
-    ctl(&cluster[leader], &format!("snapshot save {}", file.display()));
-    restore(&mut cluster, &[&*binary("gravenutl"); 3], &file, &[]).await?;
-    assert!(is_limited(&cluster[0], "closed").await);
-    Ok(())
-}
-
-#[tokio::test]
-async fn a_limit_expires_on_every_member_without_an_entry_and_a_dry_run_asks_them_all() -> Result<()> {
-    let mut cluster = Plan::of(3).start().await?;
-    let (leader, follower) = (cluster.leader().await?, cluster.follower().await?);
-    cluster[leader].client().put("k/1", "").await?;
-    assert!(ctl(&cluster[follower], "limit set k --writes 0 --dry-run").contains("k/"));
-
-    assert!(!ctl(&cluster[leader], "limit set long --writes 0 --for 10h").contains("does not enforce"));
-    ctl(&cluster[leader], "limit set short --writes 0 --for 1s");
-    let stored = [ctl(&cluster[leader], "role list"), ctl(&cluster[leader], "auth status")];
-    cluster.move_leader(follower).await?;
-    cluster[leader].kill()?;
-    cluster[leader].start()?;
-    cluster[leader].ready().await?;
-    for member in cluster.iter() {
-        assert_eq!([ctl(member, "role list"), ctl(member, "auth status")], stored);
-        eventually("only the short limit has expired", async || {
-            ensure!(is_limited(member, "long").await && !is_limited(member, "short").await);
-            Ok(())
-        })
-        .await?;
-    }
-    assert_eq!(ctl(&cluster[leader], "role list"), stored[0]);
-    Ok(())
-}
-
-#[tokio::test]
 #[ignore = "needs etcd in GRAVEN_ETCD"]
 async fn etcd_keeps_limits_and_has_the_same_data() -> Result<()> {
     let cluster = Plan::mix(&[server_binary(), &etcd()?]).start().await?;
@@ -152,6 +95,65 @@ mod long {
         assert!(ctl(&cluster[0], "alarm list").contains("NOSPACE"));
         // The alarm does not keep an operator from setting a limit.
         ctl(&cluster[0], "limit set live/ --keys 10");
+        Ok(())
+    }
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn limits_hold_for_the_cluster_and_survive_a_restart_and_a_restore() -> Result<()> {
+        let mut cluster = Plan::of(3).start().await?;
+        let (leader, follower) = (cluster.leader().await?, cluster.follower().await?);
+        ctl(&cluster[follower], "limit set closed --writes 0");
+        ctl(&cluster[follower], "limit set k --write-bytes 1kB");
+        for member in cluster.iter() {
+            wait_until("the member has the limit", || ctl(member, "limit list").contains("1.0 kB/s"));
+        }
+        cluster[leader].client().put("k", &"v".repeat(1_000_000)).await?;
+        for member in cluster.iter() {
+            eventually("the member has counted the leader's put", async || {
+                ensure!(is_limited(member, "k").await);
+                Ok(())
+            })
+            .await?;
+        }
+        cluster.converged().await?;
+
+        cluster[follower].kill()?;
+        cluster[follower].start()?;
+        cluster[follower].ready().await?;
+        assert!(is_limited(&cluster[follower], "closed").await);
+
+        let file = cluster.dir().join("snapshot");
+        ctl(&cluster[leader], &format!("snapshot save {}", file.display()));
+        restore(&mut cluster, &[&*binary("gravenutl"); 3], &file, &[]).await?;
+        assert!(is_limited(&cluster[0], "closed").await);
+        Ok(())
+    }
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn a_limit_expires_on_every_member_without_an_entry_and_a_dry_run_asks_them_all() -> Result<()> {
+        let mut cluster = Plan::of(3).start().await?;
+        let (leader, follower) = (cluster.leader().await?, cluster.follower().await?);
+        cluster[leader].client().put("k/1", "").await?;
+        assert!(ctl(&cluster[follower], "limit set k --writes 0 --dry-run").contains("k/"));
+
+        assert!(!ctl(&cluster[leader], "limit set long --writes 0 --for 10h").contains("does not enforce"));
+        ctl(&cluster[leader], "limit set short --writes 0 --for 1s");
+        let stored = [ctl(&cluster[leader], "role list"), ctl(&cluster[leader], "auth status")];
+        cluster.move_leader(follower).await?;
+        cluster[leader].kill()?;
+        cluster[leader].start()?;
+        cluster[leader].ready().await?;
+        for member in cluster.iter() {
+            assert_eq!([ctl(member, "role list"), ctl(member, "auth status")], stored);
+            eventually("only the short limit has expired", async || {
+                ensure!(is_limited(member, "long").await && !is_limited(member, "short").await);
+                Ok(())
+            })
+            .await?;
+        }
+        assert_eq!(ctl(&cluster[leader], "role list"), stored[0]);
         Ok(())
     }
 }

@@ -131,43 +131,6 @@ async fn a_corrupt_or_deleted_record_harms_nothing() -> Result<()> {
     Ok(())
 }
 
-#[tokio::test]
-async fn one_member_collects_all_records_and_only_root_sees_names() -> Result<()> {
-    let flags = ["--bcrypt-cost=4", "--warning-unary-request-duration=1ns"];
-    let mut cluster = Plan::of(3).flags(&flags).start().await?;
-    let client = cluster[1].client();
-    client.put("/salaries/march", "1").await?;
-    for name in ["root", "alice"] {
-        let user = AuthUserAddRequest { name: name.into(), password: name.into(), ..Default::default() };
-        client.auth().user_add(user).await?;
-    }
-    let role = AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() };
-    client.auth().user_grant_role(role).await?;
-    client.auth().auth_enable(AuthEnableRequest {}).await?;
-    let (root, alice) = (client.login("root", "root").await?, client.login("alice", "alice").await?);
-    for (user, is_root) in [(&root, true), (&alice, false)] {
-        eventually("the record of a peer", async || {
-            let all = records(&cluster[0], user.token().context("no token")?)?;
-            let peer = all.iter().find(|one| one["name"] == cluster[1].name()).context("not listed")?;
-            ensure!(sum(peer, "requests", Some("Put"), "values") == 1, "{all:?}");
-            ensure!(peer.to_string().contains("authentication is enabled"), "{peer}");
-            let warning =
-                items(peer, "events").find(|event| event["kind"] == "warning").context("no warning")?;
-            ensure!([warning["text"].is_string(), peer["loads"].is_array()] == [is_root; 2], "{peer}");
-            Ok(())
-        })
-        .await?;
-    }
-    cluster[2].kill()?;
-    eventually("one missing record", async || {
-        let all = records(&cluster[0], root.token().context("no token")?)?;
-        let missing: Vec<_> = all.iter().filter(|one| one["error"].is_string()).collect();
-        ensure!(all.len() == 3 && missing.len() == 1 && missing[0]["name"] == cluster[2].name(), "{all:?}");
-        Ok(())
-    })
-    .await
-}
-
 fn use_bucket(member: &mut Member, store: SocketAddr) {
     let endpoint = format!("http://{store}");
     let variables =
@@ -197,41 +160,6 @@ async fn expect_failed_checks(member: &Member, token: &str, expected: &[&str]) -
 }
 
 #[tokio::test]
-async fn each_file_of_the_next_start_and_a_silent_backup_store_are_reported() -> Result<()> {
-    let mut cluster = Plan::of(1).peer_tls().flags(&["--bcrypt-cost=4"]).prepare()?;
-    let (dir, port) = (cluster.dir().to_owned(), Port::reserve()?);
-    let (member, root) = (&mut cluster[0], dir.display());
-    TestCa::new().identity("server").write(&dir, "server");
-    fs::write(dir.join("secret"), "root")?;
-    fs::write(dir.join("jwt"), "a key that is long enough to sign tokens")?;
-    fs::write(dir.join("users"), r#"{"users": [{"name": "root", "passwordFile": "secret"}]}"#)?;
-    for flag in [
-        format!("--listen-client-urls={},https://{}", member.client_url(), port.address()),
-        format!("--cert-file={root}/server.crt"),
-        format!("--key-file={root}/server.key"),
-        format!("--auth-token=jwt,sign-method=HS256,priv-key={root}/jwt"),
-        format!("--users-file={root}/users"),
-        format!("--backup-url={root}/backup"),
-    ] {
-        member.set_flag(&flag);
-    }
-    let token = start_and_log_in(member).await?;
-    expect_failed_checks(member, &token, &[]).await?;
-
-    // A restart also discards the results of the checks.
-    member.kill()?;
-    let silent = TcpListener::bind("127.0.0.1:0")?;
-    use_bucket(member, silent.local_addr()?);
-    let token = start_and_log_in(member).await?;
-    fs::write(member.flag("--peer-key-file").context("no key")?, "not a key")?;
-    ["server.key", "jwt", "secret"].iter().try_for_each(|file| fs::remove_file(dir.join(file)))?;
-    let failed = ["client-tls", "peer-tls", "auth-token", "users-file"];
-    let checks = expect_failed_checks(member, &token, &failed).await?;
-    assert!(checks.contains("the backup's store did not respond within 2s"), "{checks}");
-    member.kill()
-}
-
-#[tokio::test]
 async fn a_backup_store_that_refuses_connections_is_reported() -> Result<()> {
     let (mut cluster, closed) = (Plan::of(1).prepare()?, Port::reserve()?);
     use_bucket(&mut cluster[0], closed.address());
@@ -244,4 +172,85 @@ async fn a_backup_store_that_refuses_connections_is_reported() -> Result<()> {
     })
     .await?;
     cluster[0].kill()
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn one_member_collects_all_records_and_only_root_sees_names() -> Result<()> {
+        let flags = ["--bcrypt-cost=4", "--warning-unary-request-duration=1ns"];
+        let mut cluster = Plan::of(3).flags(&flags).start().await?;
+        let client = cluster[1].client();
+        client.put("/salaries/march", "1").await?;
+        for name in ["root", "alice"] {
+            let user = AuthUserAddRequest { name: name.into(), password: name.into(), ..Default::default() };
+            client.auth().user_add(user).await?;
+        }
+        let role = AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() };
+        client.auth().user_grant_role(role).await?;
+        client.auth().auth_enable(AuthEnableRequest {}).await?;
+        let (root, alice) = (client.login("root", "root").await?, client.login("alice", "alice").await?);
+        for (user, is_root) in [(&root, true), (&alice, false)] {
+            eventually("the record of a peer", async || {
+                let all = records(&cluster[0], user.token().context("no token")?)?;
+                let peer = all.iter().find(|one| one["name"] == cluster[1].name()).context("not listed")?;
+                ensure!(sum(peer, "requests", Some("Put"), "values") == 1, "{all:?}");
+                ensure!(peer.to_string().contains("authentication is enabled"), "{peer}");
+                let warning =
+                    items(peer, "events").find(|event| event["kind"] == "warning").context("no warning")?;
+                ensure!([warning["text"].is_string(), peer["loads"].is_array()] == [is_root; 2], "{peer}");
+                Ok(())
+            })
+            .await?;
+        }
+        cluster[2].kill()?;
+        eventually("one missing record", async || {
+            let all = records(&cluster[0], root.token().context("no token")?)?;
+            let missing: Vec<_> = all.iter().filter(|one| one["error"].is_string()).collect();
+            ensure!(
+                all.len() == 3 && missing.len() == 1 && missing[0]["name"] == cluster[2].name(),
+                "{all:?}"
+            );
+            Ok(())
+        })
+        .await
+    }
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn each_file_of_the_next_start_and_a_silent_backup_store_are_reported() -> Result<()> {
+        let mut cluster = Plan::of(1).peer_tls().flags(&["--bcrypt-cost=4"]).prepare()?;
+        let (dir, port) = (cluster.dir().to_owned(), Port::reserve()?);
+        let (member, root) = (&mut cluster[0], dir.display());
+        TestCa::new().identity("server").write(&dir, "server");
+        fs::write(dir.join("secret"), "root")?;
+        fs::write(dir.join("jwt"), "a key that is long enough to sign tokens")?;
+        fs::write(dir.join("users"), r#"{"users": [{"name": "root", "passwordFile": "secret"}]}"#)?;
+        for flag in [
+            format!("--listen-client-urls={},https://{}", member.client_url(), port.address()),
+            format!("--cert-file={root}/server.crt"),
+            format!("--key-file={root}/server.key"),
+            format!("--auth-token=jwt,sign-method=HS256,priv-key={root}/jwt"),
+            format!("--users-file={root}/users"),
+            format!("--backup-url={root}/backup"),
+        ] {
+            member.set_flag(&flag);
+        }
+        let token = start_and_log_in(member).await?;
+        expect_failed_checks(member, &token, &[]).await?;
+
+        // A restart also discards the results of the checks.
+        member.kill()?;
+        let silent = TcpListener::bind("127.0.0.1:0")?;
+        use_bucket(member, silent.local_addr()?);
+        let token = start_and_log_in(member).await?;
+        fs::write(member.flag("--peer-key-file").context("no key")?, "not a key")?;
+        ["server.key", "jwt", "secret"].iter().try_for_each(|file| fs::remove_file(dir.join(file)))?;
+        let failed = ["client-tls", "peer-tls", "auth-token", "users-file"];
+        let checks = expect_failed_checks(member, &token, &failed).await?;
+        assert!(checks.contains("the backup's store did not respond within 2s"), "{checks}");
+        member.kill()
+    }
 }

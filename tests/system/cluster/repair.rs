@@ -163,24 +163,6 @@ async fn repair_on_a_small_disk(cluster: &mut Cluster) -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_small_disk_loses_the_corrupt_files_once_the_others_have_a_quorum() -> Result<()> {
-    let mut cluster = Plan::of(3).flags(FLAGS).start().await?;
-    wait_for_peer_file(&cluster[2]).await?;
-    cluster[2].kill()?;
-    // The files of an earlier repair are deleted while the member runs.
-    let quarantine = cluster[2].data_dir().join("member/damaged");
-    fs::create_dir_all(quarantine.join("5"))?;
-    let disk = rustix::fs::statvfs(&quarantine)?;
-    File::create(quarantine.join("5/db"))?.set_len(disk.f_blocks * disk.f_frsize)?;
-    cluster.start().await?;
-    cluster[2].logs("deleted the corrupt files because the disk is short of space").await?;
-    assert!(!quarantine.exists());
-    cluster.converged().await?;
-
-    repair_on_a_small_disk(&mut cluster).await
-}
-
-#[tokio::test]
 async fn a_new_member_and_a_forced_cluster_keep_the_files_of_earlier_repairs() -> Result<()> {
     let mut cluster = Plan::of(1).flags(FLAGS).prepare()?;
     let (dir, log_dir) = (cluster[0].data_dir().join("member"), cluster[0].dir().join("log-disk"));
@@ -199,47 +181,6 @@ async fn a_new_member_and_a_forced_cluster_keep_the_files_of_earlier_repairs() -
 }
 
 #[tokio::test]
-async fn a_member_whose_program_was_replaced_restarts_and_pings_the_watchdog() -> Result<()> {
-    let mut cluster = Plan::of(3).on_disk().flags(FLAGS).prepare()?;
-    let (program, socket) = (cluster.dir().join("graven"), cluster.dir().join("notify"));
-    if fs::hard_link(server_binary().canonicalize()?, &program).is_err() {
-        // If this process wrote the copy, another test's child could inherit the open file and keep it busy.
-        ensure!(std::process::Command::new("cp").arg(server_binary()).arg(&program).status()?.success());
-    }
-    cluster[2].program.clone_from(&program);
-    cluster.start().await?;
-    cluster.put("first", &"first value".repeat(2)).await?;
-    cluster.converged().await?;
-    wait_for_peer_file(&cluster[2]).await?;
-    cluster.iter_mut().try_for_each(Member::kill)?;
-    corrupt_at(&database(&cluster[2]), 0, 8192)?;
-
-    let systemd = UnixDatagram::bind(&socket)?;
-    systemd.set_read_timeout(Some(TIMEOUT))?;
-    let variables = [("NOTIFY_SOCKET", socket.display().to_string()), ("WATCHDOG_USEC", "300000".into())];
-    cluster[2].environment = variables.map(|(name, value)| (name.to_owned(), value)).into();
-    // The member opens its log output first, and a FIFO holds it there until the program is replaced.
-    let fifo = cluster.dir().join("fifo");
-    rustix::fs::mkfifoat(rustix::fs::CWD, &fifo, rustix::fs::Mode::RWXU)?;
-    cluster[2].set_flag(&format!("--log-outputs=stderr,{}", fifo.display()));
-    cluster[2].start()?;
-    fs::remove_file(&program)?;
-    fs::write(&program, "another version")?;
-    let _reader = File::options().read(true).write(true).open(&fifo)?;
-
-    cluster[2].logs(QUARANTINED).await?;
-    // Without its peers the member cannot become ready.
-    for _ in 0..3 {
-        let mut state = [0; 64];
-        let bytes = systemd.recv(&mut state)?;
-        assert_eq!(&state[..bytes], b"WATCHDOG=1");
-    }
-    let pid = cluster[2].pid().unwrap_or_default();
-    assert_eq!(fs::read_to_string(format!("/proc/{pid}/comm"))?, "graven\n");
-    Ok(())
-}
-
-#[tokio::test]
 async fn one_of_two_voters_keeps_its_files_and_stops() -> Result<()> {
     let mut cluster = Plan::of(2).start().await?;
     wait_for_peer_file(&cluster[1]).await?;
@@ -251,20 +192,6 @@ async fn one_of_two_voters_keeps_its_files_and_stops() -> Result<()> {
         cluster[1].log().contains("no quorum without it")
             && !cluster[1].data_dir().join("member/damaged").exists()
     );
-    Ok(())
-}
-
-#[tokio::test]
-async fn a_member_with_another_history_is_not_repaired() -> Result<()> {
-    let mut cluster = Plan::of(3).start().await?;
-    wait_for_peer_file(&cluster[2]).await?;
-    cluster[2].kill()?;
-    corrupt_at(&database(&cluster[2]), 0, 8192)?;
-    File::create(cluster[2].data_dir().join("member/wal/diverged"))?;
-    cluster[2].start()?;
-    assert_eq!(cluster[2].exited().await?.code(), Some(1));
-    cluster[2].logs("from another history").await?;
-    assert!(!cluster[2].data_dir().join("member/damaged").exists());
     Ok(())
 }
 
@@ -299,5 +226,86 @@ mod timed {
         cluster[0].set_flag(&flag);
         cluster.start().await?;
         repair_each_corruption(cluster, 0).await
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn a_small_disk_loses_the_corrupt_files_once_the_others_have_a_quorum() -> Result<()> {
+        let mut cluster = Plan::of(3).flags(FLAGS).start().await?;
+        wait_for_peer_file(&cluster[2]).await?;
+        cluster[2].kill()?;
+        // The files of an earlier repair are deleted while the member runs.
+        let quarantine = cluster[2].data_dir().join("member/damaged");
+        fs::create_dir_all(quarantine.join("5"))?;
+        let disk = rustix::fs::statvfs(&quarantine)?;
+        File::create(quarantine.join("5/db"))?.set_len(disk.f_blocks * disk.f_frsize)?;
+        cluster.start().await?;
+        cluster[2].logs("deleted the corrupt files because the disk is short of space").await?;
+        assert!(!quarantine.exists());
+        cluster.converged().await?;
+
+        repair_on_a_small_disk(&mut cluster).await
+    }
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn a_member_with_another_history_is_not_repaired() -> Result<()> {
+        let mut cluster = Plan::of(3).start().await?;
+        wait_for_peer_file(&cluster[2]).await?;
+        cluster[2].kill()?;
+        corrupt_at(&database(&cluster[2]), 0, 8192)?;
+        File::create(cluster[2].data_dir().join("member/wal/diverged"))?;
+        cluster[2].start()?;
+        assert_eq!(cluster[2].exited().await?.code(), Some(1));
+        cluster[2].logs("from another history").await?;
+        assert!(!cluster[2].data_dir().join("member/damaged").exists());
+        Ok(())
+    }
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn a_member_whose_program_was_replaced_restarts_and_pings_the_watchdog() -> Result<()> {
+        let mut cluster = Plan::of(3).on_disk().flags(FLAGS).prepare()?;
+        let (program, socket) = (cluster.dir().join("graven"), cluster.dir().join("notify"));
+        if fs::hard_link(server_binary().canonicalize()?, &program).is_err() {
+            // If this process wrote the copy, another test's child could inherit the open file and keep it
+            // busy.
+            ensure!(std::process::Command::new("cp").arg(server_binary()).arg(&program).status()?.success());
+        }
+        cluster[2].program.clone_from(&program);
+        cluster.start().await?;
+        cluster.put("first", &"first value".repeat(2)).await?;
+        cluster.converged().await?;
+        wait_for_peer_file(&cluster[2]).await?;
+        cluster.iter_mut().try_for_each(Member::kill)?;
+        corrupt_at(&database(&cluster[2]), 0, 8192)?;
+
+        let systemd = UnixDatagram::bind(&socket)?;
+        systemd.set_read_timeout(Some(TIMEOUT))?;
+        let variables = [("NOTIFY_SOCKET", socket.display().to_string()), ("WATCHDOG_USEC", "300000".into())];
+        cluster[2].environment = variables.map(|(name, value)| (name.to_owned(), value)).into();
+        // The member opens its log output first, and a FIFO holds it there until the program is replaced.
+        let fifo = cluster.dir().join("fifo");
+        rustix::fs::mkfifoat(rustix::fs::CWD, &fifo, rustix::fs::Mode::RWXU)?;
+        cluster[2].set_flag(&format!("--log-outputs=stderr,{}", fifo.display()));
+        cluster[2].start()?;
+        fs::remove_file(&program)?;
+        fs::write(&program, "another version")?;
+        let _reader = File::options().read(true).write(true).open(&fifo)?;
+
+        cluster[2].logs(QUARANTINED).await?;
+        // Without its peers the member cannot become ready.
+        for _ in 0..3 {
+            let mut state = [0; 64];
+            let bytes = systemd.recv(&mut state)?;
+            assert_eq!(&state[..bytes], b"WATCHDOG=1");
+        }
+        let pid = cluster[2].pid().unwrap_or_default();
+        assert_eq!(fs::read_to_string(format!("/proc/{pid}/comm"))?, "graven\n");
+        Ok(())
     }
 }

@@ -49,36 +49,6 @@ fn restore_beside(member: &Member, file: &Path, target: &Path) -> Result<Output>
     Ok(command.arg("--data-dir").arg(target).current_dir(member.data_dir().join("member")).output()?)
 }
 
-#[tokio::test]
-async fn a_database_restores_its_last_checkpoint_once_its_member_is_down() -> Result<()> {
-    let tool = &*binary("gravenutl");
-    let mut cluster = Plan::of(2).flags(&["--snapshot-count=1"]).start().await?;
-    let revision = cluster.put("key", "value").await?;
-    let index = cluster[cluster.leader().await?].client().status().await?.raft_index;
-    wait_for_checkpoint(&cluster[0], index).await?;
-
-    let database = cluster[0].data_dir().join("member/db");
-    let [link, copy, target] = ["link", "copy", "restored"].map(|name| cluster.dir().join(name));
-    std::os::unix::fs::symlink(&database, &link)?;
-    for file in [database.as_path(), link.as_path(), Path::new("db")] {
-        let output = restore_beside(&cluster[0], file, &target)?;
-        let stderr = String::from_utf8(output.stderr)?;
-        assert_eq!(output.status.code(), Some(1), "{stderr}");
-        assert!(stderr.contains("is in use by") && stderr.contains("stop the member first"), "{stderr}");
-        assert!(!target.exists());
-    }
-    cluster[0].kill()?;
-    let output = restore_beside(&cluster[0], &database, &target)?;
-    assert!(output.status.success(), "{output:?}");
-
-    std::fs::copy(&database, &copy)?;
-    let stderr = restore(&mut cluster, &[tool, tool], &copy, &["--skip-hash-check"]).await?;
-    assert!(stderr.contains("last checkpoint"), "{stderr}");
-    assert!(cluster.converged().await? >= revision);
-    assert_eq!(cluster[1].client().get_local("key").await?.as_deref(), Some("value"));
-    Ok(())
-}
-
 /// The restore that Kubernetes needs leaves a record in etcd's history that is visible only in hashes.
 #[tokio::test]
 #[ignore = "needs etcd in GRAVEN_ETCD, and etcdutl beside it"]
@@ -127,4 +97,39 @@ async fn beside_etcd_a_bumped_revision_leaves_hashes_equal() -> Result<()> {
         cluster.converged().await?;
     }
     Ok(())
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn a_database_restores_its_last_checkpoint_once_its_member_is_down() -> Result<()> {
+        let tool = &*binary("gravenutl");
+        let mut cluster = Plan::of(2).flags(&["--snapshot-count=1"]).start().await?;
+        let revision = cluster.put("key", "value").await?;
+        let index = cluster[cluster.leader().await?].client().status().await?.raft_index;
+        wait_for_checkpoint(&cluster[0], index).await?;
+
+        let database = cluster[0].data_dir().join("member/db");
+        let [link, copy, target] = ["link", "copy", "restored"].map(|name| cluster.dir().join(name));
+        std::os::unix::fs::symlink(&database, &link)?;
+        for file in [database.as_path(), link.as_path(), Path::new("db")] {
+            let output = restore_beside(&cluster[0], file, &target)?;
+            let stderr = String::from_utf8(output.stderr)?;
+            assert_eq!(output.status.code(), Some(1), "{stderr}");
+            assert!(stderr.contains("is in use by") && stderr.contains("stop the member first"), "{stderr}");
+            assert!(!target.exists());
+        }
+        cluster[0].kill()?;
+        let output = restore_beside(&cluster[0], &database, &target)?;
+        assert!(output.status.success(), "{output:?}");
+
+        std::fs::copy(&database, &copy)?;
+        let stderr = restore(&mut cluster, &[tool, tool], &copy, &["--skip-hash-check"]).await?;
+        assert!(stderr.contains("last checkpoint"), "{stderr}");
+        assert!(cluster.converged().await? >= revision);
+        assert_eq!(cluster[1].client().get_local("key").await?.as_deref(), Some("value"));
+        Ok(())
+    }
 }

@@ -97,59 +97,8 @@ async fn a_lagging_follower_deletes_a_partial_snapshot_and_catches_up_by_another
     Ok(())
 }
 
-/// The leader cannot dial the learner, and the test begins a snapshot in its place.
-#[tokio::test]
-async fn a_learner_that_receives_a_snapshot_serves_only_its_status() -> Result<()> {
-    let mut cluster = Plan::of(1).flags(SHORT_LOG).proxied().start().await?;
-    fill(&cluster, 30, 1).await?;
-    let learner = cluster.add(server_binary(), Role::Learner).await?;
-    let client = cluster[0].client();
-    let header = client.status().await?.header.context("no header")?;
-    let (from, to) =
-        (header.member_id, client.members().await?.iter().find(|it| it.is_learner).context("not added")?.id);
-    cluster.network().refuse(0, learner);
-    cluster[learner].start()?;
-    cluster[learner].logs("peer became active").await?;
-
-    // `MsgSnap`, with a snapshot at index 99 of term 1 whose only voter is member 1.
-    let mut head = vec![0x08, 7, 0x4a, 10, 0x12, 8, 0x0a, 2, 0x08, 1, 0x10, 99, 0x18, 1];
-    for (tag, number) in [(2, to), (3, from), (4, header.raft_term)] {
-        prost::encoding::uint64::encode(tag, &number, &mut head);
-    }
-    let url = cluster[learner].flag("--listen-peer-urls").context("no listener")?;
-    let mut transfer = test_support::http::Connection::open(url.trim_start_matches("http://"))?;
-    let request = format!(
-        "POST /raft/snapshot HTTP/1.1\r\nX-Server-From: {from:x}\r\nX-Server-Version: 3.7.1\r\n\
-         X-Etcd-Cluster-ID: {:x}\r\nContent-Length: 99999\r\n\r\n",
-        header.cluster_id
-    );
-    transfer.send([request.as_bytes(), &(head.len() as u64).to_be_bytes(), &head, &[0; 100]].concat())?;
-
-    let client = cluster[learner].client();
-    let status = eventually("the learner responds", async || Ok(client.status().await?)).await?;
-    assert!(status.is_learner && status.errors.concat().contains("learner is not ready"), "{status:?}");
-    assert!(client.get_local("fill/0").await.unwrap_err().message().contains("learner is not ready"));
-    assert!(client.put("key", "value").await.unwrap_err().message().contains("not supported for learner"));
-
-    drop(transfer);
-    cluster.network().heal();
-    cluster[learner].ready().await?;
-    assert_eq!(client.get_local("fill/0").await?.as_deref(), Some("v"));
-    Ok(())
-}
-
 fn has_sent(cluster: &Cluster, form: &str) -> bool {
     cluster.iter().any(|member| member.log().contains(&format!("\"form\":\"{form}\"")))
-}
-
-#[tokio::test]
-async fn a_follower_without_compression_gets_a_snapshot_in_etcds_format() -> Result<()> {
-    let mut cluster = Plan::of(3).flags(SHORT_LOG).prepare()?;
-    cluster[2].set_flag("--compression=false");
-    cluster.start().await?;
-    catch_up(&mut cluster).await?;
-    assert!(has_sent(&cluster, "bbolt") && !has_sent(&cluster, "stored"));
-    Ok(())
 }
 
 #[tokio::test]
@@ -174,45 +123,6 @@ fn run_gravenutl(command: &str, data_dir: &Path) -> Result<(Option<i32>, serde_j
     let output =
         Command::for_test(binary("gravenutl")).args([command, "--write-out=json"]).arg(data_dir).output()?;
     Ok((output.status.code(), serde_json::from_slice(&output.stdout)?))
-}
-
-#[tokio::test]
-async fn check_honors_the_marker_files_in_the_wal_directory() -> Result<()> {
-    let small = ["--wal-segment-bytes=1048576", "--max-request-bytes=65536"];
-    let mut cluster = Plan::of(3).flags(SHORT_LOG).flags(&small).start().await?;
-    let (data, old) = (cluster[2].data_dir(), cluster.dir().join("old-log"));
-    let log = data.join("member/wal");
-    cluster[2].terminate().await?;
-    ensure!(Command::new("cp").arg("-a").args([&log, &old]).status()?.success());
-    fill(&cluster, 120, 1024).await?;
-    // After a restart the leader retains no entries for the stopped member.
-    cluster[0].terminate().await?;
-    cluster[1].terminate().await?;
-    cluster.start().await?;
-    cluster.converged().await?;
-    cluster[2].logs("installed snapshot").await?;
-    cluster[2].terminate().await?;
-
-    // The new database with the old WAL, as a crash during the installation leaves them.
-    fs::remove_dir_all(&log)?;
-    fs::rename(&old, &log)?;
-    let (_, report) = run_gravenutl("inspect", &data)?;
-    let metas = report["database"]["metas"].as_array().context("no meta pages")?;
-    let newest = metas.iter().max_by_key(|meta| meta["generation"].as_u64()).context("no meta page")?;
-    let installing = format!("installing-{}-{}", newest["applied_index"], newest["applied_term"]);
-    for (marker, expected) in
-        [("installing-1-1", 1), (installing.as_str(), 0), ("recovering", 0), ("wiped", 1), ("diverged", 1)]
-    {
-        fs::write(log.join(marker), "")?;
-        let (code, report) = run_gravenutl("check", &data)?;
-        assert_eq!(code, Some(expected), "{marker}: {report}");
-        assert!(report["findings"].to_string().contains(marker), "{marker}: {report}");
-    }
-    let mut export = Command::for_test(binary("gravenutl"));
-    export.args(["export", "--data-dir"]).arg(&data).arg("--to").arg(cluster.dir().join("out"));
-    let output = export.output()?;
-    assert!(String::from_utf8_lossy(&output.stderr).contains("has lost data"), "{output:?}");
-    Ok(())
 }
 
 /// A log of the first format has many requests in one entry, which would crash etcd.
@@ -256,8 +166,8 @@ mod long {
         let (leader, follower) = (cluster.leader().await?, cluster.follower().await?);
         cluster.put("before", "the stop").await?;
         cluster.converged().await?;
-        // Memory keeps 64 MiB of entries, and more until the follower has missed three heartbeats. A fast machine may
-        // finish the first attempt before then.
+        // Memory keeps 64 MiB of entries, and more until the follower has missed three heartbeats. A fast
+        // machine may finish the first attempt before then.
         for mebibytes in [70, 400] {
             cluster[follower].terminate().await?;
             fill(&cluster, mebibytes, 1 << 20).await?;
@@ -270,5 +180,106 @@ mod long {
             }
         }
         bail!("the leader has not read its log");
+    }
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn check_honors_the_marker_files_in_the_wal_directory() -> Result<()> {
+        let small = ["--wal-segment-bytes=1048576", "--max-request-bytes=65536"];
+        let mut cluster = Plan::of(3).flags(SHORT_LOG).flags(&small).start().await?;
+        let (data, old) = (cluster[2].data_dir(), cluster.dir().join("old-log"));
+        let log = data.join("member/wal");
+        cluster[2].terminate().await?;
+        ensure!(Command::new("cp").arg("-a").args([&log, &old]).status()?.success());
+        fill(&cluster, 120, 1024).await?;
+        // After a restart the leader retains no entries for the stopped member.
+        cluster[0].terminate().await?;
+        cluster[1].terminate().await?;
+        cluster.start().await?;
+        cluster.converged().await?;
+        cluster[2].logs("installed snapshot").await?;
+        cluster[2].terminate().await?;
+
+        // The new database with the old WAL, as a crash during the installation leaves them.
+        fs::remove_dir_all(&log)?;
+        fs::rename(&old, &log)?;
+        let (_, report) = run_gravenutl("inspect", &data)?;
+        let metas = report["database"]["metas"].as_array().context("no meta pages")?;
+        let newest = metas.iter().max_by_key(|meta| meta["generation"].as_u64()).context("no meta page")?;
+        let installing = format!("installing-{}-{}", newest["applied_index"], newest["applied_term"]);
+        for (marker, expected) in [
+            ("installing-1-1", 1),
+            (installing.as_str(), 0),
+            ("recovering", 0),
+            ("wiped", 1),
+            ("diverged", 1),
+        ] {
+            fs::write(log.join(marker), "")?;
+            let (code, report) = run_gravenutl("check", &data)?;
+            assert_eq!(code, Some(expected), "{marker}: {report}");
+            assert!(report["findings"].to_string().contains(marker), "{marker}: {report}");
+        }
+        let mut export = Command::for_test(binary("gravenutl"));
+        export.args(["export", "--data-dir"]).arg(&data).arg("--to").arg(cluster.dir().join("out"));
+        let output = export.output()?;
+        assert!(String::from_utf8_lossy(&output.stderr).contains("has lost data"), "{output:?}");
+        Ok(())
+    }
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn a_follower_without_compression_gets_a_snapshot_in_etcds_format() -> Result<()> {
+        let mut cluster = Plan::of(3).flags(SHORT_LOG).prepare()?;
+        cluster[2].set_flag("--compression=false");
+        cluster.start().await?;
+        catch_up(&mut cluster).await?;
+        assert!(has_sent(&cluster, "bbolt") && !has_sent(&cluster, "stored"));
+        Ok(())
+    }
+
+    /// The leader cannot dial the learner, and the test begins a snapshot in its place.
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn a_learner_that_receives_a_snapshot_serves_only_its_status() -> Result<()> {
+        let mut cluster = Plan::of(1).flags(SHORT_LOG).proxied().start().await?;
+        fill(&cluster, 30, 1).await?;
+        let learner = cluster.add(server_binary(), Role::Learner).await?;
+        let client = cluster[0].client();
+        let header = client.status().await?.header.context("no header")?;
+        let (from, to) = (
+            header.member_id,
+            client.members().await?.iter().find(|it| it.is_learner).context("not added")?.id,
+        );
+        cluster.network().refuse(0, learner);
+        cluster[learner].start()?;
+        cluster[learner].logs("peer became active").await?;
+
+        // `MsgSnap`, with a snapshot at index 99 of term 1 whose only voter is member 1.
+        let mut head = vec![0x08, 7, 0x4a, 10, 0x12, 8, 0x0a, 2, 0x08, 1, 0x10, 99, 0x18, 1];
+        for (tag, number) in [(2, to), (3, from), (4, header.raft_term)] {
+            prost::encoding::uint64::encode(tag, &number, &mut head);
+        }
+        let url = cluster[learner].flag("--listen-peer-urls").context("no listener")?;
+        let mut transfer = test_support::http::Connection::open(url.trim_start_matches("http://"))?;
+        let request = format!(
+            "POST /raft/snapshot HTTP/1.1\r\nX-Server-From: {from:x}\r\nX-Server-Version: 3.7.1\r\n\
+             X-Etcd-Cluster-ID: {:x}\r\nContent-Length: 99999\r\n\r\n",
+            header.cluster_id
+        );
+        transfer.send([request.as_bytes(), &(head.len() as u64).to_be_bytes(), &head, &[0; 100]].concat())?;
+
+        let client = cluster[learner].client();
+        let status = eventually("the learner responds", async || Ok(client.status().await?)).await?;
+        assert!(status.is_learner && status.errors.concat().contains("learner is not ready"), "{status:?}");
+        assert!(client.get_local("fill/0").await.unwrap_err().message().contains("learner is not ready"));
+        assert!(
+            client.put("key", "value").await.unwrap_err().message().contains("not supported for learner")
+        );
+
+        drop(transfer);
+        cluster.network().heal();
+        cluster[learner].ready().await?;
+        assert_eq!(client.get_local("fill/0").await?.as_deref(), Some("v"));
+        Ok(())
     }
 }

@@ -36,24 +36,6 @@ async fn restart(cluster: &mut Cluster, n: usize, version: &str) -> Result<()> {
     cluster.start().await
 }
 
-#[tokio::test]
-async fn the_reported_version_holds_the_cluster_back_and_ends_a_downgrade() -> Result<()> {
-    let mut cluster = Plan::of(2).flags(&["--downgrade-check-time=200ms"]).prepare()?;
-    cluster[1].set_flag("--reported-version=3.6");
-    cluster.start().await?;
-    wait_for_version(&cluster, "3.6.0", "").await?;
-    restart(&mut cluster, 1, "3.7").await?;
-    wait_for_version(&cluster, "3.7.0", "").await?;
-    _ = final_outcome(async || downgrade(&cluster, Enable, "3.6").await).await?;
-    for n in 0..2 {
-        wait_for_version(&cluster, "3.6.0", "3.6.0").await?;
-        restart(&mut cluster, n, "3.6").await?;
-    }
-    wait_for_version(&cluster, "3.6.0", "").await?;
-    assert!(restart(&mut cluster, 1, "3.5").await.is_err());
-    cluster[1].logs("server version is lower than determined cluster version").await
-}
-
 /// The follower receives the request, so one binary proposes the downgrade and the other changes the cluster version.
 async fn downgrade_beside_etcd(programs: [&Path; 2]) -> Result<()> {
     let cluster = Plan::mix(&programs).start().await?;
@@ -121,4 +103,27 @@ async fn an_outdated_etcd_is_joined_only_with_a_flag() -> Result<()> {
         cluster.close();
     }
     Ok(())
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn the_reported_version_holds_the_cluster_back_and_ends_a_downgrade() -> Result<()> {
+        let mut cluster = Plan::of(2).flags(&["--downgrade-check-time=200ms"]).prepare()?;
+        cluster[1].set_flag("--reported-version=3.6");
+        cluster.start().await?;
+        wait_for_version(&cluster, "3.6.0", "").await?;
+        restart(&mut cluster, 1, "3.7").await?;
+        wait_for_version(&cluster, "3.7.0", "").await?;
+        _ = final_outcome(async || downgrade(&cluster, Enable, "3.6").await).await?;
+        for n in 0..2 {
+            wait_for_version(&cluster, "3.6.0", "3.6.0").await?;
+            restart(&mut cluster, n, "3.6").await?;
+        }
+        wait_for_version(&cluster, "3.6.0", "").await?;
+        assert!(restart(&mut cluster, 1, "3.5").await.is_err());
+        cluster[1].logs("server version is lower than determined cluster version").await
+    }
 }

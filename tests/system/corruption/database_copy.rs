@@ -40,15 +40,20 @@ async fn the_database_is_complete_after_an_orderly_stop() -> Result<()> {
     Ok(())
 }
 
-#[tokio::test]
-async fn the_database_becomes_complete_on_a_member_that_has_lost_its_quorum() -> Result<()> {
-    let mut cluster = Plan::of(2).start().await?;
-    let expected = put_keys(&cluster).await?;
-    cluster[1].kill()?;
-    eventually("a copy has all keys", async || {
-        let found = hash_of_copy(&cluster)?;
-        ensure!(found == expected, "{found} instead of {expected}");
-        Ok(())
-    })
-    .await
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn the_database_becomes_complete_on_a_member_that_has_lost_its_quorum() -> Result<()> {
+        let mut cluster = Plan::of(2).start().await?;
+        let expected = put_keys(&cluster).await?;
+        cluster[1].kill()?;
+        eventually("a copy has all keys", async || {
+            let found = hash_of_copy(&cluster)?;
+            ensure!(found == expected, "{found} instead of {expected}");
+            Ok(())
+        })
+        .await
+    }
 }

@@ -189,25 +189,30 @@ fn check_and_the_server_agree_on_every_kind_of_corruption() {
     }
 }
 
-/// `check` works on a read-only file system, but the server does not start.
-#[test]
-fn only_check_works_on_a_read_only_file_system() {
-    let dir = memory_dir();
-    let data = &Base::make(&dir.path().join("data")).unwrap().data;
-    let Some(read_only) = access::read_only(data) else {
-        return test_size::skip("cannot create a read-only mount");
-    };
-    let before = dir_contents(data);
-    let launcher = Launcher { wrapper: read_only.wrapper, ..base::launcher() };
-    let output =
-        launcher.wrap(Command::for_test(binary("gravenutl")).arg("check").arg(data)).output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    match launcher.serve(data).unwrap() {
-        Outcome::Exited(status, log) => {
-            assert_eq!(status.code(), Some(1), "{log}");
-            assert!(log.contains("Read-only file system"), "{log}");
+mod long {
+    use super::*;
+
+    /// `check` works on a read-only file system, but the server does not start.
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn only_check_works_on_a_read_only_file_system() {
+        let dir = memory_dir();
+        let data = &Base::make(&dir.path().join("data")).unwrap().data;
+        let Some(read_only) = access::read_only(data) else {
+            return test_size::skip("cannot create a read-only mount");
+        };
+        let before = dir_contents(data);
+        let launcher = Launcher { wrapper: read_only.wrapper, ..base::launcher() };
+        let output =
+            launcher.wrap(Command::for_test(binary("gravenutl")).arg("check").arg(data)).output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        match launcher.serve(data).unwrap() {
+            Outcome::Exited(status, log) => {
+                assert_eq!(status.code(), Some(1), "{log}");
+                assert!(log.contains("Read-only file system"), "{log}");
+            }
+            Outcome::Serving(..) => panic!("the server started on a read-only file system"),
         }
-        Outcome::Serving(..) => panic!("the server started on a read-only file system"),
+        assert!(dir_contents(data) == before, "something changed");
     }
-    assert!(dir_contents(data) == before, "something changed");
 }

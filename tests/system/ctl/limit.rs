@@ -98,24 +98,6 @@ fn a_dry_run_names_who_would_be_rejected_and_changes_nothing() {
     assert_eq!([ctl(server, "role list"), ctl(server, "auth status")], before);
 }
 
-#[test]
-fn a_user_without_any_allowance_can_still_delete_renew_and_probe() {
-    let server = &Server::start(&["--bcrypt-cost=4"]).unwrap();
-    for line in ["user add root:p", "user add app:p", "user grant-role app root", "auth enable"] {
-        ctl(server, line);
-    }
-    ctl(server, "--user=root:p limit set --client app --writes 0 --read-bytes 0");
-    for line in ["put k v", "get k", "get k --prefix"] {
-        let limited = ["app", "root"].map(|user| is_limited(server, &format!("--user={user}:p {line}")));
-        assert_eq!(limited, [true, false], "{line}");
-    }
-    let granted = ctl(server, "--user=app:p lease grant 9000");
-    let renewal = format!("lease keep-alive --once {}", granted.split(' ').nth(1).unwrap());
-    for line in ["del k", &renewal, "endpoint health", "limit remove --client app"] {
-        ctl(server, &format!("--user=app:p {line}"));
-    }
-}
-
 #[tokio::test]
 async fn responses_of_every_size_and_streams_count_as_read_bytes() {
     let server = &Server::start(&[]).unwrap();
@@ -159,45 +141,6 @@ fn a_limit_on_a_client_warns_if_clients_need_no_name() {
     let server = &Server::start(&[]).unwrap();
     assert!(run(server, "limit set --client app --writes 1").1.contains("--client-cert-auth"));
     assert_eq!(run(server, "limit set app --writes 1").1, "");
-}
-
-#[test]
-fn an_invalid_or_unconfirmed_limit_changes_nothing() {
-    let server = &Server::start(&[]).unwrap();
-    for (arguments, code, reason) in [
-        ("/a", 128, "needs --bytes"),
-        ("--keys 1", 128, "one prefix or --client"),
-        ("/a --keys=-1", 128, "a whole number"),
-        ("/a --bytes 5mb", 128, "a size such as"),
-        ("/a --bytes 0.5", 128, "a size such as"),
-        ("/a --bytes 99999999999TB", 128, "at most"),
-        ("/a --each namespace --keys 1", 128, "child or key"),
-        ("/a --each child --keys 1", 128, "ends with \"/\""),
-        ("/a --depth 2 --keys 1", 128, "need --each child"),
-        ("--client app --bytes 1MB", 128, "no owner"),
-        ("/a --keys 1 --for 1", 128, "--for must be a duration"),
-        ("/a --keys 1 --for 1d", 128, "--for must be a duration"),
-        ("/a --keys 1 --for 0s", 128, "from 1s to 8760h"),
-        ("/a --keys 1 --for=-1h", 128, "from 1s to 8760h"),
-        ("/a --keys 1 --for 8761h", 128, "from 1s to 8760h"),
-        ("/a --each child --keys 1 --dry-run", 128, "ends with \"/\""),
-        ("/ --writes 1 --for 1h", 1, "--yes"),
-        ("/ --writes 1", 1, "--yes"),
-        ("/registry/ --each key --writes 1", 1, "--yes"),
-        ("/registry/leases/kube-system/ --keys 1", 1, "--yes"),
-        ("/registry/pods/ --writes 0", 1, "--yes"),
-        ("/registry/pods/ --each child --keys 1", 1, "not confined to one namespace"),
-        ("/registry/pods/ci --read-bytes 1MB", 1, "NAMESPACE/"),
-        ("--client kube-apiserver-etcd-client --writes 1", 1, "--yes"),
-    ] {
-        let result = run(server, &format!("limit set {arguments}"));
-        assert!(result.2 == code && result.1.contains(reason), "{arguments}: {result:?}");
-    }
-    ctl(server, "put /registry/minions/n1 k8s:enc:x");
-    assert!(run(server, "limit set /registry/minions/ --writes 1").1.contains("(name a key with --exact)"));
-    assert_eq!(ctl(server, "limit list"), "No limit is set.\n");
-    ctl(server, "limit set /registry/pods/ci/ --writes 1");
-    ctl(server, "limit set /registry/ --writes 1 --yes");
 }
 
 #[test]
@@ -320,29 +263,97 @@ async fn doctor_tells_one_list_from_repeated_ones() {
     assert!(lists >= 4, "{lists} lists");
 }
 
-#[test]
-fn doctor_names_the_field_manager_and_a_limit_that_stops_it() {
-    let server =
-        &Server::start(&["--quota-backend-bytes=2000000", "--auto-compaction-before-quota"]).unwrap();
-    let metadata = json!({"managedFields": [{"manager": "cache-sync"}]});
-    let object = json!({"apiVersion": "v1", "kind": "A", "metadata": metadata, "data": "x".repeat(90_000)});
-    let put = format!("put /registry/a/ci/cache {object}");
-    let mut body = String::new();
-    wait_until("a finding", || {
-        (0..5).for_each(|_| _ = ctl(server, &put));
-        body = http::call(server.endpoint(), "POST", "/v3/graven/doctor/diagnose", &[], "{}").unwrap().body;
-        body.contains("only compactions") && body.contains(r#"for field manager \"cache-sync\" writes"#)
-    });
-    let command = "limit set /registry/a/ci/cache --exact --write-bytes 1kB --for 1h";
-    assert!(
-        body.contains(&format!("`gravenctl {command}`")) && body.contains("`gravenctl undo` needs"),
-        "{body}"
-    );
-    ctl(server, command);
-    assert!(!is_limited(server, &put) && is_limited(server, &put));
+mod long {
+    use super::*;
 
-    let post = |path, body| http::call(server.endpoint(), "POST", path, &[], body).unwrap().body;
-    post("/v3/maintenance/alarm", r#"{"action": "ACTIVATE", "alarm": "NOSPACE", "memberID": 1}"#);
-    let body = post("/v3/graven/doctor/diagnose", "{}");
-    assert!(body.contains("NOSPACE") && !body.contains("only compactions"), "{body}");
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn doctor_names_the_field_manager_and_a_limit_that_stops_it() {
+        let server =
+            &Server::start(&["--quota-backend-bytes=2000000", "--auto-compaction-before-quota"]).unwrap();
+        let metadata = json!({"managedFields": [{"manager": "cache-sync"}]});
+        let object =
+            json!({"apiVersion": "v1", "kind": "A", "metadata": metadata, "data": "x".repeat(90_000)});
+        let put = format!("put /registry/a/ci/cache {object}");
+        let mut body = String::new();
+        wait_until("a finding", || {
+            (0..5).for_each(|_| _ = ctl(server, &put));
+            body =
+                http::call(server.endpoint(), "POST", "/v3/graven/doctor/diagnose", &[], "{}").unwrap().body;
+            body.contains("only compactions") && body.contains(r#"for field manager \"cache-sync\" writes"#)
+        });
+        let command = "limit set /registry/a/ci/cache --exact --write-bytes 1kB --for 1h";
+        assert!(
+            body.contains(&format!("`gravenctl {command}`")) && body.contains("`gravenctl undo` needs"),
+            "{body}"
+        );
+        ctl(server, command);
+        assert!(!is_limited(server, &put) && is_limited(server, &put));
+
+        let post = |path, body| http::call(server.endpoint(), "POST", path, &[], body).unwrap().body;
+        post("/v3/maintenance/alarm", r#"{"action": "ACTIVATE", "alarm": "NOSPACE", "memberID": 1}"#);
+        let body = post("/v3/graven/doctor/diagnose", "{}");
+        assert!(body.contains("NOSPACE") && !body.contains("only compactions"), "{body}");
+    }
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn a_user_without_any_allowance_can_still_delete_renew_and_probe() {
+        let server = &Server::start(&["--bcrypt-cost=4"]).unwrap();
+        for line in ["user add root:p", "user add app:p", "user grant-role app root", "auth enable"] {
+            ctl(server, line);
+        }
+        ctl(server, "--user=root:p limit set --client app --writes 0 --read-bytes 0");
+        for line in ["put k v", "get k", "get k --prefix"] {
+            let limited = ["app", "root"].map(|user| is_limited(server, &format!("--user={user}:p {line}")));
+            assert_eq!(limited, [true, false], "{line}");
+        }
+        let granted = ctl(server, "--user=app:p lease grant 9000");
+        let renewal = format!("lease keep-alive --once {}", granted.split(' ').nth(1).unwrap());
+        for line in ["del k", &renewal, "endpoint health", "limit remove --client app"] {
+            ctl(server, &format!("--user=app:p {line}"));
+        }
+    }
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn an_invalid_or_unconfirmed_limit_changes_nothing() {
+        let server = &Server::start(&[]).unwrap();
+        for (arguments, code, reason) in [
+            ("/a", 128, "needs --bytes"),
+            ("--keys 1", 128, "one prefix or --client"),
+            ("/a --keys=-1", 128, "a whole number"),
+            ("/a --bytes 5mb", 128, "a size such as"),
+            ("/a --bytes 0.5", 128, "a size such as"),
+            ("/a --bytes 99999999999TB", 128, "at most"),
+            ("/a --each namespace --keys 1", 128, "child or key"),
+            ("/a --each child --keys 1", 128, "ends with \"/\""),
+            ("/a --depth 2 --keys 1", 128, "need --each child"),
+            ("--client app --bytes 1MB", 128, "no owner"),
+            ("/a --keys 1 --for 1", 128, "--for must be a duration"),
+            ("/a --keys 1 --for 1d", 128, "--for must be a duration"),
+            ("/a --keys 1 --for 0s", 128, "from 1s to 8760h"),
+            ("/a --keys 1 --for=-1h", 128, "from 1s to 8760h"),
+            ("/a --keys 1 --for 8761h", 128, "from 1s to 8760h"),
+            ("/a --each child --keys 1 --dry-run", 128, "ends with \"/\""),
+            ("/ --writes 1 --for 1h", 1, "--yes"),
+            ("/ --writes 1", 1, "--yes"),
+            ("/registry/ --each key --writes 1", 1, "--yes"),
+            ("/registry/leases/kube-system/ --keys 1", 1, "--yes"),
+            ("/registry/pods/ --writes 0", 1, "--yes"),
+            ("/registry/pods/ --each child --keys 1", 1, "not confined to one namespace"),
+            ("/registry/pods/ci --read-bytes 1MB", 1, "NAMESPACE/"),
+            ("--client kube-apiserver-etcd-client --writes 1", 1, "--yes"),
+        ] {
+            let result = run(server, &format!("limit set {arguments}"));
+            assert!(result.2 == code && result.1.contains(reason), "{arguments}: {result:?}");
+        }
+        ctl(server, "put /registry/minions/n1 k8s:enc:x");
+        assert!(
+            run(server, "limit set /registry/minions/ --writes 1").1.contains("(name a key with --exact)")
+        );
+        assert_eq!(ctl(server, "limit list"), "No limit is set.\n");
+        ctl(server, "limit set /registry/pods/ci/ --writes 1");
+        ctl(server, "limit set /registry/ --writes 1 --yes");
+    }
 }

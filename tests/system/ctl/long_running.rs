@@ -107,22 +107,6 @@ fn losing_the_lock_terminates_its_command() {
     );
 }
 
-/// Keep-alives are ten seconds apart, so that no lease expires on a busy machine.
-#[test]
-fn streams_log_in_again_when_their_token_becomes_invalid() {
-    let dir = memory_dir();
-    let secret = dir.path().join("secret");
-    std::fs::write(&secret, "secret").expect("a file");
-    let signed = format!("--auth-token=jwt,sign-method=HS256,priv-key={}", secret.display());
-    let passwd = &["user", "passwd", "root", "--interactive=false"][..];
-    std::thread::scope(|scope| {
-        // A password change revokes simple tokens, and any change of a role outdates signed ones.
-        scope.spawn(|| outlives_token("--auth-token=simple", true, passwd));
-        scope.spawn(|| outlives_token(&signed, true, &["role", "add", "other"]));
-        scope.spawn(|| outlives_token("--auth-token=simple", false, &["auth", "enable"]));
-    });
-}
-
 /// Starts streams, then runs the command that invalidates their tokens.
 fn outlives_token(tokens: &str, starts_enabled: bool, invalidation: &[&str]) {
     let server = Server::start(&[tokens, "--bcrypt-cost=4"]).expect("the member starts");
@@ -192,41 +176,68 @@ fn observers_see_each_leader() {
     assert!(output.status.success() && output.stdout.starts_with(b"e/"), "{output:?}");
 }
 
-#[test]
-fn a_mirror_copies_existing_keys_and_later_changes() {
-    let (source, destination) =
-        (Server::start(&[]).expect("the member starts"), Server::start(&[]).expect("the member starts"));
-    // More keys than fit into one page of a range, or into one txn.
-    let script = (0..1_100).map(|number| format!("put a/{number:04} v{number}\n"));
-    for part in script.collect::<Vec<_>>().chunks(100) {
-        let mut child = command(&source, &["txn"])
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .spawn()
-            .expect("gravenctl runs");
-        let text = format!("\n{}\n\n", part.concat());
-        child.stdin.take().expect("a pipe").write_all(text.as_bytes()).expect("gravenctl reads its input");
-        assert!(child.wait().expect("gravenctl exits").success());
+mod long {
+    use super::*;
+
+    /// Keep-alives are ten seconds apart, so that no lease expires on a busy machine.
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn streams_log_in_again_when_their_token_becomes_invalid() {
+        let dir = memory_dir();
+        let secret = dir.path().join("secret");
+        std::fs::write(&secret, "secret").expect("a file");
+        let signed = format!("--auth-token=jwt,sign-method=HS256,priv-key={}", secret.display());
+        let passwd = &["user", "passwd", "root", "--interactive=false"][..];
+        std::thread::scope(|scope| {
+            // A password change revokes simple tokens, and any change of a role outdates signed ones.
+            scope.spawn(|| outlives_token("--auth-token=simple", true, passwd));
+            scope.spawn(|| outlives_token(&signed, true, &["role", "add", "other"]));
+            scope.spawn(|| outlives_token("--auth-token=simple", false, &["auth", "enable"]));
+        });
     }
-    run(&source, &["put", "b", "not of the prefix"]);
-    let address = destination.endpoint();
-    let words = ["make-mirror", "--prefix", "a/", "--dest-prefix", "m/", &address];
-    let mirror = Running::start(&source, &words);
-    let wait = |key: &str, expected: &str| wait_until(key, || value(&destination, key) == expected);
-    wait("m/1099", "v1099");
-    let counted = || {
-        let count = run(&destination, &["get", "--prefix", "", "--count-only", "-w", "fields"]).stdout;
-        String::from_utf8(count).expect("text")
-    };
-    wait_until("all keys are copied", || counted().ends_with("\"Count\" : 1100\n"));
-    assert!(counted().contains("\"Revision\" : 1101\n"), "each key has a revision of its own");
-    run(&source, &["del", "a/0000"]);
-    run(&source, &["put", "a/0001", "new"]);
-    wait("m/0001", "new");
-    assert_eq!(value(&destination, "m/0000"), "", "changes are mirrored in order");
-    drop(mirror);
-    // With `--rev` and no `--dest-prefix`, the keys keep their prefix.
-    let _mirror = Running::start(&source, &["make-mirror", "--prefix", "a/", "--rev", "2", &address]);
-    wait("a/0001", "new");
-    assert_eq!(value(&destination, "0001"), "");
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn a_mirror_copies_existing_keys_and_later_changes() {
+        let (source, destination) =
+            (Server::start(&[]).expect("the member starts"), Server::start(&[]).expect("the member starts"));
+        // More keys than fit into one page of a range, or into one txn.
+        let script = (0..1_100).map(|number| format!("put a/{number:04} v{number}\n"));
+        for part in script.collect::<Vec<_>>().chunks(100) {
+            let mut child = command(&source, &["txn"])
+                .stdin(Stdio::piped())
+                .stdout(Stdio::null())
+                .spawn()
+                .expect("gravenctl runs");
+            let text = format!("\n{}\n\n", part.concat());
+            child
+                .stdin
+                .take()
+                .expect("a pipe")
+                .write_all(text.as_bytes())
+                .expect("gravenctl reads its input");
+            assert!(child.wait().expect("gravenctl exits").success());
+        }
+        run(&source, &["put", "b", "not of the prefix"]);
+        let address = destination.endpoint();
+        let words = ["make-mirror", "--prefix", "a/", "--dest-prefix", "m/", &address];
+        let mirror = Running::start(&source, &words);
+        let wait = |key: &str, expected: &str| wait_until(key, || value(&destination, key) == expected);
+        wait("m/1099", "v1099");
+        let counted = || {
+            let count = run(&destination, &["get", "--prefix", "", "--count-only", "-w", "fields"]).stdout;
+            String::from_utf8(count).expect("text")
+        };
+        wait_until("all keys are copied", || counted().ends_with("\"Count\" : 1100\n"));
+        assert!(counted().contains("\"Revision\" : 1101\n"), "each key has a revision of its own");
+        run(&source, &["del", "a/0000"]);
+        run(&source, &["put", "a/0001", "new"]);
+        wait("m/0001", "new");
+        assert_eq!(value(&destination, "m/0000"), "", "changes are mirrored in order");
+        drop(mirror);
+        // With `--rev` and no `--dest-prefix`, the keys keep their prefix.
+        let _mirror = Running::start(&source, &["make-mirror", "--prefix", "a/", "--rev", "2", &address]);
+        wait("a/0001", "new");
+        assert_eq!(value(&destination, "0001"), "");
+    }
 }

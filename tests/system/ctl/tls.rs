@@ -51,34 +51,6 @@ fn certificates(dir: &Path) {
     }
 }
 
-#[test]
-fn both_sides_verify_certificates() {
-    let dir = memory_dir();
-    let dir = dir.path();
-    certificates(dir);
-    let flags = ["--cert-file", "server.crt", "--key-file", "server.key", "--trusted-ca-file", "ours.pem"];
-    let (_member, address) = start(dir, &[&flags[..], &["--client-cert-auth"]].concat());
-    let endpoint = format!("https://{address}");
-    let run = |words: &[&str]| run(dir, &[&["--endpoints", &endpoint][..], words].concat());
-
-    let known = ["--cacert", "ours.pem", "--cert", "client.crt", "--key", "client.key"];
-    let (stdout, stderr, code) = run(&[&known[..], &["put", "a", "1"]].concat());
-    assert_eq!((stdout.as_str(), code), ("OK\n", 0), "{stderr}");
-    let check = ["check", "datascale", "--load", "s"];
-    let (stdout, stderr, code) = run(&[&known[..], &check].concat());
-    assert!(code == 0 && stdout.contains("PASS: Approximate system memory used"), "{stdout}{stderr}");
-
-    for (words, error) in [
-        (&["--cacert", "others.pem"][..], "x509: certificate signed by unknown authority"),
-        (&["--cacert", "ours.pem"], "remote error: tls: certificate required"),
-        (&["--cacert", "ours.pem", "--cert", "client.crt"], "KeyFile and CertFile must both be present"),
-    ] {
-        // A put is retried only if no server can have received it, which is the case here.
-        fails_with(dir, &[words, &["--endpoints", &endpoint, "put", "a", "2"]].concat(), error);
-    }
-    assert_eq!(run(&[&known[..], &["get", "a"]].concat()).0, "a\n1\n");
-}
-
 /// Otherwise the holder of any certificate from a trusted CA could impersonate the server.
 #[test]
 fn s11_the_server_certificate_must_match_the_endpoint() {
@@ -139,4 +111,38 @@ fn a_limit_applies_to_the_name_in_a_certificate() {
     assert_eq!(run_as("client", "limit set --client client --writes 0").2, 0);
     assert!(run_as("client", "put k v").1.contains(r#"client "client" is limited"#));
     assert_eq!(run_as("server", "put k v").2, 0);
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn both_sides_verify_certificates() {
+        let dir = memory_dir();
+        let dir = dir.path();
+        certificates(dir);
+        let flags =
+            ["--cert-file", "server.crt", "--key-file", "server.key", "--trusted-ca-file", "ours.pem"];
+        let (_member, address) = start(dir, &[&flags[..], &["--client-cert-auth"]].concat());
+        let endpoint = format!("https://{address}");
+        let run = |words: &[&str]| run(dir, &[&["--endpoints", &endpoint][..], words].concat());
+
+        let known = ["--cacert", "ours.pem", "--cert", "client.crt", "--key", "client.key"];
+        let (stdout, stderr, code) = run(&[&known[..], &["put", "a", "1"]].concat());
+        assert_eq!((stdout.as_str(), code), ("OK\n", 0), "{stderr}");
+        let check = ["check", "datascale", "--load", "s"];
+        let (stdout, stderr, code) = run(&[&known[..], &check].concat());
+        assert!(code == 0 && stdout.contains("PASS: Approximate system memory used"), "{stdout}{stderr}");
+
+        for (words, error) in [
+            (&["--cacert", "others.pem"][..], "x509: certificate signed by unknown authority"),
+            (&["--cacert", "ours.pem"], "remote error: tls: certificate required"),
+            (&["--cacert", "ours.pem", "--cert", "client.crt"], "KeyFile and CertFile must both be present"),
+        ] {
+            // A put is retried only if no server can have received it, which is the case here.
+            fails_with(dir, &[words, &["--endpoints", &endpoint, "put", "a", "2"]].concat(), error);
+        }
+        assert_eq!(run(&[&known[..], &["get", "a"]].concat()).0, "a\n1\n");
+    }
 }

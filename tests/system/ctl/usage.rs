@@ -97,113 +97,6 @@ async fn full_scan(clients: &mut Clients, compact: i64) -> BTreeMap<String, [u64
     sums
 }
 
-#[tokio::test]
-async fn du_equals_a_full_scan_across_writes_compactions_and_a_restart() {
-    let mut server = Server::start(&[]).unwrap();
-    let mut compact = 1;
-    for round in 0..4 {
-        let mut clients = Clients::connect(&server.endpoint()).await.unwrap();
-        let mut puts = tokio::task::JoinSet::new();
-        for number in 0..400 {
-            let (mut kv, key) =
-                (clients.kv.clone(), format!("/{}/{}", number % 3, number % 350 + 100 * round));
-            puts.spawn(async move { kv.put(put(key, number)).await.unwrap() });
-        }
-        puts.join_all().await;
-        let range_end = format!("/{}/3", round % 3).into();
-        let delete =
-            DeleteRangeRequest { key: format!("/{}/", round % 3).into(), range_end, ..Default::default() };
-        let revision = clients.kv.delete_range(delete).await.unwrap().into_inner().header.unwrap().revision;
-        if round == 2 {
-            compact = revision - 500;
-            clients.kv.compact(CompactionRequest { revision: compact, physical: true }).await.unwrap();
-        }
-        let expected = full_scan(&mut clients, compact).await;
-        if round == 3 {
-            server.kill().unwrap();
-            server.restart().unwrap();
-            // du is serializable. A linearizable read waits until the last entries of the log are applied.
-            ctl(&server, "get /");
-        }
-        let du = report(&server, "du");
-        let sums =
-            |row: &Value| ["keys", "live_bytes", "history_bytes"].map(|name| row[name].as_u64().unwrap());
-        let children = du["children"].as_array().unwrap().iter();
-        let found = children.map(|row| (row["prefix"].as_str().unwrap().to_owned(), sums(row))).collect();
-        assert_eq!((expected, &du["prefix"], &du["revision"]), (found, &json!("/"), &json!(revision)));
-    }
-}
-
-#[tokio::test]
-async fn top_names_the_busy_prefix_the_stuck_watcher_and_the_phases_of_slow_requests() {
-    let server = Server::start(&[ALL_SLOW]).unwrap();
-    let mut stuck = Clients::connect(&server.endpoint()).await.unwrap();
-    let mut unread = stuck.watch.watch(watch_all(0)).await.unwrap().into_inner();
-    assert!(unread.message().await.unwrap().unwrap().created);
-    let mut writer = Clients::connect(&server.endpoint()).await.unwrap();
-    for number in 0..100 {
-        writer.kv.put(put(format!("/runaway/{number}"), 200_000)).await.unwrap();
-    }
-    ctl(&server, "get /quiet/key");
-
-    let top = report(&server, "top --window 1h --connections --sort lag");
-    assert_eq!(top["prefixes"][0]["prefix"], "/runaway/", "{top}");
-    assert_eq!(top["prefixes"][0]["top_client"]["address"], "127.0.0.1");
-    let (first, clients) = (&top["clients"][0], top["clients"].as_array().unwrap());
-    assert_eq!(
-        [&first["watchers"], &first["slow_watchers"], &first["total_requests"]],
-        [&json!(1); 3],
-        "{top}"
-    );
-    assert!(first["watch_lag_revisions"].as_u64().unwrap() > 20, "{top}");
-    assert!(clients.iter().any(|client| client["total_requests"] == 100 && client["watchers"] == 0), "{top}");
-
-    let slow = top["slow_requests"].as_array().unwrap();
-    assert!(slow.iter().any(|slow| slow["method"] == "Range" && slow["key"] == "/quiet/key"), "{top}");
-    let put = slow.iter().find(|slow| slow["method"] == "Put").unwrap();
-    assert!(put["key"].as_str().unwrap().starts_with("/runaway/") && put["client"]["address"] == "127.0.0.1");
-    let phases = ["queue_us", "sync_us", "apply_us", "send_us"].map(|phase| put[phase].as_u64().unwrap());
-    assert!(phases[1] > 0 && put["total_us"] == phases.iter().sum::<u64>(), "{put}");
-
-    let traffic =
-        usage(&server, "traffic", &json!({"prefix": STANDARD.encode("/"), "depth": 1, "seconds": 3600}));
-    let sums = |row: usize, name| number(&traffic["rows"][row]["sums"][name]);
-    assert_eq!(
-        (sums(0, "writes"), sums(0, "write_bytes") / 1_000_000, sums(1, "reads")),
-        (100, 20, 1),
-        "{traffic}"
-    );
-    let metrics = http::get(server.endpoint(), "/metrics").unwrap().body;
-    let of_status = |line: &&str| line.starts_with("grpc_server_started_total{grpc_method=\"Status\"");
-    assert!(metrics.lines().find(of_status).unwrap().ends_with(" 0"), "etcd's metrics omit Graven's methods");
-}
-
-#[test]
-fn a_user_sees_only_readable_keys_and_no_clients() {
-    let server = Server::start(&[ALL_SLOW, "--bcrypt-cost=4"]).unwrap();
-    let setup = "put /app/a/1 x,put /app/b/1 x,put /app/secret/1 x,put /secret/1 x,user add root:r,user add ann:a,\
-                 role add app,role grant-permission app read /app/a /app/c,user grant-role ann app,auth enable";
-    setup.split(',').for_each(|line| drop(ctl(&server, line)));
-    ctl(&server, "--user=ann:a get /app/a/1");
-    ctl(&server, "--user=root:r get --prefix /app/");
-
-    let du = report(&server, "--user=ann:a du / --depth 2");
-    assert_eq!(column(&du["children"], "prefix"), ["/app/a/", "/app/b/"]);
-    assert_eq!(du["total"], json!({"keys": 2, "live_bytes": 18, "history_bytes": 0}));
-    let top = report(&server, "--user=ann:a top / --depth 2 --window 1h --limit 100");
-    assert_eq!(column(&top["prefixes"], "prefix"), ["/app/a/", "/app/b/"]);
-    assert_eq!(column(&top["slow_requests"], "key"), ["/app/a/1", "/app/b/1", "/app/a/1"]);
-    assert!(top["clients"].is_null() && !top.to_string().contains("\"address\""), "{top}");
-
-    assert_eq!(report(&server, "--user=root:r du")["total"]["keys"], 4);
-    let top = report(&server, "--user=root:r top");
-    assert!(["ann", "root"].iter().all(|user| column(&top["clients"], "user").contains(user)), "{top}");
-    for command in ["du", "top"] {
-        let (stdout, stderr, code) = run(&server, command);
-        assert!(stdout.is_empty() && stderr.contains("user name is empty") && code == 1, "{stderr}");
-    }
-}
-
 #[test]
 fn times_of_revisions_survive_restarts_and_a_corrupt_file() {
     let mut server = Server::start(&[]).unwrap();
@@ -328,42 +221,170 @@ fn names_are_escaped_and_the_live_screen_restores_the_terminal() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_compressed_store_shows_both_sizes_and_returns_the_same_values() {
-    let mut server = Server::start(&[]).unwrap();
-    let mut clients = Clients::connect(&server.endpoint()).await.unwrap();
-    let value = |number: usize| format!("status of pod {number}; ").repeat(1000);
-    for number in 0..100 {
-        let (key, value) = (format!("/pods/{number:03}").into(), value(number).into());
-        clients.kv.put(PutRequest { key, value, ..PutRequest::default() }).await.unwrap();
-    }
-    let hash = report(&server, "endpoint hashkv")[0]["HashKV"]["hash"].clone();
-    ctl(&server, "defrag");
-    server.kill().unwrap();
-    let library = graven::Store::open(server.data_dir()).unwrap();
-    assert!(library.get("/pods/007").unwrap().unwrap() == value(7).as_bytes());
-    drop(library);
-    server.restart().unwrap();
+mod long {
+    use super::*;
 
-    let values: String = (0..100).map(|number| value(number) + "\n").collect();
-    assert!(ctl(&server, "get /pods/ --prefix --print-value-only") == values);
-    assert!(hash.is_number() && report(&server, "endpoint hashkv")[0]["HashKV"]["hash"] == hash);
-    let du = report(&server, "du");
-    let (stored, live) =
-        (du["database_stored_bytes"].as_u64().unwrap(), du["total"]["live_bytes"].as_u64().unwrap());
-    assert!(stored * 4 < live, "{stored} of {live}");
-    assert!(ctl(&server, "du").contains("the whole database is compressed to"));
-
-    // Alerts and scripts compare etcd's sizes with the quota, which counts bytes before compression.
-    let status = &report(&server, "endpoint status")[0]["Status"];
-    let page = MetricsPage::get(server.endpoint()).unwrap();
-    let metric = |name| page.value(name).unwrap() as u64;
-    let used = metric("graven_quota_used_bytes");
-    assert!(used >= live && metric("graven_db_file_bytes") * 2 < used);
-    for field in ["dbSize", "dbSizeInUse"] {
-        assert!(status[field].as_u64().unwrap() >= used, "{status}");
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn du_equals_a_full_scan_across_writes_compactions_and_a_restart() {
+        let mut server = Server::start(&[]).unwrap();
+        let mut compact = 1;
+        for round in 0..4 {
+            let mut clients = Clients::connect(&server.endpoint()).await.unwrap();
+            let mut puts = tokio::task::JoinSet::new();
+            for number in 0..400 {
+                let (mut kv, key) =
+                    (clients.kv.clone(), format!("/{}/{}", number % 3, number % 350 + 100 * round));
+                puts.spawn(async move { kv.put(put(key, number)).await.unwrap() });
+            }
+            puts.join_all().await;
+            let range_end = format!("/{}/3", round % 3).into();
+            let delete = DeleteRangeRequest {
+                key: format!("/{}/", round % 3).into(),
+                range_end,
+                ..Default::default()
+            };
+            let revision =
+                clients.kv.delete_range(delete).await.unwrap().into_inner().header.unwrap().revision;
+            if round == 2 {
+                compact = revision - 500;
+                clients.kv.compact(CompactionRequest { revision: compact, physical: true }).await.unwrap();
+            }
+            let expected = full_scan(&mut clients, compact).await;
+            if round == 3 {
+                server.kill().unwrap();
+                server.restart().unwrap();
+                // du is serializable. A linearizable read waits until the last entries of the log are
+                // applied.
+                ctl(&server, "get /");
+            }
+            let du = report(&server, "du");
+            let sums =
+                |row: &Value| ["keys", "live_bytes", "history_bytes"].map(|name| row[name].as_u64().unwrap());
+            let children = du["children"].as_array().unwrap().iter();
+            let found = children.map(|row| (row["prefix"].as_str().unwrap().to_owned(), sums(row))).collect();
+            assert_eq!((expected, &du["prefix"], &du["revision"]), (found, &json!("/"), &json!(revision)));
+        }
     }
-    for name in ["etcd_mvcc_db_total_size_in_bytes", "etcd_mvcc_db_total_size_in_use_in_bytes"] {
-        assert!(metric(name) >= used, "{name}");
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    #[ignore = "long: run by .ci/run full"]
+    async fn a_compressed_store_shows_both_sizes_and_returns_the_same_values() {
+        let mut server = Server::start(&[]).unwrap();
+        let mut clients = Clients::connect(&server.endpoint()).await.unwrap();
+        let value = |number: usize| format!("status of pod {number}; ").repeat(1000);
+        for number in 0..100 {
+            let (key, value) = (format!("/pods/{number:03}").into(), value(number).into());
+            clients.kv.put(PutRequest { key, value, ..PutRequest::default() }).await.unwrap();
+        }
+        let hash = report(&server, "endpoint hashkv")[0]["HashKV"]["hash"].clone();
+        ctl(&server, "defrag");
+        server.kill().unwrap();
+        let library = graven::Store::open(server.data_dir()).unwrap();
+        assert!(library.get("/pods/007").unwrap().unwrap() == value(7).as_bytes());
+        drop(library);
+        server.restart().unwrap();
+
+        let values: String = (0..100).map(|number| value(number) + "\n").collect();
+        assert!(ctl(&server, "get /pods/ --prefix --print-value-only") == values);
+        assert!(hash.is_number() && report(&server, "endpoint hashkv")[0]["HashKV"]["hash"] == hash);
+        let du = report(&server, "du");
+        let (stored, live) =
+            (du["database_stored_bytes"].as_u64().unwrap(), du["total"]["live_bytes"].as_u64().unwrap());
+        assert!(stored * 4 < live, "{stored} of {live}");
+        assert!(ctl(&server, "du").contains("the whole database is compressed to"));
+
+        // Alerts and scripts compare etcd's sizes with the quota, which counts bytes before compression.
+        let status = &report(&server, "endpoint status")[0]["Status"];
+        let page = MetricsPage::get(server.endpoint()).unwrap();
+        let metric = |name| page.value(name).unwrap() as u64;
+        let used = metric("graven_quota_used_bytes");
+        assert!(used >= live && metric("graven_db_file_bytes") * 2 < used);
+        for field in ["dbSize", "dbSizeInUse"] {
+            assert!(status[field].as_u64().unwrap() >= used, "{status}");
+        }
+        for name in ["etcd_mvcc_db_total_size_in_bytes", "etcd_mvcc_db_total_size_in_use_in_bytes"] {
+            assert!(metric(name) >= used, "{name}");
+        }
+    }
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn top_names_the_busy_prefix_the_stuck_watcher_and_the_phases_of_slow_requests() {
+        let server = Server::start(&[ALL_SLOW]).unwrap();
+        let mut stuck = Clients::connect(&server.endpoint()).await.unwrap();
+        let mut unread = stuck.watch.watch(watch_all(0)).await.unwrap().into_inner();
+        assert!(unread.message().await.unwrap().unwrap().created);
+        let mut writer = Clients::connect(&server.endpoint()).await.unwrap();
+        for number in 0..100 {
+            writer.kv.put(put(format!("/runaway/{number}"), 200_000)).await.unwrap();
+        }
+        ctl(&server, "get /quiet/key");
+
+        let top = report(&server, "top --window 1h --connections --sort lag");
+        assert_eq!(top["prefixes"][0]["prefix"], "/runaway/", "{top}");
+        assert_eq!(top["prefixes"][0]["top_client"]["address"], "127.0.0.1");
+        let (first, clients) = (&top["clients"][0], top["clients"].as_array().unwrap());
+        assert_eq!(
+            [&first["watchers"], &first["slow_watchers"], &first["total_requests"]],
+            [&json!(1); 3],
+            "{top}"
+        );
+        assert!(first["watch_lag_revisions"].as_u64().unwrap() > 20, "{top}");
+        assert!(
+            clients.iter().any(|client| client["total_requests"] == 100 && client["watchers"] == 0),
+            "{top}"
+        );
+
+        let slow = top["slow_requests"].as_array().unwrap();
+        assert!(slow.iter().any(|slow| slow["method"] == "Range" && slow["key"] == "/quiet/key"), "{top}");
+        let put = slow.iter().find(|slow| slow["method"] == "Put").unwrap();
+        assert!(
+            put["key"].as_str().unwrap().starts_with("/runaway/") && put["client"]["address"] == "127.0.0.1"
+        );
+        let phases = ["queue_us", "sync_us", "apply_us", "send_us"].map(|phase| put[phase].as_u64().unwrap());
+        assert!(phases[1] > 0 && put["total_us"] == phases.iter().sum::<u64>(), "{put}");
+
+        let traffic =
+            usage(&server, "traffic", &json!({"prefix": STANDARD.encode("/"), "depth": 1, "seconds": 3600}));
+        let sums = |row: usize, name| number(&traffic["rows"][row]["sums"][name]);
+        assert_eq!(
+            (sums(0, "writes"), sums(0, "write_bytes") / 1_000_000, sums(1, "reads")),
+            (100, 20, 1),
+            "{traffic}"
+        );
+        let metrics = http::get(server.endpoint(), "/metrics").unwrap().body;
+        let of_status = |line: &&str| line.starts_with("grpc_server_started_total{grpc_method=\"Status\"");
+        assert!(
+            metrics.lines().find(of_status).unwrap().ends_with(" 0"),
+            "etcd's metrics omit Graven's methods"
+        );
+    }
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn a_user_sees_only_readable_keys_and_no_clients() {
+        let server = Server::start(&[ALL_SLOW, "--bcrypt-cost=4"]).unwrap();
+        let setup = "put /app/a/1 x,put /app/b/1 x,put /app/secret/1 x,put /secret/1 x,user add root:r,user add ann:a,\
+                     role add app,role grant-permission app read /app/a /app/c,user grant-role ann app,auth enable";
+        setup.split(',').for_each(|line| drop(ctl(&server, line)));
+        ctl(&server, "--user=ann:a get /app/a/1");
+        ctl(&server, "--user=root:r get --prefix /app/");
+
+        let du = report(&server, "--user=ann:a du / --depth 2");
+        assert_eq!(column(&du["children"], "prefix"), ["/app/a/", "/app/b/"]);
+        assert_eq!(du["total"], json!({"keys": 2, "live_bytes": 18, "history_bytes": 0}));
+        let top = report(&server, "--user=ann:a top / --depth 2 --window 1h --limit 100");
+        assert_eq!(column(&top["prefixes"], "prefix"), ["/app/a/", "/app/b/"]);
+        assert_eq!(column(&top["slow_requests"], "key"), ["/app/a/1", "/app/b/1", "/app/a/1"]);
+        assert!(top["clients"].is_null() && !top.to_string().contains("\"address\""), "{top}");
+
+        assert_eq!(report(&server, "--user=root:r du")["total"]["keys"], 4);
+        let top = report(&server, "--user=root:r top");
+        assert!(["ann", "root"].iter().all(|user| column(&top["clients"], "user").contains(user)), "{top}");
+        for command in ["du", "top"] {
+            let (stdout, stderr, code) = run(&server, command);
+            assert!(stdout.is_empty() && stderr.contains("user name is empty") && code == 1, "{stderr}");
+        }
     }
 }

@@ -96,120 +96,6 @@ async fn expect_old_peer_to_stop(peer: &mut Member) -> Result<()> {
 }
 
 #[tokio::test]
-async fn every_tool_reports_one_copy_and_a_changed_or_unreachable_witness() -> Result<()> {
-    let (mut hub, mut pair) = (Plan::of(1).start().await?, Plan::of(2).start().await?);
-    assert!(doctor(&pair[0]).await?.contains("gravenctl witness add"));
-    expect_no_force(&pair[0], "has no witness").await?;
-    add_witness(&pair, &hub).await?;
-    let leader = pair.leader().await?;
-    assert!(!doctor(&pair[0]).await?.contains("even-voters"));
-    assert_eq!(ctl(&pair[leader], &["endpoint", "status"]).await?.1, "");
-    let mut served = families(&http::get(pair[leader].endpoint(), "/metrics")?.body);
-    served.retain(|name| name.starts_with("graven_witness_"));
-    assert_eq!(served, witness_metrics(), "left: a member, right: the manual");
-
-    pair[1 - leader].kill()?;
-    pair.put("key", "alone").await?;
-    let alone = &pair[leader];
-    expect_everywhere(alone, "one copy", "one-copy", "graven_witness_alone 1").await?;
-    hub[0].ctl(&["del", KEY]).await?;
-    expect_everywhere(alone, "witness has been changed", "witness-changed", "graven_witness_changed 1")
-        .await?;
-    hub[0].kill()?;
-    expect_everywhere(alone, "witness is unreachable", "witness-unreachable", "graven_witness_reachable 0")
-        .await?;
-    // Kubernetes and kubeadm take these for ill health.
-    assert!(alone.client().status().await?.errors.is_empty());
-    Ok(())
-}
-
-#[tokio::test]
-async fn one_command_forces_a_restarted_member_and_watchers_list_again() -> Result<()> {
-    let (hub, mut pair) = (Plan::of(1).start().await?, Plan::of(2).start().await?);
-    add_witness(&pair, &hub).await?;
-    expect_no_force(&pair[0], "has a leader").await?;
-    let (left, kept, lost) = lose_the_member_that_is_alone(&mut pair).await?;
-    expect_no_force(&pair[left], "no member runs").await?;
-
-    // A command that was interrupted has left its request.
-    fs::write(pair[left].data_dir().join("member/force-request"), "")?;
-    pair[left].start()?;
-    expect_everywhere(&pair[left], "refuses to lead", "witness-refused", "graven_witness_refused 1").await?;
-    assert!(pair[left].log().contains("It has the data up to revision"));
-    let output = force(&pair[left]).await?;
-    assert!(output.contains("up to revision") && output.contains("record is retired"), "{output}");
-    expect_forced(&pair[left], kept + BILLION).await?;
-    let record: Value = serde_json::from_str(&hub[0].client().get(KEY).await?.context("no record")?)?;
-    assert_eq!(record["retired"], true);
-    let (_, stderr, is_ok) = ctl(&pair[left], &["watch", "key", &format!("--rev={}", lost + 1)]).await?;
-    assert!(!is_ok && stderr.contains("compacted"), "{stderr}");
-
-    expect_old_peer_to_stop(&mut pair[1 - left]).await?;
-    pair.join(server_binary(), Role::Learner).await?;
-    assert_eq!(pair.put("key", "again").await?, kept + BILLION + 1);
-    pair.converged().await?;
-    Ok(())
-}
-
-#[tokio::test]
-async fn with_passwords_any_user_sees_the_states_and_forcing_needs_no_login() -> Result<()> {
-    const ROOT: &str = "--user=root:secret";
-    const GUEST: &str = "--user=guest:secret";
-    let (hub, mut pair) =
-        (Plan::of(1).start().await?, Plan::of(2).flags(&["--bcrypt-cost=4"]).start().await?);
-    add_witness(&pair, &hub).await?;
-    let (leader, kept) = (pair.leader().await?, pair.put("key", "kept").await?);
-    let left = 1 - leader;
-    for line in ["user add root:secret", "user add guest:secret", "user grant-role root root", "auth enable"]
-    {
-        pair[left].ctl(&line.split(' ').collect::<Vec<_>>()).await?;
-    }
-    pair[left].terminate().await?;
-    pair[leader].ctl(&[ROOT, "put", "key", "lost"]).await?;
-    let notes = ctl(&pair[leader], &[GUEST, "endpoint", "status"]).await?.1;
-    assert!(notes.contains("one copy"), "{notes}");
-    for (user, sees_url) in [(ROOT, true), (GUEST, false)] {
-        let status = pair[leader].ctl(&[user, "witness", "status"]).await?;
-        assert!(status.contains("Copies: 1") && status.contains(KEY) == sees_url, "{status}");
-    }
-    assert!(pair[leader].ctl(&["--user=root:wrong", "witness", "status"]).await.is_err());
-
-    pair[leader].kill()?;
-    pair[left].start()?;
-    pair[left].logs("refuses to lead").await?;
-    eventually("the status is shown although the login times out", async || {
-        let status = pair[left].ctl(&[ROOT, "--command-timeout=500ms", "witness", "status"]).await?;
-        ensure!(status.contains(&format!("later writes. It has the data up to revision {kept}")), "{status}");
-        Ok(())
-    })
-    .await?;
-    force(&pair[left]).await?;
-    assert_eq!(pair[left].ctl(&[ROOT, "get", "key"]).await?, "key\nkept\n");
-    assert!(pair[left].ctl(&["get", "key"]).await.is_err(), "authentication is off");
-    Ok(())
-}
-
-#[tokio::test]
-async fn forcing_continues_after_a_crash_raises_the_revision_once_and_needs_no_witness() -> Result<()> {
-    let (mut hub, mut pair) = (Plan::of(1).start().await?, Plan::of(2).start().await?);
-    add_witness(&pair, &hub).await?;
-    let (left, kept, _) = lose_the_member_that_is_alone(&mut pair).await?;
-    hub[0].kill()?;
-    let data_dir = pair[left].data_dir();
-    // First the member has crashed before its write to the log, and then after it.
-    for expected in ["NOT retired", "forced"] {
-        fs::write(data_dir.join("member/force"), "")?;
-        pair[left].start()?;
-        expect_forced(&pair[left], kept + BILLION).await?;
-        assert!(fs::read_to_string(data_dir.join("member/force-response"))?.contains(expected));
-        pair[left].kill()?;
-    }
-    pair[left].start()?;
-    expect_forced(&pair[left], kept + BILLION).await?;
-    expect_old_peer_to_stop(&mut pair[1 - left]).await
-}
-
-#[tokio::test]
 async fn the_flag_forces_a_member_with_a_witness_in_the_same_way() -> Result<()> {
     let (hub, mut pair) = (Plan::of(1).start().await?, Plan::of(2).start().await?);
     add_witness(&pair, &hub).await?;
@@ -218,4 +104,136 @@ async fn the_flag_forces_a_member_with_a_witness_in_the_same_way() -> Result<()>
     pair[left].start()?;
     expect_forced(&pair[left], kept + BILLION).await?;
     pair[left].logs("retired the witness's record").await
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn every_tool_reports_one_copy_and_a_changed_or_unreachable_witness() -> Result<()> {
+        let (mut hub, mut pair) = (Plan::of(1).start().await?, Plan::of(2).start().await?);
+        assert!(doctor(&pair[0]).await?.contains("gravenctl witness add"));
+        expect_no_force(&pair[0], "has no witness").await?;
+        add_witness(&pair, &hub).await?;
+        let leader = pair.leader().await?;
+        assert!(!doctor(&pair[0]).await?.contains("even-voters"));
+        assert_eq!(ctl(&pair[leader], &["endpoint", "status"]).await?.1, "");
+        let mut served = families(&http::get(pair[leader].endpoint(), "/metrics")?.body);
+        served.retain(|name| name.starts_with("graven_witness_"));
+        assert_eq!(served, witness_metrics(), "left: a member, right: the manual");
+
+        pair[1 - leader].kill()?;
+        pair.put("key", "alone").await?;
+        let alone = &pair[leader];
+        expect_everywhere(alone, "one copy", "one-copy", "graven_witness_alone 1").await?;
+        hub[0].ctl(&["del", KEY]).await?;
+        expect_everywhere(alone, "witness has been changed", "witness-changed", "graven_witness_changed 1")
+            .await?;
+        hub[0].kill()?;
+        expect_everywhere(
+            alone,
+            "witness is unreachable",
+            "witness-unreachable",
+            "graven_witness_reachable 0",
+        )
+        .await?;
+        // Kubernetes and kubeadm take these for ill health.
+        assert!(alone.client().status().await?.errors.is_empty());
+        Ok(())
+    }
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn one_command_forces_a_restarted_member_and_watchers_list_again() -> Result<()> {
+        let (hub, mut pair) = (Plan::of(1).start().await?, Plan::of(2).start().await?);
+        add_witness(&pair, &hub).await?;
+        expect_no_force(&pair[0], "has a leader").await?;
+        let (left, kept, lost) = lose_the_member_that_is_alone(&mut pair).await?;
+        expect_no_force(&pair[left], "no member runs").await?;
+
+        // A command that was interrupted has left its request.
+        fs::write(pair[left].data_dir().join("member/force-request"), "")?;
+        pair[left].start()?;
+        expect_everywhere(&pair[left], "refuses to lead", "witness-refused", "graven_witness_refused 1")
+            .await?;
+        assert!(pair[left].log().contains("It has the data up to revision"));
+        let output = force(&pair[left]).await?;
+        assert!(output.contains("up to revision") && output.contains("record is retired"), "{output}");
+        expect_forced(&pair[left], kept + BILLION).await?;
+        let record: Value = serde_json::from_str(&hub[0].client().get(KEY).await?.context("no record")?)?;
+        assert_eq!(record["retired"], true);
+        let (_, stderr, is_ok) = ctl(&pair[left], &["watch", "key", &format!("--rev={}", lost + 1)]).await?;
+        assert!(!is_ok && stderr.contains("compacted"), "{stderr}");
+
+        expect_old_peer_to_stop(&mut pair[1 - left]).await?;
+        pair.join(server_binary(), Role::Learner).await?;
+        assert_eq!(pair.put("key", "again").await?, kept + BILLION + 1);
+        pair.converged().await?;
+        Ok(())
+    }
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn with_passwords_any_user_sees_the_states_and_forcing_needs_no_login() -> Result<()> {
+        const ROOT: &str = "--user=root:secret";
+        const GUEST: &str = "--user=guest:secret";
+        let (hub, mut pair) =
+            (Plan::of(1).start().await?, Plan::of(2).flags(&["--bcrypt-cost=4"]).start().await?);
+        add_witness(&pair, &hub).await?;
+        let (leader, kept) = (pair.leader().await?, pair.put("key", "kept").await?);
+        let left = 1 - leader;
+        for line in
+            ["user add root:secret", "user add guest:secret", "user grant-role root root", "auth enable"]
+        {
+            pair[left].ctl(&line.split(' ').collect::<Vec<_>>()).await?;
+        }
+        pair[left].terminate().await?;
+        pair[leader].ctl(&[ROOT, "put", "key", "lost"]).await?;
+        let notes = ctl(&pair[leader], &[GUEST, "endpoint", "status"]).await?.1;
+        assert!(notes.contains("one copy"), "{notes}");
+        for (user, sees_url) in [(ROOT, true), (GUEST, false)] {
+            let status = pair[leader].ctl(&[user, "witness", "status"]).await?;
+            assert!(status.contains("Copies: 1") && status.contains(KEY) == sees_url, "{status}");
+        }
+        assert!(pair[leader].ctl(&["--user=root:wrong", "witness", "status"]).await.is_err());
+
+        pair[leader].kill()?;
+        pair[left].start()?;
+        pair[left].logs("refuses to lead").await?;
+        eventually("the status is shown although the login times out", async || {
+            let status = pair[left].ctl(&[ROOT, "--command-timeout=500ms", "witness", "status"]).await?;
+            ensure!(
+                status.contains(&format!("later writes. It has the data up to revision {kept}")),
+                "{status}"
+            );
+            Ok(())
+        })
+        .await?;
+        force(&pair[left]).await?;
+        assert_eq!(pair[left].ctl(&[ROOT, "get", "key"]).await?, "key\nkept\n");
+        assert!(pair[left].ctl(&["get", "key"]).await.is_err(), "authentication is off");
+        Ok(())
+    }
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn forcing_continues_after_a_crash_raises_the_revision_once_and_needs_no_witness() -> Result<()> {
+        let (mut hub, mut pair) = (Plan::of(1).start().await?, Plan::of(2).start().await?);
+        add_witness(&pair, &hub).await?;
+        let (left, kept, _) = lose_the_member_that_is_alone(&mut pair).await?;
+        hub[0].kill()?;
+        let data_dir = pair[left].data_dir();
+        // First the member has crashed before its write to the log, and then after it.
+        for expected in ["NOT retired", "forced"] {
+            fs::write(data_dir.join("member/force"), "")?;
+            pair[left].start()?;
+            expect_forced(&pair[left], kept + BILLION).await?;
+            assert!(fs::read_to_string(data_dir.join("member/force-response"))?.contains(expected));
+            pair[left].kill()?;
+        }
+        pair[left].start()?;
+        expect_forced(&pair[left], kept + BILLION).await?;
+        expect_old_peer_to_stop(&mut pair[1 - left]).await
+    }
 }

@@ -31,25 +31,6 @@ pub(super) async fn enable_authentication(cluster: &Cluster) -> Result<Client> {
 }
 
 #[tokio::test]
-async fn without_a_quorum_a_token_shows_everything_and_a_password_the_metrics() -> Result<()> {
-    let mut cluster = Plan::of(3).real_timers().flags(&["--bcrypt-cost=4"]).start().await?;
-    let token =
-        format!("--auth-jwt-token={}", enable_authentication(&cluster).await?.token().context("no token")?);
-    eventually("an anonymous caller gets no verdict", async || {
-        let output = doctor(&cluster, &[0, 1, 2], &["--sample=0"]).await?;
-        ensure!(output.code == 3 && output.stdout.contains("NOTE metrics-only"), "{output:?}");
-        Ok(())
-    })
-    .await?;
-    cluster[1..].iter_mut().try_for_each(|member| member.kill())?;
-    expect_first(&cluster, &[0], &[&token], "no-quorum", &["reconnect m1, m2"]).await?;
-    let flags = ["--user=root:root", "--sample=0", "--command-timeout=2s"];
-    let report = expect_first(&cluster, &[0], &flags, "no-quorum", &["1 of 3 voters"]).await?;
-    assert!(report["findings"].to_string().contains("the login"), "{report:#}");
-    Ok(())
-}
-
-#[tokio::test]
 async fn the_peer_port_tells_names_only_to_root() -> Result<()> {
     let cluster = Plan::of(1).flags(&["--bcrypt-cost=4"]).start().await?;
     let root = enable_authentication(&cluster).await?;
@@ -155,5 +136,31 @@ mod timed {
             Ok(())
         })
         .await
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn without_a_quorum_a_token_shows_everything_and_a_password_the_metrics() -> Result<()> {
+        let mut cluster = Plan::of(3).real_timers().flags(&["--bcrypt-cost=4"]).start().await?;
+        let token = format!(
+            "--auth-jwt-token={}",
+            enable_authentication(&cluster).await?.token().context("no token")?
+        );
+        eventually("an anonymous caller gets no verdict", async || {
+            let output = doctor(&cluster, &[0, 1, 2], &["--sample=0"]).await?;
+            ensure!(output.code == 3 && output.stdout.contains("NOTE metrics-only"), "{output:?}");
+            Ok(())
+        })
+        .await?;
+        cluster[1..].iter_mut().try_for_each(|member| member.kill())?;
+        expect_first(&cluster, &[0], &[&token], "no-quorum", &["reconnect m1, m2"]).await?;
+        let flags = ["--user=root:root", "--sample=0", "--command-timeout=2s"];
+        let report = expect_first(&cluster, &[0], &flags, "no-quorum", &["1 of 3 voters"]).await?;
+        assert!(report["findings"].to_string().contains("the login"), "{report:#}");
+        Ok(())
     }
 }

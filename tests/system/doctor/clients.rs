@@ -54,22 +54,27 @@ async fn client_without_permission() -> Result<()> {
     expect_first(&cluster, &[0], &["--user=root:root"], "requests-rejected", &texts).await.map(drop)
 }
 
-#[tokio::test]
-async fn wrong_advertised_client_urls() -> Result<()> {
-    let (mut cluster, unused) = (Plan::of(3).prepare()?, Port::reserve()?);
-    let copied = cluster[0].client_url();
-    cluster[1].set_flag(&format!("--advertise-client-urls={copied}"));
-    cluster[2].set_flag(&format!("--advertise-client-urls=http://{}", unused.address()));
-    cluster.start().await?;
-    eventually("both URLs are reported", async || {
-        let texts = ["m1: ", "leads to the member m0"];
-        let report = expect_first(&cluster, &[0], &[], "wrong-client-url", &texts).await?;
-        let findings = report["findings"].to_string();
-        ensure!(
-            findings.contains("m2: the advertised") && findings.contains("data-not-compared"),
-            "{report:#}"
-        );
-        Ok(())
-    })
-    .await
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn wrong_advertised_client_urls() -> Result<()> {
+        let (mut cluster, unused) = (Plan::of(3).prepare()?, Port::reserve()?);
+        let copied = cluster[0].client_url();
+        cluster[1].set_flag(&format!("--advertise-client-urls={copied}"));
+        cluster[2].set_flag(&format!("--advertise-client-urls=http://{}", unused.address()));
+        cluster.start().await?;
+        eventually("both URLs are reported", async || {
+            let texts = ["m1: ", "leads to the member m0"];
+            let report = expect_first(&cluster, &[0], &[], "wrong-client-url", &texts).await?;
+            let findings = report["findings"].to_string();
+            ensure!(
+                findings.contains("m2: the advertised") && findings.contains("data-not-compared"),
+                "{report:#}"
+            );
+            Ok(())
+        })
+        .await
+    }
 }

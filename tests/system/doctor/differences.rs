@@ -44,22 +44,6 @@ async fn restored_with(values: &[&str]) -> Result<Cluster> {
 }
 
 #[tokio::test]
-async fn member_with_another_value() -> Result<()> {
-    let cluster = restored_with(&["two"]).await?;
-    let texts = ["m2: the members have different data: the hash at revision 2"];
-    expect_first(&cluster, &[0], &[], "data-differs", &texts).await?;
-    cluster[0].client().kv().compact(CompactionRequest { revision: 2, physical: true }).await?;
-    expect_first(&cluster, &[0], &[], "data-differs", &texts).await?;
-    expect_none(&cluster, &[0], &["--compare-data=false"]).await.map(drop)
-}
-
-#[tokio::test]
-async fn member_from_a_later_snapshot() -> Result<()> {
-    let cluster = restored_with(&["one", "two"]).await?;
-    expect_first(&cluster, &[0], &[], "data-differs", &["m2: ", "2 on m0, m1; 3 on m2"]).await.map(drop)
-}
-
-#[tokio::test]
 async fn force_new_cluster_left_on_and_data_in_memory() -> Result<()> {
     let dir = tempfile::tempdir_in("/dev/shm")?;
     let mut cluster = Plan::of(1).flags(&["--force-new-cluster=true"]).prepare()?;
@@ -89,5 +73,23 @@ mod long {
         expect_first(&cluster, &asked, &flags, "settings-differ", &[&name, "--election-timeout differs"])
             .await
             .map(drop)
+    }
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn member_with_another_value() -> Result<()> {
+        let cluster = restored_with(&["two"]).await?;
+        let texts = ["m2: the members have different data: the hash at revision 2"];
+        expect_first(&cluster, &[0], &[], "data-differs", &texts).await?;
+        cluster[0].client().kv().compact(CompactionRequest { revision: 2, physical: true }).await?;
+        expect_first(&cluster, &[0], &[], "data-differs", &texts).await?;
+        expect_none(&cluster, &[0], &["--compare-data=false"]).await.map(drop)
+    }
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn member_from_a_later_snapshot() -> Result<()> {
+        let cluster = restored_with(&["one", "two"]).await?;
+        expect_first(&cluster, &[0], &[], "data-differs", &["m2: ", "2 on m0, m1; 3 on m2"]).await.map(drop)
     }
 }

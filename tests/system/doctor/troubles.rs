@@ -28,19 +28,6 @@ fn background_load(cluster: &Cluster, member: usize) {
     repeat(&cluster[member].client(), 20, put);
 }
 
-#[tokio::test]
-async fn stuck_watcher() -> Result<()> {
-    let cluster = Plan::of(3).start().await?;
-    let create = WatchCreateRequest { key: "/".into(), range_end: "0".into(), ..Default::default() };
-    let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    let requests = tokio_stream::once(request).chain(tokio_stream::pending());
-    let mut events = cluster[1].client().watch().watch(requests).await?.into_inner();
-    events.message().await?;
-    fill(&cluster[0].client(), "/large/", 40, 500_000).await?;
-    background_load(&cluster, 0);
-    expect_first(&cluster, &[0], &[], "stuck-watcher", &["m1: ", "127.0.0.1"]).await.map(drop)
-}
-
 /// `graven-layer` below a member's data directory. Drop the member first.
 struct FaultyDisk {
     layer: Process,
@@ -159,21 +146,6 @@ async fn quota_exceeded() -> Result<()> {
 }
 
 #[tokio::test]
-async fn expiring_certificate() -> Result<()> {
-    let (mut cluster, ca) = (Plan::of(3).peer_tls().prepare()?, TestCa::new());
-    let dir = cluster.dir().to_owned();
-    fs::write(dir.join("ca.crt"), ca.pem())?;
-    ca.identity("peer").write(&dir, "peer");
-    let expiry = SystemTime::now() + Duration::from_hours(3 * 24);
-    ca.identity_with("old", |params| params.not_after = expiry.into()).write(&dir, "old");
-    cluster[1].set_flag(&format!("--peer-cert-file={}/old.crt", dir.display()));
-    cluster[1].set_flag(&format!("--peer-key-file={}/old.key", dir.display()));
-    cluster.start().await?;
-    let texts = ["m1: the certificate \"old\"", "old.crt expires in 3 days"];
-    expect_first(&cluster, &[0], &[], "certificate-expiring", &texts).await.map(drop)
-}
-
-#[tokio::test]
 #[ignore = "tests/system/doctor/run"]
 async fn clock_drift() -> Result<()> {
     let mut cluster = Plan::of(3).prepare()?;
@@ -195,147 +167,6 @@ async fn clock_drift() -> Result<()> {
     .await?;
     assert!(report["findings"][1]["code"] != "clock-drift");
     Ok(())
-}
-
-#[tokio::test]
-async fn wrong_peer_url() -> Result<()> {
-    let (cluster, unused) = (Plan::of(3).real_timers().start().await?, Port::reserve()?);
-    let (follower, wrong) = (cluster.follower().await?, format!("http://{}", unused.address()));
-    let request = MemberUpdateRequest { id: cluster[follower].id().await?, peer_urls: vec![wrong.clone()] };
-    let update = async || {
-        Ok(cluster[cluster.leader().await?].client().cluster().member_update(request.clone()).await?)
-    };
-    eventually("the member list changes", update).await?;
-    let remedy = format!("member update {:x} --peer-urls {}", request.id, cluster[follower].peer_url());
-    expect_first(&cluster, &[cluster.leader().await?], &[], "wrong-peer-url", &[&wrong, &remedy])
-        .await
-        .map(drop)
-}
-
-#[tokio::test]
-async fn stopped_follower() -> Result<()> {
-    let mut cluster = Plan::of(3).start().await?;
-    let follower = cluster.follower().await?;
-    let texts = [&format!("m{follower}: the member is stopped"), "One more failure loses the quorum"];
-    cluster[follower].pause()?;
-    expect_first(&cluster, &cluster.up()[..1], &[], "member-down", &texts).await?;
-    cluster[follower].kill()?;
-    let report = expect_first(&cluster, &[follower, cluster.up()[0]], &[], "member-down", &texts).await?;
-    assert!(report["members"][follower]["facts"].is_null());
-    cluster.start().await?;
-    expect_none(&cluster, &[follower], &[]).await.map(drop)
-}
-
-#[tokio::test]
-async fn no_quorum() -> Result<()> {
-    let mut cluster = Plan::of(3).real_timers().start().await?;
-    cluster[..2].iter_mut().try_for_each(|member| member.kill())?;
-    expect_first(&cluster, &[0, 1, 2], &[], "no-quorum", &["1 of 3 voters", "reconnect m0, m1"]).await?;
-    cluster[2].kill()?;
-    expect_first(&cluster, &[2], &[], "endpoint-unreachable", &["refused"]).await.map(drop)
-}
-
-/// The backup is in memory or beside the data. The member that is asked has none.
-#[tokio::test]
-async fn backup_whose_volume_is_not_mounted() -> Result<()> {
-    let dir = test_support::memory_dir();
-    let mut cluster = Plan::of(2).prepare()?;
-    cluster[1].set_flag(&format!("--backup-url={}/volume/backup", dir.path().display()));
-    cluster[1].set_flag("--backup-max-lag=1h");
-    cluster.start().await?;
-    cluster.move_leader(1).await?;
-    expect_first(&cluster, &[0], &[], "backup-at-risk", &["m1: the backup's directory is on"]).await?;
-    cluster[1].logs("mount its volume").await?;
-    let page = eventually("the backup has a state", async || {
-        let page = test_support::MetricsPage::get(cluster[1].endpoint())?;
-        ensure!(page.value("graven_backup_revision") == Some(1.0), "not yet");
-        Ok(page)
-    })
-    .await?;
-    assert_eq!([page.sum(&["graven_backup_at_risk"]), page.sum(&["graven_backup_healthy"])], [1.0, 0.0]);
-    Ok(())
-}
-
-#[tokio::test]
-async fn stale_backup() -> Result<()> {
-    let dir = test_support::memory_dir();
-    let backup = dir.path().join("backup");
-    fs::create_dir(&backup)?;
-    let url = format!("--backup-url={}", backup.display());
-    let cluster = Plan::of(3).flags(&[&url, "--backup-max-lag=1s"]).start().await?;
-    background_load(&cluster, 0);
-    eventually("the backup has a state", async || {
-        // The test has no second disk.
-        let report = expect_first(&cluster, &[0], &[], "backup-at-risk", &[]).await?;
-        report["members"][0]["facts"]["backup_age_ms"].as_u64().context("not yet")
-    })
-    .await?;
-    // A file takes the directory's place. The member may create the directory again in between.
-    for attempt in 0.. {
-        fs::rename(&backup, dir.path().join(attempt.to_string()))?;
-        if fs::write(&backup, "").is_ok() {
-            break;
-        }
-    }
-    expect_first(&cluster, &[0], &[], "backup-stale", &["--backup-url"]).await.map(drop)
-}
-
-#[tokio::test]
-async fn network_partition() -> Result<()> {
-    let cluster = Plan::of(3).real_timers().proxied().start().await?;
-    cluster.network().isolate(&[2]);
-    for asked in [0, 2] {
-        expect_first(&cluster, &[asked], &[], "network-partition", &["m2 cannot reach m0, m1"]).await?;
-    }
-    Ok(())
-}
-
-#[tokio::test]
-async fn leader_that_keeps_changing() -> Result<()> {
-    let cluster = Plan::of(3).start().await?;
-    eventually("the members have counted the changes", async || {
-        cluster.move_leader(cluster.follower().await?).await?;
-        ensure!(doctor(&cluster, &[0], &[]).await?.stdout.contains("leader-changes"));
-        Ok(())
-    })
-    .await?;
-    expect_first(&cluster, &[0], &[], "leader-changes", &["--election-timeout"]).await.map(drop)
-}
-
-#[tokio::test]
-async fn member_that_was_added_and_never_started() -> Result<()> {
-    let mut cluster = Plan::of(3).start().await?;
-    let new = cluster.add(server_binary(), Role::Voter).await?;
-    let texts = [&cluster[new].peer_url(), "One more failure", "member remove"];
-    expect_first(&cluster, &[0], &[], "member-not-started", &texts).await.map(drop)
-}
-
-#[tokio::test]
-async fn client_that_leaks_connections() -> Result<()> {
-    let cluster = Plan::of(3).start().await?;
-    let pid = cluster[1].pid().and_then(|pid| Pid::from_raw(pid.cast_signed()));
-    prlimit(
-        Some(pid.context("not running")?),
-        Resource::Nofile,
-        Rlimit { current: Some(500), maximum: Some(500) },
-    )?;
-    let connect = |_| {
-        let mut stream = TcpStream::connect(cluster[1].endpoint())?;
-        stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").map(|()| stream)
-    };
-    let _leaked: Vec<_> = (0..400).map(connect).collect::<std::io::Result<_>>()?;
-    expect_first(&cluster, &[0], &[], "too-many-connections", &["m1: ", "of 500"]).await.map(drop)
-}
-
-/// A member with an empty disk was started without the list of its peers.
-#[tokio::test]
-async fn endpoints_of_two_clusters() -> Result<()> {
-    let mut cluster = Plan::of(3).prepare()?;
-    let own = format!("--initial-cluster={}", cluster.initial_cluster([0]));
-    cluster[0].set_flag(&own);
-    cluster.start().await?;
-    let text = format!("The endpoint {} belongs to another cluster", cluster[0].endpoint());
-    expect_first(&cluster, &[0, 1, 2], &[], "two-clusters", &[&text]).await.map(drop)
 }
 
 mod timed {
@@ -399,5 +230,187 @@ mod long {
         )
         .await
         .map(drop)
+    }
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn stuck_watcher() -> Result<()> {
+        let cluster = Plan::of(3).start().await?;
+        let create = WatchCreateRequest { key: "/".into(), range_end: "0".into(), ..Default::default() };
+        let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        let requests = tokio_stream::once(request).chain(tokio_stream::pending());
+        let mut events = cluster[1].client().watch().watch(requests).await?.into_inner();
+        events.message().await?;
+        fill(&cluster[0].client(), "/large/", 40, 500_000).await?;
+        background_load(&cluster, 0);
+        expect_first(&cluster, &[0], &[], "stuck-watcher", &["m1: ", "127.0.0.1"]).await.map(drop)
+    }
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn network_partition() -> Result<()> {
+        let cluster = Plan::of(3).real_timers().proxied().start().await?;
+        cluster.network().isolate(&[2]);
+        for asked in [0, 2] {
+            expect_first(&cluster, &[asked], &[], "network-partition", &["m2 cannot reach m0, m1"]).await?;
+        }
+        Ok(())
+    }
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn stale_backup() -> Result<()> {
+        let dir = test_support::memory_dir();
+        let backup = dir.path().join("backup");
+        fs::create_dir(&backup)?;
+        let url = format!("--backup-url={}", backup.display());
+        let cluster = Plan::of(3).flags(&[&url, "--backup-max-lag=1s"]).start().await?;
+        background_load(&cluster, 0);
+        eventually("the backup has a state", async || {
+            // The test has no second disk.
+            let report = expect_first(&cluster, &[0], &[], "backup-at-risk", &[]).await?;
+            report["members"][0]["facts"]["backup_age_ms"].as_u64().context("not yet")
+        })
+        .await?;
+        // A file takes the directory's place. The member may create the directory again in between.
+        for attempt in 0.. {
+            fs::rename(&backup, dir.path().join(attempt.to_string()))?;
+            if fs::write(&backup, "").is_ok() {
+                break;
+            }
+        }
+        expect_first(&cluster, &[0], &[], "backup-stale", &["--backup-url"]).await.map(drop)
+    }
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn leader_that_keeps_changing() -> Result<()> {
+        let cluster = Plan::of(3).start().await?;
+        eventually("the members have counted the changes", async || {
+            cluster.move_leader(cluster.follower().await?).await?;
+            ensure!(doctor(&cluster, &[0], &[]).await?.stdout.contains("leader-changes"));
+            Ok(())
+        })
+        .await?;
+        expect_first(&cluster, &[0], &[], "leader-changes", &["--election-timeout"]).await.map(drop)
+    }
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn stopped_follower() -> Result<()> {
+        let mut cluster = Plan::of(3).start().await?;
+        let follower = cluster.follower().await?;
+        let texts = [&format!("m{follower}: the member is stopped"), "One more failure loses the quorum"];
+        cluster[follower].pause()?;
+        expect_first(&cluster, &cluster.up()[..1], &[], "member-down", &texts).await?;
+        cluster[follower].kill()?;
+        let report = expect_first(&cluster, &[follower, cluster.up()[0]], &[], "member-down", &texts).await?;
+        assert!(report["members"][follower]["facts"].is_null());
+        cluster.start().await?;
+        expect_none(&cluster, &[follower], &[]).await.map(drop)
+    }
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn member_that_was_added_and_never_started() -> Result<()> {
+        let mut cluster = Plan::of(3).start().await?;
+        let new = cluster.add(server_binary(), Role::Voter).await?;
+        let texts = [&cluster[new].peer_url(), "One more failure", "member remove"];
+        expect_first(&cluster, &[0], &[], "member-not-started", &texts).await.map(drop)
+    }
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn wrong_peer_url() -> Result<()> {
+        let (cluster, unused) = (Plan::of(3).real_timers().start().await?, Port::reserve()?);
+        let (follower, wrong) = (cluster.follower().await?, format!("http://{}", unused.address()));
+        let request =
+            MemberUpdateRequest { id: cluster[follower].id().await?, peer_urls: vec![wrong.clone()] };
+        let update = async || {
+            Ok(cluster[cluster.leader().await?].client().cluster().member_update(request.clone()).await?)
+        };
+        eventually("the member list changes", update).await?;
+        let remedy = format!("member update {:x} --peer-urls {}", request.id, cluster[follower].peer_url());
+        expect_first(&cluster, &[cluster.leader().await?], &[], "wrong-peer-url", &[&wrong, &remedy])
+            .await
+            .map(drop)
+    }
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn client_that_leaks_connections() -> Result<()> {
+        let cluster = Plan::of(3).start().await?;
+        let pid = cluster[1].pid().and_then(|pid| Pid::from_raw(pid.cast_signed()));
+        prlimit(
+            Some(pid.context("not running")?),
+            Resource::Nofile,
+            Rlimit { current: Some(500), maximum: Some(500) },
+        )?;
+        let connect = |_| {
+            let mut stream = TcpStream::connect(cluster[1].endpoint())?;
+            stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").map(|()| stream)
+        };
+        let _leaked: Vec<_> = (0..400).map(connect).collect::<std::io::Result<_>>()?;
+        expect_first(&cluster, &[0], &[], "too-many-connections", &["m1: ", "of 500"]).await.map(drop)
+    }
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn expiring_certificate() -> Result<()> {
+        let (mut cluster, ca) = (Plan::of(3).peer_tls().prepare()?, TestCa::new());
+        let dir = cluster.dir().to_owned();
+        fs::write(dir.join("ca.crt"), ca.pem())?;
+        ca.identity("peer").write(&dir, "peer");
+        let expiry = SystemTime::now() + Duration::from_hours(3 * 24);
+        ca.identity_with("old", |params| params.not_after = expiry.into()).write(&dir, "old");
+        cluster[1].set_flag(&format!("--peer-cert-file={}/old.crt", dir.display()));
+        cluster[1].set_flag(&format!("--peer-key-file={}/old.key", dir.display()));
+        cluster.start().await?;
+        let texts = ["m1: the certificate \"old\"", "old.crt expires in 3 days"];
+        expect_first(&cluster, &[0], &[], "certificate-expiring", &texts).await.map(drop)
+    }
+
+    /// A member with an empty disk was started without the list of its peers.
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn endpoints_of_two_clusters() -> Result<()> {
+        let mut cluster = Plan::of(3).prepare()?;
+        let own = format!("--initial-cluster={}", cluster.initial_cluster([0]));
+        cluster[0].set_flag(&own);
+        cluster.start().await?;
+        let text = format!("The endpoint {} belongs to another cluster", cluster[0].endpoint());
+        expect_first(&cluster, &[0, 1, 2], &[], "two-clusters", &[&text]).await.map(drop)
+    }
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn no_quorum() -> Result<()> {
+        let mut cluster = Plan::of(3).real_timers().start().await?;
+        cluster[..2].iter_mut().try_for_each(|member| member.kill())?;
+        expect_first(&cluster, &[0, 1, 2], &[], "no-quorum", &["1 of 3 voters", "reconnect m0, m1"]).await?;
+        cluster[2].kill()?;
+        expect_first(&cluster, &[2], &[], "endpoint-unreachable", &["refused"]).await.map(drop)
+    }
+
+    /// The backup is in memory or beside the data. The member that is asked has none.
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn backup_whose_volume_is_not_mounted() -> Result<()> {
+        let dir = test_support::memory_dir();
+        let mut cluster = Plan::of(2).prepare()?;
+        cluster[1].set_flag(&format!("--backup-url={}/volume/backup", dir.path().display()));
+        cluster[1].set_flag("--backup-max-lag=1h");
+        cluster.start().await?;
+        cluster.move_leader(1).await?;
+        expect_first(&cluster, &[0], &[], "backup-at-risk", &["m1: the backup's directory is on"]).await?;
+        cluster[1].logs("mount its volume").await?;
+        let page = eventually("the backup has a state", async || {
+            let page = test_support::MetricsPage::get(cluster[1].endpoint())?;
+            ensure!(page.value("graven_backup_revision") == Some(1.0), "not yet");
+            Ok(page)
+        })
+        .await?;
+        assert_eq!([page.sum(&["graven_backup_at_risk"]), page.sum(&["graven_backup_healthy"])], [1.0, 0.0]);
+        Ok(())
     }
 }

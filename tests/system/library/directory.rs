@@ -54,72 +54,6 @@ pub(crate) async fn publish_peer_url(member: &Member) -> Result<()> {
 }
 
 #[tokio::test]
-async fn goes_to_the_server_to_three_members_and_back() -> Result<()> {
-    let mut cluster = Plan::of(1).flags(&["--strict-reconfig-check=false"]).prepare()?;
-    let dir = cluster[0].data_dir();
-    let store = Store::open(&dir)?;
-    fill(&store, "library")?;
-    let written = Contents::of_store(&store)?;
-    ensure!(written.history.len() == 6 && written.leases.len() == 1, "{written:?}");
-    store.close()?;
-
-    cluster.start().await?;
-    assert_eq!(Contents::of_server(&cluster[0].endpoint()).await?, written);
-    assert!(matches!(Store::open(&dir), Err(Error::Locked { .. })));
-
-    publish_peer_url(&cluster[0]).await?;
-    for _ in 1..3 {
-        let new = cluster.join(server_binary(), Role::Learner).await?;
-        cluster.promote(new).await?;
-        assert_eq!(Contents::of_server(&cluster[new].endpoint()).await?, written);
-    }
-
-    let ids = [cluster[0].id().await?, cluster[1].id().await?, cluster[2].id().await?];
-    cluster.move_leader(1).await?;
-    cluster[0].kill()?;
-    let named = assert_rejected_as_member(&dir);
-    assert!(
-        ids.iter().all(|id| named.iter().any(|member| member.ends_with(&format!("{id:x}")))),
-        "{named:?}"
-    );
-    let client = cluster[2].client();
-    eventually("a lease with a key", async || {
-        // An earlier attempt may have granted it.
-        let _ = client.lease().lease_grant(LeaseGrantRequest { id: 7, ttl: 3600 }).await;
-        Ok(client.kv().put(PutRequest { key: "cluster".into(), lease: 7, ..Default::default() }).await?)
-    })
-    .await?;
-    cluster.start().await?;
-    cluster.converged().await?;
-    let grown = Contents::of_server(&cluster[2].endpoint()).await?;
-    assert!(
-        written.history.iter().all(|(revision, keys)| grown.history[revision] == *keys) && grown != written
-    );
-
-    cluster.move_leader(0).await?;
-    for n in [2, 1] {
-        cluster.remove(n).await?;
-        cluster[n].kill()?;
-    }
-    assert_eq!(Contents::of_server(&cluster[0].endpoint()).await?, grown);
-    cluster[0].terminate().await?;
-    assert_eq!(Contents::of_dir(&dir)?, grown);
-    // The directory of a removed member is not a store of its own.
-    assert!(matches!(
-        Store::open(cluster[2].data_dir()),
-        Err(Error::InCluster { .. } | Error::Unusable { .. })
-    ));
-
-    fill(&Store::open(&dir)?, "again")?;
-    let last = Contents::of_dir(&dir)?;
-    cluster[0].start()?;
-    cluster[0].ready().await?;
-    assert_eq!(Contents::of_server(&cluster[0].endpoint()).await?, last);
-    cluster.close();
-    Ok(())
-}
-
-#[tokio::test]
 async fn is_shared_with_a_server_that_has_users_across_kills() -> Result<()> {
     if let Some(dir) = child_argument() {
         let store = Store::open(dir)?;
@@ -153,51 +87,6 @@ async fn is_shared_with_a_server_that_has_users_across_kills() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_server_replays_the_largest_write_and_sends_it_to_a_new_peer() -> Result<()> {
-    // Each put splits the deleted range, so the log entry has three times the size of the batch.
-    let mut batch = Batch::new();
-    batch.delete_range(..);
-    while batch.size_bytes() + 10_032 <= graven::MAX_WRITE_BYTES {
-        batch.put(format!("{:<10000}", batch.len()), "");
-    }
-    if let Some(dir) = child_argument() {
-        let no_checkpoints =
-            graven::Options::new().member_options(|member| member.checkpoints.dirty_bytes = 1 << 30);
-        let store = no_checkpoints.open(dir)?;
-        store.write(&batch)?;
-        println!("\nwritten");
-        return std::future::pending().await;
-    }
-    let mut cluster = Plan::of(1).prepare()?;
-    let test = "library::directory::a_server_replays_the_largest_write_and_sends_it_to_a_new_peer";
-    let mut child = Process::spawn(&mut child_command(test, cluster[0].data_dir()))?;
-    child.wait_for_line("written")?;
-    child.kill()?;
-
-    cluster.start().await?;
-    let is_empty_at_start =
-        |line: &str| line.contains("opened data directory") && line.ends_with(r#""revision":1}"#);
-    assert!(cluster[0].log().lines().any(is_empty_at_start), "the write was not only in the log");
-    publish_peer_url(&cluster[0]).await?;
-    let new = cluster.join(server_binary(), Role::Learner).await?;
-    let all = RangeRequest {
-        key: "\0".into(),
-        range_end: "\0".into(),
-        count_only: true,
-        serializable: true,
-        ..Default::default()
-    };
-    eventually("the learner has applied the write", async || {
-        let count = cluster[new].client().kv().range(all.clone()).await?.into_inner().count;
-        ensure!(count as usize == batch.len() - 1, "it has {count} keys");
-        Ok(())
-    })
-    .await?;
-    cluster.close();
-    Ok(())
-}
-
-#[tokio::test]
 async fn gravenutl_restores_a_snapshot_of_the_library() -> Result<()> {
     let dir = memory_dir();
     let (store, file) = (Store::open(dir.path().join("source"))?, dir.path().join("snapshot"));
@@ -216,4 +105,122 @@ async fn gravenutl_restores_a_snapshot_of_the_library() -> Result<()> {
     })?;
     assert_eq!(Contents::of_server(&server.endpoint()).await?, written);
     Ok(())
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn goes_to_the_server_to_three_members_and_back() -> Result<()> {
+        let mut cluster = Plan::of(1).flags(&["--strict-reconfig-check=false"]).prepare()?;
+        let dir = cluster[0].data_dir();
+        let store = Store::open(&dir)?;
+        fill(&store, "library")?;
+        let written = Contents::of_store(&store)?;
+        ensure!(written.history.len() == 6 && written.leases.len() == 1, "{written:?}");
+        store.close()?;
+
+        cluster.start().await?;
+        assert_eq!(Contents::of_server(&cluster[0].endpoint()).await?, written);
+        assert!(matches!(Store::open(&dir), Err(Error::Locked { .. })));
+
+        publish_peer_url(&cluster[0]).await?;
+        for _ in 1..3 {
+            let new = cluster.join(server_binary(), Role::Learner).await?;
+            cluster.promote(new).await?;
+            assert_eq!(Contents::of_server(&cluster[new].endpoint()).await?, written);
+        }
+
+        let ids = [cluster[0].id().await?, cluster[1].id().await?, cluster[2].id().await?];
+        cluster.move_leader(1).await?;
+        cluster[0].kill()?;
+        let named = assert_rejected_as_member(&dir);
+        assert!(
+            ids.iter().all(|id| named.iter().any(|member| member.ends_with(&format!("{id:x}")))),
+            "{named:?}"
+        );
+        let client = cluster[2].client();
+        eventually("a lease with a key", async || {
+            // An earlier attempt may have granted it.
+            let _ = client.lease().lease_grant(LeaseGrantRequest { id: 7, ttl: 3600 }).await;
+            Ok(client.kv().put(PutRequest { key: "cluster".into(), lease: 7, ..Default::default() }).await?)
+        })
+        .await?;
+        cluster.start().await?;
+        cluster.converged().await?;
+        let grown = Contents::of_server(&cluster[2].endpoint()).await?;
+        assert!(
+            written.history.iter().all(|(revision, keys)| grown.history[revision] == *keys)
+                && grown != written
+        );
+
+        cluster.move_leader(0).await?;
+        for n in [2, 1] {
+            cluster.remove(n).await?;
+            cluster[n].kill()?;
+        }
+        assert_eq!(Contents::of_server(&cluster[0].endpoint()).await?, grown);
+        cluster[0].terminate().await?;
+        assert_eq!(Contents::of_dir(&dir)?, grown);
+        // The directory of a removed member is not a store of its own.
+        assert!(matches!(
+            Store::open(cluster[2].data_dir()),
+            Err(Error::InCluster { .. } | Error::Unusable { .. })
+        ));
+
+        fill(&Store::open(&dir)?, "again")?;
+        let last = Contents::of_dir(&dir)?;
+        cluster[0].start()?;
+        cluster[0].ready().await?;
+        assert_eq!(Contents::of_server(&cluster[0].endpoint()).await?, last);
+        cluster.close();
+        Ok(())
+    }
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn a_server_replays_the_largest_write_and_sends_it_to_a_new_peer() -> Result<()> {
+        // Each put splits the deleted range, so the log entry has three times the size of the batch.
+        let mut batch = Batch::new();
+        batch.delete_range(..);
+        while batch.size_bytes() + 10_032 <= graven::MAX_WRITE_BYTES {
+            batch.put(format!("{:<10000}", batch.len()), "");
+        }
+        if let Some(dir) = child_argument() {
+            let no_checkpoints =
+                graven::Options::new().member_options(|member| member.checkpoints.dirty_bytes = 1 << 30);
+            let store = no_checkpoints.open(dir)?;
+            store.write(&batch)?;
+            println!("\nwritten");
+            return std::future::pending().await;
+        }
+        let mut cluster = Plan::of(1).prepare()?;
+        let test = "library::directory::long::a_server_replays_the_largest_write_and_sends_it_to_a_new_peer";
+        let mut child = Process::spawn(&mut child_command(test, cluster[0].data_dir()))?;
+        child.wait_for_line("written")?;
+        child.kill()?;
+
+        cluster.start().await?;
+        let is_empty_at_start =
+            |line: &str| line.contains("opened data directory") && line.ends_with(r#""revision":1}"#);
+        assert!(cluster[0].log().lines().any(is_empty_at_start), "the write was not only in the log");
+        publish_peer_url(&cluster[0]).await?;
+        let new = cluster.join(server_binary(), Role::Learner).await?;
+        let all = RangeRequest {
+            key: "\0".into(),
+            range_end: "\0".into(),
+            count_only: true,
+            serializable: true,
+            ..Default::default()
+        };
+        eventually("the learner has applied the write", async || {
+            let count = cluster[new].client().kv().range(all.clone()).await?.into_inner().count;
+            ensure!(count as usize == batch.len() - 1, "it has {count} keys");
+            Ok(())
+        })
+        .await?;
+        cluster.close();
+        Ok(())
+    }
 }

@@ -36,37 +36,6 @@ fn has_lowered_priority(member: &Member) -> bool {
 }
 
 #[test]
-fn a_member_leaves_out_only_the_calls_that_would_kill_it() {
-    for (calls, name) in [
-        (&[SETPRIORITY][..], "setpriority"),
-        (&[MINCORE], "mincore"),
-        (&IO_URING, "io_uring"),
-        (&IO_URING[1..2], "io_uring"),
-    ] {
-        let dir = memory_dir();
-        let mut command = graven(&dir.path().join("data"));
-        command.arg("--wal-sync-method=ring").arg("--backup-url").arg(dir.path().join("backup"));
-        // The background reader exists only while it has work.
-        command.arg("--scrub-interval=1s");
-        let mut member = start_filtered(command, calls);
-        let line = member.line(WITHOUT);
-        assert!(line.contains(name) && line.contains("SIGSYS"), "{line}");
-        let endpoint = format!("--endpoints={}", member.address());
-        for args in [&["put", "key", "value"][..], &["du"]] {
-            let mut gravenctl = Command::for_test(binary("gravenctl"));
-            gravenctl.args([&endpoint, "--dial-timeout=60s", "--command-timeout=60s"]).args(args);
-            assert!(gravenctl.output().unwrap().status.success(), "{args:?}: {}", member.log());
-        }
-        if name == "io_uring" && rustix::process::getpriority_process(None).unwrap() < 15 {
-            wait_until("a thread has lowered its priority", || has_lowered_priority(&member));
-        }
-        member.signal(Signal::TERM).unwrap();
-        assert_eq!(member.exit_code(), 128 + 15, "{}", member.log());
-        assert_eq!(member.log().matches(WITHOUT).count(), 1);
-    }
-}
-
-#[test]
 fn the_library_makes_no_optional_calls() {
     if let Some(dir) = child_argument() {
         let options = graven::Options::new().member_options(|member| member.wal.method = wal::Method::Ring);
@@ -80,4 +49,40 @@ fn the_library_makes_no_optional_calls() {
         start_filtered(child_command(test, dir.path()), &[&IO_URING[..], &[SETPRIORITY, MINCORE]].concat());
     assert_eq!(child.exit_code(), 0, "{}", child.log());
     assert!(dir.path().join("member/db").exists());
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn a_member_leaves_out_only_the_calls_that_would_kill_it() {
+        for (calls, name) in [
+            (&[SETPRIORITY][..], "setpriority"),
+            (&[MINCORE], "mincore"),
+            (&IO_URING, "io_uring"),
+            (&IO_URING[1..2], "io_uring"),
+        ] {
+            let dir = memory_dir();
+            let mut command = graven(&dir.path().join("data"));
+            command.arg("--wal-sync-method=ring").arg("--backup-url").arg(dir.path().join("backup"));
+            // The background reader exists only while it has work.
+            command.arg("--scrub-interval=1s");
+            let mut member = start_filtered(command, calls);
+            let line = member.line(WITHOUT);
+            assert!(line.contains(name) && line.contains("SIGSYS"), "{line}");
+            let endpoint = format!("--endpoints={}", member.address());
+            for args in [&["put", "key", "value"][..], &["du"]] {
+                let mut gravenctl = Command::for_test(binary("gravenctl"));
+                gravenctl.args([&endpoint, "--dial-timeout=60s", "--command-timeout=60s"]).args(args);
+                assert!(gravenctl.output().unwrap().status.success(), "{args:?}: {}", member.log());
+            }
+            if name == "io_uring" && rustix::process::getpriority_process(None).unwrap() < 15 {
+                wait_until("a thread has lowered its priority", || has_lowered_priority(&member));
+            }
+            member.signal(Signal::TERM).unwrap();
+            assert_eq!(member.exit_code(), 128 + 15, "{}", member.log());
+            assert_eq!(member.log().matches(WITHOUT).count(), 1);
+        }
+    }
 }

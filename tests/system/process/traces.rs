@@ -322,25 +322,6 @@ fn traces_a_put_as_a_child_of_the_callers_span() {
     );
 }
 
-/// The member has more spans than its queue holds, and the collector closes every connection.
-#[test]
-fn a_failing_collector_loses_spans_but_fails_no_call() {
-    let dir = memory_dir();
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap();
-    std::thread::spawn(move || listener.incoming().for_each(drop));
-    let mut member = start_traced(dir.path(), address);
-    with_client(&mut member, async |mut kv| {
-        for _ in 0..2000 {
-            let range = RangeRequest { key: "k".into(), ..RangeRequest::default() };
-            kv.range(with_traceparent(range, "01")).await.unwrap();
-        }
-    });
-    member.line("failed to export traces");
-    member.signal(Signal::TERM).unwrap();
-    assert_eq!(member.exit_code(), 128 + 15);
-}
-
 mod timed {
     use super::*;
 
@@ -354,5 +335,29 @@ mod timed {
         let parent = format!("00-{TRACE}-{CALLER}-01");
         post(member.address(), "kv/put", &[("traceparent", &parent)], r#"{"key":"aw=="}"#);
         assert_eq!(stop_and_collect_spans(member, &requests, |_| true).len(), 2);
+    }
+}
+
+mod long {
+    use super::*;
+
+    /// The member has more spans than its queue holds, and the collector closes every connection.
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn a_failing_collector_loses_spans_but_fails_no_call() {
+        let dir = memory_dir();
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        std::thread::spawn(move || listener.incoming().for_each(drop));
+        let mut member = start_traced(dir.path(), address);
+        with_client(&mut member, async |mut kv| {
+            for _ in 0..2000 {
+                let range = RangeRequest { key: "k".into(), ..RangeRequest::default() };
+                kv.range(with_traceparent(range, "01")).await.unwrap();
+            }
+        });
+        member.line("failed to export traces");
+        member.signal(Signal::TERM).unwrap();
+        assert_eq!(member.exit_code(), 128 + 15);
     }
 }

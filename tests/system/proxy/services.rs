@@ -34,20 +34,6 @@ async fn member_urls(client: &Client) -> Result<Vec<String>> {
 }
 
 #[tokio::test]
-async fn a_snapshot_passes_whole_and_an_unread_one_delays_no_other_call() -> Result<()> {
-    let setup = Setup::start(&["--advertise-client-url="]).await;
-    for n in 0..8 {
-        setup.client.put(&n.to_string(), &"v".repeat(1 << 20)).await?;
-    }
-    let _unread = Client::at(setup.proxy.address()).maintenance().snapshot(SnapshotRequest {}).await?;
-    let file = snapshot(&setup.client).await?;
-    assert!(file.len() > 8 << 20 && file == snapshot(&setup.direct).await?);
-    assert_eq!(setup.client.status().await?.leader, setup.direct.status().await?.leader);
-    assert_eq!(setup.client.members().await?, setup.direct.members().await?);
-    Ok(())
-}
-
-#[tokio::test]
 async fn a_client_that_leaves_gives_up_its_place_in_a_lock() -> Result<()> {
     let setup = Setup::start(&[]).await;
     lock(setup.client.clone(), 1).await?;
@@ -116,23 +102,44 @@ async fn registered_proxies_are_the_member_list_until_they_stop() -> Result<()> 
     until("one is listed", async || Ok(member_urls(&setup.client).await?.len() == 1)).await
 }
 
-#[tokio::test]
-async fn a_proxy_renews_its_registration_and_restores_a_lost_one() -> Result<()> {
-    let setup = Setup::start(&["--resolver-prefix=proxies", "--resolver-ttl=1"]).await;
-    let key = RangeRequest { key: format!("proxies/{}", setup.proxy.address()).into(), ..Default::default() };
-    let lease = async || {
-        let found = setup.direct.kv().range(key.clone()).await?.into_inner().kvs;
-        found.first().map(|kv| kv.lease).ok_or(anyhow::anyhow!("not registered"))
-    };
-    eventually("it registers", &lease).await?;
-    until("it renews", async || Ok(setup.member_requests("LeaseKeepAlive") > 0)).await?;
-    // On a busy machine the lease may expire first, and the proxy then registers with another one.
-    let id = eventually("its lease is revoked", async || {
-        let id = lease().await?;
-        setup.direct.lease().lease_revoke(api::etcdserverpb::LeaseRevokeRequest { id }).await?;
-        Ok(id)
-    })
-    .await?;
-    assert_ne!(eventually("it registers again", &lease).await?, id);
-    Ok(())
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn a_snapshot_passes_whole_and_an_unread_one_delays_no_other_call() -> Result<()> {
+        let setup = Setup::start(&["--advertise-client-url="]).await;
+        for n in 0..8 {
+            setup.client.put(&n.to_string(), &"v".repeat(1 << 20)).await?;
+        }
+        let _unread = Client::at(setup.proxy.address()).maintenance().snapshot(SnapshotRequest {}).await?;
+        let file = snapshot(&setup.client).await?;
+        assert!(file.len() > 8 << 20 && file == snapshot(&setup.direct).await?);
+        assert_eq!(setup.client.status().await?.leader, setup.direct.status().await?.leader);
+        assert_eq!(setup.client.members().await?, setup.direct.members().await?);
+        Ok(())
+    }
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn a_proxy_renews_its_registration_and_restores_a_lost_one() -> Result<()> {
+        let setup = Setup::start(&["--resolver-prefix=proxies", "--resolver-ttl=1"]).await;
+        let key =
+            RangeRequest { key: format!("proxies/{}", setup.proxy.address()).into(), ..Default::default() };
+        let lease = async || {
+            let found = setup.direct.kv().range(key.clone()).await?.into_inner().kvs;
+            found.first().map(|kv| kv.lease).ok_or(anyhow::anyhow!("not registered"))
+        };
+        eventually("it registers", &lease).await?;
+        until("it renews", async || Ok(setup.member_requests("LeaseKeepAlive") > 0)).await?;
+        // On a busy machine the lease may expire first, and the proxy then registers with another one.
+        let id = eventually("its lease is revoked", async || {
+            let id = lease().await?;
+            setup.direct.lease().lease_revoke(api::etcdserverpb::LeaseRevokeRequest { id }).await?;
+            Ok(id)
+        })
+        .await?;
+        assert_ne!(eventually("it registers again", &lease).await?, id);
+        Ok(())
+    }
 }

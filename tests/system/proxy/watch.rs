@@ -68,25 +68,6 @@ async fn only_watchers_that_ask_get_periodic_progress() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_slow_watcher_is_paused_and_then_catches_up() -> Result<()> {
-    let setup = Setup::start(&[]).await;
-    let mut slow = Watcher::open(&Client::at(setup.proxy.address()), prefix("k")).await?;
-    let mut fast = Watcher::open(&setup.client, prefix("k")).await?;
-    let (value, mut written) = ("v".repeat(1 << 20), Vec::new());
-    for _ in 0..40 {
-        let revision = setup.direct.put("k", &value).await?;
-        assert_eq!(fast.revisions_until(revision).await?, [revision]);
-        written.push(revision);
-    }
-    // Once paused it costs nothing more: the proxy holds only what was queued by then.
-    assert_eq!(setup.proxy_metric("graven_proxy_watcher_pauses_total"), 1);
-    assert!(setup.proxy_metric("events_coalescing_total") < 16);
-    assert_eq!(slow.revisions_until(written[39]).await?, written);
-    setup.member_has_watchers(1).await;
-    Ok(())
-}
-
-#[tokio::test]
 async fn a_large_revision_is_split_only_for_watchers_that_ask() -> Result<()> {
     let setup = Setup::start(&[]).await;
     for key in ["k1", "k2", "k3"] {
@@ -138,4 +119,28 @@ async fn users_do_not_share_watchers() -> Result<()> {
         );
     }
     Ok(())
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn a_slow_watcher_is_paused_and_then_catches_up() -> Result<()> {
+        let setup = Setup::start(&[]).await;
+        let mut slow = Watcher::open(&Client::at(setup.proxy.address()), prefix("k")).await?;
+        let mut fast = Watcher::open(&setup.client, prefix("k")).await?;
+        let (value, mut written) = ("v".repeat(1 << 20), Vec::new());
+        for _ in 0..40 {
+            let revision = setup.direct.put("k", &value).await?;
+            assert_eq!(fast.revisions_until(revision).await?, [revision]);
+            written.push(revision);
+        }
+        // Once paused it costs nothing more: the proxy holds only what was queued by then.
+        assert_eq!(setup.proxy_metric("graven_proxy_watcher_pauses_total"), 1);
+        assert!(setup.proxy_metric("events_coalescing_total") < 16);
+        assert_eq!(slow.revisions_until(written[39]).await?, written);
+        setup.member_has_watchers(1).await;
+        Ok(())
+    }
 }

@@ -126,65 +126,6 @@ async fn is_served(load: &Load, trusted: &TestCa, identity: &Identity) -> bool {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rotates_all_tls_files_under_load_without_a_failed_call() {
-    const OLD: u64 = 7;
-    let dir = memory_dir();
-    let files = Files(dir.path().to_owned());
-    let (old, new) = (TestCa::new(), TestCa::new());
-    let [old_server, new_server] = [&old, &new].map(|ca| ca.identity("server"));
-    let old_client = old.identity_with("client", |params| params.serial_number = Some(OLD.into()));
-    let new_client = new.identity("client");
-    old_server.write(dir.path(), "server");
-    fs::write(files.path("ca.crt"), old.pem()).unwrap();
-    fs::write(files.path("crl"), old.crl(&[1])).unwrap();
-    let mut member = files.member();
-    let load = Arc::new(Load {
-        address: member.address(),
-        config: Mutex::new(Arc::new(client_config(&[&old], Some(&old_client), DEFAULT_VERSIONS))),
-        rounds: Default::default(),
-        is_stopped: AtomicBool::new(false),
-    });
-    let long_lived = load.connect().await;
-    let mut clients = tokio::task::JoinSet::new();
-    clients.spawn(put_and_watch(Arc::clone(&load), long_lived));
-    for number in 0..RECONNECTING_CLIENTS {
-        clients.spawn(Arc::clone(&load).reconnect_loop(number));
-    }
-    load.wait_for_new_connections().await;
-
-    // The member and its clients trust both CAs, and the clients have new certificates.
-    replace(&files.path("ca.crt"), old.pem() + &new.pem());
-    load.switch(client_config(&[&old, &new], Some(&new_client), DEFAULT_VERSIONS)).await;
-    // Certificate and key are two files. While they do not match, the member keeps using the old pair.
-    replace(&files.path("server.crt"), &new_server.certificate);
-    load.wait_for_new_connections().await;
-    assert_eq!(
-        server_certificate(&load).await,
-        CertificateDer::from_pem_slice(old_server.certificate.as_bytes()).unwrap()
-    );
-    replace(&files.path("server.key"), &new_server.key);
-    assert_eq!(
-        server_certificate(&load).await,
-        CertificateDer::from_pem_slice(new_server.certificate.as_bytes()).unwrap()
-    );
-    load.switch(client_config(&[&new], Some(&new_client), DEFAULT_VERSIONS)).await;
-    // The old client certificate is revoked, and then its CA is removed.
-    assert!(is_served(&load, &new, &old_client).await);
-    replace(&files.path("crl"), old.crl(&[1, OLD]));
-    assert!(!is_served(&load, &new, &old_client).await);
-    replace(&files.path("crl"), new.crl(&[1]));
-    assert!(is_served(&load, &new, &old_client).await);
-    replace(&files.path("ca.crt"), new.pem());
-    assert!(!is_served(&load, &new, &old_client).await);
-    load.wait_for_new_connections().await;
-
-    load.is_stopped.store(true, Ordering::SeqCst);
-    while let Some(ended) = clients.join_next().await {
-        ended.unwrap();
-    }
-}
-
 /// The kind of the second handshake of a client that caches sessions.
 async fn second_handshake(address: SocketAddr, mut config: ClientConfig) -> Option<HandshakeKind> {
     config.resumption = Resumption::in_memory_sessions(8);
@@ -237,4 +178,68 @@ async fn resumes_sessions_only_without_client_certificates() {
         Client::over(stream).await.unwrap().put("k", "v").await.unwrap();
     }
     assert_eq!(kinds, [HandshakeKind::Full, HandshakeKind::Resumed, HandshakeKind::Full]);
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long: run by .ci/run full"]
+    async fn rotates_all_tls_files_under_load_without_a_failed_call() {
+        const OLD: u64 = 7;
+        let dir = memory_dir();
+        let files = Files(dir.path().to_owned());
+        let (old, new) = (TestCa::new(), TestCa::new());
+        let [old_server, new_server] = [&old, &new].map(|ca| ca.identity("server"));
+        let old_client = old.identity_with("client", |params| params.serial_number = Some(OLD.into()));
+        let new_client = new.identity("client");
+        old_server.write(dir.path(), "server");
+        fs::write(files.path("ca.crt"), old.pem()).unwrap();
+        fs::write(files.path("crl"), old.crl(&[1])).unwrap();
+        let mut member = files.member();
+        let load = Arc::new(Load {
+            address: member.address(),
+            config: Mutex::new(Arc::new(client_config(&[&old], Some(&old_client), DEFAULT_VERSIONS))),
+            rounds: Default::default(),
+            is_stopped: AtomicBool::new(false),
+        });
+        let long_lived = load.connect().await;
+        let mut clients = tokio::task::JoinSet::new();
+        clients.spawn(put_and_watch(Arc::clone(&load), long_lived));
+        for number in 0..RECONNECTING_CLIENTS {
+            clients.spawn(Arc::clone(&load).reconnect_loop(number));
+        }
+        load.wait_for_new_connections().await;
+
+        // The member and its clients trust both CAs, and the clients have new certificates.
+        replace(&files.path("ca.crt"), old.pem() + &new.pem());
+        load.switch(client_config(&[&old, &new], Some(&new_client), DEFAULT_VERSIONS)).await;
+        // Certificate and key are two files. While they do not match, the member keeps using the old pair.
+        replace(&files.path("server.crt"), &new_server.certificate);
+        load.wait_for_new_connections().await;
+        assert_eq!(
+            server_certificate(&load).await,
+            CertificateDer::from_pem_slice(old_server.certificate.as_bytes()).unwrap()
+        );
+        replace(&files.path("server.key"), &new_server.key);
+        assert_eq!(
+            server_certificate(&load).await,
+            CertificateDer::from_pem_slice(new_server.certificate.as_bytes()).unwrap()
+        );
+        load.switch(client_config(&[&new], Some(&new_client), DEFAULT_VERSIONS)).await;
+        // The old client certificate is revoked, and then its CA is removed.
+        assert!(is_served(&load, &new, &old_client).await);
+        replace(&files.path("crl"), old.crl(&[1, OLD]));
+        assert!(!is_served(&load, &new, &old_client).await);
+        replace(&files.path("crl"), new.crl(&[1]));
+        assert!(is_served(&load, &new, &old_client).await);
+        replace(&files.path("ca.crt"), new.pem());
+        assert!(!is_served(&load, &new, &old_client).await);
+        load.wait_for_new_connections().await;
+
+        load.is_stopped.store(true, Ordering::SeqCst);
+        while let Some(ended) = clients.join_next().await {
+            ended.unwrap();
+        }
+    }
 }

@@ -44,34 +44,6 @@ fn the_plan_changes_nothing_and_its_command_keeps_all_later_changes() {
     assert_eq!(cluster.keys(0), cluster.keys(as_of));
 }
 
-#[test]
-fn reports_changes_and_revoked_leases_that_come_between_its_plan_and_its_writes() {
-    for expired_leases in ["skip", "detach"] {
-        let (cluster, count) = (Fixture::start(&[]), 4000);
-        let lease = cluster.grant();
-        cluster.fill("/a/", 0..count, "good");
-        cluster.ctl(&format!("put /a/leased value --lease {lease}"));
-        let (revision, mut expected) = (cluster.revision(), cluster.keys(0));
-        cluster.ctl("del /a/ --prefix");
-        let running =
-            cluster.begin(&format!("undo /a/ --to-revision {revision} --expired-leases={expired_leases}"));
-        cluster.fill("/a/", [count - 1, count].into_iter(), "later");
-        cluster.fill("/a/", count - 2..count - 1, "good");
-        cluster.ctl(&format!("lease revoke {lease}"));
-        let (lines, code) = running.finish();
-
-        let conflicts = [count - 1, count].map(|number| key("/a/", number));
-        assert_eq!((code, keys_with("conflict", &lines)), (INCOMPLETE, conflicts.to_vec()));
-        expected.extend([count - 1, count].map(|n| (key("/a/", n), (format!("later {n}").into(), 0))));
-        expected.remove(&b"/a/leased"[..]);
-        match expired_leases {
-            "skip" => assert_eq!(keys_with("expired", &lines), ["/a/leased"]),
-            _ => _ = expected.insert("/a/leased".into(), ("value".into(), 0)),
-        }
-        assert!(cluster.keys(0) == expected);
-    }
-}
-
 /// A Kubernetes informer resumes after the last revision that it has seen, even if that revision had more events.
 #[test]
 fn each_key_gets_a_revision_of_its_own() {
@@ -104,79 +76,6 @@ fn says_what_becomes_of_leases() {
     expected.insert("/a/gone".into(), ("2".into(), 0));
     assert_eq!(cluster.keys(0), expected);
     cluster.expect(&format!("{undo} --expired-leases detach"), 0, &["nothing to write"]);
-}
-
-#[test]
-fn stays_within_the_limits_of_the_member() {
-    for operations in [1, 9] {
-        let cluster = Fixture::start(&[&format!("--max-txn-ops={operations}"), "--max-request-bytes=4000"]);
-        for number in 0..20 {
-            cluster.fill("/a/", number..number + 1, &"v".repeat(number * 150));
-        }
-        let expected = cluster.keys(0);
-        // It fits a put, but not with the key two more times.
-        let long = format!("/a/{}", "k".repeat(2000));
-        cluster.ctl(&format!("put {long} v"));
-        let revision = cluster.revision();
-        cluster.ctl("del /a/ --prefix");
-        let undo = format!("undo /a/ --to-revision {revision} --yes --max-recv-bytes 8000");
-        cluster.expect(&undo, INCOMPLETE, &[&format!("too_large {long}"), "20 created"]);
-        assert_eq!(cluster.keys(0), expected);
-    }
-}
-
-#[test]
-fn needs_the_permissions_for_the_whole_prefix_and_prints_no_password() {
-    let cluster = Fixture::start(&["--bcrypt-cost=4"]);
-    cluster.fill("/a/", 0..200, "good");
-    let revision = cluster.revision();
-    cluster.ctl("del /a/ --prefix");
-    let setup = "user add root:r,user grant-role root root,user add ann:secret,role add app,user grant-role ann app,\
-        role grant-permission app read /a/ --prefix,role grant-permission app readwrite /a/ /a/000150,auth enable";
-    setup.split(',').for_each(|line| _ = cluster.ctl(line));
-    let flags = format!("--to-revision {revision} --user ann:secret");
-    assert!(
-        !cluster.expect(&format!("undo /a/ {flags}"), 0, &["--user=ann ", "180 more"]).contains("secret")
-    );
-    cluster.expect(&format!("undo / {flags}"), 1, &["permission denied"]);
-    cluster.expect("changes / --since 1 --user ann:secret", 1, &["permission denied"]);
-    cluster.expect(&format!("undo /a/ {flags} --yes"), 1, &["permission denied"]);
-    assert_eq!(cluster.ctl("get /a/ --prefix --user root:r"), "");
-    cluster.ctl("role grant-permission app readwrite /a/ --prefix --user root:r");
-    cluster.expect(&format!("undo /a/ {flags} --yes"), 0, &["200 created"]);
-}
-
-#[test]
-fn leaves_out_a_key_whose_lease_has_keys_of_another_user() {
-    let cluster = Fixture::start(&["--bcrypt-cost=4"]);
-    let [own, shared] = [cluster.grant(), cluster.grant()];
-    cluster.fill("/a/", 0..3, "good");
-    for (key, lease) in [("/a/000000-own", &own), ("/a/000001-shared", &shared), ("/b", &shared)] {
-        cluster.ctl(&format!("put {key} good --lease {lease}"));
-    }
-    let revision = cluster.revision();
-    cluster.ctl("del /a/ --prefix");
-    let setup = "user add root:r,user grant-role root root,user add ann:a,role add app,user grant-role ann app,\
-        role grant-permission app readwrite /a/ --prefix,auth enable";
-    setup.split(',').for_each(|line| _ = cluster.ctl(line));
-    let undo = format!("undo /a/ --to-revision {revision} --as-of {} --yes", revision + 1);
-    cluster.expect(&format!("{undo} --user ann:a"), INCOMPLETE, &["denied    /a/000001-shared", "4 created"]);
-    cluster.expect(&format!("{undo} --user root:r"), 0, &["1 created"]);
-}
-
-#[test]
-fn odd_prefixes_survive_the_terminal_and_the_shell() {
-    let cluster = Fixture::start(&[]);
-    for prefix in ["-x", "it's$HOME;`id`", "\x1b[2J\u{9b}\n'\\", ""] {
-        cluster.fill(prefix, 0..1, "good");
-        let (revision, expected) = (cluster.revision(), cluster.keys(0));
-        cluster.fill(prefix, 0..2, "bad");
-        let plan = cluster.ctl(&format!("undo --to-revision {revision} -- {prefix}"));
-        let changes =
-            cluster.expect(&format!("changes --since {revision} -- {prefix}"), 0, &["updated", "created"]);
-        assert!(!(changes + &plan).contains(['\x1b', '\u{9b}']));
-        assert_eq!((paste(&plan).1, cluster.keys(0)), (0, expected), "{plan}");
-    }
 }
 
 #[test]
@@ -248,4 +147,122 @@ fn draws_a_progress_bar_only_on_a_terminal() {
         "{shown:?}"
     );
     assert!(!cluster.expect("undo /a/ --to-revision 2 --yes", 0, &["3 created"]).contains('\r'));
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn reports_changes_and_revoked_leases_that_come_between_its_plan_and_its_writes() {
+        for expired_leases in ["skip", "detach"] {
+            let (cluster, count) = (Fixture::start(&[]), 4000);
+            let lease = cluster.grant();
+            cluster.fill("/a/", 0..count, "good");
+            cluster.ctl(&format!("put /a/leased value --lease {lease}"));
+            let (revision, mut expected) = (cluster.revision(), cluster.keys(0));
+            cluster.ctl("del /a/ --prefix");
+            let running = cluster
+                .begin(&format!("undo /a/ --to-revision {revision} --expired-leases={expired_leases}"));
+            cluster.fill("/a/", [count - 1, count].into_iter(), "later");
+            cluster.fill("/a/", count - 2..count - 1, "good");
+            cluster.ctl(&format!("lease revoke {lease}"));
+            let (lines, code) = running.finish();
+
+            let conflicts = [count - 1, count].map(|number| key("/a/", number));
+            assert_eq!((code, keys_with("conflict", &lines)), (INCOMPLETE, conflicts.to_vec()));
+            expected.extend([count - 1, count].map(|n| (key("/a/", n), (format!("later {n}").into(), 0))));
+            expected.remove(&b"/a/leased"[..]);
+            match expired_leases {
+                "skip" => assert_eq!(keys_with("expired", &lines), ["/a/leased"]),
+                _ => _ = expected.insert("/a/leased".into(), ("value".into(), 0)),
+            }
+            assert!(cluster.keys(0) == expected);
+        }
+    }
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn stays_within_the_limits_of_the_member() {
+        for operations in [1, 9] {
+            let cluster =
+                Fixture::start(&[&format!("--max-txn-ops={operations}"), "--max-request-bytes=4000"]);
+            for number in 0..20 {
+                cluster.fill("/a/", number..number + 1, &"v".repeat(number * 150));
+            }
+            let expected = cluster.keys(0);
+            // It fits a put, but not with the key two more times.
+            let long = format!("/a/{}", "k".repeat(2000));
+            cluster.ctl(&format!("put {long} v"));
+            let revision = cluster.revision();
+            cluster.ctl("del /a/ --prefix");
+            let undo = format!("undo /a/ --to-revision {revision} --yes --max-recv-bytes 8000");
+            cluster.expect(&undo, INCOMPLETE, &[&format!("too_large {long}"), "20 created"]);
+            assert_eq!(cluster.keys(0), expected);
+        }
+    }
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn needs_the_permissions_for_the_whole_prefix_and_prints_no_password() {
+        let cluster = Fixture::start(&["--bcrypt-cost=4"]);
+        cluster.fill("/a/", 0..200, "good");
+        let revision = cluster.revision();
+        cluster.ctl("del /a/ --prefix");
+        let setup = "user add root:r,user grant-role root root,user add ann:secret,role add app,user grant-role ann app,\
+        role grant-permission app read /a/ --prefix,role grant-permission app readwrite /a/ /a/000150,auth enable";
+        setup.split(',').for_each(|line| _ = cluster.ctl(line));
+        let flags = format!("--to-revision {revision} --user ann:secret");
+        assert!(
+            !cluster.expect(&format!("undo /a/ {flags}"), 0, &["--user=ann ", "180 more"]).contains("secret")
+        );
+        cluster.expect(&format!("undo / {flags}"), 1, &["permission denied"]);
+        cluster.expect("changes / --since 1 --user ann:secret", 1, &["permission denied"]);
+        cluster.expect(&format!("undo /a/ {flags} --yes"), 1, &["permission denied"]);
+        assert_eq!(cluster.ctl("get /a/ --prefix --user root:r"), "");
+        cluster.ctl("role grant-permission app readwrite /a/ --prefix --user root:r");
+        cluster.expect(&format!("undo /a/ {flags} --yes"), 0, &["200 created"]);
+    }
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn odd_prefixes_survive_the_terminal_and_the_shell() {
+        let cluster = Fixture::start(&[]);
+        for prefix in ["-x", "it's$HOME;`id`", "\x1b[2J\u{9b}\n'\\", ""] {
+            cluster.fill(prefix, 0..1, "good");
+            let (revision, expected) = (cluster.revision(), cluster.keys(0));
+            cluster.fill(prefix, 0..2, "bad");
+            let plan = cluster.ctl(&format!("undo --to-revision {revision} -- {prefix}"));
+            let changes = cluster.expect(
+                &format!("changes --since {revision} -- {prefix}"),
+                0,
+                &["updated", "created"],
+            );
+            assert!(!(changes + &plan).contains(['\x1b', '\u{9b}']));
+            assert_eq!((paste(&plan).1, cluster.keys(0)), (0, expected), "{plan}");
+        }
+    }
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn leaves_out_a_key_whose_lease_has_keys_of_another_user() {
+        let cluster = Fixture::start(&["--bcrypt-cost=4"]);
+        let [own, shared] = [cluster.grant(), cluster.grant()];
+        cluster.fill("/a/", 0..3, "good");
+        for (key, lease) in [("/a/000000-own", &own), ("/a/000001-shared", &shared), ("/b", &shared)] {
+            cluster.ctl(&format!("put {key} good --lease {lease}"));
+        }
+        let revision = cluster.revision();
+        cluster.ctl("del /a/ --prefix");
+        let setup = "user add root:r,user grant-role root root,user add ann:a,role add app,user grant-role ann app,\
+        role grant-permission app readwrite /a/ --prefix,auth enable";
+        setup.split(',').for_each(|line| _ = cluster.ctl(line));
+        let undo = format!("undo /a/ --to-revision {revision} --as-of {} --yes", revision + 1);
+        cluster.expect(
+            &format!("{undo} --user ann:a"),
+            INCOMPLETE,
+            &["denied    /a/000001-shared", "4 created"],
+        );
+        cluster.expect(&format!("{undo} --user root:r"), 0, &["1 created"]);
+    }
 }

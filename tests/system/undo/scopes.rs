@@ -26,31 +26,6 @@ fn an_undo_waits_for_the_rates_of_a_limit() {
 }
 
 #[test]
-fn exclusions_end_at_a_slash_unless_they_have_a_star() {
-    let cluster = Fixture::start(&[]);
-    for key in ["/a", "/a/1", "/ab", "/b,c", "/c", "/cd"] {
-        cluster.ctl(&format!("put {key} value"));
-    }
-    for (flags, message) in [
-        ("--exclude a", "not below"),
-        ("--exclude=", "empty"),
-        ("--exclude /a,/aa", "/aa matches no key"),
-        ("--pause 1s", "needs --namespace"),
-    ] {
-        cluster.expect(&format!("undo / --to-revision 1 --yes {flags}"), 128, &[message]);
-    }
-    let plan =
-        cluster.expect("undo / --to-revision 1 --exclude /a,/c* --exclude \"/b,c\"", 0, &["5 excluded"]);
-    cluster.ctl("put /a/1 later");
-    assert_eq!(paste(&plan).1, 0);
-    assert_eq!(Vec::from_iter(cluster.keys(0).into_keys()), ["/a", "/a/1", "/b,c", "/c", "/cd"]);
-
-    let plan = cluster.expect("undo /c --to-revision 1 --exclude /cd", 0, &["1 excluded"]);
-    cluster.ctl("del /cd");
-    assert_eq!(paste(&plan).1, 0, "the excluded key has gone since the plan");
-}
-
-#[test]
 fn changes_are_the_same_from_the_backup_and_show_objects_on_request() {
     let store = BackupStore::new();
     let (cluster, flags) = (Fixture::of(store.member(&[])), store.flags().join(" "));
@@ -75,4 +50,34 @@ fn changes_are_the_same_from_the_backup_and_show_objects_on_request() {
     let line = format!("changes /a/ --since 0 --decode {flags}");
     cluster.expect(&line, 0, &["\n    spec:\n      replicas: 7\n", "\n    \\x1b[2J\n"]);
     Fixture::start(&[]).expect(&line, 1, &["no readable history of this cluster"]);
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn exclusions_end_at_a_slash_unless_they_have_a_star() {
+        let cluster = Fixture::start(&[]);
+        for key in ["/a", "/a/1", "/ab", "/b,c", "/c", "/cd"] {
+            cluster.ctl(&format!("put {key} value"));
+        }
+        for (flags, message) in [
+            ("--exclude a", "not below"),
+            ("--exclude=", "empty"),
+            ("--exclude /a,/aa", "/aa matches no key"),
+            ("--pause 1s", "needs --namespace"),
+        ] {
+            cluster.expect(&format!("undo / --to-revision 1 --yes {flags}"), 128, &[message]);
+        }
+        let plan =
+            cluster.expect("undo / --to-revision 1 --exclude /a,/c* --exclude \"/b,c\"", 0, &["5 excluded"]);
+        cluster.ctl("put /a/1 later");
+        assert_eq!(paste(&plan).1, 0);
+        assert_eq!(Vec::from_iter(cluster.keys(0).into_keys()), ["/a", "/a/1", "/b,c", "/c", "/cd"]);
+
+        let plan = cluster.expect("undo /c --to-revision 1 --exclude /cd", 0, &["1 excluded"]);
+        cluster.ctl("del /cd");
+        assert_eq!(paste(&plan).1, 0, "the excluded key has gone since the plan");
+    }
 }

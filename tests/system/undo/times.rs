@@ -19,47 +19,6 @@ fn now() -> String {
     String::from_utf8(output.stdout).unwrap().trim().to_owned()
 }
 
-#[test]
-fn a_time_never_selects_a_later_revision() {
-    let cluster = Fixture::start(&[]);
-    // The member's record begins some time after its start.
-    test_support::poll(|| (cluster.run(&format!("undo /a/ --to-time {}", now())).1 == 0).then_some(()))
-        .unwrap();
-    let mut moments = Vec::new();
-    for number in 0..8 {
-        let before = now();
-        cluster.fill("/a/", number..number + 1, "value");
-        moments.push((before, cluster.revision(), now()));
-    }
-    for (before, revision, after) in &moments {
-        let [earliest, latest] = bounds(&cluster, *revision);
-        assert!(earliest <= *after && *before <= latest, "{earliest} {latest} for {before} {after}");
-        let text = cluster.ctl(&format!("undo /a/ --to-time {before} -w json"));
-        let plan: Value =
-            serde_json::from_str(text.lines().find(|line| line.contains("\"plan\"")).unwrap()).unwrap();
-        let chosen = plan["plan"]["to_revision"].as_i64().unwrap();
-        assert!(
-            chosen == revision - 1 || chosen < *revision && text.contains("note: at"),
-            "{revision}: {text}"
-        );
-        if text.contains("note: at") {
-            cluster.expect(&format!("undo /a/ --to-time {before} --yes"), 1, &["leave out --yes"]);
-        }
-        cluster.expect(&format!("changes /a/ --since {before}"), 0, &[&format!("\n{revision} ")]);
-    }
-
-    // In a quiet period the revision is exact.
-    let (revision, expected) = (cluster.revision(), cluster.keys(0));
-    let is_exact = |time: &String| !cluster.ctl(&format!("undo /a/ --to-time {time}")).contains("note");
-    let time = test_support::poll(|| Some(now()).filter(is_exact)).unwrap();
-    cluster.ctl("del /a/ --prefix");
-    cluster.expect("changes /a/ --since 1h", 0, &["created  /a/000000", "deleted  /a/000007"]);
-    cluster.expect(&format!("undo /a/ --to-time {time} --yes"), 0, &[&format!("--to-revision {revision} ")]);
-    assert_eq!(cluster.keys(0), expected);
-    cluster.expect("undo /a/ --to-time 2001-01-01T00:00:00Z --yes", 1, &["record of times begins after"]);
-    cluster.expect("undo /a/ --to-time 2999-01-01T00:00:00Z --yes", 1, &["in the future"]);
-}
-
 #[tokio::test]
 async fn a_member_that_was_behind_claims_no_exact_revision() -> anyhow::Result<()> {
     let cluster = cluster_tests::Plan::of(3).proxied().start().await?;
@@ -97,40 +56,92 @@ async fn a_member_that_was_behind_claims_no_exact_revision() -> anyhow::Result<(
     Ok(())
 }
 
-#[tokio::test]
-async fn a_backup_whose_writer_was_behind_does_not_take_back_good_writes() -> anyhow::Result<()> {
-    let (store, mut cluster) =
-        (crate::backup::BackupStore::new(), cluster_tests::Plan::of(3).proxied().prepare()?);
-    let (writer, other, flags) = (0, 1, store.flags());
-    flags
-        .iter()
-        .map(String::as_str)
-        .chain(["--backup-max-lag=400ms"])
-        .for_each(|flag| cluster[writer].set_flag(flag));
-    cluster.start().await?;
-    let endpoint = cluster[other].endpoint();
-    let plan = |more: &[&str]| {
-        let mut undo = Command::for_test(binary("gravenctl"));
-        undo.env_reset().args(["--endpoints", &endpoint]).args(TIMEOUTS).args(["undo", "/a/"]);
-        let output = undo.args(more).output().unwrap();
-        output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
-    };
-    let from_backup = |target: &str| test_support::poll(|| plan(&[target, &flags[0], &flags[1]])).unwrap();
-    cluster.move_leader(writer).await?;
-    from_backup(&format!("--to-revision={}", cluster.put("/a/limit", "old").await?));
+mod long {
+    use super::*;
 
-    cluster.move_leader(other).await?;
-    cluster.network().isolate(&[writer]);
-    let good = format!("--to-revision {} ", cluster.put("/a/limit", "good").await?);
-    // A plan that changes nothing prints no command.
-    let is_recorded = |time: &String| plan(&[time]).is_some_and(|plan| !plan.contains("--to-revision"));
-    let time = test_support::poll(|| Some(format!("--to-time={}", now())).filter(is_recorded)).unwrap();
-    let mistake = cluster.put("/a/limit", "mistake").await?;
-    cluster.network().heal();
-    cluster.converged().await?;
-    cluster.move_leader(writer).await?;
-    from_backup(&format!("--to-revision={mistake}"));
-    let shown = from_backup(&time);
-    assert!(shown.contains(&good), "{shown}");
-    Ok(())
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn a_backup_whose_writer_was_behind_does_not_take_back_good_writes() -> anyhow::Result<()> {
+        let (store, mut cluster) =
+            (crate::backup::BackupStore::new(), cluster_tests::Plan::of(3).proxied().prepare()?);
+        let (writer, other, flags) = (0, 1, store.flags());
+        flags
+            .iter()
+            .map(String::as_str)
+            .chain(["--backup-max-lag=400ms"])
+            .for_each(|flag| cluster[writer].set_flag(flag));
+        cluster.start().await?;
+        let endpoint = cluster[other].endpoint();
+        let plan = |more: &[&str]| {
+            let mut undo = Command::for_test(binary("gravenctl"));
+            undo.env_reset().args(["--endpoints", &endpoint]).args(TIMEOUTS).args(["undo", "/a/"]);
+            let output = undo.args(more).output().unwrap();
+            output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
+        };
+        let from_backup =
+            |target: &str| test_support::poll(|| plan(&[target, &flags[0], &flags[1]])).unwrap();
+        cluster.move_leader(writer).await?;
+        from_backup(&format!("--to-revision={}", cluster.put("/a/limit", "old").await?));
+
+        cluster.move_leader(other).await?;
+        cluster.network().isolate(&[writer]);
+        let good = format!("--to-revision {} ", cluster.put("/a/limit", "good").await?);
+        // A plan that changes nothing prints no command.
+        let is_recorded = |time: &String| plan(&[time]).is_some_and(|plan| !plan.contains("--to-revision"));
+        let time = test_support::poll(|| Some(format!("--to-time={}", now())).filter(is_recorded)).unwrap();
+        let mistake = cluster.put("/a/limit", "mistake").await?;
+        cluster.network().heal();
+        cluster.converged().await?;
+        cluster.move_leader(writer).await?;
+        from_backup(&format!("--to-revision={mistake}"));
+        let shown = from_backup(&time);
+        assert!(shown.contains(&good), "{shown}");
+        Ok(())
+    }
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn a_time_never_selects_a_later_revision() {
+        let cluster = Fixture::start(&[]);
+        // The member's record begins some time after its start.
+        test_support::poll(|| (cluster.run(&format!("undo /a/ --to-time {}", now())).1 == 0).then_some(()))
+            .unwrap();
+        let mut moments = Vec::new();
+        for number in 0..8 {
+            let before = now();
+            cluster.fill("/a/", number..number + 1, "value");
+            moments.push((before, cluster.revision(), now()));
+        }
+        for (before, revision, after) in &moments {
+            let [earliest, latest] = bounds(&cluster, *revision);
+            assert!(earliest <= *after && *before <= latest, "{earliest} {latest} for {before} {after}");
+            let text = cluster.ctl(&format!("undo /a/ --to-time {before} -w json"));
+            let plan: Value =
+                serde_json::from_str(text.lines().find(|line| line.contains("\"plan\"")).unwrap()).unwrap();
+            let chosen = plan["plan"]["to_revision"].as_i64().unwrap();
+            assert!(
+                chosen == revision - 1 || chosen < *revision && text.contains("note: at"),
+                "{revision}: {text}"
+            );
+            if text.contains("note: at") {
+                cluster.expect(&format!("undo /a/ --to-time {before} --yes"), 1, &["leave out --yes"]);
+            }
+            cluster.expect(&format!("changes /a/ --since {before}"), 0, &[&format!("\n{revision} ")]);
+        }
+
+        // In a quiet period the revision is exact.
+        let (revision, expected) = (cluster.revision(), cluster.keys(0));
+        let is_exact = |time: &String| !cluster.ctl(&format!("undo /a/ --to-time {time}")).contains("note");
+        let time = test_support::poll(|| Some(now()).filter(is_exact)).unwrap();
+        cluster.ctl("del /a/ --prefix");
+        cluster.expect("changes /a/ --since 1h", 0, &["created  /a/000000", "deleted  /a/000007"]);
+        cluster.expect(
+            &format!("undo /a/ --to-time {time} --yes"),
+            0,
+            &[&format!("--to-revision {revision} ")],
+        );
+        assert_eq!(cluster.keys(0), expected);
+        cluster.expect("undo /a/ --to-time 2001-01-01T00:00:00Z --yes", 1, &["record of times begins after"]);
+        cluster.expect("undo /a/ --to-time 2999-01-01T00:00:00Z --yes", 1, &["in the future"]);
+    }
 }

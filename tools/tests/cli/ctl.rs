@@ -194,15 +194,6 @@ fn environment() {
     assert_eq!((stderr.as_str(), code), (expected, 128));
 }
 
-#[test]
-fn snapshot_save_honors_a_long_dial_timeout() {
-    let dir = tempfile::tempdir().unwrap();
-    let dir = dir.path().display();
-    let line = format!("snapshot save {dir}/db --endpoints unix://{dir}/nobody --dial-timeout 5100ms");
-    let (_, err, code) = texts(&run(&line, &[], ""));
-    assert_eq!((err.as_str(), code), ("Error: no connection within 5.1s", 5));
-}
-
 /// etcdctl ignores them: it stores half a value, or reports on an endpoint that the user did not mean.
 #[test]
 fn rejects_extra_arguments() {
@@ -342,5 +333,19 @@ mod timed {
                 });
             }
         });
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn snapshot_save_honors_a_long_dial_timeout() {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path().display();
+        let line = format!("snapshot save {dir}/db --endpoints unix://{dir}/nobody --dial-timeout 5100ms");
+        let (_, err, code) = texts(&run(&line, &[], ""));
+        assert_eq!((err.as_str(), code), ("Error: no connection within 5.1s", 5));
     }
 }

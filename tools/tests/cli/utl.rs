@@ -208,57 +208,9 @@ fn run_with_size_limit(dir: &Path, blocks: &str, line: &str) -> Result<(), Strin
 }
 
 #[test]
-fn s27_a_full_disk_leaves_no_partial_output() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut store = two_hundred_keys(&dir.path().join("db"));
-    // More data than fits in one write.
-    let mut write = store.begin();
-    for key in 0..20 {
-        write.put(&[key], &vec![key; 1 << 20], 0).unwrap();
-    }
-    write.finish().unwrap();
-    save_in(dir.path(), store);
-    let entries = || fs::read_dir(dir.path()).unwrap().count();
-    for line in [
-        "snapshot restore saved --skip-hash-check --data-dir a --wal-dir log",
-        "export --data-dir a --wal-dir log --to b",
-        "import --from b --data-dir c",
-    ] {
-        let before = entries();
-        for blocks in ["0", "100", "10000", "38000"] {
-            let output =
-                run_with_size_limit(dir.path(), blocks, line).expect_err("the size limit is too low");
-            assert!(
-                output
-                    .lines()
-                    .last()
-                    .is_some_and(|last| last.starts_with("Error: ") && last.contains("too large")),
-                "{line}, {blocks}: {output}"
-            );
-            assert_eq!(entries(), before, "{line}, {blocks}: files were left behind");
-        }
-        assert_eq!(run_with_size_limit(dir.path(), "unlimited", line), Ok(()));
-    }
-    assert_eq!(run_with_size_limit(dir.path(), "0", "check c"), Ok(()));
-}
-
-#[test]
 fn s27_rejects_a_path_as_member_name() {
     let (_, err, code) = run_line("snapshot restore saved --name ../m");
     assert!(code == 128 && err.contains("leads out of this directory"), "{err}");
-}
-
-#[test]
-fn exporting_one_of_three_members_requires_force() {
-    let dir = tempfile::tempdir().unwrap();
-    save_in(dir.path(), two_hundred_keys(&dir.path().join("db")));
-    let run = |line: &str| run_with_size_limit(dir.path(), "unlimited", line);
-    let cluster = "default=http://localhost:2380,b=http://localhost:2,c=http://localhost:3";
-    assert_eq!(run(&format!("snapshot restore saved --skip-hash-check --initial-cluster {cluster}")), Ok(()));
-    let output = run("export --data-dir default.graven --to e").expect_err("the cluster has other members");
-    assert!(output.contains("b (") && output.contains("--force-new-cluster"), "{output}");
-    assert_eq!(run("export --data-dir default.graven --to e --force-new-cluster"), Ok(()));
-    assert_eq!(run("import --from e --data-dir alone"), Ok(()));
 }
 
 #[test]
@@ -300,38 +252,6 @@ fn a_file_that_is_no_whole_snapshot_is_called_what_it_is() {
 }
 
 #[test]
-fn other_entries_of_a_target_directory_are_accepted_and_unchanged() {
-    let dir = tempfile::tempdir().unwrap();
-    save_in(dir.path(), two_hundred_keys(&dir.path().join("db")));
-    let volumes = ["a", "a/member", "log", "b", "c", "c/member/wal"].map(|name| dir.path().join(name));
-    for volume in &volumes {
-        fs::create_dir_all(volume.join("lost+found")).unwrap();
-        fs::write(volume.join(".keep"), "kept").unwrap();
-    }
-    let entries = || volumes.each_ref().map(|volume| fs::read_dir(volume).unwrap().count());
-    for line in [
-        "snapshot restore saved --skip-hash-check --data-dir a --wal-dir log",
-        "export --data-dir a --wal-dir log --to b",
-        "import --from b --data-dir c",
-    ] {
-        let before = entries();
-        run_with_size_limit(dir.path(), "100", line).expect_err("the size limit is too low");
-        assert_eq!(entries(), before, "{line}: a failure changed the directories");
-        assert_eq!(run_with_size_limit(dir.path(), "unlimited", line), Ok(()));
-        let repeated = run_with_size_limit(dir.path(), "unlimited", line).unwrap_err();
-        assert!(repeated.contains("not empty"), "{line}: {repeated}");
-    }
-    let line = "snapshot restore saved --skip-hash-check --data-dir d --wal-dir log";
-    assert!(
-        run_with_size_limit(dir.path(), "unlimited", line).unwrap_err().contains("exists: it holds log/")
-    );
-    for line in ["check a --wal-dir log", "check c"] {
-        assert_eq!(run_with_size_limit(dir.path(), "unlimited", line), Ok(()));
-    }
-    assert!(volumes.iter().all(|volume| fs::read(volume.join(".keep")).unwrap() == b"kept"));
-}
-
-#[test]
 fn a_killed_restore_is_never_taken_for_a_member() {
     let dir = tempfile::tempdir().unwrap();
     save_in(dir.path(), two_hundred_keys(&dir.path().join("db")));
@@ -345,42 +265,6 @@ fn a_killed_restore_is_never_taken_for_a_member() {
     assert_eq!(restore.output().unwrap().status.code(), None, "SIGXFSZ kills it");
     let (out, _, code) = run(&[Path::new("check"), &dir.path().join("a")]);
     assert!(code == 1 && out.contains("has not finished"), "{out}");
-}
-
-#[test]
-fn restore_and_defrag_log_what_etcdutl_logs() {
-    let dir = tempfile::tempdir().unwrap();
-    save_in(dir.path(), two_hundred_keys(&dir.path().join("db")));
-    let logged = |line: &str| -> Vec<(String, serde_json::Value)> {
-        let (_, err, code) = run_line(&line.replace("DIR", dir.path().to_str().unwrap()));
-        assert_eq!(code, 0, "{err}");
-        let entry = |line: &str| match line.split('\t').collect::<Vec<_>>()[..] {
-            [_, "info", _, message, fields] => Some((message.to_owned(), fields.parse().unwrap())),
-            _ => None,
-        };
-        err.lines().filter_map(entry).collect()
-    };
-    let lines = logged(
-        "snapshot restore DIR/saved --skip-hash-check --data-dir DIR/a --bump-revision 9 --mark-compacted",
-    );
-    let messages: Vec<_> = lines.iter().map(|(message, _)| message.as_str()).collect();
-    assert_eq!(
-        messages,
-        [
-            "restoring snapshot",
-            "bumping latest revision",
-            "marking revision compacted",
-            "added member",
-            "restored snapshot"
-        ]
-    );
-    assert_eq!((&lines[1].1["latest-revision"], &lines[2].1["revision"]), (&201.into(), &210.into()));
-    assert_eq!(lines[3].1["added-peer-id"], "8e9e05c52164694d");
-    assert_eq!(lines[3].1["added-peer-peer-urls"][0], "http://localhost:2380");
-    let lines = logged("defrag --data-dir DIR/a");
-    assert_eq!([&lines[0].0, &lines[1].0], ["defragmenting", "finished defragmenting directory"]);
-    let bytes = fs::metadata(dir.path().join("a/member/db")).unwrap().len();
-    assert_eq!(lines[1].1["current-db-size-bytes"], bytes);
 }
 
 #[test]
@@ -421,4 +305,132 @@ fn defrag_leaves_the_new_log_to_the_owner_of_the_database() {
     let log = fs::read_dir(dir.path().join("a/member/wal")).unwrap();
     let owners: Vec<_> = log.map(|file| file.unwrap().metadata().unwrap().uid()).collect();
     assert!(!owners.is_empty() && owners.iter().all(|found| *found == owner), "{owners:?}");
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn s27_a_full_disk_leaves_no_partial_output() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut store = two_hundred_keys(&dir.path().join("db"));
+        // More data than fits in one write.
+        let mut write = store.begin();
+        for key in 0..20 {
+            write.put(&[key], &vec![key; 1 << 20], 0).unwrap();
+        }
+        write.finish().unwrap();
+        save_in(dir.path(), store);
+        let entries = || fs::read_dir(dir.path()).unwrap().count();
+        for line in [
+            "snapshot restore saved --skip-hash-check --data-dir a --wal-dir log",
+            "export --data-dir a --wal-dir log --to b",
+            "import --from b --data-dir c",
+        ] {
+            let before = entries();
+            for blocks in ["0", "100", "10000", "38000"] {
+                let output =
+                    run_with_size_limit(dir.path(), blocks, line).expect_err("the size limit is too low");
+                assert!(
+                    output
+                        .lines()
+                        .last()
+                        .is_some_and(|last| last.starts_with("Error: ") && last.contains("too large")),
+                    "{line}, {blocks}: {output}"
+                );
+                assert_eq!(entries(), before, "{line}, {blocks}: files were left behind");
+            }
+            assert_eq!(run_with_size_limit(dir.path(), "unlimited", line), Ok(()));
+        }
+        assert_eq!(run_with_size_limit(dir.path(), "0", "check c"), Ok(()));
+    }
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn other_entries_of_a_target_directory_are_accepted_and_unchanged() {
+        let dir = tempfile::tempdir().unwrap();
+        save_in(dir.path(), two_hundred_keys(&dir.path().join("db")));
+        let volumes = ["a", "a/member", "log", "b", "c", "c/member/wal"].map(|name| dir.path().join(name));
+        for volume in &volumes {
+            fs::create_dir_all(volume.join("lost+found")).unwrap();
+            fs::write(volume.join(".keep"), "kept").unwrap();
+        }
+        let entries = || volumes.each_ref().map(|volume| fs::read_dir(volume).unwrap().count());
+        for line in [
+            "snapshot restore saved --skip-hash-check --data-dir a --wal-dir log",
+            "export --data-dir a --wal-dir log --to b",
+            "import --from b --data-dir c",
+        ] {
+            let before = entries();
+            run_with_size_limit(dir.path(), "100", line).expect_err("the size limit is too low");
+            assert_eq!(entries(), before, "{line}: a failure changed the directories");
+            assert_eq!(run_with_size_limit(dir.path(), "unlimited", line), Ok(()));
+            let repeated = run_with_size_limit(dir.path(), "unlimited", line).unwrap_err();
+            assert!(repeated.contains("not empty"), "{line}: {repeated}");
+        }
+        let line = "snapshot restore saved --skip-hash-check --data-dir d --wal-dir log";
+        assert!(
+            run_with_size_limit(dir.path(), "unlimited", line).unwrap_err().contains("exists: it holds log/")
+        );
+        for line in ["check a --wal-dir log", "check c"] {
+            assert_eq!(run_with_size_limit(dir.path(), "unlimited", line), Ok(()));
+        }
+        assert!(volumes.iter().all(|volume| fs::read(volume.join(".keep")).unwrap() == b"kept"));
+    }
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn exporting_one_of_three_members_requires_force() {
+        let dir = tempfile::tempdir().unwrap();
+        save_in(dir.path(), two_hundred_keys(&dir.path().join("db")));
+        let run = |line: &str| run_with_size_limit(dir.path(), "unlimited", line);
+        let cluster = "default=http://localhost:2380,b=http://localhost:2,c=http://localhost:3";
+        assert_eq!(
+            run(&format!("snapshot restore saved --skip-hash-check --initial-cluster {cluster}")),
+            Ok(())
+        );
+        let output =
+            run("export --data-dir default.graven --to e").expect_err("the cluster has other members");
+        assert!(output.contains("b (") && output.contains("--force-new-cluster"), "{output}");
+        assert_eq!(run("export --data-dir default.graven --to e --force-new-cluster"), Ok(()));
+        assert_eq!(run("import --from e --data-dir alone"), Ok(()));
+    }
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn restore_and_defrag_log_what_etcdutl_logs() {
+        let dir = tempfile::tempdir().unwrap();
+        save_in(dir.path(), two_hundred_keys(&dir.path().join("db")));
+        let logged = |line: &str| -> Vec<(String, serde_json::Value)> {
+            let (_, err, code) = run_line(&line.replace("DIR", dir.path().to_str().unwrap()));
+            assert_eq!(code, 0, "{err}");
+            let entry = |line: &str| match line.split('\t').collect::<Vec<_>>()[..] {
+                [_, "info", _, message, fields] => Some((message.to_owned(), fields.parse().unwrap())),
+                _ => None,
+            };
+            err.lines().filter_map(entry).collect()
+        };
+        let lines = logged(
+            "snapshot restore DIR/saved --skip-hash-check --data-dir DIR/a --bump-revision 9 --mark-compacted",
+        );
+        let messages: Vec<_> = lines.iter().map(|(message, _)| message.as_str()).collect();
+        assert_eq!(
+            messages,
+            [
+                "restoring snapshot",
+                "bumping latest revision",
+                "marking revision compacted",
+                "added member",
+                "restored snapshot"
+            ]
+        );
+        assert_eq!((&lines[1].1["latest-revision"], &lines[2].1["revision"]), (&201.into(), &210.into()));
+        assert_eq!(lines[3].1["added-peer-id"], "8e9e05c52164694d");
+        assert_eq!(lines[3].1["added-peer-peer-urls"][0], "http://localhost:2380");
+        let lines = logged("defrag --data-dir DIR/a");
+        assert_eq!([&lines[0].0, &lines[1].0], ["defragmenting", "finished defragmenting directory"]);
+        let bytes = fs::metadata(dir.path().join("a/member/db")).unwrap().len();
+        assert_eq!(lines[1].1["current-db-size-bytes"], bytes);
+    }
 }

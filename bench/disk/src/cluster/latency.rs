@@ -146,17 +146,6 @@ mod tests {
     }
 
     #[test]
-    fn follows_the_path_of_each_request() {
-        assert_eq!(medians(&[2], "0"), [(2, 0)]);
-        assert_eq!(medians(&[2, 2, 2], "10ms"), [(12, 10); 3]);
-        // A member with a slow disk waits for the other two instead.
-        assert_eq!(medians(&[2, 2, 50], "10ms"), [(12, 10), (12, 10), (22, 10)]);
-        assert_eq!(medians(&[50, 2, 2], "10ms"), [(12, 10), (22, 10), (22, 10)]);
-        assert_eq!(medians(&[2, 2, 2], "40ms,1-2=4ms"), [(6, 4), (6, 4), (42, 40)]);
-        assert_eq!(medians(&[2; 5], "10ms")[..2], [(12, 10), (22, 20)]);
-    }
-
-    #[test]
     fn a_quorum_hides_the_tail_of_a_disk_but_a_round_trip_keeps_its_own() {
         let put_p99_ms = |syncs| (cluster(syncs, 30, "0").predict(0, 0).0.p99_us / 1e3).round();
         assert_eq!([put_p99_ms(&[2]), put_p99_ms(&[2, 2, 2])], [32.0, 2.0]);
@@ -164,11 +153,28 @@ mod tests {
         assert!(read.p50_us < 10_100.0 && (13_700.0..14_300.0).contains(&read.p99_us), "{read:?}");
     }
 
-    #[test]
-    fn timeouts_cover_the_longest_round_trip_and_the_slowest_disk() {
-        let of = |heartbeat_ms, election_ms| Timeouts { heartbeat_ms, election_ms };
-        assert_eq!(cluster(&[2, 2, 2], 0, "10ms").timeouts(), of(100, 1_000));
-        assert_eq!(cluster(&[2, 2, 2], 0, "10ms,1-3=180ms").timeouts(), of(200, 2_000));
-        assert_eq!(cluster(&[2, 2, 60], 0, "10ms").timeouts(), of(150, 1_500));
+    mod long {
+        use super::*;
+
+        #[test]
+        #[ignore = "long: run by .ci/run full"]
+        fn follows_the_path_of_each_request() {
+            assert_eq!(medians(&[2], "0"), [(2, 0)]);
+            assert_eq!(medians(&[2, 2, 2], "10ms"), [(12, 10); 3]);
+            // A member with a slow disk waits for the other two instead.
+            assert_eq!(medians(&[2, 2, 50], "10ms"), [(12, 10), (12, 10), (22, 10)]);
+            assert_eq!(medians(&[50, 2, 2], "10ms"), [(12, 10), (22, 10), (22, 10)]);
+            assert_eq!(medians(&[2, 2, 2], "40ms,1-2=4ms"), [(6, 4), (6, 4), (42, 40)]);
+            assert_eq!(medians(&[2; 5], "10ms")[..2], [(12, 10), (22, 20)]);
+        }
+
+        #[test]
+        #[ignore = "long: run by .ci/run full"]
+        fn timeouts_cover_the_longest_round_trip_and_the_slowest_disk() {
+            let of = |heartbeat_ms, election_ms| Timeouts { heartbeat_ms, election_ms };
+            assert_eq!(cluster(&[2, 2, 2], 0, "10ms").timeouts(), of(100, 1_000));
+            assert_eq!(cluster(&[2, 2, 2], 0, "10ms,1-3=180ms").timeouts(), of(200, 2_000));
+            assert_eq!(cluster(&[2, 2, 60], 0, "10ms").timeouts(), of(150, 1_500));
+        }
     }
 }

@@ -36,60 +36,6 @@ async fn wait_for_two_copies_marker(member: &Member, exists: bool) -> Result<()>
 }
 
 #[tokio::test]
-async fn a_refused_change_leaves_the_cluster_and_the_record_as_they_were() -> Result<()> {
-    let (mut hub, mut pair, url) = start(Plan::of(2).flags(&["--strict-reconfig-check=false"])).await?;
-    expect_refusal(&hub[0], &url, &["two voting members"]).await?;
-    expect_refusal(&pair[0], "ftp://host/key", &[]).await?;
-    hub.put(KEY, "somebody's data").await?;
-    expect_refusal(&pair[0], &url, &["m0", "not a valid record"]).await?;
-    assert_eq!(hub[0].client().get(KEY).await?.as_deref(), Some("somebody's data"));
-    assert_eq!([format_of(&pair[0])?, format_of(&pair[1])?], ['3', '3']);
-
-    let url = format!("{url}-b");
-    pair[0].ctl(&["witness", "add", &url]).await?;
-    assert_eq!([format_of(&pair[0])?, format_of(&pair[1])?], ['5', '5']);
-    expect_error(&pair[1], &["witness", "add", &url], "has a witness already").await?;
-    expect_error(&pair[1], &["member", "remove", "ffffffffffff0001"], "member not found").await?;
-
-    let leader = pair.leader().await?;
-    pair[1 - leader].kill()?;
-    pair[leader].client().put("key", "written alone").await?;
-    expect_error(&pair[leader], &["witness", "remove"], "the cluster would stop").await?;
-    let own_id = format!("{:x}", pair[leader].id().await?);
-    expect_error(&pair[leader], &["member", "remove", &own_id], "the member to remove runs alone").await?;
-    pair.start().await?;
-    wait_for_copies(&pair[leader], 2).await?;
-
-    hub[0].kill()?;
-    pair[leader].ctl(&["witness", "remove"]).await?;
-    assert_eq!([format_of(&pair[0])?, format_of(&pair[1])?], ['3', '3']);
-    pair[1 - leader].client().put("key", "without a witness").await?;
-    expect_refusal(&pair[0], &url, &["m0", "unreachable"]).await
-}
-
-#[tokio::test]
-async fn a_lost_member_is_replaced_while_the_other_runs_alone() -> Result<()> {
-    let (_hub, mut cluster, url) = start(Plan::of(2).flags(&["--snapshot-catchup-entries=1"])).await?;
-    cluster[0].ctl(&["witness", "add", &url]).await?;
-    let leader = cluster.leader().await?;
-    cluster[1 - leader].kill()?;
-    cluster.remove(1 - leader).await?;
-    cluster[leader].client().put("key", "written alone").await?;
-    // It releases the log, so that the new member gets the witness in a snapshot.
-    cluster[leader].ctl(&["defrag"]).await?;
-    let new = cluster.join(server_binary(), Role::Learner).await?;
-    cluster.promote(new).await?;
-    wait_for_copies(&cluster[leader], 2).await?;
-    assert_eq!(status(&cluster[new]).await?["url"], url);
-
-    cluster[leader].kill()?;
-    cluster[new].client().put("other", "value").await?;
-    assert_eq!(cluster[new].client().get("key").await?.as_deref(), Some("written alone"));
-    assert_eq!(format_of(&cluster[new])?, '5');
-    Ok(())
-}
-
-#[tokio::test]
 async fn a_member_that_is_not_alone_repairs_itself_from_its_peer() -> Result<()> {
     let (_hub, mut pair, url) = start(Plan::of(2)).await?;
     pair[0].ctl(&["witness", "add", &url]).await?;
@@ -186,5 +132,66 @@ mod timed {
             .await?;
         }
         pair.put("key", "value").await.map(drop)
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn a_refused_change_leaves_the_cluster_and_the_record_as_they_were() -> Result<()> {
+        let (mut hub, mut pair, url) = start(Plan::of(2).flags(&["--strict-reconfig-check=false"])).await?;
+        expect_refusal(&hub[0], &url, &["two voting members"]).await?;
+        expect_refusal(&pair[0], "ftp://host/key", &[]).await?;
+        hub.put(KEY, "somebody's data").await?;
+        expect_refusal(&pair[0], &url, &["m0", "not a valid record"]).await?;
+        assert_eq!(hub[0].client().get(KEY).await?.as_deref(), Some("somebody's data"));
+        assert_eq!([format_of(&pair[0])?, format_of(&pair[1])?], ['3', '3']);
+
+        let url = format!("{url}-b");
+        pair[0].ctl(&["witness", "add", &url]).await?;
+        assert_eq!([format_of(&pair[0])?, format_of(&pair[1])?], ['5', '5']);
+        expect_error(&pair[1], &["witness", "add", &url], "has a witness already").await?;
+        expect_error(&pair[1], &["member", "remove", "ffffffffffff0001"], "member not found").await?;
+
+        let leader = pair.leader().await?;
+        pair[1 - leader].kill()?;
+        pair[leader].client().put("key", "written alone").await?;
+        expect_error(&pair[leader], &["witness", "remove"], "the cluster would stop").await?;
+        let own_id = format!("{:x}", pair[leader].id().await?);
+        expect_error(&pair[leader], &["member", "remove", &own_id], "the member to remove runs alone")
+            .await?;
+        pair.start().await?;
+        wait_for_copies(&pair[leader], 2).await?;
+
+        hub[0].kill()?;
+        pair[leader].ctl(&["witness", "remove"]).await?;
+        assert_eq!([format_of(&pair[0])?, format_of(&pair[1])?], ['3', '3']);
+        pair[1 - leader].client().put("key", "without a witness").await?;
+        expect_refusal(&pair[0], &url, &["m0", "unreachable"]).await
+    }
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn a_lost_member_is_replaced_while_the_other_runs_alone() -> Result<()> {
+        let (_hub, mut cluster, url) = start(Plan::of(2).flags(&["--snapshot-catchup-entries=1"])).await?;
+        cluster[0].ctl(&["witness", "add", &url]).await?;
+        let leader = cluster.leader().await?;
+        cluster[1 - leader].kill()?;
+        cluster.remove(1 - leader).await?;
+        cluster[leader].client().put("key", "written alone").await?;
+        // It releases the log, so that the new member gets the witness in a snapshot.
+        cluster[leader].ctl(&["defrag"]).await?;
+        let new = cluster.join(server_binary(), Role::Learner).await?;
+        cluster.promote(new).await?;
+        wait_for_copies(&cluster[leader], 2).await?;
+        assert_eq!(status(&cluster[new]).await?["url"], url);
+
+        cluster[leader].kill()?;
+        cluster[new].client().put("other", "value").await?;
+        assert_eq!(cluster[new].client().get("key").await?.as_deref(), Some("written alone"));
+        assert_eq!(format_of(&cluster[new])?, '5');
+        Ok(())
     }
 }

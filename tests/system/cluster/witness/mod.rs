@@ -147,20 +147,26 @@ async fn beside_etcd_either_member_may_be_killed_with_a_key_in_etcd() -> Result<
     survives_with_a_secure_hub(&etcd()?).await
 }
 
-#[tokio::test]
-async fn either_member_may_be_killed_with_an_object_in_a_bucket() -> Result<()> {
-    let bucket = Bucket::start(Conditions::Honored)?;
-    let mut pair = start_with_bucket(&bucket).await?;
-    survives_either_kill(&mut pair, bucket::URL, async || Ok(bucket.contents())).await
-}
+mod long {
+    use super::*;
 
-#[tokio::test]
-async fn a_store_that_ignores_conditions_and_the_cluster_itself_are_refused() -> Result<()> {
-    let bucket = Bucket::start(Conditions::Ignored)?;
-    let pair = start_with_bucket(&bucket).await?;
-    expect_refusal(&pair[0], bucket::URL, &["condition"]).await?;
-    assert_eq!(bucket.contents(), None);
-    expect_refusal(&pair[0], &format!("{}{KEY}", pair[1].client_url()), &["this cluster"]).await?;
-    assert_eq!(pair[0].client().get(KEY).await?, None);
-    Ok(())
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn either_member_may_be_killed_with_an_object_in_a_bucket() -> Result<()> {
+        let bucket = Bucket::start(Conditions::Honored)?;
+        let mut pair = start_with_bucket(&bucket).await?;
+        survives_either_kill(&mut pair, bucket::URL, async || Ok(bucket.contents())).await
+    }
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn a_store_that_ignores_conditions_and_the_cluster_itself_are_refused() -> Result<()> {
+        let bucket = Bucket::start(Conditions::Ignored)?;
+        let pair = start_with_bucket(&bucket).await?;
+        expect_refusal(&pair[0], bucket::URL, &["condition"]).await?;
+        assert_eq!(bucket.contents(), None);
+        expect_refusal(&pair[0], &format!("{}{KEY}", pair[1].client_url()), &["this cluster"]).await?;
+        assert_eq!(pair[0].client().get(KEY).await?, None);
+        Ok(())
+    }
 }

@@ -53,75 +53,6 @@ async fn restore_backup(pair: &mut Cluster, source: &[&str]) -> Result<()> {
     pair.start().await
 }
 
-#[tokio::test]
-async fn a_forced_member_begins_another_history_and_the_old_one_keeps_the_lost_write() -> Result<()> {
-    let dir = memory_dir();
-    let backup = format!("--backup-url={}", dir.path().display());
-    let (_hub, mut pair) = start(&[&backup, "--backup-max-lag=1s"]).await?;
-    let leader = pair.leader().await?;
-    backups::backed_up(&pair, &backup, "kept", 1).await?;
-    pair[1 - leader].kill()?;
-    let lost = backups::backed_up(&pair, &backup, "lost", 1).await?;
-    pair[leader].kill()?;
-
-    // `gravenutl witness force` makes the member write this marker and restart.
-    std::fs::write(pair[1 - leader].data_dir().join("member/force"), "")?;
-    pair[1 - leader].start()?;
-    let forced = pair.put("other", "forced").await?;
-    let history = eventually("only a new history has the write", async || {
-        let mut rows: Vec<Value> =
-            serde_json::from_slice(&backups::restore(&[&backup, "--list", "-w=json"])?)?;
-        rows.sort_by_key(|row| row["to"]["revision"].as_i64());
-        let ends: Vec<_> = rows.iter().filter_map(|row| row["to"]["revision"].as_i64()).collect();
-        ensure!(ends == [lost, forced] && rows[0]["history"] != rows[1]["history"], "{rows:?}");
-        Ok(format!("--history={}", rows[1]["history"].as_str().context("no name")?))
-    })
-    .await?;
-    restore_backup(&mut pair, &[&backup, &history]).await?;
-    assert_eq!(pair.converged().await?, forced);
-    expect_restored_without_witness(&pair, "kept").await
-}
-
-#[tokio::test]
-async fn a_restore_from_the_backup_or_a_snapshot_leaves_the_witness_out() -> Result<()> {
-    let dir = memory_dir();
-    let backup = format!("--backup-url={}", dir.path().display());
-    let (hub, mut pair) = start(&[&backup, "--backup-max-lag=1s"]).await?;
-    let (snapshot, record) = (pair.dir().join("snapshot"), hub[0].client().get(KEY).await?);
-    pair.put("key", "in the snapshot").await?;
-    pair.converged().await?;
-    pair[0].ctl(&["snapshot", "save", snapshot.to_str().unwrap()]).await?;
-    backups::backed_up(&pair, &backup, "in the backup", 1).await?;
-
-    // Neither member may find the other one gone.
-    pair.iter_mut().try_for_each(Member::pause)?;
-    restore_backup(&mut pair, &[&backup]).await?;
-    expect_restored_without_witness(&pair, "in the backup").await?;
-
-    let tool = &*binary("gravenutl");
-    restore::restore(&mut pair, &[tool, tool], &snapshot, &[]).await?;
-    expect_restored_without_witness(&pair, "in the snapshot").await?;
-    assert_eq!(hub[0].client().get(KEY).await?, record);
-    Ok(())
-}
-
-#[tokio::test]
-async fn a_third_member_joins_only_without_the_witness() -> Result<()> {
-    let (hub, mut cluster) = start(&["--strict-reconfig-check=false"]).await?;
-    let third = cluster.prepare_member(server_binary())?;
-    let peer_urls = format!("--peer-urls={}", cluster[third].peer_url());
-    for role in ["--learner=true", "--learner=false"] {
-        let result = cluster[0].ctl(&["member", "add", "m2", &peer_urls, role]).await;
-        let reason = result.err().context("a third member was added")?.to_string();
-        assert!(reason.contains(REMOVE_FIRST), "{reason}");
-    }
-    cluster[0].ctl(&["witness", "remove"]).await?;
-    cluster.join(server_binary(), Role::Voter).await?;
-    cluster.put("key", "of three").await?;
-    cluster.converged().await?;
-    expect_refusal(&cluster[0], &url(&hub), &["two"]).await
-}
-
 fn export_in_place(member: &Member) -> Result<()> {
     let mut command = Command::for_test(binary("gravenutl"));
     let output = command.args(["export", "--in-place", "--data-dir"]).arg(member.data_dir()).output()?;
@@ -161,4 +92,80 @@ async fn beside_etcd_the_way_back_needs_the_witness_removed_and_no_new_one_is_ad
         }
     }
     Ok(())
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn a_restore_from_the_backup_or_a_snapshot_leaves_the_witness_out() -> Result<()> {
+        let dir = memory_dir();
+        let backup = format!("--backup-url={}", dir.path().display());
+        let (hub, mut pair) = start(&[&backup, "--backup-max-lag=1s"]).await?;
+        let (snapshot, record) = (pair.dir().join("snapshot"), hub[0].client().get(KEY).await?);
+        pair.put("key", "in the snapshot").await?;
+        pair.converged().await?;
+        pair[0].ctl(&["snapshot", "save", snapshot.to_str().unwrap()]).await?;
+        backups::backed_up(&pair, &backup, "in the backup", 1).await?;
+
+        // Neither member may find the other one gone.
+        pair.iter_mut().try_for_each(Member::pause)?;
+        restore_backup(&mut pair, &[&backup]).await?;
+        expect_restored_without_witness(&pair, "in the backup").await?;
+
+        let tool = &*binary("gravenutl");
+        restore::restore(&mut pair, &[tool, tool], &snapshot, &[]).await?;
+        expect_restored_without_witness(&pair, "in the snapshot").await?;
+        assert_eq!(hub[0].client().get(KEY).await?, record);
+        Ok(())
+    }
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn a_forced_member_begins_another_history_and_the_old_one_keeps_the_lost_write() -> Result<()> {
+        let dir = memory_dir();
+        let backup = format!("--backup-url={}", dir.path().display());
+        let (_hub, mut pair) = start(&[&backup, "--backup-max-lag=1s"]).await?;
+        let leader = pair.leader().await?;
+        backups::backed_up(&pair, &backup, "kept", 1).await?;
+        pair[1 - leader].kill()?;
+        let lost = backups::backed_up(&pair, &backup, "lost", 1).await?;
+        pair[leader].kill()?;
+
+        // `gravenutl witness force` makes the member write this marker and restart.
+        std::fs::write(pair[1 - leader].data_dir().join("member/force"), "")?;
+        pair[1 - leader].start()?;
+        let forced = pair.put("other", "forced").await?;
+        let history = eventually("only a new history has the write", async || {
+            let mut rows: Vec<Value> =
+                serde_json::from_slice(&backups::restore(&[&backup, "--list", "-w=json"])?)?;
+            rows.sort_by_key(|row| row["to"]["revision"].as_i64());
+            let ends: Vec<_> = rows.iter().filter_map(|row| row["to"]["revision"].as_i64()).collect();
+            ensure!(ends == [lost, forced] && rows[0]["history"] != rows[1]["history"], "{rows:?}");
+            Ok(format!("--history={}", rows[1]["history"].as_str().context("no name")?))
+        })
+        .await?;
+        restore_backup(&mut pair, &[&backup, &history]).await?;
+        assert_eq!(pair.converged().await?, forced);
+        expect_restored_without_witness(&pair, "kept").await
+    }
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn a_third_member_joins_only_without_the_witness() -> Result<()> {
+        let (hub, mut cluster) = start(&["--strict-reconfig-check=false"]).await?;
+        let third = cluster.prepare_member(server_binary())?;
+        let peer_urls = format!("--peer-urls={}", cluster[third].peer_url());
+        for role in ["--learner=true", "--learner=false"] {
+            let result = cluster[0].ctl(&["member", "add", "m2", &peer_urls, role]).await;
+            let reason = result.err().context("a third member was added")?.to_string();
+            assert!(reason.contains(REMOVE_FIRST), "{reason}");
+        }
+        cluster[0].ctl(&["witness", "remove"]).await?;
+        cluster.join(server_binary(), Role::Voter).await?;
+        cluster.put("key", "of three").await?;
+        cluster.converged().await?;
+        expect_refusal(&cluster[0], &url(&hub), &["two"]).await
+    }
 }

@@ -21,28 +21,6 @@ impl Fixture {
 }
 
 #[test]
-fn a_deployment_comes_back_after_its_dependents_which_get_their_owners_last() {
-    let cluster = Fixture::start(&[]).with_shop();
-    cluster.owned("pods/shop/old", "ReplicaSet", SHOP[1]);
-    cluster.remove("pods/shop/old");
-    cluster.expect("deleted", 0, &["Found no deletion"]);
-    SHOP.iter().for_each(|path| cluster.remove(path));
-    let mut before = cluster.keys(cluster.revision() - 3);
-    cluster.store("configmaps/shop/later", "kept");
-    before.extend(cluster.keys(0));
-    let deleted = cluster.revision();
-    let plan = cluster.ctl(&cluster.undo_of("3  shop/deployments/web"));
-    assert_eq!((paste(&plan).1, paste(&plan).1, cluster.keys(0)), (0, 0, before));
-    assert_eq!(cluster.written_after(deleted), [SHOP[2], SHOP[1], SHOP[0], SHOP[2], SHOP[1]]);
-    let first = &cluster.keys(deleted + 1)[&b"/registry/pods/shop/web-1-a"[..]].0;
-    assert!(!String::from_utf8_lossy(first).contains("ownerReferences"));
-    cluster.expect("deleted", 0, &["web (written again)"]);
-    cluster.remove(SHOP[2]);
-    let (text, code) = paste(&plan);
-    assert!(code == INCOMPLETE && text.contains("lost      pods/web-1-a: it is missing"), "{text}");
-}
-
-#[test]
 fn pods_that_were_deleted_before_their_owner_are_listed_also_from_the_backup() {
     let store = BackupStore::new();
     let cluster = Fixture::of(store.member(&[])).with_shop();
@@ -293,5 +271,32 @@ mod timed {
             let (lines, code) = running.finish();
             assert_eq!((code, keys_with(action, &lines).len()), (INCOMPLETE, 1), "{lines:?}");
         }
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn a_deployment_comes_back_after_its_dependents_which_get_their_owners_last() {
+        let cluster = Fixture::start(&[]).with_shop();
+        cluster.owned("pods/shop/old", "ReplicaSet", SHOP[1]);
+        cluster.remove("pods/shop/old");
+        cluster.expect("deleted", 0, &["Found no deletion"]);
+        SHOP.iter().for_each(|path| cluster.remove(path));
+        let mut before = cluster.keys(cluster.revision() - 3);
+        cluster.store("configmaps/shop/later", "kept");
+        before.extend(cluster.keys(0));
+        let deleted = cluster.revision();
+        let plan = cluster.ctl(&cluster.undo_of("3  shop/deployments/web"));
+        assert_eq!((paste(&plan).1, paste(&plan).1, cluster.keys(0)), (0, 0, before));
+        assert_eq!(cluster.written_after(deleted), [SHOP[2], SHOP[1], SHOP[0], SHOP[2], SHOP[1]]);
+        let first = &cluster.keys(deleted + 1)[&b"/registry/pods/shop/web-1-a"[..]].0;
+        assert!(!String::from_utf8_lossy(first).contains("ownerReferences"));
+        cluster.expect("deleted", 0, &["web (written again)"]);
+        cluster.remove(SHOP[2]);
+        let (text, code) = paste(&plan);
+        assert!(code == INCOMPLETE && text.contains("lost      pods/web-1-a: it is missing"), "{text}");
     }
 }

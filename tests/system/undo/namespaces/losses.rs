@@ -3,44 +3,6 @@
 use super::*;
 
 #[test]
-fn a_service_is_restored_with_its_allocations_unless_one_was_reused() {
-    let cluster = Fixture::start(&[]).with_shop();
-    let service = |namespace: &str, name: &str, ip: &str, port: u16| {
-        let spec = json!({ "clusterIPs": [ip], "ports": [{ "nodePort": port }] });
-        cluster.object(&format!("services/specs/{namespace}/{name}"), json!({ "spec": spec }));
-        cluster.object(&format!("services/endpoints/{namespace}/{name}"), json!({}));
-        let spec = json!({ "parentRef": { "namespace": namespace, "name": name } });
-        cluster.object(&format!("ipaddresses/{ip}"), json!({ "spec": spec }));
-    };
-    service("shop", "a", "10.0.0.1", 30_001);
-    service("shop", "b", "10.0.0.2", 30_002);
-    service("shop", "c", "10.0.0.3", 30_003);
-    cluster.delete_shop();
-    cluster.ctl("del /registry/ipaddresses/ --prefix");
-    service("other", "x", "10.0.0.1", 30_002);
-    let bitmap = |bits: char| format!("k8s\0\x12\x10\x12\x0b30000-32767\x1a\x01{bits}");
-    cluster.store("ranges/servicenodeports", bitmap('\x04'));
-    let deleted = cluster.revision();
-    let parts = [
-        "services/a: its address 10.0.0.1 belongs to Service other/x now",
-        "services/b: its node port 30002 belongs to Service other/x now",
-        "3 excluded",
-    ];
-    cluster.expect(&format!("{UNDO} --yes --exclude deployments/web"), INCOMPLETE, &parts);
-    assert_eq!(
-        cluster.written_after(deleted),
-        [
-            "ranges/servicenodeports",
-            "services/specs/shop/c",
-            "ipaddresses/10.0.0.3",
-            "services/endpoints/shop/c",
-            NAMESPACE
-        ]
-    );
-    assert_eq!(cluster.keys(0)[&b"/registry/ranges/servicenodeports"[..]].0, bitmap('\x0c'));
-}
-
-#[test]
 fn volumes_are_reported_and_never_written() {
     let cluster = Fixture::start(&[]).with_shop();
     for (name, policy) in [("kept", "Retain"), ("gone", "Delete"), ("going", "Delete"), ("taken", "Retain")] {
@@ -87,17 +49,61 @@ fn objects_without_their_definition_or_node_are_lost_with_their_dependents() {
     cluster.expect(&format!("{UNDO} --yes"), INCOMPLETE, &parts);
 }
 
-#[test]
-fn events_keep_their_leases_and_what_would_be_gone_anyway_is_no_loss() {
-    let cluster = Fixture::start(&[]).with_shop();
-    cluster.ctl(&format!("put /registry/events/shop/new x --lease {}", cluster.grant()));
-    cluster.owned("configmaps/shop/cycle", "ConfigMap", "configmaps/shop/cycle");
-    let (expected, lease) = (cluster.keys(0), cluster.grant());
-    cluster.ctl(&format!("put /registry/events/shop/old x --lease {lease}"));
-    cluster.terminate("jobs/shop/old");
-    cluster.owned("pods/shop/old-a", "Job", "jobs/shop/old");
-    cluster.delete_shop();
-    cluster.ctl(&format!("lease revoke {lease}"));
-    cluster.expect(&format!("{UNDO} --yes"), 0, &["3 obsolete"]);
-    assert_eq!(cluster.keys(0), expected);
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn a_service_is_restored_with_its_allocations_unless_one_was_reused() {
+        let cluster = Fixture::start(&[]).with_shop();
+        let service = |namespace: &str, name: &str, ip: &str, port: u16| {
+            let spec = json!({ "clusterIPs": [ip], "ports": [{ "nodePort": port }] });
+            cluster.object(&format!("services/specs/{namespace}/{name}"), json!({ "spec": spec }));
+            cluster.object(&format!("services/endpoints/{namespace}/{name}"), json!({}));
+            let spec = json!({ "parentRef": { "namespace": namespace, "name": name } });
+            cluster.object(&format!("ipaddresses/{ip}"), json!({ "spec": spec }));
+        };
+        service("shop", "a", "10.0.0.1", 30_001);
+        service("shop", "b", "10.0.0.2", 30_002);
+        service("shop", "c", "10.0.0.3", 30_003);
+        cluster.delete_shop();
+        cluster.ctl("del /registry/ipaddresses/ --prefix");
+        service("other", "x", "10.0.0.1", 30_002);
+        let bitmap = |bits: char| format!("k8s\0\x12\x10\x12\x0b30000-32767\x1a\x01{bits}");
+        cluster.store("ranges/servicenodeports", bitmap('\x04'));
+        let deleted = cluster.revision();
+        let parts = [
+            "services/a: its address 10.0.0.1 belongs to Service other/x now",
+            "services/b: its node port 30002 belongs to Service other/x now",
+            "3 excluded",
+        ];
+        cluster.expect(&format!("{UNDO} --yes --exclude deployments/web"), INCOMPLETE, &parts);
+        assert_eq!(
+            cluster.written_after(deleted),
+            [
+                "ranges/servicenodeports",
+                "services/specs/shop/c",
+                "ipaddresses/10.0.0.3",
+                "services/endpoints/shop/c",
+                NAMESPACE
+            ]
+        );
+        assert_eq!(cluster.keys(0)[&b"/registry/ranges/servicenodeports"[..]].0, bitmap('\x0c'));
+    }
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn events_keep_their_leases_and_what_would_be_gone_anyway_is_no_loss() {
+        let cluster = Fixture::start(&[]).with_shop();
+        cluster.ctl(&format!("put /registry/events/shop/new x --lease {}", cluster.grant()));
+        cluster.owned("configmaps/shop/cycle", "ConfigMap", "configmaps/shop/cycle");
+        let (expected, lease) = (cluster.keys(0), cluster.grant());
+        cluster.ctl(&format!("put /registry/events/shop/old x --lease {lease}"));
+        cluster.terminate("jobs/shop/old");
+        cluster.owned("pods/shop/old-a", "Job", "jobs/shop/old");
+        cluster.delete_shop();
+        cluster.ctl(&format!("lease revoke {lease}"));
+        cluster.expect(&format!("{UNDO} --yes"), 0, &["3 obsolete"]);
+        assert_eq!(cluster.keys(0), expected);
+    }
 }

@@ -164,28 +164,34 @@ fn halfway() -> (Fixture, Keys, Running) {
 }
 
 #[test]
-fn what_a_controller_deletes_during_the_undo_is_written_again_before_the_namespace() {
-    let (cluster, before, running) = halfway();
-    cluster.remove("replicasets/shop/web-1");
-    cluster.terminate("pods/shop/web-1-a");
-    assert_eq!((running.finish().1, cluster.keys(0)), (0, before));
-    assert_eq!(cluster.written_after(cluster.revision() - 1), [NAMESPACE]);
-}
-
-#[test]
-fn an_interrupted_undo_is_continued() {
-    let (cluster, before, mut running) = halfway();
-    running.child.kill().unwrap();
-    running.child.wait().unwrap();
-    let output = pasted(running.read[0]["plan"]["command"].as_str().unwrap()).output().unwrap();
-    assert_eq!((output.status.code(), cluster.keys(0)), (Some(0), before));
-}
-
-#[test]
 fn a_namespace_that_is_created_during_the_undo_stops_it() {
     let (cluster, _, running) = halfway();
     cluster.object(NAMESPACE, json!({ "metadata": { "uid": "new" } }));
     cluster.remove("pods/shop/web-1-a");
     let revision = cluster.revision();
     assert_eq!((running.finish().1, cluster.revision()), (1, revision));
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn an_interrupted_undo_is_continued() {
+        let (cluster, before, mut running) = halfway();
+        running.child.kill().unwrap();
+        running.child.wait().unwrap();
+        let output = pasted(running.read[0]["plan"]["command"].as_str().unwrap()).output().unwrap();
+        assert_eq!((output.status.code(), cluster.keys(0)), (Some(0), before));
+    }
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn what_a_controller_deletes_during_the_undo_is_written_again_before_the_namespace() {
+        let (cluster, before, running) = halfway();
+        cluster.remove("replicasets/shop/web-1");
+        cluster.terminate("pods/shop/web-1-a");
+        assert_eq!((running.finish().1, cluster.keys(0)), (0, before));
+        assert_eq!(cluster.written_after(cluster.revision() - 1), [NAMESPACE]);
+    }
 }

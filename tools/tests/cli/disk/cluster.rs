@@ -47,21 +47,26 @@ fn predicts_from_reports_of_every_version() {
     assert_eq!(cluster("new.json").0.status.code(), Some(0), "one member has no round trips");
 }
 
-#[test]
-fn names_the_cause_of_bad_input() {
-    for (arguments, expected) in [
-        ("new.json new.json new.json --round-trip 1-2=1ms,3-1=1ms", "is missing for members 2 and 3"),
-        ("new.json new.json --round-trip 1-3=1ms", "1-3: the members are numbered from 1 to 2"),
-        ("new.json new.json --round-trip 1-2=1ms,2-1=2ms", "1-2 has two different values"),
-        ("new.json new.json --round-trip 1-1=1ms", "two different member numbers"),
-        ("new.json new.json --round-trip 10", "a number and a unit"),
-        ("new.json new.json --round-trip 10ms/5ms", "the median first"),
-        ("new.json --leader 0", "--leader 0: give a number from 1 to 1"),
-        ("absent.json", "absent.json cannot be read"),
-        ("bench.json", "bench.json is not a report"),
-        ("prediction.json", "prediction.json is a report of cluster"),
-        ("empty.json", "empty.json has no syncs of the log"),
-    ] {
-        assert_rejected(&cluster(arguments).0, expected);
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn names_the_cause_of_bad_input() {
+        for (arguments, expected) in [
+            ("new.json new.json new.json --round-trip 1-2=1ms,3-1=1ms", "is missing for members 2 and 3"),
+            ("new.json new.json --round-trip 1-3=1ms", "1-3: the members are numbered from 1 to 2"),
+            ("new.json new.json --round-trip 1-2=1ms,2-1=2ms", "1-2 has two different values"),
+            ("new.json new.json --round-trip 1-1=1ms", "two different member numbers"),
+            ("new.json new.json --round-trip 10", "a number and a unit"),
+            ("new.json new.json --round-trip 10ms/5ms", "the median first"),
+            ("new.json --leader 0", "--leader 0: give a number from 1 to 1"),
+            ("absent.json", "absent.json cannot be read"),
+            ("bench.json", "bench.json is not a report"),
+            ("prediction.json", "prediction.json is a report of cluster"),
+            ("empty.json", "empty.json has no syncs of the log"),
+        ] {
+            assert_rejected(&cluster(arguments).0, expected);
+        }
     }
 }

@@ -273,57 +273,6 @@ fn killing_the_writer_loses_nothing() {
     assert_eq!(fs::read_dir(fixture.mountpoint.path()).unwrap().count(), 0, "nothing is left behind");
 }
 
-/// `write --clean` does all its checks before it removes the earlier run.
-#[test]
-fn a_rejected_write_keeps_the_earlier_run() {
-    let fixture = Fixture::new(&[]);
-    let writer = fixture.write(11, &[]);
-    fixture.wait_for_syncs(100);
-    drop(writer);
-    let (_port, closed) = reserve_port();
-    let unreachable = ["--witness", &closed];
-    let oversized = ["--witness", &fixture.address, "--size", "900TiB"];
-    for (args, expected) in
-        [(&unreachable[..], "honesty witness` there first"), (&oversized[..], "has too little space")]
-    {
-        let mut command = honesty();
-        command.arg("write").arg(fixture.mountpoint.path()).arg("--clean").args(args);
-        let rejected = command.output().unwrap();
-        let output = String::from_utf8(rejected.stderr).unwrap();
-        assert!(rejected.status.code() == Some(2) && output.contains(expected), "{output}");
-        let (code, output) = fixture.verify(fixture.mountpoint.path(), &["--no-reboot"]);
-        assert_eq!(code, Some(0), "{output}");
-    }
-}
-
-#[test]
-fn a_writer_locks_its_run_directory() {
-    let fixture = Fixture::new(&[]);
-    // The second writer finds no run directory, but its handshake ends only after the first writer has created one.
-    let (slow, dialed) = delayed(&fixture.address, fixture.mountpoint.path().join("graven-disk.honesty"));
-    let mut late = honesty();
-    late.arg("write").arg(fixture.mountpoint.path()).args(["--witness", &slow, "--size", "32MiB"]);
-    let late = late.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    dialed.recv_timeout(TIMEOUT).unwrap();
-    let writer = fixture.write(13, &[]);
-    fixture.wait_for_syncs(100);
-
-    let rejected = late.wait_with_output().unwrap();
-    let output = String::from_utf8(rejected.stderr).unwrap();
-    assert!(rejected.status.code() == Some(2) && output.contains("is in use by another"), "{output}");
-    // `write --clean` and `verify` also reject a directory that is in use.
-    let rejected = fixture.writer(14).arg("--clean").output().unwrap();
-    let output = String::from_utf8(rejected.stderr).unwrap();
-    assert!(rejected.status.code() == Some(2) && output.contains("is in use by another"), "{output}");
-    let (code, output) = fixture.verify(fixture.mountpoint.path(), &[]);
-    assert!(code == Some(2) && output.contains("is in use by another"), "{output}");
-    // The first writer is unaffected.
-    fixture.wait_for_syncs(100);
-    drop(writer);
-    let (code, output) = fixture.verify(fixture.mountpoint.path(), &["--no-reboot"]);
-    assert_eq!(code, Some(0), "{output}");
-}
-
 /// A proxy for one connection to the witness. It reports the connection, and forwards nothing until `run_dir` exists.
 fn delayed(witness: &str, run_dir: PathBuf) -> (String, mpsc::Receiver<()>) {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -387,51 +336,6 @@ fn reports_a_file_that_cannot_be_opened() {
     );
     let verdict = output.lines().last().unwrap();
     assert!(verdict.starts_with("lies: ") && verdict.ends_with(" unreadable"), "{output}");
-}
-
-#[test]
-fn a_run_survives_witness_restarts() {
-    let mut fixture = Fixture::new(&[]);
-    let writer = fixture.write(8, &[]);
-    for _ in 0..3 {
-        fixture.wait_for_syncs(200);
-        fixture.start_witness();
-    }
-    fixture.wait_for_syncs(200);
-    fixture.wait_for_record("ack ", 401);
-    fixture.layer().cut_after(100, Cut::Lost, 8).unwrap();
-    let (code, output) = writer.end();
-    assert_eq!(code, Some(2), "{output}");
-    // After a restart no late ack can change the record between the two verifications.
-    fixture.start_witness();
-    let (code, output) = fixture.after_cut();
-    assert_eq!(code, Some(0), "{output}");
-    let again = honesty()
-        .arg("verify")
-        .arg(fixture.backing.path())
-        .args(["--witness", &fixture.address])
-        .output()
-        .unwrap();
-    assert_eq!(
-        String::from_utf8(again.stdout).unwrap(),
-        output,
-        "the downloaded record gives the same result"
-    );
-    let acknowledged: u64 = output.split(": ").nth(1).unwrap().split(' ').next().unwrap().parse().unwrap();
-    assert!(acknowledged > 400, "{output}");
-}
-
-#[test]
-fn an_unreachable_witness_ends_the_run() {
-    let mut fixture = Fixture::new(&[]);
-    let writer = fixture.write(9, &["--patience", "300ms"]);
-    fixture.wait_for_syncs(100);
-    fixture.witness = None;
-    let (code, output) = writer.end();
-    assert_eq!(code, Some(2), "{output}");
-    assert!(output.contains("is unreachable"), "{output}");
-    let (code, output) = fixture.verify(fixture.mountpoint.path(), &["--no-reboot"]);
-    assert_eq!(code, Some(0), "the acknowledged writes exist: {output}");
 }
 
 /// The witness rejects malformed input or closes the connection, and keeps running.
@@ -499,4 +403,110 @@ fn invalid_requests_give_one_error_line_and_write_nothing() {
     }
     assert_eq!(fs::read_dir(fixture.mountpoint.path()).unwrap().count(), 0);
     assert_eq!(fs::read_to_string(&garbage).unwrap(), "no record");
+}
+
+mod long {
+    use super::*;
+
+    /// `write --clean` does all its checks before it removes the earlier run.
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn a_rejected_write_keeps_the_earlier_run() {
+        let fixture = Fixture::new(&[]);
+        let writer = fixture.write(11, &[]);
+        fixture.wait_for_syncs(100);
+        drop(writer);
+        let (_port, closed) = reserve_port();
+        let unreachable = ["--witness", &closed];
+        let oversized = ["--witness", &fixture.address, "--size", "900TiB"];
+        for (args, expected) in
+            [(&unreachable[..], "honesty witness` there first"), (&oversized[..], "has too little space")]
+        {
+            let mut command = honesty();
+            command.arg("write").arg(fixture.mountpoint.path()).arg("--clean").args(args);
+            let rejected = command.output().unwrap();
+            let output = String::from_utf8(rejected.stderr).unwrap();
+            assert!(rejected.status.code() == Some(2) && output.contains(expected), "{output}");
+            let (code, output) = fixture.verify(fixture.mountpoint.path(), &["--no-reboot"]);
+            assert_eq!(code, Some(0), "{output}");
+        }
+    }
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn a_writer_locks_its_run_directory() {
+        let fixture = Fixture::new(&[]);
+        // The second writer finds no run directory, but its handshake ends only after the first writer has
+        // created one.
+        let (slow, dialed) = delayed(&fixture.address, fixture.mountpoint.path().join("graven-disk.honesty"));
+        let mut late = honesty();
+        late.arg("write").arg(fixture.mountpoint.path()).args(["--witness", &slow, "--size", "32MiB"]);
+        let late = late.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        dialed.recv_timeout(TIMEOUT).unwrap();
+        let writer = fixture.write(13, &[]);
+        fixture.wait_for_syncs(100);
+
+        let rejected = late.wait_with_output().unwrap();
+        let output = String::from_utf8(rejected.stderr).unwrap();
+        assert!(rejected.status.code() == Some(2) && output.contains("is in use by another"), "{output}");
+        // `write --clean` and `verify` also reject a directory that is in use.
+        let rejected = fixture.writer(14).arg("--clean").output().unwrap();
+        let output = String::from_utf8(rejected.stderr).unwrap();
+        assert!(rejected.status.code() == Some(2) && output.contains("is in use by another"), "{output}");
+        let (code, output) = fixture.verify(fixture.mountpoint.path(), &[]);
+        assert!(code == Some(2) && output.contains("is in use by another"), "{output}");
+        // The first writer is unaffected.
+        fixture.wait_for_syncs(100);
+        drop(writer);
+        let (code, output) = fixture.verify(fixture.mountpoint.path(), &["--no-reboot"]);
+        assert_eq!(code, Some(0), "{output}");
+    }
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn an_unreachable_witness_ends_the_run() {
+        let mut fixture = Fixture::new(&[]);
+        let writer = fixture.write(9, &["--patience", "300ms"]);
+        fixture.wait_for_syncs(100);
+        fixture.witness = None;
+        let (code, output) = writer.end();
+        assert_eq!(code, Some(2), "{output}");
+        assert!(output.contains("is unreachable"), "{output}");
+        let (code, output) = fixture.verify(fixture.mountpoint.path(), &["--no-reboot"]);
+        assert_eq!(code, Some(0), "the acknowledged writes exist: {output}");
+    }
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn a_run_survives_witness_restarts() {
+        let mut fixture = Fixture::new(&[]);
+        let writer = fixture.write(8, &[]);
+        for _ in 0..3 {
+            fixture.wait_for_syncs(200);
+            fixture.start_witness();
+        }
+        fixture.wait_for_syncs(200);
+        fixture.wait_for_record("ack ", 401);
+        fixture.layer().cut_after(100, Cut::Lost, 8).unwrap();
+        let (code, output) = writer.end();
+        assert_eq!(code, Some(2), "{output}");
+        // After a restart no late ack can change the record between the two verifications.
+        fixture.start_witness();
+        let (code, output) = fixture.after_cut();
+        assert_eq!(code, Some(0), "{output}");
+        let again = honesty()
+            .arg("verify")
+            .arg(fixture.backing.path())
+            .args(["--witness", &fixture.address])
+            .output()
+            .unwrap();
+        assert_eq!(
+            String::from_utf8(again.stdout).unwrap(),
+            output,
+            "the downloaded record gives the same result"
+        );
+        let acknowledged: u64 =
+            output.split(": ").nth(1).unwrap().split(' ').next().unwrap().parse().unwrap();
+        assert!(acknowledged > 400, "{output}");
+    }
 }
