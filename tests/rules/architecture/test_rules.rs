@@ -26,7 +26,6 @@ const CATCHING_PANICS: &[(&str, &[&str])] = &[
             "server/library/tests/library/model/transactions.rs",
             "server/library/tests/library/workload.rs",
             "server/net/front/tests/front/restarts.rs",
-            "server/src/simulation/live_corruption.rs",
             "server/src/simulation/tests/failover.rs",
             "server/src/simulation/tests/witness_rules.rs",
             "wal/tests/log/crash/mod.rs",
