@@ -3,6 +3,7 @@
 use crate::btree::Weight;
 use crate::error::Error;
 use crate::mvcc::Revision;
+use crate::mvcc::layout::extent::Location;
 use crate::mvcc::layout::long_keys::is_long;
 use crate::mvcc::layout::record::{KeyValue, Record};
 use crate::mvcc::read::contents::{Contents, decode_head, display_key};
@@ -54,14 +55,7 @@ impl Contents<'_> {
             if !same || record.is_tombstone() != stored.deleted {
                 findings.push(format!("head of \"{name}\" is {stored:?}, but its record is {kv:?}"));
             }
-            let misplaced_record = match finder.locate(revision, stored.location) {
-                Ok(Located::Record(bytes)) => Record::parse(revision, bytes)
-                    .is_none_or(|there| !std::ptr::eq(there.event(), record.event())),
-                Ok(Located::Open(_) | Located::Extent(..)) => false,
-                Err(Error::Inconsistent { .. }) => true,
-                Err(error) => return Err(error),
-            };
-            if misplaced_record {
+            if !leads_to(&finder, stored.location, &record)? {
                 findings.push(format!("head of \"{name}\" has the wrong record location: {stored:?}"));
             }
             if (cursor.weight() == Weight::Dead) != stored.deleted || head.modified > self.revision() {
@@ -154,5 +148,57 @@ impl Contents<'_> {
             findings.push(format!("{entries} lease entries, but {leased} keys with a lease"));
         }
         Ok(())
+    }
+}
+
+/// Whether a read that follows `location` finds `record`.
+fn leads_to(finder: &RecordFinder<'_>, location: Location, record: &Record<'_>) -> Result<bool, Error> {
+    // The same bytes have another address once the writer has mapped the file again.
+    let is_same = |event: &[u8]| std::ptr::eq(event, record.event()) || event == record.event();
+    match finder.locate(record.revision, location) {
+        Ok(Located::Record(bytes)) => {
+            Ok(Record::parse(record.revision, bytes).is_some_and(|there| is_same(there.event())))
+        }
+        Ok(Located::Open(_) | Located::Extent(..)) => Ok(true),
+        Err(Error::Inconsistent { .. }) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::{Options, OsFile, Store};
+
+    fn store_durably(store: &mut Store, keys: std::ops::Range<u8>) {
+        for key in keys {
+            let mut write = store.begin();
+            write.put(&[key], &vec![key; 100_000], 0).unwrap();
+            write.finish().unwrap();
+        }
+        store.publish();
+        let done = store.begin_checkpoint().unwrap().run(&mut |_| ()).unwrap();
+        store.end_checkpoint(done).unwrap();
+        store.publish();
+    }
+
+    #[test]
+    fn a_location_stays_right_while_the_file_is_mapped_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = Arc::new(OsFile::open(&dir.path().join("db")).unwrap());
+        let mut store =
+            Store::open(file, Options { reserve_bytes: 256 << 20, grow_bytes: 64 << 10 }).unwrap();
+        store_durably(&mut store, 1..4);
+        let view = store.reader().view();
+        let contents = view.contents();
+        let stored = decode_head(&[1], contents.head(&[1]).unwrap().unwrap()).unwrap();
+        let before = contents.record(stored.revision()).unwrap();
+
+        store_durably(&mut store, 4..60);
+        let after = contents.record(stored.revision()).unwrap();
+        assert!(!std::ptr::eq(before.event(), after.event()), "the file was not mapped again");
+        assert!(leads_to(&RecordFinder::new(&contents), stored.location, &before).unwrap());
     }
 }
