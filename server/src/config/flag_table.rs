@@ -369,7 +369,7 @@ pub const FLAGS: &[Flag] = &[
         "cores",
         Uint,
         "0",
-        "Cores to plan threads for, at least 1; if not given, GOMAXPROCS or else those of the machine.",
+        "Cores to plan threads for; 0 is rejected. Omit the flag to use GOMAXPROCS, or else all cores.",
     ),
     own("loops", Uint, "0", "Network threads; 0 is one per core."),
     own(
