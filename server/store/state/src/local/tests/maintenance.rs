@@ -58,45 +58,6 @@ fn an_idle_member_checkpoints_and_compacts_by_itself() {
 }
 
 #[test]
-fn compaction_runs_during_a_write_and_does_not_publish_it() {
-    let (dir, reader) = (tempfile::tempdir().unwrap(), Arc::new(OnceLock::<engine::Reader>::new()));
-    // The time and the visible revision, just before the last write became durable.
-    let write_end = Arc::new(Mutex::new((Instant::now(), 0)));
-    let (recorded, visible) = (Arc::clone(&write_end), Arc::clone(&reader));
-    let mut io = Hooked::new(move |operation| {
-        if let (Operation::FinishWrite, Some(reader)) = (operation, visible.get()) {
-            *recorded.lock().unwrap() = (Instant::now(), reader.view().revision());
-        }
-        Ok(())
-    });
-    io.async_writes = true;
-    let (mut options, has_overlapped) = (options(), Arc::new(AtomicBool::new(false)));
-    let (observed, last_write) = (Arc::clone(&has_overlapped), Arc::clone(&write_end));
-    options.wal_io = Arc::new(io);
-    options.observer = Some(Arc::new(move |step| {
-        let ended = last_write.lock().unwrap().0;
-        let is_earlier = step.slices.iter().any(|slice| slice.began < ended);
-        observed.fetch_or(is_earlier && step.removed_records > 0, Ordering::SeqCst);
-    }));
-    let member = try_open(dir.path(), options).unwrap();
-    reader.get_or_init(|| member.reader().clone());
-    let value = incompressible(8 << 10);
-    // Slices scan extents with tombstones themselves, so the step that gets the read-ahead cannot finish a compaction.
-    let deletion = DeleteRangeRequest { key: "key".to_owned().into(), ..Default::default() }.encode_to_vec();
-    // The thread of the tasks may finish a compaction before the next write.
-    wait_until("records are removed during a write", || {
-        for _ in 0..500 {
-            member.propose(Request::DeleteRange(&deletion)).unwrap();
-            let revision = put(&member, "key", &value).unwrap();
-            assert_eq!(write_end.lock().unwrap().1, revision - 1);
-        }
-        member.compact(member.reader().view().revision()).unwrap();
-        has_overlapped.load(Ordering::SeqCst)
-    });
-    assert_eq!(get(&member, "key").unwrap(), value);
-}
-
-#[test]
 fn closing_releases_the_log() {
     let (dir, mut options) = (tempfile::tempdir().unwrap(), options());
     // No checkpoint becomes due.
@@ -120,4 +81,50 @@ fn an_idle_member_finishes_its_work_and_then_sets_no_timer() {
     wait_until("a checkpoint", || durable_index(dir.path()) == applied);
     wait_until("the thread sleeps without a timer", || member.shared.timer.is_asleep());
     assert_eq!(member.maintenance().compacted_revision, revision);
+}
+
+mod timed {
+    use super::*;
+
+    /// The overlap depends on when the kernel runs the background threads.
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn compaction_runs_during_a_write_and_does_not_publish_it() {
+        let (dir, reader) = (tempfile::tempdir().unwrap(), Arc::new(OnceLock::<engine::Reader>::new()));
+        // The time and the visible revision, just before the last write became durable.
+        let write_end = Arc::new(Mutex::new((Instant::now(), 0)));
+        let (recorded, visible) = (Arc::clone(&write_end), Arc::clone(&reader));
+        let mut io = Hooked::new(move |operation| {
+            if let (Operation::FinishWrite, Some(reader)) = (operation, visible.get()) {
+                *recorded.lock().unwrap() = (Instant::now(), reader.view().revision());
+            }
+            Ok(())
+        });
+        io.async_writes = true;
+        let (mut options, has_overlapped) = (options(), Arc::new(AtomicBool::new(false)));
+        let (observed, last_write) = (Arc::clone(&has_overlapped), Arc::clone(&write_end));
+        options.wal_io = Arc::new(io);
+        options.observer = Some(Arc::new(move |step| {
+            let ended = last_write.lock().unwrap().0;
+            let is_earlier = step.slices.iter().any(|slice| slice.began < ended);
+            observed.fetch_or(is_earlier && step.removed_records > 0, Ordering::SeqCst);
+        }));
+        let member = try_open(dir.path(), options).unwrap();
+        reader.get_or_init(|| member.reader().clone());
+        let value = incompressible(8 << 10);
+        // Slices scan extents with tombstones themselves, so the step that gets the read-ahead cannot finish a compaction.
+        let deletion =
+            DeleteRangeRequest { key: "key".to_owned().into(), ..Default::default() }.encode_to_vec();
+        // The thread of the tasks may finish a compaction before the next write.
+        wait_until("records are removed during a write", || {
+            for _ in 0..500 {
+                member.propose(Request::DeleteRange(&deletion)).unwrap();
+                let revision = put(&member, "key", &value).unwrap();
+                assert_eq!(write_end.lock().unwrap().1, revision - 1);
+            }
+            member.compact(member.reader().view().revision()).unwrap();
+            has_overlapped.load(Ordering::SeqCst)
+        });
+        assert_eq!(get(&member, "key").unwrap(), value);
+    }
 }
