@@ -1,6 +1,6 @@
 //! Whether a member has cores for more threads than a write needs.
 
-use core_count::CoreCount;
+use threads::CoreCount;
 
 /// With fewer cores, a handoff to another thread costs more than it gains.
 const MIN_SPARE_CORES: usize = 4;

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, Result};
-use core_count::CoreCount;
 use resolver as _;
 use server::{
     ConfigError, FlagError, Flags, Logging, MemberConfig, Parsed, Removal, Removed, Server, ServiceManager,
@@ -14,6 +13,7 @@ use server::{
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 use signal_hook::iterator::Signals;
+use threads::CoreCount;
 use tracing::{error, info};
 
 fn main() -> ExitCode {

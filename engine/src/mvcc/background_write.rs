@@ -1,6 +1,6 @@
 //! Background writes: checkpoints, and the compression and early writes of extents.
 
-use core_count::CoreCount;
+use threads::CoreCount;
 
 use super::compression::{Job, JobDone};
 use super::store::{Checkpoint, CheckpointDone, Store};

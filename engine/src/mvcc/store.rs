@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use core_count::CoreCount;
 use mutants::fault;
+use threads::CoreCount;
 
 use super::append::Tail;
 use super::compaction::read_ahead::ReadAheadWindows;

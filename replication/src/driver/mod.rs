@@ -31,7 +31,7 @@ use crate::status::Status;
 use crate::stepper::Stepper;
 use crate::sync::{self, JoinHandle};
 use crate::transport::Transport;
-use core_count::CoreCount;
+use threads::CoreCount;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stop {

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use core_count::CoreCount;
 use state::local::{self, AutoCompaction, OpenMode};
+use threads::CoreCount;
 
 use crate::{Error, Result, Retention, file_modes};
 

@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
-use core_count::CoreCount;
 use engine::{KeyRange, Reader, View};
 use front::LogRateLimiter;
 use front::grpc::{self, Call, Metadata, Status};
@@ -18,6 +17,7 @@ use limiter::limit_roles;
 use ring::rand::SystemRandom;
 use state::kv::{Failure, Header};
 use state::lease::Clock;
+use threads::CoreCount;
 use tokio::sync::Notify;
 
 use super::jwt::{Jwt, KeyError};

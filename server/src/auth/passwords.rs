@@ -8,12 +8,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bcrypt::{BcryptError, Version};
-use core_count::CoreCount;
 use front::LogRateLimiter;
 use front::grpc::{self, Code, Status};
 use ring::hmac;
 use ring::rand::SystemRandom;
 use state::lease::Clock;
+use threads::CoreCount;
 
 use super::login_limiter::{LoginAttempt, LoginDecision, LoginLimiter, LoginWaiter};
 use super::thread_pool::ThreadPool;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use core_count::CoreCount;
+use threads::CoreCount;
 
 use super::command_line::Flags;
 use super::http::HttpOptions;

@@ -1,6 +1,6 @@
 //! The number of cores: `--cores`, or else `GOMAXPROCS`, or else the machine's.
 
-use core_count::CoreCount;
+use threads::CoreCount;
 
 use super::command_line::Flags;
 use super::{ConfigError, at_least_one};

@@ -39,7 +39,7 @@ mod witness;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use core_count::CoreCount;
+use threads::CoreCount;
 
 pub use auth::{Auth, AuthTokens, JwtOptions};
 pub(crate) use auto_join::{AutoJoinFlags, AutoJoinSettings, FoundingRecordLocation};

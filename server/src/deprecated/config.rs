@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use core_count::CoreCount;
+use threads::CoreCount;
 
 use crate::config::AutoJoinFlags;
 use crate::*;

@@ -1,8 +1,8 @@
 //! etcd's log lines about a start. Start scripts wait for them, and support tools read the settings from them.
 
-use core_count::CoreCount;
 use files::Contents;
 use replication::Identity;
+use threads::CoreCount;
 use tracing::info;
 
 use super::has_log;

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::*;
 use api::graven::MemberRecord;
 use api::membershippb::Attributes;
-use core_count::CoreCount;
 use front::loops::{Listener, Loops, Options, Protocols, Security};
 use replication::{Apply as _, Bootstrap, Driver, Identity, InitialMember, LogOpener, NoPeers};
 use server::apply::{Applier, FailStop};
@@ -22,6 +21,7 @@ use server::services::{PeerHttpHandler, Router};
 use server::tasks::BackgroundTasks;
 use server::{Auth, AutoCompaction, Components, Config, Flags, Hooks, Parsed};
 use test_support::{MetricsPage, memory_dir, wait_until};
+use threads::CoreCount;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 

@@ -92,7 +92,7 @@ fn handlers_and_tasks_read_time_through_the_member() {
 fn one_file_asks_the_machine_for_its_cores() {
     let mut files = files_with(&product(), |line| line.contains("available_parallelism"));
     files.retain(|file| !file.starts_with("bench/"));
-    assert_eq!(files, ["wal/cores/src/lib.rs"]);
+    assert_eq!(files, ["wal/threads/src/cores.rs"]);
 }
 
 /// A system tool that runs no other program needs none of the variables.

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use core_count::CoreCount;
 use mutants::EngineFault;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use threads::CoreCount;
 
 use super::*;
 use crate::mvcc::layout::record::split_at_value;

@@ -5,10 +5,10 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 use std::{fmt, io, mem};
 
-use core_count::CoreCount;
 use front::loops::Listener;
 use prometheus::GaugeVec;
 use replication::{Cores, Flush, Message, MessageKind};
+use threads::CoreCount;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 

@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc;
 
-use self::threads::LoopThreads;
+use self::running::LoopThreads;
 use crate::call::{CallId, Completion, Counters, Frame, Inbox, InboxItem, Services, Status};
 
 mod post;
+mod running;
 mod sniff;
-mod threads;
 mod worker;
 
 pub use post::{LoopInbox, PostQueue};
@@ -99,7 +99,7 @@ impl Loops {
 
     /// The number of cores that this process may use.
     pub fn cores() -> usize {
-        core_count::CoreCount::detected().get()
+        threads::CoreCount::detected().get()
     }
 
     /// Starts accepting on more listeners. Until now their connections waited in the kernel's backlog.

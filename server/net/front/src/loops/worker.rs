@@ -11,8 +11,8 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::timeout_at;
 
+use super::running::LoopThreads;
 use super::sniff;
-use super::threads::LoopThreads;
 use crate::call::{EventLoop, LoopId};
 use crate::http2::SharedBuffers;
 use crate::listener::{Acceptor, Listener};

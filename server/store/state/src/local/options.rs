@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use core_count::CoreCount;
 use engine::{CheckpointPolicy, TimedSlice};
+use threads::CoreCount;
 
 use super::Error;
 use crate::compaction::AutoCompaction;

@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use core_count::CoreCount;
 use snapshot::{Compacted, InitialLog, NewMember};
 use state::compression::Compression;
+use threads::CoreCount;
 
 use super::cluster::cluster;
 use crate::cli::exit::Exit;

@@ -1,0 +1,56 @@
+//! The kinds of thread. `docs/development/ARCHITECTURE.md` has a row for each.
+
+/// What a thread is for. All but [`Kind::Background`] have the priority of the process, because requests wait for them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// An event loop for client connections.
+    Loop,
+    /// Long reads, in slices.
+    Read,
+    /// Short calls that block.
+    Io,
+    /// Long jobs that somebody waits for.
+    Job,
+    /// Raft, the log's writes and apply.
+    Replication,
+    /// Connections to other members.
+    Peers,
+    /// Checkpoints and extents.
+    Writer,
+    /// Preallocates and recycles log segments.
+    Log,
+    /// Work that nobody waits for, at a lower priority.
+    Background,
+    /// The expiry of leases.
+    Leases,
+    /// The member's other asynchronous tasks.
+    Cluster,
+    /// Periodic checks that must go on while other threads are blocked.
+    Watchdog,
+    /// Requests to an object store.
+    Backup,
+    /// Runs a store or a member inside another program.
+    Store,
+}
+
+impl Kind {
+    /// Linux shows the first 15 bytes.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Kind::Loop => "loop",
+            Kind::Read => "graven-read",
+            Kind::Io => "graven-io",
+            Kind::Job => "graven-job",
+            Kind::Replication => "replication",
+            Kind::Peers => "graven-peers",
+            Kind::Writer => "graven-writer",
+            Kind::Log => "wal-maintenance",
+            Kind::Background => "graven-background",
+            Kind::Leases => "graven-leases",
+            Kind::Cluster => "graven-cluster",
+            Kind::Watchdog => "graven-watchdog",
+            Kind::Backup => "graven-backup",
+            Kind::Store => "graven-store",
+        }
+    }
+}

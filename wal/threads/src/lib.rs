@@ -1,0 +1,44 @@
+//! The owner of all threads of a member and of the library.
+//!
+//! - Each thread has a [`Kind`], which sets its name and its priority.
+//! - A *required* thread starts with its member or store, by [`spawn`] or [`Pool::keep`], and sleeps without a timer while
+//!   it has no work. If it cannot start, the member does not start.
+//! - Any other thread only adds speed. If it cannot start, its work waits for a required thread. It ends after
+//!   [`IDLE_TIMEOUT`] without work.
+
+#![doc(hidden)]
+
+mod call;
+mod cores;
+mod kind;
+mod pool;
+mod priority;
+mod start;
+mod sync;
+
+use std::sync::LazyLock;
+use std::time::Duration;
+
+pub use call::Call;
+pub use cores::CoreCount;
+pub use kind::Kind;
+pub use pool::Pool;
+pub use priority::lower_priorities_if;
+pub use start::{before_each_ends, failed_starts, spawn, spawn_numbered, spawn_scoped};
+
+/// A thread that is not required ends after this long without work.
+pub const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The process's pool for short calls that block: pages that are not cached, small files. A job must not wait for another
+/// job of this pool, or for the network.
+pub fn io() -> &'static Pool {
+    static POOL: LazyLock<Pool> = LazyLock::new(|| Pool::new(Kind::Io, 128));
+    &POOL
+}
+
+/// The process's pool for long jobs that somebody waits for, such as snapshots and hashes. A job must not wait for another
+/// job of this pool. Each user bounds its own jobs.
+pub fn jobs() -> &'static Pool {
+    static POOL: LazyLock<Pool> = LazyLock::new(|| Pool::new(Kind::Job, 256));
+    &POOL
+}

@@ -1,0 +1,168 @@
+//! Threads of one kind whose number follows their work.
+
+use std::collections::VecDeque;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, PoisonError};
+use std::{io, mem};
+
+use crate::Kind;
+use crate::sync::{self, Condvar, JoinHandle, Mutex, MutexGuard};
+
+type Job = Box<dyn FnOnce() + Send>;
+
+/// Starts jobs in the order of their arrival. After it is dropped, its threads finish the queued jobs and end.
+pub struct Pool(Arc<Shared>);
+
+struct Shared {
+    kind: Kind,
+    max_threads: usize,
+    state: Mutex<State>,
+    /// `threads` or `starting` has fallen.
+    has_changed: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    queue: VecDeque<Job>,
+    /// The threads that take jobs, with those that are being started.
+    threads: usize,
+    /// The starts whose result is not yet known. The lock is not held during a start.
+    starting: usize,
+    required: usize,
+    /// The last one is woken first, so that the others reach their timeout under a light load.
+    sleeping: Vec<Arc<Condvar>>,
+    handles: Vec<JoinHandle<()>>,
+    is_closed: bool,
+}
+
+impl Pool {
+    /// Starts no thread yet. With `max_threads` of 1, jobs run one after another.
+    pub fn new(kind: Kind, max_threads: usize) -> Pool {
+        let max_threads = max_threads.max(1);
+        Pool(Arc::new(Shared { kind, max_threads, state: Mutex::default(), has_changed: Condvar::new() }))
+    }
+
+    /// Makes at least `count` threads required: they start now, and stay.
+    pub fn keep(&self, count: usize) -> io::Result<()> {
+        let mut state = self.0.state();
+        state.required = state.required.max(count.min(self.0.max_threads));
+        loop {
+            if state.starting > 0 {
+                state = wait(&self.0.has_changed, state);
+            } else if state.threads < state.required {
+                self.start_thread(state)?;
+                state = self.0.state();
+            } else {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Queues `job`. If the pool has no thread and none can start, the caller runs it; [`Pool::keep`] prevents that. After
+    /// [`Pool::join`] it is dropped.
+    pub fn run(&self, job: impl FnOnce() + Send + 'static) {
+        self.push(Box::new(job));
+    }
+
+    fn push(&self, job: Job) {
+        let mut state = self.0.state();
+        if state.is_closed {
+            return;
+        }
+        state.queue.push_back(job);
+        if let Some(thread) = state.sleeping.pop() {
+            drop(state);
+            thread.notify_one();
+        } else if state.threads < self.0.max_threads {
+            // The job waits for another thread.
+            let _ = self.start_thread(state);
+        }
+    }
+
+    fn start_thread(&self, mut state: MutexGuard<'_, State>) -> io::Result<()> {
+        state.threads += 1;
+        state.starting += 1;
+        drop(state);
+        let shared = Arc::clone(&self.0);
+        let started = sync::spawn(self.0.kind, move || shared.work());
+        let mut state = self.0.state();
+        let result = started.map(|handle| state.handles.push(handle));
+        if result.is_err() {
+            while state.threads == 1 && !state.queue.is_empty() {
+                state = self.0.run_next(state);
+            }
+            state.threads -= 1;
+        }
+        state.starting -= 1;
+        self.0.has_changed.notify_all();
+        result
+    }
+
+    /// Waits for the queued jobs, and for the end of the threads. A job of this pool must not call it.
+    pub fn join(&self) {
+        let mut state = self.close();
+        while state.threads + state.starting > 0 {
+            state = wait(&self.0.has_changed, state);
+        }
+        let handles = mem::take(&mut state.handles);
+        drop(state);
+        handles.into_iter().for_each(|handle| _ = handle.join());
+    }
+
+    fn close(&self) -> MutexGuard<'_, State> {
+        let mut state = self.0.state();
+        state.is_closed = true;
+        state.sleeping.drain(..).for_each(|thread| thread.notify_one());
+        state
+    }
+}
+
+impl Drop for Pool {
+    fn drop(&mut self) {
+        drop(self.close());
+    }
+}
+
+fn wait<'a>(condvar: &Condvar, state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
+    condvar.wait(state).unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Shared {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn run_next(&self, mut state: MutexGuard<'_, State>) -> MutexGuard<'_, State> {
+        let job = state.queue.pop_front();
+        drop(state);
+        // The panic is already reported, and later jobs still need this thread.
+        job.map(|job| catch_unwind(AssertUnwindSafe(job)));
+        self.state()
+    }
+
+    fn work(&self) {
+        let wake = Arc::new(Condvar::new());
+        let (mut state, mut is_idle) = (self.state(), false);
+        loop {
+            if !state.queue.is_empty() {
+                (state, is_idle) = (self.run_next(state), false);
+                continue;
+            }
+            let is_extra = state.threads > state.required;
+            // A start may still fail, and leave this thread as the required one.
+            if state.is_closed || is_idle && is_extra && state.starting == 0 {
+                break;
+            }
+            state.sleeping.push(Arc::clone(&wake));
+            (state, is_idle) =
+                if is_extra { sync::wait_until_idle(&wake, state) } else { (wait(&wake, state), false) };
+            state.sleeping.retain(|other| !Arc::ptr_eq(other, &wake));
+        }
+        state.threads -= 1;
+        if !state.is_closed {
+            // A thread's stack is freed only once its handle is gone.
+            state.handles.retain(|handle| handle.thread().id() != sync::current().id());
+        }
+        self.has_changed.notify_all();
+    }
+}

@@ -1,0 +1,83 @@
+//! The only place where a thread starts.
+
+use std::io;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread::{Builder, JoinHandle, Scope, ScopedJoinHandle};
+
+use crate::kind::Kind;
+use crate::priority::{self, IS_LOWERED};
+
+/// Fixed, so that a program's `RUST_MIN_STACK` cannot make it too small. Only the part that is used takes memory.
+const STACK_BYTES: usize = 2 << 20;
+
+static BEFORE_END: OnceLock<fn(Kind)> = OnceLock::new();
+static FAILED_STARTS: AtomicU64 = AtomicU64::new(0);
+
+/// Every thread calls `hook` just before it ends. Only the first hook is kept.
+pub fn before_each_ends(hook: fn(Kind)) {
+    BEFORE_END.get_or_init(|| hook);
+}
+
+/// How often the system has refused this process a thread.
+pub fn failed_starts() -> u64 {
+    FAILED_STARTS.load(Ordering::Relaxed)
+}
+
+/// Starts a thread. A background thread can start only its own kind, because others would inherit its priority.
+pub fn spawn<T: Send + 'static>(
+    kind: Kind,
+    run: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<JoinHandle<T>> {
+    start(kind, kind.name().to_owned(), |builder| builder.spawn(body(kind, run)))
+}
+
+/// As [`spawn`], with a name such as `loop-3`.
+pub fn spawn_numbered<T: Send + 'static>(
+    kind: Kind,
+    number: usize,
+    run: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<JoinHandle<T>> {
+    start(kind, format!("{}-{number}", kind.name()), |builder| builder.spawn(body(kind, run)))
+}
+
+/// As [`spawn`], for work that borrows.
+pub fn spawn_scoped<'scope, T: Send + 'scope>(
+    kind: Kind,
+    scope: &'scope Scope<'scope, '_>,
+    run: impl FnOnce() -> T + Send + 'scope,
+) -> io::Result<ScopedJoinHandle<'scope, T>> {
+    start(kind, kind.name().to_owned(), |builder| builder.spawn_scoped(scope, body(kind, run)))
+}
+
+fn start<H>(kind: Kind, name: String, spawn: impl FnOnce(Builder) -> io::Result<H>) -> io::Result<H> {
+    if IS_LOWERED.get() && kind != Kind::Background {
+        return Err(io::Error::other(format!("a background thread cannot start {name}")));
+    }
+    let started = if is_failed_by_test() {
+        Err(rustix::io::Errno::AGAIN.into())
+    } else {
+        spawn(Builder::new().name(name).stack_size(STACK_BYTES))
+    };
+    started.inspect_err(|_| _ = FAILED_STARTS.fetch_add(1, Ordering::Relaxed))
+}
+
+fn body<T>(kind: Kind, run: impl FnOnce() -> T) -> impl FnOnce() -> T {
+    let inherits_lower = IS_LOWERED.get();
+    move || {
+        IS_LOWERED.set(inherits_lower || kind == Kind::Background && priority::lower());
+        let result = run();
+        BEFORE_END.get().into_iter().for_each(|hook| hook(kind));
+        result
+    }
+}
+
+/// `GRAVEN_TEST_FAIL_THREADS` names a file. While that holds a number N, every Nth start fails.
+fn is_failed_by_test() -> bool {
+    static STARTS: AtomicU64 = AtomicU64::new(1);
+    let period =
+        || std::fs::read_to_string(std::env::var_os("GRAVEN_TEST_FAIL_THREADS")?).ok()?.trim().parse().ok();
+    cfg!(feature = "testing")
+        && period()
+            .is_some_and(|period| STARTS.fetch_add(1, Ordering::Relaxed).checked_rem(period) == Some(0))
+}

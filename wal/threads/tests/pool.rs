@@ -1,0 +1,79 @@
+//! The pool under seeded schedules, in which any start of a thread may fail and any idle timeout may pass.
+
+use std::sync::Arc;
+
+use shuttle::scheduler::RandomScheduler;
+use shuttle::sync::{Mutex, mpsc};
+use shuttle::{Config, Runner, thread};
+use threads::Kind;
+
+#[path = "../src/pool.rs"]
+#[allow(unreachable_pub)]
+mod pool;
+
+mod sync {
+    use std::io;
+
+    use shuttle::rand::{Rng, thread_rng};
+    pub(crate) use shuttle::sync::{Condvar, Mutex, MutexGuard};
+    pub(crate) use shuttle::thread::{JoinHandle, current};
+
+    pub(crate) fn spawn(_: crate::Kind, run: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
+        if thread_rng().gen_bool(0.4) {
+            Err(io::ErrorKind::WouldBlock.into())
+        } else {
+            Ok(shuttle::thread::spawn(run))
+        }
+    }
+
+    /// A timeout can also coincide with a wake-up.
+    pub(crate) fn wait_until_idle<'a, T>(
+        condvar: &Condvar,
+        guard: MutexGuard<'a, T>,
+    ) -> (MutexGuard<'a, T>, bool) {
+        if thread_rng().gen_bool(0.5) {
+            (guard, true)
+        } else {
+            (condvar.wait(guard).unwrap(), thread_rng().gen_bool(0.5))
+        }
+    }
+}
+
+fn explore(scenario: impl Fn() + Send + Sync + 'static) {
+    Runner::new(RandomScheduler::new_from_seed(1, 300), Config::new()).run(scenario);
+}
+
+#[test]
+fn every_job_runs_and_never_on_its_caller_if_a_thread_is_required() {
+    for required in [0, 1] {
+        explore(move || {
+            let pool = Arc::new(pool::Pool::new(Kind::Job, 2));
+            while pool.keep(required).is_err() {}
+            let callers = [(); 3].map(|()| {
+                let pool = Arc::clone(&pool);
+                thread::spawn(move || {
+                    for _ in 0..2 {
+                        let (done, result) = mpsc::channel();
+                        pool.run(move || done.send(thread::current().id()).unwrap());
+                        assert!(result.recv().unwrap() != thread::current().id() || required == 0);
+                    }
+                })
+            });
+            callers.into_iter().for_each(|caller| caller.join().unwrap());
+            pool.join();
+        });
+    }
+}
+
+#[test]
+fn one_thread_keeps_the_order_and_a_join_waits_for_all_jobs() {
+    explore(|| {
+        let (pool, order) = (pool::Pool::new(Kind::Job, 1), Arc::new(Mutex::new(Vec::new())));
+        for job in 0..4 {
+            let order = Arc::clone(&order);
+            pool.run(move || order.lock().unwrap().push(job));
+        }
+        pool.join();
+        assert_eq!(*order.lock().unwrap(), [0, 1, 2, 3]);
+    });
+}
