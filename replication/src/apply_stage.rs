@@ -15,7 +15,8 @@ use crate::entry::{Entry, EntryKind, Position};
 use crate::error::Error;
 use crate::format_v1::BatchV1;
 use crate::membership::MembershipChange;
-use crate::preparation::{MIN_PREPARED_ENTRIES, Preparation, position, prepare_next};
+use crate::policy::MIN_PREPARED_ENTRIES;
+use crate::preparation::{Preparation, position, prepare_next};
 use crate::queue::Queue;
 use crate::startup::replay::{PREFETCH_ENTRIES, prefetch};
 use crate::state_machine::{
@@ -65,24 +66,30 @@ pub(crate) struct ApplyStage<S: ReplicatedState> {
 }
 
 /// What the state machine must be told besides entries.
-pub(crate) struct Notices<T> {
+#[derive(Default)]
+pub(crate) struct Notices {
     pub(crate) leaderships: Vec<Leadership>,
-    pub(crate) rejections: Vec<(T, RejectReason)>,
     pub(crate) log_restarted: bool,
     pub(crate) log_erased: Option<Result<(), String>>,
+}
+
+/// The proposals that have ended since the last batch.
+pub(crate) struct Outcomes<T> {
+    pub(crate) rejections: Vec<(T, RejectReason)>,
     /// The number and bytes of proposals whose reservations in the queue end.
     pub(crate) released: (usize, usize),
 }
 
 /// The fields are handled in order.
 pub(crate) struct ApplyBatch<T> {
-    pub(crate) notices: Notices<T>,
+    pub(crate) notices: Notices,
     pub(crate) change: Option<AppliedChange<T>>,
     /// For `committed` and `early`.
     pub(crate) preparations: VecDeque<Arc<Preparation>>,
     /// Fewer entries are not prepared by the stage itself.
     pub(crate) min_prepared: usize,
     pub(crate) committed: Entries<T>,
+    pub(crate) outcomes: Outcomes<T>,
     /// The progress to publish, and the term of the last applied entry.
     pub(crate) publish: Option<(Progress, u64)>,
     pub(crate) finishing: Finishing,
@@ -114,15 +121,9 @@ pub(crate) struct AppliedChange<T> {
     pub(crate) ticket: Option<T>,
 }
 
-impl<T> Default for Notices<T> {
+impl<T> Default for Outcomes<T> {
     fn default() -> Self {
-        Notices {
-            leaderships: Vec::new(),
-            rejections: Vec::new(),
-            log_restarted: false,
-            log_erased: None,
-            released: (0, 0),
-        }
+        Outcomes { rejections: Vec::new(), released: (0, 0) }
     }
 }
 
@@ -149,6 +150,7 @@ impl<T> Default for ApplyBatch<T> {
             preparations: VecDeque::new(),
             min_prepared: MIN_PREPARED_ENTRIES,
             committed: Entries::default(),
+            outcomes: Outcomes::default(),
             publish: None,
             finishing: Finishing::WithPublish,
             maintain: None,
@@ -157,14 +159,13 @@ impl<T> Default for ApplyBatch<T> {
     }
 }
 
-impl<T> Notices<T> {
+impl Notices {
     pub(crate) fn is_empty(&self) -> bool {
-        self.leaderships.is_empty()
-            && self.rejections.is_empty()
-            && !self.log_restarted
-            && self.log_erased.is_none()
+        self.leaderships.is_empty() && !self.log_restarted && self.log_erased.is_none()
     }
+}
 
+impl<T> Outcomes<T> {
     pub(crate) fn release(&mut self, count: usize, bytes: usize) {
         self.released = (self.released.0 + count, self.released.1 + bytes);
     }
@@ -210,9 +211,9 @@ impl<S: ReplicatedState> ApplyStage<S> {
         let mut committed = mem::take(&mut self.batch.committed);
         self.apply_all(&mut committed, thread)?;
         // A caller that has its response can propose again at once, so its reservation must end first.
-        let (count, bytes) = mem::take(&mut self.batch.notices.released);
+        let (count, bytes) = mem::take(&mut self.batch.outcomes.released);
         self.queue.release(count, bytes);
-        self.batch.notices.rejections.drain(..).for_each(|(ticket, why)| self.state.reject(ticket, why));
+        self.batch.outcomes.rejections.drain(..).for_each(|(ticket, why)| self.state.reject(ticket, why));
         self.publish(thread);
         self.batch.committed = committed.cleared();
         let maintenance = self.batch.maintain.take().map(|durable| {

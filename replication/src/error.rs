@@ -91,6 +91,11 @@ pub enum Error {
         /// Index of the snapshot.
         index: u64,
     },
+    /// A bug has broken a rule on which the consistency of the data depends.
+    SafetyViolation {
+        /// The rule.
+        rule: &'static str,
+    },
     /// The driver thread exited without a result.
     DriverEnded,
 }
@@ -150,6 +155,9 @@ impl fmt::Display for Error {
             ),
             Self::NotInstalled { index } => {
                 write!(f, "the leader's snapshot at index {index} could not be installed")
+            }
+            Self::SafetyViolation { rule } => {
+                write!(f, "a bug has broken the rule that {rule}: please report it")
             }
             Self::DriverEnded => f.write_str("the replication driver ended unexpectedly"),
         }

@@ -12,9 +12,10 @@
 //!
 //! | topic | where |
 //! |---|---|
+//! | the routes of a write, and what selects them | `policy.rs` |
 //! | which thread does what | `driver/`, `queue/handoff.rs` |
 //! | what holds after every step | `raft_core/invariants.rs` |
-//! | proposals | `queue/`, `raft_core/propose.rs`, `raft_core/batching.rs`, `proposals/` |
+//! | proposals | `queue/`, `raft_core/proposals.rs`, `raft_core/propose.rs`, `raft_core/batching.rs`, `proposals/` |
 //! | forwarding to the leader | `raft_core/forward.rs`, `raft_core/resend.rs` |
 //! | writing entries | `raft_core/persist.rs`, `storage/` |
 //! | committing at a follower | `node/announce.rs` |
@@ -26,7 +27,7 @@
 //! | serving followers from the log on disk | `raft_core/catch_up.rs`, `node/stored.rs`, `storage/reads.rs` |
 //! | snapshots, leader transfer | `raft_core/snapshots.rs`, `raft_core/leader_transfer.rs` |
 //! | full disks, members that cannot keep up | `storage/space.rs`, `raft_core/quorum_space.rs`, `raft_core/lag.rs` |
-//! | an idle member | `raft_core/idle.rs`, `driver/workers.rs` |
+//! | an idle member | `raft_core/idle.rs` |
 //! | bootstrap and replay | `startup/` |
 //!
 //! Invariants, which make a crash at any point harmless:
@@ -69,8 +70,6 @@
 mod apply_stage;
 mod config;
 mod consistency;
-#[cfg(feature = "raft")]
-mod cores;
 #[rustfmt::skip]
 mod deprecated;
 #[cfg(feature = "raft")]
@@ -89,6 +88,8 @@ mod storage {
 mod membership;
 #[cfg(feature = "raft")]
 mod node;
+#[cfg(feature = "raft")]
+mod policy;
 #[cfg(feature = "raft")]
 mod preparation;
 #[cfg(feature = "raft")]
@@ -117,13 +118,10 @@ mod transport;
 pub mod witness;
 
 #[cfg(test)]
-use driver::tests::scheduler as sync;
+use {driver::tests::scheduler as sync, threads::Kind};
 
 pub use config::{Bootstrap, Config, FailStop, Identity, InitialMember, Limits};
 pub use consistency::{LogRange, check_entry};
-#[cfg(feature = "raft")]
-#[doc(hidden)]
-pub use cores::Cores;
 #[doc(hidden)]
 pub use deprecated::*;
 #[cfg(feature = "raft")]
@@ -140,6 +138,9 @@ pub use node::ready::{Output, Persist};
 pub use node::validate::DropReason;
 #[cfg(feature = "raft")]
 pub use node::{InitialState, Node, NodeConfig, Placement};
+#[cfg(feature = "raft")]
+#[doc(hidden)]
+pub use policy::WritePolicy;
 #[cfg(feature = "raft")]
 #[doc(hidden)]
 pub use queue::buffer::ProposalBuffer;

@@ -10,8 +10,6 @@ use crate::entry::{Entry, Position};
 use crate::state_machine::{ConcurrentWork, Prepared};
 use crate::sync::{Mutex, MutexGuard};
 
-/// Fewer entries are not worth preparing.
-pub(crate) const MIN_PREPARED_ENTRIES: usize = 4;
 /// The pages of this many entries are still in the CPU's cache when they are applied.
 pub(crate) const MAX_PREPARED_ENTRIES: usize = 256;
 

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use crate::apply_stage::ApplyStage;
 use crate::config::Config;
-use crate::cores::Cores;
 use crate::due::Due;
 use crate::error::Error;
+use crate::policy::WritePolicy;
 use crate::queue::Inputs;
 use crate::queue::peer_inbox::PeerInbox;
 use crate::queue::proposer::Proposer;
@@ -57,7 +57,7 @@ impl<S: ReplicatedState> Stepper<S> {
         Ok(Stepper {
             proposer: Proposer::new(queue()),
             reads: Reads::new(Arc::clone(&core.local_reads), queue()),
-            peers: PeerInbox::new(queue(), Arc::downgrade(&core.received_snapshot)),
+            peers: PeerInbox::new(queue(), Arc::downgrade(&core.incoming.received_snapshot)),
             status: core.status.clone(),
             core,
             taken: Inputs::default(),
@@ -116,7 +116,7 @@ impl<S: ReplicatedState> Stepper<S> {
         self.core.state.read_memory_state();
         self.core.queue.take(&mut self.taken);
         self.core.step(&mut self.taken, self.now, ticked)?;
-        self.core.flush_now();
+        self.core.outgoing.flush_now();
         if !self.lends_concurrent_jobs {
             self.run_concurrent_jobs();
         }
@@ -196,8 +196,8 @@ impl<S: ReplicatedState> Stepper<S> {
     /// With few cores, the steps depend on the clock in the log's options. `min_entries` replaces the sizes from which
     /// a batch is prepared, and finished separately, because the batches of a simulation are small.
     #[doc(hidden)]
-    pub fn set_mode(&mut self, cores: Cores, min_entries: Option<usize>) {
-        self.core.cores = cores;
+    pub fn set_mode(&mut self, policy: WritePolicy, min_entries: Option<usize>) {
+        self.core.policy = policy;
         self.core.concurrent.min_entries = min_entries;
         self.lends_concurrent_jobs = true;
     }
@@ -205,7 +205,7 @@ impl<S: ReplicatedState> Stepper<S> {
     /// Whether a driver would wake a worker for `start_write`.
     #[doc(hidden)]
     pub fn has_log_job(&self) -> bool {
-        self.core.storage.has_job() || self.core.has_read()
+        self.core.has_log_job()
     }
 
     /// The same for `start_apply`.
@@ -235,7 +235,7 @@ impl<S: ReplicatedState> Stepper<S> {
     /// The number of appends that were merged into earlier ones since the last call.
     #[doc(hidden)]
     pub fn take_merged_appends(&mut self) -> u64 {
-        self.core.take_merged_appends()
+        self.core.outgoing.take_merged_appends()
     }
 
     /// Whether a leader holds proposals that it would append if it had spare cores.

@@ -2,19 +2,12 @@
 //!
 //! Unit tests replace this module with `driver/tests/scheduler.rs`, which runs the same code under seeded schedules.
 
-use std::io;
 pub(crate) use std::sync::{Mutex, MutexGuard};
-pub(crate) use std::thread::{JoinHandle, Thread, current, park, park_timeout};
+pub(crate) use std::thread::{JoinHandle, Thread, current, park_timeout};
 use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
-
-pub(crate) fn spawn<R: Send + 'static>(
-    name: String,
-    run: impl FnOnce() -> R + Send + 'static,
-) -> io::Result<JoinHandle<R>> {
-    std::thread::Builder::new().name(name).spawn(run)
-}
+pub(crate) use threads::{Pool as ThreadPool, spawn};
 
 #[inline]
 pub(crate) fn now() -> Instant {

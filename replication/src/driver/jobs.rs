@@ -1,19 +1,15 @@
 //! The work that a thread takes under raft's lock, and does after it has unlocked.
 
-use std::time::Duration;
-
 use super::cpu_time::Sample;
+use super::workers::LogWorkers;
 use crate::apply_stage::{ApplyStage, StageThread};
-use crate::cores::Cores;
 use crate::error::Error;
+use crate::policy::{SHORT_WRITE, WritePolicy};
 use crate::raft_core::RaftCore;
 use crate::raft_core::concurrent::ConcurrentJob;
 use crate::state_machine::{ConcurrentWork, ReplicatedState};
 use crate::status::Cells;
 use crate::storage::job::LogWrite;
-
-/// Work that no caller waits for may wait for a write of this duration.
-const SHORT_WRITE: Duration = Duration::from_micros(500);
 
 /// The jobs of one thread. With a write and the apply stage, that runs while the disk is busy.
 pub(super) struct Jobs<S: ReplicatedState> {
@@ -29,10 +25,9 @@ impl<S: ReplicatedState> Jobs<S> {
         Jobs { write, apply, concurrent: None, postpones_apply: false }
     }
 
-    /// Whether `take` may return one.
-    pub(super) fn exist(core: &RaftCore<S>, postpones_apply: bool) -> bool {
-        core.storage.has_job()
-            || core.has_read()
+    /// Whether `take` may return one, or a worker must be added for one.
+    pub(super) fn exist(core: &RaftCore<S>, log: &LogWorkers, postpones_apply: bool) -> bool {
+        (core.has_log_job() && (log.has_free() || log.can_add()))
             || core.can_install()
             || core.concurrent.has_job()
             || (!postpones_apply && core.has_apply_job())
@@ -40,11 +35,17 @@ impl<S: ReplicatedState> Jobs<S> {
 
     /// The log's job comes first, because a quorum may wait for it. Apply goes to another thread, unless sharing this one
     /// delays no request.
-    pub(super) fn take(core: &mut RaftCore<S>, is_postponed: &mut bool) -> Result<Jobs<S>, Error> {
+    pub(super) fn take(
+        core: &mut RaftCore<S>,
+        log: &LogWorkers,
+        is_postponed: &mut bool,
+    ) -> Result<Jobs<S>, Error> {
         if core.can_install() {
             core.install_snapshot()?;
         }
-        let Some(write) = core.take_write()? else {
+        let read = if log.has_free() && log.prefers_read() { core.take_read() } else { None };
+        let write = if log.has_free() && read.is_none() { core.take_write()? } else { read };
+        let Some(write) = write else {
             *is_postponed = false;
             let apply = core.take_apply(None)?;
             let concurrent = if apply.is_none() { core.concurrent.take_job() } else { None };
@@ -53,7 +54,7 @@ impl<S: ReplicatedState> Jobs<S> {
         let Some(demand) = core.apply_demand().filter(|demand| demand.is_short && !write.is_read()) else {
             return Ok(Jobs::new(Some(write), None));
         };
-        if core.cores == Cores::Few && core.is_only_member() && write.can_start() {
+        if core.policy.shares_log_thread() && core.is_only_member() && write.can_start() {
             return Ok(Jobs::new(Some(write), core.take_apply(None)?));
         }
         let is_short_write = core.storage.write_latency().is_some_and(|latency| latency < SHORT_WRITE);
@@ -65,22 +66,22 @@ impl<S: ReplicatedState> Jobs<S> {
         self.write.is_none() && self.apply.is_none() && self.concurrent.is_none()
     }
 
-    pub(super) fn apply(&mut self, cells: &Cells, cores: Cores) {
+    pub(super) fn apply(&mut self, cells: &Cells, policy: WritePolicy) {
         let Some(stage) = &mut self.apply else { return };
         if let Some(write) = &mut self.write {
             let _sample = Sample::start(&cells.log_time);
             write.start();
         }
         let sample = Sample::start(&cells.apply_time);
-        stage.run(&mut ApplyThread { write: self.write.as_mut(), cells, sample, cores });
+        stage.run(&mut ApplyThread { write: self.write.as_mut(), cells, sample, policy });
     }
 
-    pub(super) fn run(&mut self, cells: &Cells, cores: Cores) {
+    pub(super) fn run(&mut self, cells: &Cells, policy: WritePolicy) {
         if let Some(job) = &self.concurrent {
             let _sample = if job.is_finishing() { Sample::start(&cells.finish_time) } else { None };
             job.run();
         }
-        self.apply(cells, cores);
+        self.apply(cells, policy);
         if let Some(write) = &mut self.write {
             let _sample = if write.is_read() { None } else { Sample::start(&cells.log_time) };
             write.run();
@@ -92,7 +93,7 @@ struct ApplyThread<'j> {
     write: Option<&'j mut LogWrite>,
     cells: &'j Cells,
     sample: Option<Sample<'j>>,
-    cores: Cores,
+    policy: WritePolicy,
 }
 
 impl StageThread for ApplyThread<'_> {
@@ -102,7 +103,7 @@ impl StageThread for ApplyThread<'_> {
 
     /// The work is no part of the stage's CPU time if more cores would give it another thread.
     fn run_concurrent(&mut self, work: &mut dyn FnMut()) {
-        if self.cores == Cores::Spare {
+        if self.policy.offloads_preparing() {
             return work();
         }
         drop(self.sample.take());

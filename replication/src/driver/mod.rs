@@ -1,6 +1,6 @@
 //! The driver, which runs the raft core of one member on a pool of workers (`pool.rs`).
 //!
-//! Its own thread runs no job: it ticks, keeps deadlines, starts and ends workers, and stops the member.
+//! Its own thread runs no job: it ticks, keeps deadlines, and stops the member.
 
 mod cpu_time;
 mod jobs;
@@ -14,13 +14,12 @@ use std::fmt;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use self::pool::{MAX_WORKERS, Pool};
+use self::pool::Pool;
 use self::ticker::Ticker;
-use self::workers::{MIN_WORKERS_WITH_PEERS, Workers};
+use self::workers::{MAX_WORKERS, MIN_WORKERS};
 use crate::config::{Config, FailStop};
-use crate::cores::Cores;
 use crate::error::Error;
-use crate::queue::handoff::MAX_IDLE_TICKS_WITH_WORKER;
+use crate::policy::WritePolicy;
 use crate::queue::peer_inbox::PeerInbox;
 use crate::queue::proposer::Proposer;
 use crate::raft_core::RaftCore;
@@ -29,9 +28,9 @@ use crate::startup::{Log, LogOpener};
 use crate::state_machine::{RejectReason, ReplicatedState};
 use crate::status::Status;
 use crate::stepper::Stepper;
-use crate::sync::{self, JoinHandle};
+use crate::sync::{self, JoinHandle, ThreadPool};
 use crate::transport::Transport;
-use threads::CoreCount;
+use threads::{CoreCount, Kind};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stop {
@@ -47,7 +46,7 @@ pub struct Driver<S: ReplicatedState> {
     reads: Reads,
     peers: PeerInbox<S::Received>,
     status: Status,
-    cores: Cores,
+    policy: WritePolicy,
     stop: Arc<OnceLock<Stop>>,
     thread: Option<JoinHandle<Result<S, Error>>>,
 }
@@ -88,7 +87,7 @@ pub fn start_with_cores<S: ReplicatedState>(
     cores: CoreCount,
 ) -> Result<Driver<S>, Error> {
     let mut stepper = Stepper::new(&config, log, state, transport)?;
-    stepper.core.cores = Cores::of(cores);
+    stepper.core.policy = WritePolicy::of(cores);
     stepper.core.storage.set_write_depth(wal::WriteDepth::Adaptive);
     Driver::spawn(config, stepper)
 }
@@ -98,17 +97,28 @@ impl<S: ReplicatedState> Driver<S> {
         let Stepper { core, proposer, reads, peers, status, .. } = stepper;
         let stop = Arc::<OnceLock<Stop>>::default();
         let timer_stop = Arc::clone(&stop);
-        let cores = core.cores;
-        let thread = spawn("replication".to_owned(), move || {
+        let policy = core.policy;
+        let not_started =
+            |error: std::io::Error| Error::Config(format!("cannot start a thread of the driver: {error}"));
+        let threads = ThreadPool::new(Kind::Replication, MAX_WORKERS);
+        threads.keep(MIN_WORKERS).map_err(not_started)?;
+        let thread = sync::spawn(Kind::Replication, move || {
             let status = core.status.clone();
-            let pool = Arc::new(Pool::new(core));
+            let pool = Arc::new(Pool::new(core, threads));
             let runner: Weak<Pool<S>> = Arc::downgrade(&pool);
-            pool.queue.set_max_workers(MAX_WORKERS);
             pool.queue.set_runner(runner);
-            let timer = Timer { pool, workers: Workers::default(), stop: timer_stop, status };
+            let timer = Timer { pool, stop: timer_stop, status };
             timer.run(config.tick, &config.fail_stop)
-        })?;
-        Ok(Driver { proposer, reads, peers, status, cores, stop, thread: Some(thread) })
+        });
+        Ok(Driver {
+            proposer,
+            reads,
+            peers,
+            status,
+            policy,
+            stop,
+            thread: Some(thread.map_err(not_started)?),
+        })
     }
 
     /// The handle for submitting proposals.
@@ -131,10 +141,10 @@ impl<S: ReplicatedState> Driver<S> {
         &self.status
     }
 
-    /// The mode of the write path.
+    /// The policy of the write path.
     #[doc(hidden)]
-    pub fn cores(&self) -> Cores {
-        self.cores
+    pub fn policy(&self) -> WritePolicy {
+        self.policy
     }
 
     /// Applies or rejects everything queued, closes the log, joins the threads and returns the state machine. An error
@@ -167,7 +177,6 @@ impl<S: ReplicatedState> fmt::Debug for Driver<S> {
 /// The driver's own thread.
 struct Timer<S: ReplicatedState> {
     pool: Arc<Pool<S>>,
-    workers: Workers,
     stop: Arc<OnceLock<Stop>>,
     status: Status,
 }
@@ -179,6 +188,7 @@ impl<S: ReplicatedState> Timer<S> {
         if let Err(error) = &result {
             match error {
                 Error::Diverged { .. } => tracing::error!(%error, "the histories differ; this member stops"),
+                Error::SafetyViolation { .. } => tracing::error!(%error, "a check failed; this member stops"),
                 _ => tracing::error!(%error, "storage failed; this member stops"),
             }
             // A write may hang forever, so wait only for the state machine.
@@ -199,9 +209,6 @@ impl<S: ReplicatedState> Timer<S> {
         let mut clock = Ticker::new(tick);
         let (mut skipped, mut must_step) = (0, true);
         loop {
-            if let Err(error) = self.workers.start_requested(&pool) {
-                pool.halt(&mut pool.lock(), error);
-            }
             // Under load, most deadlines have moved on by the time the timer wakes up.
             if (must_step || self.stop.get().is_some() || pool.queue.needs_timer(pool.elapsed()))
                 && let Some(result) = self.step(&mut clock, skipped)
@@ -227,7 +234,7 @@ impl<S: ReplicatedState> Timer<S> {
         let mut slot = pool.lock();
         slot.is_halted |= stop == Some(Stop::Immediate);
         if let Some(core) = &mut slot.core {
-            core.is_stopping = stop.is_some();
+            core.shutdown.is_stopping = stop.is_some();
             core.skip_ticks(skipped);
         }
         let ticked = clock.poll(sync::now(), &self.status);
@@ -235,21 +242,12 @@ impl<S: ReplicatedState> Timer<S> {
         if slot.is_halted {
             return Some(slot.failure.take().map_or(Ok(()), Err));
         }
-        if let Some(core) = slot.core.as_mut().filter(|core| core.is_stopping && core.is_idle()) {
+        if let Some(core) = slot.core.as_mut().filter(|core| core.shutdown.is_stopping && core.is_idle()) {
             let finished = core.finish();
             slot.is_halted = true;
             return Some(finished);
         }
-        let min_workers = match &slot.core {
-            Some(core) if !core.is_only_member() => MIN_WORKERS_WITH_PEERS,
-            // The next write must wait for a new thread, so the last worker ends only after a long pause.
-            Some(core) if skipped >= MAX_IDLE_TICKS_WITH_WORKER && core.request().idle_ticks > 0 => 0,
-            _ => 1,
-        };
         pool.leave(slot, false);
-        if ticked {
-            self.workers.end_idle(pool, min_workers);
-        }
         None
     }
 
@@ -260,7 +258,7 @@ impl<S: ReplicatedState> Timer<S> {
         slot.core.iter().for_each(|core| core.local_reads.permit(false));
         drop(slot);
         self.pool.queue.end();
-        self.workers.join_all();
+        self.pool.threads.join();
     }
 }
 
@@ -278,12 +276,4 @@ fn report_failure<S: ReplicatedState>(pool: &Pool<S>, error: &Error) -> bool {
     let Some(core) = slot.core.as_mut().filter(is_free) else { return false };
     core.state.machine().storage_failed(error);
     true
-}
-
-fn spawn<R: Send + 'static>(
-    name: String,
-    run: impl FnOnce() -> R + Send + 'static,
-) -> Result<JoinHandle<R>, Error> {
-    let thread = sync::spawn(name, run);
-    thread.map_err(|error| Error::Config(format!("cannot start a thread of the driver: {error}")))
 }

@@ -4,7 +4,7 @@
 //! arrive meanwhile get another thread. So one client's write stays on one thread from its entry to its response, while
 //! under load, or beside a slow disk or a slow entry, log, raft and apply run side by side.
 //!
-//! A caller may take a worker's place, which saves two wake-ups (`InlineRunner`). It only steps raft, so no disk can
+//! A caller may take a worker's place, which saves two wake-ups (`Runner`). It only steps raft, so no disk can
 //! stop the thread that delivers peer messages. The exception is one small proposal on a single member, which its caller
 //! may write and apply.
 
@@ -18,20 +18,17 @@ use mutants::fault;
 
 use super::cpu_time::Sample;
 use super::jobs::Jobs;
-use crate::cores::Cores;
+use super::workers::LogWorkers;
 use crate::due::Due;
 use crate::error::Error;
-use crate::queue::handoff::Request;
-use crate::queue::{Hold, InlineRunner, Inputs, Queue};
+use crate::policy::WritePolicy;
+use crate::queue::handoff::{Request, Runner};
+use crate::queue::{Hold, Inputs, Queue};
 use crate::raft_core::RaftCore;
-use crate::raft_core::concurrent::MAX_PREPARING;
 use crate::state_machine::{RejectReason, ReplicatedState};
 use crate::status::Status;
-use crate::sync::{self, Mutex, MutexGuard, Thread};
+use crate::sync::{self, Mutex, MutexGuard, Thread, ThreadPool};
 use crate::transport::Flush;
-
-/// One for each write in flight, one for apply, those before and after it, and one that is always free for raft.
-pub(super) const MAX_WORKERS: usize = wal::MAX_WRITES_IN_FLIGHT + 1 + (MAX_PREPARING + 1) + 1;
 
 pub(super) struct Pool<S: ReplicatedState> {
     slot: Mutex<Slot<S>>,
@@ -40,7 +37,8 @@ pub(super) struct Pool<S: ReplicatedState> {
     /// The driver's own thread, which is told when the member fails or stops.
     timer: Thread,
     is_detached: bool,
-    cores: Cores,
+    policy: WritePolicy,
+    pub(super) threads: ThreadPool,
     status: Status,
     flusher: Option<Arc<dyn Flush>>,
 }
@@ -76,6 +74,7 @@ pub(super) struct Slot<S: ReplicatedState> {
     pub(super) failure: Option<Error>,
     /// The apply stage has waited for one write already.
     is_apply_postponed: bool,
+    log_workers: LogWorkers,
 }
 
 /// Halts the member if a thread panics while it has a job, which would never come back.
@@ -92,7 +91,7 @@ impl<S: ReplicatedState> Drop for HaltOnPanic<'_, S> {
 impl<S: ReplicatedState> Slot<S> {
     fn request(&self, postpones_apply: bool) -> Request<Hold> {
         let Some(core) = self.core.as_ref().filter(|_| !self.is_halted) else { return Request::default() };
-        let (request, has_job) = (core.request(), Jobs::exist(core, postpones_apply));
+        let (request, has_job) = (core.request(), Jobs::exist(core, &self.log_workers, postpones_apply));
         fault!(DriverFault::OverlooksJob, let has_job = false);
         if has_job { Request { due: Due::Now, ..request } } else { request }
     }
@@ -100,22 +99,23 @@ impl<S: ReplicatedState> Slot<S> {
 
 impl<S: ReplicatedState> Pool<S> {
     /// Call it on the driver's thread.
-    pub(super) fn new(core: RaftCore<S>) -> Pool<S> {
-        let cores = if core.state.is_detached() { core.cores } else { Cores::Few };
+    pub(super) fn new(core: RaftCore<S>, threads: ThreadPool) -> Pool<S> {
         Pool {
-            cores,
+            policy: core.policy,
+            threads,
             queue: Arc::clone(&core.queue),
             started: sync::now(),
             timer: sync::current(),
             is_detached: core.state.is_detached(),
             status: core.status.clone(),
-            flusher: core.flusher.clone(),
+            flusher: core.outgoing.flusher.clone(),
             slot: Mutex::new(Slot {
                 core: Some(core),
                 taken: Inputs::default(),
                 is_halted: false,
                 failure: None,
                 is_apply_postponed: false,
+                log_workers: LogWorkers::default(),
             }),
         }
     }
@@ -159,6 +159,9 @@ impl<S: ReplicatedState> Pool<S> {
 
     /// Steps raft with all inputs. The thread must be active.
     pub(super) fn step(&self, slot: &mut Slot<S>, ticked: bool) {
+        if ticked {
+            slot.log_workers.tick(&self.threads);
+        }
         self.with_core(slot, |core, taken| {
             self.take_inputs(taken);
             core.step(taken, self.elapsed(), ticked)
@@ -167,9 +170,10 @@ impl<S: ReplicatedState> Pool<S> {
 
     /// Like `step`, for a worker that has just woken. If that was only for a job, the step after the job is enough.
     fn step_unless_woken_for_job(&self, slot: &mut Slot<S>) {
+        let has_job = slot.core.as_ref().is_some_and(|core| Jobs::exist(core, &slot.log_workers, false));
         self.with_core(slot, |core, taken| {
             self.take_inputs(taken);
-            if taken.is_empty() && Jobs::exist(core, false) {
+            if taken.is_empty() && has_job {
                 return Ok(());
             }
             core.step(taken, self.elapsed(), false)
@@ -183,7 +187,7 @@ impl<S: ReplicatedState> Pool<S> {
 
     /// Unlocks raft, wakes the thread that has to go on, and sends the messages of this thread's steps.
     pub(super) fn leave(&self, mut slot: Locked<'_, S>, postpones_apply: bool) {
-        let needs_flush = slot.core.as_mut().is_some_and(|core| mem::take(&mut core.needs_flush));
+        let needs_flush = slot.core.as_mut().is_some_and(|core| mem::take(&mut core.outgoing.needs_flush));
         let wakeup = self.queue.leave(Some(slot.request(postpones_apply)));
         drop(slot);
         fault!(DriverFault::SkipsWakeup, return);
@@ -199,15 +203,17 @@ impl<S: ReplicatedState> Pool<S> {
     fn run<'p>(&'p self, mut slot: Locked<'p, S>, mut jobs: Jobs<S>) -> Locked<'p, S> {
         if !self.is_detached {
             // Any step may call this state machine, so it must stay under the lock; see `raft_core/state.rs`.
-            slot.core.iter_mut().filter(|_| jobs.apply.is_some()).for_each(RaftCore::flush_now);
-            jobs.apply(self.status.cells(), self.cores);
+            slot.core.iter_mut().filter(|_| jobs.apply.is_some()).for_each(|core| core.outgoing.flush_now());
+            jobs.apply(self.status.cells(), self.policy);
             self.complete(&mut slot, Jobs::new(None, jobs.apply.take()));
         }
         if !jobs.is_empty() {
+            jobs.write.iter().for_each(|write| slot.log_workers.begin_job(write.is_read()));
             self.leave(slot, jobs.postpones_apply);
-            jobs.run(self.status.cells(), self.cores);
+            jobs.run(self.status.cells(), self.policy);
             self.queue.enter();
             slot = self.lock();
+            jobs.write.iter().for_each(|_| slot.log_workers.end_job());
             self.complete(&mut slot, jobs);
         }
         self.step(&mut slot, false);
@@ -225,50 +231,55 @@ impl<S: ReplicatedState> Pool<S> {
         // A halted member still returns its state machine.
         apply.into_iter().for_each(|stage| core.state.put_back(stage));
         fault!(DriverFault::SkipsTimerWakeup, return);
-        if slot.is_halted || core.is_stopping {
+        if slot.is_halted || core.shutdown.is_stopping {
             self.timer.unpark();
         }
     }
 
     /// `None` if a worker has nothing to do, or the member is halted.
     fn next_jobs(&self, slot: &mut Slot<S>) -> Option<Jobs<S>> {
-        let mut is_postponed = slot.is_apply_postponed;
-        let jobs = self.with_core(slot, |core, _| Jobs::take(core, &mut is_postponed));
-        slot.is_apply_postponed = is_postponed;
-        jobs.filter(|jobs| !jobs.is_empty())
+        let core = slot.core.as_mut().filter(|_| !slot.is_halted)?;
+        let jobs = Jobs::take(core, &slot.log_workers, &mut slot.is_apply_postponed);
+        jobs.map_err(|error| self.halt(slot, error)).ok().filter(|jobs| !jobs.is_empty())
     }
 
-    /// The loop of a worker, which is active when it starts.
-    pub(super) fn work(&self, worker: usize) {
+    /// Like `run`, for the start of a thread.
+    fn add_log_worker<'p>(&'p self, mut slot: Locked<'p, S>) -> Locked<'p, S> {
+        let count = slot.log_workers.begin_adding();
+        self.leave(slot, false);
+        let has_started = self.threads.keep(count).is_ok();
+        self.queue.enter();
+        slot = self.lock();
+        slot.log_workers.end_adding(has_started);
+        self.step(&mut slot, false);
+        slot
+    }
+
+    /// Runs on a worker, which is active at first, until there is nothing to do.
+    fn work(&self) {
         let _guard = HaltOnPanic(self);
         loop {
             let mut slot = self.lock();
             self.step_unless_woken_for_job(&mut slot);
+            if slot.log_workers.can_add() && slot.core.as_ref().is_some_and(RaftCore::has_log_job) {
+                slot = self.add_log_worker(slot);
+            }
             while let Some(jobs) = self.next_jobs(&mut slot) {
                 slot = self.run(slot, jobs);
             }
-            if slot.is_halted {
-                return;
-            }
-            if slot.core.as_ref().is_some_and(|core| core.is_stopping) {
+            let Some(core) = slot.core.as_ref().filter(|_| !slot.is_halted) else { return };
+            if core.shutdown.is_stopping {
                 self.timer.unpark();
             }
-            let idle = if slot.core.as_ref().is_some_and(|core| core.needs_flush) {
+            if core.outgoing.needs_flush {
                 // Other threads step raft meanwhile, and none waits for this one.
-                self.leave(slot, false);
-                self.queue.enter();
-                self.queue.become_idle(worker, None)
-            } else {
-                let idle = self.queue.become_idle(worker, Some(slot.request(false)));
-                // Also without a pause: the timer and the end of a job need the lock.
-                drop(slot);
-                idle
-            };
-            if let Some(wakeup) = idle {
-                wakeup.send();
-                if !self.queue.wait(worker) {
-                    return;
-                }
+                return self.leave(slot, false);
+            }
+            let wakeup = self.queue.leave_unless_due(slot.request(false));
+            // Also without a pause: the timer and the end of a job need the lock.
+            drop(slot);
+            if let Some(wakeup) = wakeup {
+                return wakeup.send();
             }
         }
     }
@@ -284,7 +295,13 @@ impl<S: ReplicatedState> Pool<S> {
     }
 }
 
-impl<S: ReplicatedState> InlineRunner for Pool<S> {
+impl<S: ReplicatedState> Runner for Pool<S> {
+    fn wake_worker(self: Arc<Self>) {
+        fault!(DriverFault::StartsNoWorker, return);
+        let pool = Arc::clone(&self);
+        self.threads.run(move || pool.work());
+    }
+
     fn step(&self) {
         let _guard = (!thread::panicking()).then(|| HaltOnPanic(self));
         let Some(mut slot) = self.try_lock() else { return };

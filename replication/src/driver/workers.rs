@@ -1,79 +1,76 @@
-//! The threads of the pool. The timer thread starts one when `queue/handoff.rs` asks for it, and ends those that have
-//! stayed idle.
+//! How many workers must exist.
+//!
+//! A job of the log can block for any time, and so can apply. Each has a required worker, and one more is left for raft
+//! and the short jobs. So the log gets another job in flight only after another worker has become required. The thread
+//! pool adds and ends further workers with the load.
 
-use std::sync::Arc;
-use std::time::Duration;
+use mutants::fault;
 
-use super::pool::Pool;
-use super::spawn;
-use crate::error::Error;
-use crate::state_machine::ReplicatedState;
-use crate::sync::JoinHandle;
+use crate::raft_core::concurrent::MAX_PREPARING;
+use crate::sync::ThreadPool;
 
-/// A worker ends if it is idle from one check to the next.
-const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// The workers that one request to a member with peers can need at once, so that it never waits for a new thread.
-pub(super) const MIN_WORKERS_WITH_PEERS: usize = 3;
+/// For the log, apply and raft. They start with the member.
+pub(super) const MIN_WORKERS: usize = 3;
+/// With those for further writes, for preparing and for finishing.
+pub(super) const MAX_WORKERS: usize = MIN_WORKERS + (wal::MAX_WRITES_IN_FLIGHT - 1) + MAX_PREPARING + 1;
 
 #[derive(Default)]
-pub(super) struct Workers {
-    running: Vec<Worker>,
-    /// Told to exit at the last check.
-    ending: Vec<Worker>,
-    next_id: usize,
-    /// Counts from the start of the pool.
-    next_check: Duration,
+pub(super) struct LogWorkers {
+    /// The required workers beyond `MIN_WORKERS`.
+    added: usize,
+    /// The log's jobs in flight, and their maximum since the last tick.
+    running: usize,
+    max_running: usize,
+    is_adding: bool,
+    /// A thread could not start since the last tick.
+    has_failed: bool,
+    was_read: bool,
 }
 
-struct Worker {
-    /// Never reused, unlike the number in the thread's name.
-    id: usize,
-    number: usize,
-    thread: JoinHandle<()>,
-}
+impl LogWorkers {
+    pub(super) fn has_free(&self) -> bool {
+        fault!(DriverFault::LogTakesAllWorkers, return true);
+        self.running <= self.added
+    }
 
-impl Workers {
-    /// Fails only if the first worker cannot start. Later failures are retried after the next check.
-    pub(super) fn start_requested<S: ReplicatedState>(&mut self, pool: &Arc<Pool<S>>) -> Result<(), Error> {
-        for _ in 0..pool.queue.take_requested_workers() {
-            let is_free = |number: &usize| self.running.iter().all(|worker| worker.number != *number);
-            let number = (0..self.running.len()).find(is_free).unwrap_or(self.running.len());
-            let (id, own_pool) = (self.next_id, Arc::clone(pool));
-            self.next_id += 1;
-            match spawn(format!("replication-{number}"), move || own_pool.work(id)) {
-                Ok(thread) => self.running.push(Worker { id, number, thread }),
-                Err(error) if id == 0 => return Err(error),
-                Err(error) => {
-                    match self.running.len() {
-                        0 => tracing::error!(%error, "writes wait until a worker can start"),
-                        workers => tracing::warn!(%error, workers, "going on without another worker"),
-                    }
-                    pool.queue.worker_not_started().send();
-                }
-            }
+    /// While workers are short, a steady load of writes must not starve the reads for a follower.
+    pub(super) fn prefers_read(&self) -> bool {
+        self.has_failed && !self.was_read
+    }
+
+    pub(super) fn begin_job(&mut self, is_read: bool) {
+        self.running += 1;
+        self.max_running = self.max_running.max(self.running);
+        self.was_read = is_read;
+    }
+
+    pub(super) fn end_job(&mut self) {
+        self.running -= 1;
+    }
+
+    pub(super) fn can_add(&self) -> bool {
+        !self.has_free() && !self.is_adding && !self.has_failed
+    }
+
+    /// Returns the number of workers that the caller must make required, outside raft's lock.
+    pub(super) fn begin_adding(&mut self) -> usize {
+        self.is_adding = true;
+        MIN_WORKERS + self.added + 1
+    }
+
+    pub(super) fn end_adding(&mut self, has_started: bool) {
+        self.is_adding = false;
+        self.has_failed = !has_started;
+        self.added += usize::from(has_started);
+    }
+
+    /// Lets the workers end that the log has not needed since the last tick.
+    pub(super) fn tick(&mut self, threads: &ThreadPool) {
+        if !self.is_adding {
+            self.added = self.max_running.saturating_sub(1);
+            self.max_running = self.running;
+            self.has_failed = false;
+            threads.keep_at_most(MIN_WORKERS + self.added);
         }
-        Ok(())
     }
-
-    /// Call it at each tick.
-    pub(super) fn end_idle<S: ReplicatedState>(&mut self, pool: &Pool<S>, min_count: usize) {
-        if pool.elapsed() < self.next_check {
-            return;
-        }
-        self.next_check = pool.elapsed() + CHECK_INTERVAL;
-        join(&mut self.ending);
-        let ids = pool.queue.end_idle_workers(min_count);
-        self.ending.extend(self.running.extract_if(.., |worker| ids.contains(&worker.id)));
-    }
-
-    /// Call it after the queue has ended.
-    pub(super) fn join_all(&mut self) {
-        join(&mut self.running);
-        join(&mut self.ending);
-    }
-}
-
-fn join(workers: &mut Vec<Worker>) {
-    // A worker has already reported its panic.
-    workers.drain(..).for_each(|worker| _ = worker.thread.join());
 }

@@ -33,7 +33,7 @@ pub(crate) struct AppendedBatch<T> {
 pub(crate) struct Forwarded<T> {
     pub(crate) ticket: T,
     pub(crate) bytes: usize,
-    sent: SentAt,
+    pub(crate) sent: SentAt,
     /// `None` if the proposal must not be resent.
     pub(crate) original: Option<Original>,
 }

@@ -119,8 +119,8 @@ impl<T> Queue<T> {
         if largest > self.limits.proposal_bytes || self.is_low_on_space() {
             return false;
         }
-        let pending = self.pending.fetch_add(count, Ordering::Relaxed) + count;
-        let waiting = self.pending_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        let pending = self.pending.count.fetch_add(count, Ordering::Relaxed) + count;
+        let waiting = self.pending.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         let max_bytes = self.current_limits().pending_bytes_for(largest, waiting);
         let fits = pending <= self.limits.pending && waiting <= max_bytes;
         if !fits {
@@ -169,6 +169,19 @@ mod tests {
     }
 
     #[test]
+    fn a_turn_takes_the_shared_lock_as_often_for_many_proposals_as_for_one() {
+        // Each use of a lock lets the scheduler choose a thread.
+        let choices = |count| {
+            scheduler::run(0, move || {
+                turn(&Queue::new(Limits::default()), &mut ProposalBuffer::new(1 << 20), &vec![300; count]);
+                shuttle::current::context_switches()
+            })
+            .unwrap()
+        };
+        assert!(choices(0) < choices(1) && choices(1) == choices(500));
+    }
+
+    #[test]
     fn the_lists_of_applied_batches_are_reused_or_freed() {
         let test = || {
             let (queue, mut inputs) = (Queue::new(Limits::default()), Inputs::default());
@@ -198,7 +211,7 @@ mod tests {
             queue.release(102, 100 * 300 + 20);
             queue.close(Stopped);
             assert_eq!(turn(&queue, buffer, &[10, 10]), (vec![(0, Stopped), (1, Stopped)], vec![]));
-            assert_eq!((queue.pending(), queue.pending_bytes.load(Ordering::Relaxed)), (0, 0));
+            assert_eq!((queue.pending(), queue.pending.bytes.load(Ordering::Relaxed)), (0, 0));
         };
         scheduler::run(0, test).unwrap();
     }

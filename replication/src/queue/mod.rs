@@ -5,14 +5,12 @@
 
 pub(crate) mod buffer;
 pub(crate) mod handoff;
-mod idle_workers;
 pub(crate) mod peer_inbox;
 pub(crate) mod proposer;
 
 use std::collections::VecDeque;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Buf;
 use mutants::fault;
@@ -150,29 +148,26 @@ impl From<SpaceEffect> for Admission {
     }
 }
 
-/// The driver, for a caller that has become active. All methods leave the handoff again.
-pub(crate) trait InlineRunner: Send + Sync {
-    /// Steps raft, and runs no job.
-    fn step(&self);
-    /// Writes and applies the only proposal if the member is idle and has no peers. Returns whether it did.
-    fn complete_proposal(&self) -> bool;
-}
-
 /// Shared by all callers and the driver.
 pub(crate) struct Queue<T> {
     handoff: Handoff<Inputs<T>, RejectReason>,
-    /// Not set for a `Stepper`.
-    runner: OnceLock<Weak<dyn InlineRunner>>,
     /// Proposals are only forwarded, so a worker would have no job.
     forwards: AtomicBool,
     limits: Limits,
     /// The memory of the process, if it was reported; else 0.
     memory_bytes: AtomicU64,
-    pending: AtomicUsize,
-    pending_bytes: AtomicUsize,
+    pending: Pending,
     rejected: AtomicU64,
     /// The log accepts only proposals that free space.
     low_space: AtomicBool,
+}
+
+/// An event loop updates it once for each batch. It shares no cache line with the fields that callers only read.
+#[derive(Default)]
+#[repr(align(128))]
+struct Pending {
+    count: AtomicUsize,
+    bytes: AtomicUsize,
 }
 
 const INITIAL_BATCH_BYTES: usize = 1 << 10;
@@ -185,12 +180,10 @@ impl<T> Queue<T> {
     pub(crate) fn new(limits: Limits) -> Queue<T> {
         Queue {
             handoff: Handoff::new(),
-            runner: OnceLock::new(),
             forwards: AtomicBool::new(false),
             limits,
             memory_bytes: AtomicU64::new(0),
-            pending: AtomicUsize::new(0),
-            pending_bytes: AtomicUsize::new(0),
+            pending: Pending::default(),
             rejected: AtomicU64::new(0),
             low_space: AtomicBool::new(false),
         }
@@ -209,24 +202,10 @@ impl<T> Queue<T> {
     }
 
     fn put(&self, wake: Wake, insert: impl FnOnce(&mut Inputs<T>)) -> Result<(), RejectReason> {
-        if self.handoff.put(wake, insert)?
-            && let Some(runner) = self.runner_or_leave()
-        {
+        if let Some(runner) = self.handoff.put(wake, insert)? {
             runner.step();
         }
         Ok(())
-    }
-
-    fn runner_or_leave(&self) -> Option<Arc<dyn InlineRunner>> {
-        let runner = self.runner.get().and_then(Weak::upgrade);
-        if runner.is_none() {
-            self.handoff.leave(None).send();
-        }
-        runner
-    }
-
-    pub(crate) fn set_runner(&self, runner: Weak<dyn InlineRunner>) {
-        let _ = self.runner.set(runner);
     }
 
     pub(crate) fn set_forwards(&self, forwards: bool) {
@@ -284,8 +263,8 @@ impl<T> Queue<T> {
             self.rejected.fetch_add(1, Ordering::Relaxed);
             return Err(RejectReason::NoSpace);
         }
-        let count = self.pending.fetch_add(1, Ordering::Relaxed);
-        let waiting = self.pending_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let count = self.pending.count.fetch_add(1, Ordering::Relaxed);
+        let waiting = self.pending.bytes.fetch_add(bytes, Ordering::Relaxed);
         let max_bytes = self.current_limits().pending_bytes_for(bytes, waiting);
         if count >= self.limits.pending || waiting.saturating_add(bytes) > max_bytes {
             self.release(1, bytes);
@@ -302,8 +281,8 @@ impl<T> Queue<T> {
     }
 
     pub(crate) fn release(&self, count: usize, bytes: usize) {
-        self.pending.fetch_sub(count, Ordering::Relaxed);
-        self.pending_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        self.pending.count.fetch_sub(count, Ordering::Relaxed);
+        self.pending.bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
     /// While set, proposals that need space are rejected without being queued.
@@ -316,7 +295,7 @@ impl<T> Queue<T> {
     }
 
     pub(crate) fn pending(&self) -> usize {
-        self.pending.load(Ordering::Relaxed)
+        self.pending.count.load(Ordering::Relaxed)
     }
 
     /// Proposals rejected before they reached the driver.
@@ -363,10 +342,7 @@ impl<T> Queue<T> {
         let forwards = self.forwards.load(Ordering::Relaxed);
         let wants =
             |inputs: &Inputs<T>| forwards || (allow_inline && inputs.single_small_proposal().is_some());
-        if !self.handoff.enter_if_due(wants) {
-            return false;
-        }
-        let Some(runner) = self.runner_or_leave() else { return false };
+        let Some(runner) = self.handoff.enter_if_due(wants) else { return false };
         if forwards {
             runner.step();
         }

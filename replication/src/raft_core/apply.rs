@@ -8,29 +8,31 @@ use mutants::fault;
 
 use super::RaftCore;
 use crate::apply_stage::{AppliedChange, ApplyBatch, ApplyStage, Entries, Notices};
-use crate::cores::Cores;
 use crate::entry::{Entry, EntryKind, Position};
 use crate::error::Error;
 use crate::format_v1;
 use crate::membership::MembershipChange;
+use crate::policy::{MAX_SHORT_ENTRIES, MIN_EARLY_APPLY_BYTES};
 use crate::preparation::position;
-use crate::queue::MAX_SPARE_CALLERS;
 use crate::state_machine::{Inspect, Leadership, Maintenance, Progress, ReplicatedState};
 use crate::status::set_flag;
 use crate::storage::job::NewLog;
 
-/// About a dozen puts. Fewer are applied faster than an asynchronous write can be started and awaited.
-const MIN_EARLY_APPLY_BYTES: usize = 4096;
-/// A batch with more committed entries is not short.
-const MAX_SHORT_ENTRIES: usize = 16;
-
 /// The work that waits for the apply stage.
-pub(super) struct ApplyQueue<T> {
-    pub(super) notices: Notices<T>,
+#[derive(Default)]
+pub(super) struct ApplyQueue {
+    pub(super) notices: Notices,
     committed: VecDeque<Entry>,
     pub(super) bytes: u64,
     /// The last entry given to the stage.
     pub(super) started: Position,
+    pub(super) published: Position,
+    /// The commit index when the last membership change was applied.
+    commit_at_change: u64,
+    /// The membership changed, and the transport does not know yet.
+    pub(super) members_changed: bool,
+    /// Raft may release published entries from memory.
+    pub(super) needs_trim: bool,
     /// No membership change is applied before this output, which has its commit index, is durable.
     pub(super) change_barrier: u64,
     /// The stage has had work that it has not published.
@@ -53,20 +55,9 @@ pub(crate) struct ApplyDemand {
     pub(crate) is_awaited: bool,
 }
 
-impl<T> ApplyQueue<T> {
-    pub(super) fn new(applied: Position) -> ApplyQueue<T> {
-        ApplyQueue {
-            notices: Notices::default(),
-            committed: VecDeque::new(),
-            bytes: 0,
-            started: applied,
-            change_barrier: 0,
-            needs_publish: false,
-            needs_maintenance: false,
-            publishing: None,
-            is_running_short: false,
-            stalled_ticks: 0,
-        }
+impl ApplyQueue {
+    pub(super) fn new(applied: Position) -> ApplyQueue {
+        ApplyQueue { started: applied, published: applied, ..ApplyQueue::default() }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -107,16 +98,20 @@ impl<S: ReplicatedState> RaftCore<S> {
         if !leadership.is_leader {
             self.local_reads.permit(false);
         }
-        if leadership.leader != 0 && leadership.leader != self.leadership.leader {
+        if leadership.leader != 0 && leadership.leader != self.leader.current.leader {
             self.status.cells().leader_changes.fetch_add(1, Ordering::Relaxed);
         }
         if leadership.leader != 0 && !leadership.is_leader {
             self.quorum_space.forget_followers();
         }
-        self.deferred.reset(&mut self.outgoing);
+        self.outgoing.release_deferred();
         self.concurrent.forget_preparations();
-        self.prepare_for_leader(leadership);
-        self.leadership = leadership;
+        fault!(
+            FailoverFault::ResendsAtNewTerm,
+            self.proposals.resend_forwarded(leadership.term, self.state.inspect(), &self.clock)
+        );
+        self.reads.leadership_changed();
+        self.leader.set(leadership, &self.clock);
         // A task that is woken by the announcement reads the status.
         self.update_status();
         self.state.announce_leadership(leadership);
@@ -125,6 +120,7 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     /// Whether entries were applied early and are not durable yet. They must not be visible.
     pub(super) fn is_ahead_of_commit(&self) -> bool {
+        fault!(DriverFault::PublishesUncommitted, return false);
         self.apply.started.index > self.node.commit()
     }
 
@@ -142,21 +138,27 @@ impl<S: ReplicatedState> RaftCore<S> {
         let is_next = first.index == self.apply.next_index() && first.term == self.node.term();
         let is_allowed =
             self.node.is_only_member() && self.node.applied_in_term() && !self.storage.is_blocked();
+        fault!(DriverFault::AppliesEarlyWithPeers, let is_allowed = true);
         let is_invisible =
             || first.kind == EntryKind::Proposal as u8 && self.state.inspect().can_apply_early(&first.data);
         (is_next && is_allowed && is_invisible()).then_some((first.index, write.entries.len()))
     }
 
+    fn has_notices(&self) -> bool {
+        !self.apply.notices.is_empty() || !self.proposals.outcomes.rejections.is_empty()
+    }
+
     /// Whether the stage has work besides maintenance.
     pub(super) fn has_apply_work(&self) -> bool {
-        !self.apply.notices.is_empty()
+        self.has_notices()
             || self.apply.committed.front().is_some_and(|entry| self.is_applicable(entry))
             || (self.apply.needs_publish && !self.is_ahead_of_commit())
     }
 
     /// Whether `take_apply` would return the stage.
     pub(crate) fn has_apply_job(&self) -> bool {
-        let maintains = self.apply.needs_maintenance && !self.is_stopping && !self.is_ahead_of_commit();
+        let maintains =
+            self.apply.needs_maintenance && !self.shutdown.is_stopping && !self.is_ahead_of_commit();
         !self.state.is_borrowed() && (maintains || self.has_apply_work() || self.early_entries().is_some())
     }
 
@@ -170,10 +172,10 @@ impl<S: ReplicatedState> RaftCore<S> {
         Some(ApplyDemand {
             is_short: committed.len() <= MAX_SHORT_ENTRIES
                 && committed.iter().all(|entry| can_apply_early(inspect, entry)),
-            is_awaited: !self.pending.is_empty()
+            is_awaited: !self.proposals.pending.is_empty()
                 || self.reads.awaits_apply()
                 || self.apply.needs_publish
-                || !self.apply.notices.is_empty(),
+                || self.has_notices(),
         })
     }
 
@@ -185,7 +187,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         if !self.has_apply_job() {
             return Ok(None);
         }
-        let may_hold_proposals = self.cores == Cores::Few && self.node.is_sole_voter();
+        let may_hold_proposals = self.policy.holds_during_apply() && self.node.is_sole_voter();
         self.apply.is_running_short =
             may_hold_proposals && self.apply_demand().is_some_and(|demand| demand.is_short);
         let last = only_up_to.unwrap_or(u64::MAX);
@@ -195,8 +197,9 @@ impl<S: ReplicatedState> RaftCore<S> {
         let max_bytes = self.limits.committed_bytes_per_turn.max(1) - u64::from(batch.change.is_some());
         self.apply.take_run(last, max_bytes, &mut batch.committed.entries);
         self.take_tickets(&mut batch.committed);
-        self.apply.needs_publish |= !self.apply.notices.is_empty();
+        self.apply.needs_publish |= self.has_notices();
         mem::swap(&mut batch.notices, &mut self.apply.notices);
+        mem::swap(&mut batch.outcomes, &mut self.proposals.outcomes);
         if !self.is_ahead_of_commit() {
             self.plan_publish(&mut batch, only_up_to.is_none());
         }
@@ -206,6 +209,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.concurrent.lend_up_to(self.apply.started.index, &mut batch.preparations);
         batch.min_prepared = self.concurrent.min_prepared();
         *self.state.batch() = batch;
+        self.check_apply()?;
         Ok(Some(self.state.borrow()))
     }
 
@@ -215,10 +219,14 @@ impl<S: ReplicatedState> RaftCore<S> {
             let at = self.apply.started;
             let progress = Progress { commit: self.node.commit(), applied: at.index, term: self.node.term() };
             set_flag(&self.status.cells().is_learner, self.node.membership().learners.contains(&self.id));
-            batch.finishing = self.plan_finishing();
+            batch.finishing =
+                self.concurrent.plan_finishing(&self.apply, self.node.last_index(), self.policy);
             (batch.publish, self.apply.publishing) = (Some((progress, at.term)), Some(at));
         }
-        if may_maintain && !self.is_stopping && (mem::take(&mut self.apply.needs_maintenance) || publishes) {
+        if may_maintain
+            && !self.shutdown.is_stopping
+            && (mem::take(&mut self.apply.needs_maintenance) || publishes)
+        {
             batch.maintain = Some(self.durable_commit());
         }
         if publishes || batch.maintain.is_some() {
@@ -259,7 +267,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         if self.state.machine().is_valid_conf_change(&change) {
             self.node.apply_membership(&change);
         }
-        (self.members_changed, self.commit_at_change) = (true, self.node.commit());
+        (self.apply.members_changed, self.apply.commit_at_change) = (true, self.node.commit());
         let ticket = self.take_ticket(&entry, Some(change.id));
         let (at, conf_state) = (self.apply.started, self.node.membership().encode());
         Ok(Some(AppliedChange { at, change, conf_state, ticket }))
@@ -272,47 +280,25 @@ impl<S: ReplicatedState> RaftCore<S> {
             if rest.last().is_none_or(|last| last.term != entry.term) {
                 continue;
             }
-            let count = if self.pending.is_empty() {
+            let count = if self.proposals.pending.is_empty() {
                 tickets.resize_with(entries.len(), || None);
                 rest.len()
             } else {
-                self.pending.take_run(position(&rest[0]), rest.len(), tickets)
+                self.proposals.pending.take_run(position(&rest[0]), rest.len(), tickets)
             };
             self.apply.started.index += count as u64;
         }
     }
 
-    /// Records that the stage gets this entry, and takes the ticket of its caller. Decodes the request ID only while
-    /// forwarded proposals are pending.
+    /// Records that the stage gets this entry, and takes the ticket of its caller.
     fn take_ticket(&mut self, entry: &Entry, change_id: Option<u64>) -> Option<S::Ticket> {
         let at = position(entry);
         assert_eq!(at.index, self.apply.started.index + 1, "entries are applied in order");
         if at.term > self.apply.started.term {
-            self.resend_forwarded(at.term);
+            self.proposals.resend_forwarded(at.term, self.state.inspect(), &self.clock);
         }
         (self.apply.started, self.apply.needs_publish) = (at, true);
-        while let Some(batch) = self.pending.pop_overwritten(at) {
-            self.resend_overwritten(batch);
-        }
-        let ticket = self.pending.take_by_position(at);
-        if let Some(batch) = self.pending.pop_completed() {
-            self.apply.notices.release(batch.count, batch.bytes);
-            if self.spare_callers.len() < MAX_SPARE_CALLERS {
-                self.spare_callers.push(batch.callers);
-            }
-        }
-        if ticket.is_some() || !self.pending.has_forwarded() {
-            return ticket;
-        }
-        let is_request = entry.is_request();
-        let id = if is_request { self.state.inspect().request_id(&entry.data) } else { change_id };
-        if is_request && id.is_none() {
-            // It could be any of the pending ones.
-            self.pending.forbid_resending(|_| true);
-        }
-        let forwarded = self.pending.take_by_id(id?)?;
-        self.apply.notices.release(1, forwarded.bytes);
-        Some(forwarded.ticket)
+        self.proposals.take_ticket(entry, change_id, self.state.inspect(), &self.clock)
     }
 
     /// Takes back the stage after it has run. The next step completes the reads that waited for it.
@@ -328,24 +314,24 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.concurrent.skip_up_to(self.apply.started.index);
         (self.apply.stalled_ticks, self.apply.is_running_short) = (0, false);
         let maintenance = result?;
-        self.applied = self.apply.publishing.take().unwrap_or(self.applied);
-        if mem::take(&mut self.members_changed) {
+        self.apply.published = self.apply.publishing.take().unwrap_or(self.apply.published);
+        if mem::take(&mut self.apply.members_changed) {
             self.quorum_space.retain_voters(&self.node.membership().voters);
-            self.report_members();
+            self.outgoing.report_members(&self.node);
         }
         maintenance.map_or(Ok(()), |maintenance| self.handle_maintenance(maintenance))
     }
 
     fn handle_maintenance(&mut self, maintenance: Maintenance) -> Result<(), Error> {
         self.apply.needs_maintenance |= maintenance.again_soon;
-        self.needs_trim = true;
+        self.apply.needs_trim = true;
         // The state machine does not know yet of a restart that has ended meanwhile.
         self.log_corrupt = maintenance.log_damaged && !self.apply.notices.log_restarted;
         if maintenance.short_of_space {
             self.storage.release_spares();
         }
-        fault!(Mutant::LogReleasedEarly, self.storage.release_before(self.applied.index + 1)?);
-        let stored = maintenance.release_before.map(|index| index.min(self.applied.index + 1));
+        fault!(Mutant::LogReleasedEarly, self.storage.release_before(self.apply.published.index + 1)?);
+        let stored = maintenance.release_before.map(|index| index.min(self.apply.published.index + 1));
         self.release_log(stored, maintenance.short_of_space)?;
         let Some(index) = maintenance.release_before else { return Ok(()) };
         if (self.log_corrupt || self.storage.is_erasure_blocked(index))
@@ -362,7 +348,7 @@ impl<S: ReplicatedState> RaftCore<S> {
     /// Restarts a log that is corrupt or being erased. Applied entries are in the stored state, and the others are
     /// rewritten from memory. If there is no space, the next maintenance retries.
     fn restart_log(&mut self) {
-        let (after, hard_state) = (self.applied, self.node.hard_state());
+        let (after, hard_state) = (self.apply.published, self.node.hard_state());
         let rest = (self.node.last_index() - after.index) as usize;
         let entries = || self.node.read_entries(after.index + 1, rest).collect();
         self.storage.restart((rest > 0).then(|| NewLog { after, entries: entries(), hard_state }));
@@ -370,18 +356,20 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     /// Tells raft and the waiting reads what is published. Raft must have no output left.
     pub(super) fn report_applied(&mut self) {
-        self.node.applied(self.applied.index.min(self.node.durable_index()));
+        self.node.applied(self.apply.published.index.min(self.node.durable_index()));
         // The member just removed may have served any entry that was committed then.
-        let is_newest = self.applied.index >= self.commit_at_change;
-        let is_permitted =
-            self.node.is_only_member() && self.node.applied_in_term() && is_newest && !self.is_finished;
+        let is_newest = self.apply.published.index >= self.apply.commit_at_change;
+        let is_permitted = self.node.is_only_member()
+            && self.node.applied_in_term()
+            && is_newest
+            && !self.shutdown.is_finished;
         if is_permitted != self.local_reads.permitted() {
             self.local_reads.permit(is_permitted);
         }
-        let applied = self.applied.index;
+        let applied = self.apply.published.index;
         fault!(Mutant::ReadBeforeApplied, let applied = self.node.commit());
         self.reads.published(applied);
-        if mem::take(&mut self.needs_trim) {
+        if mem::take(&mut self.apply.needs_trim) {
             self.limits = self.queue.current_limits();
             self.node.trim(&self.limits);
             if self.apply.committed.is_empty() {

@@ -1,30 +1,20 @@
 //! Decides when proposals wait for others. No timer makes a batch: proposals wait only while earlier ones keep the log
 //! or the leader busy, and the end of that work takes them all.
 
-use std::time::Duration;
-
 use super::RaftCore;
-use crate::cores::Cores;
 use crate::due::Due;
+use crate::policy::{MAX_HOLD, MAX_LOADED_HOLD, MIN_UNCOMMITTED_TO_HOLD};
 use crate::queue::Hold;
 use crate::queue::handoff::Request;
 use crate::state_machine::ReplicatedState;
-
-/// In a cluster, proposals wait at most this long after the previous batch. So neither a leader's slow disk nor a long
-/// round trip delays them.
-const MAX_HOLD: Duration = Duration::from_millis(1);
-/// With few cores, proposals also wait for the commit of this many entries. Fewer are not a sign of load.
-const MIN_UNCOMMITTED_TO_HOLD: u64 = 8;
-/// They wait this long if disks and followers are fast, because then the commit is late only for lack of CPU time.
-const MAX_LOADED_HOLD: Duration = Duration::from_millis(4);
 
 impl<S: ReplicatedState> RaftCore<S> {
     /// When waiting proposals may be appended or forwarded. With `Never`, the end of a job brings the next step.
     pub(super) fn proposals_due(&self) -> Due {
         let mut max_hold = MAX_HOLD;
         let is_busy = if !self.node.is_leader() {
-            self.awaits_append
-        } else if self.is_backlogged() || !self.held_messages.is_empty() {
+            self.proposals.awaits_append
+        } else if self.is_backlogged() || !self.incoming.held_messages.is_empty() {
             return Due::Never;
         } else if self.node.is_sole_voter() {
             let is_busy = self.storage.is_busy() || self.apply.is_running_short;
@@ -32,20 +22,24 @@ impl<S: ReplicatedState> RaftCore<S> {
         } else {
             // On few cores, the messages and writes of another batch cost more than their overlap saves.
             let uncommitted = self.node.last_index() - self.node.commit();
-            let is_loaded = self.cores == Cores::Few && uncommitted >= MIN_UNCOMMITTED_TO_HOLD;
+            let is_loaded = self.policy.holds_until_commit() && uncommitted >= MIN_UNCOMMITTED_TO_HOLD;
             let is_disk_fast = || self.storage.write_latency().is_some_and(|latency| latency < MAX_HOLD);
-            if is_loaded && !self.distances.has_distant() && is_disk_fast() {
+            if is_loaded && !self.outgoing.distances.has_distant() && is_disk_fast() {
                 max_hold = MAX_LOADED_HOLD;
             }
             is_loaded || (uncommitted > 0 && self.storage.is_busy())
         };
-        let deadline = self.last_proposed + max_hold;
-        if is_busy && self.now < deadline && !self.is_stopping { Due::At(deadline) } else { Due::Now }
+        let deadline = self.proposals.last_proposed + max_hold;
+        if is_busy && self.clock.now < deadline && !self.shutdown.is_stopping {
+            Due::At(deadline)
+        } else {
+            Due::Now
+        }
     }
 
     /// Whether a leader holds proposals that it would append if it had spare cores.
     pub(crate) fn holds_for_few_cores(&self) -> bool {
-        !self.waiting.is_empty()
+        !self.proposals.waiting.is_empty()
             && self.node.is_leader()
             && !self.storage.is_busy()
             && matches!(self.proposals_due(), Due::At(_))
@@ -65,28 +59,29 @@ impl<S: ReplicatedState> RaftCore<S> {
     /// When the next step is due, apart from jobs, and which inputs can wait for it.
     pub(crate) fn request(&self) -> Request<Hold> {
         let proposals = self.proposals_due();
-        let has_proposals = (!self.waiting.is_empty() && self.accepts_proposals()) || self.can_relay();
+        let has_proposals =
+            (!self.proposals.waiting.is_empty() && self.accepts_proposals()) || self.can_relay();
         let due = if self.can_make_progress() {
             Due::Now
         } else if has_proposals && !self.awaits_log {
-            proposals.min(self.deferred.due(self.now))
+            proposals.min(self.outgoing.deferred.due(self.clock.now))
         } else {
-            self.deferred.due(self.now)
+            self.outgoing.deferred.due(self.clock.now)
         };
-        let hold = Hold { proposals, reads: self.reads.due(self.now) };
+        let hold = Hold { proposals, reads: self.reads.due(self.clock.now) };
         Request { hold, due: due.min(self.read_index_due()), idle_ticks: self.idle_ticks() }
     }
 
     /// When the queued reads get their ReadIndex request.
     pub(super) fn read_index_due(&self) -> Due {
         let is_needed = self.reads.has_queued() && self.node.leadership().leader != 0;
-        if is_needed { self.reads.due(self.now) } else { Due::Never }
+        if is_needed { self.reads.due(self.clock.now) } else { Due::Never }
     }
 
     /// Whether work other than proposals and reads, which was blocked in this step, can start now.
     fn can_make_progress(&self) -> bool {
         self.node.has_ready()
-            || !self.outgoing.is_empty()
+            || !self.outgoing.messages.is_empty()
             || (self.can_propose_conf_change() && !self.awaits_log)
             || self.node.can_campaign_as_sole_voter()
             || self.can_release_held_message()

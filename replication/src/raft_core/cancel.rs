@@ -6,51 +6,52 @@
 
 use std::mem;
 
-use super::RaftCore;
+use super::proposals::Proposals;
+use super::state::State;
 use crate::proposals::batch::ProposalBatch;
 use crate::state_machine::{RejectReason, ReplicatedState};
 
-impl<S: ReplicatedState> RaftCore<S> {
+impl<S: ReplicatedState> Proposals<S> {
     /// Call this after the new proposals and membership changes have joined the waiting ones.
-    pub(super) fn cancel(&mut self, callers: impl Iterator<Item = u128>) {
+    pub(super) fn cancel(&mut self, callers: impl Iterator<Item = u128>, state: &State<S>) {
         self.canceled.extend(callers);
         for (tick, change, ticket) in mem::take(&mut self.changes) {
-            match self.is_canceled(&ticket) {
+            match self.is_canceled(&ticket, state) {
                 true => self.reject_one(ticket, change.context.len(), RejectReason::NoLeader),
                 false => self.changes.push_back((tick, change, ticket)),
             }
         }
     }
 
-    fn is_canceled(&self, ticket: &S::Ticket) -> bool {
-        self.state.caller_id(ticket).is_some_and(|caller| self.canceled.contains(&caller))
+    fn is_canceled(&self, ticket: &S::Ticket, state: &State<S>) -> bool {
+        state.caller_id(ticket).is_some_and(|caller| self.canceled.contains(&caller))
     }
 
     /// Rejects the canceled proposals, and returns the rest.
     pub(super) fn reject_canceled(
         &mut self,
         batch: ProposalBatch<S::Ticket>,
+        state: &State<S>,
     ) -> Option<ProposalBatch<S::Ticket>> {
-        if self.canceled.is_empty() || !batch.tickets().any(|ticket| self.is_canceled(ticket)) {
+        if self.canceled.is_empty() || !batch.tickets().any(|ticket| self.is_canceled(ticket, state)) {
             return Some(batch);
         }
-        let (kept, removed, bytes) = batch.retain(|_, _, ticket| !self.is_canceled(ticket));
+        let (kept, removed, bytes) = batch.retain(|_, _, ticket| !self.is_canceled(ticket, state));
         self.reject_all(removed, bytes, RejectReason::NoLeader);
         kept
     }
 
     /// Runs every tick.
-    pub(super) fn purge_canceled(&mut self) {
+    pub(super) fn purge_canceled(&mut self, state: &State<S>) {
         if self.canceled.is_empty() {
             return;
         }
         for (tick, batch) in mem::take(&mut self.waiting) {
-            let kept = self.reject_canceled(batch);
+            let kept = self.reject_canceled(batch, state);
             self.waiting.extend(kept.map(|batch| (tick, batch)));
         }
-        let (state, canceled) = (&self.state, &self.canceled);
         self.pending
-            .forbid_resending(|ticket| state.caller_id(ticket).is_some_and(|id| canceled.contains(&id)));
+            .forbid_resending(|ticket| state.caller_id(ticket).is_some_and(|id| self.canceled.contains(&id)));
         self.canceled.clear();
     }
 }

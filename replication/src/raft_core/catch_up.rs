@@ -53,7 +53,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         };
         catch_up.stored = catch_up.stored.max(stored.unwrap_or(0));
         if is_disk_full || self.log_corrupt || self.storage.is_out_of_space() || self.storage.is_blocked() {
-            catch_up.full_until = self.tick + FULL_ELECTIONS * self.election_ticks;
+            catch_up.full_until = self.clock.tick + FULL_ELECTIONS * self.clock.election_ticks;
         }
         if self.storage.first_index().is_none() {
             // A job has the log. Maintenance runs again within a tick.
@@ -61,7 +61,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
         let limits = &catch_up.limits;
         let room = catch_up.free_bytes.unwrap_or(u64::MAX).checked_sub(limits.min_free_bytes);
-        let room = room.filter(|_| self.tick >= catch_up.full_until && !self.storage.is_erasing());
+        let room = room.filter(|_| self.clock.tick >= catch_up.full_until && !self.storage.is_erasing());
         let mut needed = u64::MAX;
         for follower in self.node.needed_entries() {
             let max_bytes = if follower.is_live { limits.max_bytes } else { limits.max_bytes_if_down };
@@ -78,7 +78,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
         catch_up.kept_bytes = self.storage.bytes_kept_for(needed, catch_up.stored);
         if catch_up.kept_bytes > 0 {
-            catch_up.measure_at = catch_up.measure_at.min(self.tick + 1);
+            catch_up.measure_at = catch_up.measure_at.min(self.clock.tick + 1);
         }
         let (in_memory, _) = self.node.log_in_memory();
         let in_log = self.storage.first_index().expect("no job has the log");
@@ -94,26 +94,26 @@ impl<S: ReplicatedState> RaftCore<S> {
     }
 
     fn must_measure(&self, catch_up: &CatchUp) -> bool {
-        self.tick >= catch_up.measure_at && self.node.is_leader() && !self.node.is_only_member()
+        self.clock.tick >= catch_up.measure_at && self.node.is_leader() && !self.node.is_only_member()
     }
 
     /// Whether `take_read` would return a job.
-    pub(crate) fn has_read(&self) -> bool {
+    pub(super) fn has_read(&self) -> bool {
         self.catch_up.as_ref().is_some_and(|catch_up| {
             (self.must_measure(catch_up) || self.node.next_read().is_some())
                 && self.storage.can_read()
-                && !self.is_stopping
+                && !self.shutdown.is_stopping
         })
     }
 
-    pub(super) fn take_read(&mut self) -> Option<LogWrite> {
+    pub(crate) fn take_read(&mut self) -> Option<LogWrite> {
         if !self.has_read() {
             return None;
         }
         let must_measure = self.must_measure(self.catch_up.as_ref()?);
         let catch_up = self.catch_up.as_mut()?;
         if must_measure {
-            catch_up.measure_at = self.tick + self.election_ticks;
+            catch_up.measure_at = self.clock.tick + self.clock.election_ticks;
             return Some(self.storage.start_measuring(&catch_up.limits.free_bytes));
         }
         let (max_bytes, terms) = (self.node.read_bytes(), self.node.stored_terms());

@@ -5,19 +5,17 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 
-use super::RaftCore;
+use super::apply::ApplyQueue;
 use crate::apply_stage::Finishing;
-use crate::cores::Cores;
 use crate::entry::Entry;
-use crate::preparation::{MAX_PREPARED_ENTRIES, MIN_PREPARED_ENTRIES, Preparation};
-use crate::state_machine::{ConcurrentWork, ReplicatedState};
+use crate::policy::{MIN_PREPARED_ENTRIES, MIN_UNFINISHED_ENTRIES, WritePolicy};
+use crate::preparation::{MAX_PREPARED_ENTRIES, Preparation};
+use crate::state_machine::ConcurrentWork;
 
 /// Workers that prepare entries at once. One more may finish batches.
 pub(crate) const MAX_PREPARING: usize = 4;
 /// Limits the memory of results that wait for their entries to commit.
 const MAX_PREPARATIONS: usize = 8;
-/// A smaller batch is finished faster than another thread is woken.
-const MIN_UNFINISHED_ENTRIES: usize = 16;
 
 #[derive(Default)]
 pub(crate) struct ConcurrentJobs {
@@ -67,16 +65,12 @@ impl ConcurrentJobs {
         ConcurrentJobs { work, ..ConcurrentJobs::default() }
     }
 
-    fn are_enabled(&self, cores: Cores) -> bool {
-        cores == Cores::Spare && self.work.is_some()
-    }
-
     pub(super) fn min_prepared(&self) -> usize {
         self.min_entries.unwrap_or(MIN_PREPARED_ENTRIES)
     }
 
-    pub(super) fn appended(&mut self, entries: &[Entry], cores: Cores) {
-        if !self.are_enabled(cores) {
+    pub(super) fn appended(&mut self, entries: &[Entry], policy: WritePolicy) {
+        if !policy.offloads_preparing() || self.work.is_none() {
             return;
         }
         let min_count = self.min_prepared();
@@ -141,21 +135,17 @@ impl ConcurrentJobs {
     pub(super) fn is_finished(&self) -> bool {
         !self.wants_finishing && !self.is_finishing
     }
-}
 
-impl<S: ReplicatedState> RaftCore<S> {
     /// Who finishes the batch that publishes all entries that the apply stage has got.
-    pub(super) fn plan_finishing(&self) -> Finishing {
-        let (started, jobs) = (self.apply.started.index, &self.concurrent);
-        if started.saturating_sub(self.applied.index)
-            < jobs.min_entries.unwrap_or(MIN_UNFINISHED_ENTRIES) as u64
-        {
+    pub(super) fn plan_finishing(&self, apply: &ApplyQueue, last: u64, policy: WritePolicy) -> Finishing {
+        let count = apply.started.index.saturating_sub(apply.published.index);
+        if count < self.min_entries.unwrap_or(MIN_UNFINISHED_ENTRIES) as u64 {
             return Finishing::WithPublish;
         }
         // A wake-up delays the responses, so it is only for a stage that has more to do. And if finishing falls behind, the
         // stage waits for it.
-        let has_more = self.node.last_index() > started;
-        if jobs.are_enabled(self.cores) && has_more && !jobs.wants_finishing {
+        let has_more = last > apply.started.index;
+        if policy.offloads_finishing() && self.work.is_some() && has_more && !self.wants_finishing {
             Finishing::OtherWorker
         } else {
             Finishing::SameThread

@@ -16,22 +16,30 @@
 
 use mutants::fault;
 
-use super::RaftCore;
 use crate::entry::{EntryKind, Position};
 use crate::error::Error;
 use crate::hints::{Hints, History};
 use crate::membership::Membership;
+use crate::node::Node;
 use crate::node::validate::DropReason;
 use crate::queue::peer_inbox::ReceivedSnapshot;
-use crate::state_machine::ReplicatedState;
+use crate::state_machine::Inspect;
+use crate::storage::markers::Markers;
 use crate::transport::{Message, MessageKind};
 
 /// Peers drop a message that has a number above 2^62.
 const FINGERPRINT_MASK: u64 = (1 << 62) - 1;
 
-impl<S: ReplicatedState> RaftCore<S> {
+/// This member's history, for the comparison with another's.
+pub(super) struct OwnHistory<'c> {
+    pub(super) node: &'c Node,
+    pub(super) state: &'c dyn Inspect,
+    pub(super) markers: &'c Markers,
+}
+
+impl OwnHistory<'_> {
     /// The hint for a heartbeat of this leader, except for that of an ordinary read.
-    pub(super) fn history(&self, heartbeat: &Message) -> Option<History> {
+    pub(super) fn hint(&self, heartbeat: &Message) -> Option<History> {
         let first_of_term = self.node.first_of_term(heartbeat.term)?;
         let commit = Position { index: self.node.commit(), term: heartbeat.term };
         (heartbeat.context.is_empty() || heartbeat.commit == 0)
@@ -45,7 +53,7 @@ impl<S: ReplicatedState> RaftCore<S> {
     }
 
     /// Call this before raft sees the message.
-    pub(super) fn compare_history(&self, message: &Message, hints: &Hints) -> Result<(), Error> {
+    pub(super) fn compare_message(&self, message: &Message, hints: &Hints) -> Result<(), Error> {
         fault!(OperatorFault::IgnoresOtherEntries, return Ok(()));
         let is_valid =
             || matches!(self.node.validate(message, hints), Ok(()) | Err(DropReason::CommitBeyondLog));
@@ -65,8 +73,11 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
     }
 
-    /// A snapshot that raft would drop replaces nothing, so its keys are no reason to stop.
-    pub(super) fn on_snapshot_diverged(&mut self, report: ReceivedSnapshot<u64>) -> Result<(), Error> {
+    /// A snapshot that raft would drop replaces nothing, so its keys are no reason to stop. Returns why it would.
+    pub(super) fn on_snapshot_diverged(
+        &self,
+        report: ReceivedSnapshot<u64>,
+    ) -> Result<Option<DropReason>, Error> {
         let ReceivedSnapshot { from, term, snapshot } = report;
         self.compare_snapshot(from, term, snapshot.at)?;
         let validated = match Membership::decode(&snapshot.conf_state) {
@@ -74,11 +85,9 @@ impl<S: ReplicatedState> RaftCore<S> {
             Err(_) => Err(DropReason::Membership),
         };
         match validated {
-            Ok(()) if term >= self.node.term() => return self.on_divergence(from, snapshot.state),
-            Ok(()) => self.record_dropped(from, DropReason::OutOfPlace),
-            Err(why) => self.record_dropped(from, why),
+            Ok(()) if term >= self.node.term() => self.on_divergence(from, snapshot.state).map(|()| None),
+            _ => Ok(Some(validated.err().unwrap_or(DropReason::OutOfPlace))),
         }
-        Ok(())
     }
 
     fn find_difference(&self, message: &Message, hints: &Hints) -> Option<u64> {
@@ -122,7 +131,7 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     /// The request ID, which unlike the bytes survives a conversion of the log. Never 0.
     fn fingerprint(&self, proposal: &[u8]) -> Option<u64> {
-        let id = (!proposal.is_empty()).then(|| self.state.inspect().request_id(proposal))??;
+        let id = (!proposal.is_empty()).then(|| self.state.request_id(proposal))??;
         Some(id & FINGERPRINT_MASK).filter(|fingerprint| *fingerprint != 0)
     }
 

@@ -20,21 +20,11 @@ use crate::entry::EntryKind;
 use crate::hints::Hints;
 use crate::membership::MembershipChange;
 use crate::node::validate::DropReason;
-use crate::proposals::pending::{Forwarded, Original, SentAt};
 use crate::proposals::relay::Relayed;
-use crate::state_machine::{RejectReason, ReplicatedState, SpaceEffect};
+use crate::state_machine::{ReplicatedState, SpaceEffect};
 use crate::transport::Message;
 
 impl<S: ReplicatedState> RaftCore<S> {
-    pub(super) fn forwarded(&mut self, id: u64, bytes: usize, ticket: S::Ticket, original: Option<Original>) {
-        let sent = SentAt { tick: self.tick, term: self.node.term() };
-        let mut forwarded = Forwarded::new(ticket, bytes, sent);
-        forwarded.original = original;
-        if let Some(replaced) = self.pending.forwarded(id, forwarded) {
-            self.reject_one(replaced.ticket, replaced.bytes, RejectReason::LeaderChanged);
-        }
-    }
-
     /// Accepts only proposals that can be applied. Once the leader has appended an entry, it is too late to reject it.
     pub(super) fn accept_proposals(&mut self, message: Message, hints: &Hints) -> Result<(), DropReason> {
         self.node.validate(&message, hints)?;
@@ -44,7 +34,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         let mut accepted = Ok(());
         for entry in message.entries {
             if entry.kind == EntryKind::Membership || self.state.inspect().request_id(&entry.data).is_some() {
-                self.relay.push(self.tick, message.from, hints.bound_term(), entry);
+                self.relay.push(self.clock.tick, message.from, hints.bound_term(), entry);
             } else {
                 accepted = Err(DropReason::Unknown);
             }
@@ -92,19 +82,9 @@ impl<S: ReplicatedState> RaftCore<S> {
         for (to, ids) in rejected {
             // etcd returns a proposal to a new leader under the name of its first sender.
             if to == self.id {
-                self.reject_forwarded(&ids, self.node.term());
+                self.proposals.reject_forwarded(&ids, self.node.term());
             } else {
-                self.outgoing.extend(Message::rejections(self.id, to, self.node.term(), &ids));
-            }
-        }
-    }
-
-    /// The leader of `term` has no space for these proposals. Rule current-rejection: that says nothing about a
-    /// proposal that was resent since.
-    pub(super) fn reject_forwarded(&mut self, ids: &[u64], term: u64) {
-        for &id in ids {
-            if let Some(rejected) = self.pending.take_sent_by(id, term) {
-                self.reject_one(rejected.ticket, rejected.bytes, RejectReason::NoSpace);
+                self.outgoing.messages.extend(Message::rejections(self.id, to, self.node.term(), &ids));
             }
         }
     }

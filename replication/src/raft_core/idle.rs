@@ -64,20 +64,16 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     /// The coming ticks that would have no effect.
     pub(super) fn idle_ticks(&self) -> u32 {
-        let has_requests = || {
-            let has_proposals =
-                !self.pending.is_empty() || !self.waiting.is_empty() || self.relay.bytes() > 0;
-            has_proposals || !self.changes.is_empty() || !self.without_room.is_empty() || self.reads.len() > 0
-        };
         // Only the leader of a single-member cluster permits local reads.
         let is_idle = self.local_reads.permitted()
             && !self.storage.needs_tick()
             && self.can_skip_maintenance()
-            && !has_requests()
-            && self.canceled.is_empty()
+            && self.proposals.is_empty()
+            && self.relay.bytes() == 0
+            && self.reads.len() == 0
             && !self.quorum_space.is_exhausted
             && !self.lag.is_lagging
-            && !self.is_stopping;
+            && !self.shutdown.is_stopping;
         if is_idle { self.idle.ticks } else { 0 }
     }
 

@@ -8,10 +8,12 @@
 //! batches and has not reached that entry 2 s later, it lags. If one large transaction takes 5 s meanwhile, it lags after
 //! about 7 s. If its apply stage hangs, it lags after 12 s.
 
-use super::RaftCore;
+use super::apply::ApplyQueue;
+use super::clock::Clock;
 use super::leader_transfer::STALL_ELECTIONS;
-use crate::state_machine::{RejectReason, ReplicatedState};
-use crate::status::Lag;
+use crate::node::Node;
+use crate::status::{Lag, Status};
+use crate::storage::Storage;
 use crate::storage::space::UNLIMITED;
 
 const MAX_LAG_ELECTIONS: u64 = 2;
@@ -31,54 +33,51 @@ pub(super) struct LagTracker {
     pub(super) is_lagging: bool,
 }
 
-impl<S: ReplicatedState> RaftCore<S> {
+impl LagTracker {
     /// Runs every tick.
-    pub(super) fn measure_lag(&mut self) {
-        let (lag, applied) = (&mut self.lag, self.applied.index);
-        if self.node.is_leader() {
-            lag.leader_commit = applied;
+    pub(super) fn measure(&mut self, node: &Node, storage: &Storage, apply: &ApplyQueue, clock: &Clock) {
+        let applied = apply.published.index;
+        if node.is_leader() {
+            self.leader_commit = applied;
         }
         // All members apply a long transaction at the same time, so another member would not serve the callers sooner.
-        if self.apply.stalled_ticks >= 2 && lag.excused_ticks < STALL_ELECTIONS * self.election_ticks {
-            (lag.target_tick, lag.excused_ticks) = (lag.target_tick + 1, lag.excused_ticks + 1);
+        if apply.stalled_ticks >= 2 && self.excused_ticks < STALL_ELECTIONS * clock.election_ticks {
+            (self.target_tick, self.excused_ticks) = (self.target_tick + 1, self.excused_ticks + 1);
         }
-        let waited = self.tick - lag.target_tick;
-        if applied >= lag.target.min(lag.leader_commit) {
+        let waited = clock.tick - self.target_tick;
+        if applied >= self.target.min(self.leader_commit) {
             // A member that catches up serves again only when it is close to the leader.
-            lag.is_lagging &= applied < lag.leader_commit && waited > self.election_ticks / 2;
-            (lag.target, lag.target_tick, lag.excused_ticks) = (lag.leader_commit, self.tick, 0);
-        } else if waited >= MAX_LAG_ELECTIONS * self.election_ticks {
-            lag.is_lagging = true;
+            self.is_lagging &= applied < self.leader_commit && waited > clock.election_ticks / 2;
+            (self.target, self.target_tick, self.excused_ticks) = (self.leader_commit, clock.tick, 0);
+        } else if waited >= MAX_LAG_ELECTIONS * clock.election_ticks {
+            self.is_lagging = true;
         }
-        let is_blocked = self.storage.is_blocked() && !self.node.is_sole_voter();
-        lag.blocked_ticks = if is_blocked { lag.blocked_ticks + 1 } else { 0 };
-        lag.is_lagging |= lag.blocked_ticks >= MAX_BLOCKED_TICKS;
-        self.publish_lag();
+        let is_blocked = storage.is_blocked() && !node.is_sole_voter();
+        self.blocked_ticks = if is_blocked { self.blocked_ticks + 1 } else { 0 };
+        self.is_lagging |= self.blocked_ticks >= MAX_BLOCKED_TICKS;
     }
 
     /// This member has no space for an entry, and its leader has committed up to `commit`.
-    pub(super) fn on_committed_entry_dropped(&mut self, commit: u64) {
-        if !self.lag.is_lagging {
-            self.lag = LagTracker {
+    pub(super) fn on_committed_entry_dropped(&mut self, commit: u64, clock: &Clock) {
+        if !self.is_lagging {
+            *self = LagTracker {
                 leader_commit: commit,
                 target: commit,
-                target_tick: self.tick,
+                target_tick: clock.tick,
                 excused_ticks: 0,
                 blocked_ticks: 0,
                 is_lagging: true,
             };
-            self.publish_lag();
         }
     }
 
-    fn publish_lag(&self) {
-        let lag =
-            self.lag.is_lagging.then(|| if self.own_room() == UNLIMITED { Lag::Slow } else { Lag::DiskFull });
-        if lag == self.status.lag() {
+    pub(super) fn publish(&self, status: &Status, applied_index: u64, room: u64) {
+        let lag = self.is_lagging.then(|| if room == UNLIMITED { Lag::Slow } else { Lag::DiskFull });
+        if lag == status.lag() {
             return;
         }
-        self.status.set_lag(lag);
-        let (applied_index, leader_commit_index) = (self.applied.index, self.lag.leader_commit);
+        status.set_lag(lag);
+        let leader_commit_index = self.leader_commit;
         match lag {
             Some(cause) => tracing::warn!(
                 %cause,
@@ -87,14 +86,6 @@ impl<S: ReplicatedState> RaftCore<S> {
                 "rejecting writes and linearizable reads until this member has caught up"
             ),
             None => tracing::info!(applied_index, "caught up with the leader; serving all requests again"),
-        }
-    }
-
-    /// Why no proposal or read can complete on this member, if that is so.
-    pub(super) fn unavailable(&self) -> Option<RejectReason> {
-        match self.is_removed {
-            true => Some(RejectReason::Stopped),
-            false => self.lag.is_lagging.then_some(RejectReason::NoLeader),
         }
     }
 }

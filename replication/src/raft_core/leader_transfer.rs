@@ -41,7 +41,7 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     fn may_transfer(&self) -> bool {
         let is_recent = |(term, tick): (u64, u64)| {
-            term == self.node.term() && self.tick < tick + RETRY_ELECTIONS * self.election_ticks
+            term == self.node.term() && self.clock.tick < tick + RETRY_ELECTIONS * self.clock.election_ticks
         };
         self.node.is_leader()
             && self.accepts_proposals()
@@ -50,7 +50,7 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     fn start_transfer(&mut self, to: u64, reason: &str) {
         tracing::warn!(to = format_args!("{to:x}"), "transferring leadership: {reason}");
-        self.transfers.last_attempt = Some((self.node.term(), self.tick));
+        self.transfers.last_attempt = Some((self.node.term(), self.clock.tick));
         self.node.transfer_leader(to);
     }
 
@@ -66,19 +66,19 @@ impl<S: ReplicatedState> RaftCore<S> {
         let Some(best) = best.filter(|_| self.quorum_room() >= needed) else { return };
         if own_room >= needed {
             let is_better = self.room_of(&best) == UNLIMITED && best.matched >= self.node.commit();
-            if !is_better || self.tick < self.transfers.next_optional {
+            if !is_better || self.clock.tick < self.transfers.next_optional {
                 return;
             }
-            self.transfers.next_optional = self.tick + self.minute_ticks;
+            self.transfers.next_optional = self.clock.tick + self.clock.minute_ticks;
         }
         self.start_transfer(best.id, "the disk is full");
     }
 
     /// A leader whose log or apply stage hangs still sends heartbeats, so no follower would replace it. Runs every tick.
     pub(super) fn transfer_if_stalled(&mut self) {
-        let reason = if self.storage.stalled_ticks() > self.election_ticks {
+        let reason = if self.storage.stalled_ticks() > self.clock.election_ticks {
             "the disk does not respond"
-        } else if self.apply.stalled_ticks > STALL_ELECTIONS * self.election_ticks {
+        } else if self.apply.stalled_ticks > STALL_ELECTIONS * self.clock.election_ticks {
             "committed entries are not applied"
         } else {
             return;
@@ -97,15 +97,15 @@ impl<S: ReplicatedState> RaftCore<S> {
             && !self.log_corrupt
             && self.node.is_leader()
             && self.node.serves_long_catch_up();
-        let delay = self.election_ticks * if is_slowed { CATCH_UP_ELECTIONS } else { 1 };
+        let delay = self.clock.election_ticks * if is_slowed { CATCH_UP_ELECTIONS } else { 1 };
         if !self.node.is_leader() || !(self.log_corrupt || self.state.is_memory_full) {
-            self.transfers.last_writable = self.tick;
-        } else if self.tick >= self.transfers.next_optional.max(self.transfers.last_writable + delay)
+            self.transfers.last_writable = self.clock.tick;
+        } else if self.clock.tick >= self.transfers.next_optional.max(self.transfers.last_writable + delay)
             && self.may_transfer()
             && let Some(to) = self.node.successor()
             && self.own_room() == UNLIMITED
         {
-            self.transfers.next_optional = self.tick + self.minute_ticks;
+            self.transfers.next_optional = self.clock.tick + self.clock.minute_ticks;
             self.start_transfer(to, "the state is not stored fast enough");
         }
     }
@@ -127,11 +127,11 @@ impl<S: ReplicatedState> RaftCore<S> {
     pub(super) fn step_down_if_commit_is_blocked(&mut self) {
         let (commit, last) = (self.node.commit(), self.node.last_index());
         if !self.node.is_leader() || commit == last || commit != self.transfers.last_commit.0 {
-            self.transfers.last_commit = (commit, self.tick);
+            self.transfers.last_commit = (commit, self.clock.tick);
         }
         if !self.quorum_space.has_full_followers()
-            || self.tick
-                < self.transfers.next_step_down.max(self.transfers.last_commit.1 + self.election_ticks)
+            || self.clock.tick
+                < self.transfers.next_step_down.max(self.transfers.last_commit.1 + self.clock.election_ticks)
         {
             return;
         }
@@ -151,7 +151,7 @@ impl<S: ReplicatedState> RaftCore<S> {
                 entries = last - commit,
                 "stepping down: no quorum has disk space for the uncommitted entries"
             );
-            self.transfers.next_step_down = self.tick + STEP_DOWN_ELECTIONS * self.election_ticks;
+            self.transfers.next_step_down = self.clock.tick + STEP_DOWN_ELECTIONS * self.clock.election_ticks;
             self.node.step_down_for(id);
         }
     }

@@ -1,52 +1,40 @@
 //! Steps peer messages into the node, within the limits of log space and memory.
 
 use std::mem;
-use std::sync::atomic::Ordering;
 
 use super::RaftCore;
 use super::leader_transfer::STALL_ELECTIONS;
-use crate::cores::Cores;
 use crate::entry::{Entry, EntryKind};
 use crate::error::Error;
 use crate::hints::Hints;
 use crate::node::validate::DropReason;
-use crate::queue::peer_inbox::{Inbox, MAX_INBOX_BYTES};
+use crate::queue::peer_inbox::Inbox;
 use crate::state_machine::{ReplicatedState, SpaceEffect};
 use crate::storage::markers::MarkerFile;
 use crate::storage::space::{self, Priority, UNLIMITED};
 use crate::transport::{Message, MessageKind};
 
-/// Maximum number of senders logged at warning level per minute.
-const MAX_WARNED_SENDERS: usize = 32;
-
-/// Maximum number of messages that wait for a job. Raft repeats the others.
-const MAX_HELD_MESSAGES: usize = 1024;
-
-/// Election timeouts for which committed entries wait for memory before they are dropped.
-const MEMORY_WAIT_ELECTIONS: u64 = 3;
-
 impl<S: ReplicatedState> RaftCore<S> {
     pub(super) fn receive(&mut self, inbox: &mut Inbox) -> Result<(), Error> {
         if let Some(report) = inbox.divergence.take() {
-            self.on_snapshot_diverged(report)?;
+            let from = report.from;
+            if let Some(why) = self.history().on_snapshot_diverged(report)? {
+                self.incoming.record_dropped(from, why);
+            }
         }
         if mem::take(&mut inbox.has_snapshot) {
-            self.snapshot_to_install =
-                self.received_snapshot.replace(None).or(self.snapshot_to_install.take());
+            self.incoming.accept_snapshot();
         }
         inbox.bytes = 0;
         let mut held_bytes = 0;
         let received = inbox.messages.drain(..).map(Message::decode_hints);
-        for (mut message, hints) in mem::take(&mut self.held_messages).into_iter().chain(received) {
+        for (mut message, hints) in mem::take(&mut self.incoming.held_messages).into_iter().chain(received) {
             if self.is_log_hung() {
-                self.record_dropped(message.from, DropReason::OutOfPlace);
+                self.incoming.record_dropped(message.from, DropReason::OutOfPlace);
             } else if self.admit_message(&mut message).is_some() {
                 self.step_message(message, &hints)?;
-            } else if self.held_messages.len() < MAX_HELD_MESSAGES && held_bytes < MAX_INBOX_BYTES {
-                held_bytes += message.memory_bytes();
-                self.held_messages.push_back((message, hints));
             } else {
-                self.record_dropped(message.from, DropReason::NoMemory);
+                self.incoming.hold(message, hints, &mut held_bytes);
             }
         }
         for member in inbox.unreachable.drain(..) {
@@ -67,7 +55,8 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     /// Such a member stops responding, so that no quorum counts on it and raft's record of its outputs stops growing.
     fn is_log_hung(&self) -> bool {
-        self.storage.stalled_ticks() > STALL_ELECTIONS * self.election_ticks && !self.node.is_sole_voter()
+        self.storage.stalled_ticks() > STALL_ELECTIONS * self.clock.election_ticks
+            && !self.node.is_sole_voter()
     }
 
     /// `None` if the message has to wait for a job. Appends and `TimeoutNow` stay in order; other messages overtake them.
@@ -76,10 +65,12 @@ impl<S: ReplicatedState> RaftCore<S> {
             && message.index.saturating_add(message.entries.len() as u64) > self.node.last_index()
         {
             // The leader has given up the transfer.
-            self.held_messages
+            self.incoming
+                .held_messages
                 .pop_front_if(|(held, _)| held.kind == MessageKind::TimeoutNow && held.term <= message.term);
         }
-        let is_behind_others = !self.held_messages.is_empty() || self.snapshot_to_install.is_some();
+        let is_behind_others =
+            !self.incoming.held_messages.is_empty() || self.incoming.snapshot_to_install.is_some();
         match message.kind {
             // No message may truncate entries that were applied early.
             _ if self.is_ahead_of_commit() => None,
@@ -90,16 +81,6 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
     }
 
-    /// A leader gives up a transfer after an election timeout. Runs every tick.
-    pub(super) fn expire_timeout_now(&mut self) {
-        let is_timeout_now = |(message, _): &(Message, Hints)| message.kind == MessageKind::TimeoutNow;
-        self.timeout_now_ticks =
-            if self.held_messages.iter().any(is_timeout_now) { self.timeout_now_ticks + 1 } else { 0 };
-        if self.timeout_now_ticks >= self.election_ticks {
-            self.held_messages.retain(|held| !is_timeout_now(held));
-        }
-    }
-
     /// A candidate's log must be durable and its membership applied.
     fn must_wait_to_campaign(&self) -> bool {
         let is_writing = self.node.durable_index() < self.node.last_index();
@@ -107,27 +88,28 @@ impl<S: ReplicatedState> RaftCore<S> {
     }
 
     pub(super) fn can_release_held_message(&self) -> bool {
-        self.held_messages.front().is_some_and(|(message, _)| match message.kind {
-            _ if self.is_ahead_of_commit() || self.snapshot_to_install.is_some() => false,
+        self.incoming.held_messages.front().is_some_and(|(message, _)| match message.kind {
+            _ if self.is_ahead_of_commit() || self.incoming.snapshot_to_install.is_some() => false,
             MessageKind::TimeoutNow => !self.must_wait_to_campaign(),
             _ => !self.awaits_log,
         })
     }
 
     fn step_message(&mut self, message: Message, hints: &Hints) -> Result<(), Error> {
-        self.compare_history(&message, hints)?;
+        self.history().compare_message(&message, hints)?;
         let from = message.from;
         let stepped = match hints {
             // No acknowledgment or vote could be sent.
             _ if self.storage.is_blocked() && !self.node.is_leader() => Err(DropReason::NoSpace),
             _ if message.kind == MessageKind::Propose => self.accept_proposals(message, hints),
-            Hints::Rejection { ids } => {
-                self.node.validate(&message, hints).map(|()| self.reject_forwarded(ids, message.term))
-            }
+            Hints::Rejection { ids } => self
+                .node
+                .validate(&message, hints)
+                .map(|()| self.proposals.reject_forwarded(ids, message.term)),
             _ => self.step_node(message, hints),
         };
         let Err(why) = stepped else { return Ok(()) };
-        self.record_dropped(from, why);
+        self.incoming.record_dropped(from, why);
         if why == DropReason::CommitBeyondLog { self.on_log_loss() } else { Ok(()) }
     }
 
@@ -137,21 +119,21 @@ impl<S: ReplicatedState> RaftCore<S> {
         let has_entries = message.kind == MessageKind::Append && !message.entries.is_empty();
         let acked = message.is_ack().then_some(message.index);
         let is_awaited = self.node.awaits_heartbeats();
-        self.distances.on_received(&message, self.now);
+        self.outgoing.distances.on_received(&message, self.clock.now);
         self.node.step_decoded(message, hints)?;
         if term != self.node.term() {
             return Ok(());
         }
-        self.awaits_append &= !has_entries;
+        self.proposals.awaits_append &= !has_entries;
         if confirms_read && is_awaited && self.node.membership().voters.contains(&from) {
-            self.deferred.on_response(from, self.node.quorum());
+            self.outgoing.deferred.on_response(from, self.node.quorum());
         }
         if let Some(index) = acked
-            && self.cores == Cores::Few
+            && self.policy.merges_appends()
             && self.node.is_leader()
             && self.node.membership().voters.contains(&from)
         {
-            self.deferred.on_ack(from, index, self.node.durable_index(), self.node.quorum());
+            self.outgoing.deferred.on_ack(from, index, self.node.durable_index(), self.node.quorum());
         }
         if let Hints::Response { room, .. } = *hints {
             self.record_room(from, room.unwrap_or(UNLIMITED));
@@ -175,11 +157,14 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
         let unwritten = self.storage.unwritten_bytes() + space::unwritten_cost(&self.node);
         let is_backlogged = unwritten.max(self.apply.bytes) > self.max_backlog_bytes();
-        if (is_backlogged || self.waits_for_memory(message)) && !self.storage.is_blocked() {
+        let is_memory_full = self.state.is_memory_full;
+        self.incoming.awaits_memory_since.take_if(|_| !is_memory_full);
+        let will_store = is_memory_full && self.state.memory_left_on_full_disk.is_none() && !self.log_corrupt;
+        let waits = is_backlogged || (will_store && self.incoming.waits_for_memory(message, &self.clock));
+        if waits && !self.storage.is_blocked() {
             self.awaits_log = true;
             return None;
         }
-        let is_memory_full = self.state.is_memory_full;
         if !self.log_corrupt && !is_memory_full && self.fits_in_log(bytes, Priority::Replicated)? {
             return Some(());
         }
@@ -192,31 +177,16 @@ impl<S: ReplicatedState> RaftCore<S> {
         let count = if accepts_none { 0 } else { self.count_fitting(&message.entries, is_memory_full)? };
         let Some(dropped) = message.entries.get(count).map(|entry| entry.index) else { return Some(()) };
         message.entries.truncate(count);
-        self.record_dropped(message.from, why);
+        self.incoming.record_dropped(message.from, why);
         let leadership = self.node.leadership();
         if (message.from, message.term) == (leadership.leader, leadership.term)
             && (self.node.last_index() + 1..=message.commit).contains(&dropped)
             && self.own_room() != UNLIMITED
         {
-            self.on_committed_entry_dropped(message.commit);
+            self.lag.on_committed_entry_dropped(message.commit, &self.clock);
+            self.lag.publish(&self.status, self.apply.published.index, self.own_room());
         }
         Some(())
-    }
-
-    /// A member that catches up applies entries faster than it stores them, so its memory fills again and again. If it
-    /// dropped an append each time, the leader would have to read and send its whole window again.
-    fn waits_for_memory(&mut self, append: &Message) -> bool {
-        if !self.state.is_memory_full {
-            self.awaits_memory_since = None;
-            return false;
-        }
-        let is_committed = append.entries.last().is_some_and(|entry| entry.index <= append.commit);
-        let can_store = self.state.memory_left_on_full_disk.is_none() && !self.log_corrupt;
-        is_committed
-            && can_store
-            && append.is_large()
-            && self.tick - *self.awaits_memory_since.get_or_insert(self.tick)
-                < MEMORY_WAIT_ELECTIONS * self.election_ticks
     }
 
     /// The number of leading entries that fit, each with the part of the reserve that it may use.
@@ -258,16 +228,5 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.markers.set(MarkerFile::Recovering)?;
         self.node.recover();
         Ok(())
-    }
-
-    pub(super) fn record_dropped(&mut self, sender: u64, why: DropReason) {
-        self.status.cells().messages_dropped.fetch_add(1, Ordering::Relaxed);
-        if !why.is_expected() && self.warned.len() < MAX_WARNED_SENDERS && !self.warned.contains_key(&sender)
-        {
-            self.warned.insert(sender, self.tick);
-            tracing::warn!(from = format_args!("{sender:x}"), %why, "dropped a message from a peer");
-        } else {
-            tracing::debug!(from = format_args!("{sender:x}"), %why, "dropped a message from a peer");
-        }
     }
 }

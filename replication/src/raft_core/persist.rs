@@ -6,13 +6,11 @@ use super::RaftCore;
 use crate::error::Error;
 use crate::hints::Hints;
 use crate::node::ready::Output;
+use crate::node::witness::WitnessInputs;
 use crate::state_machine::ReplicatedState;
 use crate::storage::job::LogWrite;
 use crate::storage::space::UNLIMITED;
 use crate::transport::{Message, MessageKind};
-
-/// More messages than this do not wait for a stalled disk. Raft repeats them.
-const MAX_WAITING_MESSAGES: usize = 4096;
 
 impl<S: ReplicatedState> RaftCore<S> {
     /// Handles outputs until there are none.
@@ -32,23 +30,21 @@ impl<S: ReplicatedState> RaftCore<S> {
             && !self.node.awaits_heartbeats()
             && (!output.reads.is_empty() || output.send.iter().any(confirms))
         {
-            self.deferred.on_confirmed(self.now);
+            self.outgoing.deferred.on_confirmed(self.clock.now);
         }
         self.send(mem::take(&mut output.send));
-        self.snapshots.append(&mut output.snapshots);
+        self.outgoing.snapshots.append(&mut output.snapshots);
         for result in output.reads.drain(..) {
-            self.reads.complete(result, self.now);
+            self.reads.complete(result, self.clock.now);
         }
         if output.changes_membership() {
             self.apply.change_barrier = output.number;
         }
         self.apply.extend(output.committed);
         self.state.appended(&output.persist.entries);
-        self.concurrent.appended(&output.persist.entries, self.cores);
+        self.concurrent.appended(&output.persist.entries, self.policy);
         self.storage.push(output.number, output.persist);
-        let space = MAX_WAITING_MESSAGES.saturating_sub(self.after_write.len());
-        self.after_write
-            .extend(output.send_after.into_iter().take(space).map(|message| (output.number, message)));
+        self.outgoing.queue_after_write(output.number, output.send_after);
         self.report_durable();
     }
 
@@ -65,6 +61,11 @@ impl<S: ReplicatedState> RaftCore<S> {
                 self.node.read_entries(next, count).take_while(|entry| !entry.is_membership_change()),
             );
         }
+    }
+
+    /// Whether `take_write` may return one.
+    pub(crate) fn has_log_job(&self) -> bool {
+        self.storage.has_job() || self.has_read()
     }
 
     /// The log's next job, if it has one.
@@ -104,62 +105,53 @@ impl<S: ReplicatedState> RaftCore<S> {
         if !self.storage.has_truncation() {
             self.node.persisted(durable);
         }
-        let mut messages = Vec::new();
-        while let Some((_, message)) = self.after_write.pop_front_if(|(output, _)| *output <= durable) {
-            // The later acknowledgment includes the earlier one.
-            messages.pop_if(|last: &mut Message| {
-                last.is_ack()
-                    && message.is_ack()
-                    && (last.to, last.term) == (message.to, message.term)
-                    && last.index <= message.index
-            });
-            messages.push(message);
-        }
+        let messages = self.outgoing.take_durable(durable);
         self.send(messages);
     }
 
-    /// Queues messages for `flush_messages`.
-    pub(super) fn send(&mut self, messages: Vec<Message>) {
-        if !self.leadership.is_leader {
-            return self.outgoing.extend(messages);
-        }
-        for message in messages {
-            self.deferred.route(message, self.now, self.node.quorum(), &mut self.outgoing);
-        }
+    fn send(&mut self, messages: Vec<Message>) {
+        let quorum = (self.leader.current.is_leader && !messages.is_empty()).then(|| self.node.quorum());
+        self.outgoing.queue(messages, quorum, self.clock.now);
     }
 
     /// Adds the hints about space, lag and history, and passes the messages of this step to the transport.
     pub(super) fn flush_messages(&mut self) {
-        self.deferred.flush(self.now, &mut self.outgoing);
-        self.distances.on_sent(&self.outgoing, self.now);
-        if self.outgoing.is_empty() {
+        let mut messages = self.outgoing.take_due(self.clock.now);
+        if messages.is_empty() {
             return;
         }
         let room = Some(self.own_room()).filter(|room| *room != UNLIMITED);
-        let mut messages = mem::take(&mut self.outgoing);
         for message in &mut messages {
             let hints = match message.kind {
                 MessageKind::Append => {
-                    Hints::Append { previous_fingerprint: self.previous_fingerprint(message) }
+                    Hints::Append { previous_fingerprint: self.history().previous_fingerprint(message) }
                 }
                 MessageKind::Heartbeat => Hints::Heartbeat {
                     leader_commit: Some(self.node.commit()),
                     is_out_of_space: self.quorum_space.is_exhausted,
-                    history: self.history(message),
+                    history: self.history().hint(message),
                 },
                 _ if message.is_positive_response() => Hints::Response { room, notice_state: None },
                 _ => Hints::None,
             };
             message.encode_hints(hints);
         }
-        self.transport.send(messages);
-        self.needs_flush = self.flusher.is_some();
+        self.outgoing.send(messages);
     }
 
-    /// For a thread that will not unlock raft soon.
-    pub(crate) fn flush_now(&mut self) {
-        if mem::take(&mut self.needs_flush) {
-            self.flusher.iter().for_each(|flusher| flusher.flush());
+    /// Runs after the outputs of each step.
+    pub(super) fn ask_witness(&mut self) {
+        if !self.node.has_witness() {
+            return;
+        }
+        let inputs = WitnessInputs {
+            is_stopping: self.shutdown.has_begun(),
+            is_disk_stalled: self.storage.is_blocked()
+                || self.storage.stalled_ticks() > self.clock.election_ticks,
+            is_peer_disk_full: self.quorum_space.has_full_followers(),
+        };
+        if let Some(request) = self.node.next_witness_request(inputs) {
+            self.outgoing.transport.ask_witness(request);
         }
     }
 }

@@ -126,20 +126,14 @@ impl<S: ReplicatedState> RaftCore<S> {
     /// Records a proposal that frees space. It does not extend a wait, or proposals could wait forever.
     pub(super) fn expect_space(&mut self) {
         let space = &mut self.quorum_space;
-        if space.is_exhausted && !self.node.is_sole_voter() && self.tick > space.reclaim_until {
-            space.reclaim_until = self.tick + RECLAIM_ELECTIONS * self.election_ticks;
+        if space.is_exhausted && !self.node.is_sole_voter() && self.clock.tick > space.reclaim_until {
+            space.reclaim_until = self.clock.tick + RECLAIM_ELECTIONS * self.clock.election_ticks;
         }
     }
 
     /// Whether a batch without room is tried again at the next tick.
     pub(super) fn may_wait_for_space(&self, batch: &ProposalBatch<S::Ticket>) -> bool {
-        self.tick < self.quorum_space.reclaim_until && !batch.frees_space() && batch.term().is_none()
-    }
-
-    /// Returns the batches that wait for space to the other waiting ones.
-    pub(super) fn retry_without_room(&mut self) {
-        let tick = self.tick;
-        self.waiting.extend(self.without_room.drain(..).map(|batch| (tick, batch)));
+        self.clock.tick < self.quorum_space.reclaim_until && !batch.frees_space() && batch.term().is_none()
     }
 
     pub(super) fn record_room(&mut self, member: u64, room: u64) {

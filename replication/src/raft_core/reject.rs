@@ -1,52 +1,39 @@
 //! Rejects proposals that time out or cannot be completed.
 
-use std::mem;
-
-use super::RaftCore;
+use super::clock::Clock;
+use super::proposals::Proposals;
 use crate::proposals::batch::ProposalBatch;
 use crate::proposals::pending::{AppendedBatch, SentAt};
-use crate::state_machine::{RejectReason, ReplicatedState};
+use crate::state_machine::{Inspect, RejectReason, ReplicatedState};
 
-impl<S: ReplicatedState> RaftCore<S> {
-    /// Rejects requests that have waited too long, or for a leader that is gone. Runs every tick.
-    pub(super) fn expire(&mut self) {
-        let before = self.tick.saturating_sub(self.request_timeout);
-        self.reads.expire(before);
-        self.relay.expire(self.tick.saturating_sub(2 * self.election_ticks));
-        if self.leadership.leader != 0 {
-            self.last_leader_tick = self.tick;
-        } else if self.tick - self.last_leader_tick > 2 * self.election_ticks {
-            self.reject_in_flight(RejectReason::LeaderChanged);
-        }
+impl<S: ReplicatedState> Proposals<S> {
+    /// Rejects those that have waited too long. `term` is that of the last published entry. Runs every tick.
+    pub(super) fn expire(&mut self, clock: &Clock, term: u64, can_propose: bool) {
+        let before = clock.tick.saturating_sub(clock.request_timeout);
         // After a later term's entry, only the old leader can forward an unbound proposal, and it does so at once.
-        let is_superseded =
-            |sent: SentAt| sent.term < self.applied.term && sent.tick + self.election_ticks <= self.tick;
+        let is_superseded = |sent: SentAt| sent.term < term && sent.tick + clock.election_ticks <= clock.tick;
         for lost in self.pending.take_expired(|sent| sent.tick < before || is_superseded(sent)) {
             self.reject_one(lost.ticket, lost.bytes, RejectReason::LeaderChanged);
         }
-        while !self.accepts_proposals()
-            && let Some((_, batch)) = self.waiting.pop_front_if(|(arrived_at, _)| *arrived_at < before)
-        {
-            self.reject_batch(batch, RejectReason::NoLeader);
-        }
-        while !self.accepts_proposals()
-            && let Some((_, change, ticket)) = self.changes.pop_front_if(|(tick, ..)| *tick < before)
-        {
-            self.reject_one(ticket, change.context.len(), RejectReason::NoLeader);
+        if !can_propose {
+            self.reject_waiting(before, RejectReason::NoLeader);
         }
     }
 
-    /// Rejects all proposals and reads. A proposal in flight may still be applied, so it never gets `NoLeader`.
+    /// A proposal in flight may still be applied, so it never gets `NoLeader`.
     pub(super) fn reject_callers(&mut self, why: RejectReason) {
         self.reject_in_flight(if why == RejectReason::NoLeader { RejectReason::LeaderChanged } else { why });
-        self.retry_without_room();
-        for (_, batch) in mem::take(&mut self.waiting) {
+        self.retry_without_room(0);
+        self.reject_waiting(u64::MAX, why);
+    }
+
+    fn reject_waiting(&mut self, before: u64, why: RejectReason) {
+        while let Some((_, batch)) = self.waiting.pop_front_if(|(tick, _)| *tick < before) {
             self.reject_batch(batch, why);
         }
-        for (_, change, ticket) in mem::take(&mut self.changes) {
+        while let Some((_, change, ticket)) = self.changes.pop_front_if(|(tick, ..)| *tick < before) {
             self.reject_one(ticket, change.context.len(), why);
         }
-        self.reads.reject_all(why);
     }
 
     pub(super) fn reject_in_flight(&mut self, why: RejectReason) {
@@ -61,7 +48,7 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     /// Rejects a batch's remaining callers, and releases the reservation of the whole batch.
     pub(super) fn reject_appended(&mut self, batch: AppendedBatch<S::Ticket>, why: RejectReason) {
-        self.apply.notices.release(batch.count - batch.callers.len(), 0);
+        self.outcomes.release(batch.count - batch.callers.len(), 0);
         self.reject_all(batch.callers.into_iter().map(|caller| caller.ticket), batch.bytes, why);
     }
 
@@ -77,12 +64,45 @@ impl<S: ReplicatedState> RaftCore<S> {
         why: RejectReason,
     ) {
         let tickets = tickets.into_iter();
-        self.apply.notices.release(tickets.len(), bytes);
+        self.outcomes.release(tickets.len(), bytes);
         self.failed += tickets.len() as u64;
-        self.apply.notices.rejections.extend(tickets.map(|ticket| (ticket, why)));
+        self.outcomes.rejections.extend(tickets.map(|ticket| (ticket, why)));
     }
 
     pub(super) fn reject_one(&mut self, ticket: S::Ticket, bytes: usize, why: RejectReason) {
         self.reject_all([ticket], bytes, why);
+    }
+
+    /// A proposal for one term does not wait for another leader.
+    pub(super) fn reject_term_bound(&mut self) {
+        while let Some(at) = self.waiting.iter().position(|(_, batch)| batch.term().is_some()) {
+            let (_, batch) = self.waiting.remove(at).expect("it was found there");
+            self.reject_batch(batch, RejectReason::NotLeader);
+        }
+    }
+
+    /// Rejects the proposals that the state machine cannot apply, and returns the rest.
+    pub(super) fn reject_unknown(
+        &mut self,
+        batch: ProposalBatch<S::Ticket>,
+        state: &dyn Inspect,
+    ) -> Option<ProposalBatch<S::Ticket>> {
+        let is_known = |proposal: &[u8]| !proposal.is_empty() && state.request_id(proposal).is_some();
+        if batch.is_validated || batch.proposals().all(is_known) {
+            return Some(batch);
+        }
+        let (kept, removed, bytes) = batch.retain(|proposal, _, _| is_known(proposal));
+        self.reject_all(removed, bytes, RejectReason::Unknown);
+        kept
+    }
+
+    /// The leader of `term` has no space for these proposals. Rule current-rejection: that says nothing about a
+    /// proposal that was resent since.
+    pub(super) fn reject_forwarded(&mut self, ids: &[u64], term: u64) {
+        for &id in ids {
+            if let Some(rejected) = self.pending.take_sent_by(id, term) {
+                self.reject_one(rejected.ticket, rejected.bytes, RejectReason::NoSpace);
+            }
+        }
     }
 }

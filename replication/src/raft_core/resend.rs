@@ -16,76 +16,105 @@
 //! Proposals to an etcd leader and membership changes are not bound. They fail with `LeaderChanged` (`reject.rs`).
 
 use std::collections::VecDeque;
-use std::sync::atomic::Ordering;
 
-use mutants::fault;
-
-use super::RaftCore;
+use super::clock::Clock;
+use super::proposals::Proposals;
 use crate::proposals::batch::ProposalBatch;
 use crate::proposals::pending::{AppendedBatch, Forwarded, Original};
-use crate::state_machine::{Leadership, RejectReason, ReplicatedState};
+use crate::read_index::pending::PendingReads;
+use crate::state_machine::{Inspect, Leadership, RejectReason, ReplicatedState};
 
-impl<S: ReplicatedState> RaftCore<S> {
+impl<S: ReplicatedState> Proposals<S> {
     /// Call this when all committed entries before the first one of `term` have been matched to their callers.
-    pub(super) fn resend_forwarded(&mut self, term: u64) {
+    pub(super) fn resend_forwarded(&mut self, term: u64, state: &dyn Inspect, clock: &Clock) {
         for Forwarded { ticket, original, .. } in self.pending.take_bound_before(term) {
             let Original { data, arrival_tick } = original.expect("only those are taken");
-            self.resend(&data, ticket, arrival_tick);
+            self.resend(&data, ticket, arrival_tick, state, clock);
         }
     }
 
     /// Another leader has replaced the entries of the batch's remaining callers.
-    pub(super) fn resend_overwritten(&mut self, mut batch: AppendedBatch<S::Ticket>) {
+    pub(super) fn resend_overwritten(
+        &mut self,
+        mut batch: AppendedBatch<S::Ticket>,
+        state: &dyn Inspect,
+        clock: &Clock,
+    ) {
         let Some(Original { data, arrival_tick }) = batch.original.take() else {
             return self.reject_appended(batch, RejectReason::Overwritten);
         };
         let applied_bytes = data.len() - batch.callers.iter().map(|caller| caller.length()).sum::<usize>();
-        self.apply.notices.release(batch.count - batch.callers.len(), applied_bytes);
+        self.outcomes.release(batch.count - batch.callers.len(), applied_bytes);
         let mut rest = data.slice(applied_bytes..);
         for caller in batch.callers {
             let proposal = rest.split_to(caller.length());
             match caller.has_left {
                 true => self.reject_one(caller.ticket, proposal.len(), RejectReason::Overwritten),
-                false => self.resend(&proposal, caller.ticket, arrival_tick),
+                false => self.resend(&proposal, caller.ticket, arrival_tick, state, clock),
             }
         }
     }
 
     /// The proposal keeps its reservation in the queue, and its place among the waiting ones.
-    fn resend(&mut self, proposal: &[u8], ticket: S::Ticket, arrival_tick: u64) {
-        if arrival_tick + self.request_timeout < self.tick {
+    fn resend(
+        &mut self,
+        proposal: &[u8],
+        ticket: S::Ticket,
+        arrival_tick: u64,
+        state: &dyn Inspect,
+        clock: &Clock,
+    ) {
+        if arrival_tick + clock.request_timeout < clock.tick {
             return self.reject_one(ticket, proposal.len(), RejectReason::Overwritten);
         }
         let mut batch = ProposalBatch::new(proposal.len(), VecDeque::new(), None);
-        batch.push(proposal, ticket, self.state.inspect().space_effect(proposal));
+        batch.push(proposal, ticket, state.space_effect(proposal));
         let place = self.waiting.partition_point(|(tick, _)| *tick <= arrival_tick);
         self.waiting.insert(place, (arrival_tick, batch));
-        self.status.cells().proposals_resent.fetch_add(1, Ordering::Relaxed);
+        self.resent += 1;
     }
+}
 
-    /// Call this before `self.leadership` changes to `new`.
-    pub(super) fn prepare_for_leader(&mut self, new: Leadership) {
-        fault!(FailoverFault::ResendsAtNewTerm, self.resend_forwarded(new.term));
-        self.reads.leadership_changed();
+/// The leader that requests wait for.
+#[derive(Default)]
+pub(super) struct KnownLeader {
+    pub(super) current: Leadership,
+    /// The last tick at which a leader was known.
+    last_known: u64,
+    /// Until this tick, requests wait for the election that has just begun.
+    election_ends: u64,
+}
+
+impl KnownLeader {
+    pub(super) fn set(&mut self, new: Leadership, clock: &Clock) {
         if new.leader != 0 {
             self.election_ends = 0;
-        } else if self.leadership.leader != 0 && new.term > self.leadership.term {
+        } else if self.current.leader != 0 && new.term > self.current.term {
             // A quorum has agreed to this election. A member that is cut off does not raise its term.
-            self.election_ends = self.tick + self.election_ticks / 2 + 1;
+            self.election_ends = clock.tick + clock.election_ticks / 2 + 1;
         }
+        self.current = new;
     }
 
-    pub(super) fn expects_leader(&self) -> bool {
-        self.leadership.leader != 0 || self.tick < self.election_ends
+    /// Returns the number of ticks since a leader was known.
+    pub(super) fn tick(&mut self, clock: &Clock) -> u64 {
+        if self.current.leader != 0 {
+            self.last_known = clock.tick;
+        }
+        clock.tick - self.last_known
+    }
+
+    pub(super) fn is_expected(&self, clock: &Clock) -> bool {
+        self.current.leader != 0 || clock.tick < self.election_ends
     }
 
     /// Rule repeat-reads. Without an election in progress, the callers are better off at another member.
-    pub(super) fn repeat_reads(&mut self) {
-        self.reads.interrupt_uncommitted(self.node.commit());
-        if self.leadership.leader != 0 {
-            self.reads.repeat_interrupted();
-        } else if !self.expects_leader() {
-            self.reads.reject_interrupted();
+    pub(super) fn repeat_reads(&self, reads: &mut PendingReads, commit: u64, clock: &Clock) {
+        reads.interrupt_uncommitted(commit);
+        if self.current.leader != 0 {
+            reads.repeat_interrupted();
+        } else if !self.is_expected(clock) {
+            reads.reject_interrupted();
         }
     }
 }

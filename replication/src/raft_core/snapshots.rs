@@ -27,7 +27,7 @@ use crate::storage::markers::MarkerFile;
 impl<S: ReplicatedState> RaftCore<S> {
     /// Whether a snapshot waits, and the log and the apply stage have finished everything before it.
     pub(crate) fn can_install(&self) -> bool {
-        self.snapshot_to_install.is_some()
+        self.incoming.snapshot_to_install.is_some()
             && !self.storage.has_job()
             && !self.storage.has_jobs_in_flight()
             && !self.state.is_borrowed()
@@ -37,11 +37,11 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     /// Installs the received snapshot if the node needs it.
     pub(crate) fn install_snapshot(&mut self) -> Result<(), Error> {
-        let Some(ReceivedSnapshot { from, term, snapshot }) = self.snapshot_to_install.take() else {
+        let Some(ReceivedSnapshot { from, term, snapshot }) = self.incoming.snapshot_to_install.take() else {
             return Ok(());
         };
-        self.flush_now();
-        self.compare_snapshot(from, term, snapshot.at)?;
+        self.outgoing.flush_now();
+        self.history().compare_snapshot(from, term, snapshot.at)?;
         // Raft only responds to a snapshot of committed entries, so that one needs no disk.
         let has_space = snapshot.at.index < self.node.commit()
             || (self.storage.is_idle()
@@ -56,7 +56,7 @@ impl<S: ReplicatedState> RaftCore<S> {
             Ok(Some(output)) if output.install.is_some() => return self.install(snapshot, output),
             Ok(Some(output)) => self.handle_output(output),
             Ok(None) => {}
-            Err(why) => self.record_dropped(from, why),
+            Err(why) => self.incoming.record_dropped(from, why),
         }
         self.markers.end_installing()
     }
@@ -76,8 +76,8 @@ impl<S: ReplicatedState> RaftCore<S> {
             self.on_leadership_change(leadership);
         }
         // Rule no-resend-after-snapshot: this member cannot know whether the snapshot includes them.
-        self.reject_in_flight(RejectReason::LeaderChanged);
-        self.publish_now()?;
+        self.proposals.reject_in_flight(RejectReason::LeaderChanged);
+        self.apply_now(Some(0))?;
         let state = self.state.machine();
         state.install_snapshot(snapshot);
         if state.last_applied() != at {
@@ -90,19 +90,12 @@ impl<S: ReplicatedState> RaftCore<S> {
         })?;
         self.markers.end_installing()?;
         let applied = at;
-        fault!(Mutant::OldIndexAfterSnapshot, let applied = self.applied);
-        (self.apply.started, self.apply.needs_publish, self.members_changed) = (applied, true, true);
+        fault!(Mutant::OldIndexAfterSnapshot, let applied = self.apply.published);
+        (self.apply.started, self.apply.needs_publish, self.apply.members_changed) = (applied, true, true);
         self.handle_output(Output { persist: Persist { can_wait: true, ..Persist::default() }, ..output });
-        self.publish_now()?;
+        self.apply_now(Some(0))?;
         self.node.applied(at.index);
         Ok(())
-    }
-
-    /// Runs the apply stage on this thread, without new entries or maintenance.
-    fn publish_now(&mut self) -> Result<(), Error> {
-        let Some(mut stage) = self.take_apply(Some(0))? else { return Ok(()) };
-        stage.run(&mut ());
-        self.complete_apply(stage)
     }
 
     /// Raft knows only of published entries, so the snapshot is at least as new as it assumes.
@@ -110,9 +103,9 @@ impl<S: ReplicatedState> RaftCore<S> {
         if self.state.is_borrowed() {
             return;
         }
-        for (to, term) in self.snapshots.drain(..) {
+        for (to, term) in self.outgoing.snapshots.drain(..) {
             if self.node.is_leader() && self.node.term() == term {
-                self.transport.send_snapshot(to, term, self.state.machine().take_snapshot());
+                self.outgoing.transport.send_snapshot(to, term, self.state.machine().take_snapshot());
             }
         }
     }

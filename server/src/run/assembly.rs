@@ -187,7 +187,7 @@ pub(super) fn assemble(
         member::assemble(store, options, dependencies, environment, start_raft)?;
     info!(
         cores = config.cores.get(),
-        write_mode = raft.driver.cores().name(),
+        write_mode = raft.driver.policy().name(),
         loops = loops.inbox().loops(),
         compression_threads,
         password_threads = member.authorizer.passwords.max_threads(),

@@ -114,6 +114,7 @@ fn exit(error: &(dyn Error + 'static)) -> ! {
     repair::attempt(error);
     let cause = match error.downcast_ref() {
         Some(replication::Error::Diverged { .. }) => "the data is from another history than the leader's",
+        Some(replication::Error::SafetyViolation { .. }) => "a check failed",
         _ if error.is::<DuplicateError>() => "another process has this member's id",
         _ => "storage failed",
     };

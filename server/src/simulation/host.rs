@@ -196,6 +196,7 @@ impl World {
             self.send_snapshot(id, to, term, snapshot);
         }
         match (outbox.stopped, result) {
+            (_, Err(error @ replication::Error::SafetyViolation { .. })) => panic!("member {id}: {error}"),
             (Some(why), _) => self.stopped(id, &anyhow::anyhow!(why)),
             (None, Err(error)) => self.stopped(id, &error.into()),
             (None, Ok(value)) => {

@@ -5,7 +5,7 @@ use std::fmt;
 use mutants::{MUTANTS, Mutant};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use replication::Cores;
+use replication::WritePolicy;
 
 pub(super) type Millis = u64;
 
@@ -186,8 +186,12 @@ pub(super) struct Settings {
 }
 
 impl Settings {
-    pub(super) fn cores_of(&self, member: u64) -> Cores {
-        if self.spare_cores >> (member % 64) & 1 == 1 { Cores::Spare } else { Cores::Few }
+    pub(super) fn cores_of(&self, member: u64) -> WritePolicy {
+        if self.spare_cores >> (member % 64) & 1 == 1 {
+            WritePolicy::ManyCores
+        } else {
+            WritePolicy::FewCores
+        }
     }
 }
 

@@ -30,7 +30,7 @@ pub enum DriverFault {
     OffersOtherPreparation,
     /// The apply stage leaves a published batch to another worker, and does not ask for one.
     LosesFinishing,
-    /// The timer is not woken to start a worker that was requested.
+    /// A worker counts as active, but no thread runs it.
     StartsNoWorker,
     /// The timer of an idle member is not woken when work comes.
     TicksStayOff,
@@ -44,4 +44,10 @@ pub enum DriverFault {
     AppendsAfterConflict,
     /// An idle event loop ends its thread, and overlooks an item that has arrived meanwhile.
     LoopEndsWithItem,
+    /// The writes in flight leave no worker for raft and apply.
+    LogTakesAllWorkers,
+    /// Entries that were applied early count as committed.
+    PublishesUncommitted,
+    /// A member with peers applies entries while it writes them.
+    AppliesEarlyWithPeers,
 }

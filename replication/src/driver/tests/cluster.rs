@@ -12,8 +12,8 @@ use fake_disk::{Hooked, Operation, Outcome};
 use super::history::{History, Inspector, Machine, RequestId};
 use super::scheduler;
 use crate::{
-    Bootstrap, Config, Cores, Driver, Flush, Identity, InitialMember, LogOpener, Message, MessageKind,
-    PeerInbox, Proposer, ReadGate, Reads, RejectReason, Snapshot, SpaceEffect, Stepper, Transport,
+    Bootstrap, Config, Driver, Flush, Identity, InitialMember, LogOpener, Message, MessageKind, PeerInbox,
+    Proposer, ReadGate, Reads, RejectReason, Snapshot, SpaceEffect, Stepper, Transport, WritePolicy,
 };
 
 /// Virtual CPU times. They differ so widely that a sum shows which of them it includes.
@@ -29,7 +29,7 @@ pub(super) struct Setup {
     pub(super) write_depth: usize,
     pub(super) write_latency: Duration,
     pub(super) has_async_writes: bool,
-    pub(super) cores: Cores,
+    pub(super) policy: WritePolicy,
     pub(super) applies_early: bool,
     pub(super) is_detached: bool,
     pub(super) has_flusher: bool,
@@ -50,6 +50,8 @@ pub(super) struct Device {
     pub(super) fault: Option<(u32, DiskFault)>,
     pub(super) has_failed_write: bool,
     pub(super) max_writes_in_flight: u32,
+    /// Writes do not end while a test holds this lock.
+    pub(super) gate: Arc<scheduler::Mutex<()>>,
     writes_in_flight: u32,
 }
 
@@ -130,10 +132,10 @@ impl Cluster {
             (0..setup.members).map(|member| cluster.start_member(member, setup, network())).collect();
         inboxes.get_or_init(|| cluster.drivers.iter().map(|driver| driver.peers().clone()).collect());
         if setup.members > 1 {
-            scheduler::wait_until_idle();
+            scheduler::settle();
             let campaign = Message { from: 2, to: 1, term: 1, ..Message::empty(MessageKind::TimeoutNow) };
             cluster.drivers[0].peers().deliver(vec![campaign]);
-            scheduler::wait_until_idle();
+            scheduler::settle();
         }
         cluster
     }
@@ -162,7 +164,7 @@ impl Cluster {
         let log = opener.replay(&mut machine).unwrap();
         let mut stepper = Stepper::new(&config, log, machine, Box::new(network)).unwrap();
         stepper.set_write_depth(setup.write_depth);
-        stepper.core.cores = setup.cores;
+        stepper.core.policy = setup.policy;
         Driver::spawn(config, stepper).unwrap()
     }
 
@@ -183,6 +185,8 @@ fn before_operation(device: &Mutex<Device>, operation: Operation, latency: Durat
     if is_write {
         scheduler::spend_cpu_time(WRITE_COST);
         device.lock().unwrap().writes_in_flight += 1;
+        let gate = Arc::clone(&device.lock().unwrap().gate);
+        drop(gate.lock());
         (0..4).for_each(|_| scheduler::sleep(latency / 4));
     }
     let device = &mut *device.lock().unwrap();

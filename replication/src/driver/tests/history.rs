@@ -29,6 +29,8 @@ pub(super) struct History {
     pub(super) delivering: std::sync::Mutex<Vec<ThreadId>>,
     /// For each member: `finish` has not followed `publish_unfinished`. A later batch would hide that.
     pub(super) awaits_finish: Vec<AtomicBool>,
+    /// The first member applies no proposal while a test holds this lock.
+    pub(super) apply_gate: Mutex<()>,
     /// No message is delivered.
     pub(super) is_network_paused: AtomicBool,
 }
@@ -86,6 +88,7 @@ impl History {
             events: Mutex::new(events),
             changed: Condvar::new(),
             disks,
+            apply_gate: Mutex::new(()),
             delivering: std::sync::Mutex::default(),
             awaits_finish: (0..members).map(|_| AtomicBool::new(false)).collect(),
             is_network_paused: AtomicBool::new(false),
@@ -239,6 +242,9 @@ impl Apply for Machine {
     }
 
     fn apply_proposals(&mut self, entries: &mut [Entry], tickets: &mut [Option<RequestId>]) {
+        if self.member == 0 {
+            drop(self.history.apply_gate.lock());
+        }
         let mut events = self.history.events();
         events.longest_run = events.longest_run.max(entries.len());
         drop(events);

@@ -12,8 +12,13 @@
 
 mod cluster;
 mod history;
+mod safety;
 mod scenario;
 pub(crate) mod scheduler;
+#[path = "../../../../wal/threads/src/pool.rs"]
+#[allow(dead_code, unreachable_pub, reason = "it is the file of another crate")]
+mod thread_pool;
+mod workers;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -25,7 +30,7 @@ use test_size::{sized, variable};
 
 use self::cluster::{APPLY_COST, Caller, Cluster, FLUSH_COST, QUEUE_COST, Route, Setup, WRITE_COST};
 use self::scenario::{FIRST_ID, Scenario};
-use crate::Cores;
+use crate::WritePolicy;
 use crate::simulation::check;
 
 const SINGLE_MEMBER_SEEDS: u64 = 2000;
@@ -148,7 +153,7 @@ const IDLE_MEMBER: Setup = Setup {
     write_depth: 1,
     write_latency: Duration::ZERO,
     has_async_writes: true,
-    cores: Cores::Few,
+    policy: WritePolicy::FewCores,
     applies_early: true,
     is_detached: true,
     has_flusher: true,
@@ -160,7 +165,7 @@ type IdleTest = fn(&Cluster, &Caller) -> Result<(), String>;
 fn run_idle(setup: Setup, seed: u64, test: IdleTest) -> Result<(), String> {
     let run = move || {
         let cluster = Cluster::start(setup);
-        scheduler::wait_until_idle();
+        scheduler::settle();
         test(&cluster, &cluster.caller(0))
     };
     scheduler::run(seed, run).flatten()
@@ -176,58 +181,8 @@ fn with_idle_member(test: IdleTest) {
 fn tick_times(count: u32) {
     for _ in 0..count {
         scheduler::tick();
-        scheduler::wait_until_idle();
+        scheduler::settle();
     }
-}
-
-#[test]
-fn a_member_that_runs_maintenance_keeps_one_worker() {
-    with_idle_member(|_, caller| {
-        for ids in [FIRST_ID..FIRST_ID + 8, FIRST_ID + 8..FIRST_ID + 16] {
-            for id in ids.clone() {
-                check!(caller.propose(id, 40, Route::Worker).is_ok(), "proposal {id} is rejected");
-            }
-            ids.for_each(|id| caller.history.wait_for_response(id));
-            tick_times(12);
-            check!(scheduler::threads() == 2, "{} threads with the timer", scheduler::threads());
-        }
-        Ok(())
-    });
-}
-
-#[test]
-fn a_worker_that_cannot_start_is_started_after_later_ticks() {
-    with_idle_member(|_, caller| {
-        caller.history.events().members[0].maintenance_delay = Duration::MAX;
-        check!(caller.propose(FIRST_ID, 40, Route::Worker).is_ok(), "the first proposal is rejected");
-        caller.history.wait_for_response(FIRST_ID);
-        tick_times(340);
-        check!(scheduler::threads() == 1, "a worker is left");
-        scheduler::fail_next_spawns(2);
-        check!(caller.propose(FIRST_ID + 1, 40, Route::Worker).is_ok(), "the second proposal is rejected");
-        scheduler::wait_until_idle();
-        let has_response = || caller.history.events().responses.contains_key(&(FIRST_ID + 1));
-        check!(!has_response(), "a response without a worker");
-        tick_times(8);
-        check!(has_response(), "no worker has started");
-        Ok(())
-    });
-}
-
-#[test]
-fn the_last_worker_ends_after_a_long_pause_and_starts_again_for_a_proposal() {
-    with_idle_member(|_, caller| {
-        caller.history.events().members[0].maintenance_delay = Duration::MAX;
-        for id in FIRST_ID..FIRST_ID + 2 {
-            check!(caller.propose(id, 40, Route::Worker).is_ok(), "proposal {id} is rejected");
-            caller.history.wait_for_response(id);
-            for (ticks, threads) in [(40, 2), (300, 1)] {
-                tick_times(ticks);
-                check!(scheduler::threads() == threads, "{} threads with the timer", scheduler::threads());
-            }
-        }
-        Ok(())
-    });
 }
 
 fn ticks_stop_until_work_comes(_: &Cluster, caller: &Caller) -> Result<(), String> {
@@ -239,7 +194,7 @@ fn ticks_stop_until_work_comes(_: &Cluster, caller: &Caller) -> Result<(), Strin
         check!(runs() <= before + 2, "{} runs of maintenance", runs() - before);
         check!(scheduler::ticking_timers() == 0, "the timer ticks without work");
         check!(caller.propose(id, 40, route).is_ok(), "the proposal is rejected");
-        scheduler::wait_until_idle();
+        scheduler::settle();
         check!(scheduler::ticking_timers() == 1, "no tick will seal the log");
     }
     Ok(())
@@ -288,7 +243,7 @@ fn an_event_loop_completes_a_small_proposal_on_an_idle_member() {
         for (id, (bytes, is_inline)) in (FIRST_ID..).zip([(40, true), (5000, true), (17_000, false)]) {
             check!(caller.propose(id, bytes, Route::EventLoop) == Ok(is_inline), "{bytes} bytes");
             check!(has_inline_response(caller, id) == is_inline, "the response for {bytes} bytes");
-            scheduler::wait_until_idle();
+            scheduler::settle();
         }
         check!(cluster.drivers[0].status().inline_iterations() == 2, "both are counted");
         check!(!caller.proposer.run_inline_or_wake(true), "no proposal is waiting");
@@ -303,7 +258,7 @@ fn an_event_loop_leaves_a_write_to_a_worker_unless_it_certainly_has_space() {
         let mut inline = Vec::new();
         for id in FIRST_ID..FIRST_ID + 20 {
             inline.push(caller.propose(id, 5000, Route::EventLoop) == Ok(true));
-            scheduler::wait_until_idle();
+            scheduler::settle();
             check!(caller.history.events().responses[&id].result.is_ok(), "proposal {id} is rejected");
             cluster.history.disks[0].configure(|disk| disk.full = true);
         }
@@ -318,7 +273,7 @@ fn propose_and_work_completes_a_small_proposal_inline_and_leaves_a_large_one_to_
         for (id, (bytes, is_inline)) in (FIRST_ID..).zip([(40, true), (5000, true), (17_000, false)]) {
             check!(caller.propose(id, bytes, Route::ProposeAndWork).is_ok(), "{bytes} bytes are rejected");
             check!(has_inline_response(caller, id) == is_inline, "the response for {bytes} bytes");
-            scheduler::wait_until_idle();
+            scheduler::settle();
             check!(caller.history.events().responses[&id].result.is_ok(), "{bytes} bytes have failed");
         }
         Ok(())
@@ -337,7 +292,7 @@ fn with_idle_cluster(test: IdleTest) {
 fn the_proposals_of_a_batch_are_applied_in_one_call() {
     with_idle_member(|_, caller| {
         caller.propose_all(&Vec::from_iter((FIRST_ID..FIRST_ID + 12).map(|id| (id, 40))));
-        scheduler::wait_until_idle();
+        scheduler::settle();
         let events = caller.history.events();
         check!(events.longest_run == 12 && events.responses.len() == 12, "{} in a call", events.longest_run);
         check!(events.violations.is_empty(), "{:?}", events.violations);
@@ -352,7 +307,7 @@ fn a_leader_steps_once_before_its_write_and_once_after_it() {
         let steps = || cluster.drivers[0].status().cells().steps.load(Ordering::Relaxed);
         let before = steps();
         check!(caller.propose(FIRST_ID, 40, Route::EventLoop).is_ok(), "the proposal is rejected");
-        scheduler::wait_until_idle();
+        scheduler::settle();
         check!(steps() == before + 2, "{} steps", steps() - before);
         Ok(())
     });
@@ -369,7 +324,7 @@ fn each_stage_is_charged_only_its_own_cpu_time() {
             time.mean_nanos.store(1 << 50, Ordering::Relaxed);
         }
         check!(caller.propose(FIRST_ID, 40, Route::Worker).is_ok(), "the proposal is rejected");
-        scheduler::wait_until_idle();
+        scheduler::settle();
         let times = BTreeMap::from_iter(status.stage_cpu_times());
         let costs = [("raft", QUEUE_COST), ("send", FLUSH_COST), ("log", WRITE_COST), ("apply", APPLY_COST)];
         check!(costs.iter().all(|&(stage, cost)| (cost..10 * cost).contains(&times[stage])), "{times:?}");
@@ -382,10 +337,10 @@ fn on_few_cores_proposals_wait_for_the_commit_of_a_large_batch() {
     with_idle_cluster(|cluster, caller| {
         cluster.history.is_network_paused.store(true, Ordering::Relaxed);
         caller.propose_all(&Vec::from_iter((FIRST_ID..FIRST_ID + 8).map(|id| (id, 40))));
-        scheduler::wait_until_idle();
+        scheduler::settle();
         let (start, before) = (scheduler::now(), cluster.drivers[0].status().last_index());
         check!(caller.propose(FIRST_ID + 8, 40, Route::Worker).is_ok(), "the proposal is rejected");
-        scheduler::wait_until_idle();
+        scheduler::settle();
         check!(cluster.drivers[0].status().last_index() == before + 1, "the proposal waits forever");
         check!(scheduler::now() > start + Duration::from_millis(1), "the proposal has not waited");
         Ok(())
@@ -397,7 +352,7 @@ fn the_thread_that_delivers_peer_messages_applies_nothing() {
     with_idle_cluster(|_, caller| {
         for id in FIRST_ID..FIRST_ID + 30 {
             check!(caller.propose(id, 40, Route::EventLoop).is_ok(), "proposal {id} is rejected");
-            scheduler::wait_until_idle();
+            scheduler::settle();
             check!(!caller.history.events().responses[&id].is_from_delivery, "proposal {id}");
         }
         Ok(())
@@ -411,7 +366,7 @@ fn a_follower_whose_appends_are_merged_gets_all_entries() {
             check!(caller.propose(id, 40, Route::Worker).is_ok(), "proposal {id} is rejected");
             caller.history.wait_for_response(id);
         }
-        scheduler::wait_until_idle();
+        scheduler::settle();
         let events = cluster.history.events();
         check!(events.violations.is_empty(), "{:?}", events.violations);
         check!(events.members.iter().all(|member| member.published.len() == 60), "a member lacks entries");

@@ -1,4 +1,4 @@
-//! One random run: callers, ticks, a failing disk and a stop, all at the same time. Then the checks.
+//! One random run: callers, ticks, failing disks and starts of threads, and a stop, all at once. Then the checks.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -12,7 +12,7 @@ use super::cluster::{Caller, Cluster, DiskFault, Route, Setup};
 use super::history::{Events, RequestId};
 use super::scheduler;
 use crate::simulation::check;
-use crate::{Cores, RejectReason, Status};
+use crate::{RejectReason, Status, WritePolicy};
 
 /// No other part of the log has eight equal bytes of this value or the following ones.
 pub(super) const FIRST_ID: RequestId = 100;
@@ -33,6 +33,8 @@ pub(super) struct Scenario {
     /// With `Some`, the members stop after the main thread has yielded this often. Otherwise they stop when idle.
     stops_after: Option<u32>,
     is_killed: bool,
+    /// This many starts of threads fail once the members run.
+    failing_starts: usize,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -56,7 +58,7 @@ impl Scenario {
             write_depth: *[1, 2, wal::MAX_WRITES_IN_FLIGHT].choose(random).unwrap(),
             write_latency: Duration::from_micros(*[0, 1000].choose(random).unwrap()),
             has_async_writes: random.random_bool(0.7),
-            cores: if random.random() { Cores::Few } else { Cores::Spare },
+            policy: if random.random() { WritePolicy::FewCores } else { WritePolicy::ManyCores },
             applies_early: random.random_bool(0.8),
             is_detached: random.random_bool(0.85),
             has_flusher: random.random_bool(0.8),
@@ -72,6 +74,7 @@ impl Scenario {
             faulty_member: random.random_range(0..members),
             stops_after: random.random_bool(0.4).then(|| random.random_range(0..100)),
             is_killed: random.random_bool(0.15),
+            failing_starts: *[0, 0, 2, usize::MAX].choose(random).unwrap(),
         }
     }
 
@@ -102,6 +105,7 @@ impl Scenario {
     fn run_threads(&self) -> Result<Coverage, String> {
         let mut cluster = Cluster::start(self.setup);
         cluster.devices[self.faulty_member].lock().unwrap().fault = self.fault;
+        scheduler::fail_next_spawns(self.failing_starts);
         let mut threads = Vec::new();
         for (number, requests) in self.callers.iter().cloned().enumerate() {
             let caller = cluster.caller(number % self.setup.members);
@@ -121,7 +125,7 @@ impl Scenario {
                 Ok(())
             }
             None => {
-                scheduler::wait_until_idle();
+                scheduler::settle();
                 self.check_idle(&cluster)
             }
         };

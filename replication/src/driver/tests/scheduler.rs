@@ -13,8 +13,10 @@ use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use shuttle::scheduler::{Schedule, Scheduler, Task, TaskId};
-pub(crate) use shuttle::sync::{Mutex, MutexGuard};
+pub(crate) use shuttle::sync::{Condvar, Mutex, MutexGuard};
 pub(crate) use shuttle::thread::{JoinHandle, Thread, current, park};
+
+pub(crate) use super::thread_pool::Pool as ThreadPool;
 
 /// The `Config::tick` of every driver that runs here.
 pub(crate) const TICK: Duration = Duration::from_secs(3600);
@@ -29,6 +31,8 @@ thread_local! {
     static WAITING_FOR_TICK: RefCell<Vec<Thread>> = const { RefCell::new(Vec::new()) };
     /// Timers that skip ticks, with the ends of their timeouts.
     static SKIPPING_TICKS: RefCell<Vec<(Instant, Thread)>> = const { RefCell::new(Vec::new()) };
+    /// Threads whose idle timeout passes with the next tick.
+    static IDLE_THREADS: RefCell<Vec<Arc<Condvar>>> = const { RefCell::new(Vec::new()) };
     static WAITING_FOR_IDLE: Cell<Option<TaskId>> = const { Cell::new(None) };
 }
 
@@ -41,6 +45,7 @@ pub(crate) fn run<R: Send + 'static>(
     SKIPPING_TICKS.take();
     WAITING_FOR_IDLE.take();
     THREADS.take();
+    IDLE_THREADS.take();
     FAILING_SPAWNS.take();
     let mut config = shuttle::Config::new();
     config.stack_size = 1 << 20;
@@ -67,14 +72,14 @@ pub(crate) fn run<R: Send + 'static>(
 }
 
 pub(crate) fn spawn<R: Send + 'static>(
-    name: String,
+    kind: threads::Kind,
     run: impl FnOnce() -> R + Send + 'static,
 ) -> io::Result<JoinHandle<R>> {
     if FAILING_SPAWNS.replace(FAILING_SPAWNS.get().saturating_sub(1)) > 0 {
         return Err(io::Error::other("no thread"));
     }
     THREADS.set(THREADS.get() + 1);
-    shuttle::thread::Builder::new().name(name).spawn(move || {
+    shuttle::thread::Builder::new().name(kind.name().to_owned()).spawn(move || {
         let result = run();
         THREADS.set(THREADS.get() - 1);
         result
@@ -119,6 +124,18 @@ pub(crate) fn park_timeout(timeout: Duration) {
     WAITING_FOR_TICK.with_borrow_mut(|threads| threads.retain(|thread| thread.id() != current().id()));
 }
 
+/// Also returns whether the idle timeout has passed.
+pub(crate) fn wait_until_idle<'a, T>(
+    condvar: &Arc<Condvar>,
+    guard: MutexGuard<'a, T>,
+) -> (MutexGuard<'a, T>, bool) {
+    let end = now() + threads::IDLE_TIMEOUT;
+    IDLE_THREADS.with_borrow_mut(|idle| idle.push(Arc::clone(condvar)));
+    let guard = condvar.wait(guard).unwrap();
+    IDLE_THREADS.with_borrow_mut(|idle| idle.retain(|other| !Arc::ptr_eq(other, condvar)));
+    (guard, now() >= end)
+}
+
 /// Lets other threads run, and then advances the clock to the end of the sleep.
 pub(super) fn sleep(duration: Duration) {
     let end = now() + duration;
@@ -129,6 +146,7 @@ pub(super) fn sleep(duration: Duration) {
 /// Advances the clock by one tick.
 pub(super) fn tick() {
     NOW.set(now() + TICK);
+    IDLE_THREADS.with_borrow(Vec::clone).iter().for_each(|thread| thread.notify_one());
     let due: Vec<_> =
         SKIPPING_TICKS.with_borrow_mut(|timers| timers.extract_if(.., |(end, _)| *end <= now()).collect());
     WAITING_FOR_TICK.take().iter().chain(due.iter().map(|(_, timer)| timer)).for_each(Thread::unpark);
@@ -140,7 +158,7 @@ pub(super) fn ticking_timers() -> usize {
 }
 
 /// Returns when every other thread is blocked or has ended. Only one thread may use it.
-pub(super) fn wait_until_idle() {
+pub(super) fn settle() {
     WAITING_FOR_IDLE.set(Some(shuttle::current::me()));
     shuttle::thread::yield_now();
     WAITING_FOR_IDLE.set(None);

@@ -7,7 +7,7 @@ use std::{fmt, io, mem};
 
 use front::loops::Listener;
 use prometheus::GaugeVec;
-use replication::{Cores, Flush, Message, MessageKind};
+use replication::{Flush, Message, MessageKind, WritePolicy};
 use threads::CoreCount;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
@@ -42,9 +42,10 @@ impl Peers {
     /// Like [`Peers::new`], for this many cores instead of the machine's.
     #[doc(hidden)]
     pub fn with_cores(client: Client, options: Options, metrics: Metrics, cores: CoreCount) -> Peers {
+        let offloads = WritePolicy::of(cores).offloads_sending();
         Peers(Arc::new(Shared {
             unflushed: Mutex::default(),
-            max_inline_bytes: if Cores::of(cores) == Cores::Few { usize::MAX } else { MAX_INLINE_BYTES },
+            max_inline_bytes: if offloads { MAX_INLINE_BYTES } else { usize::MAX },
             client,
             label: hex(options.member_id),
             process: duplicate::new_process_id(options.member_id),

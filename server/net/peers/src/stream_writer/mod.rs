@@ -6,7 +6,7 @@
 //! (`socket.rs`).
 //!
 //! A caller may leave large messages to the stream's own thread, so that it can go on with its other streams and the
-//! log. That thread starts on demand, and ends when it is idle.
+//! log. That thread starts on demand, and ends when it is idle. If it cannot start, the caller does its work.
 //!
 //! The locks are taken in the order encoder, socket, state. Raft needs only the last, which is never held for long.
 
@@ -17,19 +17,19 @@ mod socket;
 mod unsent;
 
 use std::future::poll_fn;
-use std::sync::{Arc, Condvar, LazyLock, Mutex, MutexGuard, PoisonError};
-use std::thread;
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use front::NetStream;
 use prometheus::IntCounter;
 use replication::Message;
+use threads::{Kind, Pool};
 use tokio::time;
 
 use self::chunks::ChunkEncoder;
 pub(crate) use self::chunks::StreamCompression;
 use self::link_speed::{LinkSpeed, SentChunk};
-use self::queue::{Flusher, SendQueue};
+use self::queue::SendQueue;
 use self::socket::Socket;
 use self::unsent::Unsent;
 use crate::codec::{Output, StreamKind};
@@ -60,8 +60,6 @@ const MAX_THREAD_WRITES: usize = 8;
 /// Smaller chunks are not compressed.
 const MIN_MEASURED_BYTES: usize = 512;
 
-const THREAD_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
-
 /// The snapshot compression that a peer accepts. Valid for the lifetime of the stream that declared it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Compression {
@@ -80,8 +78,7 @@ pub(crate) struct StreamWriter {
     encoder: Mutex<ChunkEncoder>,
     socket: Mutex<Socket>,
     state: Mutex<State>,
-    /// Wakes the stream's thread.
-    thread_work: Condvar,
+    thread: Pool,
 }
 
 struct State {
@@ -89,7 +86,6 @@ struct State {
     link: LinkSpeed,
     /// When the socket last accepted bytes.
     progress: Instant,
-    has_thread: bool,
     is_closed: bool,
 }
 
@@ -126,10 +122,9 @@ impl StreamWriter {
                 queue,
                 link: LinkSpeed::new(),
                 progress: Instant::now(),
-                has_thread: false,
                 is_closed: false,
             }),
-            thread_work: Condvar::new(),
+            thread: Pool::new(Kind::Replication, 1),
         }
     }
 
@@ -146,11 +141,10 @@ impl StreamWriter {
             return;
         }
         for chunks in 0.. {
-            let is_for_thread = state.queue.queued_bytes() > max_inline_bytes || chunks >= MAX_CALLER_CHUNKS;
-            if is_for_thread && self.start_thread(&mut state) {
-                state.queue.flusher = Flusher::Thread;
+            if state.queue.queued_bytes() > max_inline_bytes || chunks >= MAX_CALLER_CHUNKS {
                 drop(state);
-                return self.thread_work.notify_one();
+                let writer = Arc::clone(self);
+                return self.thread.run(move || writer.flush_on_thread());
             }
             state = self.send_queued(state, 1);
             if !state.queue.continues_flush() {
@@ -159,28 +153,10 @@ impl StreamWriter {
         }
     }
 
-    /// Returns false if the system has no thread for it.
-    fn start_thread(self: &Arc<Self>, state: &mut State) -> bool {
-        if !state.has_thread {
-            let (writer, builder) =
-                (Arc::clone(self), thread::Builder::new().name("graven-stream".to_owned()));
-            state.has_thread = builder.spawn(move || writer.run_thread()).is_ok();
-        }
-        state.has_thread
-    }
-
-    fn run_thread(&self) {
+    fn flush_on_thread(&self) {
         let mut state = lock(&self.state);
-        loop {
-            let is_idle = |state: &mut State| state.queue.flusher != Flusher::Thread && !state.is_closed;
-            let waited = self.thread_work.wait_timeout_while(state, THREAD_IDLE_TIMEOUT, is_idle);
-            state = waited.unwrap_or_else(PoisonError::into_inner).0;
-            if state.queue.flusher != Flusher::Thread {
-                state.has_thread = false;
-                return;
-            }
+        while state.queue.continues_flush() {
             state = self.send_queued(state, MAX_THREAD_WRITES);
-            state.queue.continues_flush();
         }
     }
 
@@ -255,7 +231,6 @@ impl StreamWriter {
         let mut state = lock(&self.state);
         state.is_closed = true;
         state.queue.clear();
-        self.thread_work.notify_one();
     }
 
     /// Runs the stream until it ends, and returns the reason. The socket may accept nothing for `max_wait`. Call

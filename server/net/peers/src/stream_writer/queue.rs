@@ -11,14 +11,6 @@ use replication::Message;
 /// About the encoded size of a message, or of an entry, without its data.
 const FRAMING_BYTES: usize = 32;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Flusher {
-    None,
-    Caller,
-    /// The stream's own thread.
-    Thread,
-}
-
 pub(super) struct SendQueue {
     messages: Vec<Message>,
     /// The bytes of `messages`, of those that are being encoded, and of those that wait for the socket.
@@ -26,7 +18,7 @@ pub(super) struct SendQueue {
     taken_bytes: usize,
     pub(super) unsent_bytes: usize,
     max_bytes: usize,
-    pub(super) flusher: Flusher,
+    is_flushing: bool,
 }
 
 impl SendQueue {
@@ -37,7 +29,7 @@ impl SendQueue {
             taken_bytes: 0,
             unsent_bytes: 0,
             max_bytes,
-            flusher: Flusher::None,
+            is_flushing: false,
         }
     }
 
@@ -61,10 +53,8 @@ impl SendQueue {
 
     /// Whether the caller is now the flusher. It then calls `take` and `continues_flush` until that returns false.
     pub(super) fn begin_flush(&mut self) -> bool {
-        let begins = self.flusher == Flusher::None && !self.messages.is_empty();
-        if begins {
-            self.flusher = Flusher::Caller;
-        }
+        let begins = !self.is_flushing && !self.messages.is_empty();
+        self.is_flushing |= begins;
         begins
     }
 
@@ -78,9 +68,7 @@ impl SendQueue {
         self.taken_bytes = 0;
         let has_more = !self.messages.is_empty();
         fault!(DriverFault::LeavesQueuedMessages, let has_more = false);
-        if !has_more {
-            self.flusher = Flusher::None;
-        }
+        self.is_flushing = has_more;
         has_more
     }
 
