@@ -10,9 +10,11 @@
 
 mod call;
 mod cores;
+mod job_queue;
 mod kind;
 mod pool;
 mod priority;
+mod reserve;
 mod start;
 mod sync;
 
@@ -21,9 +23,11 @@ use std::time::Duration;
 
 pub use call::Call;
 pub use cores::CoreCount;
+pub use job_queue::JobQueue;
 pub use kind::Kind;
-pub use pool::Pool;
+pub use pool::{Hold, Pool};
 pub use priority::lower_priorities_if;
+pub use reserve::Reserve;
 pub use start::{before_each_ends, failed_starts, spawn, spawn_numbered, spawn_scoped};
 
 /// A thread that is not required ends after this long without work.

@@ -33,6 +33,8 @@ struct State {
     sleeping: Vec<Arc<Condvar>>,
     handles: Vec<JoinHandle<()>>,
     is_closed: bool,
+    /// The last [`Hold`] is gone, so the present threads end without a timeout.
+    is_released: bool,
 }
 
 impl Pool {
@@ -50,7 +52,7 @@ impl Pool {
             if state.starting > 0 {
                 state = wait(&self.0.has_changed, state);
             } else if state.threads < state.required {
-                self.start_thread(state)?;
+                self.start_thread(state, None)?;
                 state = self.0.state();
             } else {
                 return Ok(());
@@ -75,16 +77,44 @@ impl Pool {
             thread.notify_one();
         } else if state.threads < self.0.max_threads {
             // The job waits for another thread.
-            let _ = self.start_thread(state);
+            let _ = self.start_thread(state, None);
         }
     }
 
-    fn start_thread(&self, mut state: MutexGuard<'_, State>) -> io::Result<()> {
+    /// Drops `job` and returns false, unless a thread can start it now.
+    pub fn try_run(&self, job: impl FnOnce() + Send + 'static) -> bool {
+        let mut state = self.0.state();
+        let Some(thread) = state.sleeping.pop() else {
+            let may_start = !state.is_closed && state.threads < self.0.max_threads;
+            return may_start && self.start_thread(state, Some(Box::new(job))).is_ok();
+        };
+        state.queue.push_back(Box::new(job));
+        drop(state);
+        thread.notify_one();
+        true
+    }
+
+    /// Whether a job has not got its thread yet.
+    pub fn has_waiting_jobs(&self) -> bool {
+        !self.0.state().queue.is_empty()
+    }
+
+    /// Makes one more thread of a shared pool required, while the result lives.
+    pub fn hold(&self) -> io::Result<Hold> {
+        let hold = Hold(Arc::clone(&self.0));
+        self.0.state().required += 1;
+        self.keep(0).map(|()| hold)
+    }
+
+    fn start_thread(&self, mut state: MutexGuard<'_, State>, first: Option<Job>) -> io::Result<()> {
         state.threads += 1;
         state.starting += 1;
         drop(state);
         let shared = Arc::clone(&self.0);
-        let started = sync::spawn(self.0.kind, move || shared.work());
+        let started = sync::spawn(self.0.kind, move || {
+            first.map(|job| catch_unwind(AssertUnwindSafe(job)));
+            shared.work();
+        });
         let mut state = self.0.state();
         let result = started.map(|handle| state.handles.push(handle));
         if result.is_err() {
@@ -123,6 +153,18 @@ impl Drop for Pool {
     }
 }
 
+/// A required thread of a shared pool. A member inside another program leaves no thread behind.
+pub struct Hold(Arc<Shared>);
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        let mut state = self.0.state();
+        state.required -= 1;
+        state.is_released = state.required == 0 && state.threads > 0;
+        state.sleeping.iter().for_each(|thread| thread.notify_one());
+    }
+}
+
 fn wait<'a>(condvar: &Condvar, state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
     condvar.wait(state).unwrap_or_else(PoisonError::into_inner)
 }
@@ -149,6 +191,7 @@ impl Shared {
                 continue;
             }
             let is_extra = state.threads > state.required;
+            is_idle |= state.is_released && state.required == 0;
             // A start may still fail, and leave this thread as the required one.
             if state.is_closed || is_idle && is_extra && state.starting == 0 {
                 break;
@@ -159,6 +202,7 @@ impl Shared {
             state.sleeping.retain(|other| !Arc::ptr_eq(other, &wake));
         }
         state.threads -= 1;
+        state.is_released &= state.threads > 0;
         if !state.is_closed {
             // A thread's stack is freed only once its handle is gone.
             state.handles.retain(|handle| handle.thread().id() != sync::current().id());

@@ -29,7 +29,7 @@ pub fn spawn<T: Send + 'static>(
     kind: Kind,
     run: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<JoinHandle<T>> {
-    start(kind, kind.name().to_owned(), |builder| builder.spawn(body(kind, run)))
+    spawn_named(kind, kind.name().to_owned(), run)
 }
 
 /// As [`spawn`], with a name such as `loop-3`.
@@ -38,7 +38,19 @@ pub fn spawn_numbered<T: Send + 'static>(
     number: usize,
     run: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<JoinHandle<T>> {
-    start(kind, format!("{}-{number}", kind.name()), |builder| builder.spawn(body(kind, run)))
+    spawn_named(kind, format!("{}-{number}", kind.name()), run)
+}
+
+fn spawn_named<T: Send + 'static>(
+    kind: Kind,
+    name: String,
+    run: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<JoinHandle<T>> {
+    let Some((work, handle)) = crate::reserve::take(&name) else {
+        return start(kind, name, |builder| builder.spawn(body(kind, run)));
+    };
+    work.send(Box::new(move || drop(run()))).expect("a reserved thread waits for its work");
+    Ok(handle)
 }
 
 /// As [`spawn`], for work that borrows.
@@ -50,7 +62,11 @@ pub fn spawn_scoped<'scope, T: Send + 'scope>(
     start(kind, kind.name().to_owned(), |builder| builder.spawn_scoped(scope, body(kind, run)))
 }
 
-fn start<H>(kind: Kind, name: String, spawn: impl FnOnce(Builder) -> io::Result<H>) -> io::Result<H> {
+pub(crate) fn start<H>(
+    kind: Kind,
+    name: String,
+    spawn: impl FnOnce(Builder) -> io::Result<H>,
+) -> io::Result<H> {
     if IS_LOWERED.get() && kind != Kind::Background {
         return Err(io::Error::other(format!("a background thread cannot start {name}")));
     }
@@ -62,7 +78,7 @@ fn start<H>(kind: Kind, name: String, spawn: impl FnOnce(Builder) -> io::Result<
     started.inspect_err(|_| _ = FAILED_STARTS.fetch_add(1, Ordering::Relaxed))
 }
 
-fn body<T>(kind: Kind, run: impl FnOnce() -> T) -> impl FnOnce() -> T {
+pub(crate) fn body<T>(kind: Kind, run: impl FnOnce() -> T) -> impl FnOnce() -> T {
     let inherits_lower = IS_LOWERED.get();
     move || {
         IS_LOWERED.set(inherits_lower || kind == Kind::Background && priority::lower());
