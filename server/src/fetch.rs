@@ -1,41 +1,29 @@
-//! The threads `graven-fetch`, which wait for the device so that event loops and apply need not.
+//! Jobs that wait for the device on `threads::io()`, so that event loops and apply need not.
 //!
-//! Their number bounds the reads in flight. Further jobs wait, and their connections take turns. A job that reads
+//! The reads in flight are bounded. Further jobs wait, and their connections take turns. A job that reads
 //! single pages uses `View::for_random_reads`.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::thread::JoinHandle;
-use std::time::Duration;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use front::grpc::CallId;
-use state::maintenance::priority;
+use threads::JobQueue;
 
 const MAX_THREADS: usize = 64;
-const STACK_BYTES: usize = 512 << 10;
-/// Below the event loops, so that requests for cached keys come first.
-const NICENESS: i32 = 5;
-/// A fetch thread or a read thread ends after this long without work.
-pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Stands for a connection in the jobs that belong to no call.
 const NO_CONNECTION: u64 = u64::MAX;
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// The threads start on demand, and end when they are idle or this is dropped.
-pub(crate) struct FetchThreads(Arc<Shared>);
-
-struct Shared {
-    idle_timeout: Duration,
-    state: Mutex<State>,
-    has_work: Condvar,
+pub(crate) struct FetchThreads {
+    state: Arc<Mutex<State>>,
+    /// Each turn runs the job that is next when the turn starts.
+    turns: JobQueue,
 }
 
 #[derive(Default)]
 struct State {
     queue: FairQueue<Job>,
-    threads: Vec<JoinHandle<()>>,
-    running: usize,
     /// The calls between [`FetchThreads::suspend`] and their end or [`FetchThreads::resume`].
     suspended: HashSet<u128>,
     is_closed: bool,
@@ -43,48 +31,37 @@ struct State {
 
 impl Default for FetchThreads {
     fn default() -> FetchThreads {
-        FetchThreads::new(IDLE_TIMEOUT)
+        FetchThreads { state: Arc::default(), turns: JobQueue::new(threads::io(), MAX_THREADS) }
     }
 }
 
 impl FetchThreads {
-    fn new(idle_timeout: Duration) -> FetchThreads {
-        FetchThreads(Arc::new(Shared { idle_timeout, state: Mutex::default(), has_work: Condvar::new() }))
-    }
-
     /// Queues `job`. A call has at most one job in the queue.
     pub(crate) fn run(&self, call: Option<CallId>, job: impl FnOnce() + Send + 'static) {
-        let mut state = self.0.state();
+        let (job, mut state) = (Box::new(job), lock(&self.state));
         if state.is_closed {
             return;
         }
-        if state.threads.len() < MAX_THREADS.min(state.running + state.queue.jobs.len() + 1) {
-            let shared = Arc::clone(&self.0);
-            let thread = std::thread::Builder::new().name("graven-fetch".to_owned()).stack_size(STACK_BYTES);
-            state.threads.extend(thread.spawn(move || shared.work()).ok());
-        }
-        if state.threads.is_empty() {
-            // No thread can be started. A call must still go on, and other jobs are optional.
+        state.queue.push(call.map(CallId::to_bits), job);
+        // A canceled job leaves its turn behind.
+        if self.turns.waiting() < state.queue.jobs.len() {
             drop(state);
-            if call.is_some() {
-                job();
-            }
-            return;
+            let state = Arc::clone(&self.state);
+            self.turns.run(move || {
+                let job = lock(&state).queue.pop();
+                job.into_iter().for_each(|job| job());
+            });
         }
-        state.queue.push(call.map(CallId::to_bits), Box::new(job));
-        drop(state);
-        self.0.has_work.notify_one();
     }
 
     /// Whether a job would start at once.
     pub(crate) fn has_idle_thread(&self) -> bool {
-        let state = self.0.state();
-        !state.is_closed && state.running + state.queue.jobs.len() < MAX_THREADS
+        !self.turns.is_busy()
     }
 
     /// The call has ended: drops its job, unless that has started.
     pub(crate) fn cancel(&self, call: CallId) {
-        let mut state = self.0.state();
+        let mut state = lock(&self.state);
         state.suspended.remove(&call.to_bits());
         let _dropped_after_unlocking = state.queue.remove(call.to_bits());
         drop(state);
@@ -92,65 +69,26 @@ impl FetchThreads {
 
     /// For a call that must not go on if it ends while its job runs.
     pub(crate) fn suspend(&self, call: CallId) {
-        self.0.state().suspended.insert(call.to_bits());
+        lock(&self.state).suspended.insert(call.to_bits());
     }
 
     /// Returns false if the call has ended since it was suspended.
     pub(crate) fn resume(&self, call: CallId) -> bool {
-        self.0.state().suspended.remove(&call.to_bits())
+        lock(&self.state).suspended.remove(&call.to_bits())
     }
 
     /// Drops the waiting jobs, and waits for the running ones.
     pub(crate) fn join(&self) {
-        // A thread has already reported its panic.
-        self.close().into_iter().for_each(|thread| _ = thread.join());
-    }
-
-    fn close(&self) -> Vec<JoinHandle<()>> {
-        let mut state = self.0.state();
+        let mut state = lock(&self.state);
         state.is_closed = true;
-        let (_queue, threads) = (std::mem::take(&mut state.queue), std::mem::take(&mut state.threads));
+        let _dropped_after_unlocking = std::mem::take(&mut state.queue);
         drop(state);
-        self.0.has_work.notify_all();
-        threads
+        self.turns.join();
     }
 }
 
-impl Drop for FetchThreads {
-    fn drop(&mut self) {
-        self.close();
-    }
-}
-
-impl Shared {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn work(&self) {
-        priority::lower(NICENESS);
-        let mut state = self.state();
-        while !state.is_closed {
-            let Some(job) = state.queue.pop() else {
-                let wait;
-                (state, wait) = self
-                    .has_work
-                    .wait_timeout(state, self.idle_timeout)
-                    .unwrap_or_else(PoisonError::into_inner);
-                if wait.timed_out() && state.queue.jobs.is_empty() {
-                    return state
-                        .threads
-                        .retain(|thread| thread.thread().id() != std::thread::current().id());
-                }
-                continue;
-            };
-            state.running += 1;
-            drop(state);
-            job();
-            state = self.state();
-            state.running -= 1;
-        }
-    }
+fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// First in, first out for each connection, and round-robin between connections.
@@ -221,21 +159,6 @@ mod tests {
     }
 
     #[test]
-    fn idle_threads_end_and_no_job_is_left_behind() {
-        let (threads, (finish, finished)) = (FetchThreads::new(Duration::ZERO), mpsc::channel());
-        for _ in 0..100 {
-            let finish = finish.clone();
-            threads.run(None, move || finish.send(()).unwrap());
-            finished.recv_timeout(test_support::TIMEOUT).unwrap();
-        }
-        let started = std::time::Instant::now();
-        while !threads.0.state().threads.is_empty() {
-            assert!(started.elapsed() < test_support::TIMEOUT, "a thread is left");
-            std::thread::yield_now();
-        }
-    }
-
-    #[test]
     fn jobs_beyond_the_bound_wait() {
         let (threads, device) = (FetchThreads::default(), Arc::new(RwLock::new(())));
         let (stalled, (start, started)) = (device.write().unwrap(), mpsc::channel());
@@ -247,7 +170,7 @@ mod tests {
             });
         }
         started.iter().take(MAX_THREADS).for_each(drop);
-        assert_eq!(threads.0.state().queue.jobs.len(), 5);
+        assert_eq!(lock(&threads.state).queue.jobs.len(), 5);
         assert!(!threads.has_idle_thread());
         drop(stalled);
         started.iter().take(5).for_each(drop);

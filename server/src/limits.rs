@@ -15,6 +15,10 @@ pub(crate) const JSON_PER_BYTE: usize = 4;
 /// the call, but not the work.
 pub(crate) const MAINTENANCE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
+/// The most hashes for clients that run at a time, and that wait.
+pub(crate) const MAX_HASHES: usize = 16;
+pub(crate) const MAX_WAITING_HASHES: usize = 4096;
+
 /// The maximum number of concurrent client snapshots. Each has a thread.
 pub(crate) const MAX_SNAPSHOTS: usize = 64;
 

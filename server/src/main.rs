@@ -94,7 +94,7 @@ fn run(flags: &Flags, config: &MemberConfig) -> Result<Option<i32>> {
     server::program::allow_repair(config);
     let server = Server::open(config)?;
     manager.ready();
-    manager.watch(server.liveness_probe()).context("cannot start the systemd watchdog thread")?;
+    manager.watch(server.liveness_probe())?;
     let signal = signals.wait(&server.removal());
     manager.stopping();
     server.stop()?;
@@ -150,18 +150,13 @@ impl StopSignals {
 
     /// Waits for the signal that starts a graceful shutdown. `None` if the member is removed first.
     fn wait(&mut self, removal: &Removal) -> Option<i32> {
-        let (waiting, removed) = (self.signals.handle(), removal.clone());
-        removal.on_removed(move || {
-            let handle = waiting.clone();
-            let stop = move || {
-                removed.wait();
-                handle.close();
-            };
-            if std::thread::Builder::new().name("graven-removal".into()).spawn(stop).is_err() {
-                waiting.close();
-            }
-        });
-        self.next()
+        let waiting = self.signals.handle();
+        removal.on_removed(move || waiting.close());
+        let signal = self.next();
+        if signal.is_none() {
+            removal.wait();
+        }
+        signal
     }
 
     fn next(&mut self) -> Option<i32> {

@@ -7,11 +7,15 @@ use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
-use std::sync::{Arc, mpsc};
-use std::thread;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 use std::time::Duration;
 
 use front::loops::LoopId;
+use peers::Client;
+use rustix::io::Errno;
+use rustix::net::{SendFlags, send};
+use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
 use crate::member::Continuations;
@@ -21,8 +25,6 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// systemd advises two pings in each interval. A third allows for a slow one.
 const PINGS_PER_INTERVAL: u32 = 3;
-
-const THREAD: &str = "graven-systemd";
 
 /// The connection to the service manager, if there is one.
 #[derive(Debug)]
@@ -63,35 +65,46 @@ impl ServiceManager {
         }
     }
 
-    /// Starts a thread that pings the watchdog while the event loops are alive, if the unit has a watchdog.
-    pub fn watch(&self, mut liveness_probe: LivenessProbe) -> io::Result<()> {
-        let (Some(socket), Some(limit)) = (self.socket.clone(), self.watchdog) else { return Ok(()) };
-        thread::Builder::new().name(THREAD.into()).spawn(move || {
-            loop {
-                if liveness_probe.check() && !notify(&socket, "WATCHDOG=1") {
-                    return;
-                }
-                thread::sleep(limit / PINGS_PER_INTERVAL);
-            }
-        })?;
+    /// Pings the watchdog while the event loops are alive, if the unit has a watchdog.
+    pub fn watch(&self, liveness_probe: LivenessProbe) -> io::Result<()> {
+        let LivenessProbe { client, mut loops } = liveness_probe;
+        self.ping(&client, move || loops.check());
         Ok(())
     }
 
     /// Pings the watchdog without a liveness check, for a member that has no event loops yet.
-    pub(crate) fn ping_until_dropped(&self) -> io::Result<Option<WatchdogPings>> {
-        let (Some(socket), Some(limit)) = (self.socket.clone(), self.watchdog) else { return Ok(None) };
-        let (_running, stopped) = mpsc::channel();
-        let is_running =
-            move || stopped.recv_timeout(limit / PINGS_PER_INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout);
-        let ping = move || while notify(&socket, "WATCHDOG=1") && is_running() {};
-        thread::Builder::new().name(THREAD.into()).spawn(ping)?;
-        Ok(Some(WatchdogPings { _running }))
+    pub(crate) fn ping_until_dropped(&self, client: &Client) -> Option<WatchdogPings> {
+        self.ping(client, || true).map(WatchdogPings)
+    }
+
+    /// Uses the thread of the peer connections, which exists from the start and must not block.
+    fn ping(
+        &self,
+        client: &Client,
+        mut is_alive: impl FnMut() -> bool + Send + 'static,
+    ) -> Option<JoinHandle<()>> {
+        let (socket, limit) = self.socket.clone().zip(self.watchdog)?;
+        Some(client.spawn(async move {
+            loop {
+                if is_alive()
+                    && let Err(error) = send(&socket, b"WATCHDOG=1", SendFlags::DONTWAIT)
+                    && error != Errno::AGAIN
+                {
+                    return warn!(%error, state = "WATCHDOG=1", "cannot notify the init daemon");
+                }
+                tokio::time::sleep(limit / PINGS_PER_INTERVAL).await;
+            }
+        }))
     }
 }
 
 /// Dropping this ends the pings.
-pub(crate) struct WatchdogPings {
-    _running: mpsc::Sender<()>,
+pub(crate) struct WatchdogPings(JoinHandle<()>);
+
+impl Drop for WatchdogPings {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
 }
 
 fn connect(name: &OsStr) -> io::Result<UnixDatagram> {
@@ -113,16 +126,26 @@ fn notify(socket: &UnixDatagram, state: &str) -> bool {
 
 /// Checks that the event loops still process their inboxes.
 pub struct LivenessProbe {
+    client: AssertUnwindSafe<Client>,
+    loops: LoopProbe,
+}
+
+struct LoopProbe {
     continuations: Continuations,
     /// Each loop drops its reference when it processes the post.
     probe: Arc<()>,
 }
 
 impl LivenessProbe {
-    pub(crate) fn new(continuations: Continuations) -> LivenessProbe {
-        LivenessProbe { continuations, probe: Arc::new(()) }
+    pub(crate) fn new(continuations: Continuations, client: Client) -> LivenessProbe {
+        LivenessProbe {
+            client: AssertUnwindSafe(client),
+            loops: LoopProbe { continuations, probe: Arc::new(()) },
+        }
     }
+}
 
+impl LoopProbe {
     /// Whether all loops have processed the last probe. If so, posts another.
     fn check(&mut self) -> bool {
         let is_alive = Arc::strong_count(&self.probe) == 1;
@@ -198,7 +221,8 @@ mod tests {
     #[test]
     fn a_hung_loop_fails_the_liveness_check() {
         let loops = front::loops::Loops::prepare(1);
-        let mut liveness_probe = LivenessProbe::new(Continuations::new(&loops.inbox()));
+        let mut liveness_probe =
+            LoopProbe { continuations: Continuations::new(&loops.inbox()), probe: Arc::new(()) };
         assert!(liveness_probe.check());
         assert!(!liveness_probe.check(), "no loop has processed the probe");
     }

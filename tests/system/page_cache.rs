@@ -54,6 +54,11 @@ fn assert_read_by(server: &Server, name: &str, values: usize) {
     assert!(bytes >= values * VALUE_BYTES / 4);
 }
 
+/// Whether the warm-up of the last start in this log has ended.
+pub(crate) fn has_warmed_up(log: &str) -> bool {
+    log.rfind("into the page cache") > log.rfind("starting an etcd server")
+}
+
 /// Removes all of the database from the page cache, also the mapped pages: a direct write of the same bytes does that.
 pub(crate) fn evict_all(pid: u32, data_dir: &Path) {
     let run = |command: &mut Command| assert!(command.status().unwrap().success());
@@ -83,17 +88,14 @@ async fn admission_reads_the_index_on_a_fetch_thread() {
     server.terminate().unwrap();
     server.restart().unwrap();
     let mut clients = Clients::connect(&server.endpoint()).await.unwrap();
-    wait_until("the end of the warm-up", || {
-        let mut threads = fs::read_dir(format!("/proc/{}/task", server.pid())).unwrap().flatten();
-        threads.all(|thread| fs::read(thread.path().join("comm")).is_ok_and(|name| name != b"graven-warm\n"))
-    });
+    wait_until("the end of the warm-up", || has_warmed_up(&server.log()));
     evict_all(server.pid(), &server.data_dir());
-    let before = read_by(&server, "graven-fetch");
+    let before = read_by(&server, "graven-io");
     let delete = DeleteRangeRequest { key: key(50), range_end: key(150), ..Default::default() };
     let failure = vec![RequestOp { request: Some(request_op::Request::RequestDeleteRange(delete)) }];
     let response = clients.kv.txn(TxnRequest { failure, ..Default::default() }).await.unwrap();
     assert!(response.get_ref().succeeded);
-    assert!(read_by(&server, "graven-fetch") > before, "the count of a deletion");
+    assert!(read_by(&server, "graven-io") > before, "the count of a deletion");
 
     let mut auth = AuthClient::new(tests::connect(&server.endpoint()).await.unwrap());
     for name in ["root", "guest"] {
@@ -106,12 +108,12 @@ async fn admission_reads_the_index_on_a_fetch_thread() {
     auth.auth_enable(AuthEnableRequest {}).await.unwrap();
     let login = AuthenticateRequest { name: "guest".into(), password: "secret".into() };
     let token = auth.authenticate(login).await.unwrap().into_inner().token;
-    let before = read_by(&server, "graven-fetch");
+    let before = read_by(&server, "graven-io");
     let mut request = tonic::Request::new(LeaseTimeToLiveRequest { id: 7, keys: true });
     request.metadata_mut().insert("token", token.parse().unwrap());
     let status = clients.lease.lease_time_to_live(request).await.unwrap_err();
     assert_eq!(status.code(), tonic::Code::PermissionDenied, "{status}");
-    assert!(read_by(&server, "graven-fetch") > before, "the keys of a lease");
+    assert!(read_by(&server, "graven-io") > before, "the keys of a lease");
 }
 
 mod timed {
@@ -137,13 +139,13 @@ mod timed {
         let mut clients = restart_uncached(&mut server).await;
         evict_all(server.pid(), &server.data_dir());
         clients.kv.range(RangeRequest { key: key(0), ..Default::default() }).await.unwrap();
-        let before = read_by(&server, "graven-fetch");
+        let before = read_by(&server, "graven-io");
         let status = clients.kv.put(put(50, 60_000)).await.unwrap_err();
         assert_eq!(status.message(), "etcdserver: request is too large");
-        assert!(read_by(&server, "graven-fetch") >= before + VALUE_BYTES);
+        assert!(read_by(&server, "graven-io") >= before + VALUE_BYTES);
         let success = vec![RequestOp { request: Some(request_op::Request::RequestPut(put(100, 60_000))) }];
         clients.kv.txn(TxnRequest { success, ..Default::default() }).await.unwrap_err();
-        assert!(read_by(&server, "graven-fetch") >= before + 2 * VALUE_BYTES);
+        assert!(read_by(&server, "graven-io") >= before + 2 * VALUE_BYTES);
         let previous = clients.kv.put(put(150, 1)).await.unwrap().into_inner().prev_kv.unwrap();
         assert_eq!((previous.value.len(), previous.version), (VALUE_BYTES, 1));
     }
@@ -174,7 +176,7 @@ mod timed {
         let rest = RangeRequest { key: key(KEYS / 2), range_end: key(KEYS), ..Default::default() };
         let listed = clients.kv.range(rest).await.unwrap().into_inner().kvs;
         assert!(listed.into_iter().map(|kv| kv.value).eq((KEYS / 2..KEYS).map(value)));
-        assert_read_by(&server, "graven-fetch", KEYS / 2);
+        assert_read_by(&server, "graven-io", KEYS / 2);
         assert_read_by(&server, "graven-read", KEYS / 2);
         assert!(reads() > 0.0);
 
@@ -211,7 +213,7 @@ mod timed {
             let found =
                 events.into_iter().map(|event| (event.kv.unwrap().value, event.prev_kv.map(|kv| kv.value)));
             assert!(found.eq(expected), "from revision {start_revision}");
-            assert_read_by(&server, "graven-fetch", KEYS);
+            assert_read_by(&server, "graven-io", KEYS);
         }
     }
 }

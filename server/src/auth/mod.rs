@@ -15,8 +15,8 @@
 mod authorizer;
 mod jwt;
 mod login_limiter;
+mod password_queue;
 mod passwords;
-mod thread_pool;
 mod tokens;
 
 pub use crate::deprecated::auth::*;

@@ -16,7 +16,7 @@ use state::lease::Clock;
 use threads::CoreCount;
 
 use super::login_limiter::{LoginAttempt, LoginDecision, LoginLimiter, LoginWaiter};
-use super::thread_pool::ThreadPool;
+use super::password_queue::PasswordQueue;
 use state::auth::NO_PASSWORD_USER;
 use state::auth::{AuthPolicy, User};
 
@@ -77,8 +77,8 @@ pub(crate) struct Passwords {
     key: hmac::Key,
     /// The hash to compare with if the user does not exist.
     dummy_hash: OnceLock<String>,
-    threads: ThreadPool,
-    signers: ThreadPool,
+    threads: PasswordQueue,
+    signers: PasswordQueue,
     compared: AtomicU64,
     rejected: AtomicU64,
 }
@@ -93,8 +93,8 @@ impl Passwords {
             repeated_failures: LogRateLimiter::default(),
             key: key.expect("the system provides random bytes"),
             dummy_hash: OnceLock::new(),
-            threads: ThreadPool::new(cores.half()),
-            signers: ThreadPool::new(cores.half()),
+            threads: PasswordQueue::new(cores.half()),
+            signers: PasswordQueue::new(cores.half()),
             compared: AtomicU64::new(0),
             rejected: AtomicU64::new(0),
         }
@@ -104,7 +104,7 @@ impl Passwords {
         self.threads.max_threads()
     }
 
-    /// Runs `job` on a password thread. Returns false immediately if the queue is full.
+    /// Runs `job` off the event loops. Returns false immediately if the queue is full.
     pub(crate) fn run(&self, job: impl FnOnce() + Send + 'static) -> bool {
         self.threads.run(job)
     }
@@ -115,7 +115,7 @@ impl Passwords {
         self.signers.join();
     }
 
-    /// Like `run`, on a separate pool, so that signing a token does not wait behind hashes.
+    /// Like `run`, in a separate queue, so that signing a token does not wait behind hashes.
     pub(crate) fn run_signing(&self, job: impl FnOnce() + Send + 'static) -> bool {
         self.signers.run(job)
     }

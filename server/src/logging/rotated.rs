@@ -1,19 +1,18 @@
 //! A log file with rotation. Old files are named, kept, compressed and removed as by etcd (lumberjack).
 //!
 //! `etcd.log` becomes `etcd-2025-01-31T10-11-12.123.log`, in UTC, and later perhaps `...log.gz`. A line is never split.
-//! A separate thread cleans up old files, so logging never waits for that.
+//! Another thread cleans up old files, so logging never waits for that.
 
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::thread;
 use std::time::{Duration, SystemTime};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use threads::JobQueue;
 
 use super::timestamp;
 use crate::config::Rotation;
@@ -28,8 +27,7 @@ pub(super) struct RotatedFile {
     rotation: Rotation,
     file: File,
     bytes: u64,
-    /// Requests a cleanup of old files. One pending request is enough.
-    clean_up: SyncSender<()>,
+    cleanups: JobQueue,
 }
 
 impl RotatedFile {
@@ -40,13 +38,17 @@ impl RotatedFile {
         }
         let file = OpenOptions::new().create(true).append(true).mode(0o600).open(path)?;
         let bytes = file.metadata()?.len();
-        let (clean_up, due) = sync_channel(1);
-        let place = path.to_owned();
-        thread::Builder::new()
-            .name("graven-log".into())
-            .spawn(move || run_cleanup(&place, rotation, &due))?;
-        let _ = clean_up.try_send(());
-        Ok(RotatedFile { path: path.to_owned(), rotation, file, bytes, clean_up })
+        let cleanups = JobQueue::new(threads::jobs(), 1);
+        let opened = RotatedFile { path: path.to_owned(), rotation, file, bytes, cleanups };
+        opened.request_cleanup();
+        Ok(opened)
+    }
+
+    /// A failed cleanup is retried after the next rotation.
+    fn request_cleanup(&self) {
+        let (path, rotation) = (self.path.clone(), self.rotation);
+        self.cleanups.clear();
+        self.cleanups.run(move || _ = clean_up(&path, rotation, SystemTime::now()));
     }
 
     pub(super) fn write(&mut self, line: &[u8]) -> io::Result<()> {
@@ -71,7 +73,7 @@ impl RotatedFile {
         self.file = OpenOptions::new().create(true).append(true).mode(mode).open(&self.path)?;
         self.file.set_permissions(Permissions::from_mode(mode))?;
         self.bytes = 0;
-        let _ = self.clean_up.try_send(());
+        self.request_cleanup();
         Ok(())
     }
 }
@@ -81,14 +83,6 @@ fn name_prefix_and_suffix(path: &Path) -> (String, String) {
     let text = |part: Option<&OsStr>| part.unwrap_or_default().to_string_lossy().into_owned();
     let extension = path.extension().map(|extension| format!(".{}", extension.to_string_lossy()));
     (format!("{}-", text(path.file_stem())), extension.unwrap_or_default())
-}
-
-/// Runs until the log file is closed.
-fn run_cleanup(path: &Path, rotation: Rotation, due: &Receiver<()>) {
-    while due.recv().is_ok() {
-        // A failed cleanup is retried after the next rotation.
-        let _ = clean_up(path, rotation, SystemTime::now());
-    }
 }
 
 fn clean_up(path: &Path, rotation: Rotation, now: SystemTime) -> io::Result<()> {

@@ -67,7 +67,7 @@ impl Watchdog {
     ) -> io::Result<Watchdog> {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
-        let thread = thread::Builder::new().name("graven-watchdog".into()).spawn(move || {
+        let thread = threads::spawn(threads::Kind::Watchdog, move || {
             let mut watched: Vec<_> = watched.into_iter().map(|one| (one, Detector::new(limit))).collect();
             let (interval, mut quiet_for) = (limit.clamp(CHECKS.0, CHECKS.1), Duration::ZERO);
             while !stopped.load(Ordering::Acquire) {

@@ -34,6 +34,11 @@ pub(crate) trait Environment: Send + Sync {
     /// Runs work that is too slow for the thread of the tasks.
     fn run_blocking(&self, work: Box<dyn FnOnce() + Send>);
 
+    /// The same for a short call, which must not wait behind long jobs.
+    fn run_io(&self, work: Box<dyn FnOnce() + Send>) {
+        self.run_blocking(work);
+    }
+
     /// `None` if this member cannot have a witness.
     fn witness_host(&self) -> Option<Arc<dyn WitnessHost>> {
         None
@@ -117,7 +122,11 @@ impl Environment for ServerEnvironment {
     }
 
     fn run_blocking(&self, work: Box<dyn FnOnce() + Send>) {
-        tokio::task::spawn_blocking(work);
+        threads::jobs().run(work);
+    }
+
+    fn run_io(&self, work: Box<dyn FnOnce() + Send>) {
+        threads::io().run(work);
     }
 
     fn witness_host(&self) -> Option<Arc<dyn WitnessHost>> {

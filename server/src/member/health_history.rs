@@ -87,7 +87,7 @@ impl HealthHistory {
                     .map(|disk| (bytes(disk.f_bavail, disk.f_frsize), bytes(disk.f_blocks, disk.f_frsize)))
                     .min()
             };
-            tokio::task::spawn_blocking(fullest).await.ok()?
+            threads::io().call(fullest).await?
         };
         tokio::time::timeout(DISK_TIMEOUT, query).await.ok()?
     }
@@ -170,7 +170,7 @@ impl Member {
                 let is_idle = member.activity.is_idle();
                 member.advance_record(is_idle);
                 if is_idle {
-                    // Meanwhile `graven-datadir` detects pauses.
+                    // Meanwhile `run/periodic_thread.rs` detects pauses.
                     member.next_poll(Duration::ZERO, IDLE_INTERVAL).await;
                     continue;
                 }

@@ -3,31 +3,30 @@
 //! A read is a future that stays on one thread and yields after each slice, so the reads of a thread take turns. Only a
 //! few reads of one connection run at a time. The others wait without memory or a view, and delay no other connection.
 //! A read that has begun to send its response does not count, because its client sets the pace.
+//!
+//! One thread is required. A read gets a further one only while all have reads, and shares one if that is not possible.
 
 use std::cell::Cell;
 use std::collections::HashMap;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::thread::JoinHandle;
-use std::time::Duration;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use bytes::BytesMut;
 use front::grpc::{CallId, Code, Frame, LARGE_RESPONSE_BYTES, Outcome, Status};
 use prost::Message;
-use state::maintenance::priority;
+use threads::{Kind, Pool};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::LocalSet;
 
 use crate::Member;
-use crate::fetch::IDLE_TIMEOUT;
 
 const MAX_READS_PER_CONNECTION: usize = 16;
 /// One sort occupies its thread, so there are at least two.
 const MIN_THREADS: usize = 2;
 const MAX_THREADS: usize = 16;
-/// Below the event loops, but high enough that lists make progress under full load.
-const NICENESS: i32 = 5;
+const NO_THREAD: Status =
+    Status::fixed(Code::ResourceExhausted, "etcdserver: cannot start a thread for reads");
 
 /// Whether a read waits for the earlier ones of its connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -39,86 +38,84 @@ pub(crate) enum Start {
 
 type Job = Box<dyn FnOnce() -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 
-/// The threads start on demand, and end when they are idle or this is dropped.
-pub(super) struct ReadThreads(Arc<Mutex<State>>);
+/// Reaches a thread, which returns to the pool when the last clone is dropped. Each of its reads has one. `None` cancels
+/// them all.
+type Worker = mpsc::UnboundedSender<Option<Job>>;
 
-struct State {
-    this: Weak<Mutex<State>>,
-    idle_timeout: Duration,
-    threads: Vec<Thread>,
+pub(super) struct ReadThreads {
+    pool: Pool,
+    required: OnceLock<Worker>,
+    workers: Mutex<Vec<mpsc::WeakUnboundedSender<Option<Job>>>>,
+    by_loop: Box<[Mutex<LoopReads>]>,
+}
+
+#[derive(Default)]
+struct LoopReads {
     /// The calls that have no result yet. A message cancels the read.
     calls: HashMap<CallId, oneshot::Sender<()>>,
     connections: HashMap<u128, Weak<Semaphore>>,
 }
 
-struct Thread {
-    jobs: mpsc::UnboundedSender<Job>,
-    /// Each of the thread's reads has a clone.
-    load: Arc<()>,
-    handle: JoinHandle<()>,
-}
-
-impl Default for ReadThreads {
-    fn default() -> ReadThreads {
-        ReadThreads::new(IDLE_TIMEOUT)
-    }
-}
-
 impl ReadThreads {
-    fn new(idle_timeout: Duration) -> ReadThreads {
-        ReadThreads(Arc::new_cyclic(|this| {
-            let (threads, calls, connections) = Default::default();
-            Mutex::new(State { this: this.clone(), idle_timeout, threads, calls, connections })
-        }))
+    pub(super) fn new(loops: usize) -> ReadThreads {
+        ReadThreads {
+            pool: Pool::new(Kind::Read, loops.clamp(MIN_THREADS, MAX_THREADS)),
+            required: OnceLock::new(),
+            workers: Mutex::default(),
+            by_loop: (0..loops.max(1)).map(|_| Mutex::default()).collect(),
+        }
     }
-}
 
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
-}
+    /// `None` only if the required thread has not started, and cannot.
+    fn choose_worker(&self) -> Option<Worker> {
+        if self.required.get().is_none()
+            && let Some(worker) = self.add_worker()
+        {
+            self.required.get_or_init(|| worker);
+        }
+        let required = self.required.get()?;
+        if required.strong_count() == 1 {
+            return Some(required.clone());
+        }
+        self.add_worker().or_else(|| {
+            let reads = |worker: &Worker| worker.strong_count() - usize::from(worker.same_channel(required));
+            lock(&self.workers).iter().filter_map(|worker| worker.upgrade()).min_by_key(reads)
+        })
+    }
 
-impl Thread {
-    fn start(state: Weak<Mutex<State>>, idle_timeout: Duration) -> io::Result<Thread> {
-        let (jobs, mut queued) = mpsc::unbounded_channel::<Job>();
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
-        let handle = std::thread::Builder::new().name("graven-read".to_owned()).spawn(move || {
-            priority::lower(NICENESS);
-            LocalSet::new().block_on(&runtime, async {
-                loop {
-                    match tokio::time::timeout(idle_timeout, queued.recv()).await {
-                        Ok(Some(job)) => drop(tokio::task::spawn_local(job())),
-                        Ok(None) => return,
-                        Err(_) => state.upgrade().iter().for_each(|state| lock(state).end_thread_if_idle()),
-                    }
+    fn add_worker(&self) -> Option<Worker> {
+        let (worker, mut jobs): (Worker, _) = mpsc::unbounded_channel();
+        let serve = move || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
+            LocalSet::new().block_on(&runtime.expect("a runtime without I/O makes no system call"), async {
+                while let Some(Some(job)) = jobs.recv().await {
+                    tokio::task::spawn_local(job());
                 }
             });
-        })?;
-        Ok(Thread { jobs, load: Arc::default(), handle })
+        };
+        self.pool.try_run(serve).then(|| {
+            let mut workers = lock(&self.workers);
+            workers.retain(|worker| worker.strong_count() > 0);
+            workers.push(worker.downgrade());
+            worker
+        })
     }
 
-    fn reads(&self) -> usize {
-        Arc::strong_count(&self.load) - 1
+    /// Cancels the reads, and waits for their threads.
+    pub(super) fn join(&self) {
+        lock(&self.workers)
+            .drain(..)
+            .filter_map(|worker| worker.upgrade())
+            .for_each(|worker| _ = worker.send(None));
+        self.pool.join();
     }
 }
 
-impl State {
-    fn least_busy_thread(&mut self, max_threads: usize) -> io::Result<&Thread> {
-        if self.threads.len() < max_threads && self.threads.iter().all(|thread| thread.reads() > 0) {
-            match Thread::start(self.this.clone(), self.idle_timeout) {
-                Ok(thread) => self.threads.push(thread),
-                Err(error) if self.threads.is_empty() => return Err(error),
-                Err(_) => {}
-            }
-        }
-        Ok(self.threads.iter().min_by_key(|thread| thread.reads()).expect("a thread was started"))
-    }
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
-    /// Drops the sender of the calling thread, unless it has a read.
-    fn end_thread_if_idle(&mut self) {
-        let caller = std::thread::current().id();
-        self.threads.retain(|thread| thread.handle.thread().id() != caller || thread.reads() > 0);
-    }
-
+impl LoopReads {
     fn permits_of(&mut self, id: CallId) -> Arc<Semaphore> {
         // The upper half of an id names its loop and connection. Their numbers are reused, which bounds the map.
         let known = self.connections.entry(id.to_bits() >> 64).or_default();
@@ -129,6 +126,11 @@ impl State {
 }
 
 impl Member {
+    /// Starts the required thread.
+    pub(crate) fn start_read_thread(&self) -> io::Result<()> {
+        self.read_threads.choose_worker().map(drop).ok_or_else(|| io::Error::other(NO_THREAD.message))
+    }
+
     /// Runs `read` on a read thread, unless the call ends first. `read` must call `finish_long_read` or
     /// `complete_long_read`, and should use `View::for_random_reads`.
     pub(crate) fn spawn_long_read<F: Future<Output = ()> + 'static>(
@@ -137,18 +139,14 @@ impl Member {
         start: Start,
         read: impl FnOnce(Arc<Member>) -> F + Send + 'static,
     ) {
-        let mut state = self.read_threads();
-        let (permits, member, (cancel, canceled)) =
-            (state.permits_of(id), Arc::clone(self), oneshot::channel());
-        let thread = match state.least_busy_thread(self.continuations.loops().clamp(MIN_THREADS, MAX_THREADS))
-        {
-            Ok(thread) => thread,
-            Err(error) => {
-                let text = format!("etcdserver: cannot start a thread for the read: {error}");
-                return self.completions.complete(id, Err(Status::new(Code::ResourceExhausted, text)));
-            }
+        let Some(worker) = self.read_threads.choose_worker() else {
+            return self.completions.complete(id, Err(NO_THREAD));
         };
-        let load = Arc::clone(&thread.load);
+        let (member, load, (cancel, canceled)) = (Arc::clone(self), worker.clone(), oneshot::channel());
+        let mut reads = self.reads_of_loop(id);
+        let permits = reads.permits_of(id);
+        reads.calls.insert(id, cancel);
+        drop(reads);
         let job: Job = Box::new(move || {
             Box::pin(async move {
                 let _load = load;
@@ -168,9 +166,8 @@ impl Member {
                 }
             })
         });
-        // The thread runs until its sender is dropped.
-        let _ = thread.jobs.send(job);
-        state.calls.insert(id, cancel);
+        // This fails only after the member has stopped.
+        let _ = worker.send(Some(job));
     }
 
     /// For a response whose size is known only once it is built. A large one is built again after waiting for memory.
@@ -208,7 +205,7 @@ impl Member {
         rest: impl FnOnce(&Arc<Member>) + Send + 'static,
     ) {
         self.resume_on_loop(id, move |member| {
-            let is_running = member.read_threads().calls.remove(&id).is_some();
+            let is_running = member.reads_of_loop(id).calls.remove(&id).is_some();
             if is_running {
                 rest(member);
             }
@@ -221,7 +218,7 @@ impl Member {
 
     /// The call has ended: stops its read, and returns the memory that was held for its write.
     pub(crate) fn cancel_long_read(&self, id: CallId) {
-        let cancel = self.read_threads().calls.remove(&id);
+        let cancel = self.reads_of_loop(id).calls.remove(&id);
         if let Some(cancel) = cancel {
             // The read may just have finished.
             let _ = cancel.send(());
@@ -234,19 +231,12 @@ impl Member {
     pub(crate) fn is_long_read_running(&self, id: CallId) -> bool {
         let proposed_at = self.budget.held_since(id);
         proposed_at.is_some_and(|at| self.elapsed(at) < self.limits.request_timeout / 2)
-            || self.read_threads().calls.contains_key(&id)
+            || self.reads_of_loop(id).calls.contains_key(&id)
     }
 
-    /// Cancels the long reads, and waits for their threads.
-    pub(super) fn join_read_threads(&self) {
-        let threads = std::mem::take(&mut self.read_threads().threads);
-        let handles: Vec<_> = threads.into_iter().map(|thread| thread.handle).collect();
-        // A thread has already reported its panic.
-        handles.into_iter().for_each(|handle| _ = handle.join());
-    }
-
-    fn read_threads(&self) -> MutexGuard<'_, State> {
-        lock(&self.read_threads.0)
+    fn reads_of_loop(&self, id: CallId) -> MutexGuard<'_, LoopReads> {
+        let by_loop = &self.read_threads.by_loop;
+        lock(&by_loop[id.loop_id().index() % by_loop.len()])
     }
 }
 
@@ -255,26 +245,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_thread_ends_only_without_reads() {
-        let threads = ReadThreads::new(Duration::from_millis(1));
-        let (finish, finished) = std::sync::mpsc::channel();
-        {
-            let mut state = lock(&threads.0);
-            let thread = state.least_busy_thread(1).unwrap();
-            let (load, shared) = (Arc::clone(&thread.load), Arc::clone(&threads.0));
-            let read = async move {
-                // What the thread does when its timeout expires.
-                lock(&shared).end_thread_if_idle();
-                finish.send(lock(&shared).threads.len()).unwrap();
-                drop(load);
-            };
-            assert!(thread.jobs.send(Box::new(move || Box::pin(read))).is_ok());
-        }
-        assert_eq!(finished.recv_timeout(test_support::TIMEOUT), Ok(1));
-        let started = std::time::Instant::now();
-        while !lock(&threads.0).threads.is_empty() {
-            assert!(started.elapsed() < test_support::TIMEOUT, "the thread is left");
-            std::thread::yield_now();
-        }
+    fn reads_in_sequence_use_one_thread_and_concurrent_ones_spread_evenly() {
+        let threads = ReadThreads::new(192);
+        (0..100).for_each(|_| drop(threads.choose_worker()));
+        assert_eq!(lock(&threads.workers).len(), 1);
+        let reads: Vec<_> = (0..2 * MAX_THREADS).map(|_| threads.choose_worker().unwrap()).collect();
+        assert!(reads.iter().all(|read| reads.iter().filter(|other| other.same_channel(read)).count() == 2));
+        threads.join();
+        assert!(reads.iter().all(Worker::is_closed));
     }
 }

@@ -50,6 +50,8 @@ pub(crate) struct Member {
     pub(super) read_threads: ReadThreads,
     /// Reads keys for `du`.
     pub(crate) space: usage::SpaceWorker,
+    /// The hashes that clients have asked for.
+    pub(crate) hash_jobs: threads::JobQueue,
     pub(crate) snapshots: SnapshotSlots,
     pub(super) forwarding: ForwardLimiter,
     pub(crate) availability: Availability,
@@ -116,8 +118,9 @@ impl Member {
             environment,
             tasks: TaskQueue::new(),
             continuations: Continuations::new(inbox),
-            read_threads: ReadThreads::default(),
+            read_threads: ReadThreads::new(inbox.loops()),
             space: usage::SpaceWorker::default(),
+            hash_jobs: threads::JobQueue::new(threads::jobs(), crate::limits::MAX_HASHES),
             snapshots: SnapshotSlots::default(),
             // No member forwards to a follower, so a follower has these descriptors to spare.
             forwarding: ForwardLimiter::new(descriptors::for_peers() / 2),
@@ -152,10 +155,11 @@ impl Member {
         }
     }
 
-    /// Ends the threads that were started on demand. Call it after the event loops have stopped.
+    /// Ends the work that requests have started. Call it after the event loops have stopped.
     pub(crate) fn join_threads(&self) {
         self.fetch.join();
-        self.join_read_threads();
+        self.read_threads.join();
+        self.hash_jobs.clear();
         self.space.join();
         self.authorizer.passwords.join_threads();
     }

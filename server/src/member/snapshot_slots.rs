@@ -1,7 +1,9 @@
 //! Limits the number of snapshots that clients download concurrently.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, LazyLock};
+
+use threads::{Kind, Pool};
 
 use crate::limits::MAX_SNAPSHOTS;
 
@@ -13,6 +15,12 @@ pub struct SnapshotSlots(Arc<AtomicUsize>);
 pub(crate) struct SnapshotPermit(SnapshotSlots);
 
 impl SnapshotSlots {
+    /// A client sets the pace of its download, so no other work may have to wait for these threads. The slots bound them.
+    pub(crate) fn pool() -> &'static Pool {
+        static POOL: LazyLock<Pool> = LazyLock::new(|| Pool::new(Kind::Job, usize::MAX));
+        &POOL
+    }
+
     /// `None` if all slots are in use.
     pub(crate) fn begin(&self) -> Option<SnapshotPermit> {
         let one_more = |running| (running < MAX_SNAPSHOTS).then_some(running + 1);
@@ -20,9 +28,9 @@ impl SnapshotSlots {
         started.is_ok().then(|| SnapshotPermit(self.clone()))
     }
 
-    /// Whether a further snapshot would be rejected.
+    /// Whether a further snapshot would be rejected, or one waits for a thread.
     pub(crate) fn is_full(&self) -> bool {
-        self.0.load(Ordering::Relaxed) >= MAX_SNAPSHOTS
+        self.0.load(Ordering::Relaxed) >= MAX_SNAPSHOTS || SnapshotSlots::pool().has_waiting_jobs()
     }
 }
 

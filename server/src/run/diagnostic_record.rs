@@ -43,11 +43,11 @@ pub fn begin_record(flags: &Flags) {
             // The message may contain data. And this thread may hold a lock of the record.
             let error = panic.location().map_or_else(|| "panic".to_owned(), |at| format!("panic at {at}"));
             let (record, (ended, wait)) = (Arc::clone(&record), mpsc::channel());
-            let end = move || {
+            threads::jobs().run(move || {
                 record.end(Some(&error));
-                ended.send(())
-            };
-            let _ = std::thread::Builder::new().spawn(end).map(|_| wait.recv_timeout(PANIC_TIMEOUT));
+                let _ = ended.send(());
+            });
+            let _ = wait.recv_timeout(PANIC_TIMEOUT);
         }));
     }
 }

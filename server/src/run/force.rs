@@ -190,8 +190,6 @@ fn try_retire(config: &Config, cluster_id: u64, witness: &Witness) -> Result<()>
         let store = witness::open(&location, &config.witness);
         tokio::time::timeout(RETIRE_TIMEOUT, witness::retire(&*store, identity, text::since_epoch())).await
     });
-    // A lookup of a name may still block.
-    runtime.shutdown_background();
     retired?.map(drop).map_err(failed)
 }
 

@@ -128,6 +128,7 @@ pub(super) struct Resources {
     pub(super) client: Option<peers::Client>,
     pub(super) member: Option<Arc<Member>>,
     pub(super) data_dir: Option<Arc<DataDir>>,
+    pub(super) pools: Vec<threads::Hold>,
 }
 
 /// The state that an embedded member shares with the thread that starts and stops it.
@@ -200,7 +201,7 @@ impl EmbeddedState {
     /// Ends the remaining threads of a member that has stopped, and then unlocks its directory: the next member there
     /// may truncate the database, which these threads have mapped.
     pub(super) fn release(&self) {
-        let Resources { client, member, data_dir } = std::mem::take(&mut *self.resources());
+        let Resources { client, member, data_dir, pools } = std::mem::take(&mut *self.resources());
         client.inspect(peers::Client::stop);
         let deadline = Instant::now() + READERS_TIMEOUT;
         if let Some(member) = member {
@@ -212,6 +213,6 @@ impl EmbeddedState {
         if Arc::strong_count(&self.storage_users) > 1 {
             warn!(waited = ?READERS_TIMEOUT, "a thread of the stopped member still reads the database");
         }
-        drop(data_dir);
+        drop((pools, data_dir));
     }
 }

@@ -18,6 +18,7 @@ mod quota;
 mod readiness;
 mod removal;
 mod repair;
+mod required_threads;
 #[cfg(test)]
 pub(crate) mod simulated;
 mod sockets;
@@ -75,6 +76,7 @@ pub struct Server {
     grace: Duration,
     client_addresses: Vec<SocketAddr>,
     record: Arc<RecordedRun>,
+    pools: Vec<threads::Hold>,
 }
 
 impl Server {
@@ -113,6 +115,8 @@ impl Server {
         hosting: &Hosting,
         record: &Arc<RecordedRun>,
     ) -> Result<Server> {
+        let (_reserve, mut pools) = required_threads::start(config, hosting)?;
+        hosting.register(|resources| resources.pools.append(&mut pools));
         let mut listener_tls = ListenerTls::open(config)?;
         let mut backup_setup = BackupSetup::prepare(config)?;
         let users = UsersFile::read(config)?;
@@ -165,6 +169,7 @@ impl Server {
         info!("ready to serve client requests");
         events::health::serving_status_changed(None);
         server.loops.listen(sockets.take(Audience::Clients, &listener_tls));
+        server.pools = pools;
         Ok(server)
     }
 
@@ -199,6 +204,7 @@ impl Server {
             grace: config.cluster.request_timeout(),
             client_addresses,
             record: Arc::clone(record),
+            pools: Vec::new(),
         })
     }
 
@@ -209,7 +215,10 @@ impl Server {
 
     /// Returns a probe that checks whether the event loops are running.
     pub fn liveness_probe(&self) -> LivenessProbe {
-        LivenessProbe::new(self.assembled.member.continuations.clone())
+        LivenessProbe::new(
+            self.assembled.member.continuations.clone(),
+            self.assembled.links.peers.client().clone(),
+        )
     }
 
     /// Returns a handle that signals the member's removal from the cluster.

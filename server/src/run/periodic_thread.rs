@@ -1,9 +1,12 @@
-//! The thread `graven-datadir`. It has the only short timer of an idle member, so these periodic jobs share it:
+//! One of the two threads `graven-watchdog`. It has the only short timer of an idle member, so these jobs share it:
 //!
 //! - It stops a member whose directory was moved or deleted.
 //! - It advances the usage statistics.
 //! - With a witness, it logs its states and takes the requests to force.
 //! - It detects the pauses of an idle member.
+//! - It warns of threads that could not start.
+//!
+//! A disk can block it, so the other one reports stalled writes (`maintenance/disk_watchdog.rs`).
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,6 +19,7 @@ use state::data_dir::DataDir;
 use usage::StatisticsUpdater;
 
 use super::force::ForceRequests;
+use super::required_threads::FailedStarts;
 use crate::Member;
 use crate::apply::FailStop;
 use crate::logging::events::witness::WitnessLog;
@@ -43,6 +47,7 @@ struct Attached {
     member: Arc<Member>,
     witness_log: WitnessLog,
     force: ForceRequests,
+    failed_starts: FailedStarts,
 }
 
 impl PeriodicThread {
@@ -63,7 +68,7 @@ impl PeriodicThread {
                 }
             }
         };
-        let thread = thread::Builder::new().name("graven-datadir".into()).spawn(run);
+        let thread = threads::spawn(threads::Kind::Watchdog, run);
         let thread = thread.context("cannot start the thread that checks the data directory")?;
         Ok(PeriodicThread { is_stopped, attach, thread: Some(thread) })
     }
@@ -77,6 +82,7 @@ impl PeriodicThread {
             member: Arc::clone(member),
             witness_log: WitnessLog::default(),
             force,
+            failed_starts: FailedStarts::default(),
         });
     }
 }
@@ -84,6 +90,8 @@ impl PeriodicThread {
 impl Attached {
     fn step_and_sleep(&mut self, stopped: &AtomicBool) {
         self.updater.step();
+        self.member.space.follow(&self.member.reader, self.member.metrics.front());
+        self.failed_starts.warn();
         self.observe_witness();
         if !self.member.activity.is_idle() {
             return thread::park_timeout(INTERVAL);

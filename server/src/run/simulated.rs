@@ -23,7 +23,7 @@ pub(crate) fn reject_duplicate(
     Ok(duplicate::decide(id, members, name, &[url], ask)?)
 }
 
-/// Does the work of the thread `graven-peerfile`.
+/// Does the work of `PeersFileWriter`.
 pub(crate) fn record_peers(data_dir: &Path, identity: Identity, members: Vec<MemberRecord>) -> Result<()> {
     InitialPeers { identity, origin: Origin::Recovering, members }
         .keep(&files::member(data_dir).join("peers"))

@@ -1,11 +1,10 @@
-//! The thread `graven-warm`, which loads the indexes and then the newest values into the page cache after a start.
+//! A background thread that loads the indexes and then the newest values into the page cache after a start.
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
 use engine::{Reader, WarmUp};
-use state::maintenance::priority;
 use tracing::info;
 
 /// It fills at most this fraction of the member's memory.
@@ -13,19 +12,16 @@ const MEMORY_DIVISOR: u64 = 3;
 /// After each step it pauses for this many times the step's duration, so it slows down when the disk is busy.
 const INDEX_PAUSE: u32 = 1;
 const VALUE_PAUSE: u32 = 3;
-const NICENESS: i32 = 15;
 
 /// Stops the thread when dropped.
-pub(super) struct WarmUpThread(Option<(Sender<()>, JoinHandle<()>)>);
+pub(super) struct WarmUpThread(Option<(Sender<()>, JoinHandle<Option<()>>)>);
 
 impl WarmUpThread {
     /// A member works without the thread, so a failure to start it is ignored.
     pub(super) fn start(reader: Reader) -> WarmUpThread {
         let (stop, stopped) = channel();
-        let thread = std::thread::Builder::new().name("graven-warm".to_owned()).spawn(move || {
-            priority::lower(NICENESS);
-            run(&reader, &stopped);
-        });
+        // A thread with a result does not take the reserved one of its kind.
+        let thread = threads::spawn(threads::Kind::Background, move || run(&reader, &stopped));
         WarmUpThread(thread.ok().map(|thread| (stop, thread)))
     }
 }
@@ -61,6 +57,8 @@ fn run(reader: &Reader, stopped: &Receiver<()>) -> Option<()> {
     let value_bytes = load(pages, VALUE_PAUSE)?;
     if reader.view().device_reads().0 > 0 {
         info!(index_bytes, value_bytes, took = ?started.elapsed(), "loaded the database into the page cache");
+    } else {
+        info!("the warm-up had nothing to load into the page cache");
     }
     Some(())
 }

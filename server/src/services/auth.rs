@@ -92,7 +92,7 @@ pub(super) fn user_change_password(
     })
 }
 
-/// Hashes the password on a password thread, then proposes what `request` builds from the hash.
+/// Hashes the password in the queue for passwords, then proposes what `request` builds from the hash.
 fn propose_hashed(
     member: &Arc<Member>,
     call: Call<'_>,
@@ -115,7 +115,7 @@ fn propose_hashed(
     }
 }
 
-/// Waits for a read index so that the policy is current, then verifies the password on a password thread.
+/// Waits for a read index so that the policy is current, then verifies the password in the queue for passwords.
 pub(super) fn authenticate(
     member: &Arc<Member>,
     call: Call<'_>,
@@ -176,7 +176,7 @@ fn log_in(
     Ok(())
 }
 
-/// Runs on a password thread.
+/// Runs in the queue for passwords.
 fn verify_password(member: &Arc<Member>, login: Arc<LoginRequest>) {
     let (result, all) = member.authorizer.passwords.verify(&login);
     for waiting in all {

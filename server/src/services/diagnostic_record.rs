@@ -1,6 +1,6 @@
 //! The service `gravenpb.Recorder`: the diagnostic record of this member, and those of its peers.
 //!
-//! Nothing here needs a quorum. Files are read on a thread of their own, with a timeout.
+//! Nothing here needs a quorum. Files are read on another thread, with a timeout.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use front::http::HttpRequest;
 use peers::Request;
 use prost::Message;
 use state::auth::Access;
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::JoinSet;
 use usage::{Scope, restrict_record};
 
 use super::admission::Admitted;
@@ -112,7 +112,7 @@ async fn own_record(member: &Arc<Member>, request: &RecordRequest) -> RecordedMe
             let _permit = permit;
             record.read(&request, reading, &statistics)
         };
-        spawn_blocking(read).await.ok()
+        threads::io().call(read).await
     };
     let (record, checks) = tokio::join!(member.within(DISK_TIMEOUT, read), async {
         if !request.with_start_checks {
@@ -136,7 +136,7 @@ async fn start_checks(member: &Member) -> Option<Vec<StartCheck>> {
         return Some(checks.clone());
     }
     let (check_start, now) = (Arc::clone(&recording.check_start), member.now());
-    spawn_blocking(move || last.insert((now, check_start())).1.clone()).await.ok()
+    threads::jobs().call(move || last.insert((now, check_start())).1.clone()).await
 }
 
 fn missing(error: String) -> RecordedMember {

@@ -1,7 +1,6 @@
 //! The Maintenance service.
 
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
 
 use api::etcdserverpb::downgrade_request::DowngradeAction;
@@ -18,7 +17,7 @@ use state::kv::{Failure, Operation, hash_all};
 use super::admission::Admitted;
 use crate::Member;
 use crate::kv::request_log::warn_if_slow_maintenance;
-use crate::limits::MAINTENANCE_TIMEOUT;
+use crate::limits::{MAINTENANCE_TIMEOUT, MAX_WAITING_HASHES};
 use crate::tasks::set_downgrade;
 
 /// Clients treat a size of 0 as an error, so report at least one page.
@@ -141,9 +140,8 @@ pub(super) fn hash_kv(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<H
 }
 
 pub(super) fn hash(member: &Arc<Member>, call: Call<'_>, _: Admitted<HashRequest>) -> Outcome {
-    let view = member.reader.view();
-    in_background(member, call, move |member, header| {
-        let started = member.now();
+    in_background(member, call, |member, header| {
+        let (view, started) = (member.reader.view(), member.now());
         let response = hash_all(&view);
         member.metrics.mvcc_hash_duration_seconds.observe(member.elapsed(started).as_secs_f64());
         let response = response?;
@@ -152,15 +150,18 @@ pub(super) fn hash(member: &Arc<Member>, call: Call<'_>, _: Admitted<HashRequest
     })
 }
 
-/// Runs `work` on its own thread, so that the event loop stays responsive.
+/// Runs `work` on another thread, so that the event loop stays responsive.
 fn in_background(
     member: &Arc<Member>,
     call: Call<'_>,
     work: impl FnOnce(&Member, ResponseHeader) -> Result<Frame, Failure> + Send + 'static,
 ) -> Outcome {
-    let member = Arc::clone(member);
+    if member.hash_jobs.waiting() >= MAX_WAITING_HASHES {
+        return grpc::REQUEST_TOO_MANY_REQUESTS.into();
+    }
+    let (jobs, member) = (&member.hash_jobs, Arc::clone(member));
     let (Call { id, method, now, .. }, header) = (call, member.header(0));
-    let spawned = thread::Builder::new().name("graven-hash".into()).spawn(move || {
+    jobs.run(move || {
         let response = work(&member, header).map_err(|failure| member.status_of(failure));
         warn_if_slow_maintenance(
             method.name(),
@@ -170,10 +171,5 @@ fn in_background(
         );
         member.completions.complete(id, response);
     });
-    match spawned {
-        Ok(_) => Outcome::Pending(Timeout { limit: HASH_TIMEOUT, late: grpc::TIMEOUT }),
-        Err(error) => {
-            Status::new(Code::ResourceExhausted, format!("etcdserver: no thread to hash on: {error}")).into()
-        }
-    }
+    Outcome::Pending(Timeout { limit: HASH_TIMEOUT, late: grpc::TIMEOUT })
 }

@@ -13,7 +13,6 @@
 use std::io::{self, Write};
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
 use std::sync::{Arc, Weak};
-use std::thread;
 use std::time::Instant;
 
 use api::etcdserverpb::{SnapshotRequest, SnapshotResponse};
@@ -22,7 +21,6 @@ use engine::View;
 use front::grpc::{Code, Frame, Status, StreamOut, StreamWaker};
 use snapshot::SnapshotWriter;
 use state::kv::Failure;
-use state::maintenance::priority;
 
 use super::admission::Handler;
 use crate::Member;
@@ -63,17 +61,16 @@ impl SnapshotStream {
     }
 
     fn begin(&self, view: View, waiting: Weak<()>) -> Result<Receiver<Chunk>, Status> {
-        let busy =
-            |why| Status::new(Code::ResourceExhausted, format!("etcdserver: no further snapshot: {why}"));
-        let running = self.member.snapshots.begin();
-        let running = running.ok_or_else(|| busy(format!("{MAX_SNAPSHOTS} are being sent")))?;
+        let running = self.member.snapshots.begin().ok_or_else(|| {
+            let text = format!("etcdserver: no further snapshot: {MAX_SNAPSHOTS} are being sent");
+            Status::new(Code::ResourceExhausted, text)
+        })?;
         let (out, chunks) = sync_channel(MAX_QUEUED_CHUNKS);
         let (member, waker) = (Arc::clone(&self.member), self.waker.clone());
         let work = move || {
             let _running = running;
             let started = member.now();
             let chunks = ChunkSender { out, waker, waiting };
-            priority::lower(priority::SNAPSHOT);
             let end = match send(&member, view, &chunks) {
                 Ok(()) => Status::OK,
                 Err(snapshot::Error::Store(error)) => member.status_of(Failure::Storage(error)),
@@ -86,8 +83,8 @@ impl SnapshotStream {
             // This fails only if the client has left.
             let _ = chunks.send_chunk(Chunk::End(end));
         };
-        let spawned = thread::Builder::new().name("graven-snapshot".into()).spawn(work);
-        spawned.map(|_| chunks).map_err(|error| busy(format!("no thread for it: {error}")))
+        SnapshotSlots::pool().run(work);
+        Ok(chunks)
     }
 }
 
@@ -110,7 +107,7 @@ impl Handler<SnapshotRequest> for SnapshotStream {
     fn wake(&mut self, out: &mut StreamOut<'_>) {
         let Some((sending, view)) = &mut self.sending else { return };
         if let Some(end) = view.is_expired().then_some(READ_TOO_SLOWLY).or_else(|| sending.advance(out)) {
-            // The thread exits when its channel is closed.
+            // The job ends when its channel is closed.
             self.sending = None;
             out.finish(end);
         }

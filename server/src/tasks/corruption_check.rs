@@ -12,7 +12,6 @@ use peers::Request;
 use serde::{Deserialize, Serialize};
 use state::cluster::{Comparison, MemberHash, compare_compaction, first_offender};
 use state::kv::{Operation, hash_after_compaction, hash_kv};
-use tokio::sync::oneshot;
 
 use super::compaction_checksums::{ComparedPeers, checksums_of_peers};
 use super::next_leader_tick;
@@ -89,9 +88,7 @@ async fn on_blocking_thread<T: Send + 'static>(
     work: impl FnOnce(&Member) -> Result<T, Status> + Send + 'static,
 ) -> Result<T, Status> {
     let owned = Arc::clone(member);
-    let (sender, result) = oneshot::channel();
-    member.environment.run_blocking(Box::new(move || _ = sender.send(work(&owned))));
-    result.await.unwrap_or(Err(grpc::STOPPED))
+    member.run_blocking(move || work(&owned)).await.unwrap_or(Err(grpc::STOPPED))
 }
 
 fn hash_history(member: &Member, revision: i64) -> Result<HashKvBody, Status> {

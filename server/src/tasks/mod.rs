@@ -1,7 +1,7 @@
 //! A member's background tasks, on two threads.
 //!
 //! - `graven-leases` runs the tasks that never wait (`LocalTasks`): `lease_expiry` with token cleanup,
-//!   `auto_compaction` and the NOSPACE alarm. An idle member ends this thread (`lease_thread`).
+//!   `auto_compaction` and the NOSPACE alarm. In an idle member it has no timer.
 //!
 //! - `graven-cluster` runs the tasks that wait for the log or for peers (`run_cluster_tasks`): `publish`, `versions`,
 //!   `lease_checkpoint`, `corruption_check` and `witness_requests`. It also runs leader-loss detection,
@@ -16,18 +16,18 @@ mod corruption_check;
 mod descriptor_usage;
 mod lease_checkpoint;
 mod lease_expiry;
-mod lease_thread;
 mod limit_counters;
 mod publish;
 mod versions;
 mod witness_requests;
 
 use std::sync::Arc;
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use api::membershippb::Attributes;
 use state::lease::Lessor;
+use threads::{Kind, Pool};
 use tokio::sync::oneshot;
 
 use crate::Member;
@@ -41,7 +41,6 @@ use corruption_check::{monitor_compaction_hashes, monitor_hashes};
 use lease_checkpoint::checkpoint_leases;
 pub(crate) use lease_checkpoint::{clear_checkpoints_before_stop, clear_checkpoints_before_transfer};
 use lease_expiry::LeaseExpiry;
-use lease_thread::LeaseThread;
 pub(crate) use limit_counters::{LIMIT_REPORT_PATH, maintain_limits};
 use publish::{promote_itself, publish};
 use versions::{PeerKinds, monitor_downgrade, monitor_versions};
@@ -55,14 +54,15 @@ pub struct BackgroundTasks {
 }
 
 impl BackgroundTasks {
-    /// Starts both threads.
+    /// Starts both threads, and the first one for long reads.
     pub(crate) fn spawn(
         member: Arc<Member>,
         attributes: Attributes,
         retention: AutoCompaction,
     ) -> std::io::Result<BackgroundTasks> {
+        member.start_read_thread()?;
         let lessor = Arc::clone(&member.lessor);
-        let leases = LeaseThread::new(LocalTasks::new(&member, retention, lessor.now()));
+        let leases = LocalTasks::new(&member, retention, lessor.now());
         Ok(BackgroundTasks { lessor, _cluster_thread: ClusterThread::start(member, attributes, leases)? })
     }
 }
@@ -82,6 +82,33 @@ pub(crate) struct LocalTasks {
 impl LocalTasks {
     pub(crate) fn new(member: &Member, retention: AutoCompaction, now: Instant) -> LocalTasks {
         LocalTasks { expiry: LeaseExpiry::new(now), compactor: AutoCompactor::new(member, retention, now) }
+    }
+
+    /// Runs the steps on `thread` while the member is active, or a lease or a compaction is due soon. Never returns.
+    async fn run(mut self, member: &Arc<Member>, thread: &Pool) {
+        loop {
+            let owned = Arc::clone(member);
+            match thread.call(move || self.step_until_rest(&owned)).await.flatten() {
+                Some(tasks) => self = tasks,
+                None => return std::future::pending().await,
+            }
+            while self.can_rest(member, member.lessor.now()) {
+                member.next_poll(Duration::ZERO, IDLE_INTERVAL).await;
+                member.authorizer.remove_expired();
+            }
+        }
+    }
+
+    /// `None` once the lessor is closed.
+    fn step_until_rest(mut self, member: &Member) -> Option<LocalTasks> {
+        let mut pause = Duration::ZERO;
+        while member.lessor.wait(pause) {
+            pause = self.step(member, member.lessor.now());
+            if self.can_rest(member, member.lessor.now()) {
+                return Some(self);
+            }
+        }
+        None
     }
 
     /// Does what is due at `now` on the lessor's clock, and returns the time until the next step.
@@ -111,12 +138,13 @@ impl ClusterThread {
     fn start(
         member: Arc<Member>,
         attributes: Attributes,
-        mut leases: LeaseThread,
+        leases: LocalTasks,
     ) -> std::io::Result<ClusterThread> {
-        let runtime =
-            tokio::runtime::Builder::new_current_thread().enable_all().thread_name("graven-hash").build()?;
+        let lease_thread = Pool::new(Kind::Leases, 1);
+        lease_thread.keep(1)?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let (stop, stopped) = oneshot::channel();
-        let thread = thread::Builder::new().name("graven-cluster".into()).spawn(move || {
+        let thread = threads::spawn(Kind::Cluster, move || {
             let mut tasks = member.tasks.take_receiver();
             runtime.spawn(async move {
                 while let Some(task) = tasks.recv().await {
@@ -126,12 +154,12 @@ impl ClusterThread {
             runtime.block_on(async {
                 tokio::select! {
                     () = run_periodic_tasks(&member, attributes) => {}
-                    () = leases.run_on_demand(&member) => {}
+                    () = leases.run(&member, &lease_thread) => {}
                     _ = stopped => {}
                 }
             });
-            // Do not wait for a hash, which may take minutes.
-            runtime.shutdown_background();
+            drop(runtime);
+            lease_thread.join();
         })?;
         Ok(ClusterThread(Some((stop, thread))))
     }

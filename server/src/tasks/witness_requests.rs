@@ -152,8 +152,14 @@ impl Task<'_> {
 
     /// Returns whether it has succeeded. The caller must not cancel it, or the next write could overtake it.
     async fn write(&self, write: impl FnOnce(&dyn WitnessHost) -> io::Result<()> + Send + 'static) -> bool {
-        let host = Arc::clone(&self.host);
-        match self.member.run_blocking(move || write(&*host)).await {
+        let (host, (sender, result)) = (Arc::clone(&self.host), tokio::sync::oneshot::channel());
+        self.member.environment.run_io(Box::new(move || {
+            // A member that has stopped no longer owns its directory.
+            if !sender.is_closed() {
+                let _ = sender.send(write(&*host));
+            }
+        }));
+        match result.await.ok() {
             Some(Ok(())) => true,
             Some(Err(error)) => {
                 if self.member.witness.report().disk_error.replace(error.to_string()).is_none() {

@@ -3,7 +3,6 @@
 use std::io::{self, Read};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::thread;
 use std::time::Instant;
 
 use engine::{OsFile, Reader, StoredForm, View};
@@ -11,7 +10,6 @@ use peers::{Peers, SnapshotHeader};
 use replication::{DiskCatchUp, Flush, Message, Snapshot, SnapshotDelivery, Transport};
 use state::apply::Received;
 use text::Counted;
-use tracing::warn;
 
 use super::snapshot_history::deliver;
 use super::snapshot_receive::{declared_bytes, read_start, receive};
@@ -126,13 +124,9 @@ impl Transport<View> for RaftTransport {
 
     fn send_snapshot(&mut self, to: u64, term: u64, snapshot: Snapshot<View>) {
         let transport = self.clone();
-        let transfer = move || {
+        threads::jobs().run(move || {
             transport.driver().snapshot_ended(to, term, transport.transfer_snapshot(to, term, snapshot))
-        };
-        if let Err(error) = thread::Builder::new().name("graven-transfer".to_owned()).spawn(transfer) {
-            warn!(%error, "no thread to send a database snapshot");
-            self.driver().snapshot_ended(to, term, SnapshotDelivery::Failed);
-        }
+        });
     }
 
     /// The transport gets the members and their URLs from the applied membership instead.

@@ -10,6 +10,8 @@ mod timed {
     use api::etcdserverpb::{LeaseGrantRequest, LeaseTimeToLiveRequest};
     use cluster_tests::{Member, Plan, eventually};
 
+    use crate::cluster::thread_limits::REQUIRED_THREADS;
+
     /// The longest interval of an idle member's polls. A measurement is repeated until the member has become idle.
     const WINDOW: Duration = Duration::from_secs(10);
 
@@ -57,7 +59,7 @@ mod timed {
         let client = cluster[0].client();
         client.put("key", "value").await?;
         client.lease().lease_grant(LeaseGrantRequest { id: 0, ttl: 86_400 }).await?;
-        eventually("an idle member", async || measure(&cluster[0], 8, 2.0).await).await?;
+        eventually("an idle member", async || measure(&cluster[0], REQUIRED_THREADS, 2.0).await).await?;
 
         // Only time passes until the expiry, because any request would keep the member active.
         let id = client.lease().lease_grant(LeaseGrantRequest { id: 0, ttl: 3 }).await?.into_inner().id;

@@ -24,6 +24,7 @@ mod repair;
 mod restore;
 pub(crate) mod retry;
 mod snapshots;
+mod thread_limits;
 mod usage;
 mod users_file;
 mod versions;

@@ -91,7 +91,7 @@ fn stop_ends_the_threads_that_requests_have_started() {
             enable_auth(&address(&server).to_string()).await.unwrap();
             client.login("root", "root").await.unwrap();
             let names = thread_names();
-            for name in ["graven-read", "graven-usage", "graven-password"] {
+            for name in ["graven-read", "graven-job", "graven-io"] {
                 assert!(names.iter().any(|found| found == name), "{name} is not in {names:?}");
             }
             server.stop().unwrap();

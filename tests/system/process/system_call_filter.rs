@@ -7,7 +7,7 @@ use std::{env, fs, thread};
 use seccompiler::{BpfProgram, SeccompAction, SeccompFilter, TargetArch};
 use test_support::{Signal, TestCommand, binary, child_argument, child_command, memory_dir, wait_until};
 
-use crate::member::{Member, graven};
+use crate::member::{Member, graven, wrapped};
 
 const SETPRIORITY: i64 = if cfg!(target_arch = "x86_64") { 141 } else { 140 };
 const MINCORE: i64 = if cfg!(target_arch = "x86_64") { 27 } else { 232 };
@@ -28,11 +28,30 @@ fn start_filtered(command: Command, calls: &[i64]) -> Member {
     thread::spawn(start).join().unwrap()
 }
 
-/// Whether a thread has the niceness of the background reader.
-fn has_lowered_priority(member: &Member) -> bool {
+#[test]
+fn only_background_threads_have_a_lower_priority_than_the_process() {
+    let dir = memory_dir();
+    let mut member = Member::start(wrapped(&["nice", "-n2"], &graven(&dir.path().join("data"))));
+    let endpoint = format!("--endpoints={}", member.address());
+    let value = "v".repeat(100 << 10);
+    for args in
+        [&["put", "key", &value][..], &["get", "--prefix", "k"], &["du"], &["snapshot", "save", "saved"]]
+    {
+        let mut gravenctl = Command::for_test(binary("gravenctl"));
+        gravenctl.args([&endpoint, "--dial-timeout=60s", "--command-timeout=60s"]).args(args);
+        assert!(gravenctl.current_dir(dir.path()).output().unwrap().status.success(), "{}", member.log());
+    }
+    wait_until("the priorities are relative", || has_relative_priorities(&member));
+}
+
+fn has_relative_priorities(member: &Member) -> bool {
+    let niceness = |stat: &str| stat.split(' ').nth(18).unwrap().parse::<i32>().unwrap();
+    let own = niceness(&fs::read_to_string(format!("/proc/{}/stat", member.pid())).unwrap());
     let threads = fs::read_dir(format!("/proc/{}/task", member.pid())).unwrap().flatten();
     let mut stats = threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
-    stats.any(|stat| stat.split(' ').nth(18) == Some("15"))
+    stats.all(|stat| {
+        niceness(&stat) == if stat.contains("(graven-backgrou)") { 19.min(own + 10) } else { own }
+    })
 }
 
 #[test]
@@ -66,7 +85,6 @@ mod long {
             let dir = memory_dir();
             let mut command = graven(&dir.path().join("data"));
             command.arg("--wal-sync-method=ring").arg("--backup-url").arg(dir.path().join("backup"));
-            // The background reader exists only while it has work.
             command.arg("--scrub-interval=1s");
             let mut member = start_filtered(command, calls);
             let line = member.line(WITHOUT);
@@ -77,8 +95,8 @@ mod long {
                 gravenctl.args([&endpoint, "--dial-timeout=60s", "--command-timeout=60s"]).args(args);
                 assert!(gravenctl.output().unwrap().status.success(), "{args:?}: {}", member.log());
             }
-            if name == "io_uring" && rustix::process::getpriority_process(None).unwrap() < 15 {
-                wait_until("a thread has lowered its priority", || has_lowered_priority(&member));
+            if name == "io_uring" {
+                wait_until("a thread has lowered its priority", || has_relative_priorities(&member));
             }
             member.signal(Signal::TERM).unwrap();
             assert_eq!(member.exit_code(), 128 + 15, "{}", member.log());

@@ -17,7 +17,7 @@ use super::requests::{MAX_OPS, put};
 use super::run::{Run, block_on, spawn};
 use crate::library::directory::publish_peer_url;
 use crate::library::releases::{numbers, unpack};
-use crate::page_cache::evict_all;
+use crate::page_cache::{evict_all, has_warmed_up};
 
 /// The directories of sole members in `tests/compat/formats`. The last is too large for a run of size 1.
 const ARCHIVES: [&str; 3] = ["5a968d9/young", "7e8ac7ac/library", "5a968d9/killed-small-segments"];
@@ -101,10 +101,7 @@ pub(crate) fn evict(run: &mut Run) -> Result<bool> {
     run.stop()?;
     run.start()?;
     let pid = run.member().pid().context("the member runs")?;
-    wait_until("the end of the warm-up", || {
-        let mut threads = fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
-        threads.all(|thread| fs::read(thread.path().join("comm")).is_ok_and(|name| name != b"graven-warm\n"))
-    });
+    wait_until("the end of the warm-up", || has_warmed_up(&run.member().log()));
     evict_all(pid, &run.member().data_dir());
     Ok(false)
 }

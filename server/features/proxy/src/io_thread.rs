@@ -8,7 +8,12 @@ use crate::Error;
 pub(crate) fn start() -> Result<Handle, Error> {
     let runtime = Builder::new_current_thread().enable_io().enable_time().build().map_err(Error::Thread)?;
     let handle = runtime.handle().clone();
-    let thread = std::thread::Builder::new().name("graven-proxy".into());
-    thread.spawn(move || runtime.block_on(std::future::pending::<()>())).map_err(Error::Thread)?;
+    let hold = |pool: &threads::Pool| pool.hold().map_err(Error::Thread);
+    let pools = [hold(threads::io())?, hold(dial::lookups())?];
+    let run = move || {
+        let _pools = pools;
+        runtime.block_on(std::future::pending::<()>());
+    };
+    threads::spawn(threads::Kind::Peers, run).map_err(Error::Thread)?;
     Ok(handle)
 }

@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 
 use engine::Reader;
 
@@ -38,7 +38,7 @@ impl Recorder {
         let mut updater =
             StatisticsUpdater::open(statistics, reader, file, Box::new(read_index), Box::new(|| 0..0));
         let (stop, stopped) = mpsc::channel();
-        let thread = thread::Builder::new().name("graven-accounts".to_owned()).spawn(move || {
+        let thread = threads::spawn(threads::Kind::Watchdog, move || {
             while stopped.recv_timeout(StatisticsUpdater::TICK) == Err(RecvTimeoutError::Timeout) {
                 updater.step();
             }

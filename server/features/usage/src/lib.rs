@@ -5,7 +5,7 @@
 //!   event loops --observer--> counters of each connection -----> clients      exact
 //!               \-----------> samples of requests -------------> traffic      exact at low rates
 //!   warnings about slow requests ------------------------------> slow
-//!   the thread graven-datadir: reads the revision and clock ---> times        also in a file
+//!   a thread graven-watchdog:  reads the revision and clock ---> times        also in a file
 //!   the thread graven-usage: reads the store on demand --------> space        exact
 //!   the member's counters, these samples, its warnings --------> record       48 hours, in a file
 //! ```

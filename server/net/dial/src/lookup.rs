@@ -3,11 +3,25 @@
 //! glibc does not match a name with a trailing dot in `/etc/hosts`, and it abandons the search list when a name server
 //! refuses the query for one of its domains.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::sync::{LazyLock, Mutex, PoisonError};
 use std::time::Instant;
 
+use threads::{Kind, Pool};
+use tokio::sync::watch;
+
 use crate::resolv_conf::{ResolvConf, read_or_empty};
+
+type Addresses = io::Result<Vec<SocketAddr>>;
+
+/// The process's pool for name lookups. A name server that does not respond must delay no other work.
+#[doc(hidden)]
+pub fn lookups() -> &'static Pool {
+    static POOL: LazyLock<Pool> = LazyLock::new(|| Pool::new(Kind::Io, 32));
+    &POOL
+}
 
 /// Like [`resolve`], on a thread that may block.
 ///
@@ -18,8 +32,32 @@ pub async fn lookup_host(authority: &str) -> io::Result<Vec<SocketAddr>> {
     if let Ok(address) = authority.parse() {
         return Ok(vec![address]);
     }
-    let authority = authority.to_owned();
-    tokio::task::spawn_blocking(move || resolve(&authority)).await?
+    let mut lookup = join_lookup(authority, resolve);
+    match lookup.wait_for(Option::is_some).await.as_deref() {
+        Ok(Some(Ok(addresses))) => Ok(addresses.clone()),
+        Ok(Some(Err(error))) => Err(io::Error::new(error.kind(), error.to_string())),
+        _ => Err(io::Error::other("the lookup has panicked")),
+    }
+}
+
+/// Callers share the lookup of a name, and it goes on without them. So the retries for a slow name take one thread, and
+/// the other names keep their places in the queue.
+fn join_lookup(
+    authority: &str,
+    resolve: impl FnOnce(&str) -> Addresses + Send + 'static,
+) -> watch::Receiver<Option<Addresses>> {
+    static PENDING: Mutex<BTreeMap<String, watch::Receiver<Option<Addresses>>>> = Mutex::new(BTreeMap::new());
+    let pending = || PENDING.lock().unwrap_or_else(PoisonError::into_inner);
+    let (authority, (sender, own)) = (authority.to_owned(), watch::channel(None));
+    let lookup = pending().entry(authority.clone()).or_insert_with(|| own.clone()).clone();
+    if lookup.same_channel(&own) {
+        lookups().run(move || {
+            let addresses = resolve(&authority);
+            pending().remove(&authority);
+            sender.send_replace(Some(addresses));
+        });
+    }
+    lookup
 }
 
 /// Returns the addresses of `host:port`.
@@ -87,6 +125,17 @@ mod tests {
         assert_eq!(addresses("a.test.:1").unwrap(), "[10.0.0.1:1, [::1]:1]");
         assert_eq!(addresses("b.test.:1").unwrap_err(), "no b.test.:1");
         assert_eq!(addresses("a.:1").unwrap_err(), "no a.:1");
+    }
+
+    #[tokio::test]
+    async fn retries_share_a_slow_lookup_and_its_result_is_not_cached() {
+        let (respond, response) = std::sync::mpsc::channel();
+        drop(join_lookup("slow.test:1", move |_| response.recv().unwrap()));
+        let lookup = || join_lookup("slow.test:1", |_| Err(io::ErrorKind::NotFound.into()));
+        let mut retry = lookup();
+        respond.send(Ok(Vec::new())).unwrap();
+        assert!(matches!(*retry.wait_for(Option::is_some).await.unwrap(), Some(Ok(_))));
+        assert!(matches!(*lookup().wait_for(Option::is_some).await.unwrap(), Some(Err(_))));
     }
 
     #[test]

@@ -138,9 +138,6 @@ impl Response {
     }
 }
 
-/// How long [`Client::stop`] waits for blocking work, such as the lookup of a host name.
-const STOP_TIMEOUT: Duration = Duration::from_secs(30);
-
 /// Sends requests to peers. Cheap to clone; its thread stops when the last clone is dropped.
 #[derive(Clone)]
 pub struct Client(Arc<Inner>);
@@ -170,20 +167,14 @@ impl Pool {
 impl Client {
     /// Starts the thread.
     pub fn start(options: DialOptions) -> io::Result<Client> {
-        let runtime =
-            Builder::new_current_thread().enable_io().enable_time().thread_name("graven-peer-io").build()?;
+        let runtime = Builder::new_current_thread().enable_io().enable_time().build()?;
         let (handle, (stop, stopped)) = (runtime.handle().clone(), oneshot::channel::<()>());
-        let thread = thread::Builder::new().name("graven-peers".to_owned()).spawn(move || {
-            match runtime.block_on(stopped) {
-                Ok(()) => runtime.shutdown_timeout(STOP_TIMEOUT),
-                Err(_) => runtime.shutdown_background(),
-            }
-        })?;
+        let thread = threads::spawn(threads::Kind::Peers, move || _ = runtime.block_on(stopped))?;
         let (dialer, thread) = (Dialer::new(options), Mutex::new(Some((stop, thread))));
         Ok(Client(Arc::new(Inner { runtime: handle, dialer, pools: Mutex::default(), thread })))
     }
 
-    /// Cancels the tasks of all clones, and joins the threads. Later requests fail. Do not call it from such a task.
+    /// Cancels the tasks of all clones, and joins the thread. Later requests fail. Do not call it from such a task.
     pub fn stop(&self) {
         let Some((stop, thread)) = lock(&self.0.thread).take() else { return };
         // Both fail only if the thread has panicked, which it has reported.

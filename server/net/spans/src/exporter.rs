@@ -50,9 +50,9 @@ impl Exporter {
         let tracer = Tracer::new(Sampler::per_million(options.samples_per_million), Arc::clone(&queue));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build()?;
         let spans = Arc::clone(&queue);
-        let thread = std::thread::Builder::new()
-            .name("graven-traces".to_owned())
-            .spawn(move || runtime.block_on(ExportTask::new(options, spans).run()))?;
+        let thread = threads::spawn(threads::Kind::Cluster, move || {
+            runtime.block_on(ExportTask::new(options, spans).run())
+        })?;
         Ok((tracer, Exporter { queue, thread: Some(thread) }))
     }
 }

@@ -1,9 +1,9 @@
-//! The thread `graven-embedded`, which starts a member, waits, and stops it.
+//! The thread `graven-store`, which starts a member, waits, and stops it.
 //!
 //! Runtimes are created and dropped only there, so the program may call from inside a runtime of its own.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -92,7 +92,7 @@ impl Supervisor {
             record.end(failure.map(ToString::to_string).as_deref());
             progress.advance(Phase::Ended(result));
         };
-        let thread = thread::Builder::new().name("graven-embedded".into()).spawn(run);
+        let thread = threads::spawn(threads::Kind::Store, run);
         let thread = thread.context("cannot start a thread").map_err(EmbeddedError::start)?;
         Ok(Supervisor { state, progress, thread: Some(thread), process: std::process::id() })
     }

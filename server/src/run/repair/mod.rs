@@ -156,10 +156,9 @@ pub(super) fn run_pending(
     };
     // systemd's watchdog keeps running when a member that was ready re-executes itself.
     let pings = match dir.join(REPAIR_MARKER).exists() {
-        true => ServiceManager::from_environment(|name| env::var_os(name)).ping_until_dropped(),
-        false => Ok(None),
+        true => ServiceManager::from_environment(|name| env::var_os(name)).ping_until_dropped(client),
+        false => None,
     };
-    let pings = pings.context("cannot start the systemd watchdog thread")?;
     quarantine_if_decided(config, metrics)?;
     let mut reclaimer = Reclaimer::new(storage, client);
     let first = InitialPeers::read(&files::first_peers(&storage.data_dir)).ok().flatten();
@@ -169,6 +168,12 @@ pub(super) fn run_pending(
     }
     reclaimer.monitor().context("cannot start the thread that checks the free disk space")?;
     Ok(pings)
+}
+
+/// Whether [`run_pending`] will find corrupt files, whose disk a thread then monitors.
+pub(super) fn has_corrupt_files(config: &Config) -> bool {
+    files::member(&config.storage.data_dir).join(REPAIR_MARKER).exists()
+        || Quarantine::roots(&config.storage).into_iter().any(|root| size_of_files(&root) > 0)
 }
 
 fn quarantine_if_decided(config: &Config, metrics: &Metrics) -> Result<()> {

@@ -80,7 +80,7 @@ impl Reclaimer {
                 self.make_space();
             }
         };
-        thread::Builder::new().name("graven-reclaim".into()).spawn(run).map(drop)
+        threads::spawn(threads::Kind::Watchdog, run).map(drop)
     }
 
     /// Returns false if files must be deleted, and no peer confirms that this is safe.

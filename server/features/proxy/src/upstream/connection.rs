@@ -82,8 +82,9 @@ impl Member {
         if upstream.options.tls.is_used_for(address) {
             let upstream = Arc::clone(upstream);
             // The disk may stall, so do not read on the runtime's thread.
-            let read = tokio::task::spawn_blocking(move || upstream.options.tls.config()).await;
-            let config = read.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+            let read = threads::io().call(move || upstream.options.tls.config()).await;
+            let config =
+                read.ok_or("reading the certificates has panicked")?.map_err(|error| error.to_string())?;
             let mut config = ClientConfig::clone(&config);
             config.alpn_protocols = vec![protocol.into()];
             tls = Some(Arc::new(config).into());

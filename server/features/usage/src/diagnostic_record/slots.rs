@@ -1,7 +1,7 @@
-//! The index of the record's entries, and the thread that saves them.
+//! The index of the record's entries, and the job that saves them.
 //!
-//! An entry stays in memory until it is written. Only the thread `graven-record` writes, and it holds no lock meanwhile,
-//! so a hung or full disk delays nobody. It starts with its work, and ends with it. Nothing is synced.
+//! An entry stays in memory until it is written. Only one job at a time writes, and it holds no lock meanwhile,
+//! so a hung or full disk delays nobody. Nothing is synced.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -9,7 +9,6 @@ use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use super::format::{Header, Kind, SLOT_BYTES, decode_slot, encode_slot};
@@ -73,7 +72,6 @@ pub(super) struct Index {
     /// The number of this run. `None` until the file is read.
     run: Option<i64>,
     pub(super) is_saving: bool,
-    thread: Option<JoinHandle<()>>,
 }
 
 impl Index {
@@ -192,20 +190,18 @@ impl Slots {
         lock(&self.index)
     }
 
-    /// Starts the thread, unless it runs.
+    /// Starts the job, unless it runs.
     pub(super) fn save(self: &Arc<Self>) {
         let mut index = self.index();
         let Some(file) = index.file.clone().filter(|_| !index.is_saving) else { return };
+        index.is_saving = true;
+        drop(index);
         let slots = Arc::clone(self);
-        let run = move || {
+        threads::io().run(move || {
             if let Err(error) = slots.write_all(&file) {
                 slots.finish(slots.index(), error.to_string());
             }
-        };
-        match thread::Builder::new().name("graven-record".into()).spawn(run) {
-            Ok(thread) => (index.is_saving, index.thread) = (true, Some(thread)),
-            Err(error) => index.error = format!("cannot start a thread: {error}"),
-        }
+        });
     }
 
     /// Waits at most `timeout` for the entries of earlier runs.
@@ -216,15 +212,15 @@ impl Slots {
         );
     }
 
-    /// Waits at most `timeout` for the thread, and then releases the file.
+    /// Waits at most `timeout` for the job, and then releases the file.
     pub(super) fn close(&self, timeout: Duration) {
         let waited = self.changed.wait_timeout_while(self.index(), timeout, |index| index.is_saving);
         let mut index = waited.unwrap_or_else(PoisonError::into_inner).0;
-        let (file, thread) = (index.file.take(), index.thread.take());
+        let file = index.file.take();
         if !index.is_saving {
             drop(index);
-            // The thread has reported its panic, and closing the file unlocks it too, unless a fork has copied it.
-            let _ = (thread.map(JoinHandle::join), file.map(|file| file.unlock()));
+            // Closing the file unlocks it too, unless a fork has copied it.
+            let _ = file.map(|file| file.unlock());
         }
     }
 

@@ -1,22 +1,20 @@
-//! The thread `graven-usage`, which owns the summaries and serves requests for space one at a time.
+//! Owns the summaries, and serves requests for space one at a time.
 
 use std::ops::ControlFlow;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::thread::JoinHandle;
+use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use admin_api::gravenpb as pb;
 use engine::{Error, Reader};
-use front::grpc::{self, Code, Status};
+use front::grpc::{self, Status};
 use front::{Counters, Pacer};
+use threads::JobQueue;
 
 use super::index::SpaceIndex;
+use crate::lock::lock;
 use crate::scope::Scope;
 
 const MAX_QUEUED_REQUESTS: usize = 64;
-/// Below the event loops and the read threads.
-const NICENESS: i32 = 10;
 /// Between requests the summaries follow the store for at most 1% of the time.
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
 const FOLLOW_TIME: Duration = Duration::from_millis(10);
@@ -26,23 +24,30 @@ const KEEP_FOR: Duration = Duration::from_secs(3600);
 /// Receives the revision and the response, which has no header.
 type Respond = Box<dyn FnOnce(Result<(i64, pb::SpaceResponse), Error>) + Send>;
 
-struct Job {
-    request: pb::SpaceRequest,
-    scope: Scope,
-    caller: Weak<()>,
-    respond: Respond,
+/// Serves the requests on the pool for long jobs.
+pub struct SpaceWorker {
+    jobs: JobQueue,
+    summaries: Arc<Mutex<Option<Summaries>>>,
 }
 
-/// The thread starts with the first request, and ends after this is dropped.
-#[derive(Default)]
-pub struct SpaceWorker(Mutex<Option<(SyncSender<Job>, JoinHandle<()>)>>);
+struct Summaries {
+    index: SpaceIndex,
+    used_at: Instant,
+    followed_at: Instant,
+}
+
+impl Default for SpaceWorker {
+    fn default() -> SpaceWorker {
+        SpaceWorker { jobs: JobQueue::new(threads::jobs(), 1), summaries: Arc::default() }
+    }
+}
 
 impl SpaceWorker {
     /// Queues a valid request. The work stops, without a call of `respond`, when `caller` is dropped. The summaries that
     /// it has made by then remain, so a repeated request continues there.
     ///
     /// # Errors
-    /// If too many requests are queued, or the thread cannot start.
+    /// If too many requests are queued.
     pub fn submit(
         &self,
         (reader, counters): (&Reader, Arc<Counters>),
@@ -50,73 +55,51 @@ impl SpaceWorker {
         caller: Weak<()>,
         respond: Respond,
     ) -> Result<(), Status> {
-        let mut jobs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let (jobs, _) = match &mut *jobs {
-            Some(jobs) => jobs,
-            none => none.insert(start(reader.clone(), counters)?),
-        };
-        jobs.try_send(Job { request, scope, caller, respond }).map_err(|_| grpc::REQUEST_TOO_MANY_REQUESTS)
+        if self.jobs.waiting() >= MAX_QUEUED_REQUESTS {
+            return Err(grpc::REQUEST_TOO_MANY_REQUESTS);
+        }
+        let (reader, summaries) = (reader.clone(), Arc::clone(&self.summaries));
+        self.jobs.run(move || {
+            let mut index = lock(&summaries).take().map(|kept| kept.index).unwrap_or_default();
+            let (view, mut pause) = (reader.view(), pause_while(&counters, |_| caller.strong_count() > 0));
+            let result = super::report(&mut index, &view, (&request, &scope), &mut pause);
+            if result.is_ok() && !index.is_empty() {
+                let now = Instant::now();
+                *lock(&summaries) = Some(Summaries { index, used_at: now, followed_at: now });
+            }
+            if let Some(result) = result.transpose() {
+                respond(result.map(|response| (view.revision(), response)));
+            }
+        });
+        Ok(())
     }
 
-    /// Waits until the thread has served its queue and ended.
+    /// Call it regularly, so that the summaries follow the store between requests. It does not wait.
+    #[doc(hidden)]
+    pub fn follow(&self, reader: &Reader, counters: Arc<Counters>) {
+        let is_due = |kept: &Summaries| kept.followed_at.elapsed() >= FOLLOW_INTERVAL;
+        if self.jobs.is_busy() || !lock(&self.summaries).as_ref().is_some_and(is_due) {
+            return;
+        }
+        let (reader, summaries) = (reader.clone(), Arc::clone(&self.summaries));
+        self.jobs.run(move || {
+            let Some(mut kept) = lock(&summaries).take() else { return };
+            let until = Instant::now() + FOLLOW_TIME;
+            let pause = &mut pause_while(&counters, |slept| Instant::now() < until + slept);
+            // The next request meets the same error, and reports it.
+            if kept.used_at.elapsed() <= KEEP_FOR
+                && kept.index.follow(&reader.view(), pause).is_ok()
+                && !kept.index.is_empty()
+            {
+                *lock(&summaries) = Some(Summaries { followed_at: Instant::now(), ..kept });
+            }
+        });
+    }
+
+    /// Waits until the queue is served, and drops the summaries.
     pub fn join(&self) {
-        let started = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
-        if let Some((jobs, thread)) = started {
-            drop(jobs);
-            // The thread has already reported its panic.
-            let _ = thread.join();
-        }
-    }
-}
-
-fn start(reader: Reader, counters: Arc<Counters>) -> Result<(SyncSender<Job>, JoinHandle<()>), Status> {
-    let (jobs, queued) = sync_channel(MAX_QUEUED_REQUESTS);
-    match std::thread::Builder::new()
-        .name("graven-usage".to_owned())
-        .spawn(move || run(&reader, &counters, &queued))
-    {
-        Ok(thread) => Ok((jobs, thread)),
-        Err(error) => {
-            Err(Status::new(Code::ResourceExhausted, format!("etcdserver: cannot start a thread: {error}")))
-        }
-    }
-}
-
-fn run(reader: &Reader, counters: &Arc<Counters>, queued: &Receiver<Job>) {
-    // A failure is harmless, because the thread is also paced.
-    if files::OptionalCall::SetPriority.is_safe() {
-        let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), NICENESS);
-    }
-    let (mut index, mut used_at) = (SpaceIndex::default(), Instant::now());
-    loop {
-        match queued.recv_timeout(if index.is_empty() { KEEP_FOR } else { FOLLOW_INTERVAL }) {
-            Ok(job) => {
-                serve(&mut index, reader, counters, job);
-                used_at = Instant::now();
-            }
-            Err(RecvTimeoutError::Timeout) => {
-                let until = Instant::now() + FOLLOW_TIME;
-                let pause = &mut pause_while(counters, |slept| Instant::now() < until + slept);
-                // The next request meets the same error, and reports it.
-                if used_at.elapsed() > KEEP_FOR || index.follow(&reader.view(), pause).is_err() {
-                    index = SpaceIndex::default();
-                }
-            }
-            Err(RecvTimeoutError::Disconnected) => return,
-        }
-    }
-}
-
-fn serve(index: &mut SpaceIndex, reader: &Reader, counters: &Arc<Counters>, job: Job) {
-    let (view, Job { request, scope, caller, respond }) = (reader.view(), job);
-    let pause = &mut pause_while(counters, |_| caller.strong_count() > 0);
-    match super::report(index, &view, (&request, &scope), pause) {
-        Ok(None) => {}
-        Ok(Some(response)) => respond(Ok((view.revision(), response))),
-        Err(error) => {
-            *index = SpaceIndex::default();
-            respond(Err(error));
-        }
+        self.jobs.wait();
+        *lock(&self.summaries) = None;
     }
 }
 

@@ -39,7 +39,7 @@ pub(crate) async fn receive(
     let max_silence = shared.options.read_timeout.saturating_mul(MAX_SILENT_TIMEOUTS);
     let (chunks, received) = mpsc::channel(MAX_BUFFERED_CHUNKS);
     let (shared, raft, from, held) = (shared.clone(), raft.clone(), peer.clone(), reception.clone());
-    let storing = tokio::task::spawn_blocking(move || {
+    let storing = threads::jobs().call(move || {
         let _reception = held;
         shared.metrics.snapshots_received.count(&from.label, || {
             let mut body =
@@ -63,7 +63,7 @@ pub(crate) async fn receive(
         fed = feeding => fed,
         () = reception.superseded.notified() => Err(Error::Broken("a newer snapshot is waiting".to_owned())),
     };
-    let stored = storing.await.map_err(|_| Error::Stopped)?;
+    let stored = storing.await.ok_or(Error::Stopped)?;
     fed?;
     stored
 }

@@ -1,0 +1,116 @@
+//! The threads that a member cannot do without, and the system's limits on threads.
+//!
+//! They all start before the member opens its directory. Any further thread only adds speed.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+use std::{fs, io};
+
+use anyhow::{Context as _, Result};
+use rustix::process::{Resource, getrlimit};
+use threads::{Hold, Kind, Pool, Reserve};
+use tracing::warn;
+
+use super::hosting::Hosting;
+use super::repair;
+use crate::config::Config;
+use crate::member::SnapshotSlots;
+
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Keep the reserve until the member's parts have started, and the holds until it has stopped.
+pub(super) fn start(config: &Config, hosting: &Hosting) -> Result<(Reserve, Vec<Hold>)> {
+    let pools = [threads::io(), threads::jobs(), dial::lookups(), SnapshotSlots::pool()];
+    let counts = [
+        (Kind::Loop, 1),
+        (Kind::Read, 1),
+        (Kind::Replication, 4),
+        (Kind::Peers, 1),
+        (Kind::Writer, 1),
+        (Kind::Log, 1),
+        (Kind::Background, 1),
+        // For an overdue compaction.
+        (Kind::Job, 1),
+        (Kind::Leases, 1),
+        (Kind::Cluster, 1 + usize::from(config.traces.is_some())),
+        (Kind::Watchdog, 1 + usize::from(config.storage.disk_stall_warning.is_some())),
+        (Kind::Watchdog, usize::from(!hosting.is_embedded() && repair::has_corrupt_files(config))),
+        (Kind::Backup, 2 * usize::from(config.backup.is_some())),
+    ];
+    let kinds = counts.map(|(kind, count)| vec![kind; count]).concat();
+    let start = || {
+        let holds = pools.into_iter().map(Pool::hold).collect::<io::Result<_>>()?;
+        let reserve = Reserve::default();
+        kinds.iter().try_for_each(|kind| reserve.add(*kind)).map(|()| (reserve, holds))
+    };
+    start().with_context(|| {
+        // The calling thread counts too.
+        let count = 1 + pools.len() + kinds.len();
+        format!("the member needs {count} threads, and cannot start them ({})", limits())
+    })
+}
+
+/// The limits that may have refused a thread.
+fn limits() -> String {
+    let mut limits = cgroup_limits(Path::new("/"));
+    let of_user = getrlimit(Resource::Nproc).current;
+    limits.extend(of_user.map(|max| format!("RLIMIT_NPROC is {max} for all processes of the user")));
+    limits.push("kernel.threads-max, kernel.pid_max and the memory also limit them".to_owned());
+    limits.join("; ")
+}
+
+/// Those of the process's cgroup and its ancestors, in version 1 or 2.
+fn cgroup_limits(root: &Path) -> Vec<String> {
+    let (groups, mut limits) = (fs::read_to_string(root.join("proc/self/cgroup")), Vec::new());
+    for line in groups.unwrap_or_default().lines() {
+        let [_, controller @ ("" | "pids"), group] = line.splitn(3, ':').collect::<Vec<_>>()[..] else {
+            continue;
+        };
+        for group in Path::new(group.trim_start_matches('/')).ancestors() {
+            let file = Path::new("sys/fs/cgroup").join(controller).join(group).join("pids.max");
+            let max =
+                fs::read_to_string(root.join(&file)).ok().and_then(|max| max.trim().parse::<u64>().ok());
+            limits.extend(max.map(|max| format!("/{} is {max}", file.display())));
+        }
+    }
+    limits
+}
+
+/// The count of failed starts at the last warning, and its time.
+#[derive(Default)]
+pub(super) struct FailedStarts(u64, Option<Instant>);
+
+impl FailedStarts {
+    /// Call it regularly. The thread whose start has failed may be writing the log.
+    pub(super) fn warn(&mut self) {
+        let total = threads::failed_starts();
+        if total > self.0 && self.1.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+            let (failures, limits) = (total - self.0, limits());
+            warn!(failures, limits, "cannot start further threads; requests may be slower");
+            *self = FailedStarts(total, Some(Instant::now()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_limits_of_both_versions_of_cgroups_are_named() {
+        for (groups, limited) in [
+            ("0::/pod/own", "sys/fs/cgroup/pod/pids.max"),
+            ("0::/path/of/the/host", "sys/fs/cgroup/pids.max"),
+            ("4:memory:/pod\n3:pids:/pod/own\n0::/", "sys/fs/cgroup/pids/pod/own/pids.max"),
+        ] {
+            let root = tempfile::tempdir().unwrap();
+            let unlimited = ("sys/fs/cgroup/pod/own/pids.max", "max\n");
+            for (path, text) in [("proc/self/cgroup", groups), (limited, "9\n"), unlimited] {
+                let path = root.path().join(path);
+                fs::create_dir_all(path.parent().unwrap()).unwrap();
+                fs::write(path, text).unwrap();
+            }
+            assert_eq!(cgroup_limits(root.path()), [format!("/{limited} is 9")]);
+        }
+    }
+}
