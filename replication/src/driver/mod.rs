@@ -11,7 +11,7 @@ mod ticker;
 mod workers;
 
 use std::fmt;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak, mpsc};
 use std::time::Duration;
 
 use self::pool::Pool;
@@ -48,7 +48,9 @@ pub struct Driver<S: ReplicatedState> {
     status: Status,
     policy: WritePolicy,
     stop: Arc<OnceLock<Stop>>,
-    thread: Option<JoinHandle<Result<S, Error>>>,
+    thread: Option<JoinHandle<()>>,
+    /// The thread cannot return it, because it may come from a `threads::Reserve`.
+    result: Mutex<mpsc::Receiver<Result<S, Error>>>,
 }
 
 /// Opens or creates the log, replays committed entries up to the next membership change, and starts the driver, which
@@ -102,23 +104,17 @@ impl<S: ReplicatedState> Driver<S> {
             |error: std::io::Error| Error::Config(format!("cannot start a thread of the driver: {error}"));
         let threads = ThreadPool::new(Kind::Replication, MAX_WORKERS);
         threads.keep(MIN_WORKERS).map_err(not_started)?;
+        let (sender, result) = mpsc::sync_channel(1);
         let thread = sync::spawn(Kind::Replication, move || {
             let status = core.status.clone();
             let pool = Arc::new(Pool::new(core, threads));
             let runner: Weak<Pool<S>> = Arc::downgrade(&pool);
             pool.queue.set_runner(runner);
             let timer = Timer { pool, stop: timer_stop, status };
-            timer.run(config.tick, &config.fail_stop)
+            let _ = sender.send(timer.run(config.tick, &config.fail_stop));
         });
-        Ok(Driver {
-            proposer,
-            reads,
-            peers,
-            status,
-            policy,
-            stop,
-            thread: Some(thread.map_err(not_started)?),
-        })
+        let thread = Some(thread.map_err(not_started)?);
+        Ok(Driver { proposer, reads, peers, status, policy, stop, thread, result: Mutex::new(result) })
     }
 
     /// The handle for submitting proposals.
@@ -157,7 +153,8 @@ impl<S: ReplicatedState> Driver<S> {
         let thread = self.thread.take().ok_or(Error::DriverEnded)?;
         let _ = self.stop.set(stop);
         thread.thread().unpark();
-        thread.join().map_err(|_| Error::DriverEnded)?
+        thread.join().map_err(|_| Error::DriverEnded)?;
+        self.result.get_mut().ok().and_then(|result| result.try_recv().ok()).ok_or(Error::DriverEnded)?
     }
 }
 
