@@ -40,7 +40,8 @@ pub(super) struct Verified {
 /// A verification expires after one period, but what its read has noted about the page cache lasts for two.
 const PERIODS: u8 = 2;
 
-/// The verifications that have begun. It has its own cache line, because every read uses the fields around it.
+/// Verifications share an odd number until [`Verified::fresh`] makes the count even, so that most of them only read it. It
+/// has its own cache line, because every read uses the fields around it.
 #[derive(Debug)]
 #[repr(align(128))]
 struct Count(AtomicU64);
@@ -48,7 +49,7 @@ struct Count(AtomicU64);
 const PAGES_PER_CHUNK: usize = 1 << 15;
 const PAGES_PER_BLOCK: usize = 512;
 const SLOT_BITS: u32 = 21;
-/// This leaves 53 bits for a verification, which last for centuries at a million a second.
+/// This leaves 53 bits for a verification, which last for a century at a million a second.
 const TAG_BITS: u32 = u32::BITS - SLOT_BITS;
 
 #[derive(Debug)]
@@ -75,7 +76,16 @@ impl Verified {
     /// Accepts only the verifications that begin after this call.
     #[inline]
     pub(super) fn fresh(&self) -> Trust {
-        Trust::Since(Verification(NonZeroU64::MIN.saturating_add(self.count.0.load(Ordering::Acquire))))
+        Trust::Since(self.advance(|count| count.next_multiple_of(2)))
+    }
+
+    #[inline]
+    fn advance(&self, next: impl Fn(u64) -> u64) -> Verification {
+        let count = self.count.0.load(Ordering::Acquire);
+        if next(count) != count {
+            self.count.0.fetch_max(next(count), Ordering::AcqRel);
+        }
+        Verification(NonZeroU64::MIN | next(count))
     }
 
     #[inline]
@@ -97,7 +107,7 @@ impl Verified {
 
     /// Numbers a verification. Call it before reading the page.
     pub(super) fn begin(&self) -> Verification {
-        Verification(NonZeroU64::MIN.saturating_add(self.count.0.fetch_add(1, Ordering::AcqRel)))
+        self.advance(|count| count | 1)
     }
 
     /// Records that the page has passed `verification`.
@@ -241,6 +251,19 @@ mod tests {
             verified.passed(page, verified.begin());
             verified.forget(page);
             assert_eq!((accepted(), verified.was_verified(page)), ([false; 3], false), "page {page}");
+        }
+    }
+
+    #[test]
+    fn verifications_share_a_number_until_an_operation_needs_fresh_ones() {
+        let verified = Verified::new(8);
+        for _ in 0..3 {
+            let earlier = verified.begin();
+            assert_eq!(verified.begin(), earlier);
+            let since = verified.fresh();
+            verified.passed(1, earlier);
+            verified.passed(2, verified.begin());
+            assert_eq!([1, 2].map(|page| verified.accepts(page, since)), [false, true]);
         }
     }
 }

@@ -115,6 +115,7 @@ impl PendingReads {
 
     /// Completes the reads whose index is now applied and published.
     pub(crate) fn published(&mut self, applied: u64) {
+        let _wakes = threads::WakeBatch::begin();
         while let Some((_, (callback, _))) = self.confirmed.pop_front_if(|(index, _)| *index <= applied) {
             callback(Ok(applied));
         }
@@ -131,5 +132,36 @@ impl PendingReads {
         self.requests.iter_mut().for_each(|request| request.count = 0);
         let waiting = self.queued.drain(..).chain(self.in_flight.drain(..)).map(|(callback, _)| callback);
         waiting.chain(self.confirmed.drain(..).map(|(_, (read, _))| read)).for_each(|read| read(Err(why)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reads_of_a_request_share_their_wake_ups() {
+        use std::sync::Arc;
+        use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+
+        use threads::{WakeBatch, WakeRelay};
+
+        struct Wakes(AtomicUsize);
+
+        impl WakeRelay for Wakes {
+            fn start(&self) {
+                self.0.fetch_add(1, SeqCst);
+            }
+        }
+
+        let (mut reads, wakes) = (PendingReads::default(), Arc::new(Wakes(0.into())));
+        let read = |wakes: Arc<Wakes>| -> ReadCallback {
+            Box::new(move |_| _ = wakes.0.fetch_add(usize::from(!WakeBatch::defers_to(&wakes)), SeqCst))
+        };
+        reads.add(std::iter::repeat_n(wakes.clone(), 64).map(read), 0, 64);
+        let round = reads.start_request(Duration::ZERO);
+        reads.complete(ReadIndexResult { round, index: Ok(1) }, Duration::ZERO);
+        reads.published(1);
+        assert_eq!(wakes.0.load(SeqCst), 3);
     }
 }

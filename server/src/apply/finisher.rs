@@ -138,6 +138,7 @@ impl Finisher {
 impl Sender {
     /// Events precede responses, so that no progress notification that follows a response overtakes them.
     fn send(&mut self, batch: &mut Batch, handles: &Handles) {
+        let wakes = threads::WakeBatch::begin();
         fault!(ApplyFault::RespondsBeforeEvents, self.respond(batch, handles));
         if let Some(changes) = batch.changes.take().filter(|_| self.changes.wants_changes()) {
             self.publish(changes, handles);
@@ -147,6 +148,7 @@ impl Sender {
         }
         handles.metrics.report_executed(std::mem::take(&mut batch.executed));
         self.respond(batch, handles);
+        drop(wakes);
         self.timer.responded(&mut batch.times);
         batch.responses.shrink_to(MAX_KEPT);
     }

@@ -11,6 +11,8 @@ use std::time::Duration;
 
 use engine::{Change, DeferredChanges, OsFile, Store};
 use front::grpc::Status;
+use front::loops::{LoopId, Loops, PostQueue};
+use front::testing::{call_on, count_wakes};
 use mutants::ApplyFault;
 use prost::Message;
 use rand::{RngExt, SeedableRng};
@@ -20,7 +22,7 @@ use shuttle::sync as locks;
 use state::kv::Operation;
 use tokio::sync::oneshot;
 
-use super::finisher::{Batch, Finisher, MAX_QUEUED_BATCHES};
+use super::finisher::{Batch, Finisher, MAX_QUEUED_BATCHES, Response};
 use super::test_fixture::{CLOCK_READS, Fixture};
 use super::tests::put;
 use super::{ChangeSink, Handles, Waiter, request_times};
@@ -246,4 +248,30 @@ fn simple_writes_share_clock_reads_until_they_are_slow() {
     assert!(matches!(clock_reads(Duration::ZERO), (..8, 0)));
     assert!(matches!(clock_reads(Duration::from_secs(1)), (..8, 1)));
     assert!(matches!(clock_reads(Duration::ZERO), (64.., 1)));
+}
+
+/// Every loop watches every key.
+impl ChangeSink for PostQueue<()> {
+    fn publish(&self, _: &mut Vec<Change>) {
+        (0..64).for_each(|id| self.post(LoopId(id), ()));
+    }
+
+    fn wants_changes(&self) -> bool {
+        true
+    }
+
+    fn installed(&self, _: i64) {}
+}
+
+#[test]
+fn a_batch_for_64_loops_makes_four_wake_ups() {
+    let (fixture, loops, mut next_changes) = (Fixture::new(), Loops::prepare(64), batches_of_one_put());
+    let handles = Handles { completions: loops.completions(), ..fixture.handles.clone() };
+    let finisher = Finisher::new(&handles, Box::new(PostQueue::<()>::new(&loops.inbox())));
+    for (changes, responses) in [(None, 64), (next_changes(), 0), (next_changes(), 64)] {
+        let response = |id| (call_on(LoopId(id)), Response::Encoded(Err(Status::OK)));
+        let mut batch =
+            Batch { changes, responses: (0..responses).map(response).collect(), ..Batch::default() };
+        assert_eq!(count_wakes(&loops, || finisher.finish_with(&mut batch)), (4, 64));
+    }
 }

@@ -43,8 +43,10 @@ pub struct Clients {
     pub progress_interval: Duration,
     /// Settings for plain HTTP.
     pub http: HttpOptions,
-    /// The number of event loops.
+    /// The maximum number of event loops.
     pub loops: usize,
+    /// `--loops` is set, so connections start the loops, whatever their load.
+    pub(crate) has_forced_loops: bool,
     /// Whether to serve the console below `/console/`.
     pub console: bool,
     /// The memory budget for responses, at least 16 MiB. With 0 it follows from the memory of the machine or container.
@@ -118,6 +120,7 @@ impl Clients {
             },
             http: HttpOptions::from_flags(flags)?,
             loops: loops(flags, cores)?,
+            has_forced_loops: flags.uint("loops") > 0,
             console: flags.bool("console"),
             response_memory_bytes,
             count_requests: flags.bool("count-requests"),

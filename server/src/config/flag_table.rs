@@ -371,7 +371,7 @@ pub const FLAGS: &[Flag] = &[
         "0",
         "Cores to plan threads for; 0 is rejected. Omit the flag to use GOMAXPROCS, or else all cores.",
     ),
-    own("loops", Uint, "0", "Network threads; 0 is one per core."),
+    own("loops", Uint, "0", "Network threads; 0 follows the load, up to one per core."),
     own(
         "auto-compaction-before-quota",
         Bool,

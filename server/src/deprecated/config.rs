@@ -41,6 +41,7 @@ area! {
     renamed { browsers => http: HttpOptions }
     from options {
         console: options.console,
+        has_forced_loops: false,
         response_memory_bytes: options.response_memory_bytes,
         count_requests: !options.skip_request_counts,
     }

@@ -36,7 +36,7 @@ impl Continuations {
         self.loops
     }
 
-    /// Whether the loop has no thread, because it has no connection.
+    /// Whether the loop has no thread.
     pub(crate) fn is_deferred(&self, id: LoopId) -> bool {
         self.queue.is_deferred(id)
     }

@@ -181,7 +181,7 @@ impl Member {
     ) -> Result<Result<Frame, Status>, Restart> {
         let mut pass = self.read_in_one_pass(&read.request, thread, Allowance::for_loop(), buffer)?;
         if pass.result.is_ok() && buffer.len() >= PARKED_RESPONSE_BYTES {
-            pass.reservation = Some(self.budget.overdraw(buffer.len()).ok_or(Restart::TooLarge)?);
+            pass.reservation = self.budget.overdraw_in_steps(buffer.len()).ok_or(Restart::TooLarge)?;
         }
         Ok(self.conclude(read, pass, buffer))
     }

@@ -35,7 +35,7 @@ impl Metrics {
             figures.add(Figure::PeerSentBytes, "", series.get_counter().get_value() as u64);
         }
         self.add_round_trips(&mut figures);
-        requests::add_latencies(&self.times, &mut figures);
+        requests::add_latencies(&self.used_times(), &mut figures);
         process::add_figures(&mut figures);
         figures
     }

@@ -58,7 +58,7 @@ pub struct Metrics {
     registry: Registry,
     front: Arc<Counters>,
     /// One for each event loop, and the last for the apply stage.
-    times: Box<[Times]>,
+    times: Box<[OnceLock<Box<Times>>]>,
     /// The spans of traced calls that wait for their proposals.
     pub(crate) traced: Traced,
     pub(crate) statistics: Arc<usage::Statistics>,
@@ -92,7 +92,7 @@ impl Metrics {
             private,
             registry,
             front: Arc::new(Counters::new(loops)),
-            times: (0..loops.max(1) + 1).map(|_| Times::default()).collect(),
+            times: (0..loops.max(1) + 1).map(|_| OnceLock::new()).collect(),
             traced: Traced::default(),
             statistics: Arc::default(),
             slow_apply: SLOW_APPLY,
@@ -131,13 +131,18 @@ impl Metrics {
     }
 
     pub(crate) fn applying(&self) -> &Times {
-        &self.times[self.times.len() - 1]
+        self.times[self.times.len() - 1].get_or_init(Box::default)
+    }
+
+    /// A loop that has never run has none.
+    fn used_times(&self) -> Vec<&Times> {
+        self.times.iter().filter_map(|times| Some(&**times.get()?)).collect()
     }
 
     /// The histograms of an event loop. Use them only on its thread.
     #[inline]
     pub(crate) fn of_loop(&self, at: LoopId) -> &Times {
-        &self.times[at.index().min(self.times.len() - 2)]
+        self.times[at.index().min(self.times.len() - 2)].get_or_init(Box::default)
     }
 
     /// Counts a slow apply, and returns whether this one was slow.
@@ -168,7 +173,7 @@ impl Metrics {
 
     /// Samples the gauges of `on_scrape`.
     pub(crate) fn refresh(&self) {
-        self.times.iter().for_each(|times| times.reads.report(&self.families));
+        self.used_times().iter().for_each(|times| times.reads.report(&self.families));
         for refresh in &*self.refresh.lock().unwrap_or_else(PoisonError::into_inner) {
             refresh(&self.families);
         }
@@ -184,7 +189,7 @@ impl Metrics {
         let mut text = with_go_bounds(&String::from_utf8(text).expect("the text format is UTF-8"));
         initial_series::declare_empty(&self.families, &mut text);
         self.front.render(&mut text);
-        requests::render(&self.times, &mut text);
+        requests::render(&self.used_times(), &mut text);
         process::render(&mut text);
         for write in &*self.texts.lock().unwrap_or_else(PoisonError::into_inner) {
             write(&mut text);

@@ -88,7 +88,7 @@ impl Times {
 }
 
 /// Writes etcd's families, summed over `threads`.
-pub(super) fn render(threads: &[Times], out: &mut String) {
+pub(super) fn render(threads: &[&Times], out: &mut String) {
     const APPLY: &str = "etcd_server_apply_duration_seconds";
     const RANGE: &str = "etcd_server_range_duration_seconds";
     const REQUEST: &str = "etcd_server_request_duration_seconds";
@@ -118,7 +118,7 @@ pub(super) fn render(threads: &[Times], out: &mut String) {
 }
 
 /// Adds the latencies of whole requests, successful or not.
-pub(super) fn add_latencies(threads: &[Times], figures: &mut Figures) {
+pub(super) fn add_latencies(threads: &[&Times], figures: &mut Figures) {
     for &kind in Request::ALL {
         let (counts, nanos) =
             latencies::sum(threads.iter().flat_map(|times| &times.requests.0[kind as usize]));

@@ -187,7 +187,7 @@ impl Handler<RangeRequest> for RangeStream {
             (State::Waiting(request, ..), Ok(_)) => self.continue_at(Some(Cursor::new(request)), out),
             (State::Reading(mut receiver), chunk) => {
                 let (next, took) = receiver.try_recv().unwrap_or_default();
-                self.member.metrics.of_loop(self.id.loop_id()).range(chunk.is_ok(), took);
+                self.member.metrics.of_loop(self.waker.loop_id()).range(chunk.is_ok(), took);
                 match (&chunk, &mut self.limits) {
                     (Ok(frame), Some(limits)) => limits.count_chunk(frame.len(), out.now()),
                     (Err(status), Some(limits)) if *status == grpc::COMPACTED => {

@@ -121,7 +121,12 @@ impl Router {
         waker: StreamWaker,
         begin: Begin<M>,
     ) -> Result<Box<dyn Stream>, Status> {
-        Ok(admission.guard(no_validation, |_| Access::Open, MultiStepCall::new(self, call, waker, begin)))
+        Ok(admission.wrap(
+            no_validation,
+            |_| Access::Open,
+            MultiStepCall::new(self, call, waker, begin),
+            None,
+        ))
     }
 }
 

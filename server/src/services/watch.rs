@@ -5,6 +5,7 @@ use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use engine::{End, KeyRange};
 use front::grpc::{Status, StreamOut};
+use front::loops::LoopId;
 use state::auth::Access;
 
 use super::admission::{Handler, PermissionCheck};
@@ -49,5 +50,9 @@ impl Handler<WatchRequest> for WatchStream {
 
     fn wake(&mut self, out: &mut StreamOut<'_>) {
         self.advance(out);
+    }
+
+    fn depart(&mut self, to: LoopId) {
+        self.move_to(to);
     }
 }

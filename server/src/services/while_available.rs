@@ -6,12 +6,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use front::grpc::{self, Frame, Method, Status, Stream, StreamOut, StreamWaker};
+use front::grpc::{self, Frame, Method, MovedStream, Status, Stream, StreamOut, StreamWaker};
+use front::loops::LoopId;
 
 use crate::Member;
 
 pub(super) struct WhileAvailable {
     stream: Box<dyn Stream>,
+    condition: Condition,
+}
+
+struct Condition {
     member: Arc<Member>,
     id: u64,
     is_watch: bool,
@@ -38,10 +43,12 @@ impl WhileAvailable {
         // Listen before the check, so that no change is missed.
         availability.listen(id, waker);
         let (member, leader_losses) = (Arc::clone(member), availability.leader_losses());
-        let wrapped = WhileAvailable { stream, member, id, is_watch, requires_leader, leader_losses };
-        wrapped.rejection().map_or(Ok(Box::new(wrapped)), Err)
+        let condition = Condition { member, id, is_watch, requires_leader, leader_losses };
+        condition.rejection().map_or(Ok(Box::new(WhileAvailable { stream, condition })), Err)
     }
+}
 
+impl Condition {
     /// The error with which the stream must end now, if any.
     fn rejection(&self) -> Option<Status> {
         if self.requires_leader && self.member.availability.leader_losses() != self.leader_losses {
@@ -65,14 +72,24 @@ impl Stream for WhileAvailable {
     }
 
     fn wake(&mut self, out: &mut StreamOut<'_>) {
-        match self.rejection() {
+        match self.condition.rejection() {
             Some(status) => out.finish(status),
             None => self.stream.wake(out),
         }
     }
+
+    fn can_move(&self) -> bool {
+        self.stream.can_move()
+    }
+
+    fn depart(self: Box<Self>, to: LoopId) -> MovedStream {
+        let WhileAvailable { stream, condition } = *self;
+        let stream = stream.depart(to);
+        Box::new(move || Box::new(WhileAvailable { stream: stream(), condition }))
+    }
 }
 
-impl Drop for WhileAvailable {
+impl Drop for Condition {
     fn drop(&mut self) {
         self.member.availability.forget(self.id);
     }

@@ -52,6 +52,10 @@ pub struct Hub {
     pub(super) budget: Arc<MemoryBudget>,
     pub(super) fetch: Arc<FetchThreads>,
     pub(super) router: Router,
+    /// Held while the apply stage routes. Only a move waits for it.
+    routing: Mutex<()>,
+    /// One stream moves at a time, because that locks two loops.
+    pub(super) moving: Mutex<()>,
     loops: Box<[LoopSlot]>,
     numbers: AtomicU64,
     /// Only the released `Hub::drain_posts` uses it.
@@ -64,7 +68,7 @@ pub struct Hub {
 struct LoopSlot {
     /// The events that this loop has sent.
     events: AtomicU64,
-    /// Locked only on the loop's own thread, and for a report of the clients.
+    /// Locked only on the loop's own thread, for a move, and for a report of the clients.
     state: Mutex<LoopState>,
 }
 
@@ -95,6 +99,8 @@ impl Hub {
             budget: Arc::default(),
             fetch: Arc::default(),
             router: Router::new(&inbox),
+            routing: Mutex::default(),
+            moving: Mutex::default(),
             loops,
             numbers: AtomicU64::new(0),
             released_member: OnceLock::new(),
@@ -113,18 +119,23 @@ impl Hub {
     /// Posts a batch to the loops that may watch one of its keys. The apply stage calls this in order, after readers
     /// can see the batch.
     pub fn publish(&self, batch: EventBatch) {
-        self.router.route(batch);
+        self.routing(|router| router.route(batch));
+    }
+
+    pub(super) fn routing<T>(&self, work: impl FnOnce(&Router) -> T) -> T {
+        let _guards = (lock(&self.routing), threads::WakeBatch::begin());
+        work(&self.router)
     }
 
     /// A snapshot at `revision` has replaced the state, so watchers read their missing events from its history. The
     /// apply thread calls this in order with the batches.
     pub fn installed(&self, revision: i64) {
-        self.router.installed(revision);
+        self.routing(|router| router.installed(revision));
     }
 
     /// Wakes every stream that has watchers, so that they are authorized again.
     pub fn permissions_changed(&self) {
-        self.router.permissions_changed();
+        self.routing(Router::permissions_changed);
     }
 
     /// Whether any loop has watchers. If not, the events of an already published batch need not be built.
@@ -229,8 +240,9 @@ impl Hub {
     /// revisions at most.
     pub(crate) fn for_each_stream(&self, mut each: impl FnMut(CallId, u64, (u64, u64))) {
         let next = self.reader.view().revision() + 1;
+        let _moving = lock(&self.moving);
         for slot in &*self.loops {
-            for stream in slot.state.lock().unwrap_or_else(PoisonError::into_inner).streams.values() {
+            for stream in lock(&slot.state).streams.values() {
                 let behind = stream.unsynced_watchers().filter(|(_, watcher)| watcher.next < next);
                 let lags = behind.map(|(_, watcher)| next.abs_diff(watcher.next));
                 let lag = lags.fold((0, 0), |(count, max), lag| (count + 1, lag.max(max)));
@@ -251,7 +263,7 @@ impl Hub {
     }
 
     pub(super) fn state(&self, id: LoopId) -> MutexGuard<'_, LoopState> {
-        self.loops[id.index()].state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.loops[id.index()].state)
     }
 
     /// Registers a watcher, so that every later batch with a key in its range reaches the loop. Read the current
@@ -266,4 +278,8 @@ impl Hub {
         self.router.remove(id, range);
         self.counters.watchers.fetch_sub(1, Ordering::Relaxed);
     }
+}
+
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -7,15 +7,16 @@
 //! If the notification needs a later revision, the loop marks itself as waiting and reads them again. The apply stage
 //! checks that mark after it has routed, so one of the two sees the other.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use engine::KeyRange;
 use front::loops::{LoopId, LoopInbox, PostQueue};
 use mutants::fault;
 
-use super::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering, fence};
+use super::atomic::{AtomicI64, AtomicU64, Ordering, fence};
 use super::events::EventBatch;
 use super::filter::{Filter, MAX_LOOPS};
+use super::hub::lock;
 
 /// A message from the apply stage to an event loop. All kinds share one queue, so they arrive in order.
 pub(super) enum Post {
@@ -35,16 +36,21 @@ pub(super) enum Post {
 pub(super) struct Router {
     queue: PostQueue<Post>,
     routes: Box<[Route]>,
-    /// One for every [`MAX_LOOPS`] loops.
-    filters: Box<[Filter]>,
+    groups: Box<[Group]>,
     routed: Revision,
+}
+
+/// [`MAX_LOOPS`] loops with a bit each, so that a batch costs nothing for the loops that it is not for.
+struct Group {
+    filter: Filter,
+    /// The loops that have watchers. The others get no posts.
+    watching: AtomicU64,
+    waiting: AtomicU64,
 }
 
 #[derive(Default)]
 struct Route {
-    /// While this is zero, the loop gets no posts.
-    watchers: AtomicUsize,
-    is_waiting: AtomicBool,
+    watchers: Mutex<usize>,
     posted: Revision,
 }
 
@@ -56,8 +62,13 @@ struct Revision(AtomicI64);
 impl Router {
     pub(super) fn new(inbox: &LoopInbox) -> Router {
         let routes: Box<[Route]> = (0..inbox.loops()).map(|_| Route::default()).collect();
-        let filters = routes.chunks(MAX_LOOPS).map(|routes| Filter::new(routes.len())).collect();
-        Router { queue: PostQueue::new(inbox), routes, filters, routed: Revision::default() }
+        let group = |routes: &[Route]| Group {
+            filter: Filter::new(routes.len()),
+            watching: AtomicU64::new(0),
+            waiting: AtomicU64::new(0),
+        };
+        let groups = routes.chunks(MAX_LOOPS).map(group).collect();
+        Router { queue: PostQueue::new(inbox), routes, groups, routed: Revision::default() }
     }
 
     /// Call it after readers can see the batch.
@@ -65,32 +76,29 @@ impl Router {
         let (last, batch) = (batch.last(), Arc::new(batch));
         // Pairs with the fence in `add`: either we see the watcher here, or the watcher sees the batch's revision there.
         fence(Ordering::SeqCst);
-        for (group, (routes, filter)) in self.routes.chunks(MAX_LOOPS).zip(&self.filters).enumerate() {
-            let watching =
-                routes.iter().rev().fold(0, |mask, route| mask << 1 | u64::from(route.has_watchers()));
-            let touched = filter.find(batch.changes().iter().map(|change| &change.key[..]), watching);
-            for (at, route) in routes.iter().enumerate().filter(|(at, _)| touched & (1 << *at) != 0) {
-                route.posted.0.store(last, Ordering::Relaxed);
-                self.queue.post(LoopId((group * MAX_LOOPS + at) as u16), Post::Events(Arc::clone(&batch)));
-            }
+        let keys = || batch.changes().iter().map(|change| &change.key[..]);
+        for id in self.watching(|group, all| group.filter.find(keys(), all)) {
+            self.routes[id.index()].posted.0.store(last, Ordering::Relaxed);
+            self.queue.post(id, Post::Events(Arc::clone(&batch)));
         }
         self.routed.0.store(last, Ordering::Release);
         // Pairs with the fence in `set_waiting`.
         fence(Ordering::SeqCst);
-        for (id, route) in self.watching() {
-            let is_waiting = route.is_waiting.load(Ordering::Relaxed);
-            fault!(WatchFault::LeavesLoopWaiting, let is_waiting = false);
-            if is_waiting {
-                self.queue.post(id, Post::Routed);
-            }
+        fault!(WatchFault::LeavesLoopWaiting, return);
+        for id in self.watching(|group, all| all & group.waiting.load(Ordering::Relaxed)) {
+            self.queue.post(id, Post::Routed);
         }
+    }
+
+    pub(super) fn routed(&self) -> i64 {
+        self.routed.0.load(Ordering::Acquire)
     }
 
     pub(super) fn installed(&self, revision: i64) {
         fence(Ordering::SeqCst);
-        let routed = self.routed.0.load(Ordering::Relaxed);
-        for (id, route) in self.watching() {
-            route.posted.0.store(revision, Ordering::Relaxed);
+        let routed = self.routed();
+        for id in self.watching(|_, all| all) {
+            self.routes[id.index()].posted.0.store(revision, Ordering::Relaxed);
             self.queue.post(id, Post::SnapshotInstalled { routed, revision });
         }
         self.routed.0.store(revision, Ordering::Release);
@@ -98,29 +106,49 @@ impl Router {
 
     pub(super) fn permissions_changed(&self) {
         fence(Ordering::SeqCst);
-        self.watching().for_each(|(id, _)| self.queue.post(id, Post::PermissionsChanged));
+        self.watching(|_, all| all).for_each(|id| self.queue.post(id, Post::PermissionsChanged));
     }
 
     pub(super) fn has_watchers(&self) -> bool {
         fence(Ordering::SeqCst);
-        self.routes.iter().any(Route::has_watchers)
+        self.watching(|_, all| all).next().is_some()
     }
 
-    fn watching(&self) -> impl Iterator<Item = (LoopId, &Route)> {
-        let all = self.routes.iter().enumerate();
-        all.filter(|(_, route)| route.has_watchers()).map(|(at, route)| (LoopId(at as u16), route))
+    /// The loops that `select` chooses from the bits of those with watchers.
+    fn watching(&self, select: impl Fn(&Group, u64) -> u64) -> impl Iterator<Item = LoopId> {
+        self.groups.iter().enumerate().flat_map(move |(at, group)| {
+            let mut bits = select(group, group.watching.load(Ordering::Relaxed));
+            std::iter::from_fn(move || {
+                let lowest = bits.trailing_zeros() as usize;
+                bits &= bits.checked_sub(1)?;
+                Some(LoopId((at * MAX_LOOPS + lowest) as u16))
+            })
+        })
+    }
+
+    /// A loop's group, and its place there.
+    fn group(&self, id: LoopId) -> (&Group, usize) {
+        (&self.groups[id.index() / MAX_LOOPS], id.index() % MAX_LOOPS)
     }
 
     /// Adds a watcher. Read the current revision after this, never before.
     pub(super) fn add(&self, id: LoopId, range: &KeyRange) {
-        self.filters[id.index() / MAX_LOOPS].add(id.index() % MAX_LOOPS, range);
-        self.routes[id.index()].watchers.fetch_add(1, Ordering::Relaxed);
+        let ((group, at), mut watchers) = (self.group(id), lock(&self.routes[id.index()].watchers));
+        group.filter.add(at, range);
+        *watchers += 1;
+        if *watchers == 1 {
+            group.watching.fetch_or(1 << at, Ordering::Relaxed);
+        }
         fence(Ordering::SeqCst);
     }
 
     pub(super) fn remove(&self, id: LoopId, range: &KeyRange) {
-        self.filters[id.index() / MAX_LOOPS].remove(id.index() % MAX_LOOPS, range);
-        self.routes[id.index()].watchers.fetch_sub(1, Ordering::Relaxed);
+        let ((group, at), mut watchers) = (self.group(id), lock(&self.routes[id.index()].watchers));
+        group.filter.remove(at, range);
+        *watchers -= 1;
+        if *watchers == 0 {
+            group.watching.fetch_and(!(1 << at), Ordering::Relaxed);
+        }
     }
 
     pub(super) fn drain(&self, id: LoopId, handle: impl FnMut(Post)) {
@@ -129,25 +157,25 @@ impl Router {
 
     /// The revision up to which a loop has all its events, if it has handled its posts up to `seen`.
     pub(super) fn advance(&self, id: LoopId, seen: i64) -> i64 {
-        let routed = self.routed.0.load(Ordering::Acquire);
+        let routed = self.routed();
         let has_queued = self.routes[id.index()].posted.0.load(Ordering::Relaxed) > seen;
         fault!(WatchFault::IgnoresQueuedBatch, let has_queued = false);
         if has_queued { seen } else { seen.max(routed) }
     }
 
     pub(super) fn is_waiting(&self, id: LoopId) -> bool {
-        self.routes.get(id.index()).is_some_and(|route| route.is_waiting.load(Ordering::Relaxed))
+        let (group, at) = self.group(id);
+        group.waiting.load(Ordering::Relaxed) & (1 << at) != 0
     }
 
     /// A waiting loop gets a post after each batch. Call `advance` after it starts to wait.
     pub(super) fn set_waiting(&self, id: LoopId, is_waiting: bool) {
-        self.routes[id.index()].is_waiting.store(is_waiting, Ordering::Relaxed);
+        let (group, at) = self.group(id);
+        if is_waiting {
+            group.waiting.fetch_or(1 << at, Ordering::Relaxed);
+        } else {
+            group.waiting.fetch_and(!(1 << at), Ordering::Relaxed);
+        }
         fence(Ordering::SeqCst);
-    }
-}
-
-impl Route {
-    fn has_watchers(&self) -> bool {
-        self.watchers.load(Ordering::Relaxed) > 0
     }
 }

@@ -54,6 +54,12 @@ impl WatchStream {
         self
     }
 
+    pub(crate) fn move_to(&mut self, to: LoopId) {
+        if to != self.id {
+            self.hub.move_stream(self.number, std::mem::replace(&mut self.id, to), to);
+        }
+    }
+
     pub(crate) fn request(&mut self, request: WatchRequest, out: &mut StreamOut<'_>) {
         // Events posted before this request are sent before its response.
         self.run(MAX_UNSYNCED_IN_REQUEST, out);

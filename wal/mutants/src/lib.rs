@@ -18,6 +18,7 @@ mod erasure;
 mod failover;
 mod hint;
 mod historical;
+mod loops;
 mod operator;
 mod registry;
 mod replay;
@@ -43,6 +44,8 @@ pub use failover::FailoverFault;
 #[doc(hidden)]
 pub use hint::HintFault;
 pub use historical::{MUTANTS, Mutant};
+#[doc(hidden)]
+pub use loops::LoopFault;
 pub use operator::OperatorFault;
 #[doc(hidden)]
 pub use registry::AnyFault;

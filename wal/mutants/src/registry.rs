@@ -91,6 +91,7 @@ registry! {
         Compaction(CompactionFault),
         Erasure(ErasureFault),
         Hint(HintFault),
+        Loop(LoopFault),
         Watch(WatchFault),
         Witness(WitnessFault);
 }

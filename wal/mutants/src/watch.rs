@@ -10,4 +10,10 @@ pub enum WatchFault {
     LeavesLoopWaiting,
     /// A loop leaves the filter with the first of its watchers that share a bucket.
     ClearsSharedBucket,
+    /// A stream moves without the events that are still posted to its old loop.
+    MoveLeavesPosts,
+    /// A stream that moves gets an event from both loops.
+    MoveDoublesEvents,
+    /// A stream that moves takes over a revision of its new loop that is not routed yet.
+    MoveSkipsAhead,
 }

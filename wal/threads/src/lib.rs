@@ -15,6 +15,7 @@ mod pool;
 mod priority;
 mod start;
 mod sync;
+mod wakes;
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -25,6 +26,7 @@ pub use kind::Kind;
 pub use pool::Pool;
 pub use priority::lower_priorities_if;
 pub use start::{before_each_ends, failed_starts, spawn, spawn_numbered, spawn_scoped};
+pub use wakes::{WakeBatch, WakeRelay};
 
 /// A thread that is not required ends after this long without work.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -80,6 +80,13 @@ impl Limiter {
                 charges.push(Charge { rule, child: rule.limit.target.child(key), key, size, written_bytes });
             }
         }
+        if let [Charge { rule, written_bytes, .. }] = charges[..]
+            && !write.is_dry_run
+            && !rule.limit.bounds_size()
+            && rule.spend_credit(&[(Measure::Writes, 1), (Measure::WriteBytes, written_bytes)])
+        {
+            return Ok(());
+        }
         if write.puts.len() > 1 {
             charges.sort_by(|one, other| one.counters().cmp(&other.counters()));
         }

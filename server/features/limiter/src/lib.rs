@@ -12,6 +12,7 @@
 //! This crate has no clock, thread or connection. It is public only for the other crates of the workspace.
 
 mod admit;
+mod credits;
 mod dry_run;
 mod limit;
 mod limiter;

@@ -22,6 +22,8 @@ pub(crate) struct Bucket {
     second_ends_at: f64,
     this_second: f64,
     last_second: f64,
+    /// The calls of `take` in this second.
+    pub(crate) takes: u64,
 }
 
 impl Bucket {
@@ -34,6 +36,7 @@ impl Bucket {
         if now >= self.second_ends_at {
             self.last_second = if now < self.second_ends_at + SECOND { self.this_second } else { 0.0 };
             self.this_second = 0.0;
+            self.takes = 0;
             self.second_ends_at = now + SECOND;
         }
     }
@@ -59,6 +62,11 @@ impl Bucket {
     pub(crate) fn take(&mut self, max: f64, amount: f64) {
         self.taken = (self.taken + amount).min(max * MAX_DEBT.as_secs_f64());
         self.this_second += amount;
+        self.takes += 1;
+    }
+
+    pub(crate) fn is_far_from(&self, max: f64) -> bool {
+        self.taken.max(self.this_second) < max / 2.0
     }
 
     pub(crate) fn rate(&self) -> u64 {

@@ -94,14 +94,19 @@ impl ReadRate {
 
     /// How long until the bytes that are counted leave any room.
     pub(crate) fn debt(&self, now: Instant) -> Option<Duration> {
+        if self.rule.credits().is_some() {
+            return None;
+        }
         self.with(now, |bucket, _, seconds| bucket.delay(self.max as f64, 0.0, seconds))
     }
 
     /// Whether a read needs no place in the queue.
     pub(crate) fn is_free(&self, now: Instant) -> bool {
-        self.with(now, |bucket, queue, seconds| {
-            queue.len() == 0 && bucket.delay(self.max as f64, queue.running_bytes as f64, seconds).is_none()
-        })
+        self.rule.credits().is_some()
+            || self.with(now, |bucket, queue, seconds| {
+                queue.len() == 0
+                    && bucket.delay(self.max as f64, queue.running_bytes as f64, seconds).is_none()
+            })
     }
 
     /// Takes the read's turn, or else a place in the queue. `is_last`: all other waiters have arrived earlier.
@@ -159,6 +164,9 @@ impl ReadRate {
 
     /// Counts the response, which ends the turn.
     pub(crate) fn take(&mut self, bytes: usize, now: Instant) {
+        if self.rule.spend_credit(&[(ReadBytes, bytes as u64)]) {
+            return self.leave();
+        }
         self.rule.with(&self.child, |counters| {
             counters.buckets[ReadBytes as usize].advance(self.max as f64, self.rule.seconds(now));
             self.rule.take(&self.child, counters, ReadBytes, bytes as u64);

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use admin_api::gravenpb::limit_bound::Measure;
@@ -12,6 +12,7 @@ use engine::Revision;
 use grpc::{Code, Status};
 use text::{byte_size, quote};
 
+use crate::credits::Credits;
 use crate::limit::{Limit, MEASURES, RATES};
 use crate::lock::lock;
 use crate::queue::Queue;
@@ -21,6 +22,8 @@ use crate::space::Space;
 
 /// A pass over all children locks only a part of them at a time.
 const SHARDS: usize = 16;
+/// After this many requests in a second, threads get credits.
+const FREQUENT_REQUESTS: u64 = 2000;
 /// Peers learn of a child's requests once they add up to this fraction of a rate.
 const REPORT_DIVISOR: u64 = 100;
 
@@ -55,6 +58,7 @@ pub(crate) struct Rule {
     loaded_at: Instant,
     /// For a target without children.
     whole: Mutex<Counters>,
+    credits: OnceLock<Box<Credits>>,
     children: Vec<Shard>,
     pub(crate) to_report: Mutex<Vec<Bytes>>,
     has_reports: Arc<AtomicBool>,
@@ -86,6 +90,7 @@ impl Rule {
             permanent,
             loaded_at: now,
             whole: Mutex::default(),
+            credits: OnceLock::new(),
             children: (0..shards).map(|_| Shard::default()).collect(),
             to_report: Mutex::default(),
             has_reports,
@@ -103,13 +108,38 @@ impl Rule {
 
     pub(crate) fn with<T>(&self, child: &[u8], work: impl FnOnce(&mut Counters) -> T) -> T {
         if self.children.is_empty() {
-            return work(&mut lock(&self.whole));
+            let counters = &mut lock(&self.whole);
+            let result = work(counters);
+            self.update_credits(counters);
+            return result;
         }
         let mut shard = lock(&self.children[crc32fast::hash(child) as usize % SHARDS]);
         match shard.get_mut(child) {
             Some(counters) => work(counters),
             None => work(shard.entry(child.into()).or_default()),
         }
+    }
+
+    fn update_credits(&self, counters: &Counters) {
+        let Some(credits) = self.credits.get() else { return };
+        let is_far = |(bucket, measure): (&Bucket, _)| {
+            self.limit.max(measure).is_none_or(|max| bucket.is_far_from(max as f64))
+        };
+        let is_far = counters.queue.is_idle() && counters.buckets.iter().zip(MEASURES).all(is_far);
+        if credits.is_limit_far.load(Ordering::Relaxed) != is_far {
+            credits.is_limit_far.store(is_far, Ordering::Relaxed);
+        }
+    }
+
+    /// `Some` only while all rates have room.
+    pub(crate) fn credits(&self) -> Option<&Credits> {
+        self.credits.get().map(Box::as_ref).filter(|credits| credits.is_limit_far.load(Ordering::Relaxed))
+    }
+
+    /// Counts a request without the lock, if this thread's credit covers it.
+    pub(crate) fn spend_credit(&self, amounts: &[(Measure, u64)]) -> bool {
+        let mut limited = amounts.iter().copied().filter(|(measure, _)| self.limit.max(*measure).is_some());
+        self.credits().is_some_and(|credits| credits.spend(&mut limited))
     }
 
     /// Visits all counters, and drops those of the children for which `keep` returns false.
@@ -139,6 +169,11 @@ impl Rule {
     /// Counts a request of this member, after [`Rule::exhausted`].
     pub(crate) fn take(&self, child: &[u8], counters: &mut Counters, measure: Measure, amount: u64) {
         let Some(max) = self.limit.max(measure) else { return };
+        let mut amount = amount;
+        if counters.buckets[measure as usize].takes >= FREQUENT_REQUESTS && self.children.is_empty() {
+            self.credits.get_or_init(Box::default);
+            amount += self.credits().map_or(0, |credits| credits.refill(measure, max, amount));
+        }
         counters.buckets[measure as usize].take(max as f64, amount as f64);
         counters.unreported[measure as usize] += amount;
         if counters.unreported[measure as usize] > max / REPORT_DIVISOR && !counters.is_queued {

@@ -34,12 +34,12 @@ type Counts = [u64; Counter::Nanoseconds as usize + 1];
 
 /// Identifies an open connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct ConnectionId(usize, u32);
+pub struct ConnectionId(pub(crate) u32);
 
 impl ConnectionId {
     /// The connection of a call.
     pub fn of(call: CallId) -> ConnectionId {
-        ConnectionId(call.loop_id().index(), call.connection())
+        ConnectionId(call.connection())
     }
 }
 
@@ -55,7 +55,7 @@ pub struct Watchers {
 }
 
 pub(crate) struct Connection {
-    id: ConnectionId,
+    pub(crate) id: ConnectionId,
     address: Option<SocketAddr>,
     name: Mutex<Arc<pb::ClientName>>,
     counters: [AtomicU64; Counter::Nanoseconds as usize + 1],
@@ -101,7 +101,7 @@ impl Clients {
         let name = Mutex::new(Arc::new(name_of(address, user)));
         let connection = Arc::new(Connection { id, address, name, counters: Default::default() });
         let mut state = lock(&self.0);
-        // A loop reuses the number of a connection that is still closing.
+        // The number of a connection that is still closing is reused.
         if let Some((earlier, baselines)) = state.open.insert(id, (Arc::clone(&connection), Box::default())) {
             state.retire(&earlier, &baselines);
         }
@@ -278,7 +278,7 @@ mod tests {
     use super::*;
 
     fn connect(clients: &Clients, number: u32, host: u32) -> Arc<Connection> {
-        clients.open(ConnectionId(0, number), Some((host.to_be_bytes(), 9).into()), "")
+        clients.open(ConnectionId(number), Some((host.to_be_bytes(), 9).into()), "")
     }
 
     /// The address, the recent requests and all requests of the first client, and the number of clients.

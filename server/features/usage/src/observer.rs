@@ -5,7 +5,7 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use front::grpc::{CallId, Code, ConnectionObserver, Kind, Method, NewConnection, OnResponse};
+use front::grpc::{CallId, Code, ConnectionObserver, Kind, Method, MovedObserver, NewConnection, OnResponse};
 
 use crate::clients::{Connection, ConnectionId, Counter};
 use crate::request_key::{RequestKey, has_range_end};
@@ -36,6 +36,7 @@ struct Observer {
     user: RefCell<String>,
     /// Whether a limit or the quota has rejected the call that failed last.
     was_rejected: Rc<Cell<bool>>,
+    has_moved: Cell<bool>,
 }
 
 /// Attributes the connection of `call` to `user`. Call it on the connection's loop.
@@ -58,14 +59,19 @@ impl Observer {
     fn new(statistics: &Arc<Statistics>, new: &NewConnection<'_>) -> Rc<Observer> {
         let user = new.common_name.unwrap_or_default();
         let connection = statistics.clients.open(ConnectionId::of(new.call), new.address, user);
+        Observer::on_this_loop(Arc::clone(statistics), connection, user.to_owned())
+    }
+
+    fn on_this_loop(statistics: Arc<Statistics>, connection: Arc<Connection>, user: String) -> Rc<Observer> {
         let observer = Rc::new(Observer {
-            statistics: Arc::clone(statistics),
+            statistics,
             connection,
-            user: user.to_owned().into(),
+            user: user.into(),
             was_rejected: Rc::default(),
+            has_moved: Cell::new(false),
         });
         OBSERVERS.with_borrow_mut(|all| {
-            let number = new.call.connection() as usize;
+            let number = observer.connection.id.0 as usize;
             all.resize_with(all.len().max(number + 1), Weak::new);
             all[number] = Rc::downgrade(&observer);
         });
@@ -128,10 +134,19 @@ impl ConnectionObserver for Observer {
             self.was_rejected.set(code == Code::ResourceExhausted);
         }
     }
+
+    fn depart(&self) -> Option<MovedObserver> {
+        self.has_moved.set(true);
+        let (statistics, connection) = (Arc::clone(&self.statistics), Arc::clone(&self.connection));
+        let user = self.user.take();
+        Some(Box::new(move || Observer::on_this_loop(statistics, connection, user)))
+    }
 }
 
 impl Drop for Observer {
     fn drop(&mut self) {
-        self.statistics.clients.close(&self.connection);
+        if !self.has_moved.get() {
+            self.statistics.clients.close(&self.connection);
+        }
     }
 }

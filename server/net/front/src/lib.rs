@@ -39,6 +39,8 @@ pub mod grpc {
         OnResponse, Outcome, PieceSource, Reservation, Services, Status, Stream, StreamOut, StreamWaker,
         Timeout,
     };
+    #[doc(hidden)]
+    pub use crate::call::{MovedObserver, MovedStream};
     pub use crate::deprecated::grpc::*;
 }
 

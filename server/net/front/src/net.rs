@@ -100,6 +100,21 @@ impl NetStream {
         }
     }
 
+    /// Lets another runtime poll the socket. It registers a duplicate, so that an error changes nothing.
+    pub(crate) fn register_with(&mut self, runtime: &tokio::runtime::Handle) -> io::Result<()> {
+        let _context = runtime.enter();
+        match self {
+            NetStream::Tcp(socket) => {
+                *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?
+            }
+            NetStream::Unix(socket) => {
+                *socket = UnixStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?
+            }
+            NetStream::Tls(stream) => stream.get_mut().0.register_with(runtime)?,
+        }
+        Ok(())
+    }
+
     /// Sets `TCP_USER_TIMEOUT`. Without it the kernel retransmits to a dead peer for about 15 minutes. It also ends a
     /// connection whose other side only pauses its reading, so it is not for clients.
     pub fn set_user_timeout(&self, limit: Duration) -> io::Result<()> {

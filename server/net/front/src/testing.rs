@@ -3,14 +3,13 @@
 //! A loop that is prepared but never started keeps its completions for [`take_completions`]. A [`FakeStreamClient`]
 //! drives one stream in place of a connection.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use bytes::BytesMut;
 
 use crate::call::{
-    CallId, Frame, InboxContents, LoopId, Status, StreamOut, StreamState, StreamWaker, WakeTarget,
+    CallId, Frame, InboxContents, Inboxes, LoopId, Status, StreamOut, StreamState, StreamWaker, WakeTarget,
 };
 use crate::loops::PreparedLoops;
 
@@ -28,6 +27,28 @@ pub fn take_completions(loops: &PreparedLoops) -> Vec<(CallId, Result<Frame, Sta
     contents.completions
 }
 
+/// A call id on any loop.
+#[doc(hidden)]
+pub fn call_on(loop_id: LoopId) -> CallId {
+    CallId { loop_id, ..call(0) }
+}
+
+/// Parks all loops, and returns how many of them `stage` wakes, and how many are awake once those have woken others.
+#[doc(hidden)]
+pub fn count_wakes(loops: &PreparedLoops, stage: impl FnOnce()) -> (usize, usize) {
+    let mut parked: Vec<_> = loops.inboxes.iter().collect();
+    for inbox in &parked {
+        inbox.parking.set_started();
+        inbox.parking.before_park(|| false);
+    }
+    stage();
+    let by_stage = parked.iter().filter(|inbox| !inbox.parking.is_parked()).count();
+    while let Some(woken) = parked.iter().position(|inbox| !inbox.parking.is_parked()) {
+        parked.swap_remove(woken).after_unpark();
+    }
+    (by_stage, loops.inboxes.len() - parked.len())
+}
+
 /// Stands in for the connection of one stream on loop 0.
 pub struct FakeStreamClient {
     waker: StreamWaker,
@@ -37,7 +58,7 @@ pub struct FakeStreamClient {
 impl FakeStreamClient {
     /// Creates a stream that has backpressure at `buffer_limit` unsent bytes.
     pub fn new(buffer_limit: usize) -> FakeStreamClient {
-        let target = WakeTarget::new(Arc::default(), call(0));
+        let target = WakeTarget::new(Inboxes::new(1), LoopId(0), call(0));
         let state = StreamState { buffer_limit, ..StreamState::default() };
         FakeStreamClient { waker: StreamWaker { target }, state }
     }

@@ -1,11 +1,11 @@
 //! The admission of each request of a stream, and of its earlier requests again after a permission was revoked.
 
-use std::marker::PhantomData;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use front::grpc::{Call, CallId, Frame, Metadata, Status, Stream, StreamOut};
+use front::grpc::{Call, CallId, Frame, Metadata, MovedStream, Status, Stream, StreamOut};
+use front::loops::LoopId;
 use state::auth::Access;
 
 use super::Decode;
@@ -41,6 +41,11 @@ pub(in crate::services) trait Handler<M> {
     }
 
     fn wake(&mut self, out: &mut StreamOut<'_>);
+
+    /// The stream leaves its loop, on whose thread this runs.
+    fn depart(&mut self, to: LoopId) {
+        let _ = to;
+    }
 }
 
 pub(in crate::services) struct StreamAdmission {
@@ -48,6 +53,7 @@ pub(in crate::services) struct StreamAdmission {
     metadata: Metadata,
     common_name: Option<Box<str>>,
     id: CallId,
+    loop_id: LoopId,
     method: &'static str,
     address: Option<IpAddr>,
 }
@@ -59,6 +65,7 @@ impl StreamAdmission {
             metadata: call.metadata.clone(),
             common_name: call.common_name.map(Box::from),
             id: call.id,
+            loop_id: call.id.loop_id(),
             method: call.method.name(),
             address: call.address,
         }
@@ -67,36 +74,41 @@ impl StreamAdmission {
     /// Wraps `handler`, so that each request is admitted as in [`super::Admission::admit_unary`].
     pub(in crate::services) fn guard<M: Decode + 'static>(
         self,
-        check: impl Fn(&M) -> Result<(), Status> + 'static,
-        access: impl Fn(&M) -> Access<'_> + 'static,
-        handler: impl Handler<M> + 'static,
+        check: fn(&M) -> Result<(), Status>,
+        access: fn(&M) -> Access<'_>,
+        handler: impl Handler<M> + Send + 'static,
+    ) -> Box<dyn Stream> {
+        self.wrap(check, access, handler, Some(|stream| Box::new(move || stream)))
+    }
+
+    /// Like `guard`. Without `depart`, the stream keeps its connection on its loop.
+    pub(in crate::services) fn wrap<M: Decode + 'static, H: Handler<M> + 'static>(
+        self,
+        check: fn(&M) -> Result<(), Status>,
+        access: fn(&M) -> Access<'_>,
+        handler: H,
+        depart: Option<Depart<M, H>>,
     ) -> Box<dyn Stream> {
         let (revocations, caller) = (self.member.authorizer.revocations(), Caller::default());
-        Box::new(AdmittedStream {
-            admission: self,
-            check,
-            access,
-            handler,
-            caller,
-            revocations,
-            requests: PhantomData,
-        })
+        Box::new(AdmittedStream { admission: self, check, access, handler, caller, revocations, depart })
     }
 }
 
-struct AdmittedStream<M, C, A, H> {
+type Depart<M, H> = fn(Box<AdmittedStream<M, H>>) -> MovedStream;
+
+pub(in crate::services) struct AdmittedStream<M, H> {
     admission: StreamAdmission,
-    check: C,
-    access: A,
+    check: fn(&M) -> Result<(), Status>,
+    access: fn(&M) -> Access<'_>,
     handler: H,
     /// The caller of the last admitted request. All requests of a stream use the same token.
     caller: Caller,
     /// The authorizer's count of revocations at the last recheck.
     revocations: u64,
-    requests: PhantomData<fn(M)>,
+    depart: Option<Depart<M, H>>,
 }
 
-impl<M, C, A, H: Handler<M>> AdmittedStream<M, C, A, H> {
+impl<M, H: Handler<M>> AdmittedStream<M, H> {
     /// Call this before the handler can send anything.
     fn recheck(&mut self, out: &mut StreamOut<'_>) {
         let member = &self.admission.member;
@@ -112,13 +124,7 @@ impl<M, C, A, H: Handler<M>> AdmittedStream<M, C, A, H> {
     }
 }
 
-impl<M, C, A, H> Stream for AdmittedStream<M, C, A, H>
-where
-    M: Decode,
-    C: Fn(&M) -> Result<(), Status>,
-    A: Fn(&M) -> Access<'_>,
-    H: Handler<M>,
-{
+impl<M: Decode, H: Handler<M>> Stream for AdmittedStream<M, H> {
     fn message(&mut self, message: Bytes, out: &mut StreamOut<'_>) {
         let request = match M::decode(&message) {
             Ok(request) => request,
@@ -128,8 +134,8 @@ where
             return out.finish(status);
         }
         self.recheck(out);
-        let StreamAdmission { member, metadata, common_name, id, method, address } = &self.admission;
-        let credentials = Credentials::new(metadata, common_name.as_deref(), id.loop_id(), out.now());
+        let StreamAdmission { member, metadata, common_name, id, loop_id, method, address } = &self.admission;
+        let credentials = Credentials::new(metadata, common_name.as_deref(), *loop_id, out.now());
         match member.authorizer.admit(credentials, (self.access)(&request), &member.reader) {
             Ok(caller) => {
                 self.handler.admitted(&caller);
@@ -159,5 +165,15 @@ where
     fn wake(&mut self, out: &mut StreamOut<'_>) {
         self.recheck(out);
         self.handler.wake(out);
+    }
+
+    fn can_move(&self) -> bool {
+        self.depart.is_some()
+    }
+
+    fn depart(mut self: Box<Self>, to: LoopId) -> MovedStream {
+        self.admission.loop_id = to;
+        self.handler.depart(to);
+        self.depart.expect("the stream can move")(self)
     }
 }

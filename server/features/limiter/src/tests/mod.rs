@@ -112,6 +112,24 @@ fn apply(store: &mut Store, key: &str, value: Option<&[u8]>) {
 }
 
 #[test]
+fn frequent_requests_far_below_a_rate_rarely_lock_the_rule_and_never_exceed_it() {
+    const MAX: usize = 40_960;
+    for (name, measure) in [("writes", Measure::Writes), ("read-bytes", Measure::ReadBytes)] {
+        let cluster = Cluster::new(1, &[&format!("prefix=/,{name}={MAX}")]);
+        let passes = |_: &usize| match measure {
+            Measure::Writes => cluster.admit(0, &[(b"/k", b"")]).is_ok(),
+            _ => cluster.reads(b"/k", b"", 1),
+        };
+        assert_eq!((0..MAX / 2).take_while(passes).count(), MAX / 2);
+        let table = cluster.members[0].table.load();
+        let locked = table.rules[0].with(&[], |counters| counters.buckets[measure as usize].takes);
+        assert!(locked < 4000, "{name}: {locked}");
+        let more = (0..MAX).take_while(passes).count();
+        assert!((MAX / 2 - 10..=MAX / 2).contains(&more), "{name}: {more}");
+    }
+}
+
+#[test]
 fn a_client_at_ten_times_its_rate_gets_the_rate_through_any_number_of_members() {
     for (members, rate) in [(1, 100), (3, 10), (3, 100), (3, 1000), (5, 100)] {
         let mut cluster = Cluster::new(members, &[&format!("prefix=/,writes={rate}")]);

@@ -96,7 +96,10 @@ impl EventLoop {
         let mut task = pin!(task);
         poll_fn(|cx| {
             self.end_batch();
-            task.as_mut().poll(cx)
+            let started = Instant::now();
+            let polled = task.as_mut().poll(cx);
+            self.count_time_since(started);
+            polled
         })
         .await
     }
@@ -113,7 +116,7 @@ impl EventLoop {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use std::sync::{Arc, Mutex};
 
     use bytes::Bytes;
@@ -121,12 +124,13 @@ mod tests {
 
     use super::*;
     use crate::call::{
-        Call, Counters, HttpOutcome, HttpRequest, LoopId, Outcome, Services, Status, Stream, StreamWaker,
+        Call, Counters, HttpOutcome, HttpRequest, Inboxes, LoopId, Outcome, Services, Status, Stream,
+        StreamWaker,
     };
 
     /// Has a bracket for each begin and end of a batch.
     #[derive(Default)]
-    struct Brackets(Mutex<String>);
+    pub(in crate::call) struct Brackets(Mutex<String>);
 
     impl Services for Brackets {
         fn begin_batch(&self, _: LoopId) {
@@ -154,7 +158,7 @@ mod tests {
     async fn round(times: &[u64]) -> String {
         let (services, counters) = (Arc::<Brackets>::default(), Arc::new(Counters::new(1)));
         let event_loop =
-            Rc::new(EventLoop::new(LoopId(0), Arc::default(), services.clone(), Arc::default(), counters));
+            Rc::new(EventLoop::new(LoopId(0), Inboxes::new(1), services.clone(), Arc::default(), counters));
         let _connections: Vec<_> = times
             .iter()
             .inspect(|_| event_loop.inbox.connection_assigned())

@@ -11,6 +11,7 @@
 //! Claims wait at the *limit*, which is a quarter of `--response-memory-bytes`. The rest is for *overdrafts*: work that
 //! cannot be split, and responses that cannot wait.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, HashMap};
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
@@ -27,6 +28,13 @@ use grpc::{Code, Status};
 
 /// With overdrafts, the memory in use may be this many times the limit.
 pub const OVERDRAFT_FACTOR: usize = 4;
+/// A thread charges its small responses in steps of this size.
+const STEP_BYTES: usize = 256 << 10;
+const HOLDING_COUNTS: usize = 64;
+
+thread_local! {
+    static UNCHARGED_BYTES: Cell<usize> = const { Cell::new(0) };
+}
 
 /// Shared by all loops and threads of a server. See [`Counters::budget`](crate::Counters::budget).
 #[derive(Debug)]
@@ -34,17 +42,22 @@ pub struct MemoryBudget {
     limit: AtomicUsize,
     /// The limit has replaced `Options::unsent_bytes`.
     has_changed: AtomicBool,
-    unsent: AtomicUsize,
-    reserved: AtomicUsize,
+    unsent: Total,
+    reserved: Total,
     /// A total of its own: see `request_bytes.rs`.
-    requests: AtomicUsize,
+    requests: Total,
     /// The length of `queue.claims`, to be read without the lock.
     waiting: AtomicUsize,
     queue: Mutex<Queue>,
-    /// The length of `held`, to be read without the lock.
-    holding: AtomicUsize,
+    /// The calls in `held` by their generation, so that most other calls need no lock.
+    holding: [AtomicUsize; HOLDING_COUNTS],
     held: Mutex<HashMap<CallId, (Reservation, Instant)>>,
 }
+
+/// It has its own cache line, because each call reads the fields around it.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+struct Total(AtomicUsize);
 
 #[derive(Debug, Default)]
 struct Queue {
@@ -57,12 +70,12 @@ impl Default for MemoryBudget {
         MemoryBudget {
             limit: Options::default().unsent_bytes.into(),
             has_changed: AtomicBool::new(false),
-            unsent: AtomicUsize::new(0),
-            reserved: AtomicUsize::new(0),
-            requests: AtomicUsize::new(0),
+            unsent: Total::default(),
+            reserved: Total::default(),
+            requests: Total::default(),
             waiting: AtomicUsize::new(0),
             queue: Mutex::default(),
-            holding: AtomicUsize::new(0),
+            holding: [const { AtomicUsize::new(0) }; HOLDING_COUNTS],
             held: Mutex::default(),
         }
     }
@@ -95,7 +108,7 @@ impl MemoryBudget {
 
     /// Reserved and unsent bytes.
     pub fn used_bytes(&self) -> usize {
-        self.reserved.load(SeqCst) + self.unsent_bytes()
+        self.reserved.0.load(SeqCst) + self.unsent_bytes()
     }
 
     /// The number of claims that wait.
@@ -149,13 +162,28 @@ impl MemoryBudget {
 
     /// Counts memory that is already in use, even beyond the limit.
     pub fn charge(self: &Arc<Self>, bytes: usize) -> Reservation {
-        self.reserved.fetch_add(bytes, SeqCst);
-        Reservation { budget: Arc::clone(self), bytes }
+        self.reserved.0.fetch_add(bytes, SeqCst);
+        Reservation { budget: Arc::clone(self), bytes, for_others: 0 }
     }
 
     /// Like `charge`, unless twice the limit is in use. For responses that cannot wait or should not.
     pub fn overdraw(self: &Arc<Self>, bytes: usize) -> Option<Reservation> {
         (self.used_bytes() / 2 < self.limit()).then(|| self.charge(bytes))
+    }
+
+    /// Like `overdraw`, for frequent responses. Most get no reservation and touch nothing that threads share: the last one
+    /// of each step carries their bytes.
+    #[doc(hidden)]
+    pub fn overdraw_in_steps(self: &Arc<Self>, bytes: usize) -> Option<Option<Reservation>> {
+        let for_others = UNCHARGED_BYTES.get();
+        if bytes < LARGE_RESPONSE_BYTES && for_others + bytes < STEP_BYTES {
+            UNCHARGED_BYTES.set(for_others + bytes);
+            return Some(None);
+        }
+        let mut reservation = self.overdraw(for_others + bytes)?;
+        reservation.bytes = bytes;
+        reservation.for_others = UNCHARGED_BYTES.take();
+        Some(Some(reservation))
     }
 
     /// The error for a request that can never fit.
@@ -170,8 +198,14 @@ impl MemoryBudget {
     /// completion.
     pub fn hold(&self, id: CallId, reservation: Reservation) {
         let mut held = lock(&self.held);
-        held.insert(id, (reservation, Instant::now()));
-        self.holding.store(held.len(), SeqCst);
+        if held.insert(id, (reservation, Instant::now())).is_none() {
+            self.holding(id).fetch_add(1, SeqCst);
+        }
+    }
+
+    #[inline]
+    fn holding(&self, id: CallId) -> &AtomicUsize {
+        &self.holding[id.generation as usize % HOLDING_COUNTS]
     }
 
     /// When `hold` was called for this call.
@@ -182,12 +216,12 @@ impl MemoryBudget {
     /// Takes back the reservation that `hold` keeps for this call.
     #[inline]
     pub fn release(&self, id: CallId) -> Option<Reservation> {
-        if self.holding.load(SeqCst) == 0 {
+        if self.holding(id).load(SeqCst) == 0 {
             return None;
         }
         let mut held = lock(&self.held);
         let (reservation, _) = held.remove(&id)?;
-        self.holding.store(held.len(), SeqCst);
+        self.holding(id).fetch_sub(1, SeqCst);
         Some(reservation)
     }
 
@@ -206,7 +240,7 @@ impl MemoryBudget {
 
     /// Accurate to `LARGE_RESPONSE_BYTES` per connection.
     pub(crate) fn unsent_bytes(&self) -> usize {
-        self.unsent.load(SeqCst)
+        self.unsent.0.load(SeqCst)
     }
 
     /// A connection's share of the unsent bytes has changed.
@@ -216,18 +250,18 @@ impl MemoryBudget {
 
     /// The memory of incomplete requests, accurate to `LARGE_RESPONSE_BYTES` per connection.
     pub fn request_bytes(&self) -> usize {
-        self.requests.load(SeqCst)
+        self.requests.0.load(SeqCst)
     }
 
     /// A connection's share of the incomplete requests has changed. Returns the new total.
     pub(super) fn update_requests(&self, before: usize, after: usize) -> usize {
         let change = after.wrapping_sub(before);
-        self.requests.fetch_add(change, SeqCst).wrapping_add(change)
+        self.requests.0.fetch_add(change, SeqCst).wrapping_add(change)
     }
 
-    fn update(&self, total: &AtomicUsize, before: usize, after: usize) {
+    fn update(&self, total: &Total, before: usize, after: usize) {
         // A decrease wraps around, which subtracts from the total.
-        total.fetch_add(after.wrapping_sub(before), SeqCst);
+        total.0.fetch_add(after.wrapping_sub(before), SeqCst);
         // A claim raises `waiting` before it reads the totals, so one of the two sides sees the other.
         if after < before && self.waiting() > 0 {
             self.wake_first(lock(&self.queue));
@@ -236,7 +270,7 @@ impl MemoryBudget {
 
     /// A busy server always has some unsent bytes, which must not block a claim of nearly the whole budget.
     fn fits(&self, bytes: usize) -> bool {
-        let (reserved, unsent) = (self.reserved.load(SeqCst), self.unsent_bytes());
+        let (reserved, unsent) = (self.reserved.0.load(SeqCst), self.unsent_bytes());
         reserved + unsent + bytes <= self.limit() || reserved == 0 && unsent <= self.limit() / 8
     }
 
@@ -321,6 +355,8 @@ impl Drop for Claim {
 pub struct Reservation {
     budget: Arc<MemoryBudget>,
     bytes: usize,
+    /// The earlier responses of its step.
+    for_others: usize,
 }
 
 impl Reservation {
@@ -332,7 +368,7 @@ impl Reservation {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.resize(0);
+        self.budget.update(&self.budget.reserved, self.bytes + self.for_others, 0);
     }
 }
 
@@ -433,5 +469,18 @@ mod tests {
         assert_eq!(budget.used_bytes(), 3 * frame.len());
         drop((overdrawn, covered));
         assert_eq!((budget.used_bytes(), budget.held_since(id)), (0, None));
+    }
+
+    #[test]
+    fn small_responses_are_charged_in_steps_and_stay_bounded() {
+        let budget = budget(1 << 20);
+        let mut responses: Vec<_> = (0..1000).filter_map(|_| budget.overdraw_in_steps(4 << 10)).collect();
+        responses.iter_mut().flatten().for_each(|reservation| reservation.resize(4 << 10));
+        assert_eq!(
+            (responses.len(), responses.iter().flatten().count(), budget.used_bytes()),
+            (512 + 63, 8, 2 << 20)
+        );
+        drop(responses);
+        assert_eq!(budget.used_bytes(), 0);
     }
 }

@@ -1,4 +1,4 @@
-//! The addresses of a loop's clients, for log lines about slow calls. A call costs nothing here: the table is written
+//! The addresses of the clients, for log lines about slow calls. A call costs nothing here: the table is written
 //! once for each connection, and read only for a log line.
 
 use std::net::SocketAddr;

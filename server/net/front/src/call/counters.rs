@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Instant;
 
 use self::durations::Durations;
@@ -24,7 +24,9 @@ const MAX_VERSION_BYTES: usize = 64;
 
 /// The metrics of the front end.
 pub struct Counters {
-    shards: Box<[GrpcShard]>,
+    /// Each is allocated when its loop first counts.
+    shards: Box<[OnceLock<GrpcShard>]>,
+    has_durations: bool,
     requests: ClientRequests,
     connections: AtomicUsize,
     budget: Arc<MemoryBudget>,
@@ -34,7 +36,8 @@ impl Counters {
     /// Creates zeroed counters for `loops` loops.
     pub fn new(loops: usize) -> Counters {
         Counters {
-            shards: (0..loops.max(1)).map(|_| GrpcShard::default()).collect(),
+            shards: (0..loops.max(1)).map(|_| OnceLock::new()).collect(),
+            has_durations: false,
             requests: ClientRequests::new(loops.max(1)),
             connections: AtomicUsize::new(0),
             budget: Arc::default(),
@@ -43,14 +46,27 @@ impl Counters {
 
     /// Also records a histogram of call durations.
     pub fn with_durations(mut self) -> Counters {
-        for shard in &mut self.shards {
-            shard.durations = Some(Box::default());
-        }
+        self.has_durations = true;
+        // The family is exported before the first call.
+        self.shards[0] = self.new_shard().into();
         self
     }
 
     pub(crate) fn grpc_shard(&self, index: usize) -> &GrpcShard {
-        &self.shards[index.min(self.shards.len() - 1)]
+        self.shards[index.min(self.shards.len() - 1)].get_or_init(|| self.new_shard())
+    }
+
+    fn new_shard(&self) -> GrpcShard {
+        GrpcShard {
+            methods: Box::new(std::array::from_fn(|_| MethodCells::default())),
+            received_bytes: AtomicU64::new(0),
+            sent_bytes: AtomicU64::new(0),
+            durations: self.has_durations.then(Box::default),
+        }
+    }
+
+    fn shards(&self) -> impl Iterator<Item = &GrpcShard> {
+        self.shards.iter().filter_map(OnceLock::get)
     }
 
     pub(crate) fn connections(&self) -> usize {
@@ -67,7 +83,7 @@ impl Counters {
 
     /// The bytes of all requests of etcd's API so far.
     pub(crate) fn received_bytes(&self) -> u64 {
-        self.shards.iter().map(|shard| shard.received_bytes.load(Ordering::Relaxed)).sum()
+        self.shards().map(|shard| shard.received_bytes.load(Ordering::Relaxed)).sum()
     }
 
     /// The calls that have ended with an error: the names of the method and the code, and their number.
@@ -76,8 +92,7 @@ impl Counters {
         let mut failed = Vec::new();
         for &method in Method::ALL.iter().filter(|method| is_exported(**method)) {
             for code in Code::ALL.into_iter().filter(|code| *code != Code::Ok) {
-                let cells =
-                    self.shards.iter().map(|shard| &shard.methods[method as usize].handled[code as usize]);
+                let cells = self.shards().map(|shard| &shard.methods[method as usize].handled[code as usize]);
                 let count: u64 = cells.map(|cell| cell.load(Ordering::Relaxed)).sum();
                 failed.extend((count > 0).then(|| (method.name(), code.name(), count)));
             }
@@ -89,7 +104,7 @@ impl Counters {
     #[doc(hidden)]
     pub fn totals(&self) -> (Vec<(&'static str, u64)>, [u64; 4]) {
         let sum = |cell: &dyn Fn(&GrpcShard) -> &AtomicU64| -> u64 {
-            self.shards.iter().map(|shard| cell(shard).load(Ordering::Relaxed)).sum()
+            self.shards().map(|shard| cell(shard).load(Ordering::Relaxed)).sum()
         };
         let requests =
             |method: &Method| (method.name(), sum(&|shard| &shard.methods[*method as usize].received));
@@ -106,7 +121,7 @@ impl Counters {
 
     /// Writes etcd's metric families and `graven_unsent_bytes` in the Prometheus text format.
     pub fn render(&self, out: &mut String) {
-        render(&self.shards, &self.requests, out);
+        render(&Vec::from_iter(self.shards()), &self.requests, out);
         let _ = writeln!(
             out,
             "# HELP graven_unsent_bytes Bytes of responses that are not yet sent to clients.\n\
@@ -132,14 +147,6 @@ struct MethodCells {
     received: AtomicU64,
     sent: AtomicU64,
     handled: [AtomicU64; CODES],
-}
-
-impl Default for GrpcShard {
-    fn default() -> GrpcShard {
-        let methods = Box::new(std::array::from_fn(|_| MethodCells::default()));
-        let (received_bytes, sent_bytes) = (AtomicU64::new(0), AtomicU64::new(0));
-        GrpcShard { methods, received_bytes, sent_bytes, durations: None }
-    }
 }
 
 /// There is only one writer, so no atomic read-modify-write is needed.
@@ -170,7 +177,7 @@ impl GrpcShard {
     }
 }
 
-fn render(shards: &[GrpcShard], requests: &ClientRequests, out: &mut String) {
+fn render(shards: &[&GrpcShard], requests: &ClientRequests, out: &mut String) {
     let sum = |cell: &dyn Fn(&GrpcShard) -> &AtomicU64| -> u64 {
         shards.iter().map(|shard| cell(shard).load(Ordering::Relaxed)).sum()
     };
@@ -289,21 +296,19 @@ impl ClientRequests {
     }
 }
 
-/// Counts the requests of one client version on one loop.
-pub(crate) struct ClientCounter {
-    counts: Arc<[Counts]>,
-    shard: usize,
-}
+/// Counts the requests of one client version.
+#[derive(Clone)]
+pub(crate) struct ClientCounter(Arc<[Counts]>);
 
 impl ClientCounter {
     /// Takes a lock, so a connection keeps the result. Fails if the version is not UTF-8.
-    pub(crate) fn new(metadata: &Metadata, counters: &Counters, id: LoopId) -> Result<ClientCounter, Status> {
+    pub(crate) fn new(metadata: &Metadata, counters: &Counters) -> Result<ClientCounter, Status> {
         let counts = counters.requests.for_version(metadata.client_api_version()?);
-        Ok(ClientCounter { shard: id.index().min(counts.len() - 1), counts })
+        Ok(ClientCounter(counts))
     }
 
-    pub(crate) fn count(&self, stream: bool) {
-        let counts = &self.counts[self.shard];
+    pub(crate) fn count(&self, id: LoopId, stream: bool) {
+        let counts = &self.0[id.index().min(self.0.len() - 1)];
         add(if stream { &counts.stream } else { &counts.unary }, 1);
     }
 }
@@ -314,7 +319,7 @@ mod tests {
 
     #[test]
     fn sums_the_counters_of_all_loops() {
-        let counters = Counters::new(2);
+        let counters = Counters::new(192);
         for shard in [0, 1] {
             counters.grpc_shard(shard).started(Method::Put);
             counters.grpc_shard(shard).handled(Method::Put, Code::OutOfRange, Instant::now());
@@ -322,6 +327,7 @@ mod tests {
         }
         let mut text = String::new();
         counters.render(&mut text);
+        assert_eq!(counters.shards().count(), 2);
         for line in [
             "etcd_network_client_grpc_received_bytes_total 20",
             "grpc_server_started_total{grpc_method=\"Put\",grpc_service=\"etcdserverpb.KV\",grpc_type=\"unary\"} 2",

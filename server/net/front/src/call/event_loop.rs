@@ -10,29 +10,36 @@ use bytes::BytesMut;
 use tokio::sync::Notify;
 
 use super::batch::Batch;
+use super::buffers::Buffers;
 use super::counters::{Counters, GrpcShard};
-use super::inbox::{Completion, Inbox, InboxContents, InboxItem, LoopId};
+use super::inbox::{Completion, Inbox, InboxContents, InboxItem, Inboxes, LoopId};
 use super::method::Method;
 use super::observer::ConnectionObserver;
 use super::options::Options;
 use super::service::{CallId, Services};
 use super::single_client::SingleClientDetector;
 use super::wakers::ConnectionWaker;
+use super::work::{ConnectionWork, LoopWork};
 use crate::listener::IncomingConnection;
 use crate::net::Origin;
 
 pub(crate) struct EventLoop {
     pub(crate) id: LoopId,
     pub(crate) inbox: Arc<Inbox>,
+    pub(crate) inboxes: Arc<Inboxes>,
     pub(crate) services: Arc<dyn Services>,
     pub(crate) options: Arc<Options>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) arena: RefCell<BytesMut>,
-    mailboxes: RefCell<Vec<Option<Rc<Mailbox>>>>,
-    vacant: RefCell<Vec<u32>>,
+    pub(crate) buffers: RefCell<Buffers>,
+    /// By the number of their connection.
+    pub(super) mailboxes: RefCell<Vec<Option<Rc<Mailbox>>>>,
+    pub(super) work: LoopWork,
+    /// For tests: each connection moves after this many turns.
+    pub(crate) turns_between_moves: Option<u32>,
     spare: RefCell<InboxContents>,
     new_connections: RefCell<Vec<IncomingConnection>>,
-    generation: Cell<u32>,
+    pub(super) generation: Cell<u32>,
     pub(crate) single_client: SingleClientDetector,
     pub(super) batch: Batch,
     open: Cell<usize>,
@@ -41,6 +48,7 @@ pub(crate) struct EventLoop {
 }
 
 /// The completions and stream wakes that wait for one connection.
+#[derive(Default)]
 pub(crate) struct Mailbox {
     pub(crate) index: u32,
     pub(crate) completions: RefCell<Vec<Completion>>,
@@ -48,26 +56,34 @@ pub(crate) struct Mailbox {
     pub(crate) waker: ConnectionWaker,
     /// Set by the first call.
     pub(super) observer: OnceCell<Option<Rc<dyn ConnectionObserver>>>,
+    pub(super) work: ConnectionWork,
+    /// The loop to which the connection should move, and since when.
+    pub(super) destination: Cell<Option<(LoopId, Instant)>>,
 }
 
 impl EventLoop {
     pub(crate) fn new(
         id: LoopId,
-        inbox: Arc<Inbox>,
+        inboxes: Arc<Inboxes>,
         services: Arc<dyn Services>,
         options: Arc<Options>,
         counters: Arc<Counters>,
     ) -> EventLoop {
+        let inbox = inboxes[id.index()].clone();
+        let generation = inbox.generation.load(Ordering::Relaxed);
         EventLoop {
             id,
-            generation: Cell::new(inbox.generation.load(Ordering::Relaxed)),
+            generation: Cell::new(generation),
             inbox,
+            inboxes,
             services,
             options,
             counters,
             arena: RefCell::new(BytesMut::with_capacity(grpc::framing::ARENA_BYTES)),
             mailboxes: RefCell::default(),
-            vacant: RefCell::default(),
+            buffers: RefCell::default(),
+            work: LoopWork::new(generation),
+            turns_between_moves: None,
             spare: RefCell::default(),
             new_connections: RefCell::default(),
             single_client: SingleClientDetector::default(),
@@ -90,10 +106,19 @@ impl EventLoop {
         next
     }
 
-    /// Whether the thread must end now. No connection may be assigned to the loop meanwhile.
-    pub(crate) fn try_end(&self) -> bool {
+    /// Whether the thread must end now. No connection is assigned to the loop while `is_needed` runs.
+    pub(crate) fn try_end(&self, is_needed: impl Fn() -> bool) -> bool {
         self.inbox.generation.store(self.generation.get(), Ordering::Relaxed);
-        !self.inbox.has_connections() && self.inbox.parking.try_end(|| self.inbox.has_work())
+        let inbox = &self.inbox;
+        inbox.runtime().take_if(|_| !is_needed() && inbox.parking.try_end(|| inbox.has_work())).is_some()
+    }
+
+    /// They grow again with their next use.
+    pub(crate) fn free_buffers(&self) {
+        self.arena.replace(BytesMut::with_capacity(grpc::framing::ARENA_BYTES));
+        self.buffers.take();
+        self.spare.take();
+        self.inbox.shrink();
     }
 
     /// Counts idle connections too.
@@ -129,9 +154,15 @@ impl EventLoop {
 
     /// Counts a connection until the guard is dropped.
     pub(crate) fn track_connection(self: &Rc<EventLoop>) -> ConnectionGuard {
-        self.open.set(self.open.get() + 1);
+        self.inboxes.open_connections.fetch_add(1, Ordering::SeqCst);
         self.counters.connection_opened();
-        ConnectionGuard(self.clone())
+        self.work.count_active_connection();
+        self.track_moved_connection()
+    }
+
+    pub(super) fn track_moved_connection(self: &Rc<EventLoop>) -> ConnectionGuard {
+        self.open.set(self.open.get() + 1);
+        ConnectionGuard { event_loop: self.clone(), has_moved: false }
     }
 
     pub(crate) fn take_new_connections(&self) -> Vec<IncomingConnection> {
@@ -140,30 +171,28 @@ impl EventLoop {
 
     /// Gives a connection a mailbox for completions and wakes.
     pub(crate) fn register(&self, origin: &Origin) -> Rc<Mailbox> {
-        let mut mailboxes = self.mailboxes.borrow_mut();
-        let index = self.vacant.borrow_mut().pop().unwrap_or_else(|| {
-            mailboxes.push(None);
-            (mailboxes.len() - 1) as u32
-        });
-        self.inbox.clients.record(index, origin.address, Instant::now());
-        let mailbox = Rc::new(Mailbox {
-            index,
-            completions: RefCell::default(),
-            wakes: RefCell::default(),
-            waker: ConnectionWaker::default(),
-            observer: OnceCell::new(),
-        });
-        mailboxes[index as usize] = Some(mailbox.clone());
-        mailbox
+        let index = self.inboxes.directory.open(self.id);
+        self.inboxes.clients.record(index, origin.address, Instant::now());
+        self.insert(Mailbox { index, ..Mailbox::default() })
     }
 
+    pub(super) fn insert(&self, mailbox: Mailbox) -> Rc<Mailbox> {
+        let (mut mailboxes, index) = (self.mailboxes.borrow_mut(), mailbox.index as usize);
+        if mailboxes.len() <= index {
+            mailboxes.resize(index + 1, None);
+        }
+        mailboxes[index].insert(Rc::new(mailbox)).clone()
+    }
+
+    /// Does nothing right after the connection has moved.
     pub(crate) fn unregister(&self, mailbox: &Mailbox) {
-        self.mailboxes.borrow_mut()[mailbox.index as usize] = None;
-        self.vacant.borrow_mut().push(mailbox.index);
+        if self.mailboxes.borrow_mut()[mailbox.index as usize].take().is_some() {
+            self.inboxes.directory.close(mailbox.index);
+        }
     }
 
     /// Empties the inbox: first posts go to the services, then wakes and completions go to their connections.
-    pub(crate) fn deliver(&self) {
+    pub(crate) fn deliver(self: &Rc<Self>) {
         // A post may wake streams of this loop, which refills the inbox, so run twice. Later items are found in the
         // next iteration or before the loop parks.
         for _ in 0..2 {
@@ -186,9 +215,13 @@ impl EventLoop {
             for item in contents.items.drain(..) {
                 match item {
                     InboxItem::Post(item) => self.services.on_post(self.id, item),
-                    InboxItem::Wake(id) => {
-                        self.with_mailbox(id, |mailbox| mailbox.wakes.borrow_mut().push(id))
-                    }
+                    InboxItem::Wake(id) => self.pass_on(
+                        id,
+                        id,
+                        |mailbox| &mailbox.wakes,
+                        |inbox, id| inbox.send(InboxItem::Wake(id)),
+                    ),
+                    InboxItem::Moved(connection) => self.resume(*connection),
                     InboxItem::Connection(incoming) => {
                         self.new_connections.borrow_mut().push(incoming);
                         self.inbox.parking.wake_loop();
@@ -204,21 +237,30 @@ impl EventLoop {
             for (id, result) in contents.completions.drain(..) {
                 // A rejected write has not used the memory that was held for its response.
                 self.counters.budget().release(id);
-                self.with_mailbox(id, |mailbox| mailbox.completions.borrow_mut().push((id, result)));
+                self.pass_on(id, (id, result), |mailbox| &mailbox.completions, Inbox::complete_one);
             }
             *self.spare.borrow_mut() = contents;
         }
     }
 
-    fn with_mailbox(&self, id: CallId, put: impl FnOnce(&Mailbox)) {
-        let mailboxes = self.mailboxes.borrow();
-        if let Some(Some(mailbox)) = mailboxes.get(id.connection as usize) {
-            put(mailbox);
+    /// Adds `item` to a list of the call's mailbox, or forwards it to the loop that has the connection now.
+    #[inline]
+    fn pass_on<T>(
+        &self,
+        id: CallId,
+        item: T,
+        list: impl FnOnce(&Mailbox) -> &RefCell<Vec<T>>,
+        forward: impl FnOnce(&Inbox, T),
+    ) {
+        if let Some(Some(mailbox)) = self.mailboxes.borrow().get(id.connection as usize) {
+            list(mailbox).borrow_mut().push(item);
             mailbox.waker.wake_connection();
+        } else if let Some(to) = self.inboxes.directory.find(id.connection) {
+            forward(&self.inboxes[to.index()], item);
         }
     }
 
-    fn wake_all(&self) {
+    pub(crate) fn wake_all(&self) {
         for mailbox in self.mailboxes.borrow().iter().flatten() {
             mailbox.waker.wake_connection();
         }
@@ -232,15 +274,19 @@ impl Mailbox {
 }
 
 /// Counts one open connection. See `EventLoop::track_connection`.
-pub(crate) struct ConnectionGuard(Rc<EventLoop>);
+pub(crate) struct ConnectionGuard {
+    event_loop: Rc<EventLoop>,
+    pub(super) has_moved: bool,
+}
 
 impl Drop for ConnectionGuard {
     fn drop(&mut self) {
-        self.0.open.set(self.0.open.get() - 1);
-        self.0.inbox.connection_ended();
-        self.0.counters.connection_closed();
-        if self.0.is_stopping() || self.0.open.get() == 0 {
-            self.0.inbox.parking.wake_loop();
+        let event_loop = &self.event_loop;
+        if !self.has_moved {
+            event_loop.inboxes.open_connections.fetch_sub(1, Ordering::SeqCst);
+            event_loop.counters.connection_closed();
         }
+        event_loop.open.set(event_loop.open.get() - 1);
+        event_loop.inbox.connection_ended();
     }
 }

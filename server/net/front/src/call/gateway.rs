@@ -139,8 +139,8 @@ impl<'a> GatewayCall<'a> {
                 start_span(tracer, self.method, &self.trace, context.origin.local_address.as_ref(), at);
         }
         self.active = Some(ActiveCall::start(&self.dispatch(), &context.mailbox));
-        match ClientCounter::new(&self.metadata, &event_loop.counters, event_loop.id) {
-            Ok(counter) => counter.count(self.method.kind().is_stream()),
+        match ClientCounter::new(&self.metadata, &event_loop.counters) {
+            Ok(counter) => counter.count(event_loop.id, self.method.kind().is_stream()),
             Err(status) => self.state.finish = Some(status),
         }
         if self.method.runs_as_stream() && self.state.finish.is_none() {

@@ -16,8 +16,8 @@ use grpc::Status;
 
 /// A mailbox and the client's origin, for one plain HTTP request at a time.
 pub(crate) struct HttpContext {
-    pub(super) event_loop: Rc<EventLoop>,
-    pub(super) mailbox: Rc<Mailbox>,
+    pub(crate) event_loop: Rc<EventLoop>,
+    pub(crate) mailbox: Rc<Mailbox>,
     pub(crate) origin: Origin,
 }
 

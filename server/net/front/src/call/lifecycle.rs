@@ -21,7 +21,7 @@ use spans::{Failure, Span, Tracer, Value};
 use super::PREFIX_BYTES;
 use super::event_loop::{EventLoop, Mailbox};
 use super::frame::Frame;
-use super::inbox::WakeTarget;
+use super::inbox::{LoopId, WakeTarget};
 use super::metadata::Metadata;
 use super::method::Method;
 use super::observer::{ConnectionObserver, NewConnection, OnResponse};
@@ -61,6 +61,23 @@ impl ActiveCall {
         });
         let (span, observer) = (metadata.span.clone(), observer.clone());
         ActiveCall { method, has_metrics, started_at: now, span, observer, on_response: Cell::new(None) }
+    }
+
+    /// Whether the observer waits for the size of the response, which it would not learn after a move.
+    pub(crate) fn is_sampled(&self) -> bool {
+        let on_response = self.on_response.take();
+        let is_sampled = on_response.is_some();
+        self.on_response.set(on_response);
+        is_sampled
+    }
+
+    pub(crate) fn depart(self) -> impl FnOnce(&Mailbox) -> ActiveCall + Send {
+        let ActiveCall { method, has_metrics, started_at, span, on_response, .. } = self;
+        on_response.take().into_iter().for_each(|on_response| on_response(0));
+        move |mailbox: &Mailbox| {
+            let observer = mailbox.observer.get().cloned().flatten();
+            ActiveCall { method, has_metrics, started_at, span, observer, on_response: Cell::new(None) }
+        }
     }
 
     #[inline]
@@ -174,7 +191,7 @@ impl Dispatch<'_> {
     }
 
     pub(crate) fn open_stream(self) -> Result<StreamHandler, Status> {
-        let target = WakeTarget::new(self.event_loop.inbox.clone(), self.id);
+        let target = WakeTarget::new(self.event_loop.inboxes.clone(), self.event_loop.id, self.id);
         let waker = StreamWaker { target: target.clone() };
         let stream = self.with_call(false, &CallTimer::default(), |call| {
             self.event_loop.services.open_stream(call, waker)
@@ -221,6 +238,18 @@ pub(crate) enum StreamEvent {
 }
 
 impl StreamHandler {
+    pub(crate) fn can_move(&self) -> bool {
+        self.stream.can_move()
+    }
+
+    pub(crate) fn depart(self, to: LoopId) -> impl FnOnce() -> StreamHandler + Send {
+        let (stream, target) = (self.stream.depart(to), self.target);
+        move || {
+            target.move_to(to);
+            StreamHandler { stream: stream(), target }
+        }
+    }
+
     /// Runs the handler, unless the stream has finished. The transport first updates `state.buffered` and `state.buffer_limit`,
     /// and afterwards sends `state.outbox` and `state.finish`.
     pub(crate) fn handle(

@@ -15,6 +15,7 @@
 
 mod batch;
 mod budget;
+mod buffers;
 mod client_addresses;
 mod counters;
 mod date;
@@ -29,6 +30,7 @@ mod large_response;
 mod lifecycle;
 mod metadata;
 mod method;
+mod moves;
 mod nested_stream;
 mod observer;
 mod options;
@@ -43,8 +45,10 @@ pub(crate) mod timeout;
 mod timer;
 mod unsent;
 mod wakers;
+mod work;
 
 pub use budget::{Claim, MemoryBudget, OVERDRAFT_FACTOR, Reservation};
+pub(crate) use buffers::Buffers;
 pub(crate) use counters::ClientCounter;
 pub use counters::Counters;
 pub(crate) use date::http_date;
@@ -61,21 +65,24 @@ pub use http_message::{HttpOutcome, HttpRequest, HttpResponse, ResponseFn};
 #[cfg(feature = "testing")]
 pub(crate) use inbox::InboxContents;
 pub use inbox::LoopId;
-pub(crate) use inbox::{Completion, Inbox, InboxItem, WakeTarget};
+pub(crate) use inbox::{Completion, Inbox, InboxItem, Inboxes, WakeTarget};
 pub(crate) use lifecycle::{
     ActiveCall, CLIENT_CANCELED, DEADLINE_EXPIRED, Dispatch, Expiry, StreamEvent, StreamHandler, start_span,
 };
 pub use metadata::Metadata;
 pub use method::{Kind, Method};
+pub(crate) use moves::Move;
 pub use nested_stream::NestedStream;
-pub use observer::{ConnectionObserver, NewConnection, OnResponse};
+pub use observer::{ConnectionObserver, MovedObserver, NewConnection, OnResponse};
 pub use options::Options;
 pub use pacer::Pacer;
+pub(crate) use pacer::thread_cpu_time;
 pub use pieces::PieceSource;
 pub(crate) use pieces::Pieces;
 pub(crate) use request_bytes::RequestBytes;
 pub(crate) use service::StreamState;
-pub use service::{Call, CallId, Outcome, Services, Stream, StreamOut, StreamWaker, Timeout};
+pub use service::{Call, CallId, MovedStream, Outcome, Services, Stream, StreamOut, StreamWaker, Timeout};
 pub(crate) use shortage::Wait;
 pub use timer::CallTimer;
 pub(crate) use unsent::{REPORT_STEP, UnsentBytes};
+pub(crate) use work::{NOTABLE_SHARE, STEADY_CALLS_PER_SECOND};

@@ -1,6 +1,7 @@
 //! Lets the services count the calls of each connection.
 
 use std::net::SocketAddr;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use super::method::Method;
@@ -32,4 +33,14 @@ pub trait ConnectionObserver {
 
     /// A call has ended.
     fn end(&self, method: Method, code: Code, took: Duration);
+
+    /// The connection moves to another loop. With `None` that loop observes it as a new one.
+    #[doc(hidden)]
+    fn depart(&self) -> Option<MovedObserver> {
+        None
+    }
 }
+
+/// Builds the observer again on the new loop's thread.
+#[doc(hidden)]
+pub type MovedObserver = Box<dyn FnOnce() -> Rc<dyn ConnectionObserver> + Send>;

@@ -95,7 +95,7 @@ pub trait Services: Send + Sync + 'static {
     }
 
     /// A [`PostQueue`](crate::loops::PostQueue) has items for loop `id`: drain it now. Runs before the loop handles
-    /// completions and stream wakes that were sent after those items.
+    /// completions and stream wakes that were sent after those items. Loop 0 does this for a loop whose thread has ended.
     fn drain_posts(&self, id: LoopId) {
         let _ = id;
     }
@@ -156,13 +156,13 @@ pub struct CallId {
 }
 
 impl CallId {
-    /// The loop that owns the call's connection.
+    /// The loop on which the call started. It forwards the completion if the connection has moved.
     #[inline]
     pub fn loop_id(self) -> LoopId {
         self.loop_id
     }
 
-    /// The number of the call's connection on its loop. Later connections reuse it.
+    /// The number of the call's connection, which a move does not change. Later connections reuse it.
     #[inline]
     pub fn connection(self) -> u32 {
         self.connection
@@ -218,7 +218,7 @@ impl From<Frame> for Outcome {
     }
 }
 
-/// The handler of a streaming call. It stays on its loop's thread, and is dropped when the call ends for any reason:
+/// The handler of a streaming call. It runs on its loop's thread, and is dropped when the call ends for any reason:
 /// finish, client reset, deadline, lost connection or shutdown.
 pub trait Stream {
     /// Handles a request message. Called even when `out` is not ready: a bidirectional stream that cannot respond now
@@ -235,7 +235,24 @@ pub trait Stream {
 
     /// Called after `StreamWaker::wake`, at the time set with `wake_at`, and when backpressure ends.
     fn wake(&mut self, out: &mut StreamOut<'_>);
+
+    /// Whether it implements `depart`. If not, its connection stays on its loop until the stream ends. A stream that can
+    /// move must wait for only one completion at a time, because a forwarded one may be overtaken.
+    #[doc(hidden)]
+    fn can_move(&self) -> bool {
+        false
+    }
+
+    /// Called on the old loop's thread when the connection moves. The stream keeps its call id and its waker.
+    #[doc(hidden)]
+    fn depart(self: Box<Self>, to: LoopId) -> MovedStream {
+        unreachable!("the stream cannot move to {to:?}")
+    }
 }
+
+/// Builds the stream again on the new loop's thread.
+#[doc(hidden)]
+pub type MovedStream = Box<dyn FnOnce() -> Box<dyn Stream> + Send>;
 
 /// The sending side of a stream, valid during one call of its handler.
 pub struct StreamOut<'a> {

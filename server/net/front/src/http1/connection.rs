@@ -1,7 +1,9 @@
 //! One HTTP/1.1 connection. Requests are served in order, and may be pipelined.
 
+use std::future::poll_fn;
 use std::io;
 use std::rc::Rc;
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -13,28 +15,34 @@ use super::gateway::Http1Gateway;
 use super::websocket;
 use super::websocket::WebSocketGateway;
 use crate::call::{
-    EventLoop, GatewayCall, GatewayRpc, HttpContext, HttpRequest, HttpResponse, RequestBytes, UnsentBytes,
-    Wait, http_date,
+    ConnectionGuard, EventLoop, GatewayCall, GatewayRpc, HttpContext, HttpRequest, HttpResponse, Move,
+    RequestBytes, UnsentBytes, Wait, http_date,
 };
 use crate::net::{NetStream, Origin};
 
 const MAX_HEAD: usize = 64 << 10;
 const MAX_HEADERS: usize = 100;
+/// The typical time of a request, by which connections are spread over the loops.
+const REQUEST_TIME: Duration = Duration::from_micros(30);
+/// A larger buffer is freed between two requests.
+const MAX_IDLE_BUFFER_BYTES: usize = 16 << 10;
 
 /// Serves a connection. `buffer` holds the bytes already read. The first request head is late after `deadline`.
 pub(crate) async fn serve(
-    event_loop: Rc<EventLoop>,
+    context: HttpContext,
+    guard: ConnectionGuard,
     stream: NetStream,
     buffer: BytesMut,
     deadline: Instant,
-    origin: Origin,
 ) {
-    let context = HttpContext::new(event_loop.clone(), origin);
+    let event_loop = context.event_loop.clone();
     let unsent = UnsentBytes::for_loop(&event_loop);
-    let mut connection = Connection { event_loop, context, stream, buffer, unsent };
-    if let Err(error) = connection.run(deadline).await {
+    let mut connection =
+        Connection { event_loop: event_loop.clone(), context, stream, buffer, unsent, moving: None };
+    if let Err(error) = event_loop.outside_of_batches(Box::pin(connection.run(deadline))).await {
         tracing::debug!(%error, "HTTP connection ended");
     }
+    connection.complete_move(guard);
 }
 
 struct Connection {
@@ -43,6 +51,8 @@ struct Connection {
     stream: NetStream,
     buffer: BytesMut,
     unsent: UnsentBytes,
+    /// With the deadline of the next request.
+    moving: Option<(Move, Instant)>,
 }
 
 struct Head {
@@ -68,6 +78,15 @@ pub(super) enum BodyFraming {
 }
 
 impl Connection {
+    fn complete_move(self, guard: ConnectionGuard) {
+        let Connection { event_loop, context, stream, buffer, moving, .. } = self;
+        let Some((begun, deadline)) = moving else { return };
+        let origin = context.origin.clone();
+        event_loop.complete_move(begun, &context.mailbox, guard, move |event_loop, mailbox, guard| {
+            serve(HttpContext { event_loop, mailbox, origin }, guard, stream, buffer, deadline)
+        });
+    }
+
     async fn run(&mut self, first: Instant) -> io::Result<()> {
         let mut deadline = first;
         loop {
@@ -76,6 +95,7 @@ impl Connection {
                 Some(Ok(head)) => head,
                 Some(Err(rejection)) => return self.reject(rejection).await,
             };
+            self.event_loop.count_turn(&self.context.mailbox, REQUEST_TIME);
             let Head { mut request, body, keep_alive, wants_continue, supports_chunked } = head;
             request.listener = self.context.origin.serves.tag;
             request.secure = self.context.origin.secure;
@@ -113,11 +133,15 @@ impl Connection {
         }
     }
 
-    /// Reads the next request head. Returns `None` on disconnect, timeout or shutdown.
+    /// Reads the next request head. Returns `None` on disconnect, timeout, shutdown or a move.
     async fn head(&mut self, deadline: Instant) -> io::Result<Option<Result<Head, Rejection>>> {
         let event_loop = self.event_loop.clone();
         let mut deadline = deadline;
         let mut scanned = 0;
+        let (mailbox, mut has_tried_move) = (self.context.mailbox.clone(), false);
+        if self.buffer.is_empty() && self.buffer.try_reclaim(MAX_IDLE_BUFFER_BYTES) {
+            self.buffer = BytesMut::with_capacity(MAX_IDLE_BUFFER_BYTES / 2);
+        }
         loop {
             // HTTP allows empty lines before a request.
             while self.buffer.starts_with(b"\r\n") {
@@ -142,7 +166,20 @@ impl Connection {
                 Err(rejection) => return Ok(Some(Err(rejection))),
             }
             let has_input = !self.buffer.is_empty();
+            let should_move = poll_fn(|cx| {
+                mailbox.waker.wait(cx.waker());
+                event_loop.move_wanted_for(&mailbox).map_or(Poll::Pending, Poll::Ready)
+            });
             let read = tokio::select! {
+                biased;
+                _ = should_move, if !has_tried_move => {
+                    self.moving = event_loop.begin_move(&mailbox, &mut self.stream).zip(Some(deadline));
+                    if self.moving.is_some() {
+                        return Ok(None);
+                    }
+                    has_tried_move = true;
+                    continue;
+                }
                 read = event_loop.timeout_if_short(deadline, Wait::Head, self.stream.read_buf(&mut self.buffer)) => read,
                 () = event_loop.stopping(), if !has_input => return Ok(None),
             };

@@ -65,7 +65,7 @@ impl Connection {
                 return Some(head);
             }
             Err(_) if self.origin.serves.http && plain_http::is_plain_http(fields) => {
-                let key = self.key(stream, self.event_loop.next_generation());
+                let key = self.new_key(stream);
                 self.open_plain_http(key, fields, end_stream);
             }
             Err(rejection) => {
@@ -85,7 +85,7 @@ impl Connection {
         rest: &mut &[u8],
     ) {
         let request = Request::start(head, &self.event_loop, &self.origin, self.turn.now);
-        let key = self.key(stream, self.event_loop.next_generation());
+        let key = self.new_key(stream);
         let can_start = request.head.runs_as_stream || end_stream;
         let max = self.event_loop.options.max_receive_bytes;
         // Usually the whole message follows at once, and the call needs no slot until it is pending.
@@ -281,15 +281,16 @@ impl Connection {
     }
 
     #[inline]
-    fn key(&self, stream: StreamKey, generation: u32) -> CallKey {
+    fn new_key(&self, stream: StreamKey) -> CallKey {
+        let generation = self.event_loop.next_generation();
         let (loop_id, connection) = (self.event_loop.id, self.mailbox.index);
         CallKey { stream, id: CallId { loop_id, connection, slot: stream.slot(), generation } }
     }
 
     #[inline]
     fn take(&mut self, stream: StreamKey) -> Option<(CallKey, State)> {
-        let Slot { generation, state, .. } = self.slots.take(stream)?;
-        Some((self.key(stream, generation), state))
+        let Slot { id, state, .. } = self.slots.take(stream)?;
+        Some((CallKey { stream, id }, state))
     }
 
     /// Keeps a call that has not ended, and schedules its timeout.
@@ -298,6 +299,6 @@ impl Connection {
         if let Some(due) = state.due() {
             self.timeouts.schedule(due);
         }
-        self.slots.put(Slot { stream: key.stream, generation: key.id.generation, state });
+        self.slots.put(Slot { stream: key.stream, id: key.id, state });
     }
 }

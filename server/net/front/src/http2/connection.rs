@@ -19,31 +19,25 @@ use tokio::time::timeout;
 
 use super::heads::Heads;
 use super::slots::Slots;
-use super::socket::{Buffers, SharedBuffers, Socket};
+use super::socket::Socket;
 use super::timeouts::{SHUTDOWN_GRACE, Timeouts};
 use super::turn::TimeSlice;
 use crate::call::timeout::parse_grpc;
-use crate::call::{EventLoop, Mailbox, Options, RequestBytes, Status, UnsentBytes};
+use crate::call::{
+    Buffers, ConnectionGuard, EventLoop, Mailbox, Move, Options, RequestBytes, Status, UnsentBytes,
+};
 use crate::net::{NetStream, Origin};
 
-/// Serves one connection until it closes. `first` holds the bytes already read, starting with the preface.
-pub(crate) async fn serve(
+/// Serves one connection until it closes or moves. `first` holds the bytes already read, starting with the preface.
+pub(crate) fn serve(
     event_loop: Rc<EventLoop>,
-    buffers: Rc<SharedBuffers>,
+    guard: ConnectionGuard,
     stream: NetStream,
     first: BytesMut,
     deadline: tokio::time::Instant,
     origin: Origin,
-) {
-    let mut connection = Connection::new(event_loop, Socket::new(stream, first), deadline, origin);
-    let end = poll_fn(|cx| connection.poll(&mut buffers.0.borrow_mut(), cx)).await;
-    connection.cancel_all();
-    connection.event_loop.unregister(&connection.mailbox);
-    if end == End::Orderly {
-        drop((connection.unsent, connection.request_bytes));
-        // An error means that the client closed first.
-        let _ = Box::pin(timeout(SHUTDOWN_GRACE, connection.socket.close(connection.protocol))).await;
-    }
+) -> impl Future<Output = ()> {
+    Box::new(Connection::new(event_loop, Socket::new(stream, first), deadline, origin)).run(guard)
 }
 
 pub(super) struct Connection {
@@ -62,15 +56,17 @@ pub(super) struct Connection {
     pub(super) has_inline_work: bool,
     pub(super) turn: TimeSlice,
     pub(super) timeouts: Timeouts,
+    /// The slot of the call that last kept the connection from moving.
+    pub(super) pinned_by: u32,
 }
 
-/// How a connection ends.
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// How a connection ends on its loop.
 pub(super) enum End {
     /// The client gets a moment to read the rest of the output.
     Orderly,
     /// The client is gone or does not read.
     Abrupt,
+    Move(Move),
 }
 
 /// What a turn has left undone.
@@ -108,9 +104,26 @@ impl Connection {
             unsent: UnsentBytes::for_loop(&event_loop),
             request_bytes: RequestBytes::for_loop(&event_loop),
             has_inline_work: false,
+            pinned_by: 0,
             turn,
             timeouts: Timeouts::new(settings_deadline.into_std()),
             event_loop,
+        }
+    }
+
+    pub(super) async fn run(mut self: Box<Self>, guard: ConnectionGuard) {
+        let event_loop = self.event_loop.clone();
+        let is_orderly = match poll_fn(|cx| self.poll(&mut event_loop.buffers.borrow_mut(), cx)).await {
+            End::Move(begun) => return self.depart(begun, guard),
+            end => matches!(end, End::Orderly),
+        };
+        self.cancel_all();
+        event_loop.unregister(&self.mailbox);
+        if is_orderly {
+            drop((self.unsent, self.request_bytes));
+            let closing = Box::pin(timeout(SHUTDOWN_GRACE, self.socket.close(self.protocol)));
+            // An error means that the client closed first.
+            let _ = closing.await;
         }
     }
 
@@ -119,8 +132,10 @@ impl Connection {
         buffers.lend_output(&mut self.protocol);
         let remaining = self.take_turn(buffers, cx);
         buffers.take_output_back(&mut self.protocol);
+        self.event_loop.count_turn(&self.mailbox, self.event_loop.count_time_since(self.turn.now));
         match remaining {
             Err(end) => return Poll::Ready(end),
+            Ok(_) if let Some(begun) = self.begin_move() => return Poll::Ready(End::Move(begun)),
             Ok(Remaining::Nothing) if self.poll_timer(cx).is_pending() => self.mailbox.waker.wait(cx.waker()),
             // Unlike a plain wake, this resumes the task only after the runtime has polled the sockets.
             Ok(_) => drop(pin!(tokio::task::yield_now()).poll(cx)),

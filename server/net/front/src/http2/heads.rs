@@ -18,6 +18,7 @@ use crate::net::Origin;
 const RECENT_HEADS: usize = 4;
 
 /// The valid headers of a gRPC call, apart from its timeout.
+#[derive(Clone)]
 pub(super) struct Head {
     pub(super) method: Method,
     pub(super) runs_as_stream: bool,
@@ -54,6 +55,15 @@ pub(super) struct Heads {
 }
 
 impl Heads {
+    pub(super) fn depart(self) -> impl FnOnce() -> Heads + Send {
+        let owned =
+            self.remembered.map(|known| known.map(|(head, timeout)| (Rc::unwrap_or_clone(head), timeout)));
+        move || Heads {
+            remembered: owned.map(|known| known.map(|(head, timeout)| (Rc::new(head), timeout))),
+            ..Heads::default()
+        }
+    }
+
     pub(super) fn parse(
         &mut self,
         fields: &Fields,
@@ -95,7 +105,7 @@ impl Head {
             encoding: parsed.encoding,
             subtype: parsed.subtype.into(),
             shares_frames: limits_small_frames(parsed.user_agent),
-            client: ClientCounter::new(&metadata, &event_loop.counters, event_loop.id)?,
+            client: ClientCounter::new(&metadata, &event_loop.counters)?,
             bytes: values.into_iter().flatten().chain(traced).map(<[u8]>::len).sum(),
             metadata: metadata.into(),
             trace,
@@ -132,7 +142,7 @@ impl Request {
         origin: &Origin,
         now: Instant,
     ) -> Request {
-        head.client.count(head.method.kind().is_stream());
+        head.client.count(event_loop.id, head.method.kind().is_stream());
         let span = match (&head.trace, &event_loop.options.tracer) {
             (Some(trace), Some(tracer)) => {
                 start_span(tracer, head.method, trace, origin.local_address.as_ref(), now)

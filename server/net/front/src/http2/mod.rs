@@ -10,6 +10,7 @@ mod exchange;
 mod gateway;
 mod gzip;
 mod heads;
+mod moves;
 mod pieces;
 mod plain_http;
 mod request;
@@ -22,6 +23,5 @@ mod turn;
 mod unary;
 
 pub(crate) use connection::serve;
-pub(crate) use socket::SharedBuffers;
 #[cfg(feature = "testing")]
 pub(crate) use {deframe::Deframer, gzip::Encoding, request::parse as parse_head};

@@ -7,9 +7,10 @@ use std::task::{Context, Poll, Waker};
 
 use super::calls::CallKey;
 use super::connection::Connection;
+use super::moves::MovedCall;
 use super::response;
 use super::slots::State;
-use crate::call::{ActiveCall, Pieces, Status, WakeTarget};
+use crate::call::{ActiveCall, LoopId, Pieces, Status, WakeTarget};
 
 pub(super) struct PiecesCall {
     active: ActiveCall,
@@ -18,6 +19,15 @@ pub(super) struct PiecesCall {
 }
 
 impl PiecesCall {
+    pub(super) fn depart(self, to: LoopId) -> MovedCall {
+        let PiecesCall { active, pieces, target } = self;
+        let active = active.depart();
+        Box::new(move |mailbox| {
+            target.move_to(to);
+            State::Pieces(Box::new(PiecesCall { active: active(mailbox), pieces, target }))
+        })
+    }
+
     /// Lets the source wake the call again.
     pub(super) fn clear_wake(&self) {
         self.target.woken.swap(false, Ordering::AcqRel);
@@ -26,7 +36,7 @@ impl PiecesCall {
 
 impl Connection {
     pub(super) fn start_pieces(&mut self, key: CallKey, active: ActiveCall, pieces: Pieces) {
-        let target = WakeTarget::new(self.event_loop.inbox.clone(), key.id);
+        let target = WakeTarget::new(self.event_loop.inboxes.clone(), self.event_loop.id, key.id);
         self.send_next_piece(key, Box::new(PiecesCall { active, pieces, target }));
     }
 

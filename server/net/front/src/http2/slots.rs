@@ -14,6 +14,8 @@ use crate::call::{ActiveCall, CallId, Expiry};
 
 /// A table with more slots is freed when its last call ends.
 const MAX_IDLE_SLOTS: usize = 1024;
+/// With up to this many, trimming is not worth a timer.
+const MAX_UNTRIMMED_SLOTS: usize = 16;
 
 pub(super) enum State {
     /// A gRPC call that has not reached its service.
@@ -71,7 +73,7 @@ impl State {
 pub(super) struct Slot {
     pub(super) stream: StreamKey,
     /// Distinguishes the calls that have used the slot.
-    pub(super) generation: u32,
+    pub(super) id: CallId,
     pub(super) state: State,
 }
 
@@ -101,7 +103,7 @@ impl Slots {
     #[inline]
     pub(super) fn pending(&self, id: CallId) -> Option<(StreamKey, &Pending)> {
         match self.at(id.slot)? {
-            Slot { stream, generation, state: State::Pending(pending) } if *generation == id.generation => {
+            Slot { stream, id: known, state: State::Pending(pending) } if *known == id => {
                 Some((*stream, pending))
             }
             _ => None,
@@ -124,7 +126,7 @@ impl Slots {
 
     #[inline]
     pub(super) fn take_by_id(&mut self, id: CallId) -> Option<Slot> {
-        self.take_if(id.slot, |call| call.generation == id.generation)
+        self.take_if(id.slot, |call| call.id == id)
     }
 
     #[inline]
@@ -140,6 +142,20 @@ impl Slots {
         if self.slots.len() > MAX_IDLE_SLOTS && self.occupied == 0 {
             self.slots = Vec::new();
         }
+    }
+
+    pub(super) fn needs_trim(&self) -> bool {
+        self.slots.len() > MAX_UNTRIMMED_SLOTS && self.slots.last().is_some_and(Option::is_none)
+    }
+
+    /// Frees the slots after the last call.
+    pub(super) fn trim(&mut self) {
+        while self.slots.pop_if(|slot| slot.is_none()).is_some() {}
+        self.slots.shrink_to_fit();
+    }
+
+    pub(super) fn into_calls(self) -> impl Iterator<Item = Slot> {
+        self.slots.into_iter().flatten()
     }
 
     pub(super) fn at(&self, slot: u32) -> Option<&Slot> {

@@ -1,15 +1,15 @@
 //! Reads and writes of a connection. The buffers belong to the loop, so an idle connection has none.
 
-use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 
 use bytes::{Bytes, BytesMut};
-use http2::server::{Connection as Protocol, Fields};
+use http2::server::Connection as Protocol;
 use tokio::io::{AsyncReadExt, AsyncWrite};
 
+use crate::call::Buffers;
 use crate::net::NetStream;
 
 /// Requests are slices of the read buffer. While one is in use, later reads go behind it.
@@ -20,34 +20,8 @@ const MIN_READ_BYTES: usize = 24 << 10;
 const MAX_WRITES_PER_TURN: usize = 4;
 const MAX_SLICES: usize = 64;
 
-/// The buffers that a connection borrows for one turn.
-#[derive(Default)]
-pub(crate) struct SharedBuffers(pub(super) RefCell<Buffers>);
-
-#[derive(Default)]
-pub(super) struct Buffers {
-    input: BytesMut,
-    output: Vec<u8>,
-    pub(super) fields: Fields,
-}
-
-impl Buffers {
-    pub(super) fn lend_output(&mut self, protocol: &mut Protocol) {
-        protocol.swap_buffer(&mut self.output);
-    }
-
-    /// A connection whose socket is full keeps the buffer until a later turn.
-    pub(super) fn take_output_back(&mut self, protocol: &mut Protocol) {
-        let mut returned = Vec::new();
-        protocol.swap_buffer(&mut returned);
-        if returned.capacity() > self.output.capacity() {
-            self.output = returned;
-        }
-    }
-}
-
 pub(super) struct Socket {
-    stream: NetStream,
+    pub(super) stream: NetStream,
     /// Input that the last turn had no time for.
     unhandled: Bytes,
     /// The start of a frame.

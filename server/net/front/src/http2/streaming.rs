@@ -10,11 +10,13 @@ use super::calls::CallKey;
 use super::connection::Connection;
 use super::deframe::Deframer;
 use super::heads::Head;
+use super::moves::MovedCall;
 use super::response;
 use super::slots::{Reading, State};
 use super::unary::NO_MESSAGE;
 use crate::call::{
-    ActiveCall, Code, Dispatch, Frame, Kind, Method, STOPPED, Status, StreamEvent, StreamHandler, StreamState,
+    ActiveCall, Code, Dispatch, Frame, Kind, LoopId, Method, STOPPED, Status, StreamEvent, StreamHandler,
+    StreamState,
 };
 
 const NO_REQUEST: Status = Status::fixed(
@@ -28,7 +30,7 @@ const MANY_REQUESTS: Status = Status::fixed(
 const UNEXPECTED_EOF: Status = Status::fixed(Code::Internal, "unexpected EOF");
 
 pub(super) struct StreamCall {
-    active: ActiveCall,
+    pub(super) active: ActiveCall,
     head: Rc<Head>,
     /// The response headers go out with the first message.
     has_sent_headers: bool,
@@ -37,12 +39,31 @@ pub(super) struct StreamCall {
     deframer: Deframer,
     /// The single request of a method without client streaming has arrived.
     has_request: bool,
-    handler: StreamHandler,
+    pub(super) handler: StreamHandler,
     state: StreamState,
     deadline: Option<Instant>,
 }
 
 impl StreamCall {
+    pub(super) fn depart(self, to: LoopId) -> MovedCall {
+        let StreamCall { has_sent_headers, half_closed, deframer, has_request, state, deadline, .. } = self;
+        let (active, head, handler) =
+            (self.active.depart(), Rc::unwrap_or_clone(self.head), self.handler.depart(to));
+        Box::new(move |mailbox| {
+            State::Stream(Box::new(StreamCall {
+                active: active(mailbox),
+                head: Rc::new(head),
+                has_sent_headers,
+                half_closed,
+                deframer,
+                has_request,
+                handler: handler(),
+                state,
+                deadline,
+            }))
+        })
+    }
+
     pub(super) fn due(&self) -> Option<Instant> {
         self.deadline.into_iter().chain(self.state.wake_at).min()
     }

@@ -24,6 +24,8 @@ pub(super) struct Timeouts {
     /// The client's settings must have arrived by then, if descriptors are short.
     settings_deadline: Instant,
     backlog: Option<Backlog>,
+    /// When the memory of a burst of calls is freed.
+    trim_at: Option<Instant>,
     shutdown: Shutdown,
 }
 
@@ -53,8 +55,14 @@ impl Timeouts {
             timer,
             settings_deadline,
             backlog: None,
+            trim_at: None,
             shutdown: Shutdown::No,
         }
+    }
+
+    /// A timer belongs to the runtime in which it was created.
+    pub(super) fn with_new_timer(self) -> Timeouts {
+        Timeouts { armed: None, timer: Box::pin(sleep_until(self.settings_deadline.into())), ..self }
     }
 
     pub(super) fn schedule(&mut self, at: Instant) {
@@ -76,6 +84,10 @@ impl Connection {
         }
         if self.request_bytes.held_since().is_some() {
             timeouts.schedule(self.turn.now + STALL_CHECK_INTERVAL);
+        }
+        if self.slots.needs_trim() {
+            let at = *timeouts.trim_at.get_or_insert_with(|| self.turn.now + threads::IDLE_TIMEOUT);
+            timeouts.schedule(at);
         }
         let Some(due) = timeouts.next_due else { return Poll::Pending };
         if timeouts.armed.is_some_and(|armed| self.turn.now < armed && armed <= due) {
@@ -116,6 +128,11 @@ impl Connection {
         // After a pause of this thread, a result that has arrived takes precedence over its timeout.
         self.handle_completions();
         self.reset_stalled_requests();
+        if self.timeouts.trim_at.take_if(|at| *at <= now).is_some() {
+            self.slots.trim();
+            self.waiting.shrink_to_fit();
+            self.mailbox.completions.borrow_mut().shrink_to_fit();
+        }
         for slot in self.slots.indices() {
             match self.slots.at(slot).and_then(|call| Some((call.stream, call.state.due()?))) {
                 Some((stream, due)) if due <= now => self.on_due(stream),

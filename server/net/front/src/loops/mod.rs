@@ -1,21 +1,25 @@
 //! The threads that own the connections, and the handles through which other threads reach them.
 //!
-//! Each loop is one OS thread with a current-thread runtime, by default one per core. A connection stays on one loop.
-//! Loop 0 also accepts connections and assigns them (`threads.rs`). Other threads reach a loop only with results of
-//! pending calls ([`Completions`]), items for the services ([`PostQueue`]) and stream wakes
-//! ([`crate::grpc::StreamWaker`]).
+//! Each loop is one OS thread with a current-thread runtime. Loop 0 also accepts connections, assigns them and starts the
+//! other loops (`running.rs`). Where loops follow the load, `scaling.rs` decides how many run, `balancer.rs` applies
+//! that, and connections move (`call/moves.rs`). Other threads reach a loop only with results of pending calls
+//! ([`Completions`]), items for the services ([`PostQueue`]) and stream wakes ([`crate::grpc::StreamWaker`]).
 
 use std::io;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc;
 
 use self::running::LoopThreads;
-use crate::call::{CallId, Completion, Counters, Frame, Inbox, InboxItem, Services, Status};
+use crate::call::{CallId, Completion, Counters, Frame, InboxItem, Inboxes, Services, Status};
 
+mod balancer;
+mod measure;
 mod post;
 mod running;
+mod scaling;
 mod sniff;
 mod worker;
 
@@ -26,13 +30,19 @@ pub use crate::deprecated::loops::*;
 pub use crate::listener::{Acceptor, BoundSocket, Listener, Security};
 pub use crate::net::Protocols;
 
-/// A loop that starts on demand ends after this long without a connection.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+/// When loops start and end.
+#[derive(Clone, Copy, Default)]
+struct Policy {
+    /// `None` if all loops run until the shutdown, as loop 0 always does.
+    idle_timeout: Option<Duration>,
+    follows_load: bool,
+    turns_between_moves: Option<u32>,
+}
 
 /// Loops that are not started yet. They provide the handles from which the services are built.
 pub struct PreparedLoops {
-    pub(crate) inboxes: Arc<[Arc<Inbox>]>,
-    idle_timeout: Option<Duration>,
+    pub(crate) inboxes: Arc<Inboxes>,
+    policy: Policy,
 }
 
 impl PreparedLoops {
@@ -49,14 +59,27 @@ impl PreparedLoops {
     /// Makes each loop but the first start with a connection, and end a few seconds after its last one.
     #[doc(hidden)]
     pub fn on_demand(self) -> PreparedLoops {
-        self.with_idle_timeout(IDLE_TIMEOUT)
+        self.with_idle_timeout(threads::IDLE_TIMEOUT)
     }
 
     /// Like [`PreparedLoops::on_demand`].
     #[doc(hidden)]
     pub fn with_idle_timeout(self, timeout: Duration) -> PreparedLoops {
         self.inboxes[1..].iter().for_each(|inbox| inbox.parking.defer_start());
-        PreparedLoops { idle_timeout: Some(timeout), ..self }
+        PreparedLoops { policy: Policy { idle_timeout: Some(timeout), ..self.policy }, ..self }
+    }
+
+    /// After [`PreparedLoops::on_demand`]: the load starts and ends the loops, instead of the connections.
+    #[doc(hidden)]
+    pub fn following_load(self) -> PreparedLoops {
+        self.inboxes.in_use.store(1, Ordering::Relaxed);
+        PreparedLoops { policy: Policy { follows_load: self.inboxes.len() > 1, ..self.policy }, ..self }
+    }
+
+    /// For tests: each connection moves to the next running loop after this many turns, at least 2.
+    #[doc(hidden)]
+    pub fn moving_connections(self, turns: u32) -> PreparedLoops {
+        PreparedLoops { policy: Policy { turns_between_moves: Some(turns.max(2)), ..self.policy }, ..self }
     }
 
     /// Starts the threads and accepts connections.
@@ -70,9 +93,9 @@ impl PreparedLoops {
         let count = self.inboxes.iter().filter(|inbox| !inbox.parking.is_deferred()).count();
         let (options, state) = (Arc::new(options), Mutex::default());
         let rejections = text::LogRateLimiter::default();
-        let PreparedLoops { inboxes, idle_timeout } = self;
+        let PreparedLoops { inboxes, policy } = self;
         let threads =
-            Arc::new(LoopThreads { inboxes, idle_timeout, options, services, counters, rejections, state });
+            Arc::new(LoopThreads { inboxes, policy, options, services, counters, rejections, state });
         let (sender, receiver) = mpsc::unbounded_channel();
         let loops = Loops { threads, listeners: sender };
         loops.listen(listeners);
@@ -91,10 +114,7 @@ impl Loops {
     /// Prepares `threads` loops (at least one); see [`Loops::cores`].
     pub fn prepare(threads: usize) -> PreparedLoops {
         let threads = threads.clamp(1, usize::from(u16::MAX));
-        PreparedLoops {
-            inboxes: (0..threads).map(|_| Arc::new(Inbox::default())).collect(),
-            idle_timeout: None,
-        }
+        PreparedLoops { inboxes: Inboxes::new(threads), policy: Policy::default() }
     }
 
     /// The number of cores that this process may use.
@@ -117,11 +137,10 @@ impl Loops {
     }
 
     fn stop_by(&mut self, deadline: Instant) {
-        let threads = self.threads.close();
-        for inbox in &self.threads.inboxes[..threads.len()] {
-            inbox.send(InboxItem::Stop(deadline));
+        if self.threads.close() {
+            self.threads.inboxes.iter().for_each(|inbox| inbox.send(InboxItem::Stop(deadline)));
         }
-        for thread in threads {
+        while let Some(thread) = self.threads.next_to_join() {
             if thread.join().is_err() {
                 tracing::error!("a network loop panicked");
             }
@@ -138,7 +157,7 @@ impl Drop for Loops {
 /// Sends the results of pending calls to their loops, from any thread.
 #[derive(Clone)]
 pub struct Completions {
-    inboxes: Arc<[Arc<Inbox>]>,
+    inboxes: Arc<Inboxes>,
 }
 
 impl Completions {
@@ -147,13 +166,14 @@ impl Completions {
         CompletionBatch {
             inboxes: self.inboxes.clone(),
             pending: self.inboxes.iter().map(|_| Vec::new()).collect(),
+            loops: Vec::new(),
         }
     }
 
     /// The address of the client whose call arrived at that time ([`Call::now`](crate::grpc::Call::now)). `None` on a
     /// Unix socket, or if the client left long ago. Takes a lock, so use it only for log lines.
     pub fn client_address(&self, id: CallId, arrived: std::time::Instant) -> Option<std::net::SocketAddr> {
-        self.inboxes.get(id.loop_id.index())?.clients.find(id.connection, arrived)
+        self.inboxes.clients.find(id.connection, arrived)
     }
 
     /// Sends a single result.
@@ -166,8 +186,10 @@ impl Completions {
 
 /// A batch of results. None reaches a client before `flush`.
 pub struct CompletionBatch {
-    inboxes: Arc<[Arc<Inbox>]>,
+    inboxes: Arc<Inboxes>,
     pending: Vec<Vec<Completion>>,
+    /// Those that have results, so that the others cost nothing.
+    loops: Vec<usize>,
 }
 
 impl CompletionBatch {
@@ -175,16 +197,26 @@ impl CompletionBatch {
     #[inline]
     pub fn push(&mut self, id: CallId, result: Result<Frame, Status>) {
         if let Some(list) = self.pending.get_mut(id.loop_id.index()) {
+            if list.is_empty() {
+                self.loops.push(id.loop_id.index());
+            }
             list.push((id, result));
         }
     }
 
-    /// Sends all results, with one lock and at most one wake per loop.
+    /// Sends all results, with one lock per loop. It wakes at most four loops, which wake the others.
     pub fn flush(&mut self) {
-        for (inbox, list) in self.inboxes.iter().zip(&mut self.pending) {
-            if !list.is_empty() {
-                inbox.complete(list);
-            }
+        let _wakes = threads::WakeBatch::begin();
+        for index in self.loops.drain(..) {
+            let list = &mut self.pending[index];
+            let used = list.len();
+            self.inboxes[index].complete(list);
+            shrink_after_burst(list, used);
         }
     }
+}
+
+/// Frees the capacity of a reused list that is far beyond its last use.
+fn shrink_after_burst<T>(list: &mut Vec<T>, used: usize) {
+    list.shrink_to(8 * used.max(128));
 }

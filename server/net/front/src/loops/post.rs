@@ -2,12 +2,12 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::call::{Inbox, LoopId};
+use crate::call::{Inbox, Inboxes, LoopId};
 
 /// A handle to the inboxes of all loops, from which a [`PostQueue`] is made.
 #[derive(Clone)]
 pub struct LoopInbox {
-    pub(crate) inboxes: Arc<[Arc<Inbox>]>,
+    pub(crate) inboxes: Arc<Inboxes>,
 }
 
 impl LoopInbox {
@@ -56,7 +56,7 @@ impl<P> PostQueue<P> {
         }
     }
 
-    /// Whether the loop starts on demand, and has no thread now. A post starts it only if it has had one.
+    /// Whether the loop starts on demand, and has no thread now. If it has had one, loop 0 drains its posts.
     #[doc(hidden)]
     pub fn is_deferred(&self, id: LoopId) -> bool {
         self.queues.get(id.index()).is_some_and(|queue| queue.inbox.parking.is_deferred())
@@ -73,7 +73,9 @@ impl<P> PostQueue<P> {
             }
             std::mem::replace(queued, std::mem::take(spare))
         };
+        let used = items.len();
         items.drain(..).for_each(handle);
+        super::shrink_after_burst(&mut items, used);
         queue.lock().spare = items;
     }
 }

@@ -1,24 +1,23 @@
 //! Starts and ends the loops' threads, and chooses the loop for a new connection.
 
+use std::collections::BTreeMap;
 use std::io;
+use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
-use std::time::Duration;
 
 use text::LogRateLimiter;
-use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-use super::worker;
-use crate::call::{Counters, EventLoop, Inbox, InboxItem, LoopId, Options, Services};
+use super::balancer::Command;
+use super::{Policy, worker};
+use crate::call::{Counters, EventLoop, InboxItem, Inboxes, LoopId, Options, Services};
 use crate::listener::{IncomingConnection, Listener};
 
-const RESTART_BACKOFF: Duration = Duration::from_secs(1);
-
-/// What all loops share. They first start in the order of their numbers.
+/// What all loops share.
 pub(super) struct LoopThreads {
-    pub(super) inboxes: Arc<[Arc<Inbox>]>,
-    /// `None` if all loops run until the shutdown, as loop 0 always does.
-    pub(super) idle_timeout: Option<Duration>,
+    pub(super) inboxes: Arc<Inboxes>,
+    pub(super) policy: Policy,
     pub(super) options: Arc<Options>,
     pub(super) services: Arc<dyn Services>,
     pub(super) counters: Arc<Counters>,
@@ -30,7 +29,8 @@ pub(super) struct LoopThreads {
 #[derive(Default)]
 pub(super) struct State {
     /// The latest thread of each loop. It may have ended.
-    threads: Vec<JoinHandle<()>>,
+    threads: BTreeMap<usize, JoinHandle<()>>,
+    commands: BTreeMap<usize, UnboundedSender<Command>>,
     /// The loop after the one that got the last connection.
     next: usize,
     has_warned: bool,
@@ -44,81 +44,102 @@ impl LoopThreads {
         count: usize,
         listeners: UnboundedReceiver<Listener>,
     ) -> io::Result<()> {
-        let (mut state, mut listeners) = (self.state(), Some(listeners));
-        (0..count).try_for_each(|index| self.start_loop(&mut state, index, listeners.take()))
+        // Loop 0 comes last, because it assigns connections to the others at once.
+        (1..count).try_for_each(|index| self.start_loop(index, None))?;
+        self.start_loop(0, Some(listeners))
     }
 
     fn start_loop(
         self: &Arc<Self>,
-        state: &mut State,
         index: usize,
         listeners: Option<UnboundedReceiver<Listener>>,
     ) -> io::Result<()> {
-        let thread = worker::start(LoopId(index as u16), self.clone(), listeners)?;
-        match state.threads.get_mut(index) {
-            // It only frees its memory. It has already reported a panic.
-            Some(ended) => _ = std::mem::replace(ended, thread).join(),
-            None => state.threads.push(thread),
-        }
-        self.inboxes[index].parking.set_started();
+        let (commands, receiver) = unbounded_channel();
+        self.state().commands.insert(index, commands);
+        let thread = worker::start(LoopId(index as u16), self.clone(), listeners, receiver)?;
+        let ended = self.state().threads.insert(index, thread);
+        // It only frees its memory. It has already reported a panic.
+        ended.into_iter().for_each(|ended| _ = ended.join());
         Ok(())
     }
 
-    /// Returns whether the loop has a thread now.
-    fn ensure_started(self: &Arc<Self>, state: &mut State, index: usize) -> bool {
-        if self.inboxes[index].parking.is_deferred()
-            && let Err(error) = self.start_loop(state, index, None)
-        {
-            if !std::mem::replace(&mut state.has_warned, true) {
-                tracing::warn!(%error, "cannot start another event loop");
-            }
+    /// On loop 0. Assigns a connection to the loop, unless that has no thread and cannot get one.
+    pub(super) fn start_and_assign(self: &Arc<Self>, index: usize) -> bool {
+        let inbox = &self.inboxes[index];
+        if inbox.try_assign().is_some() {
+            return true;
+        }
+        if self.state().is_stopping {
             return false;
         }
-        true
-    }
-
-    /// Passes a connection to the first loop that has none, and otherwise to each loop in turn.
-    pub(super) fn assign(self: &Arc<Self>, incoming: IncomingConnection) {
-        let mut state = self.state();
-        if state.is_stopping {
-            return;
+        let is_first = !self.state().commands.contains_key(&index);
+        if is_first {
+            tokio::task::spawn_local(self.clone().deliver_late_items(index));
         }
-        let unused = self.inboxes.iter().position(|inbox| !inbox.has_connections());
-        let chosen = unused.filter(|unused| self.ensure_started(&mut state, *unused)).unwrap_or_else(|| {
-            (state.next..self.inboxes.len())
-                .find(|index| !self.inboxes[*index].parking.is_deferred())
-                .unwrap_or(0)
-        });
-        state.next = chosen + 1;
-        self.inboxes[chosen].connection_assigned();
-        self.inboxes[chosen].send(InboxItem::Connection(incoming));
+        inbox.connection_assigned();
+        let Err(error) = self.start_loop(index, None) else { return true };
+        inbox.connection_ended();
+        if !std::mem::replace(&mut self.state().has_warned, true) {
+            tracing::warn!(%error, "cannot start another event loop");
+        }
+        false
     }
 
-    /// On the thread of an idle loop, which must end if this returns true.
-    pub(super) fn try_end(&self, event_loop: &EventLoop) -> bool {
-        let state = self.state();
-        !state.is_stopping && event_loop.try_end()
-    }
-
-    /// Starts an ended loop again when work of its earlier calls arrives, which may hold memory. It runs on loop 0.
-    pub(super) async fn restart_on_demand(self: Arc<Self>, index: usize) {
-        let restart = || {
-            let mut state = self.state();
-            state.is_stopping || self.ensure_started(&mut state, index)
+    /// On loop 0. Passes a connection to the first loop in use that has none, and otherwise to each in turn.
+    pub(super) fn assign(self: &Arc<Self>, incoming: IncomingConnection) {
+        let inboxes = &self.inboxes[..self.inboxes.in_use()];
+        let unused = inboxes.iter().position(|inbox| !inbox.has_connections());
+        let unused = unused.filter(|unused| self.start_and_assign(*unused));
+        let mut state = self.state();
+        let mut in_turn = (state.next..inboxes.len()).chain([0]);
+        let Some(chosen) = unused.or_else(|| in_turn.find(|index| inboxes[*index].try_assign().is_some()))
+        else {
+            return;
         };
+        state.next = chosen + 1;
+        if state.is_stopping {
+            inboxes[chosen].connection_ended();
+        } else {
+            inboxes[chosen].send(InboxItem::Connection(incoming));
+        }
+    }
+
+    /// Drops the command if the loop has no thread.
+    pub(super) fn send(&self, index: usize, command: Command) {
+        if let Some(commands) = self.state().commands.get(&index) {
+            let _ = commands.send(command);
+        }
+    }
+
+    pub(super) fn event_loop(&self, id: LoopId) -> Rc<EventLoop> {
+        let LoopThreads { inboxes, services, options, counters, .. } = self;
+        let mut event_loop =
+            EventLoop::new(id, inboxes.clone(), services.clone(), options.clone(), counters.clone());
+        event_loop.turns_between_moves = self.policy.turns_between_moves;
+        Rc::new(event_loop)
+    }
+
+    /// Handles the posts and completions of calls that have outlived their loop's thread. It runs on loop 0, so no new
+    /// thread of that loop starts meanwhile.
+    async fn deliver_late_items(self: Arc<Self>, index: usize) {
+        let inbox = &self.inboxes[index];
         loop {
-            self.inboxes[index].parking.needs_restart().await;
-            while !restart() {
-                tokio::time::sleep(RESTART_BACKOFF).await;
+            inbox.parking.late_item().await;
+            while inbox.parking.is_deferred() && !inbox.parking.try_end(|| inbox.has_work()) {
+                self.event_loop(LoopId(index as u16)).deliver();
+                tokio::task::yield_now().await;
             }
         }
     }
 
-    /// Returns the threads to join. No further one starts.
-    pub(super) fn close(&self) -> Vec<JoinHandle<()>> {
-        let mut state = self.state();
-        state.is_stopping = true;
-        std::mem::take(&mut state.threads)
+    /// No further loop starts. Returns false if that was already so.
+    pub(super) fn close(&self) -> bool {
+        !std::mem::replace(&mut self.state().is_stopping, true)
+    }
+
+    /// Loop 0 is the first, because it may just be starting another.
+    pub(super) fn next_to_join(&self) -> Option<JoinHandle<()>> {
+        Some(self.state().threads.pop_first()?.1)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

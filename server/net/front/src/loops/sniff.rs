@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use tokio::io::AsyncReadExt;
 use tokio::time::Instant;
 
-use crate::call::{ConnectionGuard, EventLoop, Wait};
+use crate::call::{ConnectionGuard, EventLoop, HttpContext, Wait};
 use crate::listener::IncomingConnection;
 use crate::net::{NetStream, Origin};
 use crate::tls::Established;
@@ -22,12 +22,7 @@ const SETTINGS_HEAD: usize = 9;
 /// Enough for a typical HTTP/1.1 request, and small so that stalled connections cost little memory.
 const FIRST_BYTES: usize = 1 << 10;
 
-pub(crate) async fn serve(
-    event_loop: Rc<EventLoop>,
-    buffers: Rc<http2::SharedBuffers>,
-    incoming: IncomingConnection,
-    guard: ConnectionGuard,
-) {
+pub(crate) async fn serve(event_loop: Rc<EventLoop>, incoming: IncomingConnection, guard: ConnectionGuard) {
     let serves = incoming.serves;
     let head_timeout = event_loop.options.head_timeout;
     let deadline = Instant::now() + head_timeout;
@@ -48,13 +43,11 @@ pub(crate) async fn serve(
         Origin { serves, secure: matches!(stream, NetStream::Tls(_)), common_name, address, local_address };
     if is_preface(&first) {
         if serves.grpc {
-            Box::pin(http2::serve(event_loop, buffers, stream, first, deadline, origin)).await;
+            Box::pin(http2::serve(event_loop, guard, stream, first, deadline, origin)).await;
         }
     } else if serves.http {
-        let connection = Box::pin(http1::serve(event_loop.clone(), stream, first, deadline, origin));
-        event_loop.outside_of_batches(connection).await;
+        Box::pin(http1::serve(HttpContext::new(event_loop, origin), guard, stream, first, deadline)).await;
     }
-    drop(guard);
 }
 
 fn is_preface(first: &[u8]) -> bool {

@@ -3,6 +3,7 @@
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -11,10 +12,10 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::timeout_at;
 
+use super::balancer::{self, Command};
 use super::running::LoopThreads;
-use super::sniff;
+use super::{measure, sniff};
 use crate::call::{EventLoop, LoopId};
-use crate::http2::SharedBuffers;
 use crate::listener::{Acceptor, Listener};
 
 /// Time for connections to flush after the grace period.
@@ -25,21 +26,30 @@ pub(super) fn start(
     id: LoopId,
     shared: Arc<LoopThreads>,
     listeners: Option<UnboundedReceiver<Listener>>,
+    commands: UnboundedReceiver<Command>,
 ) -> io::Result<JoinHandle<()>> {
     let inbox = shared.inboxes[id.index()].clone();
     let (idle, unparked) = (inbox.clone(), inbox.clone());
     let mut builder = Builder::new_current_thread();
     builder.enable_io().enable_time();
-    builder.on_thread_park(move || idle.parking.before_park(|| idle.has_work()));
-    builder.on_thread_unpark(move || unparked.parking.after_unpark());
-    let name = format!("loop-{}", id.0);
+    builder.on_thread_park(move || {
+        measure::before_sleep();
+        idle.parking.before_park(|| idle.has_work());
+    });
+    builder.on_thread_unpark(move || {
+        unparked.after_unpark();
+        measure::after_sleep();
+    });
     let (started_sender, started) = std::sync::mpsc::sync_channel(1);
-    let thread = std::thread::Builder::new().name(name).spawn(move || {
+    let thread = threads::spawn_numbered(threads::Kind::Loop, id.index(), move || {
         // The runtime is built here because it is not `Send`.
         match builder.build_local(LocalOptions::default()) {
             Ok(runtime) => {
+                *inbox.runtime() = Some(runtime.handle().clone());
+                inbox.parking.set_started();
+                inbox.after_unpark();
                 let _ = started_sender.send(Ok(()));
-                runtime.block_on(run(id, shared, listeners));
+                runtime.block_on(run(id, shared, listeners, commands));
             }
             Err(error) => {
                 let _ = started_sender.send(Err(error));
@@ -53,28 +63,38 @@ pub(super) fn start(
     }
 }
 
-async fn run(id: LoopId, shared: Arc<LoopThreads>, listeners: Option<UnboundedReceiver<Listener>>) {
-    let LoopThreads { inboxes, options, services, counters, .. } = &*shared;
+async fn run(
+    id: LoopId,
+    shared: Arc<LoopThreads>,
+    listeners: Option<UnboundedReceiver<Listener>>,
+    commands: UnboundedReceiver<Command>,
+) {
+    let LoopThreads { inboxes, options, services, counters, policy, .. } = &*shared;
     let inbox = &inboxes[id.index()];
-    let event_loop =
-        Rc::new(EventLoop::new(id, inbox.clone(), services.clone(), options.clone(), counters.clone()));
+    let event_loop = shared.event_loop(id);
     services.on_loop_start(id);
     let accepting = listeners.map(|mut listeners| {
         let (event_loop, shared) = (event_loop.clone(), shared.clone());
         spawn_local(async move {
             // Aborting this task drops the set, which aborts the accept tasks.
             let mut tasks = JoinSet::new();
+            if shared.policy.follows_load {
+                tasks.spawn_local(balancer::run(shared.clone()));
+            }
             while let Some(listener) = listeners.recv().await {
                 tasks.spawn_local(accept(event_loop.clone(), shared.clone(), listener));
             }
         })
     });
     spawn_local(event_loop.clone().end_batches());
-    if accepting.is_some() && shared.idle_timeout.is_some() {
-        (1..inboxes.len()).for_each(|index| drop(spawn_local(shared.clone().restart_on_demand(index))));
-    }
-    let buffers = Rc::new(SharedBuffers::default());
-    let (idle_timeout, mut idle_until) = (shared.idle_timeout.filter(|_| accepting.is_none()), None);
+    spawn_local(balancer::serve(event_loop.clone(), commands));
+    let freeing = event_loop.clone();
+    spawn_local(async move { freeing.free_buffers_after(threads::IDLE_TIMEOUT).await });
+    // Any further task is still working for an earlier call.
+    let tasks = || Handle::current().metrics().num_alive_tasks();
+    let (own_tasks, mut idle_until) = (tasks(), None);
+    let is_needed =
+        || id.index() == 0 || inbox.has_connections() || policy.follows_load && id.index() < inboxes.in_use();
     loop {
         event_loop.deliver();
         for incoming in event_loop.take_new_connections() {
@@ -91,14 +111,14 @@ async fn run(id: LoopId, shared: Arc<LoopThreads>, listeners: Option<UnboundedRe
                 continue;
             }
             let guard = event_loop.track_connection();
-            spawn_local(sniff::serve(event_loop.clone(), buffers.clone(), incoming, guard));
+            spawn_local(sniff::serve(event_loop.clone(), incoming, guard));
         }
-        match (event_loop.stop_deadline(), idle_timeout) {
-            (None, Some(timeout)) if event_loop.open_connections() == 0 => {
+        match (event_loop.stop_deadline(), policy.idle_timeout) {
+            (None, Some(timeout)) if !is_needed() => {
                 let until = *idle_until.get_or_insert_with(|| Instant::now() + timeout);
                 if timeout_at(until.into(), inbox.parking.notified()).await.is_err() {
-                    // The one task ends batches. Any other is still working for an earlier call.
-                    if Handle::current().metrics().num_alive_tasks() == 1 && shared.try_end(&event_loop) {
+                    event_loop.free_buffers();
+                    if tasks() == own_tasks && event_loop.try_end(is_needed) {
                         return;
                     }
                     idle_until = None;
@@ -111,10 +131,13 @@ async fn run(id: LoopId, shared: Arc<LoopThreads>, listeners: Option<UnboundedRe
             (Some(deadline), _) => {
                 accepting.iter().for_each(|task| task.abort());
                 let hard_deadline = deadline + SHUTDOWN_GRACE;
-                if event_loop.open_connections() == 0 || Instant::now() >= hard_deadline {
+                // A connection that has moved away may still need this loop for a call.
+                if inboxes.open_connections.load(Ordering::SeqCst) == 0 || Instant::now() >= hard_deadline {
+                    inbox.runtime().take();
+                    inboxes.iter().for_each(|inbox| inbox.parking.wake_loop());
                     return event_loop.end_batch();
                 }
-                // Wakes when a connection closes or at the deadline. The next round checks both.
+                // Wakes when the last connection closes or at the deadline. The next round checks both.
                 let _ = timeout_at(hard_deadline.into(), inbox.parking.notified()).await;
             }
         }

@@ -36,8 +36,8 @@ impl Connector {
         allowed: &AllowedNames,
     ) -> Result<NetStream, TlsError> {
         // The disk may stall, so do not read on the runtime's thread.
-        let read = tokio::task::spawn_blocking(move || self.config()).await;
-        let config = read.map_err(|error| TlsError(error.to_string()))??;
+        let read = threads::io().call(move || self.config()).await;
+        let config = read.ok_or_else(|| TlsError("tls: reading the certificates failed".to_owned()))??;
         let result = TlsConnector::from(config).connect(::tls::server_name(host), socket).await;
         let stream = result.map_err(|error| TlsError(rejections::reason(&error)))?;
         let presented = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);

@@ -26,7 +26,7 @@ use crate::echo::Server;
 
 const REVOKED: u64 = 66;
 
-fn settings(dir: &Path, client_auth: Option<ClientAuth>) -> Settings {
+pub(crate) fn settings(dir: &Path, client_auth: Option<ClientAuth>) -> Settings {
     Settings {
         endpoint: Endpoint::Client,
         certificate: dir.join("server.crt"),
@@ -42,7 +42,7 @@ fn start(settings: Settings) -> Server {
     Server::with_security(Security::Either(tls), |_| {}, Protocols::EVERYTHING)
 }
 
-async fn connect(
+pub(crate) async fn connect(
     address: SocketAddr,
     ca: &TestCa,
     identity: Option<&Identity>,

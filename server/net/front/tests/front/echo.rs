@@ -10,8 +10,8 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use front::Counters;
 use front::grpc::{
-    Call, CallId, Code, Frame, Metadata, Method, Outcome, PERMISSION_DENIED, Services, Status, Stream,
-    StreamOut, StreamWaker, TIMEOUT, Timeout,
+    Call, CallId, Code, Frame, Metadata, Method, MovedStream, Outcome, PERMISSION_DENIED, Services, Status,
+    Stream, StreamOut, StreamWaker, TIMEOUT, Timeout,
 };
 use front::http::{GatewayRpc, HttpOutcome, HttpRequest, HttpResponse};
 use front::loops::{
@@ -345,6 +345,14 @@ impl EchoStream {
 }
 
 impl Stream for EchoStream {
+    fn can_move(&self) -> bool {
+        self.method != Method::Observe
+    }
+
+    fn depart(self: Box<Self>, _: LoopId) -> MovedStream {
+        Box::new(move || self)
+    }
+
     fn message(&mut self, message: Bytes, out: &mut StreamOut<'_>) {
         if self.method == Method::LeaseKeepAlive {
             let request = api::etcdserverpb::LeaseKeepAliveRequest::decode(message).expect("valid");

@@ -4,6 +4,7 @@
 //! checkpoint, or else its full TTL, plus an election timeout. A leader that steps down forgets all deadlines.
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::LeaseCheckpoint;
@@ -22,7 +23,7 @@ const MAX_EXPIRIES_PER_SECOND: usize = 20_000;
 #[derive(Debug, Default)]
 pub(super) struct Deadlines {
     leases: HashMap<i64, Lease>,
-    /// (check time, lease id). The time is the deadline, or the next retry for an expired lease.
+    /// (check time, lease id). The time is no later than the deadline, or is the next retry for an expired lease.
     queue: BTreeSet<(Instant, i64)>,
     /// The term in which this member is primary.
     term: Option<u64>,
@@ -32,14 +33,18 @@ pub(super) struct Deadlines {
 struct Lease {
     ttl: i64,
     /// `None` while this member is not primary.
-    expiry: Option<Instant>,
+    expiry: Mutex<Option<Instant>>,
     check_at: Option<Instant>,
     checkpoint: Checkpoint,
 }
 
 impl Lease {
+    fn expiry(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.expiry.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn due(&self, mode: CheckpointMode, now: Instant) -> Option<i64> {
-        self.checkpoint.due(mode, self.ttl, self.expiry?.checked_duration_since(now)?)
+        self.checkpoint.due(mode, self.ttl, (*self.expiry())?.checked_duration_since(now)?)
     }
 }
 
@@ -71,8 +76,10 @@ pub struct Remaining {
 
 impl Deadlines {
     pub(super) fn granted(&mut self, id: i64, ttl: i64, now: Instant) {
-        self.leases
-            .insert(id, Lease { ttl, expiry: None, check_at: None, checkpoint: Checkpoint::default() });
+        self.leases.insert(
+            id,
+            Lease { ttl, expiry: Mutex::default(), check_at: None, checkpoint: Checkpoint::default() },
+        );
         if self.term.is_some() {
             self.set(id, now + seconds(ttl));
         }
@@ -116,8 +123,10 @@ impl Deadlines {
 
     /// Postpones the deadlines that are after `after`.
     pub(super) fn postpone(&mut self, after: Instant, by: Duration) {
-        let later =
-            self.leases.iter().filter_map(|(&id, lease)| Some((id, lease.expiry.filter(|at| *at > after)?)));
+        let later = self
+            .leases
+            .iter()
+            .filter_map(|(&id, lease)| Some((id, lease.expiry().filter(|at| *at > after)?)));
         for (id, at) in later.collect::<Vec<_>>() {
             self.set(id, at + by);
         }
@@ -129,15 +138,24 @@ impl Deadlines {
         }
         self.queue.clear();
         for lease in self.leases.values_mut() {
-            lease.expiry = None;
+            *lease.expiry() = None;
             lease.check_at = None;
         }
+    }
+
+    /// The usual renewal, which changes only its own lease. With `None`, call `renew`.
+    pub(super) fn renew_in_place(&self, id: i64, now: Instant) -> Option<Renewal> {
+        let lease =
+            self.leases.get(&id).filter(|lease| lease.checkpoint.renewed && !lease.checkpoint.may_exist())?;
+        let (mut expiry, renewed) = (lease.expiry(), now + seconds(lease.ttl));
+        *expiry.as_mut().filter(|at| now < **at && **at <= renewed)? = renewed;
+        Some(Renewal::Renewed(lease.ttl))
     }
 
     pub(super) fn renew(&mut self, id: i64, now: Instant) -> Renewal {
         let Some(term) = self.term else { return Renewal::NotPrimary };
         let Some(lease) = self.leases.get_mut(&id) else { return Renewal::Unknown };
-        let is_expired = lease.expiry.is_some_and(|at| at <= now);
+        let is_expired = lease.expiry().is_some_and(|at| at <= now);
         fault!(Mutant::RevokedLeaseRenewed, let is_expired = false);
         if is_expired {
             return Renewal::Expiring;
@@ -183,7 +201,7 @@ impl Deadlines {
     /// The checkpoints that make every stored TTL the remaining one, rounded up. Renewals assume that they exist.
     pub(super) fn begin_last_checkpoints(&mut self, now: Instant) -> Vec<LeaseCheckpoint> {
         let begin = |(&id, lease): (&i64, &mut Lease)| {
-            let left = lease.expiry?.saturating_duration_since(now);
+            let left = (*lease.expiry())?.saturating_duration_since(now);
             let left = (left.as_secs().cast_signed() + i64::from(left.subsec_nanos() > 0))
                 .clamp(1, lease.ttl.max(1));
             (left != lease.checkpoint.remaining_ttl(lease.ttl)).then(|| {
@@ -194,7 +212,7 @@ impl Deadlines {
         self.leases.iter_mut().filter_map(begin).collect()
     }
 
-    /// When `expired` next returns a lease.
+    /// `expired` returns no lease before this time.
     pub(super) fn next_check(&self) -> Option<Instant> {
         self.queue.first().map(|(at, _)| *at)
     }
@@ -208,7 +226,7 @@ impl Deadlines {
     /// `None`: no such lease.
     pub(super) fn remaining(&self, id: i64, now: Instant) -> Option<Remaining> {
         let lease = self.leases.get(&id)?;
-        let seconds = match lease.expiry {
+        let seconds = match *lease.expiry() {
             Some(at) if at >= now => (at - now).as_secs().cast_signed(),
             Some(at) => -(now - at).as_secs().cast_signed(),
             None => lease.ttl,
@@ -218,7 +236,7 @@ impl Deadlines {
 
     /// All leases, including expired ones that are not revoked yet.
     pub(super) fn expiries(&self) -> Expiries {
-        Expiries(self.leases.iter().map(|(&id, l)| (l.expiry, id)).collect())
+        Expiries(self.leases.iter().map(|(&id, l)| (*l.expiry(), id)).collect())
     }
 
     /// Returns at most `limit` expired leases to revoke now, and schedules their retries.
@@ -229,9 +247,11 @@ impl Deadlines {
                 Some((at, id)) if at <= now => {
                     self.queue.remove(&(at, id));
                     let lease = self.leases.get_mut(&id).expect("the schedule holds only leases that exist");
-                    lease.check_at = Some(now + REVOKE_RETRY_INTERVAL);
-                    self.queue.insert((now + REVOKE_RETRY_INTERVAL, id));
-                    found.push(id);
+                    let renewed_until = lease.expiry().filter(|expiry| *expiry > at);
+                    let next = renewed_until.unwrap_or(now + REVOKE_RETRY_INTERVAL);
+                    lease.check_at = Some(next);
+                    self.queue.insert((next, id));
+                    found.extend(renewed_until.is_none().then_some(id));
                 }
                 _ => break,
             }
@@ -244,7 +264,7 @@ impl Deadlines {
         if let Some(old) = lease.check_at.replace(at) {
             self.queue.remove(&(old, id));
         }
-        lease.expiry = Some(at);
+        *lease.expiry() = Some(at);
         self.queue.insert((at, id));
     }
 }

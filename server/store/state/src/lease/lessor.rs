@@ -1,7 +1,7 @@
 //! The lessor shares lease deadlines between the apply stage, the event loops and the expiry task.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::LeaseCheckpoint;
@@ -28,19 +28,20 @@ pub struct ExpiredLease {
 
 api::message!(ExpiredLease { 1 => id: int64, 2 => term: uint64 });
 
-/// Tracks the TTLs of leases. Every call takes one short lock.
+/// Tracks the TTLs of leases. Its locks are short, and renewals do not wait for each other.
 pub struct Lessor {
     clock: Clock,
     /// The time that a new leader adds to every lease.
     extend: Duration,
     state: Mutex<State>,
+    /// Locked after `state`.
+    deadlines: RwLock<Deadlines>,
     /// Notified on close.
     wakeup: Condvar,
 }
 
 #[derive(Default)]
 struct State {
-    deadlines: Deadlines,
     /// The number of proposed revocations that have not ended.
     in_flight: usize,
     /// The leases of those revocations, and of failed ones that are not logged yet.
@@ -55,7 +56,13 @@ struct State {
 impl Lessor {
     /// Creates a lessor that has no leases and is not primary. A new leader adds `election_timeout` to every lease.
     pub fn new(clock: Clock, election_timeout: Duration) -> Lessor {
-        Lessor { clock, extend: election_timeout, state: Mutex::default(), wakeup: Condvar::new() }
+        Lessor {
+            clock,
+            extend: election_timeout,
+            state: Mutex::default(),
+            deadlines: RwLock::default(),
+            wakeup: Condvar::new(),
+        }
     }
 
     /// The time on the lessor's clock.
@@ -72,53 +79,61 @@ impl Lessor {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn deadlines(&self) -> RwLockReadGuard<'_, Deadlines> {
+        self.deadlines.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn deadlines_mut(&self) -> RwLockWriteGuard<'_, Deadlines> {
+        self.deadlines.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Starts the TTL of a new lease.
     pub fn granted(&self, id: i64, ttl: i64) {
         let now = (self.clock)();
-        self.state().deadlines.granted(id, ttl, now);
+        self.deadlines_mut().granted(id, ttl, now);
     }
 
     /// Replaces all leases, at startup or after a snapshot.
     pub fn replace(&self, leases: Vec<leasepb::Lease>) {
         let now = (self.clock)();
-        self.state().deadlines.replace(leases, now);
+        self.deadlines_mut().replace(leases, now);
     }
 
     /// Forgets a lease.
     pub fn revoked(&self, id: i64) {
         let mut state = self.state();
-        state.deadlines.revoked(id);
+        self.deadlines_mut().revoked(id);
         state.revoking.remove(&id);
     }
 
     /// Records the remaining TTL of a lease checkpoint.
     pub fn checkpointed(&self, id: i64, seconds: i64) {
-        self.state().deadlines.checkpointed(id, seconds);
+        self.deadlines_mut().checkpointed(id, seconds);
     }
 
     /// This member is leader in `term`, and has applied all entries of earlier terms.
     pub fn promote(&self, term: u64) {
         let now = (self.clock)();
-        self.state().deadlines.promote(term, self.extend, now);
+        self.deadlines_mut().promote(term, self.extend, now);
     }
 
     /// Like [`Lessor::promote`], but adds no time: without peers, no renewal has waited for an election.
     pub(crate) fn resume(&self, term: u64) {
         let now = (self.clock)();
-        self.state().deadlines.promote(term, Duration::ZERO, now);
+        self.deadlines_mut().promote(term, Duration::ZERO, now);
     }
 
-    /// The time until a lease expires, or its revocation is retried.
+    /// The time until a lease may expire, or its revocation is retried.
     #[doc(hidden)]
     pub fn time_to_next_expiry(&self) -> Option<Duration> {
-        let next = self.state().deadlines.next_check()?;
+        let next = self.deadlines().next_check()?;
         Some(next.saturating_duration_since((self.clock)()))
     }
 
     /// The checkpoints for a member that stops.
     pub(crate) fn begin_last_checkpoints(&self) -> Vec<LeaseCheckpoint> {
         let now = (self.clock)();
-        self.state().deadlines.begin_last_checkpoints(now)
+        self.deadlines_mut().begin_last_checkpoints(now)
     }
 
     /// In a cluster, renewals wait for the apply stage. So the leases age for at most one election timeout of a batch.
@@ -131,19 +146,19 @@ impl Lessor {
         let mut state = self.state();
         let Some(paused) = state.pause_at.take() else { return };
         if let Some(pause) = (self.clock)().checked_duration_since(paused) {
-            state.deadlines.postpone(paused, pause);
+            self.deadlines_mut().postpone(paused, pause);
         }
     }
 
     /// This member is no longer leader.
     pub fn demote(&self) {
         fault!(Mutant::FormerLeaderKeepsLeases, return);
-        self.state().deadlines.demote();
+        self.deadlines_mut().demote();
     }
 
     /// The term in which this member is primary.
     pub fn term(&self) -> Option<u64> {
-        self.state().deadlines.term()
+        self.deadlines().term()
     }
 
     /// Whether this member tracks the deadlines.
@@ -154,48 +169,49 @@ impl Lessor {
     /// Restarts the TTL of a lease.
     pub fn renew(&self, id: i64) -> Renewal {
         let now = (self.clock)();
-        self.state().deadlines.renew(id, now)
+        let in_place = self.deadlines().renew_in_place(id, now);
+        in_place.unwrap_or_else(|| self.deadlines_mut().renew(id, now))
     }
 
     /// The number of leases.
     pub fn count(&self) -> usize {
-        self.state().deadlines.count()
+        self.deadlines().count()
     }
 
     /// Leases whose checkpoints are out of date.
     pub fn outdated(&self, mode: CheckpointMode) -> Vec<i64> {
         let now = (self.clock)();
-        self.state().deadlines.outdated(mode, now)
+        self.deadlines().outdated(mode, now)
     }
 
     /// The leases that have a checkpoint. Followers know them too.
     #[doc(hidden)]
     pub fn with_checkpoints(&self) -> Vec<i64> {
-        self.state().deadlines.with_checkpoints()
+        self.deadlines().with_checkpoints()
     }
 
     /// Returns checkpoints for those `ids` that still need one. Propose them before any later renewal clears one.
     pub fn begin_checkpoints(&self, ids: &[i64], mode: CheckpointMode) -> Vec<LeaseCheckpoint> {
         let now = (self.clock)();
-        let mut state = self.state();
-        ids.iter().filter_map(|&id| state.deadlines.begin_checkpoint(id, mode, now)).collect()
+        let mut deadlines = self.deadlines_mut();
+        ids.iter().filter_map(|&id| deadlines.begin_checkpoint(id, mode, now)).collect()
     }
 
     /// The checkpoints were applied or rejected.
     pub fn end_checkpoints(&self, ids: &[i64]) {
-        let mut state = self.state();
-        ids.iter().for_each(|&id| state.deadlines.end_checkpoint(id));
+        let mut deadlines = self.deadlines_mut();
+        ids.iter().for_each(|&id| deadlines.end_checkpoint(id));
     }
 
     /// The remaining time of a lease, if it exists.
     pub fn remaining(&self, id: i64) -> Option<Remaining> {
         let now = (self.clock)();
-        self.state().deadlines.remaining(id, now)
+        self.deadlines().remaining(id, now)
     }
 
     /// All leases by deadline.
     pub fn list(&self) -> Vec<i64> {
-        let expiries = self.state().deadlines.expiries();
+        let expiries = self.deadlines().expiries();
         expiries.sorted_ids()
     }
 
@@ -205,7 +221,8 @@ impl Lessor {
         let now = (self.clock)();
         let mut state = self.state();
         let now = state.pause_at.map_or(now, |paused| paused.min(now));
-        let (term, id) = (state.deadlines.term()?, state.deadlines.expired(1, now).pop()?);
+        let mut deadlines = self.deadlines_mut();
+        let (term, id) = (deadlines.term()?, deadlines.expired(1, now).pop()?);
         state.in_flight += 1;
         state.revoking.insert(id);
         Some(ExpiredLease { id, term })
@@ -330,5 +347,24 @@ mod tests {
         assert_eq!(end(Ok(())), None);
         lessor.revoked(2);
         assert_eq!(end(Ok(())), Some(([3].into(), grpc::NO_SPACE)));
+    }
+
+    #[test]
+    fn a_repeated_renewal_takes_no_exclusive_lock_and_moves_the_expiry() {
+        let (lessor, clock) = lessor();
+        let pass = |seconds| *clock.lock().unwrap() += Duration::from_secs(seconds);
+        lessor.granted(7, 10);
+        lessor.renew(7);
+        pass(6);
+        let (sender, result) = std::sync::mpsc::channel();
+        std::thread::scope(|scope| {
+            let _others = (lessor.state(), lessor.deadlines());
+            scope.spawn(|| sender.send(lessor.renew(7)));
+            assert_eq!(result.recv_timeout(Duration::from_secs(60)), Ok(Renewal::Renewed(10)));
+        });
+        pass(9);
+        assert_eq!((lessor.scan().len(), lessor.time_to_next_expiry()), (0, Some(Duration::from_secs(1))));
+        pass(1);
+        assert_eq!((lessor.renew(7), lessor.scan().len()), (Renewal::Expiring, 1));
     }
 }

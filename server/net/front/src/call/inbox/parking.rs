@@ -1,11 +1,11 @@
-//! Wakes a loop that is parked, and asks loop 0 to start one again whose thread has ended.
+//! Wakes a loop that is parked, and asks loop 0 to empty the inbox of one whose thread has ended.
 //!
 //! A running loop checks its inbox in every iteration of a connection, and in `before_park`, which the runtime calls
 //! just before it parks the thread. A sender therefore wakes the loop only if `parked` is set. Both sides use
 //! sequentially consistent operations, so at least one sees the other's write. A loop whose thread has ended counts as
 //! parked.
 //!
-//! `AtomicBool` comes from the parent module, so that `tests/front/restarts.rs` can compile this file against a seeded
+//! `AtomicBool` comes from the parent module, so that `tests/front/schedules.rs` can compile this file against a seeded
 //! scheduler.
 
 use std::sync::atomic::Ordering;
@@ -16,21 +16,22 @@ use tokio::sync::Notify;
 use super::AtomicBool;
 
 #[derive(Default)]
+#[repr(align(128))]
 pub(crate) struct Parking {
     /// The loop is parked or about to park, so a sender must wake it.
     parked: AtomicBool,
     notify: Notify,
-    /// The loop has no thread. Only a connection starts the first one, and any item starts a later one.
+    /// The loop has no thread.
     is_deferred: AtomicBool,
-    restart: Notify,
+    late_item: Notify,
 }
 
 impl Parking {
     pub(crate) fn defer_start(&self) {
-        self.is_deferred.store(true, Ordering::Relaxed);
+        self.is_deferred.store(true, Ordering::SeqCst);
     }
 
-    /// On the loop's thread, which must end if this returns true.
+    /// On the loop's thread, which must end if this returns true. Loop 0 calls it again after late items.
     pub(crate) fn try_end(&self, has_work: impl Fn() -> bool) -> bool {
         if has_work() {
             return false;
@@ -39,22 +40,22 @@ impl Parking {
         self.parked.store(true, Ordering::SeqCst);
         fault!(DriverFault::LoopEndsWithItem, return true);
         if has_work() {
-            self.restart.notify_one();
+            self.late_item.notify_one();
         }
         true
     }
 
     /// Resolves when an item has arrived after the end of the loop's thread.
-    pub(crate) async fn needs_restart(&self) {
-        self.restart.notified().await;
+    pub(crate) async fn late_item(&self) {
+        self.late_item.notified().await;
     }
 
     pub(crate) fn set_started(&self) {
-        self.is_deferred.store(false, Ordering::Relaxed);
+        self.is_deferred.store(false, Ordering::SeqCst);
     }
 
     pub(crate) fn is_deferred(&self) -> bool {
-        self.is_deferred.load(Ordering::Relaxed)
+        self.is_deferred.load(Ordering::SeqCst)
     }
 
     pub(crate) async fn notified(&self) {
@@ -80,14 +81,21 @@ impl Parking {
         self.parked.store(false, Ordering::SeqCst);
     }
 
-    /// Call it after an item was added.
-    pub(crate) fn wake_if_parked(&self) {
+    pub(crate) fn is_parked(&self) -> bool {
+        self.parked.load(Ordering::SeqCst)
+    }
+
+    /// Call it after an item was added. Returns whether it has woken the loop's own thread.
+    pub(crate) fn wake_if_parked(&self) -> bool {
         // Only the sender that clears the flag wakes the loop. A second wake would waste a system call.
-        if self.parked.load(Ordering::SeqCst) && self.parked.swap(false, Ordering::SeqCst) {
-            self.wake_loop();
-            if self.is_deferred() {
-                self.restart.notify_one();
-            }
+        if !self.parked.swap(false, Ordering::SeqCst) {
+            return false;
         }
+        let has_thread = !self.is_deferred();
+        self.wake_loop();
+        if !has_thread {
+            self.late_item.notify_one();
+        }
+        has_thread
     }
 }
