@@ -41,7 +41,7 @@ area! {
     renamed { browsers => http: HttpOptions }
     from options {
         console: options.console,
-        has_forced_loops: false,
+        has_forced_loops: options.has_forced_loops,
         response_memory_bytes: options.response_memory_bytes,
         count_requests: !options.skip_request_counts,
     }
@@ -149,6 +149,7 @@ pub struct StartOptions {
     pub skip_request_counts: bool,
     skip_compression: bool,
     compact_before_quota: bool,
+    has_forced_loops: bool,
     cores: Option<CoreCount>,
     // The struct is `Copy`, so these live as long as the process.
     auto_join: Option<&'static AutoJoinFlags>,
@@ -169,6 +170,7 @@ impl StartOptions {
             skip_compression: !flags.bool("compression"),
             compact_before_quota: flags.bool("auto-compaction-before-quota"),
             cores: flags.cores(),
+            has_forced_loops: flags.uint("loops") > 0,
             uncompressed_prefixes: flags.nonempty_text("uncompressed-prefixes").map(|list| &*list.to_owned().leak()),
             auto_join: auto_join.map(|given| &*Box::leak(Box::new(given))),
             users_file: flags.nonempty_text("users-file").map(|path| &*path.to_owned().leak()),
@@ -211,6 +213,7 @@ mod tests {
             "--founding-record f", "--statefulset s", "--users-file u", "--response-memory-bytes 33554432",
             "--count-requests=false", "--cors http://a:1 --snapshot-count 7 --election-timeout 900",
             "--compression=false", "--uncompressed-prefixes /a/,/b/", "--auto-compaction-before-quota", "--cores 7",
+            "--loops 3",
         ];
         for line in lines {
             let flags = flags(line);
