@@ -6,7 +6,8 @@ use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, PutRequest, WatchCreateRequest, WatchRequest,
 };
-use test_support::{TIMEOUT, memory_dir};
+use rustix::process::{Pid, Resource, Rlimit, prlimit};
+use test_support::{TIMEOUT, http, memory_dir};
 use tests::Clients;
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::task::JoinSet;
@@ -94,4 +95,34 @@ async fn a_loop_that_cannot_start_changes_nothing_and_starts_later() {
     };
     write_and_watch(address.to_string(), "key", is_done).await;
     recovery.join().unwrap();
+}
+
+#[test]
+fn without_free_descriptors_connections_stay_on_their_loops() {
+    // With 2 the moves fail. Without a number, the start of the second loop does.
+    for (turns, line) in [("2", "cannot move to another event loop"), ("", "cannot start another event loop")]
+    {
+        let dir = memory_dir();
+        let mut command = graven(&dir.path().join("data"));
+        command.args(["--cores=4", "--log-level=debug"]).env("GRAVEN_TEST_MOVES", turns);
+        let mut member = Member::start(command);
+        let address = member.address();
+        let mut connections = [(); 2].map(|()| http::Connection::open(address).unwrap());
+        let mut exchange = || {
+            for connection in &mut connections {
+                let request = http::request("GET", "/version", &[("Connection", "keep-alive")], "");
+                assert_eq!(connection.exchange(request).unwrap().status, 200);
+            }
+        };
+        exchange();
+        let limit = Rlimit { current: Some(3), maximum: Some(3) };
+        prlimit(Some(Pid::from_raw(member.pid().cast_signed()).unwrap()), Resource::Nofile, limit).unwrap();
+        std::thread::scope(|scope| {
+            let logged = scope.spawn(|| member.line(line));
+            while !logged.is_finished() {
+                exchange();
+            }
+        });
+        exchange();
+    }
 }

@@ -18,7 +18,7 @@ use crate::call::{
     ConnectionGuard, EventLoop, GatewayCall, GatewayRpc, HttpContext, HttpRequest, HttpResponse, Move,
     RequestBytes, UnsentBytes, Wait, http_date,
 };
-use crate::net::{NetStream, Origin};
+use crate::net::NetStream;
 
 const MAX_HEAD: usize = 64 << 10;
 const MAX_HEADERS: usize = 100;
