@@ -77,3 +77,20 @@ fn one_thread_keeps_the_order_and_a_join_waits_for_all_jobs() {
         assert_eq!(*order.lock().unwrap(), [0, 1, 2, 3]);
     });
 }
+
+/// The first job waits for the second, so an accepted job without a thread is a deadlock.
+#[test]
+fn an_accepted_job_has_a_thread_while_holds_come_and_go() {
+    explore(|| {
+        let pool = pool::Pool::new(Kind::Job, 3);
+        for _ in 0..2 {
+            let _hold = std::iter::repeat_with(|| pool.hold()).flatten().next();
+            let ((second, first), (done, result)) = (mpsc::channel(), mpsc::channel());
+            pool.run(move || done.send(first.recv().is_ok()).unwrap());
+            let is_accepted = pool.try_run(move || second.send(()).unwrap());
+            assert_eq!(result.recv(), Ok(is_accepted));
+            assert!(!pool.has_waiting_jobs());
+        }
+        pool.join();
+    });
+}
