@@ -33,8 +33,6 @@ pub use maintenance::{
     DefragmentStarted, Maintainer, MaintenanceInput, MaintenanceOutput, MemoryPressure, Pacer,
     READ_AHEAD_BYTES, SliceKind, TimedSlice, VERIFICATION_LIFETIME, WriterEvent,
 };
-#[doc(hidden)]
-pub use maintenance::{JobReceiver, OnDemandThread, ThreadWork};
 pub use memory::process_memory;
 pub use mmap::{ForkDetector, Map, try_mincore};
 #[cfg(feature = "testing")]

@@ -27,6 +27,6 @@ pub(crate) fn wait_timeout<'a, T>(
     (guard, timeout.timed_out())
 }
 
-pub(crate) fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
-    std::thread::Builder::new().name(name.to_owned()).spawn(run)
+pub(crate) fn spawn(run: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
+    threads::spawn(threads::Kind::Log, run)
 }

@@ -51,13 +51,11 @@ const SLOT_BITS: u32 = 21;
 /// This leaves 53 bits for a verification, which last for centuries at a million a second.
 const TAG_BITS: u32 = u32::BITS - SLOT_BITS;
 
-#[derive(Debug)]
-struct Chunk {
-    /// One bit per page: it has a verification that has not expired. Reads need only these, which stay in the CPU cache.
-    unexpired: [AtomicU64; PAGES_PER_CHUNK / 64],
-    /// One bit per page: it has had a verification since it was written.
-    ever: [AtomicU64; PAGES_PER_CHUNK / 64],
-}
+/// Two sets, each with one bit per page.
+type Chunk = [AtomicU64; 2 * EVER];
+/// The first set has the pages with a verification that has not expired. Reads need only that, which stays in the CPU
+/// cache. The second starts at this word, and has the pages that were verified since they were written.
+const EVER: usize = PAGES_PER_CHUNK / 64;
 
 impl Verified {
     pub(super) fn new(pages: u64) -> Verified {
@@ -83,7 +81,7 @@ impl Verified {
         match trust {
             Trust::Unexpired => {
                 let (word, bit) = bit_of(page);
-                self.chunk(page).is_some_and(|chunk| chunk.unexpired[word].load(Ordering::Acquire) & bit != 0)
+                self.chunk(page).is_some_and(|chunk| chunk[word].load(Ordering::Acquire) & bit != 0)
             }
             Trust::Since(first) => self.last(page) >= first.0.get(),
         }
@@ -92,7 +90,7 @@ impl Verified {
     /// Whether the page was verified at any time since it was written or the file was opened.
     pub(super) fn was_verified(&self, page: u32) -> bool {
         let (word, bit) = bit_of(page);
-        self.chunk(page).is_some_and(|chunk| chunk.ever[word].load(Ordering::Acquire) & bit != 0)
+        self.chunk(page).is_some_and(|chunk| chunk[EVER + word].load(Ordering::Acquire) & bit != 0)
     }
 
     /// Numbers a verification. Call it before reading the page.
@@ -102,12 +100,11 @@ impl Verified {
 
     /// Records that the page has passed `verification`.
     pub(super) fn passed(&self, page: u32, verification: Verification) {
-        let chunk = self.chunks[page as usize / PAGES_PER_CHUNK]
-            .get_or_init(|| Box::new(Chunk { unexpired: zeros(), ever: zeros() }));
+        let chunk = self.chunks[page as usize / PAGES_PER_CHUNK].get_or_init(zeros);
         let ((word, bit), (block, index)) = (bit_of(page), block_of(page));
-        self.last[block].get_or_init(|| Box::new(zeros()))[index]
+        self.last[block].get_or_init(zeros)[index]
             .store(verification.0.get() << TAG_BITS | tag_of(page), Ordering::Release);
-        for bits in [&chunk.ever[word], &chunk.unexpired[word]] {
+        for bits in [&chunk[EVER + word], &chunk[word]] {
             // A write to a word that does not change would still evict it from the caches of the other cores.
             if bits.load(Ordering::Relaxed) & bit == 0 {
                 bits.fetch_or(bit, Ordering::Release);
@@ -138,14 +135,14 @@ impl Verified {
         let Some(chunk) = self.chunk(page) else { return };
         let (word, bit) = bit_of(page);
         self.expire_page(page);
-        chunk.ever[word].fetch_and(!bit, Ordering::Release);
+        chunk[EVER + word].fetch_and(!bit, Ordering::Release);
     }
 
     /// No [`Trust`] accepts the page until it is verified again.
     pub(super) fn expire_page(&self, page: u32) {
         let Some(chunk) = self.chunk(page) else { return };
         let ((word, bit), (block, index)) = (bit_of(page), block_of(page));
-        chunk.unexpired[word].fetch_and(!bit, Ordering::Release);
+        chunk[word].fetch_and(!bit, Ordering::Release);
         if let Some(block) = self.last[block].get() {
             block[index].store(0, Ordering::Release);
         }
@@ -154,7 +151,7 @@ impl Verified {
     /// Lets all verifications so far expire. It takes a few microseconds per GiB of the file.
     pub(super) fn expire(&self) {
         for chunk in self.chunks.iter().filter_map(OnceLock::get) {
-            chunk.unexpired.iter().for_each(|word| word.store(0, Ordering::Release));
+            chunk[..EVER].iter().for_each(|word| word.store(0, Ordering::Release));
         }
     }
 
@@ -171,8 +168,9 @@ impl Verified {
     }
 }
 
-fn zeros<const N: usize>() -> [AtomicU64; N] {
-    [const { AtomicU64::new(0) }; N]
+/// Built on the heap, because a reader's stack may be small.
+fn zeros<const N: usize>() -> Box<[AtomicU64; N]> {
+    Box::<[_]>::from_iter((0..N).map(|_| AtomicU64::new(0))).try_into().expect("it has this length")
 }
 
 /// The word of a page in [`Chunk::unexpired`], and its bit.

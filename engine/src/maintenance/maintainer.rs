@@ -471,7 +471,9 @@ impl Maintainer {
             }
             SliceKind::Release => {
                 self.release = false;
-                Ok(store.release_memory())
+                let is_idle =
+                    self.slices.is_idle(now) && store.is_checkpointed() && !store.compaction_pending();
+                Ok(if is_idle { store.release_idle_memory() } else { store.release_memory() })
             }
         }
     }

@@ -16,7 +16,6 @@ mod disk_space;
 mod maintainer;
 mod next_step;
 mod offline;
-mod on_demand;
 mod pacer;
 mod slices;
 mod writer;
@@ -31,8 +30,6 @@ pub use maintainer::{
     BackgroundWriteOutcome, Maintainer, MaintenanceInput, MaintenanceOutput, TimedSlice,
     VERIFICATION_LIFETIME,
 };
-#[doc(hidden)]
-pub use on_demand::{JobReceiver, OnDemandThread, ThreadWork};
 pub use pacer::Pacer;
 pub use slices::SliceKind;
 pub use writer::{BackgroundWriter, WriterEvent};

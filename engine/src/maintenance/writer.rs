@@ -1,19 +1,20 @@
 //! The background thread that writes checkpoints and extents.
 
+use std::cell::Cell;
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use std::thread::{self, ThreadId};
+use std::thread;
 use std::time::{Duration, Instant};
 
+use threads::{Kind, Pool};
+
 use super::pacer::{CHECKPOINT_RATE, Pacer};
-use super::{JobReceiver, OnDemandThread, ThreadWork};
 use crate::error::Error;
 use crate::mvcc::{BackgroundWrite, BackgroundWriteDone};
 
-/// A thread that was started on demand ends after this time without a write.
-const MAX_IDLE: Duration = Duration::from_secs(3);
+const PANICKED: &str = "the writer panicked: nothing can be stored";
 
 /// A progress event from the background writer's thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,155 +30,139 @@ pub enum WriterEvent {
 /// Runs one background write at a time. On drop it finishes the current write without a rate limit, because the file
 /// must not be reopened while it is being written.
 pub struct BackgroundWriter {
-    jobs: Option<Sender<BackgroundWrite>>,
-    done: Receiver<Result<BackgroundWriteDone, Error>>,
+    thread: Pool,
+    is_kept: bool,
+    shared: Arc<Shared>,
+    /// Receives the result of the write in progress.
+    done: Option<Receiver<Written>>,
+}
+
+type Written = Result<BackgroundWriteDone, Error>;
+
+struct Shared {
+    /// The write that no thread has taken yet.
+    queued: Mutex<Option<(BackgroundWrite, Sender<Written>)>>,
+    /// No thread could start for it.
+    lacks_thread: AtomicBool,
     /// Bytes per second.
     rate: Arc<AtomicU64>,
-    thread: OnDemandThread<Worker>,
-    running: bool,
-    on_done: Arc<OnceLock<Box<dyn Fn() + Send + Sync>>>,
+    notify: Mutex<Box<dyn Fn(WriterEvent) + Send>>,
+    on_done: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
-/// What the thread owns.
-struct Worker {
-    work: JobReceiver<BackgroundWrite>,
-    report: Sender<Result<BackgroundWriteDone, Error>>,
-    rate: Arc<AtomicU64>,
-    prepare: Box<dyn Fn() + Send>,
-    /// The last thread that has called `prepare`.
-    prepared: Option<ThreadId>,
-    notify: Box<dyn Fn(WriterEvent) + Send>,
-    on_done: Arc<OnceLock<Box<dyn Fn() + Send + Sync>>>,
-}
-
-impl ThreadWork for Worker {
-    fn run(&mut self, max_idle: Duration) {
-        while let Ok(writing) = self.work.recv_timeout(max_idle) {
-            // `prepare` may lower the priority. On a busy machine, a drop would then wait long for an unused thread.
-            let id = thread::current().id();
-            if self.prepared.replace(id) != Some(id) {
-                (self.prepare)();
-            }
-            self.run_one(writing);
-        }
-    }
-
-    fn has_job(&mut self) -> bool {
-        self.work.has_job()
-    }
-}
-
-impl Worker {
-    fn run_one(&self, mut writing: BackgroundWrite) {
+impl Shared {
+    fn run(&self, rate: &AtomicU64) {
+        let queued = self.queued.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let Some((mut writing, report)) = queued else { return };
+        let notify = self.notify.lock().unwrap_or_else(PoisonError::into_inner);
         writing.allow_threads();
         let (begun, is_checkpoint) = (Instant::now(), matches!(writing, BackgroundWrite::Checkpoint(_)));
-        let result = write(writing, &self.rate, &self.notify);
+        let result = write(writing, rate, &**notify);
         if is_checkpoint {
-            (self.notify)(WriterEvent::Checkpoint(begun.elapsed()));
+            notify(WriterEvent::Checkpoint(begun.elapsed()));
         }
-        if self.report.send(result).is_ok() {
+        if report.send(result).is_ok() {
             self.on_done.get().inspect(|wake| wake());
+        }
+    }
+
+    /// The calling thread has other work, so it does not pause.
+    fn run_if_no_thread(&self) {
+        if self.lacks_thread.swap(false, Ordering::AcqRel) {
+            self.run(&AtomicU64::new(u64::MAX));
         }
     }
 }
 
 impl BackgroundWriter {
     /// Starts the thread, which writes at [`Maintainer::rate`](super::Maintainer::rate). The thread calls `prepare`
-    /// before its first write, and `notify` for each event. It reads the system clock and sleeps.
+    /// before its first write, and `notify` for each event. It reads the system clock and sleeps. Its name is always
+    /// `graven-writer`.
     pub fn start(
-        name: &str,
+        _name: &str,
         rate: Arc<AtomicU64>,
         prepare: impl FnOnce() + Send + 'static,
         notify: impl Fn(WriterEvent) + Send + 'static,
     ) -> io::Result<BackgroundWriter> {
-        let prepare = Mutex::new(Some(prepare));
-        let prepare_once = move || {
-            if let Some(prepare) = prepare.lock().unwrap_or_else(PoisonError::into_inner).take() {
-                prepare();
-            }
-        };
-        let mut writer = BackgroundWriter::new(name, Duration::MAX, rate, prepare_once, notify);
-        writer.thread.start()?;
-        Ok(writer)
+        let prepare = Cell::new(Some(prepare));
+        let mut writer = BackgroundWriter::on_demand(rate, move |event| {
+            prepare.take().into_iter().for_each(|prepare| prepare());
+            notify(event);
+        });
+        writer.keep_thread().map(|()| writer)
     }
 
-    /// Like [`BackgroundWriter::start`], but a write starts the thread, which ends when it is idle. Each new thread calls
-    /// `prepare`. While no thread can be started, writes run on the thread that begins them.
+    /// Like [`BackgroundWriter::start`], but a write starts the thread, which ends when it is idle. If it cannot start,
+    /// [`BackgroundWriter::wait`] or [`BackgroundWriter::fallback`] runs the write.
     #[doc(hidden)]
     pub fn on_demand(
-        name: &str,
         rate: Arc<AtomicU64>,
-        prepare: impl Fn() + Send + 'static,
         notify: impl Fn(WriterEvent) + Send + 'static,
     ) -> BackgroundWriter {
-        BackgroundWriter::new(name, MAX_IDLE, rate, prepare, notify)
+        let (queued, lacks_thread, on_done) = Default::default();
+        let shared = Shared { queued, lacks_thread, rate, notify: Mutex::new(Box::new(notify)), on_done };
+        BackgroundWriter {
+            thread: Pool::new(Kind::Writer, 1),
+            is_kept: false,
+            shared: Arc::new(shared),
+            done: None,
+        }
     }
 
-    fn new(
-        name: &str,
-        max_idle: Duration,
-        rate: Arc<AtomicU64>,
-        prepare: impl Fn() + Send + 'static,
-        notify: impl Fn(WriterEvent) + Send + 'static,
-    ) -> BackgroundWriter {
-        let ((jobs, work), (report, done), on_done) = (channel(), channel(), Arc::default());
-        let worker = Worker {
-            work: JobReceiver::new(work),
-            report,
-            rate: Arc::clone(&rate),
-            prepare: Box::new(prepare),
-            prepared: None,
-            notify: Box::new(notify),
-            on_done: Arc::clone(&on_done),
-        };
-        let thread = OnDemandThread::new(name, max_idle, worker, || ());
-        BackgroundWriter { jobs: Some(jobs), done, rate, thread, running: false, on_done }
+    /// Makes the thread a required one.
+    #[doc(hidden)]
+    pub fn keep_thread(&mut self) -> io::Result<()> {
+        self.thread.keep(1).map(|()| self.is_kept = true)
     }
 
-    /// Has the thread call `wake` whenever [`BackgroundWriter::finished`] has a new result. Only the first call counts.
+    /// A function that runs the write for which no thread could start, if there is one.
+    #[doc(hidden)]
+    pub fn fallback(&self) -> Box<dyn Fn() + Send> {
+        let shared = Arc::clone(&self.shared);
+        Box::new(move || shared.run_if_no_thread())
+    }
+
+    /// `wake` is called whenever [`BackgroundWriter::finished`] has a new result, or the fallback has work. Only the
+    /// first call counts.
     #[doc(hidden)]
     pub fn on_done(&self, wake: impl Fn() + Send + Sync + 'static) {
-        self.on_done.get_or_init(|| Box::new(wake));
+        self.shared.on_done.get_or_init(|| Box::new(wake));
     }
 
     /// Starts a write that a maintenance step has returned.
     pub fn begin(&mut self, writing: BackgroundWrite) {
-        self.running = true;
-        let jobs = self.jobs.as_ref().expect("the queue exists until drop");
-        jobs.send(writing).expect("the writer panicked: nothing can be stored");
-        if self.thread.start().is_err() {
-            self.thread.if_stopped(|worker| {
-                while let Ok(writing) = worker.work.recv_timeout(Duration::ZERO) {
-                    worker.run_one(writing);
-                }
-            });
+        let ((report, done), shared) = (channel(), Arc::clone(&self.shared));
+        *shared.queued.lock().unwrap_or_else(PoisonError::into_inner) = Some((writing, report));
+        self.done = Some(done);
+        // Without a thread, the pool would write on the caller's stack, which may be small.
+        if self.thread.keep(1).is_ok() {
+            self.thread.run(move || shared.run(&shared.rate));
+            self.thread.keep_at_most(self.is_kept.into());
+        } else {
+            self.shared.lacks_thread.store(true, Ordering::Release);
+            self.shared.on_done.get().inspect(|wake| wake());
         }
     }
 
     /// The result of the write if it has finished, returned once.
     pub fn finished(&mut self) -> Option<Result<BackgroundWriteDone, Error>> {
-        match self.done.try_recv() {
-            Ok(done) => {
-                self.running = false;
-                Some(done)
-            }
+        match self.done.as_ref()?.try_recv() {
             Err(TryRecvError::Empty) => None,
-            Err(TryRecvError::Disconnected) => panic!("the writer panicked: nothing can be stored"),
+            done => self.done.take().and(Some(done.expect(PANICKED))),
         }
     }
 
     /// Removes the rate limit and waits for the result of the write in progress, if there is one.
     pub fn wait(&mut self) -> Option<Result<BackgroundWriteDone, Error>> {
-        self.rate.store(u64::MAX, Ordering::Relaxed);
-        std::mem::take(&mut self.running)
-            .then(|| self.done.recv().expect("the writer panicked: nothing can be stored"))
+        self.shared.rate.store(u64::MAX, Ordering::Relaxed);
+        self.shared.run_if_no_thread();
+        self.done.take().map(|done| done.recv().expect(PANICKED))
     }
 }
 
 impl Drop for BackgroundWriter {
     fn drop(&mut self) {
-        self.rate.store(u64::MAX, Ordering::Relaxed);
-        drop(self.jobs.take());
+        self.shared.rate.store(u64::MAX, Ordering::Relaxed);
         self.thread.join();
     }
 }

@@ -202,11 +202,16 @@ impl ArenaWriter {
     }
 
     /// Returns the memory of free slots to the OS; their contents are lost. If OS pages are larger than slots, a page
-    /// that also holds other slots is kept.
+    /// that also holds a slot in use is kept.
     pub(crate) fn release(&mut self, slot: u32, pages: u32) -> io::Result<()> {
         let (start, end) = (slot as usize, slot as usize + pages as usize);
-        let known = self.births.len();
-        assert!(self.births[start.min(known)..end.min(known)].iter().all(|birth| *birth == FREE));
+        let is_free = |slot: &usize| self.births.get(*slot).is_none_or(|birth| *birth == FREE);
+        assert!((start..end).all(|slot| is_free(&slot)));
+        // An earlier call may have kept the OS pages at both ends.
+        let per_page = self.arena.system_page.div_ceil(PAGE_BYTES);
+        let start = start - (start - start % per_page..start).rev().take_while(is_free).count();
+        let end =
+            end + (end..end.next_multiple_of(per_page).min(self.mapped as usize)).take_while(is_free).count();
         let aligned = aligned_range(start * PAGE_BYTES..end * PAGE_BYTES, self.arena.system_page);
         if aligned.is_empty() {
             return Ok(());

@@ -103,7 +103,7 @@ pub(crate) fn prefetch(bytes: &[u8]) {
     }
 }
 
-/// Prefetches the cache line of any address. Does nothing on other architectures than x86-64.
+/// Prefetches the cache line of any address. Does nothing on other architectures than x86-64 and arm64.
 #[inline]
 pub(crate) fn prefetch_line(address: *const u8) {
     #[cfg(target_arch = "x86_64")]
@@ -111,6 +111,11 @@ pub(crate) fn prefetch_line(address: *const u8) {
     unsafe {
         std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(address.cast());
     }
-    #[cfg(not(target_arch = "x86_64"))]
+    #[cfg(target_arch = "aarch64")]
+    // SAFETY: the same.
+    unsafe {
+        std::arch::asm!("prfm pldl1keep, [{}]", in(reg) address, options(nostack, readonly, preserves_flags));
+    }
+    #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
     let _ = address;
 }

@@ -37,7 +37,7 @@ fn release_keeps_neighboring_slots() {
         writer.take(0, 128);
         writer.run_mut(0, 128).fill(7);
         writer.free(5, 100);
-        writer.release(5, 100).unwrap();
+        (5..105).step_by(10).for_each(|slot| writer.release(slot, 10).unwrap());
         let per_page = u32::try_from(system / PAGE_BYTES).unwrap();
         let input = 5u32.next_multiple_of(per_page)..105 / per_page * per_page;
         assert!(input.len() >= 64, "{input:?}");

@@ -353,6 +353,13 @@ impl Store {
         self.tree.release_memory()
     }
 
+    /// Like [`Store::release_memory`], for a store without changes.
+    pub(crate) fn release_idle_memory(&mut self) -> bool {
+        // Summaries are much smaller than their extents, so most of these belong to deleted data.
+        self.read_ahead.summaries.clear_if_above(self.tree.in_use_bytes() / 4);
+        self.tree.release_idle_memory()
+    }
+
     /// Bytes of pages in memory: the dirty pages, and older ones that views or a running checkpoint still pin.
     pub fn memory_bytes(&self) -> u64 {
         self.tree.memory_bytes()

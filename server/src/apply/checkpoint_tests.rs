@@ -164,3 +164,24 @@ mod long {
         assert_eq!(read(&fixture, &all).count, 8 << 10);
     }
 }
+
+#[test]
+fn the_work_for_a_physical_compaction_has_the_priority_of_requests() {
+    let mut fixture = Fixture::new();
+    let (wake, woken) = std::sync::mpsc::channel();
+    fixture.machine.maintainer_mut().on_done(move || _ = wake.send(std::thread::current()));
+    fixture.done::<PutResponse>(Operation::Put, &put("a", "1"));
+    fixture.propose(Operation::Compaction, &CompactionRequest { revision: 2, physical: true });
+    let mut names = woken.iter().filter_map(|thread| thread.name().map(str::to_owned));
+    assert_eq!(names.find(|name| name.starts_with("graven-")).unwrap(), "graven-job");
+}
+
+#[test]
+fn readers_learn_that_a_defragmentation_waits_for_their_views() {
+    let mut fixture = Fixture::new();
+    let reader = fixture.machine.store().reader();
+    fixture.machine.maintainer_mut().defragment();
+    fixture.maintain_until(|_| reader.is_erasing());
+    fixture.machine.maintainer_mut().stop_defragmenting();
+    fixture.maintain_until(|_| !reader.is_erasing());
+}

@@ -33,7 +33,7 @@ struct ThreadTotals {
 
 /// From now on, a thread that starts and ends between two scrapes is counted too.
 pub(crate) fn count_ending_threads() {
-    engine::OnDemandThread::before_each_ends(|| _ = thread_totals());
+    threads::before_each_ends(|_| _ = thread_totals());
 }
 
 fn thread_totals() -> [Duration; THREADS.len()] {

@@ -5,6 +5,7 @@ use std::io;
 use std::ops::Deref;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::OnceLock;
+use std::sync::atomic::AtomicBool;
 
 use rustix::fs::{FlockOperation, flock};
 
@@ -15,11 +16,13 @@ pub(super) struct Descriptor {
     /// Set at the first attempt to lock the file.
     is_locked: OnceLock<bool>,
     detects_deletion: bool,
+    /// io_uring has canceled a write. The next segment tries it again.
+    pub(super) avoids_ring: AtomicBool,
 }
 
 impl Descriptor {
     pub(super) fn new(fd: OwnedFd) -> Self {
-        Self { fd: fd.into(), is_locked: OnceLock::new(), detects_deletion: false }
+        Self { fd: fd.into(), is_locked: OnceLock::new(), detects_deletion: false, avoids_ring: false.into() }
     }
 
     /// Turns on [`Descriptor::check_not_deleted`], unless the file system has no link counts. In memory nothing is

@@ -154,6 +154,11 @@ pub trait File: Send {
     }
     /// Writes; durable after the next `sync`.
     fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<usize>;
+    /// Whether writes bypass the page cache.
+    #[doc(hidden)]
+    fn is_direct(&self) -> bool {
+        matches!(self.chosen().method, Method::DirectDsync | Method::Ring)
+    }
     /// Makes everything written durable.
     fn sync(&mut self) -> io::Result<()>;
     /// Sets the length and reserves the space. Unwritten parts read as zeros.

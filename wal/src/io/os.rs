@@ -3,6 +3,7 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
@@ -244,6 +245,7 @@ impl OsFile {
     fn ring_for_async_write(&self) -> Option<&IdleRing> {
         self.idle_ring
             .as_ref()
+            .filter(|_| !self.fd.avoids_ring.load(Ordering::Relaxed))
             .filter(|_| self.written && matches!(self.method, Method::DirectDsync | Method::Ring))
     }
 
@@ -371,6 +373,12 @@ impl File for OsFile {
                 written => return Ok(written?),
             }
         }
+    }
+
+    /// Also with [`Method::Fdatasync`], on a file system whose durable writes are not trusted.
+    fn is_direct(&self) -> bool {
+        let flags = rustix::fs::fcntl_getfl(&self.fd).unwrap_or(OFlags::empty());
+        system::DIRECT.is_some_and(|direct| flags.contains(direct))
     }
 
     fn sync(&mut self) -> io::Result<()> {

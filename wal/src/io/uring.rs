@@ -4,10 +4,12 @@
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use io_uring::{IoUring, Probe, cqueue, opcode, squeue, types};
+use rustix::io::Errno;
 
 use super::descriptor::Descriptor;
 use super::system::write_dsync;
@@ -40,7 +42,7 @@ impl Ring {
         offset: u64,
         bytes: &[u8],
     ) -> io::Result<usize> {
-        if !file.lock() {
+        if file.avoids_ring.load(Ordering::Relaxed) || !file.lock() {
             return write_dsync(file, offset, bytes);
         }
         let length = u32::try_from(bytes.len()).map_err(|_| io::ErrorKind::InvalidInput)?;
@@ -52,7 +54,7 @@ impl Ring {
         // whole call. `next_completion` neither returns nor unwinds before it has that completion: if waiting fails, it
         // aborts the process.
         unsafe { self.ring.submission().push(&entry) }.map_err(|_| io::Error::other("the ring is full"))?;
-        result_of(&next_completion(&mut self.ring))
+        repeat_if_canceled(result_of(&next_completion(&mut self.ring)), file, offset, bytes)
     }
 }
 
@@ -199,7 +201,9 @@ impl AsyncWrite for RingWrite {
 
     fn finish(mut self: Box<Self>) -> (AlignedBuffer, io::Result<usize>) {
         self.wait();
-        let mut result = self.result.take().expect("the write has completed");
+        let result = self.result.take().expect("the write has completed");
+        let mut result =
+            repeat_if_canceled(result, &self.file, self.offset, &self.buffer.as_ref()[..self.bytes]);
         if let Ok(begun) = result
             && begun > 0
         {
@@ -258,6 +262,23 @@ fn next_completion(ring: &mut IoUring) -> cqueue::Entry {
 fn result_of(completion: &cqueue::Entry) -> io::Result<usize> {
     let result = completion.result();
     usize::try_from(result).map_err(|_| io::Error::from_raw_os_error(-result))
+}
+
+/// io_uring passes a write that would block to a kernel thread, and cancels it if that cannot start, as under a limit on
+/// tasks. These errors do not come from the device, so a plain write hides no failure.
+fn repeat_if_canceled(
+    result: io::Result<usize>,
+    file: &Descriptor,
+    offset: u64,
+    bytes: &[u8],
+) -> io::Result<usize> {
+    match result.as_ref().map_err(Errno::from_io_error) {
+        Err(Some(Errno::CANCELED | Errno::AGAIN | Errno::INTR)) => {
+            file.avoids_ring.store(true, Ordering::Relaxed);
+            write_dsync(file, offset, bytes)
+        }
+        _ => result,
+    }
 }
 
 fn is_transient(error: &io::Error) -> bool {
@@ -472,7 +493,33 @@ mod tests {
             writer.start(0, 0, 4096).unwrap();
             let (slot, written) = writer.finish();
             let error = written.unwrap_err();
-            assert_eq!((slot, error.raw_os_error()), (0, Some(rustix::io::Errno::BADF.raw_os_error())));
+            assert_eq!((slot, error.raw_os_error()), (0, Some(Errno::BADF.raw_os_error())));
+        }
+    }
+
+    #[test]
+    fn a_canceled_write_is_repeated_and_a_failed_one_is_not() {
+        for (errno, written) in [
+            (Errno::CANCELED, Some(4096)),
+            (Errno::AGAIN, Some(4096)),
+            (Errno::INTR, Some(4096)),
+            (Errno::IO, None),
+        ] {
+            let file = Arc::new(Descriptor::new(tempfile::tempfile().unwrap().into()));
+            let (result, buffer, idle_ring) =
+                (Some(Err(errno.into())), AlignedBuffer::new(4096), IdleRing::default());
+            let begun = RingWrite {
+                ring: None,
+                file: Arc::clone(&file),
+                buffer,
+                offset: 0,
+                bytes: 4096,
+                result,
+                idle_ring,
+            };
+            assert_eq!(Box::new(begun).finish().1.ok(), written, "{errno}");
+            assert_eq!(file.metadata().unwrap().len() as usize, written.unwrap_or(0));
+            assert_eq!(file.avoids_ring.load(Ordering::Relaxed), written.is_some());
         }
     }
 }

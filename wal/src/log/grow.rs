@@ -51,7 +51,6 @@ impl Wal {
             self.truncate_next_segment()?;
         }
         self.trim_spares();
-        self.tail.free_buffers();
         Ok(())
     }
 

@@ -151,10 +151,14 @@ impl Wal {
         Ok(())
     }
 
-    /// Removes all but [`Options::spares`] of the released segments. Call it when the log is idle or space is needed
-    /// elsewhere.
+    /// Removes all but [`Options::spares`] of the released segments, and frees the buffers of a burst. Call it when the
+    /// log is idle or space is needed elsewhere.
     pub fn trim_spares(&mut self) {
         self.set_spare_limit(self.options.spares);
+        if self.in_flight.is_empty() && self.begun.is_none() {
+            self.tail.free_buffers();
+            lock(&self.encoder.payloads).free_buffers();
+        }
     }
 
     fn set_spare_limit(&mut self, spares: usize) {

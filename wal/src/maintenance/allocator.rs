@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use mutants::fault;
 
@@ -20,6 +20,10 @@ use crate::stats::NextSegment;
 
 /// The size of the writes that fill a new file. An append waits for at most one of them.
 const FILL_BYTES: usize = 256 << 10;
+/// While filling is ahead of the appends, it takes at most one part in this many of a slow disk's time.
+const DISK_TIME_DIVISOR: u32 = 16;
+/// Bounds the pause for that, which an append or a close may have to wait for.
+const MAX_SLOW_DISK_PAUSE: Duration = Duration::from_millis(250);
 
 /// A segment file that is ready for its first write.
 pub(crate) struct Preallocated {
@@ -116,9 +120,9 @@ impl SegmentAllocator {
         Arc::clone(&self.shared)
     }
 
-    /// Whether this is a small log without a file to remove, which may never need a thread.
-    pub(super) fn may_stay_idle(&self) -> bool {
-        self.segment_bytes == SMALL_SEGMENT_BYTES && self.surplus.is_empty()
+    /// Whether this is a small log, which may never need a thread.
+    pub(super) fn is_small(&self) -> bool {
+        self.segment_bytes == SMALL_SEGMENT_BYTES
     }
 
     /// Preallocates segment `id`, from a spare if there is one, and publishes the status.
@@ -361,9 +365,9 @@ impl SegmentAllocator {
         let is_short = file_bytes < self.shared.max_bytes() || file_bytes <= SMALL_SEGMENT_BYTES;
         let pace = if is_short { 0 } else { pace };
         let zeros = AlignedBuffer::new(FILL_BYTES.min(file_bytes as usize));
-        let direct = matches!(file.chosen().method, Method::DirectDsync | Method::Ring);
-        let mut offset = 0;
+        let (mut offset, mut last_used) = (0, self.shared.used.load(Ordering::Relaxed));
         while offset < file_bytes {
+            let began = Instant::now();
             let bytes = (file_bytes - offset).min(zeros.len() as u64) as usize;
             check_written("fill", path, file.write(offset, &zeros.as_ref()[..bytes]), bytes)?;
             offset += bytes as u64;
@@ -380,11 +384,12 @@ impl SegmentAllocator {
                 break;
             }
             if pace > 0 && !is_awaited && !self.shared.unpaced.load(Ordering::Relaxed) {
-                if !direct {
+                if !file.is_direct() {
                     step(SYNC, path, file.sync())?;
                 }
-                let pace = fill_pace(pace, offset, self.shared.used.load(Ordering::Relaxed));
-                thread::sleep(Duration::from_nanos(bytes as u64 * 1_000_000_000 / pace));
+                let used = self.shared.used.load(Ordering::Relaxed);
+                let has_appends = std::mem::replace(&mut last_used, used) != used;
+                thread::sleep(fill_pause(pace, offset, used, has_appends.then(|| began.elapsed())));
             }
         }
         Ok(())
@@ -488,9 +493,12 @@ pub(crate) fn republish(io: &dyn Io, dir: &Path, id: u64) -> Result<(), Failure>
     publish(io, dir, &temporary, id).map(drop)
 }
 
-/// The fill rate in bytes a second: `pace` if `filled` is less than a quarter ahead of `used`, or else an eighth of it.
-fn fill_pace(pace: u64, filled: u64, used: u64) -> u64 {
-    if filled >= used + used / 4 { (pace / 8).max(1) } else { pace }
+/// The pause after a write of zeros. The rate is `pace` bytes a second if `filled` is less than a quarter ahead of `used`,
+/// or else at most an eighth of it. `contended` is the time of the write, if appends are arriving.
+fn fill_pause(pace: u64, filled: u64, used: u64, contended: Option<Duration>) -> Duration {
+    let pause = Duration::from_nanos(FILL_BYTES as u64 * 1_000_000_000 / pace);
+    let for_appends = (contended.unwrap_or_default() * (DISK_TIME_DIVISOR - 1)).min(MAX_SLOW_DISK_PAUSE);
+    if filled >= used + used / 4 { for_appends.max(8 * pause) } else { pause }
 }
 
 fn clear_header(path: &Path, file: &mut dyn File) -> Result<(), Failure> {
@@ -553,12 +561,18 @@ mod tests {
 
     #[test]
     fn filling_is_slow_while_it_is_ahead() {
-        const PACE: u64 = 100 << 20;
-        assert_eq!(fill_pace(PACE, 0, 0), PACE / 8);
-        assert_eq!(fill_pace(PACE, 1 << 20, 0), PACE / 8);
-        assert_eq!(fill_pace(PACE, 5 << 20, 4 << 20), PACE / 8);
-        assert_eq!(fill_pace(PACE, 4 << 20, 4 << 20), PACE);
-        assert_eq!(fill_pace(PACE, 0, 4096), PACE);
-        assert_eq!(fill_pace(1, 1, 0), 1);
+        let millis = Duration::from_millis;
+        for (filled, used, contended, pause) in [
+            (0, 0, None, 16),
+            (50, 40, Some(1), 16),
+            (50, 40, Some(10), 150),
+            (50, 40, Some(900), 250),
+            (40, 40, Some(10), 2),
+        ] {
+            assert_eq!(
+                fill_pause(500 * FILL_BYTES as u64, filled, used, contended.map(millis)),
+                millis(pause)
+            );
+        }
     }
 }

@@ -4,9 +4,8 @@
 //! waits for them. A failed preallocation is retried with exponential backoff, and immediately when a segment is
 //! released (its file can be reused) or the appending thread needs it.
 //!
-//! After [`Handoff::exit_when_idle`] the thread exists only while it has work, which includes a retry. It leaves the worker
-//! in the shared state, and the next work starts another thread. If that fails, the work waits for the next attempt, or
-//! for a method that may block: the others are called under raft's lock.
+//! A member's thread is required. A process may have thousands of small logs, so with [`Handoff::on_demand`] the thread
+//! ends with its work, which includes a retry. If the next one cannot start, the work waits for a method that may block.
 //!
 //! This module uses no files, and only the primitives of `sync`, so that `tests/log/handoff.rs` can compile it against
 //! a scheduler that tries thousands of interleavings.
@@ -55,7 +54,7 @@ struct State<W: Worker> {
     thread: Option<JoinHandle<()>>,
     /// A thread will see new work.
     is_running: bool,
-    exits_when_idle: bool,
+    is_required: bool,
     /// The segment to preallocate, until it is ready.
     requested: Option<u64>,
     /// The result of the last attempt, until it is taken.
@@ -81,7 +80,7 @@ impl<W: Worker> Handoff<W> {
     pub(crate) fn start(worker: W) -> io::Result<Self> {
         let handoff = Self::on_demand(worker);
         let mut state = lock(&handoff.shared.state);
-        (state.is_running, state.idle) = (true, false);
+        (state.is_required, state.is_running, state.idle) = (true, true, false);
         drop(state);
         let thread = Shared::spawn(&handoff.shared)?;
         lock(&handoff.shared.state).thread = Some(thread);
@@ -94,7 +93,7 @@ impl<W: Worker> Handoff<W> {
             worker: Some(worker),
             thread: None,
             is_running: false,
-            exits_when_idle: false,
+            is_required: false,
             requested: None,
             result: None,
             released: VecDeque::new(),
@@ -107,12 +106,6 @@ impl<W: Worker> Handoff<W> {
         let shared =
             Arc::new(Shared { state: Mutex::new(state), work: Condvar::new(), done: Condvar::new() });
         Self { shared }
-    }
-
-    /// From now on, the thread exists only while it has work.
-    pub(crate) fn exit_when_idle(&self) {
-        lock(&self.shared.state).exits_when_idle = true;
-        self.shared.work.notify_one();
     }
 
     /// Tells the thread about new work, or starts one. Returns false if that fails.
@@ -278,7 +271,7 @@ enum Job {
 impl<W: Worker> Shared<W> {
     fn spawn(shared: &Arc<Self>) -> io::Result<JoinHandle<()>> {
         let shared = Arc::clone(shared);
-        spawn("wal-maintenance", move || shared.run(Runner::Thread))
+        spawn(move || shared.run(Runner::Thread))
     }
 
     fn run(&self, runner: Runner) {
@@ -338,7 +331,7 @@ impl<W: Worker> Shared<W> {
                     state.idle = true;
                     self.done.notify_one();
                     let backoff = backoff.filter(|_| requested.is_some());
-                    if runner == Runner::Caller || (state.exits_when_idle && backoff.is_none()) {
+                    if runner == Runner::Caller || (!state.is_required && backoff.is_none()) {
                         (state.worker, state.is_running) = (running.worker.take(), false);
                         return None;
                     }

@@ -21,7 +21,7 @@ use shared::Shared;
 use crate::options::Maintenance;
 use crate::stats::NextSegment;
 
-/// Runs the maintenance inline, or on a thread that exists only while it has work.
+/// Runs the maintenance inline, or on a thread.
 pub(crate) struct Maintainer {
     mode: Mode,
     shared: Arc<Shared>,
@@ -40,16 +40,19 @@ enum Next {
 }
 
 impl Maintainer {
-    pub(crate) fn start(allocator: SegmentAllocator, maintenance: Maintenance) -> io::Result<Self> {
+    pub(crate) fn start(mut allocator: SegmentAllocator, maintenance: Maintenance) -> io::Result<Self> {
         let shared = allocator.shared();
         let mode = match maintenance {
             Maintenance::Inline => Mode::Inline { allocator: Box::new(allocator), next: Next::Taken },
-            Maintenance::Thread if allocator.may_stay_idle() => Mode::Thread(Handoff::on_demand(allocator)),
+            Maintenance::Thread if allocator.is_small() => {
+                // Only a crash leaves such files.
+                shared.set_unpaced(true);
+                while allocator.remove_surplus() {}
+                shared.set_unpaced(false);
+                Mode::Thread(Handoff::on_demand(allocator))
+            }
             Maintenance::Thread => Mode::Thread(Handoff::start(allocator)?),
         };
-        if let Mode::Thread(handoff) = &mode {
-            handoff.exit_when_idle();
-        }
         Ok(Self { mode, shared })
     }
 

@@ -8,9 +8,10 @@
 use std::collections::BTreeMap;
 use std::mem;
 use std::sync::mpsc::{Receiver, channel, sync_channel};
-use std::thread::{Builder, Scope};
+use std::thread::Scope;
 
 use mutants::fault;
+use threads::Kind;
 
 use crate::batch::{Entry, HardState, Position};
 use crate::error::Error;
@@ -122,7 +123,7 @@ impl<'a> ReadAhead<'a> {
                     }
                 }
             };
-            let started = Builder::new().name("wal-read".to_owned()).spawn_scoped(scope, work);
+            let started = threads::spawn_scoped(Kind::Job, scope, work);
             ahead.results = started.is_ok().then_some(receiver);
         }
         ahead
@@ -157,7 +158,7 @@ impl<'a> ReadAhead<'a> {
                 drop(work);
                 false
             }
-            false => Builder::new().name("wal-read".to_owned()).spawn_scoped(scope, work).is_ok(),
+            false => threads::spawn_scoped(Kind::Job, scope, work).is_ok(),
         };
         if !started {
             for job in jobs {

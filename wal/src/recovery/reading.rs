@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 
+use threads::Kind;
+
 use crate::error::Error;
 use crate::io::{Access, AlignedBuffer, File};
 use crate::recovery::Recovery;
@@ -71,13 +73,13 @@ pub(crate) fn read_while<R>(
             let mut helpers = (1..READERS).map_while(|_| {
                 let (_, file) = recovery.open(request.id, Access::Read).ok()?;
                 let reading = &reading;
-                thread::Builder::new().spawn_scoped(scope, move || reading.run(&*file)).ok()
+                threads::spawn_scoped(Kind::Job, scope, move || reading.run(&*file)).ok()
             });
             // If a helper cannot start, the others read its share. Without helpers this thread reads everything.
             let helped = helpers.by_ref().count() > 0;
             if helped {
                 let reading = &reading;
-                let spawned = thread::Builder::new().spawn_scoped(scope, move || reading.run(&*file));
+                let spawned = threads::spawn_scoped(Kind::Job, scope, move || reading.run(&*file));
                 // If this thread cannot start, the helpers read its share.
                 drop(spawned);
             } else {

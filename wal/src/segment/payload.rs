@@ -109,6 +109,11 @@ impl PayloadEncoder {
         self.compressor.reset();
     }
 
+    /// Like [`PayloadEncoder::reset`].
+    pub(crate) fn free_buffers(&mut self) {
+        *self = PayloadEncoder { filter: self.filter.take(), ..PayloadEncoder::default() };
+    }
+
     /// Returns `plain` itself if compression is not worth it. Otherwise the caller must write the result, or `reset`.
     pub(crate) fn encode<'a>(&'a mut self, plain: Payload<'a>) -> Payload<'a> {
         let Self { filter: Some(filter), compressor, in_block } = self else { return plain };

@@ -78,11 +78,11 @@ pub(crate) mod sync {
         if timed_out { (relock(guard), true) } else { (wait(condvar, guard), false) }
     }
 
-    pub(crate) fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
+    pub(crate) fn spawn(run: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
         if LACKS_THREADS.load(Ordering::Relaxed) && thread_rng().gen_bool(0.3) {
             return Err(io::ErrorKind::WouldBlock.into());
         }
-        shuttle::thread::Builder::new().name(name.to_owned()).spawn(run)
+        shuttle::thread::Builder::new().name("wal-maintenance".to_owned()).spawn(run)
     }
 }
 
@@ -150,14 +150,16 @@ impl Worker for FakeWorker {
     }
 }
 
+fn new_handoff(done: &Arc<Mutex<WorkDone>>) -> Handoff<FakeWorker> {
+    let worker = FakeWorker { done: Arc::clone(done), surplus_files: 0 };
+    if thread_rng().gen_bool(0.5) { Handoff::on_demand(worker) } else { Handoff::start(worker).unwrap() }
+}
+
 /// Calls the handoff as a log does, in a random order.
 fn run_random(failures: &AtomicU64, waits: &AtomicU64) {
     sync::LACKS_THREADS.store(false, Ordering::Relaxed);
     let done = Arc::new(Mutex::new(WorkDone::default()));
-    let handoff = Handoff::start(FakeWorker { done: Arc::clone(&done), surplus_files: 0 }).unwrap();
-    if thread_rng().gen_bool(0.5) {
-        handoff.exit_when_idle();
-    }
+    let handoff = new_handoff(&done);
     sync::LACKS_THREADS.store(true, Ordering::Relaxed);
     let mut next = 1;
     let mut released = Vec::new();
@@ -258,11 +260,7 @@ fn retries_a_failed_preallocation_after_the_backoff() {
         shuttle::check_random_with_seed(
             move || {
                 let done = Arc::new(Mutex::new(WorkDone::default()));
-                let handoff =
-                    Handoff::start(FakeWorker { done: Arc::clone(&done), surplus_files: 0 }).unwrap();
-                if thread_rng().gen_bool(0.5) {
-                    handoff.exit_when_idle();
-                }
+                let handoff = new_handoff(&done);
                 handoff.request(1);
                 while handoff.peek(|_| ()).is_none() {
                     shuttle::thread::yield_now();

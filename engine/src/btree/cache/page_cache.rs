@@ -4,6 +4,8 @@
 //! nothing here. Before any other page is verified, `mincore` tells whether it is cached. Reads from the device evict
 //! other pages, so all verifications also expire after every [`EXPIRY_BYTES`] of them.
 //!
+//! While no page is missing, only a sample of the pages that were read before is checked.
+//!
 //! The reader's [`OnMiss`] decides what happens to a missing page. Reads are started with `MADV_WILLNEED`, which needs
 //! neither threads nor io_uring, and reads exactly its range. Outside of scans the map has no advice, so other faults keep the
 //! kernel's read-ahead, unless the file exceeds the memory. `scan_pages` limits the memory that scans take.
@@ -35,8 +37,11 @@ const MAX_ROUNDS: usize = 32;
 /// A long scan reads this many entries ahead, and extends that after every `SCAN_STEPS`.
 const SCAN_READS: usize = 64;
 const SCAN_STEPS: usize = 16;
-/// While no page is missing, a reader that may wait checks one in this many of the pages that were read before.
+/// While no page is missing, a reader checks one in this many of the pages that were read before.
 const SAMPLED_PAGES: usize = 16;
+/// A reader that must not wait does that only after this many checks in a lifetime of verifications, because the OS
+/// evicts the pages of an idle member.
+const UNSAMPLED_CHECKS: u32 = 64;
 const RECENT_SLOTS: usize = 1024;
 
 /// Consecutive pages of the file.
@@ -102,6 +107,8 @@ pub(in crate::btree) struct DeviceReads {
     cold_periods: AtomicU8,
     /// The same for [`Shared::is_cold_for_keys`].
     key_cold_periods: AtomicU8,
+    /// The checks since the last periodic expiry.
+    checks: AtomicU32,
     /// The callers of [`Shared::in_parallel`] that are waiting.
     readers: AtomicUsize,
     /// The first pages of recent reads, by hash. A page that is being read is still missing, but must count once.
@@ -116,12 +123,14 @@ impl DeviceReads {
             direct_bytes: 0.into(),
             cold_periods: 0.into(),
             key_cold_periods: 0.into(),
+            checks: 0.into(),
             readers: 0.into(),
             recent: [const { AtomicU32::new(0) }; _],
         }
     }
 
     pub(in crate::btree) fn end_period(&self) {
+        self.checks.store(0, Relaxed);
         let _ = self.key_cold_periods.fetch_update(Relaxed, Relaxed, |periods| periods.checked_sub(1));
         if self.cold_periods.fetch_update(Relaxed, Relaxed, |periods| periods.checked_sub(1)).is_ok() {
             self.forget_recent();
@@ -181,7 +190,9 @@ impl Shared {
             return Ok(());
         }
         let (range, ReadContext { mode, misses }) = (PageRange { first, pages }, context);
-        let is_checked = mode.on_miss == OnMiss::Fail
+        let may_be_evicted =
+            || self.reads.checks.load(Relaxed) < UNSAMPLED_CHECKS || self.is_cold() || self.exceeds_memory();
+        let is_checked = (mode.on_miss == OnMiss::Fail && may_be_evicted())
             || if mode.is_scan { self.is_cold() } else { self.is_cold_for_keys() }
             || range.hash().is_multiple_of(SAMPLED_PAGES)
             || !self.verified.was_verified(first);
@@ -202,6 +213,7 @@ impl Shared {
     }
 
     fn is_missing_in(&self, range: PageRange, mode: ReadMode) -> bool {
+        self.reads.checks.fetch_add(1, Relaxed);
         let is_missing =
             range.end() <= self.file_pages() && !self.map.is_cached(range.offset(), range.bytes());
         if is_missing {
@@ -334,5 +346,35 @@ impl ScanReadAhead {
             }
         }
         shared.start_reads(&mut missing, mode.for_scan());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Options, OsFile, Store};
+
+    #[test]
+    fn gets_of_a_cached_file_check_only_a_sample_of_its_pages() {
+        for (memory_bytes, expected) in [(1 << 30, 64..100), (4096, 300..400)] {
+            let file = OsFile::new(fake_disk::memory_file()).with_cache_checks(memory_bytes);
+            let mut store = Store::open(std::sync::Arc::new(file), Options::default()).unwrap();
+            let keys = (0..300_u16).map(u16::to_be_bytes);
+            for key in keys.clone() {
+                let mut write = store.begin();
+                write.put(&key, &[1; 33_000], 0).unwrap();
+                write.finish().unwrap();
+            }
+            store.checkpoint_now().unwrap();
+            let reader = store.reader();
+            for _ in 0..2 {
+                reader.expire_verifications();
+                for key in keys.clone() {
+                    assert_eq!(reader.if_cached(|view| view.get_key_value(&key, 0).is_ok()), Ok(true));
+                }
+            }
+            let checks = store.tree.shared.reads.checks.load(Relaxed);
+            assert!(expected.contains(&checks), "{checks} checks");
+        }
     }
 }

@@ -197,6 +197,16 @@ impl Tree {
         self.pages.sweep() | self.pages.release()
     }
 
+    /// Like [`Tree::release_memory`], and also the memory that is kept for later changes.
+    pub(crate) fn release_idle_memory(&mut self) -> bool {
+        self.pages.sweep() | self.pages.release_idle()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn resident_free_slots(&self) -> u64 {
+        self.pages.resident_free_slots()
+    }
+
     /// See [`Epochs::slots_to_populate`](crate::btree::space::epochs::Epochs::slots_to_populate).
     pub(crate) fn slots_to_populate(&mut self) -> Option<Range<u32>> {
         self.pages.slots_to_populate()

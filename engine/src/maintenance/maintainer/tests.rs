@@ -471,3 +471,11 @@ mod long {
         assert!(written < 7 * VALUE_BYTES / 2, "{minutes:?}");
     }
 }
+
+#[test]
+fn an_idle_store_keeps_little_memory_for_later_changes() {
+    let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(1));
+    fixture.until_idle();
+    let slots = fixture.store.tree.resident_free_slots();
+    assert!(slots <= 64 && fixture.store.memory_bytes() == 0, "{slots} slots");
+}

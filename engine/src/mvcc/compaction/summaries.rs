@@ -118,11 +118,17 @@ impl Summary {
     }
 }
 
-/// The summaries of a store. Only its read-ahead locks them, so the writer never waits for that thread.
+/// The summaries of a store. Only its read-ahead waits for the lock, so the writer never waits for that thread.
 #[derive(Clone, Default)]
 pub(in crate::mvcc) struct SharedSummaries(Arc<Mutex<Summaries>>);
 
 impl SharedSummaries {
+    pub(in crate::mvcc) fn clear_if_above(&self, bytes: u64) {
+        if let Some(mut summaries) = self.0.try_lock().ok().filter(|all| all.bytes as u64 > bytes) {
+            *summaries = Summaries::default();
+        }
+    }
+
     pub(super) fn lock(&self) -> MutexGuard<'_, Summaries> {
         let mut summaries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         summaries.max_bytes = (crate::memory::last_process_memory() / MEMORY_DIVISOR) as usize;

@@ -97,7 +97,7 @@ impl Job {
             let spawn = |part| {
                 let mut encoder = encoder.fixed_copy();
                 let encode = move || self.encode(part, Some((&mut encoder, id)), &mut |_| ());
-                thread::Builder::new().name("graven-compress".into()).spawn_scoped(scope, encode).ok()
+                threads::spawn_scoped(threads::Kind::Job, scope, encode).ok()
             };
             // A later job takes the parts for which no thread can be started.
             let threads: Vec<_> = parts[1..].iter().copied().map_while(spawn).collect();

@@ -11,6 +11,7 @@ pub(super) mod key_sizes;
 pub(super) mod key_state;
 pub(super) mod key_values;
 pub(super) mod live_sizes;
+mod newest;
 pub(super) mod prefetch;
 pub(super) mod range;
 pub(super) mod records;

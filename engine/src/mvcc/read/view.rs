@@ -5,11 +5,11 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use arc_swap::{ArcSwap, Guard};
 use bytes::Bytes;
 
 use super::contents::{Contents, RevisionError};
 use super::item::Item;
+use super::newest::{Newest, Published};
 use crate::btree::{Misses, NotCached, OnMiss, ReadMode, ReadTxn, ScrubCursor, ScrubProgress};
 use crate::error::Error;
 use crate::limits::MAX_KEY_BYTES;
@@ -26,8 +26,7 @@ use crate::mvcc::{
 /// A compressed value that is read as a slice of the view stays in memory until this `View` is dropped. A clone starts
 /// without these copies. [`Item::read_record`] and [`Changes::try_next`] read any amount with bounded memory.
 pub struct View {
-    /// A guard writes only to memory of its thread, unlike a reference count. The next publish turns it into a count.
-    published: Guard<Arc<Published>>,
+    published: Arc<Published>,
     pub(in crate::mvcc) retained: Retained,
     pub(crate) mode: ReadMode,
     pub(crate) misses: Misses,
@@ -35,22 +34,17 @@ pub struct View {
 
 impl Clone for View {
     fn clone(&self) -> View {
-        View::of(Guard::from_inner(Arc::clone(&self.published)))
+        View::of(Arc::clone(&self.published))
     }
-}
-
-struct Published {
-    txn: ReadTxn,
-    state: State,
 }
 
 impl View {
     pub(crate) fn new(txn: ReadTxn, state: State) -> View {
-        View::of(Guard::from_inner(Arc::new(Published { txn, state })))
+        View::of(Arc::new(Published { txn, state }))
     }
 
     #[inline]
-    fn of(published: Guard<Arc<Published>>) -> View {
+    fn of(published: Arc<Published>) -> View {
         View {
             published,
             retained: Retained::default(),
@@ -220,21 +214,21 @@ impl View {
     }
 }
 
-/// The handle that returns the newest published view. Cheap to clone, and it never waits for the writer.
+/// The handle that returns the newest published view. Cheap to clone, and it never waits for a write.
 #[derive(Clone)]
 pub struct Reader {
-    newest: Arc<ArcSwap<Published>>,
+    newest: Arc<Newest>,
 }
 
 impl Reader {
     pub(crate) fn new(view: View) -> Reader {
-        Reader { newest: Arc::new(ArcSwap::new(Guard::into_inner(view.published))) }
+        Reader { newest: Arc::new(Newest::new(view.published)) }
     }
 
     /// The newest published view.
     #[inline]
     pub fn view(&self) -> View {
-        View::of(self.newest.load())
+        View::of(self.newest.get())
     }
 
     /// Like [`Contents::if_cached`], for a `read` that seldom needs the store. The view is taken at its first use.
@@ -259,13 +253,13 @@ impl Reader {
     #[doc(hidden)]
     #[inline]
     pub fn is_cold(&self) -> bool {
-        self.newest.load().txn.view.shared.is_cold_for_keys()
+        self.newest.get().txn.view.shared.is_cold_for_keys()
     }
 
     /// The count of [`View::device_reads`], without the cost of a view.
     #[doc(hidden)]
     pub fn device_read_count(&self) -> u64 {
-        self.newest.load().txn.view.shared.device_reads().0
+        self.newest.get().txn.view.shared.device_reads().0
     }
 
     /// The newest view of the same store as `view`; `None` if that store was replaced. Work that started in `view` may
@@ -275,8 +269,20 @@ impl Reader {
         newest.txn().is_of_same_tree(view.txn()).then_some(newest)
     }
 
+    /// Whether a requested defragmentation is running, which waits for older views.
+    #[doc(hidden)]
+    pub fn is_erasing(&self) -> bool {
+        self.newest.is_erasing.load(Ordering::Relaxed)
+    }
+
+    /// For the owner of the store.
+    #[doc(hidden)]
+    pub fn set_erasing(&self, is_erasing: bool) {
+        self.newest.is_erasing.store(is_erasing, Ordering::Relaxed);
+    }
+
     pub(crate) fn publish(&self, view: View) {
-        self.newest.store(Guard::into_inner(view.published));
+        self.newest.set(view.published);
     }
 }
 
@@ -285,17 +291,53 @@ mod tests {
     use super::*;
     use crate::{Options, Store};
 
-    #[test]
-    fn a_view_changes_no_shared_count_and_still_pins_its_state() {
-        let mut store = Store::open(Arc::new(crate::tests::memory_file()), Options::default()).unwrap();
-        let view = store.reader().view();
-        assert_eq!(Arc::strong_count(&view.published), 1, "only the reader counts");
+    fn new_store() -> Store {
+        Store::open(Arc::new(crate::tests::memory_file()), Options::default()).unwrap()
+    }
+
+    fn put(store: &mut Store) {
         let mut write = store.begin();
         write.put(b"k", b"v", 0).unwrap();
         write.finish().unwrap();
         store.publish();
-        assert_eq!(store.held_views().count(), 1);
-        drop(view);
+    }
+
+    #[test]
+    fn repeated_views_change_no_shared_count_and_still_pin_their_state() {
+        let mut store = new_store();
+        let [first, views @ ..] = [(); 4].map(|()| store.reader().view());
+        assert_eq!(Arc::strong_count(&first.published), 2, "only the reader counts too");
+        drop(first);
+        put(&mut store);
+        assert_eq!((store.held_views().count(), store.reader().view().revision()), (1, 2));
+        drop(views);
         assert_eq!(store.held_views().count(), 0);
+    }
+
+    #[test]
+    fn a_publication_has_no_work_for_threads_that_no_longer_read() {
+        let (mut store, barrier) = (new_store(), std::sync::Barrier::new(9));
+        let reader = store.reader();
+        let found = std::thread::scope(|scope| {
+            for _ in 0..8 {
+                scope.spawn(|| (drop([reader.view(), reader.view()]), barrier.wait(), barrier.wait()));
+            }
+            barrier.wait();
+            let before = reader.newest.copies();
+            put(&mut store);
+            let found = (before, reader.newest.copies(), store.held_views().count());
+            barrier.wait();
+            found
+        });
+        assert_eq!(found, (8, 0, 0));
+    }
+
+    #[test]
+    fn a_thread_reads_many_stores_in_turns_with_bounded_memory() {
+        let stores =
+            Vec::from_iter((0..17).map(|_| new_store().reader()).map(|reader| (reader.view(), reader)));
+        for (view, reader) in stores.iter().cycle().take(200) {
+            assert!((0..3).all(|_| reader.view_after(view).is_some()) && reader.newest.copies() <= 4);
+        }
     }
 }

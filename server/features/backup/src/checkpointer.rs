@@ -1,7 +1,10 @@
 //! Writes checkpoints and deletes expired objects.
 //!
 //! The writer lists its history periodically, and writes a checkpoint if none reaches the log's end or is recent.
+//!
+//! A checkpoint holds a view, for which a requested defragmentation would wait. So it starts again after that.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -23,6 +26,8 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
 /// A log larger than both its checkpoint and this size triggers a new checkpoint, to keep restores short.
 const MAX_LOG_BYTES: u64 = 256 << 20;
+/// The next checkpoint is not abandoned, or frequent defragmentations would prevent all of them.
+const MAX_ABANDONED: u32 = 3;
 
 pub(crate) struct Checkpointer {
     shared: Arc<Shared>,
@@ -32,16 +37,28 @@ pub(crate) struct Checkpointer {
     /// An uptime.
     due: Time,
     backoff: Duration,
+    /// The consecutive checkpoints that were abandoned.
+    abandoned: Cell<u32>,
 }
 
 impl Checkpointer {
     pub(crate) fn new(shared: Arc<Shared>, remote: Remote) -> Checkpointer {
-        Checkpointer { shared, remote, session_id: None, due: Time(0), backoff: INITIAL_BACKOFF }
+        Checkpointer {
+            shared,
+            remote,
+            session_id: None,
+            due: Time(0),
+            backoff: INITIAL_BACKOFF,
+            abandoned: Cell::new(0),
+        }
     }
 
     /// Runs a round if one is due or a new session has started.
     pub(crate) fn poll(&mut self) {
         let Some(session) = self.shared.session() else { return self.shared.report(Task::Checkpoints, None) };
+        if self.shared.buffer.reader.is_erasing() {
+            return;
+        }
         let clock = &self.shared.buffer.clock;
         if self.session_id.replace(session.id) == Some(session.id) && clock.uptime() < self.due {
             return;
@@ -77,7 +94,16 @@ impl Checkpointer {
                 .filter(|left| !left.is_zero())
         });
         if left.is_none() {
-            self.write_checkpoint(session)?;
+            let (reader, abandoned) = (self.shared.buffer.reader.clone(), self.abandoned.take());
+            let is_abandoned = move || abandoned < MAX_ABANDONED && reader.is_erasing();
+            match self.remote.abandoning_if(is_abandoned.clone(), || self.write_checkpoint(session)) {
+                Err(Error::Remote { .. }) if is_abandoned() => {
+                    info!("the checkpoint of the backup starts again after the defragmentation");
+                    self.abandoned.set(abandoned + 1);
+                    return Ok(Duration::ZERO);
+                }
+                result => result?,
+            }
         }
         Ok(left.unwrap_or(interval).min(interval).min(MAX_ROUND_INTERVAL))
     }

@@ -51,6 +51,7 @@ mod log_writer;
 mod object;
 #[cfg(feature = "testing")]
 pub mod parsers;
+mod pod_identity;
 mod point;
 mod remote;
 mod replay;

@@ -16,6 +16,8 @@ use crate::history_file::{Anchor, HistoryFile};
 use crate::point::Point;
 use crate::remote::Remote;
 
+const MAX_DEFRAGMENT_DELAY: std::time::Duration = std::time::Duration::from_secs(2);
+
 /// The number of newest histories checked for a peer's.
 const MAX_CANDIDATES: usize = 4;
 
@@ -91,12 +93,13 @@ impl Lineage {
         head: &Head,
         me: Writer,
     ) -> Result<Option<Continuation>> {
-        OwnPast::new(&self.buffer).continuation(
-            remote,
-            history,
-            head,
-            self.file.anchor(history),
-            me.member_id,
+        // A defragmentation waits for the view, but only as long as a working store needs.
+        let (reader, clock) = (self.buffer.reader.clone(), self.buffer.clock.clone());
+        let deadline = clock.uptime().plus(crate::clock::micros(MAX_DEFRAGMENT_DELAY));
+        let (past, anchor) = (OwnPast::new(&self.buffer), self.file.anchor(history));
+        remote.abandoning_if(
+            move || reader.is_erasing() && clock.uptime() >= deadline,
+            || past.continuation(remote, history, head, anchor, me.member_id),
         )
     }
 

@@ -2,7 +2,9 @@
 
 use std::ops::Range;
 use std::os::unix::fs::DirBuilderExt as _;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,6 +30,10 @@ use crate::transport::Transport;
 const DIRECTORY_BACKOFFS: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(500)];
 /// The most that S3 deletes in one request.
 const DELETE_BATCH: usize = 1000;
+/// How often a request that may be abandoned checks for that.
+const ABANDON_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+type Condition = Arc<dyn Fn() -> bool + Send + Sync>;
 
 /// Seals the objects that it writes, and verifies those that it reads.
 pub(crate) struct Remote {
@@ -43,6 +49,9 @@ pub(crate) struct Remote {
     /// The name of the last write, if it failed. The object may exist nevertheless.
     failed_write: Mutex<Option<String>>,
     runtime: Runtime,
+    /// Files are accessed on the calling thread, which the library does outside of a runtime.
+    is_inline: bool,
+    abandons_if: Mutex<Option<Condition>>,
 }
 
 /// An entry of a listing.
@@ -87,13 +96,62 @@ impl Remote {
             transport,
             connection: Mutex::default(),
             failed_write: Mutex::default(),
-            runtime: Builder::new_current_thread().thread_name("graven-backup-io").enable_all().build()?,
+            is_inline: false,
+            abandons_if: Mutex::default(),
+            runtime: Builder::new_current_thread()
+                .thread_name(threads::Kind::Backup.name())
+                .enable_all()
+                .build()?,
         };
         // A profile's files may appear later, so their errors belong to the requests.
         if !remote.settings.selects_profile() {
             remote.connection()?;
         }
         Ok(remote)
+    }
+
+    /// For a member: the runtime would abort the process if it could not start a thread for a file.
+    pub(crate) fn without_threads(self) -> Remote {
+        Remote { is_inline: self.location.directory().is_some(), ..self }
+    }
+
+    /// The requests of `work` fail as soon as `condition` holds, also those that are in progress.
+    pub(crate) fn abandoning_if<T>(
+        &self,
+        condition: impl Fn() -> bool + Send + Sync + 'static,
+        work: impl FnOnce() -> T,
+    ) -> T {
+        *lock(&self.abandons_if) = Some(Arc::new(condition));
+        let result = work();
+        *lock(&self.abandons_if) = None;
+        result
+    }
+
+    fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
+        if !self.is_inline {
+            return self.runtime.block_on(future);
+        }
+        let mut future = pin!(future);
+        // It waits for nothing, but may yield.
+        loop {
+            if let Poll::Ready(result) = future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+                return result;
+            }
+        }
+    }
+
+    async fn unless_abandoned<T>(&self, request: impl Future<Output = T>) -> Option<T> {
+        let (mut request, condition) = (pin!(request), lock(&self.abandons_if).clone());
+        let mut timer =
+            (condition.is_some() && !self.is_inline).then(|| tokio::time::interval(ABANDON_CHECK_INTERVAL));
+        future::poll_fn(|context| {
+            while timer.as_mut().is_some_and(|timer| timer.poll_tick(context).is_ready()) {}
+            match &condition {
+                Some(holds) if holds() => Poll::Ready(None),
+                _ => request.as_mut().poll(context).map(Some),
+            }
+        })
+        .await
     }
 
     /// Creates the directory with owner-only permissions. The operator must create buckets.
@@ -138,7 +196,7 @@ impl Remote {
     }
 
     pub(crate) fn get(&self, name: &str) -> Result<Option<Vec<u8>>> {
-        let sealed = self.runtime.block_on(self.fetch(name))?;
+        let sealed = self.block_on(self.fetch(name))?;
         sealed.map(|sealed| object::open(name, &sealed, self.key.as_ref())).transpose()
     }
 
@@ -152,13 +210,13 @@ impl Remote {
 
     /// Whether the object exists and was written with a different key. Having no key counts as a key.
     pub(crate) fn is_of_other_key(&self, name: &str) -> Result<bool> {
-        let id = self.runtime.block_on(self.fetch(name))?.and_then(|sealed| object::key_id(&sealed));
+        let id = self.block_on(self.fetch(name))?.and_then(|sealed| object::key_id(&sealed));
         Ok(id.is_some_and(|id| id != self.key.as_ref().map_or(0, Key::id)))
     }
 
     /// Fetches concurrently, and decodes one object at a time.
     pub(crate) fn get_all(&self, names: &[String]) -> impl Iterator<Item = Result<Vec<u8>>> {
-        let fetched = self.runtime.block_on(future::join_all(names.iter().map(|name| self.fetch(name))));
+        let fetched = self.block_on(future::join_all(names.iter().map(|name| self.fetch(name))));
         names.iter().zip(fetched).map(|(name, sealed)| {
             object::open(name, &sealed?.ok_or_else(|| Error::object(name, "is missing"))?, self.key.as_ref())
         })
@@ -217,7 +275,7 @@ impl Remote {
         name: &str,
         request: impl AsyncFn(&dyn ObjectStore) -> object_store::Result<T>,
     ) -> Result<T> {
-        self.runtime.block_on(self.send(action, name, request))
+        self.block_on(self.send(action, name, request))
     }
 
     async fn send<T>(
@@ -233,8 +291,18 @@ impl Remote {
             if let Some(Err(error)) = directory.map(std::fs::read_dir) {
                 return Err(self.failed("open", "", &error));
             }
-            match (request(&*connection.store).await, backoffs.next()) {
+            let Some(result) = self.unless_abandoned(request(&*connection.store)).await else {
+                return Err(self.failed(
+                    action,
+                    name,
+                    &std::io::Error::other("abandoned for a defragmentation"),
+                ));
+            };
+            match (result, backoffs.next()) {
                 (Ok(response), _) => return Ok(response),
+                (Err(_), Some(backoff)) if self.is_inline => {
+                    self.runtime.block_on(async { self.policy.clock.sleep(backoff).await });
+                }
                 (Err(_), Some(backoff)) => self.policy.clock.sleep(backoff).await,
                 (Err(error), None) => {
                     // The keys or the CA may have been rotated, so read their files again.
@@ -288,15 +356,15 @@ impl Location {
     #[doc(hidden)]
     pub fn check_access(&self, timeout: Duration) -> Result<bool> {
         let policy = RetryPolicy::new(crate::clock::system(), timeout / 4, |_| {});
-        let remote = Remote::new(self.clone(), None, policy)?;
+        let remote = Remote::new(self.clone(), None, policy)?.without_threads();
+        if remote.is_inline {
+            return remote.directories().map(|_| true);
+        }
         let list = remote.send("list", "", async |store| store.list_with_delimiter(None).await);
-        let result = match remote.runtime.block_on(async { tokio::time::timeout(timeout, list).await }) {
+        match remote.runtime.block_on(async { tokio::time::timeout(timeout, list).await }) {
             Ok(listed) => listed.map(|_| true),
             Err(_) => Ok(false),
-        };
-        // Dropping the runtime would wait for a name lookup that hangs.
-        remote.runtime.shutdown_background();
-        result
+        }
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel, sync_channel};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
+use threads::Kind;
 use tracing::{info, warn};
 
 use crate::backoff::RetryPolicy;
@@ -30,8 +31,6 @@ const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 pub(crate) const LOG_RETRY_PERIOD: Duration = Duration::from_secs(2);
 /// A checkpoint starts over after a failed part, so each part is retried for longer.
 pub(crate) const CHECKPOINT_RETRY_PERIOD: Duration = Duration::from_secs(120);
-/// Checkpoints run at a lower priority than requests.
-const CHECKPOINTER_NICENESS: i32 = 5;
 
 /// A backup with validated settings that has not done any I/O yet.
 pub struct Prepared {
@@ -57,6 +56,7 @@ impl Prepared {
                 key.clone(),
                 RetryPolicy::new(clock::system(), period, |_| {}),
             )
+            .map(Remote::without_threads)
         };
         let (for_log, for_checkpoints) = (remote(LOG_RETRY_PERIOD)?, remote(CHECKPOINT_RETRY_PERIOD)?);
         Ok(Prepared { for_log, for_checkpoints, encrypted: key.is_some(), options })
@@ -81,7 +81,7 @@ impl Prepared {
         let mut shipper = Shipper::new(Arc::clone(&shared), for_log);
         let mut checkpointer = Checkpointer::new(Arc::clone(&shared), for_checkpoints);
         let own = Arc::clone(&shared);
-        let shipping = thread::Builder::new().name("graven-backup".into()).spawn(move || {
+        let shipping = threads::spawn(Kind::Backup, move || {
             let mut pace = Pace::default();
             while !own.is_stopping.load(Ordering::Relaxed) {
                 shipper.poll();
@@ -93,15 +93,8 @@ impl Prepared {
             drop(poll);
         })?;
         let backup = Backup { shared, shipping: shipping.thread().clone(), ended };
-        thread::Builder::new().name("graven-archive".into()).spawn(move || {
+        threads::spawn(Kind::Backup, move || {
             let _running = running;
-            // If this is not permitted, the thread keeps its priority.
-            if files::OptionalCall::SetPriority.is_safe() {
-                let _ = rustix::process::setpriority_process(
-                    Some(rustix::thread::gettid()),
-                    CHECKPOINTER_NICENESS,
-                );
-            }
             // The timeout is for a long upload of the other thread.
             while polls.recv_timeout(2 * MAX_IDLE_INTERVAL) != Err(RecvTimeoutError::Disconnected) {
                 checkpointer.poll();

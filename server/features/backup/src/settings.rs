@@ -12,6 +12,7 @@ use reqwest::Url;
 use crate::aws_profile;
 use crate::error::Error;
 use crate::location::{Cloud, is_host_label};
+use crate::pod_identity;
 
 /// Error messages from a store are truncated to this length.
 const MAX_ERROR_CHARS: usize = 600;
@@ -79,7 +80,13 @@ impl Settings {
             }};
         }
         Ok(match cloud {
-            Cloud::S3 => build!(self.s3_builder(), with_bucket_name),
+            Cloud::S3 => {
+                let builder =
+                    self.configure(self.s3_builder(), |builder, key, value| builder.with_config(key, value))?;
+                let builder = pod_identity::add_if_selected(builder, || connector.connect(&client))
+                    .map_err(|error| Error::Setting(self.describe(&error)))?;
+                build!(builder, with_bucket_name)
+            }
             Cloud::Google => build!(GoogleCloudStorageBuilder::new(), with_bucket_name),
             Cloud::Azure => build!(MicrosoftAzureBuilder::new(), with_container_name),
         })

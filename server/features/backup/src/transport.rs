@@ -4,10 +4,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
-    ReqwestConnector,
+    DnsFuture, DnsResolver, HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
+    HttpService, ReqwestConnector,
 };
 use object_store::{ClientConfigKey, ClientOptions};
+use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::{ClientBuilder, NoProxy, Proxy};
 use rustls::ClientConfig;
 
@@ -27,10 +28,31 @@ struct PlainHttpOnly {
     reason: String,
 }
 
+/// The libraries' own resolvers abort the process if they cannot start a thread.
+#[derive(Debug)]
+struct Resolver;
+
+impl Resolve for Resolver {
+    fn resolve(&self, name: Name) -> Resolving {
+        let found = DnsResolver::resolve(self, name.as_str());
+        Box::pin(async { Ok(Box::new(found.await?.into_iter().map(|ip| (ip, 0).into())) as Addrs) })
+    }
+}
+
+impl DnsResolver for Resolver {
+    fn resolve(&self, host: &str) -> DnsFuture {
+        let authority = format!("{host}:0");
+        Box::pin(
+            async move { Ok(dial::lookup_host(&authority).await?.iter().map(|found| found.ip()).collect()) },
+        )
+    }
+}
+
 impl HttpConnector for Transport {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         // Fails if a provider is already installed.
         let _ = rustls::crypto::ring::default_provider().install_default();
+        let options = &options.clone().with_dns_resolver(Arc::new(Resolver));
         // The library's client rejects invalid options. Without CAs, it serves only plain HTTP.
         let plain =
             || ReqwestConnector::default().connect(&options.clone().with_no_system_certificates(true));
@@ -104,6 +126,7 @@ fn client(mut config: ClientConfig, options: &ClientOptions) -> Result<HttpClien
         .tls_backend_preconfigured(config)
         .user_agent(option(ClientConfigKey::UserAgent).unwrap_or_else(|| "graven".to_owned()))
         .https_only(option(ClientConfigKey::AllowHttp).is_some_and(|value| value == "false"))
+        .dns_resolver(Arc::new(Resolver))
         .http1_only()
         // Decompression would hide the size of an object.
         .no_gzip()

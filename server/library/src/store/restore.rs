@@ -3,15 +3,12 @@
 use std::fs::File;
 use std::io;
 use std::path::Path;
-use std::{panic, thread};
 
-use state::local::check_platform;
+use state::local::{check_platform, on_own_stack};
 
 use super::Store;
 use crate::file_modes::FileModes;
 use crate::{Error, Options, Result, directories};
-
-const STACK_BYTES: usize = 2 << 20;
 
 impl Options {
     /// Like [`Store::restore`], with these options.
@@ -56,17 +53,6 @@ impl Store {
     pub fn restore(snapshot: impl AsRef<Path>, dir: impl AsRef<Path>) -> Result<Store> {
         Options::new().restore(snapshot, dir)
     }
-}
-
-/// A restore moves the store and the log through several frames, and the caller's stack may be small.
-fn on_own_stack<T: Send>(call: impl FnOnce() -> T + Send) -> io::Result<T> {
-    thread::scope(|scope| {
-        let builder = thread::Builder::new().name("graven-restore".into()).stack_size(STACK_BYTES);
-        Ok(builder
-            .spawn_scoped(scope, call)?
-            .join()
-            .unwrap_or_else(|panicked| panic::resume_unwind(panicked)))
-    })
 }
 
 fn failure(error: snapshot::Error, snapshot: &Path, dir: &Path) -> Error {

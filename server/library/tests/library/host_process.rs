@@ -1,6 +1,7 @@
 //! The library leaves its process alone, also when real files fail, and assumes little about it.
 
 mod call_sites;
+mod every_call;
 mod exits;
 mod resources;
 
@@ -17,6 +18,9 @@ use test_support::{Process, assert_process_unchanged, child_argument, child_comm
 use crate::disk_faults::assert_poisoned;
 use crate::workload;
 
+/// While this file in the directory of the process holds 1, no thread starts.
+const FAILING_STARTS: &str = "failing-starts";
+
 /// Runs `body` in a process of its own, with an empty directory. `test` is the caller's name below this module.
 fn in_own_process(test: &str, body: impl FnOnce(&Path)) {
     if let Some(dir) = child_argument() {
@@ -24,6 +28,7 @@ fn in_own_process(test: &str, body: impl FnOnce(&Path)) {
     }
     let dir = memory_dir();
     let mut command = child_command(&format!("host_process::{test}"), dir.path());
+    command.env("GRAVEN_TEST_FAIL_THREADS", dir.path().join(FAILING_STARTS));
     // The allocator's share of the address space would depend on the number of cores.
     let child = Process::spawn(command.env("MALLOC_ARENA_MAX", "2")).unwrap();
     let status = child.wait().unwrap();

@@ -217,8 +217,10 @@ impl Takeover {
                 }
                 Ok(())
             };
-            let writer = thread::Builder::new().name("graven-convert".into()).spawn_scoped(scope, write);
-            let writer = writer.map_err(Error::io("start a thread for", wal_dir))?;
+            let Ok(writer) = threads::spawn_scoped(threads::Kind::Job, scope, write) else {
+                self.write_log(wal_dir, segment_bytes)?;
+                return self.write_database(database, progress);
+            };
             let built = self.write_database(database, progress);
             drop(is_building);
             built.and(writer.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))

@@ -37,7 +37,7 @@ impl Spill {
     pub fn start() -> Result<Spill, Error> {
         let unpaced = Arc::new(AtomicU64::new(u64::MAX));
         Ok(Spill {
-            writer: BackgroundWriter::start("graven-restore", unpaced, || (), |_| ())?,
+            writer: BackgroundWriter::on_demand(unpaced, |_| ()),
             max_dirty_bytes: usize::try_from(engine::process_memory() / MEMORY_DIVISOR).unwrap_or(usize::MAX),
             compresses: false,
             held_bytes: 0,

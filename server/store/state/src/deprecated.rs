@@ -7,6 +7,16 @@ use std::time::Duration;
 use crate::lease::Clock;
 use crate::maintenance::{CheckpointPolicy, Maintainer, MemoryPressure, Observer, Options, ScrubParts};
 
+/// A niceness for a thread that streams a snapshot.
+pub const SNAPSHOT: i32 = 10;
+
+/// Sets the calling thread's niceness, on Linux. A failure is ignored.
+pub fn lower(niceness: i32) {
+    if crate::maintenance::priority::may_lower() {
+        let _ = rustix::process::setpriority_process(None, niceness);
+    }
+}
+
 /// The components of a [`Maintainer`].
 pub struct Parts {
     /// When to checkpoint.
@@ -32,7 +42,7 @@ impl Maintainer {
         Maintainer::spawn(Options { checkpoints, auto_defragment, scrub, long_view }, clock, gauge, observer)
     }
 
-    /// For a caller that must outlive the threads that only read, however this is dropped. Those threads come and go, so
+    /// For a caller that must outlive the threads that only read, however this is dropped. There are several, so
     /// this returns none, and makes the drop wait for them.
     pub fn take_background_thread(&mut self) -> Option<std::thread::JoinHandle<()>> {
         self.join_on_drop();

@@ -21,6 +21,8 @@ const RESIDENT_SLOTS: u64 = 4096;
 const MIN_POPULATED_SLOTS: u64 = 2048;
 // Otherwise the next publish would release them.
 const _: () = assert!(MIN_POPULATED_SLOTS + SLOTS_STEP as u64 <= RESIDENT_SLOTS);
+/// Those of an idle store, for an occasional put.
+const IDLE_RESIDENT_SLOTS: u32 = 64;
 /// The most slots that are recently freed, and the most that are lent.
 const MAX_RECENT_SLOTS: usize = 1024;
 const MAX_LENT_SLOTS: usize = 2048;
@@ -346,12 +348,23 @@ impl Epochs {
     /// Like [`Epochs::release`], but keeps the memory that the last checkpoint needed. Releasing that and faulting it in
     /// again would take a tenth of the writer's time.
     pub(crate) fn release_surplus(&mut self) {
-        self.release_beyond(self.slots_at_checkpoint, RELEASE_SLOTS_AT_PUBLISH);
+        self.release_from(self.kept_slots(self.slots_at_checkpoint), RELEASE_SLOTS_AT_PUBLISH);
     }
 
     /// Returns the memory of some free slots to the OS. Returns whether more may remain.
     pub(crate) fn release(&mut self) -> bool {
-        self.release_beyond(0, RELEASE_SLOTS)
+        self.release_from(self.kept_slots(0), RELEASE_SLOTS)
+    }
+
+    /// Like [`Epochs::release`], for a writer that expects no changes.
+    pub(crate) fn release_idle(&mut self) -> bool {
+        self.freed.shrink_to_fit();
+        self.release_from(IDLE_RESIDENT_SLOTS, RELEASE_SLOTS)
+    }
+
+    fn kept_slots(&self, needed: u64) -> u32 {
+        let used = self.slots.pages() - self.slots.free_pages();
+        u32::try_from(used.max(needed) + RESIDENT_SLOTS).expect("slots have 31 bits")
     }
 
     #[cfg(test)]
@@ -360,9 +373,7 @@ impl Epochs {
     }
 
     /// Releases up to `max` slots. Memory that the OS rejects stays available for later puts.
-    fn release_beyond(&mut self, needed: u64, max: u32) -> bool {
-        let used = self.slots.pages() - self.slots.free_pages();
-        let from = u32::try_from(used.max(needed) + RESIDENT_SLOTS).expect("slots have 31 bits");
+    fn release_from(&mut self, from: u32, max: u32) -> bool {
         let Some((slot, pages)) = self.resident.first_run(from, max) else { return false };
         self.resident.take(slot, pages);
         self.arena.release(slot, pages).is_ok()

@@ -165,9 +165,12 @@ impl Site {
             ChangeBuffer::attach_with_clock(&mut data.store, self.buffer_bytes, Arc::clone(machine) as _);
         replay(&mut data);
         let shared = Arc::new(Shared::new(options, member, buffer));
-        let shipper = Shipper::new(Arc::clone(&shared), self.remote_on(machine, LOG_RETRY_PERIOD));
-        let checkpointer =
-            Checkpointer::new(Arc::clone(&shared), self.remote_on(machine, CHECKPOINT_RETRY_PERIOD));
+        let shipper =
+            Shipper::new(Arc::clone(&shared), self.remote_on(machine, LOG_RETRY_PERIOD).without_threads());
+        let checkpointer = Checkpointer::new(
+            Arc::clone(&shared),
+            self.remote_on(machine, CHECKPOINT_RETRY_PERIOD).without_threads(),
+        );
         Running { data, role, shipper, checkpointer, shared }
     }
 

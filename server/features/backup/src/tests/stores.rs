@@ -166,3 +166,31 @@ mod long {
         assert!(members.iter().all(|member| member.shared.health().restorable.unwrap().revision == 4));
     }
 }
+
+#[test]
+fn an_upload_is_abandoned_during_its_retries() {
+    let site = Site::with_bucket();
+    outage(&site, Fault::Refused, LONG);
+    let (remote, from) = (site.remote(), true_time().plus(micros(SECOND)));
+    let error = remote.abandoning_if(move || true_time() >= from, || remote.put("name", b"")).unwrap_err();
+    assert!(
+        error.to_string().contains("abandoned") && true_time().minus(from) < micros(2 * SECOND),
+        "{error}"
+    );
+}
+
+#[test]
+fn a_defragmentation_postpones_a_checkpoint_but_not_forever() {
+    for site in [Site::new(), Site::with_bucket()] {
+        let mut member = site.start(1, Data::new());
+        member.elected(1);
+        member.data.store.reader().set_erasing(true);
+        run(std::slice::from_mut(&mut member), 5 * SECOND, SECOND);
+        let session = member.shared.session().unwrap();
+        let written = [(); 4].map(|()| {
+            member.checkpointer.round(&session).unwrap();
+            member.shared.health().checkpoints
+        });
+        assert_eq!(written, [0, 0, 0, 1]);
+    }
+}

@@ -66,7 +66,8 @@ pub struct Transaction {
     /// Between the view and the own writes. Only in a run within a turn.
     pending: Option<Arc<PendingValues>>,
     /// A lock rather than a cell, because a `TransactionKeyspace` writes through a shared reference, and is `Send`.
-    state: Mutex<State>,
+    /// Boxed, because a debug build keeps many copies of a transaction on the caller's stack.
+    state: Box<Mutex<State>>,
 }
 
 #[derive(Default)]
@@ -127,7 +128,7 @@ impl Store {
     /// # Ok::<(), graven::Error>(())
     /// ```
     pub fn begin(&self) -> Result<Transaction> {
-        Ok(Transaction { store: self.clone(), view: self.view()?, pending: None, state: Mutex::default() })
+        Ok(Transaction { store: self.clone(), view: self.view()?, pending: None, state: Box::default() })
     }
 }
 

@@ -9,12 +9,8 @@ use std::ffi::c_void;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::thread;
-use std::time::Duration;
 
-use graven::{Batch, Condition, Error, Options, Retention, Store};
-use test_support::half_compressible;
-
-use super::in_own_process;
+use super::{FAILING_STARTS, every_call, in_own_process};
 
 unsafe extern "C" {
     safe fn atexit(handler: extern "C" fn()) -> i32;
@@ -25,43 +21,8 @@ unsafe extern "C" {
 /// The directory of the test's process, for the handlers.
 static DIR: OnceLock<PathBuf> = OnceLock::new();
 
-/// Uses every part of the library in the new directory `name`, and leaves the file `done` there.
 fn make_every_call(name: &str) {
-    let (dir, value) = (DIR.get().unwrap().join(name), half_compressible(8192));
-    let options = Options::new().retention(Retention::Bytes(1 << 20)).file_mode(0o640);
-    let store = options.clone().sync_writes(false).open(dir.join("store")).unwrap();
-    let mut watcher = store.watch(..).unwrap().with_previous();
-    assert!(watcher.recv_timeout(Duration::from_millis(1)).unwrap().is_none());
-    let mut loader = store.loader();
-    (0..200_u8).for_each(|key| loader.put([b'v', key], &value).unwrap());
-    loader.finish().unwrap();
-    let lease = store.grant_lease(Duration::from_secs(3600)).unwrap();
-    store.put_with_lease("leased", "", lease).unwrap();
-    store.keep_alive(lease).and(store.time_to_live(lease)).and(store.lease_keys(lease)).unwrap();
-    store.write_if([Condition::absent("key")], Batch::new().put("key", "1").put("key", "2")).unwrap();
-    store.keyspace("table").unwrap().put("key", "").unwrap();
-    let direct = store.transaction(|txn| {
-        txn.put("count", txn.prefix("v").count().to_string())?;
-        Ok::<_, Error>(store.put("direct", ""))
-    });
-    assert!(matches!(direct, Ok(Err(Error::InvalidArgument { .. }))), "{direct:?}");
-    let mut txn = store.begin().unwrap();
-    txn.delete("key").and_then(|()| txn.commit()).unwrap();
-    store.revoke_lease(lease).and(store.delete_range([b'v', 100]..[b'w'; 2])).and(store.sync()).unwrap();
-    assert!(!watcher.recv().unwrap().is_empty());
-    drop(watcher);
-    store.compact(store.revision().unwrap()).and(store.defragment()).unwrap();
-    store.snapshot(dir.join("snapshot")).unwrap();
-    store.close().unwrap();
-
-    let restored = options.restore(dir.join("snapshot"), dir.join("restored")).unwrap();
-    for store in [restored, Options::new().read_only(true).open(dir.join("store")).unwrap()] {
-        assert_eq!(store.get([b'v', 7]).unwrap().unwrap(), value);
-        assert_eq!(store.prefix("v").unwrap().rev().filter(Result::is_ok).count(), 100);
-        assert_eq!(store.view().unwrap().prefix("v").filter(Result::is_ok).count(), 100);
-    }
-    Store::temporary().unwrap().put("key", &value).unwrap();
-    std::fs::write(dir.join("done"), "").unwrap();
+    every_call::make_every_call(&DIR.get().unwrap().join(name), &|_| ());
 }
 
 fn assert_done(dir: &Path, name: &str) {
@@ -78,6 +39,16 @@ fn every_call_fits_on_a_small_stack() {
             .unwrap()
             .join()
             .unwrap();
+    });
+}
+
+#[test]
+fn an_open_store_needs_no_further_thread() {
+    in_own_process("call_sites::an_open_store_needs_no_further_thread", |dir| {
+        let allow =
+            |allows| std::fs::write(dir.join(FAILING_STARTS), if allows { "0" } else { "1" }).unwrap();
+        every_call::make_every_call(&dir.join("calls"), &allow);
+        assert!(threads::failed_starts() > 0);
     });
 }
 

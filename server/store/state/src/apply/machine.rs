@@ -299,6 +299,10 @@ impl StateMachine {
     ) -> Result<Maintenance, maintenance::Error> {
         self.sizes.set(&self.store);
         let wants_checkpoint = wants_checkpoint(&self.store);
+        if self.store.is_checkpointed() {
+            // It may still hold the allocation of a large response.
+            self.buffer = BytesMut::with_capacity(ARENA_CHUNK);
+        }
         self.maintainer.turn(&mut self.store, &self.sizes, wants_checkpoint)
     }
 
@@ -490,6 +494,9 @@ impl StateMachine {
     fn compact(&mut self, request: &CompactionRequest, has_caller: bool) -> Result<ApplyResult, Failure> {
         let revision = request.revision;
         let allowed = self.store.compact_revision() < revision && revision <= self.store.revision();
+        if allowed && request.physical && has_caller {
+            self.maintainer.await_compaction();
+        }
         if allowed && let Some(hashes) = self.hashes.clone() {
             // The hash covers the history before the compaction, including earlier requests of this batch. It is safe
             // to publish those before their responses are sent.

@@ -14,13 +14,13 @@ use super::leases::Leases;
 use super::propose::Proposals;
 use super::request::Origin;
 use super::shared::Shared;
+use super::tasks::Tasks;
 use super::{
     AccessError, ChangeSink, Check, DeletionPolicy, Error, LeaseTime, MaintenanceStatus, Options, Pending,
     Recovery, Request, Response, open, tasks,
 };
 use crate::apply::Caller;
 use crate::data_dir::DataDir;
-use crate::maintenance::Worker;
 
 /// A sole member without a network. Any thread may call it. Dropping it closes it and unlocks its directory.
 pub struct LocalMember {
@@ -30,7 +30,7 @@ pub struct LocalMember {
     pub(super) identity: Identity,
     pub(super) recovery: Recovery,
     /// `None` after `close`, and if the member is read-only.
-    pub(super) tasks: Mutex<Option<JoinHandle<Option<Worker>>>>,
+    pub(super) tasks: Mutex<Option<JoinHandle<Option<Box<Tasks>>>>>,
     /// It stays locked after `close`, because a view that is still read maps the database.
     pub(super) data_dir: Arc<DataDir>,
     pub(super) fork: ForkDetector,
@@ -244,16 +244,10 @@ impl LocalMember {
         self.check_process()?;
         let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
         self.shared.begin_closing();
-        if let Some((thread, queue)) = tasks.take().zip(self.proposals.queue.as_ref()) {
-            let worker = thread.join();
-            // A storage error has poisoned the member. On a full disk the leases keep their older times.
-            if let Err(error) = self.leases.checkpoint_before_close() {
-                tracing::debug!(%error, "failed to checkpoint leases");
-            }
-            if let Err(error) = queue.close().close() {
-                self.shared.poison(error);
-            }
-            drop(worker);
+        match tasks.take().map(JoinHandle::join) {
+            Some(Ok(Some(poisoned))) => poisoned.close(),
+            Some(Err(_)) => self.shared.poison_after_panic(),
+            Some(Ok(None)) | None => {}
         }
         self.shared.end_sink();
         self.shared.failure().cloned().map_or(Ok(()), Err)

@@ -3,7 +3,6 @@
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, mpsc};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use api::graven::MemberRecord;
@@ -30,8 +29,6 @@ use crate::lease::Lessor;
 use crate::storage::unsynced::UnsyncedFile;
 use crate::storage::{self, DatabaseFile, StorageError, Stored};
 use crate::wal_method;
-
-const STACK_BYTES: usize = 2 << 20;
 
 // The defaults of the server's flags.
 const NAME: &str = "default";
@@ -60,10 +57,9 @@ pub(super) fn open(dir: &Path, options: Options, sink: Arc<dyn ChangeSink>) -> R
         });
         drop(options);
         sender.send(opened).expect("the caller waits");
-        tasks.map(Tasks::run_until_closed)
+        tasks.and_then(Tasks::run_until_closed)
     };
-    let builder = thread::Builder::new().name("graven-store".into()).stack_size(STACK_BYTES);
-    let thread = builder.spawn(run).map_err(io_error(dir))?;
+    let thread = threads::spawn(threads::Kind::Store, run).map_err(io_error(dir))?;
     match receiver.recv() {
         Ok(Ok(mut member)) if member.proposals.queue.is_some() => {
             member.tasks = Mutex::new(Some(thread));

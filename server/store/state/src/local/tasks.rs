@@ -58,8 +58,9 @@ impl Tasks {
         }
     }
 
-    /// Returns when the member is closed or poisoned. The worker must outlive the last step.
-    pub(super) fn run_until_closed(mut self) -> Worker {
+    /// Returns when the member is closed or poisoned. It closes the member, because the last checkpoint needs
+    /// more stack than a caller may have. After a failure it leaves that to the caller.
+    pub(super) fn run_until_closed(mut self) -> Option<Box<Tasks>> {
         let proposals = Arc::clone(&self.proposals);
         let queue = proposals.queue.as_ref().expect("a read-only member has no tasks");
         let run = std::panic::AssertUnwindSafe(|| self.run(queue));
@@ -68,7 +69,22 @@ impl Tasks {
         }
         // Fails the requests that no thread waits for.
         queue.step();
-        self.worker
+        if proposals.shared.failure().is_some() {
+            return Some(Box::new(self));
+        }
+        self.close();
+        None
+    }
+
+    /// The worker must outlive the last step, which is here.
+    pub(super) fn close(&self) {
+        // A storage error has poisoned the member. On a full disk the leases keep their older times.
+        if let Err(error) = self.leases.checkpoint_before_close() {
+            tracing::debug!(%error, "failed to checkpoint leases");
+        }
+        if let Some(Err(error)) = self.proposals.queue.as_ref().map(|queue| queue.close().close()) {
+            self.proposals.shared.poison(error);
+        }
     }
 
     fn run(&mut self, queue: &Queue) {

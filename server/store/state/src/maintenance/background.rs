@@ -4,14 +4,18 @@
 //! hashes may run the [`Worker`] on a thread that it has anyway.
 //!
 //! On busy cores a low priority may not keep up with the writes, and a thread cannot raise its priority again. So a
-//! second thread, with the normal priority, takes the jobs while a compaction is overdue. Both exist only while needed.
+//! second thread, with the process's priority, takes the jobs that requests wait for. Both are required.
 
+use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
-use std::sync::{Arc, Once, OnceLock};
-use std::thread;
+use std::sync::{Arc, OnceLock};
+use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use engine::{JobReceiver, OnDemandThread, READ_AHEAD_BYTES, ReadAhead, Reader, ThreadWork, View};
+use engine::{READ_AHEAD_BYTES, ReadAhead, Reader, View};
+use rustix::time::{ClockId, clock_gettime};
+use threads::Kind;
 
 use super::priority;
 use super::scrub::{Corruption, Scrubber};
@@ -36,14 +40,15 @@ struct Queue {
     jobs: Sender<Job>,
     done: Receiver<Done>,
     /// `None` if the owner runs the worker.
-    thread: Option<OnDemandThread<ThreadWorker>>,
+    thread: Option<JoinHandle<()>>,
 }
 
 /// The handle to the threads. They only read, and exit some time after this is dropped.
 pub(super) struct Background {
     /// That of the low priority, and then that of the normal one.
     queues: Vec<Queue>,
-    pub(super) is_compaction_overdue: bool,
+    /// A request waits for the jobs, or writes soon will.
+    pub(super) is_urgent: bool,
     /// A drop waits until the threads have ended, which may take as long as a hash.
     pub(super) joins_on_drop: bool,
     hashing: bool,
@@ -52,7 +57,7 @@ pub(super) struct Background {
     /// Since when compacted records have been waiting for their removal.
     pending_since: Option<Instant>,
     skips_hashes: bool,
-    /// A thread calls it after each job, and when it ends.
+    /// A thread calls it after each job.
     pub(super) on_done: OnDone,
 }
 
@@ -71,41 +76,40 @@ const COLD_READ_AHEAD_BYTES: usize = 1 << 20;
 /// A read that has stalled causes no longer pause than this.
 const MAX_PAUSE: Duration = Duration::from_millis(100);
 
-/// A thread ends after this time without a job, unless a slice of scrubbing is due sooner.
-const MAX_IDLE: Duration = Duration::from_secs(2);
+static URGENT_CPU_NANOS: AtomicU64 = AtomicU64::new(0);
+
+/// The CPU time that this process has spent on the read-ahead and the hashes that requests wait for.
+#[doc(hidden)]
+pub fn urgent_cpu_time() -> Duration {
+    Duration::from_nanos(URGENT_CPU_NANOS.load(Ordering::Relaxed))
+}
+
+fn thread_cpu_nanos() -> u64 {
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default().as_nanos() as u64
+}
 
 impl Queue {
     fn without_thread() -> (Queue, Worker) {
         let ((jobs, work), (report, done)) = (channel(), channel());
         (
             Queue { jobs, done, thread: None },
-            Worker { work: JobReceiver::new(work), report, scrubber: None, seen_revision: 0 },
+            Worker { work, report, scrubber: None, seen_revision: 0, write: None },
         )
     }
 
-    fn with_thread(name: &str, niceness: Option<i32>, on_done: &OnDone) -> Queue {
-        let (queue, worker) = Queue::without_thread();
-        let (work, on_end) =
-            (ThreadWorker { worker, niceness, on_done: Arc::clone(on_done) }, Arc::clone(on_done));
-        // The maintainer must learn when to start the thread again for scrubbing.
-        let on_end = move || _ = on_end.get().inspect(|wake| wake());
-        Queue { thread: Some(OnDemandThread::new(name, MAX_IDLE, work, on_end)), ..queue }
-    }
-
-    /// After a failure, [`Background::start_if_due`] retries.
-    fn start(&mut self) {
-        if let Some(Err(error)) = self.thread.as_mut().map(OnDemandThread::start) {
-            static WARNING: Once = Once::new();
-            WARNING.call_once(
-                || tracing::warn!(%error, "could not start a thread; compaction and scrubbing wait for it"),
-            );
-        }
-    }
-
-    /// The time until a thread that is not running has work.
-    fn start_delay(&self) -> Option<Duration> {
-        let delay = |work: &mut ThreadWorker| work.has_job().then_some(Duration::ZERO).or(work.worker.wait());
-        self.thread.as_ref()?.if_stopped(delay)?
+    fn with_thread(kind: Kind, on_done: &OnDone) -> io::Result<Queue> {
+        let ((queue, mut worker), on_done) = (Queue::without_thread(), Arc::clone(on_done));
+        let thread = threads::spawn(kind, move || {
+            let mut counted = thread_cpu_nanos();
+            while let Some(has_result) = worker.run_one(worker.wait().unwrap_or(Duration::MAX)) {
+                if kind != Kind::Background {
+                    let before = std::mem::replace(&mut counted, thread_cpu_nanos());
+                    URGENT_CPU_NANOS.fetch_add(counted - before, Ordering::Relaxed);
+                }
+                on_done.get().filter(|_| has_result).inspect(|wake| wake());
+            }
+        })?;
+        Ok(Queue { thread: Some(thread), ..queue })
     }
 }
 
@@ -114,19 +118,18 @@ impl Drop for Background {
         if self.joins_on_drop {
             // Dropping the queues ends the threads.
             let threads: Vec<_> = self.queues.drain(..).filter_map(|queue| queue.thread).collect();
-            threads.into_iter().for_each(|mut thread| thread.join());
+            threads.into_iter().for_each(|thread| _ = thread.join());
         }
     }
 }
 
 impl Background {
-    pub(super) fn with_threads() -> Background {
+    pub(super) fn with_threads() -> io::Result<Background> {
+        priority::enable();
         let on_done = OnDone::default();
-        let queues = vec![
-            Queue::with_thread("graven-background", Some(priority::BACKGROUND), &on_done),
-            Queue::with_thread("graven-compact", None, &on_done),
-        ];
-        Background::new(queues, on_done)
+        let queues =
+            vec![Queue::with_thread(Kind::Background, &on_done)?, Queue::with_thread(Kind::Job, &on_done)?];
+        Ok(Background::new(queues, on_done))
     }
 
     pub(super) fn without_thread() -> (Background, Worker) {
@@ -137,7 +140,7 @@ impl Background {
     fn new(queues: Vec<Queue>, on_done: OnDone) -> Background {
         Background {
             queues,
-            is_compaction_overdue: false,
+            is_urgent: false,
             joins_on_drop: false,
             hashing: false,
             waiting: None,
@@ -145,19 +148,6 @@ impl Background {
             skips_hashes: false,
             on_done,
         }
-    }
-
-    /// The time until [`Background::start_if_due`] has work, unless a thread ends.
-    pub(super) fn start_delay(&self) -> Option<Duration> {
-        self.queues.iter().filter_map(Queue::start_delay).min()
-    }
-
-    /// Call it in each step.
-    pub(super) fn start_if_due(&mut self) {
-        self.queues
-            .iter_mut()
-            .filter(|queue| queue.start_delay() == Some(Duration::ZERO))
-            .for_each(Queue::start);
     }
 
     /// Computes the hash at a compaction. No record may be removed until it is done. At most one hash is queued: if
@@ -203,11 +193,9 @@ impl Background {
     }
 
     fn submit(&mut self, job: Job) {
-        let is_urgent = self.is_compaction_overdue && !matches!(job, Job::Scrub(_));
+        let is_urgent = self.is_urgent && !matches!(job, Job::Scrub(_));
         let index = if is_urgent { self.queues.len() - 1 } else { 0 };
-        let queue = &mut self.queues[index];
-        queue.jobs.send(job).unwrap_or_else(|_| panic!("the background thread panicked"));
-        queue.start();
+        self.queues[index].jobs.send(job).unwrap_or_else(|_| panic!("the background thread panicked"));
     }
 
     pub(super) fn is_hashing(&self) -> bool {
@@ -238,45 +226,15 @@ impl Background {
     }
 }
 
-/// A [`Worker`] on a thread of its own.
-struct ThreadWorker {
-    worker: Worker,
-    niceness: Option<i32>,
-    on_done: OnDone,
-}
-
-impl ThreadWork for ThreadWorker {
-    fn run(&mut self, max_idle: Duration) {
-        if let Some(niceness) = self.niceness {
-            priority::lower(niceness);
-        }
-        // After a slice of scrubbing, no job is expected.
-        let mut linger = Duration::ZERO;
-        loop {
-            let slice_in = self.worker.wait().filter(|wait| *wait <= max_idle);
-            match self.worker.run_one(slice_in.unwrap_or(linger)) {
-                Some(true) => {
-                    self.on_done.get().inspect(|wake| wake());
-                    linger = max_idle;
-                }
-                Some(false) if slice_in.is_some() => {}
-                Some(false) | None => return,
-            }
-        }
-    }
-
-    fn has_job(&mut self) -> bool {
-        self.worker.work.has_job()
-    }
-}
-
 /// Runs the jobs, and scrubs while there is none.
 pub(crate) struct Worker {
-    work: JobReceiver<Job>,
+    work: Receiver<Job>,
     report: Sender<Done>,
     scrubber: Option<Box<Scrubber>>,
     /// The store's revision at the last read-ahead of a compaction.
     seen_revision: i64,
+    /// See [`engine::BackgroundWriter::fallback`].
+    pub(super) write: Option<Box<dyn Fn() + Send>>,
 }
 
 impl Worker {
@@ -288,6 +246,7 @@ impl Worker {
     /// Runs a job that arrives within `timeout`, or else a slice that is due. Returns whether it has taken a job or has a
     /// result for the maintainer, and `None` once that is dropped.
     pub(crate) fn run_one(&mut self, timeout: Duration) -> Option<bool> {
+        self.write.iter().for_each(|write| write());
         let done = match self.work.recv_timeout(timeout) {
             Ok(Job::Hash { before, reader, revision, hashes }) => {
                 Done::Hash(hashes.compute(before, &reader, revision))

@@ -18,7 +18,6 @@ use super::events::Event;
 use super::long_views::LongViews;
 use super::memory_pressure::MemoryPressure;
 use super::observer::Observer;
-use super::priority;
 use super::scrub::{Corruption, ScrubParts, Scrubber};
 use crate::events;
 use crate::kv::{CompactionHashes, StoreSizes};
@@ -60,6 +59,10 @@ pub struct Maintainer {
     compacting_since: Option<Instant>,
     /// The pending compaction has stopped writes, which is logged once.
     was_compaction_behind: bool,
+    /// A caller waits until the pending compaction has removed its records.
+    is_compaction_awaited: bool,
+    /// As readers were last told.
+    is_erasing: bool,
     /// The log is durable up to this index.
     log_durable: u64,
     /// A checkpoint that waits until the log is durable up to its applied index (rule checkpoint-after-log).
@@ -75,7 +78,7 @@ pub struct Maintainer {
 }
 
 impl Maintainer {
-    /// The writer and background threads start when they have work.
+    /// Starts the writer and the two background threads.
     #[doc(hidden)]
     pub fn spawn(
         options: Options,
@@ -83,19 +86,23 @@ impl Maintainer {
         memory: Arc<MemoryPressure>,
         observer: Arc<dyn Observer>,
     ) -> io::Result<Maintainer> {
-        Ok(Maintainer::with_background(options, clock, memory, observer, Background::with_threads()))
+        let mut maintainer =
+            Maintainer::with_background(options, clock, memory, observer, Background::with_threads()?);
+        maintainer.writer.keep_thread().map(|()| maintainer)
     }
 
-    /// The first write starts the writer thread, which calls `wake` after each one. The caller runs the worker.
+    /// The first write starts the writer thread, which calls `wake` after each one. The caller runs the worker,
+    /// which also writes while that thread cannot start.
     pub(crate) fn with_worker(
         options: Options,
         clock: Clock,
         observer: Arc<dyn Observer>,
         wake: impl Fn() + Send + Sync + 'static,
     ) -> (Maintainer, Worker) {
-        let (background, worker) = Background::without_thread();
+        let (background, mut worker) = Background::without_thread();
         let maintainer = Maintainer::with_background(options, clock, Arc::default(), observer, background);
         maintainer.writer.on_done(wake);
+        worker.write = Some(maintainer.writer.fallback());
         (maintainer, worker)
     }
 
@@ -113,12 +120,7 @@ impl Maintainer {
         let engine =
             engine::Maintainer::new(checkpoints, auto_defragment.then(|| AutoDefragment::new(now)), now);
         let writes = Arc::clone(&observer);
-        let writer = BackgroundWriter::on_demand(
-            "graven-writer",
-            engine.rate(),
-            || priority::lower(priority::WRITER),
-            move |event| writes.writer(event),
-        );
+        let writer = BackgroundWriter::on_demand(engine.rate(), move |event| writes.writer(event));
         Maintainer {
             engine,
             writer,
@@ -134,6 +136,8 @@ impl Maintainer {
             memory,
             compacting_since: None,
             was_compaction_behind: false,
+            is_compaction_awaited: false,
+            is_erasing: false,
             log_durable: u64::MAX,
             held_checkpoint: None,
             full_bytes: checkpoints.full(),
@@ -217,6 +221,12 @@ impl Maintainer {
         self.background.hash(reader.view(), reader, revision, hashes);
     }
 
+    /// The rest of the compaction runs at the priority of requests.
+    pub(crate) fn await_compaction(&mut self) {
+        self.is_compaction_awaited = true;
+        self.background.is_urgent = true;
+    }
+
     /// Whether a compaction's hash is being computed.
     pub fn is_hashing(&self) -> bool {
         self.background.is_hashing()
@@ -287,8 +297,15 @@ impl Maintainer {
         if let Some(wake) = self.wake.get() {
             store.wake_on_verification(wake);
         }
-        self.background.start_if_due();
-        self.background.is_compaction_overdue = self.engine.is_compaction_overdue(store);
+        let is_erasing = self.erasure.is_running() || self.engine.is_erasing();
+        if std::mem::replace(&mut self.is_erasing, is_erasing) != is_erasing {
+            store.reader().set_erasing(is_erasing);
+        }
+        self.is_compaction_awaited &= store.compaction_pending() || self.is_hashing();
+        self.background.is_urgent = self.is_compaction_awaited
+            || is_erasing
+            || self.is_out_of_space()
+            || self.engine.is_compaction_overdue(store);
         let mut read = None;
         while let Some(completion) = self.background.collect()? {
             match completion {
@@ -354,12 +371,12 @@ impl Maintainer {
         let is_busy = self.holds_checkpoint()
             || self.is_hashing()
             || self.is_defragmenting()
+            || self.is_erasing
             || self.defragmented.is_some()
             || self.scrubber.is_some()
             || self.log_corruption.is_some()
             || self.long_views.has_views();
-        let idle_time = if is_busy { Duration::ZERO } else { self.engine.idle_time((self.clock)()) };
-        self.background.start_delay().map_or(idle_time, |delay| delay.min(idle_time))
+        if is_busy { Duration::ZERO } else { self.engine.idle_time((self.clock)()) }
     }
 
     /// See [`engine::Maintainer::memory_read_ahead`].

@@ -33,6 +33,8 @@ mod scrub_rate;
 
 pub use crate::deprecated::Parts;
 pub(crate) use background::Worker;
+#[doc(hidden)]
+pub use background::urgent_cpu_time;
 pub use engine::CheckpointPolicy;
 #[doc(hidden)]
 pub use erasure::ErasureFailure;

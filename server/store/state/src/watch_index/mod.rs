@@ -76,6 +76,7 @@ impl<T: Copy + Eq> Index<T> {
                 Some(interval) => self.ranges.remove(&interval),
                 None => _ = self.exact.remove(&range.start),
             }
+            self.exact.shrink_to(4 * self.exact.len().max(64));
         }
     }
 

@@ -9,19 +9,19 @@ impl Background {
 }
 
 #[test]
-fn a_job_starts_the_thread_whose_priority_it_needs() {
+fn a_job_runs_on_the_thread_whose_priority_it_needs() {
     let file = engine::OsFile::new(fake_disk::memory_file());
     let mut store = engine::Store::open(Arc::new(file), engine::Options::default()).unwrap();
     store.require_read_ahead();
-    for (is_overdue, name) in [(false, "graven-background"), (true, "graven-compact")] {
-        let (mut background, (wake, woken)) = (Background::with_threads(), channel());
+    for (is_urgent, name) in [(false, "graven-background"), (true, "graven-job")] {
+        let (mut background, (wake, woken)) = (Background::with_threads().unwrap(), channel());
         background.on_done.get_or_init(|| Box::new(move || _ = wake.send(thread::current())));
-        let mut threads = background.queues.iter().flat_map(|queue| &queue.thread);
-        assert!(threads.all(|thread| thread.if_stopped(|_| ()).is_some()));
-        background.is_compaction_overdue = is_overdue;
+        let counted = urgent_cpu_time();
+        background.is_urgent = is_urgent;
         background.joins_on_drop = true;
         background.warm(store.repack_read_ahead(5).unwrap(), store.reader());
         assert_eq!(woken.recv().unwrap().name(), Some(name));
+        assert!(!is_urgent || urgent_cpu_time() > counted);
         assert!(matches!(background.collect(), Ok(Some(Completion::Warmed(_)))));
     }
 }
