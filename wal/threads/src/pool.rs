@@ -49,7 +49,7 @@ impl Pool {
         loop {
             if state.starting > 0 {
                 state = wait(&self.0.has_changed, state);
-            } else if state.threads < state.required {
+            } else if state.threads < state.required && !state.is_closed {
                 self.start_thread(state)?;
                 state = self.0.state();
             } else {
@@ -96,6 +96,15 @@ impl Pool {
         state.starting -= 1;
         self.0.has_changed.notify_all();
         result
+    }
+
+    /// Undoes [`Pool::keep`] for the threads beyond `count`. They end when they are idle.
+    pub fn keep_at_most(&self, count: usize) {
+        let mut state = self.0.state();
+        if state.required > count {
+            state.required = count;
+            state.sleeping.iter().for_each(|thread| thread.notify_one());
+        }
     }
 
     /// Waits for the queued jobs, and for the end of the threads. A job of this pool must not call it.
