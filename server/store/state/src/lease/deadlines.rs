@@ -96,6 +96,7 @@ impl Deadlines {
     /// Returns whether the lease existed.
     pub(super) fn revoked(&mut self, id: i64) -> bool {
         let Some(lease) = self.leases.remove(&id) else { return false };
+        self.leases.shrink_to(4 * self.leases.len().max(64));
         if let Some(at) = lease.check_at {
             self.queue.remove(&(at, id));
         }
