@@ -1,5 +1,6 @@
 //! The HTTP client for object stores, and the CAs that it trusts. Certificates are verified as on all other ports.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -35,16 +36,14 @@ struct Resolver;
 impl Resolve for Resolver {
     fn resolve(&self, name: Name) -> Resolving {
         let found = DnsResolver::resolve(self, name.as_str());
-        Box::pin(async { Ok(Box::new(found.await?.into_iter().map(|ip| (ip, 0).into())) as Addrs) })
+        Box::pin(async { Ok(Box::new(found.await?.into_iter().map(|ip| SocketAddr::new(ip, 0))) as Addrs) })
     }
 }
 
 impl DnsResolver for Resolver {
     fn resolve(&self, host: &str) -> DnsFuture {
         let authority = format!("{host}:0");
-        Box::pin(
-            async move { Ok(dial::lookup_host(&authority).await?.iter().map(|found| found.ip()).collect()) },
-        )
+        Box::pin(async move { Ok(dial::lookup_host(&authority).await?.iter().map(SocketAddr::ip).collect()) })
     }
 }
 
