@@ -1,7 +1,7 @@
 //! `graven_stage_cpu_seconds_total`: the CPU time of each serial stage of a write.
 //!
-//! Replication counts the stages that move between its workers. The other stages are single threads, whose CPU time
-//! the kernel counts, and that is read at each scrape and when such a thread ends.
+//! Replication and overdue compactions count their own time. The other stages are threads with a name of their own,
+//! whose CPU time the kernel counts. That is read at each scrape and when such a thread ends.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -13,12 +13,8 @@ use super::process::{ThreadTime, thread_times};
 const NAME: &str = "graven_stage_cpu_seconds_total";
 
 /// Each stage that is a thread, and the thread's name as the kernel truncates it.
-const THREADS: [(&str, &str); 4] = [
-    ("writer", "graven-writer"),
-    ("background", "graven-backgrou"),
-    ("compact", "graven-compact"),
-    ("peers", "graven-peers"),
-];
+const THREADS: [(&str, &str); 3] =
+    [("writer", "graven-writer"), ("background", "graven-backgrou"), ("peers", "graven-peers")];
 
 /// Like the `process_*` metrics, it covers all members of the process.
 static TOTALS: LazyLock<Mutex<ThreadTotals>> = LazyLock::new(Mutex::default);
@@ -33,7 +29,11 @@ struct ThreadTotals {
 
 /// From now on, a thread that starts and ends between two scrapes is counted too.
 pub(crate) fn count_ending_threads() {
-    threads::before_each_ends(|_| _ = thread_totals());
+    threads::before_each_ends(|kind| {
+        if THREADS.iter().any(|(_, name)| kind.name().starts_with(name)) {
+            thread_totals();
+        }
+    });
 }
 
 fn thread_totals() -> [Duration; THREADS.len()] {
@@ -47,7 +47,8 @@ pub(crate) fn render_stages(of_workers: &[(&'static str, Duration)], out: &mut S
     let of_threads = THREADS.iter().zip(thread_totals()).map(|((stage, _), total)| (*stage, total));
     let help = "CPU time of each stage of a write that only one core can run at a time.";
     let _ = writeln!(out, "# HELP {NAME} {help}\n# TYPE {NAME} counter");
-    for (stage, total) in of_workers.iter().copied().chain(of_threads) {
+    let compact = ("compact", state::maintenance::urgent_cpu_time());
+    for (stage, total) in of_workers.iter().copied().chain(of_threads).chain([compact]) {
         let _ = writeln!(out, "{NAME}{{stage=\"{stage}\"}} {}", total.as_secs_f64());
     }
 }
@@ -89,12 +90,12 @@ mod tests {
         threads.update(&[thread(2, "graven-writer", 3), thread(3, "graven-peers", 1)]);
         threads.update(&[thread(1, "loop-0", 9)]);
         threads.update(&[thread(4, "graven-writer", 1)]);
-        assert_eq!(threads.totals.map(|total| total.as_secs()), [4, 0, 0, 1]);
+        assert_eq!(threads.totals.map(|total| total.as_secs()), [4, 0, 1]);
     }
 
     #[test]
     fn a_thread_is_found_by_its_truncated_name() {
-        let thread = std::thread::Builder::new().name("graven-background".into()).spawn(thread_times);
+        let thread = threads::spawn(threads::Kind::Background, thread_times);
         assert!(thread.unwrap().join().unwrap().iter().any(|thread| thread.name == THREADS[1].1));
     }
 
@@ -103,6 +104,6 @@ mod tests {
         let mut text = String::new();
         render_stages(&[("apply", Duration::from_millis(1500))], &mut text);
         assert!(text.contains("\ngraven_stage_cpu_seconds_total{stage=\"apply\"} 1.5\n"), "{text}");
-        assert_eq!(text.lines().count(), 2 + 1 + THREADS.len());
+        assert_eq!(text.lines().count(), 2 + 2 + THREADS.len());
     }
 }

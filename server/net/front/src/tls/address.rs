@@ -55,7 +55,7 @@ async fn resolves_to(hosts: &[&str], peer: IpAddr) -> bool {
 
 async fn check_reverse(hosts: &[&str], peer: IpAddr, reverse_lookup: ReverseLookup) -> Result<(), String> {
     let names =
-        tokio::task::spawn_blocking(move || reverse_lookup(peer)).await.map_err(io::Error::from).flatten();
+        dial::lookups().call(move || reverse_lookup(peer)).await.unwrap_or(Err(io::ErrorKind::Other.into()));
     let names = names.map_err(|error| format!("reverse lookup of {peer}: {error}"))?;
     let matches = |host: &str, name: &str| match host.starts_with("*.") {
         true => name.ends_with(&host[1..]),
