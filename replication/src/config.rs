@@ -123,7 +123,7 @@ impl Limits {
     /// The pending bytes up to which a proposal of `bytes` is accepted, when `waiting` bytes are pending already. Large
     /// proposals leave an eighth to small ones.
     pub(crate) fn pending_bytes_for(&self, bytes: usize, waiting: usize) -> usize {
-        let is_limited = bytes > SMALL_PROPOSAL_BYTES && waiting > 0;
+        let is_limited = bytes > LARGE_PROPOSAL_BYTES && waiting > 0;
         self.pending_bytes - if is_limited { self.pending_bytes / 8 } else { 0 }
     }
 
@@ -143,8 +143,10 @@ impl Limits {
     }
 }
 
-/// A proposal up to this size is accepted while larger ones have used up their share of the pending bytes.
-const SMALL_PROPOSAL_BYTES: usize = 16 << 10;
+/// A large proposal leaves a share of the pending bytes to smaller ones. It gains nothing from a shared batch, so it is
+/// copied into its own before the queue is locked.
+#[doc(hidden)]
+pub const LARGE_PROPOSAL_BYTES: usize = 16 << 10;
 
 /// A larger in-flight window only fills queues.
 const MAX_INFLIGHT_BYTES: u64 = 16 << 20;

@@ -119,7 +119,7 @@ pub mod witness;
 #[cfg(test)]
 use driver::tests::scheduler as sync;
 
-pub use config::{Bootstrap, Config, FailStop, Identity, InitialMember, Limits};
+pub use config::{Bootstrap, Config, FailStop, Identity, InitialMember, LARGE_PROPOSAL_BYTES, Limits};
 pub use consistency::{LogRange, check_entry};
 #[cfg(feature = "raft")]
 #[doc(hidden)]

@@ -30,6 +30,7 @@ pub fn probe_system_calls() {
             Err(error) => format!("cannot start a child process that tries the call: {error}"),
         };
         warn!(
+            name: "routine",
             call = call.name(),
             reason,
             "running without an optional system call, which a filter such as SystemCallFilter may forbid"

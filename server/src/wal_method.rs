@@ -50,7 +50,12 @@ pub(crate) fn choose(
                 );
             }
             Err(reason) => {
-                warn!(method = row.method.name(), reason, "a durable-write method of the log can't be used");
+                warn!(
+                    name: "routine",
+                    method = row.method.name(),
+                    reason,
+                    "a durable-write method of the log can't be used"
+                );
             }
         }
     }

@@ -40,6 +40,8 @@ pub(super) struct CompactionLag {
     /// How far the limit may rise in a small store.
     pub(super) min_rise_bytes: u64,
     pub(super) min_rate: u64,
+    /// Whether the last step has stopped writes only for the compaction.
+    pub(super) stops_writes: bool,
     last_step: Instant,
     /// Set while a compaction is pending.
     limits: Option<Limits>,
@@ -83,6 +85,7 @@ impl CompactionLag {
             min_growth_bytes: MIN_GROWTH_BYTES,
             min_rise_bytes: MIN_GROWTH_BYTES,
             min_rate: MIN_RATE,
+            stops_writes: false,
             last_step: now,
             limits: None,
             appended_bytes: 0,

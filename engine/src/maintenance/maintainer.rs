@@ -189,6 +189,12 @@ impl Maintainer {
         self.lag.is_behind(store)
     }
 
+    /// Whether only a compaction has made the last step report [`MemoryPressure::Full`].
+    #[doc(hidden)]
+    pub fn is_pressure_due_to_compaction(&self) -> bool {
+        self.lag.stops_writes
+    }
+
     /// Whether the compaction is so far behind that these writes may have to wait for more than half a second.
     #[doc(hidden)]
     pub fn is_history_at_hard_limit(&self, store: &Store) -> bool {
@@ -312,8 +318,9 @@ impl Maintainer {
         let dirty_bytes = store.checkpoint_backlog().dirty_bytes;
         self.lag.observe(store, now);
         output.memory = self.memory_pressure(store);
-        if self.lag.is_behind(store) {
-            output.memory = output.memory.max(MemoryPressure::Full);
+        self.lag.stops_writes = output.memory < MemoryPressure::Full && self.lag.is_behind(store);
+        if self.lag.stops_writes {
+            output.memory = MemoryPressure::Full;
         }
         let needed_rate = self.inflow.needed_rate(store.appended_bytes(), now);
         self.rate.store(self.schedule.policy().rate(dirty_bytes).max(needed_rate), Ordering::Relaxed);

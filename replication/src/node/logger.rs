@@ -31,6 +31,7 @@ pub(super) fn leader_changed(id: u64, before: u64, Leadership { leader, term, ..
 /// The heartbeat for member `to` is `late`, by more than its interval.
 pub(crate) fn heartbeat_late(to: u64, interval: Duration, late: Duration) {
     warn!(
+        name: "slow-request",
         to = format_args!("{to:x}"),
         heartbeat_interval = ?interval,
         expected_duration = ?(2 * interval),
@@ -53,7 +54,7 @@ impl Drain for ToTracing {
                 each_line(|line| error!(target: "raft", "{line}"));
             }
             Level::Warning if enabled!(target: "raft", Tracing::WARN) => {
-                each_line(|line| warn!(target: "raft", "{line}"));
+                each_line(|line| warn!(name: "starting", target: "raft", "{line}"));
             }
             Level::Info if enabled!(target: "raft", Tracing::INFO) => {
                 each_line(|line| info!(target: "raft", "{line}"));

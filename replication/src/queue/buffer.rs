@@ -12,7 +12,7 @@ use super::proposer::Rejected;
 use super::{INITIAL_BATCH_BYTES, Queue};
 use crate::entry::ENTRY_OVERHEAD;
 use crate::proposals::batch::{Caller, ProposalBatch};
-use crate::state_machine::SpaceEffect;
+use crate::state_machine::{RejectReason, SpaceEffect};
 
 /// The size of a batch, unless one proposal is larger. The allocator maps much larger buffers anew each time.
 const MAX_BUFFER_BYTES: usize = 96 << 10;
@@ -91,7 +91,11 @@ impl<T> fmt::Debug for ProposalBuffer<T> {
 }
 
 impl<T> Queue<T> {
-    pub(super) fn propose_all(&self, buffer: &mut ProposalBuffer<T>, mut reject: impl FnMut(Rejected<T>)) {
+    pub(super) fn propose_all(
+        &self,
+        buffer: &mut ProposalBuffer<T>,
+        mut reject: impl FnMut(Rejected<T>, Option<(Vec<u8>, SpaceEffect)>),
+    ) {
         if buffer.is_empty() {
             return;
         }
@@ -110,7 +114,7 @@ impl<T> Queue<T> {
         });
         let Err(why) = put else { return };
         for caller in batches.drain(..).flat_map(ProposalBatch::into_callers) {
-            reject(self.cancel_reservation(caller.length(), Some(caller.ticket), why));
+            reject(self.cancel_reservation(caller.length(), Some(caller.ticket), why), None);
         }
     }
 
@@ -133,13 +137,17 @@ impl<T> Queue<T> {
     fn reserve_each(
         &self,
         batch: ProposalBatch<T>,
-        reject: &mut impl FnMut(Rejected<T>),
+        reject: &mut impl FnMut(Rejected<T>, Option<(Vec<u8>, SpaceEffect)>),
     ) -> Option<ProposalBatch<T>> {
         let mut reasons = Vec::new();
         let (kept, removed, _) = batch.retain(|proposal, effect, _| {
-            self.reserve(proposal.len(), effect).map_err(|why| reasons.push(why)).is_ok()
+            let copy = |why| (why == RejectReason::TooMany).then(|| (proposal.to_vec(), effect));
+            self.reserve(proposal.len(), effect).map_err(|why| reasons.push((why, copy(why)))).is_ok()
         });
-        removed.into_iter().zip(reasons).for_each(|(ticket, why)| reject(Rejected { ticket, why }));
+        removed
+            .into_iter()
+            .zip(reasons)
+            .for_each(|(ticket, (why, copy))| reject(Rejected { ticket, why }, copy));
         kept
     }
 }
@@ -150,7 +158,6 @@ mod tests {
     use crate::config::Limits;
     use crate::driver::tests::scheduler;
     use crate::queue::Inputs;
-    use crate::state_machine::RejectReason;
 
     /// Hands over proposals of these sizes. Returns the rejections, and the number of proposals in each queued batch.
     fn turn(
@@ -162,7 +169,7 @@ mod tests {
             buffer.push(&vec![1; *size][..], ticket, SpaceEffect::Needs);
         }
         let (mut rejections, mut taken) = (Vec::new(), Inputs::default());
-        queue.propose_all(buffer, |Rejected { ticket, why }| rejections.push((ticket, why)));
+        queue.propose_all(buffer, |Rejected { ticket, why }, _| rejections.push((ticket, why)));
         queue.take(&mut taken);
         assert!(buffer.is_empty());
         (rejections, taken.proposals.iter().map(ProposalBatch::count).collect())

@@ -17,7 +17,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use bytes::Buf;
 use mutants::fault;
 
-use crate::config::Limits;
+use crate::config::{LARGE_PROPOSAL_BYTES, Limits};
 use crate::due::Due;
 use crate::entry::ENTRY_OVERHEAD;
 use crate::membership::MembershipChange;
@@ -178,8 +178,6 @@ pub(crate) struct Queue<T> {
 const INITIAL_BATCH_BYTES: usize = 1 << 10;
 /// Lists of callers that are kept for reuse.
 pub(crate) const MAX_SPARE_CALLERS: usize = 4;
-/// A proposal of this size is copied into its own batch before the queue is locked.
-const LARGE_PROPOSAL_BYTES: usize = 16 << 10;
 
 impl<T> Queue<T> {
     pub(crate) fn new(limits: Limits) -> Queue<T> {
@@ -289,7 +287,7 @@ impl<T> Queue<T> {
         let max_bytes = self.current_limits().pending_bytes_for(bytes, waiting);
         if count >= self.limits.pending || waiting.saturating_add(bytes) > max_bytes {
             self.release(1, bytes);
-            self.rejected.fetch_add(1, Ordering::Relaxed);
+            // It does not count as failed, because its caller may wait for room.
             return Err(RejectReason::TooMany);
         }
         Ok(())

@@ -39,6 +39,18 @@ impl<T> Proposer<T> {
         self.queue.memory_bytes.store(bytes, std::sync::atomic::Ordering::Relaxed);
     }
 
+    /// The proposals that were queued and have not ended. Unlike the status, it needs no step of raft.
+    #[doc(hidden)]
+    pub fn pending(&self) -> usize {
+        self.queue.pending()
+    }
+
+    /// The limit for their bytes, at the current memory of the process.
+    #[doc(hidden)]
+    pub fn max_pending_bytes(&self) -> usize {
+        self.queue.current_limits().pending_bytes
+    }
+
     /// Proposes opaque bytes. They are copied once, into the buffer that the log writes from.
     pub fn propose(&self, proposal: impl Buf, ticket: T, effect: SpaceEffect) -> Result<(), Rejected<T>> {
         self.queue.propose(proposal, ticket, effect, Wake::Worker)
@@ -51,9 +63,13 @@ impl<T> Proposer<T> {
     }
 
     /// Like `propose` for each proposal of the buffer, in order, but with one lock and one update of the counters.
-    /// `reject` gets those that are not queued. The buffer is empty afterwards.
+    /// `reject` gets those that are not queued, with the proposal after `TooMany`. The buffer is empty afterwards.
     #[doc(hidden)]
-    pub fn propose_all(&self, buffer: &mut ProposalBuffer<T>, reject: impl FnMut(Rejected<T>)) {
+    pub fn propose_all(
+        &self,
+        buffer: &mut ProposalBuffer<T>,
+        reject: impl FnMut(Rejected<T>, Option<(Vec<u8>, SpaceEffect)>),
+    ) {
         self.queue.propose_all(buffer, reject);
     }
 

@@ -81,6 +81,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         let (applied_index, leader_commit_index) = (self.applied.index, self.lag.leader_commit);
         match lag {
             Some(cause) => tracing::warn!(
+                name: "starting",
                 %cause,
                 applied_index,
                 leader_commit_index,

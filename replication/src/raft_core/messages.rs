@@ -265,7 +265,12 @@ impl<S: ReplicatedState> RaftCore<S> {
         if !why.is_expected() && self.warned.len() < MAX_WARNED_SENDERS && !self.warned.contains_key(&sender)
         {
             self.warned.insert(sender, self.tick);
-            tracing::warn!(from = format_args!("{sender:x}"), %why, "dropped a message from a peer");
+            tracing::warn!(
+                name: "starting",
+                from = format_args!("{sender:x}"),
+                %why,
+                "dropped a message from a peer"
+            );
         } else {
             tracing::debug!(from = format_args!("{sender:x}"), %why, "dropped a message from a peer");
         }

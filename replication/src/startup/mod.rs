@@ -200,7 +200,11 @@ impl Log {
             return Err(Error::Metadata("its segments belong to different members".to_owned()));
         }
         if let Some(torn) = &recovered.torn_tail {
-            tracing::warn!(?torn, "truncated a torn, unacknowledged write at the end of the log");
+            tracing::warn!(
+                name: "starting",
+                ?torn,
+                "truncated a torn, unacknowledged write at the end of the log"
+            );
         }
         let hard_state =
             recovered.hard_state.map(|hs| HardState { term: hs.term, vote: hs.vote, commit: hs.commit });

@@ -322,6 +322,7 @@ impl Apply for Applier {
         let was_proposed =
             matches!(why, RejectReason::Overwritten | RejectReason::LeaderChanged | RejectReason::Stopped);
         self.finisher.rejected(&waiter, was_proposed);
+        self.handles.metrics.proposal_rejected(why, waiter.since);
         match waiter.ticket {
             // Bypass the batch: a rejection may come without one, and the batch is not published yet.
             Ticket::Call(id) | Ticket::Login { call: id, .. } => {

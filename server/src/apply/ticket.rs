@@ -78,3 +78,11 @@ pub struct Waiter {
     /// When the request arrived.
     pub since: Instant,
 }
+
+impl Waiter {
+    /// [`CallId::none`] if no client waits.
+    #[inline]
+    pub(crate) fn call(&self) -> CallId {
+        self.ticket.caller().unwrap_or_default()
+    }
+}

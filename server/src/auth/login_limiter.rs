@@ -155,6 +155,7 @@ impl LoginLimiter {
     pub(super) fn is_repeated_failure(&self, attempt: &LoginAttempt, now: Instant) -> bool {
         let mut state = self.state();
         let last_tried = state.wrong_passwords.get_mut(&attempt.fingerprint);
+        let last_tried = last_tried.filter(|last_tried| **last_tried + WRONG_PASSWORD_TTL > now);
         last_tried.map(|last_tried| *last_tried = now).is_some() && state.admits(attempt, now)
     }
 
@@ -238,6 +239,13 @@ mod tests {
     }
 
     /// A million attempts in ten seconds, from one address and from a hundred.
+    #[test]
+    fn a_wrong_password_is_forgotten_without_a_sweep() {
+        let (limiter, now, wrong) = (LoginLimiter::default(), Instant::now(), attempt("root", 1, 1));
+        assert!(is_compared(&limiter, &wrong, now) && limiter.is_repeated_failure(&wrong, now));
+        assert!(!limiter.is_repeated_failure(&wrong, now + WRONG_PASSWORD_TTL));
+    }
+
     #[test]
     fn s18_checks_ten_wrong_passwords_a_second() {
         for (addresses, max) in [(1, 20 + 10 * 5), (100, 10 + 10 * 10)] {

@@ -135,6 +135,8 @@ pub struct Config {
     pub notes: Vec<ConfigNote>,
 }
 
+const DEFAULT_NAME_WARNING: &str = "the server is using default name; --name sets another";
+
 impl Config {
     /// Validates the flags and converts them.
     pub fn from_flags(flags: &Flags) -> Result<Config, ConfigError> {
@@ -142,7 +144,7 @@ impl Config {
         let logging = Logging::from_flags(flags)?;
         let name = flags.text("name").to_owned();
         if name == "default" {
-            warnings.push("the server is using default name; --name sets another".to_owned());
+            warnings.push(DEFAULT_NAME_WARNING.to_owned());
         }
         let cores = cores::from_flags(flags)?;
         let clients = Clients::from_flags(flags, cores, &mut warnings)?;
@@ -188,7 +190,10 @@ impl Config {
     pub fn log_notes(&self) {
         self.notes.iter().for_each(ConfigNote::log);
         for warning in &self.warnings {
-            tracing::warn!("{warning}");
+            match warning.as_str() {
+                DEFAULT_NAME_WARNING => tracing::warn!(name: "routine", "{warning}"),
+                _ => tracing::warn!("{warning}"),
+            }
         }
     }
 }

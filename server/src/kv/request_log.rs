@@ -229,6 +229,7 @@ impl RequestStats {
         let Phases { queue, sync, apply, send } = phases;
         let (spent, now) = (queue + sync + apply + send, SystemTime::now());
         warn!(
+            name: "slow-request",
             "start time" = events::time(now.checked_sub(spent).unwrap_or(now)),
             "time spent" = ?spent,
             remote = client.map_or("No remote client info.".to_owned(), |address| address.to_string()),
@@ -292,6 +293,7 @@ pub(crate) fn warn_slow_read(
         }
     });
     warn!(
+        name: "slow-request",
         ?took,
         expected_duration = ?expected,
         prefix = if kind == Request::Range { "read-only range " } else { "read-only txn " },
@@ -313,6 +315,7 @@ pub(crate) fn warn_slow_apply(
 ) {
     let size = response.ok().flatten().map(|frame| format!("size:{}", message_bytes(frame)));
     warn!(
+        name: "slow-request",
         ?took,
         expected_duration = ?expected,
         prefix = "",

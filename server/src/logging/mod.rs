@@ -104,7 +104,8 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Lines {
         let line = Line::new(self.format, SystemTime::now(), event.metadata(), &fields);
         if let Some(record) = RECORD.get().filter(|_| line.level <= Level::WARN) {
             let kind = if line.level == Level::WARN { "warning" } else { "error" };
-            record.add_event(kind, &line.caller, fields.message(), || fields.without_keys());
+            let source = diagnosis::LogCode::source(&line.caller, event.metadata().name());
+            record.add_event(kind, &source, fields.message(), || fields.without_keys());
         }
         if !self.writes(event.metadata()) {
             return;

@@ -120,7 +120,7 @@ fn report(writes: Writes, stall: Stall, limit: Duration) {
         (Writes::Database, Stall::Lasting(_)) => "slow write of the database: it still hangs",
         (Writes::Database, Stall::Over(_)) => "slow write of the database",
     };
-    tracing::warn!(?took, "expected-duration" = ?limit, "{message}");
+    tracing::warn!(name: "slow-request", ?took, "expected-duration" = ?limit, "{message}");
 }
 
 /// Decides which stalls to report.

@@ -173,6 +173,8 @@ impl Member {
                 self.next_poll(interval, self.idle_interval_with_peers().max(interval)).await;
             }
             availability.is_stalled.store(is_stalled(&self.members.get(), &self.log_disk), Ordering::Relaxed);
+            // Only the probes need the result.
+            let _ = self.check_write_progress();
             let unavailable = self.unavailable();
             let mut has_changed = unavailable.is_some() != unavailable_since.is_some();
             if has_changed {

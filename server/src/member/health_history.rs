@@ -120,14 +120,22 @@ impl Readings {
             self.leader_losses.extend((before > 0).then_some((now, rise.saturating_sub(new_terms))));
             self.leader_term = term;
         }
-        self.leader_losses.retain(|(at, _)| now - *at <= LEADER_CHANGE_WINDOW);
-        self.failures.retain(|(at, _)| now - *at <= WINDOW);
-        self.pauses.retain(|(at, _)| now - *at <= WINDOW);
-        self.leader_changes.retain(|(at, _)| now - *at <= LEADER_CHANGE_WINDOW);
         self.slow_watchers_since =
             (counters.slow_watchers > 0).then(|| self.slow_watchers_since.unwrap_or(now));
         self.counters.push_back((now, counters));
-        self.counters.retain(|(at, _)| now - *at <= WINDOW);
+        self.expire(now);
+    }
+
+    /// Also call it before a report, because an idle member records only rarely.
+    fn expire(&mut self, now: Instant) -> &Readings {
+        self.leader_losses.retain(|(at, _)| now - *at <= LEADER_CHANGE_WINDOW);
+        self.leader_changes.retain(|(at, _)| now - *at <= LEADER_CHANGE_WINDOW);
+        self.failures.retain(|(at, _)| now - *at <= WINDOW);
+        self.pauses.retain(|(at, _)| now - *at <= WINDOW);
+        // The next reading is compared with the last one.
+        let last = self.counters.back().map(|(at, _)| *at);
+        self.counters.retain(|(at, _)| now - *at <= WINDOW || Some(*at) == last);
+        self
     }
 
     fn recent(&self, now: Instant, counters: &Counters) -> Option<RecentFacts> {
@@ -196,12 +204,13 @@ impl Member {
     /// `None` before the first reading.
     pub(crate) fn recent_facts(&self) -> Option<RecentFacts> {
         let counters = self.health_counters();
-        self.health.readings().recent(self.now(), &counters)
+        self.health.readings().expire(self.now()).recent(self.now(), &counters)
     }
 
     /// All but the rejected connections.
     pub(crate) fn health_details(&self) -> MemberDetails {
-        let (failures, readings) = (self.failure_counts(), self.health.readings());
+        let (failures, mut readings) = (self.failure_counts(), self.health.readings());
+        readings.expire(self.now());
         MemberDetails {
             member_id: self.member_id,
             paused_ms: readings.pauses.iter().map(|(_, pause)| pause.as_millis() as u64).sum(),
@@ -216,7 +225,9 @@ impl Member {
     }
 
     fn failure_counts(&self) -> FailureCounts {
-        FailureCounts::new(self.metrics.front().failed_calls())
+        FailureCounts::new(
+            self.metrics.rejected_writes().into_iter().chain(self.metrics.front().failed_calls()),
+        )
     }
 
     fn health_counters(&self) -> Counters {
@@ -237,6 +248,13 @@ impl Member {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_pause_leaves_its_window_without_a_new_reading() {
+        let (now, mut readings) = (Instant::now(), Readings::default());
+        readings.pauses.push_back((now, STEP));
+        assert_eq!([WINDOW, WINDOW + STEP].map(|age| readings.expire(now + age).pauses.len()), [1, 0]);
+    }
 
     #[test]
     fn history_that_is_compacted_again_and_again_is_no_growth() {

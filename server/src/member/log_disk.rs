@@ -5,7 +5,7 @@ use std::time::Duration;
 use state::lease::Clock;
 
 /// A durable write that takes this long is hung: client requests are timing out.
-const STALL_THRESHOLD: Duration = Duration::from_secs(5);
+pub(super) const STALL_THRESHOLD: Duration = Duration::from_secs(5);
 
 /// Observes the log's writes from another thread, because the writing thread may be blocked.
 #[derive(Clone)]

@@ -8,18 +8,19 @@ use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Buf;
+use diagnosis::Overload;
 use front::loops::LoopId;
 use mutants::fault;
-use replication::{ProposalBuffer, Proposer, Rejected, SpaceEffect};
+use replication::{LARGE_PROPOSAL_BYTES, ProposalBuffer, Proposer, Rejected, SpaceEffect};
+use state::apply::rejection;
 
 use super::continuation::ParkedRead;
+use super::write_bounds::Class;
 use crate::Member;
 use crate::apply::Waiter;
 
 /// No limit counts the collected bytes, so they are handed over at this size.
 const MAX_COLLECTED_BYTES: usize = 256 << 10;
-/// A larger proposal gains nothing from a batch, and is rejected under overload before it is copied.
-const MAX_PROPOSAL_BYTES: usize = 16 << 10;
 /// Each of several loops takes this many proposal ids at a time.
 const ID_BLOCK: u64 = 256;
 /// Raft's limit counts the reads of a batch as one. So only this many reads of a loop wait in batches.
@@ -123,7 +124,7 @@ impl Member {
         waiter: Waiter,
         space_effect: SpaceEffect,
     ) -> Result<(), Rejected<Waiter>> {
-        if proposal.remaining() >= MAX_PROPOSAL_BYTES {
+        if proposal.remaining() >= LARGE_PROPOSAL_BYTES {
             self.hand_over(batch);
             return self.proposer.propose(proposal, waiter, space_effect);
         }
@@ -135,9 +136,18 @@ impl Member {
     }
 
     fn hand_over(&self, batch: &mut Batch) {
-        self.proposer.propose_all(&mut batch.proposals, |rejected| {
-            let id = rejected.ticket.ticket.caller().unwrap_or_default();
-            self.completions.complete(id, Err(self.not_queued(&rejected)));
+        self.proposer.propose_all(&mut batch.proposals, |Rejected { ticket: waiter, why }, proposal| {
+            let result = match proposal {
+                Some((proposal, effect)) => {
+                    let class = Class::of(&waiter, effect, proposal.len());
+                    // A batch keeps no deadlines. The front end cancels the write at its own.
+                    self.wait_for_room(waiter, class, proposal, None, Some(Overload::Log))
+                }
+                None => Err(self.not_proposed(&waiter, rejection(why))),
+            };
+            if let Err(status) = result {
+                self.completions.complete(waiter.call(), Err(status));
+            }
         });
     }
 }

@@ -29,11 +29,13 @@ mod read_threads;
 mod recording;
 mod request_limits;
 pub(crate) mod running;
-mod small_writes;
 mod snapshot_slots;
 mod task_queue;
+mod waiting_writes;
 mod witness_changes;
 mod witness_status;
+mod write_bounds;
+mod write_stalls;
 
 pub use crate::deprecated::member::*;
 pub(crate) use assembly::{AssembledMember, Assembly, Options, assemble};

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //!   services        validate and authorize the request
-//!   here            apply backpressure, wrap it in an `InternalRaftRequest`, queue it with a `Waiter`,
-//!                   together with the others of its event loop (`loop_batches.rs`)
+//!   here            wrap it in an `InternalRaftRequest`, wait for room (`write_bounds.rs`), queue it with a
+//!                   `Waiter`, together with the others of its event loop (`loop_batches.rs`)
 //!   replication     the leader appends it to the log. A follower keeps the waiter under the proposal id and
 //!                   forwards the proposal as a raft message (`crate::transport`)
 //!   apply           every member applies the committed entry. The member that has the waiter responds
@@ -11,23 +11,23 @@
 //!
 //! The forwarding is in `replication/src/raft_core/forward.rs`.
 
-use bytes::Buf;
-use front::grpc::{self, Call, Outcome, Status};
+use std::time::Duration;
+
+use bytes::{Buf, BufMut};
+use diagnosis::Overload;
+use front::grpc::{self, Call, Metadata, Outcome, Status, Timeout};
 use prost::Message;
-use replication::{Proposer, Rejected, SpaceEffect};
+use replication::{Proposer, RejectReason, Rejected, SpaceEffect};
 use spans::Span;
 use state::apply::rejection;
 use state::kv::{Operation, Proposal};
-use state::maintenance::MemoryEffect;
 
 use super::availability::NOT_PROPOSED;
+use super::write_bounds::Class;
 use crate::Member;
 use crate::apply::{InternalProposal, InternalTicket, Ticket, Waiter};
 use crate::auth::Caller;
 use crate::metrics;
-
-/// Proposals are rejected while more than this many entries are committed but not applied.
-const MAX_UNAPPLIED_ENTRIES: u64 = 5000;
 
 impl Member {
     pub(crate) fn propose(
@@ -60,9 +60,9 @@ impl Member {
             waiter,
             may_run_inline,
             caller,
-            ProposalRequest { operation, request, space_effect, span: call.metadata.span() },
+            ProposalRequest { operation, request, space_effect, metadata: Some(call.metadata) },
         ) {
-            Ok(()) => Outcome::Pending(self.request_timeout()),
+            Ok(limit) => Outcome::Pending(Timeout { limit, late: grpc::TIMEOUT }),
             Err(status) => status.into(),
         }
     }
@@ -76,7 +76,7 @@ impl Member {
         request: &[u8],
     ) {
         let proposal_request =
-            ProposalRequest { operation, request, space_effect: operation.space_effect(), span: None };
+            ProposalRequest { operation, request, space_effect: operation.space_effect(), metadata: None };
         if let (Err(status), Some(id)) =
             (self.submit(waiter, false, caller, proposal_request), waiter.ticket.caller())
         {
@@ -84,28 +84,19 @@ impl Member {
         }
     }
 
-    /// Runs on the caller's event loop.
+    /// Returns the call's timeout. Runs on its event loop.
     fn submit(
         &self,
         waiter: Waiter,
         may_run_inline: bool,
         caller: &Caller,
         proposal_request: ProposalRequest<'_>,
-    ) -> Result<(), Status> {
-        let ProposalRequest { operation, request, space_effect, span } = proposal_request;
+    ) -> Result<Duration, Status> {
+        let ProposalRequest { operation, request, space_effect, metadata } = proposal_request;
         if self.unavailable().is_some() {
             return Err(NOT_PROPOSED);
         }
-        if is_too_far_behind(self.status.apply_backlog(), operation) {
-            return Err(grpc::REQUEST_TOO_MANY_REQUESTS);
-        }
-        // Backpressure: too much applied data waits in memory for a checkpoint. etcd returns this error when apply lags
-        // behind commit, so clients know to back off.
-        if self.small_writes.rejects(&self.memory, memory_effect(space_effect), request.len()) {
-            self.metrics.refused_for_memory_total.inc();
-            return Err(grpc::REQUEST_TOO_MANY_REQUESTS);
-        }
-        let id = waiter.ticket.caller().unwrap_or_default();
+        let id = waiter.call();
         let mut batch = if may_run_inline { None } else { self.batches.open(id.loop_id()) };
         let proposal_id = batch.as_mut().map_or_else(|| self.ids.next(), |batch| self.next_id_in(batch));
         let proposal = Proposal::wrap(caller.header(proposal_id), operation, request);
@@ -114,29 +105,48 @@ impl Member {
             self.record_rejection(&waiter, true);
             return Err(grpc::REQUEST_TOO_LARGE);
         }
-        if let Some(work) = span.and_then(Span::operation) {
+        if let Some(work) = metadata.and_then(Metadata::span).and_then(Span::operation) {
             work.event("Send raft proposal", self.now());
             self.metrics.traced.add(id, work.clone());
         }
-        let proposed = match &mut batch {
-            Some(batch) => self.propose_in(batch, proposal, waiter, space_effect),
-            None if may_run_inline => self.proposer.propose_without_wake(proposal, waiter, space_effect),
-            None => self.proposer.propose(proposal, waiter, space_effect),
+        let class = Class::of(&waiter, space_effect, request.len());
+        let cause = if self.waiting_writes.has_any(class) {
+            None
+        } else if let Err(cause) = self.write_bounds.admit(class, self.status.apply_backlog(), &self.memory) {
+            Some(cause)
+        } else {
+            let proposed = match &mut batch {
+                Some(batch) => self.propose_in(batch, proposal, waiter, space_effect),
+                None if may_run_inline => self.proposer.propose_without_wake(proposal, waiter, space_effect),
+                None => self.proposer.propose(proposal, waiter, space_effect),
+            };
+            match proposed.map_err(|rejected| rejected.why) {
+                Ok(()) => return Ok(self.limits.request_timeout),
+                Err(RejectReason::TooMany) => Some(Overload::Log),
+                Err(why) => return Err(self.not_proposed(&waiter, rejection(why))),
+            }
         };
-        proposed.map_err(|rejected| self.not_queued(&rejected))
+        // The earlier writes of the batch stay ahead of this one.
+        drop(batch);
+        self.flush_batch(id.loop_id());
+        let proposal = Proposal::wrap(caller.header(proposal_id), operation, request);
+        let mut copy = Vec::with_capacity(proposal.remaining());
+        copy.put(proposal);
+        let wait = self.wait_for_room(waiter, class, copy, metadata.and_then(Metadata::deadline), cause)?;
+        Ok(wait + self.limits.request_timeout)
     }
 
-    /// The error for a call whose proposal raft's queue has rejected. Call it on the caller's event loop.
+    /// Ends the span and the metrics of a write that does not reach raft's queue. Call it on its event loop.
     #[cold]
-    pub(super) fn not_queued(&self, rejected: &Rejected<Waiter>) -> Status {
-        self.metrics.traced.take(rejected.ticket.ticket.caller().unwrap_or_default());
-        self.record_rejection(&rejected.ticket, false);
-        rejection(rejected.why)
+    pub(super) fn not_proposed(&self, waiter: &Waiter, status: Status) -> Status {
+        self.metrics.traced.take(waiter.call());
+        self.record_rejection(waiter, false);
+        status
     }
 
     #[cold]
     fn record_rejection(&self, waiter: &Waiter, success: bool) {
-        let cells = self.metrics.of_loop(waiter.ticket.caller().unwrap_or_default().loop_id());
+        let cells = self.metrics.of_loop(waiter.call().loop_id());
         cells.request(waiter.kind, success, self.elapsed(waiter.since), 1);
     }
 
@@ -174,6 +184,7 @@ impl Member {
         let waiter =
             Waiter { ticket: InternalTicket(InternalProposal::Awaited(id)), kind, since: self.lessor.now() };
         if let Err(rejected) = propose(id, waiter) {
+            self.metrics.proposal_rejected(rejected.why, self.now());
             self.notifier.complete(id, Err(rejection(rejected.why)));
         }
         let mut guard = CancelOnDrop { proposer: &self.proposer, caller_id: waiter.ticket.caller_id() };
@@ -207,30 +218,5 @@ struct ProposalRequest<'r> {
     operation: Operation,
     request: &'r [u8],
     space_effect: SpaceEffect,
-    span: Option<&'r Span>,
-}
-
-/// A request that needs disk space needs memory too.
-fn memory_effect(space_effect: SpaceEffect) -> MemoryEffect {
-    match space_effect {
-        SpaceEffect::Needs => MemoryEffect::Grows,
-        SpaceEffect::Frees => MemoryEffect::Frees,
-    }
-}
-
-/// Revocations have twice the limit, as with etcd's gate `PriorityRequest`, because they release locks.
-fn is_too_far_behind(unapplied: u64, operation: Operation) -> bool {
-    unapplied > MAX_UNAPPLIED_ENTRIES * if operation == Operation::LeaseRevoke { 2 } else { 1 }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_lagging_member_rejects_revocations_last() {
-        let first_rejection =
-            |operation| (0..20_000).find(|unapplied| is_too_far_behind(*unapplied, operation));
-        assert_eq!([Operation::Put, Operation::LeaseRevoke].map(first_rejection), [Some(5001), Some(10_001)]);
-    }
+    metadata: Option<&'r Metadata>,
 }

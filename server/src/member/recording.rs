@@ -173,6 +173,8 @@ impl Member {
         let members = membership.members.iter();
         let members =
             members.map(|one| format!("{:x}{}", one.id, if one.is_learner { " (learner)" } else { "" }));
+        let active =
+            Vec::from_iter(alarms.all().iter().map(|one| AlarmName(one.alarm).to_string())).join(",");
         let alarms =
             alarms.all().iter().map(|one| format!("{} on {:x}", AlarmName(one.alarm), one.member_id));
         let authentication = if policy.enabled { "enabled" } else { "disabled" };
@@ -186,7 +188,7 @@ impl Member {
         let version = membership.cluster_version.as_deref().unwrap_or("unknown");
         [
             ("members", format!("the members are {}", list(members.collect())), String::new()),
-            ("alarms", format!("the alarms are: {}", list(alarms.collect())), String::new()),
+            ("alarms", format!("the alarms are: {}", list(alarms.collect())), format!("active={active}")),
             ("limits", format!("the number of limits is {}", limits.len()), list(bounds.collect())),
             ("auth", format!("authentication is {authentication}"), revision.unwrap_or_default()),
             ("version", format!("the cluster version is {version}"), String::new()),

@@ -19,8 +19,10 @@ use super::loop_batches::LoopBatches;
 use super::peer_requests::ForwardLimiter;
 use super::quota_compaction::QuotaCompaction;
 use super::read_threads::ReadThreads;
-use super::small_writes::SmallWriteReserve;
 use super::task_queue::TaskQueue;
+use super::waiting_writes::WaitingWrites;
+use super::write_bounds::WriteBounds;
+use super::write_stalls::WriteStalls;
 use super::{Continuations, LogDisk, RequestLimits, SnapshotSlots};
 use crate::apply::{Applier, Handles, Waiter};
 use crate::descriptors;
@@ -56,7 +58,9 @@ pub(crate) struct Member {
     pub(crate) health: HealthHistory,
     /// When a disk stall last caused a leader transfer.
     pub(super) last_stall_transfer: Mutex<Option<Instant>>,
-    pub(super) small_writes: SmallWriteReserve,
+    pub(super) write_bounds: WriteBounds,
+    pub(super) waiting_writes: WaitingWrites,
+    pub(super) write_stalls: WriteStalls,
     /// Must be the last field, so that [`Handles::fail_stop`] is dropped after everything that reads the database.
     handles: Handles,
 }
@@ -104,7 +108,9 @@ impl Member {
             limiter: Arc::default(),
             waiting_calls: WaitingCalls::default(),
             quota_compaction: QuotaCompaction::default(),
-            small_writes: SmallWriteReserve::default(),
+            write_bounds: WriteBounds::default(),
+            waiting_writes: WaitingWrites::default(),
+            write_stalls: WriteStalls::default(),
             ids: RequestIds::new(handles.member_id, environment.unix_time()),
             batches: LoopBatches::new(inbox.loops(), &raft.proposer),
             proposer: raft.proposer,

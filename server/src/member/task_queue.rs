@@ -98,7 +98,7 @@ impl Member {
             let _ = task.send(());
         }
         // The only member never waits for a leader, so its queue counts as proposed.
-        if !self.can_read_locally() {
+        if !self.cancel_waiting_write(call) && !self.can_read_locally() {
             self.proposer.cancel(call.to_bits());
         }
     }

@@ -93,6 +93,9 @@ fn kind_of(problem: &Problem) -> ProblemKind {
     match problem {
         Problem::Invalid(_)
         | Problem::Unreachable(_)
+        | Problem::UnreachableWithoutTls(_)
+        | Problem::HubFull(_)
+        | Problem::NoBucket(_)
         | Problem::Denied(_)
         | Problem::IgnoresConditions(_) => ProblemKind::Unreachable,
         Problem::Missing => ProblemKind::Missing,

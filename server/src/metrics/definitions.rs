@@ -141,6 +141,8 @@ families! {
     db_device_read_bytes_total: IntCounter "graven_db_device_read_bytes_total" "Bytes of the database that were not in the page cache when they were needed or read ahead." [] ;
     wal_compressed_bytes_total: IntCounter "graven_wal_compressed_bytes_total" "Bytes appended to the log, after compression and without padding." [] ;
     wal_uncompressed_bytes_total: IntCounter "graven_wal_uncompressed_bytes_total" "Bytes appended to the log, before compression." [] ;
+    writes_delayed_total: IntCounterVec "graven_writes_delayed_total" "Writes that had to wait for room, by the stage that did not keep up." ["cause"] ;
+    writes_rejected_total: IntCounterVec "graven_writes_rejected_total" "Writes rejected with 'too many requests', by the stage that did not keep up." ["cause"] ;
     response_memory_limit_bytes: IntGauge "graven_response_memory_limit_bytes" "Bytes of responses at which large requests wait: a quarter of the memory budget." [] ;
     response_memory_used_bytes: IntGauge "graven_response_memory_used_bytes" "Bytes of the budget in responses that are being built or are not yet sent." [] ;
     response_memory_waiting: IntGauge "graven_response_memory_waiting" "Requests and watch streams that wait for the memory budget." [] ;

@@ -4,7 +4,7 @@
 //! [`Counters`], and per-thread request latencies (`Times`). [`Metrics::render`] writes all of them for `/metrics`.
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use front::Counters;
 use front::loops::LoopId;
@@ -17,6 +17,7 @@ mod initial_series;
 mod latencies;
 mod limit_series;
 mod operations;
+mod overload;
 mod process;
 mod registry;
 mod requests;
@@ -61,6 +62,8 @@ pub struct Metrics {
     times: Box<[Times]>,
     /// The spans of traced calls that wait for their proposals.
     pub(crate) traced: Traced,
+    /// By cause.
+    overload_logged_at: Mutex<[Option<Instant>; 4]>,
     pub(crate) statistics: Arc<usage::Statistics>,
     pub(crate) transfers: Transfers,
     backup: OnceLock<backup_series::BackupReader>,
@@ -94,6 +97,7 @@ impl Metrics {
             front: Arc::new(Counters::new(loops)),
             times: (0..loops.max(1) + 1).map(|_| Times::default()).collect(),
             traced: Traced::default(),
+            overload_logged_at: Mutex::default(),
             statistics: Arc::default(),
             slow_apply: SLOW_APPLY,
             slow_request: SLOW_REQUEST,

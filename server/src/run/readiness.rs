@@ -75,7 +75,11 @@ pub(super) fn wait(
             accept()?;
         }
         if warned.elapsed() > timeout {
-            warn!(error = not_ready_reason, "failed to publish local member to cluster through raft");
+            warn!(
+                name: "starting",
+                error = not_ready_reason,
+                "failed to publish local member to cluster through raft"
+            );
             warned = Instant::now();
         }
         std::thread::sleep((started.elapsed() / 10).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL));

@@ -162,7 +162,12 @@ impl BoundListener {
                     (false, _) => "http",
                 };
                 if *security != Security::Tls {
-                    warn!(traffic, %address, "serving client traffic insecurely; this is strongly discouraged!");
+                    warn!(
+                        name: "routine",
+                        traffic,
+                        %address,
+                        "serving client traffic insecurely; this is strongly discouraged!"
+                    );
                 }
                 if *security != Security::Plain {
                     info!(traffic, %address, "serving client traffic securely");

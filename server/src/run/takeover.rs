@@ -95,7 +95,12 @@ fn adopt(config: &Config, client: &peers::Client, dirs: &Directories, hosting: &
         warn!("etcd has keys of the v2 API, which are not taken over; they remain only in member/replaced");
     }
     if let Some(torn) = takeover.torn_tail() {
-        warn!(path = %torn.path.display(), offset = torn.offset, "dropping a torn, unacknowledged write of etcd's");
+        warn!(
+            name: "starting",
+            path = %torn.path.display(),
+            offset = torn.offset,
+            "dropping a torn, unacknowledged write of etcd's"
+        );
     }
     let state = takeover.state();
     if takeover.is_ahead_of_log() {

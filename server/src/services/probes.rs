@@ -136,7 +136,7 @@ fn http_checks(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
 
 fn check_available(member: &Member) -> Result<(), String> {
     member.log_disk.check()?;
-    member.unavailable().map_or(Ok(()), |why| Err(why.to_string()))
+    member.unavailable().map_or_else(|| member.check_write_progress(), |why| Err(why.to_string()))
 }
 
 fn note_check(member: &Member, kind: &str, check: Check, healthy: bool) {

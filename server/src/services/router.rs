@@ -248,7 +248,9 @@ impl Services for Router {
     }
 
     fn is_running(&self, id: CallId) -> bool {
-        self.member.is_long_read_running(id) || self.member.is_waiting_for_turn(id)
+        self.member.is_long_read_running(id)
+            || self.member.is_waiting_for_turn(id)
+            || self.member.is_waiting_for_room(id)
     }
 
     fn open_stream(&self, call: Call<'_>, waker: StreamWaker) -> Result<Box<dyn Stream>, Status> {

@@ -240,10 +240,11 @@ impl World {
         self.run_event_loop(member);
         for (call, respond) in front::testing::take_completions(&self.process(member).shared.loops) {
             let ended = self.end_call(member, call);
-            let is_overload =
-                respond.as_ref().is_err_and(|status| *status == front::grpc::REQUEST_TOO_MANY_REQUESTS);
+            let is_overload = respond.as_ref().is_err_and(|status| {
+                [front::grpc::REQUEST_TOO_MANY_REQUESTS, crate::member::NOT_PROPOSED].contains(status)
+            });
             if let Some(id) = ended.filter(|id| is_overload && self.oracle.position_of(*id).is_none()) {
-                // The queue has rejected it at the end of its loop's batch.
+                // It has waited for room, and was not proposed.
                 self.oracle.rejected(id, RejectReason::TooMany);
             } else if let Some(id) = ended {
                 // Every response starts with its header.

@@ -142,7 +142,7 @@ impl Tasks {
     }
 }
 
-fn to_http(request: Request) -> HttpRequest {
+pub(super) fn to_http(request: Request) -> HttpRequest {
     let (method, path, body) = request.into_parts();
     HttpRequest {
         id: front::testing::call(0),

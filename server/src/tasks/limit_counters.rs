@@ -31,14 +31,24 @@ pub(crate) async fn maintain_limits(member: &Arc<Member>) {
     let mut peers = BTreeMap::new();
     let mut measurement = None;
     let mut swept_at = member.now();
+    let mut active_at = member.now();
     loop {
-        let idle_interval = if measurement.is_some() { INTERVAL } else { member.idle_interval_with_peers() };
+        if !member.activity.is_idle() {
+            active_at = member.now();
+        }
+        // Sleeping must delay neither the end of a reservation nor that of a bound.
+        let idle_interval = match measurement {
+            Some(_) => INTERVAL,
+            None if swept_at <= active_at + limiter::RESERVATION_TIME => SWEEP_INTERVAL,
+            None => member.idle_interval_with_peers(),
+        };
+        let expires_in = member.limiter.time_to_expiry(member.environment.unix_time());
         tokio::select! {
             biased;
             () = member.authorizer.limits_changed.notified() => member.load_limits(),
             () = member.next_poll(INTERVAL, idle_interval), if member.limiter.is_active() => {}
+            () = member.sleep(expires_in), if expires_in < idle_interval => {}
         }
-        // An expiry needs no timer of its own, because this task polls while there is a limit.
         if member.limiter.has_expired_bound(member.environment.unix_time()) {
             member.load_limits();
         }
@@ -74,7 +84,8 @@ fn measure(member: &Arc<Member>, swept_at: &mut Instant) -> Option<oneshot::Rece
             (owned.fail_stop)(&error);
         }
         if sweeps {
-            owned.limiter.sweep(owned.now());
+            // A write that waits for room keeps its reservation.
+            owned.limiter.sweep(owned.writes_wait_since().unwrap_or_else(|| owned.now()));
         }
     }));
     Some(done)

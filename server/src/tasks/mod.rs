@@ -162,6 +162,7 @@ pub(crate) async fn run_cluster_tasks(member: &Arc<Member>, attributes: Attribut
         monitor_hashes(member),
         monitor_compaction_hashes(member),
         serve_witness(member),
+        member.admit_waiting_writes(),
     );
 }
 

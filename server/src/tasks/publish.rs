@@ -31,7 +31,11 @@ pub(super) async fn publish(member: &Member, attributes: Attributes) {
         match member.with_timeout(attempt).await {
             Ok(()) => return,
             Err(status) => {
-                tracing::warn!(error = %status.message, "failed to publish local member to cluster through raft")
+                tracing::warn!(
+                    name: "starting",
+                    error = %status.message,
+                    "failed to publish local member to cluster through raft"
+                )
             }
         }
         member.sleep(member.members.options().election / 2).await;
@@ -47,7 +51,7 @@ pub(super) async fn promote_itself(member: &Member) {
         if let Some(Ok(())) = member.within(options.election, member.catch_up()).await
             && let Err(status) = member.propose_promotion(member.member_id).await
         {
-            tracing::warn!(error = %status.message, "failed to promote the local member");
+            tracing::warn!(name: "starting", error = %status.message, "failed to promote the local member");
         }
         member.sleep(options.election).await;
     }

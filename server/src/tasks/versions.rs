@@ -49,7 +49,7 @@ pub(super) async fn monitor_versions(member: &Member, peer_kinds: &PeerKinds) {
             reported_versions(member, peer_kinds).await;
             learn_version(member).await;
         } else if let Err(status) = decide_version(member, peer_kinds).await {
-            tracing::warn!(error = %status.message, "failed to update cluster version");
+            tracing::warn!(name: "starting", error = %status.message, "failed to update cluster version");
         }
         let is_decided = member.members.get().version() > Some(Version::PROVISIONAL);
         member.within(if is_decided { INTERVAL } else { UNDECIDED_INTERVAL }, leadership.changed()).await;

@@ -95,7 +95,7 @@ fn after_a_broken_connection_a_witness_read_goes_to_the_next_host_but_a_write_fa
         let url = format!("http://{},{}/k", broken.local_addr().unwrap(), hub.address);
         tokio::spawn(async move { while broken.accept().await.is_ok() {} });
         let writer = open(&url, &Credentials::default());
-        assert!(matches!(writer.write(b"a", None).await, Err(Problem::Unreachable(_))));
+        assert!(matches!(writer.write(b"a", None).await, Err(Problem::UnreachableWithoutTls(_))));
         assert_eq!(open(&url, &Credentials::default()).read().await, Ok(None));
         assert!(writer.write(b"a", None).await.unwrap().is_some());
         hub.stop();

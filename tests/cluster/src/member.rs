@@ -149,6 +149,8 @@ impl Member {
         let log = File::options().create(true).read(true).append(true).open(self.log_path())?;
         let mut command = Command::for_test(&self.program);
         command.args(&self.flags).envs(self.environment.clone());
+        command
+            .envs(self.shared.plan.file_variables.iter().map(|(name, file)| (name, self.dir().join(file))));
         self.shared.plan.timers.apply(&mut command, LONG_ELECTION);
         self.shared.plan.storage.apply(&mut command);
         let process = Process::spawn_with_log(self.shared.reaper.adopt(&mut command), log)?;

@@ -10,6 +10,7 @@ use test_support::{Storage, Timers, server_binary};
 pub struct Plan {
     pub(crate) programs: Vec<PathBuf>,
     pub(crate) flags: Vec<String>,
+    pub(crate) file_variables: Vec<(&'static str, &'static str)>,
     pub(crate) proxied: bool,
     pub(crate) peer_tls: bool,
     pub(crate) client_tls: bool,
@@ -31,6 +32,12 @@ impl Plan {
     /// Flags of the form `--name=value` for all members, including those added later.
     pub fn flags(mut self, flags: &[&str]) -> Self {
         self.flags.extend(flags.iter().map(ToString::to_string));
+        self
+    }
+
+    /// Sets a variable of each member to the path of `file` in its [directory](crate::Member::dir).
+    pub fn file_variable(mut self, name: &'static str, file: &'static str) -> Self {
+        self.file_variables.push((name, file));
         self
     }
 

@@ -141,12 +141,15 @@ tests:
       - {series: 'graven_response_memory_waiting{instance="burst"}', values: 0x17 50x3}
       - {series: 'graven_refused_for_memory_total{instance="busy"}', values: 0+1x30}
       - {series: 'graven_refused_for_memory_total{instance="burst"}', values: 0 9x30}
+      - {series: 'graven_writes_rejected_total{instance="busy", cause="log"}', values: 0+1x30}
+      - {series: 'graven_writes_rejected_total{instance="burst", cause="checkpoint"}', values: 0+1x30}
     promql_expr_test:
       - expr: *firing
         eval_time: 20m
         exp_samples:
           - {labels: '{alertname="GravenResponseMemoryExhausted", instance="busy"}', value: 1}
           - {labels: '{alertname="GravenWritesRejectedForMemory", instance="busy"}', value: 1}
+          - {labels: '{alertname="GravenTooManyWrites", instance="busy"}', value: 1}
 
   - name: limits
     interval: 1m

@@ -5,7 +5,7 @@ use cluster_tests::Plan;
 use tests::SeededRng;
 
 use super::run::Run;
-use super::{conditions, library, limits, quota, witness};
+use super::{conditions, library, limits, machine, quota, witness};
 use Stage::{Change, Create, Once, Ready, Round};
 
 /// A condition of a store or its member.
@@ -65,6 +65,7 @@ pub(crate) const FEATURES: &[Feature] = &[
         ..feature("cold", &[(Ready, conditions::evict), (Round, conditions::has_read_device)])
     },
     feature("alone with a witness", &[(Once, witness::go_alone)]),
+    feature("threads fail to start", &[(Create, machine::fail_threads), (Once, machine::exhaust_threads)]),
 ];
 
 /// Each feature is in four of seven consecutive seeds, so any two features share a seed.

@@ -1,5 +1,6 @@
-//! Features together: a seed draws the condition of a store, several features at once, and then random requests with
-//! every option of the API. A model checks each response of the member and of the library, the limits and the quota.
+//! Features together: a seed draws the number of cores, the condition of a store, several features at once, and then
+//! random requests with every option of the API. A model checks each response of the member and of the library, the
+//! limits and the quota.
 //!
 //! `features.rs` has the table of features, and `requests.rs` that of the options. Over seven seeds, each feature must
 //! have held together with every other feature and with every option. The quick size runs the fewest of these seeds
@@ -15,6 +16,7 @@ mod features;
 mod history;
 mod library;
 mod limits;
+mod machine;
 mod model;
 mod quota;
 mod requests;

@@ -17,7 +17,7 @@ use super::limits::{self, Limits};
 use super::model::{COMPACTED, Model, NO_SPACE};
 use super::quota::{self, Quota};
 use super::requests::{MAX_OPS, Requests, note_options, prefix, value_bytes};
-use super::{data, history};
+use super::{data, history, machine};
 
 const FLAGS: &[&str] = &[
     "--compression=false",
@@ -67,6 +67,8 @@ pub(crate) struct Run {
     pub(crate) hub: Option<Cluster>,
     /// The number of the member that has the store.
     pub(crate) current: usize,
+    /// Whether starts of threads fail once the member is ready.
+    pub(crate) fails_threads: bool,
     /// `None` while the member is down.
     endpoint: Option<Endpoint>,
     features: Vec<&'static Feature>,
@@ -80,7 +82,10 @@ pub(crate) struct Run {
 impl Run {
     /// Returns a running member whose store has these features.
     pub(crate) fn prepare(seed: u64, size: usize, features: Vec<&'static Feature>) -> Result<Run> {
-        let mut plan = Plan::of(1).flags(FLAGS);
+        let cores = machine::cores(seed);
+        println!("{cores} cores");
+        let mut plan = Plan::of(1).flags(FLAGS).flags(&[&format!("--cores={cores}")]);
+        plan = plan.file_variable("GRAVEN_TEST_FAIL_THREADS", machine::FAILURES_FILE);
         for feature in &features {
             plan = (feature.plan)(plan);
         }
@@ -95,6 +100,7 @@ impl Run {
             cluster: plan.prepare()?,
             hub: None,
             current: 0,
+            fails_threads: false,
             endpoint: None,
             features,
             held: BTreeSet::new(),
@@ -196,6 +202,7 @@ impl Run {
     }
 
     pub(crate) fn start(&mut self) -> Result<()> {
+        machine::fail_every(self, 0)?;
         self.member_mut().start()?;
         self.connect()
     }
@@ -205,7 +212,7 @@ impl Run {
         block_on(self.member().ready())?;
         self.endpoint = Some(block_on(Endpoint::connect(&self.member().endpoint(), &[]))?);
         self.limits.reset();
-        Ok(())
+        machine::draw_failures(self)
     }
 
     pub(crate) fn stop(&mut self) -> Result<()> {

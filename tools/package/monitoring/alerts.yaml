@@ -224,6 +224,12 @@ groups:
         annotations:
           summary: A member rejects writes because its checkpoints or compactions do not keep up.
           description: '{{ $labels.instance }} rejected {{ $value | printf "%.0f" }} writes in 10 minutes.'
+      - alert: GravenTooManyWrites
+        expr: increase(graven_writes_rejected_total{cause=~"apply|log"}[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A member rejects writes because apply or its log does not keep up.
+          description: '{{ $labels.instance }} rejected {{ $value | printf "%.0f" }} writes in 10 minutes; the cause is {{ $labels.cause }}.'
 
   - name: graven-limits
     rules:

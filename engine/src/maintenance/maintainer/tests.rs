@@ -308,6 +308,7 @@ fn writes_that_outrun_compaction_are_stopped_and_resume() {
         fixture.input.holds_compaction = true;
         if fixture.step().memory >= MemoryPressure::Full {
             assert!(fixture.maintainer.is_compaction_behind(&fixture.store));
+            assert!(fixture.maintainer.is_pressure_due_to_compaction());
             fixture.until("writes resume", |output, _| output.memory < MemoryPressure::Full);
             stops += 1;
         }

@@ -243,7 +243,7 @@ impl Caller {
     pub(super) fn propose_all(&self, proposals: &[(RequestId, usize)]) {
         let (mut buffer, mut rejections) = (self.proposer.buffer(), Vec::new());
         proposals.iter().for_each(|&(id, bytes)| buffer.push(&vec![id; bytes][..], id, SpaceEffect::Frees));
-        self.proposer.propose_all(&mut buffer, |rejected| rejections.push(rejected));
+        self.proposer.propose_all(&mut buffer, |rejected, _| rejections.push(rejected));
         for &(id, _) in proposals {
             match rejections.iter().find(|rejected| rejected.ticket == id) {
                 Some(rejected) => self.history.respond(id, Err(rejected.why)),

@@ -184,7 +184,8 @@ pub struct RejectedConnections {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FailedRequests {
-    /// As in the labels of grpc_server_handled_total.
+    /// As in the labels of grpc_server_handled_total. With the method "overload", the code is a cause of
+    /// graven_writes_rejected_total; those requests also count under their own method.
     #[prost(string, tag = "1")]
     pub method: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
@@ -2410,6 +2411,8 @@ pub struct RecordedEvent {
     /// "change"        Of the cluster, by `source`: "members", "alarms", "auth", "limits" or "version".
     /// "clock"         The clock jumped.
     /// "warning", "error"  A log line. `source` is its file and line, `text` its message, and `detail` its fields.
+    /// Newer members end that source with a code in brackets: routine, slow-request, starting or other. Their detail of
+    /// "alarms" is "active=" and the names, separated by commas.
     #[prost(string, tag = "2")]
     pub kind: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]

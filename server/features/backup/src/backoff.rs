@@ -42,6 +42,8 @@ pub(crate) struct RetryPolicy {
 pub(crate) struct Transient {
     pub(crate) reason: String,
     pub(crate) retry_after: Option<Duration>,
+    /// The status is 429.
+    pub(crate) is_throttled: bool,
 }
 
 /// The retries of one request.

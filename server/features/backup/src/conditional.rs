@@ -14,7 +14,7 @@ use crate::backoff::{RetryPolicy, Transient, causes};
 use crate::clock::Clock;
 use crate::location::{Backend, Cloud, Location};
 use crate::retrying_client::RetryingConnector;
-use crate::settings::Settings;
+use crate::settings::{Settings, error_code};
 use crate::transport::Transport;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -45,6 +45,8 @@ pub enum ObjectError {
     Setting(String),
     /// The store rejects the credentials.
     Denied(String),
+    /// The bucket or container does not exist.
+    NoBucket(String),
     /// Any other failure. A write may have taken effect.
     Failed(String),
     /// The object is longer than the caller accepts.
@@ -140,6 +142,7 @@ impl ConditionalObject {
                 match error {
                     object_store::Error::PermissionDenied { .. }
                     | object_store::Error::Unauthenticated { .. } => ObjectError::Denied(why),
+                    _ if lacks_bucket(&error) => ObjectError::NoBucket(why),
                     _ => ObjectError::Failed(why),
                 }
             }
@@ -225,7 +228,13 @@ impl Connection {
     }
 }
 
+/// The library quotes the store's error document.
+fn lacks_bucket(error: &object_store::Error) -> bool {
+    causes(error)
+        .any(|cause| matches!(error_code(&cause.to_string()), Some("NoSuchBucket" | "ContainerNotFound")))
+}
+
 fn is_throttled(error: &object_store::Error) -> bool {
     let failure = causes(error).find_map(|cause| cause.downcast_ref::<Transient>());
-    failure.is_some_and(|failure| failure.reason.starts_with("status 429"))
+    failure.is_some_and(|failure| failure.is_throttled)
 }

@@ -115,7 +115,8 @@ impl RetryingClient {
             if is_transient(head.status) || code == "RequestTimeout" {
                 let reason = format!("status {} {code}", head.status).trim_end().to_owned();
                 let retry_after = number(RETRY_AFTER).map(Duration::from_secs);
-                return Err(Failure::Transient(Transient { reason, retry_after }));
+                let is_throttled = head.status == StatusCode::TOO_MANY_REQUESTS;
+                return Err(Failure::Transient(Transient { reason, retry_after, is_throttled }));
             }
         }
         Ok(HttpResponse::from_parts(head, Bytes::from(received).into()))
@@ -146,7 +147,7 @@ impl From<HttpError> for Failure {
 }
 
 fn transient(reason: String) -> Failure {
-    Failure::Transient(Transient { reason, retry_after: None })
+    Failure::Transient(Transient { reason, retry_after: None, is_throttled: false })
 }
 
 fn permanent(reason: String) -> Failure {

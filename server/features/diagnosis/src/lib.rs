@@ -16,8 +16,10 @@ mod counters;
 mod diagnose;
 mod diagnostic_record;
 mod loads;
+mod log_code;
 mod migration;
 mod observations;
+mod overload;
 mod rejections;
 mod remedies;
 mod rules;
@@ -44,3 +46,5 @@ pub use troubles::Trouble;
 #[doc(hidden)]
 pub use witness::{WitnessState, data_of_member};
 pub use words::{display_name, duration};
+#[doc(hidden)]
+pub use {log_code::LogCode, overload::Overload};

@@ -4,7 +4,7 @@ use admin_api::gravenpb::witness_view::Problem;
 use admin_api::gravenpb::{AlarmFacts, BackupFacts, CertificateFacts, MemberFacts, PeerFacts, WitnessView};
 use text::Series;
 
-use crate::{BackupRisk, Counters, FailureCounts, WitnessState};
+use crate::{BackupRisk, Counters, FailureCounts, Overload, WitnessState};
 
 /// A follower's metrics say that it has a leader, but not which.
 const UNKNOWN_LEADER: u64 = u64::MAX;
@@ -99,9 +99,13 @@ impl Scrape {
     #[doc(hidden)]
     pub fn failures(&self) -> FailureCounts {
         let failed = self.set("grpc_server_handled_total").filter(|series| series.label("grpc_code") != "OK");
+        let overloads = self
+            .set("graven_writes_rejected_total")
+            .map(|series| (Overload::METHOD, series.label("cause"), series.value as u64));
         FailureCounts::new(
             failed
-                .map(|series| (series.label("grpc_method"), series.label("grpc_code"), series.value as u64)),
+                .map(|series| (series.label("grpc_method"), series.label("grpc_code"), series.value as u64))
+                .chain(overloads),
         )
     }
 

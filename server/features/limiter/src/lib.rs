@@ -38,6 +38,8 @@ pub use {
     limiter::{ClientLimit, Limiter},
     read::{LimitedRead, Read, Turn},
     role::{StoredLimit, limit_roles},
+    rule::is_rate_rejection,
+    space::RESERVATION_TIME,
     target::Target,
 };
 

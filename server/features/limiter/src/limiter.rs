@@ -54,7 +54,13 @@ impl Limiter {
 
     /// Whether a bound has expired, so that the limits must be loaded again.
     pub fn has_expired_bound(&self, unix_time: Duration) -> bool {
-        self.table.load().first_expiry.is_some_and(|end| end <= unix_time.as_secs())
+        self.time_to_expiry(unix_time).is_zero()
+    }
+
+    /// Until the first bound expires; `Duration::MAX` if none does.
+    pub fn time_to_expiry(&self, unix_time: Duration) -> Duration {
+        let first = self.table.load().first_expiry;
+        first.map_or(Duration::MAX, |end| Duration::from_secs(end).saturating_sub(unix_time))
     }
 
     /// The temporary bounds in force.

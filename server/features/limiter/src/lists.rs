@@ -150,7 +150,8 @@ impl Lists {
     }
 
     /// Takes the record that `page` continues.
-    pub(crate) fn take_for(&mut self, page: &Page, origins: &[Origin]) -> Option<NextPage> {
+    pub(crate) fn take_for(&mut self, page: &Page, origins: &[Origin], now: Instant) -> Option<NextPage> {
+        self.expire(now);
         let at = self
             .records
             .iter()
@@ -184,7 +185,7 @@ impl Lists {
     }
 
     pub(crate) fn expire(&mut self, now: Instant) {
-        self.records.retain(|(.., added_at)| now.saturating_duration_since(*added_at) < RECORD_TTL);
+        while self.records.pop_front_if(|(.., added_at)| now >= *added_at + RECORD_TTL).is_some() {}
     }
 }
 

@@ -145,7 +145,7 @@ impl LimitedRead {
         if let Some(rate) = self.rates.iter().find(|rate| rate.max == 0) {
             return Turn::Rejected(rate.rule.reject(&rate.child, Measure::ReadBytes, ""));
         }
-        self.find_list();
+        self.find_list(now);
         if self.is_compacted() {
             // The read fails at once. If the range is in a branch that does not run, its response is checked.
             self.end_by_compaction(now);
@@ -251,13 +251,13 @@ impl LimitedRead {
     }
 
     /// A read that already waits cannot continue a page that this member has sent since.
-    fn find_list(&mut self) {
+    fn find_list(&mut self, now: Instant) {
         let Some(page) = self.page.as_ref().filter(|_| !self.is_stream && self.continues.is_none()) else {
             return;
         };
         let is_new = self.waiter.number == 0;
         let origins: &[_] = if is_new { &[Origin::Here, Origin::Peer] } else { &[Origin::Peer] };
-        self.continues = lock(&self.limiter.lists).take_for(page, origins);
+        self.continues = lock(&self.limiter.lists).take_for(page, origins, now);
         if let Some(record) = &self.continues {
             self.reserve = self.reserve.max(Duration::from_millis(record.reserve_ms));
             self.leave_queues();

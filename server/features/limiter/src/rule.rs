@@ -153,8 +153,7 @@ impl Rule {
         self.take(child, counters, Measure::WriteBytes, bytes);
     }
 
-    /// Counts a rejection, and returns its error. etcd's clients do not retry this code. `gravenctl undo` recognizes a
-    /// rate by the start and the end of the message.
+    /// Counts a rejection, and returns its error. etcd's clients do not retry this code.
     #[cold]
     pub(crate) fn reject(&self, child: &[u8], measure: Measure, reason: &str) -> Status {
         self.rejections[measure as usize].here.fetch_add(1, Ordering::Relaxed);
@@ -163,9 +162,9 @@ impl Rule {
         let max = self.limit.max(measure).unwrap_or(0);
         let plural = if max == 1 { "" } else { "s" };
         let bound = match measure {
-            Measure::Writes => format!("{max} write{plural} a second"),
-            Measure::WriteBytes => format!("{} written a second", byte_size(max)),
-            Measure::ReadBytes => format!("{} read a second", byte_size(max)),
+            Measure::Writes => format!("{max} write{plural}{RATE_SUFFIX}"),
+            Measure::WriteBytes => format!("{} written{RATE_SUFFIX}", byte_size(max)),
+            Measure::ReadBytes => format!("{} read{RATE_SUFFIX}", byte_size(max)),
             Measure::Bytes => byte_size(max),
             Measure::Keys => format!("{max} key{plural}"),
         };
@@ -175,7 +174,7 @@ impl Rule {
             child => format!(" at {}", quote(child)),
         };
         let message =
-            format!("graven: limit exceeded{place}: {reason}{} is limited to {bound}", self.description);
+            format!("{REJECTION_PREFIX}{place}: {reason}{} is limited to {bound}", self.description);
         Status::new(Code::ResourceExhausted, message)
     }
 
@@ -264,4 +263,15 @@ fn fnv_1a(bytes: &[u8]) -> u64 {
     bytes
         .iter()
         .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3))
+}
+
+/// As with etcd's errors, the code and these parts of the message identify a rejection. Released clients compare them.
+const REJECTION_PREFIX: &str = "graven: limit exceeded";
+const RATE_SUFFIX: &str = " a second";
+
+/// Whether a rate has rejected the request, so that it may succeed later.
+pub fn is_rate_rejection(code: i32, message: &str) -> bool {
+    code == Code::ResourceExhausted as i32
+        && message.starts_with(REJECTION_PREFIX)
+        && message.ends_with(RATE_SUFFIX)
 }

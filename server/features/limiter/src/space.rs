@@ -2,13 +2,14 @@
 
 use std::collections::HashMap;
 use std::ops::{AddAssign, SubAssign};
+use std::time::Duration;
 
 use admin_api::gravenpb::limit_bound::Measure;
 
 use crate::limit::Limit;
 
 /// A reservation ends when its key changes. If the write fails, it ends after this many seconds.
-const RESERVATION_SECONDS: f64 = 2.0;
+pub const RESERVATION_TIME: Duration = Duration::from_secs(2);
 /// Below half of a bound, this fraction of it may be in flight without a reservation.
 const UNRESERVED_DIVISOR: i64 = 100;
 /// The members divide the free space among their writes in flight, plus this fraction of the bound.
@@ -99,7 +100,7 @@ impl Space {
         let (reserved, reserved_at, expires_at) = self.reservations.entry(key.into()).or_default();
         *reserved += missing;
         *reserved_at = revision;
-        *expires_at = now + RESERVATION_SECONDS;
+        *expires_at = now + RESERVATION_TIME.as_secs_f64();
         self.reserved += missing;
     }
 

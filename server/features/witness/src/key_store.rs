@@ -156,9 +156,12 @@ impl KeyStore {
                 Failure::Token(Problem::Denied(why))
             }
             Code::PermissionDenied | Code::InvalidArgument => Failure::Other(Problem::Denied(why)),
+            Code::ResourceExhausted if status.message() == grpc::NO_SPACE.message => {
+                Failure::Other(Problem::HubFull(why))
+            }
             // A new connection would add to the hub's load.
             code if code == Code::ResourceExhausted
-                || status.message() == "etcdserver: too many requests" =>
+                || status.message() == grpc::REQUEST_TOO_MANY_REQUESTS.message =>
             {
                 Failure::Other(Problem::Unreachable(why))
             }
@@ -168,7 +171,12 @@ impl KeyStore {
                     state.failures += 1;
                     state.channel = None;
                 }
-                Failure::Connection(Problem::Unreachable(why))
+                let is_plain = self.endpoint(failures).starts_with("http://");
+                Failure::Connection(if is_plain {
+                    Problem::UnreachableWithoutTls(why)
+                } else {
+                    Problem::Unreachable(why)
+                })
             }
         }
     }

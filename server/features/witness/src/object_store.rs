@@ -37,6 +37,7 @@ fn problem(error: ObjectError) -> Problem {
         ObjectError::Setting(why) => Problem::Invalid(printable(&why)),
         ObjectError::Denied(why) => Problem::Denied(printable(&why)),
         ObjectError::Failed(why) => Problem::Unreachable(printable(&why)),
+        ObjectError::NoBucket(why) => Problem::NoBucket(printable(&why)),
         ObjectError::TooLong => Problem::Malformed("it is too long".to_owned()),
         ObjectError::NoVersion => Problem::IgnoresConditions("its objects have no ETag or generation"),
     }

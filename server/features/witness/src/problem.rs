@@ -12,6 +12,15 @@ pub enum Problem {
     /// A request to the store has failed or timed out.
     #[error("the witness is unreachable: {0}")]
     Unreachable(String),
+    /// The same, at a hub whose URL has `http://`.
+    #[error("the witness is unreachable: {0}")]
+    UnreachableWithoutTls(String),
+    /// The hub has no space for the record.
+    #[error("the witness is unreachable: {0}")]
+    HubFull(String),
+    /// The bucket does not exist.
+    #[error("the witness is unreachable: {0}")]
+    NoBucket(String),
     /// The store rejects this member's credentials.
     #[error("the witness's store denies access: {0}")]
     Denied(String),
@@ -58,15 +67,11 @@ impl Problem {
     pub fn remedy(&self) -> &'static str {
         match self {
             Problem::Invalid(_) => "correct the URL, or the member's --witness-* flags and their files",
-            Problem::Unreachable(why) if why.contains("database space exceeded") => {
+            Problem::HubFull(_) => {
                 "the hub is full: free space there, and disarm its NOSPACE alarm if it has one"
             }
-            Problem::Unreachable(why)
-                if why.contains("NoSuchBucket") || why.contains("ContainerNotFound") =>
-            {
-                "create the bucket, or correct its name in the URL"
-            }
-            Problem::Unreachable(why) if why.starts_with("http://") => {
+            Problem::NoBucket(_) => "create the bucket, or correct its name in the URL",
+            Problem::UnreachableWithoutTls(_) => {
                 "check that the store runs, that this member reaches it, and whether it needs https:// in the URL"
             }
             Problem::Unreachable(_) => {
@@ -117,14 +122,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_remedy_depends_on_the_error_of_the_store() {
-        for (why, advice) in [
-            ("http://hub:1: etcdserver: mvcc: database space exceeded", "hub is full"),
-            ("404 Not Found: NoSuchBucket", "create the bucket"),
-            ("http://hub:1: broken pipe", "https://"),
-            ("https://hub:1: broken pipe", "--witness-cacert"),
+    fn the_remedy_depends_on_the_kind_of_error_and_not_on_its_text() {
+        let why = || "http://NoSuchBucket: database space exceeded".to_owned();
+        for (problem, advice) in [
+            (Problem::HubFull(why()), "hub is full"),
+            (Problem::NoBucket(why()), "create the bucket"),
+            (Problem::UnreachableWithoutTls(why()), "https://"),
+            (Problem::Unreachable(why()), "--witness-cacert"),
         ] {
-            assert!(Problem::Unreachable(why.to_owned()).remedy().contains(advice), "{why}");
+            assert!(problem.remedy().contains(advice), "{problem:?}");
         }
         assert!(Problem::Retired.remedy().contains("keep it: it may be the only copy of some writes"));
     }

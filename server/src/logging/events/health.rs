@@ -12,26 +12,34 @@ const UNAVAILABLE: u16 = 503;
 /// `/health` responds with this reason.
 pub(crate) fn unhealthy(reason: &str, body: &str) {
     if let Some(alarm) = reason.strip_prefix("ALARM ") {
-        warn!(alarm, reason, "serving /health false due to an alarm");
+        warn!(name: "starting", alarm, reason, "serving /health false due to an alarm");
     } else if reason == "RAFT NO LEADER" {
-        warn!(reason, "serving /health false; no leader");
+        warn!(name: "starting", reason, "serving /health false; no leader");
     } else if let Some(error) = reason.strip_prefix("RANGE ERROR:") {
-        warn!(error, reason, "serving /health false; Range fails");
+        warn!(name: "starting", error, reason, "serving /health false; Range fails");
     } else {
-        warn!(reason, "serving /health false");
+        warn!(name: "starting", reason, "serving /health false");
     }
-    warn!(output = body.trim_end(), status_code = UNAVAILABLE, "/health error");
+    warn!(name: "starting", output = body.trim_end(), status_code = UNAVAILABLE, "/health error");
 }
 
 /// `kind` is `livez` or `readyz`, and `reason` has a line for each check.
 pub(crate) fn checks_failed(kind: &str, reason: &str) {
-    error!(path = format!("/{kind}"), reason, status_code = UNAVAILABLE, "Health check error");
+    error!(
+        name: "starting",
+        path = format!("/{kind}"),
+        reason,
+        status_code = UNAVAILABLE,
+        "Health check error"
+    );
 }
 
 /// The gRPC health service reports `NOT_SERVING` for this reason, or `SERVING` if there is none.
 pub(crate) fn serving_status_changed(reason: Option<String>) {
     match reason {
-        Some(reason) => warn!(service = "", status = "NOT_SERVING", reason, "grpc service status changed"),
+        Some(reason) => {
+            warn!(name: "routine", service = "", status = "NOT_SERVING", reason, "grpc service status changed")
+        }
         None => info!(service = "", status = "SERVING", "grpc service status changed"),
     }
 }
@@ -40,7 +48,11 @@ pub(crate) fn serving_status_changed(reason: Option<String>) {
 pub(crate) fn read_index_slow(limit: Duration) {
     static LIMIT: LazyLock<LogRateLimiter> = LazyLock::new(LogRateLimiter::default);
     if LIMIT.allow_line(Instant::now()).is_some() {
-        warn!(retry_timeout = ?limit, "waiting for ReadIndex response took too long, retrying");
+        warn!(
+            name: "slow-request",
+            retry_timeout = ?limit,
+            "waiting for ReadIndex response took too long, retrying"
+        );
     }
 }
 
@@ -51,9 +63,13 @@ pub(crate) fn read_index_failed(status: &Status, waited: Duration, timeout: Dura
         return;
     }
     if *status == grpc::TIMEOUT || waited >= timeout {
-        warn!(?timeout, "timed out waiting for read index response (local node might have slow network)");
+        warn!(
+            name: "starting",
+            ?timeout,
+            "timed out waiting for read index response (local node might have slow network)"
+        );
     } else {
-        warn!(error = %status.message, "failed to get read index from Raft");
+        warn!(name: "starting", error = %status.message, "failed to get read index from Raft");
     }
 }
 

@@ -47,8 +47,9 @@ pub(in crate::run) fn check_versions(config: &Config, client: &peers::Client, ur
 }
 
 fn successful<T>(replies: Vec<Reply<T>>, failure: &str) -> Vec<T> {
-    let logged =
-        |Reply { url, response }| response.map_err(|error| warn!(address = url, error, "{failure}")).ok();
+    let logged = |Reply { url, response }| {
+        response.map_err(|error| warn!(name: "starting", address = url, error, "{failure}")).ok()
+    };
     replies.into_iter().filter_map(logged).collect()
 }
 

@@ -6,7 +6,6 @@ use front::grpc;
 use mutants::BatchFault;
 
 use super::Result;
-use crate::simulation::process::MAX_PENDING;
 use crate::simulation::scenario::{Scenario, cluster};
 use crate::simulation::scenario_clients::{Rpc, get_request, put_request};
 
@@ -65,26 +64,6 @@ fn the_writes_of_a_batch_are_queued_together_and_in_order() -> Result {
     let third = cluster.send(1, put_request("c", ""));
     let revisions = [cluster.wait(first)?, cluster.wait(second)?, cluster.wait(third)?];
     assert_eq!(revisions.map(|response| response.header.unwrap().revision), [2, 3, 4]);
-    Ok(())
-}
-
-#[test]
-fn writes_beyond_the_limits_get_too_many_requests() -> Result {
-    let cluster = &mut cluster(1);
-    cluster.run_until_idle();
-    cluster.world.rpcs.keeps_batches_open = true;
-    let mut puts = Vec::from_iter((0..MAX_PENDING + 1).map(|_| cluster.send(1, put_request("key", ""))));
-    cluster.world.rpcs.keeps_batches_open = false;
-    puts.push(cluster.send(1, put_request("key", "")));
-    let errors = Vec::from_iter(puts.into_iter().filter_map(|put| cluster.wait(put).err()));
-    assert_eq!(errors, [grpc::REQUEST_TOO_MANY_REQUESTS, grpc::REQUEST_TOO_MANY_REQUESTS]);
-    cluster.run_until_idle();
-    cluster.call(1, put_request("key", ""))?;
-
-    cluster.run_until_idle();
-    cluster.world.process(1).member.memory.set(engine::MemoryPressure::Overfull);
-    assert_eq!(cluster.call(1, put_request("key", "")), Err(grpc::REQUEST_TOO_MANY_REQUESTS));
-    assert_eq!(cluster.world.process(1).member.metrics.refused_for_memory_total.get(), 1);
     Ok(())
 }
 

@@ -4,6 +4,7 @@ use admin_api::gravenpb::RecordedEvent;
 use admin_api::gravenpb::finding::Severity::Warning;
 
 use super::{MILD, Rank, Symptom, Timeline};
+use crate::LogCode;
 use crate::words::{millis, time_of_day};
 
 /// A member that starts finds its peers and a leader within this time.
@@ -15,20 +16,6 @@ const MANY_STOPS: u64 = 3;
 /// A member merges repeats that are closer than this.
 const REPEAT_MS: i64 = 60_000;
 const MAX_DETAIL_CHARS: usize = 240;
-/// The beginnings of lines that every start may log.
-const IGNORED: [&str; 6] = [
-    "a durable-write method of the log",
-    "serving client traffic insecurely",
-    "the server is using default name",
-    "the data directory is open to group",
-    "grpc service status changed",
-    "running without an optional system call",
-];
-/// Lines about single slow requests. The latencies tell whether they matter.
-const SLOW_REQUESTS: [&str; 4] = ["took too long", "request stats", "slow fdatasync", "slow write"];
-/// Words of the lines that members log until they have found each other, and of those that are hidden.
-const WHILE_STARTING: [&str; 9] =
-    ["peer", "member", "leader", "prober", "index", "health", "version", "torn", "only root"];
 
 pub(super) fn starts(timeline: &Timeline<'_>) -> Vec<i64> {
     let starts = timeline.record.events.iter().filter(|event| event.kind == "start");
@@ -42,7 +29,7 @@ pub(super) fn starts(timeline: &Timeline<'_>) -> Vec<i64> {
 pub(super) fn is_part_of_a_start(symptom: &Symptom, starts: &[i64]) -> bool {
     let is_expected = match symptom.code {
         "election" | "leader-lost" | "cluster-changed" => true,
-        "member-complains" => WHILE_STARTING.iter().any(|word| symptom.subject.to_lowercase().contains(word)),
+        "member-complains" => symptom.is_logged_by_starts,
         _ => symptom.weight < MILD,
     };
     let is_near = |time: i64| starts.iter().any(|start| (time - start).abs() <= START_MS);
@@ -112,18 +99,28 @@ fn other(timeline: &Timeline<'_>, event: &RecordedEvent) -> Option<Symptom> {
     // The finding already names the member that these fields describe.
     let detail =
         Vec::from_iter(event.detail.split(' ').filter(|word| !word.starts_with("local-member-"))).join(" ");
-    let detail = if detail.is_empty() { detail } else { format!(" ({})", shorten(&detail)) };
+    let (log_code, caller) = LogCode::of(event);
+    // An older member names the active alarms only in the text.
+    let (has_no_space, has_no_alarm) = match event.detail.strip_prefix("active=") {
+        Some(names) => (names.split(',').any(|name| name == "NOSPACE"), names.is_empty()),
+        None => (text.contains("NOSPACE"), text.ends_with("none")),
+    };
+    let detail = if detail.is_empty() || source == "alarms" {
+        String::new()
+    } else {
+        format!(" ({})", shorten(&detail))
+    };
     let times = times(timeline, event);
     let (rank, code, words) = match kind.as_str() {
         "setting" => {
             (Rank::Event, "setting-changed", format!("a start changed --{}", source.trim_start_matches('-')))
         }
-        "change" if source == "alarms" && text.contains("NOSPACE") => (
+        "change" if source == "alarms" && has_no_space => (
             Rank::Event,
             "quota-exceeded",
             "the NOSPACE alarm was raised, so writes were rejected".to_owned(),
         ),
-        "change" if source == "alarms" && text.ends_with("none") => {
+        "change" if source == "alarms" && has_no_alarm => {
             (Rank::Context, "cluster-changed", "the alarms were disarmed".to_owned())
         }
         "change" if source == "auth" && !text.is_empty() => (
@@ -143,15 +140,14 @@ fn other(timeline: &Timeline<'_>, event: &RecordedEvent) -> Option<Symptom> {
             "election",
             format!("the leadership changed at {}: {}", time_of_day(times.1), shorten(text)),
         ),
-        "warning" | "error" if IGNORED.iter().any(|start| text.starts_with(start)) => return None,
+        "warning" | "error" if log_code == LogCode::Routine => return None,
         "warning" | "error" => {
-            let is_slow_request = SLOW_REQUESTS.iter().any(|words| text.contains(words));
             let line = match text.as_str() {
-                "" => format!("a line at {source}, which only root may read"),
+                "" => format!("a line at {caller}, which only root may read"),
                 text => format!("\"{}\"", shorten(text)),
             };
             (
-                if is_slow_request { Rank::Context } else { Rank::Complaint },
+                if log_code == LogCode::SlowRequest { Rank::Context } else { Rank::Complaint },
                 "member-complains",
                 format!("the log has {line}"),
             )
@@ -170,6 +166,7 @@ fn other(timeline: &Timeline<'_>, event: &RecordedEvent) -> Option<Symptom> {
             "`gravenctl limit list` shows the limits in force. One that was set with --for expires.";
     }
     symptom.subject = if code == "election" { code.to_owned() } else { words };
+    symptom.is_logged_by_starts = log_code == LogCode::Starting;
     // Of several elections, the last one is shown.
     symptom.size = if code == "election" { times.1 as f64 } else { *count as f64 };
     let is_recent = timeline.now_ms - times.1 <= REPEAT_MS;

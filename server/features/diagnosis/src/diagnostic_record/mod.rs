@@ -75,6 +75,8 @@ pub(crate) struct Symptom {
     pub(crate) weight: f64,
     pub(crate) text: String,
     pub(crate) remedy: &'static str,
+    /// Of a log line: it is expected near a start.
+    pub(crate) is_logged_by_starts: bool,
     pub(crate) members: Vec<u64>,
     pub(crate) since_ms: i64,
     pub(crate) last_ms: i64,

@@ -528,3 +528,28 @@ fn the_advised_limit_expires_fits_the_harm_and_spares_others() {
     ];
     assert_eq!(found, expected);
 }
+
+#[test]
+fn the_code_of_an_event_decides_and_not_its_text() {
+    let found = |step, kind, source: &str, text, detail: &str| {
+        summary(&diagnose(healthy(), Duration::from_secs(3600), |record| {
+            record.event(step, kind, text);
+            let event = record.0.events.last_mut().unwrap();
+            event.source = source.into();
+            event.detail = detail.into();
+        }))
+    };
+    for (step, name, text, is_reported) in [
+        (START, "event a.rs:1", "the member has a torn index", true),
+        (START, "starting", "new words", false),
+        (190, "starting", "new words", true),
+        (190, "routine", "new words", false),
+        (190, "slow-request", "new words", false),
+        (190, "event a.rs:1", "the repair took too long", true),
+    ] {
+        let found = found(step, "warning", &crate::LogCode::source("a.rs:1", name), text, "");
+        assert_eq!(found.contains("member-complains"), is_reported, "{name}, {text}: {found}");
+    }
+    assert!(found(190, "change", "alarms", "new words", "active=CORRUPT,NOSPACE").contains("quota-exceeded"));
+    assert!(!found(190, "change", "alarms", "NOSPACE is over", "active=").contains("quota-exceeded"));
+}

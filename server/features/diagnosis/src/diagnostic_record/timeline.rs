@@ -76,6 +76,7 @@ impl<'a> Timeline<'a> {
     pub(super) fn symptom(&self, rank: Rank, code: &'static str, text: String, times: (i64, i64)) -> Symptom {
         Symptom {
             rank,
+            is_logged_by_starts: false,
             severity: Severity::Note,
             code,
             subject: text.clone(),

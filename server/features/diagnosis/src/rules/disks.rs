@@ -4,6 +4,7 @@ use admin_api::gravenpb::MemberFacts;
 use admin_api::gravenpb::finding::Severity::{Critical, Warning};
 use text::byte_size;
 
+use crate::Overload;
 use crate::cluster::{Cluster, Findings, Problem, recent};
 use crate::remedies::remedy;
 use crate::words::{duration, millis};
@@ -19,9 +20,10 @@ const NEARLY_FULL_BYTES: u64 = 1 << 30;
 const RECENT_REPAIR_MS: i64 = 24 * 3600 * 1000;
 
 pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
-    for rule in [corrupt, full, stalled, slow, checkpoints_behind] {
+    for rule in [corrupt, full, stalled, slow] {
         findings.for_each(cluster, rule);
     }
+    findings.for_each(cluster, |facts| overloaded(cluster, facts));
 }
 
 fn corrupt(facts: &MemberFacts) -> Option<Problem> {
@@ -84,15 +86,24 @@ fn slow(facts: &MemberFacts) -> Option<Problem> {
     })
 }
 
-fn checkpoints_behind(facts: &MemberFacts) -> Option<Problem> {
+fn overloaded(cluster: &Cluster, facts: &MemberFacts) -> Vec<Problem> {
     let recent = recent(facts);
-    (recent.rejected_for_memory > 0).then(|| {
-        let (count, window) = (recent.rejected_for_memory, millis(recent.window_ms));
-        let cause = format!(
-            "checkpoints or a compaction do not keep up, so {count} writes were rejected in the last {window}"
-        );
-        let remedy =
-            "Use a faster disk for the database, or raise --checkpoint-bytes if there is memory for it.";
-        Problem::new(Warning, "checkpoints-behind", cause, remedy)
-    })
+    let problem = |code, why: &str, count: u64, remedy: &'static str| {
+        let cause =
+            format!("{why}, so {count} writes were rejected in the last {}", millis(recent.window_ms));
+        Problem::new(Warning, code, cause, remedy)
+    };
+    let failed = cluster.details(facts.member_id).into_iter().flat_map(|details| &details.failed_requests);
+    let problems = failed.filter(|failed| failed.method == Overload::METHOD).filter_map(|failed| {
+        let cause = Overload::ALL.into_iter().find(|cause| cause.label() == failed.code)?;
+        let code = if cause.is_of_database() { "checkpoints-behind" } else { "too-many-writes" };
+        (failed.count > 0).then(|| problem(code, cause.summary(), failed.count, cause.remedy()))
+    });
+    let mut problems = Vec::from_iter(problems);
+    // An older member does not report the cause. The remedy for a compaction helps with both.
+    if problems.is_empty() && recent.rejected_for_memory > 0 {
+        let (why, remedy) = ("checkpoints or a compaction do not keep up", Overload::Compaction.remedy());
+        problems.push(problem("checkpoints-behind", why, recent.rejected_for_memory, remedy));
+    }
+    problems
 }

@@ -113,3 +113,21 @@ fn a_learner_is_mentioned_after_ten_minutes() {
     });
     assert_eq!(is_mentioned, [false, true]);
 }
+
+#[test]
+fn each_cause_of_an_overload_has_its_own_advice() {
+    for (cause, code, advice) in [
+        ("checkpoint", "checkpoints-behind", "--checkpoint-bytes"),
+        ("compaction", "checkpoints-behind", "gravenctl limit"),
+        ("apply", "too-many-writes", "gravenctl top"),
+        ("log", "too-many-writes", "the log's disk"),
+    ] {
+        let scrape = crate::Scrape::parse(&format!("graven_writes_rejected_total{{cause=\"{cause}\"}} 30"));
+        let mut observations = observations();
+        observations.details[0].failed_requests = scrape.failures().since(&Default::default());
+        let findings = Cluster::new(healthy(), Vec::new()).with_observations(observations).diagnose();
+        let [finding] = &findings[..] else { panic!("{findings:?}") };
+        assert!(finding.code == code && finding.remedy.contains(advice), "{finding:?}");
+        assert_eq!(finding.remedy.contains("--checkpoint-bytes"), cause == "checkpoint");
+    }
+}

@@ -190,6 +190,9 @@ fn a_rejected_write_uses_up_no_other_limit() {
         cluster.put("/a/k", "").unwrap_err(),
         r#"graven: limit exceeded at "/a/": each child of "/" is limited to 2 writes a second"#
     );
+    for (key, code, is_rate) in [("/a/k", 8, true), ("/a/k", 2, false), ("/b/k", 8, false)] {
+        assert_eq!(crate::is_rate_rejection(code, &cluster.put(key, "").unwrap_err()), is_rate);
+    }
     let results = ["/b/k", "/b/k2", "/c/k", "/d/k", "other"].map(|key| cluster.put(key, "").is_ok());
     assert_eq!(results, [false, true, true, false, true]);
 }

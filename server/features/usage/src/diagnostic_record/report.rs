@@ -86,7 +86,8 @@ pub fn restrict_record(member: &mut RecordedMember, scope: &Scope) {
     }
     member.loads.retain(|load| scope.covers(KeyRange::prefix(&load.prefix)));
     member.loads.iter_mut().for_each(|load| load.client = None);
-    for event in &mut member.events {
+    // Every user may list the alarms.
+    for event in member.events.iter_mut().filter(|event| event.source != "alarms") {
         event.detail.clear();
         if LOG_KINDS.contains(&event.kind.as_str()) {
             event.text.clear();

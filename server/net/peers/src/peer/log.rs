@@ -84,6 +84,7 @@ pub(crate) fn stream_ended(peer: &Peer, end: StreamEnd, error: &Error) {
         if matches!(error, Error::Stopped) { ("closed", None) } else { ("lost", Some(error.to_string())) };
     if peer.stream_lines.allow_line(Instant::now()).is_some() {
         warn!(
+            name: "starting",
             stream_reader_type,
             stream_writer_type,
             local_member_id = peer.local_label,

@@ -311,7 +311,12 @@ impl Peer {
 
     pub(crate) fn deactivate(&self, error: &Error) {
         self.set_active_since(None);
-        warn!(peer_id = self.label, %error, "peer became inactive (message send to peer failed)");
+        warn!(
+            name: "starting",
+            peer_id = self.label,
+            %error,
+            "peer became inactive (message send to peer failed)"
+        );
     }
 
     /// Leaves the metrics of a stopped peer alone: its reader may still run for a moment.

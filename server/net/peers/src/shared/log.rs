@@ -20,7 +20,7 @@ pub(crate) fn unreachable(shared: &Shared, peer: &Peer, error: &Error) {
         _ => Topic::Unreachable,
     };
     if shared.log_limiter.is_due(topic, peer.id) {
-        warn!(remote_peer_id = peer.label, %error, "failed to reach remote peer");
+        warn!(name: "starting", remote_peer_id = peer.label, %error, "failed to reach remote peer");
     }
 }
 
@@ -75,6 +75,7 @@ pub(crate) fn rejected(shared: &Shared, from: u64, rejection: &Rejection, head: 
                 _ => "ignored streaming request; ID mismatch",
             };
             warn!(
+                name: "starting",
                 local_member_id,
                 remote_peer_id_stream_handler = local_member_id,
                 remote_peer_id_header = to,
@@ -84,9 +85,15 @@ pub(crate) fn rejected(shared: &Shared, from: u64, rejection: &Rejection, head: 
             );
         }
         Rejection::Removed => {
-            warn!(local_member_id, removed_member_id = from, "rejected Raft message from removed member")
+            warn!(
+                name: "starting",
+                local_member_id,
+                removed_member_id = from,
+                "rejected Raft message from removed member"
+            )
         }
         _ => warn!(
+            name: "starting",
             local_member_id,
             local_member_cluster_id = cluster_id,
             remote_peer_id = from,

@@ -49,7 +49,14 @@ pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>) {
                 }
             }
             Err(error) if is_due() => {
-                warn!(round_tripper_name = ROUND_TRIPPER, remote_peer_id = peer.label, rtt = ?last_round_trip, %error, "prober detected unhealthy status")
+                warn!(
+                    name: "starting",
+                    round_tripper_name = ROUND_TRIPPER,
+                    remote_peer_id = peer.label,
+                    rtt = ?last_round_trip,
+                    %error,
+                    "prober detected unhealthy status"
+                )
             }
             Err(_) => {}
         }

@@ -412,6 +412,7 @@ fn warn_if_open_to_others(path: &Path, mode: u32) {
     let mode = mode & 0o7777;
     if mode & 0o077 != 0 {
         warn!(
+            name: "routine",
             path = %path.display(),
             mode = %format_args!("{mode:04o}"),
             "the data directory is open to group or others; 0700 keeps them from reading and changing the data"

@@ -88,6 +88,7 @@ pub fn change_rejected(what: &str, member: u64, status: &Status) {
     };
     let [requested_member_add, requested_member_remove, requested_member_remove_id] = field;
     warn!(
+        name: "starting",
         local_member_id = local_member_id(),
         requested_member_add,
         requested_member_remove,
@@ -128,14 +129,15 @@ pub fn version_unknown(member: &MemberRecord) {
     let (remote_member_id, error) = (hex(member.id), "the member does not respond");
     for url in &member.peer_urls {
         let address = format!("{}/version", text::redact_passwords(url));
-        warn!(address, remote_member_id, error, "failed to reach the peer URL");
+        warn!(name: "starting", address, remote_member_id, error, "failed to reach the peer URL");
     }
-    warn!(remote_member_id, error, "failed to get version");
+    warn!(name: "starting", remote_member_id, error, "failed to get version");
 }
 
 /// A peer has a newer version than this leader.
 pub fn higher_version_found(own: &str, member: u64, version: &str) {
     warn!(
+        name: "starting",
         local_member_version = own,
         remote_member_id = hex(member),
         remote_member_version = version,
@@ -166,7 +168,7 @@ pub fn transfer_finished(leader: u64, took: Duration) {
 
 /// A leader transfer has failed.
 pub fn transfer_failed(error: &str) {
-    warn!(local_member_id = local_member_id(), error, "leadership transfer failed");
+    warn!(name: "starting", local_member_id = local_member_id(), error, "leadership transfer failed");
 }
 
 /// A member stops without a leader transfer.

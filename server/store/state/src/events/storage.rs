@@ -100,6 +100,7 @@ pub fn compaction_checked(checked: usize, peers: usize, revision: i64, compact_r
         info!(number_of_peers_checked = checked, revision, compactRevision = compact_revision, "{message}");
     } else {
         warn!(
+            name: "starting",
             number_of_peers_checked = checked,
             number_of_peers = peers,
             revision,

@@ -319,7 +319,7 @@ impl Maintainer {
         turn.write = turn.write.or_else(|| self.release_checkpoint());
         #[cfg(feature = "testing")]
         let turn = self.inline.take(turn);
-        if self.memory.set(turn.memory) {
+        if self.memory.set_with_cause(turn.memory, self.engine.is_pressure_due_to_compaction()) {
             self.observer.event(Event::MemoryLoad);
         }
         self.was_compaction_behind &= store.compaction_pending();
@@ -327,7 +327,7 @@ impl Maintainer {
             self.was_compaction_behind = true;
             tracing::warn!(
                 compact_revision = store.compact_revision(),
-                "history grows faster than compaction removes it; some writes that add data are rejected until it catches up"
+                "history grows faster than compaction removes it; writes that add data are slowed until it catches up"
             );
         }
         // The rest of the views' limit is for the time until their readers have ended.

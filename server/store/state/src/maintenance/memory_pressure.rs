@@ -1,10 +1,14 @@
 //! Backpressure on writes when too much dirty data is in memory.
 
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
 /// The driver sets it between batches, and the event loops read it for each proposal.
 #[derive(Debug, Default)]
-pub struct MemoryPressure(AtomicU8);
+pub struct MemoryPressure {
+    level: AtomicU8,
+    is_due_to_compaction: AtomicBool,
+    stops: AtomicU64,
+}
 
 /// A proposal's effect on the memory that waits for a checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,16 +22,38 @@ pub enum MemoryEffect {
 impl MemoryPressure {
     /// Returns whether the level changed.
     pub fn set(&self, level: engine::MemoryPressure) -> bool {
-        self.0.swap(level as u8, Ordering::Relaxed) != level as u8
+        self.set_with_cause(level, false)
     }
 
-    /// Whether a proposal must be rejected until earlier writes are checkpointed.
+    /// Like [`MemoryPressure::set`].
+    #[doc(hidden)]
+    pub fn set_with_cause(&self, level: engine::MemoryPressure, is_due_to_compaction: bool) -> bool {
+        if level >= engine::MemoryPressure::Full {
+            self.is_due_to_compaction.store(is_due_to_compaction, Ordering::Relaxed);
+            self.stops.fetch_add(u64::from(!self.rejects(MemoryEffect::Grows)), Ordering::Relaxed);
+        }
+        self.level.swap(level as u8, Ordering::Relaxed) != level as u8
+    }
+
+    /// Whether writes were last stopped for a compaction, and not for a checkpoint.
+    #[doc(hidden)]
+    pub fn is_due_to_compaction(&self) -> bool {
+        self.is_due_to_compaction.load(Ordering::Relaxed)
+    }
+
+    /// How often writes that add data were stopped.
+    #[doc(hidden)]
+    pub fn stops(&self) -> u64 {
+        self.stops.load(Ordering::Relaxed)
+    }
+
+    /// Whether a proposal must wait until earlier writes are checkpointed.
     pub fn rejects(&self, memory_effect: MemoryEffect) -> bool {
         let bound = match memory_effect {
             MemoryEffect::Grows => engine::MemoryPressure::Full,
             MemoryEffect::Frees => engine::MemoryPressure::Overfull,
         };
-        self.0.load(Ordering::Relaxed) >= bound as u8
+        self.level.load(Ordering::Relaxed) >= bound as u8
     }
 }
 

@@ -32,12 +32,12 @@ const RATE_LIMIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Repeats a call while a rate of `gravenctl limit` rejects it. The keys to undo are often those that were limited.
 pub(super) fn retry_rate_limited<T>(call: impl Fn() -> Result<T, CallError>) -> Result<T, CallError> {
-    let is_rate = |text: &str| text.starts_with("graven: limit exceeded") && text.ends_with(" a second");
     let started = Instant::now();
     loop {
         match call() {
             Err(CallError::Status(status))
-                if is_rate(&status.message) && started.elapsed() < RATE_LIMIT_TIMEOUT =>
+                if limiter::is_rate_rejection(status.code.into(), &status.message)
+                    && started.elapsed() < RATE_LIMIT_TIMEOUT =>
             {
                 std::thread::sleep(RATE_LIMIT_BACKOFF);
             }

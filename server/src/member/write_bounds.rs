@@ -1,0 +1,157 @@
+//! All bounds of a client's write. At a bound the write waits (`waiting_writes.rs`), and gets `too many requests` only
+//! if it finds no room in time, or no memory to wait in.
+//!
+//! | [`Overload`] | bound | measured in |
+//! |---|---|---|
+//! | `Checkpoint` | changes in memory: four times `--checkpoint-bytes` | `engine/src/maintenance/checkpoints.rs` |
+//! | `Compaction` | the growth of the history during a compaction | `engine/src/maintenance/compaction_lag.rs` |
+//! | `Apply` | [`MAX_UNAPPLIED_ENTRIES`], if they exceed one batch | [`replication::Status::apply_backlog`] |
+//! | `Log` | the number and the bytes of pending proposals | [`replication::Limits`], as raft's queue takes them |
+//!
+//! A write's [`Class`] lets it exceed some of them. The member's own proposals meet only the last.
+
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
+
+use diagnosis::Overload;
+use replication::{LARGE_PROPOSAL_BYTES, SpaceEffect};
+use state::kv::Operation;
+use state::maintenance::{MemoryEffect, MemoryPressure};
+
+use crate::apply::Waiter;
+
+/// Entries that are committed but not applied, as in etcd.
+const MAX_UNAPPLIED_ENTRIES: u64 = 5000;
+const MAX_SMALL_BYTES: usize = 1 << 10;
+/// A flood of small writes uses this up at once, and then waits too.
+const RESERVED_SMALL_WRITES: u32 = 1024;
+/// What a waiting call takes beside its proposal.
+pub(super) const CALL_BYTES: usize = 2 << 10;
+const MAX_WAIT: Duration = Duration::from_secs(60);
+
+/// Writes of one class meet the same bounds, and keep their order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Class {
+    /// Like `Freeing`. It releases locks, so it has twice the unapplied entries, as with etcd's gate `PriorityRequest`.
+    Revocation,
+    /// Has twice the memory for changes, and never waits for a compaction.
+    Freeing,
+    /// Like `Freeing` for [`RESERVED_SMALL_WRITES`] each time that other writes are stopped.
+    Small,
+    Medium,
+    /// Leaves an eighth of the pending bytes to the others.
+    Large,
+}
+
+impl Class {
+    pub(super) const COUNT: usize = Class::Large as usize + 1;
+
+    #[inline]
+    pub(super) fn of(waiter: &Waiter, effect: SpaceEffect, bytes: usize) -> Class {
+        match effect {
+            SpaceEffect::Needs if bytes <= MAX_SMALL_BYTES => Class::Small,
+            SpaceEffect::Needs if bytes < LARGE_PROPOSAL_BYTES => Class::Medium,
+            SpaceEffect::Needs => Class::Large,
+            SpaceEffect::Frees if waiter.kind == Operation::LeaseRevoke.kind() => Class::Revocation,
+            SpaceEffect::Frees => Class::Freeing,
+        }
+    }
+
+    pub(super) fn space_effect(self) -> SpaceEffect {
+        if matches!(self, Class::Revocation | Class::Freeing) {
+            SpaceEffect::Frees
+        } else {
+            SpaceEffect::Needs
+        }
+    }
+
+    /// Waiting writes may take as much memory as pending ones. Each class leaves a 16th of it to those above.
+    pub(super) fn max_waiting_bytes(self, max_pending_bytes: usize) -> usize {
+        max_pending_bytes / 16 * (16 - self as usize)
+    }
+}
+
+/// The last fifth of the client's time is for the write itself, or for the error to reach the client.
+pub(super) fn max_wait(now: Instant, deadline: Option<Instant>, request_timeout: Duration) -> Duration {
+    deadline.map_or(request_timeout, |deadline| MAX_WAIT.min(deadline.saturating_duration_since(now) / 5 * 4))
+}
+
+/// Why writes that add data are stopped, if they are.
+#[inline]
+pub(super) fn memory_overload(memory: &MemoryPressure) -> Option<Overload> {
+    let cause = || if memory.is_due_to_compaction() { Overload::Compaction } else { Overload::Checkpoint };
+    memory.rejects(MemoryEffect::Grows).then(cause)
+}
+
+#[derive(Default)]
+pub(super) struct WriteBounds {
+    /// Those that were admitted since other writes were stopped.
+    small_writes: AtomicU32,
+}
+
+impl WriteBounds {
+    /// Checks the bounds that come before raft's queue. Below them it only reads, so event loops do not contend.
+    #[inline]
+    pub(super) fn admit(
+        &self,
+        class: Class,
+        unapplied: u64,
+        memory: &MemoryPressure,
+    ) -> Result<(), Overload> {
+        if unapplied > MAX_UNAPPLIED_ENTRIES * if class == Class::Revocation { 2 } else { 1 } {
+            return Err(Overload::Apply);
+        }
+        let Some(cause) = memory_overload(memory) else {
+            if self.small_writes.load(Ordering::Relaxed) != 0 {
+                self.small_writes.store(0, Ordering::Relaxed);
+            }
+            return Ok(());
+        };
+        let next = |used| (used < RESERVED_SMALL_WRITES).then(|| used + 1);
+        let take_reserve = || self.small_writes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+        match class {
+            _ if memory.rejects(MemoryEffect::Frees) => Err(cause),
+            Class::Revocation | Class::Freeing => Ok(()),
+            Class::Small if take_reserve().is_ok() => Ok(()),
+            _ => Err(cause),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use engine::MemoryPressure::{Full, Overfull, Urgent};
+
+    use super::*;
+
+    #[test]
+    fn a_limited_number_of_small_writes_is_accepted_each_time_the_memory_is_full() {
+        let (bounds, memory) = (WriteBounds::default(), MemoryPressure::default());
+        let accepted = |level, class| {
+            memory.set(level);
+            (0..2000).filter(|_| bounds.admit(class, 0, &memory).is_ok()).count()
+        };
+        for _ in 0..2 {
+            assert_eq!(accepted(Urgent, Class::Medium), 2000);
+            assert_eq!(accepted(Overfull, Class::Small), 0);
+            assert_eq!(accepted(Full, Class::Freeing), 2000);
+            assert_eq!(accepted(Full, Class::Medium), 0);
+            assert_eq!(accepted(Full, Class::Small), 1024);
+        }
+    }
+
+    #[test]
+    fn a_lagging_member_stops_revocations_last() {
+        let (bounds, memory) = (WriteBounds::default(), MemoryPressure::default());
+        let first =
+            |class| (0..20_000).find(|count| bounds.admit(class, *count, &memory) == Err(Overload::Apply));
+        assert_eq!([Class::Small, Class::Revocation].map(first), [Some(5001), Some(10_001)]);
+    }
+
+    #[test]
+    fn a_wait_ends_before_the_deadline() {
+        let (now, seconds) = (Instant::now(), Duration::from_secs);
+        let wait = |left: Option<u64>| max_wait(now, left.map(|left| now + seconds(left)), seconds(7));
+        assert_eq!([None, Some(0), Some(5), Some(30), Some(9999)].map(wait), [7, 0, 4, 24, 60].map(seconds));
+    }
+}
