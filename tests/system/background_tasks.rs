@@ -132,14 +132,11 @@ mod long {
         let server = Server::start(&["--checkpoint-bytes=1048576"]).unwrap();
         let mut kv = Clients::connect(&server.endpoint()).await.unwrap().kv;
         for number in 0..60 {
-            // Checkpoints this small fall behind on a busy disk, and the member applies backpressure.
-            let started = std::time::Instant::now();
-            while let Err(status) =
-                kv.put(put(&format!("k{number:02}"), &test_support::incompressible(1 << 20))).await
-            {
-                assert_eq!(status.message(), "etcdserver: too many requests");
-                assert!(started.elapsed() < test_support::TIMEOUT, "the backpressure never ends");
-            }
+            // Checkpoints this small fall behind, and the put then waits.
+            let value = test_support::incompressible(1 << 20);
+            let mut request = tonic::Request::new(put(&format!("k{number:02}"), &value));
+            request.set_timeout(test_support::TIMEOUT);
+            kv.put(request).await.unwrap();
         }
         let all_but_one = DeleteRangeRequest { key: "k".into(), range_end: "k59".into(), prev_kv: false };
         let revision = kv.delete_range(all_but_one).await.unwrap().into_inner().header.unwrap().revision;

@@ -230,21 +230,23 @@ impl RequestStats {
         let (spent, now) = (queue + sync + apply + send, SystemTime::now());
         warn!(
             name: "slow-request",
-            "start time" = events::time(now.checked_sub(spent).unwrap_or(now)),
-            "time spent" = ?spent,
-            remote = client.map_or("No remote client info.".to_owned(), |address| address.to_string()),
-            "response type" = path,
-            "request count" = self.sizes.request_count,
-            "request size" = self.sizes.request_size,
-            "response count" = self.sizes.response_count,
-            "response size" = self.sizes.response_size,
-            "request content" = self.content,
-            expected_duration = ?expected,
-            ?queue,
-            ?sync,
-            ?apply,
-            ?send,
-            slow_requests,
+            {
+                "start time" = events::time(now.checked_sub(spent).unwrap_or(now)),
+                "time spent" = ?spent,
+                remote = client.map_or("No remote client info.".to_owned(), |address| address.to_string()),
+                "response type" = path,
+                "request count" = self.sizes.request_count,
+                "request size" = self.sizes.request_size,
+                "response count" = self.sizes.response_count,
+                "response size" = self.sizes.response_size,
+                "request content" = self.content,
+                expected_duration = ?expected,
+                ?queue,
+                ?sync,
+                ?apply,
+                ?send,
+                slow_requests,
+            },
             "request stats"
         );
     }

@@ -37,10 +37,10 @@ fn eager() -> CheckpointPolicy {
 /// Writes 48 MiB, then deletes and compacts most of it.
 async fn leave_holes(kv: &mut KvClient<Channel>, dir: &Path) {
     for at in 0..3000 {
-        // Checkpoints fall behind on a busy machine, and the member applies backpressure.
-        while let Err(status) = kv.put(put(&format!("k{at:05}"), &value(at))).await {
-            assert_eq!(status.message(), "etcdserver: too many requests");
-        }
+        // Checkpoints fall behind on a busy machine, and the put then waits.
+        let mut request = tonic::Request::new(put(&format!("k{at:05}"), &value(at)));
+        request.set_timeout(test_support::TIMEOUT);
+        kv.put(request).await.unwrap();
     }
     wait_until("checkpoints have stored the values", || file_bytes(dir) > 40 << 20);
     for kept in (0..3000).step_by(8) {
