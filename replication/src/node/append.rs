@@ -52,7 +52,7 @@ impl Node {
         let may_append = self.is_leader()
             && !self.raft.is_transferring_leadership()
             && self.membership.voters.contains(&self.id);
-        if may_append && self.has_too_much_uncommitted() {
+        if may_append && self.has_too_much_uncommitted(self.staged_bytes) {
             return Err(RejectReason::TooMany);
         }
         if !may_append || !self.raft.can_append_to_store() {
@@ -68,12 +68,12 @@ impl Node {
         Ok(Placement::Here(first))
     }
 
-    /// Whether the staged proposals exceed the limit. Entries of earlier terms do not count, and the first proposals
+    /// Whether `added` bytes more exceed the limit. Entries of earlier terms do not count, and the first proposals
     /// may have any size.
-    fn has_too_much_uncommitted(&self) -> bool {
+    pub(crate) fn has_too_much_uncommitted(&self, added: usize) -> bool {
         let first = self.commit().min(self.durable_index()).max(self.first_of_term) + 1;
         let (_, bytes) = self.raft.store().measure(first..u64::MAX);
-        bytes > 0 && self.staged_bytes > 0 && (bytes + self.staged_bytes) as u64 > self.max_uncommitted_bytes
+        bytes > 0 && added > 0 && (bytes + added) as u64 > self.max_uncommitted_bytes
     }
 
     /// Whether raft would accept a membership change now. Only one can be in progress.

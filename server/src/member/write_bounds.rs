@@ -8,7 +8,8 @@
 //! | `Apply` | [`MAX_UNAPPLIED_ENTRIES`], if they exceed one batch | [`replication::Status::apply_backlog`] |
 //! | `Log` | the number and the bytes of pending proposals | [`replication::Limits`], as raft's queue takes them |
 //!
-//! A write's [`Class`] lets it exceed some of them. The member's own proposals meet only the last.
+//! A write's [`Class`] lets it exceed some of them. The member's own proposals meet only the last. A leader
+//! with a backlog holds proposals (`replication/src/raft_core/batching.rs`), which then count as pending on each member.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};

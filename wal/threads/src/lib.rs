@@ -17,6 +17,7 @@ mod priority;
 mod reserve;
 mod start;
 mod sync;
+mod wakes;
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -29,6 +30,7 @@ pub use pool::{Hold, Pool};
 pub use priority::lower_priorities_if;
 pub use reserve::Reserve;
 pub use start::{before_each_ends, failed_starts, spawn, spawn_numbered, spawn_scoped};
+pub use wakes::{WakeBatch, WakeRelay};
 
 /// A thread that is not required ends after this long without work.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
