@@ -27,22 +27,25 @@ need_conda() { # PACKAGE=VERSION...: installs the packages from conda-forge, onc
 	done
 }
 
-# Sets `machine` (as uname names it), `binutils` (the prefix of gcc and strip) and `built` (where profiles are built).
-select_arch() { # amd64 or arm64
+# Sets `machine` (as Rust names it), `debian_arch`, `binutils` (the prefix of gcc and strip) and `built` (where profiles are
+# built).
+select_arch() { # ARCH
+	debian_arch=$1
 	case $1 in
 	amd64) machine=x86_64 ;;
 	arm64) machine=aarch64 ;;
-	*) fail "--arch is amd64 or arm64, not $1" ;;
+	ppc64le) machine=powerpc64le debian_arch=ppc64el ;;
+	*) fail "--arch is amd64, arm64 or ppc64le, not $1" ;;
 	esac
 	binutils= built=${CARGO_TARGET_DIR:-$PWD/target}
 	[ "$1" = "$native_arch" ] || binutils=$machine-linux-gnu- built=$built/$1/$machine-unknown-linux-gnu
 }
 
 # Makes cargo build for the architecture. Another one than the machine's gets a target directory of its own.
-use_toolchain() { # amd64 or arm64
+use_toolchain() { # ARCH
 	select_arch "$1"
 	[ -n "$binutils" ] || return 0
-	need "${binutils}gcc" "gcc-${machine/_/-}-linux-gnu" "libc6-dev-$1-cross"
+	need "${binutils}gcc" "gcc-${machine/_/-}-linux-gnu" "libc6-dev-$debian_arch-cross"
 	local triple=$machine-unknown-linux-gnu
 	export CARGO_TARGET_DIR=${built%/*} CARGO_BUILD_TARGET=$triple
 	export "CARGO_TARGET_${machine^^}_UNKNOWN_LINUX_GNU_LINKER=${binutils}gcc"
