@@ -13,14 +13,14 @@ use anyhow::Context;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A memory cgroup below that of this process. It is removed on drop, so its processes must have ended by then.
-pub(super) struct Cgroup(PathBuf);
+pub(crate) struct Cgroup(PathBuf);
 
 impl Cgroup {
     /// Needs root and cgroup v1. In v2, a cgroup with processes cannot have children with limits.
-    pub(super) fn create(bytes: u64) -> anyhow::Result<Cgroup> {
+    pub(crate) fn create(name: &str, bytes: u64) -> anyhow::Result<Cgroup> {
         let groups = fs::read_to_string("/proc/self/cgroup")?;
         let (_, own) = groups.lines().find_map(|line| line.split_once(":memory:")).context("no cgroup v1")?;
-        let dir = PathBuf::from(format!("/sys/fs/cgroup/memory{own}/graven-limits-{}", std::process::id()));
+        let dir = PathBuf::from(format!("/sys/fs/cgroup/memory{own}/graven-{name}-{}", std::process::id()));
         fs::create_dir(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
         let cgroup = Cgroup(dir);
         fs::write(cgroup.0.join("memory.limit_in_bytes"), bytes.to_string())?;
@@ -29,7 +29,7 @@ impl Cgroup {
     }
 
     /// Writes a script into `dir` that runs `program` in this cgroup.
-    pub(super) fn program(&self, dir: &Path, program: &Path) -> anyhow::Result<PathBuf> {
+    pub(crate) fn program(&self, dir: &Path, program: &Path) -> anyhow::Result<PathBuf> {
         script(dir, program, &format!("echo $$ >'{}/cgroup.procs'\nexec", self.0.display()))
     }
 

@@ -68,7 +68,7 @@ struct Trial {
 }
 
 pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Result<()> {
-    let cgroup = Cgroup::create(options.memory << 20);
+    let cgroup = Cgroup::create("limits", options.memory << 20);
     let result = run_steps(options, cgroup.as_ref(), rng).await;
     match cgroup.is_ok_and(|cgroup| cgroup.has_killed()) {
         true => {

@@ -15,7 +15,7 @@ use tests::SeededRng;
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::limits::memory::anonymous_bytes;
+use crate::limits::memory::{Cgroup, anonymous_bytes};
 use crate::program::{Members, close_checked};
 use heap::Allocator;
 
@@ -45,21 +45,36 @@ pub(crate) struct Options {
     /// Requests per second
     #[arg(long, default_value_t = 2000, value_parser = clap::value_parser!(u32).range(100..=1_000_000))]
     rate: u32,
+    /// Each member's memory limit in MiB, within which its anonymous memory must stay flat too. Needs root and cgroup v1
+    #[arg(long)]
+    memory: Option<u64>,
 }
 
 pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Result<()> {
     ensure!(options.minutes >= options.warm_up + 3, "--minutes must exceed --warm-up by at least 3");
+    // Dropped after the members.
+    let mut cgroups = Vec::new();
     let mut cluster = options.members.plan()?.flags(&["--auto-compaction-retention=1m"]).prepare()?;
     cluster.iter_mut().for_each(|member| member.environment.push(heap::without_thread_caches()));
-    cluster.start().await?;
     let allocators: Vec<_> =
         cluster.iter().map(|member| Allocator::of(&member.program)).collect::<Result<_, _>>()?;
+    if let Some(mib) = options.memory {
+        for n in 0..cluster.len() {
+            let name = format!("soak-{n}");
+            let dir = cluster.dir().join(&name);
+            fs::create_dir(&dir)?;
+            cgroups.push(Cgroup::create(&name, mib << 20)?);
+            cluster[n].program = cgroups[n].program(&dir, &cluster[n].program)?;
+        }
+    }
+    cluster.start().await?;
     check_measurement(&mut cluster[0], &allocators[0]).await?;
 
     let began = Instant::now();
     let end = began + Duration::from_secs(60) * options.minutes;
     let mut loads = start_loads(options, &cluster, end);
     let mut samples = vec![Vec::new(); cluster.len()];
+    let mut anonymous_samples = Vec::new();
     println!("minute, then for each member: MiB of heap in use / MiB of anonymous memory");
     for round in (1..).take_while(|_| Instant::now() < end) {
         for _ in 0..CLIENTS_PER_ROUND {
@@ -72,6 +87,7 @@ pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Resul
         for (n, member) in cluster.iter_mut().enumerate() {
             let heap = heap_in_use(member, &allocators[n]).await?;
             let anonymous = anonymous_bytes(member.pid().context("a member has exited")?)?;
+            anonymous_samples.push(anonymous);
             line += &format!("  {:7.2} /{:6.1}", mib(heap), mib(anonymous));
             samples[n].extend((minute >= options.warm_up.into()).then_some(heap));
         }
@@ -87,7 +103,10 @@ pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Resul
     }
     loads.join_all().await.into_iter().collect::<anyhow::Result<()>>()?;
     cluster.converged().await?;
+    let growth = verdict::growth_percent(&anonymous_samples);
+    println!("anonymous memory in the last quarter, over the second: {growth:+.1} %");
     judge(options, &cluster, &samples)?;
+    ensure!(options.memory.is_none() || growth <= verdict::MAX_GROWTH_PERCENT, "anonymous memory rises");
     close_checked(cluster)
 }
 

@@ -5,6 +5,7 @@ use anyhow::ensure;
 /// In a run of an hour, this is less than one byte for every third request.
 const MAX_RISE_BYTES: u64 = 1 << 20;
 const MIN_SAMPLES: usize = 9;
+pub(super) const MAX_GROWTH_PERCENT: f64 = 3.0;
 
 /// The lower quartiles of the first, the middle and the last third. A leak raises them as it raises every sample. What
 /// a member holds only briefly, or only as the leader, does not.
@@ -21,6 +22,13 @@ pub(super) fn is_flat([first, middle, last]: [u64; 3]) -> bool {
     last <= first.min(middle) + MAX_RISE_BYTES
 }
 
+/// By how much the mean of the last quarter exceeds that of the second.
+pub(super) fn growth_percent(samples: &[u64]) -> f64 {
+    let quarter = samples.len() / 4;
+    let sum = |from: usize| samples[from..from + quarter].iter().sum::<u64>() as f64;
+    100.0 * (sum(samples.len() - quarter) / sum(quarter) - 1.0)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -29,6 +37,11 @@ mod tests {
     fn series(added: impl Fn(u64) -> u64) -> [u64; 3] {
         let noise = |n: u64| ((n % 5) << 20) + if n % 37 == 36 { 50 << 20 } else { 0 };
         quartiles(&(0..300).map(|n| (20 << 20) + noise(n) + added(n)).collect::<Vec<_>>()).unwrap()
+    }
+
+    #[test]
+    fn growth_compares_the_last_quarter_with_the_second() {
+        assert_eq!(growth_percent(&[1, 1, 3, 5, 9, 9, 9, 4, 6]), 25.0);
     }
 
     #[test]
