@@ -60,6 +60,8 @@ fn main() -> ExitCode {
         print(&server::version_text());
         return ExitCode::SUCCESS;
     }
+    allocator::configure(engine::process_memory());
+    threads::when_each_starts(allocator::register_thread);
     server::program::begin_record(&flags);
     // Start logging first: as in etcd, other configuration errors go to the log.
     let config =

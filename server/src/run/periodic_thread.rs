@@ -5,6 +5,7 @@
 //! - With a witness, it logs its states and takes the requests to force.
 //! - It detects the pauses of an idle member.
 //! - It warns of threads that could not start.
+//! - It returns freed memory to the system.
 //!
 //! A disk can block it, so the other one reports stalled writes (`maintenance/disk_watchdog.rs`).
 
@@ -14,6 +15,7 @@ use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use allocator::Trimmer;
 use anyhow::{Context as _, Result};
 use state::data_dir::DataDir;
 use usage::StatisticsUpdater;
@@ -48,6 +50,7 @@ struct Attached {
     witness_log: WitnessLog,
     force: ForceRequests,
     failed_starts: FailedStarts,
+    trimmer: Trimmer,
 }
 
 impl PeriodicThread {
@@ -83,6 +86,7 @@ impl PeriodicThread {
             witness_log: WitnessLog::default(),
             force,
             failed_starts: FailedStarts::default(),
+            trimmer: Trimmer::default(),
         });
     }
 }
@@ -92,6 +96,7 @@ impl Attached {
         self.updater.step();
         self.member.space.follow(&self.member.reader, self.member.metrics.front());
         self.failed_starts.warn();
+        self.trimmer.step(self.member.activity.is_idle());
         self.observe_witness();
         if !self.member.activity.is_idle() {
             return thread::park_timeout(INTERVAL);

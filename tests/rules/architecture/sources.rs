@@ -2,7 +2,9 @@
 
 use std::path::PathBuf;
 
-use crate::{code_lines, product, product_members, production_sources, relative, root, with_tests, words};
+use crate::{
+    code_lines, product, product_members, production_sources, read, relative, root, with_tests, words,
+};
 
 /// The files among `sources` that have a matching line of code.
 fn files_with(sources: &[(PathBuf, String)], matches: impl Fn(&str) -> bool) -> Vec<String> {
@@ -56,7 +58,7 @@ fn apply_reads_no_clock_and_never_waits() {
 }
 
 #[test]
-fn unsafe_code_is_in_three_modules() {
+fn unsafe_code_is_in_four_modules() {
     let sources: Vec<_> =
         product_members().iter().flat_map(|member| with_tests(&format!("{member}/src"))).collect();
     let files = files_with(&sources, |line| {
@@ -67,7 +69,15 @@ fn unsafe_code_is_in_three_modules() {
         .map(|file| if file.starts_with("engine/src/mmap/") { "engine/src/mmap" } else { file })
         .collect();
     modules.dedup();
-    assert_eq!(modules, ["engine/src/mmap", "server/net/resolver/src/glibc.rs", "wal/src/io/uring.rs"]);
+    assert_eq!(
+        modules,
+        [
+            "engine/src/mmap",
+            "server/base/allocator/src/glibc.rs",
+            "server/net/resolver/src/glibc.rs",
+            "wal/src/io/uring.rs"
+        ]
+    );
 }
 
 #[test]
@@ -113,4 +123,38 @@ fn tests_start_programs_through_test_command() {
         line.contains("env_clear") || !line.split("Command::new(").skip(1).all(is_tool)
     });
     assert_eq!(files, ["tests/harness/support/src/environment.rs"], "use `for_test` and `env_reset`");
+}
+
+/// Tokio's files and name lookups start threads too, and panic if they cannot.
+#[test]
+fn one_file_starts_the_threads_of_a_member_and_the_library() {
+    let calls = [
+        "thread::spawn",
+        "thread::Builder",
+        "scope.spawn",
+        ".spawn_scoped",
+        "spawn_blocking",
+        "new_multi_thread",
+        "tokio::fs",
+        "net::lookup_host",
+    ];
+    let mut files = files_with(&product(), |line| {
+        let is_import =
+            line.contains("thread::{") && words(line).any(|word| ["Builder", "spawn"].contains(&word));
+        is_import || calls.iter().any(|call| line.contains(call))
+    });
+    files.retain(|file| {
+        !file.starts_with("bench/") && !file.starts_with("tools/") && !file.ends_with("/testing.rs")
+    });
+    assert_eq!(files, ["wal/threads/src/start.rs"]);
+}
+
+#[test]
+fn the_manual_lists_the_kinds_of_thread() {
+    let (source, manual) = (read("wal/threads/src/kind.rs"), read("docs/development/ARCHITECTURE.md"));
+    let kinds = Vec::from_iter(code_lines(&source).filter_map(|line| line.split('"').nth(1)));
+    let table = manual.lines().skip_while(|line| !line.starts_with("| thread |")).skip(2);
+    let listed = table.map_while(|row| Some(row.split('`').nth(1)?.trim_end_matches("-N")));
+    assert_eq!(Vec::from_iter(listed), kinds);
+    assert!(kinds.len() <= 14);
 }

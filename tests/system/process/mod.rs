@@ -6,6 +6,7 @@ mod earlier_writes;
 mod harness;
 mod kubeadm;
 mod listeners;
+mod memory;
 mod moved_directory;
 mod settings;
 mod start_log;

@@ -28,7 +28,7 @@ pub use kind::Kind;
 pub use pool::{Hold, Pool};
 pub use priority::lower_priorities_if;
 pub use reserve::Reserve;
-pub use start::{before_each_ends, failed_starts, spawn, spawn_numbered, spawn_scoped};
+pub use start::{before_each_ends, failed_starts, spawn, spawn_numbered, spawn_scoped, when_each_starts};
 
 /// A thread that is not required ends after this long without work.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(5);

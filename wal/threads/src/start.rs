@@ -11,8 +11,14 @@ use crate::priority::{self, IS_LOWERED};
 /// Fixed, so that a program's `RUST_MIN_STACK` cannot make it too small. Only the part that is used takes memory.
 const STACK_BYTES: usize = 2 << 20;
 
+static AT_START: OnceLock<fn()> = OnceLock::new();
 static BEFORE_END: OnceLock<fn(Kind)> = OnceLock::new();
 static FAILED_STARTS: AtomicU64 = AtomicU64::new(0);
+
+/// Every thread calls `hook` before its work. Only the first hook is kept.
+pub fn when_each_starts(hook: fn()) {
+    AT_START.get_or_init(|| hook);
+}
 
 /// Every thread calls `hook` just before it ends. Only the first hook is kept.
 pub fn before_each_ends(hook: fn(Kind)) {
@@ -82,6 +88,7 @@ pub(crate) fn body<T>(kind: Kind, run: impl FnOnce() -> T) -> impl FnOnce() -> T
     let inherits_lower = IS_LOWERED.get();
     move || {
         IS_LOWERED.set(inherits_lower || kind == Kind::Background && priority::lower());
+        AT_START.get().into_iter().for_each(|hook| hook());
         let result = run();
         BEFORE_END.get().into_iter().for_each(|hook| hook(kind));
         result
