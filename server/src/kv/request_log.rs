@@ -229,21 +229,24 @@ impl RequestStats {
         let Phases { queue, sync, apply, send } = phases;
         let (spent, now) = (queue + sync + apply + send, SystemTime::now());
         warn!(
-            "start time" = events::time(now.checked_sub(spent).unwrap_or(now)),
-            "time spent" = ?spent,
-            remote = client.map_or("No remote client info.".to_owned(), |address| address.to_string()),
-            "response type" = path,
-            "request count" = self.sizes.request_count,
-            "request size" = self.sizes.request_size,
-            "response count" = self.sizes.response_count,
-            "response size" = self.sizes.response_size,
-            "request content" = self.content,
-            expected_duration = ?expected,
-            ?queue,
-            ?sync,
-            ?apply,
-            ?send,
-            slow_requests,
+            name: "slow-request",
+            {
+                "start time" = events::time(now.checked_sub(spent).unwrap_or(now)),
+                "time spent" = ?spent,
+                remote = client.map_or("No remote client info.".to_owned(), |address| address.to_string()),
+                "response type" = path,
+                "request count" = self.sizes.request_count,
+                "request size" = self.sizes.request_size,
+                "response count" = self.sizes.response_count,
+                "response size" = self.sizes.response_size,
+                "request content" = self.content,
+                expected_duration = ?expected,
+                ?queue,
+                ?sync,
+                ?apply,
+                ?send,
+                slow_requests,
+            },
             "request stats"
         );
     }
@@ -292,6 +295,7 @@ pub(crate) fn warn_slow_read(
         }
     });
     warn!(
+        name: "slow-request",
         ?took,
         expected_duration = ?expected,
         prefix = if kind == Request::Range { "read-only range " } else { "read-only txn " },
@@ -313,6 +317,7 @@ pub(crate) fn warn_slow_apply(
 ) {
     let size = response.ok().flatten().map(|frame| format!("size:{}", message_bytes(frame)));
     warn!(
+        name: "slow-request",
         ?took,
         expected_duration = ?expected,
         prefix = "",
