@@ -8,6 +8,9 @@ use crate::queue::Hold;
 use crate::queue::handoff::Request;
 use crate::state_machine::ReplicatedState;
 
+/// Proposals wait this far below the limit for uncommitted entries, at which raft would reject them.
+const STEP_RESERVE_BYTES: usize = 32 << 20;
+
 impl<S: ReplicatedState> RaftCore<S> {
     /// When waiting proposals may be appended or forwarded. With `Never`, the end of a job brings the next step.
     pub(super) fn proposals_due(&self) -> Due {
@@ -19,6 +22,9 @@ impl<S: ReplicatedState> RaftCore<S> {
         } else if self.node.is_sole_voter() {
             let is_busy = self.storage.is_busy() || self.apply.is_running_short;
             return if is_busy { Due::Never } else { Due::Now };
+        } else if self.node.has_too_much_uncommitted(STEP_RESERVE_BYTES) {
+            // The acknowledgments that make room bring the next step.
+            return Due::Never;
         } else {
             // On few cores, the messages and writes of another batch cost more than their overlap saves.
             let uncommitted = self.node.last_index() - self.node.commit();

@@ -80,6 +80,7 @@ impl LagTracker {
         let leader_commit_index = self.leader_commit;
         match lag {
             Some(cause) => tracing::warn!(
+                name: "starting",
                 %cause,
                 applied_index,
                 leader_commit_index,

@@ -7,6 +7,7 @@ mod harness;
 mod kubeadm;
 mod listeners;
 mod loops;
+mod memory;
 mod moved_directory;
 mod settings;
 mod start_log;

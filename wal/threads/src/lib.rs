@@ -29,7 +29,7 @@ pub use kind::Kind;
 pub use pool::{Hold, Pool};
 pub use priority::lower_priorities_if;
 pub use reserve::Reserve;
-pub use start::{before_each_ends, failed_starts, spawn, spawn_numbered, spawn_scoped};
+pub use start::{before_each_ends, failed_starts, spawn, spawn_numbered, spawn_scoped, when_each_starts};
 pub use wakes::{WakeBatch, WakeRelay};
 
 /// A thread that is not required ends after this long without work.
