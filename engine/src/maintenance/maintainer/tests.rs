@@ -308,6 +308,7 @@ fn writes_that_outrun_compaction_are_stopped_and_resume() {
         fixture.input.holds_compaction = true;
         if fixture.step().memory >= MemoryPressure::Full {
             assert!(fixture.maintainer.is_compaction_behind(&fixture.store));
+            assert!(fixture.maintainer.is_pressure_due_to_compaction());
             fixture.until("writes resume", |output, _| output.memory < MemoryPressure::Full);
             stops += 1;
         }
@@ -470,4 +471,12 @@ mod long {
         assert!(file - earlier[0] <= 3 << 20 && file <= 4 * data, "{minutes:?}");
         assert!(written < 7 * VALUE_BYTES / 2, "{minutes:?}");
     }
+}
+
+#[test]
+fn an_idle_store_keeps_little_memory_for_later_changes() {
+    let mut fixture = Fixture::new(CheckpointPolicy::default(), Duration::from_micros(1));
+    fixture.until_idle();
+    let slots = fixture.store.tree.resident_free_slots();
+    assert!(slots <= 64 && fixture.store.memory_bytes() == 0, "{slots} slots");
 }
