@@ -40,7 +40,7 @@ pub(super) struct Verified {
 /// A verification expires after one period, but what its read has noted about the page cache lasts for two.
 const PERIODS: u8 = 2;
 
-/// Verifications share an odd number until [`Verified::fresh`] makes the count even, so that most of them only read it. It
+/// Verifications share an odd number until [`Verified::fresh`] makes the count even, so that most only read it. It
 /// has its own cache line, because every read uses the fields around it.
 #[derive(Debug)]
 #[repr(align(128))]

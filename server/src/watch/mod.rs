@@ -26,7 +26,7 @@
 //!
 //! The same happens if a previous value is not in the page cache. `catch_up` then waits for `fetch`.
 //!
-//! Except for `moves`, only a loop's thread uses its watchers. A batch is posted only to the loops that may watch one of
+//! Except for `moves`, only a loop's thread uses its watchers. A batch is posted only to loops that may watch one of
 //! its keys (`router`). Each of them holds one reference to it, and encodes an event once for all its watchers, so
 //! loops write nothing that they share for an event or a delivery.
 //!

@@ -15,7 +15,7 @@ use tonic::codegen::tokio_stream::{self, wrappers::UnboundedReceiverStream};
 
 use crate::member::{Member, connect_to_all_loops, graven, loop_threads};
 
-/// Writes, watches and renews a lease on one connection, as an API server does, until `is_done` with a number of rounds.
+/// Writes, watches and renews a lease on one connection, as an API server does, until `is_done` for a round.
 async fn write_and_watch(endpoint: String, key: &'static str, mut is_done: impl FnMut(i64) -> bool) {
     const WRITERS: i64 = 8;
     let mut clients = Clients::connect(&endpoint).await.unwrap();

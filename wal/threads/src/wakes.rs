@@ -19,7 +19,7 @@ thread_local! {
     static RELAYS: RefCell<Vec<Arc<dyn WakeRelay>>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Most wake-ups of this thread wait until this is dropped, so it must not block meanwhile. Nested batches count as one.
+/// Most wake-ups of this thread wait until this is dropped, so it must not block. Nested batches count as one.
 #[must_use]
 pub struct WakeBatch(PhantomData<*const ()>);
 

@@ -3,7 +3,7 @@
 //! - The clouds' metadata endpoints are a closed port on loopback, so a program without keys never gets the machine's.
 //! - `GOMAXPROCS` selects the write mode. Unlike `--cores`, it is accepted by etcd, by all releases and by the proxies,
 //!   and it holds beside a configuration file.
-//! - `GRAVEN_TEST_MOVES` makes a debug build start a loop for each connection, and move connections often. The scripts do
+//! - `GRAVEN_TEST_MOVES` makes a debug build start a loop for each connection, and move those often. The scripts do
 //!   not set it, so there the loops follow the load.
 
 use std::ffi::OsStr;

@@ -171,7 +171,7 @@ impl MemoryBudget {
         (self.used_bytes() / 2 < self.limit()).then(|| self.charge(bytes))
     }
 
-    /// Like `overdraw`, for frequent responses. Most get no reservation and touch nothing that threads share: the last one
+    /// Like `overdraw`, for frequent responses. Most get no reservation and touch nothing shared: the last one
     /// of each step carries their bytes.
     #[doc(hidden)]
     pub fn overdraw_in_steps(self: &Arc<Self>, bytes: usize) -> Option<Option<Reservation>> {

@@ -95,7 +95,7 @@ pub trait Services: Send + Sync + 'static {
     }
 
     /// A [`PostQueue`](crate::loops::PostQueue) has items for loop `id`: drain it now. Runs before the loop handles
-    /// completions and stream wakes that were sent after those items. Loop 0 does this for a loop whose thread has ended.
+    /// completions and stream wakes that were sent after those items. Loop 0 does this for a loop that has ended.
     fn drain_posts(&self, id: LoopId) {
         let _ = id;
     }
@@ -236,7 +236,7 @@ pub trait Stream {
     /// Called after `StreamWaker::wake`, at the time set with `wake_at`, and when backpressure ends.
     fn wake(&mut self, out: &mut StreamOut<'_>);
 
-    /// Whether it implements `depart`. If not, its connection stays on its loop until the stream ends. A stream that can
+    /// Whether it implements `depart`. If not, its connection stays until the stream ends. A stream that can
     /// move must wait for only one completion at a time, because a forwarded one may be overtaken.
     #[doc(hidden)]
     fn can_move(&self) -> bool {

@@ -1,6 +1,6 @@
 //! The threads that own the connections, and the handles through which other threads reach them.
 //!
-//! Each loop is one OS thread with a current-thread runtime. Loop 0 also accepts connections, assigns them and starts the
+//! Each loop is a thread with a current-thread runtime. Loop 0 also accepts and assigns connections, and starts the
 //! other loops (`running.rs`). Where loops follow the load, `scaling.rs` decides how many run, `balancer.rs` applies
 //! that, and connections move (`call/moves.rs`). Other threads reach a loop only with results of pending calls
 //! ([`Completions`]), items for the services ([`PostQueue`]) and stream wakes ([`crate::grpc::StreamWaker`]).
