@@ -1,4 +1,27 @@
 //! The routes of a write, and the switches and thresholds that choose among them.
+//!
+//! | route | cores | proposals wait for | the log is written by | entries are applied |
+//! |---|---|---|---|---|
+//! | sole member, one client | any | nothing | the event loop | after the write, by the loop |
+//! | sole member | few | the write in flight | a worker | during the write, by the same worker |
+//! | sole member | many | the write in flight | a worker | during the write, by another worker |
+//! | leader | few | the write in flight, or the commit | a worker | after the commit |
+//! | leader | many | the write in flight | a worker | after the commit |
+//! | follower | any | the leader's next append | a worker | after the commit |
+//!
+//! With many cores, other threads also prepare, finish and send large batches. The library has no raft: a caller writes
+//! and applies, and the store's options say when the log is synced (the module `local` of `graven-state`).
+//!
+//! The methods of [`WritePolicy`] are the switches that the cores select. These shortcuts depend only on the load:
+//!
+//! | shortcut | when | where |
+//! |---|---|---|
+//! | inline write | an idle sole member gets one small proposal from a loop with one client | `driver/pool.rs` |
+//! | early apply | a sole member writes `MIN_EARLY_APPLY_BYTES` | `raft_core/apply.rs` |
+//! | held proposals | the log or the leader is busy with earlier ones | `raft_core/batching.rs` |
+//! | postponed apply | no caller waits for it, and a `SHORT_WRITE` is due | `driver/jobs.rs` |
+//! | prepared entries | a batch has `MIN_PREPARED_ENTRIES` | `preparation.rs` |
+//! | deferred commit index or heartbeat | appends or reads follow each other closely | `raft_core/deferred.rs` |
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! The state machine's jobs that run beside the apply stage: preparing entries before it, and finishing batches after
-//! it. Only a member with spare cores has them. Elsewhere the apply stage's thread does that work.
+//! it. `policy.rs` says which members have them. Elsewhere the apply stage's thread does that work.
 
 use std::collections::VecDeque;
 use std::fmt;

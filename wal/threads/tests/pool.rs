@@ -94,3 +94,17 @@ fn an_accepted_job_has_a_thread_while_holds_come_and_go() {
         pool.join();
     });
 }
+
+#[test]
+fn a_job_may_change_the_required_threads_during_a_join() {
+    explore(|| {
+        let pool = Arc::new(pool::Pool::new(Kind::Job, 8));
+        while pool.keep(1).is_err() {}
+        let own = Arc::clone(&pool);
+        pool.run(move || {
+            while own.keep(8).is_err() {}
+            own.keep_at_most(1);
+        });
+        pool.join();
+    });
+}

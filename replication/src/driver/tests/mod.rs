@@ -103,8 +103,8 @@ fn planted_faults_of_many_event_loops_are_found() {
     // With the number of members, and the known seed.
     let faults = [
         (DriverFault::BufferWakesNoWorker, 1, 51),
-        (DriverFault::LosesFinishing, 1, 45),
-        (DriverFault::OffersOtherPreparation, 1, 10),
+        (DriverFault::LosesFinishing, 1, 12),
+        (DriverFault::OffersOtherPreparation, 1, 12),
         (DriverFault::SkipsBroadcast, 3, 1),
         (DriverFault::ResolvesTooFewEntries, 3, 1),
     ];
@@ -130,7 +130,7 @@ fn planted_faults_are_found() {
         (DriverFault::OverlooksJob.into(), 1, 0),
         (DriverFault::CallerStaysActive.into(), 1, 78),
         (DriverFault::MissesDeadline.into(), 3, 1),
-        (DriverFault::SkipsTimerWakeup.into(), 1, 42),
+        (DriverFault::SkipsTimerWakeup.into(), 1, 67),
         (DriverFault::LosesStateMachine.into(), 1, 42),
         (DriverFault::ReversesBatches.into(), 1, 25),
         (DriverFault::SkipsFlush.into(), 3, 2),
