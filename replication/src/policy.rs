@@ -72,11 +72,6 @@ impl WritePolicy {
         self == WritePolicy::FewCores
     }
 
-    /// A sole voter holds proposals until a short batch is applied.
-    pub(crate) fn holds_during_apply(self) -> bool {
-        self == WritePolicy::FewCores
-    }
-
     /// A leader under load holds proposals until earlier ones are committed.
     pub(crate) fn holds_until_commit(self) -> bool {
         self == WritePolicy::FewCores
