@@ -9,6 +9,8 @@
 //! | leader | many | the write in flight | a worker | after the commit |
 //! | follower | any | the leader's next append | a worker | after the commit |
 //!
+//! With a slow disk, proposals wait and entries are applied as with many cores.
+//!
 //! With many cores, other threads also prepare, finish and send large batches. The library has no raft: a caller writes
 //! and applies, and the store's options say when the log is synced (the module `local` of `graven-state`).
 //!
@@ -29,6 +31,8 @@ use threads::CoreCount;
 
 /// With fewer cores, a handoff to another thread costs more than it gains.
 const MIN_MANY_CORES: usize = 4;
+/// Beside a slower write, the time of a handoff or of another batch does not matter.
+const FAST_WRITE: Duration = Duration::from_millis(1);
 /// About a dozen puts. Fewer are applied faster than an asynchronous write can be started and awaited.
 pub(crate) const MIN_EARLY_APPLY_BYTES: usize = 4096;
 /// A batch with more committed entries shares no thread with a write.
@@ -40,7 +44,7 @@ pub(crate) const SHORT_WRITE: Duration = Duration::from_micros(500);
 pub(crate) const MAX_HOLD: Duration = Duration::from_millis(1);
 /// Fewer uncommitted entries are not a sign of load.
 pub(crate) const MIN_UNCOMMITTED_TO_HOLD: u64 = 8;
-/// Replaces `MAX_HOLD` if disks and followers are fast, because then a commit is late only for lack of CPU time.
+/// Replaces `MAX_HOLD` for `holds_until_commit`.
 pub(crate) const MAX_LOADED_HOLD: Duration = Duration::from_millis(4);
 /// Fewer entries are not worth preparing.
 pub(crate) const MIN_PREPARED_ENTRIES: usize = 4;
@@ -68,13 +72,13 @@ impl WritePolicy {
     }
 
     /// On a sole member, the thread that has started an asynchronous write applies meanwhile.
-    pub(crate) fn shares_log_thread(self) -> bool {
-        self == WritePolicy::FewCores
+    pub(crate) fn shares_log_thread(self, write_latency: Option<Duration>) -> bool {
+        self == WritePolicy::FewCores && write_latency.is_some_and(|latency| latency < FAST_WRITE)
     }
 
-    /// A leader under load holds proposals until earlier ones are committed.
-    pub(crate) fn holds_until_commit(self) -> bool {
-        self == WritePolicy::FewCores
+    /// A loaded leader with near followers holds proposals until a commit, which is late only for lack of CPU time.
+    pub(crate) fn holds_until_commit(self, write_latency: Option<Duration>) -> bool {
+        self == WritePolicy::FewCores && write_latency.is_some_and(|latency| latency < FAST_WRITE)
     }
 
     /// A leader merges small appends for the followers that no commit waits for.
@@ -95,5 +99,22 @@ impl WritePolicy {
     /// Each stream to a peer has a thread for its large messages.
     pub fn offloads_sending(self) -> bool {
         self == WritePolicy::ManyCores
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stages_wait_for_each_other_only_with_few_cores_and_a_fast_disk() {
+        for (cores, micros, expected) in [(3, 999, true), (3, 1000, false), (4, 100, false)] {
+            let policy = WritePolicy::of(CoreCount::new(cores).unwrap());
+            let latency = Some(Duration::from_micros(micros));
+            assert_eq!(
+                [policy.shares_log_thread(latency), policy.holds_until_commit(latency)],
+                [expected; 2]
+            );
+        }
     }
 }

@@ -54,10 +54,11 @@ impl<S: ReplicatedState> Jobs<S> {
         let Some(demand) = core.apply_demand().filter(|demand| demand.is_short && !write.is_read()) else {
             return Ok(Jobs::new(Some(write), None));
         };
-        if core.policy.shares_log_thread() && core.is_only_member() && write.can_start() {
+        let latency = core.storage.write_latency();
+        if core.policy.shares_log_thread(latency) && core.is_only_member() && write.can_start() {
             return Ok(Jobs::new(Some(write), core.take_apply(None)?));
         }
-        let is_short_write = core.storage.write_latency().is_some_and(|latency| latency < SHORT_WRITE);
+        let is_short_write = latency.is_some_and(|latency| latency < SHORT_WRITE);
         *is_postponed = is_short_write && !demand.is_awaited && !*is_postponed;
         Ok(Jobs { postpones_apply: *is_postponed, ..Jobs::new(Some(write), None) })
     }

@@ -27,9 +27,10 @@ impl<S: ReplicatedState> RaftCore<S> {
         } else {
             // On few cores, the messages and writes of another batch cost more than their overlap saves.
             let uncommitted = self.node.last_index() - self.node.commit();
-            let is_loaded = self.policy.holds_until_commit() && uncommitted >= MIN_UNCOMMITTED_TO_HOLD;
-            let is_disk_fast = || self.storage.write_latency().is_some_and(|latency| latency < MAX_HOLD);
-            if is_loaded && !self.outgoing.distances.has_distant() && is_disk_fast() {
+            let is_loaded = uncommitted >= MIN_UNCOMMITTED_TO_HOLD
+                && self.policy.holds_until_commit(self.storage.write_latency())
+                && !self.outgoing.distances.has_distant();
+            if is_loaded {
                 max_hold = MAX_LOADED_HOLD;
             }
             is_loaded || (uncommitted > 0 && self.storage.is_busy())
