@@ -36,11 +36,8 @@ impl<S: ReplicatedState> RaftCore<S> {
             is_loaded || (uncommitted > 0 && self.storage.is_busy())
         };
         let deadline = self.proposals.last_proposed + max_hold;
-        if is_busy && self.clock.now < deadline && !self.shutdown.is_stopping {
-            Due::At(deadline)
-        } else {
-            Due::Now
-        }
+        let holds = is_busy && self.clock.now < deadline && !self.shutdown.is_stopping;
+        if holds { Due::At(deadline) } else { Due::Now }
     }
 
     /// Whether a leader holds proposals that it would append if it had spare cores.

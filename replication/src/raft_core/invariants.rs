@@ -50,13 +50,8 @@ impl<S: ReplicatedState> RaftCore<S> {
         );
 
         // The log stage.
-        debug_assert!(
-            self.outgoing
-                .after_write
-                .front()
-                .is_none_or(|(output, _)| *output > self.storage.durable_output()),
-            "a message waits only for a write that is not durable"
-        );
+        let next_output = self.outgoing.after_write.front().map_or(u64::MAX, |(output, _)| *output);
+        debug_assert!(next_output > self.storage.durable_output(), "no message waits for a durable write");
     }
 }
 

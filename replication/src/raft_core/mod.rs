@@ -1,9 +1,9 @@
 //! The deterministic core of a member, without a clock or a thread.
 //!
 //! [`RaftCore`] consists of parts that own their state. Its own methods are the decisions that need several parts. One
-//! step takes peer messages (`messages`), proposes (`propose`, `forward`, `batching`), starts a ReadIndex request, handles
-//! the node's outputs (`persist`), and checks the `invariants`. It leaves jobs for the log (`persist`, `catch_up`) and for
-//! the state machine (`apply`, `concurrent`, `snapshots`), whose results come back before a later step.
+//! step takes peer messages (`messages`), proposes (`propose`, `forward`, `batching`), starts a ReadIndex request,
+//! handles the node's outputs (`persist`), and checks the `invariants`. It leaves jobs for the log (`persist`,
+//! `catch_up`) and the state machine (`apply`, `concurrent`, `snapshots`), whose results come back before a later step.
 
 mod apply;
 mod batching;
