@@ -374,3 +374,31 @@ fn a_removed_member_rejects_waiting_and_new_callers() {
         );
     });
 }
+
+#[test]
+fn a_leader_holds_proposals_while_too_much_is_uncommitted() {
+    let (dir, callers) = (tempfile::tempdir().unwrap(), Callers::new());
+    let mut config = peers::config(dir.path());
+    config.wal.segment_bytes = 16 << 20;
+    config.limits.proposal_bytes = 2 << 20;
+    config.limits.pending_bytes = 2 << 20;
+    let mut leader = Member::open(&config, Arc::new(Disk::default()), Recorder::default());
+    leader.win_election();
+    let (status, data) = (leader.stepper.status.clone(), Bytes::from(vec![7; 1 << 20]));
+    let mut forward = |step: u64| {
+        let before = status.last_index();
+        leader.step_with([proposal(data.clone())]);
+        leader.stepper.advance_clock(std::time::Duration::from_millis(10 * step));
+        leader.step_with([]);
+        status.last_index() > before
+    };
+    assert!((1..100).find(|step| !forward(*step)) > Some(32));
+    propose(&leader, &callers, 1, &data, SpaceEffect::Needs);
+    leader.stepper.advance_clock(std::time::Duration::from_secs(1));
+    leader.step_with([]);
+    assert_eq!(responses(&callers), []);
+    for _ in 0..3 {
+        leader.step_with([Message { index: status.last_index(), ..message(AppendResponse) }]);
+    }
+    assert!(matches!(responses(&callers)[..], [(1, Response::Applied(_))]));
+}

@@ -86,6 +86,8 @@ impl Oracle {
             _ if is_denied => Effect::Fails,
             Operation::AuthRoleList | Operation::AuthUserList | Operation::AuthStatus => Effect::Nothing,
             _ if self.has_corrupt_alarm() => Effect::Fails,
+            // Scenarios add only the roles that store limits.
+            Operation::AuthRoleAdd => Effect::Nothing,
             Operation::Put => {
                 let request: pb::PutRequest = decode(&body);
                 Effect::Write { lease: request.lease, changes: vec![put(request)] }
