@@ -34,7 +34,7 @@ pub use maintenance::{
     READ_AHEAD_BYTES, SliceKind, TimedSlice, VERIFICATION_LIFETIME, WriterEvent,
 };
 pub use memory::process_memory;
-pub use mmap::{ForkDetector, Map, try_mincore};
+pub use mmap::{ForkDetector, Map, remaining_stack_bytes, try_mincore};
 #[cfg(feature = "testing")]
 #[doc(hidden)]
 pub use mvcc::testing;

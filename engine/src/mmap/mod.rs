@@ -26,6 +26,7 @@ mod fork;
 mod map;
 mod open_run;
 mod page;
+mod stack;
 #[cfg(test)]
 mod tests;
 
@@ -38,6 +39,7 @@ pub(crate) use map::mapped_bytes_of_process;
 pub use map::{Map, try_mincore};
 pub(crate) use open_run::OpenRun;
 pub(crate) use page::{LINE_BYTES, PageBuffer, PageBytes, SharedPage, prefetch, prefetch_line};
+pub use stack::remaining_stack_bytes;
 
 /// Caps `requested` bytes of address space at `1 / share` of the process's limit (`ulimit -v`).
 pub(crate) fn within_limit(requested: u64, share: u64) -> u64 {

@@ -361,7 +361,7 @@ impl Committer {
 
     /// Stores the state while memory still has it, and starts a new log. See `maintenance/scrub.rs`.
     fn replace_corrupt_log(&mut self) -> Result<(), Error> {
-        self.store_on_own_stack()?;
+        self.store_everything()?;
         let stored = self.machine.state().store().durable_applied().index;
         self.is_log_corrupt = !(stored == self.log.durable_index() && self.with_log(Log::restart)?);
         if !self.is_log_corrupt {
@@ -372,7 +372,7 @@ impl Committer {
 
     /// The last part of a requested defragmentation.
     fn erase_log(&mut self) -> Result<(), Error> {
-        self.store_on_own_stack()?;
+        self.store_everything()?;
         let result = if self.machine.state().store().durable_applied().index == self.log.durable_index() {
             self.with_log(Log::erase)?
         } else {
@@ -381,11 +381,6 @@ impl Committer {
         self.log.close_idle_descriptors();
         self.machine.state_mut().maintainer_mut().log_erased(result);
         Ok(())
-    }
-
-    /// A round may run on a caller's thread.
-    fn store_on_own_stack(&mut self) -> Result<(), Error> {
-        super::on_own_stack(|| self.store_everything()).unwrap_or_else(|_| self.store_everything())
     }
 
     /// Writes the log, and a checkpoint at full speed unless the disk is full.

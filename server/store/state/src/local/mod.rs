@@ -49,6 +49,7 @@ mod queue;
 mod read_only;
 mod request;
 mod shared;
+mod stack;
 mod tasks;
 #[cfg(test)]
 mod tests;
@@ -112,12 +113,5 @@ impl ChangeSink for () {
 
     fn ended(&self, _error: &Error) {}
 }
-
-/// Runs `call` on another thread and waits for it, because the caller's stack may be small.
 #[doc(hidden)]
-pub fn on_own_stack<T: Send>(call: impl FnOnce() -> T + Send) -> std::io::Result<T> {
-    std::thread::scope(|scope| {
-        let thread = threads::spawn_scoped(threads::Kind::Job, scope, call)?;
-        Ok(thread.join().unwrap_or_else(|panicked| std::panic::resume_unwind(panicked)))
-    })
-}
+pub use stack::on_own_stack;

@@ -11,6 +11,7 @@ use super::commit::{NewEntry, Queued};
 use super::queue::Queue;
 use super::request::{EncodedRequest, Origin};
 use super::shared::Shared;
+use super::stack::with_enough_stack;
 use super::ticket::{Outcome, Slot, Ticket};
 use super::{AccessError, Check, Error, Response};
 use crate::apply::Caller;
@@ -124,12 +125,10 @@ impl Proposals {
     fn check_room(&self, request: EncodedRequest<'_>) -> Result<(), Error> {
         let view = || self.shared.reader.view();
         let checked = match (request.operation, request.space_effect) {
-            (Operation::DeleteRange, _) => {
-                DeleteRangeRequest::decode(request.body).map_or(Ok(()), |delete| delete.check_room(view))
-            }
-            (Operation::Txn, SpaceEffect::Frees) => {
-                Txn::decode_request(request.body.to_vec().into()).map_or(Ok(()), |txn| txn.check_room(view))
-            }
+            (Operation::DeleteRange, _) => DeleteRangeRequest::decode(request.body)
+                .map_or(Ok(()), |delete| with_enough_stack(|| delete.check_room(view))),
+            (Operation::Txn, SpaceEffect::Frees) => Txn::decode_request(request.body.to_vec().into())
+                .map_or(Ok(()), |txn| with_enough_stack(|| txn.check_room(view))),
             _ => Ok(()),
         };
         checked.or_else(|failure| {

@@ -14,6 +14,7 @@ use super::Error;
 use super::commit::{Committer, Queued};
 use super::request::Origin;
 use super::shared::Shared;
+use super::stack::with_enough_stack;
 use super::ticket::{Outcome, Slot};
 
 /// While callers run rounds, they also run maintenance, so `graven-store` need not compete with them at once.
@@ -108,7 +109,9 @@ impl Queue {
         state.wants_step = false;
         let mut requests = mem::replace(&mut state.requests, mem::take(&mut committer.spare_queue));
         drop(state);
-        let round = panic::catch_unwind(AssertUnwindSafe(|| committer.run_round(&mut requests)));
+        let round = panic::catch_unwind(AssertUnwindSafe(|| {
+            with_enough_stack(|| committer.run_round(&mut requests))
+        }));
         if round.is_err() {
             self.shared.poison_after_panic();
             committer.drop_group();
