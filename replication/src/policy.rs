@@ -1,4 +1,29 @@
 //! The routes of a write, and the switches and thresholds that choose among them.
+//!
+//! | route | cores | proposals wait for | the log is written by | entries are applied |
+//! |---|---|---|---|---|
+//! | sole member, one client | any | nothing | the event loop | after the write, by the loop |
+//! | sole member | few | the write in flight | a worker | during the write, by the same worker |
+//! | sole member | many | the write in flight | a worker | during the write, by another worker |
+//! | leader | few | the write in flight, or the commit | a worker | after the commit |
+//! | leader | many | the write in flight | a worker | after the commit |
+//! | follower | any | the leader's next append | a worker | after the commit |
+//!
+//! With a slow disk, proposals wait and entries are applied as with many cores.
+//!
+//! With many cores, other threads also prepare, finish and send large batches. The library has no raft: a caller writes
+//! and applies, and the store's options say when the log is synced (the module `local` of `graven-state`).
+//!
+//! The methods of [`WritePolicy`] are the switches that the cores select. These shortcuts depend only on the load:
+//!
+//! | shortcut | when | where |
+//! |---|---|---|
+//! | inline write | an idle sole member gets one small proposal from a loop with one client | `driver/pool.rs` |
+//! | early apply | a sole member writes `MIN_EARLY_APPLY_BYTES` | `raft_core/apply.rs` |
+//! | held proposals | the log or the leader is busy with earlier ones | `raft_core/batching.rs` |
+//! | postponed apply | no caller waits for it, and a `SHORT_WRITE` is due | `driver/jobs.rs` |
+//! | prepared entries | a batch has `MIN_PREPARED_ENTRIES` | `preparation.rs` |
+//! | deferred commit index or heartbeat | appends or reads follow each other closely | `raft_core/deferred.rs` |
 
 use std::time::Duration;
 
@@ -6,6 +31,8 @@ use threads::CoreCount;
 
 /// With fewer cores, a handoff to another thread costs more than it gains.
 const MIN_MANY_CORES: usize = 4;
+/// Beside a slower write, the time of a handoff or of another batch does not matter.
+const FAST_WRITE: Duration = Duration::from_millis(1);
 /// About a dozen puts. Fewer are applied faster than an asynchronous write can be started and awaited.
 pub(crate) const MIN_EARLY_APPLY_BYTES: usize = 4096;
 /// A batch with more committed entries shares no thread with a write.
@@ -17,7 +44,7 @@ pub(crate) const SHORT_WRITE: Duration = Duration::from_micros(500);
 pub(crate) const MAX_HOLD: Duration = Duration::from_millis(1);
 /// Fewer uncommitted entries are not a sign of load.
 pub(crate) const MIN_UNCOMMITTED_TO_HOLD: u64 = 8;
-/// Replaces `MAX_HOLD` if disks and followers are fast, because then a commit is late only for lack of CPU time.
+/// Replaces `MAX_HOLD` for `holds_until_commit`.
 pub(crate) const MAX_LOADED_HOLD: Duration = Duration::from_millis(4);
 /// Fewer entries are not worth preparing.
 pub(crate) const MIN_PREPARED_ENTRIES: usize = 4;
@@ -45,18 +72,13 @@ impl WritePolicy {
     }
 
     /// On a sole member, the thread that has started an asynchronous write applies meanwhile.
-    pub(crate) fn shares_log_thread(self) -> bool {
-        self == WritePolicy::FewCores
+    pub(crate) fn shares_log_thread(self, write_latency: Option<Duration>) -> bool {
+        self == WritePolicy::FewCores && write_latency.is_some_and(|latency| latency < FAST_WRITE)
     }
 
-    /// A sole voter holds proposals until a short batch is applied.
-    pub(crate) fn holds_during_apply(self) -> bool {
-        self == WritePolicy::FewCores
-    }
-
-    /// A leader under load holds proposals until earlier ones are committed.
-    pub(crate) fn holds_until_commit(self) -> bool {
-        self == WritePolicy::FewCores
+    /// A loaded leader with near followers holds proposals until a commit, which is late only for lack of CPU time.
+    pub(crate) fn holds_until_commit(self, write_latency: Option<Duration>) -> bool {
+        self == WritePolicy::FewCores && write_latency.is_some_and(|latency| latency < FAST_WRITE)
     }
 
     /// A leader merges small appends for the followers that no commit waits for.
@@ -77,5 +99,22 @@ impl WritePolicy {
     /// Each stream to a peer has a thread for its large messages.
     pub fn offloads_sending(self) -> bool {
         self == WritePolicy::ManyCores
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stages_wait_for_each_other_only_with_few_cores_and_a_fast_disk() {
+        for (cores, micros, expected) in [(3, 999, true), (3, 1000, false), (4, 100, false)] {
+            let policy = WritePolicy::of(CoreCount::new(cores).unwrap());
+            let latency = Some(Duration::from_micros(micros));
+            assert_eq!(
+                [policy.shares_log_thread(latency), policy.holds_until_commit(latency)],
+                [expected; 2]
+            );
+        }
     }
 }

@@ -20,27 +20,24 @@ impl<S: ReplicatedState> RaftCore<S> {
         } else if self.is_backlogged() || !self.incoming.held_messages.is_empty() {
             return Due::Never;
         } else if self.node.is_sole_voter() {
-            let is_busy = self.storage.is_busy() || self.apply.is_running_short;
-            return if is_busy { Due::Never } else { Due::Now };
+            return if self.storage.is_busy() { Due::Never } else { Due::Now };
         } else if self.node.has_too_much_uncommitted(STEP_RESERVE_BYTES) {
             // The acknowledgments that make room bring the next step.
             return Due::Never;
         } else {
             // On few cores, the messages and writes of another batch cost more than their overlap saves.
             let uncommitted = self.node.last_index() - self.node.commit();
-            let is_loaded = self.policy.holds_until_commit() && uncommitted >= MIN_UNCOMMITTED_TO_HOLD;
-            let is_disk_fast = || self.storage.write_latency().is_some_and(|latency| latency < MAX_HOLD);
-            if is_loaded && !self.outgoing.distances.has_distant() && is_disk_fast() {
+            let is_loaded = uncommitted >= MIN_UNCOMMITTED_TO_HOLD
+                && self.policy.holds_until_commit(self.storage.write_latency())
+                && !self.outgoing.distances.has_distant();
+            if is_loaded {
                 max_hold = MAX_LOADED_HOLD;
             }
             is_loaded || (uncommitted > 0 && self.storage.is_busy())
         };
         let deadline = self.proposals.last_proposed + max_hold;
-        if is_busy && self.clock.now < deadline && !self.shutdown.is_stopping {
-            Due::At(deadline)
-        } else {
-            Due::Now
-        }
+        let holds = is_busy && self.clock.now < deadline && !self.shutdown.is_stopping;
+        if holds { Due::At(deadline) } else { Due::Now }
     }
 
     /// Whether a leader holds proposals that it would append if it had spare cores.

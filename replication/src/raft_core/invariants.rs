@@ -42,7 +42,6 @@ impl<S: ReplicatedState> RaftCore<S> {
 
         // The apply stage.
         assert!(is_applying || apply.publishing.is_none(), "only a running batch publishes");
-        assert!(is_applying || !apply.is_running_short, "only a running batch holds proposals");
         assert!(apply.len() > 0 || apply.bytes == 0, "an empty apply queue has no bytes");
         debug_assert!(is_applying || !apply.members_changed, "the transport knows the published members");
         debug_assert!(
@@ -51,13 +50,8 @@ impl<S: ReplicatedState> RaftCore<S> {
         );
 
         // The log stage.
-        debug_assert!(
-            self.outgoing
-                .after_write
-                .front()
-                .is_none_or(|(output, _)| *output > self.storage.durable_output()),
-            "a message waits only for a write that is not durable"
-        );
+        let next_output = self.outgoing.after_write.front().map_or(u64::MAX, |(output, _)| *output);
+        debug_assert!(next_output > self.storage.durable_output(), "no message waits for a durable write");
     }
 }
 
