@@ -25,7 +25,7 @@ const CATCHING_PANICS: &[(&str, &[&str])] = &[
             "replication/src/startup/replay/tests.rs",
             "server/library/tests/library/model/transactions.rs",
             "server/library/tests/library/workload.rs",
-            "server/net/front/tests/front/restarts.rs",
+            "server/net/front/tests/front/schedules.rs",
             "server/src/simulation/tests/failover.rs",
             "server/src/simulation/tests/witness_rules.rs",
             "wal/tests/log/crash/mod.rs",
