@@ -59,7 +59,8 @@ mod timed {
         let client = cluster[0].client();
         client.put("key", "value").await?;
         client.lease().lease_grant(LeaseGrantRequest { id: 0, ttl: 86_400 }).await?;
-        eventually("an idle member", async || measure(&cluster[0], REQUIRED_THREADS, 2.0).await).await?;
+        // With `--loops`, the client's connection may keep a loop of its own.
+        eventually("an idle member", async || measure(&cluster[0], REQUIRED_THREADS + 1, 2.0).await).await?;
 
         // Only time passes until the expiry, because any request would keep the member active.
         let id = client.lease().lease_grant(LeaseGrantRequest { id: 0, ttl: 3 }).await?.into_inner().id;

@@ -14,7 +14,6 @@ mod job_queue;
 mod kind;
 mod pool;
 mod priority;
-mod reserve;
 mod start;
 mod sync;
 mod wakes;
@@ -28,8 +27,9 @@ pub use job_queue::JobQueue;
 pub use kind::Kind;
 pub use pool::{Hold, Pool};
 pub use priority::lower_priorities_if;
-pub use reserve::Reserve;
-pub use start::{before_each_ends, failed_starts, spawn, spawn_numbered, spawn_scoped, when_each_starts};
+pub use start::{
+    Reserve, before_each_ends, failed_starts, spawn, spawn_numbered, spawn_scoped, when_each_starts,
+};
 pub use wakes::{WakeBatch, WakeRelay};
 
 /// A thread that is not required ends after this long without work.

@@ -1,8 +1,12 @@
 //! The only place where a thread starts.
 
+use std::any::Any;
+use std::cell::RefCell;
 use std::io;
+use std::marker::PhantomData;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread::{Builder, JoinHandle, Scope, ScopedJoinHandle};
 
 use crate::kind::Kind;
@@ -52,7 +56,7 @@ fn spawn_named<T: Send + 'static>(
     name: String,
     run: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<JoinHandle<T>> {
-    let Some((work, handle)) = crate::reserve::take(&name) else {
+    let Some((work, handle)) = take_reserved(&name) else {
         return start(kind, name, |builder| builder.spawn(body(kind, run)));
     };
     work.send(Box::new(move || drop(run()))).expect("a reserved thread waits for its work");
@@ -68,11 +72,53 @@ pub fn spawn_scoped<'scope, T: Send + 'scope>(
     start(kind, kind.name().to_owned(), |builder| builder.spawn_scoped(scope, body(kind, run)))
 }
 
-pub(crate) fn start<H>(
-    kind: Kind,
+type Work = SyncSender<Box<dyn FnOnce() + Send>>;
+
+struct Reserved {
     name: String,
-    spawn: impl FnOnce(Builder) -> io::Result<H>,
-) -> io::Result<H> {
+    work: Work,
+    /// A `JoinHandle<()>`.
+    handle: Box<dyn Any>,
+}
+
+thread_local! {
+    static RESERVED: RefCell<Vec<Reserved>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Starts required threads before the parts that use them exist. So a member's start fails before it has changed anything,
+/// and no optional thread can take the place of a required one.
+///
+/// While this lives, a start by the same thread takes a reserved thread of its name, if its work returns `()`. Dropping
+/// this ends the others.
+#[derive(Default)]
+pub struct Reserve(PhantomData<*const ()>);
+
+impl Reserve {
+    /// Starts a thread that waits for its work. A loop gets the number 0.
+    pub fn add(&self, kind: Kind) -> io::Result<()> {
+        let name = [kind.name(), if kind == Kind::Loop { "-0" } else { "" }].concat();
+        let (work, assigned): (Work, _) = sync_channel(1);
+        let run = move || assigned.recv().map_or((), |run| run());
+        let handle = Box::new(start(kind, name.clone(), |builder| builder.spawn(body(kind, run)))?);
+        RESERVED.with_borrow_mut(|all| all.push(Reserved { name, work, handle }));
+        Ok(())
+    }
+}
+
+impl Drop for Reserve {
+    fn drop(&mut self) {
+        RESERVED.take();
+    }
+}
+
+fn take_reserved<T: 'static>(name: &str) -> Option<(Work, JoinHandle<T>)> {
+    let is_match = |thread: &Reserved| thread.name == name && thread.handle.is::<JoinHandle<T>>();
+    let take = |all: &mut Vec<Reserved>| all.iter().position(is_match).map(|at| all.remove(at));
+    let Reserved { work, handle, .. } = RESERVED.try_with(|all| take(&mut all.borrow_mut())).ok()??;
+    Some((work, *handle.downcast().ok()?))
+}
+
+fn start<H>(kind: Kind, name: String, spawn: impl FnOnce(Builder) -> io::Result<H>) -> io::Result<H> {
     if IS_LOWERED.get() && kind != Kind::Background {
         return Err(io::Error::other(format!("a background thread cannot start {name}")));
     }
@@ -84,7 +130,7 @@ pub(crate) fn start<H>(
     started.inspect_err(|_| _ = FAILED_STARTS.fetch_add(1, Ordering::Relaxed))
 }
 
-pub(crate) fn body<T>(kind: Kind, run: impl FnOnce() -> T) -> impl FnOnce() -> T {
+fn body<T>(kind: Kind, run: impl FnOnce() -> T) -> impl FnOnce() -> T {
     let inherits_lower = IS_LOWERED.get();
     move || {
         IS_LOWERED.set(inherits_lower || kind == Kind::Background && priority::lower());
