@@ -213,6 +213,15 @@ impl Deadlines {
         self.leases.iter_mut().filter_map(begin).collect()
     }
 
+    /// Moves the first check to its lease's deadline, if `renew_in_place` has changed that. Returns whether it has.
+    pub(super) fn update_first_check(&mut self) -> bool {
+        let Some(&(at, id)) = self.queue.first() else { return false };
+        let expiry = *self.leases[&id].expiry();
+        let Some(later) = expiry.filter(|expiry| *expiry > at) else { return false };
+        self.set(id, later);
+        true
+    }
+
     /// `expired` returns no lease before this time.
     pub(super) fn next_check(&self) -> Option<Instant> {
         self.queue.first().map(|(at, _)| *at)

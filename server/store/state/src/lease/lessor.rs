@@ -123,9 +123,11 @@ impl Lessor {
         self.deadlines_mut().promote(term, Duration::ZERO, now);
     }
 
-    /// The time until a lease may expire, or its revocation is retried.
+    /// The time until a lease expires, or its revocation is retried.
     #[doc(hidden)]
     pub fn time_to_next_expiry(&self) -> Option<Duration> {
+        // An outdated time would keep an idle member awake.
+        while self.deadlines_mut().update_first_check() {}
         let next = self.deadlines().next_check()?;
         Some(next.saturating_duration_since((self.clock)()))
     }
@@ -347,6 +349,19 @@ mod tests {
         assert_eq!(end(Ok(())), None);
         lessor.revoked(2);
         assert_eq!(end(Ok(())), Some(([3].into(), grpc::NO_SPACE)));
+    }
+
+    #[test]
+    fn renewed_leases_stay_far_from_their_expiry() {
+        let (lessor, clock) = lessor();
+        lessor.granted(7, 60);
+        lessor.granted(8, 61);
+        for _ in 0..4 {
+            *clock.lock().unwrap() += Duration::from_secs(20);
+            lessor.renew(7);
+            lessor.renew(8);
+            assert_eq!(lessor.time_to_next_expiry(), Some(Duration::from_secs(60)));
+        }
     }
 
     #[test]
