@@ -380,7 +380,8 @@ impl Disk {
             None => file.write_all_at(data, offset).map(|()| 0),
         })?;
         let bytes = data.len() as u64;
-        if flags.contains(DSYNC) && lock(&self.faults).durable_writes {
+        let Faults { durable_writes, write_through, .. } = self.faults();
+        if (flags.contains(DSYNC) && durable_writes) || (flags.contains(OFlags::DIRECT) && write_through) {
             if self.drops(true) {
                 self.powered(|| Ok(()))?;
             } else {

@@ -29,6 +29,8 @@ pub struct Faults {
     pub byte_peak: Option<f64>,
     /// With a peak: how long full credit lasts at the peak. Without: the credit, in seconds at the rate.
     pub burst: Duration,
+    /// Whether the credit is full at first. If not, it is used up.
+    pub rested: bool,
     /// Writes and syncs stall for the last `length` of each period `every`.
     pub stall: Option<Stall>,
     /// Another process syncs on the same device, which serves syncs one at a time.
@@ -38,6 +40,8 @@ pub struct Faults {
     /// Whether writes with `O_DSYNC` or `RWF_DSYNC` are durable. The kernel leaves that to the FUSE daemon: if it
     /// ignores the flag, such a write returns at once and no sync follows.
     pub durable_writes: bool,
+    /// Whether the device has no write cache, so that each direct write is a durable write.
+    pub write_through: bool,
     /// Whether syncs also sync the backing files. If not, only the injected delay remains.
     pub backing_sync: bool,
     /// Seeds the jitter, the neighbor's arrivals and the choice of dropped syncs.
@@ -74,10 +78,12 @@ pub const SETTINGS: &[(&str, &str, &str)] = &[
     ("byte-rate", "20MiB/s", "at most that many bytes reach the device"),
     ("byte-peak", "100MiB/s", "that many while there is credit"),
     ("burst", "30s", "how long full credit lasts at the peak, or without a peak the credit in seconds"),
+    ("rested", "no", "whether the credit is full at first, or used up"),
     ("stall", "1s/10s", "stalls for 1 s of each 10 s, beginning 9 s from now"),
     ("neighbor", "200/s:3ms", "another process's syncs share the queue, each taking 3 ms"),
     ("drop-syncs", "1", "the share of syncs that are acknowledged and not done: 0 to 1"),
     ("durable-writes", "no", "whether writes with RWF_DSYNC are durable, or return at once as usual in FUSE"),
+    ("write-through", "yes", "whether each direct write is a durable write, as on a cloud volume"),
     ("backing-sync", "no", "whether honored syncs sync the backing files too"),
     ("seed", "1", "decides jitter, the neighbor and which syncs are dropped"),
 ];
@@ -95,10 +101,12 @@ impl Default for Faults {
             byte_rate: None,
             byte_peak: None,
             burst: Duration::ZERO,
+            rested: true,
             stall: None,
             neighbor: None,
             drop_syncs: 0.0,
             durable_writes: true,
+            write_through: false,
             backing_sync: true,
             seed: 1,
         }
@@ -131,6 +139,7 @@ impl Faults {
             "byte-rate" => next.byte_rate = limit()?,
             "byte-peak" => next.byte_peak = limit()?,
             "burst" => next.burst = time()?,
+            "rested" => next.rested = choice()?,
             "stall" if value == "none" => next.stall = None,
             "stall" => {
                 let parts = value.split_once('/').and_then(|(a, b)| Some((duration(a)?, duration(b)?)));
@@ -154,6 +163,7 @@ impl Faults {
                 next.drop_syncs = share.ok_or_else(|| wrong("is not a share from 0 to 1"))?;
             }
             "durable-writes" => next.durable_writes = choice()?,
+            "write-through" => next.write_through = choice()?,
             "backing-sync" => next.backing_sync = choice()?,
             "seed" => next.seed = value.parse().map_err(|_| wrong("is not a number"))?,
             _ => return Err(Error::Setting(format!("{name} is not a setting"))),
@@ -188,6 +198,8 @@ impl fmt::Display for Faults {
         let choice = |yes| if yes { "yes" } else { "no" };
         writeln!(f, "durable-writes {}", choice(self.durable_writes))?;
         writeln!(f, "parallel-syncs {}", choice(self.parallel_syncs))?;
+        writeln!(f, "rested {}", choice(self.rested))?;
+        writeln!(f, "write-through {}", choice(self.write_through))?;
         writeln!(f, "backing-sync {}", choice(self.backing_sync))?;
         writeln!(f, "seed {}", self.seed)
     }

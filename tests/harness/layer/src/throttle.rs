@@ -37,8 +37,8 @@ impl Throttle {
         let now = now.as_secs_f64();
         Throttle {
             since: now,
-            syncs: Bucket::full(faults.sync_rate, faults.sync_peak, faults.burst, now),
-            bytes: Bucket::full(faults.byte_rate, faults.byte_peak, faults.burst, now),
+            syncs: Bucket::new(faults.sync_rate, faults.sync_peak, &faults, now),
+            bytes: Bucket::new(faults.byte_rate, faults.byte_peak, &faults, now),
             neighbor: Queue { generated: now, free: now },
             last_sync_end: now,
             rng: ChaCha8Rng::seed_from_u64(faults.seed),
@@ -129,14 +129,15 @@ struct Bucket {
 }
 
 impl Bucket {
-    fn full(rate: Option<f64>, peak: Option<f64>, burst: Duration, now: f64) -> Bucket {
-        let burst = burst.as_secs_f64();
+    fn new(rate: Option<f64>, peak: Option<f64>, faults: &Faults, now: f64) -> Bucket {
+        let burst = faults.burst.as_secs_f64();
         let credit = match (rate, peak) {
             // Credit drains at the difference between the peak and the rate.
             (Some(rate), Some(peak)) if peak > rate => burst * (peak - rate) / rate,
             _ => burst,
         };
-        Bucket { rate, peak, credit, paid_until: now - credit, peak_paid_until: now }
+        let paid_until = if faults.rested { now - credit } else { now };
+        Bucket { rate, peak, credit, paid_until, peak_paid_until: now }
     }
 
     /// The time at which `tokens`, requested at `now`, are granted.
@@ -211,6 +212,12 @@ mod tests {
             let expected = if second < 3 { 500 } else { 100 };
             assert!(count.abs_diff(expected) <= 12, "{done:?}");
         }
+    }
+
+    #[test]
+    fn a_disk_that_has_not_rested_has_no_credit() {
+        let mut throttle = throttle(&[("sync-rate", "100/s"), ("burst", "3s"), ("rested", "no")]);
+        assert!(closed_loop(&mut throttle, Operation::Sync(0), 1)[0].abs_diff(100) <= 1);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 import argparse
 import contextlib
 import json
+import multiprocessing
 import os
 import signal
 import subprocess
@@ -95,7 +96,7 @@ def priority(arguments: argparse.Namespace) -> list[str]:
     return ["chrt", "-f", "30"] if arguments.chrt else []
 
 
-def run(command: Sequence[str | Path], codes: Sequence[int] = (0,)) -> str:
+def run(command: Sequence[str | Path], codes: Sequence[int] = (0,), writes: Path | None = None) -> str:
     """Runs a command to completion and returns its stdout."""
     # Use a separate process group, so that on Ctrl-C it gets a single signal from this script and time to clean up.
     process = subprocess.Popen(
@@ -107,7 +108,7 @@ def run(command: Sequence[str | Path], codes: Sequence[int] = (0,)) -> str:
         process.send_signal(signal.SIGINT)
         process.communicate()
         raise
-    if process.returncode not in codes:
+    if process.returncode not in codes or (writes and not writes.exists()):
         last = errors.strip().splitlines()[-1:] or ["no error output"]
         raise CommandFailed(f"{' '.join(map(str, command))}: exit code {process.returncode}: {last[0]}")
     return out
@@ -115,11 +116,26 @@ def run(command: Sequence[str | Path], codes: Sequence[int] = (0,)) -> str:
 
 def qualify(program: Path, directory: Path, args: list[str], arguments: argparse.Namespace) -> tuple[Any, str]:
     """Runs `graven-disk qualify` and returns its JSON report and text output."""
+    return report(program, ["qualify", directory, "--allow-tmpfs", *args], arguments)
+
+
+def report(program: Path, words: Sequence[str | Path], arguments: argparse.Namespace) -> tuple[Any, str]:
+    """Runs a command of graven-disk and returns its JSON report and text output."""
     with temp_dir() as out:
-        flags = ["--allow-tmpfs", f"--json={out}/disk.json", *args]
         # Exit codes 1 and 2 are verdicts, not errors.
-        text = run([*priority(arguments), program, "qualify", directory, *flags], codes=(0, 1, 2))
+        text = run([*priority(arguments), program, *words, f"--json={out}/disk.json"], (0, 1, 2), out / "disk.json")
         return json.loads((out / "disk.json").read_text()), text
+
+
+def in_parallel(function: Callable[..., Any], jobs: Sequence[tuple[Any, ...]], lanes: int) -> list[Any]:
+    """Calls a function in child processes. After Ctrl-C, each gets one SIGTERM from the pool and cleans up."""
+
+    def set_signals() -> None:
+        signal.signal(signal.SIGINT, lambda *_: None)
+        signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+
+    with multiprocessing.get_context("fork").Pool(lanes, set_signals) as pool:
+        return pool.starmap(function, jobs, chunksize=1)
 
 
 def server(program: Path, directory: Path, arguments: argparse.Namespace, launcher: Sequence[str] = ()) -> Member:

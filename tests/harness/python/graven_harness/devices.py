@@ -1,0 +1,135 @@
+"""Simulated block devices: a file system on a loop device, whose image is in memory behind the FUSE layer."""
+
+import argparse
+import contextlib
+import math
+import random
+import threading
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from . import disks
+from .processes import ProcessGroup, temp_dir
+
+# The options keep a new file system from initializing itself during a measurement.
+FILE_SYSTEMS = {"ext4": ["-E", "lazy_itable_init=0,lazy_journal_init=0"], "xfs": [], "btrfs": []}
+TRAITS = ["plain", "latency", "byte limit", "operation limit", "byte credit", "sync credit", "stalls", "slowdown",
+          "neighbor", "ignored flushes"]
+
+
+@dataclass
+class Disk:
+    file_system: str
+    # Those of graven-layer. With `write-through`, the kernel knows that the device needs no flushes.
+    settings: dict[str, str]
+    trait: str = "plain"
+    # The size of the cluster that wants to use it.
+    nodes: int = 100
+    # Settings that change for good after `slowdown_seconds`.
+    slowdown: dict[str, str] = field(default_factory=dict)
+    slowdown_seconds: int = 0
+    # Another process writes and syncs this much, with pauses of a second.
+    neighbor_kib: int = 0
+    mount_options: str = "defaults"
+
+
+def generate(seed: int) -> Disk:
+    """Any 30 consecutive seeds have each trait under each file system, except that XFS cannot omit its flushes."""
+    rng = random.Random(seed)
+
+    def between(low: float, high: float) -> int:
+        return round(math.exp(rng.uniform(math.log(low), math.log(high))))
+
+    trait = TRAITS[seed % len(TRAITS)]
+    has_cache = rng.random() < 0.5 or trait == "ignored flushes"
+    latency = between(5_000, 60_000) if trait == "latency" else between(700, 4_000)
+    settings = {"seed": str(seed), "sync-latency": f"{latency}us", "jitter": f"{between(50, latency / 4)}us",
+                "write-through": "no" if has_cache else "yes", "parallel-syncs": rng.choice(["yes", "yes", "no"])}
+    disk = Disk(list(FILE_SYSTEMS)[seed % 3], settings, trait, rng.choice([100, 250, 500, 1000]))
+    match trait:
+        case "byte limit":
+            settings["byte-rate"] = f"{between(2, 60)}MiB/s"
+        case "operation limit":
+            settings.update({"sync-rate": f"{between(60, 3000)}/s", "burst": "100ms"})
+        case "byte credit":
+            rate = between(500, 10_000)
+            settings.update({"byte-rate": f"{rate}KiB/s", "byte-peak": f"{rate * between(4, 12)}KiB/s",
+                             "burst": f"{between(3, 10)}s"})
+        case "sync credit":
+            rate = between(20, 300)
+            settings.update({"sync-rate": f"{rate}/s", "sync-peak": f"{rate * between(4, 12)}/s",
+                             "burst": f"{between(3, 10)}s"})
+        case "stalls":
+            settings["stall"] = f"{between(30, 4_000)}ms/{between(6, 25)}s"
+        case "slowdown":
+            disk.slowdown = {"sync-latency": f"{latency * between(3, 50)}us"}
+            disk.slowdown_seconds = between(10, 35)
+        case "neighbor" if rng.random() < 0.5:
+            # On the host, where the kernel cannot see it.
+            service = between(2, 30)
+            settings["neighbor"] = f"{between(150, 700) // service}/s:{service}ms"
+        case "neighbor":
+            settings["byte-rate"] = f"{between(25, 125)}MiB/s"
+            disk.neighbor_kib = 256 * between(2, 64)
+        case "ignored flushes":
+            settings["latency"] = "500us"
+            disk.file_system = disk.file_system.replace("xfs", "ext4")
+            disk.mount_options = "nobarrier"
+    return disk
+
+
+class Device:
+    """A mounted disk. It is as fast as memory, except within `limited`."""
+
+    def __init__(self, disk: Disk, directory: Path, control: Path) -> None:
+        self.disk, self.directory, self.control = disk, directory, control
+        self.unlimited = dict(line.split() for line in self.status() if not line.startswith("#"))
+
+    def status(self) -> list[str]:
+        return self.control.read_text(encoding="utf-8").splitlines()
+
+    def count(self, name: str) -> int:
+        """One of the layer's counters, such as `bytes` or `syncs`."""
+        return next(int(line.split()[2]) for line in self.status() if line.startswith(f"# {name} "))
+
+    def change(self, settings: dict[str, str]) -> None:
+        self.control.write_text("".join(f"{name} {value}\n" for name, value in settings.items()), encoding="utf-8")
+
+    @contextlib.contextmanager
+    def limited(self, *, rested: bool) -> Iterator[None]:
+        """A rested disk has all its credit, and its slowdown ahead. Any other is as it will be in the long run."""
+        disk = self.disk
+        with contextlib.ExitStack() as stack:
+            group = stack.enter_context(ProcessGroup())
+            stack.callback(self.change, self.unlimited)
+            self.change(disk.settings if rested else {**disk.settings, **disk.slowdown, "rested": "no"})
+            if rested and disk.slowdown:
+                timer = threading.Timer(disk.slowdown_seconds, self.change, [disk.slowdown])
+                timer.start()
+                stack.callback(timer.cancel)
+            if disk.neighbor_kib:
+                job = (f"--name=neighbor --thread --rw=write --bs={disk.neighbor_kib}k --size=64m --direct=1 --fsync=1 "
+                       "--thinktime=1s --time_based --runtime=1h")
+                group.start("the neighbor", ["fio", *job.split()], cwd=self.directory, **disks.OWN_SESSION)
+            yield
+
+
+@contextlib.contextmanager
+def mounted(disk: Disk, arguments: argparse.Namespace, layer: Path) -> Iterator[Device]:
+    with contextlib.ExitStack() as stack:
+        below = stack.enter_context(disks.storage([], arguments, layer))
+        directory = stack.enter_context(temp_dir())
+        with (below / "image").open("wb") as image:
+            image.truncate(4 << 30)
+        # Without direct I/O, a loop device passes on one write at a time.
+        loop = disks.run(["losetup", "--find", "--show", "--direct-io=on", below / "image"]).strip()
+        stack.callback(disks.run, ["losetup", "--detach", loop])
+        # The kernel keeps this setting for the next user of the device.
+        cache = Path("/sys/block", Path(loop).name, "queue/write_cache")
+        stack.callback(cache.write_text, "write back")
+        cache.write_text("write through" if disk.settings.get("write-through") == "yes" else "write back")
+        disks.run([f"mkfs.{disk.file_system}", "-q", *FILE_SYSTEMS[disk.file_system], loop])
+        disks.run(["mount", "-o", disk.mount_options, loop, directory])
+        stack.callback(disks.run, ["umount", directory])
+        yield Device(disk, directory, below / ".layer")
