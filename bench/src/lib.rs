@@ -29,6 +29,8 @@ mod storage;
 
 pub use cli::{definition, run};
 pub use etcd_check::{CheckError, CheckRequest, EtcdCheck};
+#[doc(hidden)]
+pub use load::control_plane_writes;
 pub use login::Login;
 pub use put_load::{PutFigures, PutLoad};
 pub use scrape::read_local_metrics;

@@ -2,7 +2,7 @@
 
 use clap::{Parser, Subcommand};
 
-use super::{cluster, compare, predict, qualify, recipes, report, size, watch};
+use super::{check, cluster, compare, predict, qualify, recipes, report, size, watch};
 
 /// Measures whether a disk is fast enough for a control plane.
 #[derive(Parser)]
@@ -22,7 +22,10 @@ const EXIT_CODES: &str = "Exit codes: 0 fit (or success, without a verdict), 1 u
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Measures the disk for a few minutes and reports which size of control plane it supports.
+    /// Says in a minute whether the disk is fit for Graven and for etcd, or judges results of fio or etcd.
+    #[command(after_help = EXIT_CODES)]
+    Check(check::Arguments),
+    /// Measures the disk in detail for a few minutes, and gives the same verdict as check.
     #[command(after_help = qualify::phases_help() + "\n" + EXIT_CODES)]
     Qualify(Box<qualify::QualifyArguments>),
     /// Reports whether the byte rates and random reads of the disk suit a store of a given size.

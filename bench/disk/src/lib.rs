@@ -1,5 +1,7 @@
 //! `graven-disk`: measures whether a disk is fast enough for a control plane.
 //!
+//! `check` gives a `verdict` in a minute, or judges the `saved` results of other programs.
+//!
 //! `qualify` runs the phases listed in `qualify/phases.rs` and stores their results in one `document`, from which
 //! `report` and `compare` derive tables and HTML pages. `cluster` predicts a cluster's latencies from several
 //! of them. `honesty` tests whether syncs are really durable. `watch` measures
@@ -11,6 +13,7 @@
 //! Exit codes: 0 fit, 1 unfit, 2 inconclusive or invalid request (with a one-line error and advice), 130 interrupted.
 
 mod arguments;
+mod check;
 mod cluster;
 mod commit;
 mod compare;
@@ -18,6 +21,7 @@ mod disturb;
 mod document;
 mod environment;
 mod matrix;
+mod neighbors;
 mod outcome;
 mod overtime;
 mod phase;
@@ -25,6 +29,7 @@ mod predict;
 mod qualify;
 mod recipes;
 mod report;
+mod saved;
 mod size;
 mod terminal;
 mod verdict;
@@ -35,6 +40,7 @@ use std::process::ExitCode;
 
 use arguments::{Cli, Command};
 use clap::{CommandFactory, Parser};
+use document::Fitness;
 use honesty::Judgment;
 use measure::note;
 use outcome::Outcome;
@@ -48,6 +54,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Err(error) => return usage_error(&error, &args),
     };
     let result = match cli.command {
+        Command::Check(arguments) => check::run(&arguments),
         Command::Qualify(arguments) => qualify::run(&arguments),
         Command::Size(arguments) => size::run(&arguments),
         Command::Honesty(arguments) => honesty::run(&arguments, document::FORMAT).map(Outcome::from),
@@ -67,6 +74,16 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
 }
 
+impl From<Fitness> for Outcome {
+    fn from(fitness: Fitness) -> Outcome {
+        match fitness {
+            Fitness::Fit => Outcome::Fit,
+            Fitness::Unfit => Outcome::Unfit,
+            Fitness::CouldNotTell => Outcome::CouldNotTell,
+        }
+    }
+}
+
 impl From<Judgment> for Outcome {
     fn from(judgment: Judgment) -> Outcome {
         match judgment {
@@ -75,6 +92,12 @@ impl From<Judgment> for Outcome {
             Judgment::CannotTell => Outcome::CouldNotTell,
         }
     }
+}
+
+/// Whether `check --from` can judge these bytes. For fuzzing.
+#[doc(hidden)]
+pub fn can_judge(bytes: &[u8]) -> bool {
+    saved::judge_bytes(bytes, document::Program::Graven).is_ok()
 }
 
 /// The commands and flags, for man pages and completions.

@@ -1,4 +1,4 @@
-//! The types that all phases of `graven-disk qualify` share.
+//! The types that all phases of `graven-disk qualify` share with each other and with `check`.
 
 use std::time::Duration;
 
@@ -21,6 +21,42 @@ pub(crate) struct Settings {
     /// How the log makes appends durable.
     pub(crate) method: wal::Method,
     pub(crate) thresholds: Thresholds,
+    pub(crate) target: Target,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Program {
+    Graven,
+    Etcd,
+}
+
+impl Program {
+    pub(crate) const ALL: [Program; 2] = [Program::Graven, Program::Etcd];
+
+    pub(crate) fn name(self) -> &'static str {
+        ["Graven", "etcd"][self as usize]
+    }
+}
+
+/// What the verdict is about.
+#[derive(clap::Args, Clone, Copy, Debug, Default)]
+pub(crate) struct Target {
+    /// The number of Kubernetes nodes whose load the disk must carry [default: 1000].
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=100_000), allow_negative_numbers = true)]
+    pub(crate) nodes: Option<u32>,
+    /// The program whose verdict sets the exit code [default: graven].
+    #[arg(long = "for", value_name = "PROGRAM", ignore_case = true)]
+    pub(crate) program: Option<Program>,
+}
+
+impl Target {
+    pub(crate) fn nodes(self) -> u32 {
+        self.nodes.unwrap_or(1_000)
+    }
+
+    pub(crate) fn program(self) -> Program {
+        self.program.unwrap_or(Program::Graven)
+    }
 }
 
 /// The user's limits from `--p99`, `--p999` and `--puts`.
@@ -33,7 +69,8 @@ pub(crate) struct Thresholds {
 
 impl Default for Settings {
     fn default() -> Settings {
-        Settings { scale: 1.0, quick: false, method: wal::Method::Auto, thresholds: Thresholds::default() }
+        let (thresholds, target) = Default::default();
+        Settings { scale: 1.0, quick: false, method: wal::Method::Auto, thresholds, target }
     }
 }
 

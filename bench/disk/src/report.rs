@@ -15,7 +15,7 @@ use super::{commit, disturb, environment, matrix, overtime, predict, recipes, ve
 /// Options of `graven-disk report`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Arguments {
-    /// A report written by `qualify --json`.
+    /// A report written with `--json`.
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
     /// Write an HTML page with charts to PAGE instead.

@@ -49,6 +49,9 @@ pub(crate) struct Arguments {
     /// How long the random reads last.
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = parse_duration)]
     duration: Duration,
+    /// Allow DIR to be on a tmpfs.
+    #[arg(long)]
+    allow_tmpfs: bool,
 }
 
 /// Bytes, and random reads, per second.
@@ -72,10 +75,10 @@ impl Arguments {
 
 pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
     let file_bytes = u64::from(arguments.file_mib) << 20;
-    guard::check_dir(&arguments.dir, false)?;
+    guard::check_dir(&arguments.dir, arguments.allow_tmpfs)?;
+    let (stop, dir) = (Stop::listen()?, WorkDir::create(&arguments.dir, OWNER)?);
     guard::check_space(&arguments.dir, file_bytes, "free some space, or lower --file-mib")?;
-    let (stop, free) = (Stop::listen()?, free_bytes(&arguments.dir)?);
-    let dir = WorkDir::create(&arguments.dir, OWNER)?;
+    let free = free_bytes(&arguments.dir)?;
     note(format_args!("measuring {}: writes {}", arguments.dir.display(), units::bytes(file_bytes)));
     let found = measure_rates(&dir.path().join("reads"), file_bytes, arguments.duration, &stop)?;
     let needed = arguments.needed_rates();

@@ -51,6 +51,7 @@ pub(crate) use arguments::{
 pub(crate) use document::{Document, Ending, FailureCount, KIND, Results, Server};
 pub(crate) use keys::{Distribution, KeyFormat};
 pub(crate) use kubernetes::KubernetesArguments;
+pub use kubernetes::control_plane_writes;
 pub(crate) use lease::{LeaseArguments, LeaseLoad};
 pub(crate) use login::LoginArguments;
 pub(crate) use plan::{

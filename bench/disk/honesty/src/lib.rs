@@ -13,6 +13,8 @@ use std::time::Duration;
 use clap::{ArgGroup, Args, Subcommand};
 use measure::{Error, Format, Result, guard, parse_duration};
 
+#[doc(hidden)]
+pub use check::suspicion;
 use conclusion::{VerifyOptions, judge};
 use cut::reporter::fetch;
 use cut::{record, witness, write};

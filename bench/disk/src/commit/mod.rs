@@ -6,7 +6,6 @@
 //! the intended start, which avoids coordinated omission. The rate increases up to the knee (see `knee.rs`).
 
 mod cpu_wait;
-mod foreign_io;
 mod knee;
 mod load;
 mod series;

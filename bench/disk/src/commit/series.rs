@@ -1,13 +1,11 @@
 //! Per-second statistics of the durable writes of a run, as measured by the commit thread.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use measure::{Latencies, PauseMonitor, Timeline};
 use serde::{Deserialize, Serialize};
 
 use super::cpu_wait::CpuWait;
-use super::foreign_io::ForeignIo;
 
 /// Writes up to this size all cost about the same. Larger batches are excluded: their latency depends on the load.
 const SMALL_BYTES: u64 = 64 << 10;
@@ -47,7 +45,7 @@ pub(crate) struct Second {
 pub(crate) enum Interference {
     /// The commit thread waited for a CPU.
     CpuMissing,
-    /// Other processes on this machine wrote to the same device.
+    /// Other processes on this machine wrote to the same device. Only older reports leave such seconds out.
     OthersWrote,
     /// A background load was running on purpose.
     Disturbed,
@@ -75,7 +73,6 @@ pub(crate) struct Span {
 /// The per-second statistics and the slow writes since the start of the run.
 pub(crate) struct Series {
     started: Instant,
-    others: ForeignIo,
     pauses: PauseMonitor,
     seconds: Vec<Second>,
     long: SlowWrites,
@@ -90,14 +87,15 @@ pub(crate) struct Series {
     /// How long the commit thread waited for a CPU in the current second.
     cpu_waited: Duration,
     disturbed: bool,
+    /// Under a steady load, only a slow disk makes writes large or few, so all of them count.
+    pub(crate) is_steady: bool,
     phases: Vec<(String, f64)>,
 }
 
 impl Series {
-    pub(super) fn new(started: Instant, dir: &Path) -> Series {
+    pub(super) fn new(started: Instant) -> Series {
         Series {
             started,
-            others: ForeignIo::on_device_of(dir),
             pauses: PauseMonitor::start(),
             seconds: Vec::new(),
             long: SlowWrites::new(MAX_SLOW_WRITES),
@@ -109,6 +107,7 @@ impl Series {
             writing: Duration::ZERO,
             cpu_waited: Duration::ZERO,
             disturbed: false,
+            is_steady: false,
             phases: Vec::new(),
         }
     }
@@ -154,7 +153,7 @@ impl Series {
         self.writing += took;
         self.timeline.record_at(at, took);
         self.longest = self.longest.max(took);
-        if bytes <= SMALL_BYTES {
+        if bytes <= SMALL_BYTES || self.is_steady {
             self.small.record(took);
         }
         if took >= SLOW_WRITE {
@@ -169,9 +168,8 @@ impl Series {
         true
     }
 
-    /// Discards the device activity since the last write.
+    /// Skips the seconds since the last write.
     pub(super) fn resume(&mut self) {
-        self.others.detected(0);
         self.at = self.started.elapsed().as_secs() as u32;
     }
 
@@ -183,16 +181,14 @@ impl Series {
     }
 
     fn close(&mut self, next: u32) {
-        let others = self.others.detected(self.syncs);
         let doubt = if self.disturbed {
             Some(Interference::Disturbed)
         } else if self.cpu_waited > MAX_CPU_WAIT && self.cpu_waited > self.writing.mul_f64(MAX_CPU_WAIT_SHARE)
         {
             Some(Interference::CpuMissing)
-        } else if others {
-            Some(Interference::OthersWrote)
         } else {
-            (self.small.count() < MIN_SMALL_WRITES).then_some(Interference::Quiet)
+            (self.small.count() < if self.is_steady { 1 } else { MIN_SMALL_WRITES })
+                .then_some(Interference::Quiet)
         };
         self.seconds.push(Second {
             at: self.at,
@@ -256,6 +252,17 @@ impl SlowWrites {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn few_and_large_writes_count_under_a_steady_load() {
+        // The writes are in the future, so that no pause of this machine falls into them.
+        let started = Instant::now() + Duration::from_secs(3600);
+        let mut series = Series { is_steady: true, ..Series::new(started) };
+        series.record(started, Duration::from_millis(800), 1 << 20, &mut CpuWait::of_this_thread());
+        series.cpu_waited = Duration::ZERO;
+        series.pause();
+        assert_eq!((series.seconds[0].syncs, series.seconds[0].doubt), (1, None));
+    }
 
     #[test]
     fn keeps_the_slowest_writes_in_any_order() {

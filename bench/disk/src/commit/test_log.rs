@@ -58,7 +58,7 @@ impl TestLog {
         log.await_segment()?;
         let mut noise = vec![0; NOISE_BYTES];
         ChaCha8Rng::seed_from_u64(1).fill(&mut noise[..]);
-        let series = Series::new(started, dir.path());
+        let series = Series::new(started);
         Ok(TestLog { log, index: 0, unreleased: 0, noise, cursor: 0, series, dir })
     }
 

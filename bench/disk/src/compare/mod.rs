@@ -70,6 +70,9 @@ fn check_comparable(one: &Document, other: &Document) -> std::result::Result<(),
     if one.quick != other.quick {
         return Err("only one of them was measured with --quick");
     }
+    if one.check.as_ref().zip(other.check.as_ref()).is_some_and(|(one, other)| one.nodes != other.nodes) {
+        return Err("they were measured with different --nodes");
+    }
     let bytes = |document: &Document| document.commit.as_ref().map(|commit| commit.record_bytes);
     match (bytes(one), bytes(other)) {
         (Some(one), Some(other)) if one != other => Err("their records have different sizes"),

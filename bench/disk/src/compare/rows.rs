@@ -7,6 +7,7 @@ use super::Disk;
 use crate::document::{Document, Ending};
 use crate::predict::CLIENTS;
 use crate::terminal::counted;
+use crate::verdict::{Program, judge};
 
 /// Repeated runs on one disk differ by less than this factor.
 const NOISE: f64 = 1.1;
@@ -65,6 +66,12 @@ pub(super) fn all(disks: &[Disk]) -> Vec<Row> {
     let rate = |row: Row| Row { text: rounded, better: Better::Higher, ..row };
 
     let mut rows = vec![of("verdict", &verdict)];
+    for program in Program::ALL.into_iter().filter(|_| disks.iter().any(|disk| disk.document.check.is_some()))
+    {
+        rows.push(of(&format!("p99 of a write, {}", program.name()), &|document| {
+            Some(Value::Figure(judge(document.check.as_ref()?, program).p99_us))
+        }));
+    }
     if disks.iter().any(|disk| disk.document.ending != Ending::Complete) {
         rows.push(of("run", &|document| {
             Some(match document.ending {
@@ -113,6 +120,7 @@ pub(super) fn all(disks: &[Disk]) -> Vec<Row> {
             some => Value::Text(format!("{some} findings"), Tone::Warn),
         })
     }));
+    rows.retain(|row| row.values.iter().any(|value| !matches!(value, Value::None)));
     rows
 }
 

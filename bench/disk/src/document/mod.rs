@@ -1,5 +1,6 @@
 //! The JSON report of a run. All tables, HTML pages and comparisons are derived from it.
 
+mod measurement;
 mod verdict;
 
 use std::fs;
@@ -9,13 +10,15 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use measure::{Error, Format, Result};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use verdict::{Fitness, Requirement, Size, Timeouts, Verdict};
+pub(crate) use measurement::{Figures, Measurement};
+pub(crate) use verdict::{Fitness, Judgment, Requirement, Size, Timeouts, Verdict};
 
 use super::commit::Commit;
 use super::disturb::Disturbance;
 use super::environment::Environment;
 use super::matrix::Matrix;
 use super::overtime::OverTime;
+pub(crate) use super::phase::Program;
 use super::predict::Prediction;
 use super::recipes::Recipes;
 
@@ -27,6 +30,7 @@ pub(crate) const FORMAT: Format = Format { program: "graven-disk", version: 2 };
 pub(crate) enum Kind {
     #[default]
     Qualify,
+    Check,
 }
 
 /// How a run ended. Intermediate reports are written as `Unfinished`, because a killed process cannot update them.
@@ -81,6 +85,8 @@ pub(crate) struct Document {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) prediction: Option<Prediction>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) check: Option<Measurement>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) verdict: Option<Verdict>,
 }
 
@@ -110,7 +116,7 @@ impl Document {
     /// Reads a file written by [`Document::write`].
     pub(crate) fn read(path: &Path) -> Result<Document> {
         let saved = FORMAT.read(path)?;
-        if let Some(kind) = saved.kind().filter(|kind| *kind != "qualify") {
+        if let Some(kind) = saved.kind().filter(|kind| !["qualify", "check"].contains(kind)) {
             let name = path.display();
             return Err(Error::Usage(format!("{name} is a report of {kind}: give one of qualify --json")));
         }

@@ -1,17 +1,36 @@
-//! The verdict as stored in a report: fit or unfit for each cluster size, with the measurements behind it.
+//! The verdict as stored in a report: fit or unfit for each program, with the measurements behind it.
 
 use measure::Tone;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Verdict {
-    /// The overall result: by the user's thresholds if there are any, otherwise by etcd's guidance.
+    /// The overall result: that of the first of `sizes`.
     pub(crate) outcome: Fitness,
     /// Reasons to distrust the result.
     pub(crate) doubts: Vec<String>,
     pub(crate) sizes: Vec<Size>,
     /// The recommended timeouts for a cluster on such disks.
     pub(crate) timeouts: Timeouts,
+    /// Older reports lack this and the following fields.
+    pub(crate) graven: Option<Judgment>,
+    pub(crate) etcd: Option<Judgment>,
+    /// The lines that `check` prints.
+    #[serde(default)]
+    pub(crate) summary: Vec<String>,
+}
+
+/// The verdict for one program, with the figures that are predicted for a member.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Judgment {
+    pub(crate) fitness: Fitness,
+    pub(crate) p99_us: f64,
+    pub(crate) longest_us: f64,
+    /// Of a single client.
+    pub(crate) puts_per_second: Option<f64>,
+    /// Empty for a disk that is fit, like `remedy`.
+    pub(crate) cause: String,
+    pub(crate) remedy: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,7 +41,7 @@ pub(crate) enum Fitness {
     CouldNotTell,
 }
 
-/// A named set of requirements, such as a Kubernetes cluster size, and whether the disk meets it.
+/// A named set of requirements, such as those of a program, and whether the disk meets it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Size {
     pub(crate) name: String,

@@ -10,7 +10,7 @@ const MIN_SLOWDOWN: f64 = 2.0;
 /// The share of seconds that must be on the correct side of the midpoint between the two levels.
 const MIN_CORRECT_SIDE: f64 = 0.9;
 /// The seconds needed to detect drift or a raised tail.
-const MIN_SECONDS: usize = 20;
+pub(super) const MIN_SECONDS: usize = 20;
 /// The minimum latency ratio between the end and the start of a drift.
 const MIN_DRIFT: f64 = 1.5;
 /// The minimum Kendall rank correlation of latency with time.

@@ -12,9 +12,9 @@
 //! | [`Finding::Neighbor`] | an irregular, raised tail in many seconds: another user's syncs, or the device's own maintenance |
 //! | [`Finding::Drift`] | sync latency rises steadily, without a step |
 //!
-//! A second in which this process waited for a CPU, or other processes wrote to the device, is unreliable. Such seconds
-//! are marked ([`crate::commit::Interference`]) and excluded, together with their slow writes. The thresholds are set
-//! so that a normal disk on a noisy machine has no finding in ten runs.
+//! A second in which this process waited for a CPU is unreliable. Such seconds are marked
+//! ([`crate::commit::Interference`]) and excluded, together with their slow writes. The thresholds are set so that a
+//! normal disk on a noisy machine has no finding in ten runs.
 
 mod levels;
 mod periodic;
@@ -71,7 +71,10 @@ pub(crate) enum Finding {
 
 /// Runs all detectors. The most significant finding comes first.
 pub(crate) fn findings(seconds: &[Second], long: &[SlowWrite]) -> Vec<Finding> {
-    let usable: Vec<&Second> = seconds.iter().filter(|second| second.doubt.is_none()).collect();
+    // If each write takes several seconds, only the last of them has an entry.
+    let usable = seconds.iter().filter(|second| second.doubt.is_none());
+    let usable: Vec<&Second> =
+        usable.flat_map(|second| vec![second; (second.p50_us / 1e6).round().max(1.0) as usize]).collect();
     let Some(baseline) = levels::baseline(&usable) else { return Vec::new() };
     let mut found = Vec::new();
     let fall = levels::fall(&usable);
@@ -100,6 +103,14 @@ pub(crate) fn findings(seconds: &[Second], long: &[SlowWrite]) -> Vec<Finding> {
 }
 
 impl Finding {
+    /// The length of a stall, and 0 for other findings.
+    pub(crate) fn stall_us(&self) -> f64 {
+        match self {
+            Finding::PeriodicStalls { length_ms, .. } | Finding::Stall { length_ms, .. } => length_ms * 1e3,
+            _ => 0.0,
+        }
+    }
+
     /// Describes the finding and its likely cause in one sentence.
     pub(crate) fn text(&self) -> String {
         match self {

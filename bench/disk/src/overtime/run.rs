@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Finding, findings};
 use crate::commit::{Interference, Knee, Load, Second, SlowWrite, Span, TestLog, load_cost};
+use crate::neighbors::Neighbors;
 use crate::phase::{Context, Cost, Settings};
 
 const STEADY_TIME: Duration = Duration::from_secs(60);
@@ -41,6 +42,9 @@ pub(crate) struct OverTime {
     /// The pauses of the machine during the steady load. Older reports lack them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) pauses: Option<Pauses>,
+    /// Other processes that wrote to the disk during the steady load.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) neighbors: Vec<String>,
 }
 
 impl OverTime {
@@ -93,7 +97,8 @@ pub(crate) fn run(context: &Context, log: &mut TestLog, knee: Option<Knee>) -> R
     progress.stage(&format!("steady load, {} records/s", rounded(rate)));
 
     log.series.phase("time");
-    let monitor = PauseMonitor::start();
+    log.series.is_steady = true;
+    let (monitor, neighbors) = (PauseMonitor::start(), Neighbors::watch(context.dir.path()));
     let result = log.run_load(Load::PerSecond(rate), time, &context.stop, &mut progress)?;
     let pauses = Some(monitor.pauses());
     let seconds = log.series.seconds().to_vec();
@@ -112,5 +117,6 @@ pub(crate) fn run(context: &Context, log: &mut TestLog, knee: Option<Knee>) -> R
         long,
         findings,
         pauses,
+        neighbors: neighbors.finish(),
     })
 }

@@ -5,6 +5,7 @@ use measure::report::{Block, Figure, HeatMap, Line, Lines, Picture, Scale, Secti
 use measure::units::{micros, percent, rounded};
 
 use super::OverTime;
+use super::levels::MIN_SECONDS;
 use crate::commit::{Interference, Second};
 use crate::terminal::capitalize;
 
@@ -27,9 +28,24 @@ pub(crate) fn table(time: &OverTime) -> String {
 
 fn findings(time: &OverTime) -> Vec<String> {
     if time.findings.is_empty() {
-        return vec!["nothing found: no lasting slowdown, no stalls, no noisy neighbor, no drift".to_owned()];
+        let nothing = "nothing found: no lasting slowdown, no stalls, no noisy neighbor, no drift";
+        return vec![reservation(time).unwrap_or(nothing).to_owned()];
     }
     time.findings.iter().map(super::Finding::text).collect()
+}
+
+/// Why a run without findings does not show that the disk is stable.
+fn reservation(time: &OverTime) -> Option<&'static str> {
+    let left_out = time.unreliable(Interference::CpuMissing) + time.unreliable(Interference::OthersWrote);
+    if !time.neighbors.is_empty() {
+        Some("the disk is shared, so its latency depends on other processes")
+    } else if left_out > 0.1
+        || time.seconds.iter().filter(|second| second.doubt.is_none()).count() < MIN_SECONDS
+    {
+        Some("too few seconds count to rule out a slowdown, stalls or a neighbor")
+    } else {
+        None
+    }
 }
 
 /// Describes how other activity on the machine affected the measurement.
@@ -45,13 +61,14 @@ fn conditions(time: &OverTime) -> Vec<String> {
     shares
         .filter(|(share, _)| *share > 0.0)
         .map(|(share, text)| format!("in {} of the seconds {text}", percent(share)))
+        .chain(time.neighbors.iter().map(|name| format!("a neighbor: {name} wrote to the same disk")))
         .chain(time.pause_warning())
         .collect()
 }
 
 pub(crate) fn section(time: &OverTime) -> Section {
     let title = match &time.findings[..] {
-        [] => "The disk is stable over time".to_owned(),
+        [] => capitalize(reservation(time).unwrap_or("the disk is stable over time")),
         [one] => format!("Over time: {}", headline(one)),
         [one, more @ ..] => format!("Over time: {}, and {} more", headline(one), more.len()),
     };
@@ -122,7 +139,7 @@ pub(crate) fn section(time: &OverTime) -> Section {
 
 fn level_title(time: &OverTime) -> String {
     match &time.findings[..] {
-        [] => "The latency shows no lasting change".to_owned(),
+        [] => "The latency by the second".to_owned(),
         [first, ..] => capitalize(&headline(first)),
     }
 }

@@ -228,6 +228,7 @@ fn finds_the_slowest_write_even_if_it_was_not_kept() {
         long: vec![write(0.1, 3_000.0, 0.0), write(2.1, 700.0, 650.0)],
         findings: Vec::new(),
         pauses: None,
+        neighbors: Vec::new(),
     };
     assert_eq!(time.longest_ms(), 80.0, "excludes disturbed writes and CPU waits");
     time.seconds.push(second(4, 450.0, None));
@@ -258,4 +259,25 @@ fn every_finding_has_a_text_and_round_trips() {
         let json = serde_json::to_string(finding).unwrap();
         assert_eq!(&serde_json::from_str::<Finding>(&json).unwrap(), finding, "{text}");
     }
+}
+
+#[test]
+fn finds_a_slowdown_to_several_seconds_a_write() {
+    let mut run = Run::plain(0, 40);
+    run.scale(20, |_| 4e6 / QUIET_US);
+    run.seconds.retain(|second| second.at < 20 || second.at % 4 == 3);
+    assert!(matches!(findings(&run.seconds, &[])[..], [Finding::Fall { at: 23, .. }, ..]));
+}
+
+#[test]
+fn rules_nothing_out_beside_a_neighbor_or_for_seconds_that_were_left_out() {
+    let report: serde_json::Value =
+        serde_json::from_str(include_str!("../../../../tools/tests/reports/qualify-2.json")).unwrap();
+    let saved = serde_json::from_value(report["over_time"].clone()).unwrap();
+    let mut time = OverTime { seconds: Run::plain(0, 60).seconds, findings: Vec::new(), ..saved };
+    assert!(table(&time).contains("nothing found"));
+    let shared = table(&OverTime { neighbors: vec!["dd".to_owned()], ..time.clone() });
+    assert!(shared.contains("a neighbor: dd") && !shared.contains("nothing found"), "{shared}");
+    time.seconds[..20].iter_mut().for_each(|second| second.doubt = Some(Interference::CpuMissing));
+    assert!(!table(&time).contains("nothing found"));
 }

@@ -19,7 +19,8 @@ mod serve;
 mod show;
 mod sustained;
 
-use std::time::Duration;
+use std::path::Path;
+use std::time::{Duration, Instant};
 
 use bench::Stages;
 use measure::{Latencies, Progress, Result, WalMethod};
@@ -42,6 +43,8 @@ const MAX_TIME: Duration = Duration::from_secs(6);
 /// The default of `graven-bench put`.
 const WARM_UP: Duration = Duration::from_secs(1);
 const START_TIME: Duration = Duration::from_secs(1);
+/// The longest wait for a new member to fill its log with zeros.
+const SETTLE_TIME: Duration = Duration::from_secs(60);
 /// An upper bound on the puts per second of one client thread on one connection.
 const MAX_PUT_RATE: f64 = 250_000.0;
 /// Bytes written per put at that rate, to the log and in checkpoints.
@@ -128,6 +131,12 @@ pub(crate) fn cost(settings: &Settings) -> Cost {
     }
 }
 
+/// Whether the member is writing a new segment. One that has run for a while recycles its segments instead.
+fn is_filling_log(data_dir: &Path) -> bool {
+    let mut files = std::fs::read_dir(data_dir.join("member/wal")).into_iter().flatten().flatten();
+    files.any(|file| file.path().extension().is_some_and(|extension| extension == "new"))
+}
+
 pub(crate) fn run(
     context: &Context,
     method: wal::Method,
@@ -146,6 +155,15 @@ pub(crate) fn run(
         puts: Vec::new(),
         level: None,
     };
+    // A client writes meanwhile, so that the disk regains no credit.
+    let deadline = Instant::now() + context.settings.scaled(SETTLE_TIME).min(SETTLE_TIME);
+    while is_filling_log(&dir.path().join("data")) {
+        if Instant::now() > deadline {
+            progress.note("the member still prepares its log, so the prediction may be too low");
+            break;
+        }
+        load::run(&mut member, 1, Duration::ZERO, WARM_UP, stop, &mut Progress::silent())?;
+    }
     for clients in CLIENTS {
         progress.stage(&format!("a server, {clients} {}", if clients == 1 { "client" } else { "clients" }));
         let (puts, connections) = load::run(&mut member, clients, warm_up, time, stop, &mut progress)?;

@@ -7,7 +7,7 @@ use clap::Args;
 use measure::{WalMethod, parse_duration};
 
 use super::phases::PHASES;
-use crate::phase::Settings;
+use crate::phase::{Settings, Target};
 
 /// Options of `graven-disk qualify`.
 #[derive(Args, Clone, Debug)]
@@ -15,6 +15,8 @@ pub(crate) struct QualifyArguments {
     /// Directory on the disk to measure. Only a temporary subdirectory is written to, and it is removed at the end.
     #[arg(value_name = "DIR")]
     pub(crate) dir: PathBuf,
+    #[command(flatten)]
+    pub(crate) target: Target,
     /// Run for one minute in total. This is a smoke test; its figures are not reliable.
     #[arg(long, conflicts_with_all = ["duration", "full"])]
     pub(crate) quick: bool,

@@ -12,7 +12,7 @@ use measure::{DirOwner, Error, Result, Stop, WorkDir, check_outputs, free_bytes,
 pub(crate) use arguments::{QualifyArguments, phases_help};
 use phases::{PHASES, Phase, Session};
 
-use crate::document::{Document, Ending, Fitness};
+use crate::document::{Document, Ending};
 use crate::outcome::Outcome;
 use crate::phase::{Context, Settings, Thresholds};
 use crate::report::{self, show, write_page};
@@ -27,12 +27,14 @@ const FULL_SCALE: f64 = 4.0;
 
 pub(crate) fn run(arguments: &QualifyArguments) -> Result<Outcome> {
     let phases = selected(&arguments.phases)?;
+    check_bounds(arguments, &phases)?;
     let settings = settings(arguments, &phases);
     guard::check_dir(&arguments.dir, arguments.allow_tmpfs)?;
     check_files(arguments, &phases)?;
     let stop = Stop::listen()?;
-    announce(&phases, &settings, &arguments.dir)?;
+    // This comes first, because it frees the space that a killed run has left.
     let dir = WorkDir::create(&arguments.dir, MAKER)?;
+    announce(&phases, &settings, &arguments.dir)?;
     let document = Document::new(&arguments.dir, arguments.quick);
     let mut session = Session::new(Context { settings, stop, dir }, document);
     match measure(&phases, &mut session, arguments.json.as_deref()) {
@@ -42,11 +44,25 @@ pub(crate) fn run(arguments: &QualifyArguments) -> Result<Outcome> {
     }
     show(&session.document);
     write_files(&session.document, arguments)?;
-    Ok(match session.document.verdict.map(|verdict| verdict.outcome) {
-        None | Some(Fitness::Fit) => Outcome::Fit,
-        Some(Fitness::Unfit) => Outcome::Unfit,
-        Some(Fitness::CouldNotTell) => Outcome::CouldNotTell,
-    })
+    Ok(session.document.verdict.map_or(Outcome::Fit, |verdict| verdict.outcome.into()))
+}
+
+/// Rejects a flag of the verdict that the selected phases could not judge.
+fn check_bounds(arguments: &QualifyArguments, phases: &[&Phase]) -> Result<()> {
+    let flags = [
+        ("--p99", arguments.p99.is_some(), "time,verdict"),
+        ("--p999", arguments.p999.is_some(), "time,verdict"),
+        ("--puts", arguments.puts.is_some(), "log,verdict"),
+        ("--nodes", arguments.target.nodes.is_some(), "verdict"),
+        ("--for", arguments.target.program.is_some(), "verdict"),
+    ];
+    let is_selected = |name| phases.iter().any(|phase| phase.name == name);
+    match flags.iter().find(|(_, is_given, needed)| *is_given && !needed.split(',').all(is_selected)) {
+        Some((flag, _, needed)) => {
+            Err(Error::Usage(format!("{flag} cannot be judged: --phases must include {needed}")))
+        }
+        None => Ok(()),
+    }
 }
 
 /// Runs the phases. On failure, returns the name of the phase and its error.
@@ -131,6 +147,7 @@ fn settings(arguments: &QualifyArguments, phases: &[&Phase]) -> Settings {
         quick: arguments.quick,
         method: arguments.method.method(),
         thresholds: Thresholds { p99: arguments.p99, p999: arguments.p999, puts: arguments.puts },
+        target: arguments.target,
     };
     let duration = if arguments.quick { Some(QUICK) } else { arguments.duration };
     if let Some(duration) = duration {

@@ -1,13 +1,13 @@
 //! The list of phases, and the state that passes from one to the next.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use measure::Result;
 
 use crate::commit::{Knee, TestLog};
 use crate::document::Document;
 use crate::phase::{Context, Cost, Settings};
-use crate::{commit, disturb, environment, matrix, overtime, predict, recipes, verdict};
+use crate::{check, commit, disturb, environment, matrix, overtime, predict, recipes, verdict};
 
 pub(super) struct Phase {
     /// The name that `--phases` accepts.
@@ -89,15 +89,30 @@ pub(super) const PHASES: &[Phase] = &[
     },
     Phase {
         name: "verdict",
-        about: "whether the disk is fit for each cluster size, and why",
-        cost: |_| Cost::default(),
+        about: "the load of a control plane, written as Graven and etcd do, as in check",
+        cost: |settings| verdict_plan(settings).cost(),
         run: |session| {
-            let thresholds = &session.context.settings.thresholds;
-            session.document.verdict = Some(verdict::judge(&session.document, thresholds));
+            let method = session.method();
+            session.log = None;
+            let Session { context: Context { settings, stop, dir }, document, .. } = session;
+            let mut found = check::Plan { method, ..verdict_plan(settings) }.measure(dir, stop)?;
+            let findings = document.over_time.iter().flat_map(|time| &time.findings);
+            found.longest_stall_us =
+                findings.map(overtime::Finding::stall_us).fold(found.longest_stall_us, f64::max);
+            document.verdict =
+                Some(verdict::conclude(&found, settings.target.program(), document, &settings.thresholds));
+            document.check = Some(found);
             Ok(())
         },
     },
 ];
+
+/// Half the time of `check`, because the earlier phases use up credit and look for stalls.
+fn verdict_plan(settings: &Settings) -> check::Plan {
+    let time =
+        settings.scaled(Duration::from_secs(30)).clamp(Duration::from_secs(3), Duration::from_secs(3600));
+    check::Plan { nodes: settings.target.nodes(), time, method: settings.method }
+}
 
 pub(super) struct Session {
     /// Created by the first phase that needs it. Declared first so that it drops before the work directory.

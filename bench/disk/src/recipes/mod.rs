@@ -39,7 +39,7 @@ const RECIPES: [Recipe; 2] = [
         name: "openshift",
         by: "OpenShift etcd-perf: fio, 100 MB in writes of 8,000 B",
         job: Job { total: 100 << 20, bytes: 8000 },
-        bound: Duration::from_millis(20),
+        bound: Duration::from_millis(10),
     },
 ];
 
@@ -66,9 +66,10 @@ pub(crate) struct Row {
 }
 
 impl Row {
-    /// Whether the disk meets the recipe's limit.
+    /// Whether the disk meets the recipe's limit. OpenShift's applies to the p99.9 too.
     pub(crate) fn passes(&self) -> bool {
-        self.sync.count() > 0 && self.sync.micros(0.99) < self.bound_us
+        let share = if self.name == "openshift" { 0.999 } else { 0.99 };
+        self.sync.count() > 0 && self.sync.micros(share) < self.bound_us
     }
 
     pub(crate) fn writes_per_second(&self) -> f64 {
@@ -109,4 +110,31 @@ pub(crate) fn run(context: &Context) -> Result<Recipes> {
         });
     }
     Ok(Recipes { rows })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn openshift_bounds_the_p999_at_ten_milliseconds() {
+        let mut sync = Latencies::new();
+        sync.record_many(Duration::from_millis(1), 995);
+        sync.record_many(Duration::from_millis(11), 5);
+        let passes = RECIPES.map(|Recipe { name, bound, .. }| {
+            let (name, bound_us, sync) = (name.to_owned(), bound.as_secs_f64() * 1e6, sync.clone());
+            Row {
+                name,
+                by: String::new(),
+                bytes: 0,
+                total_bytes: 0,
+                bound_us,
+                complete: true,
+                seconds: 1.0,
+                sync,
+            }
+            .passes()
+        });
+        assert_eq!(passes, [true, false]);
+    }
 }

@@ -1,8 +1,144 @@
-//! Judges the measurements: fit or unfit for each cluster size, with reasons.
+//! Builds the verdict of a report: the [`rules`] for each program, etcd's guidance, and the user's own bounds.
 
-mod rules;
+pub(crate) mod rules;
 mod show;
 mod timeouts;
 
+use std::time::Duration;
+
+use measure::Latencies;
+use measure::units::{micros, number, rounded};
+
 pub(crate) use rules::judge;
-pub(crate) use show::{headline, section, table};
+use rules::{COMMIT_P99_US, P99_US, STALL_US, SYNC_P99_US};
+pub(crate) use show::{headline, judgment_lines, lines, section, table};
+
+use crate::document::{Document, Fitness, Requirement, Size, Timeouts, Verdict};
+pub(crate) use crate::document::{Measurement, Program};
+use crate::phase::Thresholds;
+use crate::terminal::counted;
+
+/// `document` has the other phases of `qualify`, if any.
+pub(crate) fn conclude(
+    measurement: &Measurement,
+    program: Program,
+    document: &Document,
+    thresholds: &Thresholds,
+) -> Verdict {
+    let judgments = Program::ALL.map(|program| judge(measurement, program));
+    let flushes = measurement
+        .lost_writes
+        .iter()
+        .map(|_| requirement("syncs reach the medium", "no".into(), "yes".into(), false));
+    let [graven, etcd] = Program::ALL.map(|program| {
+        let judgment = &judgments[program as usize];
+        let p99 = at_most("p99 of a write, from its due time", judgment.p99_us, P99_US);
+        let demands =
+            [p99, at_most("longest write", judgment.longest_us, STALL_US)].into_iter().chain(flushes.clone());
+        let name = format!("{}, {}", program.name(), counted(measurement.nodes as usize, "node"));
+        Size { name, fitness: judgment.fitness, demands: demands.collect() }
+    });
+    let guidance = vec![
+        at_most("p99 of a sync of etcd's log", measurement.etcd.sync_p99_us, SYNC_P99_US),
+        at_most("p99 of a backend commit", measurement.etcd.commit_p99_us, COMMIT_P99_US),
+    ];
+    let mut sizes = vec![graven, size("etcd's guidance", guidance), etcd];
+    if program == Program::Etcd {
+        sizes.reverse();
+    }
+    let (mut own, longest_us) = (own_bounds(document, thresholds), judgments[program as usize].longest_us);
+    if !own.is_empty() {
+        // A percentile of syncs counts a stall only once, however long it is.
+        let allowed_us = thresholds.p99.max(thresholds.p999).map_or(0.0, |bound| bound.as_secs_f64() * 1e6);
+        own.extend(
+            [at_most("longest write", longest_us, STALL_US.max(allowed_us))].into_iter().chain(flushes),
+        );
+        sizes.insert(0, size("your own bounds", own));
+    }
+    let time = document.over_time.as_ref();
+    let quick = document.quick.then(|| "a quick run is not reliable: run it without --quick".to_owned());
+    let pauses =
+        time.and_then(|time| time.pause_warning()).filter(|_| measurement.pauses.warning().is_none());
+    let sync_us = time.map_or(measurement.of(program).sync_p99_us, |time| time.sync.micros(0.999));
+    let timeouts =
+        Timeouts::of(sync_us / 1e3, time.map_or(0.0, |time| time.longest_ms()).max(longest_us / 1e3));
+    let ([graven, etcd], doubts) = (judgments.map(Some), quick.into_iter().chain(pauses).collect());
+    Verdict { outcome: sizes[0].fitness, doubts, sizes, timeouts, graven, etcd, summary: lines(measurement) }
+}
+
+fn own_bounds(document: &Document, thresholds: &Thresholds) -> Vec<Requirement> {
+    let mut demands = Vec::new();
+    if let Some(time) = &document.over_time {
+        demands
+            .extend(thresholds.p99.map(|bound| percentile("p99 of a sync (--p99)", &time.sync, 0.99, bound)));
+        demands.extend(
+            thresholds.p999.map(|bound| percentile("p99.9 of a sync (--p999)", &time.sync, 0.999, bound)),
+        );
+    }
+    if let Some((bound, commit)) = thresholds.puts.zip(document.commit.as_ref()) {
+        let knee = commit.knee.map_or(0.0, |knee| knee.per_second);
+        let server = document.prediction.as_ref().and_then(|prediction| prediction.at(1_000));
+        let (found, bound) = (server.map_or(knee, |server| server.per_second.min(knee)), bound as f64);
+        let what = "puts/s, the lower of knee and server (--puts)";
+        demands.push(requirement(what, rounded(found), format!(">= {}", rounded(bound)), found >= bound));
+    }
+    demands
+}
+
+/// A percentile needs five samples above it, unless the median of 20 already exceeds the bound.
+fn percentile(what: &str, syncs: &Latencies, share: f64, bound: Duration) -> Requirement {
+    let (found, count) =
+        (at_most(what, syncs.micros(share), bound.as_secs_f64() * 1e6), syncs.count() as f64);
+    if count * (1.0 - share) >= 5.0 || (count >= 20.0 && syncs.quantile(0.5) > bound) {
+        return found;
+    }
+    let lacks = format!("{} syncs are too few", number(count));
+    Requirement { found: String::new(), lacks, fitness: Fitness::CouldNotTell, ..found }
+}
+
+fn at_most(what: &str, found_us: f64, bound_us: f64) -> Requirement {
+    requirement(what, micros(found_us), format!("<= {}", micros(bound_us)), found_us <= bound_us)
+}
+
+fn requirement(what: &str, found: String, bound: String, is_met: bool) -> Requirement {
+    let fitness = if is_met { Fitness::Fit } else { Fitness::Unfit };
+    Requirement { what: what.to_owned(), found, lacks: String::new(), bound, fitness }
+}
+
+pub(crate) fn size(name: &str, demands: Vec<Requirement>) -> Size {
+    let fitness = demands.iter().fold(Fitness::Fit, |fitness, requirement| fitness.and(requirement.fitness));
+    Size { name: name.to_owned(), fitness, demands }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use Fitness::{CouldNotTell, Fit, Unfit};
+
+    #[test]
+    fn the_outcome_is_that_of_the_program_or_of_the_users_bounds() {
+        let document =
+            serde_json::from_str(include_str!("../../../../tools/tests/reports/qualify-2.json")).unwrap();
+        let outcome = |disk: &Measurement, program, puts| {
+            conclude(disk, program, &document, &Thresholds { puts, ..Thresholds::default() }).outcome
+        };
+        let mut disk = Measurement { seconds: 60.0, ..Measurement::default() };
+        (disk.graven.writes, disk.etcd.p99_us, disk.etcd.sync_p99_us) = (600, 80e3, 20e3);
+        assert_eq!(Program::ALL.map(|program| outcome(&disk, program, None)), [Fit, Unfit]);
+        assert_eq!([1, u64::MAX].map(|puts| outcome(&disk, Program::Etcd, Some(puts))), [Fit, Unfit]);
+        let stalling = Measurement { longest_stall_us: 4e6, ..disk.clone() };
+        let losing = Measurement { lost_writes: Some(String::new()), ..disk };
+        assert_eq!([stalling, losing].map(|disk| outcome(&disk, Program::Graven, Some(1))), [Unfit; 2]);
+    }
+
+    #[test]
+    fn a_few_syncs_can_only_miss_a_bound() {
+        for (count, ms, fitness) in
+            [(500, 2, Fit), (499, 2, CouldNotTell), (20, 20, Unfit), (19, 20, CouldNotTell)]
+        {
+            let mut syncs = Latencies::new();
+            syncs.record_many(Duration::from_millis(ms), count);
+            assert_eq!(percentile("", &syncs, 0.99, Duration::from_millis(10)).fitness, fitness);
+        }
+    }
+}

@@ -1,434 +1,176 @@
-//! The requirements of each cluster size, and their sources.
-//!
-//! **etcd** publishes two limits: a p99 below 10 ms for a log sync, and below 25 ms for a backend commit. The first
-//! applies to our syncs under the steady load. A backend commit in etcd is two consecutive syncs (pages, then meta
-//! page) that compete with the log, so the second applies to twice the p99 of a sync during a checkpoint.
-//!
-//! **Kubernetes** with N nodes and default settings writes:
-//! * one lease per node every 10 s, or N / 10 per second (a cluster of 130,000 nodes was shown with 13,000 lease
-//!   updates per second);
-//! * one status per node every 5 minutes, or N / 300 per second;
-//! * one pod per 50 nodes per second, and at least 5 (the project's scalability tests sustain 100 pods/s at 5,000
-//!   nodes), each with 8 writes (create, bind, four status changes, two for deletion) and 8 events;
-//! * leases of 10 control plane components every 2 s, plus 10 % for everything else.
-//!
-//! Twice that rate is required, as headroom for a rack failure, a rollout or an apiserver restart. Both the knee and
-//! the measured server must reach it. The latency limits are etcd's 10 ms for a sync and a p99 of 50 ms for a put. The
-//! latter is a twentieth of the one second that Kubernetes promises for a mutating call, which needs several puts. No
-//! stall may reach one second, etcd's default election timeout.
+//! Decides whether a disk is fit for a program, and why not. The rules are a pure function of a [`Measurement`].
 
-use measure::Latencies;
-use measure::units::{micros, number, rounded};
+use measure::units::{bytes, micros, number};
 
-use crate::commit::Interference;
-use crate::document::{Document, Fitness, Requirement, Size, Timeouts, Verdict};
-use crate::overtime::Finding;
-use crate::phase::Thresholds;
+use crate::document::{Fitness, Judgment, Measurement, Program};
 
-/// etcd's limits.
-const SYNC_P99_US: f64 = 10_000.0;
-const BACKEND_P99_US: f64 = 25_000.0;
-/// The Kubernetes limits, explained in the module documentation.
-const PUT_P99_US: f64 = 50_000.0;
-const STALL_US: f64 = 1_000_000.0;
-const NODES: [u32; 3] = [100, 1_000, 5_000];
-/// The required multiple of the normal put rate.
-const HEADROOM: f64 = 2.0;
-/// The minimum sample counts. A percentile needs several samples above it.
-const SAMPLES_P99: u64 = 500;
-const SAMPLES_P999: u64 = 5_000;
-const SAMPLES_P50: u64 = 20;
-/// If a larger share of the seconds is unreliable, the verdict is inconclusive.
-const MAX_UNRELIABLE_SHARE: f64 = 0.5;
+/// A twentieth of the second that Kubernetes promises for a mutating call, which needs several writes.
+pub(crate) const P99_US: f64 = 50e3;
+/// The default election timeout.
+pub(crate) const STALL_US: f64 = 1e6;
+/// etcd's guidance for the p99 of a sync of its log, and of a backend commit.
+pub(crate) const SYNC_P99_US: f64 = 10e3;
+pub(crate) const COMMIT_P99_US: f64 = 25e3;
+pub(crate) const MIN_SAMPLES: usize = 100;
+/// The time of a request outside the disk, in Graven and in etcd.
+const REQUEST_US: [f64; 2] = [170.0, 400.0];
+/// A machine that pauses for more of the time can hide the disk's delays.
+const MAX_PAUSED_SHARE: f64 = 0.5;
 
-/// The normal puts per second of a Kubernetes cluster with `nodes` nodes.
-pub(crate) fn kubernetes_puts(nodes: u32) -> f64 {
-    let nodes = f64::from(nodes);
-    let (leases, status) = (nodes / 10.0, nodes / 300.0);
-    let pods = (nodes / 50.0).max(5.0) * 16.0;
-    (leases + status + pods + 5.0) * 1.1
-}
+pub(crate) const STALL_REMEDY: &str =
+    "find what stops the disk (snapshots, backups, a migration, discards), or use a local SSD";
+pub(crate) const LATENCY_REMEDY: &str =
+    "use a disk with faster syncs: a local SSD, or a volume with more IOPS";
 
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-enum Measurement {
-    #[default]
-    NotMeasured,
-    /// Too few samples for the requested percentile. Their median is a lower bound for it.
-    TooFew {
-        count: u64,
-        of: &'static str,
-        median_us: f64,
-    },
-    Figure(f64),
-}
-
-impl Measurement {
-    fn percentile(latencies: &Latencies, share: f64, min_samples: u64, of: &'static str) -> Measurement {
-        match latencies.count() {
-            0 => Measurement::NotMeasured,
-            count if count < min_samples => {
-                Measurement::TooFew { count, of, median_us: latencies.micros(0.5) }
-            }
-            _ => Measurement::Figure(latencies.micros(share)),
-        }
-    }
-
-    fn figure(self) -> Option<f64> {
-        if let Measurement::Figure(figure) = self { Some(figure) } else { None }
-    }
-}
-
-impl From<Option<f64>> for Measurement {
-    fn from(figure: Option<f64>) -> Measurement {
-        figure.map_or(Measurement::NotMeasured, Measurement::Figure)
-    }
-}
-
-/// All measurements that the rules need.
-#[derive(Clone, Copy, Debug, Default)]
-struct Figures {
-    sync_p99_us: Measurement,
-    sync_p999_us: Measurement,
-    backend_p99_us: Measurement,
-    put_p99_us: Measurement,
-    longest_us: Option<f64>,
-    /// The longest pause of the machine, or 0 if its pauses do not matter.
-    pause_us: f64,
-    puts: Option<f64>,
-    quick: bool,
-}
-
-pub(crate) fn judge(document: &Document, thresholds: &Thresholds) -> Verdict {
-    let figures = Figures::of(document);
-    let doubts = doubts(document, &figures);
-    // If interference affected most of the run, bad figures may not be the disk's, and good ones are too few.
-    let discount = |requirement: Requirement| match unreliable(document) {
-        true => Requirement { fitness: Fitness::CouldNotTell, ..requirement },
-        false => requirement,
-    };
-    let mut sizes = vec![user_thresholds(&figures, thresholds), etcd(&figures)];
-    sizes.extend(NODES.map(|nodes| kubernetes(nodes, &figures)));
-    sizes.retain(|size| !size.demands.is_empty());
-    for size in &mut sizes {
-        size.demands = std::mem::take(&mut size.demands).into_iter().map(discount).collect();
-        size.fitness =
-            size.demands.iter().fold(Fitness::Fit, |fitness, requirement| fitness.and(requirement.fitness));
-    }
-    // The exit code follows the user's thresholds if there are any, and etcd's guidance otherwise.
-    let outcome = sizes.first().map_or(Fitness::CouldNotTell, |size| size.fitness);
-    let millis = |us: Option<f64>| us.unwrap_or(0.0) / 1e3;
-    let timeouts = Timeouts::of(millis(figures.sync_p999_us.figure()), millis(figures.longest_us));
-    Verdict { outcome, doubts, sizes, timeouts }
-}
-
-impl Figures {
-    fn of(document: &Document) -> Figures {
-        let time = document.over_time.as_ref();
-        let sync = |share, min_samples| {
-            time.map_or(Measurement::NotMeasured, |time| {
-                Measurement::percentile(&time.sync, share, min_samples, "syncs")
-            })
-        };
-        let beside = document.disturbance.as_ref().and_then(|disturbance| {
-            disturbance.beside.iter().find(|slices| slices.name == "checkpoint").map(|slices| &slices.sync)
-        });
-        let knee = document.commit.as_ref().map(|commit| commit.knee.map_or(0.0, |knee| knee.per_second));
-        let server = document.prediction.as_ref().and_then(|prediction| prediction.at(1_000));
-        let pauses = time.and_then(|time| time.pauses.as_ref()).filter(|pauses| pauses.warning().is_some());
-        Figures {
-            sync_p99_us: sync(0.99, SAMPLES_P99),
-            sync_p999_us: sync(0.999, SAMPLES_P999),
-            backend_p99_us: beside.map_or(Measurement::NotMeasured, backend),
-            put_p99_us: time.map_or(Measurement::NotMeasured, |time| {
-                Measurement::percentile(time.steady.total(), 0.99, SAMPLES_P99, "records")
-            }),
-            longest_us: time.map(|time| time.longest_ms() * 1e3),
-            pause_us: pauses.map_or(0.0, |pauses| pauses.longest_ms * 1e3),
-            puts: knee.map(|knee| server.map_or(knee, |server| server.per_second.min(knee))),
-            quick: document.quick,
-        }
-    }
-}
-
-/// Estimates a backend commit as two syncs during a checkpoint.
-fn backend(syncs: &Latencies) -> Measurement {
-    match Measurement::percentile(syncs, 0.99, SAMPLES_P99, "syncs") {
-        Measurement::Figure(p99) => Measurement::Figure(2.0 * p99),
-        Measurement::TooFew { count, of, median_us } => {
-            Measurement::TooFew { count, of, median_us: 2.0 * median_us }
-        }
-        Measurement::NotMeasured => Measurement::NotMeasured,
-    }
-}
-
-fn unreliable(document: &Document) -> bool {
-    document.over_time.as_ref().is_some_and(|time| {
-        time.unreliable(Interference::CpuMissing) + time.unreliable(Interference::OthersWrote)
-            > MAX_UNRELIABLE_SHARE
-    })
-}
-
-fn doubts(document: &Document, figures: &Figures) -> Vec<String> {
-    let mut doubts = Vec::new();
-    if figures.quick {
-        doubts.push("a quick run is not reliable: run it without --quick".to_owned());
-    }
-    let Some(time) = &document.over_time else {
-        doubts.push("the phase 'time' was not run: without it there is no verdict".to_owned());
-        return doubts;
-    };
-    if time.sync.count() < SAMPLES_P99 {
-        doubts.push(format!(
-            "{} syncs in the phase 'time' are too few for a p99: give a longer --duration",
-            number(time.sync.count() as f64)
-        ));
-    }
-    let share = |doubt| (time.unreliable(doubt) * 100.0).round();
-    let (cpu, others) = (share(Interference::CpuMissing), share(Interference::OthersWrote));
-    if cpu >= 10.0 {
-        doubts.push(format!(
-            "in {cpu:.0} % of the seconds this program waited for a CPU: run it on an idle machine, or with chrt -f 30"
-        ));
-    }
-    if others >= 10.0 {
-        doubts.push(format!(
-            "in {others:.0} % of the seconds other processes wrote to the device: stop them, or the results include \
-             their effect"
-        ));
-    }
-    doubts.extend(time.pause_warning());
-    for finding in &time.findings {
-        if let Finding::Fall { at, .. } = finding {
-            doubts.push(format!(
-                "the disk slowed down after {at} s and did not recover: earlier results reflect burst credits; let \
-                 the disk rest, or give a longer --duration"
-            ));
-        }
-    }
-    doubts
-}
-
-fn at_most(what: &str, found: impl Into<Measurement>, bound_us: f64) -> Requirement {
-    let found = found.into();
-    let (fitness, shown, lacks) = match found {
-        Measurement::NotMeasured => (Fitness::CouldNotTell, String::new(), String::new()),
-        Measurement::Figure(figure) => (fitness_of(figure <= bound_us), micros(figure), String::new()),
-        // If the median exceeds the limit, so does any higher percentile.
-        Measurement::TooFew { count, median_us, .. } if count >= SAMPLES_P50 && median_us > bound_us => {
-            (Fitness::Unfit, format!("{} or more", micros(median_us)), String::new())
-        }
-        Measurement::TooFew { count, of, .. } => {
-            (Fitness::CouldNotTell, String::new(), format!("{} {of} are too few", number(count as f64)))
-        }
-    };
-    let bound = format!("<= {}", micros(bound_us));
-    Requirement { what: what.to_owned(), found: shown, lacks, bound, fitness }
-}
-
-fn at_least(what: &str, found: Option<f64>, bound: f64) -> Requirement {
-    let fitness = found.map_or(Fitness::CouldNotTell, |found| fitness_of(found >= bound));
-    let shown = found.map_or(String::new(), rounded);
-    let bound = format!(">= {}", rounded(bound));
-    Requirement { what: what.to_owned(), found: shown, lacks: String::new(), bound, fitness }
-}
-
-fn fitness_of(is_fit: bool) -> Fitness {
-    if is_fit { Fitness::Fit } else { Fitness::Unfit }
-}
-
-fn size(name: impl Into<String>, demands: Vec<Requirement>) -> Size {
-    Size { name: name.into(), fitness: Fitness::Fit, demands }
-}
-
-fn user_thresholds(figures: &Figures, thresholds: &Thresholds) -> Size {
-    let mut demands = Vec::new();
-    let us = |time: std::time::Duration| time.as_secs_f64() * 1e6;
-    if let Some(p99) = thresholds.p99 {
-        demands.push(at_most("p99 of a sync (--p99)", figures.sync_p99_us, us(p99)));
-    }
-    if let Some(p999) = thresholds.p999 {
-        demands.push(at_most("p99.9 of a sync (--p999)", figures.sync_p999_us, us(p999)));
-    }
-    if let Some(puts) = thresholds.puts {
-        demands.push(at_least("puts/s, the lower of knee and server (--puts)", figures.puts, puts as f64));
-    }
-    size("your own bounds", demands)
-}
-
-fn etcd(figures: &Figures) -> Size {
-    size(
-        "etcd's guidance",
-        vec![
-            at_most("p99 of a log sync under steady load", figures.sync_p99_us, SYNC_P99_US),
-            at_most(
-                "p99 of a backend commit: two syncs during a checkpoint",
-                figures.backend_p99_us,
-                BACKEND_P99_US,
+pub(crate) fn judge(measurement: &Measurement, program: Program) -> Judgment {
+    let (figures, request_us) = (measurement.of(program), REQUEST_US[program as usize]);
+    let all_us = measurement.seconds * 1e6;
+    let stalls: Vec<_> = measurement.rare_stalls_us.iter().map(|us| (1.0, *us)).collect();
+    let p99_us = figures.p99_us.max(wait_p99_us(&stalls, all_us) + figures.sync_p50_us) + request_us;
+    let longest_us = figures.longest_us.max(measurement.longest_stall_us).max(p99_us);
+    let (fitness, (cause, remedy)) = if let Some(reason) = &measurement.lost_writes {
+        let cause = format!("a power cut can lose acknowledged writes. {}", reason.trim_end_matches('.'));
+        (
+            Fitness::Unfit,
+            (cause, "let syncs flush the disk's cache; `graven-disk honesty check` shows whether they do"),
+        )
+    } else if measurement.pauses.share > MAX_PAUSED_SHARE {
+        (
+            Fitness::CouldNotTell,
+            (
+                "this program had no CPU for most of the time".to_owned(),
+                "raise its CPU limit, or run it on an idle machine",
             ),
-        ],
-    )
+        )
+    } else if p99_us > P99_US || longest_us > STALL_US {
+        (Fitness::Unfit, explain(measurement, program))
+    } else if figures.writes < MIN_SAMPLES {
+        (
+            Fitness::CouldNotTell,
+            (format!("{} writes are too few for a p99", figures.writes), "give a longer --duration"),
+        )
+    } else {
+        (Fitness::Fit, (String::new(), ""))
+    };
+    let running = 1.0 - measurement.rare_stalls_us.iter().sum::<f64>() / all_us;
+    let puts_per_second = (figures.put_us > 0.0).then(|| running * 1e6 / (figures.put_us + request_us));
+    Judgment { fitness, p99_us, longest_us, puts_per_second, cause, remedy: remedy.to_owned() }
 }
 
-/// A put includes the pauses of the machine. The disk is not unfit if a pause can explain the excess.
-fn put_latency(figures: &Figures) -> Requirement {
-    let mut requirement = at_most("p99 of a put under steady load", figures.put_p99_us, PUT_P99_US);
-    if figures.put_p99_us.figure().is_some_and(|p99| p99 > PUT_P99_US && p99 - figures.pause_us <= PUT_P99_US)
-    {
-        requirement.fitness = Fitness::CouldNotTell;
+/// The p99 of the wait of a request that arrives at a random moment of `all_us`, if the disk is busy for these periods
+/// (count, length).
+pub(crate) fn wait_p99_us(periods: &[(f64, f64)], all_us: f64) -> f64 {
+    let mut periods = periods.to_vec();
+    periods.sort_by(|one, other| other.1.total_cmp(&one.1));
+    let (mut count, mut busy_us) = (0.0, 0.0);
+    // Without their last `wait`, the longest periods cover 1 % of the time.
+    let waits = periods.iter().map(|(more, length_us)| {
+        count += more;
+        busy_us += more * length_us;
+        (busy_us - all_us / 100.0) / count
+    });
+    waits.fold(0.0, f64::max)
+}
+
+/// The likeliest cause of slow writes, and its remedy.
+fn explain(measurement: &Measurement, program: Program) -> (String, &'static str) {
+    let figures = measurement.of(program);
+    let (sync, tail) = (micros(figures.sync_p50_us), micros(figures.sync_p99_us));
+    let needed = bytes(figures.device_bytes_per_second.unwrap_or(figures.bytes_per_second) as u64);
+    let stall_us = measurement.longest_stall_us;
+    let is_slow = figures.sync_p50_us * [2.0, 4.0][program as usize] > P99_US * 0.6;
+    let credit =
+        "use a volume whose base rate suffices, without burst credit; `graven-disk endure` finds that rate";
+    if !measurement.neighbors.is_empty() && !is_slow {
+        let cause = format!(
+            "writes wait for up to {} while other processes use the disk",
+            micros(figures.longest_us.max(stall_us))
+        );
+        (cause, "give the member a disk of its own, or stop those processes and check again")
+    } else if stall_us > STALL_US || (stall_us > 0.0 && figures.p99_us <= P99_US * 0.9) {
+        (format!("the disk stalls for up to {}", micros(stall_us)), STALL_REMEDY)
+    } else if let Some(earlier_us) = figures.earlier_sync_us {
+        (
+            format!(
+                "the disk slowed down and stayed so: a sync took {} at first, and then {sync}",
+                micros(earlier_us)
+            ),
+            credit,
+        )
+    } else if measurement.credit_ended {
+        (format!("the disk is fast only while its credit lasts; then the p99 of a sync is {tail}"), credit)
+    } else if figures.sync_p50_us > 2.0 * figures.put_us && figures.put_us > 0.0 {
+        let cause = format!(
+            "the disk is at its limit with {} writes and {needed} a second",
+            number(measurement.writes_per_second)
+        );
+        (cause, "raise the volume's limits on throughput and IOPS")
+    } else if is_slow {
+        let waits =
+            ["the sync before its own", "the sync before its own, and for the two of a backend commit"];
+        (
+            format!("a sync takes {sync}, and a write may also wait for {}", waits[program as usize]),
+            LATENCY_REMEDY,
+        )
+    } else {
+        let cause = format!(
+            "the disk is uneven: a sync takes {sync}, but some writes wait for {}",
+            micros(figures.longest_us)
+        );
+        (
+            cause,
+            "use a disk that no other machine or container shares, or raise its limits on throughput and IOPS",
+        )
     }
-    requirement
-}
-
-fn kubernetes(nodes: u32, figures: &Figures) -> Size {
-    let puts = kubernetes_puts(nodes) * HEADROOM;
-    size(
-        format!("Kubernetes, {} nodes", rounded(f64::from(nodes))),
-        vec![
-            at_least("puts/s, the lower of knee and server", figures.puts, puts),
-            at_most("p99 of a log sync under steady load", figures.sync_p99_us, SYNC_P99_US),
-            put_latency(figures),
-            at_most("longest sync", figures.longest_us, STALL_US),
-        ],
-    )
 }
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-    use std::time::Duration;
-
-    use measure::Timeline;
-
     use super::*;
-    use crate::commit::{Commit, Knee, Second};
-    use crate::disturb::{Disturbance, Slices};
-    use crate::overtime::OverTime;
+    use crate::document::Figures;
+    use Fitness::{CouldNotTell, Fit, Unfit};
 
-    fn latencies(count: u64, us: u64) -> Latencies {
-        let mut latencies = Latencies::new();
-        latencies.record_many(Duration::from_micros(us), count);
-        latencies
+    fn judged(change: fn(&mut Measurement)) -> [Judgment; 2] {
+        let graven =
+            Figures { writes: 600, p99_us: 4e3, sync_p50_us: 2e3, put_us: 2e3, ..Figures::default() };
+        let mut measurement =
+            Measurement { seconds: 60.0, etcd: graven.clone(), graven, ..Measurement::default() };
+        change(&mut measurement);
+        Program::ALL.map(|program| judge(&measurement, program))
     }
 
-    /// A report for a disk with constant sync latency and the given knee.
-    fn document(sync_us: u64, knee: f64, seconds_without_cpu: usize) -> Document {
-        let mut document = Document::new(Path::new("/data"), false);
-        let knee = Knee { per_second: knee, p99_us: sync_us as f64, low_p99_us: sync_us as f64 };
-        document.commit = Some(Commit {
-            method: "dsync".to_owned(),
-            record_bytes: 300,
-            closed: Vec::new(),
-            open: Vec::new(),
-            knee: Some(knee),
+    #[test]
+    fn each_fault_has_its_verdicts_and_its_cause() {
+        let expect = |fitness, cause: &str, change| {
+            let [graven, etcd] = judged(change);
+            assert_eq!([graven.fitness, etcd.fitness], fitness, "{cause}");
+            assert!(etcd.cause.contains(cause) && etcd.remedy.is_empty() == cause.is_empty(), "{etcd:?}");
+        };
+        expect([Fit; 2], "", |disk| disk.neighbors = vec!["dd".into()]);
+        expect([Unfit; 2], "stalls for up to 4 s", |disk| disk.longest_stall_us = 4e6);
+        expect([Unfit; 2], "lose acknowledged writes. No flush", |disk| {
+            disk.lost_writes = Some("No flush.".into())
         });
-        let slices =
-            Slices { name: "checkpoint".to_owned(), sync: latencies(1_000, sync_us), ..Slices::default() };
-        document.disturbance = Some(Disturbance { rate: 1.0, alone: slices.clone(), beside: vec![slices] });
-        let mut steady = Timeline::new();
-        (0..1_000).for_each(|_| steady.record_at(Duration::ZERO, Duration::from_micros(sync_us * 2)));
-        let second = |at: u32| Second {
-            at,
-            doubt: ((at as usize) < seconds_without_cpu).then_some(Interference::CpuMissing),
-            ..Second::default()
-        };
-        document.over_time = Some(OverTime {
-            rate: 1.0,
-            achieved: 1.0,
-            steady,
-            sync: latencies(10_000, sync_us),
-            syncs: Timeline::new(),
-            spans: Vec::new(),
-            seconds: (0..10).map(second).collect(),
-            long: Vec::new(),
-            findings: Vec::new(),
-            pauses: None,
+        expect([Fit, Unfit], "uneven", |disk| disk.etcd.p99_us = 51e3);
+        expect([Fit, Unfit], "backend commit", |disk| {
+            (disk.etcd.p99_us, disk.etcd.sync_p50_us, disk.etcd.put_us) = (80e3, 20e3, 25e3)
         });
-        document
-    }
-
-    fn results(document: &Document, thresholds: Thresholds) -> (Fitness, Vec<Fitness>) {
-        let verdict = judge(document, &thresholds);
-        (verdict.outcome, verdict.sizes.iter().map(|size| size.fitness).collect())
-    }
-
-    #[test]
-    fn judges_each_size_separately() {
-        use Fitness::{Fit, Unfit};
-        let none = Thresholds::default();
-        assert_eq!(results(&document(200, 100_000.0, 0), none), (Fit, vec![Fit; 4]));
-        // Enough for 1,000 nodes but not for 5,000.
-        assert_eq!(results(&document(2_000, 3_000.0, 0), none), (Fit, vec![Fit, Fit, Fit, Unfit]));
-        // 9 ms meets etcd's limit for the log, and twice that meets its limit for the backend.
-        assert_eq!(results(&document(9_000, 100_000.0, 0), none).0, Fit);
-        assert_eq!(results(&document(11_000, 100_000.0, 0), none), (Unfit, vec![Unfit; 4]));
-        assert_eq!(results(&document(13_000, 100_000.0, 0), none).0, Unfit);
+        expect([Fit, Unfit], "at its limit", |disk| (disk.etcd.p99_us, disk.etcd.sync_p50_us) = (80e3, 20e3));
+        expect([Fit, Unfit], "credit", |disk| (disk.etcd.p99_us, disk.credit_ended) = (80e3, true));
+        expect([Fit, Unfit], "slowed down", |disk| {
+            (disk.etcd.p99_us, disk.etcd.earlier_sync_us) = (80e3, Some(1.0))
+        });
+        expect([Fit, Unfit], "other processes", |disk| {
+            (disk.etcd.p99_us, disk.neighbors) = (80e3, vec!["dd".into()])
+        });
+        expect([Fit, CouldNotTell], "too few", |disk| disk.etcd.writes = 99);
+        expect([CouldNotTell; 2], "no CPU", |disk| disk.pauses.share = 0.6);
     }
 
     #[test]
-    fn user_thresholds_decide_the_outcome() {
-        let bounds = Thresholds { p99: Some(Duration::from_millis(1)), puts: Some(5_000), p999: None };
-        assert_eq!(results(&document(200, 100_000.0, 0), bounds).0, Fitness::Fit);
-        assert_eq!(results(&document(200, 4_000.0, 0), bounds).0, Fitness::Unfit);
-        assert_eq!(results(&document(2_000, 100_000.0, 0), bounds).0, Fitness::Unfit);
-        let verdict = judge(&document(2_000, 100_000.0, 0), &bounds);
-        assert_eq!(verdict.sizes[0].demands[0].found, micros(verdict_p99(2_000)));
-    }
-
-    fn verdict_p99(us: u64) -> f64 {
-        latencies(1, us).micros(0.99)
-    }
-
-    #[test]
-    fn is_inconclusive_if_most_seconds_are_unreliable() {
-        use Fitness::{CouldNotTell, Fit, Unfit};
-        let none = Thresholds::default();
-        assert_eq!(results(&document(11_000, 100_000.0, 6), none), (CouldNotTell, vec![CouldNotTell; 4]));
-        assert_eq!(results(&document(200, 100_000.0, 6), none), (CouldNotTell, vec![CouldNotTell; 4]));
-        // Half of the seconds are enough for a verdict.
-        assert_eq!(results(&document(200, 100_000.0, 5), none).0, Fit);
-        assert_eq!(results(&document(11_000, 100_000.0, 5), none).0, Unfit);
-        assert!(judge(&document(200, 1e5, 6), &none).doubts[0].contains("waited for a CPU"));
-    }
-
-    #[test]
-    fn is_inconclusive_without_enough_measurements() {
-        let empty = Document::new(Path::new("/data"), false);
-        let verdict = judge(&empty, &Thresholds::default());
-        assert_eq!(verdict.outcome, Fitness::CouldNotTell);
-        assert!(verdict.doubts[0].contains("'time' was not run"), "{:?}", verdict.doubts);
-        let mut few = document(200, 100_000.0, 0);
-        few.over_time.as_mut().unwrap().sync = latencies(100, 200);
-        assert_eq!(results(&few, Thresholds::default()).0, Fitness::CouldNotTell);
-    }
-
-    /// A slow disk completes few syncs during a checkpoint. That must not make the verdict inconclusive.
-    #[test]
-    fn a_few_slow_syncs_prove_a_disk_unfit() {
-        let backend = |count, us| {
-            let mut document = document(200, 100_000.0, 0);
-            document.disturbance.as_mut().unwrap().beside[0].sync = latencies(count, us);
-            let verdict = judge(&document, &Thresholds::default());
-            let requirement = verdict.sizes[0].demands[1].clone();
-            (requirement.fitness, requirement.found_text().to_owned())
-        };
-        let (fitness, found) = backend(120, 20_000);
-        assert!(fitness == Fitness::Unfit && found.ends_with(" ms or more"), "{found}");
-        assert_eq!(backend(120, 2_000), (Fitness::CouldNotTell, "120 syncs are too few".to_owned()));
-        assert_eq!(backend(5, 20_000), (Fitness::CouldNotTell, "5 syncs are too few".to_owned()));
-        assert_eq!(backend(0, 1), (Fitness::CouldNotTell, "not measured".to_owned()));
-    }
-
-    #[test]
-    fn a_pause_of_the_machine_does_not_make_the_disk_unfit() {
-        let put = |pause_us| {
-            put_latency(&Figures { put_p99_us: Some(90e3).into(), pause_us, ..Figures::default() })
-        };
-        assert_eq!([put(20e3).fitness, put(80e3).fitness], [Fitness::Unfit, Fitness::CouldNotTell]);
-    }
-
-    #[test]
-    fn computes_the_kubernetes_put_rates() {
-        let puts: Vec<f64> = NODES.iter().map(|&nodes| kubernetes_puts(nodes).round()).collect();
-        assert_eq!(puts, [105.0, 471.0, 2_334.0]);
+    fn short_stalls_count_by_their_share_of_the_time() {
+        assert_eq!(judged(|disk| disk.rare_stalls_us = vec![400e3])[0].fitness, Fit);
+        assert_eq!(judged(|disk| disk.rare_stalls_us = vec![400e3; 3])[0].fitness, Unfit);
+        assert_eq!(wait_p99_us(&[(5.0, 50e3), (3.0, 400e3)], 60e6), 200e3);
     }
 }

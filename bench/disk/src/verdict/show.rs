@@ -1,16 +1,64 @@
-//! Renders the verdict as a table, an HTML section and the headline of the HTML page.
+//! Renders the verdict as a few lines, a table, an HTML section and the headline of the HTML page.
 
 use measure::report::{Fact, Section, Verdict as PageVerdict};
-use measure::units::{micros, rounded};
+use measure::units::{micros, number, rounded};
 use measure::{Align, Cell, Table};
 
-use crate::document::{Document, Fitness, Size, Verdict};
+use super::rules::{COMMIT_P99_US, P99_US, STALL_US, SYNC_P99_US, judge};
+use crate::document::{Document, Fitness, Judgment, Kind, Measurement, Program, Size, Verdict};
 use crate::overtime;
 use crate::terminal::counted;
 
+pub(crate) fn lines(measurement: &Measurement) -> Vec<String> {
+    let Measurement { etcd, neighbors, .. } = measurement;
+    let (nodes, rate) =
+        (counted(measurement.nodes as usize, "node"), number(measurement.writes_per_second.round()));
+    let (p99, longest) = (micros(P99_US), micros(STALL_US));
+    let mut lines = vec![format!(
+        "Kubernetes with {nodes}: {rate} writes a second, 99 % within {p99} and all within {longest}"
+    )];
+    let judgments = Program::ALL.map(|program| judge(measurement, program));
+    lines.extend(judgment_lines(judgments.each_ref(), |program| {
+        let Judgment { p99_us, longest_us, puts_per_second, .. } = judgments[program as usize];
+        let puts = puts_per_second.map(|puts| format!("; {} puts a second for one client", rounded(puts)));
+        format!("p99 {}, longest {}{}", micros(p99_us), micros(longest_us), puts.unwrap_or_default())
+    }));
+    let met =
+        if etcd.sync_p99_us <= SYNC_P99_US && etcd.commit_p99_us <= COMMIT_P99_US { "met" } else { "missed" };
+    let [sync, max_sync, commit, max_commit] =
+        [etcd.sync_p99_us, SYNC_P99_US, etcd.commit_p99_us, COMMIT_P99_US].map(micros);
+    lines.push(format!("etcd's guidance is {met}: p99 of a sync {sync} (at most {max_sync}), of a backend commit {commit} ({max_commit})"));
+    if !neighbors.is_empty() {
+        lines.push(format!("The disk is shared with {}", neighbors.join(", ")));
+    }
+    lines.extend(measurement.pauses.warning().map(|warning| format!("but: {warning}")));
+    lines.push("So short a test cannot see: credit or a cache that lasts longer (graven-disk endure), rare stalls and".to_owned());
+    lines.push(
+        "  neighbors (graven-disk watch), or a device that only pretends to flush (graven-disk honesty)."
+            .to_owned(),
+    );
+    lines
+}
+
+/// A line for each program, with the cause and the remedy below it. Those that both share are given once.
+pub(crate) fn judgment_lines(judgments: [&Judgment; 2], figures: impl Fn(Program) -> String) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (program, Judgment { fitness, cause, remedy, .. }) in Program::ALL.into_iter().zip(judgments) {
+        lines.push(format!("{}: {} ({})", program.name(), fitness.text(), figures(program)));
+        if !cause.is_empty() && (program == Program::Etcd || *cause != judgments[1].cause) {
+            lines.extend([format!("  cause: {cause}"), format!("  remedy: {remedy}")]);
+        }
+    }
+    lines
+}
+
 pub(crate) fn table(document: &Document, verdict: &Verdict) -> String {
+    if document.kind == Kind::Check {
+        return verdict.summary.join("\n");
+    }
     let mut text =
         format!("Verdict: {}{}\n{}\n", verdict.outcome.text(), scope_text(verdict), demands(verdict));
+    verdict.summary.iter().for_each(|line| text += &format!("{line}\n"));
     for doubt in &verdict.doubts {
         text += &format!("  but: {doubt}\n");
     }
@@ -24,9 +72,9 @@ fn scope_text(verdict: &Verdict) -> String {
     requested + &exception(verdict).map_or(String::new(), |size| format!("; unfit for {}", size.name))
 }
 
-/// The smallest size for which the disk is unfit, if the overall verdict is fit.
+/// The first program or size for which the disk is unfit, if the overall verdict is fit.
 fn exception(verdict: &Verdict) -> Option<&Size> {
-    let unfit = |size: &&Size| size.fitness == Fitness::Unfit;
+    let unfit = |size: &&Size| size.fitness == Fitness::Unfit && size.name != "etcd's guidance";
     verdict.sizes.iter().skip(1).find(unfit).filter(|_| verdict.outcome == Fitness::Fit)
 }
 
@@ -64,7 +112,7 @@ fn demands(verdict: &Verdict) -> Table {
 }
 
 pub(crate) fn section(document: &Document, verdict: &Verdict) -> Section {
-    let section = Section::new("verdict", "Requirements by cluster size").with(demands(verdict));
+    let section = Section::new("verdict", "Requirements").with(demands(verdict));
     match timeouts(document, verdict) {
         Some(line) => section.with(line.as_str()),
         None => section,
@@ -73,17 +121,9 @@ pub(crate) fn section(document: &Document, verdict: &Verdict) -> Section {
 
 pub(crate) fn headline(document: &Document, verdict: &Verdict) -> PageVerdict {
     let requested = verdict.sizes.first().map_or("", |size| size.name.as_str());
-    let largest = verdict
-        .sizes
-        .iter()
-        .rev()
-        .find(|size| size.name.starts_with("Kubernetes") && size.fitness == Fitness::Fit);
-    let headline = match (verdict.outcome, largest) {
-        (Fitness::Fit, Some(size)) => format!("Fit for {requested}, and for {}", size.name),
-        (Fitness::Fit, None) => match exception(verdict) {
-            Some(size) => format!("Fit for {requested}, unfit for {}", size.name),
-            None => format!("Fit for {requested}"),
-        },
+    let headline = match (verdict.outcome, exception(verdict)) {
+        (Fitness::Fit, Some(size)) => format!("Fit for {requested}; unfit for {}", size.name),
+        (Fitness::Fit, None) => format!("Fit for {requested}"),
         (Fitness::Unfit, _) => format!("Unfit for {requested}"),
         (Fitness::CouldNotTell, _) => format!("Could not tell whether it is fit for {requested}"),
     };
@@ -91,17 +131,15 @@ pub(crate) fn headline(document: &Document, verdict: &Verdict) -> PageVerdict {
         document.over_time.iter().flat_map(|time| time.findings.iter().map(overtime::Finding::text));
     let failed = verdict.sizes.first().into_iter().flat_map(|size| &size.demands);
     let failed = failed.filter(|requirement| requirement.fitness != Fitness::Fit).map(|requirement| {
-        let (what, bound) = (&requirement.what, &requirement.bound);
-        match (requirement.found.as_str(), requirement.fitness) {
-            ("", _) => format!("{what}: {}, the bound is {bound}", requirement.found_text()),
-            (found, Fitness::CouldNotTell) => {
-                format!(
-                    "{what}: {found} (the bound is {bound}), but the machine was busy with other work most of the time"
-                )
-            }
-            (found, _) => format!("{what}: {found}, the bound is {bound}"),
-        }
+        format!("{}: {}, the bound is {}", requirement.what, requirement.found_text(), requirement.bound)
     });
+    // An indented line continues the one before it.
+    let summary = verdict
+        .summary
+        .join("\n")
+        .replace("\n  cause", ". Cause")
+        .replace("\n  remedy", ". Remedy")
+        .replace("\n  ", " ");
     let mut figures = Vec::new();
     if let Some(time) = &document.over_time {
         figures.push(Fact::new("p99 of a sync", micros(time.sync.micros(0.99))));
@@ -118,7 +156,11 @@ pub(crate) fn headline(document: &Document, verdict: &Verdict) -> PageVerdict {
     PageVerdict {
         tone: verdict.outcome.tone(),
         headline,
-        reasons: failed.chain(findings).chain(verdict.doubts.iter().cloned()).collect(),
+        reasons: failed
+            .chain(summary.lines().map(str::to_owned))
+            .chain(findings)
+            .chain(verdict.doubts.iter().cloned())
+            .collect(),
         figures,
     }
 }
@@ -135,6 +177,9 @@ mod tests {
             outcome,
             doubts: Vec::new(),
             sizes,
+            graven: None,
+            etcd: None,
+            summary: Vec::new(),
             timeouts: Timeouts { heartbeat_ms: 100, election_ms: 1000 },
         }
     }

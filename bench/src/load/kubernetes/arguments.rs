@@ -7,8 +7,7 @@ use measure::units;
 
 use super::super::arguments::{LoadArguments, parse_duration};
 use super::super::plan::{Pace, Plan};
-use super::kind;
-use super::resource::Resource;
+use super::model;
 use crate::error::{Error, Result};
 
 /// The simulated cluster.
@@ -49,34 +48,9 @@ fn factor(text: &str) -> std::result::Result<f64, String> {
     factor.ok_or_else(|| "give a speed factor, such as 10".to_owned())
 }
 
-/// A quarter of the kubelet's `nodeLeaseDurationSeconds` of 40 s.
-const RENEWAL_SECONDS: f64 = 10.0;
-/// A kubelet's `nodeStatusReportFrequency`.
-const STATUS_SECONDS: f64 = 300.0;
-/// Pods created per second and node.
-const CHURN: f64 = 0.004;
-pub(super) const UPDATES: f64 = 5.0;
-const EVENTS: f64 = 6.0;
-/// Lists per second in the whole cluster.
-const LISTS: f64 = 0.5;
-/// One count per minute for each resource.
-const COUNTS: f64 = Resource::ALL.len() as f64 / 60.0;
-
 impl Cluster {
-    /// The requests per second of each kind, in the order of [`kind::NAMES`].
     pub(super) fn rates(&self) -> [f64; 8] {
-        let nodes = f64::from(self.nodes);
-        let churn = nodes * CHURN;
-        let mut rates = [0.0; 8];
-        rates[kind::RENEWAL] = nodes / RENEWAL_SECONDS;
-        rates[kind::STATUS] = nodes / STATUS_SECONDS;
-        rates[kind::CREATE] = churn;
-        rates[kind::UPDATE] = churn * UPDATES;
-        rates[kind::DELETE] = churn;
-        rates[kind::EVENT] = churn * EVENTS;
-        rates[kind::LIST] = LISTS;
-        rates[kind::COUNT] = COUNTS;
-        rates.map(|rate| rate * self.speed)
+        model::rates(self.nodes, self.speed)
     }
 
     /// An open loop at the sum of the rates.

@@ -37,6 +37,7 @@ mod control_plane;
 mod events;
 mod list;
 mod listing;
+mod model;
 mod objects;
 mod prepare;
 mod requests;
@@ -45,6 +46,7 @@ mod resource;
 pub(crate) use arguments::{Cluster, KubernetesArguments};
 pub(super) use control_plane::ControlPlane;
 pub(super) use listing::Listing;
+pub use model::control_plane_writes;
 
 /// The kinds of operations in the results.
 mod kind {

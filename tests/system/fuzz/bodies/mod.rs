@@ -19,6 +19,7 @@ mod log;
 mod objects;
 mod peers;
 mod recording;
+mod saved_results;
 mod scripts;
 mod settings;
 mod text;
@@ -83,5 +84,11 @@ pub const ALL: &[Target] = &[
     Target { name: "etcd_snapshot", feed: etcd::snapshot, examples: etcd::snapshots, rounds: 4_000 },
     Target { name: "lean_client", feed: client::frames, examples: client::responses, rounds: 100_000 },
     Target { name: "recording", feed: recording::read, examples: recording::examples, rounds: 50_000 },
+    Target {
+        name: "saved_results",
+        feed: saved_results::judge,
+        examples: saved_results::examples,
+        rounds: 10_000,
+    },
     Target { name: "witness", feed: witnesses::read, examples: witnesses::examples, rounds: 20_000 },
 ];

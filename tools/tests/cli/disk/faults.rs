@@ -90,6 +90,39 @@ mod timed {
 
     #[test]
     #[ignore = "timed: run by .ci/run timed"]
+    fn each_program_is_judged_by_its_own_writes_over_all_seconds() {
+        measure_with_priority(|| {
+            for (fault, graven) in [(("sync-latency", "20ms"), "fit"), (("stall", "1500ms/4s"), "unfit")] {
+                let found = FaultyDisk::new(&[fault]).qualify("verdict", 10, &["--nodes", "250"], |_| {});
+                let verdict = &found.document["verdict"];
+                ensure!(
+                    verdict["outcome"] == graven && verdict["etcd"]["fitness"] == "unfit",
+                    "{}",
+                    found.output
+                );
+            }
+            Ok(())
+        });
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
+    fn predicts_a_member_that_has_filled_its_log() {
+        measure_with_priority(|| {
+            let faulty = FaultyDisk::new(&[("sync-latency", "20ms"), ("parallel-syncs", "no")]);
+            let found = faulty.qualify("prediction", 10, &[], |_| {});
+            // A sync that waits for one of the filling takes 40 ms.
+            ensure!(
+                found.document["prediction"]["puts"][0]["sync_us"].as_f64().unwrap() < 24e3,
+                "{}",
+                found.output
+            );
+            Ok(())
+        });
+    }
+
+    #[test]
+    #[ignore = "timed: run by .ci/run timed"]
     fn finds_the_knee_of_a_slow_disk() {
         measure_with_priority(|| {
             let faulty = FaultyDisk::new(&[("latency", "20ms")]);
@@ -111,7 +144,7 @@ mod timed {
     fn detects_periodic_stalls() {
         measure_with_priority(|| {
             let faulty = FaultyDisk::new(&[("latency", "1ms"), ("stall", "400ms/2500ms")]);
-            let found = faulty.qualify("time,verdict", 14, &["--p99", "10s"], |_| {});
+            let found = faulty.qualify("time,verdict", 21, &["--p99", "10s"], |_| {});
             let stalls = found.finding("periodic-stalls")?;
             let figure = |name: &str| stalls[name].as_f64().unwrap();
             ensure!((2.3..2.7).contains(&figure("period_s")), "{stalls}");
@@ -157,7 +190,7 @@ mod timed {
                 sleep(Duration::from_secs(9));
                 faulty.layer.set("burst", "1ms").unwrap();
             };
-            let found = faulty.qualify("time,verdict", 24, &["--p99", "10ms"], end_credit);
+            let found = faulty.qualify("time,verdict", 36, &["--p99", "10ms"], end_credit);
             let fall = found.finding("fall")?;
             let figure = |name: &str| fall[name].as_f64().unwrap();
             ensure!((3.0..14.0).contains(&figure("at")), "{fall}");

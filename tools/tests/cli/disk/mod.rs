@@ -1,6 +1,7 @@
 //! Tests of `graven-disk`.
 
 mod bad_input;
+mod check;
 mod cluster;
 mod compare;
 mod faults;

@@ -47,6 +47,7 @@ fn run_to_the_verdict() -> anyhow::Result<()> {
         Some(2) => "could not tell",
         other => panic!("{other:?}: {errors}\n{text}"),
     };
+    assert!(errors.contains("or twice as long or more on a slow disk"), "{errors}");
     assert_eq!(fs::read_dir(&measured).unwrap().count(), 0, "nothing is left behind");
     for part in [
         "Graven's own log",
@@ -56,7 +57,8 @@ fn run_to_the_verdict() -> anyhow::Result<()> {
         "Over time",
         "64",
         &format!("Verdict: {outcome}"),
-        "Kubernetes, 5,000 nodes",
+        "Graven, 1,000 nodes",
+        "etcd, 1,000 nodes",
     ] {
         assert!(text.contains(part), "{part} in {text}");
     }
@@ -145,17 +147,6 @@ fn every_output_marks_an_interrupted_run() {
     let row = compared.lines().find(|line| line.contains("| run ")).unwrap_or_default();
     assert_eq!(row.matches("interrupted").count(), 2, "{compared}");
     assert!(fs::read_to_string(beside).unwrap().contains("did not finish"));
-}
-
-/// Without the time phase there is no basis for recommending timeouts.
-#[test]
-fn recommends_no_timeouts_without_measurements() {
-    let dir = TempDir::new().unwrap();
-    let output = run(&["qualify", "--allow-tmpfs", "--phases", "verdict", dir.path().to_str().unwrap()]);
-    let text = String::from_utf8_lossy(&output.stdout);
-    assert!(text.contains("not measured") && !text.contains("--heartbeat-interval"), "{text}");
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(errors.contains("or twice as long or more on a slow disk"), "{errors}");
 }
 
 mod timed {

@@ -22,7 +22,7 @@ fn row(output: &Output, name: &str) -> (String, String) {
 
 #[test]
 fn the_requirements_follow_the_size_and_the_memory() {
-    let small = size("--store-gib 1 --memory-gib 2 --copy-time 24h");
+    let small = size("--store-gib 1 --memory-gib 2 --copy-time 24h --allow-tmpfs");
     assert_eq!(row(&small, "random reads"), ("0".into(), "fit".into()));
     assert_eq!(row(&small, "free space").0, "3.5 GiB");
 

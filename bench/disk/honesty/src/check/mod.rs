@@ -13,6 +13,7 @@ mod probe;
 mod tests;
 
 use std::path::Path;
+use std::time::Duration;
 
 use measure::{DirLocation, DirOwner, Result, Root, Stop, WorkDir, guard, note, print_line};
 
@@ -21,6 +22,19 @@ use evidence::Evidence;
 use judge::{Plausibility, judge};
 
 const MAKER: DirOwner = DirOwner { program: "graven-disk", option: "another DIR" };
+
+/// Why syncs do not seem to reach the medium, if so. Syncs for at most `time`, and leaves a file in `dir`.
+pub fn suspicion(dir: &Path, time: Duration, stop: &Stop) -> Result<Option<String>> {
+    let verdict = judge(&measure(dir, time, stop)?);
+    Ok((verdict.result == Plausibility::Suspicious).then(|| verdict.reasons.join(" ")))
+}
+
+fn measure(dir: &Path, time: Duration, stop: &Stop) -> Result<Evidence> {
+    let mut evidence = Evidence::gather(&Root::real(), &DirLocation::of(dir));
+    let (probe, counted) = probe::run(dir, time, stop, &|| evidence.counts())?;
+    evidence.measured(&counted, probe);
+    Ok(evidence)
+}
 
 /// Measures for a few seconds and prints the verdict.
 pub(super) fn run(dir: &Path) -> Result<Judgment> {
@@ -32,10 +46,7 @@ pub(super) fn run(dir: &Path) -> Result<Judgment> {
         dir.display()
     ));
     let work = WorkDir::create(dir, MAKER)?;
-    let root = Root::real();
-    let mut evidence = Evidence::gather(&root, &DirLocation::of(work.path()));
-    let (probe, counted) = probe::run(work.path(), &stop, &|| evidence.counts())?;
-    evidence.measured(&counted, probe);
+    let evidence = measure(work.path(), Duration::from_secs(4), &stop)?;
     drop(work);
     let verdict = judge(&evidence);
     for (name, value) in evidence.figures() {

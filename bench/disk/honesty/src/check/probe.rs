@@ -12,12 +12,10 @@ use rustix::fs::OFlags;
 use super::intervals::{DeviceCounts, Intervals};
 
 const BLOCK: usize = 4096;
-/// The maximum number of samples and the maximum time for each kind of write.
+/// The maximum number of samples for each kind of write.
 const MAX_SAMPLES: u64 = 400;
-const MAX_TIME: Duration = Duration::from_secs(4);
 /// Syncing alternates with idle intervals, which reveal the I/O of other processes.
 const SLICES: u64 = 4;
-const IDLE_TIME: Duration = Duration::from_millis(250);
 const BLOCKS: u64 = 64;
 pub(super) const BYTES: u64 = BLOCKS * BLOCK as u64;
 
@@ -41,8 +39,13 @@ pub(super) struct IoCounts {
     pub(super) syncs: Intervals,
 }
 
-/// Measures in a temporary directory. `counts` reads the kernel's counters.
-pub(super) fn run(dir: &Path, stop: &Stop, counts: &dyn Fn() -> DeviceCounts) -> Result<(Probe, IoCounts)> {
+/// Measures in a temporary directory, each kind of write for at most `time`. `counts` reads the kernel's counters.
+pub(super) fn run(
+    dir: &Path,
+    time: Duration,
+    stop: &Stop,
+    counts: &dyn Fn() -> DeviceCounts,
+) -> Result<(Probe, IoCounts)> {
     let path = dir.join("honesty");
     let fail = || Error::io("write", &path);
     let file = File::options().create_new(true).read(true).write(true).open(&path).map_err(fail())?;
@@ -51,14 +54,14 @@ pub(super) fn run(dir: &Path, stop: &Stop, counts: &dyn Fn() -> DeviceCounts) ->
         file.write_all_at(block.as_slice(), at * BLOCK as u64).map_err(fail())?;
     }
     file.sync_all().map_err(fail())?;
-    let copy = median(stop, |at| file.write_all_at(block.as_slice(), at % BLOCKS * BLOCK as u64))?;
+    let copy = median(stop, time, |at| file.write_all_at(block.as_slice(), at % BLOCKS * BLOCK as u64))?;
     file.sync_all().map_err(fail())?;
     let direct = File::options().write(true).custom_flags(OFlags::DIRECT.bits().cast_signed()).open(&path);
     let direct = match direct {
         Ok(direct) => {
             // Some file systems reject O_DIRECT only at the first write.
             match direct.write_all_at(block.as_slice(), 0) {
-                Ok(()) => Some(median(stop, |_| direct.write_all_at(block.as_slice(), 0))?),
+                Ok(()) => Some(median(stop, time, |_| direct.write_all_at(block.as_slice(), 0))?),
                 Err(_) => None,
             }
         }
@@ -68,8 +71,8 @@ pub(super) fn run(dir: &Path, stop: &Stop, counts: &dyn Fn() -> DeviceCounts) ->
     let mut counted = IoCounts::default();
     let mut latencies = Latencies::new();
     for _ in 0..SLICES {
-        counted.idle.measure_during(counts, || stop.sleep(IDLE_TIME))?;
-        let bounds = (MAX_SAMPLES / SLICES, MAX_TIME / SLICES as u32);
+        counted.idle.measure_during(counts, || stop.sleep(time / (4 * SLICES as u32)))?;
+        let bounds = (MAX_SAMPLES / SLICES, time / SLICES as u32);
         counted.syncs.measure_during(counts, || {
             sample(stop, bounds, &mut latencies, |at| {
                 // Change the contents every time, so that no layer can skip the write.
@@ -83,9 +86,9 @@ pub(super) fn run(dir: &Path, stop: &Stop, counts: &dyn Fn() -> DeviceCounts) ->
     Ok((Probe { copy, direct, sync, syncs }, counted))
 }
 
-fn median(stop: &Stop, call: impl FnMut(u64) -> io::Result<()>) -> Result<Duration> {
+fn median(stop: &Stop, time: Duration, call: impl FnMut(u64) -> io::Result<()>) -> Result<Duration> {
     let mut latencies = Latencies::new();
-    sample(stop, (MAX_SAMPLES, MAX_TIME), &mut latencies, call)?;
+    sample(stop, (MAX_SAMPLES, time), &mut latencies, call)?;
     Ok(latencies.quantile(0.5))
 }
 

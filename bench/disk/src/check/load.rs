@@ -1,0 +1,168 @@
+//! Sends requests to the writers of a log, with group commit, and records the times.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::thread::{self, ScopedJoinHandle};
+use std::time::{Duration, Instant};
+
+use measure::{PauseMonitor, Stop};
+
+use super::files::{Files, MAX_BATCH_BYTES, Writer};
+use super::summary::Span;
+
+/// etcd's `--backend-batch-interval`, in seconds. It counts from the end of the previous commit.
+pub(super) const COMMIT_INTERVAL: f64 = 0.1;
+/// A backlog gets this many seconds after the last arrival. The rest then counts with the time that it has waited.
+const DRAIN_TIME: f64 = 0.3;
+
+/// Times are seconds since `started`.
+pub(super) struct Clock<'a> {
+    pub(super) started: Instant,
+    pub(super) pauses: PauseMonitor,
+    pub(super) stop: &'a Stop,
+}
+
+impl Clock<'_> {
+    pub(super) fn now(&self) -> f64 {
+        self.started.elapsed().as_secs_f64()
+    }
+
+    /// False after Ctrl-C too.
+    pub(super) fn is_before(&self, time: f64) -> bool {
+        self.now() < time && self.stop.check().is_ok()
+    }
+
+    pub(super) fn sleep_until(&self, time: f64) {
+        // The caller notices Ctrl-C by `is_before`.
+        let _ = self.stop.sleep(Duration::from_secs_f64((time - self.now()).max(0.0)));
+    }
+
+    /// The span that ends now. A pause of the machine that explains most of it does not count against the disk.
+    pub(super) fn since(&self, from: f64, bytes: usize) -> Span {
+        let to = self.now();
+        let paused = self.pauses.paused_since(self.started + Duration::from_secs_f64(from)).as_secs_f64();
+        Span { from, to, paused: if paused > (to - from) / 2.0 { paused } else { 0.0 }, bytes }
+    }
+
+    /// Each writer writes `bytes` at a time until `end`, and all together at most `count` times.
+    pub(super) fn closed_loop(
+        &self,
+        writers: Vec<Writer<'_>>,
+        bytes: usize,
+        count: usize,
+        end: f64,
+    ) -> io::Result<Vec<Span>> {
+        let (begun, spans) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
+        in_parallel(writers, |write| {
+            while begun.fetch_add(1, Relaxed) < count && self.is_before(end) {
+                let from = self.now();
+                write(bytes)?;
+                lock(&spans).push(self.since(from, bytes));
+            }
+            Ok(())
+        })?;
+        Ok(spans.into_inner().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// A free writer takes all `requests` (due time, bytes) that are due. Returns their spans, and those of the syncs.
+    pub(super) fn open_loop(
+        &self,
+        writers: Vec<Writer<'_>>,
+        requests: &[(f64, usize)],
+    ) -> io::Result<(Vec<Span>, Vec<Span>)> {
+        let end = requests.last().map_or(0.0, |(due, _)| due + DRAIN_TIME);
+        let (pending, spans) = (Mutex::new(requests), Mutex::new((Vec::new(), Vec::new())));
+        let next_batch = || {
+            let mut pending = lock(&pending);
+            self.sleep_until(pending.first()?.0);
+            let (now, mut total) = (self.now(), 0);
+            let count = pending.iter().take_while(|(due, bytes)| {
+                total += bytes;
+                *due <= now && total <= MAX_BATCH_BYTES
+            });
+            let count = count.count().max(1);
+            self.is_before(end).then(|| pending.split_off(..count))?
+        };
+        let record = |batch: &[(f64, usize)]| {
+            lock(&spans).0.extend(batch.iter().map(|&(due, bytes)| self.since(due, bytes)))
+        };
+        in_parallel(writers, |write| {
+            while let Some(batch) = next_batch() {
+                let (from, bytes) = (self.now(), batch.iter().map(|(_, bytes)| bytes).sum());
+                write(bytes)?;
+                lock(&spans).1.push(self.since(from, bytes));
+                record(batch);
+            }
+            Ok(())
+        })?;
+        record(*lock(&pending));
+        Ok(spans.into_inner().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Runs `load` on etcd's log while its backend commits. Also returns the commits. The mutex is held during each.
+    pub(super) fn with_backend<T>(
+        &self,
+        files: &Files,
+        load: impl FnOnce(Writer<'_>, &Mutex<()>) -> io::Result<T>,
+    ) -> io::Result<(T, Vec<Span>)> {
+        let (uncommitted, committing, has_ended) =
+            (AtomicUsize::new(0), Mutex::new(()), AtomicBool::new(false));
+        let mut append = files.etcd_log();
+        thread::scope(|scope| {
+            let backend = scope.spawn(|| -> io::Result<_> {
+                let mut commits = Vec::new();
+                loop {
+                    thread::park_timeout(Duration::from_secs_f64(COMMIT_INTERVAL));
+                    if has_ended.load(Relaxed) {
+                        return Ok(commits);
+                    }
+                    if let bytes @ 1.. = uncommitted.swap(0, Relaxed) {
+                        let (_held, from) = (lock(&committing), self.now());
+                        files.etcd_commit(commits.len(), bytes)?;
+                        commits.push(self.since(from, bytes));
+                    }
+                }
+            });
+            let writer = |bytes| append(bytes).map(|()| _ = uncommitted.fetch_add(bytes, Relaxed));
+            let result = load(Box::new(writer), &committing);
+            has_ended.store(true, Relaxed);
+            backend.thread().unpark();
+            Ok((result?, join(backend)?))
+        })
+    }
+}
+
+fn in_parallel(
+    writers: Vec<Writer<'_>>,
+    work: impl Fn(&mut Writer<'_>) -> io::Result<()> + Sync,
+) -> io::Result<()> {
+    let work = &work;
+    thread::scope(|scope| {
+        let threads: Vec<_> =
+            writers.into_iter().map(|mut writer| scope.spawn(move || work(&mut writer))).collect();
+        threads.into_iter().try_for_each(join)
+    })
+}
+
+pub(super) fn join<T>(thread: ScopedJoinHandle<'_, T>) -> T {
+    thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_that_were_never_written_count_from_their_due_time() {
+        let started = Instant::now() - Duration::from_secs(10);
+        let clock = Clock { started, pauses: PauseMonitor::start(), stop: &Stop::default() };
+        let (writes, syncs) = clock.open_loop(vec![Box::new(|_| Ok(()))], &[(1.0, 9), (2.0, 9)]).unwrap();
+        assert_eq!((writes.len(), syncs.len()), (2, 0));
+        assert!(writes[0].from == 1.0 && writes[0].to >= 10.0);
+    }
+}

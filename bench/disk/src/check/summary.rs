@@ -1,0 +1,201 @@
+//! Reduces the times of all writes to a [`Measurement`]. Uses no clock and no file.
+
+use crate::document::{Figures, Measurement, Program};
+
+/// A stall is a sync that takes this long, and this multiple of the median.
+const MIN_STALL_US: f64 = 40e3;
+const MIN_STALL_RATIO: f64 = 8.0;
+/// A program that writes this much at once may itself be the cause of a slow sync.
+const LARGE_BYTES: usize = 256 << 10;
+/// With more stalls, each program has met its share of them.
+const MAX_RARE_STALLS: usize = 12;
+/// After a slowdown, a sync takes this long, and this multiple of its earlier time.
+const MIN_SLOW_US: f64 = 2e3;
+const MIN_SLOWDOWN: f64 = 2.0;
+
+/// A request from its due time, or an I/O operation. Times are seconds since the start.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Span {
+    pub(super) from: f64,
+    pub(super) to: f64,
+    /// The part that is due to a pause of the machine.
+    pub(super) paused: f64,
+    pub(super) bytes: usize,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Turn {
+    /// Those of a single client.
+    pub(super) puts: Vec<Span>,
+    /// The syncs that tested whether writes may overlap.
+    pub(super) probes: Vec<Span>,
+    /// This and the following fields are about the load of the control plane. A write ends with its sync.
+    pub(super) writes: Vec<Span>,
+    pub(super) syncs: Vec<Span>,
+    /// The writes to the database, in order.
+    pub(super) commits: Vec<Span>,
+    pub(super) seconds: f64,
+    pub(super) bytes: u64,
+    pub(super) device_bytes: Option<u64>,
+}
+
+impl Span {
+    fn micros(&self) -> f64 {
+        ((self.to - self.from - self.paused) * 1e6).round().max(0.0)
+    }
+}
+
+impl Turn {
+    fn commit_at(&self, time: f64) -> Option<&Span> {
+        self.commits
+            .get(self.commits.partition_point(|commit| commit.to <= time))
+            .filter(|commit| commit.from <= time)
+    }
+
+    /// etcd applies no write during a backend commit, so the response waits for its end.
+    fn responses(&self, program: Program) -> impl Iterator<Item = Span> {
+        self.writes.iter().map(move |write| match self.commit_at(write.to) {
+            Some(commit) if program == Program::Etcd => {
+                Span { to: commit.to, paused: write.paused.max(commit.paused), ..*write }
+            }
+            _ => *write,
+        })
+    }
+}
+
+/// 0 without spans.
+pub(super) fn quantile_us<'a>(spans: impl IntoIterator<Item = &'a Span>, share: f64) -> f64 {
+    let mut all: Vec<f64> = spans.into_iter().map(Span::micros).collect();
+    all.sort_by(f64::total_cmp);
+    all.get(((all.len() as f64 * share).ceil() as usize).saturating_sub(1)).copied().unwrap_or(0.0)
+}
+
+/// `turns` has those of Graven and those of etcd.
+pub(super) fn summarize(burst: &[Span], turns: &[Vec<Turn>; 2]) -> Measurement {
+    let first_us = quantile_us(&burst[..burst.len() / 4], 0.5);
+    let last_us = quantile_us(burst.iter().rev().take(32), 0.5);
+    let limit_us = |usual_us: f64| MIN_STALL_US.max(usual_us * MIN_STALL_RATIO);
+    let mut stalls: Vec<Span> =
+        burst.iter().filter(|sync| sync.micros() >= limit_us(first_us.max(last_us))).copied().collect();
+    for turns in turns {
+        // A stall can fill a whole turn, and is then its median.
+        let medians = turns.iter().flat_map(|turn| [&turn.syncs, &turn.puts]).filter(|spans| spans.len() > 2);
+        let limit_us = limit_us(medians.map(|spans| quantile_us(spans, 0.5)).fold(0.0, f64::max));
+        for turn in turns {
+            let bytes = |sync: &Span| sync.bytes + turn.commit_at(sync.from).map_or(0, |commit| commit.bytes);
+            let syncs = turn.puts.iter().chain(&turn.probes).chain(&turn.syncs);
+            stalls.extend(syncs.filter(|sync| sync.micros() >= limit_us && bytes(sync) < LARGE_BYTES));
+        }
+    }
+    let longest_stall_us = quantile_us(&stalls, 1.0);
+    // Concurrent syncs wait for the same stall.
+    stalls.sort_by(|one, other| one.from.total_cmp(&other.from));
+    stalls.dedup_by(|later, first| later.from < first.to);
+    if stalls.len() > MAX_RARE_STALLS {
+        stalls.clear();
+    }
+    let [graven, etcd] = Program::ALL.map(|program| figures(program, &turns[program as usize], &stalls));
+    let rare_stalls_us = stalls.iter().map(Span::micros).collect();
+    let credit_ended = is_slowdown(first_us, last_us);
+    Measurement { graven, etcd, longest_stall_us, rare_stalls_us, credit_ended, ..Measurement::default() }
+}
+
+fn is_slowdown(before_us: f64, after_us: f64) -> bool {
+    before_us > 0.0 && after_us >= MIN_SLOW_US.max(before_us * MIN_SLOWDOWN)
+}
+
+fn figures(program: Program, turns: &[Turn], stalls: &[Span]) -> Figures {
+    let is_clear = |span: &&Span| !stalls.iter().any(|stall| span.from < stall.to && stall.from < span.to);
+    let sync_us = |turn: &Turn| quantile_us(turn.syncs.iter().filter(is_clear), 0.5);
+    let first_us = turns.first().map_or(0.0, sync_us);
+    let slow = turns.iter().rev().take_while(|turn| is_slowdown(first_us, sync_us(turn))).count();
+    let lasting = if slow > 0 { &turns[turns.len() - slow..] } else { turns };
+    let responses =
+        |turns: &[Turn]| -> Vec<Span> { turns.iter().flat_map(|turn| turn.responses(program)).collect() };
+    let (all, p99_us) =
+        (responses(turns), |writes: &[Span]| quantile_us(writes.iter().filter(is_clear), 0.99));
+    // The first puts of a turn, and whole turns that are much faster than another, may have had credit.
+    let put_us =
+        |turn: &Turn| mean(turn.puts[turn.puts.len() / 3..].iter().filter(is_clear).map(Span::micros));
+    let slowest_us = turns.iter().map(put_us).fold(0.0, f64::max);
+    let per_second = |bytes: u64| (bytes as f64 / turns.iter().map(|turn| turn.seconds).sum::<f64>()).round();
+    Figures {
+        writes: all.len(),
+        p99_us: p99_us(&all).max(p99_us(&responses(lasting))),
+        longest_us: quantile_us(all.iter().chain(turns.iter().flat_map(|turn| &turn.puts)), 1.0),
+        sync_p50_us: quantile_us(lasting.iter().flat_map(|turn| &turn.syncs), 0.5),
+        sync_p99_us: quantile_us(lasting.iter().flat_map(|turn| &turn.syncs), 0.99),
+        earlier_sync_us: (slow > 0).then_some(first_us),
+        commit_p99_us: quantile_us(lasting.iter().flat_map(|turn| &turn.commits), 0.99),
+        put_us: mean(turns.iter().map(put_us).filter(|us| us * 1.5 >= slowest_us)).round(),
+        bytes_per_second: per_second(turns.iter().map(|turn| turn.bytes).sum()),
+        device_bytes_per_second: turns
+            .iter()
+            .map(|turn| turn.device_bytes)
+            .sum::<Option<u64>>()
+            .map(per_second),
+    }
+}
+
+fn mean(values: impl Iterator<Item = f64> + Clone) -> f64 {
+    values.clone().sum::<f64>() / values.count().max(1) as f64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn span(from: f64, ms: f64) -> Span {
+        Span { from, to: from + ms / 1e3, paused: 0.0, bytes: 300 }
+    }
+
+    /// Each turn has 50 writes, a second apart, with a constant latency in milliseconds.
+    fn turns(latencies: [f64; 4]) -> [Vec<Turn>; 2] {
+        [0, 50].map(|offset| {
+            let turn = |(round, ms)| {
+                let writes: Vec<_> =
+                    (0..50).map(|at| span(f64::from(round * 100 + offset + at), ms)).collect();
+                Turn { puts: writes.clone(), syncs: writes.clone(), writes, seconds: 50.0, ..Turn::default() }
+            };
+            (0..).zip(latencies).map(turn).collect()
+        })
+    }
+
+    #[test]
+    fn a_late_slowdown_of_any_size_sets_the_level() {
+        for ms in [5.0, 40.0, 900.0] {
+            let Measurement { graven, rare_stalls_us, .. } = summarize(&[], &turns([2.0, 2.0, 2.0, ms]));
+            assert_eq!([graven.p99_us, graven.sync_p50_us, graven.put_us], [ms * 1e3; 3]);
+            assert_eq!((graven.earlier_sync_us, rare_stalls_us), (Some(2e3), vec![]));
+        }
+        let passing = summarize(&[], &turns([2.0, 90.0, 2.0, 2.0])).graven;
+        assert_eq!((passing.earlier_sync_us, passing.p99_us), (None, 90e3));
+    }
+
+    #[test]
+    fn only_etcd_waits_for_its_database() {
+        let mut turns = turns([2.0; 4]);
+        for turn in turns.iter_mut().flatten() {
+            turn.commits = vec![span(turn.writes[0].from, 30.0)];
+        }
+        let found = summarize(&[], &turns);
+        assert_eq!([found.graven.p99_us, found.etcd.p99_us], [2e3, 30e3]);
+    }
+
+    #[test]
+    fn a_stall_counts_once_and_neither_a_pause_nor_a_large_write_is_one() {
+        let mut turns = turns([2.0; 4]);
+        let others = [Span { paused: 2.99, ..span(20.0, 3e3) }, Span { bytes: 1 << 20, ..span(30.0, 2e3) }];
+        turns[0][0].syncs.extend([span(5.5, 1500.0), span(6.0, 1000.0)].into_iter().chain(others));
+        let found = summarize(&[], &turns);
+        assert_eq!((found.longest_stall_us, found.rare_stalls_us), (1.5e6, vec![1.5e6]));
+    }
+
+    #[test]
+    fn the_end_of_a_credit_is_no_stall() {
+        let burst: Vec<_> =
+            (0..400).map(|at| span(f64::from(at), if at < 370 { 2.0 } else { 400.0 })).collect();
+        let found = summarize(&burst, &turns([2.0; 4]));
+        assert_eq!((found.credit_ended, found.longest_stall_us), (true, 0.0));
+    }
+}

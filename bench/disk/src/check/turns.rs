@@ -1,0 +1,189 @@
+//! The schedule of a measurement: a burst that uses up short credits, then turns of Graven and etcd.
+//!
+//! A turn begins with a single client, which also spends the credit that the other program has left. The load of the
+//! control plane follows. Each turn takes its share of the remaining time, so a slow disk takes no longer.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+use std::{io, thread};
+
+use measure::disks::DeviceStack;
+use measure::{Arrivals, BLOCK, Error, PauseMonitor, Progress, Result, Stop, WorkDir};
+use wal::{MAX_WRITES_IN_FLIGHT, Method};
+
+use super::files::{Files, SEGMENT_BYTES};
+use super::load::{COMMIT_INTERVAL, Clock, join, lock};
+use super::summary::{Turn, quantile_us, summarize};
+use crate::commit::RECORD_BYTES;
+use crate::document::{Measurement, Program};
+use crate::neighbors::Neighbors;
+use crate::phase::Cost;
+
+/// The multiple of the normal load, as headroom for a rollout, a failing rack or a starting API server.
+const SPEED: f64 = 2.0;
+/// Fewer nodes would write too seldom for a p99.
+const MIN_NODES: u32 = 50;
+/// The relative lengths of the turns. The last ones are short, so that both programs meet a late slowdown.
+const TURNS: [f64; 8] = [3.0, 3.0, 3.0, 3.0, 3.0, 3.0, 1.0, 1.0];
+const CHECKPOINT_TURN: usize = 4;
+/// The shares of the whole time after which the burst and the last turn end. The rest is for removing the files.
+const BURST_END: f64 = 0.2;
+const END: f64 = 0.97;
+/// A batch of the burst, which becomes a write of 32 KiB.
+const BURST_BYTES: usize = 128 << 10;
+/// For each second of the whole time: the most writes of the burst, and the most puts of a single client in a turn.
+const BURST_WRITES: f64 = 100.0;
+const PUTS: f64 = 15.0;
+const SINGLE_CLIENT_SHARE: f64 = 0.15;
+/// Bounds what the probes of honesty, of the method and of concurrency write.
+const PROBE_BYTES: u64 = 12 << 20;
+
+pub(crate) struct Plan {
+    pub(crate) nodes: u32,
+    pub(crate) time: Duration,
+    pub(crate) method: Method,
+}
+
+impl Plan {
+    fn model(&self) -> [(f64, usize); 6] {
+        bench::control_plane_writes(self.nodes.max(MIN_NODES), SPEED)
+    }
+
+    /// Bounds the growth of each file. A program has less than half of the time.
+    fn file_bytes(&self) -> u64 {
+        let per_second: f64 = self.model().iter().map(|(rate, bytes)| rate * *bytes as f64).sum();
+        ((per_second + PUTS * (TURNS.len() * RECORD_BYTES) as f64) * self.time.as_secs_f64() * 0.6) as u64
+            + (1 << 20)
+    }
+
+    pub(crate) fn cost(&self) -> Cost {
+        let syncs = self.model().iter().map(|(rate, _)| rate).sum::<f64>() + PUTS * TURNS.len() as f64;
+        let per_second =
+            BURST_WRITES * (BURST_BYTES / 4) as f64 + (syncs + 4.0 / COMMIT_INTERVAL) * BLOCK as f64;
+        let files = 3 * self.file_bytes() + PROBE_BYTES;
+        let written = (per_second * self.time.as_secs_f64()) as u64 + files;
+        Cost { written, peak_bytes: files + SEGMENT_BYTES as u64, time: self.time }
+    }
+
+    pub(crate) fn measure(&self, work: &WorkDir, stop: &Stop) -> Result<Measurement> {
+        let clock = Clock { started: Instant::now(), pauses: PauseMonitor::start(), stop };
+        let (dir, time) = (work.scratch_dir("check")?, self.time.as_secs_f64());
+        let (dir, mut progress) = (dir.path(), Progress::new(1 + TURNS.len()));
+        let mut stage = |name: &str| {
+            progress.stage(name);
+            progress.update_text(clock.now() / time, String::new);
+        };
+        stage("a burst of writes");
+        let neighbors = Neighbors::watch(dir);
+        let lost_writes = honesty::suspicion(dir, Duration::from_millis(400), stop)?;
+        let method = match self.method {
+            Method::Auto => wal::probe(dir, &wal::OsIo::new(), Instant::now).picked,
+            method => method,
+        };
+        let files = Files::create(dir, method, self.file_bytes()).map_err(Error::io("write in", dir))?;
+        let began = clock.now();
+        let burst = files.graven_log(MAX_WRITES_IN_FLIGHT).and_then(|writers| {
+            clock.closed_loop(writers, BURST_BYTES, (BURST_WRITES * time) as usize, time * BURST_END)
+        });
+        let burst = burst.map_err(Error::io("write in", dir))?;
+        let (model, devices) = (self.model(), DeviceStack::below(dir));
+        let run = Run { clock: &clock, files, devices, model, max_puts: (PUTS * time) as usize };
+        let mut turns = [Vec::new(), Vec::new()];
+        for (number, length) in TURNS.iter().enumerate() {
+            stop.check()?;
+            let program = Program::ALL[number % 2];
+            stage(&format!("writing as {}", program.name()));
+            let length = (time * END - clock.now()) * length / TURNS[number..].iter().sum::<f64>();
+            let turn = run.turn(program, number, length.max(time / 100.0));
+            turns[program as usize].push(turn.map_err(Error::io("write in", dir))?);
+        }
+        stop.check()?;
+        Ok(Measurement {
+            nodes: self.nodes,
+            writes_per_second: model.iter().map(|(rate, _)| rate).sum(),
+            seconds: clock.now() - began,
+            lost_writes,
+            neighbors: neighbors.finish(),
+            pauses: clock.pauses.pauses(),
+            ..summarize(&burst, &turns)
+        })
+    }
+}
+
+struct Run<'a> {
+    clock: &'a Clock<'a>,
+    files: Files,
+    devices: DeviceStack,
+    model: [(f64, usize); 6],
+    max_puts: usize,
+}
+
+impl Run<'_> {
+    fn turn(&self, program: Program, number: usize, length: f64) -> io::Result<Turn> {
+        let Run { clock, files, .. } = self;
+        let (mut turn, start) = (Turn::default(), clock.now());
+        let depth = self.single_client(program, start + length * SINGLE_CLIENT_SHARE, &mut turn)?;
+        // A mirror's disks each get all bytes.
+        let device_bytes = || self.devices.counts()?.iter().map(|counts| counts.written_bytes).max();
+        let (device_before, before, from) = (device_bytes(), files.written_bytes.load(Relaxed), clock.now());
+        turn.seconds = (start + length - from).max(length / 4.0);
+        let requests = self.requests(number, from, turn.seconds);
+        ((turn.writes, turn.syncs), turn.commits) = match program {
+            Program::Etcd => {
+                clock.with_backend(files, |writer, _| clock.open_loop(vec![writer], &requests))?
+            }
+            Program::Graven => thread::scope(|scope| -> io::Result<_> {
+                let writers = files.graven_log(depth)?;
+                let log = scope.spawn(|| clock.open_loop(writers, &requests));
+                let recent: usize = requests.iter().map(|(_, bytes)| bytes).sum();
+                let checkpoint = (number == CHECKPOINT_TURN).then_some(recent * (CHECKPOINT_TURN / 2 + 1));
+                clock.sleep_until(from + turn.seconds / 2.0);
+                let began = clock.now();
+                files.graven_database(recent, checkpoint, &|| clock.is_before(from + turn.seconds))?;
+                let commit = clock.since(began, recent + checkpoint.unwrap_or(0));
+                Ok((join(log)?, vec![commit]))
+            })?,
+        };
+        turn.bytes = (files.written_bytes.load(Relaxed) - before) as u64;
+        turn.device_bytes =
+            device_bytes().zip(device_before).map(|(after, before)| after.saturating_sub(before));
+        Ok(turn)
+    }
+
+    /// Measures the puts of one client. Returns how many writes the log would have in flight.
+    fn single_client(&self, program: Program, end: f64, turn: &mut Turn) -> io::Result<usize> {
+        let Run { clock, files, .. } = self;
+        if program == Program::Etcd {
+            (turn.puts, _) = clock.with_backend(files, |mut append, committing| {
+                let put = |bytes| append(bytes).map(|()| drop(lock(committing)));
+                clock.closed_loop(vec![Box::new(put)], RECORD_BYTES, self.max_puts, end)
+            })?;
+            return Ok(1);
+        }
+        turn.puts = clock.closed_loop(files.graven_log(1)?, RECORD_BYTES, self.max_puts, end)?;
+        // The rule of `wal::WriteDepth::Adaptive`: writes overlap on a slow disk, if that does not make them slower.
+        let alone_us = quantile_us(&turn.puts, 0.5);
+        let gap = alone_us.min(100e3) / 3e6;
+        let from = clock.now();
+        let requests: Vec<_> = (0..15).map(|at| (from + gap * f64::from(at), RECORD_BYTES)).collect();
+        (_, turn.probes) = clock.open_loop(files.graven_log(4)?, &requests)?;
+        let overlaps = alone_us >= 500.0 && quantile_us(&turn.probes, 0.5) <= 1.3 * alone_us;
+        Ok(if overlaps { MAX_WRITES_IN_FLIGHT } else { 1 })
+    }
+
+    /// The due time and the size of each request of a turn, in order.
+    fn requests(&self, turn: usize, from: f64, seconds: f64) -> Vec<(f64, usize)> {
+        let mut requests = Vec::new();
+        for (kind, (rate, bytes)) in self.model.into_iter().enumerate() {
+            let arrivals = Arrivals::poisson(rate, (turn * self.model.len() + kind) as u64);
+            requests.extend(
+                arrivals
+                    .map(|at| at.as_secs_f64())
+                    .take_while(|at| *at < seconds)
+                    .map(|at| (from + at, bytes)),
+            );
+        }
+        requests.sort_by(|one, other| one.0.total_cmp(&other.0));
+        requests
+    }
+}
