@@ -72,7 +72,8 @@ enum Command {
     /// etcd's `check datascale`: the server's memory use for the key count of a cluster size.
     #[command(after_help = CHECK_HELP)]
     Datascale(Box<preset::DatascaleArguments>),
-    /// Shows a result file that a load, `compare`, `perf` or `datascale` wrote with --json.
+    /// Shows a result file that a load, `compare`, `perf` or `datascale` wrote with --json, or joins those of
+    /// the parts of a load.
     #[command(after_help = REPORT_HELP)]
     Report(report::Arguments),
     /// Runs a member in a child process, for the storage rows that kill and reopen it.
@@ -91,17 +92,19 @@ A command with https://{endpoint} is measured over TLS, with generated certifica
 {cert} and {key}, and their CA {cacert}.\n\nExit codes: 0 compared, 1 a server does not sync or requests failed, 2 the request cannot be \
 carried out or a server exited midway, 130 interrupted.";
 
-const REPORT_HELP: &str = "Exit codes: 0 shown, whatever the results; 2 the file is not a report, has a newer version, or is corrupt.";
+const REPORT_HELP: &str = "Exit codes: 0 shown, whatever the results; 2 the file is not a report, has a newer version, or is corrupt, \
+    or the parts do not belong together.";
 
 const CHECK_HELP: &str = "Loads: s (50 clients, 150 puts/s or 10,000 keys), m (200; 1,000; 100,000), l (500; 8,000; 1,000,000), xl \
-    (1,000; 15,000; 3,000,000).\n\nExit codes: 0 passed, 1 failed, 2 the request cannot be carried out, 130 interrupted.";
+    (1,000; 15,000; 3,000,000).\n\nExit codes: 0 passed, 1 failed, 2 the request cannot be carried out, 130 interrupted.\n\n\
+    The values are zeros, as in etcd, so a server that compresses has little to write. `put` sends random ones.";
 
 /// Runs the command line of this process. The exit code is 0 if all requests succeeded, even if goals were missed; 2
 /// for a usage error or a server that dies midway; 130 after Ctrl-C; 1 otherwise.
 pub fn run() -> ExitCode {
     let mut words = std::env::args_os();
     let program = words.next().unwrap_or_default();
-    let arguments = match etcd_flags::translate(words.collect()) {
+    let arguments = match etcd_flags::translate(measure::attach_negative_values(words)) {
         Ok(arguments) => arguments,
         Err(error) => return report_error(&error),
     };
@@ -119,7 +122,7 @@ pub fn run() -> ExitCode {
         }
         Command::TxnMixed(load) => {
             let operations = load.own.txn.operations;
-            let kind = load::mixed_options(&load.own.mixed).map(|(reads, options)| Kind::TxnMixed {
+            let kind = load::txn_mixed_options(&load.own).map(|(reads, options)| Kind::TxnMixed {
                 operations,
                 reads,
                 options,

@@ -14,7 +14,7 @@ pub(crate) const FORMAT: &str = "graven-bench";
 pub(crate) const VERSION: u32 = 1;
 
 /// The results of a measurement, as stored in a JSON file.
-pub(crate) trait Document: DeserializeOwned {
+pub(crate) trait Document: serde::Serialize + DeserializeOwned {
     fn print(&self);
 
     fn page(&self) -> Page;

@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use measure::note;
 
 use crate::error::{Error, Result};
+use crate::etcd_defaults::{is_for_etcd, missing, value_of};
 
 /// The commands that `benchmark` has too.
 const COMMANDS: [&str; 9] =
@@ -28,7 +29,7 @@ const UNSUPPORTED: [(&str, &str); 8] = [
     ("--check-hashkv", "run `gravenctl endpoint hashkv --cluster` afterwards"),
     ("--compact-index-delta", "start the server with --auto-compaction-retention"),
     ("--compact-interval", "start the server with --auto-compaction-retention"),
-    ("--end-key", "give the end of the range as the argument after KEY"),
+    ("--end-key", "leave it out: it has no effect there"),
     ("--paginate", "give --limit to read the first page"),
     ("--stm-locker", "leave it out: transactions use no lock"),
     ("--stream", "leave it out: reads use Range"),
@@ -65,7 +66,15 @@ fn translate_load(command: &str, arguments: &[&str]) -> Result<Vec<String>> {
         _ => vec![command.to_owned()],
     };
     let (mut streams, mut watchers_per_stream) = (None, None);
-    let mut words = arguments.iter().copied();
+    let is_for_etcd = is_for_etcd(command, arguments);
+    if is_for_etcd && command == "stm" {
+        note("each transaction writes all of its keys; in etcd's benchmark it writes half, rounded down");
+    }
+    let defaults = missing(command, arguments);
+    if !defaults.is_empty() {
+        note(format_args!("as in etcd's benchmark: {}", defaults.join(" ")));
+    }
+    let mut words = defaults.into_iter().chain(arguments.iter().copied());
     while let Some(word) = words.next() {
         let (flag, attached) = word.split_once('=').map_or((word, None), |(flag, value)| (flag, Some(value)));
         if let Some((_, advice)) = UNSUPPORTED.iter().find(|(name, _)| *name == flag) {
@@ -93,6 +102,14 @@ fn translate_load(command: &str, arguments: &[&str]) -> Result<Vec<String>> {
                 "s" => out.push("--serializable".to_owned()),
                 other => return Err(invalid(flag, other, "l or s")),
             },
+            "--rate" if is_for_etcd => {
+                out.extend(Some(value()).filter(|rate| *rate != "0").map(|rate| format!("--rate={rate}")));
+            }
+            // `benchmark` leaves the connections without a client unused.
+            "--conns" if is_for_etcd => {
+                let clients: u64 = number("--clients", value_of(arguments, "--clients").unwrap_or("1"))?;
+                out.push(format!("--conns={}", clients.max(1).min(number(flag, value())?)));
+            }
             "--events" => out.push(format!("--history={}", value())),
             "--put-total" => out.push(format!("--total={}", value())),
             "--put-rate" => {
@@ -100,7 +117,9 @@ fn translate_load(command: &str, arguments: &[&str]) -> Result<Vec<String>> {
             }
             "--watched-key-total" => out.push(format!("--watched-keys={}", value())),
             "--rw-ratio" => {
-                let ratio: f64 = number(flag, value())?;
+                let text = value();
+                let ratio = text.parse().ok().filter(|ratio| (0.0..f64::INFINITY).contains(ratio));
+                let ratio: f64 = ratio.ok_or_else(|| invalid(flag, text, "the reads for each write"))?;
                 out.push(format!("--reads={}", 100.0 * ratio / (ratio + 1.0)));
             }
             "--keys" if command == "stm" => {
@@ -159,24 +178,54 @@ mod tests {
     #[test]
     fn translates_into_flags_that_exist() {
         for (line, expected) in [
-            ("--conns 2 --precise put --sequential-keys", "put --conns 2 --distribution=sequential"),
-            ("--key put range k --consistency s --prefix=false", "range --key put k --serializable"),
-            ("range --consistency=l -- --stream", "range -- --stream"),
-            ("txn-mixed k --rw-ratio=3 --dial-timeout 2s", "txn-mixed k --reads=75"),
-            ("stm --keys 9", "stm --txn-keyspace=9"),
+            ("put --total 5 --clients 2", "put --total 5 --clients 2"),
+            (
+                "--conns 2 put --sequential-keys --duration 1s",
+                "put --conns 2 --distribution=sequential --duration 1s",
+            ),
+            (
+                "--conns 2 --precise put --rate 0 --val-size 9",
+                "put --total=10000 --key-space-size=1 --key-size=8 --clients=1 --warm-up=0 --conns=1 --val-size 9",
+            ),
+            (
+                "--key put range k --consistency s --prefix=false --rate 5",
+                "range --total=10000 --clients=1 --warm-up=0 --fixed --key put k --serializable --rate=5",
+            ),
+            ("range --consistency=l --fill -- --stream", "range --fill -- --stream"),
+            (
+                "txn-mixed k --limit 7",
+                "txn-mixed --total=10000 --key-space-size=1 --key-size=8 --val-size=8 --distribution=sequential \
+                 --clients=1 --warm-up=0 --list k --limit 7",
+            ),
+            (
+                "txn-mixed --rw-ratio=3 --dial-timeout 2s --fill",
+                "txn-mixed --list --limit=1000 --reads=75 --fill",
+            ),
+            ("txn-mixed k --prefix", "txn-mixed k --prefix"),
+            ("txn-mixed --reads 5", "txn-mixed --reads 5"),
+            (
+                "stm --keys 9",
+                "stm --total=10000 --val-size=8 --isolation=r --clients=1 --warm-up=0 --txn-keyspace=9",
+            ),
             ("stm --keys kubernetes", "stm --keys=kubernetes"),
             (
                 "watch --watch-per-stream=3 --put-rate=0 --put-total=5",
-                "watch --streams=10 --watchers=30 --watched-keys=1 --total=5",
+                "watch --streams=10 --watchers=30 --watched-keys=1 --key-size=32 --val-size=16 --clients=1 \
+                 --warm-up=0 --total=5",
             ),
-            ("watch --watched-key-total 2 --put-rate 9", "watch --watched-keys=2 --rate=9"),
+            ("watch --watched-key-total 2 --put-rate 9 --fixed", "watch --watched-keys=2 --rate=9 --fixed"),
             (
-                "watch-latency --watchers-per-stream 3 --streams 2 --prevkv",
-                "watch-latency --streams=2 --watchers=6 --watched-keys=1 --prev-kv",
+                "watch-latency --streams 2 --prevkv",
+                "watch-latency --streams=2 --watchers=20 --watched-keys=1 --total=1000 --key-size=32 --val-size=32 \
+                 --clients=1 --warm-up=0 --prev-kv",
             ),
             ("watch-latency --streams=5", "watch-latency --streams=5 --watchers=5 --watched-keys=1"),
-            ("watch-get --events=8", "watch-get --history=8"),
-            ("lease-keepalive --total=5", "lease --keep-alives=1000000 --total=5"),
+            (
+                "watch-get --events=3",
+                "watch-get --streams=1 --watchers=10000 --watched-keys=1 --serializable --clients=1 --warm-up=0 \
+                 --history=3",
+            ),
+            ("lease-keepalive --total=5", "lease --keep-alives=1000000 --clients=1 --warm-up=0 --total=5"),
             ("cluster -- --sample", "cluster -- --sample"),
         ] {
             assert_eq!(translated(line).unwrap(), expected);

@@ -1,5 +1,6 @@
 //! The `graven-bench` binary, and the loads that `gravenctl` and `graven-disk` share with it.
 
+mod activity;
 mod calls;
 mod cli;
 mod client;
@@ -10,6 +11,7 @@ mod deprecated;
 mod document;
 mod error;
 mod etcd_check;
+mod etcd_defaults;
 mod etcd_flags;
 mod load;
 mod local_cluster;

@@ -127,14 +127,8 @@ mod tests {
         assert_eq!((plan.connections, plan.threads, plan.clients), (1, 1, 64));
         let all = |plan: &Plan| {
             let Plan { connections, threads, clients, warm_up, end, pace, .. } = *plan;
-            let values = (
-                plan.key_space,
-                plan.key_size,
-                plan.distribution,
-                plan.key_format,
-                plan.value_sizes,
-                plan.seed,
-            );
+            let values =
+                (plan.key_space, plan.key_size, plan.distribution, plan.key_format, plan.value_sizes);
             format!("{connections} {threads} {clients} {warm_up:?} {end:?} {pace:?} {values:?}")
         };
         assert_eq!(all(&plan), all(&command));

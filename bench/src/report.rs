@@ -1,19 +1,23 @@
 //! `report`: shows the results in a file that `--json` wrote.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
-use measure::{Format, check_outputs_beside, read_text};
+use measure::{Format, SavedReport, check_outputs_beside, read_text};
 
-use crate::document::{Document, FORMAT, VERSION, write_log, write_page};
+use crate::document::{Document, FORMAT, VERSION, write_json, write_log, write_page};
 use crate::error::{Error, Result};
 use crate::{compare, load, preset, storage};
 
 /// `graven-bench report`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Arguments {
-    /// A file that a load, `compare`, `perf` or `datascale` wrote with --json.
-    file: PathBuf,
+    /// A file that a load, `compare`, `perf` or `datascale` wrote with --json, or the files of all parts of a load.
+    #[arg(required = true, value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// Also write the results to FILE as JSON.
+    #[arg(long, value_name = "FILE")]
+    json: Option<PathBuf>,
     /// Write an HTML report with charts to PAGE instead of printing.
     #[arg(long, value_name = "PAGE")]
     html: Option<PathBuf>,
@@ -22,21 +26,21 @@ pub(crate) struct Arguments {
     hdr: Option<PathBuf>,
 }
 
-/// Fails with [`Error::Usage`] if the file is not a report, has a newer version, or is corrupt.
+/// Fails with [`Error::Usage`] if a file is not a report, has a newer version or is corrupt, or if several files are not
+/// the parts of one load.
 pub(crate) fn run(arguments: &Arguments) -> Result<()> {
-    let path = &arguments.file;
+    let Arguments { files, json, html, hdr } = arguments;
+    let outputs = [("--json", json.as_deref()), ("--html", html.as_deref()), ("--hdr", hdr.as_deref())];
+    check_outputs_beside(files.iter().map(PathBuf::as_path), outputs)?;
+    let [path] = &files[..] else {
+        let parts = files.iter().map(|path| match read(path)? {
+            saved if saved.kind() == Some(load::KIND) => Ok((path.as_path(), saved.parse()?)),
+            _ => Err(Error::Usage(format!("{} is not the report of a load: give it alone", path.display()))),
+        });
+        return show(&load::join(parts.collect::<Result<_>>()?)?, arguments);
+    };
     let rejected = |what: String| Error::Usage(format!("{} {what}", path.display()));
-    let outputs = [("--html", arguments.html.as_deref()), ("--hdr", arguments.hdr.as_deref())];
-    check_outputs_beside([path.as_path()], outputs)?;
-    let text = read_text(path)?;
-    if serde_json::from_str::<storage::Report>(&text).is_ok() {
-        return Err(rejected(
-            "is a report of `storage`, which cannot be shown again: give a report of a load, compare, perf or \
-             datascale"
-                .to_owned(),
-        ));
-    }
-    let saved = Format { program: FORMAT, version: VERSION }.head(path, text)?;
+    let saved = read(path)?;
     match saved.kind() {
         Some(load::KIND) => show(&saved.parse::<load::Document>()?, arguments),
         Some(compare::KIND) => show(&saved.parse::<compare::Document>()?, arguments),
@@ -48,7 +52,22 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     }
 }
 
+fn read(path: &Path) -> Result<SavedReport> {
+    let text = read_text(path)?;
+    if serde_json::from_str::<storage::Report>(&text).is_ok() {
+        return Err(Error::Usage(format!(
+            "{} is a report of `storage`, which cannot be shown again: give a report of a load, compare, perf or \
+             datascale",
+            path.display()
+        )));
+    }
+    Ok(Format { program: FORMAT, version: VERSION }.head(path, text)?)
+}
+
 fn show(document: &impl Document, arguments: &Arguments) -> Result<()> {
+    if let Some(path) = &arguments.json {
+        write_json(document, path)?;
+    }
     if let Some(path) = &arguments.html {
         write_page(document, path)?;
     }

@@ -3,23 +3,15 @@
 //! Only one core at a time runs a stage. So a stage that needs 2 us for a write allows at most 500,000 writes a second,
 //! on any number of such cores.
 
-use std::time::Duration;
-
 use measure::{median, units};
 use serde::{Deserialize, Serialize};
 use text::Series;
 
-use crate::client::Target;
-use crate::scrape::read_metrics_within;
-
 const STAGE_SECONDS: &str = "graven_stage_cpu_seconds_total";
 /// The applied index. Each write is one entry.
-const APPLIED: &str = "etcd_server_proposals_applied_total";
-const IS_LEADER: &str = "etcd_server_is_leader";
+pub(crate) const APPLIED: &str = "etcd_server_proposals_applied_total";
 /// With fewer writes, the result would show the member's other work.
 const MIN_WRITES: f64 = 100.0;
-/// The stages are optional, so a load does not wait long for them.
-const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A member's totals since its start.
 #[doc(hidden)]
@@ -27,7 +19,6 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 pub struct StageTotals {
     writes: f64,
     seconds: Vec<(String, f64)>,
-    is_leader: bool,
 }
 
 /// The cost of one serial stage.
@@ -62,8 +53,7 @@ impl StageTotals {
         let seconds =
             Vec::from_iter(named(STAGE_SECONDS).map(|one| (one.label("stage").to_owned(), one.value)));
         let writes = named(APPLIED).next()?.value;
-        let is_leader = named(IS_LEADER).any(|series| series.value > 0.0);
-        (!seconds.is_empty()).then_some(StageTotals { writes, seconds, is_leader })
+        (!seconds.is_empty()).then_some(StageTotals { writes, seconds })
     }
 
     /// `None` if there were hardly any writes since `before`, or the member has restarted.
@@ -76,10 +66,6 @@ impl StageTotals {
                 .then(|| Stage { name: name.clone(), cpu_us: (seconds - earlier) * 1e6 / writes })
         };
         Stages::new(self.seconds.iter().map(stage).collect::<Option<_>>()?)
-    }
-
-    fn read(target: &Target) -> Option<StageTotals> {
-        StageTotals::parse(&read_metrics_within(target, TIMEOUT).ok()?)
     }
 }
 
@@ -116,32 +102,6 @@ impl Stages {
             units::rounded(self.max_per_second),
             self.limited_by
         )
-    }
-}
-
-/// One member's totals before a load.
-pub(crate) struct StageMeter {
-    member: Target,
-    before: StageTotals,
-}
-
-impl StageMeter {
-    /// Chooses the leader if it is one of the endpoints, and otherwise the first that reports its stages.
-    pub(crate) fn start(target: &Target) -> Option<StageMeter> {
-        let mut first = None;
-        for endpoint in &target.endpoints {
-            let member = Target { endpoints: vec![endpoint.clone()], ..target.clone() };
-            let Some(before) = StageTotals::read(&member) else { continue };
-            if before.is_leader {
-                return Some(StageMeter { member, before });
-            }
-            first = first.or(Some(StageMeter { member, before }));
-        }
-        first
-    }
-
-    pub(crate) fn finish(self) -> Option<Stages> {
-        StageTotals::read(&self.member)?.since(&self.before)
     }
 }
 

@@ -42,7 +42,7 @@ use outcome::Outcome;
 /// Runs one command line. The first of `args` is the name of the binary.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     measure::install_cleanup_hook();
-    let args: Vec<OsString> = args.into_iter().collect();
+    let args = measure::attach_negative_values(args);
     let cli = match Cli::try_parse_from(&args) {
         Ok(cli) => cli,
         Err(error) => return usage_error(&error, &args),

@@ -18,3 +18,10 @@ pub fn of_thread() -> Duration {
 pub fn of_process() -> Duration {
     read(ClockId::ProcessCPUTime)
 }
+
+/// The time for which the calling thread has waited for a CPU. Zero if the kernel does not count it.
+#[doc(hidden)]
+pub fn wait_of_thread() -> Duration {
+    let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
+    Duration::from_nanos(text.split(' ').nth(1).and_then(|nanos| nanos.parse().ok()).unwrap_or(0))
+}

@@ -58,8 +58,7 @@ impl Pauses {
             "the likely cause is a CPU quota of the host, or busy CPUs".to_owned()
         };
         Some(format!(
-            "the machine paused this program for {} of the time (pauses: {}, the longest {}); a faster disk would not \
-             help; {cause}",
+            "the machine paused this program for {} of the time (pauses: {}, the longest {}); {cause}",
             percent(self.share),
             number(self.count as f64),
             micros(self.longest_ms * 1e3),
@@ -244,6 +243,7 @@ mod tests {
         let rare = Pauses { count: 3, share: 0.001, longest_ms: 20.0, ..Pauses::default() };
         assert_eq!(rare.warning(), None);
         let frequent = Pauses { share: 0.17, ..rare };
+        assert!(!frequent.warning().unwrap().contains("disk"), "pauses say nothing about the disk");
         assert!(frequent.warning().unwrap().contains("CPU quota of the host"));
         assert!(Pauses { steal_share: 0.2, ..frequent }.warning().unwrap().contains("(steal)"));
         let busy = Pauses { share: 0.75, steal_share: 0.03, ..frequent };

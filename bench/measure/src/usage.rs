@@ -1,5 +1,7 @@
 //! Formats clap's usage errors as a single line.
 
+use std::ffi::OsString;
+
 use clap::error::ErrorKind;
 
 /// The error and a hint to `--help`. `None` for a help or version request, which clap prints itself.
@@ -21,6 +23,23 @@ pub fn usage_error_in(program: &str, command: &str, error: &clap::Error) -> Opti
         }
     };
     Some(format!("{program}: {what}; see {command} --help"))
+}
+
+/// Turns `--flag -5` into `--flag=-5`. Otherwise clap reports an unknown flag `-5`, without the name of `--flag`.
+#[doc(hidden)]
+pub fn attach_negative_values(words: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+    let (mut out, mut words) = (Vec::<OsString>::new(), words.into_iter());
+    let is_flag = |word: &[u8]| word.starts_with(b"--") && !word.contains(&b'=');
+    while let Some(word) = words.next() {
+        match (out.last_mut(), word.as_encoded_bytes()) {
+            (_, b"--") => out.extend([word].into_iter().chain(words.by_ref())),
+            (Some(flag), [b'-', b'0'..=b'9' | b'.', ..]) if is_flag(flag.as_encoded_bytes()) => {
+                flag.extend(["=".into(), word]);
+            }
+            _ => out.push(word),
+        }
+    }
+    out
 }
 
 /// The subcommand that `arguments` select, with the binary's name: `prog sub`.

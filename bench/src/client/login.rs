@@ -100,6 +100,15 @@ pub(crate) fn find_leader(target: &Target) -> Result<Endpoint> {
     ))
 }
 
+/// The cluster's id and client URLs, which are the same at each of its members.
+pub(crate) fn identify_cluster(target: &Target) -> Result<String> {
+    let mut client = Client::connect(target, 1)?;
+    let status: StatusResponse = call_unary(&mut client, 0, Method::Status, &StatusRequest {})
+        .map_err(|failure| endpoint_error(target, 0, &advice(&failure)))?;
+    let urls = Vec::from_iter(members(&mut client, 0).into_iter().flatten().flat_map(|(_, urls)| urls));
+    Ok(format!("{:x} at {}", status.header.unwrap_or_default().cluster_id, urls.join(",")))
+}
+
 /// The sorted member ids and client URLs that this endpoint reports. `None` if the call fails.
 fn members(client: &mut Client, connection: usize) -> Option<Vec<(u64, Vec<String>)>> {
     let request = MemberListRequest { linearizable: true };

@@ -35,7 +35,7 @@ pub(crate) use failure::{Failure, is_token_rejection};
 pub(crate) use lean::Client;
 #[cfg(feature = "testing")]
 pub(crate) use lean::feed;
-pub(crate) use login::{call_unary, find_leader, log_in};
+pub(crate) use login::{call_unary, find_leader, identify_cluster, log_in};
 pub(crate) use method::Method;
 pub(crate) use servers::Servers;
 pub(crate) use target::{Credentials, Endpoint, Target};

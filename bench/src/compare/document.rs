@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::bytes::ReplayBytes;
 use super::failover::Failover;
 use super::parity::{Durability, ParitySample, Verdict};
-use crate::load::{Ending, FailureCount};
+use crate::activity::Activity;
+use crate::load::{Ending, FailureCount, Limit};
 use crate::stages::Stages;
 
 pub(crate) const KIND: &str = "compare";
@@ -127,6 +128,11 @@ pub(super) struct Load {
     /// The serial stages of a Graven's leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) stages: Option<Stages>,
+    /// These two are from the round with the median rate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) limit: Option<Limit>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) member: Option<Activity>,
     /// The compactions during the load `sustained`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) compactions: Option<f64>,
@@ -196,6 +202,10 @@ pub(super) struct Sample {
     pub(super) stages: Option<Stages>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) compactions: Option<u32>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) limit: Option<Limit>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) member: Option<Activity>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) worst_fraction: Option<f64>,
     pub(super) cpu_seconds: f64,
@@ -273,6 +283,9 @@ pub(super) fn load_of(samples: &[(&Sample, f64)], first: Option<&Load>) -> Load 
         measure::median(&Vec::from_iter(samples.iter().filter_map(|sample| of(sample))))
     };
     let per_second = median(&|sample| sample.per_second);
+    let distance = |sample: &Sample| (sample.per_second - per_second).abs();
+    let typical =
+        samples.iter().min_by(|a, b| distance(a).total_cmp(&distance(b))).expect("there is a sample");
     let rates = || samples.iter().map(|sample| sample.per_second);
     let mut latency = Latencies::new();
     samples.iter().for_each(|sample| latency.merge(&sample.latency));
@@ -301,6 +314,8 @@ pub(super) fn load_of(samples: &[(&Sample, f64)], first: Option<&Load>) -> Load 
         rss_anon_bytes: median(&|sample| sample.rss_anon_bytes as f64),
         rss_file_bytes: median(&|sample| sample.rss_file_bytes as f64),
         stages: Stages::median(&Vec::from_iter(samples.iter().filter_map(|sample| sample.stages.as_ref()))),
+        limit: typical.limit.clone(),
+        member: typical.member,
         compactions: median_of_some(|sample| sample.compactions.map(f64::from)),
         worst_fraction: median_of_some(|sample| sample.worst_fraction),
         failed: samples.iter().flat_map(|sample| &sample.failures).map(|failure| failure.count).sum(),
@@ -363,6 +378,8 @@ mod tests {
             latency,
             failures: vec![FailureCount { what: "late".to_owned(), count: 2 }],
             stages: None,
+            limit: None,
+            member: None,
             compactions: None,
             worst_fraction: None,
             cpu_seconds,

@@ -304,8 +304,9 @@ impl crate::document::Document for Document {
         print_line(self.machine.line());
         print_line(table::baseline(self));
         let loads = Some(table::loads(self)).filter(|table| !table.is_empty());
-        let others = [table::kinds, sustained::table, table::stages, bytes::table, failover::table]
-            .map(|table| table(self));
+        let others =
+            [table::kinds, sustained::table, table::limits, table::stages, bytes::table, failover::table]
+                .map(|table| table(self));
         for table in [loads].into_iter().chain(others).flatten() {
             print_line(table);
             print_line("");

@@ -35,6 +35,7 @@ pub(super) fn page(document: &Document) -> Page {
         sustained::table(document).map(|table| Section::new("compacted", "With compaction").with(table)),
     );
     sections.extend(table::kinds(document).map(|kinds| Section::new("kinds", "Reads and puts").with(kinds)));
+    sections.extend(table::limits(document).map(|table| Section::new("limits", "Limits").with(table)));
     sections.extend(table::stages(document).map(|table| Section::new("stages", "Serial stages").with(table)));
     sections.extend(bytes::table(document).map(|table| Section::new("bytes", "Bytes").with(table)));
     sections.extend(

@@ -19,13 +19,13 @@ use super::parity::ParitySample;
 use super::placement::all_except;
 use super::sequential_puts::SequentialPuts;
 use super::{certificates, failover, sustained};
+use crate::activity::ActivityMeter;
 use crate::calls::drive;
 use crate::client::{Client, Target};
 use crate::error::{Error, Result};
 use crate::load::{self, Distribution, End, KeyFormat, Kind, Pace, Plan, ReplayLoad};
 use crate::process::{ContextSwitches, usage_of_all};
 use crate::server::{Cluster, MemberAddresses, Reaper, Relay, Server};
-use crate::stages::StageMeter;
 
 /// The length of each idle window and each put window of the parity check.
 const PARITY_WINDOW: Duration = Duration::from_millis(250);
@@ -290,11 +290,12 @@ impl Rounds<'_> {
 
     fn sample(&self, server: &mut Cluster, name: &str, plan: &Plan) -> Result<(Sample, load::Results)> {
         let leader = server.leader(self.stop)?;
-        let meter = StageMeter::start(&server.target(&[leader]));
+        let meter = ActivityMeter::start(&server.target(&[leader]));
         let processes = server.processes();
         let (before, switches_before) = (usage_of_all(&processes), ContextSwitches::of_all(&processes));
-        let found = self.measure(server, plan)?;
+        let mut found = self.measure(server, plan)?;
         let (after, switches) = (usage_of_all(&processes), ContextSwitches::of_all(&processes));
+        found.explain(meter);
         let results = found.results;
         let puts = results.kinds.iter().find(|kind| kind.name == "put");
         let sample = Sample {
@@ -313,7 +314,9 @@ impl Rounds<'_> {
                 .collect(),
             latency: results.latency.clone(),
             failures: results.failures.clone(),
-            stages: meter.and_then(StageMeter::finish),
+            stages: results.stages.clone(),
+            limit: results.limit.clone(),
+            member: results.member,
             compactions: None,
             worst_fraction: None,
             cpu_seconds: (after.cpu_seconds - before.cpu_seconds).max(0.0),
@@ -362,6 +365,9 @@ impl Rounds<'_> {
             clients: 1,
             pace: Pace::Closed,
             end: End::After(self.arguments.duration),
+            part: load::Part::WHOLE,
+            start_at: None,
+            max_p99: None,
             warm_up: Duration::ZERO,
             key_format: if self.arguments.value_size.are_pods {
                 KeyFormat::Kubernetes

@@ -48,7 +48,8 @@ fn compact_until(ended: &Receiver<()>, target: &Target, interval: Duration) -> R
     Ok(count)
 }
 
-/// The puts of the worst ten consecutive seconds, as a fraction of those of the first ten. `None` for a shorter load.
+/// The puts of the worst ten consecutive seconds, as a fraction of those of the first ten. `None` unless the load has
+/// ten seconds beside the first.
 pub(super) fn worst_fraction(puts: &Timeline, duration: Duration) -> Option<f64> {
     let intervals = |time: Duration| (time.as_nanos() / puts.interval().as_nanos()) as usize;
     // A stall at the end leaves no intervals.
@@ -56,26 +57,27 @@ pub(super) fn worst_fraction(puts: &Timeline, duration: Duration) -> Option<f64>
     let counts = Vec::from_iter(counts.take(intervals(duration)));
     let sums =
         Vec::from_iter(counts.windows(intervals(WINDOW).max(1)).map(|window| window.iter().sum::<u64>()));
-    let first = sums.first().filter(|first| **first > 0)?;
+    let first = sums.first().filter(|first| **first > 0 && duration >= 2 * WINDOW)?;
     Some(*sums.iter().min()? as f64 / *first as f64)
 }
 
 /// The medians of each server. `None` without this load.
 pub(super) fn table(document: &Document) -> Option<Table> {
     let left = ["load", "server"].map(|name| (name, Align::Left));
-    let right =
-        ["puts/s", "CPU per put", "worst 10 s, of the first", "compactions"].map(|name| (name, Align::Right));
-    let mut table = Table::new(left.into_iter().chain(right));
+    let has_worst = each(document).any(|(_, load)| load.worst_fraction.is_some());
+    let worst = has_worst.then_some("worst 10 s, of the first");
+    let right = ["puts/s", "CPU per put"].into_iter().chain(worst).chain(["compactions"]);
+    let mut table = Table::new(left.into_iter().chain(right.map(|name| (name, Align::Right))));
     for (server, load) in each(document) {
         let Some(compactions) = load.compactions else { continue };
-        table.row([
+        let worst = load.worst_fraction.map_or_else(String::new, |fraction| format!("{fraction:.2}"));
+        let cells = [
             name_of(load),
             server.name.clone(),
             units::rounded(load.per_second),
             units::micros(load.cpu_per_million),
-            load.worst_fraction.map_or_else(String::new, |fraction| format!("{fraction:.2}")),
-            units::number(compactions),
-        ]);
+        ];
+        table.row(cells.into_iter().chain(has_worst.then_some(worst)).chain([units::number(compactions)]));
     }
     (!table.is_empty()).then_some(table)
 }
@@ -92,6 +94,6 @@ mod tests {
             (0..count).for_each(|_| puts.record_at(Duration::from_secs(second), Duration::from_millis(1)));
         }
         let worst = |seconds| worst_fraction(&puts, Duration::from_secs(seconds));
-        assert_eq!([9, 10, 30, 40].map(worst), [None, Some(1.0), Some(0.25), Some(0.0)]);
+        assert_eq!([9, 12, 20, 30, 40].map(worst), [None, None, Some(0.625), Some(0.25), Some(0.0)]);
     }
 }

@@ -4,6 +4,7 @@ use measure::{Align, Cell, Table, Tone, units};
 
 use super::document::{Document, KINDS, KindLatency, Load, Server};
 use super::parity::Verdict;
+use crate::activity::Activity;
 use crate::load::Ending;
 
 const SWITCHES: &str = "context switches per request";
@@ -101,6 +102,18 @@ pub(super) fn kinds(document: &Document) -> Option<Table> {
             relative(kind.p50_ratio),
             relative(kind.p99_ratio),
         ]);
+    }
+    (!table.is_empty()).then_some(table)
+}
+
+/// The limit and the compression of each load. `None` for a report without them.
+pub(super) fn limits(document: &Document) -> Option<Table> {
+    let mut table = Table::new(["load", "server", "limit", "compression"].map(|name| (name, Align::Left)));
+    for (server, load) in each(document) {
+        if let Some(limit) = &load.limit {
+            let compression = Activity::compression(load.member.as_ref());
+            table.row([name_of(load), server.name.clone(), limit.text.clone(), compression]);
+        }
     }
     (!table.is_empty()).then_some(table)
 }

@@ -1,12 +1,13 @@
 //! The flags of the loads.
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use clap::Args;
 pub(crate) use measure::{parse_duration, parse_duration_or_zero};
 
 use super::keys::{Distribution, KeyFormat};
+use super::part::{Part, parse_time};
 use super::values::ValueSizes;
 use crate::client::Servers;
 
@@ -74,6 +75,10 @@ pub(crate) struct TxnArguments {
 pub(crate) struct TxnMixedArguments {
     #[command(flatten)]
     pub(crate) txn: TxnArguments,
+    /// Each read lists the store from its first key, whatever KEY is, as in etcd's benchmark. --limit without KEY does
+    /// so too.
+    #[arg(long, conflicts_with = "prefix")]
+    pub(crate) list: bool,
     #[command(flatten)]
     pub(crate) mixed: MixedArguments,
 }
@@ -119,6 +124,19 @@ pub(crate) struct LoadArguments {
     /// With --rate: send at fixed intervals instead of at random (Poisson) times.
     #[arg(long, requires = "rate", help_heading = LOAD)]
     pub(crate) fixed: bool,
+    /// Find the highest rate that meets --p99, in steps of --duration (3s) from --rate (1000) on.
+    #[arg(long, requires = "p99", conflicts_with_all = ["total", "part", "start_at"], help_heading = LOAD)]
+    pub(crate) find_rate: bool,
+    /// With --find-rate: the bound on the 99th percentile of the latency, such as 10ms.
+    #[arg(long, value_name = "TIME", requires = "find_rate", conflicts_with_all = ["total", "part", "start_at"], value_parser = parse_duration, help_heading = LOAD)]
+    pub(crate) p99: Option<Duration>,
+    /// Send one machine's share of --rate, --total and sequential keys, such as 2/4. Clients, connections and threads
+    /// are those of this part. `report` joins the --json files of all parts.
+    #[arg(long, value_name = "NUMBER/COUNT", help_heading = LOAD)]
+    pub(crate) part: Option<Part>,
+    /// Begin the warm-up at this time, within an hour: 2030-01-31T12:00:00Z, or seconds since 1970.
+    #[arg(long, value_name = "TIME", value_parser = parse_time, help_heading = LOAD)]
+    pub(crate) start_at: Option<SystemTime>,
     /// Run the load for this long before the measurement starts.
     #[arg(long, value_name = "TIME", value_parser = parse_duration_or_zero, default_value = "1s", help_heading = LOAD)]
     pub(crate) warm_up: Duration,
@@ -147,9 +165,9 @@ pub(crate) struct LoadArguments {
     /// Write even if the prefix of the keys has keys that are not from graven-bench.
     #[arg(long, help_heading = DATA)]
     pub(crate) allow_other_keys: bool,
-    /// The random seed. The same seed gives the same requests.
-    #[arg(long, default_value_t = 1, help_heading = DATA)]
-    pub(crate) seed: u64,
+    /// The random seed. The same seed gives the same requests. [default: a new one, which is printed]
+    #[arg(long, help_heading = DATA)]
+    pub(crate) seed: Option<u64>,
 
     /// Write all results to FILE as JSON.
     #[arg(long, value_name = "FILE", help_heading = RESULTS)]

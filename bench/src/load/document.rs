@@ -7,10 +7,14 @@ use measure::machine::Machine;
 use measure::{Latencies, Summary, Timeline, units};
 use serde::{Deserialize, Serialize};
 
+use super::limit::{Cause, Limit, ThreadUsage};
+use super::part::Part;
 use super::plan::{End, Kind, Pace, Plan};
 use super::process::ProcessMonitor;
+use super::search::Search;
 use super::snapshot::SnapshotPart;
 use super::stats::{EMPTY_READS, Stats, Streamed};
+use crate::activity::{Activity, ActivityMeter};
 use crate::document::{FORMAT, VERSION};
 use crate::stages::Stages;
 
@@ -32,6 +36,8 @@ pub(crate) struct Document {
     /// The pauses of the client's machine, if they can affect the results.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) pauses: Option<measure::Pauses>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) search: Option<Search>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -67,12 +73,25 @@ pub(crate) struct Settings {
     /// The options specific to this load, as text: `limit 10, serializable`.
     pub(crate) details: String,
     pub(crate) seed: u64,
+    /// `rate` and `total` are those of all parts together.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) part: Option<Part>,
+    /// Identifies the cluster of a part.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) cluster: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) joined_parts: Option<usize>,
 }
 
 impl Settings {
     /// `per request`, `per event` and so on.
     pub(crate) fn per_unit(&self) -> String {
         format!("per {}", self.counted.strip_suffix('s').unwrap_or(&self.counted))
+    }
+
+    /// The rate without those of other parts.
+    fn own_rate(&self) -> Option<f64> {
+        Some(self.rate? / self.part.unwrap_or(Part::WHOLE).count as f64)
     }
 
     /// Describes when requests are sent.
@@ -82,7 +101,7 @@ impl Settings {
         }
         let Settings { clients, connections, .. } = self;
         let outstanding = units::number(*clients as f64);
-        let pace = match self.rate {
+        let pace = match self.own_rate() {
             Some(rate) => {
                 let spacing = if self.fixed { "evenly" } else { "at random times" };
                 format!(
@@ -92,7 +111,12 @@ impl Settings {
             }
             None => format!("closed loop, {outstanding} outstanding"),
         };
-        format!("{pace} on {connections} connection{}", if *connections == 1 { "" } else { "s" })
+        let parts = match (self.part, self.joined_parts) {
+            (Some(part), _) => format!("part {part}, "),
+            (_, Some(count)) => format!("{count} parts, "),
+            _ => String::new(),
+        };
+        format!("{parts}{pace} on {connections} connection{}", if *connections == 1 { "" } else { "s" })
     }
 }
 
@@ -130,6 +154,13 @@ pub(crate) struct Results {
     /// The serial stages of a Graven, including the warm-up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) stages: Option<Stages>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) member: Option<Activity>,
+    /// The busiest thread.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) generator: Option<ThreadUsage>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) limit: Option<Limit>,
 }
 
 impl Results {
@@ -193,11 +224,8 @@ pub(crate) struct KindResults {
     pub(crate) timeline: Timeline,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct FailureCount {
-    pub(crate) what: String,
-    pub(crate) count: u64,
-}
+/// The failures with one message.
+pub(crate) type FailureCount = Count;
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ProcessResults {
@@ -296,9 +324,13 @@ impl Document {
                 value_bytes: plan.value_sizes.to_string(),
                 details: plan.kind.details(),
                 seed: plan.seed,
+                part: Some(plan.part).filter(|part| *part != Part::WHOLE),
+                cluster: None,
+                joined_parts: None,
             },
             ending,
             pauses: None,
+            search: None,
             results: Results {
                 seconds,
                 requests,
@@ -338,8 +370,17 @@ impl Document {
                 streamed: stats.streamed.map(StreamedResults::new),
                 verified: None,
                 stages: None,
+                member: None,
+                generator: Some(stats.usage),
+                limit: None,
             },
         }
+    }
+
+    /// Adds what the member did since `meter` started, and names the limit.
+    pub(crate) fn explain(&mut self, meter: Option<ActivityMeter>) {
+        (self.results.member, self.results.stages) = meter.map(ActivityMeter::finish).unwrap_or_default();
+        self.results.limit = (self.results.requests > 0).then(|| Limit::of(self));
     }
 
     pub(crate) fn summary(&self) -> Summary {
@@ -392,26 +433,36 @@ impl Document {
         }
     }
 
-    /// A warning if the server fell behind an open loop by more than chance and a short stall can explain.
+    /// The seconds from the planned end of an open loop to its last response, and how many of them chance can explain.
+    fn lag(&self) -> Option<(f64, f64)> {
+        let Settings { rate, total, duration_seconds, .. } = self.load;
+        let (rate, own_rate) = (rate?, self.load.own_rate()?);
+        let planned = total.map(|total| total as f64 / rate).or(duration_seconds)?;
+        // Each thread draws the times of its own share of the total.
+        let chance = total.map_or(0.0, |_| 3.0 * (planned * self.load.threads as f64 / own_rate).sqrt());
+        (self.ending == Ending::Complete).then_some((self.results.seconds - planned, chance))
+    }
+
+    /// Whether an open loop ended without a backlog. Its last request may wait for one other.
+    pub(super) fn keeps_up(&self) -> bool {
+        let allowed = 0.05 * self.results.seconds + 2.0 * self.results.latency.micros(0.01) / 1e6;
+        self.lag().is_none_or(|(late, chance)| late <= allowed.min(1.0) + chance)
+    }
+
+    /// A warning if an open loop fell behind by more than chance and a short stall can explain.
     pub(crate) fn lag_warning(&self) -> Option<String> {
-        let Settings { rate, total, duration_seconds, .. } = &self.load;
-        let rate = (*rate)?;
-        if self.ending != Ending::Complete {
-            return None;
-        }
-        let (planned, chance) = match (total, duration_seconds) {
-            (Some(total), _) => (*total as f64 / rate, 3.0 * (*total as f64).sqrt() / rate),
-            (None, Some(seconds)) => (*seconds, 0.0),
-            (None, None) => return None,
+        let (late, _) = self.lag().filter(|(late, chance)| *late > 1.0 + chance)?;
+        let problem = match self.results.limit.as_ref().map(|limit| limit.by) {
+            Some(Cause::Clients) => "--clients is too low for",
+            Some(Cause::Generator) => "the generator did not keep up with",
+            Some(Cause::Machine) => "this machine did not keep up with",
+            _ => "the server did not keep up with",
         };
-        let late = self.results.seconds - planned;
-        (late > 1.0 + chance).then(|| {
-            format!(
-                "the server did not keep up with {} requests/s: the last response arrived {} after the end of the load",
-                units::number(rate),
-                units::seconds(late)
-            )
-        })
+        Some(format!(
+            "{problem} {} requests/s: the last response arrived {} after the end of the load",
+            units::number(self.load.own_rate()?),
+            units::seconds(late)
+        ))
     }
 
     pub(crate) fn pause_warning(&self) -> Option<String> {

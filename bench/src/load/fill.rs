@@ -21,7 +21,7 @@ pub(super) fn fill(plan: &Plan, stop: &Stop) -> Result<()> {
     let plan = Plan { distribution: Distribution::Sequential, seed: !plan.seed, ..plan.clone() };
     let mut puts = Put::new(RequestSource::new(&plan, 0, &Arc::default()));
     let next_put = |message: &mut Vec<u8>| _ = puts.next(message, &mut Vec::new());
-    let mut calls = FillCalls::new(plan.key_space, next_put, Instant::now());
+    let mut calls = FillCalls::new(plan.part.share(plan.key_space), next_put, Instant::now());
     let mut client = Client::connect(&plan.target, plan.connections.min(CLIENTS))?;
     while calls.unsent > 0 || !calls.rejected.is_empty() {
         drive(&mut client, CLIENTS, stop, &mut calls)?;

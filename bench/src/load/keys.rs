@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
+use super::part::Part;
+
 /// How keys are chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Distribution {
@@ -102,6 +104,7 @@ pub(crate) struct Keys {
     size: usize,
     space: u64,
     choice: Choice,
+    part: Part,
 }
 
 #[derive(Clone)]
@@ -130,13 +133,26 @@ impl Keys {
             Distribution::Uniform => Choice::Uniform,
             Distribution::Zipf => Choice::Zipf { zipf: Zipf::new(space), stride: stride(space) },
         };
-        Keys { key_format, size, space, choice }
+        Keys { key_format, size, space, choice, part: Part::WHOLE }
+    }
+
+    /// Leaves out the sequential keys of the other parts.
+    pub(crate) fn of_part(self, part: Part) -> Keys {
+        Keys { part, ..self }
+    }
+
+    /// The first of the next `count` consecutive keys. Sequential groups do not overlap.
+    pub(crate) fn first_of(&self, count: u64, random: &mut ChaCha8Rng) -> u64 {
+        self.number(random) * if matches!(self.choice, Choice::Sequential(_)) { count } else { 1 }
     }
 
     /// The number of the next key.
     pub(crate) fn number(&self, random: &mut ChaCha8Rng) -> u64 {
         match &self.choice {
-            Choice::Sequential(next) => next.fetch_add(1, Ordering::Relaxed) % self.space,
+            Choice::Sequential(next) => {
+                let own = next.fetch_add(1, Ordering::Relaxed) % self.part.share(self.space).max(1);
+                self.part.position(own) % self.space
+            }
             Choice::Uniform => random.random_range(0..self.space),
             // Scatter the popular keys over the key space.
             Choice::Zipf { zipf, stride } => {

@@ -15,14 +15,17 @@ mod arguments;
 mod document;
 mod driver;
 mod fill;
+mod join;
 mod keys;
 mod kubernetes;
 mod lease;
+mod limit;
 mod live;
 mod login;
 mod manifests;
 mod other_keys;
 mod page;
+mod part;
 mod plan;
 mod process;
 mod replay;
@@ -30,6 +33,7 @@ pub(crate) mod response;
 mod run;
 mod scenario;
 mod schedule;
+mod search;
 mod snapshot;
 mod stats;
 mod stm;
@@ -49,12 +53,16 @@ pub(crate) use arguments::{
     parse_duration, parse_duration_or_zero, rate,
 };
 pub(crate) use document::{Document, Ending, FailureCount, KIND, Results, Server};
+pub(crate) use join::join;
 pub(crate) use keys::{Distribution, KeyFormat};
 pub(crate) use kubernetes::KubernetesArguments;
 pub(crate) use lease::{LeaseArguments, LeaseLoad};
+pub(crate) use limit::Limit;
 pub(crate) use login::LoginArguments;
+pub(crate) use part::Part;
 pub(crate) use plan::{
     End, Files, Kind, OPEN_CLIENTS, Pace, Plan, mixed_options, point_read_options, range_options,
+    txn_mixed_options,
 };
 pub(crate) use process::Process;
 pub(crate) use replay::{LIVE_BYTES, ReplayArguments, ReplayLoad, WRITTEN_BYTES};

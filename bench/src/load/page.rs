@@ -15,7 +15,8 @@ pub(super) fn page(document: &Document) -> Page {
     let summary = document.summary();
     let per_second = units::rounded(results.per_second);
     let failed = document.failed();
-    let mut reasons = Vec::new();
+    let search = document.search.as_ref();
+    let mut reasons = Vec::from_iter(search.map(|search| search.conclusion()));
     reasons.extend(document.error_text());
     let warnings = document.warnings();
     reasons.extend(warnings.clone());
@@ -24,7 +25,8 @@ pub(super) fn page(document: &Document) -> Page {
         reasons.push(format!("{} {requests} failed", units::number(failed as f64)));
     }
     let is_interrupted = document.ending == Ending::Interrupted && results.wrong == 0;
-    let tone = if document.error_text().is_some() && !is_interrupted {
+    let is_missed = search.is_some_and(|search| search.rate.is_none());
+    let tone = if (document.error_text().is_some() || is_missed) && !is_interrupted {
         Tone::Bad
     } else if is_interrupted || failed > 0 || !warnings.is_empty() {
         Tone::Warn
@@ -58,6 +60,7 @@ pub(super) fn page(document: &Document) -> Page {
     }
     facts.push(Fact::new("client machine", machine(document)));
     let mut sections = vec![latencies(document), over_time(document)];
+    sections.extend(search.map(|search| Section::new("search", "Steps of the search").with(search.table())));
     sections.extend(failures(document));
     Page {
         title: format!("{} at {}", load.name, document.server.endpoints.join(", ")),

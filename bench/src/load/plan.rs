@@ -1,17 +1,20 @@
 //! The validated command line of a load.
 
 use std::fmt::Display;
+use std::hash::{BuildHasher, RandomState};
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use measure::{check_outputs, note};
 
-use super::arguments::{LoadArguments, MixedArguments, RangeArguments, ReadArguments};
+use super::arguments::{LoadArguments, MixedArguments, RangeArguments, ReadArguments, TxnMixedArguments};
 use super::keys::{Distribution, KeyFormat};
 use super::kubernetes::Cluster;
 use super::lease::LeaseLoad;
+use super::part::{Part, time_until};
 use super::process::Process;
 use super::replay::ReplayLoad;
+use super::search;
 use super::snapshot::{SnapshotArguments, SnapshotLoad};
 use super::stm::{Isolation, StmArguments, StmLoad};
 use super::values::ValueSizes;
@@ -133,6 +136,7 @@ impl Kind {
         if let Some(options) = options {
             let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).escape_debug().to_string();
             match &options.fixed {
+                Some((key, end)) if *key == [0] && *end == [0] => parts.push("all keys".to_owned()),
                 Some((key, end)) if end.is_empty() => parts.push(format!("key {}", text(key))),
                 Some((key, end)) => parts.push(format!("keys from {} to {}", text(key), text(end))),
                 None => {}
@@ -175,6 +179,14 @@ impl Kind {
         }
     }
 
+    /// Whether each request is independent of all others, so that the load can be split and repeated.
+    fn has_single_calls(&self) -> bool {
+        matches!(
+            self,
+            Kind::Put | Kind::Range(_) | Kind::TxnPut { .. } | Kind::TxnMixed { .. } | Kind::Mixed { .. }
+        )
+    }
+
     /// The number of puts in one transaction, each of which needs a distinct key.
     fn operations(&self) -> u64 {
         match self {
@@ -213,6 +225,11 @@ pub(crate) struct Plan {
     pub(crate) clients: usize,
     pub(crate) pace: Pace,
     pub(crate) end: End,
+    /// `pace` and `end` are those of all parts together.
+    pub(crate) part: Part,
+    pub(crate) start_at: Option<SystemTime>,
+    /// The bound of a search for the highest rate.
+    pub(crate) max_p99: Option<Duration>,
     pub(crate) warm_up: Duration,
     pub(crate) key_format: KeyFormat,
     pub(crate) key_size: usize,
@@ -241,7 +258,17 @@ impl Plan {
     /// Fails with [`Error::Usage`] if the flags conflict.
     pub(crate) fn new(kind: Kind, arguments: &LoadArguments, fills: bool) -> Result<Plan> {
         let connections = arguments.connections as usize;
-        let pace = match (&kind, arguments.rate) {
+        let part = arguments.part.unwrap_or(Part::WHOLE);
+        if (arguments.find_rate || arguments.part.is_some()) && !kind.has_single_calls() {
+            return usage(
+                "--part and --find-rate need one of the loads put, range, mixed, txn-put and txn-mixed",
+            );
+        }
+        if arguments.total.is_some_and(|total| total < part.count) {
+            return usage(format_args!("--part {part} needs a --total of at least {}", part.count));
+        }
+        arguments.start_at.map(time_until).transpose()?;
+        let pace = match (&kind, arguments.rate.or(arguments.find_rate.then_some(search::FIRST_RATE))) {
             (Kind::Kubernetes(cluster), _) => cluster.pace(),
             (_, Some(per_second)) => Pace::Open { per_second, is_fixed: arguments.fixed },
             (_, None) => Pace::Closed,
@@ -286,6 +313,7 @@ impl Plan {
         }
         let end = match (arguments.total, arguments.duration) {
             (Some(total), _) => End::Total(total),
+            (None, None) if arguments.find_rate => End::After(search::STEP_DURATION),
             (None, duration) => End::After(duration.unwrap_or(DURATION)),
         };
         let files =
@@ -306,13 +334,17 @@ impl Plan {
             clients,
             pace,
             end,
+            part,
+            start_at: arguments.start_at,
+            max_p99: arguments.p99,
             warm_up: arguments.warm_up,
             key_format: arguments.keys,
             key_size,
             key_space,
             distribution: arguments.distribution,
             value_sizes: arguments.value_size,
-            seed: arguments.seed,
+            // Short enough to type, and exact in every reader of JSON.
+            seed: arguments.seed.unwrap_or_else(|| RandomState::new().hash_one(0) >> 32),
             fills,
             checks_other_keys,
             files,
@@ -383,6 +415,11 @@ impl Plan {
         all / self.threads + usize::from(thread < all % self.threads)
     }
 
+    /// The number of a thread among those of all parts.
+    pub(super) fn thread_position(&self, thread: usize) -> usize {
+        self.part.position(thread as u64) as usize
+    }
+
     /// The number of connections, including those for snapshots.
     pub(crate) fn all_connections(&self) -> usize {
         match &self.kind {
@@ -442,4 +479,13 @@ pub(crate) fn point_read_options(arguments: &ReadArguments) -> ReadOptions {
 
 pub(crate) fn mixed_options(arguments: &MixedArguments) -> Result<(f64, ReadOptions)> {
     Ok((arguments.reads / 100.0, range_options(&arguments.range)?))
+}
+
+pub(crate) fn txn_mixed_options(arguments: &TxnMixedArguments) -> Result<(f64, ReadOptions)> {
+    let MixedArguments { reads, range } = &arguments.mixed;
+    if arguments.list || range.key.as_ref().map_or(range.read_flags.limit > 0, String::is_empty) {
+        let fixed = Some((vec![0], vec![0]));
+        return Ok((reads / 100.0, ReadOptions { fixed, ..point_read_options(&range.read_flags) }));
+    }
+    mixed_options(&arguments.mixed)
 }

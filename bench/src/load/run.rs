@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant, SystemTime};
 
-use measure::{Latencies, PauseMonitor, Progress, Stop};
+use measure::{Latencies, PauseMonitor, Progress, Stop, cpu, units};
 
 use super::document::{Document, Ending, ProcessResults};
 use super::driver::{self, Driver, ThreadResult, ThreadShare};
@@ -15,23 +15,27 @@ use super::lease::Leases;
 use super::live::LiveLatencies;
 use super::login::Logins;
 use super::other_keys;
+use super::part::{Part, time_until};
 use super::plan::{End, Files, Kind, Plan};
 use super::process::ProcessMonitor;
 use super::replay::Replay;
 use super::scenario::{Scenario, SingleCalls};
 use super::schedule::{self, Clock};
+use super::search::find_rate;
 use super::snapshot::{self, BackgroundPuts, SnapshotLoad, Streams};
 use super::stats::Stats;
 use super::stm::{self, Stm};
 use super::watching::{Watch, WatchGet, WatchMode};
 use super::workload::{self, RequestSource};
-use crate::client::{Client, find_leader, log_in};
+use crate::activity::ActivityMeter;
+use crate::client::{Client, find_leader, identify_cluster, log_in};
 use crate::document::{Document as _, write_json, write_log, write_page};
 use crate::error::{Error, Result};
-use crate::stages::StageMeter;
 
 /// How often the server's process is sampled.
 const MONITOR_INTERVAL: Duration = Duration::from_millis(500);
+/// How long before `--start-at` the metrics are read.
+const METER_LEAD: Duration = Duration::from_secs(5);
 
 /// Runs the load, prints the results, and writes the requested files.
 ///
@@ -41,18 +45,24 @@ const MONITOR_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) fn run(plan: &Plan) -> Result<()> {
     let stop = Stop::listen()?;
     let mut progress = Progress::new(1);
-    let document = measure_as(Some(plan.kind.name()), plan, &stop, &mut progress)?;
+    let mut measure = |stage: &str, plan: &Plan| measure_as(Some(stage), plan, &stop, &mut progress);
+    let document = match plan.max_p99 {
+        Some(bound) => find_rate(plan, bound, measure)?,
+        None => measure(plan.kind.name(), plan)?,
+    };
     drop(progress);
     document.print();
     let Files { json, html, hdr } = &plan.files;
     json.as_deref().map_or(Ok(()), |path| write_json(&document, path))?;
     html.as_deref().map_or(Ok(()), |path| write_page(&document, path))?;
     hdr.as_deref().map_or(Ok(()), |path| write_log(&document, path))?;
+    let missed =
+        document.search.as_ref().filter(|search| search.rate.is_none()).map(|search| search.conclusion());
     match document.error_text() {
         _ if document.ending == Ending::Interrupted => Err(Error::Interrupted),
         Some(error_text) if document.lost_a_server() => Err(Error::ServerLost(error_text)),
         Some(error_text) => Err(Error::Runtime(error_text)),
-        None => document.failure_text().map_or(Ok(()), |text| Err(Error::Runtime(text))),
+        None => document.failure_text().or(missed).map_or(Ok(()), |text| Err(Error::Runtime(text))),
     }
 }
 
@@ -82,23 +92,36 @@ fn measure_as(stage: Option<&str>, plan: &Plan, stop: &Stop, progress: &mut Prog
         Kind::Snapshot(_) => snapshot::probe(&plan.target)?,
         _ => {}
     }
-    // The callers of `measure` count the server's CPU time around this call, so they read its metrics themselves.
-    let meter = stage.and_then(|_| StageMeter::start(&plan.target));
+    let cluster = (plan.part != Part::WHOLE).then(|| identify_cluster(&plan.target)).transpose()?;
     if let Some(stage) = stage {
         progress.stage(stage);
     }
-    let pause_monitor = PauseMonitor::start();
-    let all = load(&plan, stop, progress)?;
-    let pauses = Some(pause_monitor.pauses()).filter(|pauses| pauses.warning().is_some());
+    let (mut meter, mut pause_monitor) = (None, None);
+    let all = load(&plan, stop, progress, |progress| {
+        if let Some(wait) = plan.start_at.map(time_until).transpose()? {
+            progress.note(&format!("starts in {}", units::seconds(wait.as_secs_f64())));
+            stop.sleep(wait.saturating_sub(METER_LEAD))?;
+        }
+        // The callers of `measure` count the server's CPU time around it, so they read its metrics themselves.
+        meter = stage.and_then(|_| ActivityMeter::start(&plan.target));
+        if let Some(start) = plan.start_at {
+            stop.sleep(time_until(start)?)?;
+        }
+        pause_monitor = Some(PauseMonitor::start());
+        Ok(())
+    })?;
+    let pauses = pause_monitor.map(|monitor| monitor.pauses()).filter(|pauses| pauses.warning().is_some());
     let LoadResult { stats, ending, cpu, process, started } = all;
-    let stages = meter.filter(|_| ending == driver::Ending::Done).and_then(StageMeter::finish);
+    let meter = meter.filter(|_| ending == driver::Ending::Done);
     let verified = match &plan.kind {
         Kind::Stm(load) if load.verify && !matches!(ending, driver::Ending::Lost(_)) => {
             Some(stm::verify(&plan, *load, &stats)?)
         }
         _ => None,
     };
-    let process = process.map(|process| ProcessResults::new(&process, stats.successes() + stats.failed()));
+    // The server also worked for the other parts.
+    let requests = (stats.successes() + stats.failed()) * plan.part.count;
+    let process = process.map(|process| ProcessResults::new(&process, requests));
     let ending = match ending {
         driver::Ending::Done => Ending::Complete,
         driver::Ending::Interrupted => Ending::Interrupted,
@@ -106,8 +129,9 @@ fn measure_as(stage: Option<&str>, plan: &Plan, stop: &Stop, progress: &mut Prog
     };
     let mut document = Document::new(&plan, version, started, ending, &stats, cpu, process);
     document.results.verified = verified;
-    document.results.stages = stages;
+    document.load.cluster = cluster;
     document.pauses = pauses;
+    document.explain(meter);
     Ok(document)
 }
 
@@ -125,7 +149,13 @@ enum ThreadMessage {
     ThreadResult(Box<Result<ThreadResult>>),
 }
 
-fn load(plan: &Plan, stop: &Stop, progress: &mut Progress) -> Result<LoadResult> {
+/// Calls `before_start` when all threads are ready.
+fn load(
+    plan: &Plan,
+    stop: &Stop,
+    progress: &mut Progress,
+    before_start: impl FnOnce(&mut Progress) -> Result<()>,
+) -> Result<LoadResult> {
     let (sender, receiver) = channel::<ThreadMessage>();
     let counter = Arc::new(AtomicU64::new(0));
     let shown: Vec<LiveLatencies> = (0..plan.threads).map(|_| LiveLatencies::new()).collect();
@@ -150,6 +180,7 @@ fn load(plan: &Plan, stop: &Stop, progress: &mut Progress) -> Result<LoadResult>
                 Err(_) => return Err(thread_exited()),
             }
         }
+        before_start(progress)?;
         // Without a warm-up the first request is measured, so sample the server before it.
         let process = plan.process.and_then(|process| ProcessMonitor::new(process, plan.warm_up.is_zero()));
         let begin = Instant::now();
@@ -214,7 +245,7 @@ fn monitor(
 fn show(plan: &Plan, clock: Clock, shown: &[LiveLatencies], seen: &mut Latencies, progress: &mut Progress) {
     shown.iter().for_each(|live| live.collect(seen));
     let share = match plan.end {
-        End::Total(total) => seen.count() as f64 / total as f64,
+        End::Total(total) => seen.count() as f64 / plan.part.share(total) as f64,
         End::After(duration) => clock.begin.elapsed().as_secs_f64() / (plan.warm_up + duration).as_secs_f64(),
     };
     match seen.count() {
@@ -253,10 +284,15 @@ fn thread(
     target.endpoints.rotate_left(before % endpoints);
     let mut client = Client::connect(&target, connections)?;
     let end = match plan.end {
-        End::Total(total) => End::Total(share(total as usize) as u64),
+        End::Total(total) => End::Total(share(plan.part.share(total) as usize) as u64),
         after @ End::After(_) => after,
     };
-    let arrivals = schedule::arrivals(plan.pace, plan.seed, threads, number);
+    let arrivals = schedule::arrivals(
+        plan.pace,
+        plan.seed,
+        threads * plan.part.count as usize,
+        plan.thread_position(number),
+    );
     let clients = share(plan.clients);
     let part = ThreadShare { clients, end, arrivals };
     let source = || RequestSource::new(plan, number, counter);
@@ -337,7 +373,17 @@ fn drive<W: Scenario>(
     stop: &Stop,
     shown: &LiveLatencies,
 ) -> Result<ThreadResult> {
-    Driver::new(client, scenario, part, clock).run(stop, shown)
+    with_usage(|| Driver::new(client, scenario, part, clock).run(stop, shown))
+}
+
+/// Adds to the result of `run` how busy this thread was.
+fn with_usage(run: impl FnOnce() -> Result<ThreadResult>) -> Result<ThreadResult> {
+    let (began, ran, waited) = (Instant::now(), cpu::of_thread(), cpu::wait_of_thread());
+    let mut result = run()?;
+    let share = |now: Duration, before| now.saturating_sub(before).div_duration_f64(began.elapsed());
+    result.stats.usage.running = share(cpu::of_thread(), ran);
+    result.stats.usage.waiting = share(cpu::wait_of_thread(), waited);
+    Ok(result)
 }
 
 fn read_snapshots(
@@ -349,5 +395,5 @@ fn read_snapshots(
 ) -> Result<ThreadResult> {
     let mut client = Client::connect(&plan.target, load.streams)?;
     let clock = ready()?;
-    Streams::new(&mut client, load, plan.end, clock).run(stop, shown)
+    with_usage(|| Streams::new(&mut client, load, plan.end, clock).run(stop, shown))
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use measure::{Latencies, Timeline};
 
+use super::limit::ThreadUsage;
 use super::live::LiveLatencies;
 
 /// Failures are counted by message. This limits the distinct messages, which the server controls.
@@ -34,6 +35,8 @@ pub(crate) struct Stats {
     /// The counters specific to this load, by name.
     pub(crate) counts: BTreeMap<&'static str, u64>,
     pub(crate) streamed: Option<Streamed>,
+    /// That of the busiest thread.
+    pub(crate) usage: ThreadUsage,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -57,6 +60,7 @@ impl Stats {
             before: BTreeMap::new(),
             counts: BTreeMap::new(),
             streamed: None,
+            usage: ThreadUsage::default(),
         }
     }
 
@@ -119,6 +123,7 @@ impl Stats {
         for (text, count) in &other.failures {
             self.add_failures(text, *count);
         }
+        self.usage = self.usage.busier(other.usage);
         self.wrong += other.wrong;
         self.lost_connections += other.lost_connections;
         self.duration = self.duration.max(other.duration);

@@ -4,6 +4,7 @@ use measure::{Align, Latencies, Table, print_line, units};
 
 use super::document::{Count, Document, Results, Settings, Verified};
 use super::plan::Kind;
+use crate::activity::Activity;
 
 /// A table with one row per kind of request and one column per percentile.
 pub(super) fn latencies(results: &Results) -> Table {
@@ -65,6 +66,10 @@ pub(super) fn process(document: &Document) -> Option<String> {
 /// One line for each result that is specific to the load.
 pub(super) fn others(results: &Results) -> Vec<String> {
     let mut lines = Vec::new();
+    if let Some(limit) = &results.limit {
+        lines.push(format!("limit: {}", limit.text));
+        lines.push(format!("compression: {}", Activity::compression(results.member.as_ref())));
+    }
     if let Some(stages) = &results.stages {
         lines.push(format!("serial CPU per write: {}", stages.times()));
         lines.push(format!("writes: {}", stages.limit()));
@@ -99,10 +104,11 @@ pub(super) fn others(results: &Results) -> Vec<String> {
 
 /// A one-line summary of the load generator's CPU cost.
 pub(super) fn client(document: &Document) -> String {
-    let Settings { client, threads, .. } = &document.load;
+    let Settings { client, threads, seed, joined_parts, .. } = &document.load;
+    let seed = if joined_parts.is_some() { String::new() } else { format!(", seed {seed}") };
     let plural = if *threads == 1 { "" } else { "s" };
     format!(
-        "{client}, {threads} thread{plural}, {} of CPU {}",
+        "{client}, {threads} thread{plural}, {} of CPU {}{seed}",
         units::micros(document.results.client_cpu_us),
         document.load.per_unit()
     )
@@ -110,6 +116,9 @@ pub(super) fn client(document: &Document) -> String {
 
 pub(super) fn print(document: &Document) {
     let results = &document.results;
+    if let Some(search) = &document.search {
+        print_line(format_args!("{}\n\n{}\n", search.table(), search.conclusion()));
+    }
     print_line(describe(&document.load));
     print_line(format_args!(
         "server {} at {}",

@@ -101,7 +101,7 @@ impl Document {
         };
         format!(
             "check {} (load {load}): {pace} from {clients} clients, keys of {key_bytes} bytes plus a prefix, values \
-             of {value_bytes} bytes",
+             of {value_bytes} bytes, all zeros, which compress",
             self.kind
         )
     }

@@ -341,7 +341,9 @@ mod long {
             crate::measured(compare_for("200ms", dir.path(), &graven, &graven, &more), 0);
         assert_eq!(document["settings"]["key_space"], 5_000_000);
         assert!(document["servers"][0]["loads"][0]["compactions"].is_number(), "{document}");
-        assert!(text(&output.stdout).contains("worst 10 s, of the first"));
+        let shown = text(&output.stdout);
+        assert!(shown.contains("compactions") && !shown.contains("worst 10 s"), "{shown}");
+        assert!(shown.contains("| limit") && shown.contains(" to 1 in the log"), "{shown}");
         assert_rejected(dir.path(), &graven, &graven, &["--loads", "sustained,put"], "needs an empty store");
     }
 

@@ -29,6 +29,8 @@ pub(crate) fn fields(document: &Value) -> String {
     walk(document, "", &mut found);
     // Only a run on a busy machine has these.
     found.retain(|field| !field.starts_with(".pauses."));
+    // The recorded documents lack these optional fields.
+    found.retain(|field| !field.starts_with(".results.limit.") && !field.starts_with(".results.generator."));
     found.sort();
     found.dedup();
     found.join("\n") + "\n"

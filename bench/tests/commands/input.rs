@@ -185,6 +185,18 @@ fn rejects_conflicting_options() {
         (&["snapshot", "--puts", "9", "--total", "9"], "give --duration"),
         (&["snapshot", "--puts", "9", "--duration", "2s"], "give a longer --duration"),
         (&["snapshot", "--threads", "2", "--connections", "2"], "leave it out"),
+        (&["put", "--rate", "-5"], "'-5' for '--rate"),
+        (&["put", "--duration", "-5s"], "'-5s' for '--duration"),
+        (&["put", "--part", "0/4"], "such as 2/4"),
+        (&["put", "--part", "5/4"], "such as 2/4"),
+        (&["put", "--part", "1/4", "--total", "3"], "a --total of at least 4"),
+        (&["watch", "--part", "1/2"], "need one of the loads"),
+        (&["put", "--start-at", "12:00"], "with its zone"),
+        (&["put", "--start-at", "2001-01-01T00:00:00+02:00"], "--start-at passed"),
+        (&["put", "--start-at", "1900000000000"], "more than an hour away"),
+        (&["put", "--find-rate"], "--p99"),
+        (&["put", "--p99", "1ms"], "--find-rate"),
+        (&["put", "--find-rate", "--p99", "1ms", "--part", "1/2"], "cannot be used with"),
         (&["put", "--json", missing], "give a file that can be written"),
     ];
     for (arguments, fragment) in cases {

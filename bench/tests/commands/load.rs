@@ -4,7 +4,7 @@ use serde_json::Value;
 use test_support::{memory_dir, poll};
 
 use crate::fake::{Fake, Faults};
-use crate::{command, failures, in_parallel, interrupt_load, load, measured, rejected, text};
+use crate::{command, failures, in_parallel, interrupt_load, load, load_line, measured, rejected, text};
 
 fn micros(document: &Value, which: &str) -> f64 {
     document["results"]["latency"][which].as_f64().unwrap()
@@ -212,9 +212,25 @@ fn runs_the_commands_of_etcds_manual() {
         measured(command(&line.split(' ').collect::<Vec<_>>()), 0);
     }
     assert_eq!((leader.request_count(), follower.request_count()), (20, 0));
-    assert_eq!(leader.keys(), (0..10).map(|number| format!("{number:08}")).collect::<Vec<_>>());
+    assert_eq!(leader.keys(), ["00000000"], "the default of etcd's benchmark is one key");
     let message = rejected(&["put", "--target-leader", "--endpoints", &follower.address.to_string()]);
     assert!(message.contains("none of --endpoints is the leader"), "{message}");
+}
+
+#[test]
+fn the_reads_of_etcds_txn_mixed_list_the_store() {
+    let fake = Fake::start(Faults::default());
+    fake.put("another");
+    // The first line is that of etcd's rw-heatmaps, with its empty KEY.
+    for (line, limit) in [
+        ("txn-mixed  --conns=2 --clients=2 --rw-ratio .1250 --limit 100 --val-size 256", 100),
+        ("txn-mixed ignored", 1000),
+        ("txn-mixed --reads 90 --limit 7", 7),
+    ] {
+        let (document, _) = measured(load_line(&fake, &format!("{line} --total 50")), 0);
+        assert!(document["load"]["details"].as_str().unwrap().ends_with(&format!("all keys, limit {limit}")));
+        assert!(document["results"]["counts"].is_null(), "every read finds a key: {line}");
+    }
 }
 
 /// Scripts that pass `--client` keep working, and get a warning that it has no effect.

@@ -11,9 +11,11 @@ mod golden;
 mod input;
 mod kubernetes;
 mod lease;
+mod limits;
 mod load;
 mod member_disks;
 mod other_keys;
+mod parts;
 mod presets;
 mod replay;
 mod report;
@@ -39,15 +41,22 @@ fn command(arguments: &[&str]) -> Command {
     command
 }
 
-/// A load against `fake`, without warm-up.
+/// A load against `fake`, without warm-up and with a fixed seed.
 fn load(fake: &Fake, arguments: &[&str]) -> Command {
     let mut command = command(arguments);
     let scheme = if fake.cacert.is_some() { "https" } else { "http" };
     command.args(["--warm-up", "0", "--endpoints", &format!("{scheme}://{}", fake.address)]);
+    if !arguments.contains(&"--seed") {
+        command.arg("--seed=1");
+    }
     if let Some(cacert) = &fake.cacert {
         command.arg("--cacert").arg(cacert);
     }
     command
+}
+
+fn load_line(fake: &Fake, line: &str) -> Command {
+    load(fake, &Vec::from_iter(line.split(' ')))
 }
 
 fn text(bytes: &[u8]) -> String {

@@ -1,11 +1,7 @@
 //! No load writes among the keys of an application, unless it is told to.
 
 use crate::fake::{Fake, Faults};
-use crate::{assert_error, load, measured};
-
-fn run(fake: &Fake, line: &str) -> std::process::Command {
-    load(fake, &line.split(' ').collect::<Vec<_>>())
-}
+use crate::{assert_error, load_line, measured};
 
 #[test]
 fn every_load_that_writes_rejects_the_store_of_kubernetes() {
@@ -24,14 +20,14 @@ fn every_load_that_writes_rejects_the_store_of_kubernetes() {
         "watch-latency",
         "watch-get --fill",
     ] {
-        let output = run(&fake, &format!("{line} --keys kubernetes")).output().unwrap();
+        let output = load_line(&fake, &format!("{line} --keys kubernetes")).output().unwrap();
         assert_error(&output, "the key \"/registry/namespaces/default\" is not from graven-bench");
         assert_eq!(fake.request_count(), 0, "{line}");
     }
     for line in ["range --keys kubernetes", "lease --keys kubernetes", "put", "put --key-size 8"] {
-        measured(run(&fake, &format!("{line} --total 5")), 0);
+        measured(load_line(&fake, &format!("{line} --total 5")), 0);
     }
-    measured(run(&fake, "put --keys kubernetes --total 5 --allow-other-keys"), 0);
+    measured(load_line(&fake, "put --keys kubernetes --total 5 --allow-other-keys"), 0);
     assert!(fake.keys().iter().any(|key| key.starts_with(b"/registry/pods/")));
 }
 
@@ -44,10 +40,10 @@ fn one_other_key_is_found_among_those_of_earlier_loads() {
     ] {
         let fake = Fake::start(Faults::default());
         let line = format!("put {flags} --total 100");
-        measured(run(&fake, &line), 0);
-        measured(run(&fake, &format!("{line} --key-space 9")), 0);
+        measured(load_line(&fake, &line), 0);
+        measured(load_line(&fake, &format!("{line} --key-space 9")), 0);
         fake.put(other);
-        assert_error(&run(&fake, &line).output().unwrap(), other);
+        assert_error(&load_line(&fake, &line).output().unwrap(), other);
     }
 }
 
@@ -56,5 +52,5 @@ fn the_check_reads_beyond_its_first_page() {
     let fake = Fake::start(Faults::default());
     (0..50_001).for_each(|number| fake.put(&format!("key-{number:012}")));
     fake.put("key-of-an-application");
-    assert_error(&run(&fake, "put --total 1").output().unwrap(), "key-of-an-application");
+    assert_error(&load_line(&fake, "put --total 1").output().unwrap(), "key-of-an-application");
 }

@@ -71,7 +71,7 @@ impl Store {
     }
 
     fn replay(&self, file: &Path, copies: &str, clients: &str) {
-        let mut replay = command(&["replay", "--endpoints", &self.endpoint]);
+        let mut replay = command(&["replay", "--seed=1", "--endpoints", &self.endpoint]);
         replay.args(["--copies", copies, "--clients", clients]).arg(file);
         measured(replay, 0);
     }

@@ -182,6 +182,22 @@ def check_manual() -> None:
         render(yaml.safe_load(block))
 
 
+def check_job(default: Objects) -> None:
+    """The Job that qualifies a volume runs once, with a member's image, privileges and size of volume."""
+    job = yaml.safe_load((REPOSITORY / "tools/package/check-volume.yaml").read_text())
+    kubernetes_validate.validate(job, KUBERNETES, strict=True)
+    members = only(default, "StatefulSet")["spec"]
+    pod, member = job["spec"]["template"]["spec"], members["template"]["spec"]
+    assert (job["spec"]["backoffLimit"], pod["restartPolicy"]) == (0, "Never")
+    assert pod["securityContext"].items() <= member["securityContext"].items()
+    [container], [volume] = pod["containers"], pod["volumes"]
+    for field in ["image", "securityContext"]:
+        assert container[field] == member["containers"][0][field], field
+    assert container["volumeMounts"] == [{"name": volume["name"], "mountPath": container["command"][2]}]
+    claim = volume["ephemeral"]["volumeClaimTemplate"]
+    assert claim["spec"]["resources"] == members["volumeClaimTemplates"][0]["spec"]["resources"]
+
+
 def main() -> None:
     with ThreadPoolExecutor(2) as pool:
         default, everything, single, _ = pool.map(check_valid, VALID)
@@ -189,6 +205,7 @@ def main() -> None:
     check_validator(default)
     check_contents(default, everything, single)
     check_space(default)
+    check_job(default)
     check_manual()
     print(f"manifests: {len(VALID)} sets of values are valid, {len(WRONG)} are rejected with their cause")
 

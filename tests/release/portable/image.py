@@ -24,7 +24,7 @@ from graven_harness.paths import REPOSITORY
 from graven_harness.processes import TIMEOUT, ProcessGroup, free_ports
 from graven_harness.size import skip
 
-MAX_COMPRESSED_BYTES = 30_000_000
+MAX_COMPRESSED_BYTES = 50_000_000
 PATIENT = ["--dial-timeout=60s", "--command-timeout=60s"]
 
 
@@ -104,7 +104,7 @@ def check_build(programs, work):
     assert first.returncode == 0, first.stderr
     archive, copies = Path(first.stdout.strip()), work / "copies"
     copies.mkdir()
-    for name in ["graven", "gravenctl", "gravenutl"]:
+    for name in ["graven", "gravenctl", "gravenutl", "graven-disk", "graven-bench"]:
         shutil.copyfile(programs / name, copies / name)
     build(copies, work / "second", umask=0o077, cwd=work, env=os.environ | {"TZ": "Asia/Tokyo"}, check=True)
     assert (work / "second" / archive.name).read_bytes() == archive.read_bytes(), "the build is not reproducible"
@@ -142,7 +142,7 @@ def check_contents(image, tag):
     assert (image.root / "etc/ssl/certs/ca-certificates.crt").read_text().count("BEGIN CERTIFICATE") > 100
     listed = json.loads((image.root / "usr/share/doc/graven/dependencies.cdx.json").read_text())["components"]
     names = {component["name"] for component in listed}
-    assert names >= {"glibc", "raft", "rustls", "zstd-sys"} and not names & {"shuttle", "protox", "tokio-uring"}
+    assert names >= {"glibc", "hdrhistogram", "raft", "rustls", "zstd-sys"} and not names & {"shuttle", "protox", "tokio-uring"}
     assert all(component["licenses"] for component in listed)
     texts = (image.root / "usr/share/doc/graven/THIRD-PARTY-LICENSES.txt").read_text()
     assert names <= {line.split(" ")[0] for line in texts.splitlines()}
@@ -162,6 +162,8 @@ def check_default_command(image):
     urls = [f"--listen-client-urls={url}", f"--advertise-client-urls={url}", "--listen-peer-urls=http://127.0.0.1:0"]
     with image.member(*image.config["Cmd"], *urls) as member:
         assert output_of(*image.command("etcdctl", *PATIENT, f"--endpoints={url}", "put", "key", "value")) == "OK"
+        load = ["graven-bench", "put", f"--endpoints={url}", "--total=10", "--warm-up=0"]
+        assert "failures: none" in output_of(*image.command(*load))
     assert output_of(*image.command("etcdutl", "version")).startswith("etcdutl version: 3.")
     output_of(*image.command("gravenutl", "check", "default.etcd"))
     if image.uses_runc:
@@ -199,6 +201,17 @@ def check_kubeadm_pod(image, root_image, etcd):
                 assert expected in response.read().decode(), path
 
 
+def check_job(image):
+    """The Job's command gives a verdict, as the image's user on a read-only root, and leaves the volume empty."""
+    job = (REPOSITORY / "tools/package/check-volume.yaml").read_text()
+    volume, image.is_read_only = image.work / "volume/job", True
+    volume.mkdir()
+    volume.chmod(0o777)
+    words = [word.replace("/volume", str(volume)) for word in re.search(r"command: \[(.*)\]", job)[1].split(", ")]
+    ran = subprocess.run(image.command(*words, "--duration=10s"), capture_output=True, text=True, timeout=TIMEOUT)
+    assert "Graven" in ran.stdout and "etcd" in ran.stdout and not list(volume.iterdir()), ran
+
+
 def main():
     programs, etcd = map(Path, sys.argv[1:])
     with tempfile.TemporaryDirectory() as scratch:
@@ -212,6 +225,7 @@ def main():
         check_contents(image, tag)
         check_default_command(image)
         check_kubeadm_pod(image, root_image, etcd)
+        check_job(image)
     print("the image ran with runc" if uses_runc else "the image ran unpacked")
     if not uses_runc:
         skip("the checks of the image's user and of process 1 need runc")

@@ -9,17 +9,16 @@ from pathlib import Path
 from . import machines
 
 # cargo's arguments that select the programs.
-IMAGE_PROGRAMS = ["--package=graven-server", "--package=graven-tools", "--no-default-features", "--features=graven-tools/ctl"]
-ALL_PROGRAMS = ["--package=graven-server", "--package=graven-tools", "--package=graven-bench"]
+PROGRAMS = ["--package=graven-server", "--package=graven-tools", "--package=graven-bench"]
 
 
-def crates(root: Path, arch: str, programs: list[str]) -> list[dict]:
+def crates(root: Path, arch: str) -> list[dict]:
     """The crates from registries. Macros and build scripts are left out, because the programs do not contain them."""
     lock = tomllib.loads((root / "Cargo.lock").read_text())["package"]
     checksums = {(crate["name"], crate["version"]): crate["checksum"] for crate in lock if "checksum" in crate}
     tree = subprocess.check_output(
         ["cargo", "tree", "--quiet", "--locked", "--edges=normal,no-proc-macro", "--prefix=none", "--format={p}|{l}",
-         f"--target={machines.MACHINES[arch][0]}-unknown-linux-gnu", *programs], cwd=root, text=True)
+         f"--target={machines.MACHINES[arch][0]}-unknown-linux-gnu", *PROGRAMS], cwd=root, text=True)
     found = sorted(set(re.findall(r"^(\S+) v([^ |]+).*\|(.*?)(?: \(\*\))?$", tree, re.M)))
     return [
         # Old manifests write `MIT/Apache-2.0`.
@@ -49,11 +48,11 @@ def library(name: str, version: str, licenses: str) -> dict:
     return {"type": "library", "name": name, "version": version, "licenses": [{"expression": licenses}] if licenses else []}
 
 
-def as_cyclonedx(root: Path, version: str, arch: str, programs: list[str]) -> bytes:
+def as_cyclonedx(root: Path, version: str, arch: str) -> bytes:
     return json.dumps({
         "bomFormat": "CycloneDX",
         "specVersion": "1.5",
         "version": 1,
         "metadata": {"component": library("graven", version, "Apache-2.0") | {"type": "application"}},
-        "components": runtime_libraries(root, arch) + crates(root, arch, programs),
+        "components": runtime_libraries(root, arch) + crates(root, arch),
     }, indent=1).encode() + b"\n"

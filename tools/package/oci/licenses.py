@@ -36,8 +36,8 @@ def crate_files(package: dict, rust: Path) -> list[Path]:
     return own or [rust / f"{name}.txt" for name in names]
 
 
-def texts(arch: str, programs: list[str]) -> bytes:
-    """The contents of `FILE`, with each text once. `programs` are cargo's arguments that select them."""
+def texts(arch: str) -> bytes:
+    """The contents of `FILE`, with each text once."""
     def output_of(*command: str) -> str:
         return subprocess.check_output(command, cwd=ROOT, text=True).strip()
 
@@ -47,7 +47,7 @@ def texts(arch: str, programs: list[str]) -> bytes:
     packages = {(package["name"], package["version"]): package for package in json.loads(metadata)["packages"]}
     files = runtime_files(rust) | {
         f"{crate['name']} {crate['version']}": crate_files(packages[crate["name"], crate["version"]], rust)
-        for crate in dependencies.crates(ROOT, arch, programs)
+        for crate in dependencies.crates(ROOT, arch)
     }
     libraries: dict[str, list[str]] = {}
     for library, paths in files.items():

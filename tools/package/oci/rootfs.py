@@ -7,11 +7,11 @@ import tarfile
 import tempfile
 from pathlib import Path, PurePosixPath
 
-from . import dependencies, licenses
+from . import licenses
 from .machines import MACHINES, tool
 
-# Each program, and its link.
-PROGRAMS = {"graven": "etcd", "gravenctl": "etcdctl", "gravenutl": "etcdutl"}
+PROGRAMS = ["graven", "gravenctl", "gravenutl", "graven-disk", "graven-bench"]
+LINKS = {"etcd": "graven", "etcdctl": "gravenctl", "etcdutl": "gravenutl"}
 USER_ID = 65532
 DATA_DIR = "/var/lib/etcd"
 MOZILLA_ROOTS = Path("/usr/share/ca-certificates/mozilla")
@@ -62,12 +62,13 @@ def layer(programs: Path, arch: str, roots: bytes, sbom: bytes, license_text: by
         "etc/ssl/certs/ca-certificates.crt": roots,
         "usr/share/doc/graven/LICENSE": license_text,
         "usr/share/doc/graven/dependencies.cdx.json": sbom,
-        f"usr/share/doc/graven/{licenses.FILE}": licenses.texts(arch, dependencies.IMAGE_PROGRAMS),
+        f"usr/share/doc/graven/{licenses.FILE}": licenses.texts(arch),
     }
     entries = {path: {"mode": 0o644} for path in files}
-    for name, link in PROGRAMS.items():
+    for name in PROGRAMS:
         files[f"usr/local/bin/{name}"] = stripped(programs / name, arch)
         entries[f"usr/local/bin/{name}"] = {"mode": 0o755}
+    for link, name in LINKS.items():
         entries[f"usr/local/bin/{link}"] = {"mode": 0o777, "type": tarfile.SYMTYPE, "linkname": name}
     entries["tmp"] = {"mode": 0o1777, "type": tarfile.DIRTYPE}
     entries[DATA_DIR[1:]] = {"mode": 0o700, "type": tarfile.DIRTYPE, "uid": USER_ID, "gid": USER_ID}

@@ -149,6 +149,7 @@ impl<'a, C: Transport, W: Scenario<C>> Driver<'a, C, W> {
         let mut last_response_at = self.client.now();
         let mut next_show = self.clock.begin + PROGRESS_INTERVAL;
         let mut ending = Ending::Done;
+        let (mut arrived, mut queued) = (0_u64, 0_u64);
         let mut catch_up_by: Option<Instant> = None;
         if let Some(streams) = self.scenario.streams() {
             streams.start(self.client, self.clock);
@@ -164,6 +165,8 @@ impl<'a, C: Transport, W: Scenario<C>> Driver<'a, C, W> {
             }
             while let Some(at) = due.filter(|at| *at <= now) {
                 if self.may_send(at) {
+                    arrived += 1;
+                    queued += u64::from(self.free.is_empty());
                     self.arrive(at);
                     due = arrivals.as_mut().and_then(Iterator::next).map(|at| self.clock.begin + at);
                 } else {
@@ -230,6 +233,7 @@ impl<'a, C: Transport, W: Scenario<C>> Driver<'a, C, W> {
             }
         }
         let cpu = cpu::of_thread().saturating_sub(cpu_before);
+        self.stats.usage.queued = queued as f64 / arrived.max(1) as f64;
         if self.scenario.needs_drain() {
             self.drain(&mut events)?;
         }

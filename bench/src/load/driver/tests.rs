@@ -95,6 +95,7 @@ fn an_open_loop_counts_the_wait_for_a_free_client() {
     for end in [End::After(3 * SECOND), End::Total(3000)] {
         let result = run(10, Some(Arrivals::fixed(1000.0)), end, SECOND);
         assert_eq!((result.stats.successes(), result.stats.failed()), (3000, 0));
+        assert!((0.25..0.3).contains(&result.stats.usage.queued), "{:?}", result.stats.usage);
         let [_, p90, _] = percentiles(&result);
         assert!((700.0..750.0).contains(&p90), "{p90}");
     }

@@ -80,10 +80,11 @@ pub(crate) struct RequestSource {
 impl RequestSource {
     /// For one thread of the plan. All threads share `counter`.
     pub(crate) fn new(plan: &Plan, thread: usize, counter: &Arc<AtomicU64>) -> RequestSource {
-        let random = |purpose| schedule::random(plan.seed, thread, purpose);
+        let random = |purpose| schedule::random(plan.seed, plan.thread_position(thread), purpose);
         RequestSource {
             random: random(RngPurpose::Requests),
-            keys: Keys::new(plan.key_format, plan.key_size, plan.key_space, plan.distribution, counter),
+            keys: Keys::new(plan.key_format, plan.key_size, plan.key_space, plan.distribution, counter)
+                .of_part(plan.part),
             values: Values::new(plan.value_sizes, random(RngPurpose::Values)),
         }
     }

@@ -49,7 +49,7 @@ impl Scratch {
     /// Encodes a `TxnRequest` of puts. The keys are consecutive, because a transaction must not put a key twice.
     fn puts(&mut self, source: &mut RequestSource, operations: u64, message: &mut Vec<u8>) {
         let RequestSource { random, keys, values } = source;
-        let first = keys.number(random);
+        let first = keys.first_of(operations, random);
         for number in first..first + operations {
             keys.write(number, &mut self.name);
             self.request.clear();

@@ -184,6 +184,10 @@ impl Fake {
         self.state.keys.lock().unwrap().keys().cloned().collect()
     }
 
+    pub(crate) fn values(&self) -> Vec<Bytes> {
+        self.state.keys.lock().unwrap().values().map(|kv| kv.value.clone()).collect()
+    }
+
     /// The number of live leases, and of leases ever granted.
     pub(crate) fn leases(&self) -> (usize, u64) {
         self.state.leases.count()

@@ -1,0 +1,92 @@
+//! What a member did during a load, from its metrics before and after.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use text::metric_value;
+
+use crate::client::Target;
+use crate::scrape::read_metrics_within;
+use crate::stages::{APPLIED, StageTotals, Stages};
+
+/// The metrics are optional, so a load does not wait long for them.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The work of one member for all of its clients, including the warm-up.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Activity {
+    pub(crate) cpu_seconds: f64,
+    pub(crate) writes: f64,
+    /// The durable writes of the log, their total time, and their bytes.
+    pub(crate) syncs: f64,
+    pub(crate) sync_seconds: f64,
+    pub(crate) log_bytes: f64,
+    /// The new bytes before compression, divided by those after it.
+    pub(crate) log_compression: Option<f64>,
+    pub(crate) database_compression: Option<f64>,
+}
+
+impl Activity {
+    /// `None` if a page lacks etcd's metrics, or the member has restarted.
+    fn between(before: &str, after: &str) -> Option<Activity> {
+        let growth = |name: &str| {
+            Some(metric_value(after, name)? - metric_value(before, name)?)
+                .filter(|growth| (0.0..f64::INFINITY).contains(growth))
+        };
+        let ratio = |plain, packed| Some(growth(plain)? / growth(packed)?).filter(|ratio| ratio.is_normal());
+        Some(Activity {
+            cpu_seconds: growth("process_cpu_seconds_total")?,
+            writes: growth(APPLIED)?,
+            syncs: growth("etcd_disk_wal_fsync_duration_seconds_count")?,
+            sync_seconds: growth("etcd_disk_wal_fsync_duration_seconds_sum")?,
+            log_bytes: growth("etcd_disk_wal_write_bytes_total").unwrap_or(0.0),
+            log_compression: ratio(
+                "graven_wal_uncompressed_bytes_total",
+                "graven_wal_compressed_bytes_total",
+            ),
+            database_compression: ratio("graven_quota_used_bytes", "graven_db_compressed_bytes"),
+        })
+    }
+
+    /// `5.2 to 1 in the log, 3.1 to 1 in the database`
+    pub(crate) fn compression(activity: Option<&Activity>) -> String {
+        let Some(activity) = activity else { return "unknown without the server's /metrics".to_owned() };
+        match (activity.log_compression, activity.database_compression) {
+            _ if activity.writes == 0.0 => "nothing was written".to_owned(),
+            (None, _) => "the server reports none".to_owned(),
+            (Some(log), None) => format!("{log:.1} to 1 in the log"),
+            (Some(log), Some(stored)) => {
+                format!("{log:.1} to 1 in the log, {stored:.1} to 1 in the database")
+            }
+        }
+    }
+}
+
+/// One member's metrics before a load.
+pub(crate) struct ActivityMeter {
+    member: Target,
+    before: String,
+}
+
+impl ActivityMeter {
+    /// Chooses the leader if it is one of the endpoints, and otherwise the first that has metrics.
+    pub(crate) fn start(target: &Target) -> Option<ActivityMeter> {
+        let mut first = None;
+        for endpoint in &target.endpoints {
+            let member = Target { endpoints: vec![endpoint.clone()], ..target.clone() };
+            let Ok(before) = read_metrics_within(&member, TIMEOUT) else { continue };
+            match metric_value(&before, "etcd_server_is_leader") {
+                Some(0.0) => first = first.or(Some(ActivityMeter { member, before })),
+                Some(_) => return Some(ActivityMeter { member, before }),
+                None => {}
+            }
+        }
+        first
+    }
+
+    pub(crate) fn finish(self) -> (Option<Activity>, Option<Stages>) {
+        let after = read_metrics_within(&self.member, TIMEOUT).unwrap_or_default();
+        let totals = StageTotals::parse(&after).zip(StageTotals::parse(&self.before));
+        (Activity::between(&self.before, &after), totals.and_then(|(after, before)| after.since(&before)))
+    }
+}
