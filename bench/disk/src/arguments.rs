@@ -2,7 +2,7 @@
 
 use clap::{Parser, Subcommand};
 
-use super::{check, cluster, compare, predict, qualify, recipes, report, size, watch};
+use super::{check, cluster, compare, endure, predict, qualify, recipes, report, size, watch};
 
 /// Measures whether a disk is fast enough for a control plane.
 #[derive(Parser)]
@@ -28,6 +28,9 @@ pub(crate) enum Command {
     /// Measures the disk in detail for a few minutes, and gives the same verdict as check.
     #[command(after_help = qualify::phases_help() + "\n" + EXIT_CODES)]
     Qualify(Box<qualify::QualifyArguments>),
+    /// Writes past the disk's cache or credit, judges the steady state, and estimates the wear.
+    #[command(after_help = EXIT_CODES)]
+    Endure(Box<endure::Arguments>),
     /// Reports whether the byte rates and random reads of the disk suit a store of a given size.
     Size(size::Arguments),
     /// Tests whether a sync really makes data durable.

@@ -1,6 +1,7 @@
 //! `graven-disk`: measures whether a disk is fast enough for a control plane.
 //!
-//! `check` gives a `verdict` in a minute, or judges the `saved` results of other programs.
+//! `check` gives a `verdict` in a minute, or judges the `saved` results of other programs. `endure` gives it after
+//! the disk has used up its cache or credit, and adds the results in `endurance`.
 //!
 //! `qualify` runs the phases listed in `qualify/phases.rs` and stores their results in one `document`, from which
 //! `report` and `compare` derive tables and HTML pages. `cluster` predicts a cluster's latencies from several
@@ -19,6 +20,8 @@ mod commit;
 mod compare;
 mod disturb;
 mod document;
+mod endurance;
+mod endure;
 mod environment;
 mod matrix;
 mod neighbors;
@@ -56,6 +59,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let result = match cli.command {
         Command::Check(arguments) => check::run(&arguments),
         Command::Qualify(arguments) => qualify::run(&arguments),
+        Command::Endure(arguments) => endure::run(&arguments),
         Command::Size(arguments) => size::run(&arguments),
         Command::Honesty(arguments) => honesty::run(&arguments, document::FORMAT).map(Outcome::from),
         Command::Watch(arguments) => watch::run(&arguments),

@@ -10,7 +10,7 @@ use measure::{Error, Result, check_outputs_beside, hdr_log, print_line};
 
 use super::document::Document;
 use super::outcome::Outcome;
-use super::{commit, disturb, environment, matrix, overtime, predict, recipes, verdict};
+use super::{commit, disturb, endurance, environment, matrix, overtime, predict, recipes, verdict};
 
 /// Options of `graven-disk report`.
 #[derive(Args, Clone, Debug)]
@@ -67,6 +67,7 @@ pub(crate) fn show(document: &Document) {
         print_line("A quick run: this is a smoke test, and its results are not reliable.\n");
     }
     let tables = [
+        document.endurance.as_ref().map(endurance::lines),
         document.environment.as_ref().map(environment::table),
         document.matrix.as_ref().map(matrix::table),
         document.recipes.as_ref().map(recipes::table),
@@ -98,6 +99,7 @@ fn page(document: &Document) -> Page {
         ..Page::default()
     };
     let sections = [
+        document.endurance.as_ref().map(endurance::section),
         document.verdict.as_ref().map(|found| verdict::section(document, found)),
         document.environment.as_ref().map(environment::section),
         document.matrix.as_ref().map(matrix::section),

@@ -15,6 +15,7 @@ pub(crate) use verdict::{Fitness, Judgment, Requirement, Size, Timeouts, Verdict
 
 use super::commit::Commit;
 use super::disturb::Disturbance;
+use super::endurance::Endurance;
 use super::environment::Environment;
 use super::matrix::Matrix;
 use super::overtime::OverTime;
@@ -31,6 +32,7 @@ pub(crate) enum Kind {
     #[default]
     Qualify,
     Check,
+    Endure,
 }
 
 /// How a run ended. Intermediate reports are written as `Unfinished`, because a killed process cannot update them.
@@ -85,6 +87,8 @@ pub(crate) struct Document {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) prediction: Option<Prediction>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) endurance: Option<Endurance>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) check: Option<Measurement>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) verdict: Option<Verdict>,
@@ -116,7 +120,7 @@ impl Document {
     /// Reads a file written by [`Document::write`].
     pub(crate) fn read(path: &Path) -> Result<Document> {
         let saved = FORMAT.read(path)?;
-        if let Some(kind) = saved.kind().filter(|kind| !["qualify", "check"].contains(kind)) {
+        if let Some(kind) = saved.kind().filter(|kind| !["qualify", "check", "endure"].contains(kind)) {
             let name = path.display();
             return Err(Error::Usage(format!("{name} is a report of {kind}: give one of qualify --json")));
         }

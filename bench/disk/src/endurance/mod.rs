@@ -108,7 +108,8 @@ impl Level {
         });
         let since = fall.map_or(0.0, |at| at.seconds);
         let start = |number: usize| window + number as f64 * round;
-        let steady = since <= window && is_steady(std::array::from_fn(|n| rate(samples, start(n), start(n + 1))));
+        let steady =
+            since <= window && is_steady(std::array::from_fn(|n| rate(samples, start(n), start(n + 1))));
         Level { writes_per_second: rate(samples, since.max(window), end), steady, fall }
     }
 }

@@ -8,14 +8,16 @@ use super::{Endurance, Level, Load, LoadResult, Recovery, Sample, Wear, last};
 const MAX_POINTS: usize = 200;
 
 pub(crate) fn lines(endurance: &Endurance) -> String {
-    let loads = endurance.loads.iter().map(|one| format!("{}:\n  {}\n", one.title(), one.findings().join("\n  ")));
+    let loads =
+        endurance.loads.iter().map(|one| format!("{}:\n  {}\n", one.title(), one.findings().join("\n  ")));
     loads.chain(endurance.wear.iter().map(|wear| wear.text() + "\n")).collect()
 }
 
 pub(crate) fn section(endurance: &Endurance) -> Section {
     let mut section = Section::new("endurance", "Sustained writes and wear");
     for result in &endurance.loads {
-        section = section.with(Figure::new(result.title(), result.plot()).caption(result.findings().join(" ")));
+        section =
+            section.with(Figure::new(result.title(), result.plot()).caption(result.findings().join(" ")));
     }
     section.blocks.extend(endurance.wear.iter().map(|wear| Block::Text(wear.text())));
     section
@@ -41,12 +43,18 @@ impl LoadResult {
         }
         let until = |at: Sample| format!("{} ({})", self.amount(at.writes), seconds(at.seconds));
         let mut findings = vec![match fall {
-            Some(at) => format!("The rate fell after {} at {}/s.", until(at), self.amount(at.writes / at.seconds)),
-            None => format!("The rate did not fall within {}. A cache or a credit may be larger.", until(end)),
+            Some(at) => {
+                format!("The rate fell after {} at {}/s.", until(at), self.amount(at.writes / at.seconds))
+            }
+            None => {
+                format!("The rate did not fall within {}. A cache or a credit may be larger.", until(end))
+            }
         }];
         findings.push(match steady {
             true => format!("Steady state: {rate}/s."),
-            false => format!("No steady state; {rate}/s at the end. Give a larger --write, --max-time or --round."),
+            false => {
+                format!("No steady state; {rate}/s at the end. Give a larger --write, --max-time or --round.")
+            }
         });
         let missing = || "The recovery was not measured.".to_owned();
         findings.extend(fall.map(|_| self.recovery.map_or_else(missing, Recovery::text)));
@@ -57,11 +65,13 @@ impl LoadResult {
         let is_large = last(&self.samples).writes * self.load.write_bytes() as f64 > 4e9;
         let (unit, unit_bytes) = if is_large { ("GiB", 1 << 30) } else { ("MiB", 1 << 20) };
         let written = |at: Sample| at.writes * self.load.write_bytes() as f64 / f64::from(unit_bytes);
-        let [mut mean, mut longest] = ["mean", "longest"].map(|name| Line { name: name.into(), points: Vec::new() });
+        let [mut mean, mut longest] =
+            ["mean", "longest"].map(|name| Line { name: name.into(), points: Vec::new() });
         let mut before = Sample::default();
         for group in self.samples.chunks(self.samples.len().div_ceil(MAX_POINTS).max(1)) {
             let (end, x) = (last(group), written(before));
-            mean.points.push((x, (end.latency_sum_us - before.latency_sum_us) / (end.writes - before.writes)));
+            mean.points
+                .push((x, (end.latency_sum_us - before.latency_sum_us) / (end.writes - before.writes)));
             longest.points.push((x, group.iter().map(|sample| sample.longest_us).fold(0.0, f64::max)));
             before = end;
         }

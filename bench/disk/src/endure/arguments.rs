@@ -50,16 +50,28 @@ pub(crate) struct Arguments {
 
 fn size(text: &str) -> Result<u64, String> {
     let binary = |bits| 2f64.powi(bits);
-    let units = [("MiB", binary(20)), ("GiB", binary(30)), ("TiB", binary(40)), ("MB", 1e6), ("GB", 1e9), ("TB", 1e12)];
+    let units = [
+        ("MiB", binary(20)),
+        ("GiB", binary(30)),
+        ("TiB", binary(40)),
+        ("MB", 1e6),
+        ("GB", 1e9),
+        ("TB", 1e12),
+    ];
     let bytes = scaled(text, &units).filter(|bytes| (binary(22)..=binary(50)).contains(bytes));
-    bytes.map(|bytes| bytes as u64).ok_or_else(|| "give a size from 4MiB to 1024TiB, such as 200GiB".to_owned())
+    bytes
+        .map(|bytes| bytes as u64)
+        .ok_or_else(|| "give a size from 4MiB to 1024TiB, such as 200GiB".to_owned())
 }
 
 fn terabytes(text: &str) -> Result<f64, String> {
-    let found = scaled(text, &[("TB", 1.0), ("PB", 1e3), ("", 1.0)]).filter(|found| (0.1..=1e7).contains(found));
+    let found =
+        scaled(text, &[("TB", 1.0), ("PB", 1e3), ("", 1.0)]).filter(|found| (0.1..=1e7).contains(found));
     found.ok_or_else(|| "give the terabytes of the data sheet, such as 600".to_owned())
 }
 
 fn scaled(text: &str, units: &[(&str, f64)]) -> Option<f64> {
-    units.iter().find_map(|(unit, factor)| Some(text.strip_suffix(unit)?.trim().parse::<f64>().ok()? * factor))
+    units
+        .iter()
+        .find_map(|(unit, factor)| Some(text.strip_suffix(unit)?.trim().parse::<f64>().ok()? * factor))
 }

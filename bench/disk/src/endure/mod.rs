@@ -55,7 +55,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
 
 fn wear(measurement: &Measurement, program: Program, tbw: Option<f64>) -> Wear {
     let figures = measurement.of(program);
-    let gigabytes_per_day = figures.device_bytes_per_second.unwrap_or(figures.bytes_per_second) * 86_400.0 / 1e9;
+    let gigabytes_per_day =
+        figures.device_bytes_per_second.unwrap_or(figures.bytes_per_second) * 86_400.0 / 1e9;
     Wear {
         program: program.name().to_owned(),
         gigabytes_per_day,
@@ -87,10 +88,14 @@ impl Session<'_> {
         let (cost, budget) = (check.cost(), bytes(*write));
         if *write < cost.written + MIN_LOAD_BYTES {
             let least = (cost.written + MIN_LOAD_BYTES).div_ceil(1 << 20);
-            return Err(Error::Usage(format!("--write {budget} is too little for a verdict: give {least}MiB or more")));
+            return Err(Error::Usage(format!(
+                "--write {budget} is too little for a verdict: give {least}MiB or more"
+            )));
         }
         if *max_time / 5 < *round {
-            return Err(Error::Usage("a steady state takes five times --round: give a longer --max-time".to_owned()));
+            return Err(Error::Usage(
+                "a steady state takes five times --round: give a longer --max-time".to_owned(),
+            ));
         }
         // This comes first, because it frees the space that a killed run has left.
         let (stop, work) = (Stop::listen()?, WorkDir::create(dir, OWNER)?);
@@ -145,7 +150,12 @@ impl Session<'_> {
     }
 
     /// `None` if the budget ends before the rest.
-    fn recovery(&self, writers: &mut Writers<'_>, fall: Sample, steady_rate: f64) -> Result<Option<Recovery>> {
+    fn recovery(
+        &self,
+        writers: &mut Writers<'_>,
+        fall: Sample,
+        steady_rate: f64,
+    ) -> Result<Option<Recovery>> {
         let is_slow = |samples: &[Sample]| {
             let (end, round) = (last(samples).seconds, self.arguments.round.as_secs_f64());
             end >= round && rate(samples, end - round, end) < MIN_FALL * steady_rate
@@ -158,7 +168,11 @@ impl Session<'_> {
         self.rest()?;
         self.write("recovery", writers, &mut after, is_slow)?;
         let share = (last(&after).credit(steady_rate) / fall.credit(steady_rate)).clamp(0.0, 1.0);
-        Ok(Some(Recovery { rest_seconds: self.arguments.rest.as_secs_f64(), share, complete: is_slow(&after) }))
+        Ok(Some(Recovery {
+            rest_seconds: self.arguments.rest.as_secs_f64(),
+            share,
+            complete: is_slow(&after),
+        }))
     }
 
     fn rest(&self) -> Result<()> {
@@ -175,19 +189,26 @@ impl Session<'_> {
         is_done: impl Fn(&[Sample]) -> bool + Sync,
     ) -> Result<()> {
         let Session { arguments: Arguments { dir, round, max_time, .. }, stop, reserve_bytes, .. } = self;
-        let (mut progress, write_bytes, budget) = (Progress::new(1), writers.write_bytes as f64, writers.budget_bytes);
+        let (mut progress, write_bytes, budget) =
+            (Progress::new(1), writers.write_bytes as f64, writers.budget_bytes);
         progress.stage(name);
         writers.run((*round / 20).min(Duration::from_secs(1)), samples, |samples| {
             stop.check()?;
             if free_bytes(dir)? < *reserve_bytes {
                 let (dir, reserve) = (dir.display(), bytes(*reserve_bytes));
-                return Err(Error::Wrong(format!("stopped to leave room for others: {dir} had less than {reserve} free")));
+                return Err(Error::Wrong(format!(
+                    "stopped to leave room for others: {dir} had less than {reserve} free"
+                )));
             }
             let Sample { seconds, writes, .. } = last(samples);
             let time_share = seconds / max_time.as_secs_f64();
             progress.update_text(time_share.max(writes * write_bytes / budget as f64), || {
                 let now = rate(samples, (seconds - 2.0).max(0.0), seconds);
-                format!("{}, now {}/s", bytes((writes * write_bytes) as u64), bytes((now * write_bytes) as u64))
+                format!(
+                    "{}, now {}/s",
+                    bytes((writes * write_bytes) as u64),
+                    bytes((now * write_bytes) as u64)
+                )
             });
             Ok(time_share >= 1.0 || is_done(samples))
         })

@@ -46,7 +46,12 @@ struct Shared<'a, F> {
 }
 
 impl<'a> Writers<'a> {
-    pub(super) fn create(dir: &'a Path, load: Load, space_bytes: u64, budget_bytes: u64) -> Result<Writers<'a>> {
+    pub(super) fn create(
+        dir: &'a Path,
+        load: Load,
+        space_bytes: u64,
+        budget_bytes: u64,
+    ) -> Result<Writers<'a>> {
         let (count, file_bytes) = match (load, DeviceStack::below(dir).write_cache()) {
             (Load::Bytes, _) => (4, space_bytes / 4),
             // The kernel merges concurrent flushes, so more writers would count each several times.
@@ -55,14 +60,20 @@ impl<'a> Writers<'a> {
         };
         let write_bytes = load.write_bytes();
         let create = |number| {
-            let file = File::create_new(dir.join(format!("{load:?}-{number}"))).map_err(Error::io("write in", dir))?;
+            let file = File::create_new(dir.join(format!("{load:?}-{number}")))
+                .map_err(Error::io("write in", dir))?;
             // This spares the page cache of other programs. Without it, the syncs still reach the device.
             let _ = fcntl_setfl(&file, OFlags::DIRECT);
             let mut buffer = AlignedBuffer::new(write_bytes as usize);
             ChaCha8Rng::seed_from_u64(write_bytes + number).fill(buffer.as_mut_slice());
             Ok(Writer { file, buffer, writes: 0, writes_per_pass: file_bytes / write_bytes })
         };
-        Ok(Writers { dir, write_bytes, writers: (0..count).map(create).collect::<Result<_>>()?, budget_bytes })
+        Ok(Writers {
+            dir,
+            write_bytes,
+            writers: (0..count).map(create).collect::<Result<_>>()?,
+            budget_bytes,
+        })
     }
 
     pub(super) fn count(&self) -> usize {
@@ -78,14 +89,21 @@ impl<'a> Writers<'a> {
     ) -> Result<()> {
         let Writers { dir, write_bytes, budget_bytes, .. } = *self;
         let (started, charged_before) = (Instant::now(), own_written_bytes().unwrap_or(0));
-        let shared = Mutex::new(Shared { samples, current: Sample::default(), spent_bytes: 0, is_done, done: Ok(false) });
+        let shared = Mutex::new(Shared {
+            samples,
+            current: Sample::default(),
+            spent_bytes: 0,
+            is_done,
+            done: Ok(false),
+        });
         let lock = || shared.lock().expect("a writer does not panic");
         let write = |writer: &mut Writer| {
             while lock().spend(write_bytes, budget_bytes) {
                 let written = writer.write().map_err(Error::io("write in", dir));
                 let mut shared = lock();
                 if let Ok(false) = shared.done {
-                    shared.done = written.and_then(|took| shared.record(started.elapsed(), took, interval, charged_before));
+                    shared.done = written
+                        .and_then(|took| shared.record(started.elapsed(), took, interval, charged_before));
                 }
             }
         };
@@ -109,7 +127,13 @@ impl<F: FnMut(&[Sample]) -> Result<bool>> Shared<'_, F> {
         may_write
     }
 
-    fn record(&mut self, now: Duration, took: Duration, interval: Duration, charged_before: u64) -> Result<bool> {
+    fn record(
+        &mut self,
+        now: Duration,
+        took: Duration,
+        interval: Duration,
+        charged_before: u64,
+    ) -> Result<bool> {
         let took_us = took.as_micros() as f64;
         self.current.seconds = now.as_secs_f64();
         self.current.writes += 1.0;
@@ -122,7 +146,8 @@ impl<F: FnMut(&[Sample]) -> Result<bool>> Shared<'_, F> {
         self.samples.push(self.current);
         self.current.longest_us = 0.0;
         // The kernel also charges the metadata, which on btrfs is many times a small write.
-        self.spent_bytes = self.spent_bytes.max(own_written_bytes().unwrap_or(0).saturating_sub(charged_before));
+        self.spent_bytes =
+            self.spent_bytes.max(own_written_bytes().unwrap_or(0).saturating_sub(charged_before));
         (self.is_done)(self.samples)
     }
 }

@@ -63,7 +63,15 @@ pub(crate) fn conclude(
     let timeouts =
         Timeouts::of(sync_us / 1e3, time.map_or(0.0, |time| time.longest_ms()).max(longest_us / 1e3));
     let ([graven, etcd], doubts) = (judgments.map(Some), quick.into_iter().chain(pauses).collect());
-    Verdict { outcome: sizes[0].fitness, doubts, sizes, timeouts, graven, etcd, summary: lines(measurement) }
+    Verdict {
+        outcome: sizes[0].fitness,
+        doubts,
+        sizes,
+        timeouts,
+        graven,
+        etcd,
+        summary: lines(measurement, document.kind),
+    }
 }
 
 fn own_bounds(document: &Document, thresholds: &Thresholds) -> Vec<Requirement> {

@@ -9,7 +9,7 @@ use crate::document::{Document, Fitness, Judgment, Kind, Measurement, Program, S
 use crate::overtime;
 use crate::terminal::counted;
 
-pub(crate) fn lines(measurement: &Measurement) -> Vec<String> {
+pub(crate) fn lines(measurement: &Measurement, kind: Kind) -> Vec<String> {
     let Measurement { etcd, neighbors, .. } = measurement;
     let (nodes, rate) =
         (counted(measurement.nodes as usize, "node"), number(measurement.writes_per_second.round()));
@@ -32,11 +32,15 @@ pub(crate) fn lines(measurement: &Measurement) -> Vec<String> {
         lines.push(format!("The disk is shared with {}", neighbors.join(", ")));
     }
     lines.extend(measurement.pauses.warning().map(|warning| format!("but: {warning}")));
-    lines.push("So short a test cannot see: credit or a cache that lasts longer (graven-disk endure), rare stalls and".to_owned());
-    lines.push(
-        "  neighbors (graven-disk watch), or a device that only pretends to flush (graven-disk honesty)."
-            .to_owned(),
-    );
+    let unseen = match kind {
+        Kind::Endure => "This test cannot see: a later fall (a longer --round), rare stalls and",
+        _ => {
+            "So short a test cannot see: credit or a cache that lasts longer (graven-disk endure), rare stalls and"
+        }
+    };
+    let more =
+        "  neighbors (graven-disk watch), or a device that only pretends to flush (graven-disk honesty).";
+    lines.extend([unseen, more].map(str::to_owned));
     lines
 }
 
@@ -53,7 +57,7 @@ pub(crate) fn judgment_lines(judgments: [&Judgment; 2], figures: impl Fn(Program
 }
 
 pub(crate) fn table(document: &Document, verdict: &Verdict) -> String {
-    if document.kind == Kind::Check {
+    if document.kind != Kind::Qualify {
         return verdict.summary.join("\n");
     }
     let mut text =

@@ -4,13 +4,14 @@ import argparse
 import contextlib
 import math
 import random
+import shutil
 import threading
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from . import disks
-from .processes import ProcessGroup, temp_dir
+from .processes import CommandFailed, ProcessGroup, temp_dir
 
 # The options keep a new file system from initializing itself during a measurement.
 FILE_SYSTEMS = {"ext4": ["-E", "lazy_itable_init=0,lazy_journal_init=0"], "xfs": [], "btrfs": []}
@@ -117,6 +118,8 @@ class Device:
 
 @contextlib.contextmanager
 def mounted(disk: Disk, arguments: argparse.Namespace, layer: Path) -> Iterator[Device]:
+    if not shutil.which(f"mkfs.{disk.file_system}"):
+        raise CommandFailed(f"mkfs.{disk.file_system} is missing: install e2fsprogs, xfsprogs and btrfs-progs")
     with contextlib.ExitStack() as stack:
         below = stack.enter_context(disks.storage([], arguments, layer))
         directory = stack.enter_context(temp_dir())

@@ -145,7 +145,7 @@ fn never_touches_a_foreign_work_directory() {
 /// # Panics
 ///
 /// If namespaces are not permitted, so that these tests are not skipped silently.
-fn in_namespace(script: &str) -> Output {
+pub(super) fn in_namespace(script: &str) -> Output {
     let dir = TempDir::new().unwrap();
     let program = env!("CARGO_BIN_EXE_graven-disk");
     let unshare = |extra: &[&str]| {

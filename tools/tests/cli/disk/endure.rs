@@ -52,7 +52,8 @@ fn rejects_bad_requests_and_writes_nothing() {
 
 #[test]
 fn a_tenth_of_the_file_system_stays_free() {
-    let script = format!(r#"mount -t tmpfs -o size=100m none "$1"; exec "$2" endure "$1" {SHORT} --write 91MiB"#);
+    let script =
+        format!(r#"mount -t tmpfs -o size=100m none "$1"; exec "$2" endure "$1" {SHORT} --write 91MiB"#);
     assert_rejected(&in_namespace(&script), "10 MiB stay free for others");
 }
 

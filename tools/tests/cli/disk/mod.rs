@@ -4,6 +4,7 @@ mod bad_input;
 mod check;
 mod cluster;
 mod compare;
+mod endure;
 mod faults;
 mod honesty;
 mod matrix;
