@@ -28,9 +28,12 @@ WARM_UP_SECONDS = 4
 @contextlib.contextmanager
 def settled_member(program: Path, device: Device, arguments: argparse.Namespace) -> Iterator[Member]:
     """A member that has chosen its write method on the limited disk, and has finished preallocating its log."""
+    member = disks.server(program, device.directory, arguments)
+    # The write path of ordinary servers and of all clusters, whatever this machine has.
+    member.flags = [] if program.name == "etcd" else ["--cores=8"]
     with contextlib.ExitStack() as stack:
         with device.limited(rested=True):
-            member = stack.enter_context(disks.server(program, device.directory, arguments))
+            stack.enter_context(member)
         member.request("kv/put", key=b64("first"))
         written = [-math.inf]
 
