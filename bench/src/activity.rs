@@ -11,6 +11,8 @@ use crate::stages::{APPLIED, StageTotals, Stages};
 
 /// The metrics are optional, so a load does not wait long for them.
 const TIMEOUT: Duration = Duration::from_secs(2);
+/// The database compresses in the background, so with fewer new bytes its ratio is much too low.
+const MIN_DATABASE_BYTES: f64 = 16e6;
 
 /// The work of one member for all of its clients, including the warm-up.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -21,6 +23,8 @@ pub(crate) struct Activity {
     pub(crate) syncs: f64,
     pub(crate) sync_seconds: f64,
     pub(crate) log_bytes: f64,
+    /// The time of etcd's other writes, which also hold up its requests.
+    pub(crate) other_write_seconds: f64,
     /// The new bytes before compression, divided by those after it.
     pub(crate) log_compression: Option<f64>,
     pub(crate) database_compression: Option<f64>,
@@ -34,7 +38,12 @@ impl Activity {
                 .filter(|growth| (0.0..f64::INFINITY).contains(growth))
         };
         let ratio = |plain, packed| Some(growth(plain)? / growth(packed)?).filter(|ratio| ratio.is_normal());
+        let (stored, is_etcd) =
+            ("graven_quota_used_bytes", metric_value(after, "graven_build_info").is_none());
+        let other =
+            ["etcd_disk_wal_write_duration_seconds_sum", "etcd_disk_backend_commit_duration_seconds_sum"];
         Some(Activity {
+            other_write_seconds: if is_etcd { other.into_iter().filter_map(growth).sum() } else { 0.0 },
             cpu_seconds: growth("process_cpu_seconds_total")?,
             writes: growth(APPLIED)?,
             syncs: growth("etcd_disk_wal_fsync_duration_seconds_count")?,
@@ -44,7 +53,8 @@ impl Activity {
                 "graven_wal_uncompressed_bytes_total",
                 "graven_wal_compressed_bytes_total",
             ),
-            database_compression: ratio("graven_quota_used_bytes", "graven_db_compressed_bytes"),
+            database_compression: ratio(stored, "graven_db_compressed_bytes")
+                .filter(|_| growth(stored) >= Some(MIN_DATABASE_BYTES)),
         })
     }
 

@@ -78,6 +78,9 @@ fn cause(document: &Document) -> (Cause, String) {
     let seconds = (load.warm_up_seconds + results.seconds).max(1e-9);
     let ThreadUsage { running, waiting, queued } = results.generator.unwrap_or_default();
     let waiting = waiting.max(pauses.as_ref().map_or(0.0, |pauses| pauses.share));
+    // With one request in flight, a thread and a local server take turns, often on one CPU.
+    let is_serial = load.rate.is_none() && load.clients <= load.threads;
+    let waiting = if is_serial && waiting < 2.0 * running { 0.0 } else { waiting };
     let member = results.member.unwrap_or_default();
     if let Some(stages) = &results.stages
         && let busy = member.writes / seconds / stages.max_per_second
@@ -101,19 +104,20 @@ fn cause(document: &Document) -> (Cause, String) {
         return shared();
     }
 
-    let (busy, syncs) = (member.sync_seconds / seconds, member.syncs.max(1.0));
+    let (busy, syncs) = ((member.sync_seconds + member.other_write_seconds) / seconds, member.syncs.max(1.0));
     let (sync_us, sync_bytes) = (member.sync_seconds * 1e6 / syncs, member.log_bytes / syncs);
     let disk =
-        format!("the disk, which syncs {} of the time, {} for each sync", share(busy), micros(sync_us));
+        format!("the disk, which writes {} of the time, {} for each sync", share(busy), micros(sync_us));
+    let own_clients = load.clients / load.joined_parts.unwrap_or(1).max(1);
     let clients = match load.name.as_str() {
         Kind::SNAPSHOT => "--streams".to_owned(),
-        _ => format!("--clients {}", load.clients / load.joined_parts.unwrap_or(1).max(1)),
+        _ => format!("--clients {own_clients}"),
     };
     // By Little's law. It leaves out the wait for a free client.
     let in_flight_us = document.summary().mean_us.min(load.clients as f64 * 1e6 / results.per_second);
     if busy >= SATURATED && sync_bytes >= LARGE_SYNC_BYTES {
         (Cause::Disk, format!("{disk} of {}", bytes(sync_bytes as u64)))
-    } else if queued >= MANY_QUEUED && load.clients < OPEN_CLIENTS {
+    } else if queued >= MANY_QUEUED && own_clients < OPEN_CLIENTS {
         (
             Cause::Clients,
             format!("{clients}, because {} of the requests waited for a free one", share(queued)),
@@ -123,7 +127,7 @@ fn cause(document: &Document) -> (Cause, String) {
     {
         (
             Cause::Disk,
-            if load.rate.is_some() { disk } else { format!("{disk}; more --clients would share it") },
+            if load.rate.is_some() { disk } else { format!("{disk}; more --clients would share a sync") },
         )
     } else if is_shared && waiting > 1.0 - SATURATED {
         shared()
@@ -179,6 +183,11 @@ mod tests {
         assert_eq!(by(|_, _, member| member.sync_seconds = 9.0), Cause::Disk);
         assert_eq!(by(|_, _, member| (member.sync_seconds, member.syncs) = (9.0, 9000.0)), Cause::Clients);
         assert_eq!(by(|_, _, member| member.cpu_seconds = 19.0), Cause::Server);
+        let commits =
+            Activity { other_write_seconds: 9.0, syncs: 20.0, log_bytes: 1e7, ..Activity::default() };
+        assert_eq!(by(|_, _, member| *member = commits), Cause::Disk);
+        let in_turns = ThreadUsage { running: 0.5, waiting: 0.4, queued: 0.0 };
+        assert_eq!(by(|one, thread, _| (one.load.clients, *thread) = (1, in_turns)), Cause::Clients);
         let local = vec!["http://127.0.0.1:1".to_owned()];
         assert_eq!(
             by(|one, _, member| (one.server.endpoints, member.cpu_seconds) = (local, 19.0)),
