@@ -56,6 +56,7 @@ pub(crate) use document::{Document, Ending, FailureCount, KIND, Results, Server}
 pub(crate) use join::join;
 pub(crate) use keys::{Distribution, KeyFormat};
 pub(crate) use kubernetes::KubernetesArguments;
+pub use kubernetes::control_plane_writes;
 pub(crate) use lease::{LeaseArguments, LeaseLoad};
 pub(crate) use limit::Limit;
 pub(crate) use login::LoginArguments;
