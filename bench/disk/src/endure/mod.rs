@@ -13,7 +13,7 @@ use measure::units::{bytes, seconds};
 use measure::{DirOwner, Error, Progress, Result, Stop, WorkDir, check_outputs, free_bytes, guard, note};
 
 pub(crate) use arguments::Arguments;
-use writers::{SYNCS_SPACE_BYTES, Writers};
+use writers::{DeviceCounter, SYNCS_SPACE_BYTES, Writers};
 
 use crate::check::Plan;
 use crate::document::{Document, Ending, Fitness, Kind, Measurement, Program};
@@ -120,7 +120,9 @@ impl Session<'_> {
     /// `results` has what was measured, also after an error.
     fn measure(&self, results: &mut Vec<LoadResult>) -> Result<Measurement> {
         let Arguments { write, space, only, target, .. } = *self.arguments;
-        let (round, check_bytes) = (self.arguments.round.as_secs_f64(), self.check.cost().written);
+        let (round, cost) = (self.arguments.round.as_secs_f64(), self.check.cost());
+        // The margin is for metadata, which is known only afterwards.
+        let check_bytes = cost.written + (write - cost.written) / 20;
         let (mut left, mut measurements) = (write - check_bytes, Vec::new());
         for load in only.map_or(vec![Load::Bytes, Load::Syncs], |load| vec![load]) {
             if !results.is_empty() {
@@ -136,7 +138,11 @@ impl Session<'_> {
             results.push(LoadResult { load, writers: writers.count(), level, recovery: None, samples });
             written?;
             if let Some((fall, result)) = level.fall.zip(results.last_mut()) {
-                measurements.push(self.check.measure(&self.work, &self.stop)?);
+                let counter = DeviceCounter::start(self.work.path());
+                measurements
+                    .push(Measurement { credit_ended: true, ..self.check.measure(&self.work, &self.stop)? });
+                writers.budget_bytes =
+                    writers.budget_bytes.saturating_sub(counter.bytes().saturating_sub(check_bytes));
                 result.recovery = self.recovery(&mut writers, fall, level.writes_per_second)?;
             }
             // The next load may need a verdict too.

@@ -7,8 +7,7 @@ use std::path::Path;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use measure::disks::{DeviceStack, WriteCache};
-use measure::machine::own_written_bytes;
+use measure::disks::{Counts, DeviceStack, WriteCache};
 use measure::{AlignedBuffer, BLOCK, Error, Result};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -88,7 +87,7 @@ impl<'a> Writers<'a> {
         is_done: impl FnMut(&[Sample]) -> Result<bool> + Send,
     ) -> Result<()> {
         let Writers { dir, write_bytes, budget_bytes, .. } = *self;
-        let (started, charged_before) = (Instant::now(), own_written_bytes().unwrap_or(0));
+        let (started, counter) = (Instant::now(), DeviceCounter::start(dir));
         let shared = Mutex::new(Shared {
             samples,
             current: Sample::default(),
@@ -102,8 +101,8 @@ impl<'a> Writers<'a> {
                 let written = writer.write().map_err(Error::io("write in", dir));
                 let mut shared = lock();
                 if let Ok(false) = shared.done {
-                    shared.done = written
-                        .and_then(|took| shared.record(started.elapsed(), took, interval, charged_before));
+                    shared.done =
+                        written.and_then(|took| shared.record(started.elapsed(), took, interval, &counter));
                 }
             }
         };
@@ -132,7 +131,7 @@ impl<F: FnMut(&[Sample]) -> Result<bool>> Shared<'_, F> {
         now: Duration,
         took: Duration,
         interval: Duration,
-        charged_before: u64,
+        counter: &DeviceCounter,
     ) -> Result<bool> {
         let took_us = took.as_micros() as f64;
         self.current.seconds = now.as_secs_f64();
@@ -145,9 +144,7 @@ impl<F: FnMut(&[Sample]) -> Result<bool>> Shared<'_, F> {
         }
         self.samples.push(self.current);
         self.current.longest_us = 0.0;
-        // The kernel also charges the metadata, which on btrfs is many times a small write.
-        self.spent_bytes =
-            self.spent_bytes.max(own_written_bytes().unwrap_or(0).saturating_sub(charged_before));
+        self.spent_bytes = self.spent_bytes.max(counter.bytes());
         (self.is_done)(self.samples)
     }
 }
@@ -163,5 +160,24 @@ impl Writer {
         self.file.sync_data()?;
         self.writes += 1;
         Ok(started.elapsed())
+    }
+}
+
+/// What the device gets counts against the budget: on btrfs, the metadata is many times a small write.
+pub(super) struct DeviceCounter {
+    devices: DeviceStack,
+    before: Vec<Counts>,
+}
+
+impl DeviceCounter {
+    pub(super) fn start(dir: &Path) -> DeviceCounter {
+        let devices = DeviceStack::below(dir);
+        DeviceCounter { before: devices.counts().unwrap_or_default(), devices }
+    }
+
+    /// The most that one disk has got since the start. 0 without a block device.
+    pub(super) fn bytes(&self) -> u64 {
+        let counts = self.devices.counts().into_iter().flatten().zip(&self.before);
+        counts.map(|(now, before)| now.since(*before).written_bytes).max().unwrap_or(0)
     }
 }

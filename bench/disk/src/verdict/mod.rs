@@ -1,5 +1,7 @@
 //! Builds the verdict of a report: the [`rules`] for each program, etcd's guidance, and the user's own bounds.
 
+#[cfg(test)]
+mod recorded;
 pub(crate) mod rules;
 mod show;
 mod timeouts;

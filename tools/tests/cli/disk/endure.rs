@@ -119,5 +119,5 @@ fn writes_most_of_the_budget_and_no_more() {
     let output = in_namespace(&script);
     let written: u64 = String::from_utf8_lossy(&output.stdout).trim().parse().unwrap();
     let fell = String::from_utf8_lossy(&output.stderr).contains("The rate fell");
-    assert!(written <= 128 << 20 && (fell || written > 96 << 20), "{output:?}");
+    assert!(written <= 128 << 20 && (fell || written > 80 << 20), "{output:?}");
 }
