@@ -16,8 +16,7 @@ pub(crate) fn lines(endurance: &Endurance) -> String {
 pub(crate) fn section(endurance: &Endurance) -> Section {
     let mut section = Section::new("endurance", "Sustained writes and wear");
     for result in &endurance.loads {
-        section =
-            section.with(Figure::new(result.title(), result.plot()).caption(result.findings().join(" ")));
+        section = section.with(Figure::new(result.title(), result.plot())).with(result.findings().join(" "));
     }
     section.blocks.extend(endurance.wear.iter().map(|wear| Block::Text(wear.text())));
     section
@@ -69,7 +68,9 @@ impl LoadResult {
             ["mean", "longest"].map(|name| Line { name: name.into(), points: Vec::new() });
         let mut before = Sample::default();
         for group in self.samples.chunks(self.samples.len().div_ceil(MAX_POINTS).max(1)) {
-            let (end, x) = (last(group), written(before));
+            let end = last(group);
+            // An axis that does not begin at 0 would be logarithmic.
+            let x = if before.writes == 0.0 { 0.0 } else { written(end) };
             mean.points
                 .push((x, (end.latency_sum_us - before.latency_sum_us) / (end.writes - before.writes)));
             longest.points.push((x, group.iter().map(|sample| sample.longest_us).fold(0.0, f64::max)));
@@ -92,7 +93,7 @@ impl Recovery {
         let (rest, percent) = (seconds(self.rest_seconds), (self.share * 100.0).round());
         let all = match self.complete {
             false => " or more".to_owned(),
-            true if (1.0..90.0).contains(&percent) => {
+            true if (5.0..90.0).contains(&percent) => {
                 format!("; all would take {} at that pace", seconds(self.rest_seconds / self.share))
             }
             true => String::new(),

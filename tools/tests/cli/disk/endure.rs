@@ -51,6 +51,17 @@ fn rejects_bad_requests_and_writes_nothing() {
 }
 
 #[test]
+fn a_saved_report_shows_the_fall_and_the_recovery() {
+    let saved = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/reports/endure-2.json");
+    let output = disk(&["report", saved]).output().unwrap();
+    for expected in
+        ["The rate fell after ", "Steady state: ", "a rest of 15 s restored ", "; all would take "]
+    {
+        assert!(String::from_utf8_lossy(&output.stdout).contains(expected), "{output:?}");
+    }
+}
+
+#[test]
 fn a_tenth_of_the_file_system_stays_free() {
     let script =
         format!(r#"mount -t tmpfs -o size=100m none "$1"; exec "$2" endure "$1" {SHORT} --write 91MiB"#);
