@@ -127,14 +127,14 @@ def report(program: Path, words: Sequence[str | Path], arguments: argparse.Names
         return json.loads((out / "disk.json").read_text()), text
 
 
-def in_parallel(function: Callable[..., Any], jobs: Sequence[tuple[Any, ...]], lanes: int) -> list[Any]:
+def in_parallel(function: Callable[..., Any], jobs: Sequence[tuple[Any, ...]]) -> list[Any]:
     """Calls a function in child processes. After Ctrl-C, each gets one SIGTERM from the pool and cleans up."""
 
     def set_signals() -> None:
         signal.signal(signal.SIGINT, lambda *_: None)
         signal.signal(signal.SIGTERM, lambda *_: sys.exit())
 
-    with multiprocessing.get_context("fork").Pool(lanes, set_signals) as pool:
+    with multiprocessing.get_context("fork").Pool(len(jobs), set_signals) as pool:
         return pool.starmap(function, jobs, chunksize=1)
 
 
