@@ -1,14 +1,17 @@
 //! Reduces the times of all writes to a [`Measurement`]. Uses no clock and no file.
 
 use crate::document::{Figures, Measurement, Program};
+use crate::verdict::rules::STALL_US;
 
 /// A stall is a sync that takes this long, and this multiple of the median.
-const MIN_STALL_US: f64 = 40e3;
+const MIN_STALL_US: f64 = 100e3;
 const MIN_STALL_RATIO: f64 = 8.0;
 /// A program that writes this much at once may itself be the cause of a slow sync.
 const LARGE_BYTES: usize = 256 << 10;
 /// With more stalls, each program has met its share of them.
 const MAX_RARE_STALLS: usize = 12;
+/// The syncs of a burst that give one level: more than twice as many as one stall delays.
+const BURST_WINDOW: usize = 20;
 /// After a slowdown, a sync takes this long, and this multiple of its earlier time.
 const MIN_SLOW_US: f64 = 2e3;
 const MIN_SLOWDOWN: f64 = 2.0;
@@ -72,17 +75,20 @@ pub(super) fn quantile_us<'a>(spans: impl IntoIterator<Item = &'a Span>, share: 
 
 /// `turns` has those of Graven and those of etcd.
 pub(super) fn summarize(burst: &[Span], turns: &[Vec<Turn>; 2]) -> Measurement {
-    let first_us = quantile_us(&burst[..burst.len() / 4], 0.5);
-    let last_us = quantile_us(burst.iter().rev().take(32), 0.5);
+    let burst_us = burst
+        .rchunks_exact(BURST_WINDOW)
+        .map(|syncs| quantile_us(syncs, 0.5))
+        .fold(quantile_us(burst, 0.5), f64::max);
     let limit_us = |usual_us: f64| MIN_STALL_US.max(usual_us * MIN_STALL_RATIO);
     let mut stalls: Vec<Span> =
-        burst.iter().filter(|sync| sync.micros() >= limit_us(first_us.max(last_us))).copied().collect();
+        burst.iter().filter(|sync| sync.micros() >= limit_us(burst_us)).copied().collect();
     for turns in turns {
         // A stall can fill a whole turn, and is then its median.
         let medians = turns.iter().flat_map(|turn| [&turn.syncs, &turn.puts]).filter(|spans| spans.len() > 2);
         let limit_us = limit_us(medians.map(|spans| quantile_us(spans, 0.5)).fold(0.0, f64::max));
         for turn in turns {
-            let bytes = |sync: &Span| sync.bytes + turn.commit_at(sync.from).map_or(0, |commit| commit.bytes);
+            let commit = |sync: &Span| turn.commit_at(sync.from).filter(|_| sync.micros() <= STALL_US);
+            let bytes = |sync: &Span| sync.bytes + commit(sync).map_or(0, |commit| commit.bytes);
             let syncs = turn.puts.iter().chain(&turn.probes).chain(&turn.syncs);
             stalls.extend(syncs.filter(|sync| sync.micros() >= limit_us && bytes(sync) < LARGE_BYTES));
         }
@@ -96,8 +102,12 @@ pub(super) fn summarize(burst: &[Span], turns: &[Vec<Turn>; 2]) -> Measurement {
     }
     let [graven, etcd] = Program::ALL.map(|program| figures(program, &turns[program as usize], &stalls));
     let rare_stalls_us = stalls.iter().map(Span::micros).collect();
-    let credit_ended = is_slowdown(first_us, last_us);
-    Measurement { graven, etcd, longest_stall_us, rare_stalls_us, credit_ended, ..Measurement::default() }
+    Measurement { graven, etcd, longest_stall_us, rare_stalls_us, ..Measurement::default() }
+}
+
+pub(super) fn has_credit_ended(burst: &[Span]) -> bool {
+    let last_us = quantile_us(burst.iter().rev().take(BURST_WINDOW), 0.5);
+    is_slowdown(quantile_us(&burst[..burst.len() / 4], 0.5), last_us)
 }
 
 fn is_slowdown(before_us: f64, after_us: f64) -> bool {
@@ -118,7 +128,8 @@ fn figures(program: Program, turns: &[Turn], stalls: &[Span]) -> Figures {
     let put_us =
         |turn: &Turn| mean(turn.puts[turn.puts.len() / 3..].iter().filter(is_clear).map(Span::micros));
     let slowest_us = turns.iter().map(put_us).fold(0.0, f64::max);
-    let per_second = |bytes: u64| (bytes as f64 / turns.iter().map(|turn| turn.seconds).sum::<f64>()).round();
+    let per_second =
+        |bytes: u64| (bytes as f64 / lasting.iter().map(|turn| turn.seconds).sum::<f64>()).round();
     Figures {
         writes: all.len(),
         p99_us: p99_us(&all).max(p99_us(&responses(lasting))),
@@ -128,8 +139,8 @@ fn figures(program: Program, turns: &[Turn], stalls: &[Span]) -> Figures {
         earlier_sync_us: (slow > 0).then_some(first_us),
         commit_p99_us: quantile_us(lasting.iter().flat_map(|turn| &turn.commits), 0.99),
         put_us: mean(turns.iter().map(put_us).filter(|us| us * 1.5 >= slowest_us)).round(),
-        bytes_per_second: per_second(turns.iter().map(|turn| turn.bytes).sum()),
-        device_bytes_per_second: turns
+        bytes_per_second: per_second(lasting.iter().map(|turn| turn.bytes).sum()),
+        device_bytes_per_second: lasting
             .iter()
             .map(|turn| turn.device_bytes)
             .sum::<Option<u64>>()
@@ -196,6 +207,6 @@ mod tests {
         let burst: Vec<_> =
             (0..400).map(|at| span(f64::from(at), if at < 370 { 2.0 } else { 400.0 })).collect();
         let found = summarize(&burst, &turns([2.0; 4]));
-        assert_eq!((found.credit_ended, found.longest_stall_us), (true, 0.0));
+        assert_eq!((has_credit_ended(&burst), found.longest_stall_us), (true, 0.0));
     }
 }

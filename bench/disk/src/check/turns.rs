@@ -3,6 +3,7 @@
 //! A turn begins with a single client, which also spends the credit that the other program has left. The load of the
 //! control plane follows. Each turn takes its share of the remaining time, so a slow disk takes no longer.
 
+use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use std::{io, thread};
@@ -13,7 +14,7 @@ use wal::{MAX_WRITES_IN_FLIGHT, Method};
 
 use super::files::{Files, SEGMENT_BYTES};
 use super::load::{COMMIT_INTERVAL, Clock, join, lock};
-use super::summary::{Turn, quantile_us, summarize};
+use super::summary::{Span, Turn, has_credit_ended, quantile_us, summarize};
 use crate::commit::RECORD_BYTES;
 use crate::document::{Measurement, Program};
 use crate::neighbors::Neighbors;
@@ -67,13 +68,20 @@ impl Plan {
 
     pub(crate) fn measure(&self, work: &WorkDir, stop: &Stop) -> Result<Measurement> {
         let clock = Clock { started: Instant::now(), pauses: PauseMonitor::start(), stop };
-        let (dir, time) = (work.scratch_dir("check")?, self.time.as_secs_f64());
-        let (dir, mut progress) = (dir.path(), Progress::new(1 + TURNS.len()));
-        let mut stage = |name: &str| {
-            progress.stage(name);
-            progress.update_text(clock.now() / time, String::new);
-        };
-        stage("a burst of writes");
+        let (dir, mut progress) = (work.scratch_dir("check")?, Progress::new(1));
+        progress.stage("writing as Graven and etcd do");
+        thread::scope(|scope| {
+            let run = scope.spawn(|| self.run(dir.path(), &clock));
+            while !run.is_finished() {
+                progress.update(clock.now() / self.time.as_secs_f64(), None);
+                thread::sleep(Duration::from_millis(50));
+            }
+            join(run)
+        })
+    }
+
+    fn run(&self, dir: &Path, clock: &Clock<'_>) -> Result<Measurement> {
+        let (stop, time) = (clock.stop, self.time.as_secs_f64());
         let neighbors = Neighbors::watch(dir);
         let lost_writes = honesty::suspicion(dir, Duration::from_millis(400), stop)?;
         let method = match self.method {
@@ -81,18 +89,23 @@ impl Plan {
             method => method,
         };
         let files = Files::create(dir, method, self.file_bytes()).map_err(Error::io("write in", dir))?;
-        let began = clock.now();
-        let burst = files.graven_log(MAX_WRITES_IN_FLIGHT).and_then(|writers| {
-            clock.closed_loop(writers, BURST_BYTES, (BURST_WRITES * time) as usize, time * BURST_END)
-        });
-        let burst = burst.map_err(Error::io("write in", dir))?;
         let (model, devices) = (self.model(), DeviceStack::below(dir));
-        let run = Run { clock: &clock, files, devices, model, max_puts: (PUTS * time) as usize };
+        let run = Run { clock, files, devices, model, max_puts: (PUTS * time) as usize };
+        let (began, burst_writes) = (clock.now(), (BURST_WRITES * time) as usize);
+        let mut burst = run.burst(burst_writes, time * BURST_END).map_err(Error::io("write in", dir))?;
+        let credit_ended = has_credit_ended(&burst);
+        let spare_writes = if credit_ended { burst_writes - burst.len() } else { 0 };
         let mut turns = [Vec::new(), Vec::new()];
         for (number, length) in TURNS.iter().enumerate() {
             stop.check()?;
             let program = Program::ALL[number % 2];
-            stage(&format!("writing as {}", program.name()));
+            if program == Program::Etcd {
+                // Graven needs less than etcd, so the disk may have regained credit.
+                let end = (clock.now() + time / 100.0).min(time * END);
+                burst.extend(
+                    run.burst(2 * spare_writes / TURNS.len(), end).map_err(Error::io("write in", dir))?,
+                );
+            }
             let length = (time * END - clock.now()) * length / TURNS[number..].iter().sum::<f64>();
             let turn = run.turn(program, number, length.max(time / 100.0));
             turns[program as usize].push(turn.map_err(Error::io("write in", dir))?);
@@ -102,6 +115,7 @@ impl Plan {
             nodes: self.nodes,
             writes_per_second: model.iter().map(|(rate, _)| rate).sum(),
             seconds: clock.now() - began,
+            credit_ended,
             lost_writes,
             neighbors: neighbors.finish(),
             pauses: clock.pauses.pauses(),
@@ -119,6 +133,10 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
+    fn burst(&self, writes: usize, end: f64) -> io::Result<Vec<Span>> {
+        self.clock.closed_loop(self.files.graven_log(MAX_WRITES_IN_FLIGHT)?, BURST_BYTES, writes, end)
+    }
+
     fn turn(&self, program: Program, number: usize, length: f64) -> io::Result<Turn> {
         let Run { clock, files, .. } = self;
         let (mut turn, start) = (Turn::default(), clock.now());

@@ -84,7 +84,7 @@ fn explain(measurement: &Measurement, program: Program) -> (String, &'static str
     if !measurement.neighbors.is_empty() && !is_slow {
         let cause = format!(
             "writes wait for up to {} while other processes use the disk",
-            micros(figures.longest_us.max(stall_us))
+            micros(measurement.graven.longest_us.max(measurement.etcd.longest_us))
         );
         (cause, "give the member a disk of its own, or stop those processes and check again")
     } else if stall_us > STALL_US || (stall_us > 0.0 && figures.p99_us <= P99_US * 0.9) {
@@ -99,7 +99,8 @@ fn explain(measurement: &Measurement, program: Program) -> (String, &'static str
         )
     } else if measurement.credit_ended {
         (format!("the disk is fast only while its credit lasts; then the p99 of a sync is {tail}"), credit)
-    } else if figures.sync_p50_us > 2.0 * figures.put_us && figures.put_us > 0.0 {
+    } else if measurement.etcd.sync_p50_us > 3.0 * measurement.etcd.put_us && measurement.etcd.put_us > 0.0 {
+        // Syncs are much slower under the load than for one client. The larger writes of etcd show that first.
         let cause = format!(
             "the disk is at its limit with {} writes and {needed} a second",
             number(measurement.writes_per_second)

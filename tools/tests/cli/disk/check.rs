@@ -26,7 +26,7 @@ fn judges_both_programs_and_saves_a_report() {
     for part in ["2,000 nodes: 621 writes a second", "\nGraven: ", "\netcd: ", "cannot see"] {
         assert!(text.contains(part) && text.lines().count() <= 12, "{part} in {text}");
     }
-    assert!(String::from_utf8_lossy(&output.stderr).contains("9/9 writing as etcd"));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("writing as Graven and etcd do"));
     let report: Value = serde_json::from_slice(&fs::read(dir.path().join("a.json")).unwrap()).unwrap();
     let fitness = ["fit", "unfit", "could-not-tell"][output.status.code().unwrap() as usize];
     assert_eq!(report["verdict"]["etcd"]["fitness"], fitness);
