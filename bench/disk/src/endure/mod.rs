@@ -100,7 +100,7 @@ impl Session<'_> {
         // This comes first, because it frees the space that a killed run has left.
         let (stop, work) = (Stop::listen()?, WorkDir::create(dir, OWNER)?);
         let space = if arguments.only == Some(Load::Syncs) { 0 } else { arguments.space.unwrap_or(*write) };
-        let needed = (space + SYNCS_SPACE_BYTES + cost.peak_bytes).min(*write);
+        let needed = space.min(write - cost.written) + SYNCS_SPACE_BYTES + cost.peak_bytes;
         let (free, reserve_bytes) = (free_bytes(dir)?, reserve_bytes(dir)?);
         let space = format!("{} of the {} that are free", bytes(needed), bytes(free));
         let (dir, reserve, max_time) = (dir.display(), bytes(reserve_bytes), seconds(max_time.as_secs_f64()));
@@ -111,7 +111,7 @@ impl Session<'_> {
             )));
         }
         note(format_args!(
-            "measuring {dir}: writes up to {budget} into {space}; each load takes up to {max_time} and slows other \
+            "measuring {dir}: writes up to {budget} and takes {space}; each load lasts up to {max_time} and slows other \
              users of the disk; everything is removed at the end"
         ));
         Ok(Session { arguments, check, work, stop, reserve_bytes })
@@ -218,5 +218,22 @@ impl Session<'_> {
             });
             Ok(time_share >= 1.0 || is_done(samples))
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wear_counts_the_bytes_of_the_device_if_there_is_one() {
+        let mut measurement = Measurement::default();
+        measurement.graven.bytes_per_second = 1e6;
+        measurement.etcd.bytes_per_second = 1e6;
+        measurement.etcd.device_bytes_per_second = Some(5e6);
+        let found = Program::ALL.map(|program| wear(&measurement, program, Some(630.0)));
+        let figures =
+            found.map(|wear| (wear.gigabytes_per_day, wear.years.map(f64::round), wear.counted_by_device));
+        assert_eq!(figures, [(86.4, Some(20.0), false), (432.0, Some(4.0), true)]);
     }
 }

@@ -64,17 +64,17 @@ fn a_saved_report_shows_the_fall_and_the_recovery() {
 #[test]
 fn a_tenth_of_the_file_system_stays_free() {
     let script =
-        format!(r#"mount -t tmpfs -o size=100m none "$1"; exec "$2" endure "$1" {SHORT} --write 91MiB"#);
-    assert_rejected(&in_namespace(&script), "10 MiB stay free for others");
+        format!(r#"mount -t tmpfs -o size=1000m none "$1"; exec "$2" endure "$1" {SHORT} --write 880MiB"#);
+    assert_rejected(&in_namespace(&script), "100 MiB stay free for others");
 }
 
 #[test]
 fn stops_when_others_need_the_space() {
-    // The other file is created while the program is stopped, and leaves 6 MiB.
-    let script = r#"mount -t tmpfs -o size=100m none "$1"
+    // The other file is created while the program is stopped, and leaves less than a tenth.
+    let script = r#"mount -t tmpfs -o size=200m none "$1"
         "$2" endure "$1" --allow-tmpfs --nodes 100 --write 1TiB --space 4MiB & pid=$!
         until [ -s "$1/graven-disk.work/Bytes-3" ]; do kill -0 $pid; sleep 0.01; done
-        kill -STOP $pid; fallocate -l 90MiB "$1/other"; kill -CONT $pid
+        kill -STOP $pid; fallocate -l 180MiB "$1/other"; kill -CONT $pid
         wait $pid || echo "code $?"; ls -A "$1""#;
     let output = in_namespace(script);
     assert!(String::from_utf8_lossy(&output.stderr).contains("to leave room for others"), "{output:?}");
@@ -106,25 +106,19 @@ fn the_run_after_a_kill_removes_its_files_and_reports() {
     let output = command.current_dir(out.path()).output().unwrap();
     assert_eq!(entries(dir.path()), ["other"]);
     let text = String::from_utf8_lossy(&output.stdout);
-    for expected in ["writes of 1 MiB", "writes of 4 KiB", "\nGraven: ", "\netcd: ", "GB a day", " years"] {
+    for expected in ["writes of 1 MiB", "writes of 4 KiB", "\nGraven: ", "\netcd: ", "GB a day"] {
         assert!(text.contains(expected), "{expected} in {output:?}");
     }
     assert!(!text.contains("graven-disk endure)"), "{text}");
     assert_eq!(disk(&["report"]).arg(out.path().join("r.json")).output().unwrap().stdout, output.stdout);
     assert!(fs::read_to_string(out.path().join("r.html")).unwrap().contains("MiB written"));
-
-    let report = read_json(&out.path().join("r.json"));
-    let figure = |path| report.pointer(path).and_then(Value::as_f64).unwrap();
-    let gigabytes = figure("/endurance/wear/1/gigabytes_per_day");
-    assert!((gigabytes - figure("/check/etcd/bytes_per_second") * 86_400e-9).abs() < 1e-6);
-    assert!((figure("/endurance/wear/1/years") * gigabytes - 2_000.0).abs() < 1e-6);
 }
 
 #[test]
 fn writes_most_of_the_budget_and_no_more() {
-    // The shell's counters include its children's. The budget is twice the file system.
+    // The shell's counters include its children's. The budget is larger than the file system.
     let script = format!(
-        r#"mount -t tmpfs -o size=64m none "$1"
+        r#"mount -t tmpfs -o size=110m none "$1"
         "$2" endure "$1" {SHORT} --write 128MiB --space 8MiB --rest 1ms >&2 || true; sed -n 's/wchar: //p' /proc/$$/io"#
     );
     let output = in_namespace(&script);
