@@ -111,8 +111,8 @@ impl Session<'_> {
             )));
         }
         note(format_args!(
-            "measuring {dir}: writes up to {budget} and takes {space}; each load lasts up to {max_time} and slows other \
-             users of the disk; everything is removed at the end"
+            "measuring {dir}: writes up to {budget} and takes {space}; each load lasts up to {max_time} and slows \
+             other users of the disk; everything is removed at the end"
         ));
         Ok(Session { arguments, check, work, stop, reserve_bytes })
     }

@@ -72,7 +72,7 @@ def control_plane(member: Member, bench: Path, device: Device, arguments: argpar
         command = [*disks.priority(arguments), str(bench), "kubernetes", *flags]
         load = group.start("the load", command, **disks.OWN_SESSION)
         created_last = {"key": b64("/registry/configmaps/"), "range_end": b64("/registry/configmaps0")}
-        wait_until("the objects exist", lambda: member.request("kv/range", count_only=True, **created_last).get("count"))
+        wait_until("objects exist", lambda: member.request("kv/range", count_only=True, **created_last).get("count"))
         with device.limited(rested=False):
             time.sleep(WARM_UP_SECONDS - 1)
             before = recurring_bytes(member, device)
