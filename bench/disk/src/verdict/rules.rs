@@ -87,7 +87,8 @@ fn explain(measurement: &Measurement, program: Program) -> (String, &'static str
             micros(measurement.graven.longest_us.max(measurement.etcd.longest_us))
         );
         (cause, "give the member a disk of its own, or stop those processes and check again")
-    } else if stall_us > STALL_US || (stall_us > 0.0 && figures.p99_us <= P99_US * 0.9) {
+    } else if stall_us > 8.0 * figures.sync_p50_us && (stall_us > STALL_US || figures.p99_us <= P99_US * 0.9)
+    {
         (format!("the disk stalls for up to {}", micros(stall_us)), STALL_REMEDY)
     } else if let Some(earlier_us) = figures.earlier_sync_us {
         (
@@ -107,8 +108,7 @@ fn explain(measurement: &Measurement, program: Program) -> (String, &'static str
         );
         (cause, "raise the volume's limits on throughput and IOPS")
     } else if is_slow {
-        let waits =
-            ["the sync before its own", "the sync before its own, and for the two of a backend commit"];
+        let waits = ["the sync before its own", "the sync before its own, and for a backend commit"];
         (
             format!("a sync takes {sync}, and a write may also wait for {}", waits[program as usize]),
             LATENCY_REMEDY,
