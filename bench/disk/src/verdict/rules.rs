@@ -26,7 +26,10 @@ pub(crate) fn judge(measurement: &Measurement, program: Program) -> Judgment {
     let (figures, request_us) = (measurement.of(program), REQUEST_US[program as usize]);
     let all_us = measurement.seconds * 1e6;
     let stalls: Vec<_> = measurement.rare_stalls_us.iter().map(|us| (1.0, *us)).collect();
-    let p99_us = figures.p99_us.max(wait_p99_us(&stalls, all_us) + figures.sync_p50_us) + request_us;
+    // A neighbor may have been busy only in Graven's turns. etcd, which syncs more, would have done no better then.
+    let shared_us = if measurement.neighbors.is_empty() { 0.0 } else { measurement.graven.p99_us };
+    let p99_us =
+        figures.p99_us.max(shared_us).max(wait_p99_us(&stalls, all_us) + figures.sync_p50_us) + request_us;
     let longest_us = figures.longest_us.max(measurement.longest_stall_us).max(p99_us);
     let (fitness, (cause, remedy)) = if let Some(reason) = &measurement.lost_writes {
         let cause = format!("a power cut can lose acknowledged writes. {}", reason.trim_end_matches('.'));
@@ -163,6 +166,9 @@ mod tests {
         });
         expect([Fit, Unfit], "other processes", |disk| {
             (disk.etcd.p99_us, disk.neighbors) = (80e3, vec!["dd".into()])
+        });
+        expect([Unfit; 2], "other processes", |disk| {
+            (disk.graven.p99_us, disk.neighbors) = (80e3, vec!["dd".into()])
         });
         expect([Fit, CouldNotTell], "too few", |disk| disk.etcd.writes = 99);
         expect([CouldNotTell; 2], "no CPU", |disk| disk.pauses.share = 0.6);
