@@ -115,6 +115,25 @@ mod tests {
     use super::*;
 
     #[test]
+    fn reports_the_best_step_with_the_limit_of_the_next() {
+        let plan = crate::put_load::plan(&["--find-rate", "--p99=1h", "--seed=1"]).unwrap();
+        let saved: Document = serde_json::from_str(include_str!("../../tests/reports/load-1.json")).unwrap();
+        let mut seeds = std::collections::BTreeSet::new();
+        let found = find_rate(&plan, plan.max_p99.unwrap(), |_, step| {
+            let Pace::Open { per_second, .. } = step.pace else { panic!("a closed loop") };
+            assert!(seeds.insert(step.seed));
+            let mut one = saved.clone();
+            (one.load.rate, one.load.total, one.load.duration_seconds) = (Some(per_second), None, Some(3.0));
+            one.results.seconds = if per_second > 3000.0 { 3.5 } else { 3.0 };
+            one.results.generator.get_or_insert_default().running = per_second / 3125.0;
+            Ok(one)
+        });
+        let Document { load, search, results, .. } = found.unwrap();
+        assert_eq!((load.rate, search.unwrap().rate), (Some(3000.0), Some(3000.0)));
+        assert!(results.limit.unwrap().text.contains("runs 100 %"));
+    }
+
+    #[test]
     fn finds_any_capacity_although_one_step_stalls() {
         for capacity in [3.0, 40.0, 1000.0, 77_777.0, 1_300_000.0] {
             for (stall, is_slow_above) in (0..20).flat_map(|stall| [(stall, true), (stall, false)]) {

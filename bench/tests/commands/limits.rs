@@ -26,18 +26,3 @@ fn a_search_fails_if_no_rate_meets_the_bound() {
     let steps = document["search"]["steps"].as_array().unwrap();
     assert_eq!(Vec::from_iter(steps.iter().map(|step| &step["rate"])), [1000.0, 500.0]);
 }
-
-mod timed {
-    use super::*;
-
-    #[test]
-    #[ignore = "timed: run by .ci/run timed"]
-    fn a_search_reports_the_best_step_and_the_limit_above_it() {
-        let fake = Fake::start(Faults::default());
-        let line = "put --find-rate --p99 100ms --duration 300ms --clients 1";
-        let (document, output) = measured(load_line(&fake, line), 0);
-        assert_eq!(document["search"]["rate"], document["load"]["rate"]);
-        assert_ne!(document["results"]["limit"]["by"].as_str().unwrap(), "rate");
-        assert!(text(&output.stdout).contains("the highest rate with a p99 within 100 ms is"));
-    }
-}

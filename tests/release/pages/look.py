@@ -42,9 +42,9 @@ CHECK_SCRIPT = """
     if (box.width === 0 || element.closest('.scroll')) continue;
     if (element.scrollWidth > element.clientWidth + 1 || box.right > WIDTH + 1) found.push(named('text is clipped', element));
   }
-  // Only a phone may need to scroll a matrix.
-  for (const {parentElement: frame} of document.querySelectorAll('.matrix'))
-    if (WIDTH > 800 && frame.scrollWidth > frame.clientWidth + 1) found.push(named('a matrix is clipped', frame));
+  // Only a phone may need to scroll a table.
+  for (const frame of document.querySelectorAll('.scroll:not(details *)'))
+    if (WIDTH > 800 && frame.scrollWidth > frame.clientWidth + 1) found.push(named('a table is clipped', frame));
   const bright = color => {
     const [r, g, b] = color.match(/[\\d.]+/g).map(part => {
       const share = color.startsWith('color(srgb') ? part : part / 255;
@@ -132,7 +132,7 @@ FAULTS = [
     ("</main>", '<img src="http://127.0.0.1:9/x.png" alt=""></main>', "requests from the network"),
     ("prefers-color-scheme: dark", "prefers-color-scheme: never", "bright in dark mode"),
     ("@media screen and (prefers-color-scheme: dark)", "@media (prefers-color-scheme: dark)", "print: has a background"),
-    ("</main>", '<div class="scroll"><table class="matrix" width="2000"><td>wide</table></div></main>', "matrix is clipped"),
+    ("</main>", '<div class="scroll"><table width="2000"><td>wide</table></div></main>', "table is clipped"),
     ("<svg ", '<span hidden class="', "shows no picture"),
     ("</svg>", '<text x="700" y="20">words that run out of the picture</text></svg>', "text is clipped"),
     ("</svg>", '<text x="80" y="20">one</text><text x="82" y="22">two</text></svg>', "text overlaps"),
