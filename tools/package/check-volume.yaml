@@ -20,7 +20,7 @@ spec:
         - name: check
           image: localhost/graven/etcd:3.7.1-graven.0.4.0
           # Add --for=etcd to let etcd's verdict decide.
-          command: [graven-disk, check, /volume, --nodes=100]
+          command: [graven-disk, check, /volume, --nodes=1000]
           # No CPU limit: its pauses would count as latency.
           resources:
             requests: {cpu: "1", memory: 1Gi}

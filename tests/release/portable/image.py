@@ -209,7 +209,7 @@ def check_job(image):
     volume.chmod(0o777)
     words = [word.replace("/volume", str(volume)) for word in re.search(r"command: \[(.*)\]", job)[1].split(", ")]
     ran = subprocess.run(image.command(*words, "--duration=10s"), capture_output=True, text=True, timeout=TIMEOUT)
-    assert "Graven" in ran.stdout and "etcd" in ran.stdout and not list(volume.iterdir()), ran
+    assert "Graven: " in ran.stdout and "etcd: " in ran.stdout and not list(volume.iterdir()), ran
 
 
 def main():

@@ -1,6 +1,6 @@
 //! Renders the verdict as a few lines, a table, an HTML section and the headline of the HTML page.
 
-use measure::report::{Fact, Section, Verdict as PageVerdict};
+use measure::report::{Bar, Bars, Fact, Figure, Section, Threshold, Verdict as PageVerdict};
 use measure::units::{micros, number, rounded};
 use measure::{Align, Cell, Table};
 
@@ -116,7 +116,18 @@ fn demands(verdict: &Verdict) -> Table {
 }
 
 pub(crate) fn section(document: &Document, verdict: &Verdict) -> Section {
-    let section = Section::new("verdict", "Requirements").with(demands(verdict));
+    let mut section = Section::new("verdict", "Requirements").with(demands(verdict));
+    if let (Some(graven), Some(etcd)) = (&verdict.graven, &verdict.etcd) {
+        let bars = Vec::from_iter(Program::ALL.into_iter().zip([graven, etcd]).map(|(program, one)| Bar {
+            name: program.name().to_owned(),
+            value: one.p99_us,
+            range: None,
+            tone: one.fitness.tone(),
+        }));
+        let thresholds = vec![Threshold { at: P99_US, label: "bound".to_owned() }];
+        let bars = Bars { unit: "us".to_owned(), bars, thresholds, ..Bars::default() };
+        section = section.with(Figure::new("p99 of a write", bars));
+    }
     match timeouts(document, verdict) {
         Some(line) => section.with(line.as_str()),
         None => section,
