@@ -4,7 +4,7 @@ use measure::Tone;
 use measure::units::{micros, rounded};
 
 use super::Disk;
-use crate::document::{Document, Ending};
+use crate::document::{Document, Ending, Kind};
 use crate::predict::CLIENTS;
 use crate::terminal::counted;
 use crate::verdict::{Program, judge};
@@ -120,7 +120,9 @@ pub(super) fn all(disks: &[Disk]) -> Vec<Row> {
             some => Value::Text(format!("{some} findings"), Tone::Warn),
         })
     }));
-    rows.retain(|row| row.values.iter().any(|value| !matches!(value, Value::None)));
+    if disks.iter().all(|disk| disk.document.kind != Kind::Qualify) {
+        rows.retain(|row| row.values.iter().any(|value| !matches!(value, Value::None)));
+    }
     rows
 }
 
