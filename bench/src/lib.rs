@@ -1,5 +1,6 @@
 //! The `graven-bench` binary, and the loads that `gravenctl` and `graven-disk` share with it.
 
+mod activity;
 mod calls;
 mod cli;
 mod client;
@@ -10,6 +11,7 @@ mod deprecated;
 mod document;
 mod error;
 mod etcd_check;
+mod etcd_defaults;
 mod etcd_flags;
 mod load;
 mod local_cluster;
@@ -29,6 +31,8 @@ mod storage;
 
 pub use cli::{definition, run};
 pub use etcd_check::{CheckError, CheckRequest, EtcdCheck};
+#[doc(hidden)]
+pub use load::control_plane_writes;
 pub use login::Login;
 pub use put_load::{PutFigures, PutLoad};
 pub use scrape::read_local_metrics;

@@ -1,5 +1,8 @@
 //! `graven-disk`: measures whether a disk is fast enough for a control plane.
 //!
+//! `check` gives a `verdict` in a minute, or judges the `saved` results of other programs. `endure` gives it after
+//! the disk has used up its cache or credit, and adds the results in `endurance`.
+//!
 //! `qualify` runs the phases listed in `qualify/phases.rs` and stores their results in one `document`, from which
 //! `report` and `compare` derive tables and HTML pages. `cluster` predicts a cluster's latencies from several
 //! of them. `honesty` tests whether syncs are really durable. `watch` measures
@@ -11,13 +14,17 @@
 //! Exit codes: 0 fit, 1 unfit, 2 inconclusive or invalid request (with a one-line error and advice), 130 interrupted.
 
 mod arguments;
+mod check;
 mod cluster;
 mod commit;
 mod compare;
 mod disturb;
 mod document;
+mod endurance;
+mod endure;
 mod environment;
 mod matrix;
+mod neighbors;
 mod outcome;
 mod overtime;
 mod phase;
@@ -25,6 +32,7 @@ mod predict;
 mod qualify;
 mod recipes;
 mod report;
+mod saved;
 mod size;
 mod terminal;
 mod verdict;
@@ -35,6 +43,7 @@ use std::process::ExitCode;
 
 use arguments::{Cli, Command};
 use clap::{CommandFactory, Parser};
+use document::Fitness;
 use honesty::Judgment;
 use measure::note;
 use outcome::Outcome;
@@ -42,13 +51,15 @@ use outcome::Outcome;
 /// Runs one command line. The first of `args` is the name of the binary.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     measure::install_cleanup_hook();
-    let args: Vec<OsString> = args.into_iter().collect();
+    let args = measure::attach_negative_values(args);
     let cli = match Cli::try_parse_from(&args) {
         Ok(cli) => cli,
         Err(error) => return usage_error(&error, &args),
     };
     let result = match cli.command {
+        Command::Check(arguments) => check::run(&arguments),
         Command::Qualify(arguments) => qualify::run(&arguments),
+        Command::Endure(arguments) => endure::run(&arguments),
         Command::Size(arguments) => size::run(&arguments),
         Command::Honesty(arguments) => honesty::run(&arguments, document::FORMAT).map(Outcome::from),
         Command::Watch(arguments) => watch::run(&arguments),
@@ -67,6 +78,16 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
 }
 
+impl From<Fitness> for Outcome {
+    fn from(fitness: Fitness) -> Outcome {
+        match fitness {
+            Fitness::Fit => Outcome::Fit,
+            Fitness::Unfit => Outcome::Unfit,
+            Fitness::CouldNotTell => Outcome::CouldNotTell,
+        }
+    }
+}
+
 impl From<Judgment> for Outcome {
     fn from(judgment: Judgment) -> Outcome {
         match judgment {
@@ -75,6 +96,12 @@ impl From<Judgment> for Outcome {
             Judgment::CannotTell => Outcome::CouldNotTell,
         }
     }
+}
+
+/// Whether `check --from` can judge these bytes. For fuzzing.
+#[doc(hidden)]
+pub fn can_judge(bytes: &[u8]) -> bool {
+    saved::judge_bytes(bytes, document::Program::Graven).is_ok()
 }
 
 /// The commands and flags, for man pages and completions.

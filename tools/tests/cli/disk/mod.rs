@@ -1,8 +1,10 @@
 //! Tests of `graven-disk`.
 
 mod bad_input;
+mod check;
 mod cluster;
 mod compare;
+mod endure;
 mod faults;
 mod honesty;
 mod matrix;
