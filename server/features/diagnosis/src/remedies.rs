@@ -24,7 +24,7 @@ pub(crate) fn remedy(code: &str) -> &'static str {
              packet loss. --election-timeout should be ten round trips between members or more."
         }
         "disk-slow" => {
-            "Look for other programs on the disk and for a limit of IOPS. `graven-disk qualify DIR` tests a disk, and \
+            "Look for other programs on the disk and for a limit of IOPS. `graven-disk check DIR` tests a disk, and \
              --wal-dir puts the log on a faster one."
         }
         "disk-stalled" => {
