@@ -6,11 +6,9 @@
 
 use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
 
 use bytes::Buf;
 use diagnosis::Overload;
-use front::grpc::CallId;
 use front::loops::LoopId;
 use mutants::fault;
 use replication::{LARGE_PROPOSAL_BYTES, ProposalBuffer, Proposer, Rejected, SpaceEffect};
@@ -30,15 +28,13 @@ const MAX_BATCHED_READS: usize = 1024;
 
 pub(super) struct LoopBatches(Box<[LoopBatch]>);
 
-/// Another loop locks it only to cancel a call whose connection has moved.
+/// Only its loop locks it.
 #[repr(align(128))]
 struct LoopBatch(Mutex<Batch>);
 
 pub(super) struct Batch {
     is_open: bool,
     proposals: ProposalBuffer<Waiter>,
-    /// Those of the calls in `proposals`, in case they must wait for room.
-    deadlines: Vec<(CallId, Instant)>,
     ids: Range<u64>,
     reads: Vec<ParkedRead>,
     /// Those in `reads`, and those of earlier batches that still wait.
@@ -51,7 +47,6 @@ impl LoopBatches {
             LoopBatch(Mutex::new(Batch {
                 is_open: false,
                 proposals: proposer.buffer(),
-                deadlines: Vec::new(),
                 ids: 0..0,
                 reads: Vec::new(),
                 batched_reads: 0,
@@ -128,13 +123,11 @@ impl Member {
         proposal: impl Buf,
         waiter: Waiter,
         space_effect: SpaceEffect,
-        deadline: Option<Instant>,
     ) -> Result<(), Rejected<Waiter>> {
         if proposal.remaining() >= LARGE_PROPOSAL_BYTES {
             self.hand_over(batch);
             return self.proposer.propose(proposal, waiter, space_effect);
         }
-        batch.deadlines.extend(deadline.map(|deadline| (waiter.call(), deadline)));
         batch.proposals.push(proposal, waiter, space_effect);
         if batch.proposals.bytes() >= MAX_COLLECTED_BYTES {
             self.hand_over(batch);
@@ -147,9 +140,8 @@ impl Member {
             let result = match proposal {
                 Some((proposal, effect)) => {
                     let class = Class::of(&waiter, effect, proposal.len());
-                    let deadline =
-                        batch.deadlines.iter().find(|(id, _)| *id == waiter.call()).map(|(_, at)| *at);
-                    self.wait_for_room(waiter, class, proposal, deadline, Some(Overload::Log))
+                    // A batch keeps no deadlines. The front end cancels the write at its own.
+                    self.wait_for_room(waiter, class, proposal, None, Some(Overload::Log))
                 }
                 None => Err(self.not_proposed(&waiter, rejection(why))),
             };
@@ -157,7 +149,6 @@ impl Member {
                 self.completions.complete(waiter.call(), Err(status));
             }
         });
-        batch.deadlines.clear();
     }
 }
 

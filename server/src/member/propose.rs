@@ -110,14 +110,13 @@ impl Member {
             self.metrics.traced.add(id, work.clone());
         }
         let class = Class::of(&waiter, space_effect, request.len());
-        let deadline = metadata.and_then(Metadata::deadline);
         let cause = if self.waiting_writes.has_any(class) {
             None
         } else if let Err(cause) = self.write_bounds.admit(class, self.status.apply_backlog(), &self.memory) {
             Some(cause)
         } else {
             let proposed = match &mut batch {
-                Some(batch) => self.propose_in(batch, proposal, waiter, space_effect, deadline),
+                Some(batch) => self.propose_in(batch, proposal, waiter, space_effect),
                 None if may_run_inline => self.proposer.propose_without_wake(proposal, waiter, space_effect),
                 None => self.proposer.propose(proposal, waiter, space_effect),
             };
@@ -133,7 +132,7 @@ impl Member {
         let proposal = Proposal::wrap(caller.header(proposal_id), operation, request);
         let mut copy = Vec::with_capacity(proposal.remaining());
         copy.put(proposal);
-        let wait = self.wait_for_room(waiter, class, copy, deadline, cause)?;
+        let wait = self.wait_for_room(waiter, class, copy, metadata.and_then(Metadata::deadline), cause)?;
         Ok(wait + self.limits.request_timeout)
     }
 

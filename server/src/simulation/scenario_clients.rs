@@ -57,10 +57,6 @@ pub(super) struct Client {
 }
 
 impl Client {
-    pub(super) fn with_deadline(member: u64, deadline: std::time::Instant) -> Client {
-        Client { member, metadata: front::testing::with_deadline(deadline) }
-    }
-
     pub(super) fn with_token(member: u64, token: &str) -> Client {
         Client { member, metadata: Metadata::with_token(token.parse().unwrap()) }
     }

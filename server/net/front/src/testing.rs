@@ -9,8 +9,7 @@ use std::time::Instant;
 use bytes::BytesMut;
 
 use crate::call::{
-    CallId, Frame, InboxContents, Inboxes, LoopId, Metadata, Status, StreamOut, StreamState, StreamWaker,
-    WakeTarget,
+    CallId, Frame, InboxContents, Inboxes, LoopId, Status, StreamOut, StreamState, StreamWaker, WakeTarget,
 };
 use crate::loops::PreparedLoops;
 
@@ -32,12 +31,6 @@ pub fn take_completions(loops: &PreparedLoops) -> Vec<(CallId, Result<Frame, Sta
 #[doc(hidden)]
 pub fn call_on(loop_id: LoopId) -> CallId {
     CallId { loop_id, ..call(0) }
-}
-
-/// The metadata of an anonymous call with this deadline.
-#[doc(hidden)]
-pub fn with_deadline(deadline: Instant) -> Metadata {
-    Metadata { deadline: Some(deadline), ..Metadata::default() }
 }
 
 /// Parks all loops, and returns how many of them `stage` wakes, and how many are awake once those have woken others.

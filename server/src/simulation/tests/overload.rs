@@ -15,7 +15,7 @@ use crate::services::Router;
 use crate::simulation::plan::{Kind, Millis};
 use crate::simulation::process::MAX_PENDING;
 use crate::simulation::scenario::{Scenario, cluster};
-use crate::simulation::scenario_clients::{Client, Pending, put_request};
+use crate::simulation::scenario_clients::{Pending, put_request};
 
 /// Maintenance sets the true level again after `time`.
 fn fill_memory(cluster: &mut Scenario, id: u64, level: MemoryPressure, time: Millis) -> Arc<Member> {
@@ -75,22 +75,6 @@ fn writes_wait_for_room_in_the_queue_of_raft() -> Result {
     assert!(revisions(cluster, puts)?.is_sorted());
     assert_eq!(delayed_and_rejected(&cluster.world.process(1).member, "log"), [MAX_PENDING as u64 + 2, 0]);
     assert_eq!(cluster.status(1).proposals_failed(), 0);
-    Ok(())
-}
-
-#[test]
-fn a_write_of_a_batch_waits_only_within_its_deadline() -> Result {
-    let cluster = &mut cluster(1);
-    cluster.run_until_idle();
-    let hurried = Client::with_deadline(1, cluster.world.process(1).member.now());
-    cluster.world.rpcs.keeps_batches_open = true;
-    let mut puts = Vec::from_iter((0..MAX_PENDING).map(|_| cluster.send(1, put_request("key", ""))));
-    let late = cluster.send(hurried, put_request("late", ""));
-    cluster.world.rpcs.keeps_batches_open = false;
-    puts.push(cluster.send(1, put_request("key", "")));
-    assert_eq!(cluster.wait(late), Err(grpc::REQUEST_TOO_MANY_REQUESTS));
-    revisions(cluster, puts)?;
-    assert_eq!(cluster.get(1, "late")?, None);
     Ok(())
 }
 
