@@ -6,9 +6,11 @@
 
 use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use bytes::Buf;
 use diagnosis::Overload;
+use front::grpc::CallId;
 use front::loops::LoopId;
 use mutants::fault;
 use replication::{LARGE_PROPOSAL_BYTES, ProposalBuffer, Proposer, Rejected, SpaceEffect};
@@ -35,6 +37,8 @@ struct LoopBatch(Mutex<Batch>);
 pub(super) struct Batch {
     is_open: bool,
     proposals: ProposalBuffer<Waiter>,
+    /// Of the proposals that have one, in case they must wait for room.
+    deadlines: Vec<(CallId, Instant)>,
     ids: Range<u64>,
     reads: Vec<ParkedRead>,
     /// Those in `reads`, and those of earlier batches that still wait.
@@ -47,6 +51,7 @@ impl LoopBatches {
             LoopBatch(Mutex::new(Batch {
                 is_open: false,
                 proposals: proposer.buffer(),
+                deadlines: Vec::new(),
                 ids: 0..0,
                 reads: Vec::new(),
                 batched_reads: 0,
@@ -123,12 +128,14 @@ impl Member {
         proposal: impl Buf,
         waiter: Waiter,
         space_effect: SpaceEffect,
+        deadline: Option<Instant>,
     ) -> Result<(), Rejected<Waiter>> {
         if proposal.remaining() >= LARGE_PROPOSAL_BYTES {
             self.hand_over(batch);
             return self.proposer.propose(proposal, waiter, space_effect);
         }
         batch.proposals.push(proposal, waiter, space_effect);
+        batch.deadlines.extend(deadline.map(|deadline| (waiter.call(), deadline)));
         if batch.proposals.bytes() >= MAX_COLLECTED_BYTES {
             self.hand_over(batch);
         }
@@ -140,8 +147,14 @@ impl Member {
             let result = match proposal {
                 Some((proposal, effect)) => {
                     let class = Class::of(&waiter, effect, proposal.len());
-                    // A batch keeps no deadlines. The front end cancels the write at its own.
-                    self.wait_for_room(waiter, class, proposal, None, Some(Overload::Log))
+                    let deadline = batch.deadlines.iter().find(|(call, _)| *call == waiter.call());
+                    self.wait_for_room(
+                        waiter,
+                        class,
+                        proposal,
+                        deadline.map(|(_, at)| *at),
+                        Some(Overload::Log),
+                    )
                 }
                 None => Err(self.not_proposed(&waiter, rejection(why))),
             };
@@ -149,6 +162,7 @@ impl Member {
                 self.completions.complete(waiter.call(), Err(status));
             }
         });
+        batch.deadlines.clear();
     }
 }
 

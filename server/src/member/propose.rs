@@ -109,6 +109,7 @@ impl Member {
             work.event("Send raft proposal", self.now());
             self.metrics.traced.add(id, work.clone());
         }
+        let deadline = metadata.and_then(Metadata::deadline);
         let class = Class::of(&waiter, space_effect, request.len());
         let cause = if self.waiting_writes.has_any(class) {
             None
@@ -116,7 +117,7 @@ impl Member {
             Some(cause)
         } else {
             let proposed = match &mut batch {
-                Some(batch) => self.propose_in(batch, proposal, waiter, space_effect),
+                Some(batch) => self.propose_in(batch, proposal, waiter, space_effect, deadline),
                 None if may_run_inline => self.proposer.propose_without_wake(proposal, waiter, space_effect),
                 None => self.proposer.propose(proposal, waiter, space_effect),
             };
@@ -132,7 +133,7 @@ impl Member {
         let proposal = Proposal::wrap(caller.header(proposal_id), operation, request);
         let mut copy = Vec::with_capacity(proposal.remaining());
         copy.put(proposal);
-        let wait = self.wait_for_room(waiter, class, copy, metadata.and_then(Metadata::deadline), cause)?;
+        let wait = self.wait_for_room(waiter, class, copy, deadline, cause)?;
         Ok(wait + self.limits.request_timeout)
     }
 

@@ -1,6 +1,7 @@
 //! The clients of a scenario. Their RPCs pass through the member's production router, admission and handlers.
 
 use std::marker::PhantomData;
+use std::time::Instant;
 
 use api::etcdserverpb::*;
 use front::grpc::{CallId, Metadata, Method, Status};
@@ -57,6 +58,10 @@ pub(super) struct Client {
 }
 
 impl Client {
+    pub(super) fn with_deadline(member: u64, deadline: Instant) -> Client {
+        Client { member, metadata: Metadata::with_deadline(deadline) }
+    }
+
     pub(super) fn with_token(member: u64, token: &str) -> Client {
         Client { member, metadata: Metadata::with_token(token.parse().unwrap()) }
     }

@@ -1,6 +1,7 @@
 //! Writes wait at their bounds, and the probes tell an overload from a stall.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::etcdserverpb::{DeleteRangeRequest, PutResponse};
 use engine::MemoryPressure::{self, Full, Normal, Overfull};
@@ -15,7 +16,7 @@ use crate::services::Router;
 use crate::simulation::plan::{Kind, Millis};
 use crate::simulation::process::MAX_PENDING;
 use crate::simulation::scenario::{Scenario, cluster};
-use crate::simulation::scenario_clients::{Pending, put_request};
+use crate::simulation::scenario_clients::{Client, Pending, put_request};
 
 /// Maintenance sets the true level again after `time`.
 fn fill_memory(cluster: &mut Scenario, id: u64, level: MemoryPressure, time: Millis) -> Arc<Member> {
@@ -92,6 +93,27 @@ fn a_write_without_room_in_time_is_rejected_and_counted_by_its_cause() -> Result
         assert_eq!(member.metrics.refused_for_memory_total.get(), 1);
         cluster.run_until_idle();
         assert_eq!(cluster.get(1, "key")?, None);
+    }
+    Ok(())
+}
+
+#[test]
+fn the_deadline_of_the_client_sets_how_long_a_write_waits() -> Result {
+    // With `Normal`, it is raft's queue that is full.
+    for level in [Normal, Overfull] {
+        let cluster = &mut cluster(1);
+        let member = fill_memory(cluster, 1, level, 20_000);
+        (0..MAX_PENDING).for_each(|_| _ = put(cluster, 1, "key"));
+        let [short, long] = [2, 30].map(|seconds| {
+            let client = Client::with_deadline(1, member.now() + Duration::from_secs(seconds));
+            cluster.send(client, put_request("key", ""))
+        });
+        cluster.run_for(1900);
+        assert!(cluster.has_result(&short));
+        assert_eq!(cluster.wait(short), Err(grpc::REQUEST_TOO_MANY_REQUESTS));
+        if level == Overfull {
+            cluster.wait(long)?;
+        }
     }
     Ok(())
 }

@@ -123,6 +123,13 @@ impl Metadata {
         Metadata { extension: Some(path), ..self }
     }
 
+    /// Metadata with a deadline, for tests on simulated time.
+    #[cfg(feature = "testing")]
+    #[doc(hidden)]
+    pub fn with_deadline(deadline: Instant) -> Metadata {
+        Metadata { deadline: Some(deadline), ..Metadata::default() }
+    }
+
     /// Metadata with a token, for tests and for calls made inside the server.
     pub fn with_token(token: HeaderValue) -> Metadata {
         Metadata { token: Some(token), ..Metadata::default() }
