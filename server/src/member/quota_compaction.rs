@@ -165,13 +165,14 @@ impl Member {
         }
     }
 
+    /// Writes wait for `read`, so it must not wait behind a snapshot or a hash.
     async fn read_blocking<T: Send + 'static>(
         &self,
         view: View,
         read: impl FnOnce(&View) -> Result<T, engine::Error> + Send + 'static,
     ) -> Result<T, Status> {
         let (sender, result) = oneshot::channel();
-        self.environment.run_blocking(Box::new(move || _ = sender.send(read(&view))));
+        self.environment.run_io(Box::new(move || _ = sender.send(read(&view))));
         result.await.map_err(|_| grpc::STOPPED)?.map_err(|error| self.status_of(error.into()))
     }
 }

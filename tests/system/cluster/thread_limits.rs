@@ -137,6 +137,36 @@ async fn a_member_names_the_threads_that_it_needs_and_exactly_those_suffice() ->
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_write_at_the_quota_waits_for_no_long_job() -> Result<()> {
+    if !limited(1, &Command::new("true")).status().is_ok_and(|status| status.success()) {
+        test_size::skip("cannot give a process a user of its own");
+        return Ok(());
+    }
+    // The compression of this rotated log blocks the only thread for long jobs.
+    let dir = memory_dir();
+    let rotated = dir.path().join("member-2025-01-01T00-00-00.000.log");
+    fs::write(&rotated, "")?;
+    rustix::fs::mkfifoat(rustix::fs::CWD, rotated.with_extension("log.gz.new"), rustix::fs::Mode::RWXU)?;
+    let mut command = limited(REQUIRED_THREADS, &graven(&dir.path().join("data")));
+    command.current_dir(dir.path()).args([
+        "--quota-backend-bytes=4000000",
+        "--auto-compaction-before-quota",
+        "--enable-log-rotation",
+        r#"--log-rotation-config-json={"compress":true}"#,
+        "--log-outputs=stderr,member.log",
+    ]);
+    let mut member = Member::start(command);
+    let (client, value) = (Client::at(member.address()), "v".repeat(400_000));
+    for _ in 0..14 {
+        client.put("key", &value).await?;
+    }
+    member.line("compacted to stay below the backend quota");
+    assert!(rotated.exists());
+    member.terminate()?;
+    Ok(())
+}
+
 mod long {
     use cluster_tests::{Cluster, Plan};
 
