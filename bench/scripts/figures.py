@@ -60,7 +60,7 @@ def main(work: Path) -> None:
     with member(GRAVEN, work / "member", NO_QUOTA) as graven:
         graven.fill(RESTORED_MB * 10**6 // VALUE_BYTES, VALUE_BYTES)
         run(GRAVENCTL, f"--endpoints={graven.endpoint}", "snapshot", "save", work / "saved")
-        graven.fill((SAVED_MB - RESTORED_MB) * 10**6 // VALUE_BYTES, VALUE_BYTES, "--seed=2")
+        graven.fill((SAVED_MB - RESTORED_MB) * 10**6 // VALUE_BYTES, VALUE_BYTES, seed=2)
     measure_restore(work / "saved", work / "target")
     with member(GRAVEN, work / "member", NO_QUOTA) as graven:
         measure_save(graven, work / "report.json")

@@ -54,7 +54,7 @@ def ten_ranges(graven: Member, work: Path) -> bool:
             break
         # The load fails if all of its puts are rejected, which a short one must not risk.
         time.sleep(1)
-        graven.fill(RANGE_MB * 1000 - keys, 1000, f"--seed={seed}")
+        graven.fill(RANGE_MB * 1000 - keys, 1000, seed=seed)
     (work / "request").write_bytes(ALL_KEYS)
 
     def is_served(number: int) -> bool:

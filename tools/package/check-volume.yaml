@@ -21,7 +21,7 @@ spec:
           image: localhost/graven/etcd:3.7.1-graven.0.4.0
           # Add --for=etcd to let etcd's verdict decide.
           command: [graven-disk, check, /volume, --nodes=1000]
-          # No CPU limit: its pauses would count as latency.
+          # No CPU limit: its pauses can hide the delays of the disk.
           resources:
             requests: {cpu: "1", memory: 1Gi}
           securityContext:

@@ -7,8 +7,11 @@ use crate::verdict::rules::wait_p99_us;
 
 /// The syncs of larger writes measure throughput.
 const MAX_BYTES_PER_SYNC: f64 = 65_536.0;
+/// On average, writes to the page cache are faster than this.
+const MAX_CACHED_WRITE_US: f64 = 200.0;
 const NO_SYNCS: &str = "has no latencies of syncs, and other writes say nothing about a log. fio reports them for a job \
-                        with --fdatasync=1 since version 3.5, and for one with --sync only in JSON";
+                        with --fdatasync=1 since version 3.5, and for one with --sync only in JSON. \
+                        --sync_file_range makes nothing durable";
 const NO_P99: &str =
     "lacks the 99th percentile of its syncs: it is cut off, or the job turned percentiles off";
 
@@ -53,6 +56,20 @@ pub(super) fn parse(text: &str) -> Result<Vec<Syncs>, String> {
 }
 
 impl Job {
+    /// Adds the write before each sync. With `--direct=1`, or on a frozen file system, it is the write that waits.
+    fn with_writes(mut self, writes: Job) -> Job {
+        let (mean, steps) = (writes.mean.unwrap_or(0.0), writes.percentiles.unwrap_or_default());
+        if mean > MAX_CACHED_WRITE_US {
+            for (share, us) in self.percentiles.iter_mut().flatten() {
+                *us += steps.iter().find(|step| step.0 == *share).map_or(mean, |step| step.1);
+            }
+        }
+        self.max = self.max.map(|max| max.max(writes.max.unwrap_or(0.0)));
+        self.mean = self.mean.map(|own| own + mean);
+        self.deviation = self.deviation.map(|own| own.hypot(writes.deviation.unwrap_or(0.0)));
+        self
+    }
+
     fn syncs(self) -> Option<Syncs> {
         let mut steps = self.percentiles?;
         steps.retain(|(share, us)| *share > 0.0 && *share <= 1.0 && (0.0..1e12).contains(us));
@@ -100,27 +117,36 @@ fn json_jobs(text: &str) -> Result<Vec<Job>, String> {
 }
 
 fn json_job(job: &Value, global: &Value) -> Job {
-    let sync = job["job options"]["sync"].as_str().or(global["sync"].as_str());
-    let latencies = match sync {
+    let (write, option) = (&job["write"], |name: &str| job["job options"].get(name).or(global.get(name)));
+    let writes =
+        json_latencies(&write[if write["lat_ns"]["percentile"].is_object() { "lat_ns" } else { "clat_ns" }]);
+    let syncs = match option("sync").and_then(Value::as_str) {
         // With O_SYNC or O_DSYNC, the write itself waits for the disk.
-        Some("1" | "sync" | "dsync") if job["write"]["lat_ns"]["percentile"].is_object() => {
-            &job["write"]["lat_ns"]
-        }
-        Some("1" | "sync" | "dsync") => &job["write"]["clat_ns"],
-        _ => &job["sync"]["lat_ns"],
+        Some("1" | "sync" | "dsync") => writes,
+        // fio counts these calls as syncs, but they make nothing durable.
+        _ if option("sync_file_range").is_some() => Job::default(),
+        _ => json_latencies(&job["sync"]["lat_ns"]).with_writes(writes),
     };
-    let us = |nanos: &Value| Some(nanos.as_f64()? / 1e3);
+    Job {
+        has_failed: json_number(&job["error"]).is_some_and(|error| error != 0.0),
+        count: syncs.count.or(json_number(&write["total_ios"])),
+        bytes: json_number(&write["io_bytes"]),
+        ..syncs
+    }
+}
+
+fn json_latencies(latencies: &Value) -> Job {
+    let us = |nanos: &Value| Some(json_number(nanos)? / 1e3);
+    let [max, mean, deviation] = ["max", "mean", "stddev"].map(|name| us(&latencies[name]));
     let percentiles = latencies["percentile"].as_object().into_iter().flatten();
     let percentiles = percentiles.filter_map(|(percent, nanos)| Some((number(percent)? / 100.0, us(nanos)?)));
-    Job {
-        has_failed: job["error"].as_f64().is_some_and(|error| error != 0.0),
-        percentiles: us(&latencies["max"]).filter(|max| *max > 0.0).map(|_| percentiles.collect()),
-        count: latencies["N"].as_f64().or(job["write"]["total_ios"].as_f64()),
-        bytes: job["write"]["io_bytes"].as_f64(),
-        max: us(&latencies["max"]),
-        mean: us(&latencies["mean"]),
-        deviation: us(&latencies["stddev"]),
-    }
+    let percentiles = max.filter(|max| *max > 0.0).map(|_| percentiles.collect());
+    Job { percentiles, count: json_number(&latencies["N"]), max, mean, deviation, ..Job::default() }
+}
+
+/// Some converters save numbers as strings.
+fn json_number(value: &Value) -> Option<f64> {
+    value.as_f64().or_else(|| value.as_str()?.trim().parse().ok()).filter(|number| number.abs() < 1e18)
 }
 
 /// Ignores white space, which pasting changes. An excerpt with only the percentiles of the syncs is a job too.
@@ -136,11 +162,10 @@ fn text_jobs(text: &str) -> Vec<Job> {
         let bytes = job.split_once("write:IOPS=").and_then(|(_, rest)| field(rest, ")("));
         let parts: Vec<&str> = job.split("syncpercentiles(").collect();
         for pair in parts.windows(2) {
-            let line = pair[0].rsplit_once("sync(").map_or("", |(_, line)| line);
-            let [max, mean, deviation] =
-                ["max=", "avg=", "stdev="].map(|name| Some(field(line, name)? * unit_us(line)?));
-            let percentiles = Some(text_percentiles(pair[1]));
-            jobs.push(Job { has_failed, percentiles, count, bytes, max, mean, deviation });
+            let after = |name| pair[0].rsplit_once(name).map_or("", |(_, rest)| rest);
+            let writes = text_latencies(after("clat("), after("latpercentiles("));
+            let syncs = text_latencies(after("sync("), pair[1]).with_writes(writes);
+            jobs.push(Job { has_failed, count, bytes, ..syncs });
         }
         if parts.len() == 1 && (index > 0 || job.contains("clat(") || job.contains("sync_file_range:")) {
             jobs.push(Job {
@@ -151,6 +176,12 @@ fn text_jobs(text: &str) -> Vec<Job> {
         }
     }
     jobs
+}
+
+fn text_latencies(line: &str, percentiles: &str) -> Job {
+    let [max, mean, deviation] =
+        ["max=", "avg=", "stdev="].map(|name| Some(field(line, name)? * unit_us(line)?));
+    Job { percentiles: Some(text_percentiles(percentiles)), max, mean, deviation, ..Job::default() }
 }
 
 /// Reads `usec):|1.00th=[245],5.00th=[383],|99.00th=[14091]`, up to the entry without a comma.

@@ -79,6 +79,27 @@ fn stalls_count_although_the_percentiles_hide_them() {
 }
 
 #[test]
+fn the_writes_before_the_syncs_count() {
+    let direct = TEXT.replace("clat (usec): min=3, max=2757", "clat (msec): min=3, max=60");
+    let direct = direct.replace("clat percentiles (usec)", "clat percentiles (msec)");
+    assert!(summary(&direct).contains("p50 25.4 ms, p99 62.1 ms"), "{}", summary(&direct));
+    for slow in [direct, TEXT.replace("max=2757", "max=4000.1k"), JSON.replace("112791", "4000000000")] {
+        assert_eq!(outcomes(&slow), [Unfit; 2]);
+    }
+}
+
+#[test]
+fn reads_numbers_that_were_saved_as_strings() {
+    let quoted = JSON.split([' ', '\n']).map(|word| match word.trim_end_matches(',') {
+        number if number.parse::<f64>().is_ok() && number.len() > 2 => {
+            word.replace(number, &format!("{number:?}"))
+        }
+        _ => word.to_owned(),
+    });
+    assert_eq!(summary(Vec::from_iter(quoted).join(" ")), summary(JSON));
+}
+
+#[test]
 fn a_histogram_decides_only_what_its_buckets_show() {
     let of = |count, ms| outcomes(&histogram("", count, ms));
     assert_eq!([of(900, 7.0), of(900, 9.0), of(900, 40.0)], [[Fit; 2], [Fit, CouldNotTell], [Unfit; 2]]);
@@ -103,6 +124,7 @@ fn rejects_what_it_cannot_judge_with_the_cause() {
         (before(METRICS, "le=\"+Inf"), "has only a part"),
         (&METRICS.replace("} 6056", "} 6"), "counts that do not fall"),
         (&METRICS.replace("} 6056", "} NaN"), "invalid line"),
+        (&JSON.replace("\"fdatasync\"", "\"sync_file_range\""), "makes nothing durable"),
         (&TEXT.replace("err= 0", "err=28"), "ended with an error"),
         (&JSON.replace("\"error\" : 0", "\"error\" : 5"), "ended with an error"),
     ] {

@@ -10,7 +10,7 @@ use measure::Latencies;
 use measure::units::{micros, number, rounded};
 
 pub(crate) use rules::judge;
-use rules::{COMMIT_P99_US, P99_US, STALL_US, SYNC_P99_US};
+use rules::{COMMIT_P99_US, P99_US, STALL_US, SYNC_P99_US, has_enough_for_guidance};
 pub(crate) use show::{headline, judgment_lines, lines, section, table};
 
 use crate::document::{Document, Fitness, Requirement, Size, Timeouts, Verdict};
@@ -38,10 +38,13 @@ pub(crate) fn conclude(
         let name = format!("{}, {}", program.name(), counted(measurement.nodes as usize, "node"));
         Size { name, fitness: judgment.fitness, demands: demands.collect() }
     });
-    let guidance = vec![
+    let mut guidance = vec![
         at_most("p99 of a sync of etcd's log", measurement.etcd.sync_p99_us, SYNC_P99_US),
         at_most("p99 of a backend commit", measurement.etcd.commit_p99_us, COMMIT_P99_US),
     ];
+    if !has_enough_for_guidance(measurement) {
+        guidance.iter_mut().for_each(|one| one.fitness = one.fitness.and(Fitness::CouldNotTell));
+    }
     let mut sizes = vec![graven, size("etcd's guidance", guidance), etcd];
     if program == Program::Etcd {
         sizes.reverse();
@@ -137,6 +140,23 @@ mod tests {
         let stalling = Measurement { longest_stall_us: 4e6, ..disk.clone() };
         let losing = Measurement { lost_writes: Some(String::new()), ..disk };
         assert_eq!([stalling, losing].map(|disk| outcome(&disk, Program::Graven, Some(1))), [Unfit; 2]);
+    }
+
+    #[test]
+    fn etcds_guidance_is_not_met_without_writes_or_commits() {
+        let document = Document::new(std::path::Path::new("."), false);
+        for (writes, commit_us, fitness, text) in [
+            (600, 1e3, Fit, "is met"),
+            (600, 0.0, CouldNotTell, "is not judged"),
+            (9, 1e3, CouldNotTell, "is not judged"),
+            (9, 90e3, Unfit, "is missed"),
+        ] {
+            let mut disk = Measurement { seconds: 60.0, ..Measurement::default() };
+            (disk.etcd.writes, disk.etcd.commit_p99_us) = (writes, commit_us);
+            let verdict = conclude(&disk, Program::Graven, &document, &Thresholds::default());
+            assert_eq!(verdict.sizes[1].fitness, fitness);
+            assert!(verdict.summary.concat().contains(text), "{text}");
+        }
     }
 
     #[test]

@@ -4,7 +4,7 @@ use measure::report::{Bar, Bars, Fact, Figure, Section, Threshold, Verdict as Pa
 use measure::units::{micros, number, rounded};
 use measure::{Align, Cell, Table};
 
-use super::rules::{COMMIT_P99_US, P99_US, STALL_US, SYNC_P99_US, judge};
+use super::rules::{COMMIT_P99_US, P99_US, STALL_US, SYNC_P99_US, has_enough_for_guidance, judge};
 use crate::document::{Document, Fitness, Judgment, Kind, Measurement, Program, Size, Verdict};
 use crate::overtime;
 use crate::terminal::counted;
@@ -23,8 +23,11 @@ pub(crate) fn lines(measurement: &Measurement, kind: Kind) -> Vec<String> {
         let puts = puts_per_second.map(|puts| format!("; {} puts a second for one client", rounded(puts)));
         format!("p99 {}, longest {}{}", micros(p99_us), micros(longest_us), puts.unwrap_or_default())
     }));
-    let met =
-        if etcd.sync_p99_us <= SYNC_P99_US && etcd.commit_p99_us <= COMMIT_P99_US { "met" } else { "missed" };
+    let met = match etcd.sync_p99_us <= SYNC_P99_US && etcd.commit_p99_us <= COMMIT_P99_US {
+        true if has_enough_for_guidance(measurement) => "met",
+        true => "not judged, with so few writes",
+        false => "missed",
+    };
     let [sync, max_sync, commit, max_commit] =
         [etcd.sync_p99_us, SYNC_P99_US, etcd.commit_p99_us, COMMIT_P99_US].map(micros);
     lines.push(format!("etcd's guidance is {met}: p99 of a sync {sync} (at most {max_sync}), of a backend commit {commit} ({max_commit})"));

@@ -145,7 +145,7 @@ class Member:
     def bench(self, *args: object) -> str:
         return run(self.bench_program, *args, f"--endpoints={self.endpoint}")
 
-    def fill(self, keys: int, value_bytes: int, *more: str) -> None:
+    def fill(self, keys: int, value_bytes: int, *more: str, seed: int = 1) -> None:
         """Writes keys in transactions of 100 adjacent keys, at positions chosen by the seed."""
         self.bench("txn-put", "--operations=100", f"--total={max(1, keys // 100)}", f"--key-space={9 * 10**11}",
-                   f"--value-size={value_bytes}", "--warm-up=0", "--clients=4", *more)
+                   f"--value-size={value_bytes}", "--warm-up=0", "--clients=4", f"--seed={seed}", *more)
