@@ -13,7 +13,7 @@ use measure::units::{bytes, seconds};
 use measure::{DirOwner, Error, Progress, Result, Stop, WorkDir, check_outputs, free_bytes, guard, note};
 
 pub(crate) use arguments::Arguments;
-use writers::{SYNCS_SPACE_BYTES, Writers};
+use writers::{DeviceCounter, SYNCS_SPACE_BYTES, Writers};
 
 use crate::check::Plan;
 use crate::document::{Document, Ending, Fitness, Kind, Measurement, Program};
@@ -100,7 +100,7 @@ impl Session<'_> {
         // This comes first, because it frees the space that a killed run has left.
         let (stop, work) = (Stop::listen()?, WorkDir::create(dir, OWNER)?);
         let space = if arguments.only == Some(Load::Syncs) { 0 } else { arguments.space.unwrap_or(*write) };
-        let needed = (space + SYNCS_SPACE_BYTES + cost.peak_bytes).min(*write);
+        let needed = space.min(write - cost.written) + SYNCS_SPACE_BYTES + cost.peak_bytes;
         let (free, reserve_bytes) = (free_bytes(dir)?, reserve_bytes(dir)?);
         let space = format!("{} of the {} that are free", bytes(needed), bytes(free));
         let (dir, reserve, max_time) = (dir.display(), bytes(reserve_bytes), seconds(max_time.as_secs_f64()));
@@ -111,8 +111,8 @@ impl Session<'_> {
             )));
         }
         note(format_args!(
-            "measuring {dir}: writes up to {budget} into {space}; each load takes up to {max_time} and slows other \
-             users of the disk; everything is removed at the end"
+            "measuring {dir}: writes up to {budget} and takes {space}; each load lasts up to {max_time} and slows \
+             other users of the disk; everything is removed at the end"
         ));
         Ok(Session { arguments, check, work, stop, reserve_bytes })
     }
@@ -120,7 +120,9 @@ impl Session<'_> {
     /// `results` has what was measured, also after an error.
     fn measure(&self, results: &mut Vec<LoadResult>) -> Result<Measurement> {
         let Arguments { write, space, only, target, .. } = *self.arguments;
-        let (round, check_bytes) = (self.arguments.round.as_secs_f64(), self.check.cost().written);
+        let (round, cost) = (self.arguments.round.as_secs_f64(), self.check.cost());
+        // The margin is for metadata, which is known only afterwards.
+        let check_bytes = cost.written + (write - cost.written) / 20;
         let (mut left, mut measurements) = (write - check_bytes, Vec::new());
         for load in only.map_or(vec![Load::Bytes, Load::Syncs], |load| vec![load]) {
             if !results.is_empty() {
@@ -136,7 +138,11 @@ impl Session<'_> {
             results.push(LoadResult { load, writers: writers.count(), level, recovery: None, samples });
             written?;
             if let Some((fall, result)) = level.fall.zip(results.last_mut()) {
-                measurements.push(self.check.measure(&self.work, &self.stop)?);
+                let counter = DeviceCounter::start(self.work.path());
+                measurements
+                    .push(Measurement { credit_ended: true, ..self.check.measure(&self.work, &self.stop)? });
+                writers.budget_bytes =
+                    writers.budget_bytes.saturating_sub(counter.bytes().saturating_sub(check_bytes));
                 result.recovery = self.recovery(&mut writers, fall, level.writes_per_second)?;
             }
             // The next load may need a verdict too.
@@ -212,5 +218,22 @@ impl Session<'_> {
             });
             Ok(time_share >= 1.0 || is_done(samples))
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wear_counts_the_bytes_of_the_device_if_there_is_one() {
+        let mut measurement = Measurement::default();
+        measurement.graven.bytes_per_second = 1e6;
+        measurement.etcd.bytes_per_second = 1e6;
+        measurement.etcd.device_bytes_per_second = Some(5e6);
+        let found = Program::ALL.map(|program| wear(&measurement, program, Some(630.0)));
+        let figures =
+            found.map(|wear| (wear.gigabytes_per_day, wear.years.map(f64::round), wear.counted_by_device));
+        assert_eq!(figures, [(86.4, Some(20.0), false), (432.0, Some(4.0), true)]);
     }
 }
