@@ -287,7 +287,8 @@ fn proposals_beyond_the_limits_are_rejected_at_once() {
     callers.applied();
     let status = driver.status().clone();
     driver.stop().unwrap();
-    assert_eq!((status.proposals_pending(), status.proposals_failed()), (0, 2));
+    // The caller may wait for room after `TooMany`, so that is no failure.
+    assert_eq!((status.proposals_pending(), status.proposals_failed()), (0, 1));
 }
 
 /// The log has exactly the accepted proposals, one per entry.

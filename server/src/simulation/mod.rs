@@ -66,7 +66,7 @@ use plan::{Case, FAULTS_END};
 use test_size::{sized, variable};
 use world::{Counts, World};
 
-const QUICK_SEEDS: u64 = 4;
+const QUICK_SEEDS: u64 = 5;
 const SEEDS: u64 = 12;
 const QUICK_WITNESS_SEEDS: u64 = 1;
 const WITNESS_SEEDS: u64 = 4;
