@@ -7,7 +7,7 @@ const ONLY_THERE: &str = "--auto-sync-interval --conns --consistency --dial-time
 /// The flags of both programs, and those of `graven-bench` that do not change the requests.
 const NEUTRAL: &str = "--cacert --cert --clients --count-only --endpoints --insecure-skip-tls-verify --isolation --key \
     --key-size --keys-only --keys-per-txn --limit --prefix --rate --streams --target-leader --total --user --watchers \
-    --hdr --html --json --part --pid --seed --start-at --threads --warm-up";
+    --hdr --html --json --part --pid --seed --start-at --warm-up";
 
 /// The value of `flag` in `--flag=VALUE` or `--flag VALUE`. `None` without the flag.
 pub(crate) fn value_of<'a>(arguments: &[&'a str], flag: &str) -> Option<&'a str> {

@@ -53,7 +53,35 @@ impl<T> Proposer<T> {
 
     /// Proposes opaque bytes. They are copied once, into the buffer that the log writes from.
     pub fn propose(&self, proposal: impl Buf, ticket: T, effect: SpaceEffect) -> Result<(), Rejected<T>> {
-        self.queue.propose(proposal, ticket, effect, Wake::Worker)
+        self.without_retry(self.try_propose(proposal, ticket, effect, true))
+    }
+
+    /// `propose` or `propose_without_wake` for a caller that waits for room after `TooMany`, so that counts as no failure.
+    #[doc(hidden)]
+    pub fn try_propose(
+        &self,
+        proposal: impl Buf,
+        ticket: T,
+        effect: SpaceEffect,
+        wakes: bool,
+    ) -> Result<(), Rejected<T>> {
+        // A large proposal never runs inline.
+        let wake =
+            if wakes || proposal.remaining() >= LARGE_PROPOSAL_BYTES { Wake::Worker } else { Wake::Deferred };
+        self.queue.propose(proposal, ticket, effect, wake)
+    }
+
+    /// Counts a proposal that has found no room, and is not tried again.
+    #[doc(hidden)]
+    pub fn count_failure(&self) {
+        self.queue.rejected.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+    }
+
+    fn without_retry(&self, result: Result<(), Rejected<T>>) -> Result<(), Rejected<T>> {
+        if matches!(result, Err(Rejected { why: RejectReason::TooMany, .. })) {
+            self.count_failure();
+        }
+        result
     }
 
     /// An empty buffer for `propose_all`. Keep it for the next turn.
@@ -62,7 +90,7 @@ impl<T> Proposer<T> {
         ProposalBuffer::new(self.queue.limits.batch_bytes)
     }
 
-    /// Like `propose` for each proposal of the buffer, in order, but with one lock and one update of the counters.
+    /// Like `try_propose` for each proposal of the buffer, in order, but with one lock and one update of the counters.
     /// `reject` gets those that are not queued, with the proposal after `TooMany`. The buffer is empty afterwards.
     #[doc(hidden)]
     pub fn propose_all(
@@ -81,7 +109,8 @@ impl<T> Proposer<T> {
         effect: SpaceEffect,
         term: u64,
     ) -> Result<(), Rejected<T>> {
-        self.queue.propose(proposal, ticket, Admission { effect, term: Some(term) }, Wake::Worker)
+        let admission = Admission { effect, term: Some(term) };
+        self.without_retry(self.queue.propose(proposal, ticket, admission, Wake::Worker))
     }
 
     /// Like `propose`, but does not wake the driver. The caller must call `run_inline_or_wake` soon.
@@ -91,9 +120,7 @@ impl<T> Proposer<T> {
         ticket: T,
         effect: SpaceEffect,
     ) -> Result<(), Rejected<T>> {
-        // A large proposal never runs inline.
-        let wake = if proposal.remaining() < LARGE_PROPOSAL_BYTES { Wake::Deferred } else { Wake::Worker };
-        self.queue.propose(proposal, ticket, effect, wake)
+        self.without_retry(self.try_propose(proposal, ticket, effect, false))
     }
 
     /// Completes `propose_without_wake`. If `allow_inline` is set, nothing else is queued and the driver is idle, this
@@ -105,7 +132,7 @@ impl<T> Proposer<T> {
 
     /// Proposes a membership change. Changes run one at a time, in order.
     pub fn propose_membership(&self, change: MembershipChange, ticket: T) -> Result<(), Rejected<T>> {
-        self.queue.propose_membership(change, ticket)
+        self.without_retry(self.queue.propose_membership(change, ticket))
     }
 
     /// Requests a leader transfer to `to`, if this member still leads. `Status` shows the result.

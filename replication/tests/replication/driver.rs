@@ -287,8 +287,7 @@ fn proposals_beyond_the_limits_are_rejected_at_once() {
     callers.applied();
     let status = driver.status().clone();
     driver.stop().unwrap();
-    // The caller may wait for room after `TooMany`, so that is no failure.
-    assert_eq!((status.proposals_pending(), status.proposals_failed()), (0, 1));
+    assert_eq!((status.proposals_pending(), status.proposals_failed()), (0, 2));
 }
 
 /// The log has exactly the accepted proposals, one per entry.

@@ -132,7 +132,7 @@ impl Member {
     ) -> Result<(), Rejected<Waiter>> {
         if proposal.remaining() >= LARGE_PROPOSAL_BYTES {
             self.hand_over(batch);
-            return self.proposer.propose(proposal, waiter, space_effect);
+            return self.proposer.try_propose(proposal, waiter, space_effect, true);
         }
         batch.proposals.push(proposal, waiter, space_effect);
         batch.deadlines.extend(deadline.map(|deadline| (waiter.call(), deadline)));

@@ -118,8 +118,7 @@ impl Member {
         } else {
             let proposed = match &mut batch {
                 Some(batch) => self.propose_in(batch, proposal, waiter, space_effect, deadline),
-                None if may_run_inline => self.proposer.propose_without_wake(proposal, waiter, space_effect),
-                None => self.proposer.propose(proposal, waiter, space_effect),
+                None => self.proposer.try_propose(proposal, waiter, space_effect, !may_run_inline),
             };
             match proposed.map_err(|rejected| rejected.why) {
                 Ok(()) => return Ok(self.limits.request_timeout),

@@ -108,7 +108,7 @@ impl Member {
         let bytes = queue.bytes + proposal.len() + CALL_BYTES;
         if queue.bytes > 0 && bytes > class.max_waiting_bytes(self.proposer.max_pending_bytes()) {
             drop(queue);
-            self.metrics.write_rejected(cause, "too many writes wait", now);
+            self.count_rejection(cause, "too many writes wait", now);
             return Err(self.not_proposed(&waiter, grpc::REQUEST_TOO_MANY_REQUESTS));
         }
         let (place, ends_at) = ((queue.arrivals, at), now + wait);
@@ -168,6 +168,13 @@ impl Member {
         }
     }
 
+    fn count_rejection(&self, cause: Overload, reason: &str, now: Instant) {
+        self.metrics.write_rejected(cause, reason, now);
+        if matches!(cause, Overload::Log) {
+            self.proposer.count_failure();
+        }
+    }
+
     fn reject_late_writes(&self) {
         let now = self.now();
         loop {
@@ -175,7 +182,7 @@ impl Member {
             let Some(&(_, place)) = queue.by_end.first().filter(|(end, _)| *end <= now) else { return };
             let (waiter, cause) = (self.waiting_writes.remove(&mut queue, place), queue.causes[place.1]);
             drop(queue);
-            self.metrics.write_rejected(cause, "no room before the deadline", now);
+            self.count_rejection(cause, "no room before the deadline", now);
             self.fail_write(&waiter, grpc::REQUEST_TOO_MANY_REQUESTS);
         }
     }
@@ -203,7 +210,7 @@ impl Member {
             return Ok(());
         }
         self.write_bounds.admit(*class, self.status.apply_backlog(), &self.memory)?;
-        match self.proposer.propose_without_wake(&proposal[..], *waiter, class.space_effect()) {
+        match self.proposer.try_propose(&proposal[..], *waiter, class.space_effect(), false) {
             Err(rejected) if rejected.why == RejectReason::TooMany => return Err(Overload::Log),
             Err(rejected) => self.fail_write(waiter, rejection(rejected.why)),
             Ok(()) => {}

@@ -37,7 +37,8 @@ fn add_niceness() -> bool {
     false
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use rustix::process::{getpriority_process, setpriority_process};
 

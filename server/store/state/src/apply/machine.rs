@@ -495,7 +495,7 @@ impl StateMachine {
         let revision = request.revision;
         let allowed = self.store.compact_revision() < revision && revision <= self.store.revision();
         if allowed && request.physical && has_caller {
-            self.maintainer.await_compaction();
+            self.maintainer.prioritize_compaction();
         }
         if allowed && let Some(hashes) = self.hashes.clone() {
             // The hash covers the history before the compaction, including earlier requests of this batch. It is safe

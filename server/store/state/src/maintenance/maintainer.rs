@@ -222,7 +222,7 @@ impl Maintainer {
     }
 
     /// The rest of the compaction runs at the priority of requests.
-    pub(crate) fn await_compaction(&mut self) {
+    pub(crate) fn prioritize_compaction(&mut self) {
         self.is_compaction_awaited = true;
         self.background.is_urgent = true;
     }
