@@ -72,7 +72,7 @@ impl LagTracker {
     }
 
     pub(super) fn publish(&self, status: &Status, applied_index: u64, room: u64) {
-        let lag = self.is_lagging.then(|| if room == UNLIMITED { Lag::Slow } else { Lag::DiskFull });
+        let lag = self.is_lagging.then_some(if room == UNLIMITED { Lag::Slow } else { Lag::DiskFull });
         if lag == status.lag() {
             return;
         }
