@@ -135,7 +135,11 @@ def in_parallel(function: Callable[..., Any], jobs: Sequence[tuple[Any, ...]]) -
         signal.signal(signal.SIGTERM, lambda *_: sys.exit())
 
     with multiprocessing.get_context("fork").Pool(len(jobs), set_signals) as pool:
-        return pool.starmap(function, jobs, chunksize=1)
+        results = pool.starmap_async(function, jobs, chunksize=1)
+        # A child that is about to wait for a job can miss SIGTERM, so each exits after its job.
+        pool.close()
+        pool.join()
+        return results.get()
 
 
 def server(program: Path, directory: Path, arguments: argparse.Namespace, launcher: Sequence[str] = ()) -> Member:
