@@ -47,6 +47,7 @@ const CATCHING_PANICS: &[(&str, &[&str])] = &[
         "the panic poisons the library's store, so that no other thread waits forever",
         &["server/store/state/src/local/queue.rs", "server/store/state/src/local/tasks.rs"],
     ),
+    ("later jobs still need the thread", &["wal/threads/src/job_queue.rs", "wal/threads/src/pool.rs"]),
     (
         "the panic is the behavior under test",
         &["server/src/apply/tests.rs", "server/store/state/src/local/tests/faults.rs"],

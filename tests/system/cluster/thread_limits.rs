@@ -4,6 +4,7 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use anyhow::{Result, ensure};
 use api::etcdserverpb::*;
@@ -19,8 +20,9 @@ const WARNING: &str = "cannot start further threads";
 
 /// Runs a program that may have `threads` threads. No other process counts against the limit.
 fn limited(threads: usize, command: &Command) -> Command {
+    static CALLS: AtomicU32 = AtomicU32::new(0);
+    let user = (1 << 24) + (std::process::id() << 8) + CALLS.fetch_add(1, Ordering::Relaxed);
     // The limit does not hold for root, or with these capabilities.
-    let user = (1 << 24) + std::process::id();
     let as_root = format!("setpriv --ruid={user} --bounding-set=-sys_resource,-sys_admin");
     let own_user = if rustix::process::getuid().is_root() { &as_root } else { "unshare --user" };
     wrapped(&Vec::from_iter(format!("{own_user} prlimit --nproc={threads}").split(' ')), command)

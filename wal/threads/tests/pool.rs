@@ -8,7 +8,7 @@ use shuttle::{Config, Runner, thread};
 use threads::Kind;
 
 #[path = "../src/pool.rs"]
-#[allow(unreachable_pub)]
+#[allow(unreachable_pub, reason = "the crate exports these items")]
 mod pool;
 
 mod sync {
@@ -34,7 +34,7 @@ mod sync {
         if thread_rng().gen_bool(0.5) {
             (guard, true)
         } else {
-            (condvar.wait(guard).unwrap(), thread_rng().gen_bool(0.5))
+            (condvar.wait(guard).expect("no job panics"), thread_rng().gen_bool(0.5))
         }
     }
 }

@@ -55,12 +55,13 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome> {
 
 fn wear(measurement: &Measurement, program: Program, tbw: Option<f64>) -> Wear {
     let figures = measurement.of(program);
-    let gigabytes_per_day =
-        figures.device_bytes_per_second.unwrap_or(figures.bytes_per_second) * 86_400.0 / 1e9;
+    // The device also counts what other processes write.
+    let counted = figures.device_bytes_per_second.filter(|_| measurement.neighbors.is_empty());
+    let gigabytes_per_day = counted.unwrap_or(figures.bytes_per_second) * 86_400.0 / 1e9;
     Wear {
         program: program.name().to_owned(),
         gigabytes_per_day,
-        counted_by_device: figures.device_bytes_per_second.is_some(),
+        counted_by_device: counted.is_some(),
         years: tbw.map(|tbw| tbw * 1e3 / gigabytes_per_day / 365.0).filter(|years| years.is_finite()),
     }
 }
@@ -235,5 +236,7 @@ mod tests {
         let figures =
             found.map(|wear| (wear.gigabytes_per_day, wear.years.map(f64::round), wear.counted_by_device));
         assert_eq!(figures, [(86.4, Some(20.0), false), (432.0, Some(4.0), true)]);
+        measurement.neighbors = vec!["dd".into()];
+        assert_eq!(wear(&measurement, Program::Etcd, None).gigabytes_per_day.round() as u32, 86);
     }
 }

@@ -135,6 +135,7 @@ fn move_with_calls() {
 }
 
 /// No schedule fails, until the fault is planted.
+#[expect(clippy::print_stdout, reason = "a failed test shows its seed")]
 fn check(scenario: fn(), plant: fn()) {
     println!("seed {SEED}");
     let explore = |schedules| shuttle::check_random_with_seed(scenario, SEED, schedules);
