@@ -3,7 +3,7 @@
 //! | route | cores | proposals wait for | the log is written by | entries are applied |
 //! |---|---|---|---|---|
 //! | sole member, one client | any | nothing | the event loop | after the write, by the loop |
-//! | sole member | few | the write in flight | a worker | during the write, by the same worker |
+//! | sole member | few | the write in flight, and a short apply | a worker | during the write, by the same worker |
 //! | sole member | many | the write in flight | a worker | during the write, by another worker |
 //! | leader | few | the write in flight, or the commit | a worker | after the commit |
 //! | leader | many | the write in flight | a worker | after the commit |
@@ -71,7 +71,7 @@ impl WritePolicy {
         if self == WritePolicy::FewCores { "few-cores" } else { "many-cores" }
     }
 
-    /// On a sole member, the thread that has started an asynchronous write applies meanwhile.
+    /// On a sole member, the thread that has started an asynchronous write applies meanwhile, and proposals wait for both.
     pub(crate) fn shares_log_thread(self, write_latency: Option<Duration>) -> bool {
         self == WritePolicy::FewCores && write_latency.is_some_and(|latency| latency < FAST_WRITE)
     }

@@ -40,6 +40,8 @@ pub(super) struct ApplyQueue {
     pub(super) needs_maintenance: bool,
     /// What the running batch publishes.
     pub(super) publishing: Option<Position>,
+    /// The running batch shares its thread with the log, and ends soon.
+    pub(super) is_running_short: bool,
     /// Ticks since a batch last ended. Every tick asks for one, unless the member is idle.
     pub(super) stalled_ticks: u64,
 }
@@ -185,6 +187,10 @@ impl<S: ReplicatedState> RaftCore<S> {
         if !self.has_apply_job() {
             return Ok(None);
         }
+        let may_hold_proposals =
+            self.policy.shares_log_thread(self.storage.write_latency()) && self.node.is_sole_voter();
+        self.apply.is_running_short =
+            may_hold_proposals && self.apply_demand().is_some_and(|demand| demand.is_short);
         let last = only_up_to.unwrap_or(u64::MAX);
         let change = self.take_change(last)?;
         let mut batch = mem::take(self.state.batch());
@@ -307,7 +313,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
         self.state.put_back(stage);
         self.concurrent.skip_up_to(self.apply.started.index);
-        self.apply.stalled_ticks = 0;
+        (self.apply.stalled_ticks, self.apply.is_running_short) = (0, false);
         let maintenance = result?;
         self.apply.published = self.apply.publishing.take().unwrap_or(self.apply.published);
         if mem::take(&mut self.apply.members_changed) {

@@ -20,7 +20,8 @@ impl<S: ReplicatedState> RaftCore<S> {
         } else if self.is_backlogged() || !self.incoming.held_messages.is_empty() {
             return Due::Never;
         } else if self.node.is_sole_voter() {
-            return if self.storage.is_busy() { Due::Never } else { Due::Now };
+            let is_busy = self.storage.is_busy() || self.apply.is_running_short;
+            return if is_busy { Due::Never } else { Due::Now };
         } else if self.node.has_too_much_uncommitted(STEP_RESERVE_BYTES) {
             // The acknowledgments that make room bring the next step.
             return Due::Never;

@@ -42,6 +42,7 @@ impl<S: ReplicatedState> RaftCore<S> {
 
         // The apply stage.
         assert!(is_applying || apply.publishing.is_none(), "only a running batch publishes");
+        assert!(is_applying || !apply.is_running_short, "only a running batch holds proposals");
         assert!(apply.len() > 0 || apply.bytes == 0, "an empty apply queue has no bytes");
         debug_assert!(is_applying || !apply.members_changed, "the transport knows the published members");
         debug_assert!(
