@@ -101,10 +101,18 @@ impl Search {
     }
 
     pub(super) fn table(&self) -> Table {
-        let mut table = Table::new(["requests/s", "p50", "p99", "kept up"].map(|name| (name, Align::Right)));
+        let mut table =
+            Table::new(["requests/s", "p50", "p99", "kept up", "passed"].map(|name| (name, Align::Right)));
         for Step { rate, p50_us, p99_us, kept_up } in &self.steps {
-            let kept_up = if *kept_up { "yes" } else { "no" }.to_owned();
-            table.row([units::number(*rate), units::micros(*p50_us), units::micros(*p99_us), kept_up]);
+            let [kept_up, passed] = [*kept_up, *kept_up && *p99_us <= self.bound_us]
+                .map(|is| if is { "yes" } else { "no" }.to_owned());
+            table.row([
+                units::number(*rate),
+                units::micros(*p50_us),
+                units::micros(*p99_us),
+                kept_up,
+                passed,
+            ]);
         }
         table
     }

@@ -158,10 +158,16 @@ fn judge_syncs(all: &[Syncs], commits: &[Syncs], program: Program, is_graven: bo
     let missed = format!("the {} is {}, and must be {}", deciding.what, deciding.found, deciding.bound);
     let fewest = all.iter().filter_map(|syncs| syncs.count).fold(f64::INFINITY, f64::min);
     let doubt = |cause: String| (Fitness::CouldNotTell, cause, MEASURE);
+    let too_few = || doubt(format!("{} syncs are too few for a p99", number(fewest)));
+    // A few syncs do show a slow median.
+    let is_too_short = |syncs: &Syncs| {
+        syncs.count.is_some_and(|count| count < MIN_SAMPLES as f64) && syncs.p50_us[0] <= SYNC_P99_US
+    };
     let (fitness, cause, remedy) = match size.fitness {
         Fitness::Unfit if longest_us > STALL_US => (Fitness::Unfit, missed, STALL_REMEDY),
+        Fitness::Unfit if all.iter().all(is_too_short) => too_few(),
         Fitness::Unfit => (Fitness::Unfit, missed, LATENCY_REMEDY),
-        _ if fewest < MIN_SAMPLES as f64 => doubt(format!("{} syncs are too few for a p99", number(fewest))),
+        _ if fewest < MIN_SAMPLES as f64 => too_few(),
         _ if all.iter().any(|syncs| syncs.p50_us[1] < MIN_SYNC_US) => {
             doubt("the syncs are too fast to have reached a disk".to_owned())
         }

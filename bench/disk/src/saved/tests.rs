@@ -104,6 +104,8 @@ fn a_histogram_decides_only_what_its_buckets_show() {
     let of = |count, ms| outcomes(&histogram("", count, ms));
     assert_eq!([of(900, 7.0), of(900, 9.0), of(900, 40.0)], [[Fit; 2], [Fit, CouldNotTell], [Unfit; 2]]);
     assert_eq!([of(0, 1.0), of(99, 1.0), of(900, 9e3)], [[CouldNotTell; 2], [CouldNotTell; 2], [Unfit; 2]]);
+    let one_slow = histogram("", 5, 1.0).replacen("} 5", "} 4", 8);
+    assert_eq!([outcomes(&one_slow), of(5, 40.0)], [[CouldNotTell; 2], [Unfit; 2]]);
     let members = histogram("pod=\"a\",", 900_000, 1.0) + &histogram("pod=\"b\",", 900, 40.0);
     assert_eq!(outcomes(&members), [Unfit; 2]);
     assert_eq!(outcomes(&format!("{METRICS}graven_wal_compressed_bytes_total 1")), [Fit, CouldNotTell]);
