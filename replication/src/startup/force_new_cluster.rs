@@ -41,6 +41,10 @@ pub(crate) fn remove_other_members(
             }
             is_member |= change.member_id == id;
             others.insert(change.member_id);
+            // An earlier start has forced this member. A second removal would raise the revision again.
+            if is_witness(change.member_id) && change.context == FORCED_REMOVAL {
+                others.remove(&change.member_id);
+            }
         }
     }
     if !is_member {
@@ -79,6 +83,17 @@ pub(crate) fn remove_other_members(
 mod tests {
     use super::*;
     use crate::membership::Membership;
+
+    #[test]
+    fn forcing_again_before_a_checkpoint_removes_the_witness_once() {
+        let membership = Membership { voters: vec![1, 2, 0xffff_ffff_ffff_0001], learners: Vec::new() };
+        let mut log = InitialState { membership, ..InitialState::default() };
+        for _ in 0..2 {
+            remove_other_members(1, &Bytes::new(), &mut log).unwrap();
+        }
+        let changes = log.entries.iter().filter_map(|entry| decode_change_in(entry).unwrap());
+        assert_eq!(changes.filter(|change| change.context == FORCED_REMOVAL).count(), 1);
+    }
 
     #[test]
     fn keeps_the_entries_after_its_own_uncommitted_removal() {

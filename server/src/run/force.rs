@@ -5,7 +5,7 @@
 //! 3. One write to the log removes the peer and the witness. Applying it raises the revision and compacts the history.
 //! 4. The member removes the marker and responds, before it serves anybody.
 //!
-//! After a crash the next start repeats the steps from 2 on. Once the write is durable, it finds nothing to remove.
+//! After a crash the next start repeats the steps from 2 on. Once the write is durable, it finds no witness to remove.
 
 use std::fs::{self, File, TryLockError};
 use std::io;
