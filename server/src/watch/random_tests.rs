@@ -22,6 +22,8 @@ type Event = (i64, Bytes, bool);
 struct Expected {
     create: WatchCreateRequest,
     start: i64,
+    /// A notification before the response to its creation says nothing about it.
+    is_created: bool,
     seen: Vec<Event>,
     compacted: Option<i64>,
 }
@@ -60,6 +62,7 @@ impl Client {
             return;
         }
         let watcher = self.watchers.get_mut(&(stream, response.watch_id)).expect("the watcher exists");
+        watcher.is_created |= response.created;
         if response.canceled {
             assert!(watcher.compacted.is_none());
             watcher.compacted = Some(response.compact_revision);
@@ -83,7 +86,7 @@ impl Client {
             self.periodic += 1
         }
         for ((_, number), watcher) in self.watchers.range((stream, i64::MIN)..=(stream, i64::MAX)) {
-            if (of_all || *number == id) && watcher.compacted.is_none() {
+            if (of_all && watcher.is_created || *number == id) && watcher.compacted.is_none() {
                 let due = watcher.share(&self.history).take_while(|(at, ..)| *at <= revision);
                 assert!(due.eq(&watcher.seen), "watcher {number} at progress {revision}: {:?}", watcher.seen);
             }
@@ -252,7 +255,7 @@ fn run_on_many_loops(seed: u64) {
 #[test]
 fn a_stream_that_moves_gets_each_event_once_and_in_order() {
     use WatchFault::{MoveDoublesEvents, MoveLeavesPosts, MoveSkipsAhead};
-    let search = || (0..sized(40, 1000)).for_each(run_with_moves);
+    let search = || (0..sized(60, 1000)).for_each(run_with_moves);
     search();
     for fault in [MoveLeavesPosts, MoveDoublesEvents, MoveSkipsAhead] {
         let run = std::thread::spawn(move || {
@@ -337,5 +340,8 @@ fn watch(rng: &mut ChaCha8Rng, h: &mut Harness, stream: usize, watch_id: i64, cl
     let published = h.hub_revision();
     let start = if start_revision == 0 { published + 1 } else { start_revision };
     h.request(stream, &request(create.clone()));
-    client.watchers.insert((stream, watch_id), Expected { create, start, seen: Vec::new(), compacted: None });
+    client.watchers.insert(
+        (stream, watch_id),
+        Expected { create, start, is_created: false, seen: Vec::new(), compacted: None },
+    );
 }
