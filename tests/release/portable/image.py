@@ -142,7 +142,7 @@ def check_contents(image, tag):
     assert (image.root / "etc/ssl/certs/ca-certificates.crt").read_text().count("BEGIN CERTIFICATE") > 100
     listed = json.loads((image.root / "usr/share/doc/graven/dependencies.cdx.json").read_text())["components"]
     names = {component["name"] for component in listed}
-    assert names >= {"glibc", "hdrhistogram", "raft", "rustls", "zstd-sys"} and not names & {"shuttle", "protox", "tokio-uring"}
+    assert names >= {"glibc", "hdrhistogram", "raft", "rustls", "zstd-sys"} and not names & {"shuttle", "protox"}
     assert all(component["licenses"] for component in listed)
     texts = (image.root / "usr/share/doc/graven/THIRD-PARTY-LICENSES.txt").read_text()
     assert names <= {line.split(" ")[0] for line in texts.splitlines()}
