@@ -9,7 +9,7 @@ pub enum Kind {
     Read,
     /// Short calls that block.
     Io,
-    /// Long jobs that somebody waits for.
+    /// Long jobs for requests or peers.
     Job,
     /// Raft, the log's writes and apply.
     Replication,
@@ -19,7 +19,7 @@ pub enum Kind {
     Writer,
     /// Preallocates and recycles log segments.
     Log,
-    /// Work that nobody waits for, at a lower priority.
+    /// Work that no request waits for, at a lower priority.
     Background,
     /// The expiry of leases.
     Leases,

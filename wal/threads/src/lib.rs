@@ -42,7 +42,7 @@ pub fn io() -> &'static Pool {
     &POOL
 }
 
-/// The process's pool for long jobs that somebody waits for, such as snapshots and hashes. A job must not wait for another
+/// The process's pool for long jobs for requests or peers, such as snapshots and hashes. A job must not wait for another
 /// job of this pool. Each user bounds its own jobs.
 pub fn jobs() -> &'static Pool {
     static POOL: LazyLock<Pool> = LazyLock::new(|| Pool::new(Kind::Job, 256));
