@@ -3,10 +3,14 @@
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, PoisonError};
+use std::time::{Duration, Instant};
 use std::{io, mem};
 
 use crate::Kind;
 use crate::sync::{self, Condvar, JoinHandle, Mutex, MutexGuard};
+
+/// After a failed start, a pool tries no optional thread for this long.
+const START_BACKOFF: Duration = Duration::from_millis(10);
 
 type Job = Box<dyn FnOnce() + Send>;
 
@@ -28,6 +32,8 @@ struct State {
     threads: usize,
     /// The starts whose result is not yet known. The lock is not held during a start.
     starting: usize,
+    /// Set if the last start has failed.
+    retry_at: Option<Instant>,
     required: usize,
     /// The last one is woken first, so that the others reach their timeout under a light load.
     sleeping: Vec<Arc<Condvar>>,
@@ -75,8 +81,8 @@ impl Pool {
         if let Some(thread) = state.sleeping.pop() {
             drop(state);
             thread.notify_one();
-        } else if state.threads < self.0.max_threads {
-            // The job waits for another thread.
+        } else if state.threads == 0 || self.may_grow(&state) {
+            // After a failure, the job waits for another thread.
             let _ = self.start_thread(state, None);
         }
     }
@@ -85,7 +91,7 @@ impl Pool {
     pub fn try_run(&self, job: impl FnOnce() + Send + 'static) -> bool {
         let mut state = self.0.state();
         let Some(thread) = state.sleeping.pop() else {
-            let may_start = !state.is_closed && state.threads < self.0.max_threads;
+            let may_start = !state.is_closed && self.may_grow(&state);
             return may_start && self.start_thread(state, Some(Box::new(job))).is_ok();
         };
         state.queue.push_back(Box::new(job));
@@ -106,6 +112,10 @@ impl Pool {
         self.keep(0).map(|()| hold)
     }
 
+    fn may_grow(&self, state: &State) -> bool {
+        state.threads < self.0.max_threads && state.retry_at.is_none_or(|at| sync::now() >= at)
+    }
+
     fn start_thread(&self, mut state: MutexGuard<'_, State>, first: Option<Job>) -> io::Result<()> {
         state.threads += 1;
         state.starting += 1;
@@ -117,6 +127,7 @@ impl Pool {
         });
         let mut state = self.0.state();
         let result = started.map(|handle| state.handles.push(handle));
+        state.retry_at = result.is_err().then(|| sync::now() + START_BACKOFF);
         if result.is_err() {
             while state.threads == 1 && !state.queue.is_empty() {
                 state = self.0.run_next(state);

@@ -3,8 +3,13 @@
 use std::sync::PoisonError;
 pub(crate) use std::sync::{Condvar, Mutex, MutexGuard};
 pub(crate) use std::thread::{JoinHandle, current};
+use std::time::Instant;
 
 pub(crate) use crate::start::spawn;
+
+pub(crate) fn now() -> Instant {
+    Instant::now()
+}
 
 /// Also returns whether the idle timeout has passed.
 pub(crate) fn wait_until_idle<'a, T>(

@@ -1,6 +1,8 @@
 //! The pool under seeded schedules, in which any start of a thread may fail and any idle timeout may pass.
 
+use std::cell::Cell;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use shuttle::scheduler::RandomScheduler;
 use shuttle::sync::{Mutex, mpsc};
@@ -11,6 +13,14 @@ use threads::Kind;
 #[allow(unreachable_pub, reason = "the crate exports these items")]
 mod pool;
 
+// All threads of a schedule share one thread of the system.
+thread_local! {
+    /// It stands still, so no job may depend on the end of a backoff.
+    static NOW: Cell<Instant> = Cell::new(Instant::now());
+    /// While this is set, every start fails and is counted.
+    static REFUSED: Cell<Option<u32>> = const { Cell::new(None) };
+}
+
 mod sync {
     use std::io;
 
@@ -18,8 +28,15 @@ mod sync {
     pub(crate) use shuttle::sync::{Condvar, Mutex, MutexGuard};
     pub(crate) use shuttle::thread::{JoinHandle, current};
 
+    use super::{Instant, NOW, REFUSED};
+
+    pub(crate) fn now() -> Instant {
+        NOW.get()
+    }
+
     pub(crate) fn spawn(_: crate::Kind, run: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
-        if thread_rng().gen_bool(0.4) {
+        REFUSED.set(REFUSED.get().map(|count| count + 1));
+        if REFUSED.get().is_some() || thread_rng().gen_bool(0.4) {
             Err(io::ErrorKind::WouldBlock.into())
         } else {
             Ok(shuttle::thread::spawn(run))
@@ -63,6 +80,38 @@ fn every_job_runs_and_never_on_its_caller_if_a_thread_is_required() {
             pool.join();
         });
     }
+}
+
+#[test]
+fn a_failed_start_is_retried_only_after_a_backoff_or_for_a_required_thread() {
+    explore(|| {
+        let pool = pool::Pool::new(Kind::Job, 2);
+        while pool.keep(1).is_err() {}
+        REFUSED.set(Some(0));
+        let ((release, held), (started, has_started)) = (mpsc::channel::<()>(), mpsc::channel());
+        pool.run(move || {
+            started.send(()).unwrap();
+            held.recv().unwrap();
+        });
+        has_started.recv().unwrap();
+        let runs = Arc::new(Mutex::new(0_u32));
+        for attempts in 1..=2 {
+            for _ in 0..3 {
+                let runs = Arc::clone(&runs);
+                pool.run(move || *runs.lock().unwrap() += 1);
+            }
+            assert!(!pool.try_run(|| ()));
+            assert_eq!(REFUSED.get(), Some(attempts));
+            NOW.set(NOW.get() + Duration::from_millis(10));
+        }
+        for _ in 0..2 {
+            assert!(pool.keep(2).is_err());
+        }
+        assert_eq!(REFUSED.take(), Some(4));
+        release.send(()).unwrap();
+        pool.join();
+        assert_eq!(*runs.lock().unwrap(), 6);
+    });
 }
 
 #[test]
