@@ -84,18 +84,31 @@ pub(super) struct FailedStarts(u64, Option<Instant>);
 impl FailedStarts {
     /// Call it regularly. The thread whose start has failed may be writing the log.
     pub(super) fn warn(&mut self) {
-        let total = threads::failed_starts();
-        if total > self.0 && self.1.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
-            let (failures, limits) = (total - self.0, limits());
-            warn!(failures, limits, "cannot start further threads; requests may be slower");
-            *self = FailedStarts(total, Some(Instant::now()));
+        if let Some(failures) = self.take_due(threads::failed_starts(), Instant::now()) {
+            warn!(failures, limits = limits(), "cannot start further threads; requests may be slower");
         }
+    }
+
+    /// The failures since the last warning, if the next one is due.
+    fn take_due(&mut self, total: u64, now: Instant) -> Option<u64> {
+        let is_due = total > self.0 && self.1.is_none_or(|at| now - at >= WARNING_INTERVAL);
+        is_due.then(|| total - std::mem::replace(self, FailedStarts(total, Some(now))).0)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn failed_starts_cause_one_warning_in_an_interval_and_all_are_counted() {
+        let (mut failed, start) = (FailedStarts::default(), Instant::now());
+        for (half_intervals, total, warning) in
+            [(0_u32, 0, None), (0, 2, Some(2)), (1, 5, None), (2, 5, Some(3)), (9, 5, None), (9, 6, Some(1))]
+        {
+            assert_eq!(failed.take_due(total, start + WARNING_INTERVAL / 2 * half_intervals), warning);
+        }
+    }
 
     #[test]
     fn the_limits_of_both_versions_of_cgroups_are_named() {
