@@ -35,7 +35,7 @@ impl Wal {
     #[doc(hidden)]
     pub fn begin_erasure(&mut self) {
         self.first_clean = Some(self.tail.id + 2);
-        self.maintainer.set_erasing(true);
+        self.maintainer.shared.set_erasing(true);
         self.set_spare_limit(0);
     }
 
@@ -94,7 +94,7 @@ impl Wal {
 
     fn end_erasure(&mut self, outcome: Erasure) -> Erasure {
         self.first_clean = None;
-        self.maintainer.set_erasing(false);
+        self.maintainer.shared.set_erasing(false);
         self.trim_spares();
         outcome
     }

@@ -21,7 +21,7 @@ impl Wal {
         let max_bytes = max_bytes.max(self.options.segment_bytes);
         self.allow_longer_segments();
         self.grown_segment_bytes = Some(max_bytes);
-        self.maintainer.allow_growth(max_bytes);
+        self.maintainer.shared.set_max_bytes(max_bytes);
     }
 
     /// The space that a batch which adds data should leave for those that free space on a full disk: an eighth of the
@@ -39,7 +39,7 @@ impl Wal {
     pub fn shrink(&mut self) -> Result<(), Error> {
         self.check_idle()?;
         let small = self.options.segment_bytes;
-        self.maintainer.set_wanted_bytes(small);
+        self.maintainer.shared.set_wanted_bytes(small);
         // On a full disk, a released segment becomes the next one.
         if self.segments.len() > 1 {
             self.release_before(self.last.index + 1)?;
@@ -72,7 +72,7 @@ impl Wal {
         // A segment that starts with a seal was not started for lack of room.
         if let Some(max_bytes) = self.grown_segment_bytes.filter(|_| !self.sealed) {
             let grown = (self.tail.file_bytes() * GROWTH_FACTOR).next_power_of_two();
-            self.maintainer.set_wanted_bytes(grown.min(max_bytes));
+            self.maintainer.shared.set_wanted_bytes(grown.min(max_bytes));
         }
     }
 }

@@ -197,9 +197,9 @@ impl Wal {
         self.counters.batches += u64::from(!header.seal);
         self.counters.entries += u64::from(header.entries);
         self.options.watch.set_durable(self.sequence);
-        self.maintainer.set_used_bytes(offset_of(encoded.usage.end));
-        if let Some(bytes) = self.tail.expected_unused_bytes(self.maintainer.wanted_bytes()) {
-            self.maintainer.set_unused_bytes(bytes);
+        self.maintainer.shared.set_used_bytes(offset_of(encoded.usage.end));
+        if let Some(bytes) = self.tail.expected_unused_bytes(self.maintainer.shared.wanted_bytes()) {
+            self.maintainer.shared.set_unused_bytes(bytes);
         }
         // A release during the write is recorded only by a later frame.
         let recorded = self.released.partition_point(|&id| id < header.oldest);

@@ -204,12 +204,12 @@ impl Wal {
     /// Whether the last attempt to preallocate a segment was [refused](NextSegment::Refused). Stays true during a
     /// retry, and takes no lock.
     pub fn is_out_of_space(&self) -> bool {
-        self.maintainer.is_out_of_space()
+        self.maintainer.shared.is_out_of_space()
     }
 
     /// Whether the next segment is ready, or why it is not.
     pub fn next_segment(&self) -> NextSegment {
-        self.maintainer.next_segment()
+        self.maintainer.shared.next()
     }
 
     /// Waits until the next segment is ready. Fails with [`Error::NoSegment`] if there is no space for it now, and with
@@ -242,8 +242,8 @@ impl Wal {
             sync_latency: counters.latency.clone(),
             segments: self.segments.len() as u64,
             chosen: self.tail.method.clone(),
-            next_segment: self.maintainer.next_segment(),
-            upkeep_failures: self.maintainer.failures(),
+            next_segment: self.maintainer.shared.next(),
+            upkeep_failures: self.maintainer.shared.failures(),
         }
     }
 

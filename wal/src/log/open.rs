@@ -14,7 +14,7 @@ use crate::depth::{DepthPolicy, WriteDepth};
 use crate::encoding::FrameEncoder;
 use crate::error::Error;
 use crate::io::{Access, Io, Overwriting};
-use crate::maintenance::{Maintainer, SegmentAllocator};
+use crate::maintenance::{Maintainer, SegmentAllocator, Worker as _};
 use crate::options::{Options, SMALL_SEGMENT_BYTES};
 use crate::recovered::Recovered;
 use crate::recovery::read_ahead::{BatchConsumer, RecoveredBatch};

@@ -184,7 +184,7 @@ impl Wal {
         if self.tail.is_near_end(frame_bytes) {
             self.maintainer.is_ready()
         } else {
-            !self.maintainer.is_out_of_space()
+            !self.maintainer.shared.is_out_of_space()
         }
     }
 

@@ -125,33 +125,6 @@ impl SegmentAllocator {
         self.segment_bytes == SMALL_SEGMENT_BYTES
     }
 
-    /// Preallocates segment `id`, from a spare if there is one, and publishes the status.
-    pub(crate) fn preallocate(&mut self, id: u64) -> Result<Preallocated, Failure> {
-        let preallocated = match &self.failed {
-            Some(failure) => Err(failure.duplicate()),
-            None => {
-                self.shared.set_next(NextSegment::Preparing);
-                self.reuse_or_build(id)
-            }
-        };
-        self.shared.set_next(match &preallocated {
-            Ok(_) => NextSegment::Ready,
-            Err(failure) => {
-                let errno = failure.source.raw_os_error();
-                let reason = format!("{} {}: {}", failure.operation, failure.path.display(), failure.source);
-                match failure.is_transient() {
-                    true => NextSegment::Refused { errno, reason },
-                    false => NextSegment::Failed { errno, reason },
-                }
-            }
-        });
-        if let Err(failure) = &preallocated {
-            self.remember(failure);
-        }
-        // A process may have many logs that grow, and most of them never need their next segment.
-        preallocated.map(|next| if self.may_grow() { Preallocated { file: None, ..next } } else { next })
-    }
-
     /// Stops all further work after a failure that a retry could hide.
     fn remember(&mut self, failure: &Failure) {
         if failure.is_permanent() && self.failed.is_none() {
@@ -395,8 +368,55 @@ impl SegmentAllocator {
         Ok(())
     }
 
+    /// Makes the renames of released segments durable. Until then a power cut may restore the old name, so the contents
+    /// must not change.
+    fn sync_released_names(&self) -> Result<(), Failure> {
+        self.sync_dir()
+    }
+
+    /// Makes every name in the directory durable.
+    pub(crate) fn sync_dir(&self) -> Result<(), Failure> {
+        step(SYNC, &self.dir, self.io.sync_dir(&self.dir))
+    }
+
+    fn count_failure(&self) {
+        self.shared.failures.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+impl Worker for SegmentAllocator {
+    type Ready = Preallocated;
+    type Failure = Failure;
+
+    /// Preallocates segment `id`, from a spare if there is one, and publishes the status.
+    fn preallocate(&mut self, id: u64) -> Result<Preallocated, Failure> {
+        let preallocated = match &self.failed {
+            Some(failure) => Err(failure.duplicate()),
+            None => {
+                self.shared.set_next(NextSegment::Preparing);
+                self.reuse_or_build(id)
+            }
+        };
+        self.shared.set_next(match &preallocated {
+            Ok(_) => NextSegment::Ready,
+            Err(failure) => {
+                let errno = failure.source.raw_os_error();
+                let reason = format!("{} {}: {}", failure.operation, failure.path.display(), failure.source);
+                match failure.is_transient() {
+                    true => NextSegment::Refused { errno, reason },
+                    false => NextSegment::Failed { errno, reason },
+                }
+            }
+        });
+        if let Err(failure) = &preallocated {
+            self.remember(failure);
+        }
+        // A process may have many logs that grow, and most of them never need their next segment.
+        preallocated.map(|next| if self.may_grow() { Preallocated { file: None, ..next } } else { next })
+    }
+
     /// Renames a released segment to a spare. If that fails, the next open releases it again.
-    pub(crate) fn release(&mut self, id: u64) {
+    fn release(&mut self, id: u64) {
         let path = Name::Segment(id).in_dir(&self.dir);
         match self.io.rename(&path, &Name::Spare(id).in_dir(&self.dir)) {
             Ok(()) if self.spares.len() < self.spare_limit => self.spares.push_back(id),
@@ -406,14 +426,14 @@ impl SegmentAllocator {
     }
 
     /// Limits the number of spares. The surplus is removed when the thread is idle.
-    pub(crate) fn set_spare_limit(&mut self, spares: usize) {
+    fn set_spare_limit(&mut self, spares: usize) {
         self.spare_limit = spares;
         let surplus = self.spares.drain(spares.min(self.spares.len())..);
         self.surplus.extend(surplus.map(Name::Spare));
     }
 
     /// Removes one unneeded file, and returns whether there was one.
-    pub(crate) fn remove_surplus(&mut self) -> bool {
+    fn remove_surplus(&mut self) -> bool {
         if self.failed.is_some() {
             return false;
         }
@@ -438,42 +458,6 @@ impl SegmentAllocator {
             self.remember(&failure);
         }
         true
-    }
-
-    /// Makes the renames of released segments durable. Until then a power cut may restore the old name, so the contents
-    /// must not change.
-    fn sync_released_names(&self) -> Result<(), Failure> {
-        self.sync_dir()
-    }
-
-    /// Makes every name in the directory durable.
-    pub(crate) fn sync_dir(&self) -> Result<(), Failure> {
-        step(SYNC, &self.dir, self.io.sync_dir(&self.dir))
-    }
-
-    fn count_failure(&self) {
-        self.shared.failures.fetch_add(1, Ordering::Relaxed);
-    }
-}
-
-impl Worker for SegmentAllocator {
-    type Ready = Preallocated;
-    type Failure = Failure;
-
-    fn preallocate(&mut self, id: u64) -> Result<Preallocated, Failure> {
-        Self::preallocate(self, id)
-    }
-
-    fn release(&mut self, id: u64) {
-        Self::release(self, id);
-    }
-
-    fn set_spare_limit(&mut self, spares: usize) {
-        Self::set_spare_limit(self, spares);
-    }
-
-    fn remove_surplus(&mut self) -> bool {
-        Self::remove_surplus(self)
     }
 }
 

@@ -15,6 +15,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 pub(crate) use allocator::{Failure, Preallocated, SegmentAllocator, republish};
+pub(crate) use handoff::Worker;
 use handoff::{Handoff, Taken};
 use shared::Shared;
 
@@ -24,7 +25,7 @@ use crate::stats::NextSegment;
 /// Runs the maintenance inline, or on a thread.
 pub(crate) struct Maintainer {
     mode: Mode,
-    shared: Arc<Shared>,
+    pub(crate) shared: Arc<Shared>,
 }
 
 enum Mode {
@@ -134,20 +135,6 @@ impl Maintainer {
         }
     }
 
-    /// From now on, segments have the length of [`Maintainer::set_wanted_bytes`].
-    pub(crate) fn allow_growth(&mut self, max_bytes: u64) {
-        self.shared.set_max_bytes(max_bytes);
-    }
-
-    /// Sets the length of the segments that are preallocated from now on.
-    pub(crate) fn set_wanted_bytes(&self, bytes: u64) {
-        self.shared.set_wanted_bytes(bytes);
-    }
-
-    pub(crate) fn wanted_bytes(&self) -> u64 {
-        self.shared.wanted_bytes()
-    }
-
     /// Finishes all work without the pauses that leave the device to appends.
     pub(crate) fn finish(&self) {
         self.shared.set_unpaced(true);
@@ -202,33 +189,6 @@ impl Maintainer {
             Mode::Inline { .. } => true,
             Mode::Thread(handoff) => handoff.is_idle(),
         }
-    }
-
-    /// While this is set, a reused file is first overwritten with zeros, and a removal is made durable.
-    pub(crate) fn set_erasing(&self, erasing: bool) {
-        self.shared.set_erasing(erasing);
-    }
-
-    /// Reports the file bytes used of the current segment. The next one is filled faster as this grows.
-    pub(crate) fn set_used_bytes(&self, bytes: u64) {
-        self.shared.set_used_bytes(bytes);
-    }
-
-    /// Reports how many bytes at the end of the next segment need no zeros.
-    pub(crate) fn set_unused_bytes(&self, bytes: u64) {
-        self.shared.set_unused_bytes(bytes);
-    }
-
-    pub(crate) fn next_segment(&self) -> NextSegment {
-        self.shared.next()
-    }
-
-    pub(crate) fn is_out_of_space(&self) -> bool {
-        self.shared.is_out_of_space()
-    }
-
-    pub(crate) fn failures(&self) -> u64 {
-        self.shared.failures()
     }
 }
 

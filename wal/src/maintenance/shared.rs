@@ -37,11 +37,11 @@ impl Shared {
         *lock(&self.next) = Some(next);
     }
 
-    pub(super) fn is_out_of_space(&self) -> bool {
+    pub(crate) fn is_out_of_space(&self) -> bool {
         self.out_of_space.load(Ordering::Relaxed)
     }
 
-    pub(super) fn next(&self) -> NextSegment {
+    pub(crate) fn next(&self) -> NextSegment {
         lock(&self.next).clone().unwrap_or(NextSegment::Preparing)
     }
 
@@ -49,7 +49,8 @@ impl Shared {
         self.awaited.store(awaited, Ordering::Relaxed);
     }
 
-    pub(super) fn set_erasing(&self, erasing: bool) {
+    /// While this is set, a reused file is first overwritten with zeros, and a removal is made durable.
+    pub(crate) fn set_erasing(&self, erasing: bool) {
         self.erasing.store(erasing, Ordering::Relaxed);
     }
 
@@ -61,18 +62,20 @@ impl Shared {
         self.unpaced.store(unpaced, Ordering::Relaxed);
     }
 
-    pub(super) fn set_wanted_bytes(&self, bytes: u64) {
+    /// Sets the length of the segments that are preallocated from now on.
+    pub(crate) fn set_wanted_bytes(&self, bytes: u64) {
         if self.wanted_bytes.swap(bytes, Ordering::Relaxed) != bytes {
             // The estimate was for another length.
             self.set_unused_bytes(0);
         }
     }
 
-    pub(super) fn wanted_bytes(&self) -> u64 {
+    pub(crate) fn wanted_bytes(&self) -> u64 {
         self.wanted_bytes.load(Ordering::Relaxed)
     }
 
-    pub(super) fn set_max_bytes(&self, bytes: u64) {
+    /// From now on, segments have the length of [`Shared::set_wanted_bytes`].
+    pub(crate) fn set_max_bytes(&self, bytes: u64) {
         self.max_bytes.store(bytes, Ordering::Relaxed);
     }
 
@@ -84,15 +87,17 @@ impl Shared {
         self.stop.store(true, Ordering::Relaxed);
     }
 
-    pub(super) fn set_used_bytes(&self, bytes: u64) {
+    /// Reports the file bytes used of the current segment. The next one is filled faster as this grows.
+    pub(crate) fn set_used_bytes(&self, bytes: u64) {
         self.used.store(bytes, Ordering::Relaxed);
     }
 
-    pub(super) fn set_unused_bytes(&self, bytes: u64) {
+    /// Reports how many bytes at the end of the next segment need no zeros.
+    pub(crate) fn set_unused_bytes(&self, bytes: u64) {
         self.unused.store(bytes, Ordering::Relaxed);
     }
 
-    pub(super) fn failures(&self) -> u64 {
+    pub(crate) fn failures(&self) -> u64 {
         self.failures.load(Ordering::Relaxed)
     }
 }
