@@ -82,14 +82,29 @@ impl Wal {
         tail.path = allocator.publish(&tail.path, 1).map_err(fatal)?;
         let maintainer = Maintainer::start(allocator, options.upkeep)
             .map_err(|e| failed_io("spawn a thread for", dir, e))?;
-        let spares = options.spares;
-        let mut wal = Self {
+        let mut wal = Self::empty(io, metadata, start, options, tail, maintainer);
+        wal.options.watch.set_oldest(1);
+        wal.options.watch.set_durable(0);
+        wal.maintainer.request(2);
+        Ok(wal)
+    }
+
+    fn empty(
+        io: Arc<dyn Io>,
+        metadata: Metadata,
+        start: Start,
+        options: Options,
+        tail: Tail,
+        maintainer: Maintainer,
+    ) -> Self {
+        Self {
             io,
             metadata,
             grown_segment_bytes: None,
             max_segment_bytes: options.segment_bytes,
             encoder: FrameEncoder::new(&options),
             compression: CompressionPolicy::new(MIN_COMPRESSION_SHARE),
+            spares: options.spares,
             options,
             tail,
             tail_closed: false,
@@ -102,7 +117,6 @@ impl Wal {
             hard_state: None,
             segments: VecDeque::from([SegmentInfo::new(1, start)]),
             released: Vec::new(),
-            spares,
             first_clean: None,
             maintainer,
             adopted_in: None,
@@ -113,11 +127,7 @@ impl Wal {
             depth: DepthPolicy::new(WriteDepth::Fixed(1)),
             failed: None,
             counters: Counters::default(),
-        };
-        wal.options.watch.set_oldest(1);
-        wal.options.watch.set_durable(0);
-        wal.maintainer.request(2);
-        Ok(wal)
+        }
     }
 
     /// Opens a log and returns its contents. Does not write to its segments. First waits for the writes that a killed
@@ -168,8 +178,6 @@ impl Wal {
         let mut tail = Tail::new(newest.header.id, newest.path.clone(), file, newest.header.file_bytes);
         let saved_bytes = newest.frames.iter().map(|frame| frame.saved_bytes).sum();
         tail.resume(newest.end, saved_bytes, |buffer| restore_block(&newest, buffer));
-        let torn_tail = state.torn_tail;
-        let (last, terms) = (state.last, state.terms);
 
         // Keeps all existing spares until `trim_spares`: the log may need them again.
         let spares = state.spares.len().max(options.spares);
@@ -222,41 +230,23 @@ impl Wal {
             None => maintainer.request(next),
         }
         let wal = Self {
-            io,
-            metadata: state.metadata.clone(),
-            grown_segment_bytes: None,
-            max_segment_bytes: options.segment_bytes,
-            encoder: FrameEncoder::new(&options),
-            compression: CompressionPolicy::new(MIN_COMPRESSION_SHARE),
-            options,
-            tail,
             tail_closed,
             tail_has_space: overwriting != Overwriting::Elsewhere,
             sealed: newest.frames.last().is_none_or(|frame| frame.header.seal),
             sequence: newest.sequence,
             checksum: newest.checksum,
-            last,
-            terms,
+            terms: state.terms,
             hard_state: state.hard_state,
             segments: state.segments.into(),
-            released: Vec::new(),
             spares,
-            first_clean: None,
-            maintainer,
             adopted_in,
-            replaces_log: false,
-            in_flight: VecDeque::new(),
-            begun: None,
-            out_of_space: None,
-            depth: DepthPolicy::new(WriteDepth::Fixed(1)),
-            failed: None,
-            counters: Counters::default(),
+            ..Self::empty(io, state.metadata.clone(), state.last, options, tail, maintainer)
         };
         let recovered = Recovered {
             metadata: state.metadata,
             hard_state: state.hard_state,
             entries: state.entries,
-            torn_tail,
+            torn_tail: state.torn_tail,
             start: state.start,
         };
         Ok((wal, recovered))
