@@ -29,8 +29,7 @@ enum Job {
 
 enum Done {
     Hash(Result<(), engine::Error>),
-    Warm(Result<ReadAhead, engine::Error>),
-    Damaged(Corruption, Box<Scrubber>),
+    Other(Result<Completion, engine::Error>),
 }
 
 type OnDone = Arc<OnceLock<Box<dyn Fn() + Send + Sync>>>;
@@ -44,6 +43,7 @@ struct Queue {
 }
 
 /// The handle to the threads. They only read, and exit some time after this is dropped.
+#[derive(Default)]
 pub(super) struct Background {
     /// That of the low priority, and then that of the normal one.
     queues: Vec<Queue>,
@@ -126,28 +126,17 @@ impl Drop for Background {
 impl Background {
     pub(super) fn with_threads() -> io::Result<Background> {
         priority::enable();
-        let on_done = OnDone::default();
-        let queues =
-            vec![Queue::with_thread(Kind::Background, &on_done)?, Queue::with_thread(Kind::Job, &on_done)?];
-        Ok(Background::new(queues, on_done))
+        let mut background = Background::default();
+        for kind in [Kind::Background, Kind::Job] {
+            background.queues.push(Queue::with_thread(kind, &background.on_done)?);
+        }
+        Ok(background)
     }
 
     pub(super) fn without_thread() -> (Background, Worker) {
-        let (queue, worker) = Queue::without_thread();
-        (Background::new(vec![queue], OnDone::default()), worker)
-    }
-
-    fn new(queues: Vec<Queue>, on_done: OnDone) -> Background {
-        Background {
-            queues,
-            is_urgent: false,
-            joins_on_drop: false,
-            hashing: false,
-            waiting: None,
-            pending_since: None,
-            skips_hashes: false,
-            on_done,
-        }
+        let (mut background, (queue, worker)) = (Background::default(), Queue::without_thread());
+        background.queues.push(queue);
+        (background, worker)
     }
 
     /// Computes the hash at a compaction. No record may be removed until it is done. At most one hash is queued: if
@@ -215,10 +204,7 @@ impl Background {
                         None => self.hashing = false,
                     }
                 }
-                Ok(Done::Warm(ahead)) => return Ok(Some(Completion::Warmed(ahead?))),
-                Ok(Done::Damaged(corruption, scrubber)) => {
-                    return Ok(Some(Completion::Damaged(corruption, scrubber)));
-                }
+                Ok(Done::Other(completion)) => return completion.map(Some),
                 Err(TryRecvError::Empty) => return Ok(None),
                 Err(TryRecvError::Disconnected) => panic!("the background thread panicked"),
             }
@@ -257,7 +243,7 @@ impl Worker {
                 if pauses {
                     thread::sleep(began.elapsed().min(MAX_PAUSE));
                 }
-                Done::Warm(read)
+                Done::Other(read.map(Completion::Warmed))
             }
             Ok(Job::Scrub(given)) => {
                 self.scrubber = Some(given);
@@ -273,7 +259,7 @@ impl Worker {
                         return Some(false);
                     }
                     // Stop scrubbing until the corruption is handled.
-                    Err(corruption) => Done::Damaged(corruption, running),
+                    Err(corruption) => Done::Other(Ok(Completion::Damaged(corruption, running))),
                 }
             }
         };

@@ -4,7 +4,9 @@ use super::*;
 
 impl Background {
     fn with(jobs: Sender<Job>, done: Receiver<Done>) -> Background {
-        Background::new(vec![Queue { jobs, done, thread: None }], OnDone::default())
+        let mut background = Background::default();
+        background.queues.push(Queue { jobs, done, thread: None });
+        background
     }
 }
 
