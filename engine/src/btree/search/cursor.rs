@@ -76,12 +76,6 @@ impl<'t> Cursor<'t> {
         self.step(Direction::Forward, Skip::Nothing)
     }
 
-    /// Moves to the previous live key, and skips subtrees without one. Before the first it becomes unpositioned.
-    #[allow(dead_code, reason = "only tests use it so far")]
-    pub(crate) fn prev_live(&mut self) -> Result<bool, Error> {
-        self.step(Direction::Back, Skip::Dead)
-    }
-
     /// The current leaf and the index in it; `None` if unpositioned.
     pub(crate) fn leaf(&self) -> Option<(Page<'t>, usize)> {
         self.frames.last().map(|leaf| (leaf.page, leaf.index))
@@ -154,7 +148,7 @@ impl<'t> Cursor<'t> {
         Ok(true)
     }
 
-    fn step(&mut self, direction: Direction, skip: Skip) -> Result<bool, Error> {
+    pub(in crate::btree) fn step(&mut self, direction: Direction, skip: Skip) -> Result<bool, Error> {
         let before = self.frames.last().map(|leaf| leaf.page.header_bytes().as_ptr());
         let found = self.try_step(direction, skip);
         if let (Ok(true), Some(leaf)) = (&found, self.frames.last())

@@ -47,11 +47,6 @@ impl ReadTxn {
         crate::btree::Cursor::new(self.bucket(bucket))
     }
 
-    #[allow(dead_code, reason = "only tests use it so far")]
-    pub(crate) fn meta(&self) -> &UserMeta {
-        &self.view.meta
-    }
-
     /// The part of the open value that is visible in this state.
     pub(crate) fn open_value(&self) -> Option<OpenBytes<'_>> {
         self.view.open.map(|open| open.bytes(&self.view.shared))

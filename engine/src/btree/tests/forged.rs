@@ -12,6 +12,7 @@ use crate::btree::Weight;
 use crate::btree::checkpoint::meta;
 use crate::btree::edit::put_u32;
 use crate::btree::page::{Page, checksum, hint, u16_at};
+use crate::btree::search::cursor::{Direction, Skip};
 use crate::error::Error;
 use crate::file::File;
 use crate::limits::PAGE_BYTES;
@@ -100,7 +101,7 @@ fn dump_some(txn: &crate::btree::ReadTxn) -> Result<(), Error> {
     }
     more = cursor.last()?;
     while more {
-        more = cursor.prev_live()?;
+        more = cursor.step(Direction::Back, Skip::Dead)?;
     }
     Ok(())
 }

@@ -11,6 +11,7 @@ use super::{
     Model, assert_intact, change, checkpoint, dump, memory_file, open, random, random_key, random_value,
     user_meta, weight,
 };
+use crate::btree::search::cursor::{Direction, Skip};
 use crate::btree::{Copies, ReadTxn, Tree, TreeHints, Weight};
 use crate::file::File;
 use crate::schema::{self, Bucket};
@@ -40,7 +41,7 @@ fn run(seed: u64, steps: u64, keys: u64) {
                 number += 1;
                 tree.set_meta(user_meta(number));
                 let txn = tree.publish();
-                assert_eq!(txn.meta(), &user_meta(number));
+                assert_eq!(&txn.view.meta, &user_meta(number));
                 if random.random_range(0..4) == 0 {
                     old.push((txn, model.clone()));
                 }
@@ -190,15 +191,18 @@ fn range(random: &mut ChaCha8Rng, tree: &Tree, model: &Model, keys: u64) {
     }
     assert!(!more || cursor.key() >= high.as_slice());
     // Backwards from the end, live entries only.
-    let mut more =
-        if cursor.seek(&high).unwrap() { cursor.prev_live().unwrap() } else { cursor.last().unwrap() };
+    let mut more = if cursor.seek(&high).unwrap() {
+        cursor.step(Direction::Back, Skip::Dead).unwrap()
+    } else {
+        cursor.last().unwrap()
+    };
     if more && cursor.weight() == Weight::Dead {
-        more = cursor.prev_live().unwrap();
+        more = cursor.step(Direction::Back, Skip::Dead).unwrap();
     }
     for (key, _) in expected.iter().rev().filter(|(_, (_, live))| *live) {
         assert!(more);
         assert_eq!(cursor.key(), key.as_slice());
-        more = cursor.prev_live().unwrap();
+        more = cursor.step(Direction::Back, Skip::Dead).unwrap();
     }
     assert!(!more || cursor.key() < low.as_slice());
 }
