@@ -128,66 +128,43 @@ impl AuthApplier {
         self.changed = true;
         let log = is_new.then(|| AuthLog::before(&self.policy, operation, body.clone(), raw_entry));
         let mut change = Change { policy: Arc::make_mut(&mut self.policy), store };
-        let result = match operation {
-            Operation::AuthEnable => {
-                change.enable()?;
-                writer.message(&AuthEnableResponse { header })
-            }
+        match operation {
+            Operation::AuthEnable => change.enable()?,
             Operation::AuthDisable => {
                 if change.disable()? {
                     self.host.invalidate_tokens(None);
                 }
-                writer.message(&AuthDisableResponse { header })
             }
-            Operation::AuthUserAdd => {
-                change.add_user(decode(body)?)?;
-                writer.message(&AuthUserAddResponse { header })
-            }
+            Operation::AuthUserAdd => change.add_user(decode(body)?)?,
             Operation::AuthUserDelete => {
                 let AuthUserDeleteRequest { name } = decode(body)?;
                 change.delete_user(&name)?;
                 self.host.invalidate_tokens(Some(&name));
-                writer.message(&AuthUserDeleteResponse { header })
             }
             Operation::AuthUserChangePassword => {
                 let request = decode::<AuthUserChangePasswordRequest>(body)?;
                 change.change_password(&request)?;
                 self.host.invalidate_tokens(Some(&request.name));
-                writer.message(&AuthUserChangePasswordResponse { header })
             }
             Operation::AuthUserGrantRole => {
                 let AuthUserGrantRoleRequest { user, role } = decode(body)?;
                 change.grant_role(&user, &role)?;
-                writer.message(&AuthUserGrantRoleResponse { header })
             }
             Operation::AuthUserRevokeRole => {
                 let AuthUserRevokeRoleRequest { name, role } = decode(body)?;
                 change.revoke_role(&name, &role)?;
-                writer.message(&AuthUserRevokeRoleResponse { header })
             }
-            Operation::AuthRoleAdd => {
-                let AuthRoleAddRequest { name } = decode(body)?;
-                change.add_role(&name)?;
-                writer.message(&AuthRoleAddResponse { header })
-            }
-            Operation::AuthRoleDelete => {
-                let AuthRoleDeleteRequest { role } = decode(body)?;
-                change.delete_role(&role)?;
-                writer.message(&AuthRoleDeleteResponse { header })
-            }
-            Operation::AuthRoleGrantPermission => {
-                change.grant_permission(decode(body)?)?;
-                writer.message(&AuthRoleGrantPermissionResponse { header })
-            }
+            Operation::AuthRoleAdd => change.add_role(&decode::<AuthRoleAddRequest>(body)?.name)?,
+            Operation::AuthRoleDelete => change.delete_role(&decode::<AuthRoleDeleteRequest>(body)?.role)?,
+            Operation::AuthRoleGrantPermission => change.grant_permission(decode(body)?)?,
             Operation::AuthRoleRevokePermission => {
-                let request = decode::<AuthRoleRevokePermissionRequest>(body)?;
-                change.revoke_permission(&request)?;
-                writer.message(&AuthRoleRevokePermissionResponse { header })
+                change.revoke_permission(&decode::<AuthRoleRevokePermissionRequest>(body)?)?
             }
             _ => return Err(undecodable().into()),
-        };
+        }
         log.inspect(|log| log.applied(&self.policy));
-        Ok(result)
+        // The response to any change has only the header, so all have the same encoding.
+        Ok(writer.message(&AuthEnableResponse { header }))
     }
 
     /// Assigns a token on every member. The password was verified before the login was proposed.
