@@ -28,16 +28,16 @@ async fn write_and_watch(endpoint: String, key: &'static str, mut is_done: impl 
     renew.send(LeaseKeepAliveRequest { id }).unwrap();
     let mut renewals =
         clients.lease.lease_keep_alive(UnboundedReceiverStream::new(requests)).await.unwrap().into_inner();
-    let (mut puts, mut version, started) = (JoinSet::new(), 0, std::time::Instant::now());
+    let (mut puts, mut version) = (JoinSet::new(), 0);
     for round in (1..).take_while(|round| !is_done(*round)) {
-        assert!(started.elapsed() < TIMEOUT);
         for mut kv in (0..WRITERS).map(|_| clients.kv.clone()) {
             puts.spawn(
                 async move { kv.put(PutRequest { key: key.into(), ..Default::default() }).await.unwrap() },
             );
         }
         renew.send(LeaseKeepAliveRequest { id }).unwrap();
-        assert_eq!(renewals.message().await.unwrap().unwrap().ttl, 600);
+        let renewal = tokio::time::timeout(TIMEOUT, renewals.message()).await.unwrap();
+        assert_eq!(renewal.unwrap().unwrap().ttl, 600);
         // The puts of one round are always in flight.
         while version < (round - 1) * WRITERS {
             let response = tokio::time::timeout(TIMEOUT, events.message()).await.unwrap();
@@ -47,7 +47,7 @@ async fn write_and_watch(endpoint: String, key: &'static str, mut is_done: impl 
             }
         }
     }
-    puts.join_all().await;
+    tokio::time::timeout(TIMEOUT, puts.join_all()).await.unwrap();
 }
 
 #[tokio::test]
@@ -88,9 +88,10 @@ async fn a_loop_that_cannot_start_changes_nothing_and_starts_later() {
         fs::remove_file(failing).unwrap();
         member
     });
-    let mut rounds_with_two = 0;
+    let (mut rounds_with_two, started) = (0, std::time::Instant::now());
     let is_done = |_| {
         rounds_with_two += usize::from(loop_threads(pid) > 1);
+        assert!(rounds_with_two > 0 || started.elapsed() < TIMEOUT, "no second loop has started");
         rounds_with_two > 20
     };
     write_and_watch(address.to_string(), "key", is_done).await;
