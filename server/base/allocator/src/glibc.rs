@@ -80,10 +80,13 @@ mod tests {
         field.trim_end_matches("kB").trim().parse::<usize>().unwrap() >> 10
     }
 
+    /// One test, because the settings and the memory belong to the whole process.
     #[test]
-    fn a_trim_returns_what_other_threads_have_freed() {
+    fn a_trim_returns_what_other_threads_have_freed_and_arenas_are_bounded() {
         // SAFETY: it takes only numbers. Huge pages would round each arena up to 2 MiB.
         unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1_usize, 0_usize, 0_usize, 0_usize) };
+        // glibc's limit on 192 cores.
+        set(M_ARENA_MAX, 1536);
         configure(8 << 30);
         let (before, all_run) = (anonymous_mib(), Barrier::new(8));
         let allocate = |keeps_end: bool| {
@@ -102,5 +105,18 @@ mod tests {
         trim();
         let after = anonymous_mib();
         assert!(kept >= before + 32 && after <= before + 8, "{before}, {kept} and {after} MiB");
+
+        let all_registered = Barrier::new(40);
+        thread::scope(|scope| {
+            for _ in 0..40 {
+                scope.spawn(|| {
+                    register_thread();
+                    all_registered.wait();
+                });
+            }
+        });
+        // The main arena is not aligned, so it may lie in two regions.
+        let regions = ALLOCATIONS.lock().unwrap().len();
+        assert!(regions <= 16 + 1, "{regions}");
     }
 }
