@@ -80,6 +80,20 @@ fn writes_wait_for_room_in_the_queue_of_raft() -> Result {
 }
 
 #[test]
+fn a_write_that_gives_up_waiting_for_raft_is_one_failed_proposal() -> Result {
+    let cluster = &mut cluster(1);
+    let member = fill_memory(cluster, 1, Normal, 3000);
+    let queued = Vec::from_iter((0..MAX_PENDING).map(|_| cluster.send(1, put_request("key", ""))));
+    let client = Client::with_deadline(1, member.now() + Duration::from_secs(2));
+    let late = cluster.send(client, put_request("key", ""));
+    assert_eq!(cluster.wait(late), Err(grpc::REQUEST_TOO_MANY_REQUESTS));
+    revisions(cluster, queued)?;
+    cluster.run_until_idle();
+    assert_eq!(cluster.status(1).proposals_failed(), 1);
+    Ok(())
+}
+
+#[test]
 fn a_write_without_room_in_time_is_rejected_and_counted_by_its_cause() -> Result {
     for cause in ["checkpoint", "compaction"] {
         let cluster = &mut cluster(1);
