@@ -5,6 +5,7 @@ use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
 use super::*;
+use crate::lineage::Lineage;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -177,6 +178,23 @@ fn an_upload_is_abandoned_during_its_retries() {
         error.to_string().contains("abandoned") && true_time().minus(from) < micros(2 * SECOND),
         "{error}"
     );
+}
+
+#[test]
+fn a_defragmentation_ends_a_stalled_download_of_a_new_writer_but_not_a_working_one() {
+    let site = Site::with_bucket();
+    let member = site.start_single(Data::new());
+    let (remote, history) = (site.remote(), member.history());
+    let head = HeadReader::default().read(&remote, &history, member.data.term).unwrap();
+    let lineage = Lineage::open(member.data.dir.path().join("history"), member.shared.buffer.clone());
+    let download = || lineage.continuation(&remote, &history, &head, head.writer).map(|_| ());
+    member.data.store.reader().set_erasing(true);
+    download().unwrap();
+    for fault in [Fault::Silence, Fault::SilentBody] {
+        outage(&site, fault, LONG);
+        let error = download().unwrap_err().to_string();
+        assert!(error.contains("abandoned"), "{fault:?}: {error}");
+    }
 }
 
 #[test]
