@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use object_store::aws::{AmazonS3Builder, Checksum};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::client::HttpConnector;
 use object_store::gcp::GoogleCloudStorageBuilder;
@@ -83,7 +83,14 @@ impl Settings {
             Cloud::S3 => {
                 let builder =
                     self.configure(self.s3_builder(), |builder, key, value| builder.with_config(key, value))?;
-                let builder = pod_identity::add_if_selected(builder, || connector.connect(&client))
+                let options =
+                    self.configure(client.clone(), |options, key: AmazonS3ConfigKey, value| match key {
+                        AmazonS3ConfigKey::Client(key) => options.with_config(key, value),
+                        _ => options,
+                    })?;
+                // The agent of Pod Identity serves plain HTTP, whatever the store may use.
+                let connect = || connector.connect(&options.with_allow_http(true));
+                let builder = pod_identity::add_if_selected(builder, connect)
                     .map_err(|error| Error::Setting(self.describe(&error)))?;
                 build!(builder, with_bucket_name)
             }
@@ -156,4 +163,42 @@ fn check(name: &str, value: &str) -> Result<(), &'static str> {
         return Err("has a space, or a character that is not printable ASCII");
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::{Sender, channel};
+
+    use object_store::ClientConfigKey::{AllowHttp, UserAgent};
+    use object_store::client::HttpClient;
+
+    use super::*;
+    use crate::transport::Transport;
+
+    #[derive(Debug)]
+    struct Recorder(Sender<[String; 2]>);
+
+    impl HttpConnector for Recorder {
+        fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+            self.0.send([UserAgent, AllowHttp].map(|key| options.get_config_value(&key).unwrap())).unwrap();
+            Transport { ca_file: None }.connect(options)
+        }
+    }
+
+    /// No request is sent.
+    #[test]
+    fn pod_identity_uses_the_client_options_but_always_allows_http() {
+        let variables = [
+            ("AWS_ENDPOINT", "https://127.0.0.1:1"),
+            ("AWS_METADATA_ENDPOINT", "http://127.0.0.1:1"),
+            ("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://127.0.0.1:1"),
+            ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", "/dev/null"),
+            ("AWS_USER_AGENT", "own"),
+            ("AWS_ALLOW_HTTP", "false"),
+        ];
+        let variables = variables.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let (sender, clients) = channel();
+        Settings::of(Cloud::S3, variables).connect(Cloud::S3, "bucket", Recorder(sender)).unwrap();
+        assert_eq!(Vec::from_iter(clients.try_iter()), [["own", "true"], ["own", "false"]]);
+    }
 }
