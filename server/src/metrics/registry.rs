@@ -8,15 +8,9 @@ use prometheus::{
 
 /// A metric type that the table can use.
 pub(crate) trait Family: Collector + Clone + 'static {
-    fn make(opts: Opts, labels: &[&str], buckets: Option<(f64, f64, usize)>) -> prometheus::Result<Self>;
+    fn make(opts: Opts, labels: &[&str], buckets: Buckets) -> prometheus::Result<Self>;
 
-    fn register(
-        registry: &Registry,
-        name: &str,
-        help: &str,
-        labels: &[&str],
-        buckets: Option<(f64, f64, usize)>,
-    ) -> Self {
+    fn register(registry: &Registry, name: &str, help: &str, labels: &[&str], buckets: Buckets) -> Self {
         let family = Self::make(Opts::new(name, help), labels, buckets).expect("the table's names are valid");
         registry.register(Box::new(family.clone())).expect("the table names each metric once");
         family
@@ -25,41 +19,25 @@ pub(crate) trait Family: Collector + Clone + 'static {
 
 type Buckets = Option<(f64, f64, usize)>;
 
-impl Family for IntCounter {
-    fn make(opts: Opts, _: &[&str], _: Buckets) -> prometheus::Result<Self> {
-        IntCounter::with_opts(opts)
-    }
+macro_rules! without_buckets {
+    ($single:ident, $labeled:ident) => {
+        impl Family for $single {
+            fn make(opts: Opts, _: &[&str], _: Buckets) -> prometheus::Result<Self> {
+                $single::with_opts(opts)
+            }
+        }
+
+        impl Family for $labeled {
+            fn make(opts: Opts, labels: &[&str], _: Buckets) -> prometheus::Result<Self> {
+                $labeled::new(opts, labels)
+            }
+        }
+    };
 }
 
-impl Family for IntGauge {
-    fn make(opts: Opts, _: &[&str], _: Buckets) -> prometheus::Result<Self> {
-        IntGauge::with_opts(opts)
-    }
-}
-
-impl Family for Gauge {
-    fn make(opts: Opts, _: &[&str], _: Buckets) -> prometheus::Result<Self> {
-        Gauge::with_opts(opts)
-    }
-}
-
-impl Family for IntCounterVec {
-    fn make(opts: Opts, labels: &[&str], _: Buckets) -> prometheus::Result<Self> {
-        IntCounterVec::new(opts, labels)
-    }
-}
-
-impl Family for IntGaugeVec {
-    fn make(opts: Opts, labels: &[&str], _: Buckets) -> prometheus::Result<Self> {
-        IntGaugeVec::new(opts, labels)
-    }
-}
-
-impl Family for GaugeVec {
-    fn make(opts: Opts, labels: &[&str], _: Buckets) -> prometheus::Result<Self> {
-        GaugeVec::new(opts, labels)
-    }
-}
+without_buckets!(IntCounter, IntCounterVec);
+without_buckets!(IntGauge, IntGaugeVec);
+without_buckets!(Gauge, GaugeVec);
 
 impl Family for Histogram {
     fn make(opts: Opts, _: &[&str], buckets: Buckets) -> prometheus::Result<Self> {
