@@ -15,6 +15,8 @@ const BURST_WINDOW: usize = 20;
 /// After a slowdown, a sync takes this long, and this multiple of its earlier time.
 const MIN_SLOW_US: f64 = 2e3;
 const MIN_SLOWDOWN: f64 = 2.0;
+/// Turns whose puts differ by at most this factor are at the same level.
+const MAX_LEVEL_RATIO: f64 = 1.5;
 
 /// A request from its due time, or an I/O operation. Times are seconds since the start.
 #[derive(Clone, Copy, Debug)]
@@ -46,6 +48,10 @@ impl Span {
     fn micros(&self) -> f64 {
         ((self.to - self.from - self.paused) * 1e6).round().max(0.0)
     }
+
+    fn is_clear_of(&self, stalls: &[Span]) -> bool {
+        !stalls.iter().any(|stall| self.from < stall.to && stall.from < self.to)
+    }
 }
 
 impl Turn {
@@ -74,7 +80,7 @@ pub(super) fn quantile_us<'a>(spans: impl IntoIterator<Item = &'a Span>, share: 
 }
 
 /// `turns` has those of Graven and those of etcd.
-pub(super) fn summarize(burst: &[Span], turns: &[Vec<Turn>; 2]) -> Measurement {
+pub(super) fn summarize(burst: &[Span], turns: &[Vec<Turn>; 2], credit_ended: bool) -> Measurement {
     let burst_us = burst
         .rchunks_exact(BURST_WINDOW)
         .map(|syncs| quantile_us(syncs, 0.5))
@@ -100,9 +106,12 @@ pub(super) fn summarize(burst: &[Span], turns: &[Vec<Turn>; 2]) -> Measurement {
     if stalls.len() > MAX_RARE_STALLS {
         stalls.clear();
     }
-    let [graven, etcd] = Program::ALL.map(|program| figures(program, &turns[program as usize], &stalls));
+    let [mut graven, mut etcd] =
+        Program::ALL.map(|program| figures(program, &turns[program as usize], &stalls));
+    let has_slowed = credit_ended || graven.earlier_sync_us.or(etcd.earlier_sync_us).is_some();
+    [graven.put_us, etcd.put_us] = turns.each_ref().map(|turns| put_us(turns, &stalls, has_slowed));
     let rare_stalls_us = stalls.iter().map(Span::micros).collect();
-    Measurement { graven, etcd, longest_stall_us, rare_stalls_us, ..Measurement::default() }
+    Measurement { graven, etcd, longest_stall_us, rare_stalls_us, credit_ended, ..Measurement::default() }
 }
 
 pub(super) fn has_credit_ended(burst: &[Span]) -> bool {
@@ -115,7 +124,7 @@ fn is_slowdown(before_us: f64, after_us: f64) -> bool {
 }
 
 fn figures(program: Program, turns: &[Turn], stalls: &[Span]) -> Figures {
-    let is_clear = |span: &&Span| !stalls.iter().any(|stall| span.from < stall.to && stall.from < span.to);
+    let is_clear = |span: &&Span| span.is_clear_of(stalls);
     let sync_us = |turn: &Turn| quantile_us(turn.syncs.iter().filter(is_clear), 0.5);
     let first_us = turns.first().map_or(0.0, sync_us);
     let slow = turns.iter().rev().take_while(|turn| is_slowdown(first_us, sync_us(turn))).count();
@@ -124,10 +133,6 @@ fn figures(program: Program, turns: &[Turn], stalls: &[Span]) -> Figures {
         |turns: &[Turn]| -> Vec<Span> { turns.iter().flat_map(|turn| turn.responses(program)).collect() };
     let (all, p99_us) =
         (responses(turns), |writes: &[Span]| quantile_us(writes.iter().filter(is_clear), 0.99));
-    // The first puts of a turn, and whole turns that are much faster than another, may have had credit.
-    let put_us =
-        |turn: &Turn| mean(turn.puts[turn.puts.len() / 3..].iter().filter(is_clear).map(Span::micros));
-    let slowest_us = turns.iter().map(put_us).fold(0.0, f64::max);
     let per_second =
         |bytes: u64| (bytes as f64 / lasting.iter().map(|turn| turn.seconds).sum::<f64>()).round();
     Figures {
@@ -138,18 +143,29 @@ fn figures(program: Program, turns: &[Turn], stalls: &[Span]) -> Figures {
         sync_p99_us: quantile_us(lasting.iter().flat_map(|turn| &turn.syncs), 0.99),
         earlier_sync_us: (slow > 0).then_some(first_us),
         commit_p99_us: quantile_us(lasting.iter().flat_map(|turn| &turn.commits), 0.99),
-        put_us: mean(turns.iter().map(put_us).filter(|us| us * 1.5 >= slowest_us)).round(),
         bytes_per_second: per_second(lasting.iter().map(|turn| turn.bytes).sum()),
         device_bytes_per_second: lasting
             .iter()
             .map(|turn| turn.device_bytes)
             .sum::<Option<u64>>()
             .map(per_second),
+        ..Figures::default()
     }
 }
 
-fn mean(values: impl Iterator<Item = f64> + Clone) -> f64 {
-    values.clone().sum::<f64>() / values.count().max(1) as f64
+/// The mean put at the slowest level: faster turns, and the first puts of each, may have had credit. Unless the disk
+/// has slowed down, a single slow turn is a passing disturbance and no level.
+fn put_us(turns: &[Turn], stalls: &[Span], has_slowed: bool) -> f64 {
+    let mean = |puts: &[f64]| puts.iter().sum::<f64>() / puts.len().max(1) as f64;
+    let late_puts = |turn: &Turn| -> Vec<f64> {
+        let puts = turn.puts.iter().skip(turn.puts.len() / 3);
+        puts.filter(|put| put.is_clear_of(stalls)).map(Span::micros).collect()
+    };
+    let mut turns: Vec<Vec<f64>> = turns.iter().map(late_puts).filter(|puts| !puts.is_empty()).collect();
+    turns.sort_by(|one, other| mean(other).total_cmp(&mean(one)));
+    let level_us = turns.get(usize::from(!has_slowed && turns.len() > 2)).map_or(0.0, |puts| mean(puts));
+    turns.retain(|puts| (level_us / MAX_LEVEL_RATIO..=level_us * MAX_LEVEL_RATIO).contains(&mean(puts)));
+    mean(&turns.concat()).round()
 }
 
 #[cfg(test)]
@@ -175,12 +191,20 @@ mod tests {
     #[test]
     fn a_late_slowdown_of_any_size_sets_the_level() {
         for ms in [5.0, 40.0, 900.0] {
-            let Measurement { graven, rare_stalls_us, .. } = summarize(&[], &turns([2.0, 2.0, 2.0, ms]));
+            let Measurement { graven, rare_stalls_us, .. } =
+                summarize(&[], &turns([2.0, 2.0, 2.0, ms]), false);
             assert_eq!([graven.p99_us, graven.sync_p50_us, graven.put_us], [ms * 1e3; 3]);
             assert_eq!((graven.earlier_sync_us, rare_stalls_us), (Some(2e3), vec![]));
         }
-        let passing = summarize(&[], &turns([2.0, 90.0, 2.0, 2.0])).graven;
+        let passing = summarize(&[], &turns([2.0, 90.0, 2.0, 2.0]), false).graven;
         assert_eq!((passing.earlier_sync_us, passing.p99_us), (None, 90e3));
+    }
+
+    #[test]
+    fn one_slow_turn_sets_the_rate_only_on_a_disk_with_credit() {
+        let put = |latencies, credit_ended| summarize(&[], &turns(latencies), credit_ended).etcd.put_us;
+        assert_eq!([false, true].map(|credit_ended| put([2.0, 9.0, 2.0, 2.0], credit_ended)), [2e3, 9e3]);
+        assert_eq!([put([4.0, 4.0, 7.0, 7.0], false), put([4.0, 5.0, 4.0, 5.0], false)], [7e3, 4.5e3]);
     }
 
     #[test]
@@ -189,7 +213,7 @@ mod tests {
         for turn in turns.iter_mut().flatten() {
             turn.commits = vec![span(turn.writes[0].from, 30.0)];
         }
-        let found = summarize(&[], &turns);
+        let found = summarize(&[], &turns, false);
         assert_eq!([found.graven.p99_us, found.etcd.p99_us], [2e3, 30e3]);
     }
 
@@ -198,7 +222,7 @@ mod tests {
         let mut turns = turns([2.0; 4]);
         let others = [Span { paused: 2.99, ..span(20.0, 3e3) }, Span { bytes: 1 << 20, ..span(30.0, 2e3) }];
         turns[0][0].syncs.extend([span(5.5, 1500.0), span(6.0, 1000.0)].into_iter().chain(others));
-        let found = summarize(&[], &turns);
+        let found = summarize(&[], &turns, false);
         assert_eq!((found.longest_stall_us, found.rare_stalls_us), (1.5e6, vec![1.5e6]));
     }
 
@@ -206,7 +230,7 @@ mod tests {
     fn the_end_of_a_credit_is_no_stall() {
         let burst: Vec<_> =
             (0..400).map(|at| span(f64::from(at), if at < 370 { 2.0 } else { 400.0 })).collect();
-        let found = summarize(&burst, &turns([2.0; 4]));
+        let found = summarize(&burst, &turns([2.0; 4]), true);
         assert_eq!((has_credit_ended(&burst), found.longest_stall_us), (true, 0.0));
     }
 }

@@ -115,11 +115,10 @@ impl Plan {
             nodes: self.nodes,
             writes_per_second: model.iter().map(|(rate, _)| rate).sum(),
             seconds: clock.now() - began,
-            credit_ended,
             lost_writes,
             neighbors: neighbors.finish(),
             pauses: clock.pauses.pauses(),
-            ..summarize(&burst, &turns)
+            ..summarize(&burst, &turns, credit_ended)
         })
     }
 }
