@@ -62,8 +62,12 @@ pub(crate) fn judge_bytes(bytes: &[u8], program: Program) -> std::result::Result
     };
     // Graven's metric of that name measures its checkpoints, which no write waits for.
     let is_graven = !members.is_empty() && text.contains("graven_wal_");
-    let commits = if is_graven { Vec::new() } else { metrics::parse(&text, metrics::COMMITS)? };
+    let mut commits = if is_graven { Vec::new() } else { metrics::parse(&text, metrics::COMMITS)? };
+    commits.retain(|commits| commits.count != Some(0.0));
     let all = [jobs, members].concat();
+    if all.iter().all(|syncs| syncs.count == Some(0.0)) {
+        return Err("counts no sync: save it again after some writes".to_owned());
+    }
     let [graven, etcd] = Program::ALL.map(|program| judge_syncs(&all, &commits, program, is_graven));
     let count = all
         .iter()
@@ -81,7 +85,7 @@ pub(crate) fn judge_bytes(bytes: &[u8], program: Program) -> std::result::Result
     summary.push(format!("This file cannot tell: {unseen},"));
     summary.push("  how many nodes the disk carries, or whether syncs reach the medium.".to_owned());
     if commits.is_empty() && source.starts_with("metrics") && !is_graven {
-        summary.push(format!("It lacks {}, so backend commits are not judged.", metrics::COMMITS));
+        summary.push(format!("It lacks samples of {}, so backend commits are not judged.", metrics::COMMITS));
     }
     summary.push(format!(
         "Graven's syncs can be twice as fast as those of fio and etcd. To measure, {MEASURE}."

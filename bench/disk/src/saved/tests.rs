@@ -103,7 +103,9 @@ fn reads_numbers_that_were_saved_as_strings() {
 fn a_histogram_decides_only_what_its_buckets_show() {
     let of = |count, ms| outcomes(&histogram("", count, ms));
     assert_eq!([of(900, 7.0), of(900, 9.0), of(900, 40.0)], [[Fit; 2], [Fit, CouldNotTell], [Unfit; 2]]);
-    assert_eq!([of(0, 1.0), of(99, 1.0), of(900, 9e3)], [[CouldNotTell; 2], [CouldNotTell; 2], [Unfit; 2]]);
+    assert_eq!([of(1, 1.0), of(99, 1.0), of(900, 9e3)], [[CouldNotTell; 2], [CouldNotTell; 2], [Unfit; 2]]);
+    let no_commits = histogram("", 0, 1.0).replace(metrics::SYNCS, metrics::COMMITS);
+    assert!(summary(histogram("", 900, 7.0) + &no_commits).contains("backend commits are not judged"));
     let one_slow = histogram("", 5, 1.0).replacen("} 5", "} 4", 8);
     assert_eq!([outcomes(&one_slow), of(5, 40.0)], [[CouldNotTell; 2], [Unfit; 2]]);
     let members = histogram("pod=\"a\",", 900_000, 1.0) + &histogram("pod=\"b\",", 900, 40.0);
@@ -124,6 +126,7 @@ fn rejects_what_it_cannot_judge_with_the_cause() {
         (before(TEXT, "091]"), "lacks the 99th percentile"),
         (before(JSON, "job_runtime"), "cut off"),
         (before(METRICS, "le=\"+Inf"), "has only a part"),
+        (&histogram("", 0, 1.0), "counts no sync"),
         (&METRICS.replace("} 6056", "} 6"), "counts that do not fall"),
         (&METRICS.replace("} 6056", "} NaN"), "invalid line"),
         (&JSON.replace("\"fdatasync\"", "\"sync_file_range\""), "makes nothing durable"),

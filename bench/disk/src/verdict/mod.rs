@@ -12,10 +12,10 @@ use measure::Latencies;
 use measure::units::{micros, number, rounded};
 
 pub(crate) use rules::judge;
-use rules::{COMMIT_P99_US, P99_US, STALL_US, SYNC_P99_US, has_enough_for_guidance};
-pub(crate) use show::{headline, judgment_lines, lines, section, table};
+use rules::{COMMIT_P99_US, MIN_SAMPLES, P99_US, STALL_US, SYNC_P99_US};
+pub(crate) use show::{headline, judgment_lines, section, table};
 
-use crate::document::{Document, Fitness, Requirement, Size, Timeouts, Verdict};
+use crate::document::{Document, Figures, Fitness, Requirement, Size, Timeouts, Verdict};
 pub(crate) use crate::document::{Measurement, Program};
 use crate::phase::Thresholds;
 use crate::terminal::counted;
@@ -40,14 +40,9 @@ pub(crate) fn conclude(
         let name = format!("{}, {}", program.name(), counted(measurement.nodes as usize, "node"));
         Size { name, fitness: judgment.fitness, demands: demands.collect() }
     });
-    let mut guidance = vec![
-        at_most("p99 of a sync of etcd's log", measurement.etcd.sync_p99_us, SYNC_P99_US),
-        at_most("p99 of a backend commit", measurement.etcd.commit_p99_us, COMMIT_P99_US),
-    ];
-    if !has_enough_for_guidance(measurement) {
-        guidance.iter_mut().for_each(|one| one.fitness = one.fitness.and(Fitness::CouldNotTell));
-    }
-    let mut sizes = vec![graven, size("etcd's guidance", guidance), etcd];
+    let guidance = guidance(&measurement.etcd);
+    let summary = show::lines(measurement, &judgments, &guidance, document.kind);
+    let mut sizes = vec![graven, guidance, etcd];
     if program == Program::Etcd {
         sizes.reverse();
     }
@@ -68,15 +63,19 @@ pub(crate) fn conclude(
     let timeouts =
         Timeouts::of(sync_us / 1e3, time.map_or(0.0, |time| time.longest_ms()).max(longest_us / 1e3));
     let ([graven, etcd], doubts) = (judgments.map(Some), quick.into_iter().chain(pauses).collect());
-    Verdict {
-        outcome: sizes[0].fitness,
-        doubts,
-        sizes,
-        timeouts,
-        graven,
-        etcd,
-        summary: lines(measurement, document.kind),
+    Verdict { outcome: sizes[0].fitness, doubts, sizes, timeouts, graven, etcd, summary }
+}
+
+fn guidance(etcd: &Figures) -> Size {
+    let mut demands = vec![
+        at_most("p99 of a sync of etcd's log", etcd.sync_p99_us, SYNC_P99_US),
+        at_most("p99 of a backend commit", etcd.commit_p99_us, COMMIT_P99_US),
+    ];
+    // A very short run may end before etcd's first backend commit.
+    if etcd.writes < MIN_SAMPLES || etcd.commit_p99_us == 0.0 {
+        demands.iter_mut().for_each(|one| one.fitness = one.fitness.and(Fitness::CouldNotTell));
     }
+    size("etcd's guidance", demands)
 }
 
 fn own_bounds(document: &Document, thresholds: &Thresholds) -> Vec<Requirement> {
@@ -109,8 +108,10 @@ fn percentile(what: &str, syncs: &Latencies, share: f64, bound: Duration) -> Req
     Requirement { found: String::new(), lacks, fitness: Fitness::CouldNotTell, ..found }
 }
 
+/// A figure without samples is 0.
 fn at_most(what: &str, found_us: f64, bound_us: f64) -> Requirement {
-    requirement(what, micros(found_us), format!("<= {}", micros(bound_us)), found_us <= bound_us)
+    let found = if found_us > 0.0 { micros(found_us) } else { String::new() };
+    requirement(what, found, format!("<= {}", micros(bound_us)), found_us <= bound_us)
 }
 
 fn requirement(what: &str, found: String, bound: String, is_met: bool) -> Requirement {
@@ -150,6 +151,8 @@ mod tests {
         for (writes, commit_us, fitness, text) in [
             (600, 1e3, Fit, "is met"),
             (600, 0.0, CouldNotTell, "is not judged"),
+            (600, 0.0, CouldNotTell, "backend commit not measured"),
+            (0, 0.0, CouldNotTell, "etcd: could not tell (no write was measured)"),
             (9, 1e3, CouldNotTell, "is not judged"),
             (9, 90e3, Unfit, "is missed"),
         ] {

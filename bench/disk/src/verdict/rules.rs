@@ -60,11 +60,6 @@ pub(crate) fn judge(measurement: &Measurement, program: Program) -> Judgment {
     Judgment { fitness, p99_us, longest_us, puts_per_second, cause, remedy: remedy.to_owned() }
 }
 
-/// A very short run may end before etcd's first backend commit.
-pub(super) fn has_enough_for_guidance(measurement: &Measurement) -> bool {
-    measurement.etcd.writes >= MIN_SAMPLES && measurement.etcd.commit_p99_us > 0.0
-}
-
 /// The p99 of the wait of a request that arrives at a random moment of `all_us`, if the disk is busy for these periods
 /// (count, length).
 pub(crate) fn wait_p99_us(periods: &[(f64, f64)], all_us: f64) -> f64 {

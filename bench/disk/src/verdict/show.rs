@@ -4,35 +4,41 @@ use measure::report::{Bar, Bars, Fact, Figure, Section, Threshold, Verdict as Pa
 use measure::units::{micros, number, rounded};
 use measure::{Align, Cell, Table};
 
-use super::rules::{COMMIT_P99_US, P99_US, STALL_US, SYNC_P99_US, has_enough_for_guidance, judge};
+use super::rules::{COMMIT_P99_US, P99_US, STALL_US, SYNC_P99_US};
 use crate::document::{Document, Fitness, Judgment, Kind, Measurement, Program, Size, Verdict};
 use crate::overtime;
 use crate::terminal::counted;
 
-pub(crate) fn lines(measurement: &Measurement, kind: Kind) -> Vec<String> {
-    let Measurement { etcd, neighbors, .. } = measurement;
+pub(super) fn lines(
+    measurement: &Measurement,
+    judgments: &[Judgment; 2],
+    guidance: &Size,
+    kind: Kind,
+) -> Vec<String> {
     let (nodes, rate) =
         (counted(measurement.nodes as usize, "node"), number(measurement.writes_per_second.round()));
     let (p99, longest) = (micros(P99_US), micros(STALL_US));
     let mut lines = vec![format!(
         "Kubernetes with {nodes}: {rate} writes a second, 99 % within {p99} and all within {longest}"
     )];
-    let judgments = Program::ALL.map(|program| judge(measurement, program));
     lines.extend(judgment_lines(judgments.each_ref(), |program| {
+        if measurement.of(program).writes == 0 {
+            return "no write was measured".to_owned();
+        }
         let Judgment { p99_us, longest_us, puts_per_second, .. } = judgments[program as usize];
         let puts = puts_per_second.map(|puts| format!("; {} puts a second for one client", rounded(puts)));
         format!("p99 {}, longest {}{}", micros(p99_us), micros(longest_us), puts.unwrap_or_default())
     }));
-    let met = match etcd.sync_p99_us <= SYNC_P99_US && etcd.commit_p99_us <= COMMIT_P99_US {
-        true if has_enough_for_guidance(measurement) => "met",
-        true => "not judged, with so few writes",
-        false => "missed",
+    let met = match guidance.fitness {
+        Fitness::Fit => "met",
+        Fitness::CouldNotTell => "not judged, with so few writes",
+        Fitness::Unfit => "missed",
     };
-    let [sync, max_sync, commit, max_commit] =
-        [etcd.sync_p99_us, SYNC_P99_US, etcd.commit_p99_us, COMMIT_P99_US].map(micros);
+    let [sync, commit] = [0_usize, 1].map(|at| guidance.demands[at].found_text());
+    let [max_sync, max_commit] = [SYNC_P99_US, COMMIT_P99_US].map(micros);
     lines.push(format!("etcd's guidance is {met}: p99 of a sync {sync} (at most {max_sync}), of a backend commit {commit} ({max_commit})"));
-    if !neighbors.is_empty() {
-        lines.push(format!("The disk is shared with {}", neighbors.join(", ")));
+    if !measurement.neighbors.is_empty() {
+        lines.push(format!("The disk is shared with {}", measurement.neighbors.join(", ")));
     }
     lines.extend(measurement.pauses.warning().map(|warning| format!("but: {warning}")));
     let unseen = match kind {
