@@ -42,11 +42,16 @@ impl Program {
 #[derive(clap::Args, Clone, Copy, Debug, Default)]
 pub(crate) struct Target {
     /// The number of Kubernetes nodes whose load the disk must carry [default: 1000].
-    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=100_000), allow_negative_numbers = true)]
+    #[arg(long, value_name = "COUNT", value_parser = node_count, allow_negative_numbers = true)]
     pub(crate) nodes: Option<u32>,
     /// The program whose verdict sets the exit code [default: graven].
     #[arg(long = "for", value_name = "PROGRAM", ignore_case = true)]
     pub(crate) program: Option<Program>,
+}
+
+fn node_count(text: &str) -> Result<u32, &'static str> {
+    let count = text.parse::<u32>().ok().filter(|count| (1..=100_000).contains(count));
+    count.ok_or("give a number from 1 to 100000, with digits only")
 }
 
 impl Target {

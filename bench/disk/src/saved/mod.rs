@@ -37,6 +37,10 @@ pub(crate) fn judge(path: &Path, program: Program) -> Result<Verdict> {
         Some("-") => ("standard input".to_owned(), read(&mut io::stdin())),
         _ => (path.display().to_string(), File::open(path).and_then(|mut file| read(&mut file))),
     };
+    if result.is_err() && (name.contains("://") || (name.contains(':') && name.ends_with("/metrics"))) {
+        let example = "curl -s URL | graven-disk check --from -";
+        return Err(Error::Usage(format!("--from takes a file, not a URL: use `{example}`")));
+    }
     result.map_err(|error| Error::Usage(format!("{name} cannot be read: {error}")))?;
     judge_bytes(&bytes, program).map_err(|why| Error::Usage(format!("{name} {why}")))
 }

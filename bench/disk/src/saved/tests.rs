@@ -114,6 +114,11 @@ fn a_histogram_decides_only_what_its_buckets_show() {
 }
 
 #[test]
+fn each_program_shows_a_shared_cause() {
+    assert_eq!(summary(histogram("", 900, 9e3)).matches("cause: the longest known sync").count(), 2);
+}
+
+#[test]
 fn rejects_what_it_cannot_judge_with_the_cause() {
     let before = |sample: &'static str, part| &sample[..sample.rfind(part).unwrap()];
     for (text, cause) in [

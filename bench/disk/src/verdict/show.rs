@@ -53,12 +53,12 @@ pub(super) fn lines(
     lines
 }
 
-/// A line for each program, with the cause and the remedy below it. Those that both share are given once.
+/// A line for each program, with the cause and the remedy below it.
 pub(crate) fn judgment_lines(judgments: [&Judgment; 2], figures: impl Fn(Program) -> String) -> Vec<String> {
     let mut lines = Vec::new();
     for (program, Judgment { fitness, cause, remedy, .. }) in Program::ALL.into_iter().zip(judgments) {
         lines.push(format!("{}: {} ({})", program.name(), fitness.text(), figures(program)));
-        if !cause.is_empty() && (program == Program::Etcd || *cause != judgments[1].cause) {
+        if !cause.is_empty() {
             lines.extend([format!("  cause: {cause}"), format!("  remedy: {remedy}")]);
         }
     }

@@ -58,6 +58,8 @@ fn rejects_what_cannot_be_judged() {
         ("check", "<DIR>"),
         ("check missing", "give an existing directory"),
         ("check . --nodes 0", "--nodes"),
+        ("check . --nodes 1,000", "with digits only"),
+        ("check --from file:///metrics", "--from takes a file, not a URL"),
         ("check . --for consul", "graven, etcd"),
         ("check . --duration 2h", "between 1s and 1h"),
         ("check . --from -", "cannot be used with"),
