@@ -1,7 +1,5 @@
 //! Runs one load against the member and combines client and server measurements.
 
-use std::time::Duration;
-
 use bench::PutLoad;
 use measure::{Progress, Result, Stop};
 
@@ -13,13 +11,10 @@ use super::member::Member;
 /// Returns the result and the number of connections.
 pub(super) fn run(
     member: &mut Member,
-    clients: usize,
-    warm_up: Duration,
-    time: Duration,
+    load: PutLoad,
     stop: &Stop,
     progress: &mut Progress,
 ) -> Result<(Puts, usize)> {
-    let load = PutLoad { endpoint: member.address(), pid: member.pid(), clients, warm_up, time };
     let cpu_usage = CpuUsage::read();
     let measured = Counters::read(load.endpoint).and_then(|before| {
         let figures = load.run(stop, progress)?;
@@ -31,7 +26,7 @@ pub(super) fn run(
     let others = CpuUsage::read().zip(cpu_usage);
     let others = others.map_or(0.0, |(now, then)| now.others_since(&then, after.cpu - before.cpu));
     let puts = Puts {
-        clients,
+        clients: load.clients,
         per_second: figures.per_second,
         mean_us: figures.latency.summary().mean_us,
         batch: puts / syncs.max(1.0),

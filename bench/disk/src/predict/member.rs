@@ -5,8 +5,8 @@ use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -26,16 +26,15 @@ const MAX_QUOTED_CHARS: usize = 300;
 /// A member on an empty directory. It is killed on drop, because its data is discarded anyway.
 pub(super) struct Member {
     child: Child,
-    address: Option<SocketAddr>,
     stderr_path: PathBuf,
 }
 
 impl Member {
-    /// Starts the member in `dir` and waits until it serves.
+    /// Starts the member in `dir` and waits until it serves. Also returns its client address.
     ///
     /// # Errors
     /// If it fails to start, with its last log line, or [`Error::Interrupted`].
-    pub(super) fn start(dir: &Path, method: wal::Method, stop: &Stop) -> Result<Member> {
+    pub(super) fn start(dir: &Path, method: wal::Method, stop: &Stop) -> Result<(Member, SocketAddr)> {
         let stderr_path = dir.join("said");
         let log = File::create(&stderr_path).map_err(Error::io("create", &stderr_path))?;
         let program = std::env::current_exe().map_err(Error::io("find", Path::new("this program")))?;
@@ -51,34 +50,25 @@ impl Member {
             .spawn()
             .map_err(Error::io("start", &program))?;
         let out = child.stdout.take().expect("stdout is piped");
-        let mut member = Member { child, address: None, stderr_path };
-        let (sender, receiver) = channel();
+        let mut member = Member { child, stderr_path };
+        let (sender, receiver) = channel::<String>();
         thread::spawn(move || {
             let mut line = String::new();
             // The line stays empty if the member exits before it serves.
             let _ = BufReader::new(out).read_line(&mut line);
             let _ = sender.send(line);
         });
-        member.address = Some(member.wait_for_address(&receiver, stop)?);
-        Ok(member)
-    }
-
-    fn wait_for_address(&mut self, receiver: &Receiver<String>, stop: &Stop) -> Result<SocketAddr> {
         let started = Instant::now();
-        loop {
+        let line = loop {
             stop.check()?;
             match receiver.recv_timeout(POLL_INTERVAL) {
-                Ok(line) => return line.trim().parse().map_err(|_| self.failed("did not start")),
+                Ok(line) => break line,
                 Err(RecvTimeoutError::Timeout) if started.elapsed() < TIMEOUT => {}
-                Err(_) => {
-                    return Err(self.failed(&format!("was not ready within {} s", TIMEOUT.as_secs())));
-                }
+                Err(_) => return Err(member.failed(&format!("was not ready within {} s", TIMEOUT.as_secs()))),
             }
-        }
-    }
-
-    pub(super) fn address(&self) -> SocketAddr {
-        self.address.expect("the member has started")
+        };
+        let address = line.trim().parse().map_err(|_| member.failed("did not start"))?;
+        Ok((member, address))
     }
 
     pub(super) fn pid(&self) -> u32 {
@@ -87,31 +77,23 @@ impl Member {
 
     /// Replaces `error` with the member's exit status if the member has exited.
     pub(super) fn explain(&mut self, error: Error) -> Error {
-        match error {
-            Error::Interrupted => Error::Interrupted,
-            other => match self.exits_within(EXIT_TIME) {
-                true => self.failed("exited under load"),
-                false => other,
-            },
-        }
+        let has_exited = !matches!(error, Error::Interrupted) && self.wait_for_exit(EXIT_TIME).is_some();
+        if has_exited { self.failed("exited under load") } else { error }
     }
 
-    fn exits_within(&mut self, time: Duration) -> bool {
+    fn wait_for_exit(&mut self, time: Duration) -> Option<ExitStatus> {
         let started = Instant::now();
         loop {
-            match self.child.try_wait() {
-                Ok(None) if started.elapsed() < time => thread::sleep(Duration::from_millis(5)),
-                Ok(status) => return status.is_some(),
-                Err(_) => return false,
+            match self.child.try_wait().ok()? {
+                None if started.elapsed() < time => thread::sleep(Duration::from_millis(5)),
+                status => return status,
             }
         }
     }
 
     /// An error with the member's exit status, if any, and its last log line.
     fn failed(&mut self, what: &str) -> Error {
-        let status =
-            if self.exits_within(POLL_INTERVAL) { self.child.try_wait().ok().flatten() } else { None };
-        let how = match status.map(|status| (status.code(), status.signal())) {
+        let how = match self.wait_for_exit(POLL_INTERVAL).map(|status| (status.code(), status.signal())) {
             Some((Some(code), _)) => format!(" (exit code {code})"),
             Some((None, Some(signal))) => format!(" (signal {signal})"),
             _ => String::new(),

@@ -22,7 +22,7 @@ mod sustained;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use bench::Stages;
+use bench::{PutLoad, Stages};
 use measure::{Latencies, Progress, Result, WalMethod};
 use serde::{Deserialize, Serialize};
 
@@ -55,7 +55,7 @@ const KEPT_BYTES: f64 = 450.0;
 const SEGMENTS: u64 = 20;
 
 /// The result of the phase, for puts with 256-byte values.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Prediction {
     /// The number of connections that the clients share. `None` in version 1 reports, whose figures came from a model.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -148,13 +148,10 @@ pub(crate) fn run(
     let stop = &context.stop;
     let mut progress = Progress::new(CLIENTS.len());
     let dir = context.dir.scratch_dir("member")?;
-    let mut member = Member::start(dir.path(), method, stop)?;
-    let mut prediction = Prediction {
-        connections: None,
-        method: WalMethod::from(method).name(),
-        puts: Vec::new(),
-        level: None,
-    };
+    // Declared after `dir`, so the member stops before its directory is removed.
+    let (mut member, endpoint) = Member::start(dir.path(), method, stop)?;
+    let mut prediction = Prediction { method: WalMethod::from(method).name(), ..Prediction::default() };
+    let one = PutLoad { endpoint, pid: member.pid(), clients: 1, warm_up: Duration::ZERO, time: WARM_UP };
     // A client writes meanwhile, so that the disk regains no credit.
     let deadline = Instant::now() + context.settings.scaled(SETTLE_TIME).min(SETTLE_TIME);
     while is_filling_log(&dir.path().join("data")) {
@@ -162,17 +159,15 @@ pub(crate) fn run(
             progress.note("the member still prepares its log, so the prediction may be too low");
             break;
         }
-        load::run(&mut member, 1, Duration::ZERO, WARM_UP, stop, &mut Progress::silent())?;
+        load::run(&mut member, one, stop, &mut Progress::silent())?;
     }
     for clients in CLIENTS {
         progress.stage(&format!("a server, {clients} {}", if clients == 1 { "client" } else { "clients" }));
-        let (puts, connections) = load::run(&mut member, clients, warm_up, time, stop, &mut progress)?;
+        let (puts, connections) =
+            load::run(&mut member, PutLoad { clients, warm_up, time, ..one }, stop, &mut progress)?;
         prediction.connections = Some(connections);
         prediction.puts.push(puts);
     }
-    // Stop the member before removing its directory.
-    drop(member);
-    drop(dir);
     prediction.level = over_time.and_then(|time| sustained::level(&prediction, time));
     if let Some(level) = prediction.level {
         sustained::scale_down(&mut prediction.puts, level);

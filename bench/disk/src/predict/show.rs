@@ -8,14 +8,8 @@ use super::{Prediction, Puts, bottleneck};
 use crate::terminal::counted;
 
 pub(crate) fn table(prediction: &Prediction) -> String {
-    let mut text = format!(
-        "A Graven member on this disk, puts of 256 bytes, clients on this machine\n{}\n",
-        puts(prediction)
-    );
-    for line in lines(prediction) {
-        text += &format!("  {line}\n");
-    }
-    text
+    let title = "A Graven member on this disk, puts of 256 bytes, clients on this machine";
+    format!("{title}\n{}\n  {}\n", puts(prediction), lines(prediction).join("\n  "))
 }
 
 fn puts(prediction: &Prediction) -> Table {
@@ -112,8 +106,9 @@ pub(crate) fn section(prediction: &Prediction) -> Option<Section> {
     let curves: Vec<Curve> = prediction
         .puts
         .iter()
-        .filter_map(|one| Some((one, one.latency.clone()?)))
-        .map(|(one, latencies)| Curve { name: counted(one.clients, "client"), latencies })
+        .filter_map(|one| {
+            Some(Curve { name: counted(one.clients, "client"), latencies: one.latency.clone()? })
+        })
         .collect();
     if !curves.is_empty() {
         let title = many.latency.as_ref().map_or("Latency of a put".to_owned(), |latency| {
@@ -124,8 +119,5 @@ pub(crate) fn section(prediction: &Prediction) -> Option<Section> {
             "Latency of a put by percentile, as the client sees it. The percentile axis is logarithmic.",
         ));
     }
-    for line in lines(prediction) {
-        section = section.with(format!("{line}."));
-    }
-    Some(section)
+    Some(lines(prediction).iter().fold(section, |section, line| section.with(format!("{line}."))))
 }
