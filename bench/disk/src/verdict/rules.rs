@@ -31,27 +31,18 @@ pub(crate) fn judge(measurement: &Measurement, program: Program) -> Judgment {
     let p99_us =
         figures.p99_us.max(shared_us).max(wait_p99_us(&stalls, all_us) + figures.sync_p50_us) + request_us;
     let longest_us = figures.longest_us.max(measurement.longest_stall_us).max(p99_us);
+    let doubt = |cause: String, remedy: &'static str| (Fitness::CouldNotTell, (cause, remedy));
     let (fitness, (cause, remedy)) = if let Some(reason) = &measurement.lost_writes {
         let cause = format!("a power cut can lose acknowledged writes. {}", reason.trim_end_matches('.'));
-        (
-            Fitness::Unfit,
-            (cause, "let syncs flush the disk's cache; `graven-disk honesty check` shows whether they do"),
-        )
+        let remedy = "let syncs flush the disk's cache; `graven-disk honesty check` shows whether they do";
+        (Fitness::Unfit, (cause, remedy))
     } else if measurement.pauses.share > MAX_PAUSED_SHARE {
-        (
-            Fitness::CouldNotTell,
-            (
-                "this program had no CPU for most of the time".to_owned(),
-                "raise its CPU limit, or run it on an idle machine",
-            ),
-        )
+        let cause = "this program had no CPU for most of the time".to_owned();
+        doubt(cause, "raise its CPU limit, or run it on an idle machine")
     } else if p99_us > P99_US || longest_us > STALL_US {
         (Fitness::Unfit, explain(measurement, program))
     } else if figures.writes < MIN_SAMPLES {
-        (
-            Fitness::CouldNotTell,
-            (format!("{} writes are too few for a p99", figures.writes), "give a longer --duration"),
-        )
+        doubt(format!("{} writes are too few for a p99", figures.writes), "give a longer --duration")
     } else {
         (Fitness::Fit, (String::new(), ""))
     };
