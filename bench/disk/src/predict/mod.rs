@@ -143,7 +143,9 @@ pub(crate) fn run(
     over_time: Option<&OverTime>,
 ) -> Result<Prediction> {
     let (time, warm_up) = (time(&context.settings), warm_up(&context.settings));
-
+    if cfg!(debug_assertions) {
+        measure::note(format_args!("the member of a debug build is slow: build with --release"));
+    }
     sync_file_system(context.dir.path())?;
     let stop = &context.stop;
     let mut progress = Progress::new(CLIENTS.len());

@@ -34,6 +34,7 @@ fn measure_server() -> anyhow::Result<()> {
     let (text, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     ensure_puts_were_measured(&errors)?;
     assert_eq!(output.status.code(), Some(0), "{errors}");
+    assert_eq!(errors.contains("debug build"), cfg!(debug_assertions), "{errors}");
     assert!(text.contains("A Graven member on this disk") && text.contains("with one connection"), "{text}");
     assert_eq!((entries(dir.path()), members(dir.path())), (Vec::new(), Vec::new()));
 
