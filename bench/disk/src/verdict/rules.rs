@@ -31,38 +31,24 @@ pub(crate) fn judge(measurement: &Measurement, program: Program) -> Judgment {
     let p99_us =
         figures.p99_us.max(shared_us).max(wait_p99_us(&stalls, all_us) + figures.sync_p50_us) + request_us;
     let longest_us = figures.longest_us.max(measurement.longest_stall_us).max(p99_us);
+    let doubt = |cause: String, remedy: &'static str| (Fitness::CouldNotTell, (cause, remedy));
     let (fitness, (cause, remedy)) = if let Some(reason) = &measurement.lost_writes {
         let cause = format!("a power cut can lose acknowledged writes. {}", reason.trim_end_matches('.'));
-        (
-            Fitness::Unfit,
-            (cause, "let syncs flush the disk's cache; `graven-disk honesty check` shows whether they do"),
-        )
+        let remedy = "let syncs flush the disk's cache; `graven-disk honesty check` shows whether they do";
+        (Fitness::Unfit, (cause, remedy))
     } else if measurement.pauses.share > MAX_PAUSED_SHARE {
-        (
-            Fitness::CouldNotTell,
-            (
-                "this program had no CPU for most of the time".to_owned(),
-                "raise its CPU limit, or run it on an idle machine",
-            ),
-        )
+        let cause = "this program had no CPU for most of the time".to_owned();
+        doubt(cause, "raise its CPU limit, or run it on an idle machine")
     } else if p99_us > P99_US || longest_us > STALL_US {
         (Fitness::Unfit, explain(measurement, program))
     } else if figures.writes < MIN_SAMPLES {
-        (
-            Fitness::CouldNotTell,
-            (format!("{} writes are too few for a p99", figures.writes), "give a longer --duration"),
-        )
+        doubt(format!("{} writes are too few for a p99", figures.writes), "give a longer --duration")
     } else {
         (Fitness::Fit, (String::new(), ""))
     };
     let running = 1.0 - measurement.rare_stalls_us.iter().sum::<f64>() / all_us;
     let puts_per_second = (figures.put_us > 0.0).then(|| running * 1e6 / (figures.put_us + request_us));
     Judgment { fitness, p99_us, longest_us, puts_per_second, cause, remedy: remedy.to_owned() }
-}
-
-/// A very short run may end before etcd's first backend commit.
-pub(super) fn has_enough_for_guidance(measurement: &Measurement) -> bool {
-    measurement.etcd.writes >= MIN_SAMPLES && measurement.etcd.commit_p99_us > 0.0
 }
 
 /// The p99 of the wait of a request that arrives at a random moment of `all_us`, if the disk is busy for these periods
