@@ -21,7 +21,7 @@ use rows::{Row, Value};
 /// Options of `graven-disk compare`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Arguments {
-    /// Reports written by `qualify --json`.
+    /// Reports that `check`, `qualify` or `endure` wrote with --json.
     #[arg(value_name = "FILE", required = true, num_args = 2..)]
     pub(crate) files: Vec<PathBuf>,
     /// Also write an HTML page with charts to PAGE.

@@ -5,6 +5,7 @@ use measure::units::{micros, rounded};
 
 use super::Disk;
 use crate::document::{Document, Ending, Kind};
+use crate::endurance::{Level, Load};
 use crate::predict::CLIENTS;
 use crate::terminal::counted;
 use crate::verdict::{Program, judge};
@@ -120,6 +121,27 @@ pub(super) fn all(disks: &[Disk]) -> Vec<Row> {
             some => Value::Text(format!("{some} findings"), Tone::Warn),
         })
     }));
+    if disks.iter().any(|disk| disk.document.endurance.is_some()) {
+        for (load, unit) in [(Load::Bytes, "MiB"), (Load::Syncs, "syncs")] {
+            rows.push(of(&format!("{unit} before the rate fell"), &|document| {
+                let amount = level(document, load)?.fall.map(|at| rounded(at.writes));
+                Some(Value::Text(amount.unwrap_or_else(|| "no fall".to_owned()), Tone::Plain))
+            }));
+            rows.push(rate(of(&format!("{unit}/s in the steady state"), &|document| {
+                Some(match level(document, load)? {
+                    Level { steady: true, writes_per_second, .. } => Value::Figure(writes_per_second),
+                    _ => Value::Text("not reached".to_owned(), Tone::Warn),
+                })
+            })));
+        }
+        for name in Program::ALL.map(Program::name) {
+            let row = of(&format!("GB a day, {name}"), &|document| {
+                let wear = document.endurance.as_ref()?.wear.iter().find(|wear| wear.program == name)?;
+                wear.counted_by_device.then_some(Value::Figure(wear.gigabytes_per_day))
+            });
+            rows.push(Row { text: rounded, ..row });
+        }
+    }
     if disks.iter().all(|disk| disk.document.kind != Kind::Qualify) {
         rows.retain(|row| row.values.iter().any(|value| !matches!(value, Value::None)));
     }
@@ -128,6 +150,11 @@ pub(super) fn all(disks: &[Disk]) -> Vec<Row> {
 
 pub(super) fn closed(document: &Document, writers: usize) -> Option<&crate::commit::Point> {
     document.commit.as_ref()?.closed.iter().find(|point| point.writers == Some(writers))
+}
+
+fn level(document: &Document, load: Load) -> Option<Level> {
+    let result = document.endurance.as_ref()?.loads.iter().find(|result| result.load == load)?;
+    (!result.samples.is_empty()).then_some(result.level)
 }
 
 fn verdict(document: &Document) -> Option<Value> {

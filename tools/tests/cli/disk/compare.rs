@@ -111,6 +111,29 @@ fn compares_two_disks() {
     assert!(html.contains("fast sustains 3 times the puts of slow"), "the page's headline");
 }
 
+#[test]
+fn compares_steady_states_and_wear() {
+    let dir = TempDir::new().unwrap();
+    let [mut slow, mut fast, mut unsteady] = ["endure-2"; 3].map(read);
+    slow["endurance"]["loads"][0]["level"]["writes_per_second"] = 20.into();
+    slow["endurance"]["wear"][0]["gigabytes_per_day"] = 50.into();
+    fast["endurance"]["loads"][0]["level"]["writes_per_second"] = 60.into();
+    unsteady["endurance"]["loads"][0]["level"] =
+        serde_json::json!({"writes_per_second": 900, "steady": false});
+    unsteady["endurance"]["wear"][0]["counted_by_device"] = false.into();
+    let files = [written(&dir, "a", &slow), written(&dir, "b", &fast), written(&dir, "c", &unsteady)];
+    let output = disk(&["compare"], &files.each_ref().map(PathBuf::as_path));
+    let text = Vec::from_iter(String::from_utf8_lossy(&output.stdout).split_whitespace()).join(" ");
+    for row in [
+        "| syncs before the rate fell | 845 | 845 | no fall |",
+        "| syncs/s in the steady state | 20 | 60 * | not reached |",
+        "| GB a day, Graven | 50 | 31.4 * | not measured |",
+    ] {
+        assert!(text.contains(row), "{row} in {output:?}");
+    }
+    assert!(!text.contains("MiB/s"), "no report has that load: {text}");
+}
+
 /// Full sentences in the table would make a row 260 characters wide.
 #[test]
 fn prints_findings_below_the_table() {
