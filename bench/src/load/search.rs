@@ -142,6 +142,20 @@ mod tests {
     }
 
     #[test]
+    fn a_step_passes_only_if_it_keeps_up_within_the_bound() {
+        for (p99_us, kept_up, expected) in [(10.0, true, "yes"), (11.0, true, "no"), (9.0, false, "no")] {
+            let mut search = Search { bound_us: 10.0, ..Search::default() };
+            assert_eq!(
+                search.add(Step { rate: FIRST_RATE, p50_us: 1.0, p99_us, kept_up }),
+                expected == "yes"
+            );
+            let table = search.table();
+            let column = table.columns().position(|(name, _)| name == "passed").unwrap();
+            assert_eq!(table.rows().next().unwrap()[column].text, expected);
+        }
+    }
+
+    #[test]
     fn finds_any_capacity_although_one_step_stalls() {
         for capacity in [3.0, 40.0, 1000.0, 77_777.0, 1_300_000.0] {
             for (stall, is_slow_above) in (0..20).flat_map(|stall| [(stall, true), (stall, false)]) {
