@@ -55,7 +55,7 @@ class Image:
         output_of("umoci", "raw", "runtime-config", *flags, "--rootfs", self.root, self.spec)
         self.is_read_only = False
 
-    def command(self, *words):
+    def command(self, *words, **process):
         """Runs `words` as a pod with the host's network would, with `volume` of the work directory mounted."""
         variables = [f"{name}={value}" for name, value in TEST_ENV.items()]
         if not self.uses_runc:
@@ -63,7 +63,7 @@ class Image:
             program = re.sub("^/usr/local/bin/", "", words[0])
             return ["env", "-i", "-C", f"{self.root}{self.config['WorkingDir']}", *variables, program, *words[1:]]
         spec = json.loads(self.spec.read_text())
-        spec["process"] |= {"args": words, "terminal": False, "rlimits": []}
+        spec["process"] |= {"args": words, "terminal": False, "rlimits": [], **process}
         spec["process"]["env"] += variables
         spec["root"] = {"path": str(self.root), "readonly": self.is_read_only}
         spec["linux"]["namespaces"] = [one for one in spec["linux"]["namespaces"] if one["type"] != "network"]
@@ -202,13 +202,18 @@ def check_kubeadm_pod(image, root_image, etcd):
 
 
 def check_job(image):
-    """The Job's command gives a verdict, as the image's user on a read-only root, and leaves the volume empty."""
+    """The Job's command gives a verdict, with the Job's privileges on a read-only root, and leaves the volume empty."""
     job = (REPOSITORY / "tools/package/check-volume.yaml").read_text()
     volume, image.is_read_only = image.work / "volume/job", True
     volume.mkdir()
-    volume.chmod(0o777)
+    uid, gid, fs_group = (int(re.search(rf"{name}: (\d+)", job)[1]) for name in ["runAsUser", "runAsGroup", "fsGroup"])
+    if image.uses_runc:
+        os.chown(volume, 0, fs_group)
+        volume.chmod(0o2775)
     words = [word.replace("/volume", str(volume)) for word in re.search(r"command: \[(.*)\]", job)[1].split(", ")]
-    ran = subprocess.run(image.command(*words, "--duration=10s"), capture_output=True, text=True, timeout=TIMEOUT)
+    user = {"uid": uid, "gid": gid, "additionalGids": [fs_group]}
+    command = image.command(*words, "--duration=10s", user=user, capabilities={}, noNewPrivileges=True)
+    ran = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT)
     assert "Graven: " in ran.stdout and "etcd: " in ran.stdout and not list(volume.iterdir()), ran
 
 
