@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::{PutRequest, RangeRequest, RangeResponse};
 use clap::{Args, ValueEnum, value_parser};
-use measure::{Align, Latencies, Stop, Table, median, parse_duration, print_line, units};
+use measure::{Latencies, Stop, Table, median, parse_duration, print_line, units};
 use prost::Message;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
@@ -63,8 +63,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     log_in(&mut target, arguments.servers.credentials()?.as_ref())?;
     let (mut client, mut calls) = (Client::connect(&target, 1)?, ColdCalls::new(arguments));
     calls.fill(&mut client, &stop)?;
-    let figures = ["keys/s", "p99 of a hot get", "p99 of a hot put"].map(|name| (name, Align::Right));
-    let mut table = Table::new([("load", Align::Left)].into_iter().chain(figures));
+    let mut table = Table::labeled(1, ["load", "keys/s", "p99 of a hot get", "p99 of a hot put"]);
     for &load in &arguments.loads {
         let rounds = (0..arguments.rounds).map(|_| calls.measure(load, &mut client, &target, &stop));
         let rounds = rounds.collect::<Result<Vec<_>>>()?;

@@ -12,7 +12,7 @@ use api::etcdserverpb::{
     CompactionRequest, CompactionResponse, DefragmentRequest, DefragmentResponse, StatusRequest,
     StatusResponse,
 };
-use measure::{Align, Stop, Table, median, units};
+use measure::{Stop, Table, median, units};
 use serde::{Deserialize, Serialize};
 
 use super::disks::Disks;
@@ -160,8 +160,7 @@ pub(super) fn table(document: &Document) -> Option<Table> {
         "its files",
         "sent to a follower per byte",
     ];
-    let mut table =
-        Table::new([("server", Align::Left)].into_iter().chain(right.map(|name| (name, Align::Right))));
+    let mut table = Table::labeled(1, ["server"].into_iter().chain(right));
     for server in &document.servers {
         let all: Vec<&ReplayBytes> =
             document.turns_of(server).filter_map(|turn| turn.bytes.as_ref()).collect();

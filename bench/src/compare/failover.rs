@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::{PutRequest, RangeRequest, RangeResponse};
-use measure::{Align, Stop, Table, median, units};
+use measure::{Stop, Table, median, units};
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
@@ -201,7 +201,6 @@ pub(super) fn wait_until_caught_up(cluster: &mut Cluster, member: usize, stop: &
 
 /// One row for each load and server, over all failures of all rounds. `None` without these loads.
 pub(super) fn table(document: &Document) -> Option<Table> {
-    let left = ["load", "server"].map(|name| (name, Align::Left));
     let right = [
         "failures",
         "time without a write",
@@ -212,7 +211,7 @@ pub(super) fn table(document: &Document) -> Option<Table> {
         "failed requests",
         "max",
     ];
-    let mut table = Table::new(left.into_iter().chain(right.map(|name| (name, Align::Right))));
+    let mut table = Table::labeled(2, ["load", "server"].into_iter().chain(right));
     for name in [Workload::LeaderKilled, Workload::LeaderFrozen].map(Workload::name) {
         for server in &document.servers {
             let all = document.turns_of(server).flat_map(|turn| &turn.failovers);

@@ -4,7 +4,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::Duration;
 
 use api::etcdserverpb::{CompactionRequest, CompactionResponse, StatusRequest, StatusResponse};
-use measure::{Align, Table, Timeline, units};
+use measure::{Table, Timeline, units};
 
 use super::document::Document;
 use super::table::{each, name_of};
@@ -63,11 +63,10 @@ pub(super) fn worst_fraction(puts: &Timeline, duration: Duration) -> Option<f64>
 
 /// The medians of each server. `None` without this load.
 pub(super) fn table(document: &Document) -> Option<Table> {
-    let left = ["load", "server"].map(|name| (name, Align::Left));
     let has_worst = each(document).any(|(_, load)| load.worst_fraction.is_some());
     let worst = has_worst.then_some("worst 10 s, of the first");
     let right = ["puts/s", "CPU per put"].into_iter().chain(worst).chain(["compactions"]);
-    let mut table = Table::new(left.into_iter().chain(right.map(|name| (name, Align::Right))));
+    let mut table = Table::labeled(2, ["load", "server"].into_iter().chain(right));
     for (server, load) in each(document) {
         let Some(compactions) = load.compactions else { continue };
         let worst = load.worst_fraction.map_or_else(String::new, |fraction| format!("{fraction:.2}"));

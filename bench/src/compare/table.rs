@@ -11,7 +11,6 @@ const SWITCHES: &str = "context switches per request";
 
 /// One row per load and server, grouped by load.
 pub(super) fn loads(document: &Document) -> Table {
-    let mut columns = vec![("load", Align::Left), ("server", Align::Left)];
     let right = [
         "stable turns",
         "requests/s",
@@ -31,12 +30,9 @@ pub(super) fn loads(document: &Document) -> Table {
     // Files of earlier releases have no context switches.
     let has_switches = each(document).any(|(_, load)| load.context_switches.is_some());
     let right = right.into_iter().filter(|name| has_switches || *name != SWITCHES);
-    columns.extend(right.map(|name| (name, Align::Right)));
     let has_failures = each(document).any(|(_, load)| load.failed > 0);
-    if has_failures {
-        columns.push(("failed", Align::Right));
-    }
-    let mut table = Table::new(columns);
+    let failed = has_failures.then_some("failed");
+    let mut table = Table::labeled(2, ["load", "server"].into_iter().chain(right).chain(failed));
     for (server, load) in each(document) {
         let is_first = server.name == document.servers[0].name;
         let mut cells = vec![
@@ -84,9 +80,8 @@ pub(super) fn kinds(document: &Document) -> Option<Table> {
     if document.member_sync_us.is_empty() && !each(document).any(is_needed) {
         return None;
     }
-    let left = ["load", "request", "server"].map(|name| (name, Align::Left));
     let right = ["p50 ms", "p99 ms", "p50 syncs", "p99 syncs", "p50 ratio", "p99 ratio"];
-    let mut table = Table::new(left.into_iter().chain(right.map(|name| (name, Align::Right))));
+    let mut table = Table::labeled(3, ["load", "request", "server"].into_iter().chain(right));
     for (server, load, kind) in each_kind(document) {
         let relative = |value: Option<f64>| {
             value.map_or(Cell::new("", Tone::Faint), |value| Cell::from(ratio(document, server, value)))

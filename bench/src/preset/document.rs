@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use measure::machine::Machine;
 use measure::print_line;
 use measure::report::{Curve, Fact, Figure, Page, Percentiles, Section, Threshold, Verdict};
-use measure::{Align, Latencies, Table, Tone, units};
+use measure::{Latencies, Table, Tone, units};
 use serde::{Deserialize, Serialize};
 
 use crate::document::{self, FORMAT, VERSION};
@@ -108,9 +108,7 @@ impl Document {
 
     fn latencies(&self) -> Table {
         let columns = ["latency", "puts", "mean", "p50", "p90", "p99", "p99.9", "p99.99", "max"];
-        let mut table = Table::new(
-            columns.map(|name| (name, if name == "latency" { Align::Left } else { Align::Right })),
-        );
+        let mut table = Table::labeled(1, columns);
         for (name, latencies) in self.named() {
             let summary = latencies.summary();
             let mut cells = vec![name.to_owned(), units::number(summary.count as f64)];

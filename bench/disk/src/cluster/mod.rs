@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use measure::units::micros;
-use measure::{Align, Error, Result, Table, check_outputs_beside, print_line};
+use measure::{Error, Result, Table, check_outputs_beside, print_line};
 use serde::Serialize;
 
 use crate::document::{Document, FORMAT, Timeouts};
@@ -128,9 +128,7 @@ fn read_member(path: &Path, doubts: &mut Vec<String>) -> Result<Member> {
 }
 
 fn show(prediction: &Prediction<'_>) {
-    let names = ["leader", "client at"].map(|name| (name, Align::Left));
-    let figures = ["put p50", "put p99", "read p50", "read p99"].map(|name| (name, Align::Right));
-    let mut table = Table::new(names.into_iter().chain(figures));
+    let mut table = Table::labeled(2, ["leader", "client at", "put p50", "put p99", "read p50", "read p99"]);
     for Row { leader, member, put, read } in &prediction.latencies {
         let names = [leader.to_string(), format!("{member} ({})", prediction.reports[member - 1])];
         table.row(names.into_iter().chain([put.p50_us, put.p99_us, read.p50_us, read.p99_us].map(micros)));

@@ -1,8 +1,8 @@
 //! Renders the results of the `log` phase as a table and as an HTML section.
 
+use measure::Table;
 use measure::report::{Curve, Figure, Knee as KneePicture, KneeSeries, Load, Percentiles, Picture, Section};
 use measure::units::{bytes, micros, number, rounded};
-use measure::{Align, Table};
 
 use super::{Commit, Knee, Point};
 use crate::terminal::counted;
@@ -15,17 +15,8 @@ pub(crate) fn table(commit: &Commit) -> String {
 }
 
 fn points(commit: &Commit) -> Table {
-    let mut table = Table::new([
-        ("load", Align::Left),
-        ("records/s", Align::Right),
-        ("p50", Align::Right),
-        ("p99", Align::Right),
-        ("p99.9", Align::Right),
-        ("p99.99", Align::Right),
-        ("max", Align::Right),
-        ("batch", Align::Right),
-        ("written", Align::Right),
-    ]);
+    let mut table =
+        Table::labeled(1, ["load", "records/s", "p50", "p99", "p99.9", "p99.99", "max", "batch", "written"]);
     for point in commit.closed.iter().chain(&commit.open) {
         let latency = point.latency.summary();
         table.row([

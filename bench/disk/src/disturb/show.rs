@@ -1,8 +1,8 @@
 //! Renders the results of the `disturbance` phase as a table and as an HTML section.
 
+use measure::Table;
 use measure::report::{Bar, Bars, Figure, Picture, Scale, Section};
 use measure::units::{bytes, micros, rounded};
-use measure::{Align, Table};
 
 use super::{Disturbance, Slices};
 
@@ -19,16 +19,8 @@ fn all(disturbance: &Disturbance) -> impl Iterator<Item = &Slices> {
 }
 
 fn slices(disturbance: &Disturbance) -> Table {
-    let mut table = Table::new([
-        ("with", Align::Left),
-        ("p50", Align::Right),
-        ("p99", Align::Right),
-        ("p99.9", Align::Right),
-        ("max", Align::Right),
-        ("p99 ratio", Align::Right),
-        ("sync p99", Align::Right),
-        ("its I/O", Align::Right),
-    ]);
+    let mut table =
+        Table::labeled(1, ["with", "p50", "p99", "p99.9", "max", "p99 ratio", "sync p99", "its I/O"]);
     for one in all(disturbance) {
         let latency = one.latency.summary();
         table.row([

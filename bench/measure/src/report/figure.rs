@@ -1,7 +1,7 @@
 //! The data of each kind of chart, and its equivalent table for readers who cannot see the chart.
 
 use crate::latencies::{Latencies, Summary};
-use crate::table::{Align, Cell, Table, Tone};
+use crate::table::{Cell, Table, Tone};
 use crate::timeline::Timeline;
 use crate::units;
 
@@ -275,10 +275,7 @@ impl Picture {
 fn latency_columns(first: &str, more: &[&str]) -> Table {
     let names = [first].into_iter().chain(more.iter().copied());
     let names = names.chain(["count", "mean", "p50", "p90", "p99", "p99.9", "p99.99", "max"]);
-    Table::new(names.enumerate().map(|(number, name)| match number {
-        0 => (name, Align::Left),
-        _ => (name, Align::Right),
-    }))
+    Table::labeled(1, names)
 }
 
 fn latency_cells(summary: &Summary) -> Vec<String> {
@@ -342,8 +339,7 @@ impl Knee {
 
 impl Matrix {
     pub(crate) fn table(&self) -> Table {
-        let columns = self.columns.iter().map(|name| (name.clone(), Align::Right));
-        let mut table = Table::new([(self.corner.clone(), Align::Left)].into_iter().chain(columns));
+        let mut table = Table::labeled(1, [&self.corner].into_iter().chain(&self.columns));
         for row in &self.rows {
             let name = match &*row.group {
                 "" => row.name.clone(),
@@ -370,12 +366,7 @@ impl Matrix {
 
 impl Bars {
     fn table(&self) -> Table {
-        let mut table = Table::new([
-            ("", Align::Left),
-            ("value", Align::Right),
-            ("lowest", Align::Right),
-            ("highest", Align::Right),
-        ]);
+        let mut table = Table::labeled(1, ["", "value", "lowest", "highest"]);
         for bar in &self.bars {
             let text = |value| value_text(value, &self.unit);
             let (low, high) = bar.range.map(|(low, high)| (text(low), text(high))).unwrap_or_default();
@@ -387,8 +378,8 @@ impl Bars {
 
 impl Lines {
     fn table(&self) -> Table {
-        let columns = self.lines.iter().map(|line| (line.name.clone(), Align::Right));
-        let mut table = Table::new([(self.x.clone(), Align::Left)].into_iter().chain(columns));
+        let columns = self.lines.iter().map(|line| &line.name);
+        let mut table = Table::labeled(1, [&self.x].into_iter().chain(columns));
         let mut x_values: Vec<f64> =
             self.lines.iter().flat_map(|line| line.points.iter().map(|(x, _)| *x)).collect();
         x_values.sort_by(f64::total_cmp);
