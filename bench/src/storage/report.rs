@@ -3,13 +3,12 @@
 use std::fs;
 use std::path::Path;
 
-use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
 use measure::machine::Machine;
 use measure::units::number;
-use measure::{Probe, median};
+use measure::{Align, Probe, Table, median};
 
 /// The version of the JSON format. Readers reject newer versions.
 pub(crate) const FORMAT: u32 = 1;
@@ -167,25 +166,18 @@ impl Report {
 
     /// A table for the terminal, which is also valid Markdown.
     pub(crate) fn table(&self) -> String {
-        let mut table = Table::new();
-        table.load_preset(presets::ASCII_MARKDOWN).set_content_arrangement(ContentArrangement::Disabled);
-        table.set_header([
-            "row",
-            "measure",
-            "goal",
-            "median [min..max]",
-            "disk baseline before/after",
-            "verdict",
-        ]);
+        let names = ["row", "measure", "goal", "median [min..max]", "disk baseline before/after", "verdict"];
+        let aligns = [Align::Left, Align::Left, Align::Right, Align::Right, Align::Left, Align::Left];
+        let mut table = Table::new(names.into_iter().zip(aligns));
         for row in &self.rows {
             if let Some(why) = &row.skipped {
-                table.add_row([&*row.name, &*row.title, "", "", "", &*format!("SKIPPED: {why}")]);
+                table.row([&*row.name, &*row.title, "", "", "", &*format!("SKIPPED: {why}")]);
             }
             let floor = row.baseline_text();
             for (number, measure) in row.measures.iter().enumerate() {
                 let (name, floor) = if number == 0 { (&*row.name, &*floor) } else { ("", "") };
                 let goal = measure.goal.map_or_else(String::new, |goal| goal.to_string());
-                table.add_row([
+                table.row([
                     name,
                     &measure.label(),
                     &goal,
@@ -193,11 +185,6 @@ impl Report {
                     floor,
                     measure.verdict.text(),
                 ]);
-            }
-        }
-        for column in [2, 3] {
-            if let Some(column) = table.column_mut(column) {
-                column.set_cell_alignment(CellAlignment::Right);
             }
         }
         table.to_string()
