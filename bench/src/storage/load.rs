@@ -1,6 +1,5 @@
 //! Kubernetes-like keys and values, and their arrival times.
 
-use std::io::Write;
 use std::time::{Duration, Instant};
 
 use rand::{RngExt, SeedableRng};
@@ -10,10 +9,7 @@ pub(crate) const PREFIX: &[u8] = b"/registry/pods/";
 
 /// Replaces the contents of `into` with key `number`. Keys have 48 bytes and are spread over namespaces.
 pub(crate) fn key(number: u64, into: &mut Vec<u8>) {
-    into.clear();
-    let scattered = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    write!(into, "/registry/pods/namespace-{:02}/pod-{scattered:016x}", number % 97)
-        .expect("writing to a Vec cannot fail");
+    crate::load::KeyFormat::Kubernetes.write(number, 0, into);
 }
 
 /// Incompressible values, sliced from one random buffer.

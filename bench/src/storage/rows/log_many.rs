@@ -1,12 +1,11 @@
 //! Group commit with many writers: all requests that queue during one durable write go into the next.
 
 use std::path::Path;
-use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
-use wal::{Entry, Metadata, OsIo, Start, Wal};
+use wal::Entry;
 
-use super::log_one::RECORD;
+use super::log_one::{RECORD, create_log};
 use super::{RowKind, Space};
 use crate::error::Result;
 use crate::storage::Bench;
@@ -67,14 +66,7 @@ fn with_log(
     writers: impl FnOnce(&mut dyn FnMut(usize) -> Result<()>) -> Result<Written>,
 ) -> Result<Written> {
     let dir = ScratchDir::create(dir.join("log"))?;
-    let options = bench.sizes.wal(bench.method);
-    let mut log = Wal::create(
-        dir.path(),
-        Arc::new(OsIo::new()),
-        Metadata("graven-bench".into()),
-        Start::default(),
-        options,
-    )?;
+    let mut log = create_log(bench, dir.path())?;
     let mut values = Values::new(2);
     let mut index = 0;
     let written = writers(&mut |count| {

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use measure::Latencies;
@@ -15,6 +15,7 @@ use crate::storage::Bench;
 use crate::storage::load::Values;
 use crate::storage::report::{Row, Spec};
 use crate::storage::rounds::{Repeat, RowBuilder};
+use crate::storage::writers::inline;
 use measure::Probe;
 use measure::ScratchDir;
 use measure::fio;
@@ -53,14 +54,23 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
     let (rounds, round) = (bench.sizes.rounds, bench.sizes.round);
     let mut rows = RowBuilder::begin(bench, SPECS)?;
     rows.measure(rounds, Repeat::Yes, |bench| {
-        let mut log = Log::create(bench, scratch.path())?;
-        let mut floor = Samples::default();
+        let dir = ScratchDir::create(scratch.path().join("log"))?;
+        let (mut log, mut values) = (create_log(bench, dir.path())?, Values::new(1));
+        let (mut floor, mut appends) = (Samples::default(), Samples::default());
         // Alternate in short slices, so that a disturbance affects both sides.
         for _ in 0..SLICES {
             floor.add(bench.baseline.overwrite(round / SLICES, &bench.stop)?);
-            log.append(bench, round / SLICES)?;
+            let written = inline(1, round / SLICES, &bench.stop, |_| {
+                let data = Bytes::copy_from_slice(values.next(RECORD));
+                let entry = Entry { index: log.last_index() + 1, term: 1, kind: 0, data };
+                log.append(&wal::Batch { entries: &[entry], hard_state: None })?;
+                Ok(())
+            })?;
+            appends.add((written.latencies, written.took));
         }
-        let (floor, log) = (floor.probe(), log.close()?);
+        log.close()?;
+        drop(dir);
+        let (floor, log) = (floor.probe(), appends.probe());
         let fio = match has_fio {
             true => Some(fio::durable_writes(scratch.path(), bench.sizes.baseline_bytes, round)?),
             false => None,
@@ -83,15 +93,10 @@ fn run(kind: &RowKind, bench: &mut Bench) -> Result<Row> {
 }
 
 /// The samples of one side over all slices of a round.
+#[derive(Default)]
 struct Samples {
     latencies: Latencies,
     took: Duration,
-}
-
-impl Default for Samples {
-    fn default() -> Samples {
-        Samples { latencies: Latencies::new(), took: Duration::ZERO }
-    }
 }
 
 impl Samples {
@@ -105,42 +110,7 @@ impl Samples {
     }
 }
 
-struct Log {
-    dir: ScratchDir,
-    wal: Wal,
-    values: Values,
-    side: Samples,
-}
-
-impl Log {
-    fn create(bench: &Bench, dir: &Path) -> Result<Log> {
-        let dir = ScratchDir::create(dir.join("log"))?;
-        let options = bench.sizes.wal(bench.method);
-        let metadata = Metadata("graven-bench".into());
-        let wal = Wal::create(dir.path(), Arc::new(OsIo::new()), metadata, Start::default(), options)?;
-        Ok(Log { dir, wal, values: Values::new(1), side: Samples::default() })
-    }
-
-    fn append(&mut self, bench: &Bench, duration: Duration) -> Result<()> {
-        let mut latencies = Latencies::new();
-        let begun = Instant::now();
-        let mut last = begun;
-        while last - begun < duration {
-            bench.stop.check()?;
-            let data = Bytes::copy_from_slice(self.values.next(RECORD));
-            let entry = Entry { index: self.wal.last_index() + 1, term: 1, kind: 0, data };
-            self.wal.append(&wal::Batch { entries: &[entry], hard_state: None })?;
-            let now = Instant::now();
-            latencies.record(now - last);
-            last = now;
-        }
-        self.side.add((latencies, last - begun));
-        Ok(())
-    }
-
-    fn close(self) -> Result<Probe> {
-        self.wal.close()?;
-        drop(self.dir);
-        Ok(self.side.probe())
-    }
+pub(super) fn create_log(bench: &Bench, dir: &Path) -> Result<Wal> {
+    let (metadata, options) = (Metadata("graven-bench".into()), bench.sizes.wal(bench.method));
+    Ok(Wal::create(dir, Arc::new(OsIo::new()), metadata, Start::default(), options)?)
 }
