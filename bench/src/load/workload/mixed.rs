@@ -2,19 +2,15 @@
 
 use rand::RngExt;
 
-use super::super::response;
 use super::range::ReadOptions;
-use super::{
-    Expected, MALFORMED, RequestInfo, RequestSource, Success, Violation, Workload, check_write, encode,
-};
+use super::{Expected, Put, RequestInfo, RequestSource, Success, Violation, Workload};
 use crate::client::Method;
 
 pub(crate) struct Mixed {
-    source: RequestSource,
+    put: Put,
     /// The fraction of reads, from 0 to 1.
     reads: f64,
     options: ReadOptions,
-    name: Vec<u8>,
 }
 
 const READ: usize = 0;
@@ -22,7 +18,7 @@ const WRITE: usize = 1;
 
 impl Mixed {
     pub(crate) fn new(source: RequestSource, reads: f64, options: ReadOptions) -> Mixed {
-        Mixed { source, reads, options, name: Vec::new() }
+        Mixed { put: Put::new(source), reads, options }
     }
 }
 
@@ -32,21 +28,17 @@ impl Workload for Mixed {
     }
 
     fn next(&mut self, message: &mut Vec<u8>, key: &mut Vec<u8>) -> RequestInfo {
-        if self.source.random.random::<f64>() < self.reads {
-            self.options.encode(&mut self.source, key, message);
+        if self.put.source.random.random::<f64>() < self.reads {
+            self.options.encode(&mut self.put.source, key, message);
             return RequestInfo { method: Method::Range, kind: READ };
         }
-        let RequestSource { random, keys, values } = &mut self.source;
-        keys.write(keys.number(random), &mut self.name);
-        encode::put(&self.name, values.next(random), message);
-        RequestInfo { method: Method::Put, kind: WRITE }
+        RequestInfo { kind: WRITE, ..self.put.next(message, key) }
     }
 
     fn check(&self, expected: Expected<'_>, response: &[u8]) -> Result<Success, Violation> {
         match expected.kind {
             READ => self.options.check(expected, response),
-            _ => check_write(response::revision(response).map_err(|_| MALFORMED)?, expected.max_revision)
-                .map(Success::of),
+            _ => self.put.check(expected, response),
         }
     }
 }

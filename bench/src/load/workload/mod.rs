@@ -20,7 +20,7 @@ use crate::client::Method;
 pub(crate) use mixed::Mixed;
 pub(crate) use put::Put;
 pub(crate) use range::{Range, ReadOptions};
-pub(crate) use txn::{TxnMixed, TxnPut};
+pub(crate) use txn::Txns;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RequestInfo {
@@ -95,9 +95,9 @@ pub(crate) fn make(plan: &Plan, thread: usize, counter: &Arc<AtomicU64>) -> Box<
     match &plan.kind {
         Kind::Put => Box::new(Put::new(source)),
         Kind::Range(options) => Box::new(Range::new(source, options.clone())),
-        Kind::TxnPut { operations } => Box::new(TxnPut::new(source, *operations)),
+        Kind::TxnPut { operations } => Box::new(Txns::new(source, *operations, None, ReadOptions::default())),
         Kind::TxnMixed { operations, reads, options } => {
-            Box::new(TxnMixed::new(source, *operations, *reads, options.clone()))
+            Box::new(Txns::new(source, *operations, Some(*reads), options.clone()))
         }
         Kind::Mixed { reads, options } => Box::new(Mixed::new(source, *reads, options.clone())),
         Kind::Lease(_)

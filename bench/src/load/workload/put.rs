@@ -7,7 +7,7 @@ use super::{
 use crate::client::Method;
 
 pub(crate) struct Put {
-    source: RequestSource,
+    pub(super) source: RequestSource,
     name: Vec<u8>,
 }
 

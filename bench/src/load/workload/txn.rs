@@ -10,11 +10,18 @@ use super::{
 };
 use crate::client::Method;
 
-pub(crate) struct TxnPut {
+pub(crate) struct Txns {
     source: RequestSource,
     operations: u64,
+    /// In a mix, the fraction of reads, from 0 to 1.
+    reads: Option<f64>,
+    options: ReadOptions,
     scratch: Scratch,
 }
+
+/// The kinds of a mix.
+const READ: usize = 0;
+const WRITE: usize = 1;
 
 /// Buffers for nested messages, whose length must be known before they are appended.
 #[derive(Default)]
@@ -24,55 +31,63 @@ struct Scratch {
     operation: Vec<u8>,
 }
 
-impl TxnPut {
-    pub(crate) fn new(source: RequestSource, operations: u64) -> TxnPut {
-        TxnPut { source, operations, scratch: Scratch::default() }
+impl Txns {
+    pub(crate) fn new(
+        source: RequestSource,
+        operations: u64,
+        reads: Option<f64>,
+        options: ReadOptions,
+    ) -> Txns {
+        Txns { source, operations, reads, options, scratch: Scratch::default() }
+    }
+
+    /// Encodes a `TxnRequest` of puts. The keys are consecutive, because a transaction must not put a key twice.
+    fn puts(&mut self, message: &mut Vec<u8>) {
+        let RequestSource { random, keys, values } = &mut self.source;
+        let first = keys.first_of(self.operations, random);
+        for number in first..first + self.operations {
+            keys.write(number, &mut self.scratch.name);
+            self.scratch.request.clear();
+            encode::put(&self.scratch.name, values.next(random), &mut self.scratch.request);
+            self.scratch.add(2, message);
+        }
+    }
+
+    fn ranges(&mut self, message: &mut Vec<u8>) {
+        for _ in 0..self.operations {
+            self.scratch.name.clear();
+            self.scratch.request.clear();
+            self.options.encode(&mut self.source, &mut self.scratch.name, &mut self.scratch.request);
+            self.scratch.add(1, message);
+        }
     }
 }
 
-impl Workload for TxnPut {
+impl Workload for Txns {
     fn kinds(&self) -> &'static [&'static str] {
-        &["txn put"]
+        if self.reads.is_some() { &["txn range", "txn put"] } else { &["txn put"] }
     }
 
     fn next(&mut self, message: &mut Vec<u8>, _: &mut Vec<u8>) -> RequestInfo {
-        self.scratch.puts(&mut self.source, self.operations, message);
-        RequestInfo { method: Method::Txn, kind: 0 }
+        if self.reads.is_some_and(|reads| self.source.random.random::<f64>() < reads) {
+            self.ranges(message);
+            return RequestInfo { method: Method::Txn, kind: READ };
+        }
+        self.puts(message);
+        RequestInfo { method: Method::Txn, kind: if self.reads.is_some() { WRITE } else { 0 } }
     }
 
     fn check(&self, expected: Expected<'_>, response: &[u8]) -> Result<Success, Violation> {
-        check_write(complete(response, self.operations)?.revision, expected.max_revision).map(Success::of)
+        let response::Txn { revision, has_found, .. } = complete(response, self.operations)?;
+        match (self.reads, expected.kind) {
+            (None, _) | (_, WRITE) => check_write(revision, expected.max_revision).map(Success::of),
+            _ if !self.options.serializable && revision < expected.max_revision => Err(STALE_REVISION),
+            _ => Ok(Success { revision, is_empty: !has_found }),
+        }
     }
 }
 
 impl Scratch {
-    /// Encodes a `TxnRequest` of puts. The keys are consecutive, because a transaction must not put a key twice.
-    fn puts(&mut self, source: &mut RequestSource, operations: u64, message: &mut Vec<u8>) {
-        let RequestSource { random, keys, values } = source;
-        let first = keys.first_of(operations, random);
-        for number in first..first + operations {
-            keys.write(number, &mut self.name);
-            self.request.clear();
-            encode::put(&self.name, values.next(random), &mut self.request);
-            self.add(2, message);
-        }
-    }
-
-    fn ranges(
-        &mut self,
-        source: &mut RequestSource,
-        operations: u64,
-        options: &ReadOptions,
-        message: &mut Vec<u8>,
-    ) {
-        for _ in 0..operations {
-            self.name.clear();
-            self.request.clear();
-            options.encode(source, &mut self.name, &mut self.request);
-            self.add(1, message);
-        }
-    }
-
     /// Wraps `request` as a `RequestOp` in `field`, and appends it to the success branch.
     fn add(&mut self, field: u8, message: &mut Vec<u8>) {
         self.operation.clear();
@@ -93,49 +108,6 @@ fn complete(response: &[u8], operations: u64) -> Result<response::Txn, Violation
         }
         response::Txn { revision: ..=0, .. } => Err(NO_REVISION),
         txn => Ok(txn),
-    }
-}
-
-/// A random mix of put transactions and read transactions.
-pub(crate) struct TxnMixed {
-    source: RequestSource,
-    operations: u64,
-    /// The fraction of reads, from 0 to 1.
-    reads: f64,
-    options: ReadOptions,
-    scratch: Scratch,
-}
-
-const READ: usize = 0;
-const WRITE: usize = 1;
-
-impl TxnMixed {
-    pub(crate) fn new(source: RequestSource, operations: u64, reads: f64, options: ReadOptions) -> TxnMixed {
-        TxnMixed { source, operations, reads, options, scratch: Scratch::default() }
-    }
-}
-
-impl Workload for TxnMixed {
-    fn kinds(&self) -> &'static [&'static str] {
-        &["txn range", "txn put"]
-    }
-
-    fn next(&mut self, message: &mut Vec<u8>, _: &mut Vec<u8>) -> RequestInfo {
-        let kind = if self.source.random.random::<f64>() < self.reads { READ } else { WRITE };
-        match kind {
-            READ => self.scratch.ranges(&mut self.source, self.operations, &self.options, message),
-            _ => self.scratch.puts(&mut self.source, self.operations, message),
-        }
-        RequestInfo { method: Method::Txn, kind }
-    }
-
-    fn check(&self, expected: Expected<'_>, response: &[u8]) -> Result<Success, Violation> {
-        let response::Txn { revision, has_found, .. } = complete(response, self.operations)?;
-        match expected.kind {
-            WRITE => check_write(revision, expected.max_revision).map(Success::of),
-            _ if !self.options.serializable && revision < expected.max_revision => Err(STALE_REVISION),
-            _ => Ok(Success { revision, is_empty: !has_found }),
-        }
     }
 }
 
@@ -172,7 +144,7 @@ mod tests {
     #[test]
     fn prost_decodes_the_encoded_txns() {
         let mut message = Vec::new();
-        TxnPut::new(source(), 5).next(&mut message, &mut Vec::new());
+        Txns::new(source(), 5, None, ReadOptions::default()).next(&mut message, &mut Vec::new());
         let keys: Vec<_> = decoded(&message)
             .into_iter()
             .map(|request| match request {
@@ -183,7 +155,7 @@ mod tests {
         let expected: Vec<_> = (0..5).map(|number| (3, format!("{number:08}"))).collect();
         assert_eq!(keys, expected, "five different keys");
         let options = ReadOptions { limit: 7, serializable: true, keys_only: true, ..ReadOptions::default() };
-        let mut mixed = TxnMixed::new(source(), 2, 1.0, options);
+        let mut mixed = Txns::new(source(), 2, Some(1.0), options);
         message.clear();
         assert_eq!(mixed.next(&mut message, &mut Vec::new()).kind, READ);
         for request in decoded(&message) {
@@ -194,7 +166,7 @@ mod tests {
             );
             assert!(range.key.len() == 8 && range.range_end.is_empty());
         }
-        mixed.reads = 0.0;
+        mixed.reads = Some(0.0);
         message.clear();
         assert_eq!(mixed.next(&mut message, &mut Vec::new()).kind, WRITE);
         assert!(matches!(decoded(&message)[..], [Request::RequestPut(_), Request::RequestPut(_)]));
