@@ -1,6 +1,5 @@
 //! The command line.
 
-use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
@@ -110,7 +109,7 @@ pub fn run() -> ExitCode {
     };
     let cli = match Cli::try_parse_from([&program].into_iter().chain(&arguments)) {
         Ok(cli) => cli,
-        Err(error) => return report_usage_error(&error, &arguments),
+        Err(error) => return measure::print_usage(&definition(), &error, &arguments),
     };
     let result = match cli.command {
         Command::Put(load) => run_load(Ok(Kind::Put), &load.shared, false),
@@ -180,22 +179,6 @@ fn report_error(error: &Error) -> ExitCode {
 /// The commands and flags, for man pages and shell completions.
 pub fn definition() -> clap::Command {
     Cli::command()
-}
-
-/// Prints clap's help or version, or a usage error as one line.
-fn report_usage_error(error: &clap::Error, arguments: &[OsString]) -> ExitCode {
-    let arguments = arguments.iter().map(|argument| argument.to_string_lossy().into_owned());
-    let command = measure::command_of(&Cli::command(), arguments);
-    match measure::usage_error_in("graven-bench", &command, error) {
-        Some(line) => {
-            note(line);
-            ExitCode::from(2)
-        }
-        None => {
-            let _ = error.print();
-            ExitCode::SUCCESS
-        }
-    }
 }
 
 fn run_load(kind: Result<Kind>, shared: &LoadArguments, fills: bool) -> Result<()> {

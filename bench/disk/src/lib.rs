@@ -54,7 +54,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let args = measure::attach_negative_values(args);
     let cli = match Cli::try_parse_from(&args) {
         Ok(cli) => cli,
-        Err(error) => return usage_error(&error, &args),
+        Err(error) => return measure::print_usage(&definition(), &error, args.get(1..).unwrap_or_default()),
     };
     let result = match cli.command {
         Command::Check(arguments) => check::run(&arguments),
@@ -107,20 +107,4 @@ pub fn can_judge(bytes: &[u8]) -> bool {
 /// The commands and flags, for man pages and completions.
 pub fn definition() -> clap::Command {
     Cli::command()
-}
-
-/// Prints help as clap does, and a usage error as one line.
-fn usage_error(error: &clap::Error, args: &[OsString]) -> ExitCode {
-    let words = args.iter().skip(1).map(|word| word.to_string_lossy().into_owned());
-    let command = measure::command_of(&Cli::command(), words);
-    match measure::usage_error_in("graven-disk", &command, error) {
-        Some(line) => {
-            note(line);
-            Outcome::CouldNotTell.exit_code()
-        }
-        None => {
-            let _ = error.print();
-            Outcome::Fit.exit_code()
-        }
-    }
 }

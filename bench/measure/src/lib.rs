@@ -63,7 +63,7 @@ pub use table::{Align, Cell, Table, Tone};
 pub use terminal::{note, print_line};
 pub use timeline::Timeline;
 #[doc(hidden)]
-pub use usage::attach_negative_values;
+pub use usage::{attach_negative_values, print_usage};
 pub use usage::{command_of, usage_error, usage_error_in};
 pub use wal_method::WalMethod;
 pub use work_dir::{DirOwner, ScratchDir, WorkDir, free_bytes};

@@ -1,8 +1,21 @@
 //! Formats clap's usage errors as a single line.
 
 use std::ffi::OsString;
+use std::process::ExitCode;
 
 use clap::error::ErrorKind;
+
+/// Prints clap's help or version, or a usage error as one line. `arguments` are those after the program's name.
+#[doc(hidden)]
+pub fn print_usage(program: &clap::Command, error: &clap::Error, arguments: &[OsString]) -> ExitCode {
+    let command = command_of(program, arguments.iter().map(|word| word.to_string_lossy().into_owned()));
+    let Some(line) = usage_error_in(program.get_name(), &command, error) else {
+        let _ = error.print();
+        return ExitCode::SUCCESS;
+    };
+    crate::note(line);
+    ExitCode::from(2)
+}
 
 /// The error and a hint to `--help`. `None` for a help or version request, which clap prints itself.
 pub fn usage_error(program: &str, error: &clap::Error) -> Option<String> {
