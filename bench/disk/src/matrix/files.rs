@@ -94,19 +94,20 @@ impl TestFile {
 
 /// Incompressible bytes.
 pub(super) fn pattern(bytes: usize) -> Vec<u8> {
-    let mut state = 0x9e37_79b9_7f4a_7c15_u64;
-    let mut next = || {
+    let mut pattern = vec![0; bytes];
+    scramble(&mut pattern, 1);
+    pattern
+}
+
+/// Fills `bytes` with noise that differs for each `number`.
+pub(crate) fn scramble(bytes: &mut [u8], number: u64) {
+    let mut state = number.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
+    for chunk in bytes.chunks_mut(8) {
         state ^= state << 13;
         state ^= state >> 7;
         state ^= state << 17;
-        state.to_le_bytes()
-    };
-    let mut pattern = Vec::with_capacity(bytes.next_multiple_of(8));
-    while pattern.len() < bytes {
-        pattern.extend_from_slice(&next());
+        chunk.copy_from_slice(&state.to_le_bytes()[..chunk.len()]);
     }
-    pattern.truncate(bytes);
-    pattern
 }
 
 #[cfg(test)]

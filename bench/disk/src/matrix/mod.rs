@@ -25,6 +25,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 use wal::OsIo;
 
+pub(crate) use files::scramble;
 pub(crate) use methods::{WriteMethod, check_full_write};
 pub(crate) use results::{Cell, Extents, Matrix, ProbePick};
 pub(crate) use show::{section, table};

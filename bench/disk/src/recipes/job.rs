@@ -8,6 +8,8 @@ use measure::{Error, Latencies, Result, Stop};
 use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate, fdatasync};
 use rustix::io::write;
 
+use crate::matrix::scramble;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Job {
     /// The file size. A remainder smaller than one write is not written.
@@ -60,16 +62,6 @@ pub(super) fn run_job(job: Job, dir: &Path, time_limit: Duration, stop: &Stop) -
     drop(file);
     fs::remove_file(&path).map_err(Error::io("remove", &path))?;
     Ok(JobResult { sync, took, complete })
-}
-
-fn scramble(bytes: &mut [u8], number: u64) {
-    let mut state = number.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-    for chunk in bytes.chunks_mut(8) {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        chunk.copy_from_slice(&state.to_le_bytes()[..chunk.len()]);
-    }
 }
 
 #[cfg(test)]
