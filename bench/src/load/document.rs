@@ -7,6 +7,7 @@ use measure::machine::Machine;
 use measure::{Latencies, Summary, Timeline, units};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use super::driver::Ending;
 use super::limit::{Cause, Limit, ThreadUsage};
 use super::part::Part;
 use super::plan::{End, Kind, Pace, Plan};
@@ -118,15 +119,6 @@ impl Settings {
         };
         format!("{parts}{pace} on {connections} connection{}", if *connections == 1 { "" } else { "s" })
     }
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum Ending {
-    Complete,
-    Interrupted,
-    /// The servers were lost, for this reason.
-    Lost(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant, SystemTime};
 use measure::{Latencies, PauseMonitor, Progress, Stop, cpu, units};
 
 use super::document::{Document, Ending, ProcessResults};
-use super::driver::{self, Driver, ThreadResult, ThreadShare};
+use super::driver::{Driver, ThreadResult, ThreadShare};
 use super::fill::fill;
 use super::kubernetes::{ControlPlane, Listing};
 use super::lease::Leases;
@@ -112,9 +112,9 @@ fn measure_as(stage: Option<&str>, plan: &Plan, stop: &Stop, progress: &mut Prog
     })?;
     let pauses = pause_monitor.map(|monitor| monitor.pauses()).filter(|pauses| pauses.warning().is_some());
     let LoadResult { stats, ending, cpu, process, started } = all;
-    let meter = meter.filter(|_| ending == driver::Ending::Done);
+    let meter = meter.filter(|_| ending == Ending::Complete);
     let verified = match &plan.kind {
-        Kind::Stm(load) if load.verify && !matches!(ending, driver::Ending::Lost(_)) => {
+        Kind::Stm(load) if load.verify && !matches!(ending, Ending::Lost(_)) => {
             Some(stm::verify(&plan, *load, &stats)?)
         }
         _ => None,
@@ -122,11 +122,6 @@ fn measure_as(stage: Option<&str>, plan: &Plan, stop: &Stop, progress: &mut Prog
     // The server also worked for the other parts.
     let requests = (stats.successes() + stats.failed()) * plan.part.count;
     let process = process.map(|process| ProcessResults::new(&process, requests));
-    let ending = match ending {
-        driver::Ending::Done => Ending::Complete,
-        driver::Ending::Interrupted => Ending::Interrupted,
-        driver::Ending::Lost(why) => Ending::Lost(why),
-    };
     let mut document = Document::new(&plan, version, started, ending, &stats, cpu, process);
     document.results.verified = verified;
     document.load.cluster = cluster;
@@ -137,7 +132,7 @@ fn measure_as(stage: Option<&str>, plan: &Plan, stop: &Stop, progress: &mut Prog
 
 struct LoadResult {
     stats: Stats,
-    ending: driver::Ending,
+    ending: Ending,
     cpu: Duration,
     process: Option<ProcessMonitor>,
     started: SystemTime,
@@ -208,7 +203,7 @@ fn monitor(
     progress: &mut Progress,
 ) -> Result<LoadResult> {
     let mut seen = Latencies::new();
-    let mut all: Option<(Stats, driver::Ending, Duration)> = None;
+    let mut all: Option<(Stats, Ending, Duration)> = None;
     let mut running = plan.threads;
     while running > 0 {
         let now = Instant::now();
@@ -223,7 +218,7 @@ fn monitor(
                     Some((whole, overall_ending, time)) => {
                         whole.merge(&stats);
                         *time += cpu;
-                        if *overall_ending == driver::Ending::Done {
+                        if *overall_ending == Ending::Complete {
                             *overall_ending = ending;
                         }
                     }

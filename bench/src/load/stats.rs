@@ -15,7 +15,7 @@ const OTHERS: &str = "other failures";
 pub(crate) const EMPTY_READS: &str = "of the reads found no key: --fill puts the key space before it is read";
 
 /// Latencies by kind, and failure counts by message.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Stats {
     kinds: Vec<(&'static str, Timeline)>,
     /// The primary samples that have not been published for the progress line.
@@ -48,20 +48,7 @@ pub(crate) struct Streamed {
 
 impl Stats {
     pub(crate) fn new(kinds: &[&'static str]) -> Stats {
-        Stats {
-            kinds: kinds.iter().map(|name| (*name, Timeline::new())).collect(),
-            recent: Latencies::new(),
-            failures: BTreeMap::new(),
-            wrong: 0,
-            lost_connections: 0,
-            duration: Duration::ZERO,
-            headline: None,
-            secondary: &[],
-            before: BTreeMap::new(),
-            counts: BTreeMap::new(),
-            streamed: None,
-            usage: ThreadUsage::default(),
-        }
+        Stats { kinds: kinds.iter().map(|name| (*name, Timeline::new())).collect(), ..Stats::default() }
     }
 
     /// Records a success. Times are relative to the start of the measurement.

@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use measure::{Arrivals, Stop, cpu};
+use serde::{Deserialize, Serialize};
 
 use super::live::LiveLatencies;
 use super::plan::End;
@@ -69,9 +70,10 @@ pub(super) struct ThreadShare {
     pub(super) arrivals: Option<Arrivals>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Ending {
-    Done,
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Ending {
+    Complete,
     Interrupted,
     /// The servers were lost, for this reason.
     Lost(String),
@@ -148,7 +150,7 @@ impl<'a, C: Transport, W: Scenario<C>> Driver<'a, C, W> {
         let mut is_measuring = false;
         let mut last_response_at = self.client.now();
         let mut next_show = self.clock.begin + PROGRESS_INTERVAL;
-        let mut ending = Ending::Done;
+        let mut ending = Ending::Complete;
         let (mut arrived, mut queued) = (0_u64, 0_u64);
         let mut catch_up_by: Option<Instant> = None;
         if let Some(streams) = self.scenario.streams() {

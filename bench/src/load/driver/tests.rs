@@ -75,7 +75,7 @@ fn percentiles(result: &ThreadResult) -> [f64; 3] {
 fn an_open_loop_shows_a_stall_in_every_request_that_is_due_during_it() {
     for arrivals in [Arrivals::fixed(1000.0), Arrivals::poisson(1000.0, 7)] {
         let result = run(10_000, Some(arrivals), End::Total(3000), SECOND);
-        assert_eq!((&result.ending, result.stats.successes()), (&Ending::Done, 3000));
+        assert_eq!((&result.ending, result.stats.successes()), (&Ending::Complete, 3000));
         let [p50, p90, max] = percentiles(&result);
         assert!(p50 == 1.0 && (670.0..730.0).contains(&p90) && max > 995.0, "{p50} {p90} {max}");
     }
@@ -104,7 +104,7 @@ fn an_open_loop_counts_the_wait_for_a_free_client() {
 #[test]
 fn requests_that_are_never_sent_or_never_completed_are_failures() {
     let result = run(10, Some(Arrivals::fixed(100.0)), End::After(3 * SECOND), 600 * SECOND);
-    assert_eq!((&result.ending, result.stats.successes()), (&Ending::Done, 100));
+    assert_eq!((&result.ending, result.stats.successes()), (&Ending::Complete, 100));
     let failures = result.stats.failures();
     let count = |prefix| failures.iter().find(|(text, _)| text.starts_with(prefix)).map(|(_, count)| *count);
     assert_eq!((count("never sent"), count("no response within 10s")), (Some(190), Some(10)));

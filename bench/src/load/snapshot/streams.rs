@@ -75,7 +75,7 @@ impl<'a> Streams<'a> {
             }
             self.begin_all();
             if self.readers.iter().all(Option::is_none) {
-                break self.lost.take().map_or(Ending::Done, Ending::Lost);
+                break self.lost.take().map_or(Ending::Complete, Ending::Lost);
             }
             if last_response_at.elapsed() > IDLE_TIMEOUT {
                 break Ending::Lost(format!("no data for {IDLE_TIMEOUT:?}"));
