@@ -160,6 +160,32 @@ fn finds(response: &[u8]) -> Result<bool, Malformed> {
     }
 }
 
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Kv<'b> {
+    pub(crate) key: &'b [u8],
+    /// 0 if the key does not exist.
+    pub(crate) mod_revision: i64,
+    pub(crate) version: i64,
+    pub(crate) value: &'b [u8],
+}
+
+impl<'b> Kv<'b> {
+    pub(crate) fn read(message: &'b [u8]) -> Result<Kv<'b>, Malformed> {
+        let mut kv = Kv::default();
+        let mut fields = Fields(message);
+        while let Some(field) = fields.next()? {
+            match field {
+                (1, Field::Bytes(key)) => kv.key = key,
+                (3, Field::Number(revision)) => kv.mod_revision = revision.cast_signed(),
+                (4, Field::Number(version)) => kv.version = version.cast_signed(),
+                (5, Field::Bytes(value)) => kv.value = value,
+                _ => {}
+            }
+        }
+        Ok(kv)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use api::etcdserverpb::response_op::Response;

@@ -11,22 +11,24 @@ use prost::Message;
 /// Puts an object if its `mod_revision` is unchanged. 0 creates it.
 pub(super) fn put(key: &Bytes, mod_revision: i64, value: Bytes, lease: i64) -> Vec<u8> {
     let put = PutRequest { key: key.clone(), value, lease, ..PutRequest::default() };
-    txn(key, mod_revision, Request::RequestPut(put), mod_revision != 0)
+    txn(key, TargetUnion::ModRevision(mod_revision), Request::RequestPut(put), mod_revision != 0)
 }
 
 /// Deletes an object if its `mod_revision` is unchanged.
 pub(super) fn delete(key: &Bytes, mod_revision: i64) -> Vec<u8> {
     let delete = DeleteRangeRequest { key: key.clone(), ..DeleteRangeRequest::default() };
-    txn(key, mod_revision, Request::RequestDeleteRange(delete), true)
+    txn(key, TargetUnion::ModRevision(mod_revision), Request::RequestDeleteRange(delete), true)
 }
 
-/// A transaction that compares the `mod_revision`, and optionally reads the object on failure.
-fn txn(key: &Bytes, mod_revision: i64, then: Request, reads_on_failure: bool) -> Vec<u8> {
+/// A transaction that compares the version or the `mod_revision`, and optionally reads the object on failure.
+fn txn(key: &Bytes, expected: TargetUnion, then: Request, reads_on_failure: bool) -> Vec<u8> {
+    let target =
+        if matches!(expected, TargetUnion::Version(_)) { CompareTarget::Version } else { CompareTarget::Mod };
     let compare = Compare {
         result: CompareResult::Equal.into(),
-        target: CompareTarget::Mod.into(),
+        target: target.into(),
         key: key.clone(),
-        target_union: Some(TargetUnion::ModRevision(mod_revision)),
+        target_union: Some(expected),
         ..Compare::default()
     };
     let operation = |request| RequestOp { request: Some(request) };
@@ -45,22 +47,8 @@ pub(super) fn failure_read(response: &[u8]) -> Option<KeyValue> {
 
 /// Puts the compactor's marker key if its version is unchanged.
 pub(super) fn mark(key: &Bytes, version: i64, value: Bytes) -> Vec<u8> {
-    let compare = Compare {
-        result: CompareResult::Equal.into(),
-        target: CompareTarget::Version.into(),
-        key: key.clone(),
-        target_union: Some(TargetUnion::Version(version)),
-        ..Compare::default()
-    };
-    let operation = |request| vec![RequestOp { request: Some(request) }];
     let put = PutRequest { key: key.clone(), value, ..PutRequest::default() };
-    let read = RangeRequest { key: key.clone(), ..RangeRequest::default() };
-    TxnRequest {
-        compare: vec![compare],
-        success: operation(Request::RequestPut(put)),
-        failure: operation(Request::RequestRange(read)),
-    }
-    .encode_to_vec()
+    txn(key, TargetUnion::Version(version), Request::RequestPut(put), true)
 }
 
 /// One page of a list at `revision`. 0 means the latest.

@@ -2,9 +2,10 @@
 
 use std::io::Write;
 
+use super::super::response::Kv;
 use super::super::workload::{RequestSource, STALE_REVISION, Violation, encode};
 use super::arguments::Isolation;
-use super::response::{self, Commit, KeyState};
+use super::response::{self, Commit};
 
 /// Counters are zero-padded to this width, so their size is constant.
 const DIGITS: usize = 20;
@@ -159,7 +160,7 @@ impl Attempt {
 }
 
 impl Read {
-    fn of(revision: i64, found: KeyState<'_>, is_counter: bool) -> Result<Read, Violation> {
+    fn of(revision: i64, found: Kv<'_>, is_counter: bool) -> Result<Read, Violation> {
         let counter = if is_counter { counter(found.value)? } else { 0 };
         Ok(Read { revision, mod_revision: found.mod_revision, counter })
     }

@@ -1,32 +1,24 @@
 //! Decodes responses that contain values, without copying.
 
-use super::super::response::{Field, Fields, Malformed, header_revision};
+use super::super::response::{Field, Fields, Kv, Malformed, header_revision};
 use super::super::workload::{MALFORMED, NO_REVISION, Violation};
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct KeyState<'b> {
-    /// 0 if the key does not exist.
-    pub(super) mod_revision: i64,
-    pub(super) value: &'b [u8],
-}
-
 /// Decodes a single-key `RangeResponse` into its header revision and the key's state.
-pub(super) fn read<'b>(response: &'b [u8], key: &[u8]) -> Result<(i64, KeyState<'b>), Violation> {
+pub(super) fn read<'b>(response: &'b [u8], key: &[u8]) -> Result<(i64, Kv<'b>), Violation> {
     let (revision, found) = range(response, key)?;
     if revision <= 0 { Err(NO_REVISION) } else { Ok((revision, found)) }
 }
 
-fn range<'b>(response: &'b [u8], key: &[u8]) -> Result<(i64, KeyState<'b>), Violation> {
-    let (mut revision, mut found, mut kvs) = (0, KeyState::default(), 0);
+fn range<'b>(response: &'b [u8], key: &[u8]) -> Result<(i64, Kv<'b>), Violation> {
+    let (mut revision, mut found, mut kvs) = (0, Kv::default(), 0);
     let mut fields = Fields(response);
     while let Some(field) = fields.next().map_err(malformed)? {
         match field {
             (1, Field::Bytes(header)) => revision = header_revision(header).map_err(malformed)?,
             (2, Field::Bytes(kv)) => {
-                let named;
-                (named, found) = key_value(kv)?;
+                found = Kv::read(kv).map_err(malformed)?;
                 kvs += 1;
-                if named != key || kvs > 1 {
+                if found.key != key || kvs > 1 {
                     return Err("wrong response: a read returned a different key than requested");
                 }
             }
@@ -34,20 +26,6 @@ fn range<'b>(response: &'b [u8], key: &[u8]) -> Result<(i64, KeyState<'b>), Viol
         }
     }
     Ok((revision, found))
-}
-
-fn key_value(kv: &[u8]) -> Result<(&[u8], KeyState<'_>), Violation> {
-    let (mut key, mut found) = (&[][..], KeyState::default());
-    let mut fields = Fields(kv);
-    while let Some(field) = fields.next().map_err(malformed)? {
-        match field {
-            (1, Field::Bytes(bytes)) => key = bytes,
-            (3, Field::Number(number)) => found.mod_revision = number.cast_signed(),
-            (5, Field::Bytes(bytes)) => found.value = bytes,
-            _ => {}
-        }
-    }
-    Ok((key, found))
 }
 
 fn malformed(Malformed: Malformed) -> Violation {
@@ -60,7 +38,7 @@ pub(super) struct Commit<'b> {
     pub(super) succeeded: bool,
     pub(super) responses: usize,
     /// After a conflict: the current state of the keys, from the failure branch.
-    pub(super) reads: Vec<KeyState<'b>>,
+    pub(super) reads: Vec<Kv<'b>>,
 }
 
 /// Decodes a commit's response. `keys` are the transaction's keys, in request order.

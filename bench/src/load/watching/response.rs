@@ -1,6 +1,6 @@
 //! Decodes the `WatchResponse` fields that the loads check, without copying.
 
-use super::super::response::{Field, Fields, Malformed, header_revision};
+use super::super::response::{Field, Fields, Kv, Malformed, header_revision};
 
 /// A `WatchResponse` whose events are decoded on demand.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -19,14 +19,6 @@ pub(crate) struct Event<'b> {
     pub(crate) is_delete: bool,
     pub(crate) kv: Kv<'b>,
     pub(crate) prev_kv: Option<Kv<'b>>,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Kv<'b> {
-    pub(crate) key: &'b [u8],
-    pub(crate) mod_revision: i64,
-    pub(crate) version: i64,
-    pub(crate) value: &'b [u8],
 }
 
 const EVENTS: u64 = 11;
@@ -86,23 +78,6 @@ impl<'b> Event<'b> {
             }
         }
         Ok(event)
-    }
-}
-
-impl<'b> Kv<'b> {
-    pub(crate) fn read(message: &'b [u8]) -> Result<Kv<'b>, Malformed> {
-        let mut kv = Kv::default();
-        let mut fields = Fields(message);
-        while let Some(field) = fields.next()? {
-            match field {
-                (1, Field::Bytes(key)) => kv.key = key,
-                (3, Field::Number(revision)) => kv.mod_revision = revision.cast_signed(),
-                (4, Field::Number(version)) => kv.version = version.cast_signed(),
-                (5, Field::Bytes(value)) => kv.value = value,
-                _ => {}
-            }
-        }
-        Ok(kv)
     }
 }
 
