@@ -27,6 +27,8 @@ use crate::status::Status;
 /// Entries between two calls of `poll`.
 const POLL_ENTRIES: usize = 16;
 const _: () = assert!(PREFETCH_ENTRIES.is_multiple_of(POLL_ENTRIES));
+/// From this size on, the responses and events of a batch are timed separately.
+const MIN_TIMED_ENTRIES: u64 = 16;
 
 /// The thread that runs the stage.
 pub(crate) trait StageThread {
@@ -40,9 +42,9 @@ pub(crate) trait StageThread {
         work();
     }
 
-    /// Like `run_concurrent`, for [`ConcurrentWork::finish`].
-    fn finish(&mut self, work: &dyn ConcurrentWork) {
-        work.finish();
+    /// Runs the part of the stage that sends responses and events.
+    fn finish(&mut self, work: &mut dyn FnMut()) {
+        work();
     }
 }
 
@@ -92,7 +94,6 @@ pub(crate) struct ApplyBatch<T> {
     pub(crate) outcomes: Outcomes<T>,
     /// The progress to publish, and the term of the last applied entry.
     pub(crate) publish: Option<(Progress, u64)>,
-    pub(crate) finishing: Finishing,
     /// Run maintenance. The log is durable up to this index.
     pub(crate) maintain: Option<u64>,
     /// Entries that the only voter is still writing. A later batch publishes them.
@@ -103,14 +104,6 @@ pub(crate) struct ApplyBatch<T> {
 pub(crate) struct Entries<T> {
     pub(crate) entries: Vec<Entry>,
     pub(crate) tickets: Vec<Option<T>>,
-}
-
-/// Who sends the responses and events of a published batch; see [`ConcurrentWork::finish`].
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Finishing {
-    WithPublish,
-    SameThread,
-    OtherWorker,
 }
 
 /// A membership change that raft has applied already.
@@ -152,7 +145,6 @@ impl<T> Default for ApplyBatch<T> {
             committed: Entries::default(),
             outcomes: Outcomes::default(),
             publish: None,
-            finishing: Finishing::WithPublish,
             maintain: None,
             early: Entries::default(),
         }
@@ -229,16 +221,17 @@ impl<S: ReplicatedState> ApplyStage<S> {
 
     fn publish(&mut self, thread: &mut dyn StageThread) {
         let Some((progress, term)) = self.batch.publish.take() else { return };
-        let work = self.work.as_deref().filter(|_| self.batch.finishing != Finishing::WithPublish);
-        match work {
-            Some(_) => self.state.publish_unfinished(progress),
-            None => self.state.publish_batch(progress),
+        let is_timed = progress.applied >= self.status.applied() + MIN_TIMED_ENTRIES;
+        if is_timed {
+            self.state.publish_unfinished(progress);
+        } else {
+            self.state.publish_batch(progress);
         }
         self.status.cells().applied_term.store(term, Ordering::Release);
         self.status.cells().applied.store(progress.applied, Ordering::Release);
-        let Some(work) = work else { return };
-        if self.batch.finishing == Finishing::SameThread || !self.queue.request_finishing() {
-            thread.finish(work);
+        fault!(DriverFault::LosesFinishing, return);
+        if is_timed {
+            thread.finish(&mut || self.state.finish_batch());
         }
     }
 

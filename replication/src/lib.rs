@@ -20,7 +20,7 @@
 //! | writing entries | `raft_core/persist.rs`, `storage/` |
 //! | committing at a follower | `node/announce.rs` |
 //! | applying entries | `raft_core/apply.rs`, `apply_stage.rs` |
-//! | preparing entries and finishing batches beside apply | `raft_core/concurrent.rs`, `preparation.rs` |
+//! | preparing entries beside apply | `raft_core/concurrent.rs`, `preparation.rs` |
 //! | linearizable reads (ReadIndex) | `read_index/` |
 //! | replacing a lost leader | `node/election.rs` |
 //! | two members and a witness | `witness.rs`, `node/witness.rs` |

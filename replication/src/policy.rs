@@ -11,7 +11,7 @@
 //!
 //! With a slow disk, proposals wait and entries are applied as with many cores.
 //!
-//! With many cores, other threads also prepare, finish and send large batches. The library has no raft: a caller writes
+//! With many cores, other threads also prepare and send large batches. The library has no raft: a caller writes
 //! and applies, and the store's options say when the log is synced (the module `local` of `graven-state`).
 //!
 //! The methods of [`WritePolicy`] are the switches that the cores select. These shortcuts depend only on the load:
@@ -48,8 +48,6 @@ pub(crate) const MIN_UNCOMMITTED_TO_HOLD: u64 = 8;
 pub(crate) const MAX_LOADED_HOLD: Duration = Duration::from_millis(4);
 /// Fewer entries are not worth preparing.
 pub(crate) const MIN_PREPARED_ENTRIES: usize = 4;
-/// A smaller batch is finished faster than another thread is woken.
-pub(crate) const MIN_UNFINISHED_ENTRIES: usize = 16;
 
 /// The switches that depend on the number of cores. Other files ask for a switch, never for the variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,11 +86,6 @@ impl WritePolicy {
 
     /// Other workers prepare entries while those are written.
     pub(crate) fn offloads_preparing(self) -> bool {
-        self == WritePolicy::ManyCores
-    }
-
-    /// Another worker sends the responses and events of a batch, if further entries wait.
-    pub(crate) fn offloads_finishing(self) -> bool {
         self == WritePolicy::ManyCores
     }
 

@@ -190,7 +190,7 @@ pub trait Apply {
     /// Makes everything applied since the last call visible, then responds to the callers.
     fn publish_batch(&mut self, progress: Progress);
 
-    /// The work that other threads may do before and after apply. Called once, at the start.
+    /// The work that other threads may do before apply. Called once, at the start.
     #[doc(hidden)]
     fn concurrent_work(&self) -> Option<Arc<dyn ConcurrentWork>> {
         None
@@ -201,12 +201,15 @@ pub trait Apply {
     #[doc(hidden)]
     fn offer_prepared(&mut self, _prepared: Prepared) {}
 
-    /// Like `publish_batch`, but may leave responses and events to [`ConcurrentWork::finish`], which the driver calls
-    /// soon. Any method may be called before that, and must keep them in order. `publish_batch` also finishes them.
+    /// Like `publish_batch`, but may leave responses and events to `finish_batch`, which the driver calls next.
     #[doc(hidden)]
     fn publish_unfinished(&mut self, progress: Progress) {
         self.publish_batch(progress);
     }
+
+    /// Sends what `publish_unfinished` has left. A wrapper forwards both methods or neither.
+    #[doc(hidden)]
+    fn finish_batch(&mut self) {}
 }
 
 /// The result of [`ConcurrentWork::prepare`]. Only the state machine knows its type.
@@ -217,9 +220,6 @@ pub trait ConcurrentWork: Send + Sync {
     /// Makes it faster to apply these consecutive entries, and changes nothing visible. They may be of any kind, and may
     /// never commit. Apply does not wait for the result.
     fn prepare(&self, entries: &[Entry]) -> Option<Prepared>;
-
-    /// Sends what [`Apply::publish_unfinished`] has left, in order. On return, all that was left before the call is sent.
-    fn finish(&self);
 }
 
 /// Examines proposals and membership changes without applying them.

@@ -94,7 +94,7 @@ impl<S: ReplicatedState> Stepper<S> {
     fn run_concurrent_jobs(&mut self) {
         while let Some(job) = self.start_concurrent_job() {
             job.run();
-            self.complete_concurrent_job(&job);
+            self.complete_concurrent_job();
         }
     }
 
@@ -193,8 +193,8 @@ impl<S: ReplicatedState> Stepper<S> {
 impl<S: ReplicatedState> Stepper<S> {
     /// Call it before the first step. From then on `step_raft` and `tick_raft` run no concurrent job.
     ///
-    /// With few cores, the steps depend on the clock in the log's options. `min_entries` replaces the sizes from which
-    /// a batch is prepared, and finished separately, because the batches of a simulation are small.
+    /// With few cores, the steps depend on the clock in the log's options. `min_entries` replaces the size from which
+    /// a batch is prepared, because the batches of a simulation are small.
     #[doc(hidden)]
     pub fn set_mode(&mut self, policy: WritePolicy, min_entries: Option<usize>) {
         self.core.policy = policy;
@@ -220,7 +220,7 @@ impl<S: ReplicatedState> Stepper<S> {
         self.core.concurrent.has_job()
     }
 
-    /// Run the job and pass it to `complete_concurrent_job`. Any steps and other jobs may come between the three.
+    /// Run the job and call `complete_concurrent_job`. Any steps and other jobs may come between the three.
     #[doc(hidden)]
     pub fn start_concurrent_job(&mut self) -> Option<ConcurrentJob> {
         self.core.concurrent.take_job()
@@ -228,8 +228,8 @@ impl<S: ReplicatedState> Stepper<S> {
 
     /// Reports a job that has run. Call `step_raft` next.
     #[doc(hidden)]
-    pub fn complete_concurrent_job(&mut self, job: &ConcurrentJob) {
-        self.core.concurrent.complete(job);
+    pub fn complete_concurrent_job(&mut self) {
+        self.core.concurrent.complete_job();
     }
 
     /// The number of appends that were merged into earlier ones since the last call.

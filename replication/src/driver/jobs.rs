@@ -7,7 +7,7 @@ use crate::error::Error;
 use crate::policy::{SHORT_WRITE, WritePolicy};
 use crate::raft_core::RaftCore;
 use crate::raft_core::concurrent::ConcurrentJob;
-use crate::state_machine::{ConcurrentWork, ReplicatedState};
+use crate::state_machine::ReplicatedState;
 use crate::status::Cells;
 use crate::storage::job::LogWrite;
 
@@ -79,7 +79,6 @@ impl<S: ReplicatedState> Jobs<S> {
 
     pub(super) fn run(&mut self, cells: &Cells, policy: WritePolicy) {
         if let Some(job) = &self.concurrent {
-            let _sample = if job.is_finishing() { Sample::start(&cells.finish_time) } else { None };
             job.run();
         }
         self.apply(cells, policy);
@@ -113,11 +112,10 @@ impl StageThread for ApplyThread<'_> {
         self.sample = Sample::start(&self.cells.apply_time);
     }
 
-    fn finish(&mut self, work: &dyn ConcurrentWork) {
-        let cells = self.cells;
-        self.run_concurrent(&mut || {
-            let _sample = Sample::start(&cells.finish_time);
-            work.finish();
-        });
+    fn finish(&mut self, work: &mut dyn FnMut()) {
+        let sample = Sample::start(&self.cells.finish_time);
+        work();
+        drop(sample);
+        self.poll();
     }
 }

@@ -22,7 +22,6 @@ use crate::error::Error;
 use crate::policy::WritePolicy;
 use crate::queue::peer_inbox::PeerInbox;
 use crate::queue::proposer::Proposer;
-use crate::raft_core::RaftCore;
 use crate::read_index::gate::Reads;
 use crate::startup::{Log, LogOpener};
 use crate::state_machine::{RejectReason, ReplicatedState};
@@ -266,11 +265,10 @@ impl<S: ReplicatedState> Drop for Timer<S> {
     }
 }
 
-/// Returns false while a worker has the state machine, or sends its responses.
+/// Returns false while a worker has the state machine.
 fn report_failure<S: ReplicatedState>(pool: &Pool<S>, error: &Error) -> bool {
     let mut slot = pool.lock();
-    let is_free = |core: &&mut RaftCore<S>| !core.state.is_borrowed() && !core.concurrent.is_finishing();
-    let Some(core) = slot.core.as_mut().filter(is_free) else { return false };
+    let Some(core) = slot.core.as_mut().filter(|core| !core.state.is_borrowed()) else { return false };
     core.state.machine().storage_failed(error);
     true
 }

@@ -226,7 +226,7 @@ impl<S: ReplicatedState> Pool<S> {
             write.map_or(Ok(()), |write| core.complete_write(write))
         });
         let Some(core) = &mut slot.core else { return };
-        concurrent.iter().for_each(|job| core.concurrent.complete(job));
+        concurrent.iter().for_each(|_| core.concurrent.complete_job());
         fault!(DriverFault::LosesStateMachine, apply = None);
         // A halted member still returns its state machine.
         apply.into_iter().for_each(|stage| core.state.put_back(stage));

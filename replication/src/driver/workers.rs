@@ -11,8 +11,8 @@ use crate::sync::ThreadPool;
 
 /// For the log, apply and raft. They start with the member.
 pub(super) const MIN_WORKERS: usize = 3;
-/// With those for further writes, for preparing and for finishing.
-pub(super) const MAX_WORKERS: usize = MIN_WORKERS + (wal::MAX_WRITES_IN_FLIGHT - 1) + MAX_PREPARING + 1;
+/// With those for further writes and for preparing.
+pub(super) const MAX_WORKERS: usize = MIN_WORKERS + (wal::MAX_WRITES_IN_FLIGHT - 1) + MAX_PREPARING;
 
 #[derive(Default)]
 pub(super) struct LogWorkers {

@@ -13,7 +13,6 @@ use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Buf;
-use mutants::fault;
 
 use crate::config::{LARGE_PROPOSAL_BYTES, Limits};
 use crate::due::Due;
@@ -40,8 +39,6 @@ pub(crate) struct Inputs<T> {
     pub(crate) is_removed: bool,
     pub(crate) will_stop: bool,
     pub(crate) wants_maintenance: bool,
-    /// The apply stage has left a published batch to another worker.
-    pub(crate) wants_finishing: bool,
     /// Empty lists whose allocations are reused.
     spare_callers: Vec<VecDeque<Caller<T>>>,
 }
@@ -71,7 +68,6 @@ impl<T> Default for Inputs<T> {
             is_removed: false,
             will_stop: false,
             wants_maintenance: false,
-            wants_finishing: false,
             spare_callers: Vec::new(),
         }
     }
@@ -98,8 +94,7 @@ impl<T> Inputs<T> {
     fn has_events(&self) -> bool {
         let has_command =
             self.transfer_to.is_some() || self.is_removed || self.will_stop || !self.canceled.is_empty();
-        let wants_job = self.wants_maintenance || self.wants_finishing;
-        has_command || wants_job || !self.changes.is_empty() || !self.inbox.is_empty()
+        has_command || self.wants_maintenance || !self.changes.is_empty() || !self.inbox.is_empty()
     }
 
     /// The entry size, if the only input is one small proposal.
@@ -327,12 +322,6 @@ impl<T> Queue<T> {
 
     pub(crate) fn request_maintenance(&self) {
         let _ = self.push_and_wake(|inputs| inputs.wants_maintenance = true);
-    }
-
-    /// Returns false if the queue is closed.
-    pub(crate) fn request_finishing(&self) -> bool {
-        fault!(DriverFault::LosesFinishing, return true);
-        self.push_and_wake(|inputs| inputs.wants_finishing = true).is_ok()
     }
 
     /// Runs a `Wake::Deferred` proposal on this thread and returns true, or gets it a step.

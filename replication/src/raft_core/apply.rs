@@ -220,8 +220,6 @@ impl<S: ReplicatedState> RaftCore<S> {
             let at = self.apply.started;
             let progress = Progress { commit: self.node.commit(), applied: at.index, term: self.node.term() };
             set_flag(&self.status.cells().is_learner, self.node.membership().learners.contains(&self.id));
-            batch.finishing =
-                self.concurrent.plan_finishing(&self.apply, self.node.last_index(), self.policy);
             (batch.publish, self.apply.publishing) = (Some((progress, at.term)), Some(at));
         }
         if may_maintain

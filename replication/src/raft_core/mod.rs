@@ -274,7 +274,6 @@ impl<S: ReplicatedState> RaftCore<S> {
         self.shutdown.is_removed |= mem::take(&mut inputs.is_removed);
         self.shutdown.will_stop |= mem::take(&mut inputs.will_stop);
         self.apply.needs_maintenance |= mem::take(&mut inputs.wants_maintenance);
-        self.concurrent.wants_finishing |= mem::take(&mut inputs.wants_finishing);
         if let Some(why) = self.unavailable() {
             self.reject_callers(why);
         }
@@ -354,8 +353,7 @@ impl<S: ReplicatedState> RaftCore<S> {
     pub(crate) fn is_idle(&self) -> bool {
         let is_log_idle = !self.storage.has_job() && !self.storage.has_jobs_in_flight();
         let is_log_idle = is_log_idle && !self.has_read() && !self.storage.is_reading();
-        let is_apply_idle =
-            !self.state.is_borrowed() && !self.has_apply_work() && self.concurrent.is_finished();
+        let is_apply_idle = !self.state.is_borrowed() && !self.has_apply_work();
         is_log_idle && is_apply_idle && !self.can_install() && self.request().due != Due::Now
     }
 

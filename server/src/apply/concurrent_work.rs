@@ -1,15 +1,14 @@
-//! What raft's workers do for the state machine before and after the apply stage.
-
-use std::sync::Arc;
+//! What raft's workers do for the state machine before the apply stage.
 
 use engine::Reader;
 use replication::{ConcurrentWork, Entry, EntryKind, Prepared};
 
-use super::finisher::Finisher;
+use super::FailStop;
 
 pub(super) struct ApplyWork {
     pub(super) reader: Reader,
-    pub(super) finisher: Arc<Finisher>,
+    /// Must be the last field, so that it is dropped after everything that reads the database.
+    pub(super) _fail_stop: FailStop,
 }
 
 impl ConcurrentWork for ApplyWork {
@@ -18,9 +17,5 @@ impl ConcurrentWork for ApplyWork {
         let proposals = entries.iter().filter(|entry| entry.kind == EntryKind::Proposal);
         let hints = state::apply::prepare_writes(&self.reader, proposals.map(|entry| &entry.data[..]));
         Some(Box::new(hints))
-    }
-
-    fn finish(&self) {
-        self.finisher.finish();
     }
 }

@@ -241,14 +241,7 @@ fn results(seed: u64, mode: Mode) -> Results {
             fixture.machine.offer_prepared(hints);
         }
         fixture.apply_entries(entries.clone(), |_| ());
-        if mode == Mode::General {
-            fixture.machine.publish_batch(Progress::default());
-        } else {
-            fixture.machine.publish_unfinished(Progress::default());
-        }
-        if random.random_bool(0.3) {
-            work.finish();
-        }
+        fixture.machine.publish_batch(Progress::default());
         if round % 15 == 13 {
             fixture.machine.log_durable(fixture.at.index);
             fixture.machine.checkpoint_before_stop().unwrap();

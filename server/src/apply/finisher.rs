@@ -1,11 +1,4 @@
-//! Finishes published batches outside the apply stage: reads and posts their events, encodes and sends their responses, and
-//! records their metrics.
-//!
-//! Batches wait in a queue. A thread takes them only while it holds the lock of the [`Sender`], so they are finished
-//! one at a time and in order. Apply takes that lock too, for all that must follow the queued batches.
-
-use std::collections::VecDeque;
-use std::sync::PoisonError;
+//! Finishes a published batch: reads and posts its events, encodes and sends its responses, and records its metrics.
 
 use bytes::BytesMut;
 use engine::DeferredChanges;
@@ -15,12 +8,8 @@ use mutants::fault;
 use state::apply::SimpleResponse;
 use state::metrics::Executed;
 
-use super::locks::{Mutex, MutexGuard};
 use super::request_times::{BatchTimes, RequestTimer};
-use super::{ChangeSink, Handles, Waiter};
-
-/// Beyond this many unfinished batches apply finishes them itself, which bounds their memory.
-pub(super) const MAX_QUEUED_BATCHES: usize = 4;
+use super::{ChangeSink, Handles};
 
 /// The lists of a batch shrink to this capacity when it is finished.
 const MAX_KEPT: usize = 4096;
@@ -49,95 +38,34 @@ pub(super) enum Response {
 }
 
 pub(super) struct Finisher {
-    queue: Mutex<Queue>,
-    sender: Mutex<Sender>,
-    /// Must be the last field, so that [`Handles::fail_stop`] is dropped after everything that reads the database.
-    handles: Handles,
-}
-
-#[derive(Default)]
-struct Queue {
-    published: VecDeque<Batch>,
-    /// Finished batches, kept for their memory.
-    spare: Vec<Batch>,
-}
-
-struct Sender {
     changes: Box<dyn ChangeSink>,
     /// One for each loop, so that no two loops update the same reference count.
     arenas: Vec<BytesMut>,
     responses: CompletionBatch,
-    timer: RequestTimer,
+    pub(super) timer: RequestTimer,
     has_failed: bool,
 }
 
 impl Finisher {
     pub(super) fn new(handles: &Handles, changes: Box<dyn ChangeSink>) -> Finisher {
-        let sender = Sender {
+        Finisher {
             changes,
             arenas: Vec::new(),
             responses: handles.completions.batch(),
             timer: RequestTimer::new(handles),
             has_failed: false,
-        };
-        Finisher { queue: Mutex::default(), sender: Mutex::new(sender), handles: handles.clone() }
-    }
-
-    /// Queues a published batch for [`Finisher::finish`], and replaces it with an empty one.
-    pub(super) fn push(&self, batch: &mut Batch) {
-        let mut queue = lock(&self.queue);
-        if queue.published.len() == MAX_QUEUED_BATCHES {
-            drop(queue);
-            return self.finish_with(batch);
         }
-        let empty = queue.spare.pop().unwrap_or_default();
-        queue.published.push_back(std::mem::replace(batch, empty));
-    }
-
-    /// Returns when all batches that were queued before the call are finished.
-    pub(super) fn finish(&self) {
-        drop(self.finish_queued());
-    }
-
-    /// Finishes the queued batches and then this one, which it leaves empty.
-    pub(super) fn finish_with(&self, batch: &mut Batch) {
-        self.finish_queued().send(batch, &self.handles);
     }
 
     /// A snapshot at `revision` has replaced the state.
     pub(super) fn installed(&self, revision: i64) {
-        fault!(ApplyFault::SnapshotOvertakesEvents, return lock(&self.sender).changes.installed(revision));
-        let sender = self.finish_queued();
-        sender.changes.installed(revision);
-        sender.changes.permissions_changed();
+        self.changes.installed(revision);
+        self.changes.permissions_changed();
     }
 
-    /// Records the time that a rejected caller has waited.
-    pub(super) fn rejected(&self, waiter: &Waiter, may_have_committed: bool) {
-        lock(&self.sender).timer.rejected(waiter, may_have_committed);
-    }
-
-    fn finish_queued(&self) -> MutexGuard<'_, Sender> {
-        let mut sender = lock(&self.sender);
-        let mut finished = None;
-        while let Some(mut batch) = self.next(finished.take()) {
-            sender.send(&mut batch, &self.handles);
-            finished = Some(batch);
-        }
-        sender
-    }
-
-    fn next(&self, finished: Option<Batch>) -> Option<Batch> {
-        let mut queue = lock(&self.queue);
-        queue.spare.extend(finished);
-        fault!(ApplyFault::FinishesNewestFirst, return queue.published.pop_back());
-        queue.published.pop_front()
-    }
-}
-
-impl Sender {
     /// Events precede responses, so that no progress notification that follows a response overtakes them.
-    fn send(&mut self, batch: &mut Batch, handles: &Handles) {
+    /// Leaves the batch empty.
+    pub(super) fn finish(&mut self, batch: &mut Batch, handles: &Handles) {
         let wakes = threads::WakeBatch::begin();
         fault!(ApplyFault::RespondsBeforeEvents, self.respond(batch, handles));
         if let Some(changes) = batch.changes.take().filter(|_| self.changes.wants_changes()) {
@@ -192,8 +120,4 @@ impl Sender {
         }
         &mut self.arenas[at]
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -36,7 +36,7 @@ pub struct Applier {
     machine: StateMachine,
     /// Held back until the batch is published.
     batch: Batch,
-    finisher: Arc<Finisher>,
+    finisher: Finisher,
     inspector: Inspector,
     /// Raft has a copy of the inspector, and reports the leadership to it sooner.
     is_detached: Cell<bool>,
@@ -80,7 +80,7 @@ impl Applier {
         Ok(Applier {
             machine: StateMachine::new(store, parts)?,
             batch: Batch::default(),
-            finisher: Arc::new(Finisher::new(handles, changes)),
+            finisher: Finisher::new(handles, changes),
             stopwatch: Stopwatch::new(handles, log_writes),
             inspector,
             is_detached: Cell::new(false),
@@ -183,27 +183,6 @@ impl Applier {
         }
     }
 
-    /// Makes the batch visible, and collects what is left to do. False after a failure.
-    fn publish_view(&mut self) -> bool {
-        if self.failed.get() {
-            return false;
-        }
-        if mem::take(&mut self.is_in_batch) {
-            self.handles.activity.record();
-            self.handles.lessor.batch_ended();
-        }
-        self.stopwatch.end_batch(&mut self.batch.times);
-        let published = self.machine.publish_deferred();
-        let Ok((published, changes)) = published.inspect_err(|error| self.fail(error)) else { return false };
-        self.batch.changes = changes;
-        if published.executed.has_puts() {
-            self.handles.quota.note_added();
-        }
-        self.batch.permissions_revoked = published.permissions_revoked;
-        self.batch.executed = published.executed;
-        true
-    }
-
     fn response(&mut self, ticket: Ticket, response: Result<Frame, Status>) {
         match ticket {
             Ticket::Call(id) | Ticket::Login { call: id, .. } => self
@@ -234,7 +213,6 @@ impl Applier {
     /// Storage is corrupt, or an entry cannot be applied: stop applying and responding.
     fn fail(&self, error: &(dyn std::error::Error + 'static)) {
         if !self.failed.replace(true) {
-            self.finisher.finish();
             tracing::error!(%error, "the state can't be trusted any more, stopping");
             (self.handles.fail_stop)(error);
         }
@@ -271,7 +249,10 @@ impl Apply for Applier {
     }
 
     fn concurrent_work(&self) -> Option<Arc<dyn ConcurrentWork>> {
-        Some(Arc::new(ApplyWork { reader: self.store().reader(), finisher: Arc::clone(&self.finisher) }))
+        Some(Arc::new(ApplyWork {
+            reader: self.store().reader(),
+            _fail_stop: Arc::clone(&self.handles.fail_stop),
+        }))
     }
 
     fn offer_prepared(&mut self, prepared: Prepared) {
@@ -321,7 +302,7 @@ impl Apply for Applier {
     fn reject(&mut self, waiter: Waiter, why: RejectReason) {
         let was_proposed =
             matches!(why, RejectReason::Overwritten | RejectReason::LeaderChanged | RejectReason::Stopped);
-        self.finisher.rejected(&waiter, was_proposed);
+        self.finisher.timer.rejected(&waiter, was_proposed);
         self.handles.metrics.proposal_rejected(why, waiter.since);
         match waiter.ticket {
             // Bypass the batch: a rejection may come without one, and the batch is not published yet.
@@ -352,15 +333,33 @@ impl Apply for Applier {
         }
     }
 
-    fn publish_batch(&mut self, _progress: Progress) {
-        if self.publish_view() {
-            self.finisher.finish_with(&mut self.batch);
-        }
+    fn publish_batch(&mut self, progress: Progress) {
+        self.publish_unfinished(progress);
+        self.finish_batch();
     }
 
     fn publish_unfinished(&mut self, _progress: Progress) {
-        if self.publish_view() {
-            self.finisher.push(&mut self.batch);
+        if self.failed.get() {
+            return;
+        }
+        if mem::take(&mut self.is_in_batch) {
+            self.handles.activity.record();
+            self.handles.lessor.batch_ended();
+        }
+        self.stopwatch.end_batch(&mut self.batch.times);
+        let published = self.machine.publish_deferred();
+        let Ok((published, changes)) = published.inspect_err(|error| self.fail(error)) else { return };
+        self.batch.changes = changes;
+        if published.executed.has_puts() {
+            self.handles.quota.note_added();
+        }
+        self.batch.permissions_revoked = published.permissions_revoked;
+        self.batch.executed = published.executed;
+    }
+
+    fn finish_batch(&mut self) {
+        if !self.failed.get() {
+            self.finisher.finish(&mut self.batch, &self.handles);
         }
     }
 }

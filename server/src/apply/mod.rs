@@ -38,9 +38,6 @@ mod tests;
 #[cfg(test)]
 mod transcript;
 
-// For `finisher`, which `finisher_tests` also compiles against other locks.
-use std::sync as locks;
-
 pub use crate::deprecated::apply::*;
 pub(crate) use change_sink::ChangeSink;
 pub use handles::FailStop;

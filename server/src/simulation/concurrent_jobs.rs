@@ -1,4 +1,4 @@
-//! The workers that prepare entries and finish batches on a member with spare cores.
+//! The workers that prepare entries on a member with spare cores.
 //!
 //! A worker takes a job, runs it, and reports it to raft. These are three events, so every other step and every fault
 //! can come between them.
@@ -41,16 +41,13 @@ impl World {
         }
         let StartedJob { job, has_run } = started;
         if has_run {
-            self.process(id).stepper.complete_concurrent_job(&job);
+            self.process(id).stepper.complete_concurrent_job();
             return self.wake(id);
         }
         job.run();
-        let (is_finishing, calls) = (job.is_finishing(), self.process(id).calls.len());
-        self.count(if is_finishing { "jobs that finish" } else { "jobs that prepare" });
+        self.count("jobs that prepare");
         self.continue_later(id, number, StartedJob { job, has_run: true });
-        if self.end_step(id, Ok(())).is_some() && is_finishing && self.process(id).calls.len() < calls {
-            self.count("jobs that send responses");
-        }
+        self.end_step(id, Ok(()));
     }
 
     /// Before a crash, which drops the jobs with their process.

@@ -86,7 +86,6 @@ const SITUATIONS: &[&str] = &[
     "appends merged",
     "proposals held for few cores",
     "jobs that prepare",
-    "jobs that send responses",
     "crashes during a job",
     "votes checked",
     "durable indexes announced",

@@ -245,6 +245,10 @@ impl Apply for Observed {
         self.machine.publish_unfinished(progress);
         self.published(progress);
     }
+
+    fn finish_batch(&mut self) {
+        self.machine.finish_batch();
+    }
 }
 
 impl Inspect for Observed {

@@ -181,7 +181,7 @@ pub(super) struct Settings {
     pub(super) scenario: u64,
     /// One bit for each member id, which is set if that member has spare cores.
     pub(super) spare_cores: u64,
-    /// Overrides the entries from which a batch is prepared, and finished separately.
+    /// Overrides the entries from which a batch is prepared.
     pub(super) min_job_entries: Option<usize>,
 }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::thread;
 
-use mutants::{ApplyFault, EngineFault, MUTANTS, Mutant};
+use mutants::{EngineFault, MUTANTS, Mutant};
 use test_size::{is_full, sized};
 
 use super::plan::{Case, FAULTS_END, FIRST_SHARED_TEXT_SEED, Millis};
@@ -85,13 +85,6 @@ fn historical_faults_are_found() {
     }
     assert_eq!(missed, []);
     last_failures.into_iter().for_each(assert_passes_without_the_fault);
-}
-
-/// The fault shows only if apply publishes a batch while an earlier one waits for another worker.
-#[test]
-fn batches_that_are_finished_out_of_order_are_found() {
-    let fault = ApplyFault::FinishesNewestFirst;
-    assert_passes_without_the_fault(find(fault, || fault.plant(), 2, 0..SEEDS).expect("the fault is found"));
 }
 
 /// The long values of the usual seeds repeat themselves, so they compress with an empty dictionary.

@@ -4,7 +4,7 @@
 //!  raft    steps when an input arrives, and at each tick
 //!  log     starts a write ... the disk runs it ... raft learns of it       several at a time, each with its own delays
 //!  apply   takes a batch ... applies and publishes it ... raft learns of it
-//!  jobs    with spare cores, other workers prepare entries and finish batches: `concurrent_jobs.rs`
+//!  jobs    with spare cores, other workers prepare entries: `concurrent_jobs.rs`
 //! ```
 //!
 //! A sync outside a log write, such as a checkpoint's, blocks only the stage that waits for it.

@@ -8,10 +8,6 @@ pub enum ApplyFault {
     ComparesPublishedView,
     /// A simple write does not check that its lease exists.
     SkipsLeaseCheck,
-    /// The newest published batch is finished first.
-    FinishesNewestFirst,
     /// Responses are sent before the events of their batch.
     RespondsBeforeEvents,
-    /// Watchers are told of a snapshot before the events of earlier batches.
-    SnapshotOvertakesEvents,
 }

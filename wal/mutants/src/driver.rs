@@ -28,7 +28,7 @@ pub enum DriverFault {
     SkipsFlush,
     /// The apply stage offers the next prepared result, whichever entries it is for.
     OffersOtherPreparation,
-    /// The apply stage leaves a published batch to another worker, and does not ask for one.
+    /// The apply stage publishes a large batch, and does not finish it.
     LosesFinishing,
     /// A worker counts as active, but no thread runs it.
     StartsNoWorker,

@@ -27,7 +27,7 @@ pub(super) struct History {
     pub(super) disks: Vec<Disk>,
     /// The threads that are delivering a message. No thread switch occurs under this lock.
     pub(super) delivering: std::sync::Mutex<Vec<ThreadId>>,
-    /// For each member: `finish` has not followed `publish_unfinished`. A later batch would hide that.
+    /// For each member: `finish_batch` has not followed `publish_unfinished`. A later batch would hide that.
     pub(super) awaits_finish: Vec<AtomicBool>,
     /// The first member applies no proposal while a test holds this lock.
     pub(super) apply_gate: Mutex<()>,
@@ -47,8 +47,6 @@ pub(super) struct Events {
     pub(super) longest_run: usize,
     /// Results of `prepare` that another thread than the one that applies their entries has made.
     pub(super) prepared_elsewhere: u64,
-    /// Calls of `finish` that have sent the responses of another thread's batch.
-    pub(super) finished_elsewhere: u64,
     pub(super) violations: Vec<String>,
     /// All members have stopped, so no caller waits any longer.
     pub(super) has_ended: bool,
@@ -141,7 +139,8 @@ pub(super) struct Machine {
     applied: Position,
     conf_state: Vec<u8>,
     responses: Responses,
-    work: Arc<Work>,
+    /// The responses of published batches. The lock lets other threads run before they are sent.
+    unfinished: Mutex<VecDeque<Responses>>,
     /// The position of the entry that was offered as the next one.
     offered: Option<Position>,
 }
@@ -149,12 +148,7 @@ pub(super) struct Machine {
 type Responses = Vec<(RequestId, Result<u64, RejectReason>)>;
 
 /// The machine's concurrent work.
-struct Work {
-    history: Arc<History>,
-    member: usize,
-    /// The responses of each published batch, and the thread that has published it.
-    unfinished: Mutex<VecDeque<(Responses, ThreadId)>>,
-}
+struct Work;
 
 impl ConcurrentWork for Work {
     fn prepare(&self, entries: &[Entry]) -> Option<Prepared> {
@@ -162,19 +156,13 @@ impl ConcurrentWork for Work {
         let first = Position { index: entries[0].index, term: entries[0].term };
         Some(Box::new((first, thread::current().id())))
     }
-
-    fn finish(&self) {
-        self.history.awaits_finish[self.member].store(false, Ordering::Relaxed);
-        self.send_responses();
-    }
 }
 
-impl Work {
+impl Machine {
     fn send_responses(&self) {
         let mut unfinished = self.unfinished.lock().unwrap();
-        while let Some((responses, publisher)) = unfinished.pop_front() {
+        while let Some(responses) = unfinished.pop_front() {
             let mut events = self.history.events();
-            events.finished_elsewhere += u64::from(publisher != thread::current().id());
             if events.members[self.member].has_failed {
                 events.violations.push(format!("{responses:?} are sent after the failure"));
             }
@@ -197,11 +185,7 @@ impl Machine {
         is_detached: bool,
     ) -> Machine {
         Machine {
-            work: Arc::new(Work {
-                history: Arc::clone(&history),
-                member,
-                unfinished: Mutex::new(VecDeque::new()),
-            }),
+            unfinished: Mutex::new(VecDeque::new()),
             offered: None,
             history,
             member,
@@ -284,7 +268,7 @@ impl Apply for Machine {
     fn leadership_changed(&mut self, _: Leadership) {}
 
     fn concurrent_work(&self) -> Option<Arc<dyn ConcurrentWork>> {
-        Some(Arc::clone(&self.work) as _)
+        Some(Arc::new(Work))
     }
 
     fn offer_prepared(&mut self, prepared: Prepared) {
@@ -295,12 +279,17 @@ impl Apply for Machine {
 
     fn publish_batch(&mut self, progress: Progress) {
         self.publish(progress);
-        self.work.send_responses();
+        self.send_responses();
     }
 
     fn publish_unfinished(&mut self, progress: Progress) {
         self.publish(progress);
         self.history.awaits_finish[self.member].store(true, Ordering::Relaxed);
+    }
+
+    fn finish_batch(&mut self) {
+        self.history.awaits_finish[self.member].store(false, Ordering::Relaxed);
+        self.send_responses();
     }
 }
 
@@ -318,8 +307,8 @@ impl Machine {
         }
         events.members[self.member].published_index = progress.applied;
         drop(events);
-        let batch = (std::mem::take(&mut self.responses), thread::current().id());
-        self.work.unfinished.lock().unwrap().push_back(batch);
+        let batch = std::mem::take(&mut self.responses);
+        self.unfinished.lock().unwrap().push_back(batch);
     }
 }
 

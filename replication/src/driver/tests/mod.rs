@@ -77,10 +77,9 @@ fn schedules_of_three_members() {
 
 #[test]
 fn schedules_of_sixteen_event_loops() {
-    // Few seeds take both paths. Those of the quick size are known to.
+    // Few seeds take this path. Those of the quick size are known to.
     if let Some(paths) = explore(Scenario::with_many_loops, 1, 50..53, MANY_LOOPS_SEEDS) {
         assert!(paths.contains_key("another worker prepares entries"));
-        assert!(paths.contains_key("another worker finishes a batch"));
     }
     explore(Scenario::with_many_loops, 3, 10..11, MANY_LOOPS_SEEDS / 4);
 }

@@ -78,7 +78,7 @@ impl Scenario {
         }
     }
 
-    /// Like `random`, with many event loops, whose batches are large enough to be prepared and finished by other workers.
+    /// Like `random`, with many event loops, whose batches are large enough to be prepared by other workers.
     pub(super) fn with_many_loops(seed: u64, members: usize) -> Scenario {
         let random = &mut ChaCha8Rng::seed_from_u64(seed);
         let mut request = |id| Request {
@@ -258,10 +258,7 @@ impl Scenario {
                 self.fault.is_none() && requests().any(|request| !events.accepted.contains_key(&request.id)),
             ),
         ];
-        let concurrent = [
-            ("another worker prepares entries", events.prepared_elsewhere > 0),
-            ("another worker finishes a batch", events.finished_elsewhere > 0),
-        ];
+        let concurrent = [("another worker prepares entries", events.prepared_elsewhere > 0)];
         let concurrent = concurrent.into_iter().filter(|_| self.callers.len() == usize::from(EVENT_LOOPS));
         paths.into_iter().chain(concurrent).filter(|(_, is_taken)| *is_taken).map(|(path, _)| path).collect()
     }

@@ -27,7 +27,6 @@ impl Maintain for Applier {
             self.defragment_calls.ended(run, self.machine.maintainer().erasure_failure());
         }
         if !self.compacting.is_empty() && !self.machine.is_compacting() {
-            self.finisher.finish();
             for id in mem::take(&mut self.compacting) {
                 let frame = Frame::with_prefix(self.machine.compaction_response());
                 self.handles.completions.complete(id, self.handles.budget.hand_over(id, Ok(frame)));
@@ -74,7 +73,6 @@ impl Maintain for Applier {
     }
 
     fn storage_failed(&mut self, error: &replication::Error) {
-        self.finisher.finish();
         self.failed.set(true);
         tracing::error!(%error, "the log failed, stopping");
     }
