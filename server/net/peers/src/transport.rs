@@ -190,7 +190,7 @@ impl Peers {
     #[doc(hidden)]
     pub fn accepts_stored_form(&self, id: u64) -> bool {
         let peer = lock(&self.0.membership).member(id);
-        peer.and_then(|peer| peer.writer()).is_some_and(|writer| writer.accepts_stored_form)
+        peer.is_some_and(|peer| peer.accepts_stored_form())
     }
 
     /// Whether [`Peers::set_stored_form`] was called.

@@ -80,6 +80,8 @@ struct State {
     reader_ended: Option<Instant>,
     refused_dials: usize,
     version: Option<String>,
+    /// As declared with its last stream or posted message. Reset when another program may have replaced the peer.
+    accepts_stored_form: bool,
     tasks: Vec<AbortHandle>,
     stopped: bool,
 }
@@ -225,6 +227,17 @@ impl Peer {
         lock(&self.state).writers.iter().flatten().next().cloned()
     }
 
+    /// Raft may ask for a snapshot before the peer has requested a stream. Earlier releases name their form only in that
+    /// request.
+    pub(crate) fn accepts_stored_form(&self) -> bool {
+        self.writer()
+            .map_or_else(|| lock(&self.state).accepts_stored_form, |writer| writer.accepts_stored_form)
+    }
+
+    pub(crate) fn set_accepts_stored_form(&self, accepts: bool) {
+        lock(&self.state).accepts_stored_form = accepts;
+    }
+
     #[cfg(test)]
     pub(crate) fn has_both_writers(&self) -> bool {
         lock(&self.state).writers.iter().all(Option::is_some)
@@ -265,6 +278,7 @@ impl Peer {
     pub(crate) fn reader_ended(&self) {
         let mut state = lock(&self.state);
         state.open_readers = state.open_readers.saturating_sub(1);
+        state.accepts_stored_form = false;
         (state.reader_ended, state.refused_dials) = (Some(Instant::now()), 0);
     }
 
@@ -273,6 +287,7 @@ impl Peer {
     pub(crate) fn dial_refused(&self) -> Option<Instant> {
         let mut state = lock(&self.state);
         state.refused_dials += 1;
+        state.accepts_stored_form = false;
         let is_closed = state.open_readers == 0 && state.writers.iter().all(Option::is_none);
         state.reader_ended.filter(|_| is_closed && state.refused_dials >= state.urls.len())
     }

@@ -107,7 +107,7 @@ impl Server {
                 blocks,
                 max_unsent_bytes,
                 options,
-                &self.shared.process,
+                (&self.shared.process, self.shared.stored_form.get().map(String::as_str)),
                 peer.sent_bytes.clone(),
             );
             writer.compression = compression;

@@ -108,9 +108,7 @@ impl Server {
             true => compression(head, headers::ACCEPT_COMPRESSION),
             false => Compression::None,
         };
-        let own_form = self.shared.stored_form.get().map(String::as_str);
-        let accepts_stored_form =
-            own_form.is_some() && headers::text(&head.headers, headers::STORED_FORM) == own_form;
+        let accepts_stored_form = self.shared.is_own_stored_form(&head.headers);
         let accepts_blocks = headers::has_stream_compression(&head.headers);
         Ok(Stream { peer, kind, compression, accepts_blocks, accepts_stored_form })
     }
@@ -141,6 +139,7 @@ impl Server {
         let limit = timeouts::for_bytes(AdaptiveTimeout::max(timeout), declared);
         let bytes = tokio::time::timeout(limit, read).await.map_err(Error::from)??;
         peer.received_bytes.inc_by(bytes.len() as u64);
+        peer.set_accepts_stored_form(self.shared.is_own_stored_form(&head.headers));
         let dropped = self.raft.deliver(vec![check_message(&self.shared, &peer, message::decode(bytes)?)?]);
         if dropped == 0 { Ok(()) } else { Err(Rejection::Busy) }
     }

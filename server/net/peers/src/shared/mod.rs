@@ -9,16 +9,16 @@ use prometheus::GaugeVec;
 use tokio::sync::{Notify, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
-use crate::client::{Client, Response};
+use crate::client::{Client, Request, Response};
 use crate::error::Error;
 use crate::handlers::Raft;
-use crate::lock;
 use crate::membership::Membership;
 use crate::metrics::Metrics;
 use crate::options::Options;
 use crate::peer::{UNKNOWN_LABEL, UnflushedStreams};
 use crate::rejection::{DUPLICATE_STATUS, LogLimiter, Rejection, Topic};
 use crate::stream_writer::StreamCompression;
+use crate::{headers, lock};
 
 pub(crate) struct Shared {
     pub(crate) client: Client,
@@ -30,7 +30,7 @@ pub(crate) struct Shared {
     pub(crate) max_inline_bytes: usize,
     /// This member's ID, for metrics and logs.
     pub(crate) label: String,
-    /// This process's [`PROCESS`](crate::headers::PROCESS) header.
+    /// This process's [`PROCESS`](headers::PROCESS) header.
     pub(crate) process: String,
     pub(crate) metrics: Metrics,
     pub(crate) clock_drift: OnceLock<GaugeVec>,
@@ -60,6 +60,20 @@ impl Shared {
 
     pub(crate) fn compresses_snapshots(&self) -> bool {
         self.compression.get().is_none_or(Option::is_some)
+    }
+
+    pub(crate) fn with_stored_form(&self, request: Request) -> Request {
+        match self.stored_form.get() {
+            Some(form) => request.header(headers::STORED_FORM, form),
+            None => request,
+        }
+    }
+
+    /// Whether a peer's headers name this member's stored form.
+    pub(crate) fn is_own_stored_form(&self, head: &http::HeaderMap) -> bool {
+        self.stored_form
+            .get()
+            .is_some_and(|own| headers::text(head, headers::STORED_FORM) == Some(own.as_str()))
     }
 
     /// Spawns a task that is aborted when the transport stops. `None` if it already has.

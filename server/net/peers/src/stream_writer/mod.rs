@@ -34,7 +34,9 @@ use self::socket::Socket;
 use self::unsent::Unsent;
 use crate::codec::{Output, StreamKind};
 use crate::error::Error;
-use crate::headers::{CLUSTER, PROCESS, STREAM_COMPRESSION, VERSION, WITNESS, WITNESS_VERSION, ZSTD};
+use crate::headers::{
+    CLUSTER, PROCESS, STORED_FORM, STREAM_COMPRESSION, VERSION, WITNESS, WITNESS_VERSION, ZSTD,
+};
 use crate::lock;
 use crate::options::Options;
 
@@ -96,14 +98,15 @@ impl StreamWriter {
         blocks: Option<StreamCompression>,
         max_unsent_bytes: usize,
         options: &Options,
-        process: &str,
+        (process, stored_form): (&str, Option<&str>),
         sent_bytes: IntCounter,
     ) -> StreamWriter {
         let agreement =
             if blocks.is_some() { format!("{STREAM_COMPRESSION}: {ZSTD}\r\n") } else { String::new() };
+        let form = stored_form.map(|form| format!("{STORED_FORM}: {form}\r\n")).unwrap_or_default();
         let head = format!(
             "HTTP/1.1 200 OK\r\n{CLUSTER}: {:x}\r\n{VERSION}: {}\r\n{PROCESS}: {process}\r\n\
-             {WITNESS}: {WITNESS_VERSION}\r\n{agreement}Transfer-Encoding: chunked\r\n\r\n",
+             {WITNESS}: {WITNESS_VERSION}\r\n{agreement}{form}Transfer-Encoding: chunked\r\n\r\n",
             options.cluster_id, options.version
         );
         let measures_link = kind == StreamKind::Appends && blocks.is_some();

@@ -48,7 +48,8 @@ pub(crate) async fn run(shared: Arc<Shared>, peer: Arc<Peer>, mut queued: mpsc::
 
 async fn post(shared: &Shared, url: Url, body: Bytes, timeout: Duration) -> Result<(), Error> {
     let request = Request::post("/raft").header("Content-Type", "application/protobuf").body(body);
-    let request = request.with_identity(&shared.options).with_process(&shared.process);
+    let request =
+        shared.with_stored_form(request).with_identity(&shared.options).with_process(&shared.process);
     let response = shared.client.send_unlimited(&url, request, timeout).await?;
     if response.status == 204 { Ok(()) } else { Err(shared.error_from(&response)) }
 }

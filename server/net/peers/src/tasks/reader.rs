@@ -104,10 +104,7 @@ impl Reader<'_> {
             Some(_) => request.header(headers::STREAM_COMPRESSION, headers::ZSTD),
             None => request,
         };
-        let request = match shared.stored_form.get() {
-            Some(form) => request.header(headers::STORED_FORM, form),
-            None => request,
-        };
+        let request = shared.with_stored_form(request);
         let wire = shared.client.connect(&url).await?;
         let mut stream =
             StreamReader::open(wire, &url, request.with_identity(options), options.read_timeout).await?;
@@ -124,6 +121,7 @@ impl Reader<'_> {
             return Err(Error::Broken(rejection.to_string()));
         }
         peer.set_version(headers::text(&stream.headers, headers::VERSION));
+        peer.set_accepts_stored_form(shared.is_own_stored_form(&stream.headers));
         Ok(stream)
     }
 

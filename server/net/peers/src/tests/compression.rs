@@ -137,3 +137,32 @@ fn the_stored_form_is_used_only_if_both_ends_name_the_same() {
         assert_eq!(one.peers.accepts_stored_form(2), names == [Some("a"); 2], "{names:?}");
     }
 }
+
+#[test]
+fn the_stored_form_is_known_before_the_peer_requests_a_stream() {
+    for name in ["a", "b"] {
+        let (one, two) = (Member::start(1), Member::start(2));
+        one.peers.set_stored_form("a".to_owned());
+        two.peers.set_stored_form(name.to_owned());
+        two.add_peer_without_url(1);
+        one.add_peer(2, &two.url);
+        wait_until("the peer is active", || one.peers.active_since(2).is_some());
+        assert_eq!(one.peers.accepts_stored_form(2), name == "a");
+        drop(two);
+        wait_until("the form is forgotten", || !one.peers.accepts_stored_form(2));
+    }
+}
+
+#[test]
+fn a_posted_message_declares_the_stored_form() {
+    let one = Member::start(1);
+    one.peers.set_stored_form("a".to_owned());
+    one.add_peer_without_url(2);
+    for name in ["a", "b"] {
+        let mut body = bytes::BytesMut::new();
+        crate::codec::message::encode(&message(MessageKind::Heartbeat, 2, 1), &mut body);
+        let request = Request::post("/raft").header(crate::headers::STORED_FORM, name).body(body.freeze());
+        assert_eq!(one.call(request.with_identity(&options(2))).0, 204);
+        assert_eq!(one.peers.accepts_stored_form(2), name == "a");
+    }
+}
