@@ -23,7 +23,7 @@ use crate::due::Due;
 use crate::error::Error;
 use crate::policy::WritePolicy;
 use crate::queue::handoff::{Request, Runner};
-use crate::queue::{Hold, Inputs, Queue};
+use crate::queue::{Inputs, Queue};
 use crate::raft_core::RaftCore;
 use crate::state_machine::{RejectReason, ReplicatedState};
 use crate::status::Status;
@@ -89,7 +89,7 @@ impl<S: ReplicatedState> Drop for HaltOnPanic<'_, S> {
 }
 
 impl<S: ReplicatedState> Slot<S> {
-    fn request(&self, postpones_apply: bool) -> Request<Hold> {
+    fn request(&self, postpones_apply: bool) -> Request {
         let Some(core) = self.core.as_ref().filter(|_| !self.is_halted) else { return Request::default() };
         let (request, has_job) = (core.request(), Jobs::exist(core, &self.log_workers, postpones_apply));
         fault!(DriverFault::OverlooksJob, let has_job = false);

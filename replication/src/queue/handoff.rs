@@ -14,7 +14,9 @@ use std::time::Duration;
 
 use mutants::fault;
 
+use super::{Hold, Inputs};
 use crate::due::Due;
+use crate::state_machine::RejectReason;
 use crate::sync::{Mutex, MutexGuard, Thread, current};
 
 /// The driver, for a thread that has become active. All methods leave the handoff again.
@@ -30,13 +32,6 @@ pub(crate) trait Runner: Send + Sync {
 /// Set for a thread that has become active.
 pub(crate) type Entered = Option<Arc<dyn Runner>>;
 
-pub(crate) trait Input: Default {
-    /// Which inputs are held.
-    type Hold: Copy + Default;
-
-    fn due(&self, hold: Self::Hold) -> Due;
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wake {
     Worker,
@@ -48,8 +43,8 @@ pub(crate) enum Wake {
 
 /// What raft wants after a step.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Request<H> {
-    pub(crate) hold: H,
+pub(crate) struct Request {
+    pub(crate) hold: Hold,
     /// The next step, apart from inputs.
     pub(crate) due: Due,
     /// The coming ticks that the timer may skip.
@@ -78,24 +73,24 @@ impl Wakeup {
     }
 }
 
-/// `G` holds the inputs, and `C` is the reason for closing. Every caller writes it, so it shares no cache line.
+/// `T` is the ticket. Every caller writes the handoff, so it shares no cache line.
 #[repr(align(128))]
-pub(crate) struct Handoff<G: Input, C> {
-    shared: Mutex<Shared<G, C>>,
+pub(crate) struct Handoff<T> {
+    shared: Mutex<Shared<T>>,
 }
 
-struct Shared<G: Input, C> {
-    inputs: G,
-    request: Request<G::Hold>,
+struct Shared<T> {
+    inputs: Inputs<T>,
+    request: Request,
     active: usize,
     /// `None` for a `Stepper`, and after the end.
     runner: Option<Weak<dyn Runner>>,
     /// The timer thread while it sleeps.
     timer: Option<(Thread, Sleep)>,
-    closed: Option<C>,
+    closed: Option<RejectReason>,
 }
 
-impl<G: Input, C> Shared<G, C> {
+impl<T> Shared<T> {
     fn due(&self) -> Due {
         self.inputs.due(self.request.hold).min(self.request.due)
     }
@@ -119,10 +114,10 @@ impl<G: Input, C> Shared<G, C> {
     }
 }
 
-impl<G: Input, C: Copy> Handoff<G, C> {
-    pub(crate) fn new() -> Handoff<G, C> {
+impl<T> Handoff<T> {
+    pub(crate) fn new() -> Handoff<T> {
         let shared = Shared {
-            inputs: G::default(),
+            inputs: Inputs::default(),
             request: Request::default(),
             active: 0,
             runner: None,
@@ -132,12 +127,16 @@ impl<G: Input, C: Copy> Handoff<G, C> {
         Handoff { shared: Mutex::new(shared) }
     }
 
-    fn shared(&self) -> MutexGuard<'_, Shared<G, C>> {
+    fn shared(&self) -> MutexGuard<'_, Shared<T>> {
         self.shared.lock().expect("no thread panics under the input lock")
     }
 
     /// Adds an input, unless the handoff is closed.
-    pub(crate) fn put(&self, wake: Wake, insert: impl FnOnce(&mut G)) -> Result<Entered, C> {
+    pub(crate) fn put(
+        &self,
+        wake: Wake,
+        insert: impl FnOnce(&mut Inputs<T>),
+    ) -> Result<Entered, RejectReason> {
         let mut shared = self.shared();
         if let Some(why) = shared.closed {
             return Err(why);
@@ -150,13 +149,13 @@ impl<G: Input, C: Copy> Handoff<G, C> {
     }
 
     /// Completes `Wake::Deferred`. The caller becomes active if no thread is, and `wants` accepts the inputs.
-    pub(crate) fn enter_if_due(&self, wants: impl FnOnce(&G) -> bool) -> Entered {
+    pub(crate) fn enter_if_due(&self, wants: impl FnOnce(&Inputs<T>) -> bool) -> Entered {
         Self::enter_or_schedule(self.shared(), wants)
     }
 
     fn enter_or_schedule(
-        mut shared: MutexGuard<'_, Shared<G, C>>,
-        wants: impl FnOnce(&G) -> bool,
+        mut shared: MutexGuard<'_, Shared<T>>,
+        wants: impl FnOnce(&Inputs<T>) -> bool,
     ) -> Entered {
         if shared.active == 0 && shared.due() == Due::Now && wants(&shared.inputs) {
             return shared.enter();
@@ -172,12 +171,12 @@ impl<G: Input, C: Copy> Handoff<G, C> {
     }
 
     /// Swaps all inputs with `taken`, which is empty. Call it under raft's lock, which keeps the inputs in order.
-    pub(crate) fn take(&self, taken: &mut G) {
+    pub(crate) fn take(&self, taken: &mut Inputs<T>) {
         mem::swap(&mut self.shared().inputs, taken);
     }
 
     /// Call it under raft's lock, so that the newest request counts. Without that lock, pass `None`.
-    pub(crate) fn leave(&self, request: Option<Request<G::Hold>>) -> Wakeup {
+    pub(crate) fn leave(&self, request: Option<Request>) -> Wakeup {
         let mut shared = self.shared();
         shared.request = request.unwrap_or(shared.request);
         shared.active -= 1;
@@ -185,7 +184,7 @@ impl<G: Input, C: Copy> Handoff<G, C> {
     }
 
     /// Like `leave`, for a worker without a job. It stays active and gets `None` if a step is due.
-    pub(crate) fn leave_unless_due(&self, request: Request<G::Hold>) -> Option<Wakeup> {
+    pub(crate) fn leave_unless_due(&self, request: Request) -> Option<Wakeup> {
         let mut shared = self.shared();
         shared.request = request;
         if shared.due() == Due::Now {
@@ -220,7 +219,7 @@ impl<G: Input, C: Copy> Handoff<G, C> {
     }
 
     /// Rejects further inputs. Inputs already queued can still be taken.
-    pub(crate) fn close(&self, why: C) {
+    pub(crate) fn close(&self, why: RejectReason) {
         self.shared().closed = Some(why);
     }
 

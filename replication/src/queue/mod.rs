@@ -19,7 +19,7 @@ use crate::due::Due;
 use crate::entry::ENTRY_OVERHEAD;
 use crate::membership::MembershipChange;
 use crate::proposals::batch::{Caller, ProposalBatch};
-use crate::queue::handoff::{Handoff, Input, Wake};
+use crate::queue::handoff::{Handoff, Wake};
 use crate::queue::peer_inbox::{Inbox, InboxSink};
 use crate::queue::proposer::Rejected;
 use crate::read_index::gate::{ReadCallback, ReadQueue};
@@ -73,9 +73,7 @@ impl<T> Default for Inputs<T> {
     }
 }
 
-impl<T> Input for Inputs<T> {
-    type Hold = Hold;
-
+impl<T> Inputs<T> {
     fn due(&self, hold: Hold) -> Due {
         if self.has_events() {
             return Due::Now;
@@ -83,9 +81,7 @@ impl<T> Input for Inputs<T> {
         let proposals = if self.proposals.is_empty() { Due::Never } else { hold.proposals };
         if self.reads.is_empty() { proposals } else { proposals.min(hold.reads) }
     }
-}
 
-impl<T> Inputs<T> {
     pub(crate) fn is_empty(&self) -> bool {
         self.due(Hold::default()) == Due::Never
     }
@@ -145,7 +141,7 @@ impl From<SpaceEffect> for Admission {
 
 /// Shared by all callers and the driver.
 pub(crate) struct Queue<T> {
-    handoff: Handoff<Inputs<T>, RejectReason>,
+    handoff: Handoff<T>,
     /// Proposals are only forwarded, so a worker would have no job.
     forwards: AtomicBool,
     limits: Limits,
@@ -296,34 +292,6 @@ impl<T> Queue<T> {
         self.rejected.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn read(&self, callback: ReadCallback) {
-        let mut unsent = Some(callback);
-        let put = self.put(Wake::Caller, |inputs| inputs.reads.extend(unsent.take()));
-        if let (Err(why), Some(callback)) = (put, unsent) {
-            callback(Err(why));
-        }
-    }
-
-    pub(crate) fn transfer_leader(&self, to: u64) {
-        let _ = self.push_and_wake(|inputs| inputs.transfer_to = Some(to));
-    }
-
-    pub(crate) fn cancel(&self, caller: u128) {
-        let _ = self.push_and_wake(|inputs| inputs.canceled.push(caller));
-    }
-
-    pub(crate) fn report_removal(&self) {
-        let _ = self.push_and_wake(|inputs| inputs.is_removed = true);
-    }
-
-    pub(crate) fn report_stopping(&self) {
-        let _ = self.push_and_wake(|inputs| inputs.will_stop = true);
-    }
-
-    pub(crate) fn request_maintenance(&self) {
-        let _ = self.push_and_wake(|inputs| inputs.wants_maintenance = true);
-    }
-
     /// Runs a `Wake::Deferred` proposal on this thread and returns true, or gets it a step.
     pub(crate) fn run_inline_or_wake(&self, allow_inline: bool) -> bool {
         let forwards = self.forwards.load(Ordering::Relaxed);
@@ -345,13 +313,17 @@ impl<T: Send> InboxSink for Queue<T> {
 
 impl<T: Send + 'static> ReadQueue for Queue<T> {
     fn enqueue(&self, callback: ReadCallback) {
-        self.read(callback);
+        let mut unsent = Some(callback);
+        let put = self.put(Wake::Caller, |inputs| inputs.reads.extend(unsent.take()));
+        if let (Err(why), Some(callback)) = (put, unsent) {
+            callback(Err(why));
+        }
     }
 }
 
 /// Exposes scheduling and closing.
 impl<T> Deref for Queue<T> {
-    type Target = Handoff<Inputs<T>, RejectReason>;
+    type Target = Handoff<T>;
 
     fn deref(&self) -> &Self::Target {
         &self.handoff

@@ -137,29 +137,29 @@ impl<T> Proposer<T> {
 
     /// Requests a leader transfer to `to`, if this member still leads. `Status` shows the result.
     pub fn transfer_leader(&self, to: u64) {
-        self.queue.transfer_leader(to);
+        let _ = self.queue.push_and_wake(|inputs| inputs.transfer_to = Some(to));
     }
 
     /// Rejects the proposals and membership changes of a caller that has left, unless they are already in the log or
     /// sent to the leader. See [`Apply::caller_id`](crate::Apply::caller_id).
     pub fn cancel(&self, caller: u128) {
-        self.queue.cancel(caller);
+        let _ = self.queue.push_and_wake(|inputs| inputs.canceled.push(caller));
     }
 
     /// Runs [`Maintain::run_maintenance`](crate::Maintain::run_maintenance) soon, without waiting for a tick.
     pub fn request_maintenance(&self) {
-        self.queue.request_maintenance();
+        let _ = self.queue.push_and_wake(|inputs| inputs.wants_maintenance = true);
     }
 
     /// Reports that this member was removed from its cluster. All proposals and reads fail with `Stopped` from now on.
     pub fn report_removal(&self) {
-        self.queue.report_removal();
+        let _ = self.queue.push_and_wake(|inputs| inputs.is_removed = true);
     }
 
     /// Reports that this member has begun to stop. It no longer goes alone, which would lock out its peer.
     #[doc(hidden)]
     pub fn report_stopping(&self) {
-        self.queue.report_stopping();
+        let _ = self.queue.push_and_wake(|inputs| inputs.will_stop = true);
     }
 }
 

@@ -61,7 +61,7 @@ impl<S: ReplicatedState> RaftCore<S> {
     }
 
     /// When the next step is due, apart from jobs, and which inputs can wait for it.
-    pub(crate) fn request(&self) -> Request<Hold> {
+    pub(crate) fn request(&self) -> Request {
         let proposals = self.proposals_due();
         let has_proposals =
             (!self.proposals.waiting.is_empty() && self.accepts_proposals()) || self.can_relay();
