@@ -27,8 +27,6 @@
 //!   run_maintenance ── one slice between batches (`crate::maintenance`)
 //! ```
 //!
-//! Steps 2 and 3 need no access to the store, so a server runs them beside the next batch.
-//!
 //! Most entries are simple writes (`kv/simple_write.rs`). They are applied from slices of the entry, and their
 //! responses are encoded in step 3. Another thread may have looked up their keys before (`prepare_writes`); the engine
 //! validates these hints, so no result depends on them.
