@@ -30,7 +30,7 @@ const MAX_BATCHED_READS: usize = 1024;
 
 pub(super) struct LoopBatches(Box<[LoopBatch]>);
 
-/// Only its loop locks it.
+/// Another loop locks it only to cancel a call whose connection has moved.
 #[repr(align(128))]
 struct LoopBatch(Mutex<Batch>);
 
