@@ -57,6 +57,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<Syncs>, String> {
 
 impl Job {
     /// Adds the write before each sync. With `--direct=1`, or on a frozen file system, it is the write that waits.
+    /// Likewise adds the submission before each completion, which is where libaio waits.
     fn with_writes(mut self, writes: Job) -> Job {
         let (mean, steps) = (writes.mean.unwrap_or(0.0), writes.percentiles.unwrap_or_default());
         if mean > MAX_CACHED_WRITE_US {
@@ -118,8 +119,11 @@ fn json_jobs(text: &str) -> Result<Vec<Job>, String> {
 
 fn json_job(job: &Value, global: &Value) -> Job {
     let (write, option) = (&job["write"], |name: &str| job["job options"].get(name).or(global.get(name)));
-    let writes =
-        json_latencies(&write[if write["lat_ns"]["percentile"].is_object() { "lat_ns" } else { "clat_ns" }]);
+    let writes = if write["lat_ns"]["percentile"].is_object() {
+        json_latencies(&write["lat_ns"])
+    } else {
+        json_latencies(&write["clat_ns"]).with_writes(json_latencies(&write["slat_ns"]))
+    };
     let syncs = match option("sync").and_then(Value::as_str) {
         // With O_SYNC or O_DSYNC, the write itself waits for the disk.
         Some("1" | "sync" | "dsync") => writes,
@@ -163,7 +167,8 @@ fn text_jobs(text: &str) -> Vec<Job> {
         let parts: Vec<&str> = job.split("syncpercentiles(").collect();
         for pair in parts.windows(2) {
             let after = |name| pair[0].rsplit_once(name).map_or("", |(_, rest)| rest);
-            let writes = text_latencies(after("clat("), after("latpercentiles("));
+            let writes = text_latencies(after("clat("), after("latpercentiles("))
+                .with_writes(text_latencies(after("slat("), ""));
             let syncs = text_latencies(after("sync("), pair[1]).with_writes(writes);
             jobs.push(Job { has_failed, count, bytes, ..syncs });
         }

@@ -89,6 +89,16 @@ fn the_writes_before_the_syncs_count() {
 }
 
 #[test]
+fn a_stall_in_the_submission_of_a_write_counts() {
+    let text = TEXT.replace("clat (usec)", "slat (usec): min=1, max=3000.0k, avg=9, stdev=9\nclat (usec)");
+    let (reads, writes) = JSON.split_at(JSON.find("\"write\" : {").unwrap());
+    let json = format!("{reads}{}", writes.replacen("\"max\" : 0", "\"max\" : 3000000000", 1));
+    for frozen in [text, json] {
+        assert!(summary(&frozen).contains("Graven: unfit (longest known sync 3 s"), "{}", summary(&frozen));
+    }
+}
+
+#[test]
 fn reads_numbers_that_were_saved_as_strings() {
     let quoted = JSON.split([' ', '\n']).map(|word| match word.trim_end_matches(',') {
         number if number.parse::<f64>().is_ok() && number.len() > 2 => {
