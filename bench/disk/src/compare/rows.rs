@@ -70,7 +70,11 @@ pub(super) fn all(disks: &[Disk]) -> Vec<Row> {
     for program in Program::ALL.into_iter().filter(|_| disks.iter().any(|disk| disk.document.check.is_some()))
     {
         rows.push(of(&format!("p99 of a write, {}", program.name()), &|document| {
-            Some(Value::Figure(judge(document.check.as_ref()?, program).p99_us))
+            let check = document.check.as_ref()?;
+            Some(match check.of(program).writes {
+                0 => Value::Text("no writes".to_owned(), Tone::Warn),
+                _ => Value::Figure(judge(check, program).p99_us),
+            })
         }));
     }
     if disks.iter().any(|disk| disk.document.ending != Ending::Complete) {

@@ -35,8 +35,15 @@ pub(crate) fn conclude(
     let [graven, etcd] = Program::ALL.map(|program| {
         let judgment = &judgments[program as usize];
         let p99 = at_most("p99 of a write, from its due time", judgment.p99_us, P99_US);
-        let demands =
-            [p99, at_most("longest write", judgment.longest_us, STALL_US)].into_iter().chain(flushes.clone());
+        let mut demands = [p99, at_most("longest write", judgment.longest_us, STALL_US)];
+        // Without writes no bound is met, but a stall can still miss one.
+        if measurement.of(program).writes == 0 {
+            for one in demands.iter_mut().filter(|one| one.fitness == Fitness::Fit) {
+                one.found.clear();
+                one.fitness = Fitness::CouldNotTell;
+            }
+        }
+        let demands = demands.into_iter().chain(flushes.clone());
         let name = format!("{}, {}", program.name(), counted(measurement.nodes as usize, "node"));
         Size { name, fitness: judgment.fitness, demands: demands.collect() }
     });
@@ -160,6 +167,7 @@ mod tests {
             (disk.etcd.writes, disk.etcd.commit_p99_us) = (writes, commit_us);
             let verdict = conclude(&disk, Program::Graven, &document, &Thresholds::default());
             assert_eq!(verdict.sizes[1].fitness, fitness);
+            assert_eq!(verdict.sizes[2].demands[0].found_text() == "not measured", writes == 0);
             assert!(verdict.summary.concat().contains(text), "{text}");
         }
     }
