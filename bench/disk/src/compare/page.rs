@@ -47,6 +47,12 @@ fn verdict(disks: &[Disk]) -> Verdict {
             format!("{} sustains {} times the puts of {}", best.name, number(most / least), worst.name)
         }
         [_, _, ..] => "The disks sustain about the same put rate".to_owned(),
+        _ if disks.iter().all(|disk| disk.document.endurance.is_some()) => {
+            "The disks under sustained writes".to_owned()
+        }
+        _ if disks.iter().all(|disk| disk.document.check.is_some()) => {
+            "The disks under the load of Kubernetes".to_owned()
+        }
         _ => "Too little was measured to rank the disks".to_owned(),
     };
     let figures = ranked

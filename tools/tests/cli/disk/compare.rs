@@ -122,7 +122,10 @@ fn compares_steady_states_and_wear() {
         serde_json::json!({"writes_per_second": 900, "steady": false});
     unsteady["endurance"]["wear"][0]["counted_by_device"] = false.into();
     let files = [written(&dir, "a", &slow), written(&dir, "b", &fast), written(&dir, "c", &unsteady)];
-    let output = disk(&["compare"], &files.each_ref().map(PathBuf::as_path));
+    let page = dir.path().join("page.html");
+    let output =
+        disk(&["compare", "--html", page.to_str().unwrap()], &files.each_ref().map(PathBuf::as_path));
+    assert!(fs::read_to_string(page).unwrap().contains("The disks under sustained writes"));
     let text = Vec::from_iter(String::from_utf8_lossy(&output.stdout).split_whitespace()).join(" ");
     for row in [
         "| syncs before the rate fell | 845 | 845 | no fall |",
