@@ -9,7 +9,7 @@ use std::{io, mem};
 use crate::Kind;
 use crate::sync::{self, Condvar, JoinHandle, Mutex, MutexGuard};
 
-/// After a failed start, a pool tries no optional thread for this long.
+/// After a failed start, a pool tries no further thread for this long, unless a job would have none.
 const START_BACKOFF: Duration = Duration::from_millis(10);
 
 type Job = Box<dyn FnOnce() + Send>;
