@@ -21,10 +21,10 @@ const MUTANT_SEEDS: u64 = 60;
 fn known_seed(mutant: Mutant) -> u64 {
     use Mutant::*;
     match mutant {
-        ProgressOvertakes | ReadContextReused | ForcedKeepsLearners | UpdatePromotes => 0,
+        ReadContextReused | ForcedKeepsLearners | UpdatePromotes => 0,
         AuthRevisionDrifts | AnsweredBeforeDurable | TimeToLiveReset => 1,
-        FormerLeaderKeepsLeases | CheckpointAheadOfLog | TruncatedWriteBelieved => 3,
-        RevokedLeaseRenewed => 5,
+        ProgressOvertakes | RevokedLeaseRenewed => 1,
+        FormerLeaderKeepsLeases | CheckpointAheadOfLog => 3,
         _ => 2,
     }
 }
