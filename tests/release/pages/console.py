@@ -455,6 +455,7 @@ def test_the_states_of_a_witness_are_shown(tab, members):
         tab.visit(follower, "")
         tab.wait_for_text("#members .badge.critical", "refuses to lead")
         tab.wait_for_text("#findings .critical", "gravenutl witness force")
+        tab.wait("$('#findings code') && !text('#findings').includes('`')")
         # This member rejects the requests for keys.
         assert [error for error in tab.errors() if "Failed to load resource" not in error] == []
         tab.browser.close(tab.target)
@@ -471,7 +472,6 @@ def test_it_works_without_a_quorum(tab, members):
     tab.wait_for_text("#members", "1 of 3 members responding", "no response")
     tab.wait("$('#status .critical') && /quorum/.test(text('#findings .critical'))")
     tab.wait("text('#findings').includes('<s>graven-') && !$('s')")
-    tab.wait("$('#findings code') && !text('#findings').includes('`')")
     tab.wait_for_text("#missing", "<s>graven-1", "<s>graven-2")
     tab.go(key_route(POD))
     tab.wait_for_text("#lines", "two")
