@@ -33,8 +33,9 @@ pub fn configure(memory_bytes: u64) {
     set(M_ARENA_MAX, arenas.filter(|count| (1..MAX_ARENAS).contains(count)).unwrap_or(MAX_ARENAS));
     let kept = *KEPT_BYTES.get_or_init(|| (memory_bytes / 64).clamp(1 << 20, 32 << 20) as c_int);
     set(M_TRIM_THRESHOLD, kept);
-    // A larger allocation has a mapping of its own, which is returned when it is freed.
-    set(M_MMAP_THRESHOLD, kept / 2);
+    // A larger allocation has a mapping of its own, which is returned when it is freed. Smaller ones stay in their
+    // arena until the next trim, and a burst of requests leaves hundreds of them.
+    set(M_MMAP_THRESHOLD, (memory_bytes / 1024).clamp(256 << 10, 16 << 20) as c_int);
 }
 
 /// Includes the calling thread's arena in all later trims.
@@ -118,5 +119,13 @@ mod tests {
         // The main arena is not aligned, so it may lie in two regions.
         let regions = ALLOCATIONS.lock().unwrap().len();
         assert!(regions <= 16 + 1, "{regions}");
+
+        configure(256 << 20);
+        let before = anonymous_mib();
+        // The small allocations keep the large ones from the end of the arena.
+        let (large, _small): (Vec<_>, Vec<_>) =
+            (0..64).map(|_| black_box((vec![1_u8; 1_000_000], vec![1_u8; 64 << 10]))).unzip();
+        drop(large);
+        assert!(anonymous_mib() <= before + 24, "with little memory, large values stay until a trim");
     }
 }
