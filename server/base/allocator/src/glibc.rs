@@ -126,6 +126,6 @@ mod tests {
         let (large, _small): (Vec<_>, Vec<_>) =
             (0..64).map(|_| black_box((vec![1_u8; 1_000_000], vec![1_u8; 64 << 10]))).unzip();
         drop(large);
-        assert!(anonymous_mib() <= before + 24, "with little memory, large values stay until a trim");
+        assert!(anonymous_mib() <= before + 24, "large buffers were not returned at once");
     }
 }
