@@ -24,6 +24,12 @@ const MIN_SAVING_DIVISOR: usize = 5;
 const MAX_BACKOFF: usize = 128;
 const MAX_SKIPPED_BYTES: usize = 32 << 20;
 
+/// A context ends once it has less than this fraction of its stream's bytes. Rare blocks would otherwise fill the window
+/// over hours, and the memory of the writer and the reader would rise all that time.
+const MIN_SHARE_DIVISOR: usize = 16;
+/// No context ends for that reason within this many bytes of the stream.
+const MIN_STREAM_BYTES: usize = 512 << 10;
+
 /// Whether an entry's data may share a context with other data. It must return false for secrets.
 pub type CompressionFilter = Arc<dyn Fn(&[u8]) -> bool + Send + Sync>;
 
@@ -33,6 +39,8 @@ pub struct Compressor {
     context: Option<CCtx<'static>>,
     /// The uncompressed bytes in the context; 0 if the next block begins a new one.
     context_bytes: usize,
+    /// The bytes that `skips` was asked about since the context began.
+    stream_bytes: usize,
     backoff: usize,
     bytes_to_skip: usize,
     output: Vec<u8>,
@@ -49,8 +57,10 @@ pub struct CompressedBlock<'a> {
 }
 
 impl Compressor {
-    /// Whether the caller should leave these `bytes` uncompressed, because recent blocks did not shrink.
+    /// Whether the caller should leave these `bytes` uncompressed, because recent blocks did not shrink. Call it
+    /// also for bytes that stay uncompressed anyway.
     pub fn skips(&mut self, bytes: usize) -> bool {
+        self.stream_bytes = self.stream_bytes.saturating_add(bytes);
         let skips = self.bytes_to_skip > 0;
         self.bytes_to_skip = self.bytes_to_skip.saturating_sub(bytes);
         skips
@@ -68,7 +78,10 @@ impl Compressor {
 
     /// Compresses `parts` into one block, which may be a few bytes longer than they are. `None` if zstd lacks memory.
     pub fn compress<'a>(&mut self, parts: impl Iterator<Item = &'a [u8]>) -> Option<CompressedBlock<'_>> {
-        let before = std::mem::take(&mut self.context_bytes);
+        let mut before = std::mem::take(&mut self.context_bytes);
+        if before == 0 || self.stream_bytes > before.saturating_mul(MIN_SHARE_DIVISOR).max(MIN_STREAM_BYTES) {
+            (before, self.stream_bytes) = (0, 0);
+        }
         let bytes = self.run(parts, before == 0)?;
         self.context_bytes = before + bytes;
         if self.output.len() > bytes - bytes / MIN_SAVING_DIVISOR {
@@ -179,6 +192,21 @@ mod tests {
         assert!((0..=MAX_BACKOFF).any(|_| !compressor.skips(block.len())));
         compressor.compress(once(&[7; 4096][..])).unwrap();
         assert!(!compressor.skips(block.len()));
+    }
+
+    #[test]
+    fn rare_blocks_use_only_the_start_of_the_window() {
+        for (plain_bytes, expected) in [(4_000, 2_000_000), (100_000, 6_000)] {
+            let (mut compressor, mut decompressor) = (Compressor::default(), Decompressor::default());
+            let (data, mut largest) = ([7; 1000], 0);
+            for _ in 0..2000 {
+                assert!(!compressor.skips(plain_bytes + data.len()));
+                let block = compressor.compress(once(&data[..])).unwrap();
+                assert_eq!(decompressor.decompress(block.bytes, block.begins_context, 1000).unwrap(), data);
+                largest = largest.max(compressor.context_bytes());
+            }
+            assert_eq!(largest, expected);
+        }
     }
 
     #[test]

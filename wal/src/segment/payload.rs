@@ -118,7 +118,7 @@ impl PayloadEncoder {
     pub(crate) fn encode<'a>(&'a mut self, plain: Payload<'a>) -> Payload<'a> {
         let Self { filter: Some(filter), compressor, in_block } = self else { return plain };
         let bytes = plain.entries.iter().map(|entry| entry.data.len()).sum();
-        if bytes < MIN_COMPRESSED_BYTES || compressor.skips(bytes) {
+        if compressor.skips(bytes) || bytes < MIN_COMPRESSED_BYTES {
             return plain;
         }
         in_block.clear();

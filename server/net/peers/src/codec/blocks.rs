@@ -103,7 +103,7 @@ impl<O: Output> BlockOutput<'_, O> {
         let (BlockEncoder { compressor, pending, compressed_blocks, .. }, out) =
             (&mut *self.encoder, self.out.buffer());
         for part in pending.chunks(MAX_BLOCK_BYTES) {
-            let is_plain = part.len() < MIN_COMPRESSED_BYTES || compressor.skips(part.len());
+            let is_plain = compressor.skips(part.len()) || part.len() < MIN_COMPRESSED_BYTES;
             match if is_plain { None } else { compressor.compress(std::iter::once(part)) } {
                 Some(block) => {
                     *compressed_blocks += 1;
