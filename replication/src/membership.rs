@@ -99,6 +99,12 @@ fn malformed_change(why: impl Into<String>) -> Error {
 }
 
 impl MembershipChange {
+    /// Whether the data of a membership entry says that a forced member may lack committed entries.
+    #[doc(hidden)]
+    pub fn is_forced_removal(data: &[u8]) -> bool {
+        Self::decode(data).is_ok_and(|change| change.context == crate::witness::FORCED_REMOVAL)
+    }
+
     pub(crate) fn encode(&self) -> Bytes {
         let number = match self.kind {
             MembershipKind::AddVoter => 0,

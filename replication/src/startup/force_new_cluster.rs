@@ -16,12 +16,17 @@ use crate::error::Error;
 use crate::membership::{MembershipChange, MembershipKind};
 use crate::node::InitialState;
 use crate::node::ready::{HardState, Persist};
-use crate::witness::{FORCED_REMOVAL, is_witness};
+use crate::witness::{FORCED_REMOVAL, is_witness, witness_id};
+
+/// The numbers of witnesses begin at 1.
+pub(super) const UNUSED_WITNESS: u64 = witness_id(0);
 
 /// Appends committed changes that make `id` the only member. Returns what to persist, or `None` if it already is.
+/// Without a witness, `placeholder` gets the [`FORCED_REMOVAL`].
 pub(crate) fn remove_other_members(
     id: u64,
     promotion: &Bytes,
+    placeholder: Option<u64>,
     log: &mut InitialState,
 ) -> Result<Option<Persist>, Error> {
     // The state machine may reject any unapplied change, so remove every member that could be present.
@@ -55,6 +60,9 @@ pub(crate) fn remove_other_members(
     if others.is_empty() {
         return Ok(None);
     }
+    if !others.iter().copied().any(is_witness) {
+        others.extend(placeholder);
+    }
     let change = |kind, member_id, context| MembershipChange { id: 0, kind, member_id, context };
     let votes = log.membership.voters.contains(&id);
     let promoted = (!votes).then(|| change(MembershipKind::AddVoter, id, promotion.clone()));
@@ -78,7 +86,6 @@ pub(crate) fn remove_other_members(
     Ok(Some(Persist { entries, hard_state: Some(log.hard_state), can_wait: false }))
 }
 
-/// Decodes the membership change in an entry of either format, if it holds one.
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -88,8 +95,8 @@ mod tests {
     fn forcing_again_before_a_checkpoint_removes_the_witness_once() {
         let membership = Membership { voters: vec![1, 2, 0xffff_ffff_ffff_0001], learners: Vec::new() };
         let mut log = InitialState { membership, ..InitialState::default() };
-        for _ in 0..2 {
-            remove_other_members(1, &Bytes::new(), &mut log).unwrap();
+        for placeholder in [Some(UNUSED_WITNESS), None] {
+            remove_other_members(1, &Bytes::new(), placeholder, &mut log).unwrap();
         }
         let changes = log.entries.iter().filter_map(|entry| decode_change_in(entry).unwrap());
         assert_eq!(changes.filter(|change| change.context == FORCED_REMOVAL).count(), 1);
@@ -109,7 +116,7 @@ mod tests {
             membership: Membership { voters: vec![1, 2], learners: Vec::new() },
             ..InitialState::default()
         };
-        let written = remove_other_members(1, &Bytes::new(), &mut log).unwrap().unwrap();
+        let written = remove_other_members(1, &Bytes::new(), None, &mut log).unwrap().unwrap();
         let empty = entry(2, 3, EntryKind::Proposal, Bytes::new());
         assert_eq!(
             log.entries,

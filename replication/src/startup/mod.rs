@@ -37,6 +37,8 @@ pub struct Log {
     unread: Option<wal::Summary>,
     hard_state: HardState,
     replayed: u64,
+    #[cfg(feature = "raft")]
+    is_forced_learner: bool,
 }
 
 /// A log of which only the headers have been read, unless it was just created or verified.
@@ -87,6 +89,8 @@ impl LogOpener {
             unread: None,
             hard_state: HardState::default(),
             replayed: 0,
+            #[cfg(feature = "raft")]
+            is_forced_learner: false,
         };
         log.bootstrap(&config.bootstrap)?;
         Ok(LogOpener { config, io, identity, applied, open: Some(log), unopened_bytes: 0 })
@@ -187,6 +191,14 @@ impl Log {
         self.wal.compress(filter);
     }
 
+    /// Makes [`Config::force_new_cluster`] record that committed entries may be lost, as it does with a witness.
+    #[cfg(feature = "raft")]
+    #[doc(hidden)]
+    pub fn mark_forced_learner(&mut self) {
+        fault!(OperatorFault::ReusesRevisions, return);
+        self.is_forced_learner = true;
+    }
+
     fn from_recovered(
         config: &Config,
         io: &Arc<dyn wal::Io>,
@@ -217,6 +229,8 @@ impl Log {
             unread,
             hard_state: hard_state.unwrap_or_default(),
             replayed: 0,
+            #[cfg(feature = "raft")]
+            is_forced_learner: false,
         };
         // The process crashed right after it created the log.
         if log.last_index() == log.before.index && hard_state.is_none() && applied == log.before {
@@ -310,7 +324,7 @@ impl Log {
         config: &Config,
         state: &S,
     ) -> Result<(InitialState, Storage, Markers), Error> {
-        let Log { wal, mut markers, identity, before, entries, hard_state, .. } = self;
+        let Log { wal, mut markers, identity, before, entries, hard_state, is_forced_learner, .. } = self;
         let membership = Membership::decode(&state.stored_conf_state())?;
         let mut restored =
             InitialState { before, entries, hard_state, applied: state.last_applied(), membership };
@@ -318,9 +332,13 @@ impl Log {
         markers.end_installing()?;
         let mut storage = Storage::new(wal, config.append_bytes());
         if let Some(promotion) = &config.force_new_cluster {
-            if let Some(changes) =
-                force_new_cluster::remove_other_members(identity.member_id, promotion, &mut restored)?
-            {
+            let placeholder = is_forced_learner.then_some(force_new_cluster::UNUSED_WITNESS);
+            if let Some(changes) = force_new_cluster::remove_other_members(
+                identity.member_id,
+                promotion,
+                placeholder,
+                &mut restored,
+            )? {
                 storage.write_atomically(changes)?;
             }
             markers.clear(|marker| marker == MarkerFile::Recovering)?;

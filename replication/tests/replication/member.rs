@@ -60,6 +60,15 @@ impl Member {
         disk_catch_up: Option<DiskCatchUp>,
     ) -> Result<Member, Error> {
         let log = LogOpener::begin(config, io, state.at)?.replay(&mut state)?;
+        Member::with_log(config, log, state, disk_catch_up)
+    }
+
+    pub(crate) fn with_log(
+        config: &Config,
+        log: replication::Log,
+        state: Recorder,
+        disk_catch_up: Option<DiskCatchUp>,
+    ) -> Result<Member, Error> {
         let ((messages, sent), (snapshots, sent_snapshots)) = (channel(), channel());
         let (requests, sent_requests) = channel();
         let transport = ChannelTransport { messages, snapshots, requests, disk_catch_up };

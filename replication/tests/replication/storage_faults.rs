@@ -5,7 +5,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use fake_disk::{Disk, Fault};
-use replication::{Bootstrap, Config, Entry, EntryKind, InitialMember, Message, SpaceEffect};
+use mutants::OperatorFault;
+use replication::witness::FORCED_REMOVAL;
+use replication::{
+    Bootstrap, Config, Entry, EntryKind, Error, InitialMember, LogOpener, MembershipKind, Message,
+    SpaceEffect,
+};
 
 use crate::member::Member;
 use crate::peers::{append, entry};
@@ -116,4 +121,58 @@ fn a_power_cut_during_a_forced_start_keeps_the_entries_after_the_own_removal() {
             break;
         }
     }
+}
+
+/// Cuts the power at each operation of a learner's forced start, and forces it again. Returns how often each run has
+/// recorded the loss.
+fn force_a_learner_with_power_cuts() -> Vec<usize> {
+    let mut config = fake_disk_config(1);
+    config.identity.member_id = 1;
+    config.bootstrap =
+        Bootstrap::New((2..=4).map(|id| InitialMember { id, context: Bytes::new() }).collect());
+    let before = Disk::default();
+    // etcd's `ConfChange` with the ID 9, which adds member 1 as a learner.
+    let data = Bytes::from_static(&[8, 9, 16, 3, 24, 1]);
+    let entries = vec![Entry { index: 4, term: 2, kind: EntryKind::Membership, data }];
+    Member::open(&config, Arc::new(before.clone()), Recorder::default())
+        .step_with([Message { entries, ..append(4) }]);
+
+    config.force_new_cluster = Some(Bytes::new());
+    let force = |disk: &Disk| -> Result<usize, Error> {
+        let (mut state, journal) = Recorder::new();
+        let mut log = LogOpener::begin(&config, Arc::new(disk.clone()), state.at)?.replay(&mut state)?;
+        let mut committed = log.membership_changes(0)?.into_iter().filter(|logged| logged.is_committed);
+        if !committed
+            .any(|logged| (logged.change.kind, logged.change.member_id) == (MembershipKind::AddVoter, 1))
+        {
+            log.mark_forced_learner();
+        }
+        Member::with_log(&config, log, state, None)?;
+        Ok(journal
+            .lock()
+            .unwrap()
+            .changes
+            .iter()
+            .filter(|(_, change)| change.context == FORCED_REMOVAL)
+            .count())
+    };
+    let mut counts = Vec::new();
+    loop {
+        let (disk, operation) = (Disk::new(before.durable_image()), counts.len() as u64);
+        disk.stop_at(operation, Fault::Eio);
+        let _ = force(&disk);
+        counts.push(force(&disk.power_cut(operation)).unwrap());
+        if disk.failed().is_none() {
+            return counts;
+        }
+    }
+}
+
+#[test]
+fn a_forced_learner_records_the_loss_once_after_any_power_cut() {
+    let counts = force_a_learner_with_power_cuts();
+    assert!(counts.len() > 2 && counts.iter().all(|count| *count == 1), "{counts:?}");
+    OperatorFault::ReusesRevisions.plant();
+    assert!(force_a_learner_with_power_cuts().contains(&0), "the planted fault is not found");
+    OperatorFault::clear();
 }

@@ -13,7 +13,7 @@ use state::maintenance::{self, CheckpointPolicy, LONG_VIEW_THRESHOLD, ScrubParts
 use tracing::info;
 
 use super::auto_join::{Admission, AutoJoin};
-use super::force::ForceRequests;
+use super::force_requests::ForceRequests;
 use super::hosting::Hosting;
 use super::peer_links::PeerLinks;
 use super::periodic_thread::PeriodicThread;
@@ -93,7 +93,7 @@ pub(super) fn assemble(
     metrics: Arc<Metrics>,
     hosting: &Hosting,
 ) -> Result<(Assembled, PreparedLoops)> {
-    let Opened { data_dir, io, replication, store, opener, first } = opened;
+    let Opened { data_dir, io, replication, store, opener, first, forced } = opened;
     let data_dir = Arc::new(data_dir);
     hosting.register(|resources| resources.data_dir = Some(Arc::clone(&data_dir)));
     let periodic_thread = PeriodicThread::start(Arc::clone(&data_dir), hosting.fail_stop())?;
@@ -144,6 +144,10 @@ pub(super) fn assemble(
         };
         let opener = prepare_replay(opener, &data_dir, &config.storage.compression, reject_duplicate)?;
         let mut log = replay(opener, &mut machine).map_err(|error| add_paths(error, &data_dir))?;
+        let changes = log
+            .membership_changes(machine.last_applied().index)
+            .map_err(|error| add_paths(error, &data_dir))?;
+        links.expect(&changes);
         links.follow(&handles.members);
         links.check()?;
         reject_duplicate()?;
@@ -163,11 +167,12 @@ pub(super) fn assemble(
             Arc::clone(&handles.metrics),
             Arc::clone(&handles.fail_stop),
         );
-        let forced_witness = match replication.force_new_cluster {
-            Some(_) => force::last_witness(&handles.members, &log, machine.last_applied().index)
-                .map_err(|error| add_paths(error, &data_dir))?,
-            None => None,
-        };
+        if forced == Some(force::Forced::Learner) {
+            log.mark_forced_learner();
+        }
+        let witness = handles.members.witness().as_deref().cloned();
+        let forced_witness = forced
+            .and_then(|_| force::last_witness(witness, changes.into_iter().map(|logged| logged.change)));
         let retired =
             forced_witness.map(|witness| force::retire_record(config, identity.cluster_id, &witness));
         let guarded = Box::new(links.guard(transport.clone(), Arc::clone(&handles.witness)));
@@ -198,7 +203,7 @@ pub(super) fn assemble(
     links.removal.attach(&member);
     hosting.register(|resources| resources.member = Some(Arc::clone(&member)));
     let watchdog = start_watchdog(config, &member, log_watch, database_writes)?;
-    let force_requests = ForceRequests::new(config, &data_dir, hosting)?;
+    let force_requests = ForceRequests::new(config, &data_dir, links.peers.client().clone(), hosting)?;
     periodic_thread.attach(&member, super::statistics::start(config, &member, &data_dir)?, force_requests);
     let attributes =
         Attributes { name: config.name.clone(), client_urls: config.clients.advertise_urls.clone() };

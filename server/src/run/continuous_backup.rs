@@ -1,13 +1,15 @@
-//! Starts the continuous backup.
+//! Starts the continuous backup, and finds out how far it reaches.
 
 use std::path::PathBuf;
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
-use backup::{Backup, ChangeBuffer, Key, Prepared, Role};
+use backup::{Backup, ChangeBuffer, HistoryRange, Key, Prepared, Role};
 use state::data_dir::DataDir;
 
 use crate::Member;
-use crate::config::Config;
+use crate::config::{self, Config};
 
 /// A replaced leader steps down within this many election timeouts, with a margin.
 const STALE_LEADER_ELECTIONS: u32 = 5;
@@ -27,9 +29,8 @@ impl BackupSetup {
     /// Validates the key and the credentials before the data directory is touched.
     pub(super) fn prepare(config: &Config) -> Result<BackupSetup> {
         let Some(backup) = &config.backup else { return Ok(BackupSetup::default()) };
-        let key = backup.key_file.as_deref().map(Key::read).transpose().context("--backup-key-file")?;
-        let prepared = Prepared::new(backup.options.clone(), key).context("--backup-url")?;
-        let prepared = prepared.with_secret_prefixes(config.storage.compression.uncompressed_prefixes());
+        let prepared =
+            prepare(backup)?.with_secret_prefixes(config.storage.compression.uncompressed_prefixes());
         Ok(BackupSetup { prepared: Some((prepared, backup.buffer_bytes)), ..BackupSetup::default() })
     }
 
@@ -66,5 +67,44 @@ impl BackupSetup {
         let backup = prepared.start(backed_up, tap).context("cannot start the backup thread")?;
         member.metrics.attach_backup(&backup);
         Ok(Some(backup))
+    }
+}
+
+fn prepare(backup: &config::Backup) -> Result<Prepared> {
+    let key = backup.key_file.as_deref().map(Key::read).transpose().context("--backup-key-file")?;
+    Prepared::new(backup.options.clone(), key).context("--backup-url")
+}
+
+/// Reads the end of the backup on another thread. A member without a leader does not follow its backup.
+pub(super) struct BackupLookup {
+    result: mpsc::Receiver<Result<HistoryRange>>,
+    deadline: Instant,
+}
+
+impl BackupLookup {
+    pub(super) fn start(backup: Option<config::Backup>, cluster_id: u64, timeout: Duration) -> BackupLookup {
+        let (sender, result) = mpsc::channel();
+        let read = move || -> Result<HistoryRange> {
+            let prepared = prepare(&backup.context("this member has no --backup-url")?)?;
+            prepared.newest_range(cluster_id)?.context("it has no readable history of this cluster")
+        };
+        // The receiver may have stopped waiting.
+        threads::jobs().run(move || _ = sender.send(read()));
+        BackupLookup { result, deadline: Instant::now() + timeout }
+    }
+
+    /// Waits for the result. Returns sentences that say whether the backup has writes after `revision`.
+    pub(super) fn compare_with(self, revision: i64) -> String {
+        let result = self.result.recv_timeout(self.deadline.saturating_duration_since(Instant::now()));
+        match result.ok().context("its store has not responded in time").and_then(|range| range) {
+            Ok(HistoryRange { history, to, .. }) if to.revision > revision => format!(
+                "The backup has later writes, up to revision {} at {}. To get them, use `gravenutl restore --history {history}`.",
+                to.revision, to.time
+            ),
+            Ok(range) => format!("The backup ends at revision {}, without later writes.", range.to.revision),
+            Err(why) => format!(
+                "No backup was checked ({why:#}). `gravenutl restore --list` shows how far one reaches."
+            ),
+        }
     }
 }

@@ -1,35 +1,35 @@
-//! Makes a member with a witness continue without its peer, for `gravenutl witness force` and `--force-new-cluster`.
+//! Makes a learner, or a member with a witness, continue without its peers: `gravenutl force` and `--force-new-cluster`.
 //!
 //! 1. The running member accepts the command's request, writes a marker ([`files::force`]), and re-executes itself.
-//! 2. A start with that marker, or with the flag, retires the record, so that the peer can no longer serve alone.
-//! 3. One write to the log removes the peer and the witness. Applying it raises the revision and compacts the history.
+//! 2. A start with that marker, or with the flag, asks the peers. Then a learner raises its format, and a member with a
+//!    witness retires the record, so that the peer can no longer serve alone.
+//! 3. One write to the log removes the peers and the witness. Applying it raises the revision and compacts the history.
 //! 4. The member removes the marker and responds, before it serves anybody.
 //!
-//! After a crash the next start repeats the steps from 2 on. Once the write is durable, it finds no witness to remove.
+//! After a crash the next start repeats the steps from 2 on. Once the write is durable, it finds a voter without a witness.
+//!
+//! A learner removes a witness that never existed. So it needs the format of a witness, until a checkpoint has that
+//! entry: each release that opens this format raises the revision too. Later members begin with a snapshot.
 
-use std::fs::{self, File, TryLockError};
-use std::io;
-use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::path::PathBuf;
+use std::time::Duration;
+use std::{fs, io};
 
-use admin_api::gravenpb::WitnessView;
 use anyhow::{Context as _, Result};
-use replication::{Log, MembershipChange, MembershipKind};
-use state::cluster::{Members, Witness};
+use replication::{LogOpener, MembershipChange, MembershipKind};
+use state::cluster::{Membership, Witness};
 use state::data_dir::DataDir;
+use state::storage::StorageError;
 use tracing::{error, warn};
 
-use super::diagnostic_record::RecordedRun;
-use super::hosting::Hosting;
-use super::repair;
-use crate::Member;
+use super::force_check::{check_peers, members_after};
 use crate::config::Config;
 use crate::logging::error_chain;
 
-/// Unless the witness has refused its vote, a member is forced only after this many election timeouts without a leader.
-const LEADERLESS_ELECTIONS: u32 = 5;
+/// Forcing takes this much longer if a lost peer drops packets.
+pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 const RETIRE_TIMEOUT: Duration = Duration::from_secs(15);
-const MODE: u32 = 0o600;
+pub(super) const MODE: u32 = 0o600;
 
 /// Whether this start makes the member a cluster of its own.
 pub(super) fn is_forced(config: &Config) -> bool {
@@ -37,123 +37,81 @@ pub(super) fn is_forced(config: &Config) -> bool {
 }
 
 /// The paths of the files, valid while the directory is locked.
-struct ForceFiles {
-    request: PathBuf,
-    marker: PathBuf,
+pub(super) struct ForceFiles {
+    pub(super) request: PathBuf,
+    pub(super) dry_run: PathBuf,
+    pub(super) marker: PathBuf,
     response: PathBuf,
 }
 
 impl ForceFiles {
-    fn of(config: &Config, data_dir: &DataDir) -> Result<ForceFiles> {
+    pub(super) fn of(config: &Config, data_dir: &DataDir) -> Result<ForceFiles> {
         let path = &config.storage.data_dir;
         Ok(ForceFiles {
             request: data_dir.locked(&files::force::request(path))?,
+            dry_run: data_dir.locked(&files::force::dry_run(path))?,
             marker: data_dir.locked(&files::force::marker(path))?,
             response: data_dir.locked(&files::force::response(path))?,
         })
     }
 
-    fn remove_marker(&self) -> io::Result<()> {
+    pub(super) fn remove_marker(&self) -> io::Result<()> {
         fs::remove_file(&self.marker).and_then(|()| files::sync_parent(&self.marker))
     }
 
-    fn respond(&self, text: &str) {
-        if let Err(error) = files::write_atomic(&self.response, MODE, text.as_bytes()) {
-            warn!(%error, "cannot respond to gravenutl witness force");
-        }
-    }
-}
-
-/// Serves the requests of the command in a running member.
-pub(super) struct ForceRequests {
-    files: ForceFiles,
-    is_embedded: bool,
-    election: Duration,
-    leaderless_since: Option<Instant>,
-}
-
-impl ForceRequests {
-    pub(super) fn new(config: &Config, data_dir: &DataDir, hosting: &Hosting) -> Result<ForceRequests> {
-        let (files, election) = (ForceFiles::of(config, data_dir)?, config.cluster.election);
-        Ok(ForceRequests { files, is_embedded: hosting.is_embedded(), election, leaderless_since: None })
-    }
-
-    /// Call it regularly while the member has a witness. It does not return if it accepts a request.
-    pub(super) fn poll(&mut self, member: &Member, view: &WitnessView, now: Instant) {
-        self.leaderless_since = (view.leader == 0).then(|| self.leaderless_since.unwrap_or(now));
-        if !is_locked(&self.files.request) {
-            return;
-        }
-        let refusal = self.refusal(member, view);
-        let may_be_elected = view.waits_for == 0
-            && self.leaderless_since.is_some_and(|since| now - since < LEADERLESS_ELECTIONS * self.election);
-        // The removal fails if the command has withdrawn its request.
-        if (refusal.is_none() && may_be_elected) || fs::remove_file(&self.files.request).is_err() {
-            return;
-        }
-        let reason = refusal.map_or_else(|| error_chain(self.restart(view).as_ref()), str::to_owned);
+    pub(super) fn refuse(&self, reason: &str) {
         warn!(reason, "the member was not forced");
-        self.files.respond(&format!("refused\n{reason}"));
+        self.respond(&format!("refused\n{reason}"));
     }
 
-    fn refusal(&self, member: &Member, view: &WitnessView) -> Option<&'static str> {
-        if view.leader != 0 {
-            Some(
-                "the member has a leader, so it needs no forcing. To replace a lost member, use `gravenctl member remove`",
-            )
-        } else if member.members.get().others(member.member_id).any(|peer| member.is_connected_to(peer.id)) {
-            Some(
-                "the member is connected to its peer, which may have later writes. Repair the peer, or stop it first",
-            )
-        } else if self.is_embedded {
-            Some("the member runs inside another program. Start it once with the setting force-new-cluster")
-        } else {
-            None
-        }
-    }
-
-    /// Returns only after a failure.
-    fn restart(&self, view: &WitnessView) -> anyhow::Error {
-        let data = diagnosis::data_of_member(view);
-        let text = format!("It has {data}. Later writes of the other member are lost.\n");
-        let failure = match files::write_atomic(&self.files.marker, MODE, text.as_bytes()) {
-            Ok(()) => {
-                warn!("the member restarts to force a cluster of its own, with {data}");
-                RecordedRun::of_process().end(None);
-                anyhow::Error::from(repair::exec())
-                    .context("cannot restart the member; use --force-new-cluster")
-            }
-            Err(error) => anyhow::Error::from(error).context("cannot write member/force"),
-        };
-        // The peer may return, and a much later start must not split the cluster.
-        match self.files.remove_marker() {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                failure.context(format!("delete member/force, or the next start forces the member ({error})"))
-            }
-            _ => failure,
+    pub(super) fn respond(&self, text: &str) {
+        if let Err(error) = files::write_atomic(&self.response, MODE, text.as_bytes()) {
+            warn!(%error, "cannot respond to gravenutl force");
         }
     }
 }
 
-/// The request of a command that has ended is not locked, and does not count.
-fn is_locked(request: &Path) -> bool {
-    request.is_file()
-        && File::open(request)
-            .is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
+/// What a forced member was before.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Forced {
+    Voter,
+    Learner,
+}
+
+/// Step 2, before anything else is changed. If the cluster runs, a start with the flag fails. One with the marker
+/// removes it and returns `None`. As in etcd, the flag forces a voter without asking.
+pub(super) fn begin(
+    config: &Config,
+    data_dir: &DataDir,
+    (store, opener): (&engine::Store, &LogOpener),
+    client: &peers::Client,
+) -> Result<Option<Forced>> {
+    let changes = opener.read_membership_changes().map_err(|error| StorageError::of_log(error, data_dir))?;
+    let membership = members_after(Membership::load(store.contents())?, changes);
+    let is_learner = membership.member(opener.identity().member_id).is_some_and(|own| own.is_learner);
+    if (is_learner || !config.cluster.force_new)
+        && let Err(reason) = check_peers(client, opener.identity(), &membership, PEER_TIMEOUT)
+    {
+        if config.cluster.force_new {
+            return Err(reason).context("cannot use --force-new-cluster on this learner");
+        }
+        let force = ForceFiles::of(config, data_dir)?;
+        force.remove_marker().context("cannot remove member/force")?;
+        force.refuse(&reason.to_string());
+        return Ok(None);
+    }
+    if is_learner {
+        data_dir.set_witness_format(true)?;
+    }
+    Ok(Some(if is_learner { Forced::Learner } else { Forced::Voter }))
 }
 
 /// The last witness that the state or the rest of the log has. The replay at a start applies no membership change.
-pub(super) fn last_witness(
-    members: &Members,
-    log: &Log,
-    applied: u64,
-) -> Result<Option<Witness>, replication::Error> {
-    let changes = log.membership_changes(applied)?.into_iter().map(|logged| logged.change);
-    Ok(last_after(members.witness().as_deref().cloned(), changes))
-}
-
 /// An addition beside a witness that has not been removed is invalid, and does not count.
-fn last_after(mut last: Option<Witness>, changes: impl Iterator<Item = MembershipChange>) -> Option<Witness> {
+pub(super) fn last_witness(
+    mut last: Option<Witness>,
+    changes: impl Iterator<Item = MembershipChange>,
+) -> Option<Witness> {
     let mut is_current = last.is_some();
     for change in changes {
         let is_last = last.as_ref().is_some_and(|witness| witness.id == change.member_id);
@@ -193,7 +151,7 @@ fn try_retire(config: &Config, cluster_id: u64, witness: &Witness) -> Result<()>
     retired?.map(drop).map_err(failed)
 }
 
-/// Step 4. `retired` is the result of step 2, unless a checkpoint already has the removal.
+/// Step 4. `retired` is the result of step 2, if that has found a witness.
 pub(super) fn finish(config: &Config, data_dir: &DataDir, retired: Option<&str>) -> Result<()> {
     let force = ForceFiles::of(config, data_dir)?;
     let data = match fs::read(&force.marker) {
@@ -202,15 +160,13 @@ pub(super) fn finish(config: &Config, data_dir: &DataDir, retired: Option<&str>)
     };
     // With the marker, a later start would remove the members that are added from now on.
     force.remove_marker().context("cannot remove member/force")?;
-    let retired = retired.unwrap_or("The witness's record may not be retired. Keep the other member off.\n");
+    let retired = retired.unwrap_or("Keep the other members off: they could serve their own data.\n");
     force.respond(&format!("{}\n{}{retired}", files::force::FORCED, String::from_utf8_lossy(&data)));
     Ok(())
 }
 
 #[cfg(test)]
 mod tests {
-    use state::cluster::Membership;
-
     use super::*;
 
     #[test]
@@ -226,7 +182,11 @@ mod tests {
             (Some(&first), vec![second.removal(), second.addition()], Some(&first)),
             (Some(&first), vec![first.removal(), second.addition()], Some(&second)),
         ] {
-            assert_eq!(last_after(applied.cloned(), logged.iter().cloned()).as_ref(), expected, "{logged:?}");
+            assert_eq!(
+                last_witness(applied.cloned(), logged.iter().cloned()).as_ref(),
+                expected,
+                "{logged:?}"
+            );
         }
     }
 }

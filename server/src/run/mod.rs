@@ -8,6 +8,8 @@ mod diagnostic_record;
 mod duplicate;
 mod embedded;
 mod force;
+mod force_check;
+mod force_requests;
 mod hosting;
 mod listener_tls;
 mod memory_limit;

@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use peers::{Client, DialOptions, Peers};
-use replication::{Flush, Message, Snapshot, Transport};
+use replication::witness::is_witness;
+use replication::{Flush, LoggedChange, MembershipKind, Message, Snapshot, Transport};
 use state::cluster::Members;
 
 use super::bootstrap::{self, InitialPeers, Origin};
 use super::duplicate::{self, DuplicateError};
 use super::hosting::Hosting;
-use super::removal::Removal;
+use super::removal::{Data, Removal};
 use crate::config::Cluster;
 use crate::config::{Config, MemberSource};
 use crate::metrics::Metrics;
@@ -62,6 +63,8 @@ pub(super) struct PeerLinks {
     cluster: Cluster,
     hosting: Hosting,
     may_send: Arc<AtomicBool>,
+    /// Whether this run has known a witness or another learner, so that a peer with fewer writes may get forced.
+    has_forceable_peer: Arc<AtomicBool>,
 }
 
 impl PeerLinks {
@@ -87,13 +90,24 @@ impl PeerLinks {
         let peers = Peers::with_cores(client, options, crate::transport::meters(metrics), config.cores);
         peers.report_clock_drift(metrics.private.peer_clock_drift_seconds.clone());
         let removal = Removal::new(hosting);
-        let reported = removal.clone();
-        peers.on_removed(move || reported.announce());
+        let has_forceable_peer = Arc::new(AtomicBool::new(false));
+        let (reported, is_in_doubt) = (removal.clone(), Arc::clone(&has_forceable_peer));
+        peers.on_removed(move || {
+            reported.announce(if is_in_doubt.load(Ordering::Acquire) { Data::Keep } else { Data::Obsolete })
+        });
         let (id, fail_stop) = (first.identity.member_id, hosting.fail_stop());
         peers.on_duplicate(move |url| fail_stop(&DuplicateError::Running { id, url }));
         let may_send =
             Arc::new(AtomicBool::new(first.origin != Origin::Unconfirmed && !cluster.initial_corrupt_check));
-        PeerLinks { peers, removal, first, cluster: cluster.clone(), hosting: hosting.clone(), may_send }
+        PeerLinks {
+            peers,
+            removal,
+            first,
+            cluster: cluster.clone(),
+            hosting: hosting.clone(),
+            may_send,
+            has_forceable_peer,
+        }
     }
 
     /// Fails if the member must give up its start.
@@ -123,14 +137,27 @@ impl PeerLinks {
         membership.member(member.member_id).or_else(joined_as).is_some_and(|known| known.is_learner)
     }
 
+    /// A peer may report this member's removal before these changes of its log are applied.
+    pub(super) fn expect(&self, changes: &[LoggedChange]) {
+        let mut of_peers = changes
+            .iter()
+            .map(|logged| &logged.change)
+            .filter(|change| change.member_id != self.first.identity.member_id);
+        let found =
+            of_peers.any(|change| change.kind == MembershipKind::AddLearner || is_witness(change.member_id));
+        self.has_forceable_peer.fetch_or(found, Ordering::Release);
+    }
+
     /// Keeps the transport's list of members up to date.
     pub(super) fn follow(&self, members: &Members) {
         let (peers, removal, first) = (self.peers.clone(), self.removal.clone(), self.first.clone());
-        let own = first.identity.member_id;
+        let (own, has_forceable_peer) = (first.identity.member_id, Arc::clone(&self.has_forceable_peer));
         members.on_change_with_witness(move |membership, witness| {
             if membership.removed.contains(&own) {
-                return removal.announce();
+                return removal.announce(Data::Obsolete);
             }
+            let has_learner = membership.others(own).any(|peer| peer.is_learner);
+            has_forceable_peer.fetch_or(has_learner || witness.is_some(), Ordering::Release);
             // A joining member applies old membership entries until it reaches its own. Those addresses may be
             // obsolete, and so may a witness.
             let is_listed = membership.member(own).is_some();

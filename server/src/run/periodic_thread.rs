@@ -2,7 +2,7 @@
 //!
 //! - It stops a member whose directory was moved or deleted.
 //! - It advances the usage statistics.
-//! - With a witness, it logs its states and takes the requests to force.
+//! - It logs the states of a witness, and takes the requests to force.
 //! - It detects the pauses of an idle member.
 //! - It warns of threads that could not start.
 //! - It returns freed memory to the system.
@@ -20,7 +20,7 @@ use anyhow::{Context as _, Result};
 use state::data_dir::DataDir;
 use usage::StatisticsUpdater;
 
-use super::force::ForceRequests;
+use super::force_requests::ForceRequests;
 use super::required_threads::FailedStarts;
 use crate::Member;
 use crate::apply::FailStop;
@@ -97,7 +97,8 @@ impl Attached {
         self.member.space.follow(&self.member.reader, self.member.metrics.front());
         self.failed_starts.warn();
         self.trimmer.step(self.member.activity.is_idle());
-        self.observe_witness();
+        self.witness_log.observe(self.member.witness_view().as_ref(), Instant::now());
+        self.force.poll(&self.member, Instant::now());
         if !self.member.activity.is_idle() {
             return thread::park_timeout(INTERVAL);
         }
@@ -108,14 +109,6 @@ impl Attached {
             left -= INTERVAL;
         }
         self.sleep_while_idle(left, stopped);
-    }
-
-    fn observe_witness(&mut self) {
-        let (view, now) = (self.member.witness_view(), Instant::now());
-        self.witness_log.observe(view.as_ref(), now);
-        if let Some(view) = view {
-            self.force.poll(&self.member, &view, now);
-        }
     }
 
     fn sleep_while_idle(&self, time: Duration, stopped: &AtomicBool) {

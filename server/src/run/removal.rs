@@ -26,6 +26,13 @@ pub struct Removal {
     hosting: Hosting,
 }
 
+/// What the log says about the directory of a removed member.
+#[derive(Clone, Copy)]
+pub(super) enum Data {
+    Obsolete,
+    Keep,
+}
+
 type Observer = Box<dyn FnOnce() + Send>;
 
 #[derive(Default)]
@@ -72,10 +79,13 @@ impl Removal {
         }
     }
 
-    pub(super) fn announce(&self) {
+    pub(super) fn announce(&self, data: Data) {
         self.removed.get_or_init(|| {
             warn!(error = %Removed, "server error");
-            warn!("data-dir used by this member must be removed");
+            match data {
+Data::Obsolete => warn!("data-dir used by this member must be removed"),
+Data::Keep => warn!("keep the data directory: if a peer was forced, it may be the only copy of some writes"),
+}
             warn!(
                 note = "keep it also after gravenutl witness force",
                 "if the cluster was restarted with --force-new-cluster, keep a copy: it may have writes that the cluster lacks"
@@ -109,9 +119,9 @@ mod tests {
         let early = sender.clone();
         removal.on_removed(move || early.send("early").unwrap());
         assert!(calls.try_recv().is_err());
-        removal.announce();
+        removal.announce(Data::Obsolete);
         removal.on_removed(move || sender.send("late").unwrap());
-        removal.announce();
+        removal.announce(Data::Keep);
         assert_eq!(calls.try_iter().collect::<Vec<_>>(), ["early", "late"]);
     }
 }

@@ -12,6 +12,7 @@ use text::since_epoch;
 use tracing::{info, warn};
 
 use super::bootstrap::{self, InitialPeers, Origin};
+use super::force::Forced;
 use super::hosting::Hosting;
 use super::repair;
 use super::{force, has_log, start_log};
@@ -29,6 +30,7 @@ pub(super) struct Opened {
     pub(super) store: engine::Store,
     pub(super) opener: LogOpener,
     pub(super) first: InitialPeers,
+    pub(super) forced: Option<Forced>,
 }
 
 /// Locks the data directory, and bootstraps a member if it is new. `entered` is the result of `--auto-join`.
@@ -71,7 +73,11 @@ pub(super) fn open(
         opener = reject_foreign_database(&store, opener, &data_dir)?;
     }
     first.adopt(opener.identity());
-    if is_forced {
+    let forced = if is_forced { force::begin(config, &data_dir, (&store, &opener), client)? } else { None };
+    if forced.is_none() && marker.exists() {
+        return Err(replication::Error::MarkedDiverged { marker }.into());
+    }
+    if forced.is_some() {
         repair::keep_quarantines(&data_dir)?;
         first.confirm(&data_dir.locked(&data_dir.first_peers_file())?)?;
         replication.force_new_cluster = Some(state::cluster::promotion_context(member_id));
@@ -90,7 +96,7 @@ pub(super) fn open(
         "opened data directory"
     );
     start_log::local_member(config, opener.identity(), is_restart);
-    Ok(Opened { data_dir, io, replication, store, opener, first })
+    Ok(Opened { data_dir, io, replication, store, opener, first, forced })
 }
 
 /// A member without a log finds its cluster before it creates the directory, so that a failure leaves nothing behind.

@@ -31,6 +31,8 @@ pub struct Member {
     pub program: PathBuf,
     /// Additional environment variables of the next start.
     pub environment: Vec<(String, String)>,
+    /// Where the process runs, and so where its `unix://` URLs lead.
+    pub working_dir: PathBuf,
     number: usize,
     flags: Vec<String>,
     peer_url: String,
@@ -51,6 +53,7 @@ impl Member {
         let mut member = Self {
             program: program.to_owned(),
             environment: Vec::new(),
+            working_dir: ".".into(),
             number,
             flags: Vec::new(),
             peer_url: format!("{scheme}://{advertised}"),
@@ -148,7 +151,7 @@ impl Member {
         ensure!(!self.is_running(), "{} is still running", self.name());
         let log = File::options().create(true).read(true).append(true).open(self.log_path())?;
         let mut command = Command::for_test(&self.program);
-        command.args(&self.flags).envs(self.environment.clone());
+        command.args(&self.flags).envs(self.environment.clone()).current_dir(&self.working_dir);
         command
             .envs(self.shared.plan.file_variables.iter().map(|(name, file)| (name, self.dir().join(file))));
         self.shared.plan.timers.apply(&mut command, LONG_ELECTION);

@@ -7,7 +7,7 @@ mod abandoned_calls;
 mod auto_join;
 mod backups;
 mod bad_links;
-mod bootstrap;
+pub(crate) mod bootstrap;
 mod copies;
 mod corruption;
 mod forwarding;

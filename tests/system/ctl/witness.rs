@@ -12,17 +12,17 @@ use super::TIMEOUTS;
 use crate::docs::{families, witness_metrics};
 
 const KEY: &str = "/sites/shop-17";
-const BILLION: i64 = 1_000_000_000;
+pub(super) const BILLION: i64 = 1_000_000_000;
 
 /// Returns stdout and stderr, and whether it succeeded.
-async fn run(program: &str, words: &[&str]) -> Result<(String, String, bool)> {
+pub(super) async fn run(program: &str, words: &[&str]) -> Result<(String, String, bool)> {
     let mut command = Command::for_test(binary(program));
     command.env_reset().args(words);
     let output = tokio::task::spawn_blocking(move || command.output()).await??;
     Ok((String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?, output.status.success()))
 }
 
-async fn ctl(member: &Member, words: &[&str]) -> Result<(String, String, bool)> {
+pub(super) async fn ctl(member: &Member, words: &[&str]) -> Result<(String, String, bool)> {
     run("gravenctl", &[&["--endpoints", &member.endpoint()][..], &TIMEOUTS, words].concat()).await
 }
 
@@ -76,7 +76,7 @@ async fn lose_the_member_that_is_alone(pair: &mut Cluster) -> Result<(usize, i64
     Ok((1 - leader, kept, lost))
 }
 
-async fn expect_forced(member: &Member, revision: i64) -> Result<()> {
+pub(super) async fn expect_forced(member: &Member, revision: i64) -> Result<()> {
     let client = member.client();
     let value = eventually("the member serves", async || Ok(client.get("key").await?)).await?;
     assert_eq!(value.as_deref(), Some("kept"));
@@ -87,10 +87,11 @@ async fn expect_forced(member: &Member, revision: i64) -> Result<()> {
     Ok(())
 }
 
-async fn expect_old_peer_to_stop(peer: &mut Member) -> Result<()> {
+pub(super) async fn expect_old_peer_to_stop(peer: &mut Member) -> Result<()> {
     peer.start()?;
     peer.exited().await?;
     assert!(peer.log().contains("keep it also after gravenutl witness force"));
+    assert!(peer.log().contains("keep the data directory") && !peer.log().contains("must be removed"));
     assert!(peer.log().contains("permanently removed") && peer.data_dir().join("member/db").exists());
     Ok(())
 }
@@ -158,6 +159,7 @@ mod long {
         expect_everywhere(&pair[left], "refuses to lead", "witness-refused", "graven_witness_refused 1")
             .await?;
         assert!(pair[left].log().contains("It has the data up to revision"));
+        assert!(doctor(&pair[left]).await?.contains("restore a backup"));
         let output = force(&pair[left]).await?;
         assert!(output.contains("up to revision") && output.contains("record is retired"), "{output}");
         expect_forced(&pair[left], kept + BILLION).await?;

@@ -1,4 +1,4 @@
-//! Bugs that the histories of operators' mistakes (`server/src/simulation/mistakes`) must find.
+//! Bugs that the histories of operators' mistakes (`server/src/simulation/mistakes`) or the tests of forcing must find.
 
 /// A missing defense against a killed process, or against a directory that is not what it seems.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,4 +14,8 @@ pub enum OperatorFault {
     IgnoresOtherKeys,
     /// Starts on another member's directory.
     StartsAsDuplicate,
+    /// Forces a learner without asking its peers.
+    ForcesBesideLeader,
+    /// Forces a learner without raising the revision.
+    ReusesRevisions,
 }

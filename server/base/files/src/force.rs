@@ -1,13 +1,22 @@
-//! The files in `member/` through which `gravenutl witness force` talks to a running member, which may serve no client.
+//! The files in `member/` through which `gravenutl force` talks to a running member, which may serve no client.
 
 use std::path::{Path, PathBuf};
 
-/// The first line of a response after the member was forced. Any other one is a refusal.
+/// The first line of a response after the member was forced.
 pub const FORCED: &str = "forced";
+/// The first line after a dry run, if the member could be forced. Any line but these two is a refusal.
+#[doc(hidden)]
+pub const POSSIBLE: &str = "possible";
 
 /// The command creates it, and holds its lock while it waits. The member takes the request by removing the file.
 pub fn request(data_dir: &Path) -> PathBuf {
     crate::member(data_dir).join("force-request")
+}
+
+/// Like [`request`], but the member only responds. An older release ignores this file.
+#[doc(hidden)]
+pub fn dry_run(data_dir: &Path) -> PathBuf {
+    crate::member(data_dir).join("force-dry-run")
 }
 
 /// The member has accepted a request, and its next start forces it. The file says up to where it has the data.

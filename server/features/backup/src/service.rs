@@ -9,11 +9,13 @@ use std::time::Duration;
 use threads::Kind;
 use tracing::{info, warn};
 
+use crate::archive::Archive;
 use crate::backoff::RetryPolicy;
 use crate::buffer::ChangeBuffer;
 use crate::checkpointer::Checkpointer;
 use crate::clock;
 use crate::error::Error;
+use crate::history::HistoryRange;
 use crate::key::Key;
 use crate::remote::Remote;
 use crate::risk::Risk;
@@ -69,6 +71,15 @@ impl Prepared {
         self.for_log.secret_prefixes = prefixes.to_vec();
         self.for_checkpoints.secret_prefixes = prefixes.to_vec();
         self
+    }
+
+    /// Reads the restorable range that this cluster has written last.
+    #[doc(hidden)]
+    pub fn newest_range(self, cluster_id: u64) -> Result<Option<HistoryRange>, Error> {
+        let archive = Archive::read(self.for_log, clock::system(), None)?;
+        let is_own =
+            |range: &HistoryRange| !range.is_gap && archive.cluster_id(&range.history) == Some(cluster_id);
+        Ok(archive.ranges().into_iter().filter(is_own).max_by_key(|range| range.to.time))
     }
 
     /// Starts the threads. Call it after the member has replayed its log.

@@ -98,7 +98,8 @@ impl WitnessState {
                 "Start, reconnect or replace the other member. Until it has caught up, keep this one running."
             }
             Self::Refused => {
-                "Start or reconnect the other member. Only if it is lost for good, give up its later writes: run \
+                "Start or reconnect the other member. If it is lost for good, restore a backup that has its later writes; \
+                 `gravenutl force --dry-run --data-dir DIR` checks the backup. Otherwise give them up: run \
                  `gravenutl witness force --data-dir DIR` on this member's machine."
             }
             Self::Unreachable => {

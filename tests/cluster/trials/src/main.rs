@@ -73,6 +73,8 @@ enum Trial {
     Witness(witness::Options),
     /// A witness is refused beside an older release, which opens a directory again once the witness is removed
     WitnessUpgrade(witness::upgrade::Options),
+    /// Two members of an older release with a witness are upgraded one by one, also after one has gone alone
+    PairUpgrade(witness::upgrade::Options),
     /// One member with little memory and a small disk, under clients that reach all its limits
     Limits(limits::Options),
     /// A long mixed load with changes of leader, under which the heap in use must stay flat
@@ -99,6 +101,7 @@ impl Trial {
             Self::Expiry(options) => drills::expiry::run(options).await,
             Self::CatchUp(options) => drills::catch_up::run(options, rng).await,
             Self::Witness(options) => witness::run(options, rng).await,
+            Self::PairUpgrade(options) => witness::upgrade::run_with_record(options).await,
             Self::WitnessUpgrade(options) => witness::upgrade::run(options).await,
             Self::Limits(options) => limits::run(options, rng).await,
             Self::Soak(options) => soak::run(options, rng).await,

@@ -62,6 +62,12 @@ impl Bucket {
         variables.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
     }
 
+    pub(super) fn set_contents(&self, contents: String) {
+        let mut object = self.object.lock().unwrap();
+        object.contents = Some(contents);
+        object.version += 1;
+    }
+
     pub(super) fn contents(&self) -> Option<String> {
         self.object.lock().unwrap().contents.clone()
     }

@@ -3,6 +3,7 @@
 mod bucket;
 mod changes;
 mod procedures;
+mod releases;
 
 use std::path::Path;
 

@@ -35,7 +35,8 @@ pub(super) fn without_leader(cluster: &Cluster, down: &[&MemberReport], findings
                      reads fail";
         let remedy = format!(
             "Start or reconnect {}, or make the witness reachable. Only if neither is possible, run \
-             `gravenutl witness force --data-dir DIR` on the remaining member's machine.",
+             `gravenutl witness force --data-dir DIR` on the remaining member's machine. With --dry-run it shows \
+             whether the backup has later writes.",
             names(down)
         );
         findings.add(&[], Problem::new(Critical, "no-quorum", cause, remedy));

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use engine::Applied;
 use etcd::{Cluster, HardState, LogEntry, LogWriter, Position};
 use prost::Message as _;
-use replication::{EntryKind, Identity, MarkerFile};
+use replication::{EntryKind, Identity, MarkerFile, MembershipChange};
 use wal::{Entry, SegmentContent, Summary, WalkResult};
 
 use crate::members::{member_of, record_of};
@@ -71,6 +71,11 @@ impl Log {
         notable.retain(|entry| summary.term_at(entry.at.index) == Some(entry.at.term));
         let release = notable.iter().filter_map(|entry| Release::parse(&entry.cluster_version()?)).max();
         notable.retain(|entry| entry.is_membership);
+        if notable.iter().any(|entry| MembershipChange::is_forced_removal(&entry.data)) {
+            let reason = "the member was just forced, and etcd would use its revisions again: run the member until it is \
+                          ready, and stop it with SIGTERM";
+            return Err(Error::unusable(dir, reason));
+        }
         let identity = replication::decode_identity(&summary.metadata.0).map_err(Error::at(dir))?;
         Ok(Log { dir: dir.to_owned(), summary, identity, hard_state, changes: notable, release, bytes })
     }

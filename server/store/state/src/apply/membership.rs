@@ -12,7 +12,7 @@ use crate::cluster::{self, Effect, LearnerLimits, Members, Membership, Witness};
 use crate::events;
 use crate::kv::{Failure, Operation};
 
-/// More than a lost member can have written alone.
+/// More than the lost members can have written without this one.
 const FORCED_REVISIONS: i64 = 1_000_000_000;
 
 /// Changes the membership in the store, and publishes it at the end of a batch.
@@ -90,7 +90,7 @@ impl MembershipApplier {
         if let Err(error) = self.learner_limits.record(change) {
             tracing::warn!(%error, "failed to record --max-learners; do not change it before the next checkpoint");
         }
-        // Also if the change is invalid, because an entry that was not known to be committed has removed the witness.
+        // Also if the change is invalid, because a learner has no witness, or an uncommitted entry has removed it.
         if is_witness(change.member_id) && change.context == FORCED_REMOVAL {
             skip_lost_revisions(store)?;
         }
@@ -122,11 +122,16 @@ impl MembershipApplier {
 /// Clients may have seen later revisions on the lost member. Those are never used again, and their watches are canceled.
 /// Only the forced member applies this entry, before it has a watcher: a new member starts from a snapshot.
 fn skip_lost_revisions(store: &mut Store) -> Result<(), engine::Error> {
-    let revision = store.revision().saturating_add(FORCED_REVISIONS);
+    let last_revision = store.revision();
+    let revision = last_revision.saturating_add(FORCED_REVISIONS);
     store.bump_revision(revision)?;
     // This fails only if the history is compacted at the highest possible revision.
     let _ = store.compact(revision);
-    tracing::warn!(revision, "raised the revision and compacted the history of the forced member");
+    tracing::warn!(
+        last_revision,
+        revision,
+        "raised the revision and compacted the history of the forced member"
+    );
     Ok(())
 }
 

@@ -33,11 +33,11 @@
 //! | 1 | each log entry holds many requests, in Graven's own encoding |
 //! | 2 | log entries use etcd's encoding (see `replication`); entries of format 1 may precede them |
 //! | 3 | the log and the database may hold compressed data |
-//! | 4, 5 | like 2 and 3, while the member has a witness |
+//! | 4, 5 | like 2 and 3, while the member has a witness, and from the forcing of a learner to its next checkpoint |
 //!
 //! A member opens all formats. It raises the number before it writes to the log or the database, so that an older
-//! version rejects the directory: to 3 if it compresses, otherwise to 2. Only the removal of a witness
-//! lowers the number. An import, a takeover and a restore without `--compression` write nothing compressed, and create
+//! version rejects the directory: to 3 if it compresses, otherwise to 2. Only 4 and 5 are ever
+//! lowered. An import, a takeover and a restore without `--compression` write nothing compressed, and create
 //! format 2.
 
 use std::fmt;
@@ -251,7 +251,8 @@ impl DataDir {
     /// For a process with many stores: keeps fewer descriptors, and gives the log's files `file_mode`.
     pub(crate) fn for_library(mut self, file_mode: Option<u32>) -> Result<Self, DataDirError> {
         if self.has_witness_format()? {
-            let why = "its member has a witness; remove the witness first (gravenctl witness remove)";
+            let why = "its member has a witness; remove the witness first (gravenctl witness remove). If the \
+                       member was just forced, run it for a few seconds";
             return Err(failed("open", &self.path)(io::Error::new(io::ErrorKind::InvalidData, why)));
         }
         let log = Arc::get_mut(&mut self.wal).expect("the directory was just opened");

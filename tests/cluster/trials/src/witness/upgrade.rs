@@ -1,4 +1,4 @@
-//! A witness and a release that has none: the way up member by member, and the way back.
+//! A witness and an older release: the way up member by member, and the way back.
 
 use std::path::{Path, PathBuf};
 
@@ -11,7 +11,7 @@ use crate::program::{REPAIRED, close_checked};
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// The last Graven binary without witnesses
+    /// An older Graven binary: without witnesses for witness-upgrade, with them for pair-upgrade
     old: PathBuf,
     /// The binary under test, with gravenctl beside it
     new: PathBuf,
@@ -73,4 +73,71 @@ async fn expect_rejection(cluster: &mut Cluster, n: usize, old: &Path) -> anyhow
     ensure!(dir_contents(&member.data_dir()) == files, "the older release has changed the directory");
     member.program = new;
     Ok(())
+}
+
+/// How the older release leaves the pair.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Before {
+    Together,
+    /// Member 0 has written alone, and member 1 is down.
+    Alone,
+}
+
+pub(crate) async fn run_with_record(options: &Options) -> anyhow::Result<()> {
+    for before in [Before::Together, Before::Alone] {
+        for first in [0, 1] {
+            upgrade_pair(options, before, first).await?;
+            println!(
+                "{before:?}, m{first} first: every write is kept, and either member may fail at each stage"
+            );
+        }
+    }
+    Ok(())
+}
+
+async fn upgrade_pair(Options { old, new }: &Options, before: Before, first: usize) -> anyhow::Result<()> {
+    let mut pair = Plan::mix(&[old.as_path(), old.as_path()]).real_timers().start().await?;
+    let mut hub = Hub::prepare(&pair)?;
+    hub.start().await?;
+    // The older server has no gravenctl beside it.
+    pair.iter_mut().for_each(|member| member.program.clone_from(new));
+    hub.add_to(&pair).await?;
+    pair.iter_mut().for_each(|member| member.program.clone_from(old));
+    pair.move_leader(0).await?;
+    if before == Before::Alone {
+        pair[1].kill()?;
+    }
+    let mut writes = 0;
+    let mut write = async |pair: &Cluster| {
+        writes += 1;
+        pair.put(&format!("key {writes}"), "kept").await
+    };
+    write(&pair).await?;
+    for n in [first, 1 - first] {
+        if pair[n].is_running() {
+            pair[n].terminate().await?;
+        }
+        pair[n].program.clone_from(new);
+        pair[n].start()?;
+        pair[n].ready().await?;
+        write(&pair).await?;
+        pair.start().await?;
+        for victim in [0, 1] {
+            hub.wait_until_together(&pair).await?;
+            pair[victim].kill()?;
+            write(&pair).await?;
+            pair.start().await?;
+        }
+        hub.wait_until_together(&pair).await?;
+    }
+    pair.converged().await?;
+    for number in 1..=writes {
+        ensure!(
+            pair[0].client().get_local(&format!("key {number}")).await?.is_some(),
+            "write {number} is lost"
+        );
+    }
+    hub.stop_checked()?;
+    hub.close();
+    close_checked(pair)
 }

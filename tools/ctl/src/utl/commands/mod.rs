@@ -2,13 +2,13 @@
 
 mod check;
 mod defrag;
+mod force;
 mod hashkv;
 mod inspect;
 mod migrate;
 mod restore;
 mod verify;
 mod version;
-mod witness;
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -38,6 +38,7 @@ pub(super) static ROOT: Command = Command {
         &migrate::MIGRATE,
         &COMPLETION,
         &EXPORT,
+        &force::FORCE,
         &HELP,
         &IMPORT,
         &inspect::INSPECT,
@@ -45,7 +46,7 @@ pub(super) static ROOT: Command = Command {
         &SNAPSHOT,
         &verify::VERIFY,
         &version::VERSION,
-        &witness::WITNESS,
+        &force::WITNESS,
     ],
     action: Action::Overview,
     etcd_variant: Some(&ETCDUTL),

@@ -1,4 +1,4 @@
-//! The `witness force` command. The running member decides and acts; [`files::force`] has the files between the two.
+//! The command `force`, also named `witness force`. The running member decides and acts: see [`files::force`].
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read as _};
@@ -24,15 +24,21 @@ pub(super) static WITNESS: Command = Command {
     ..Command::EMPTY
 };
 
-static FORCE: Command = Command {
+pub(super) static FORCE: Command = Command {
     usage: "force --data-dir {directory}",
-    short: "Makes a running member without a leader continue without its lost peer",
-    long: "Makes a running member without a leader continue without its lost peer. The writes that only the peer has are lost.
+    short: "Makes a running learner, or a member with a witness, continue without its lost peers",
+    long: "Makes a running learner, or a member with a witness, continue without its lost peers.
 
-The member restarts as a cluster of one, without the witness. It raises the revision and compacts all history, so that
-watchers list again. It refuses while it has a leader or is connected to its peer.
+The writes that only the peers have are lost. With --dry-run, the command only says up to where the member has the data,
+and whether its backup has more.
+
+The member restarts as a cluster of one, without a witness. It raises the revision and compacts all history, so that
+watchers list again. It refuses while a peer has a leader, or a quorum of the voters responds.
 ",
-    flags: &[Flag::new("data-dir", Kind::Text(""), "Required. The data directory of the running member.")],
+    flags: &[
+        Flag::new("data-dir", Kind::Text(""), "Required. The data directory of the running member."),
+        Flag::new("dry-run", Kind::Bool(false), "Say what would be lost, and change nothing."),
+    ],
     arguments: Arguments::Rejected,
     action: Action::Run(run),
     ..Command::EMPTY
@@ -46,26 +52,27 @@ const MAX_RESPONSE_BYTES: u64 = 64 << 10;
 fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
     required(&invocation, &["data-dir"])?;
     let (data_dir, timeout) = (Path::new(invocation.flags.text("data-dir")), LockTimeout::of(&invocation));
-    check_member(data_dir).and_then(|()| send_request(data_dir, timeout)).map_err(Exit::error)?;
+    let request =
+        if invocation.flags.bool("dry-run") { force::dry_run(data_dir) } else { force::request(data_dir) };
+    check_member(data_dir).and_then(|()| send_request(data_dir, &request, timeout)).map_err(Exit::error)?;
     let response = take_response(data_dir).map_err(Exit::error)?;
     let mut lines = response.lines().map(printable);
-    let is_forced = lines.next().is_some_and(|first| first == force::FORCED);
+    let first = lines.next().unwrap_or_default();
     let text = lines.collect::<Vec<_>>().join("\n");
-    if !is_forced {
-        return Err(Exit::error(text));
-    }
-    let next = "Watchers must list again. Add a member, and then a witness.";
-    write_out(format!("The member is now a cluster of one.\n{text}\n{next}\n").as_bytes());
+    let next = "Watchers must list again. Keep the data of the lost members, and add new ones.";
+    let output = match &*first {
+        force::FORCED => format!("The member is now a cluster of one.\n{text}\n{next}\n"),
+        force::POSSIBLE => format!("The member can be forced. Nothing was changed.\n{text}\n"),
+        _ => return Err(Exit::error(text)),
+    };
+    write_out(output.as_bytes());
     Ok(())
 }
 
 fn check_member(data_dir: &Path) -> Result<(), String> {
     let (path, dir) = (files::marker(data_dir), data_dir.display());
     let marker = open_regular(&path).map_err(|error| path_error(&path, &error))?;
-    let format = files::read_format(&marker).map_err(|error| format!("the marker of {dir}: {error}"))?;
-    if format <= files::COMPRESSED_FORMAT {
-        return Err(format!("the member in {dir} has no witness. Without one, use --force-new-cluster"));
-    }
+    files::read_format(&marker).map_err(|error| format!("the marker of {dir}: {error}"))?;
     match LockTimeout::NONE.lock(data_dir, &marker, &path, SHARED) {
         Ok(()) => {
             Err(format!("no member runs in {dir}. Start it first: only it can check that it has no leader"))
@@ -75,17 +82,16 @@ fn check_member(data_dir: &Path) -> Result<(), String> {
 }
 
 /// Returns once the member has taken the request.
-fn send_request(data_dir: &Path, timeout: LockTimeout) -> Result<(), String> {
-    let path = force::request(data_dir);
-    let failed = |error: io::Error| path_error(&path, &error);
+fn send_request(data_dir: &Path, path: &Path, timeout: LockTimeout) -> Result<(), String> {
+    let failed = |error: io::Error| path_error(path, &error);
     remove(&force::response(data_dir))?;
-    remove(&path)?;
-    let request = File::create_new(&path).map_err(failed)?;
+    remove(path)?;
+    let request = File::create_new(path).map_err(failed)?;
     // The member may run as another user.
     request.set_permissions(Permissions::from_mode(0o644)).map_err(failed)?;
-    timeout.lock(data_dir, &request, &path, EXCLUSIVE)?;
+    timeout.lock(data_dir, &request, path, EXCLUSIVE)?;
     wait_until(timeout.duration(), || !path.exists());
-    if remove(&path)? {
+    if remove(path)? {
         return Err("the member has not taken the request, and nothing was changed. It may still be starting, or in an \
                     election: read its log, and try again"
             .to_owned());

@@ -1,0 +1,189 @@
+//! Forcing a learner.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::{Result, ensure};
+use cluster_tests::{Cluster, Member, Plan, Role, eventually};
+use test_support::server_binary;
+
+use super::witness::{BILLION, ctl, expect_forced, expect_old_peer_to_stop, run};
+
+async fn utl(member: &Member, words: &[&str]) -> Result<String> {
+    let data_dir = format!("--data-dir={}", member.data_dir().display());
+    let (stdout, stderr, is_ok) = run("gravenutl", &[words, &["--timeout=2m", &data_dir]].concat()).await?;
+    ensure!(is_ok, "{stderr}");
+    Ok(stdout)
+}
+
+/// Starts the voter, and adds a learner. Returns their revision.
+async fn add_learner(cluster: &mut Cluster) -> Result<i64> {
+    cluster.start().await?;
+    cluster.join(server_binary(), Role::Learner).await?;
+    cluster.put("key", "kept").await?;
+    cluster.converged().await
+}
+
+fn format_of(member: &Member) -> Result<String> {
+    Ok(fs::read_to_string(member.data_dir().join("member/GRAVEN"))?)
+}
+
+/// Each way to force the learner is refused until its voter is lost. Another such member then joins it.
+async fn force_after_a_voter_of(program: &Path) -> Result<()> {
+    let mut cluster = Plan::mix(&[program]).real_timers().prepare()?;
+    let kept = add_learner(&mut cluster).await?;
+    let (learner, is_refusal) = (&mut cluster[1], |text: &str| {
+        text.contains("has a leader") || text.contains("quorum of the voters")
+    });
+    let (format, marker) = (format_of(learner)?, learner.data_dir().join("member/force"));
+    assert!(is_refusal(&utl(learner, &["force"]).await.unwrap_err().to_string()));
+    learner.kill()?;
+    let logged = learner.log().len();
+    learner.set_flag("--force-new-cluster=true");
+    learner.start()?;
+    assert!(!learner.exited().await?.success() && is_refusal(&learner.log()[logged..]));
+    // The learner has crashed after it accepted a request, and the voter has returned.
+    learner.unset_flag("--force-new-cluster");
+    fs::write(&marker, "")?;
+    learner.start()?;
+    learner.ready().await?;
+    assert!(!marker.exists() && format_of(learner)? == format);
+    assert_eq!(cluster[0].client().members().await?.len(), 2);
+
+    cluster[0].pause()?;
+    let output = utl(&cluster[1], &["force"]).await?;
+    assert!(output.contains(&format!("up to revision {kept}")), "{output}");
+    expect_forced(&cluster[1], kept + BILLION).await?;
+    cluster[0].kill()?;
+    cluster.join(program, Role::Learner).await?;
+    cluster.put("other", "value").await?;
+    assert!(cluster.converged().await? > kept + BILLION);
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs etcd in GRAVEN_ETCD"]
+async fn beside_etcd_a_learner_is_forced_only_once_its_voter_is_lost() -> Result<()> {
+    force_after_a_voter_of(&crate::cluster::bootstrap::etcd()?).await
+}
+
+#[tokio::test]
+async fn a_crash_at_any_step_raises_the_revision_once() -> Result<()> {
+    let mut cluster = Plan::of(1).prepare()?;
+    let kept = add_learner(&mut cluster).await?;
+    cluster[1].terminate().await?;
+    let lost = cluster.put("key", "lost").await?;
+    cluster[0].kill()?;
+    let learner = &mut cluster[1];
+    let (dir, format) = (learner.data_dir().join("member"), format_of(learner)?);
+    let (database, raised) = (fs::read(dir.join("db"))?, format.replace('3', "5"));
+
+    // A directory in place of the marker ends the start after its write to the log.
+    fs::create_dir(dir.join("force"))?;
+    learner.start()?;
+    assert!(!learner.exited().await?.success());
+    assert!(format_of(learner)? == raised && raised != format);
+    fs::remove_dir(dir.join("force"))?;
+    fs::write(dir.join("db"), database)?;
+    let error = utl(learner, &["export", "--in-place"]).await.unwrap_err().to_string();
+    assert!(error.contains("just forced"), "{error}");
+
+    // The marker is left before a checkpoint and after one, and then the flag.
+    for flag in ["false", "false", "true"] {
+        fs::write(dir.join("force"), "")?;
+        learner.kill()?;
+        learner.set_flag(&format!("--force-new-cluster={flag}"));
+        learner.start()?;
+        expect_forced(learner, kept + BILLION).await?;
+        eventually("the format is lowered", async || {
+            ensure!(format_of(learner)? == format);
+            Ok(())
+        })
+        .await?;
+    }
+    let (_, stderr, is_ok) = ctl(learner, &["watch", "key", &format!("--rev={}", lost + 1)]).await?;
+    assert!(!is_ok && stderr.contains("compacted"), "{stderr}");
+    expect_old_peer_to_stop(&mut cluster[0]).await
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn leases_and_users_survive_two_disasters() -> Result<()> {
+        let mut cluster = Plan::of(1).flags(&["--bcrypt-cost=4"]).start().await?;
+        let granted = cluster[0].ctl(&["lease", "grant", "100000"]).await?;
+        let lease = granted.split(' ').nth(1).unwrap();
+        cluster[0].ctl(&["put", "leased", "", "--lease", lease]).await?;
+        cluster[0].ctl(&["user", "add", "app:secret"]).await?;
+        for n in [1, 2] {
+            cluster.join(server_binary(), Role::Learner).await?;
+            cluster.put("key", "kept").await?;
+            let kept = cluster.converged().await?;
+            cluster[n - 1].kill()?;
+            utl(&cluster[n], &["force"]).await?;
+            expect_forced(&cluster[n], kept + BILLION).await?;
+            assert!(cluster[n].ctl(&["lease", "timetolive", lease, "--keys"]).await?.contains("leased"));
+            assert_eq!(cluster[n].ctl(&["user", "list"]).await?, "app\n");
+            assert!(utl(&cluster[n], &["force"]).await.unwrap_err().to_string().contains("not a learner"));
+        }
+        Ok(())
+    }
+
+    #[tokio::test]
+    #[ignore = "long: run by .ci/run full"]
+    async fn a_dry_run_says_whether_the_backup_has_later_writes() -> Result<()> {
+        let backup = test_support::memory_dir();
+        let mut cluster =
+            Plan::of(1).flags(&[&format!("--backup-url={}", backup.path().display())]).prepare()?;
+        let kept = add_learner(&mut cluster).await?;
+        let expect = async |member: &Member, text: String| {
+            eventually(&text, async || {
+                let output = utl(member, &["force", "--dry-run"]).await?;
+                ensure!(output.contains(&text) && output.contains("Nothing was changed"), "{output}");
+                Ok(())
+            })
+            .await
+        };
+        let backed_up = async |revision: i64| {
+            eventually("the backup has the write", async || {
+                let dir = test_support::memory_dir();
+                let (url, to) =
+                    (backup.path().display().to_string(), dir.path().join("new").display().to_string());
+                let words = [
+                    "restore",
+                    "--backup-url",
+                    &url,
+                    "--data-dir",
+                    &to,
+                    "--to-revision",
+                    &revision.to_string(),
+                ];
+                ensure!(run("gravenutl", &words).await?.2);
+                Ok(())
+            })
+            .await
+        };
+        backed_up(kept).await?;
+        cluster[0].kill()?;
+        expect(&cluster[1], format!("ends at revision {kept}, without later writes")).await?;
+        cluster[1].terminate().await?;
+        cluster[0].start()?;
+        let lost = cluster.put("key", "lost").await?;
+        backed_up(lost).await?;
+        cluster[0].kill()?;
+        cluster[1].start()?;
+        expect(&cluster[1], format!("has later writes, up to revision {lost}")).await
+    }
+}
+
+mod timed {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "timed: run by .ci/run timed"]
+    async fn a_learner_is_forced_only_once_its_voter_is_lost() -> Result<()> {
+        force_after_a_voter_of(server_binary()).await
+    }
+}
