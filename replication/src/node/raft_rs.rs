@@ -299,6 +299,19 @@ impl Raft {
         self.raw.raft.election_elapsed = self.raw.raft.election_timeout() - 2;
     }
 
+    /// Keeps the next tick from ending a candidacy, or a leadership that no other member has confirmed. Assumes that a
+    /// leader checks `recent_active` after the configured timeout, and that a candidate waits for the random one.
+    pub(super) fn postpone_timeout(&mut self) {
+        let raft = &mut self.raw.raft;
+        let is_confirmed = raft.prs().iter().any(|(id, progress)| *id != raft.id && progress.recent_active);
+        let timeout = match raft.state {
+            StateRole::Leader if is_confirmed => return,
+            StateRole::Leader => raft.election_timeout(),
+            _ => raft.randomized_election_timeout(),
+        };
+        raft.election_elapsed = raft.election_elapsed.min(timeout - 2);
+    }
+
     /// Steps a `PreVote` or a `Vote` as if the leader were silent. Assumes that raft ignores these only while its timer
     /// is below the configured timeout, and that a new term resets the timer.
     pub(super) fn step_as_if_leader_silent(&mut self, request: RaftMessage) -> Result<(), RaftError> {

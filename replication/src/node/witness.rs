@@ -207,7 +207,7 @@ impl Node {
         let mode = Mode::Together;
         fault!(WitnessFault::AloneEndsWithTerm, let mode = witness.mode);
         (witness.mode, witness.acked, witness.vote) = (mode, 0, None);
-        witness.requests.on_leadership_change();
+        witness.requests.on_leadership_change(self.leadership);
         if self.leadership.is_leader {
             if witness.record.alone == self.id {
                 witness.alone_from = witness.alone_from.max(1);
@@ -227,12 +227,7 @@ impl Node {
             return;
         }
         self.witness.requests.tick(self.ticks);
-        // Some stores accept one write a second, and a new leader has just written its vote. It must not step down
-        // meanwhile. A response without a context confirms no read.
-        let is_going_alone = matches!(self.witness.requests.pending(), Some(Operation::GoAlone { .. }));
-        if is_going_alone && !self.raft.has_committed_in_term() && !self.witness.requests.has_failed() {
-            self.step_as_witness(self.witness_message(MessageKind::HeartbeatResponse));
-        }
+        self.wait_for_pending_write();
         let Some(matched) = self.peer_matched().filter(|_| self.is_leader()) else { return };
         let is_steady = self.witness.monitor.tick(self.ticks, matched, self.raft.durable_index());
         fault!(WitnessFault::ReturnWaitsForPeer, let is_steady = self.is_responding(self.witness.peer));

@@ -154,6 +154,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         let (restored, storage, markers) = log.restore(config, &state)?;
         markers.check_diverged(config)?;
         let mut node = Node::new(&node_config, restored)?;
+        node.set_ticks_per_second(config.ticks_in(Duration::from_secs(1)));
         if markers.has(MarkerFile::Recovering) {
             node.recover();
         } else if config.advance_election {

@@ -137,7 +137,8 @@ impl World {
                 self.step_raft(id, true);
             }
         }
-        self.after(if self.has_fault(id, Kind::FastTicks) { TICK / 4 } else { TICK }, Event::Tick(id));
+        let tick = self.settings.tick;
+        self.after(if self.has_fault(id, Kind::FastTicks) { tick / 4 } else { tick }, Event::Tick(id));
     }
 
     fn start(&mut self, id: u64) {

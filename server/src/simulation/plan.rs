@@ -147,6 +147,8 @@ pub(super) struct Settings {
     pub(super) learners: u64,
     /// The members can have a witness, and a seeded run adds one. `voters` does not count it.
     pub(super) has_witness: bool,
+    /// The heartbeat interval, a tenth of the election timeout. The checks of leases assume [`TICK`].
+    pub(super) tick: Millis,
     pub(super) segment_bytes: u64,
     pub(super) checkpoint_entries: u64,
     pub(super) catch_up_entries: u64,
@@ -204,6 +206,7 @@ pub(super) fn plan(case: Case) -> (Settings, Vec<Fault>) {
         voters: [3, 1, 3, 5, 3][(case.seed % 5) as usize],
         learners: one_of(&[0, 0, 1, 2]),
         has_witness,
+        tick: TICK,
         segment_bytes: one_of(&[32 << 10, 64 << 10]),
         checkpoint_entries: one_of(&[5, 30, 200]),
         catch_up_entries: one_of(&[0, 10, 50]),

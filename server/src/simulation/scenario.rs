@@ -71,7 +71,11 @@ pub(super) fn cluster(voters: u64) -> Scenario {
 
 /// Like [`cluster`], after `adjust` has changed the settings.
 pub(super) fn cluster_with(voters: u64, adjust: impl FnOnce(&mut Settings)) -> Scenario {
-    let seed = number("GRAVEN_SIM_FIRST", 0);
+    seeded_cluster(number("GRAVEN_SIM_FIRST", 0), voters, adjust)
+}
+
+/// Like [`cluster_with`], for a test that chooses its seeds.
+pub(super) fn seeded_cluster(seed: u64, voters: u64, adjust: impl FnOnce(&mut Settings)) -> Scenario {
     let mut settings = Settings {
         voters,
         checkpoint_entries: 30,

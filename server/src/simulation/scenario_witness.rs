@@ -6,8 +6,9 @@ use front::grpc::Status;
 use replication::witness::WitnessRecord;
 use tokio::sync::oneshot;
 
+use super::number;
 use super::plan::{Millis, Settings};
-use super::scenario::{Scenario, cluster_with};
+use super::scenario::{Scenario, seeded_cluster};
 use super::witness_store::WITNESS;
 
 pub(super) const URL: &str = "http://hub:2379/site";
@@ -19,7 +20,12 @@ pub(super) fn pair(leader: u64) -> Scenario {
 
 /// Like [`pair`], after `adjust` has changed the settings.
 pub(super) fn pair_with(leader: u64, adjust: impl FnOnce(&mut Settings)) -> Scenario {
-    let mut cluster = cluster_with(2, |settings| {
+    seeded_pair(number("GRAVEN_SIM_FIRST", 0), leader, adjust)
+}
+
+/// Like [`pair_with`], for a test that chooses its seeds.
+pub(super) fn seeded_pair(seed: u64, leader: u64, adjust: impl FnOnce(&mut Settings)) -> Scenario {
+    let mut cluster = seeded_cluster(seed, 2, |settings| {
         settings.has_witness = true;
         (settings.latency, settings.sync_time, settings.log_delay, settings.apply_delay) = (1, 4, 0, 0);
         adjust(settings);

@@ -24,14 +24,23 @@ pub(super) const WITNESS: u64 = u64::MAX;
 const ONE_WAY: Millis = 10;
 /// The store's own sync, before it responds to a write.
 const SYNC_TIME: Millis = 2;
-const TIMEOUT: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// A write that is rejected as too frequent is repeated, as by the client of a bucket.
+const THROTTLED: &str = "too many writes";
+const THROTTLE_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_THROTTLED_WRITES: usize = 5;
 
 /// The object after a read or a write. `None` if it is missing, or if the write's condition has failed.
 type Response = Result<Option<Stored>, Problem>;
 
 enum Operation {
     Read,
-    Write { bytes: Vec<u8>, version: Option<String> },
+    /// A probe writes the bytes that the object already has.
+    Write {
+        bytes: Vec<u8>,
+        version: Option<String>,
+        is_probe: bool,
+    },
     Delete,
 }
 
@@ -46,7 +55,7 @@ pub(super) struct StoreRequest {
 impl StoreRequest {
     /// What a leader or a candidate writes. `witness add` writes only the term 0.
     fn document(&self) -> Option<Document> {
-        let Operation::Write { bytes, .. } = &self.operation else { return None };
+        let Operation::Write { bytes, is_probe: false, .. } = &self.operation else { return None };
         let document = Document::decode(bytes).expect("a member writes a valid record");
         (!document.is_retired && document.record.term > 0).then_some(document)
     }
@@ -64,8 +73,22 @@ pub(super) enum Hold {
     Abandoned(fn(&WitnessRecord) -> bool),
 }
 
+/// How a store that is up differs from a fast and reliable one.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Behavior {
+    /// Added to [`ONE_WAY`].
+    pub(super) delay: Millis,
+    /// For this time after a write, it rejects further writes of that object.
+    pub(super) write_gap: Millis,
+    pub(super) lost_replies_percent: u32,
+    pub(super) rejects_writes: bool,
+}
+
 #[derive(Default)]
 pub(super) struct WitnessStore {
+    pub(super) behavior: Behavior,
+    /// By URL.
+    written_at: BTreeMap<String, Millis>,
     /// By URL. A scenario may change them.
     pub(super) objects: BTreeMap<String, Stored>,
     /// The last record that a leader or a candidate has written, by the witness's ID.
@@ -76,8 +99,9 @@ pub(super) struct WitnessStore {
     /// With their senders.
     pub(super) held: Vec<(u64, StoreRequest)>,
     pub(super) reads: u64,
-    /// Those that members have sent, whatever became of them.
+    /// Those that members have sent, whatever became of them. Probes are counted separately.
     pub(super) writes: u64,
+    pub(super) probes: u64,
     writes_in_flight: u64,
     last_version: u64,
 }
@@ -165,9 +189,18 @@ impl Store for Connection {
     }
 
     async fn write(&self, bytes: &[u8], expected: Option<&Stored>) -> Result<Option<String>, Problem> {
-        let version = expected.map(|stored| stored.version.clone());
-        let stored = self.call(Operation::Write { bytes: bytes.to_vec(), version }).await?;
-        Ok(stored.map(|stored| stored.version))
+        let is_probe = expected.is_some_and(|stored| stored.bytes == bytes);
+        for attempt in 0..MAX_THROTTLED_WRITES {
+            if attempt > 0 {
+                self.environment.sleep(THROTTLE_BACKOFF).await;
+            }
+            let version = expected.map(|stored| stored.version.clone());
+            match self.call(Operation::Write { bytes: bytes.to_vec(), version, is_probe }).await {
+                Err(Problem::Unreachable(why)) if why == THROTTLED => {}
+                response => return Ok(response?.map(|stored| stored.version)),
+            }
+        }
+        Err(Problem::Unreachable(THROTTLED.to_owned()))
     }
 
     async fn delete(&self) -> Result<(), Problem> {
@@ -192,7 +225,7 @@ impl World {
     /// The delay of a request or a response of this member. `None` if it is lost.
     fn witness_delay(&mut self, member: u64) -> Option<Millis> {
         if !self.has_fault(member, Kind::BadNetwork) && !self.has_fault(WITNESS, Kind::BadNetwork) {
-            return Some(ONE_WAY);
+            return Some(ONE_WAY + self.witness.behavior.delay);
         }
         let longest =
             [Some(30), Some(30), Some(ELECTION), Some(4 * ELECTION), None][self.rng.random_range(0..5)];
@@ -203,7 +236,9 @@ impl World {
         let record = request.document().map(|document| document.record);
         let is_read = matches!(request.operation, Operation::Read);
         self.witness.reads += u64::from(is_read);
-        self.witness.writes += u64::from(!is_read);
+        let is_probe = matches!(request.operation, Operation::Write { is_probe: true, .. });
+        self.witness.probes += u64::from(is_probe);
+        self.witness.writes += u64::from(!is_read && !is_probe);
         if let Some(record) = record {
             self.trace_line(format_args!("{from} > witness: {record:?}"));
             self.check_witness_vote(from, &record);
@@ -252,12 +287,22 @@ impl World {
         let document = request.document();
         let StoreRequest { url, operation, reply } = request;
         let current = self.witness.objects.get(&url).cloned();
+        let Behavior { write_gap, rejects_writes, .. } = self.witness.behavior;
+        let is_throttled = self.witness.written_at.get(&url).is_some_and(|time| self.now < time + write_gap);
         let (result, time) = match operation {
+            Operation::Write { .. } | Operation::Delete if rejects_writes => {
+                return self.reply_from_witness(from, reply, 0, Err(Problem::Denied("read-only".to_owned())));
+            }
+            Operation::Write { .. } if is_throttled => {
+                let problem = Problem::Unreachable(THROTTLED.to_owned());
+                return self.reply_from_witness(from, reply, 0, Err(problem));
+            }
             Operation::Read => (current.clone(), 0),
             Operation::Delete => (self.witness.objects.remove(&url), SYNC_TIME),
-            Operation::Write { bytes, version }
+            Operation::Write { bytes, version, .. }
                 if version.as_ref() == current.as_ref().map(|it| &it.version) =>
             {
+                self.witness.written_at.insert(url.clone(), self.now);
                 (Some(self.witness.put(&url, bytes)), SYNC_TIME)
             }
             Operation::Write { .. } => {
@@ -276,8 +321,20 @@ impl World {
                 self.count("witness: abandoned writes that take effect");
             }
         }
-        if let Some((reply, delay)) = reply.zip(self.witness_delay(from)) {
-            self.after(time + delay, Event::StoreResponse(from, Box::new(StoreResponse(reply, Ok(result)))));
+        self.reply_from_witness(from, reply, time, Ok(result));
+    }
+
+    fn reply_from_witness(
+        &mut self,
+        to: u64,
+        reply: Option<oneshot::Sender<Response>>,
+        wait: Millis,
+        response: Response,
+    ) {
+        let percent = self.witness.behavior.lost_replies_percent;
+        let is_lost = percent > 0 && self.rng.random_ratio(percent, 100);
+        if let Some((reply, delay)) = reply.zip(self.witness_delay(to)).filter(|_| !is_lost) {
+            self.after(wait + delay, Event::StoreResponse(to, Box::new(StoreResponse(reply, response))));
         }
     }
 

@@ -22,6 +22,7 @@ mod loops;
 mod operator;
 mod registry;
 mod replay;
+mod takeover;
 mod transaction;
 mod wal;
 mod watch;
@@ -51,6 +52,8 @@ pub use operator::OperatorFault;
 pub use registry::AnyFault;
 pub use registry::Fault;
 pub use replay::ReplayFault;
+#[doc(hidden)]
+pub use takeover::TakeoverFault;
 pub use transaction::TransactionFault;
 pub use wal::WalFault;
 #[doc(hidden)]

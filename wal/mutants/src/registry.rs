@@ -92,6 +92,7 @@ registry! {
         Erasure(ErasureFault),
         Hint(HintFault),
         Loop(LoopFault),
+        Takeover(TakeoverFault),
         Watch(WatchFault),
         Witness(WitnessFault);
 }

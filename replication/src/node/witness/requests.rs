@@ -1,15 +1,23 @@
 //! The requests to the witness: at most one counts at a time, and failures are retried with a backoff. Times are in
 //! ticks.
 
+use crate::state_machine::Leadership;
 use crate::witness::{Operation, Request};
 
 /// Election timeouts between two reads of the record. This is also the longest backoff.
 const READ_ELECTIONS: u64 = 5;
-/// Election timeouts after which a request without a response has failed.
-const RESPONSE_ELECTIONS: u64 = 3;
+/// A request without a response has failed after this time. The store's own timeouts normally end it earlier.
+const RESPONSE_SECONDS: u64 = 15;
+/// A write may wait for an earlier request, fail its condition, read the record, and be repeated.
+const WRITE_ROUND_TRIPS: u64 = 4;
+/// With the default heartbeat interval.
+const DEFAULT_TICKS_PER_SECOND: u64 = 10;
 
 pub(super) struct Requests {
     election_ticks: u64,
+    pub(super) ticks_per_second: u64,
+    /// How long the last successful request has taken.
+    latency: u64,
     last_id: u64,
     /// Lower IDs went to an earlier witness.
     first_id: u64,
@@ -26,6 +34,8 @@ impl Requests {
     pub(super) fn new(election_ticks: u64) -> Requests {
         Requests {
             election_ticks,
+            ticks_per_second: DEFAULT_TICKS_PER_SECOND,
+            latency: 0,
             last_id: 0,
             first_id: 1,
             pending: None,
@@ -36,13 +46,17 @@ impl Requests {
     }
 
     pub(super) fn on_new_witness(&mut self) {
-        let last_id = self.last_id;
-        *self = Requests { last_id, first_id: last_id + 1, ..Requests::new(self.election_ticks) };
+        let Requests { election_ticks, ticks_per_second, last_id, .. } = *self;
+        *self =
+            Requests { ticks_per_second, last_id, first_id: last_id + 1, ..Requests::new(election_ticks) };
     }
 
-    /// No response to an earlier request counts any more.
-    pub(super) fn on_leadership_change(&mut self) {
-        (self.pending, self.next_go_alone) = (None, 0);
+    /// No response to an earlier request counts any more, except to the pre-vote that this member would request again.
+    pub(super) fn on_leadership_change(&mut self, new: Leadership) {
+        self.pending = self.pending.filter(|(operation, _)| {
+            new.leader == 0 && matches!(operation, Operation::PreVote { term, .. } if *term == new.term + 1)
+        });
+        self.next_go_alone = 0;
     }
 
     pub(super) fn read_at(&mut self, time: u64) {
@@ -55,6 +69,12 @@ impl Requests {
 
     pub(super) fn has_failed(&self) -> bool {
         self.failures > 0
+    }
+
+    /// Whether the pending write takes longer than it would in a working store, even one of one write a second.
+    pub(super) fn is_overdue(&self, now: u64) -> bool {
+        let expected = self.ticks_per_second * 3 / 2 + WRITE_ROUND_TRIPS * self.latency;
+        self.pending.is_some_and(|(_, since)| now - since >= expected)
     }
 
     pub(super) fn may_go_alone(&self, now: u64) -> bool {
@@ -83,7 +103,7 @@ impl Requests {
 
     /// Rule latest-request-only: returns the operation if `id` is that of the pending request.
     pub(super) fn finish(&mut self, now: u64, id: u64, has_failed: bool) -> Option<Operation> {
-        let (operation, _) = self.pending.take_if(|_| id == self.last_id)?;
+        let (operation, since) = self.pending.take_if(|_| id == self.last_id)?;
         self.failures = if has_failed { self.failures.saturating_add(1) } else { 0 };
         if has_failed {
             let backoff = 2u64.saturating_pow(self.failures - 1);
@@ -91,12 +111,14 @@ impl Requests {
             if matches!(operation, Operation::GoAlone { .. }) {
                 self.next_go_alone = now + backoff.min(self.election_ticks / 2);
             }
+        } else {
+            self.latency = now - since;
         }
         Some(operation)
     }
 
     pub(super) fn tick(&mut self, now: u64) {
-        if self.pending.is_some_and(|(_, since)| now - since >= RESPONSE_ELECTIONS * self.election_ticks) {
+        if self.pending.is_some_and(|(_, since)| now - since >= RESPONSE_SECONDS * self.ticks_per_second) {
             self.finish(now, self.last_id, true);
         }
     }

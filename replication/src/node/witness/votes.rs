@@ -1,4 +1,4 @@
-//! A candidate's requests for the witness's vote and pre-vote.
+//! A candidate's requests for the witness's vote and pre-vote, and the wait for a store that is slower than raft's timer.
 
 use mutants::fault;
 
@@ -10,6 +10,31 @@ use crate::transport::{Message, MessageKind};
 use crate::witness::{Decision, Operation};
 
 impl Node {
+    /// The store's delays do not depend on the election timeout.
+    pub(crate) fn set_ticks_per_second(&mut self, ticks: u64) {
+        self.witness.requests.ticks_per_second = ticks;
+    }
+
+    /// A new election would discard the response, and its own write would take just as long. The wait confirms no read
+    /// and no entry.
+    pub(super) fn wait_for_pending_write(&mut self) {
+        let requests = &self.witness.requests;
+        let waits = match requests.pending() {
+            Some(Operation::Vote { .. }) => {
+                fault!(TakeoverFault::CandidateDoesNotWait, return);
+                true
+            }
+            // A new leader has just reached the store. An older one may be cut off, and its clients should move on.
+            Some(Operation::GoAlone { .. }) => {
+                !self.raft.has_committed_in_term() || !requests.is_overdue(self.ticks)
+            }
+            _ => false,
+        };
+        if waits && !requests.has_failed() {
+            self.raft.postpone_timeout();
+        }
+    }
+
     /// For the early election.
     pub(in crate::node) fn request_witness_pre_vote(&mut self) {
         let pre_vote = Operation::PreVote { term: self.term() + 1, last: self.last_position() };

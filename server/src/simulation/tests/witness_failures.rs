@@ -11,7 +11,7 @@ use crate::simulation::request::{KEYS, Request};
 use crate::simulation::scenario::Scenario;
 use crate::simulation::scenario_clients::{get_request, put_request};
 use crate::simulation::scenario_witness::{pair, pair_with};
-use crate::simulation::witness_store::WITNESS;
+use crate::simulation::witness_store::{Behavior, WITNESS};
 
 /// The longest times without a write: after a process has ended, and after a member has become silent.
 const KILL_GOAL: Millis = 200;
@@ -82,6 +82,59 @@ fn writes_resume_within_1300_ms_after_a_link_fails() {
     meets(SILENCE_GOAL, Role::Follower, |cluster, _| cluster.cut_peer_link());
     meets(SILENCE_GOAL, Role::Leader, |cluster, member| cluster.partition(&[member]));
     meets(SILENCE_GOAL, Role::Follower, |cluster, member| cluster.partition(&[member]));
+}
+
+/// The longest time from a failure to a write. Each member fails just after a write to the store, and needs at most one
+/// election.
+fn failover_time(tick: Millis, behavior: Behavior, fail: fn(&mut Scenario, u64)) -> Millis {
+    let cluster = &mut pair_with(1, |settings| settings.tick = tick);
+    cluster.world.witness.behavior = behavior;
+    cluster.kill_process(2);
+    cluster.run_until_alone(1);
+    let times = [Role::Follower, Role::Leader].map(|role| {
+        cluster.end_faults();
+        cluster.run_until_two_copies();
+        cluster.run_for(behavior.delay + 20);
+        let [leader, follower] = cluster.leader_first();
+        let (victim, survivor) = if role == Role::Leader { (leader, follower) } else { (follower, leader) };
+        let (start, term) = (cluster.world.now, cluster.status(leader).term());
+        fail(cluster, victim);
+        cluster.run_until_alone(survivor);
+        cluster.put(survivor, "key", "").unwrap();
+        assert_eq!(cluster.status(survivor).term(), term + u64::from(role == Role::Leader), "{role:?}");
+        cluster.world.now - start
+    });
+    println!("ms without a write with ticks of {tick} ms and {behavior:?}: {times:?}");
+    times[0].max(times[1])
+}
+
+#[test]
+fn a_failover_takes_three_round_trips_to_a_slow_hub() {
+    let (behavior, round_trip) = (Behavior { delay: 890, ..Behavior::default() }, 1800);
+    for tick in [30, TICK] {
+        assert!(failover_time(tick, behavior, Scenario::kill_process) <= KILL_GOAL + 3 * round_trip);
+        assert!(failover_time(tick, behavior, Scenario::kill) <= SILENCE_GOAL + 3 * round_trip);
+    }
+}
+
+#[test]
+fn writes_resume_within_3_s_with_a_store_of_one_write_a_second() {
+    let behavior = Behavior { delay: 10, write_gap: 1000, ..Behavior::default() };
+    for tick in [10, 30, TICK, 250] {
+        assert!(failover_time(tick, behavior, Scenario::kill_process) <= 3000);
+    }
+    // It takes an election timeout to notice silence.
+    for tick in [30, TICK] {
+        assert!(failover_time(tick, behavior, Scenario::kill) <= 3000);
+    }
+}
+
+#[test]
+fn a_leader_that_is_cut_off_does_not_wait_for_the_timeout_of_a_fast_store() {
+    let cluster = &mut pair(1);
+    cluster.partition(&[1]);
+    cluster.run_for(2 * ELECTION + 5 * TICK);
+    assert!(!cluster.status(1).is_leader());
 }
 
 #[test]
@@ -165,7 +218,7 @@ fn every_partition_is_safe_and_a_member_that_reaches_the_witness_carries_on() ->
 
 /// `GRAVEN_SIM_SEEDS=20` makes it an hour.
 #[test]
-fn the_witness_gets_no_write_without_a_failure() -> Result {
+fn the_witness_gets_only_a_few_probes_without_a_failure() -> Result {
     let (cluster, minutes) = (&mut pair(1), 3 * number("GRAVEN_SIM_SEEDS", 1));
     let (reads, writes) = (cluster.world.witness.reads, cluster.world.witness.writes);
     for minute in 0..minutes {
@@ -177,6 +230,7 @@ fn the_witness_gets_no_write_without_a_failure() -> Result {
         cluster.run_for(60_000);
     }
     assert_eq!(cluster.world.witness.writes, writes);
+    assert!(cluster.world.witness.probes <= 4 + minutes / 10, "{} probes", cluster.world.witness.probes);
     let reads = cluster.world.witness.reads - reads;
     assert!(
         (2 * minutes..=2 * 62 * minutes / 5).contains(&reads),
