@@ -20,11 +20,11 @@ use test_size::sized;
 
 use election::{Election, NO_SPLIT_VOTE, NOT_DEPOSED};
 use instances::{
-    bad_links, commits, failover, lost_log, member_replacement, pair, pair_commits, pair_crashes,
+    bad_links, clones, commits, failover, forcing, lost_log, member_replacement, pair, pair_commits, pair_crashes,
     pair_elections, pair_reads, promotion, reads, resends, restored_disk, restored_record,
 };
 use replication::{
-    NO_DOUBLED_WRITE, NO_LOCKOUT, NO_LOST_WRITE, NO_STALE_READ, ONE_LOG, Replication, TWO_COPIES,
+    NO_DOUBLED_WRITE, NO_HIDDEN_LOSS, NO_LOCKOUT, NO_LOST_WRITE, NO_STALE_READ, ONE_LOG, Replication, TWO_COPIES,
 };
 use rules::Rule;
 
@@ -129,6 +129,8 @@ removals! {
     needs_latest_request_only: LatestRequestOnly, Replication pair(), NO_LOST_WRITE;
     needs_distrust_older_record: DistrustOlderRecord, Replication restored_record(), NO_LOST_WRITE;
     needs_retire_older_record: RetireOlderRecord, Replication restored_record(), NO_LOST_WRITE;
+    needs_one_writer_per_term: OneWriterPerTerm, Replication clones(), NO_LOST_WRITE;
+    needs_election_needs_accepted_log: ElectionNeedsAcceptedLog, Replication restored_disk(), NO_LOST_WRITE;
     needs_no_alone_when_removed: NoAloneWhenRemoved, Replication member_replacement(), NO_LOCKOUT;
     needs_remove_self_after_return: RemoveSelfAfterReturn, Replication member_replacement(), NO_LOCKOUT;
 }
@@ -147,4 +149,9 @@ fn other_restores_lose_writes() {
     for model in [restored_disk(), restored_record()] {
         assert_violates(NO_LOST_WRITE, Replication { has_any_restore: true, ..model });
     }
+}
+
+#[test]
+fn the_peer_of_a_forced_member_goes_on_unless_the_record_is_retired() {
+assert_violates(NO_HIDDEN_LOSS, Replication { forces_without_witness: true, ..forcing() });
 }

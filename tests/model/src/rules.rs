@@ -43,6 +43,8 @@ pub(crate) enum Rule {
     RetireOlderRecord,
     NoAloneWhenRemoved,
     RemoveSelfAfterReturn,
+OneWriterPerTerm,
+ElectionNeedsAcceptedLog,
 }
 
 impl Rule {

@@ -13,6 +13,7 @@
 //!
 //! A run starts with member 0 as the leader of term 1, and one entry that all members have committed.
 
+mod copies;
 mod log;
 mod raft;
 mod read;
@@ -24,6 +25,7 @@ mod write;
 use stateright::{Model, Property};
 
 use crate::rules::Rule;
+use copies::{CopyStep, Forced};
 use log::{Kind, Log};
 use read::{Read, ReadStep};
 pub(crate) use record::Operation;
@@ -40,6 +42,8 @@ pub(crate) const NO_STALE_READ: &str = "a read sees every entry that was applied
 pub(crate) const TWO_COPIES: &str =
     "every voter has every applied entry, unless the record says that one is alone";
 pub(crate) const NO_LOCKOUT: &str = "the witness would vote for one of the voters";
+pub(crate) const MARK_KEPT: &str = "a later leader has the entry at the record's mark";
+pub(crate) const NO_HIDDEN_LOSS: &str = "forcing a member for which the witness would vote loses nothing";
 
 const MAX_MEMBERS: usize = 4;
 const MAX_LEADERS: usize = 4;
@@ -84,6 +88,10 @@ pub(crate) struct Replication {
     pub(crate) has_restored_record: bool,
     /// Whether a restore also happens where it is not safe (`restore.rs`).
     pub(crate) has_any_restore: bool,
+    pub(crate) has_clones: bool,
+    pub(crate) has_forcing: bool,
+    /// Whether a forced member fails to retire the record.
+    pub(crate) forces_without_witness: bool,
     pub(crate) without: Option<Rule>,
     /// For two rules that can replace each other.
     pub(crate) also_without: Option<Rule>,
@@ -138,6 +146,7 @@ pub(crate) struct State {
     terms: [Term; MAX_LEADERS],
     stores: [Store; WITNESSES.len()],
     backups: Backups,
+    forced: Option<Forced>,
     budget: Budget,
     write: Write,
     read: Read,
@@ -218,6 +227,7 @@ pub(crate) enum Step {
     Write(WriteStep),
     Witness(WitnessStep),
     Restore(RestoreStep),
+    Copy(CopyStep),
 }
 
 impl Replication {
@@ -264,13 +274,14 @@ impl Model for Replication {
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<(usize, Step)>) {
-        for id in 0..self.members {
+        for id in (0..self.members).filter(|id| !state.is_forced(*id)) {
             let mut add = |step| actions.push((id, step));
             self.raft_steps(state, id, &mut add);
             self.read_steps(state, id, &mut |step| add(Step::Read(step)));
             self.write_steps(state, id, &mut |step| add(Step::Write(step)));
             self.witness_steps(state, id, &mut |step| add(Step::Witness(step)));
             self.restore_steps(state, id, &mut |step| add(Step::Restore(step)));
+self.copy_steps(state, &mut |step| add(Step::Copy(step)));
         }
     }
 
@@ -301,6 +312,8 @@ impl Model for Replication {
             Property::always(NO_STALE_READ, |_, state: &State| state.read != Read::Stale),
             Property::always(TWO_COPIES, Replication::has_two_copies_unless_alone),
             Property::always(NO_LOCKOUT, Replication::witness_accepts_a_voter),
+Property::always(MARK_KEPT, Replication::later_leaders_have_mark),
+Property::always(NO_HIDDEN_LOSS, |_, state: &State| state.record_shows_loss_by_force()),
         ]
     }
 }

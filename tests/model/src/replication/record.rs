@@ -12,7 +12,16 @@ pub(super) struct Record {
     pub(super) term: u8,
     vote: Members,
     pub(super) alone: Members,
-    mark: Position,
+    pub(super) mark: Position,
+    writer: Site,
+}
+
+/// Stands for the process that writes: within a site, only one process leads in a term.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) enum Site {
+    #[default]
+    Original,
+    Clone,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -28,6 +37,7 @@ pub(super) struct Request {
     pub(super) term: u8,
     /// The end of a candidate's log, or a leader's mark.
     pub(super) position: Position,
+pub(super) site: Site,
 }
 
 pub(super) enum Decision {
@@ -49,18 +59,19 @@ pub(super) struct Store {
 
 impl Replication {
     pub(super) fn decide(&self, record: Record, id: usize, request: Request) -> Decision {
-        let Request { operation, term, position } = request;
+        let Request { operation, term, position, site: writer } = request;
         let member = 1 << id;
         let is_deposed = record.term > term || record.term == term && record.vote & !member != 0;
         match operation {
             Operation::Vote => {
                 let is_new_term = term > record.term || !self.follows(Rule::WitnessVotesOnce);
                 if is_new_term && self.accepts_log(record, id, position) {
-                    Decision::Write(Record { term, vote: member, ..record })
+                    Decision::Write(Record { term, vote: member, writer, ..record })
                 } else {
                     Decision::Refuse
                 }
             }
+_ if record.term == term && record.writer != writer && self.follows(Rule::OneWriterPerTerm) => Decision::Refuse,
             _ if is_deposed && self.follows(Rule::AloneYieldsToLaterTerm) => Decision::Refuse,
             Operation::GoAlone
                 if (record.term, record.alone) == (term, member)
@@ -69,9 +80,9 @@ impl Replication {
                 Decision::Grant
             }
             Operation::GoAlone => {
-                Decision::Write(Record { term, vote: member, alone: member, mark: position })
+                Decision::Write(Record { term, vote: member, alone: member, mark: position, writer })
             }
-            Operation::Return => Decision::Write(Record { term, vote: member, alone: 0, mark: position }),
+            Operation::Return => Decision::Write(Record { term, vote: member, alone: 0, mark: position, writer }),
         }
     }
 

@@ -3,9 +3,10 @@
 //! | restored | loses nothing if |
 //! |---|---|
 //! | a disk | the other member is alone at that time, and has synced the entries that it has sent |
+//! | the disk of a member that is alone | the copy ends before the mark, and a member knows the record when it votes |
 //! | the record | the first member to read it has seen a later version, and retires it before the other reads it |
 //!
-//! No compare-and-swap is in flight across the restore of a record. With `has_any_restore` the two conditions are left
+//! No compare-and-swap is in flight across the restore of a record. With `has_any_restore` these conditions are left
 //! out, and writes are lost.
 
 use super::raft::require;
@@ -28,7 +29,7 @@ enum DiskBackup {
         id: u8,
         member: Member,
     },
-    Restored,
+    Restored { is_before_mark: bool },
 }
 
 /// The members in `newer` have seen a later version than the backup's.
@@ -50,9 +51,13 @@ enum RecordBackup {
 
 impl Backups {
     pub(super) fn has_restored(&self) -> bool {
-        self.disk == DiskBackup::Restored
+        matches!(self.disk, DiskBackup::Restored { .. })
             || matches!(self.record, RecordBackup::Restored { .. } | RecordBackup::Retired)
     }
+
+pub(super) fn retire_record(&mut self) {
+self.record = RecordBackup::Retired;
+}
 
     /// Call this with the record that a write replaces.
     pub(super) fn on_write(&mut self, witness: usize, record: Record) {
@@ -103,9 +108,10 @@ impl Replication {
                     let other = &state.members[other];
                     self.is_alone(other) && other.disk == other.log
                 });
-                require(alone & !(1 << id) != 0 || self.has_any_restore)?;
+                let is_before_mark = self.is_alone(&state.members[id]) && member.disk.rank() < state.stores[0].record.mark;
+require(alone & !(1 << id) != 0 || is_before_mark || self.has_any_restore)?;
                 state.restart(id, member);
-                state.backups.disk = DiskBackup::Restored;
+                state.backups.disk = DiskBackup::Restored { is_before_mark };
             }
             (RestoreStep::BackUpRecord, ..) => state.backups.record = RecordBackup::Current,
             (RestoreStep::RestoreRecord, _, RecordBackup::Outdated { record, newer }) => {
@@ -124,6 +130,13 @@ impl Replication {
         }
         Some(())
     }
+
+/// Rule election-needs-accepted-log. Members may not know the record, so nothing else relies on it.
+pub(super) fn may_elect_together(&self, state: &State, members: [usize; 2]) -> bool {
+let is_accepted = |id: usize| self.accepts_log(state.stores[0].record, id, state.members[id].log.rank());
+state.backups.disk != (DiskBackup::Restored { is_before_mark: true })
+|| !self.follows(Rule::ElectionNeedsAcceptedLog) || members.into_iter().any(is_accepted)
+}
 
     /// `None` if the member does not trust the record, or would be the first to read a restored one.
     pub(super) fn trusted_record(&self, state: &State, id: usize, witness: usize) -> Option<Record> {
