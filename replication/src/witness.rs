@@ -24,6 +24,12 @@
 //! | no-alone-when-removed | A leader is not alone with its own removal in its log |
 //! | remove-self-after-return | It appends its own removal only if no write of its term can name it as alone |
 //! | no-alone-while-stopping | A leader that stops does not go alone, which would lock out its peer |
+//! | return-before-stop | A leader that stops returns if its absent peer lacks nothing |
+//! | return-after-read | A leader stays alone until a read shows that the store is reachable |
+//! | new-term-unlocks-peer | A leader that cannot write its return transfers its leadership to a steady peer |
+//! | ready-after-return | A follower is not ready while W would refuse it |
+//!
+//! `node/witness/copies.rs` and the client of the store have the rules against restored and cloned disks.
 //!
 //! While a leader is alone, nobody can be elected without its vote. So its reads need neither a clock nor the record.
 
@@ -65,6 +71,8 @@ pub struct WitnessRecord {
 pub enum Operation {
     /// Returns the record.
     Read,
+    /// Reports that a copy of the cluster has written the record, which then grants nothing to this member.
+    Distrust,
     /// Checks whether `Vote` would be granted.
     PreVote {
         /// The term in which the member would campaign.
@@ -139,11 +147,16 @@ impl WitnessRecord {
     fn grants_vote(&self, candidate: u64, term: u64, last: Position) -> bool {
         let is_new_term = term > self.term;
         fault!(WitnessFault::WitnessVotesOnce, let is_new_term = true);
+        is_new_term && self.accepts(candidate, last)
+    }
+
+    /// Whether W would vote for this member and its log in a new term.
+    pub(crate) fn accepts(&self, candidate: u64, last: Position) -> bool {
         let reaches_mark = (last.term, last.index) >= (self.mark.term, self.mark.index);
         fault!(WitnessFault::VoteNeedsMark, let reaches_mark = true);
         let has_all_commits = self.alone == 0 || self.alone == candidate || last.term > self.mark.term;
         fault!(WitnessFault::VoteNeedsAlone, let has_all_commits = true);
-        is_new_term && reaches_mark && has_all_commits
+        reaches_mark && has_all_commits
     }
 }
 
@@ -169,6 +182,8 @@ pub enum Outcome {
     Failed,
     /// The record is older than one seen before, or retired. A leader stops acknowledging for W.
     Revoked,
+    /// The request has not ended. Logs are compared with this record, even if the store is unreachable.
+    Remembered(WitnessRecord),
 }
 
 /// The response to a [`Request`].
@@ -194,4 +209,12 @@ pub struct WitnessStatus {
     pub times_alone: u64,
     /// This member has no leader, and the witness refuses its vote because the other member may have later entries.
     pub is_locked_out: bool,
+    /// This member reaches its peer, and the witness refuses both.
+    pub refuses_both: bool,
+    /// This member leads, and its peer may be unable to take over.
+    pub is_unsettled: bool,
+    /// This leader's peer lacks nothing, and the record does not say so yet.
+    pub can_return: bool,
+    /// This member follows and reaches the witness, but has not seen that it could take over.
+    pub awaits_return: bool,
 }

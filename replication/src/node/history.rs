@@ -10,9 +10,10 @@ impl Node {
     /// decrease, so this also works beyond the commit index, and for released entries.
     pub(crate) fn contradicts_committed(&self, at: Position) -> bool {
         let nearest = at.index.max(self.raft.first_index() - 1).min(self.commit());
-        self.raft.term_at(nearest).is_some_and(|own| {
-            (at.index <= nearest && at.term > own) || (at.index >= nearest && at.term < own)
-        })
+        self.contradicts_own_mark(at)
+            || self.raft.term_at(nearest).is_some_and(|own| {
+                (at.index <= nearest && at.term > own) || (at.index >= nearest && at.term < own)
+            })
     }
 
     /// The proposal at exactly this position, if it is in memory or has been read for a follower.

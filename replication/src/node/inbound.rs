@@ -29,6 +29,9 @@ impl Node {
         let Message { kind, from, term, index, .. } = message;
         self.leader_unreachable &= from != self.leadership.leader;
         self.record_peer_message(&message);
+        if self.has_witness() && !self.admit_beside_witness(&message) {
+            return Ok(());
+        }
         // A recovering peer repeats its request for an election.
         if kind == MessageKind::TimeoutNow && self.is_alone_without_witness() {
             return Ok(());

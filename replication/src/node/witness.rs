@@ -10,6 +10,7 @@
 //!               Return is granted                 the peer is steady
 //! ```
 
+mod copies;
 mod peer_monitor;
 mod removal;
 mod requests;
@@ -17,6 +18,7 @@ mod votes;
 
 use mutants::fault;
 
+use self::copies::Evidence;
 use self::peer_monitor::{Cause, PeerMonitor};
 use self::requests::Requests;
 use super::Node;
@@ -29,6 +31,12 @@ use crate::witness::{Operation, Outcome, Request, Response, WitnessRecord, Witne
 
 /// A new leader reads the record after this many ticks. An earlier read could delay its write.
 const FIRST_READ_TICKS: u64 = 2;
+/// Election timeouts for which the peer must be steady before it gets the leadership in place of a return. A leader
+/// that is alone waits longer, because it then no longer outlasts its peer.
+const UNLOCK_ELECTIONS: u64 = 2;
+const UNLOCK_ELECTIONS_WHILE_ALONE: u64 = 10;
+/// A follower that awaits a return waits one tick longer after each read, up to this many election timeouts.
+const MAX_POLL_ELECTIONS: u64 = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
@@ -58,7 +66,14 @@ pub(super) struct Witness {
     record: WitnessRecord,
     /// Raft's request for a vote or a pre-vote, and the output that must be durable before it is made.
     vote: Option<(u64, Operation)>,
+    evidence: Evidence,
     mode: Mode,
+    /// This leader has requested `GoAlone` since its last return.
+    may_be_named: bool,
+    /// It returns after the next read.
+    wants_return: bool,
+    /// A follower's reads in a row that have refused it. `None` until it has read the record or has led.
+    refusing_reads: Option<u64>,
     /// The last index acknowledged for W in this term.
     acked: u64,
     /// The first index committed alone, until the peer has all of them; otherwise 0. It is 1 if an earlier process
@@ -78,7 +93,11 @@ impl Witness {
             requests: Requests::new(election_ticks),
             record: WitnessRecord::default(),
             vote: None,
+            evidence: Evidence::default(),
             mode: Mode::Together,
+            may_be_named: false,
+            wants_return: false,
+            refusing_reads: None,
             acked: 0,
             alone_from: 0,
             times_alone: 0,
@@ -103,12 +122,20 @@ impl Node {
         let Witness { id, alone_from, times_alone, .. } = self.witness;
         let is_alone = alone_from != 0 && self.is_leader();
         let lacked = || alone_from.max(self.peer_matched().unwrap_or(0) + 1);
+        let (leader, is_reachable) = (self.leadership.leader, id != 0 && !self.witness.requests.has_failed());
+        let refuses_both = self.witness.evidence.refuses_both && leader == 0 && !self.is_accepted();
+        let may_take_over = || self.witness.refusing_reads.is_some() && self.is_accepted();
+        fault!(WitnessFault::ReadyAfterReturn, let is_reachable = false);
         WitnessStatus {
             witness: id,
             is_alone,
             alone_from_index: if is_alone { lacked() } else { 0 },
             times_alone,
-            is_locked_out: self.leadership.leader == 0 && self.is_locked_out(),
+            is_locked_out: refuses_both || (leader == 0 && self.is_locked_out()),
+            refuses_both,
+            is_unsettled: self.is_leader() && (self.witness.may_be_named || !self.peer_has_all()),
+            can_return: self.can_return(),
+            awaits_return: is_reachable && ![0, self.id].contains(&leader) && !may_take_over(),
         }
     }
 
@@ -131,6 +158,7 @@ impl Node {
         let result = match outcome {
             Outcome::Granted(record) => Some((record, true)),
             Outcome::Refused(record) => Some((record, false)),
+            Outcome::Remembered(record) => return self.remember_record(record),
             // Rule unknown-is-failure.
             Outcome::Failed | Outcome::Revoked => None,
         };
@@ -144,8 +172,11 @@ impl Node {
                 self.go_alone();
             }
         });
+        self.witness.evidence.may_elect |= operation.is_some();
+        let wants_return = std::mem::take(&mut self.witness.wants_return);
         let Some((operation, (record, is_granted))) = operation.zip(result) else { return };
         self.witness.record = record;
+        self.remember_record(record);
         match operation {
             _ if self.is_leader() && record.deposes(self.id, self.term()) => {
                 tracing::warn!(term = record.term, "stepping down: the witness has a later term");
@@ -157,10 +188,12 @@ impl Node {
             {
                 self.witness.mode = Mode::Unsettled;
             }
+            Operation::Read if wants_return && self.is_responding(self.witness.peer) => self.begin_return(),
+            Operation::Read if !self.is_leader() && self.leadership.leader != 0 => self.poll_for_return(),
             // Rule alone-after-write.
-            Operation::GoAlone { .. } if is_granted => self.go_alone(),
+            Operation::GoAlone { .. } if is_granted && self.witness.mode != Mode::Alone => self.go_alone(),
             Operation::Return { .. } if is_granted => {
-                self.witness.mode = Mode::Together;
+                (self.witness.mode, self.witness.may_be_named) = (Mode::Together, false);
                 tracing::info!("the witness has recorded that either member may take over");
             }
             Operation::PreVote { term, .. } if is_granted => {
@@ -194,6 +227,11 @@ impl Node {
             (witness.id, witness.record, witness.vote) = (id, WitnessRecord::default(), None);
             (witness.mode, witness.acked, witness.alone_from, witness.removal) = (Mode::Together, 0, 0, 0);
             witness.requests.on_new_witness();
+            (witness.evidence, witness.may_be_named) = (Evidence::default(), false);
+            if self.leadership.leader != 0 {
+                (witness.evidence.record, witness.evidence.may_elect) = (Some(witness.record), true);
+                witness.refusing_reads = Some(0);
+            }
             self.raft.stop_appends_to(id);
         }
     }
@@ -203,6 +241,9 @@ impl Node {
             return;
         }
         let witness = &mut self.witness;
+        (witness.may_be_named, witness.wants_return) = (false, false);
+        witness.evidence.may_elect |= self.leadership.leader != 0;
+        witness.evidence.refuses_both &= self.leadership.leader == 0;
         // Rule alone-ends-with-term.
         let mode = Mode::Together;
         fault!(WitnessFault::AloneEndsWithTerm, let mode = witness.mode);
@@ -214,11 +255,15 @@ impl Node {
             }
             witness.monitor.reset_progress(self.ticks);
             witness.requests.read_at(self.ticks + FIRST_READ_TICKS);
+            witness.refusing_reads = Some(0);
             self.raft.stop_appends_to(witness.id);
             self.witness.removal = self.find_own_removal();
         } else if self.leadership.leader != 0 {
             // That leader has all committed entries, and will change the record.
             (witness.alone_from, witness.record) = (0, WitnessRecord::default());
+            if witness.refusing_reads.is_none() || !self.is_accepted() {
+                self.witness.requests.read_at(self.ticks + FIRST_READ_TICKS);
+            }
         }
     }
 
@@ -236,10 +281,28 @@ impl Node {
         let Some(matched) = self.peer_matched().filter(|_| self.is_leader()) else { return };
         let is_steady = self.witness.monitor.tick(self.ticks, matched, self.raft.durable_index());
         fault!(WitnessFault::ReturnWaitsForPeer, let is_steady = self.is_responding(self.witness.peer));
-        if is_steady && self.witness.mode == Mode::Alone {
-            self.witness.monitor.on_return(self.ticks);
-            // Rule return-stops-acks-first.
-            self.stop_acking_for_witness();
+        let is_alone = self.witness.mode == Mode::Alone;
+        fault!(
+            WitnessFault::ReturnAfterRead,
+            if is_steady && is_alone {
+                self.begin_return()
+            }
+        );
+        if is_steady && self.witness.may_be_named && self.witness.requests.has_failed() {
+            // Rule new-term-unlocks-peer: W votes for any log with a later term than the mark.
+            fault!(WitnessFault::NewTermUnlocksPeer, return);
+            let wait = if is_alone { UNLOCK_ELECTIONS_WHILE_ALONE } else { UNLOCK_ELECTIONS };
+            if self.witness.monitor.steady_elections(self.ticks) >= wait {
+                tracing::warn!(
+                    "transferring leadership: the witness cannot record the other member's return"
+                );
+                self.witness.monitor.reset_progress(self.ticks);
+                self.transfer_leader(self.witness.peer);
+            }
+        } else if is_steady && is_alone && self.witness.requests.pending().is_none() {
+            // Rule return-after-read: once it has sent its return, it cannot go on alone without the store.
+            self.witness.wants_return = true;
+            self.witness.requests.read_at(self.ticks);
         }
     }
 
@@ -317,11 +380,23 @@ impl Node {
 impl Node {
     fn next_write(&mut self, inputs: WitnessInputs) -> Option<Operation> {
         let (now, term, matched) = (self.ticks, self.term(), self.peer_matched());
+        // Rule return-before-stop.
+        if inputs.is_stopping && self.can_return() {
+            self.stop_acking_for_witness();
+        }
         if self.witness.mode == Mode::Alone {
-            return None;
+            // Rule mark-covers-first-write: a copy of this disk from before that write must not reach the mark.
+            let Witness { record, alone_from, acked, .. } = self.witness;
+            let is_due = record.mark.index.max(matched?) < alone_from && alone_from <= acked;
+            fault!(WitnessFault::MarkCoversFirstWrite, let is_due = false);
+            return (is_due && self.witness.requests.may_return(now))
+                .then(|| Operation::GoAlone { term, mark: self.position_at(acked) });
+        }
+        if self.lacks_mark() {
+            return self.witness.requests.may_return(now).then_some(Operation::Distrust);
         }
         let needed = self.witness.acked.max(self.first_of_term);
-        let peer_has_all = matched.is_some_and(|matched| matched.min(self.durable_index()) >= needed);
+        let peer_has_all = self.peer_has_all();
         if peer_has_all && std::mem::take(&mut self.witness.alone_from) != 0 {
             tracing::info!("the other member has all entries; writes have two copies again");
         }
@@ -337,6 +412,31 @@ impl Node {
         fault!(WitnessFault::ReturnWaitsForPeer, let mark = matched.map(|index| self.position_at(index)));
         let is_due = self.witness.mode == Mode::Unsettled && self.witness.requests.may_return(now);
         mark.filter(|_| is_due).map(|mark| Operation::Return { term, mark })
+    }
+
+    fn peer_has_all(&self) -> bool {
+        let needed = self.witness.acked.max(self.first_of_term);
+        self.peer_matched().is_some_and(|matched| matched.min(self.durable_index()) >= needed)
+    }
+
+    fn can_return(&self) -> bool {
+        fault!(WitnessFault::ReturnBeforeStop, return false);
+        self.witness.may_be_named && !self.witness.requests.has_failed() && self.peer_has_all()
+    }
+
+    /// Rule return-stops-acks-first.
+    fn begin_return(&mut self) {
+        self.witness.monitor.on_return(self.ticks);
+        self.stop_acking_for_witness();
+    }
+
+    /// Rule ready-after-return, for a follower that has read the record.
+    fn poll_for_return(&mut self) {
+        let reads = if self.is_accepted() { 0 } else { self.witness.refusing_reads.unwrap_or(0) + 1 };
+        self.witness.refusing_reads = Some(reads);
+        if (1..MAX_POLL_ELECTIONS * self.raft.election_ticks()).contains(&reads) {
+            self.witness.requests.read_at(self.ticks + reads);
+        }
     }
 
     fn may_go_alone(&self, inputs: WitnessInputs) -> bool {
@@ -357,7 +457,7 @@ impl Node {
             tracing::warn!(cause = cause.text(), "asking the witness to continue alone");
         }
         self.witness.monitor.on_alone(self.ticks, cause);
-        self.witness.mode = Mode::Unsettled;
+        (self.witness.mode, self.witness.may_be_named) = (Mode::Unsettled, true);
         fault!(WitnessFault::AloneAfterWrite, self.go_alone());
         Operation::GoAlone { term: self.term(), mark: self.position_at(self.durable_index()) }
     }

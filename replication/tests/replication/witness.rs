@@ -40,6 +40,7 @@ struct Pair {
     is_link_cut: bool,
     record: WitnessRecord,
     is_revoked: bool,
+    is_read_only: bool,
     writes: usize,
     callers: Callers,
     puts: u64,
@@ -49,8 +50,16 @@ impl Pair {
     /// `LEADER` leads, and is not alone.
     fn new() -> Pair {
         let (machines, record, callers) = (Default::default(), WitnessRecord::default(), Callers::new());
-        let mut pair =
-            Pair { machines, is_link_cut: false, record, is_revoked: false, writes: 0, callers, puts: 0 };
+        let mut pair = Pair {
+            machines,
+            is_link_cut: false,
+            record,
+            is_revoked: false,
+            is_read_only: false,
+            writes: 0,
+            callers,
+            puts: 0,
+        };
         pair.start(LEADER);
         pair.start(FOLLOWER);
         pair.member(LEADER)
@@ -116,6 +125,7 @@ impl Pair {
                 _ if self.is_revoked => Outcome::Revoked,
                 Decision::Refuse => Outcome::Refused(self.record),
                 Decision::Grant => Outcome::Granted(self.record),
+                Decision::Write(_) if self.is_read_only => Outcome::Failed,
                 Decision::Write(record) => {
                     (self.record, self.writes) = (record, self.writes + 1);
                     Outcome::Granted(record)
@@ -334,6 +344,21 @@ fn a_new_leader_waits_for_a_store_that_delays_its_second_write() {
 }
 
 #[test]
+fn a_peer_takes_over_although_the_write_of_its_return_has_failed() {
+    let mut pair = Pair::new();
+    pair.kill(FOLLOWER);
+    pair.put(LEADER);
+    pair.is_read_only = true;
+    pair.start(FOLLOWER);
+    pair.ticks(ELECTION_TICKS);
+    assert!(pair.status(LEADER).witness().is_unsettled);
+    pair.ticks(2 * ELECTION_TICKS);
+    pair.kill(LEADER);
+    pair.is_read_only = false;
+    pair.put(FOLLOWER);
+}
+
+#[test]
 fn a_candidate_continues_from_the_term_of_the_record() {
     let mut pair = Pair::new();
     pair.record.term = 9;
@@ -492,7 +517,7 @@ fn a_return_waits_for_the_peer_and_ignores_late_responses() {
         let mut pair = Pair::new();
         pair.member(LEADER).stepper.peers.gone(2);
         pair.settle();
-        pair.machines[LEADER].is_cut_from_witness = true;
+        pair.is_read_only = true;
         pair.ticks(ELECTION_TICKS);
         pair.is_link_cut = true;
         pair.propose(LEADER, 0);

@@ -18,6 +18,8 @@ use super::task_queue::RETRY_INTERVAL;
 use super::witness_status::WITNESS_VIEW_PATH;
 use crate::Member;
 
+/// How long a leader that stops waits for the write of its return.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The peer endpoint of [`Member::check_witness_store`]. Its body is the context of the witness's addition.
 pub(crate) const WITNESS_STORE_PATH: &str = "/graven/witness/check-store";
 /// The peer endpoint of [`Member::check_carries_on`]. Its body is the ID of the leaving member, in decimal.
@@ -112,6 +114,24 @@ impl Member {
             None => "does not respond; both members must run",
         };
         Err(refusal(format_args!("{} {reason}", self.describe_member(peer))))
+    }
+
+    /// Lets the first of two members that stop start alone: a follower acknowledges its log, and a leader returns.
+    pub(crate) fn settle_witness_before_stop(self: &Arc<Self>) {
+        let (member, last) = (Arc::clone(self), self.status.last_index());
+        if self.members.witness().is_none() {
+            return;
+        }
+        self.tasks.wait_for(async move {
+            let (status, started, election) =
+                (&member.status, member.now(), member.members.options().election);
+            let follows = || status.leader() != 0 && !status.is_leader();
+            while (status.witness().can_return && member.elapsed(started) < RETURN_TIMEOUT)
+                || (follows() && status.commit() < last && member.elapsed(started) < election)
+            {
+                member.sleep(RETRY_INTERVAL).await;
+            }
+        });
     }
 
     /// Creates the record, and checks it from both members.

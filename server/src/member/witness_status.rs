@@ -72,7 +72,7 @@ impl Member {
     }
 
     /// The views of all members, with this one's first.
-    pub(super) async fn witness_views(&self) -> Vec<WitnessView> {
+    pub(crate) async fn witness_views(&self) -> Vec<WitnessView> {
         let (request, membership) = (Request::get(WITNESS_VIEW_PATH), self.members.get());
         let responses = self.request_all_peers(&request, self.members.options().election).await;
         let of_peers = responses.into_iter().map(|(member_id, response)| {
@@ -103,6 +103,7 @@ fn kind_of(problem: &Problem) -> ProblemKind {
         Problem::Foreign { .. } | Problem::Replaced | Problem::InUse { .. } | Problem::OwnCluster => {
             ProblemKind::Foreign
         }
+        Problem::Copied => ProblemKind::Foreign,
         Problem::Older => ProblemKind::Older,
         Problem::Retired => ProblemKind::Retired,
     }

@@ -247,6 +247,7 @@ impl Server {
         // A defragmentation may take minutes, so do not wait for it.
         self.assembled.member.defragments.close();
         self.loops.stop(self.grace);
+        self.assembled.member.settle_witness_before_stop();
         drop(self.backup);
         self.assembled.member.record_frame(false);
         let stopped = self.assembled.stop();

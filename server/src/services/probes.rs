@@ -12,8 +12,13 @@ use crate::logging::events;
 use crate::member::ReadCaller;
 use crate::metrics::{Metrics, Operations, Request};
 
-const READYZ: &[Check] =
-    &[Check::DataCorruption, Check::SerializableRead, Check::LinearizableRead, Check::NonLearner];
+const READYZ: &[Check] = &[
+    Check::DataCorruption,
+    Check::SerializableRead,
+    Check::LinearizableRead,
+    Check::NonLearner,
+    Check::Witness,
+];
 
 const LIVEZ: &[Check] = &[Check::SerializableRead];
 
@@ -23,6 +28,8 @@ enum Check {
     SerializableRead,
     LinearizableRead,
     NonLearner,
+    /// Only in a cluster that has one.
+    Witness,
 }
 
 impl Check {
@@ -32,6 +39,7 @@ impl Check {
             Check::SerializableRead => "serializable_read",
             Check::LinearizableRead => "linearizable_read",
             Check::NonLearner => "non_learner",
+            Check::Witness => "witness",
         }
     }
 }
@@ -39,7 +47,7 @@ impl Check {
 /// Initializes the metrics of the checks. A member that serves clients has passed all of them.
 pub(super) fn begin(metrics: &Metrics) {
     for (kind, checks) in [("livez", LIVEZ), ("readyz", READYZ)] {
-        for name in checks.iter().map(|check| check.name()) {
+        for name in checks.iter().filter(|check| **check != Check::Witness).map(|check| check.name()) {
             metrics.server_healthcheck.with_label_values(&[kind, name]).set(1);
             for status in ["success", "error"] {
                 metrics.server_healthchecks_total.with_label_values(&[kind, name, status]);
@@ -113,6 +121,7 @@ fn http_checks(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
     let whole = !request.path[1..].contains('/');
     let excluded = if whole { request.query_values("exclude") } else { Vec::new() };
     let mut kept = checks.to_vec();
+    kept.retain(|check| *check != Check::Witness || member.members.witness().is_some());
     kept.retain(|check| !excluded.iter().any(|name| name == check.name()));
     for name in excluded.iter().filter(|name| !name.is_empty()) {
         if !checks.iter().any(|check| check.name() == name) {
@@ -165,7 +174,10 @@ fn run_checks(
             Check::SerializableRead => check_read(member, id),
             Check::LinearizableRead => read_index.clone().and_then(|()| check_read(member, id)),
             Check::NonLearner if member.status.is_learner() => Err("not supported for learner".into()),
-            Check::NonLearner => Ok(()),
+            Check::Witness if member.status.witness().awaits_return => {
+                Err("the witness would not let this member take over yet".into())
+            }
+            Check::NonLearner | Check::Witness => Ok(()),
         };
         match result {
             Ok(()) => {

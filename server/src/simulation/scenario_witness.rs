@@ -62,6 +62,7 @@ impl Scenario {
         if let Some(successor) = self.status(member).successor() {
             self.move_leader(successor);
         }
+        self.run_until("a return", |cluster| !cluster.status(member).witness().can_return);
         self.kill_process(member);
     }
 }

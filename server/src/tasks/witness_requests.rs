@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use replication::witness::{Operation, Outcome, Request, Response};
 use state::cluster::Witness;
-use witness::{Client, Health, Seen};
+use witness::{Client, Health, Problem, Seen};
 
 use crate::Member;
 use crate::member::WitnessHost;
@@ -59,7 +59,10 @@ impl Task<'_> {
             }
         };
         let seen = self.host.load_seen();
-        let mut client = Client::new(store, member.witness_identity(witness), member.member_id, seen);
+        // A member that recovers has lost its term.
+        let term = if member.status.is_recovering() { u64::MAX } else { member.status.term() };
+        let mut client = Client::new(store, member.witness_identity(witness), member.member_id, seen)
+            .in_process(self.host.new_instance(), term);
         let is_of_later_witness = seen.last.is_some_and(|last| last.identity.witness > witness.id);
         let mut stored = Stored { seen: client.seen(), is_of_later_witness, has_two_copies: None };
         handle.report().health = client.health();
@@ -67,13 +70,34 @@ impl Task<'_> {
             if !self.has_format() && !self.set_format(true).await {
                 member.sleep(RETRY_INTERVAL).await;
             } else if let Some(request) = handle.take_request() {
+                let respond = |outcome| handle.respond(Response { id: request.id, outcome });
+                respond(Outcome::Remembered(client.remembered()));
                 let outcome = self.execute(&mut client, &mut stored, request).await;
-                handle.respond(Response { id: request.id, outcome });
+                respond(Outcome::Remembered(client.remembered()));
+                respond(outcome);
+                if self.has_peer_found_copy().await {
+                    client.distrust();
+                    respond(Outcome::Remembered(client.remembered()));
+                }
             } else {
                 handle.woken().await;
             }
         }
         handle.report().health = Health::default();
+    }
+
+    /// Rule distrust-with-peer: only the member in whose name a clone has written can tell that it was a clone.
+    async fn has_peer_found_copy(&self) -> bool {
+        mutants::fault!(WitnessFault::DistrustWithPeer, return false);
+        let (handle, status) = (&self.member.witness, self.member.status.witness());
+        (status.refuses_both || status.awaits_return)
+            && tokio::select! {
+                biased;
+                views = self.member.witness_views() => {
+                    views.iter().any(|view| view.problem_text == Problem::Copied.to_string())
+                }
+                () = handle.wait_until(|| !status.refuses_both && handle.has_urgent_request()) => false,
+            }
     }
 
     async fn execute(&self, client: &mut Client, stored: &mut Stored, request: Request) -> Outcome {
@@ -99,7 +123,7 @@ impl Task<'_> {
                 Some(record.alone != member.member_id && !member.status.witness().is_alone)
             }
             Outcome::Revoked => Some(false),
-            Outcome::Failed => stored.has_two_copies,
+            Outcome::Failed | Outcome::Remembered(_) => stored.has_two_copies,
         };
         if let Some(wanted) = has_two_copies.filter(|_| has_two_copies != stored.has_two_copies) {
             let is_written = self.write(move |host| host.set_two_copies(wanted)).await;

@@ -94,11 +94,11 @@ pub(crate) fn restored_record() -> Replication {
 }
 
 pub(crate) fn clones() -> Replication {
-Replication { has_clones: true, ..pair() }
+    Replication { has_clones: true, ..pair() }
 }
 
 pub(crate) fn forcing() -> Replication {
-Replication { has_forcing: true, ..pair() }
+    Replication { has_forcing: true, ..pair() }
 }
 
 fn with_changes(members: usize, voters: Members, changes: &'static [Members]) -> Replication {
@@ -155,8 +155,8 @@ pub(crate) fn small() -> Vec<(&'static str, Replication)> {
         ("pair lost log", pair_lost_log()),
         ("restored disk", restored_disk()),
         ("restored record", restored_record()),
-("clones", clones()),
-("forcing", forcing()),
+        ("clones", clones()),
+        ("forcing", forcing()),
         ("member replacement", member_replacement()),
         ("witness replacement", witness_replacement()),
     ]
@@ -187,7 +187,7 @@ pub(crate) fn large() -> Vec<(&'static str, Replication)> {
         ("restored disk and reads", with_reads(restored_disk())),
         ("follower replacement", one_crash(follower_replacement())),
         ("witness replacement", with_reads(witness_replacement())),
-("clones and reads", Replication { has_read: true, ..clones() }),
+        ("clones and reads", Replication { has_read: true, ..clones() }),
         ("growth", growth()),
         ("restored record", Replication { has_read: true, ..restored_record() }),
         ("member removal", with_reads(two_elections(with_changes(2, A | B | W, &[B | W])))),

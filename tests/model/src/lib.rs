@@ -20,11 +20,12 @@ use test_size::sized;
 
 use election::{Election, NO_SPLIT_VOTE, NOT_DEPOSED};
 use instances::{
-    bad_links, clones, commits, failover, forcing, lost_log, member_replacement, pair, pair_commits, pair_crashes,
-    pair_elections, pair_reads, promotion, reads, resends, restored_disk, restored_record,
+    bad_links, clones, commits, failover, forcing, lost_log, member_replacement, pair, pair_commits,
+    pair_crashes, pair_elections, pair_reads, promotion, reads, resends, restored_disk, restored_record,
 };
 use replication::{
-    NO_DOUBLED_WRITE, NO_HIDDEN_LOSS, NO_LOCKOUT, NO_LOST_WRITE, NO_STALE_READ, ONE_LOG, Replication, TWO_COPIES,
+    NO_DOUBLED_WRITE, NO_HIDDEN_LOSS, NO_LOCKOUT, NO_LOST_WRITE, NO_STALE_READ, ONE_LOG, Replication,
+    TWO_COPIES,
 };
 use rules::Rule;
 
@@ -153,5 +154,5 @@ fn other_restores_lose_writes() {
 
 #[test]
 fn the_peer_of_a_forced_member_goes_on_unless_the_record_is_retired() {
-assert_violates(NO_HIDDEN_LOSS, Replication { forces_without_witness: true, ..forcing() });
+    assert_violates(NO_HIDDEN_LOSS, Replication { forces_without_witness: true, ..forcing() });
 }

@@ -15,12 +15,23 @@ const TIMING_RULES: [&str; 12] = [
     "repeat-reads",
     "announce-if-distant",
     "no-alone-while-stopping",
-"mark-covers-first-write","return-after-read","return-before-stop","new-term-unlocks-peer","ready-after-return",
+    "mark-covers-first-write",
+    "return-after-read",
+    "return-before-stop",
+    "new-term-unlocks-peer",
+    "ready-after-return",
 ];
 
 /// These rules only stop a member that has found a copy. The models let it stop at any time, and `MARK_KEPT` shows that
 /// those about the mark stop no intact cluster.
-const DETECTION_RULES: [&str; 6] = ["read-before-election","remember-record","leader-needs-mark","keep-own-mark","distrust-other-writer","distrust-with-peer"];
+const DETECTION_RULES: [&str; 6] = [
+    "read-before-election",
+    "remember-record",
+    "leader-needs-mark",
+    "keep-own-mark",
+    "distrust-other-writer",
+    "distrust-with-peer",
+];
 
 /// Collects the names that comments give as `rule some-name`, or in the first column of a table of rules.
 fn collect(path: &Path, names: &mut BTreeSet<String>) {
@@ -51,8 +62,12 @@ fn the_code_and_the_models_name_the_same_rules() {
     ] {
         collect(&root.join(dir), &mut in_code);
     }
-    let in_models: BTreeSet<String> =
-        RULES.iter().map(|rule| rule.name()).chain(TIMING_RULES.map(str::to_owned)).chain(DETECTION_RULES.map(str::to_owned)).collect();
+    let in_models: BTreeSet<String> = RULES
+        .iter()
+        .map(|rule| rule.name())
+        .chain(TIMING_RULES.map(str::to_owned))
+        .chain(DETECTION_RULES.map(str::to_owned))
+        .collect();
     let only_in_code: Vec<_> = in_code.difference(&in_models).collect();
     let only_in_models: Vec<_> = in_models.difference(&in_code).collect();
     assert!(

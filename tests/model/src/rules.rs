@@ -43,8 +43,8 @@ pub(crate) enum Rule {
     RetireOlderRecord,
     NoAloneWhenRemoved,
     RemoveSelfAfterReturn,
-OneWriterPerTerm,
-ElectionNeedsAcceptedLog,
+    OneWriterPerTerm,
+    ElectionNeedsAcceptedLog,
 }
 
 impl Rule {

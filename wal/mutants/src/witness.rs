@@ -44,4 +44,30 @@ pub enum WitnessFault {
     LatestRequestOnly,
     /// A member that finds an older record leaves it as it is, so that its peer trusts it.
     RetireOlderRecord,
+    /// A leader overwrites what its clone has written in the same term.
+    OneWriterPerTerm,
+    /// A leader overwrites a mark that its log lacks.
+    LeaderNeedsMark,
+    /// A member trusts what another process has written in its name.
+    DistrustOtherWriter,
+    /// A member trusts a record that its peer knows to be from a clone.
+    DistrustWithPeer,
+    /// Two members that the witness refuses elect one of them.
+    ElectionNeedsAcceptedLog,
+    /// The mark stays before the entries that were committed alone.
+    MarkCoversFirstWrite,
+    /// A member that restarts forgets that the witness refuses it.
+    RememberRecord,
+    /// A member votes before it has tried to read the record.
+    ReadBeforeElection,
+    /// A member lets a leader replace entries that it has committed alone.
+    KeepOwnMark,
+    /// A peer that catches up while the store is down stays locked out.
+    NewTermUnlocksPeer,
+    /// A leader stops being alone although the store is down.
+    ReturnAfterRead,
+    /// A leader that stops leaves its peer locked out, although that lacks nothing.
+    ReturnBeforeStop,
+    /// A follower is ready although the witness refuses it.
+    ReadyAfterReturn,
 }

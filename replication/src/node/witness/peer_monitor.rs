@@ -97,6 +97,10 @@ impl PeerMonitor {
         now - self.steady_since >= self.wait.max(self.prompt_ticks())
     }
 
+    pub(super) fn steady_elections(&self, now: u64) -> u64 {
+        (now - self.steady_since) / self.election_ticks
+    }
+
     pub(super) fn cause(&self, now: u64, matched: u64) -> Option<Cause> {
         if self.is_gone {
             Some(Cause::Gone)

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mutants::fault;
-use replication::witness::{Decision, Operation, Outcome, Request, Response};
+use replication::witness::{Decision, Operation, Outcome, Request, Response, WitnessRecord};
 
 use crate::document::{Document, Identity, Seen};
 use crate::lifecycle::{MAX_CONFLICTS, retire, too_many_conflicts};
@@ -19,6 +19,12 @@ pub struct Client {
     store: Arc<dyn Store>,
     identity: Identity,
     member: u64,
+    /// Distinguishes this process from all others with this member's ID.
+    writer: u64,
+    /// No earlier process of this member has written in a later term.
+    initial_term: u64,
+    /// The term in which this process has gone alone, until it sends its return.
+    alone_in: Option<u64>,
     seen: Seen,
     /// The last trusted version, which saves a write its read. If it is outdated, the write's condition fails.
     cached: Option<(Stored, Document)>,
@@ -51,6 +57,9 @@ impl Client {
             store,
             identity,
             member,
+            writer: 0,
+            initial_term: 0,
+            alone_in: None,
             seen,
             cached: None,
             has_retired: false,
@@ -58,6 +67,22 @@ impl Client {
             problem: None,
             failed_write: None,
         }
+    }
+
+    /// Lets the client tell its writes from those of a clone. `writer` is random, and `initial_term` is the member's.
+    pub fn in_process(self, writer: u64, initial_term: u64) -> Client {
+        Client { writer, initial_term, ..self }
+    }
+
+    /// Records that a copy of the cluster uses the record. It is not retired, because that copy may be the original.
+    pub fn distrust(&mut self) {
+        self.seen.is_copied = true;
+    }
+
+    /// Rule remember-record: the record with which raft compares logs. That of a copy says nothing about them.
+    pub fn remembered(&self) -> WitnessRecord {
+        fault!(WitnessFault::RememberRecord, return WitnessRecord::default());
+        self.seen.last.filter(|_| !self.seen.is_copied).unwrap_or_default().record
     }
 
     /// Executes one request. `now` counts from the epoch. The future may be dropped at any point.
@@ -69,7 +94,7 @@ impl Client {
         let outcome = match &result {
             Ok(outcome) => *outcome,
             // The other member may lead without this one.
-            Err(Problem::Older | Problem::Retired | Problem::Replaced) => Outcome::Revoked,
+            Err(Problem::Older | Problem::Copied | Problem::Retired | Problem::Replaced) => Outcome::Revoked,
             Err(_) => Outcome::Failed,
         };
         self.failed_write.take_if(|(time, _)| now.abs_diff(*time) >= FAILED_WRITE_REPORTED);
@@ -94,8 +119,10 @@ impl Client {
     }
 
     async fn apply(&mut self, operation: Operation, now: Duration) -> Result<Outcome, Problem> {
+        self.seen.is_copied |= operation == Operation::Distrust;
+        self.alone_in.take_if(|_| matches!(operation, Operation::Return { .. }));
         self.check_seen()?;
-        let member = self.member;
+        let (member, known) = (self.member, self.remembered());
         for _ in 0..MAX_CONFLICTS {
             // Only a write's condition proves that the cached version is current. Other decisions need a read.
             let (stored, document) = match self.cached.clone() {
@@ -109,7 +136,17 @@ impl Client {
                 Decision::Grant => return Ok(Outcome::Granted(document.record)),
                 Decision::Write(record) => record,
             };
-            let next = Document { record, ..document.next(now) };
+            // Rule one-writer-per-term: only one process leads in a term, so the other writer is a clone.
+            let (found, is_of_other) = (document.record, document.writer != self.writer);
+            let is_of_clone = is_of_other && (found.term, found.vote) == (record.term, member);
+            fault!(WitnessFault::OneWriterPerTerm, let is_of_clone = false);
+            self.seen.is_copied |= is_of_clone;
+            self.check_seen()?;
+            // Rule leader-needs-mark: raft sees a mark before it is replaced, and then repeats its request.
+            if is_of_other && found.alone != 0 && ![known.mark, record.mark].contains(&found.mark) {
+                return Ok(Outcome::Refused(found));
+            }
+            let next = Document { record, writer: self.writer, ..document.next(now) };
             let bytes = next.encode();
             let written = self.store.write(&bytes, Some(&stored)).await;
             self.failed_write = written.as_ref().err().map(|problem| (now, problem.clone()));
@@ -118,6 +155,7 @@ impl Client {
             self.cached = version.map(|version| (Stored { bytes, version }, next));
             if self.cached.is_some() {
                 self.seen.last = Some(next);
+                self.alone_in = matches!(operation, Operation::GoAlone { .. }).then_some(record.term);
                 return Ok(Outcome::Granted(record));
             }
         }
@@ -127,14 +165,23 @@ impl Client {
     /// Returns only a record that can be trusted.
     async fn read(&mut self, now: Duration) -> Result<(Stored, Document), Problem> {
         let stored = self.store.read().await?;
-        self.last_contact = Some(now);
+        let has_read = self.last_contact.replace(now).is_some();
         self.cached = None;
         let stored = stored.ok_or(Problem::Missing)?;
         let document = Document::decode_own(&stored.bytes, self.identity)?;
         // Rule distrust-older-record. Other contents in the same generation mean a write after a restore.
-        let is_older =
-            self.seen.last.is_some_and(|last| document.generation <= last.generation && document != last);
+        // An older release stores no writer in the member's file.
+        let (last, Document { record, writer, .. }) = (self.seen.last.unwrap_or(document), document);
+        let is_older = (document.generation <= last.generation && document != Document { writer, ..last })
+            || self.alone_in.is_some_and(|term| record.term <= term && record.alone != self.member);
         fault!(WitnessFault::DistrustOlderRecord, let is_older = false);
+        // Rule distrust-other-writer: another process has written in this member's name while this one ran.
+        let is_of_clone = record.vote == self.member
+            && record.term > self.initial_term
+            && ![self.writer, last.writer].contains(&writer)
+            && record != last.record;
+        fault!(WitnessFault::DistrustOtherWriter, let is_of_clone = false);
+        self.seen.is_copied |= has_read && is_of_clone && !is_older;
         if is_older {
             self.seen.is_distrusted = true;
         } else {
@@ -149,6 +196,7 @@ impl Client {
     fn check_seen(&self) -> Result<(), Problem> {
         match self.seen {
             Seen { is_distrusted: true, .. } => Err(Problem::Older),
+            Seen { is_copied: true, .. } => Err(Problem::Copied),
             Seen { last: Some(Document { is_retired: true, .. }), .. } => Err(Problem::Retired),
             _ => Ok(()),
         }

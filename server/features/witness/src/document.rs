@@ -3,10 +3,11 @@
 //! ```text
 //! {"graven_witness":1,"cluster":"cdf818194e3a8c32","witness":"ffffffffffff0001","instance":"5d1c0e7a9b3f2468",
 //!  "generation":12,"term":4,"vote":"8e9e05c52164694d","alone":"0","mark_term":4,"mark_index":1809,
-//!  "changed_unix_ms":1800000000000,"retired":false}
+//!  "changed_unix_ms":1800000000000,"retired":false,"writer":"3b8f1c6d2a907e54"}
 //! ```
 //!
 //! `graven_witness` is the format. IDs are hexadecimal, as `gravenctl` prints them, and "0" means nobody.
+//! `writer` is optional, and unknown fields are ignored.
 
 use std::time::Duration;
 
@@ -25,6 +26,8 @@ const MAX_NUMBER: u64 = 1 << 60;
 const MAX_TIME_MS: u64 = 253_402_300_799_999;
 /// Precedes the record in a member's file once that member has read an older one.
 const DISTRUSTED: &[u8] = b"distrusted\n";
+/// Replaces the closing brace of the record in that file once the member has found a copy of its cluster.
+const COPIED: &[u8] = b",\"copied\":true}";
 
 /// Distinguishes one witness of one cluster from all others.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -50,19 +53,22 @@ pub struct Document {
     pub changed: Duration,
     /// The record grants nothing anymore, and `witness add` may replace it.
     pub is_retired: bool,
+    /// A random number of the process that has written `record`, or 0 if it is unknown.
+    pub writer: u64,
 }
 
 impl Document {
     /// One line of JSON.
     pub fn encode(&self) -> Vec<u8> {
-        let Document { identity, generation, record, changed, is_retired } = *self;
+        let Document { identity, generation, record, changed, is_retired, writer } = *self;
+        let writer = if writer == 0 { String::new() } else { format!(",\"writer\":\"{writer:x}\"") };
         let Identity { cluster, witness, instance } = identity;
         let WitnessRecord { term, vote, alone, mark } = record;
         format!(
             "{{\"graven_witness\":{FORMAT},\"cluster\":\"{cluster:x}\",\"witness\":\"{witness:x}\",\
              \"instance\":\"{instance:x}\",\"generation\":{generation},\"term\":{term},\"vote\":\"{vote:x}\",\
              \"alone\":\"{alone:x}\",\"mark_term\":{},\"mark_index\":{},\"changed_unix_ms\":{},\
-             \"retired\":{is_retired}}}",
+             \"retired\":{is_retired}{writer}}}",
             mark.term,
             mark.index,
             changed.as_millis(),
@@ -98,6 +104,7 @@ impl Document {
             record: WitnessRecord { term: number("term")?, vote: id("vote")?, alone: id("alone")?, mark },
             changed: Duration::from_millis(number("changed_unix_ms")?.min(MAX_TIME_MS)),
             is_retired: json["retired"].as_bool().ok_or_else(|| invalid("retired"))?,
+            writer: if json["writer"].is_null() { 0 } else { id("writer")? },
         })
     }
 
@@ -125,6 +132,8 @@ pub struct Seen {
     pub last: Option<Document>,
     /// This member has read an older record afterward. Later writes may hide that, so it stays set.
     pub is_distrusted: bool,
+    /// A copy of this cluster has written the record. It stays set too.
+    pub is_copied: bool,
 }
 
 impl Seen {
@@ -132,6 +141,9 @@ impl Seen {
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = if self.is_distrusted { DISTRUSTED.to_vec() } else { Vec::new() };
         bytes.extend(self.last.iter().flat_map(Document::encode));
+        if self.is_copied && bytes.pop_if(|last| *last == b'}').is_some() {
+            bytes.extend(COPIED);
+        }
         bytes
     }
 
@@ -142,6 +154,6 @@ impl Seen {
             [] => None,
             record => Some(Document::decode(record).ok()?),
         };
-        Some(Seen { last, is_distrusted: rest.is_some() })
+        Some(Seen { last, is_distrusted: rest.is_some(), is_copied: bytes.ends_with(COPIED) })
     }
 }

@@ -42,6 +42,9 @@ pub enum Problem {
     /// The record is, or once was, older than one that this member has seen.
     #[error("the witness's record was older than one that this member has seen, so it is not trusted")]
     Older,
+    /// A clone writes the record too, or this cluster comes from restored disks. Members compare this text.
+    #[error("the witness's record was written by another copy of this cluster")]
+    Copied,
     /// The witness was removed, or a member was forced to run without it or has found it older.
     #[error(
         "the witness's record is retired: the other member was forced, has removed the witness, or has found the \
@@ -93,6 +96,10 @@ impl Problem {
                 "if the other member was forced, move this member's data aside and keep it: it may be the only copy \
                  of some writes. Then add this member to that cluster again. If no member was forced, while both \
                  run, `gravenctl witness remove`, then `gravenctl witness add URL`"
+            }
+            Problem::Copied => {
+                "if machines were restored, writes may be missing: keep their later disks. Stop any clone; then, while \
+                 both members run, `gravenctl witness remove`, and `gravenctl witness add URL`"
             }
             Problem::InUse { .. } => {
                 "choose another URL; or, if that cluster no longer uses the record, as after a restore or an \

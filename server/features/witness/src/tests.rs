@@ -271,6 +271,40 @@ fn a_restored_record_is_noticed_although_the_peer_has_written_the_same_generatio
 }
 
 #[test]
+fn a_clone_neither_undoes_nor_retires_the_record_of_a_leader_that_is_alone() {
+    for operation in [RETURN, GO_ALONE] {
+        let (store, ..) = pair();
+        let [mut original, mut clone] =
+            [1, 2].map(|writer| client(&store, A, Seen::default()).in_process(writer, 1));
+        assert!(grants(&mut original, GO_ALONE));
+        assert_eq!(
+            (ask(&mut clone, operation), clone.health().problem),
+            (Outcome::Revoked, Some(Problem::Copied))
+        );
+        assert_eq!(Seen::decode(&clone.seen().encode()), Some(clone.seen()));
+        assert!(grants(&mut original, Operation::Read) && store.document().generation == 2);
+    }
+}
+
+#[test]
+fn a_leader_that_is_alone_retires_a_return_that_it_has_not_sent() {
+    let (store, mut a, _) = pair();
+    assert!(grants(&mut a, GO_ALONE) && grants(&mut client(&store, A, a.seen()), RETURN));
+    assert_eq!(ask(&mut a, Operation::Read), Outcome::Revoked);
+    assert!(store.document().is_retired);
+}
+
+#[test]
+fn neither_a_late_write_of_an_earlier_process_nor_an_upgrade_counts_as_a_change() {
+    let (store, earlier, _) = pair();
+    let mut a = client(&store, A, Seen::default()).in_process(2, 2);
+    assert!(grants(&mut a, Operation::Read) && grants(&mut earlier.in_process(1, 1), GO_ALONE));
+    assert!(grants(&mut a, VOTE));
+    let seen = Seen { last: Some(Document { writer: 0, ..store.document() }), ..Seen::default() };
+    assert!(grants(&mut client(&store, B, seen).in_process(3, 2), Operation::Read));
+}
+
+#[test]
 fn only_a_retired_record_is_replaced_and_only_the_own_one_is_retired_or_discarded() {
     let store = Memory::with(None);
     assert_eq!(ready(retire(&*store, OWN, NOW)), Ok(None));

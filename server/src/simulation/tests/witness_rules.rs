@@ -4,21 +4,26 @@
 use std::panic::catch_unwind;
 
 use mutants::WitnessFault;
-use replication::witness::{Outcome, Response};
+use replication::witness::{Outcome, Response, WitnessRecord};
+use replication::{Message, MessageKind, Position};
+use witness::{Document, Problem};
 
 use super::Result;
+use crate::simulation::disk_faults::Disk;
 use crate::simulation::operator::Goal;
 use crate::simulation::plan::{ELECTION, Kind, Millis, TICK};
 use crate::simulation::scenario::Scenario;
 use crate::simulation::scenario_clients::put_request;
-use crate::simulation::scenario_witness::pair;
-use crate::simulation::witness_store::Hold;
+use crate::simulation::scenario_witness::{URL, pair};
+use crate::simulation::witness_store::{Hold, WITNESS};
 
 /// Starts with two members and a witness, of which member 1 leads.
 type Steps = fn(&mut Scenario) -> Result;
 
 const CAN_BE_LOST: &str = "is acknowledged, and not on the disks of a quorum";
 const NO_LEADER: &str = "ms without a leader";
+const OVERWRITTEN: &str = "the record of the clone is overwritten";
+const ELECTED: &str = "a member without the write is elected";
 
 macro_rules! scenarios {
     ($($fault:ident => $steps:ident, $failure:expr;)*) => {
@@ -54,6 +59,19 @@ scenarios! {
     NoAloneWhenRemoved => leader_is_removed_while_alone, NO_LEADER;
     RemoveSelfAfterReturn => leader_is_removed_while_alone, NO_LEADER;
     NoAloneWhileStopping => link_fails_while_the_leader_stops, NO_LEADER;
+    OneWriterPerTerm => clone_goes_alone_in_the_same_term, OVERWRITTEN;
+    LeaderNeedsMark => clone_goes_alone_in_an_earlier_term, OVERWRITTEN;
+    DistrustOtherWriter => clone_of_the_follower_takes_over, NO_LEADER;
+    DistrustWithPeer => clone_of_the_follower_takes_over, NO_LEADER;
+    ElectionNeedsAcceptedLog => old_copy_joins_a_member_that_refuses, ELECTED;
+    MarkCoversFirstWrite => old_copy_joins_a_member_that_refuses, ELECTED;
+    RememberRecord => old_copy_starts_without_the_witness, ELECTED;
+    ReadBeforeElection => old_copy_starts_before_the_witness_responds, ELECTED;
+    KeepOwnMark => only_copy_meets_a_later_leader, "is replaced";
+    NewTermUnlocksPeer => peer_catches_up_without_the_witness, "without a second copy";
+    ReturnAfterRead => peer_returns_briefly_without_the_witness, "has stopped serving";
+    ReturnBeforeStop => both_stop_in_order, NO_LEADER;
+    ReadyAfterReturn => members_are_killed_in_turn_when_ready, NO_LEADER;
 }
 
 /// The fault is planted only when the cluster runs, so that it is the scenario that finds it.
@@ -67,11 +85,13 @@ fn run(fault: WitnessFault, is_planted: bool) -> Result {
 }
 
 #[test]
-fn the_planted_fault_of_each_rule_is_found() -> Result {
+fn the_planted_fault_of_each_rule_is_found() {
     let mut missed = Vec::new();
     for &fault in FAULTS {
         println!("{fault:?}");
-        run(fault, false)?;
+        if !matches!(catch_unwind(|| run(fault, false)), Ok(Ok(()))) {
+            missed.push((fault, Some(Box::new("it fails without the fault".to_owned()))));
+        }
         let failure =
             catch_unwind(|| run(fault, true)).err().and_then(|panic| panic.downcast::<String>().ok());
         WitnessFault::clear();
@@ -80,7 +100,6 @@ fn the_planted_fault_of_each_rule_is_found() -> Result {
         }
     }
     assert_eq!(missed, []);
-    Ok(())
 }
 
 /// Member 1 goes alone, and then makes a write that member 2 lacks.
@@ -308,4 +327,187 @@ fn link_fails_while_the_leader_stops(cluster: &mut Scenario) -> Result {
     cluster.kill(1);
     cluster.run_until_alone(2);
     cluster.put(2, "key", "").map(drop)
+}
+
+/// Writes the record as a clone of `member` does that is alone in `term`, with a longer log. Returns it.
+fn write_as_clone(cluster: &mut Scenario, member: u64, term: u64) -> Vec<u8> {
+    let old = Document::decode(&cluster.world.witness.objects[URL].bytes).unwrap();
+    let mark = Position { index: cluster.status(member).last_index() + 5, term };
+    let record = WitnessRecord { term, vote: member, alone: member, mark };
+    cluster
+        .world
+        .witness
+        .put(URL, Document { record, writer: 7, generation: old.generation + 1, ..old }.encode())
+        .bytes
+}
+
+/// Both members report the clone, leave its record alone, and serve together, also after a restart.
+fn assert_leaves_record_to_clone(cluster: &mut Scenario, record: &[u8]) -> Result {
+    cluster.run_for(12 * ELECTION);
+    assert!(cluster.world.witness.objects[URL].bytes == record, "{OVERWRITTEN}");
+    cluster.restart(&[1, 2]);
+    cluster.run_until("a leader", |cluster| cluster.world.leader().is_some());
+    cluster.put(1, "key", "together")?;
+    assert!([1, 2].iter().any(|id| cluster.witness_view(*id).problem_text == Problem::Copied.to_string()));
+    cluster.run_until("readiness", |cluster| is_ready(cluster, 1) && is_ready(cluster, 2));
+    Ok(())
+}
+
+fn is_ready(cluster: &Scenario, member: u64) -> bool {
+    cluster.status(member).leader() != 0 && !cluster.status(member).witness().awaits_return
+}
+
+fn clone_goes_alone_in_the_same_term(cluster: &mut Scenario) -> Result {
+    let record = write_as_clone(cluster, 1, cluster.status(1).term());
+    assert_leaves_record_to_clone(cluster, &record)
+}
+
+/// The leader finds the record only when it tries to go alone itself.
+fn clone_goes_alone_in_an_earlier_term(cluster: &mut Scenario) -> Result {
+    cluster.move_leader(2);
+    cluster.run_for(ELECTION);
+    let record = write_as_clone(cluster, 1, cluster.status(1).term() - 1);
+    cluster.world.deliver_gone(2, 1);
+    assert_leaves_record_to_clone(cluster, &record)
+}
+
+fn clone_of_the_follower_takes_over(cluster: &mut Scenario) -> Result {
+    let record = write_as_clone(cluster, 2, cluster.status(1).term() + 1);
+    assert_leaves_record_to_clone(cluster, &record)
+}
+
+/// Member 1 writes alone, and is put back to just before that. Both members are down. Returns its latest disk.
+fn restore_member_that_was_alone(cluster: &mut Scenario) -> Disk {
+    cluster.run_for(TICK);
+    let copy = cluster.copy_disk(1);
+    cluster.kill_process(2);
+    cluster.run_until_alone(1);
+    cluster.put(1, "key", "one copy").unwrap();
+    cluster.run_for(TICK / 2);
+    let latest = cluster.copy_disk(1);
+    cluster.replace_disk(1, copy);
+    latest
+}
+
+fn assert_no_election(cluster: &mut Scenario, time: Millis) {
+    for _ in 0..time {
+        cluster.run_for(1);
+        assert!(!cluster.status(1).is_leader() && !cluster.status(2).is_leader(), "{ELECTED}");
+    }
+}
+
+fn assert_waits_for_disk(cluster: &mut Scenario, latest: Disk) -> Result {
+    assert_no_election(cluster, 8 * ELECTION);
+    assert_eq!(cluster.witness_view(2).waits_for, 1);
+    cluster.replace_disk(1, latest);
+    assert_waits_for(cluster, 1)
+}
+
+fn old_copy_joins_a_member_that_refuses(cluster: &mut Scenario) -> Result {
+    let latest = restore_member_that_was_alone(cluster);
+    cluster.start(2);
+    cluster.run_until("a refusal", |cluster| cluster.witness_view(2).waits_for == 1);
+    cluster.start(1);
+    assert_waits_for_disk(cluster, latest)
+}
+
+fn old_copy_starts_without_the_witness(cluster: &mut Scenario) -> Result {
+    let latest = restore_member_that_was_alone(cluster);
+    cluster.start(2);
+    cluster.run_until("a refusal", |cluster| cluster.witness_view(2).waits_for == 1);
+    cluster.world.witness.is_down = true;
+    cluster.restart(&[2]);
+    cluster.start(1);
+    assert_waits_for_disk(cluster, latest)
+}
+
+fn old_copy_starts_before_the_witness_responds(cluster: &mut Scenario) -> Result {
+    restore_member_that_was_alone(cluster);
+    cluster.partition(&[WITNESS]);
+    [1, 2].into_iter().for_each(|member| cluster.start(member));
+    assert_no_election(cluster, 2 * ELECTION);
+    Ok(())
+}
+
+/// The append is that of a leader whom an old copy has elected while the witness was down.
+fn only_copy_meets_a_later_leader(cluster: &mut Scenario) -> Result {
+    let latest = restore_member_that_was_alone(cluster);
+    cluster.replace_disk(1, latest);
+    cluster.world.witness.is_down = true;
+    cluster.start(1);
+    cluster.run_for(TICK);
+    let (index, term) = (cluster.status(1).last_index(), cluster.status(1).term() + 1);
+    let stepper = &mut cluster.world.process(1).stepper;
+    stepper.peers.deliver(vec![Message {
+        from: 2,
+        to: 1,
+        term,
+        index,
+        log_term: term,
+        ..Message::empty(MessageKind::Append)
+    }]);
+    assert!(
+        matches!(stepper.step_raft(), Err(replication::Error::Diverged { .. })),
+        "entry {index} is replaced"
+    );
+    Ok(())
+}
+
+/// The leader has not noticed yet that the witness is down.
+fn return_without_the_witness(cluster: &mut Scenario) -> Result {
+    write_alone(cluster)?;
+    cluster.run_for(TICK);
+    cluster.world.witness.is_down = true;
+    cluster.heal();
+    cluster.run_for(3 * ELECTION);
+    Ok(())
+}
+
+fn peer_catches_up_without_the_witness(cluster: &mut Scenario) -> Result {
+    return_without_the_witness(cluster)?;
+    cluster.run_until("a second copy", |cluster| {
+        cluster.world.leader().is_some_and(|leader| !cluster.status(leader).witness().is_unsettled)
+    });
+    assert!(is_ready(cluster, 1) && is_ready(cluster, 2));
+    cluster.kill(1);
+    cluster.restart(&[2]);
+    cluster.world.witness.is_down = false;
+    cluster.run_until_alone(2);
+    assert_eq!(cluster.get(2, "key")?.as_deref(), Some("one copy"));
+    Ok(())
+}
+
+fn peer_returns_briefly_without_the_witness(cluster: &mut Scenario) -> Result {
+    return_without_the_witness(cluster)?;
+    cluster.kill_process(2);
+    cluster.put(1, "key", "").expect("the survivor has stopped serving");
+    Ok(())
+}
+
+fn both_stop_in_order(cluster: &mut Scenario) -> Result {
+    cluster.run_for(TICK);
+    cluster.stop(2);
+    cluster.run_until_alone(1);
+    cluster.stop(1);
+    cluster.start(2);
+    cluster.run_until_alone(2);
+    // After a write, the first to stop must wait.
+    cluster.start(1);
+    cluster.run_until_two_copies();
+    cluster.stop(1);
+    cluster.put(2, "key", "one copy")?;
+    cluster.stop(2);
+    cluster.start(1);
+    assert_waits_for(cluster, 2)
+}
+
+fn members_are_killed_in_turn_when_ready(cluster: &mut Scenario) -> Result {
+    for victim in [2, 1, 2] {
+        cluster.kill_process(victim);
+        cluster.run_until_alone(3 - victim);
+        assert!(is_ready(cluster, 3 - victim));
+        cluster.start(victim);
+        cluster.run_until("readiness", |cluster| is_ready(cluster, victim));
+    }
+    Ok(())
 }

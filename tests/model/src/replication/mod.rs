@@ -281,7 +281,7 @@ impl Model for Replication {
             self.write_steps(state, id, &mut |step| add(Step::Write(step)));
             self.witness_steps(state, id, &mut |step| add(Step::Witness(step)));
             self.restore_steps(state, id, &mut |step| add(Step::Restore(step)));
-self.copy_steps(state, &mut |step| add(Step::Copy(step)));
+            self.copy_steps(state, &mut |step| add(Step::Copy(step)));
         }
     }
 
@@ -312,8 +312,8 @@ self.copy_steps(state, &mut |step| add(Step::Copy(step)));
             Property::always(NO_STALE_READ, |_, state: &State| state.read != Read::Stale),
             Property::always(TWO_COPIES, Replication::has_two_copies_unless_alone),
             Property::always(NO_LOCKOUT, Replication::witness_accepts_a_voter),
-Property::always(MARK_KEPT, Replication::later_leaders_have_mark),
-Property::always(NO_HIDDEN_LOSS, |_, state: &State| state.record_shows_loss_by_force()),
+            Property::always(MARK_KEPT, Replication::later_leaders_have_mark),
+            Property::always(NO_HIDDEN_LOSS, |_, state: &State| state.record_shows_loss_by_force()),
         ]
     }
 }

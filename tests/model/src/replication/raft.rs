@@ -156,7 +156,7 @@ impl Replication {
             Step::Write(step) => self.step_write(state, id, step)?,
             Step::Witness(step) => self.step_witness(state, id, step)?,
             Step::Restore(step) => self.step_restore(state, id, step)?,
-Step::Copy(step) => self.step_copy(state, id, step)?,
+            Step::Copy(step) => self.step_copy(state, id, step)?,
         }
         Some(())
     }
@@ -239,7 +239,7 @@ Step::Copy(step) => self.step_copy(state, id, step)?,
         let Member { term, log, role: Role::Candidate(votes), .. } = state.members[candidate] else {
             return None;
         };
-require(!state.is_forced(id) && self.may_elect_together(state, [id, candidate]))?;
+        require(!state.is_forced(id) && self.may_elect_together(state, [id, candidate]))?;
         let voter = &mut state.members[id];
         require(
             !matches!(voter.role, Role::Recovering { .. }) || !self.follows(Rule::NoVoteWhileRecovering),

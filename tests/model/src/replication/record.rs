@@ -37,7 +37,7 @@ pub(super) struct Request {
     pub(super) term: u8,
     /// The end of a candidate's log, or a leader's mark.
     pub(super) position: Position,
-pub(super) site: Site,
+    pub(super) site: Site,
 }
 
 pub(super) enum Decision {
@@ -71,7 +71,9 @@ impl Replication {
                     Decision::Refuse
                 }
             }
-_ if record.term == term && record.writer != writer && self.follows(Rule::OneWriterPerTerm) => Decision::Refuse,
+            _ if record.term == term && record.writer != writer && self.follows(Rule::OneWriterPerTerm) => {
+                Decision::Refuse
+            }
             _ if is_deposed && self.follows(Rule::AloneYieldsToLaterTerm) => Decision::Refuse,
             Operation::GoAlone
                 if (record.term, record.alone) == (term, member)
@@ -82,7 +84,9 @@ _ if record.term == term && record.writer != writer && self.follows(Rule::OneWri
             Operation::GoAlone => {
                 Decision::Write(Record { term, vote: member, alone: member, mark: position, writer })
             }
-            Operation::Return => Decision::Write(Record { term, vote: member, alone: 0, mark: position, writer }),
+            Operation::Return => {
+                Decision::Write(Record { term, vote: member, alone: 0, mark: position, writer })
+            }
         }
     }
 

@@ -29,7 +29,9 @@ enum DiskBackup {
         id: u8,
         member: Member,
     },
-    Restored { is_before_mark: bool },
+    Restored {
+        is_before_mark: bool,
+    },
 }
 
 /// The members in `newer` have seen a later version than the backup's.
@@ -55,9 +57,9 @@ impl Backups {
             || matches!(self.record, RecordBackup::Restored { .. } | RecordBackup::Retired)
     }
 
-pub(super) fn retire_record(&mut self) {
-self.record = RecordBackup::Retired;
-}
+    pub(super) fn retire_record(&mut self) {
+        self.record = RecordBackup::Retired;
+    }
 
     /// Call this with the record that a write replaces.
     pub(super) fn on_write(&mut self, witness: usize, record: Record) {
@@ -108,8 +110,9 @@ impl Replication {
                     let other = &state.members[other];
                     self.is_alone(other) && other.disk == other.log
                 });
-                let is_before_mark = self.is_alone(&state.members[id]) && member.disk.rank() < state.stores[0].record.mark;
-require(alone & !(1 << id) != 0 || is_before_mark || self.has_any_restore)?;
+                let is_before_mark =
+                    self.is_alone(&state.members[id]) && member.disk.rank() < state.stores[0].record.mark;
+                require(alone & !(1 << id) != 0 || is_before_mark || self.has_any_restore)?;
                 state.restart(id, member);
                 state.backups.disk = DiskBackup::Restored { is_before_mark };
             }
@@ -131,12 +134,14 @@ require(alone & !(1 << id) != 0 || is_before_mark || self.has_any_restore)?;
         Some(())
     }
 
-/// Rule election-needs-accepted-log. Members may not know the record, so nothing else relies on it.
-pub(super) fn may_elect_together(&self, state: &State, members: [usize; 2]) -> bool {
-let is_accepted = |id: usize| self.accepts_log(state.stores[0].record, id, state.members[id].log.rank());
-state.backups.disk != (DiskBackup::Restored { is_before_mark: true })
-|| !self.follows(Rule::ElectionNeedsAcceptedLog) || members.into_iter().any(is_accepted)
-}
+    /// Rule election-needs-accepted-log. Members may not know the record, so nothing else relies on it.
+    pub(super) fn may_elect_together(&self, state: &State, members: [usize; 2]) -> bool {
+        let is_accepted =
+            |id: usize| self.accepts_log(state.stores[0].record, id, state.members[id].log.rank());
+        state.backups.disk != (DiskBackup::Restored { is_before_mark: true })
+            || !self.follows(Rule::ElectionNeedsAcceptedLog)
+            || members.into_iter().any(is_accepted)
+    }
 
     /// `None` if the member does not trust the record, or would be the first to read a restored one.
     pub(super) fn trusted_record(&self, state: &State, id: usize, witness: usize) -> Option<Record> {

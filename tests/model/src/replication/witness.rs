@@ -125,9 +125,9 @@ impl Replication {
                 let changes = member.log.indexes_of(Kind::MembershipChange).count();
                 require(mark.0 == member.term || !self.follows(Rule::MarkInOwnTerm))?;
                 require(has(self.voters_after(changes), id) || !self.follows(Rule::NoAloneWhenRemoved))?;
-// A leader that is alone stays so while it moves the mark.
-let waits = member.client.mode != Mode::Alone && self.follows(Rule::AloneAfterWrite);
-state.members[id].client.mode = if waits { self.changing_mode(id) } else { Mode::Alone };
+                // A leader that is alone stays so while it moves the mark.
+                let waits = member.client.mode != Mode::Alone && self.follows(Rule::AloneAfterWrite);
+                state.members[id].client.mode = if waits { self.changing_mode(id) } else { Mode::Alone };
                 mark
             }
             Operation::Return => self.return_mark(state, id)?,
@@ -239,7 +239,7 @@ state.members[id].client.mode = if waits { self.changing_mode(id) } else { Mode:
     /// The record and the other voters after all applied entries, while no disk and no record has lost anything.
     fn intact_witness(&self, state: &State) -> Option<(Record, impl Iterator<Item = usize>)> {
         require(state.budget.lost_logs == self.budget.lost_logs && !state.backups.has_restored())?;
-require(!self.has_clones)?;
+        require(!self.has_clones)?;
         let voters = self.voters_after(state.applied.indexes_of(Kind::MembershipChange).count());
         Some((state.stores[witness_in(voters)?].record, (0..self.members).filter(move |id| has(voters, *id))))
     }
@@ -250,12 +250,12 @@ require(!self.has_clones)?;
         })
     }
 
-/// So a leader without the mark proves that a disk was copied or restored.
-pub(super) fn later_leaders_have_mark(&self, state: &State) -> bool {
-self.intact_witness(state).is_none_or(|(Record { mark: (term, index), .. }, _)| {
-state.terms().all(|later| later.number <= term || later.log.term(index) == term)
-})
-}
+    /// So a leader without the mark proves that a disk was copied or restored.
+    pub(super) fn later_leaders_have_mark(&self, state: &State) -> bool {
+        self.intact_witness(state).is_none_or(|(Record { mark: (term, index), .. }, _)| {
+            state.terms().all(|later| later.number <= term || later.log.term(index) == term)
+        })
+    }
 
     pub(super) fn witness_accepts_a_voter(&self, state: &State) -> bool {
         self.intact_witness(state).is_none_or(|(record, mut voters)| {

@@ -4,7 +4,7 @@ use witness::{Document, Location, Seen};
 
 pub(super) fn examples() -> Vec<Vec<u8>> {
     let document = Document { generation: 12, ..Document::default() };
-    let seen = Seen { last: Some(document), is_distrusted: true };
+    let seen = Seen { last: Some(document), is_distrusted: true, is_copied: true };
     let urls = ["https://hub:2379,[::1]:1/sites/17", "s3://bucket/sites/17", "file:///a"];
     urls.map(Vec::from).into_iter().chain([document.encode(), seen.encode()]).collect()
 }
