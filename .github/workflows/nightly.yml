@@ -45,6 +45,7 @@ jobs:
           - tests/compat/kubernetes/run --undo
           - tests/compat/kubernetes/run --deletions
           - tests/compat/kubernetes/run --healthy
+          - tests/compat/kubernetes/run --replica
           - tests/release/run
     runs-on: ubuntu-24.04
     timeout-minutes: 355

@@ -15,7 +15,7 @@ use tokio_rustls::rustls::{ClientConfig, DEFAULT_VERSIONS};
 
 use crate::member::Shared;
 use crate::reaper::Reaper;
-use crate::{Member, Network, Plan, eventually};
+use crate::{Member, Network, Plan, WITNESS, eventually};
 
 const LOG_LINES_SHOWN: usize = 30;
 
@@ -105,9 +105,10 @@ impl Cluster {
     }
 
     /// Opens a proxy in front of the store of a witness, and returns its address. With [`Plan::proxied`], its links can
-    /// be cut as those of [`WITNESS`](crate::WITNESS).
+    /// be cut as those of [`WITNESS`].
     pub fn proxy_for_witness(&self, store: SocketAddr, round_trip: Duration) -> anyhow::Result<SocketAddr> {
-        Ok(self.shared.network.proxy_for_witness(store, round_trip / 2)?)
+        self.shared.network.set_distance(WITNESS, round_trip);
+        Ok(self.shared.network.proxy(WITNESS, store)?)
     }
 
     /// The members that are running and not paused.
@@ -149,15 +150,16 @@ impl Cluster {
         eventually("a put", async || Ok(self[self.leader().await?].client().put(key, value).await?)).await
     }
 
-    /// Waits until all members that are up have the same revision, and the voters the same hash. Returns the revision.
+    /// Waits until all members that are up have the same revision, and voters and replicas the same hash. Returns the
+    /// revision.
     pub async fn converged(&self) -> anyhow::Result<i64> {
-        let clients: Vec<_> = self.up().into_iter().map(|n| self[n].client()).collect();
+        let clients: Vec<_> = self.up().into_iter().map(|n| (&self[n], self[n].client())).collect();
         eventually("the members converge", async || {
             let (mut revisions, mut hashes) = (Vec::new(), Vec::new());
-            for client in &clients {
+            for (member, client) in &clients {
                 let status = client.status().await?;
                 revisions.push(status.header.unwrap_or_default().revision);
-                if !status.is_learner {
+                if !status.is_learner || member.has_replica_flag() {
                     let hash =
                         client.maintenance().hash_kv(HashKvRequest { revision: 0 }).await?.into_inner();
                     hashes.push((hash.compact_revision, hash.hash));

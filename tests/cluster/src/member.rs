@@ -141,6 +141,11 @@ impl Member {
         self.flags.iter().find_map(|own| own.strip_prefix(name)?.strip_prefix('='))
     }
 
+    /// Whether it has `--replica`, which has no effect after a promotion.
+    pub fn has_replica_flag(&self) -> bool {
+        self.flag("--replica") == Some("true")
+    }
+
     /// Removes `--name` for the next start.
     pub fn unset_flag(&mut self, flag: &str) {
         self.flags.retain(|own| own.split('=').next() != flag.split('=').next());

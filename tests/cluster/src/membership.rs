@@ -12,6 +12,8 @@ use crate::{Client, Cluster, eventually};
 pub enum Role {
     /// Does not vote.
     Learner,
+    /// A learner that serves clients.
+    Replica,
     /// Votes.
     Voter,
 }
@@ -29,7 +31,7 @@ impl Cluster {
     pub async fn add(&mut self, program: &Path, role: Role) -> anyhow::Result<usize> {
         let new = self.prepare_member(program)?;
         let request =
-            MemberAddRequest { peer_urls: vec![self[new].peer_url()], is_learner: role == Role::Learner };
+            MemberAddRequest { peer_urls: vec![self[new].peer_url()], is_learner: role != Role::Voter };
         let listed = eventually(&format!("m{new} is added"), async || match self.look_up(new).await? {
             (leader, Some(_)) => Ok(leader.members().await?),
             (leader, None) => Ok(leader.cluster().member_add(request.clone()).await?.into_inner().members),
@@ -40,6 +42,9 @@ impl Cluster {
         let initial = self.initial_cluster((0..self.len()).filter(is_listed));
         self[new].set_flag(&format!("--initial-cluster={initial}"));
         self[new].set_flag("--initial-cluster-state=existing");
+        if role == Role::Replica {
+            self[new].set_flag("--replica=true");
+        }
         self.wait_until_applied().await?;
         Ok(new)
     }

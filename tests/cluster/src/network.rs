@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, Weak};
-use std::time::Duration;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, Weak, mpsc};
+use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use rustix::net::{AddressFamily, SocketFlags, SocketType, netlink, socket_with};
@@ -17,6 +17,9 @@ pub const CLIENTS: usize = usize::MAX;
 
 /// Stands for the store behind [`Cluster::proxy_for_witness`](crate::Cluster::proxy_for_witness), likewise.
 pub const WITNESS: usize = usize::MAX - 1;
+
+/// The reads in flight in one direction of a connection with a delay. Beyond that, the sender gets backpressure.
+const MAX_DELAYED_READS: usize = 1024;
 
 /// The links between members, which are identified by their numbers. Clients are cut off only behind their own proxy.
 #[derive(Debug, Default)]
@@ -36,8 +39,8 @@ struct State {
     refusals: BTreeSet<(usize, usize)>,
     /// The limit for each direction of each connection.
     bytes_per_second: Option<u32>,
-    /// Added to each direction of the connections to the witness.
-    witness_delay: Duration,
+    /// Added to each direction of the connections from and to a member.
+    delays: BTreeMap<usize, Duration>,
     pids: BTreeMap<usize, u32>,
     listeners: BTreeMap<usize, TcpListener>,
     links: Vec<Weak<Link>>,
@@ -45,7 +48,7 @@ struct State {
 
 #[derive(Debug)]
 struct Link {
-    /// Looked up at the first cut or refusal. `None` if the caller is not a member or has disconnected.
+    /// Looked up at the first cut, refusal or delay. `None` if the caller is not a member or has disconnected.
     caller: OnceLock<Option<usize>>,
     callee: usize,
     accepted: TcpStream,
@@ -108,9 +111,9 @@ impl Network {
         self.proxy(CLIENTS, target)
     }
 
-    pub(crate) fn proxy_for_witness(&self, target: SocketAddr, delay: Duration) -> io::Result<SocketAddr> {
-        self.0.state().witness_delay = delay;
-        self.proxy(WITNESS, target)
+    /// Gives this round trip to all later connections from and to a member.
+    pub fn set_distance(&self, member: usize, round_trip: Duration) {
+        self.0.state().delays.insert(member, round_trip / 2);
     }
 
     pub(crate) fn register(&self, member: usize, pid: u32) {
@@ -183,22 +186,55 @@ impl Shared {
         };
         to.set_nodelay(true)?;
         let mut buffer = vec![0; 64 << 10];
-        let delay = if link.callee == WITNESS { self.state().witness_delay } else { Duration::ZERO };
-        loop {
-            if !delay.is_zero() {
-                // Bytes that arrive meanwhile are forwarded with the first, so a message is delayed only once.
-                from.peek(&mut buffer)?;
-                thread::sleep(delay);
-            }
-            let length = from.read(&mut buffer)?;
+        // No bytes mean the end of the stream.
+        let mut deliver = |bytes: &[u8]| {
             self.wait_while_cut(link, direction);
-            if length == 0 {
+            if bytes.is_empty() {
                 return to.shutdown(Shutdown::Write);
             }
-            to.write_all(&buffer[..length])?;
+            to.write_all(bytes)?;
             let rate = self.state().bytes_per_second;
-            rate.inspect(|rate| thread::sleep(Duration::from_secs(length as u64) / *rate));
+            rate.inspect(|rate| thread::sleep(Duration::from_secs(bytes.len() as u64) / *rate));
+            Ok(())
+        };
+        let mut read_all = |each: &mut dyn FnMut(&[u8]) -> io::Result<()>| -> io::Result<()> {
+            loop {
+                let length = from.read(&mut buffer)?;
+                each(&buffer[..length])?;
+                if length == 0 {
+                    return Ok(());
+                }
+            }
+        };
+        let delay = self.delay_of(link);
+        if delay.is_zero() {
+            return read_all(&mut deliver);
         }
+        thread::scope(|scope| {
+            let (queue, delayed) = mpsc::sync_channel::<(Instant, Vec<u8>)>(MAX_DELAYED_READS);
+            scope.spawn(move || {
+                for (due, bytes) in delayed {
+                    thread::sleep(due.saturating_duration_since(Instant::now()));
+                    if deliver(&bytes).is_err() {
+                        return link.close();
+                    }
+                }
+            });
+            read_all(&mut |bytes| {
+                queue.send((Instant::now() + delay, bytes.to_vec())).map_err(io::Error::other)
+            })
+        })
+    }
+
+    fn delay_of(&self, link: &Link) -> Duration {
+        let state = self.state();
+        let (delays, pids) = (state.delays.clone(), state.pids.clone());
+        drop(state);
+        let mut ends = vec![link.callee];
+        if delays.keys().any(|member| pids.contains_key(member)) {
+            ends.extend(*link.caller.get_or_init(|| link.find_caller(&pids)));
+        }
+        ends.iter().filter_map(|end| delays.get(end)).sum()
     }
 
     fn wait_while_cut(&self, link: &Link, direction: Direction) {

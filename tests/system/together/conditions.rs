@@ -23,6 +23,7 @@ use crate::page_cache::{evict_all, has_warmed_up};
 const ARCHIVES: [&str; 3] = ["5a968d9/young", "7e8ac7ac/library", "5a968d9/killed-small-segments"];
 /// The requests that are sent after a compaction or a defragmentation has begun.
 const REQUESTS_AMID: usize = 12;
+const REQUESTS_ON_REPLICA: usize = 40;
 
 /// Starts on the directory of an earlier release. Its hashes show that the model gets the right history.
 pub(crate) fn upgrade(run: &mut Run) -> Result<bool> {
@@ -55,23 +56,26 @@ pub(crate) fn restore(run: &mut Run) -> Result<bool> {
     run.start().map(|()| true)
 }
 
-/// Replaces the member with a new one, which receives the store as a snapshot.
+/// Replaces the member with a replica, which receives the store as a snapshot and serves before its promotion.
 pub(crate) fn replace_member(run: &mut Run) -> Result<bool> {
     let old = run.current;
     // The start releases the log up to the last checkpoint.
     run.stop()?;
     run.member_mut().set_flag("--snapshot-catchup-entries=1");
     run.start()?;
-    run.current = block_on(async {
-        let cluster = &mut run.cluster;
-        publish_peer_url(&cluster[old]).await?;
-        let new = cluster.join(server_binary(), Role::Learner).await?;
-        cluster.promote(new).await?;
-        cluster.move_leader(new).await?;
-        cluster.remove(old).await?;
-        cluster[old].kill().map(|()| new)
-    })?;
+    block_on(publish_peer_url(run.member()))?;
+    let new = block_on(run.cluster.join(server_binary(), Role::Replica))?;
+    block_on(run.cluster.converged())?;
+    run.current = new;
     run.connect()?;
+    run.limits.peers = 1;
+    run.random_requests(REQUESTS_ON_REPLICA)?;
+    block_on(run.cluster.promote(new))?;
+    block_on(run.cluster.move_leader(new))?;
+    block_on(run.cluster.remove(old))?;
+    run.cluster[old].kill()?;
+    run.limits.peers = 0;
+    run.member_mut().unset_flag("--replica");
     Ok(run.member().log().contains("received and saved database snapshot"))
 }
 

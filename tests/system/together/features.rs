@@ -5,7 +5,7 @@ use cluster_tests::Plan;
 use tests::SeededRng;
 
 use super::run::Run;
-use super::{conditions, library, limits, machine, quota, witness};
+use super::{conditions, library, limits, machine, quota, replica, witness};
 use Stage::{Change, Create, Once, Ready, Round};
 
 /// A condition of a store or its member.
@@ -60,6 +60,7 @@ pub(crate) const FEATURES: &[Feature] = &[
     feature("full quota", &[(Ready, quota::set_quota), (Once, quota::fill)]),
     feature("amid compaction", &[(Once, conditions::amid_compaction)]),
     feature("amid defragmentation", &[(Once, conditions::amid_defragmentation)]),
+    feature("with a replica", &[(Ready, replica::add), (Round, replica::share_requests)]),
     Feature {
         plan: Plan::on_disk,
         ..feature("cold", &[(Ready, conditions::evict), (Round, conditions::has_read_device)])

@@ -32,7 +32,7 @@ const PAGE_KEYS: i64 = 9;
 #[derive(Default)]
 pub(crate) struct Limits {
     sizes: Vec<SizeLimit>,
-    /// The other voters, whether they run or not.
+    /// The other members, whether they run or not.
     pub(crate) peers: usize,
     /// By key, if `TOUCHED` has a limit.
     write_rates: Option<BTreeMap<Bytes, Rate>>,

@@ -19,6 +19,7 @@ mod limits;
 mod machine;
 mod model;
 mod quota;
+mod replica;
 mod requests;
 mod run;
 mod witness;

@@ -57,7 +57,7 @@ fn size_after(model: &Model, revision: i64) -> RangeInclusive<usize> {
     bytes + versions * OVERHEAD_BYTES.start()..=bytes + versions * OVERHEAD_BYTES.end() + leases
 }
 
-fn cost(request: &Request) -> usize {
+pub(crate) fn cost(request: &Request) -> usize {
     fn of_put(put: &PutRequest) -> usize {
         PUT_COST + put.key.len() + put.value.len()
     }

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail, ensure};
 use api::etcdserverpb::request_op::Request as Op;
 use api::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest};
 use cluster_tests::{Cluster, Member, Plan};
-use test_support::MetricsPage;
+use test_support::{MetricsPage, eventually};
 use tests::twin::{Endpoint, Request, Response, difference, mask};
 use tests::{Clients, SeededRng};
 use tokio::runtime::{Builder, Runtime};
@@ -17,7 +17,7 @@ use super::limits::{self, Limits};
 use super::model::{COMPACTED, Model, NO_SPACE};
 use super::quota::{self, Quota};
 use super::requests::{MAX_OPS, Requests, note_options, prefix, value_bytes};
-use super::{data, history, machine};
+use super::{data, history, machine, replica};
 
 const FLAGS: &[&str] = &[
     "--compression=false",
@@ -65,6 +65,8 @@ pub(crate) struct Run {
     pub(crate) cluster: Cluster,
     /// The cluster that stores the witness, if there is one.
     pub(crate) hub: Option<Cluster>,
+    /// The number of the replica that follows the member, if there is one.
+    pub(crate) replica: Option<usize>,
     /// The number of the member that has the store.
     pub(crate) current: usize,
     /// Whether starts of threads fail once the member is ready.
@@ -99,6 +101,7 @@ impl Run {
             around: Box::new(|_, _, send| send()),
             cluster: plan.prepare()?,
             hub: None,
+            replica: None,
             current: 0,
             fails_threads: false,
             endpoint: None,
@@ -142,6 +145,7 @@ impl Run {
         for Feature { name, .. } in &self.features {
             ensure!(self.held.contains(name), "{name} has not held");
         }
+        replica::compare_and_remove(self)?;
         history::compare(self)?;
         limits::compare_sizes(self)?;
         quota::compare_size(self)
@@ -213,6 +217,20 @@ impl Run {
         self.endpoint = Some(block_on(Endpoint::connect(&self.member().endpoint(), &[]))?);
         self.limits.reset();
         machine::draw_failures(self)
+    }
+
+    /// Sends the requests of `step` to another member. Linearizable reads before and after make both members current.
+    pub(crate) fn through<T>(&mut self, other: usize, step: impl FnOnce(&mut Run) -> Result<T>) -> Result<T> {
+        let catch_up = |member: &Member| {
+            block_on(eventually("a read", async || Ok(member.client().get("none").await?)))
+        };
+        catch_up(&self.cluster[other])?;
+        let endpoint = block_on(Endpoint::connect(&self.cluster[other].endpoint(), &[]))?;
+        let own = self.endpoint.replace(endpoint);
+        let result = step(self).with_context(|| format!("through m{other}"))?;
+        self.endpoint = own;
+        catch_up(self.member())?;
+        Ok(result)
     }
 
     pub(crate) fn stop(&mut self) -> Result<()> {

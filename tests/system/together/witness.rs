@@ -2,10 +2,11 @@
 
 use admin_api::gravenpb::witness_client::WitnessClient;
 use admin_api::gravenpb::{AddWitnessRequest, WitnessStatusRequest};
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use cluster_tests::{Plan, Role};
 use test_support::{server_binary, until};
 
+use super::replica;
 use super::run::{Run, block_on};
 use crate::library::directory::publish_peer_url;
 
@@ -16,6 +17,11 @@ const REQUESTS: usize = 12;
 pub(crate) fn go_alone(run: &mut Run) -> Result<bool> {
     let hub = run.hub.insert(block_on(Plan::of(1).start())?);
     let request = AddWitnessRequest { url: format!("{}/site", hub[0].client_url()) };
+    if run.replica.is_some() {
+        let result = block_on(WitnessClient::new(run.channel()).add(request.clone()));
+        ensure!(result.is_err(), "a witness was added beside a replica");
+        replica::compare_and_remove(run)?;
+    }
     block_on(publish_peer_url(run.member()))?;
     let peer = block_on(run.cluster.join(server_binary(), Role::Learner))?;
     block_on(run.cluster.promote(peer))?;

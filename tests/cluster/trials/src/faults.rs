@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use clap::ValueEnum;
-use cluster_tests::{Cluster, Member, WITNESS};
+use cluster_tests::{Cluster, Member, Role, WITNESS};
 use tests::SeededRng;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::disks::Disks;
 use crate::hub::Hub;
 use crate::layers::Layers;
-use crate::program::{Members, check_exits};
+use crate::program::{Members, Program, check_exits};
 use crate::traffic::Traffic;
 
 #[derive(clap::Args)]
@@ -36,6 +36,10 @@ pub(crate) struct Options {
     /// Runs two members with a witness instead, which is a key in a third process. Needs gravenctl beside the binary
     #[arg(long)]
     witness: bool,
+    /// Adds a replica with this binary, which gets clients and faults too. May be repeated. Needs Graven, or etcd 3.6
+    /// or later, as voters
+    #[arg(long = "replica", conflicts_with = "witness")]
+    replicas: Vec<Program>,
     /// In milliseconds; the heartbeat interval and the length of each fault are in proportion
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(100..))]
     election_timeout: u32,
@@ -82,6 +86,8 @@ struct Fault {
 
 struct Run<'r> {
     options: &'r Options,
+    /// With the binaries of the replicas.
+    members: &'r Members,
     rng: &'r mut SeededRng,
     began: Instant,
     traffic: Traffic,
@@ -90,7 +96,7 @@ struct Run<'r> {
     hub: Option<Hub>,
     cluster: Cluster,
     /// The current members of the cluster.
-    voters: Vec<usize>,
+    current: Vec<usize>,
     /// Oldest first.
     faults: Vec<Fault>,
 }
@@ -98,7 +104,13 @@ struct Run<'r> {
 pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Result<()> {
     let kinds = schedule(options, rng)?;
     let (members, election_ms) = (&options.members, options.election_timeout);
-    let plan = if options.witness { members.plan_of(2) } else { members.plan()? };
+    let mut plan = if options.witness { members.plan_of(2) } else { members.plan()? };
+    if !options.replicas.is_empty() {
+        // The replacement of a voter begins as one more learner.
+        plan = plan.flags(&[&format!("--max-learners={}", options.replicas.len() + 1)]);
+    }
+    let programs = [&members.programs[..], &options.replicas[..]].concat();
+    let members = &Members { programs, peer_tls: members.peer_tls };
     let flags =
         [format!("--election-timeout={election_ms}"), format!("--heartbeat-interval={}", election_ms / 10)];
     let mut cluster = members.prepare_from(plan.flags(&[&flags[0], &flags[1]]))?;
@@ -115,16 +127,18 @@ pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Resul
         hub.start().await?;
         hub.add_to(&cluster).await?;
     }
-    let (traffic, voters) =
-        (Traffic::start(&cluster, &options.members.programs, rng, options.rate), cluster.up());
-    let (began, faults) = (Instant::now(), Vec::new());
-    let mut run = Run { options, rng, began, traffic, disks, layers, hub, cluster, voters, faults };
+    let (traffic, current) = (Traffic::start(&cluster, &members.programs, rng, options.rate), cluster.up());
+    let (voters, began, faults) = (current.len(), Instant::now(), Vec::new());
+    let mut run = Run { options, members, rng, began, traffic, disks, layers, hub, cluster, current, faults };
+    for program in &options.replicas {
+        run.join(program, Role::Replica).await?;
+    }
     run.traffic.wait_for_writes().await?;
     for kind in kinds {
         run.prepare_for(kind).await?;
         run.begin(kind).await?;
         run.wait(200, 1500).await;
-        if run.faults.len() > run.voters.len() / 2 {
+        if run.faults.len() > voters / 2 {
             run.end_one().await?;
         }
         run.wait(1500, 4000).await;
@@ -134,8 +148,14 @@ pub(crate) async fn run(options: &Options, rng: &mut SeededRng) -> anyhow::Resul
         }
     }
     run.end_all().await?;
-    for voter in &run.voters {
-        run.cluster[*voter].ready().await?;
+    for member in &run.current {
+        run.cluster[*member].ready().await?;
+    }
+    if !options.replicas.is_empty() {
+        let replicas = (0..run.cluster.len()).filter(|n| run.cluster[*n].has_replica_flag());
+        let writes: usize = replicas.map(|n| run.traffic.writes_at(n)).sum();
+        println!("{} faults, {writes} writes through replicas", options.faults);
+        ensure!(writes > 0, "no replica has acknowledged a write");
     }
     run.traffic.finish_and_check(&run.cluster).await?;
     if let Some(hub) = &run.hub {
@@ -240,7 +260,7 @@ impl Run<'_> {
 
     /// The members without an active fault. Fails if one of them is not running.
     fn healthy_members(&self) -> anyhow::Result<Vec<usize>> {
-        let mut healthy_members = self.voters.clone();
+        let mut healthy_members = self.current.clone();
         healthy_members.retain(|n| self.faults.iter().all(|fault| fault.victim != *n));
         for n in &healthy_members {
             ensure!(self.cluster[*n].is_running(), "m{n} has ended by itself");
@@ -260,7 +280,11 @@ impl Run<'_> {
             _ if kind.loses_member() && self.options.witness => self.cluster.follower().await?,
             _ => victim,
         };
-        let role = if leader == Some(victim) { ", the leader" } else { "" };
+        let role = match self.cluster.get(victim) {
+            _ if leader == Some(victim) => ", the leader",
+            Some(member) if member.has_replica_flag() => ", a replica",
+            _ => "",
+        };
         println!("{:>8.1?} {kind:?} of {}{role}", self.began.elapsed(), name(victim));
         let cuts = self.cuts(kind, victim);
         match kind {
@@ -287,7 +311,7 @@ impl Run<'_> {
 
     fn cuts(&mut self, kind: Kind, victim: usize) -> Vec<(usize, usize)> {
         let witness = self.options.witness.then_some(WITNESS);
-        let others: Vec<_> = self.voters.iter().copied().chain(witness).filter(|n| *n != victim).collect();
+        let others: Vec<_> = self.current.iter().copied().chain(witness).filter(|n| *n != victim).collect();
         let both_directions = |other: &usize| [(victim, *other), (*other, victim)];
         match kind {
             Kind::Partition => others.iter().flat_map(both_directions).collect(),
@@ -322,7 +346,7 @@ impl Run<'_> {
         let member = &mut self.cluster[victim];
         member.wipe()?;
         // etcd would vote as if it had never acknowledged any entry.
-        if self.options.members.program_of(member).is_graven() {
+        if self.members.program_of(member).is_graven() {
             member.start()?;
         }
         Ok(())
@@ -380,21 +404,29 @@ impl Run<'_> {
         self.cluster.leader().await?;
         self.cluster[old].wipe()?;
         self.cluster.remove(old).await?;
-        let members = &self.options.members;
-        let new = members.program_of(&self.cluster[old]).add_to(&mut self.cluster, &members.programs).await?;
+        self.layers.unmount(&self.cluster[old].dir());
+        self.current.retain(|member| *member != old);
+        let role = if self.cluster[old].has_replica_flag() { Role::Replica } else { Role::Learner };
+        let members = self.members;
+        self.join(members.program_of(&self.cluster[old]), role).await
+    }
+
+    /// Adds a member for the clients. A plain learner is promoted first.
+    async fn join(&mut self, program: &Program, role: Role) -> anyhow::Result<()> {
+        let new = program.add_as(role, &mut self.cluster, &self.members.programs).await?;
         if self.options.full_disks {
             self.disks.mount(&self.cluster[new])?;
         }
         if self.options.power_cuts {
-            self.layers.unmount(&self.cluster[old].dir());
             self.layers.mount(&self.cluster[new])?;
         }
         self.cluster[new].start()?;
         self.cluster[new].ready().await?;
-        self.cluster.promote(new).await?;
+        if role == Role::Learner {
+            self.cluster.promote(new).await?;
+        }
         self.traffic.include(&self.cluster, new);
-        self.voters.retain(|voter| *voter != old);
-        self.voters.push(new);
+        self.current.push(new);
         Ok(())
     }
 }

@@ -3,6 +3,7 @@
 #![expect(clippy::print_stdout, reason = "a program's report")]
 
 mod check;
+mod clients;
 mod disks;
 mod drills;
 mod faults;
@@ -13,6 +14,7 @@ mod limits;
 mod migration;
 mod mixed;
 mod program;
+mod replica;
 mod soak;
 mod takeover;
 mod traffic;
@@ -75,6 +77,8 @@ enum Trial {
     WitnessUpgrade(witness::upgrade::Options),
     /// Two members of an older release with a witness are upgraded one by one, also after one has gone alone
     PairUpgrade(witness::upgrade::Options),
+    /// Measures a distant replica: its lag and latencies, its effect on the voters, a planned move, and forcing
+    Replica(replica::Options),
     /// One member with little memory and a small disk, under clients that reach all its limits
     Limits(limits::Options),
     /// A long mixed load with changes of leader, under which the heap in use must stay flat
@@ -103,6 +107,7 @@ impl Trial {
             Self::Witness(options) => witness::run(options, rng).await,
             Self::PairUpgrade(options) => witness::upgrade::run_with_record(options).await,
             Self::WitnessUpgrade(options) => witness::upgrade::run(options).await,
+            Self::Replica(options) => replica::run(options).await,
             Self::Limits(options) => limits::run(options, rng).await,
             Self::Soak(options) => soak::run(options, rng).await,
         }

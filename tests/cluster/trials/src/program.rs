@@ -91,7 +91,17 @@ impl Program {
 
     /// Adds a learner with this binary to a cluster of `all`, without starting it.
     pub(crate) async fn add_to(&self, cluster: &mut Cluster, all: &[Program]) -> anyhow::Result<usize> {
-        let new = cluster.add(&self.path, Role::Learner).await?;
+        self.add_as(Role::Learner, cluster, all).await
+    }
+
+    /// Like [`Program::add_to`], with any role.
+    pub(crate) async fn add_as(
+        &self,
+        role: Role,
+        cluster: &mut Cluster,
+        all: &[Program],
+    ) -> anyhow::Result<usize> {
+        let new = cluster.add(&self.path, role).await?;
         self.configure(&mut cluster[new], all);
         Ok(new)
     }

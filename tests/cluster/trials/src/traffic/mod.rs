@@ -104,6 +104,17 @@ impl Traffic {
         self.shared.errors.borrow().outages
     }
 
+    /// The number of writes that this member has acknowledged so far.
+    pub(crate) fn writes_at(&self, member: usize) -> usize {
+        self.shared
+            .history
+            .borrow()
+            .calls
+            .iter()
+            .filter(|call| call.member == member && call.written().is_some())
+            .count()
+    }
+
     /// Waits until 100 more writes have been acknowledged.
     pub(crate) async fn wait_for_writes(&self) -> anyhow::Result<()> {
         let before = self.shared.history.borrow().calls.len();

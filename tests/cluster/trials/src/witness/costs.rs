@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::Site;
-use super::clients::Clients;
+use crate::clients::Clients;
 use crate::hub::Hub;
 
 const PUT_LOAD: [&str; 5] = ["put", "--clients=100", "--warm-up=1s", "--duration=3s", "--allow-other-keys"];

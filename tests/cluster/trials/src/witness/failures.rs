@@ -12,7 +12,7 @@ use tests::SeededRng;
 use tokio::time::sleep;
 
 use super::Site;
-use super::clients::Clients;
+use crate::clients::Clients;
 use crate::traffic::TTL;
 
 /// Far more than can be in flight at the failure.

@@ -1,7 +1,6 @@
 //! Measures two members with a witness, and fails if a goal is missed. The witness is 10 ms away, every sync takes 2 ms,
 //! and the timeouts are the defaults. `faults --witness` checks their histories.
 
-mod clients;
 mod costs;
 mod failures;
 pub(crate) mod upgrade;

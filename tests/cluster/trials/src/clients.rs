@@ -18,17 +18,17 @@ const WRITERS: usize = 3;
 const PAUSE: Duration = Duration::from_millis(3);
 
 /// The clients stop when this is dropped.
-pub(super) struct Clients {
+pub(crate) struct Clients {
     shared: Rc<Shared>,
     tasks: JoinSet<anyhow::Result<()>>,
 }
 
 /// What the clients saw.
 #[derive(Default)]
-pub(super) struct Observed {
+pub(crate) struct Observed {
     /// When each write was acknowledged.
-    pub(super) writes: Vec<Instant>,
-    pub(super) errors: Vec<Status>,
+    pub(crate) writes: Vec<Instant>,
+    pub(crate) errors: Vec<Status>,
 }
 
 #[derive(Default)]
@@ -38,7 +38,7 @@ struct Shared {
 }
 
 impl Clients {
-    pub(super) async fn start(member: &Member) -> anyhow::Result<Self> {
+    pub(crate) async fn start(member: &Member) -> anyhow::Result<Self> {
         let (client, shared, mut tasks) = (member.client(), Rc::<Shared>::default(), JoinSet::new());
         let lease = client.lease().lease_grant(LeaseGrantRequest { ttl: TTL, id: 0 }).await?.into_inner().id;
         for writer in 0..WRITERS {
@@ -51,12 +51,12 @@ impl Clients {
     }
 
     /// The number of acknowledged writes so far.
-    pub(super) fn writes(&self) -> usize {
+    pub(crate) fn writes(&self) -> usize {
         self.shared.observed.borrow().writes.len()
     }
 
     /// Waits for the calls in flight. Fails if a write was lost or doubled, or the lease ended.
-    pub(super) async fn finish(self) -> anyhow::Result<Observed> {
+    pub(crate) async fn finish(self) -> anyhow::Result<Observed> {
         self.shared.stopping.set(true);
         self.tasks.join_all().await.into_iter().collect::<anyhow::Result<()>>()?;
         Ok(self.shared.observed.take())
