@@ -2,17 +2,24 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
 
 use replication::PeerInbox;
 use replication::witness::{Operation, Request, Response};
 use state::apply::Received;
 use tokio::sync::Notify;
+use witness::Problem;
+
+/// A slower store leaves too little margin below the timeout of a request.
+pub(crate) const MAX_LATENCY: Duration = Duration::from_millis(2500);
 
 #[derive(Default)]
 pub(crate) struct WitnessHandle {
     /// The newest request that has not started.
     next: Mutex<Option<Request>>,
     changed: Notify,
+    /// Tells the probe that the store has served a periodic read.
+    pub(crate) served: Notify,
     raft: OnceLock<PeerInbox<Received>>,
     /// The index that a checkpoint must reach; 0 once one has.
     wanted_checkpoint: AtomicU64,
@@ -31,6 +38,26 @@ pub(crate) struct WitnessReport {
     pub(crate) disk_error: Option<String>,
     /// Whether older releases reject the data directory.
     pub(crate) has_format: bool,
+    pub(crate) access: StoreAccess,
+}
+
+/// Whether the store would serve a failover, and how fast.
+#[derive(Clone, Default)]
+pub(crate) struct StoreAccess {
+    /// How long the write of the last probe took. `None` before the first one ends.
+    pub(crate) probe: Option<Result<Duration, Problem>>,
+    /// How long the last read took.
+    pub(crate) read_time: Duration,
+    pub(crate) reading_since: Option<Instant>,
+    /// Raft's last write has failed, and no probe has begun since.
+    pub(crate) has_failed_write: bool,
+}
+
+impl StoreAccess {
+    pub(crate) fn problem(&self, now: Instant) -> Option<Problem> {
+        let is_slow = self.read_time.max(now - self.reading_since.unwrap_or(now)) > MAX_LATENCY;
+        self.probe.clone().and_then(Result::err).or(is_slow.then_some(Problem::TooSlow(MAX_LATENCY)))
+    }
 }
 
 impl WitnessHandle {

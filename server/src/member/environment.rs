@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use peers::{Peers, Request, Response};
-use witness::{Location, Seen, Store};
+use witness::{Location, Problem, Seen, Store};
 
 use crate::Member;
 
@@ -50,6 +50,11 @@ pub(crate) trait Environment: Send + Sync {
 pub(crate) trait WitnessHost: Send + Sync {
     /// Does no I/O.
     fn open(&self, location: &Location) -> Arc<dyn Store>;
+
+    /// A number that changes when a file with credentials for this URL changes.
+    fn credentials_version(&self, _url: &str, _unix_time: Duration) -> Result<u64, Problem> {
+        Ok(0)
+    }
 
     /// A random number.
     fn new_instance(&self) -> u64;

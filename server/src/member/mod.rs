@@ -58,4 +58,4 @@ pub use request_limits::RequestLimits;
 pub(crate) use running::RaftHandles;
 pub use snapshot_slots::SnapshotSlots;
 pub(crate) use witness_changes::{CHECK_FAILED, WITNESS_CARRY_ON_PATH, WITNESS_STORE_PATH};
-pub(crate) use witness_status::WITNESS_VIEW_PATH;
+pub(crate) use witness_status::{WITNESS_FAILOVER_PATH, WITNESS_VIEW_PATH};

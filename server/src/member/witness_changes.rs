@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_api::gravenpb::{AddWitnessResponse, RemoveWitnessResponse};
+use admin_api::gravenpb::{AddWitnessResponse, RemoveWitnessResponse, WitnessView};
 use engine::Applied;
 use front::grpc::{Code, Status};
 use peers::Request;
@@ -28,6 +28,8 @@ pub(crate) const CHECK_FAILED: u16 = 409;
 /// Long enough to skip a frozen host of the store, and below the default timeout of `gravenctl member remove`, so that
 /// its user gets the reason.
 const STORE_TIMEOUT: Duration = Duration::from_millis(4500);
+/// For a connection, a login and a read over a slow link.
+const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(12);
 /// The peer's check takes nine round trips to the store, and some stores accept only one write a second.
 const PEER_CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a response waits for the members to change the formats of their directories.
@@ -38,8 +40,8 @@ fn refusal(reason: impl std::fmt::Display) -> Status {
     Status::new(Code::FailedPrecondition, format!("etcdserver: {reason}"))
 }
 
-fn no_response() -> Problem {
-    Problem::Unreachable(format!("no response within {STORE_TIMEOUT:?}"))
+fn no_response(timeout: Duration) -> Problem {
+    Problem::Unreachable(format!("no response within {timeout:?}"))
 }
 
 fn with_remedy(problem: &Problem) -> String {
@@ -71,8 +73,8 @@ impl Member {
         self.check_peer_release(peer).await?;
         let store = self.open_witness(&witness.url).map_err(invalid)?;
         // A store that does not respond gets no second timeout, which would delay the reason.
-        let first_read = self.within(STORE_TIMEOUT, store.read()).await;
-        if let Err(problem) = first_read.unwrap_or_else(|| Err(no_response())) {
+        let first_read = self.within(FIRST_READ_TIMEOUT, store.read()).await;
+        if let Err(problem) = first_read.unwrap_or_else(|| Err(no_response(FIRST_READ_TIMEOUT))) {
             return Err(self.cannot_use_witness(self.member_id, &with_remedy(&problem)));
         }
         if let Err(status) = self.create_record(&*store, &witness, peer).await {
@@ -197,7 +199,7 @@ impl Member {
         };
         let (retired, unfinished_members) =
             tokio::join!(self.within(STORE_TIMEOUT, retire), self.wait_for_formats(false));
-        let problem = retired.map_or_else(|| Some(no_response()), Result::err);
+        let problem = retired.map_or_else(|| Some(no_response(STORE_TIMEOUT)), Result::err);
         let not_retired = problem.map(|problem| problem.to_string()).unwrap_or_default();
         let (header, url) = (Some(self.header_now()), witness.url.clone());
         Ok(RemoveWitnessResponse { header, url, not_retired, unfinished_members })
@@ -222,12 +224,16 @@ impl Member {
         )))
     }
 
-    /// Returns the members whose directories do not have the wanted format in time.
+    /// Returns the members whose directories do not have the wanted format in time. With a witness, it also waits
+    /// for their first probes.
     async fn wait_for_formats(&self, has_witness: bool) -> Vec<u64> {
         let started = self.now();
         loop {
             let mut views = self.witness_views().await;
-            views.retain(|view| !view.responded || view.rejects_older_releases != has_witness);
+            let is_probing = |view: &WitnessView| has_witness && view.record_age_ms == 0;
+            views.retain(|view| {
+                !view.responded || view.rejects_older_releases != has_witness || is_probing(view)
+            });
             if views.iter().all(|view| !view.responded) || self.elapsed(started) > FORMAT_TIMEOUT {
                 return views.iter().map(|view| view.member_id).collect();
             }
@@ -260,7 +266,9 @@ impl Member {
         let is_alone = self.status.witness().is_alone;
         let Some(witness) = self.members.witness().filter(|_| !is_alone) else { return Ok(()) };
         let known = self.witness.report().health.problem.clone();
+        let probe = self.witness.report().access.probe.clone();
         let record = async {
+            probe.transpose()?;
             let store = self.open_witness(&witness.url)?;
             let document = witness::inspect(&*store, self.witness_identity(&witness)).await?;
             match known {
@@ -269,7 +277,7 @@ impl Member {
                 _ => Ok(document.record),
             }
         };
-        match self.within(STORE_TIMEOUT, record).await.unwrap_or_else(|| Err(no_response())) {
+        match self.within(STORE_TIMEOUT, record).await.unwrap_or_else(|| Err(no_response(STORE_TIMEOUT))) {
             Ok(record) if record.alone == leaving => {
                 Err("the member to remove runs alone, and may have the only \
                                                           copy of writes; wait until both have caught up"

@@ -1,5 +1,7 @@
 //! What a member and its peer know about the witness. None of it needs a leader.
 
+use std::time::Duration;
+
 use admin_api::gravenpb::witness_view::Problem as ProblemKind;
 use admin_api::gravenpb::{RevisionTimesRequest, WitnessRecord, WitnessStatusResponse, WitnessView};
 use peers::Request;
@@ -11,6 +13,8 @@ use crate::witness_handle::WitnessReport;
 
 /// The peer endpoint that returns a [`WitnessView`], also without a witness.
 pub(crate) const WITNESS_VIEW_PATH: &str = "/graven/witness";
+/// The peer endpoint that returns [`Member::witness_failover_time`] in milliseconds, or 0.
+pub(crate) const WITNESS_FAILOVER_PATH: &str = "/graven/witness/failover";
 
 impl Member {
     /// This member's view. `None` if the cluster has no witness.
@@ -19,9 +23,10 @@ impl Member {
     }
 
     pub(crate) fn witness_view_for_peer(&self) -> WitnessView {
-        let WitnessReport { health, writes, disk_error, has_format } = self.witness.report().clone();
+        let WitnessReport { health, writes, disk_error, has_format, access } = self.witness.report().clone();
         let (raft, membership, leader) = (self.status.witness(), self.members.get(), self.status.leader());
-        let (problem, problem_text, remedy) = match (&health.problem, disk_error) {
+        let problem = health.problem.clone().or_else(|| access.problem(self.now()));
+        let (problem, problem_text, remedy) = match (&problem, disk_error) {
             (Some(problem), _) => (kind_of(problem), problem.to_string(), problem.remedy()),
             (None, Some(error)) => (
                 ProblemKind::LocalDisk,
@@ -33,7 +38,8 @@ impl Member {
         // A member that was removed while it was alone is only in the record.
         let alone = health.last.map(|last| last.record.alone).filter(|id| ![0, self.member_id].contains(id));
         let other = alone.or_else(|| membership.others(self.member_id).next().map(|peer| peer.id));
-        let age = health.last_contact.map(|time| self.environment.unix_time().saturating_sub(time));
+        let last_contact = health.last_contact.filter(|_| access.probe.is_some());
+        let age = last_contact.map(|time| self.environment.unix_time().saturating_sub(time));
         let revision = self.reader.view().revision();
         WitnessView {
             member_id: self.member_id,
@@ -53,6 +59,25 @@ impl Member {
             complete_at_ms: if leader == 0 { self.earliest_time_of(revision + 1) } else { 0 },
             rejects_older_releases: has_format,
         }
+    }
+
+    /// How long writes pause if the peer leads and loses its power: the election timeout, a read for the pre-vote, and
+    /// a write each for the vote and for going alone. `None` if this member cannot rely on the witness.
+    pub(crate) fn witness_failover_time(&self) -> Option<Duration> {
+        self.witness_view().filter(|view| view.problem() == ProblemKind::None)?;
+        let access = self.witness.report().access.clone();
+        let write_time = access.probe?.ok()?.max(access.read_time);
+        // Google accepts one write a second for each object.
+        let throttle = Duration::from_secs(self.members.witness()?.url.starts_with("gs:").into());
+        Some(self.members.options().election + access.read_time + write_time + write_time.max(throttle))
+    }
+
+    /// The longer of both members' times, in milliseconds. `None` unless both have one.
+    pub(crate) async fn longest_failover_ms(&self) -> Option<u64> {
+        let (own, request) = (self.witness_failover_time()?, Request::get(WITNESS_FAILOVER_PATH));
+        let (_, response) = self.request_all_peers(&request, self.members.options().election).await.pop()?;
+        let of_peer: u64 = str::from_utf8(&response?.body).ok()?.parse().ok()?;
+        (of_peer > 0).then(|| of_peer.max(own.as_millis() as u64))
     }
 
     fn earliest_time_of(&self, revision: i64) -> i64 {
@@ -97,6 +122,8 @@ fn kind_of(problem: &Problem) -> ProblemKind {
         | Problem::HubFull(_)
         | Problem::NoBucket(_)
         | Problem::Denied(_)
+        | Problem::TooSlow(_)
+        | Problem::Expired
         | Problem::IgnoresConditions(_) => ProblemKind::Unreachable,
         Problem::Missing => ProblemKind::Missing,
         Problem::Malformed(_) => ProblemKind::Malformed,

@@ -12,7 +12,7 @@ pub(crate) fn render_witness(view: &WitnessView, text: &mut String) {
             gauge(Alone),
             "Whether this member commits without its peer, so that writes have one copy.",
         ),
-        ("reachable", 1 - gauge(Unreachable), "Whether the witness's store responds to this member."),
+        ("reachable", 1 - gauge(Unreachable), "Whether this member can read and write the witness in time."),
         ("changed", gauge(Changed), "Whether this member does not trust the witness's record."),
         (
             "refused",

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use front::tls::{ClientCertificateMonitor, Endpoint, Suite, Tls};
+use front::tls::{CertificateExpiry, ClientCertificateMonitor, Endpoint, Suite, Tls};
 use tracing::{info, warn};
 
 use crate::Member;
@@ -57,13 +57,15 @@ impl ListenerTls {
     }
 
     /// Exports when the certificates in use expire. Each scrape also reloads changed files.
-    pub(super) fn export_expiries(&self, metrics: &Metrics) {
+    pub(super) fn export_expiries(&self, config: &Config, metrics: &Metrics) {
+        let witness_files = [config.witness.cert.clone(), config.witness.cacert.clone()];
         let ListenerTls { clients, peers, peer_client } = self.clone();
         let gauge = metrics.private.certificate_expiry_seconds.clone();
         metrics.on_scrape(move |_| {
             let of_listeners = clients.iter().chain(&peers).flat_map(|tls| tls.expiries());
-            let expiries: Vec<_> =
+            let mut expiries: Vec<_> =
                 of_listeners.chain(peer_client.iter().flat_map(|pair| pair.expiries())).collect();
+            expiries.extend(witness_files.iter().flatten().flat_map(|file| CertificateExpiry::of_file(file)));
             gauge.reset();
             for expiry in expiries {
                 let labels = [&*expiry.file.to_string_lossy(), &expiry.common_name, &expiry.serial];

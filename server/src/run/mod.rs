@@ -142,7 +142,7 @@ impl Server {
         backup_setup.attach(config, &opened.data_dir, &mut opened.store)?;
         // Self-signed certificates are stored in the data directory, which is locked now.
         listener_tls.make(config)?;
-        listener_tls.export_expiries(&metrics);
+        listener_tls.export_expiries(config, &metrics);
         let (assembled, loops) =
             assembly::assemble(config, opened, client, Arc::new(authorizer), metrics, hosting)?;
         listener_tls.report_failures(&assembled.member);

@@ -1,12 +1,14 @@
 //! A server's access to its witness: the credentials, and the files in the data directory.
 
-use std::hash::{BuildHasher as _, RandomState};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, RandomState};
 use std::path::Path;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 use std::{fs, io};
 
+use front::tls::CertificateExpiry;
 use state::data_dir::{DataDir, DataDirError};
-use witness::{Credentials, Location, Seen, Store};
+use witness::{Credentials, Location, Problem, Seen, Store};
 
 use super::repair;
 use crate::member::WitnessHost;
@@ -40,6 +42,21 @@ impl ServerWitnessHost {
 impl WitnessHost for ServerWitnessHost {
     fn open(&self, location: &Location) -> Arc<dyn Store> {
         witness::open(location, &self.credentials)
+    }
+
+    fn credentials_version(&self, url: &str, unix_time: Duration) -> Result<u64, Problem> {
+        let Credentials { cacert, cert, key, password_file, .. } = &self.credentials;
+        let chain = cert.as_deref().filter(|_| url.starts_with("https:")).map(CertificateExpiry::of_file);
+        if chain
+            .unwrap_or_default()
+            .first()
+            .is_some_and(|own| own.not_after < unix_time.as_secs().cast_signed())
+        {
+            return Err(Problem::Expired);
+        }
+        let files = [cacert, cert, key, password_file];
+        let times = files.map(|file| fs::metadata(file.as_ref()?).ok()?.modified().ok());
+        Ok(BuildHasherDefault::<DefaultHasher>::new().hash_one(times))
     }
 
     fn new_instance(&self) -> u64 {

@@ -62,6 +62,9 @@ pub(super) fn dispatch(path: &str, admission: Admission<'_>) -> Outcome {
         ("Witness", "Status") => {
             admission.admit_unary(no_validation, |_| Access::Identity, witness_admin::status)
         }
+        ("Witness", "Failover") => {
+            admission.admit_unary(no_validation, |_| Access::Identity, witness_admin::failover)
+        }
         ("Witness", "Remove") => {
             admission.admit_unary(no_validation, |_| Access::Admin, witness_admin::remove)
         }

@@ -19,8 +19,8 @@ use super::witness_admin::{check_carry_on_for_peer, check_store_for_peer};
 use crate::Member;
 use crate::auth::Credentials;
 use crate::member::{
-    EXPIRING, PROMOTION_ERRORS, RenewResult, WAITS_HEADER, WITNESS_CARRY_ON_PATH, WITNESS_STORE_PATH,
-    WITNESS_VIEW_PATH,
+    EXPIRING, PROMOTION_ERRORS, RenewResult, WAITS_HEADER, WITNESS_CARRY_ON_PATH, WITNESS_FAILOVER_PATH,
+    WITNESS_STORE_PATH, WITNESS_VIEW_PATH,
 };
 use crate::tasks::{CHECKSUM_PATH, LIMIT_REPORT_PATH, RevisionBody, local_checksum, local_hash};
 
@@ -81,6 +81,10 @@ async fn route(member: &Arc<Member>, request: &HttpRequest) -> Page {
             record_for_peer(member, request).await.map(encoded_protobuf).ok_or_else(bad_request)
         }
         ("GET", WITNESS_VIEW_PATH) => Ok(protobuf(&member.witness_view_for_peer())),
+        ("GET", WITNESS_FAILOVER_PATH) => Ok(HttpResponse::text(
+            200,
+            member.witness_failover_time().unwrap_or_default().as_millis().to_string(),
+        )),
         ("POST", WITNESS_STORE_PATH) => {
             check_store_for_peer(member, &request.body).await.ok_or_else(bad_request)
         }

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use admin_api::gravenpb::{
-    AddWitnessRequest, RemoveWitnessRequest, WitnessStatusRequest, WitnessStatusResponse,
+    AddWitnessRequest, RemoveWitnessRequest, WitnessFailoverRequest, WitnessFailoverResponse,
+    WitnessStatusRequest, WitnessStatusResponse,
 };
 use front::grpc::{self, Call, Outcome, Status, Timeout};
 use front::http::HttpResponse;
@@ -43,6 +44,13 @@ pub(super) fn status(
             hide_store(&mut response);
         }
         Ok(response)
+    })
+}
+
+pub(super) fn failover(member: &Arc<Member>, call: Call<'_>, _: Admitted<WitnessFailoverRequest>) -> Outcome {
+    member.respond_from_task(call.id, async move |member| {
+        let expected_ms = member.longest_failover_ms().await.unwrap_or(0);
+        Ok(WitnessFailoverResponse { header: Some(member.header_now()), expected_ms })
     })
 }
 

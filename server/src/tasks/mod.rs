@@ -19,6 +19,7 @@ mod lease_expiry;
 mod limit_counters;
 mod publish;
 mod versions;
+mod witness_probe;
 mod witness_requests;
 
 use std::sync::Arc;

@@ -11,8 +11,10 @@ use replication::witness::{Operation, Outcome, Request, Response};
 use state::cluster::Witness;
 use witness::{Client, Health, Seen};
 
+use super::witness_probe::probe_store;
 use crate::Member;
 use crate::member::WitnessHost;
+use crate::witness_handle::StoreAccess;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -25,7 +27,11 @@ pub(super) async fn serve_witness(member: &Member) {
     let task = Task { member, host };
     loop {
         match member.members.witness() {
-            Some(witness) => task.serve(&witness).await,
+            Some(witness) => tokio::select! {
+                biased;
+                () = task.serve(&witness) => member.witness.report().access = StoreAccess::default(),
+                () = probe_store(member, &*task.host, &witness) => {}
+            },
             None if task.has_format() => task.finish_removal().await,
             None => member.witness.woken().await,
         }
@@ -84,12 +90,14 @@ impl Task<'_> {
             member.members.witness().is_none_or(|witness| witness.id != request.witness)
                 || (is_read && handle.has_urgent_request())
         };
+        let is_write = !is_read && !matches!(request.operation, Operation::PreVote { .. });
+        handle.report().access.reading_since = (!is_write).then(|| member.now());
         let outcome = tokio::select! {
             biased;
             response = client.execute(request, member.environment.unix_time()) => response.outcome,
             () = handle.wait_until(is_superseded) => return Outcome::Failed,
         };
-        let is_write = !is_read && !matches!(request.operation, Operation::PreVote { .. });
+        self.record_access(request.operation, outcome);
         let is_granted = matches!(outcome, Outcome::Granted(_));
         handle.report().writes += u64::from(is_write && is_granted);
 
@@ -119,6 +127,19 @@ impl Task<'_> {
         // A self-repair would discard the only copy.
         let is_going_alone = is_granted && matches!(request.operation, Operation::GoAlone { .. });
         if is_going_alone && stored.has_two_copies != Some(false) { Outcome::Failed } else { outcome }
+    }
+
+    fn record_access(&self, operation: Operation, outcome: Outcome) {
+        let is_served = matches!(outcome, Outcome::Granted(_) | Outcome::Refused(_));
+        let access = &mut self.member.witness.report().access;
+        match access.reading_since.take() {
+            Some(started) => access.read_time = self.member.elapsed(started),
+            None => access.has_failed_write = !is_served,
+        }
+        // The other operations belong to a failover or a return, which a probe would delay.
+        if is_served && operation == Operation::Read {
+            self.member.witness.served.notify_one();
+        }
     }
 
     /// Lowers the format once a checkpoint has the removal. An older release then replays no entry from the time of

@@ -35,6 +35,7 @@ const REQUIREMENTS: &[(&str, Requirement, &str)] = &[
     ("/gravenpb.Limits/List", Requirement::Root, "{}"),
     ("/gravenpb.Witness/Add", Requirement::Root, r#"{"url":"http://127.0.0.1:1/key"}"#),
     ("/gravenpb.Witness/Status", Requirement::Identity, "{}"),
+    ("/gravenpb.Witness/Failover", Requirement::Identity, "{}"),
     ("/gravenpb.Witness/Remove", Requirement::Root, "{}"),
     ("/gravenpb.Usage/Traffic", Requirement::Identity, "{}"),
     ("/gravenpb.Usage/Clients", Requirement::Root, "{}"),

@@ -88,16 +88,30 @@ fn a_site_needs_only_its_witness_key_and_logs_in_once_for_each_token() {
 }
 
 #[test]
-fn after_a_broken_connection_a_witness_read_goes_to_the_next_host_but_a_write_fails() {
+fn a_witness_login_skips_broken_and_frozen_hosts_and_the_spaces_around_a_password() {
     run(|dir| async move {
         let hub = Running::start(dir.path());
+        let mut users = Users::begin(&hub).await;
+        users.with("site", READ_WRITE, "/k", "").await;
+        let file = dir.path().join("password");
+        std::fs::write(&file, "site \t\r\n").unwrap();
+        let mut credentials = Credentials::default();
+        (credentials.user, credentials.password_file) = (Some("site".to_owned()), Some(file));
+        let frozen = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let broken = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let url = format!("http://{},{}/k", broken.local_addr().unwrap(), hub.address);
+        let [first, second] = [&frozen, &broken].map(|host| host.local_addr().unwrap());
         tokio::spawn(async move { while broken.accept().await.is_ok() {} });
-        let writer = open(&url, &Credentials::default());
-        assert!(matches!(writer.write(b"a", None).await, Err(Problem::UnreachableWithoutTls(_))));
-        assert_eq!(open(&url, &Credentials::default()).read().await, Ok(None));
-        assert!(writer.write(b"a", None).await.unwrap().is_some());
+        let (url, before) = (format!("http://{first},{second},{}/k", hub.address), logins(&hub));
+        assert!(open(&url, &credentials).write(b"a", None).await.unwrap().is_some());
+        assert_eq!(logins(&hub), before + 1.0);
+
+        // The spaces may also be part of the password.
+        let (name, password) = ("site".to_owned(), "site \t".to_owned());
+        let change = AuthUserChangePasswordRequest { name, password, ..Default::default() };
+        users.auth.user_change_password(by(&users.root, change)).await.unwrap();
+        assert!(open(&url, &credentials).read().await.unwrap().is_some());
+        let nowhere = open(&format!("http://{second},{second}/k"), &credentials);
+        assert!(matches!(nowhere.write(b"a", None).await, Err(Problem::UnreachableWithoutTls(_))));
         hub.stop();
     });
 }

@@ -2609,6 +2609,16 @@ pub struct WitnessStatusResponse {
     #[prost(message, repeated, tag = "4")]
     pub members: ::prost::alloc::vec::Vec<WitnessView>,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WitnessFailoverRequest {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WitnessFailoverResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<::api::etcdserverpb::ResponseHeader>,
+    /// How long writes pause if a member is lost while they have two copies. 0 unless both members can tell.
+    #[prost(uint64, tag = "2")]
+    pub expected_ms: u64,
+}
 /// What one member knows.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WitnessView {
@@ -2643,7 +2653,7 @@ pub struct WitnessView {
     /// The last record that it trusted. Absent before the first.
     #[prost(message, optional, tag = "12")]
     pub record: ::core::option::Option<WitnessRecord>,
-    /// The time since the store last served this member. 0 if it has not since the member started.
+    /// The time since the store last served this member. 0 until the member has tested a write after its start.
     #[prost(uint64, tag = "13")]
     pub record_age_ms: u64,
     /// Its writes to the witness since it started.
@@ -2672,7 +2682,7 @@ pub mod witness_view {
     #[repr(i32)]
     pub enum Problem {
         None = 0,
-        /// The store does not respond, or rejects this member.
+        /// The store does not respond in time, or rejects this member or its writes.
         Unreachable = 1,
         Missing = 2,
         Malformed = 3,
@@ -2862,6 +2872,28 @@ pub mod witness_client {
             let path = http::uri::PathAndQuery::from_static("/gravenpb.Witness/Status");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("gravenpb.Witness", "Status"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Needs no leader.
+        pub async fn failover(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WitnessFailoverRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::WitnessFailoverResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/gravenpb.Witness/Failover");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("gravenpb.Witness", "Failover"));
             self.inner.unary(req, path, codec).await
         }
         /// Removes the witness and retires its record. It needs every member, but not the witness.

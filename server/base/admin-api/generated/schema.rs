@@ -22,6 +22,7 @@ Call { path: "/gravenpb.Usage/RevisionTimes", request: &GRAVENPB__REVISIONTIMESR
 Call { path: "/gravenpb.Recorder/Read", request: &GRAVENPB__RECORDREQUEST, response: &GRAVENPB__RECORDRESPONSE },
 Call { path: "/gravenpb.Witness/Add", request: &GRAVENPB__ADDWITNESSREQUEST, response: &GRAVENPB__ADDWITNESSRESPONSE },
 Call { path: "/gravenpb.Witness/Status", request: &GRAVENPB__WITNESSSTATUSREQUEST, response: &GRAVENPB__WITNESSSTATUSRESPONSE },
+Call { path: "/gravenpb.Witness/Failover", request: &GRAVENPB__WITNESSFAILOVERREQUEST, response: &GRAVENPB__WITNESSFAILOVERRESPONSE },
 Call { path: "/gravenpb.Witness/Remove", request: &GRAVENPB__REMOVEWITNESSREQUEST, response: &GRAVENPB__REMOVEWITNESSRESPONSE },
 ];
 static GRAVENPB__REMOVEWITNESSRESPONSE: Message = Message { name: "gravenpb.RemoveWitnessResponse", fields: &[
@@ -37,6 +38,12 @@ Field { number: 3, name: "revision", json_name: "revision", kind: Kind::Int64, r
 Field { number: 4, name: "raft_term", json_name: "raftTerm", kind: Kind::Uint64, repeated: false, oneof: None },
 ] };
 static GRAVENPB__REMOVEWITNESSREQUEST: Message = Message { name: "gravenpb.RemoveWitnessRequest", fields: &[
+] };
+static GRAVENPB__WITNESSFAILOVERRESPONSE: Message = Message { name: "gravenpb.WitnessFailoverResponse", fields: &[
+Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB__RESPONSEHEADER), repeated: false, oneof: None },
+Field { number: 2, name: "expected_ms", json_name: "expectedMs", kind: Kind::Uint64, repeated: false, oneof: None },
+] };
+static GRAVENPB__WITNESSFAILOVERREQUEST: Message = Message { name: "gravenpb.WitnessFailoverRequest", fields: &[
 ] };
 static GRAVENPB__WITNESSSTATUSRESPONSE: Message = Message { name: "gravenpb.WitnessStatusResponse", fields: &[
 Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB__RESPONSEHEADER), repeated: false, oneof: None },

@@ -1,7 +1,9 @@
 //! One small object with conditional writes, for the record of a witness. It shares the backup's endpoints, credentials
 //! and TLS, but has short timeouts and leaves retries to its caller.
 
+use std::hash::{BuildHasher as _, RandomState};
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -13,16 +15,19 @@ use object_store::{ObjectStore, ObjectStoreExt as _, PutMode, UpdateVersion};
 use crate::backoff::{RetryPolicy, Transient, causes};
 use crate::clock::Clock;
 use crate::location::{Backend, Cloud, Location};
+use crate::pools::Pools;
 use crate::retrying_client::RetryingConnector;
 use crate::settings::{Settings, error_code};
 use crate::transport::Transport;
 
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// The first request also connects, and may have to fetch credentials.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Some stores accept one write a second for each object, and reject more with status 429.
 const THROTTLE_BACKOFF: Duration = Duration::from_secs(1);
-const MAX_THROTTLED_WRITES: usize = 3;
+/// S3 may reject all of several concurrent writes with status 409. Each waits a random part of this, which doubles.
+const CONFLICT_BACKOFF: Duration = Duration::from_millis(250);
+const MAX_WRITE_RETRIES: u32 = 4;
 /// Enough for a response with credentials.
 const MAX_RESPONSE_BYTES: u64 = 256 << 10;
 
@@ -60,6 +65,9 @@ struct Connection {
     cloud: Cloud,
     path: Path,
     settings: Settings,
+    /// That of its [`Pools`], and the last one that has got a response.
+    generation: Arc<AtomicU64>,
+    served_generation: AtomicU64,
 }
 
 /// What a request has found or written.
@@ -68,6 +76,7 @@ enum Reply {
     Nothing,
     TooLong,
     Throttled,
+    Conflict,
 }
 
 impl ConditionalObject {
@@ -92,52 +101,68 @@ impl ConditionalObject {
 
     /// Returns the contents and the version, or `None` if there is no object.
     pub async fn read(&self, max_bytes: u64) -> Result<Option<(Vec<u8>, String)>, ObjectError> {
-        let (connection, timeout) = self.connection()?;
-        match self.send(&connection, timeout, Box::pin(connection.get(max_bytes))).await? {
+        let connection = self.connection()?;
+        match self.send(&connection, Box::pin(connection.get(max_bytes))).await? {
             Reply::Object { bytes, version } => Ok(Some((bytes, connection.version(version)?))),
             Reply::TooLong => Err(ObjectError::TooLong),
-            Reply::Nothing | Reply::Throttled => Ok(None),
+            Reply::Nothing | Reply::Throttled | Reply::Conflict => Ok(None),
         }
     }
 
     /// Writes if the object has the `expected` version, where `None` means that there is no object. Returns the new
     /// version, or `None` if the condition has failed.
     ///
-    /// Only a write that the store has rejected as too frequent is repeated.
+    /// Only a write that the store has rejected as too frequent or as concurrent is repeated.
     pub async fn write(&self, bytes: &[u8], expected: Option<&str>) -> Result<Option<String>, ObjectError> {
-        let (connection, timeout) = self.connection()?;
-        for attempt in 0..MAX_THROTTLED_WRITES {
-            if attempt > 0 {
-                self.clock.sleep(THROTTLE_BACKOFF).await;
+        let connection = self.connection()?;
+        let mut retries = 0;
+        loop {
+            let (backoff, why) =
+                match self.send(&connection, Box::pin(connection.put(bytes, expected))).await? {
+                    Reply::Object { version, .. } => return connection.version(version).map(Some),
+                    Reply::Throttled => (THROTTLE_BACKOFF, "too frequent (status 429)"),
+                    Reply::Conflict => {
+                        let jitter = u32::from(RandomState::new().hash_one(()) as u8);
+                        (CONFLICT_BACKOFF * (jitter << retries) / 256, "conflicting (status 409)")
+                    }
+                    Reply::Nothing | Reply::TooLong => {
+                        // MinIO closes the connection after a failed condition, and does not announce that.
+                        connection.generation.fetch_add(1, Ordering::Relaxed);
+                        return Ok(None);
+                    }
+                };
+            if retries == MAX_WRITE_RETRIES {
+                return Err(ObjectError::Failed(format!("the store rejects writes as {why}")));
             }
-            match self.send(&connection, timeout, Box::pin(connection.put(bytes, expected))).await? {
-                Reply::Object { version, .. } => return connection.version(version).map(Some),
-                Reply::Throttled => {}
-                Reply::Nothing | Reply::TooLong => {
-                    // MinIO closes the connection after a failed condition, and does not announce that.
-                    *self.cached() = None;
-                    return Ok(None);
-                }
-            }
+            retries += 1;
+            self.clock.sleep(backoff).await;
         }
-        Err(ObjectError::Failed("the store rejects writes as too frequent (status 429)".to_owned()))
     }
 
     /// Deletes the object, if there is one.
     pub async fn delete(&self) -> Result<(), ObjectError> {
-        let (connection, timeout) = self.connection()?;
-        self.send(&connection, timeout, Box::pin(connection.delete())).await.map(drop)
+        let connection = self.connection()?;
+        self.send(&connection, Box::pin(connection.delete())).await.map(drop)
     }
 
     async fn send(
         &self,
         connection: &Connection,
-        timeout: Duration,
         request: BoxFuture<'_, object_store::Result<Reply>>,
     ) -> Result<Reply, ObjectError> {
+        let generation = connection.generation.load(Ordering::Relaxed);
+        let is_connected = connection.served_generation.load(Ordering::Relaxed) == generation;
+        let timeout = if is_connected { REQUEST_TIMEOUT } else { FIRST_REQUEST_TIMEOUT };
         let error = match select(request, self.clock.sleep(timeout)).await {
-            Either::Left((Ok(reply), _)) => return Ok(reply),
+            Either::Left((Ok(reply), _)) => {
+                connection.served_generation.store(generation, Ordering::Relaxed);
+                return Ok(reply);
+            }
             Either::Left((Err(error), _)) => {
+                // The keys may have been rotated. S3 reports an expired token with status 400.
+                if !causes(&error).any(|cause| cause.is::<Transient>()) {
+                    *self.cached() = None;
+                }
                 let why = connection.settings.describe(&error).replace("--backup-ca-file", self.ca_flag);
                 match error {
                     object_store::Error::PermissionDenied { .. }
@@ -148,16 +173,15 @@ impl ConditionalObject {
             }
             Either::Right(_) => ObjectError::Failed(format!("no response within {timeout:?}")),
         };
-        // Other pooled connections may be dead too, and the keys or the CA may have been rotated.
-        *self.cached() = None;
+        // Other pooled connections may be dead too.
+        connection.generation.fetch_add(1, Ordering::Relaxed);
         Err(error)
     }
 
-    /// Returns the client, and the timeout of a request with it.
-    fn connection(&self) -> Result<(Arc<Connection>, Duration), ObjectError> {
+    fn connection(&self) -> Result<Arc<Connection>, ObjectError> {
         let mut cached = self.cached();
         if let Some(connection) = &*cached {
-            return Ok((Arc::clone(connection), REQUEST_TIMEOUT));
+            return Ok(Arc::clone(connection));
         }
         let Backend::Bucket { cloud, bucket, prefix } = &self.location.backend else {
             return Err(ObjectError::Setting("a directory has no conditional writes".to_owned()));
@@ -168,14 +192,16 @@ impl ConditionalObject {
         let by_variable = || settings.get("AWS_CA_BUNDLE").map(|file| ("AWS_CA_BUNDLE", PathBuf::from(file)));
         let ca_file = self.ca_file.clone().map(|file| (self.ca_flag, file)).or_else(by_variable);
         let transport = self.transport.clone().unwrap_or_else(|| Arc::new(Transport { ca_file }));
+        let (generation, served_generation) = (Arc::default(), AtomicU64::new(u64::MAX));
+        let transport = Arc::new(Pools { transport, generation: Arc::clone(&generation) });
         let mut policy = RetryPolicy::new(Arc::clone(&self.clock), Duration::ZERO, |_| {});
         policy.max_response_bytes = MAX_RESPONSE_BYTES;
         let policy = Arc::new(policy);
         let store =
             settings.connect(*cloud, bucket, RetryingConnector { transport, policy }).map_err(invalid)?;
-        let connection = Arc::new(Connection { store, cloud: *cloud, path: prefix.clone(), settings });
-        *cached = Some(Arc::clone(&connection));
-        Ok((connection, FIRST_REQUEST_TIMEOUT))
+        let (cloud, path) = (*cloud, prefix.clone());
+        let connection = Connection { store, cloud, path, settings, generation, served_generation };
+        Ok(Arc::clone(cached.insert(Arc::new(connection))))
     }
 
     fn cached(&self) -> MutexGuard<'_, Option<Arc<Connection>>> {
@@ -204,7 +230,12 @@ impl Connection {
         };
         match self.store.put_opts(&self.path, bytes.to_vec().into(), mode.into()).await {
             Ok(written) => Ok(Reply::Object { bytes: Vec::new(), version: written.into() }),
-            // S3 reports a concurrent write with status 409, which the library calls `AlreadyExists`.
+            // This is status 409, or wraps the failed condition of a creation. For that, Azure itself uses 409.
+            Err(object_store::Error::AlreadyExists { source, .. })
+                if expected.is_some() || (self.cloud == Cloud::S3 && !source.is::<object_store::Error>()) =>
+            {
+                Ok(Reply::Conflict)
+            }
             Err(object_store::Error::Precondition { .. } | object_store::Error::AlreadyExists { .. }) => {
                 Ok(Reply::Nothing)
             }

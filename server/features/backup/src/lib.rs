@@ -53,6 +53,7 @@ mod object;
 pub mod parsers;
 mod pod_identity;
 mod point;
+mod pools;
 mod remote;
 mod replay;
 mod retention;

@@ -44,7 +44,7 @@ pub use scrape::Scrape;
 #[doc(hidden)]
 pub use troubles::Trouble;
 #[doc(hidden)]
-pub use witness::{WitnessState, data_of_member};
+pub use witness::{WitnessState, data_of_member, is_witness_ok, witness_copies};
 pub use words::{display_name, duration};
 #[doc(hidden)]
 pub use {log_code::LogCode, overload::Overload};

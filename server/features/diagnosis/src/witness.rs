@@ -17,7 +17,7 @@ pub enum WitnessState {
     Alone,
     /// It has no leader, and gets no vote because its peer may have later writes.
     Refused,
-    /// It cannot read the record.
+    /// It cannot read or write the record in time, or cannot store what it has read.
     Unreachable,
     /// It does not trust the record.
     Changed,
@@ -34,7 +34,7 @@ impl WitnessState {
         let holds = |state: &WitnessState| match state {
             Self::Alone => view.is_alone,
             Self::Refused => view.waits_for != 0,
-            Self::Unreachable => view.problem() == Problem::Unreachable,
+            Self::Unreachable => matches!(view.problem(), Problem::Unreachable | Problem::LocalDisk),
             Self::Changed => {
                 !matches!(view.problem(), Problem::None | Problem::Unreachable | Problem::LocalDisk)
             }
@@ -77,6 +77,7 @@ impl WitnessState {
         match self {
             Self::Alone => self.summary().to_owned(),
             Self::Refused => format!("{}. It has {}", self.summary(), data_of_member(view)),
+            Self::Unreachable if view.problem() == Problem::LocalDisk => view.problem_text.clone(),
             Self::Unreachable | Self::Changed => {
                 let details = view.problem_text.trim_start_matches("the witness is unreachable: ");
                 format!("{} ({details})", self.summary())
@@ -111,6 +112,26 @@ impl WitnessState {
             }
         }
     }
+}
+
+/// The copies of a new write. 0 if no member has a leader.
+#[doc(hidden)]
+pub fn witness_copies(members: &[WitnessView]) -> u8 {
+    let names_somebody = |view: &WitnessView| view.record.is_some_and(|record| record.alone != 0);
+    // A follower's record may be some seconds old, so it counts only if the leader has not responded.
+    let is_alone = match members.iter().find(|view| view.responded && view.leader == view.member_id) {
+        // Until the leader has written its return, its peer could not take over.
+        Some(leader) => leader.is_alone || (leader.problem() == Problem::None && names_somebody(leader)),
+        None if members.iter().all(|view| view.leader == 0) => return 0,
+        None => members.iter().any(names_somebody),
+    };
+    if is_alone { 1 } else { 2 }
+}
+
+/// Whether each of these members has tested the witness, and can use it. With two copies, either may then be lost.
+#[doc(hidden)]
+pub fn is_witness_ok(members: &[WitnessView]) -> bool {
+    members.iter().all(|view| view.problem() == Problem::None && view.record_age_ms > 0)
 }
 
 pub(crate) fn has_witness(facts: &MemberFacts) -> bool {
@@ -158,6 +179,7 @@ mod tests {
             assert_eq!(states(problem), [WitnessState::Changed]);
         }
         assert_eq!(states(Problem::Unreachable), [WitnessState::Unreachable]);
-        assert!(states(Problem::None).is_empty() && states(Problem::LocalDisk).is_empty());
+        assert_eq!(states(Problem::LocalDisk), [WitnessState::Unreachable]);
+        assert!(states(Problem::None).is_empty());
     }
 }

@@ -1,13 +1,14 @@
 //! The record as a key in another Graven or etcd, the hub.
 //!
-//! A hub may serve thousands of members. So each member keeps one connection, and logs in only when the hub rejects its
-//! token: a login costs the hub a bcrypt hash, and a new connection does not need one.
+//! A hub may serve thousands of members. So each member keeps one connection, and logs in only when its token has
+//! failed: a login costs the hub a bcrypt hash, and a new connection does not need one.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
 use discovery::{Service, Session};
+use futures_util::future::select_ok;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request;
 use pb::response_op::Response;
@@ -18,9 +19,11 @@ use crate::credentials::Credentials;
 use crate::problem::{Problem, printable};
 use crate::store::{Store, Stored};
 
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// A request on a new connection may take this much longer.
-const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// A request on a new connection may take this much longer. TCP and TLS need up to three round trips.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(6);
+/// The next host is dialed too if no host has responded for this long.
+const NEXT_HOST_DELAY: Duration = Duration::from_millis(250);
 /// After a hub has restarted, all its sites wait for their logins. A short timeout would only add more of them.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// A password that the hub has rejected is not sent again for this long.
@@ -40,6 +43,8 @@ struct State {
     /// Counts the connections that were given up, and so selects the host.
     failures: usize,
     channel: Option<Channel>,
+    /// Whether a transaction has succeeded on `channel`.
+    has_served: bool,
     /// Has the token, which outlives a connection.
     session: Option<Session>,
     rejected_login: Option<(Instant, discovery::Credentials, Problem)>,
@@ -92,31 +97,60 @@ impl KeyStore {
     }
 
     async fn attempt(&self, txn: pb::TxnRequest) -> Result<pb::TxnResponse, Failure> {
-        let (channel, failures, timeout) = self.channel().map_err(Failure::Other)?;
+        let (channel, failures, timeout) = self.channel().await.map_err(Failure::Other)?;
         let session = self.state().session.clone();
         let session = match session {
             Some(session) => session.with_channel(channel),
             None => self.log_in(channel, failures).await?,
         };
-        let response = match tokio::time::timeout(timeout, session.txn(txn)).await {
-            Ok(result) => result,
-            Err(_) => Err(Status::deadline_exceeded(format!("no response within {timeout:?}"))),
-        };
+        let response = tokio::time::timeout(timeout, session.txn(txn)).await.unwrap_or_else(|_| {
+            // A restored etcd does not reject an earlier token. It waits until its log reaches the token's index.
+            if timeout > REQUEST_TIMEOUT {
+                self.state().session = None;
+            }
+            Err(Status::deadline_exceeded(format!("no response within {timeout:?}")))
+        });
         let response = response.map_err(|status| self.failed(failures, &status))?;
-        self.state().cluster_id = response.header.as_ref().map(|header| header.cluster_id);
+        let mut state = self.state();
+        state.has_served |= state.failures == failures;
+        state.cluster_id = response.header.as_ref().map(|header| header.cluster_id);
         Ok(response)
     }
 
     /// Returns the connection, the number of failures before it, and the timeout of a request on it.
-    fn channel(&self) -> Result<(Channel, usize, Duration), Problem> {
-        let mut state = self.state();
-        if let Some(channel) = &state.channel {
-            return Ok((channel.clone(), state.failures, REQUEST_TIMEOUT));
+    async fn channel(&self) -> Result<(Channel, usize, Duration), Problem> {
+        loop {
+            let first = match &*self.state() {
+                State { channel: Some(channel), failures, has_served, .. } => {
+                    let dial = if *has_served { Duration::ZERO } else { DIAL_TIMEOUT };
+                    return Ok((channel.clone(), *failures, dial + REQUEST_TIMEOUT));
+                }
+                state => state.failures,
+            };
+            let dials = (0..self.service.endpoints.len()).map(|skipped| Box::pin(self.dial(first, skipped)));
+            let ((channel, failures), _) = select_ok(dials).await?;
+            let mut state = self.state();
+            (state.channel, state.failures, state.has_served) = (Some(channel), failures, false);
         }
-        let channel = self.service.channel_with_flags("witness", self.endpoint(state.failures));
+    }
+
+    /// One of several hosts must first respond to an empty transaction. A login would wait long for a frozen host.
+    async fn dial(&self, first: usize, skipped: usize) -> Result<(Channel, usize), Problem> {
+        let endpoint = self.endpoint(first + skipped);
+        let channel = self.service.channel_with_flags("witness", endpoint);
         let channel = channel.map_err(|error| Problem::Invalid(error.to_string()))?;
-        state.channel = Some(channel.clone());
-        Ok((channel, state.failures, DIAL_TIMEOUT + REQUEST_TIMEOUT))
+        if self.service.endpoints.len() > 1 {
+            tokio::time::sleep(NEXT_HOST_DELAY * skipped as u32).await;
+            let mut client = pb::kv_client::KvClient::new(channel.clone());
+            let response =
+                tokio::time::timeout(DIAL_TIMEOUT + REQUEST_TIMEOUT, client.txn(pb::TxnRequest::default()));
+            let response = response.await.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response")));
+            if let Err(Failure::Connection(problem)) = response.map_err(|status| classify(endpoint, &status))
+            {
+                return Err(problem);
+            }
+        }
+        Ok((channel, first + skipped))
     }
 
     async fn log_in(&self, channel: Channel, failures: usize) -> Result<Session, Failure> {
@@ -128,7 +162,15 @@ impl KeyStore {
         {
             return Err(Failure::Other(problem));
         }
-        let result = Session::open(channel, login.clone()).await;
+        // `etcdctl user add` drops the spaces around a password from its input, but not from its arguments.
+        let mut trimmed = login.clone();
+        if let Some(login) = trimmed.as_mut().filter(|_| self.credentials.password_file.is_some()) {
+            login.password = login.password.trim().to_owned();
+        }
+        let mut result = Session::open(channel.clone(), trimmed.clone()).await;
+        if trimmed != login && result.as_ref().is_err_and(|status| status.code() == Code::InvalidArgument) {
+            result = Session::open(channel, login.clone()).await;
+        }
         let result = result.map_err(|status| self.failed(failures, &status));
         let mut state = self.state();
         match (&result, login) {
@@ -143,42 +185,16 @@ impl KeyStore {
 
     /// Classifies an error, and drops the token or the connection that it has shown to be useless.
     fn failed(&self, failures: usize, status: &Status) -> Failure {
-        let cause = std::iter::successors(std::error::Error::source(status), |error| error.source()).last();
-        let cause = cause.map_or_else(|| status.message().to_owned(), ToString::to_string);
-        let why = format!("{}: {}", self.endpoint(failures), printable(&cause));
-        let needs_login = status.code() == Code::Unauthenticated
-            || ["etcdserver: revision of auth store is old", "etcdserver: user name is empty"]
-                .contains(&status.message());
-        let mut state = self.state();
-        match status.code() {
-            _ if needs_login => {
-                state.session = None;
-                Failure::Token(Problem::Denied(why))
+        let (failure, mut state) = (classify(self.endpoint(failures), status), self.state());
+        match failure {
+            Failure::Token(_) => state.session = None,
+            // Concurrent requests on one connection count once.
+            Failure::Connection(_) if state.failures == failures => {
+                (state.channel, state.failures) = (None, failures + 1)
             }
-            Code::PermissionDenied | Code::InvalidArgument => Failure::Other(Problem::Denied(why)),
-            Code::ResourceExhausted if status.message() == grpc::NO_SPACE.message => {
-                Failure::Other(Problem::HubFull(why))
-            }
-            // A new connection would add to the hub's load.
-            code if code == Code::ResourceExhausted
-                || status.message() == grpc::REQUEST_TOO_MANY_REQUESTS.message =>
-            {
-                Failure::Other(Problem::Unreachable(why))
-            }
-            _ => {
-                // Concurrent requests on one connection count once.
-                if state.failures == failures {
-                    state.failures += 1;
-                    state.channel = None;
-                }
-                let is_plain = self.endpoint(failures).starts_with("http://");
-                Failure::Connection(if is_plain {
-                    Problem::UnreachableWithoutTls(why)
-                } else {
-                    Problem::Unreachable(why)
-                })
-            }
+            Failure::Connection(_) | Failure::Other(_) => {}
         }
+        failure
     }
 
     fn endpoint(&self, failures: usize) -> &str {
@@ -238,5 +254,24 @@ impl Store for KeyStore {
 
     fn cluster_id(&self) -> Option<u64> {
         self.state().cluster_id
+    }
+}
+
+fn classify(endpoint: &str, status: &Status) -> Failure {
+    let cause = std::iter::successors(std::error::Error::source(status), |error| error.source()).last();
+    let cause = cause.map_or_else(|| status.message().to_owned(), ToString::to_string);
+    let why = format!("{endpoint}: {}", printable(&cause));
+    let needs_login = status.code() == Code::Unauthenticated
+        || ["etcdserver: revision of auth store is old", "etcdserver: user name is empty"]
+            .contains(&status.message());
+    let is_busy = status.message() == grpc::REQUEST_TOO_MANY_REQUESTS.message;
+    match status.code() {
+        _ if needs_login => Failure::Token(Problem::Denied(why)),
+        Code::PermissionDenied | Code::InvalidArgument => Failure::Other(Problem::Denied(why)),
+        _ if status.message() == grpc::NO_SPACE.message => Failure::Other(Problem::HubFull(why)),
+        // A new connection would add to the hub's load.
+        code if code == Code::ResourceExhausted || is_busy => Failure::Other(Problem::Unreachable(why)),
+        _ if endpoint.starts_with("http://") => Failure::Connection(Problem::UnreachableWithoutTls(why)),
+        _ => Failure::Connection(Problem::Unreachable(why)),
     }
 }

@@ -6,7 +6,7 @@
 //!
 //! The rules of a witness are in `replication::witness`. This crate stores the record, and decides whether to trust it.
 //!
-//! - Every write is a compare-and-swap that raises the record's generation, so no two versions have the same bytes.
+//! - Every write is a compare-and-swap. Each change raises the record's generation, so earlier bytes never return.
 //! - Only a write that the store has confirmed grants anything. A failed condition leads to a new read, so it does no
 //!   harm if a proxy repeats a write.
 //! - Only [`create`] writes where there is no record, and only `witness add` calls it.
@@ -34,7 +34,7 @@ pub use credentials::Credentials;
 #[doc(hidden)]
 pub use document::{Document, Identity, Seen};
 #[doc(hidden)]
-pub use lifecycle::{check_conditions, create, discard, inspect, retire};
+pub use lifecycle::{check_conditions, create, discard, inspect, probe, retire};
 #[doc(hidden)]
 pub use location::{Location, open};
 #[doc(hidden)]

@@ -3,7 +3,7 @@
 //! `witness add` calls [`create`], then [`check_conditions`] on one member after the other, and then proposes the
 //! membership change. If it fails before that proposal, it calls [`discard`].
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use replication::witness::WitnessRecord;
@@ -91,6 +91,24 @@ async fn race(store: &dyn Store, current: &Stored, next: Document) -> Result<(St
         return Err(Problem::IgnoresConditions("a read did not return the last write"));
     }
     Ok((stored, document))
+}
+
+/// Tests that this member can write the record, and returns how long the write took.
+///
+/// It writes the bytes that it has read. Another key would need another permission, and would not test this one.
+pub async fn probe(
+    store: &dyn Store,
+    identity: Identity,
+    now: impl Fn() -> Instant,
+) -> Result<Duration, Problem> {
+    for _ in 0..MAX_CONFLICTS {
+        let (stored, _) = read(store, identity).await?;
+        let started = now();
+        if store.rewrite(&stored).await? {
+            return Ok(now() - started);
+        }
+    }
+    Err(too_many_conflicts())
 }
 
 /// Deletes the record of a witness that has never taken effect, and nothing else. If the store does not let it delete,

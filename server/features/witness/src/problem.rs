@@ -24,6 +24,12 @@ pub enum Problem {
     /// The store rejects this member's credentials.
     #[error("the witness's store denies access: {0}")]
     Denied(String),
+    /// A request takes longer than this.
+    #[error("the witness's store is too slow for a failover: no response within {0:?}")]
+    TooSlow(std::time::Duration),
+    /// A new connection would be rejected.
+    #[error("the certificate in --witness-cert has expired")]
+    Expired,
     /// There is no record.
     #[error("the witness's record is missing")]
     Missing,
@@ -70,6 +76,8 @@ impl Problem {
             Problem::HubFull(_) => {
                 "the hub is full: free space there, and disarm its NOSPACE alarm if it has one"
             }
+            Problem::TooSlow(_) => "check the store and the link to it, or choose a nearer store",
+            Problem::Expired => "renew the certificate; the member reads the new file by itself",
             Problem::NoBucket(_) => "create the bucket, or correct its name in the URL",
             Problem::UnreachableWithoutTls(_) => {
                 "check that the store runs, that this member reaches it, and whether it needs https:// in the URL"

@@ -21,6 +21,11 @@ pub trait Store: Send + Sync {
     /// condition has failed. After an error the write may have taken effect, or may do so later.
     async fn write(&self, bytes: &[u8], expected: Option<&Stored>) -> Result<Option<String>, Problem>;
 
+    /// Writes the same bytes again, if the store still holds them. Returns whether it did.
+    async fn rewrite(&self, current: &Stored) -> Result<bool, Problem> {
+        Ok(self.write(&current.bytes, Some(current)).await?.is_some())
+    }
+
     /// Deletes the value, if there is one.
     async fn delete(&self) -> Result<(), Problem>;
 

@@ -303,6 +303,20 @@ fn only_a_retired_record_is_replaced_and_only_the_own_one_is_retired_or_discarde
 }
 
 #[test]
+fn a_probe_writes_only_the_own_record_and_leaves_its_bytes() {
+    let store = Memory::with(Some(first_record()));
+    let run = |identity| ready(probe(&*store, identity, std::time::Instant::now)).map(drop);
+    assert_eq!((run(OWN), store.take_requests().as_str()), (Ok(()), "rw"));
+    assert_eq!(run(Identity { instance: 8, ..OWN }), Err(Problem::Replaced));
+    assert_eq!(store.take_requests(), "r");
+    for fault in [Fault::RejectsWrites, Fault::LosesResponses] {
+        store.state().fault = Some(fault);
+        assert!(run(OWN).is_err(), "{fault:?}");
+    }
+    assert_eq!(store.value(), Some(first_record()));
+}
+
+#[test]
 fn the_check_finds_each_way_to_ignore_conditions() {
     let store = Memory::with(Some(first_record()));
     assert_eq!(ready(check_conditions(&*store, OWN, NOW)), Ok(()));

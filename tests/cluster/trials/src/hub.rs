@@ -56,7 +56,7 @@ impl Hub {
         self.client.get(&self.key()).await?.context("there is no record")
     }
 
-    /// Each write to the record raises this by one.
+    /// Each change of the record raises this by one.
     pub(crate) async fn generation(&self) -> anyhow::Result<u64> {
         let record: Value = serde_json::from_str(&self.record().await?)?;
         record["generation"].as_u64().with_context(|| format!("the record is {record}"))

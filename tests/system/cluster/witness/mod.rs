@@ -1,5 +1,6 @@
 //! Two members with a witness in each kind of store. `tests/cluster/run witness` has the failures that take a timeout.
 
+mod access;
 mod bucket;
 mod changes;
 mod procedures;
@@ -22,6 +23,8 @@ use bucket::{Bucket, Conditions};
 
 const KEY: &str = "/sites/shop-17";
 const PASSWORD: &str = "password of the shop";
+const READ: i32 = 0;
+const READ_WRITE: i32 = 2;
 
 async fn status(member: &Member) -> Result<Value> {
     Ok(serde_json::from_str(&member.ctl(&["witness", "status", "-w=json"]).await?)?)
@@ -82,6 +85,11 @@ async fn survives_either_kill(
 /// A hub with mutual TLS, and a user who has only the one key.
 async fn start_secure_hub(program: &Path) -> Result<Cluster> {
     let hub = Plan::mix(&[program]).client_tls().flags(&["--bcrypt-cost=4"]).start().await?;
+    enable_auth(&hub).await?;
+    Ok(hub)
+}
+
+async fn enable_auth(hub: &Cluster) -> Result<()> {
     let mut auth = hub[0].client().auth();
     for name in ["root", "shop"] {
         auth.user_add(AuthUserAddRequest {
@@ -93,10 +101,16 @@ async fn start_secure_hub(program: &Path) -> Result<Cluster> {
         auth.role_add(AuthRoleAddRequest { name: name.into() }).await?;
         auth.user_grant_role(AuthUserGrantRoleRequest { user: name.into(), role: name.into() }).await?;
     }
-    let perm = Some(Permission { perm_type: 2, key: KEY.into(), ..Default::default() });
-    auth.role_grant_permission(AuthRoleGrantPermissionRequest { name: "shop".into(), perm }).await?;
+    grant(hub, READ_WRITE).await?;
     auth.auth_enable(AuthEnableRequest {}).await?;
-    Ok(hub)
+    Ok(())
+}
+
+async fn grant(hub: &Cluster, perm_type: i32) -> Result<()> {
+    let perm = Some(Permission { perm_type, key: KEY.into(), ..Default::default() });
+    let request = AuthRoleGrantPermissionRequest { name: "shop".into(), perm };
+    hub[0].client().auth().role_grant_permission(request).await?;
+    Ok(())
 }
 
 async fn survives_with_a_secure_hub(program: &Path) -> Result<()> {

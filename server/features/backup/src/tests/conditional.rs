@@ -60,15 +60,43 @@ fn a_conditional_write_with_an_unknown_outcome_is_an_error_and_not_repeated() {
 }
 
 #[test]
-fn a_conditional_write_is_repeated_only_if_the_store_has_throttled_it() {
+fn a_conditional_write_is_repeated_only_if_the_store_asks_for_that() {
     let (bucket, object) = object();
-    bucket.state().faults.extend([409, 403, 429].map(|status| Some(Fault::Status(status))));
+    let reject = |statuses: &[u16]| {
+        bucket.state().faults.extend(statuses.iter().map(|status| Some(Fault::Status(*status))))
+    };
     wait(async {
-        assert_eq!(object.write(b"a", None).await, Ok(None));
+        reject(&[403, 409, 429]);
         assert!(matches!(object.write(b"a", None).await, Err(ObjectError::Denied(_))));
-        assert!(object.write(b"a", None).await.unwrap().is_some());
+        let version = object.write(b"a", None).await.unwrap().unwrap();
+        reject(&[409; 6]);
+        assert!(matches!(object.write(b"b", Some(&version)).await, Err(ObjectError::Failed(_))));
+        assert!(object.write(b"b", Some(&version)).await.unwrap().is_some());
     });
-    assert_eq!(bucket.state().requests.iter().filter(|(method, _)| *method == Method::PUT).count(), 4);
+    assert_eq!(bucket.state().requests.iter().filter(|(method, _)| *method == Method::PUT).count(), 11);
+}
+
+#[test]
+fn a_conditional_object_keeps_its_credentials_until_the_store_rejects_them() {
+    let ((bucket, object), file) = (object(), tempfile::NamedTempFile::new().unwrap());
+    std::fs::write(&file, "[default]\naws_access_key_id = id\naws_secret_access_key = hush\n").unwrap();
+    let files = ["AWS_SHARED_CREDENTIALS_FILE", "AWS_CONFIG_FILE"]
+        .map(|name| (name.to_owned(), file.path().display().to_string()));
+    let variables = owned(&VARIABLES).filter(|(name, _)| name.ends_with("ENDPOINT")).chain(files);
+    let object = object.simulated(variables.collect(), Machine::new(), Arc::new(bucket.clone()));
+    wait(async {
+        assert!(object.write(b"a", None).await.unwrap().is_some());
+        // Loading the credentials again now fails.
+        std::fs::write(&file, "[default]\nsso_session = unsupported\n").unwrap();
+        assert_eq!(object.write(b"a", None).await, Ok(None));
+        for fault in [Fault::Status(503), Fault::Refused, Fault::Silence, Fault::Status(400)] {
+            let clients = bucket.state().clients;
+            bucket.state().faults.push_back(Some(fault));
+            assert!(matches!(object.write(b"a", None).await, Err(ObjectError::Failed(_))), "{fault:?}");
+            assert!(bucket.state().clients > clients, "the connection before {fault:?} was reused");
+        }
+        assert!(matches!(object.read(9).await, Err(ObjectError::Setting(_))));
+    });
 }
 
 #[test]

@@ -33,6 +33,14 @@ pub struct CertificateExpiry {
     pub not_after: i64,
 }
 
+impl CertificateExpiry {
+    /// Those of a PEM file, in its order. Empty if it cannot be read.
+    #[doc(hidden)]
+    pub fn of_file(path: &Path) -> Vec<CertificateExpiry> {
+        CertificateFile::read(path, Purpose::Client).map(|file| file.expiries().collect()).unwrap_or_default()
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Validity {
     NotYetValid,

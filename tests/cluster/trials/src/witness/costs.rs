@@ -24,6 +24,8 @@ const PUT_LOAD: [&str; 5] = ["put", "--clients=100", "--warm-up=1s", "--duration
 const MIN_RATIO: f64 = 0.98;
 /// How often a member reads its record.
 const READ_INTERVAL: Duration = Duration::from_secs(5);
+/// How often a member writes the unchanged record as a test.
+const PROBE_MINUTES: u32 = 20;
 
 /// Each turn measures the same processes twice, and adds or removes the witness in between. So the order alternates.
 /// The goal counts as missed only if the ratio is below it by twice its standard error.
@@ -71,6 +73,7 @@ async fn put_rate(site: &Site, bench: &Path) -> anyhow::Result<f64> {
 
 /// Both members have clients for half of the time, and are idle for the other half.
 pub(super) async fn count_writes(site: &Site, minutes: u32) -> anyhow::Result<bool> {
+    let generation = site.hub.generation().await?;
     let (before, half) = (site.hub.revision().await?, Duration::from_secs(30) * minutes);
     let (first, second) = (Clients::start(&site.cluster[0]).await?, Clients::start(&site.cluster[1]).await?);
     sleep(half).await;
@@ -78,8 +81,13 @@ pub(super) async fn count_writes(site: &Site, minutes: u32) -> anyhow::Result<bo
     sleep(half).await;
     site.cluster.put("key", "value").await?;
     let writes = site.hub.revision().await? - before;
-    println!("NoFailure, {minutes} minutes with {puts} puts: {writes} writes to the witness (goal 0)");
-    Ok(writes == 0)
+    let changes = site.hub.generation().await? - generation;
+    let probes = 2 * i64::from(1 + minutes / PROBE_MINUTES);
+    println!(
+        "NoFailure, {minutes} minutes with {puts} puts: {writes} writes to the witness (goal at most {probes}), of \
+         which {changes} change the record (goal 0)"
+    );
+    Ok(writes <= probes && changes == 0)
 }
 
 /// Stands in for the members of other sites: two connections for each, which read its record as members do.

@@ -8,8 +8,8 @@ use super::super::tree::{Action, Arguments, Command, Group, Invocation};
 use super::{doctor, du, endpoint};
 use crate::cli::columns::align;
 use crate::cli::output::{note, printable};
-use admin_api::gravenpb::{self as pb, witness_client::WitnessClient, witness_view::Problem};
-use diagnosis::{Scrape, WitnessState};
+use admin_api::gravenpb::{self as pb, witness_client::WitnessClient};
+use diagnosis::{Scrape, WitnessState, is_witness_ok, witness_copies};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -111,8 +111,21 @@ fn status(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         Ok(()) => request_status(&session)?,
         Err(failure) => status_without_login(&session, failure)?,
     };
-    print(if is_json { status_json(&response).to_string() } else { status_text(&response) });
+    let time = can_fail_over(&response.members).then(|| request_failover_ms(&session)).flatten();
+    print(if is_json { status_json(&response, time).to_string() } else { status_text(&response, time) });
     Ok(())
+}
+
+fn can_fail_over(members: &[pb::WitnessView]) -> bool {
+    is_witness_ok(members) && witness_copies(members) == 2
+}
+
+/// `None` if a member runs a release without this call.
+fn request_failover_ms(session: &Session) -> Option<u64> {
+    let deadline = session.deadline();
+    let request = || session.client.request(pb::WitnessFailoverRequest {}, deadline);
+    let send = async |channel| WitnessClient::new(channel).failover(request()).await;
+    Some(session.call(Retry::Yes, deadline, send).ok()?.expected_ms).filter(|ms| *ms > 0)
 }
 
 fn request_status(session: &Session) -> Result<pb::WitnessStatusResponse, Exit> {
@@ -165,22 +178,7 @@ pub(super) fn note_problems(session: &Session, address: &str) -> Result<(), Exit
 /// The escaped causes and remedies.
 fn problems(view: &pb::WitnessView) -> Vec<(String, String)> {
     let states = WitnessState::of(view).into_iter().map(|state| (state.cause(view), state.remedy(view)));
-    let local =
-        (view.problem() == Problem::LocalDisk).then(|| (view.problem_text.clone(), view.remedy.clone()));
-    states.chain(local).map(|(cause, remedy)| (printable(cause), printable(remedy))).collect()
-}
-
-/// The copies of a new write. 0 if no member has a leader.
-fn copies(members: &[pb::WitnessView]) -> u8 {
-    let names_somebody = |view: &pb::WitnessView| view.record.is_some_and(|record| record.alone != 0);
-    // A follower's record may be some seconds old, so it counts only if the leader has not responded.
-    let is_alone = match members.iter().find(|view| view.responded && view.leader == view.member_id) {
-        // Until the leader has written its return, its peer could not take over.
-        Some(leader) => leader.is_alone || (leader.problem() == Problem::None && names_somebody(leader)),
-        None if members.iter().all(|view| view.leader == 0) => return 0,
-        None => members.iter().any(names_somebody),
-    };
-    if is_alone { 1 } else { 2 }
+    states.map(|(cause, remedy)| (printable(cause), printable(remedy))).collect()
 }
 
 fn member_state(view: &pb::WitnessView) -> &'static str {
@@ -194,12 +192,12 @@ fn member_state(view: &pb::WitnessView) -> &'static str {
     }
 }
 
-fn witness_state(view: &pb::WitnessView) -> &'static str {
+fn witness_state(view: &pb::WitnessView, members: &[pb::WitnessView]) -> &'static str {
     match WitnessState::of(view).last() {
         Some(WitnessState::Unreachable) => "unreachable",
         Some(WitnessState::Changed) => "changed",
-        // After a start, the record comes from the member's file.
-        _ if view.record.is_some() && view.record_age_ms > 0 => "ok",
+        _ if is_witness_ok(members) => "ok",
+        _ if view.record_age_ms > 0 => "reachable",
         _ => "unknown",
     }
 }
@@ -208,21 +206,27 @@ fn name(view: &pb::WitnessView) -> String {
     if view.name.is_empty() { format!("{:x}", view.member_id) } else { printable(&view.name) }
 }
 
-fn status_text(response: &pb::WitnessStatusResponse) -> String {
+fn status_text(response: &pb::WitnessStatusResponse, failover_ms: Option<u64>) -> String {
     if response.url.is_empty() {
         return "No witness is set.".to_owned();
     }
-    let copies = match copies(&response.members) {
+    let copies = match witness_copies(&response.members) {
         0 => "0 (there is no leader, so writes fail)",
         1 => "1 (a member is alone, so its writes have one copy)",
         _ => "2",
     };
+    let failover = match failover_ms {
+        Some(ms) => format!("about {:.1} s", ms as f64 / 1000.0),
+        None if can_fail_over(&response.members) => "unknown (a member does not report it)".to_owned(),
+        None => "not assured".to_owned(),
+    };
+    let url = printable(&response.url);
     let row = |view: &pb::WitnessView| -> Vec<String> {
         let revision = if view.responded { view.revision.to_string() } else { "-".to_owned() };
-        let states = [member_state(view), witness_state(view)].map(str::to_owned);
+        let states = [member_state(view), witness_state(view, &response.members)].map(str::to_owned);
         [name(view), format!("{:x}", view.member_id)].into_iter().chain(states).chain([revision]).collect()
     };
-    let mut lines = vec![format!("Witness: {}\nCopies: {copies}\n", printable(&response.url))];
+    let mut lines = vec![format!("Witness: {url}\nCopies: {copies}\nFailover: {failover}\n")];
     let rows = response.members.iter().map(row).collect();
     lines.extend(align(&["MEMBER", "ID", "STATE", "WITNESS", "REVISION"], 0, rows));
     for view in &response.members {
@@ -232,14 +236,14 @@ fn status_text(response: &pb::WitnessStatusResponse) -> String {
     lines.join("\n")
 }
 
-fn status_json(response: &pb::WitnessStatusResponse) -> Value {
+fn status_json(response: &pb::WitnessStatusResponse, failover_ms: Option<u64>) -> Value {
     let member = |view: &pb::WitnessView| {
         let (causes, remedies): (Vec<_>, Vec<_>) = problems(view).into_iter().unzip();
         json!({
             "name": printable(&view.name),
             "id": format!("{:x}", view.member_id),
             "state": member_state(view),
-            "witness": witness_state(view),
+            "witness": witness_state(view, &response.members),
             "problem": causes.join("; "),
             "remedy": remedies.join(" "),
             "revision": view.responded.then_some(view.revision),
@@ -248,9 +252,9 @@ fn status_json(response: &pb::WitnessStatusResponse) -> Value {
             "writes": view.responded.then_some(view.writes),
         })
     };
-    let copies = (!response.url.is_empty()).then(|| copies(&response.members));
+    let copies = (!response.url.is_empty()).then(|| witness_copies(&response.members));
     let members: Vec<_> = response.members.iter().map(member).collect();
-    json!({ "url": printable(&response.url), "copies": copies, "members": members })
+    json!({ "url": printable(&response.url), "copies": copies, "failover_ms": failover_ms, "members": members })
 }
 
 fn print(text: String) {
@@ -279,6 +283,8 @@ fn explain_change(failure: CallError) -> Exit {
 
 #[cfg(test)]
 mod tests {
+    use pb::witness_view::Problem;
+
     use super::*;
 
     fn view(member_id: u64, leader: u64, alone: u64) -> pb::WitnessView {
@@ -290,17 +296,29 @@ mod tests {
     fn the_leader_knows_the_copies_better_than_the_record() {
         let alone = pb::WitnessView { is_alone: true, ..view(1, 1, 1) };
         let silent = pb::WitnessView { member_id: 1, ..Default::default() };
-        assert_eq!(copies(&[view(2, 1, 1), view(1, 1, 0)]), 2);
-        assert_eq!(copies(&[view(2, 1, 0), view(1, 1, 1)]), 1, "the return is not written yet");
-        assert_eq!(copies(&[view(2, 1, 0), alone]), 1);
-        assert_eq!(copies(&[view(2, 1, 1), silent.clone()]), 1);
-        assert_eq!(copies(&[view(2, 0, 1), silent]), 0);
+        assert_eq!(witness_copies(&[view(2, 1, 1), view(1, 1, 0)]), 2);
+        assert_eq!(witness_copies(&[view(2, 1, 0), view(1, 1, 1)]), 1, "the return is not written yet");
+        assert_eq!(witness_copies(&[view(2, 1, 0), alone]), 1);
+        assert_eq!(witness_copies(&[view(2, 1, 1), silent.clone()]), 1);
+        assert_eq!(witness_copies(&[view(2, 0, 1), silent]), 0);
     }
 
     #[test]
-    fn the_witness_is_ok_only_after_the_member_has_reached_it() {
-        let state = |record_age_ms| witness_state(&pb::WitnessView { record_age_ms, ..view(1, 1, 0) });
-        assert_eq!([0, 1].map(state), ["unknown", "ok"]);
+    fn the_witness_is_ok_only_if_both_members_have_tested_it() {
+        let tested = |id| pb::WitnessView { record_age_ms: 1, ..view(id, 1, 0) };
+        let with = |problem: Problem| pb::WitnessView { problem: problem.into(), ..tested(2) };
+        for (peer, expected) in [
+            (tested(2), ["ok", "ok"]),
+            (view(2, 1, 0), ["reachable", "unknown"]),
+            (pb::WitnessView::default(), ["reachable", "unknown"]),
+            (with(Problem::Unreachable), ["reachable", "unreachable"]),
+            (with(Problem::LocalDisk), ["reachable", "unreachable"]),
+            (with(Problem::Older), ["reachable", "changed"]),
+        ] {
+            let members = [tested(1), peer];
+            assert_eq!(members.each_ref().map(|view| witness_state(view, &members)), expected);
+            assert_eq!(can_fail_over(&members), expected[0] == "ok");
+        }
     }
 
     #[test]
@@ -309,11 +327,10 @@ mod tests {
         let problem = Problem::Malformed.into();
         let member =
             pb::WitnessView { name: text(), problem, problem_text: text(), remedy: text(), ..view(1, 1, 0) };
-        let shown = status_text(&pb::WitnessStatusResponse {
-            url: text(),
-            members: vec![member],
-            ..Default::default()
-        });
+        let shown = status_text(
+            &pb::WitnessStatusResponse { url: text(), members: vec![member], ..Default::default() },
+            None,
+        );
         assert!(shown.contains("witness has been changed") && !shown.contains('\x1b'), "{shown}");
     }
 }
