@@ -28,8 +28,6 @@ pub(crate) const CHECK_FAILED: u16 = 409;
 /// Long enough to skip a frozen host of the store, and below the default timeout of `gravenctl member remove`, so that
 /// its user gets the reason.
 const STORE_TIMEOUT: Duration = Duration::from_millis(4500);
-/// For a connection, a login and a read over a slow link.
-const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(12);
 /// The peer's check takes nine round trips to the store, and some stores accept only one write a second.
 const PEER_CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a response waits for the members to change the formats of their directories.
@@ -40,8 +38,8 @@ fn refusal(reason: impl std::fmt::Display) -> Status {
     Status::new(Code::FailedPrecondition, format!("etcdserver: {reason}"))
 }
 
-fn no_response(timeout: Duration) -> Problem {
-    Problem::Unreachable(format!("no response within {timeout:?}"))
+fn no_response() -> Problem {
+    Problem::Unreachable(format!("no response within {STORE_TIMEOUT:?}"))
 }
 
 fn with_remedy(problem: &Problem) -> String {
@@ -73,8 +71,7 @@ impl Member {
         self.check_peer_release(peer).await?;
         let store = self.open_witness(&witness.url).map_err(invalid)?;
         // A store that does not respond gets no second timeout, which would delay the reason.
-        let first_read = self.within(FIRST_READ_TIMEOUT, store.read()).await;
-        if let Err(problem) = first_read.unwrap_or_else(|| Err(no_response(FIRST_READ_TIMEOUT))) {
+        if let Err(problem) = store.read().await {
             return Err(self.cannot_use_witness(self.member_id, &with_remedy(&problem)));
         }
         if let Err(status) = self.create_record(&*store, &witness, peer).await {
@@ -199,7 +196,7 @@ impl Member {
         };
         let (retired, unfinished_members) =
             tokio::join!(self.within(STORE_TIMEOUT, retire), self.wait_for_formats(false));
-        let problem = retired.map_or_else(|| Some(no_response(STORE_TIMEOUT)), Result::err);
+        let problem = retired.map_or_else(|| Some(no_response()), Result::err);
         let not_retired = problem.map(|problem| problem.to_string()).unwrap_or_default();
         let (header, url) = (Some(self.header_now()), witness.url.clone());
         Ok(RemoveWitnessResponse { header, url, not_retired, unfinished_members })
@@ -231,9 +228,7 @@ impl Member {
         loop {
             let mut views = self.witness_views().await;
             let is_probing = |view: &WitnessView| has_witness && view.record_age_ms == 0;
-            views.retain(|view| {
-                !view.responded || view.rejects_older_releases != has_witness || is_probing(view)
-            });
+            views.retain(|it| !it.responded || it.rejects_older_releases != has_witness || is_probing(it));
             if views.iter().all(|view| !view.responded) || self.elapsed(started) > FORMAT_TIMEOUT {
                 return views.iter().map(|view| view.member_id).collect();
             }
@@ -277,7 +272,7 @@ impl Member {
                 _ => Ok(document.record),
             }
         };
-        match self.within(STORE_TIMEOUT, record).await.unwrap_or_else(|| Err(no_response(STORE_TIMEOUT))) {
+        match self.within(STORE_TIMEOUT, record).await.unwrap_or_else(|| Err(no_response())) {
             Ok(record) if record.alone == leaving => {
                 Err("the member to remove runs alone, and may have the only \
                                                           copy of writes; wait until both have caught up"

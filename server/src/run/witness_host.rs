@@ -47,11 +47,8 @@ impl WitnessHost for ServerWitnessHost {
     fn credentials_version(&self, url: &str, unix_time: Duration) -> Result<u64, Problem> {
         let Credentials { cacert, cert, key, password_file, .. } = &self.credentials;
         let chain = cert.as_deref().filter(|_| url.starts_with("https:")).map(CertificateExpiry::of_file);
-        if chain
-            .unwrap_or_default()
-            .first()
-            .is_some_and(|own| own.not_after < unix_time.as_secs().cast_signed())
-        {
+        let not_after = chain.and_then(|chain| Some(chain.first()?.not_after));
+        if not_after.is_some_and(|time| time < unix_time.as_secs().cast_signed()) {
             return Err(Problem::Expired);
         }
         let files = [cacert, cert, key, password_file];

@@ -81,10 +81,10 @@ async fn route(member: &Arc<Member>, request: &HttpRequest) -> Page {
             record_for_peer(member, request).await.map(encoded_protobuf).ok_or_else(bad_request)
         }
         ("GET", WITNESS_VIEW_PATH) => Ok(protobuf(&member.witness_view_for_peer())),
-        ("GET", WITNESS_FAILOVER_PATH) => Ok(HttpResponse::text(
-            200,
-            member.witness_failover_time().unwrap_or_default().as_millis().to_string(),
-        )),
+        ("GET", WITNESS_FAILOVER_PATH) => {
+            let time = member.witness_failover_time().unwrap_or_default();
+            Ok(HttpResponse::text(200, time.as_millis().to_string()))
+        }
         ("POST", WITNESS_STORE_PATH) => {
             check_store_for_peer(member, &request.body).await.ok_or_else(bad_request)
         }

@@ -19,7 +19,6 @@ pub(crate) struct Pools {
 struct Pool {
     pools: Pools,
     options: ClientOptions,
-    /// With its generation.
     client: Mutex<(HttpClient, u64)>,
 }
 

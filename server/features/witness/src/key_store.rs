@@ -142,11 +142,10 @@ impl KeyStore {
         if self.service.endpoints.len() > 1 {
             tokio::time::sleep(NEXT_HOST_DELAY * skipped as u32).await;
             let mut client = pb::kv_client::KvClient::new(channel.clone());
-            let response =
-                tokio::time::timeout(DIAL_TIMEOUT + REQUEST_TIMEOUT, client.txn(pb::TxnRequest::default()));
-            let response = response.await.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response")));
-            if let Err(Failure::Connection(problem)) = response.map_err(|status| classify(endpoint, &status))
-            {
+            let txn = client.txn(pb::TxnRequest::default());
+            let result = tokio::time::timeout(DIAL_TIMEOUT + REQUEST_TIMEOUT, txn).await;
+            let result = result.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response")));
+            if let Err(Failure::Connection(problem)) = result.map_err(|status| classify(endpoint, &status)) {
                 return Err(problem);
             }
         }
@@ -190,7 +189,7 @@ impl KeyStore {
             Failure::Token(_) => state.session = None,
             // Concurrent requests on one connection count once.
             Failure::Connection(_) if state.failures == failures => {
-                (state.channel, state.failures) = (None, failures + 1)
+                (state.channel, state.failures) = (None, failures + 1);
             }
             Failure::Connection(_) | Failure::Other(_) => {}
         }

@@ -104,7 +104,7 @@ pub async fn probe(
     for _ in 0..MAX_CONFLICTS {
         let (stored, _) = read(store, identity).await?;
         let started = now();
-        if store.rewrite(&stored).await? {
+        if store.write(&stored.bytes, Some(&stored)).await?.is_some() {
             return Ok(now() - started);
         }
     }

@@ -4,6 +4,7 @@ mod access;
 mod bucket;
 mod changes;
 mod procedures;
+mod releases;
 
 use std::path::Path;
 
