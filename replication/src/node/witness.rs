@@ -283,6 +283,12 @@ impl Node {
                 self.begin_return()
             }
         );
+        fault!(
+            TakeoverFault::NoNewTerm,
+            return if is_steady {
+                self.stop_acking_for_witness()
+            }
+        );
         if is_steady && self.witness.may_be_named && self.witness.requests.has_failed() {
             // Rule new-term-unlocks-peer: W votes for any log with a later term than the mark.
             fault!(WitnessFault::NewTermUnlocksPeer, return);

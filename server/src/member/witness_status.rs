@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use admin_api::gravenpb::witness_view::Problem as ProblemKind;
 use admin_api::gravenpb::{RevisionTimesRequest, WitnessRecord, WitnessStatusResponse, WitnessView};
+use mutants::fault;
 use peers::Request;
 use prost::Message as _;
 use witness::{Document, Problem};
@@ -41,13 +42,15 @@ impl Member {
         let last_contact = health.last_contact.filter(|_| access.probe.is_some());
         let age = last_contact.map(|time| self.environment.unix_time().saturating_sub(time));
         let revision = self.reader.view().revision();
+        let is_unsettled = raft.is_unsettled || self.status.is_recovering();
+        fault!(TakeoverFault::NoNewTerm, let is_unsettled = is_unsettled && problem == ProblemKind::None);
         WitnessView {
             member_id: self.member_id,
             name: membership.member(self.member_id).map(|own| own.name.clone()).unwrap_or_default(),
             responded: true,
             leader,
             is_alone: raft.is_alone,
-            alone_from_index: raft.alone_from_index,
+            alone_from_index: raft.alone_from_index.max(is_unsettled.into()),
             waits_for: other.filter(|_| raft.is_locked_out).unwrap_or(0),
             revision,
             problem: problem as i32,

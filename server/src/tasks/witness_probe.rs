@@ -5,6 +5,7 @@
 use std::mem;
 use std::time::{Duration, Instant};
 
+use mutants::fault;
 use state::cluster::Witness;
 use witness::Problem;
 
@@ -43,6 +44,7 @@ fn next_probe(now: Instant, failures: u32) -> Instant {
 }
 
 async fn probe(member: &Member, witness: &Witness) -> Result<Duration, Problem> {
+    fault!(TakeoverFault::NoWriteCheck, return Ok(Duration::ZERO));
     let started = member.now();
     while member.status.leader() == 0 && member.elapsed(started) < LEADER_TIMEOUT {
         member.sleep(LEADER_POLL_INTERVAL).await;

@@ -2635,7 +2635,7 @@ pub struct WitnessView {
     /// It leads, and its writes have one copy.
     #[prost(bool, tag = "5")]
     pub is_alone: bool,
-    /// While alone: the log from this index on may have one copy.
+    /// While alone: the log from this index on may have one copy. Otherwise 1 if a member could not take over yet.
     #[prost(uint64, tag = "6")]
     pub alone_from_index: u64,
     /// It has no leader and gets no vote, because this member went alone and may have later writes. Otherwise 0.

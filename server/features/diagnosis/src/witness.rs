@@ -126,7 +126,11 @@ pub fn witness_copies(members: &[WitnessView]) -> u8 {
         None if members.iter().all(|view| view.leader == 0) => return 0,
         None => members.iter().any(names_somebody),
     };
-    if is_alone { 1 } else { 2 }
+    // A member that follows nobody, or another leader, may have gone alone or may lack entries.
+    let responses = || members.iter().filter(|view| view.responded);
+    let is_unsettled = responses()
+        .any(|view| view.alone_from_index != 0 || responses().any(|other| other.leader != view.leader));
+    if is_alone || is_unsettled { 1 } else { 2 }
 }
 
 /// Whether each of these members has tested the witness, and can use it. With two copies, either may then be lost.

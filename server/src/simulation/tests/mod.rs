@@ -21,6 +21,7 @@ mod snapshots;
 mod versions;
 mod witness_changes;
 mod witness_failures;
+mod witness_promise;
 mod witness_rules;
 
 /// Lets a scenario use `?` on the result of an RPC.

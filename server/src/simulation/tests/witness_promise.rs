@@ -79,7 +79,8 @@ impl Run {
     fn reach_promise(&mut self) {
         match self.cluster.world.rng.random_range(0..20) {
             0 if self.promises_without_writes() => return,
-            1 | 2 if self.has_two_copies_without_the_store() => return,
+            1 | 2 => return self.return_without_the_store(),
+            3 => return self.recover_from_corruption(),
             _ => self.cluster.end_faults(),
         }
         if self.one_of(&[false, true]) {
@@ -123,8 +124,11 @@ impl Run {
         self.cluster.end_faults();
         self.wait_for_promise();
         self.cluster.world.witness.behavior.rejects_writes = true;
+        self.cluster.world.witness.behavior.lost_replies_percent = 0;
         self.skip_an_hour();
-        if !self.within(30 * SECOND, |cluster| !promises(cluster)) {
+        // A check follows the next periodic read.
+        self.cluster.run_for(50 * self.cluster.world.settings.tick + 10 * SECOND);
+        if self.within(5 * SECOND, promises) {
             return true;
         }
         self.cluster.world.witness.behavior.rejects_writes = false;
@@ -139,12 +143,20 @@ impl Run {
     }
 
     /// The member returns while the store is down. `Copies: 2` then promises a failover once the store is back.
-    fn has_two_copies_without_the_store(&mut self) -> bool {
+    fn return_without_the_store(&mut self) {
         self.cluster.world.witness.is_down = true;
         self.cluster.end_faults();
-        let has_two_copies = self.within(10 * SECOND, shows_two_copies);
+        assert!(self.within(MAX_WAIT, shows_two_copies), "one copy: {}", describe(&mut self.cluster));
         self.cluster.world.witness.is_down = false;
-        has_two_copies
+    }
+
+    fn recover_from_corruption(&mut self) {
+        self.cluster.end_faults();
+        self.wait_for_promise();
+        let member = self.one_of(&[1, 2]);
+        self.cluster.corrupt_database(member);
+        self.cluster.end_faults();
+        self.wait_for_promise();
     }
 
     fn lose_member(&mut self, state: u64) {
@@ -157,9 +169,8 @@ impl Run {
             2 => self.cluster.freeze(lost),
             _ => self.cluster.partition(&[lost]),
         }
-        let serves = |cluster: &mut Scenario| {
-            cluster.is_alone(survivor) && cluster.put(survivor, "other", "").is_ok()
-        };
+        let serves =
+            |cluster: &mut Scenario| cluster.is_alone(survivor) && cluster.put(survivor, "other", "").is_ok();
         assert!(
             self.within(MAX_WAIT, serves),
             "state {state}: {survivor} {BROKEN_PROMISE} after {before:?}: {}",
@@ -179,8 +190,7 @@ fn shows_two_copies(cluster: &mut Scenario) -> bool {
 }
 
 fn promises(cluster: &mut Scenario) -> bool {
-    shows_two_copies(cluster)
-        && diagnosis::is_witness_ok(&[1, 2].map(|member| cluster.witness_view(member)))
+    shows_two_copies(cluster) && diagnosis::is_witness_ok(&[1, 2].map(|member| cluster.witness_view(member)))
 }
 
 fn describe(cluster: &mut Scenario) -> String {

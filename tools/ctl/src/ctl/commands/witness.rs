@@ -299,6 +299,9 @@ mod tests {
         assert_eq!(witness_copies(&[view(2, 1, 1), view(1, 1, 0)]), 2);
         assert_eq!(witness_copies(&[view(2, 1, 0), view(1, 1, 1)]), 1, "the return is not written yet");
         assert_eq!(witness_copies(&[view(2, 1, 0), alone]), 1);
+        let unsettled = pb::WitnessView { alone_from_index: 1, ..view(1, 1, 0) };
+        assert_eq!(witness_copies(&[view(2, 1, 0), unsettled]), 1);
+        assert_eq!(witness_copies(&[view(2, 0, 0), view(1, 1, 0)]), 1, "the leader may be deposed");
         assert_eq!(witness_copies(&[view(2, 1, 1), silent.clone()]), 1);
         assert_eq!(witness_copies(&[view(2, 0, 1), silent]), 0);
     }
