@@ -83,7 +83,7 @@ impl Member {
         (of_peer > 0).then(|| of_peer.max(own.as_millis() as u64))
     }
 
-    pub(crate) fn earliest_time_of(&self, revision: i64) -> i64 {
+    fn earliest_time_of(&self, revision: i64) -> i64 {
         let request = RevisionTimesRequest { revisions: vec![revision], ..RevisionTimesRequest::default() };
         let (_, response) = self.metrics.statistics.revision_times(&request, &self.reader);
         response.times.first().map_or(0, |time| time.earliest_ms)

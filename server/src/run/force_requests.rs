@@ -22,6 +22,8 @@ use crate::logging::error_chain;
 
 /// Unless the witness has refused its vote, a voter is forced only after this many election timeouts without a leader.
 const LEADERLESS_ELECTIONS: u32 = 5;
+/// A learner forgets a lost leader within this many election timeouts.
+const SILENT_ELECTIONS: u32 = 3;
 
 /// Both begin at the same time.
 struct Timeouts {
@@ -31,7 +33,7 @@ struct Timeouts {
 
 /// The start asks the peers again, and waits longer.
 const BEFORE_RESTART: Timeouts =
-    Timeouts { peers: Duration::from_millis(500), backup: Duration::from_millis(1500) };
+    Timeouts { peers: Duration::from_millis(500), backup: Duration::from_secs(1) };
 const DRY_RUN: Timeouts = Timeouts { peers: PEER_TIMEOUT, backup: Duration::from_secs(10) };
 
 pub(super) struct ForceRequests {
@@ -111,9 +113,16 @@ impl ForceRequests {
         let backup = BackupLookup::start(self.backup.clone(), member.cluster_id, timeouts.backup);
         let identity = Identity { cluster_id: member.cluster_id, member_id: member.member_id };
         check_peers(&self.client, identity, &member.members.get(), timeouts.peers)?;
-        let mut view = member.witness_view_for_peer();
-        // A learner may not have noticed yet that its leader is gone.
-        view.complete_at_ms = member.earliest_time_of(view.revision + 1);
+        // A leader that is too far away to respond in time still sends heartbeats.
+        let deadline = Instant::now() + SILENT_ELECTIONS * self.election;
+        while member.status.leader() != 0 {
+            ensure!(
+                Instant::now() < deadline,
+                "the member has a leader, and forcing would stop that cluster"
+            );
+            std::thread::sleep(self.election / 20);
+        }
+        let view = member.witness_view_for_peer();
         let (data, backup) = (diagnosis::data_of_member(&view), backup.compare_with(view.revision));
         Ok(format!(
             "It has {data}. Once it is forced, later writes of the other members are lost.\n{backup}\n"

@@ -183,6 +183,17 @@ mod timed {
 
     #[tokio::test]
     #[ignore = "timed: run by .ci/run timed"]
+    async fn a_leader_that_cannot_be_asked_counts_while_it_sends_heartbeats() -> Result<()> {
+        let mut cluster = Plan::of(1).real_timers().proxied().prepare()?;
+        add_learner(&mut cluster).await?;
+        cluster.network().refuse(1, 0);
+        let error = utl(&cluster[1], &["force"]).await.unwrap_err().to_string();
+        assert!(error.contains("the member has a leader"), "{error}");
+        Ok(())
+    }
+
+    #[tokio::test]
+    #[ignore = "timed: run by .ci/run timed"]
     async fn a_learner_is_forced_only_once_its_voter_is_lost() -> Result<()> {
         force_after_a_voter_of(server_binary()).await
     }
