@@ -64,7 +64,7 @@ async fn force_after_a_voter_of(program: &Path) -> Result<()> {
 #[tokio::test]
 #[ignore = "needs etcd in GRAVEN_ETCD"]
 async fn beside_etcd_a_learner_is_forced_only_once_its_voter_is_lost() -> Result<()> {
-    force_after_a_voter_of(&crate::cluster::bootstrap::etcd()?).await
+    force_after_a_voter_of(&crate::cluster::snapshots::etcd()?).await
 }
 
 #[tokio::test]
