@@ -2558,6 +2558,150 @@ pub mod recorder_client {
         }
     }
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReplicaStatusRequest {}
+/// It has no field number in common with MemberFacts or MemberDetails, so that it can be appended to them.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReplicaStatusResponse {
+    #[prost(uint64, tag = "201")]
+    pub member_id: u64,
+    /// The member is a learner, and runs with --replica.
+    #[prost(bool, tag = "202")]
+    pub is_replica: bool,
+    #[prost(bool, tag = "203")]
+    pub is_staleness_known: bool,
+    /// The replica has every write that was acknowledged at least this long ago.
+    #[prost(uint64, tag = "204")]
+    pub staleness_ms: u64,
+    /// Its hash differs from the leader's, so it serves no data.
+    #[prost(bool, tag = "205")]
+    pub is_diverged: bool,
+    /// Only on the leader.
+    #[prost(message, repeated, tag = "206")]
+    pub learners: ::prost::alloc::vec::Vec<LearnerLag>,
+    /// The replica rejects its clients' writes, because it exceeds its own quota.
+    #[prost(bool, tag = "207")]
+    pub is_over_quota: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LearnerLag {
+    #[prost(uint64, tag = "1")]
+    pub member_id: u64,
+    /// Committed entries that the learner has not acknowledged.
+    #[prost(uint64, tag = "2")]
+    pub lag_entries: u64,
+    /// The oldest of them has been committed for at least this long.
+    #[prost(uint64, tag = "3")]
+    pub lag_ms: u64,
+    /// The learner has responded within an election timeout.
+    #[prost(bool, tag = "4")]
+    pub is_active: bool,
+}
+/// Generated client implementations.
+#[cfg(feature = "client")]
+pub mod replica_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    #[derive(Debug, Clone)]
+    pub struct ReplicaClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> ReplicaClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> ReplicaClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            ReplicaClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Every member responds. Needs no quorum, and the same rights as Status.
+        pub async fn status(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReplicaStatusRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReplicaStatusResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/gravenpb.Replica/Status");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("gravenpb.Replica", "Status"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AddWitnessRequest {
     /// Without credentials, which are flags of each member.

@@ -20,6 +20,7 @@ Call { path: "/gravenpb.Usage/Clients", request: &GRAVENPB__CLIENTSREQUEST, resp
 Call { path: "/gravenpb.Usage/SlowRequests", request: &GRAVENPB__SLOWREQUESTSREQUEST, response: &GRAVENPB__SLOWREQUESTSRESPONSE },
 Call { path: "/gravenpb.Usage/RevisionTimes", request: &GRAVENPB__REVISIONTIMESREQUEST, response: &GRAVENPB__REVISIONTIMESRESPONSE },
 Call { path: "/gravenpb.Recorder/Read", request: &GRAVENPB__RECORDREQUEST, response: &GRAVENPB__RECORDRESPONSE },
+Call { path: "/gravenpb.Replica/Status", request: &GRAVENPB__REPLICASTATUSREQUEST, response: &GRAVENPB__REPLICASTATUSRESPONSE },
 Call { path: "/gravenpb.Witness/Add", request: &GRAVENPB__ADDWITNESSREQUEST, response: &GRAVENPB__ADDWITNESSRESPONSE },
 Call { path: "/gravenpb.Witness/Status", request: &GRAVENPB__WITNESSSTATUSREQUEST, response: &GRAVENPB__WITNESSSTATUSRESPONSE },
 Call { path: "/gravenpb.Witness/Remove", request: &GRAVENPB__REMOVEWITNESSREQUEST, response: &GRAVENPB__REMOVEWITNESSRESPONSE },
@@ -82,6 +83,23 @@ Field { number: 3, name: "witness_id", json_name: "witnessId", kind: Kind::Uint6
 ] };
 static GRAVENPB__ADDWITNESSREQUEST: Message = Message { name: "gravenpb.AddWitnessRequest", fields: &[
 Field { number: 1, name: "url", json_name: "url", kind: Kind::String, repeated: false, oneof: None },
+] };
+static GRAVENPB__REPLICASTATUSRESPONSE: Message = Message { name: "gravenpb.ReplicaStatusResponse", fields: &[
+Field { number: 201, name: "member_id", json_name: "memberId", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 202, name: "is_replica", json_name: "isReplica", kind: Kind::Bool, repeated: false, oneof: None },
+Field { number: 203, name: "is_staleness_known", json_name: "isStalenessKnown", kind: Kind::Bool, repeated: false, oneof: None },
+Field { number: 204, name: "staleness_ms", json_name: "stalenessMs", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 205, name: "is_diverged", json_name: "isDiverged", kind: Kind::Bool, repeated: false, oneof: None },
+Field { number: 206, name: "learners", json_name: "learners", kind: Kind::Message(&GRAVENPB__LEARNERLAG), repeated: true, oneof: None },
+Field { number: 207, name: "is_over_quota", json_name: "isOverQuota", kind: Kind::Bool, repeated: false, oneof: None },
+] };
+static GRAVENPB__LEARNERLAG: Message = Message { name: "gravenpb.LearnerLag", fields: &[
+Field { number: 1, name: "member_id", json_name: "memberId", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 2, name: "lag_entries", json_name: "lagEntries", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 3, name: "lag_ms", json_name: "lagMs", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 4, name: "is_active", json_name: "isActive", kind: Kind::Bool, repeated: false, oneof: None },
+] };
+static GRAVENPB__REPLICASTATUSREQUEST: Message = Message { name: "gravenpb.ReplicaStatusRequest", fields: &[
 ] };
 static GRAVENPB__RECORDRESPONSE: Message = Message { name: "gravenpb.RecordResponse", fields: &[
 Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB__RESPONSEHEADER), repeated: false, oneof: None },
