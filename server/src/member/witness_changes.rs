@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_api::gravenpb::{AddWitnessResponse, RemoveWitnessResponse};
+use admin_api::gravenpb::{AddWitnessResponse, RemoveWitnessResponse, WitnessView};
 use engine::Applied;
 use front::grpc::{Code, Status};
 use peers::Request;
@@ -73,8 +73,7 @@ impl Member {
         self.check_peer_release(peer).await?;
         let store = self.open_witness(&witness.url).map_err(invalid)?;
         // A store that does not respond gets no second timeout, which would delay the reason.
-        let first_read = self.within(STORE_TIMEOUT, store.read()).await;
-        if let Err(problem) = first_read.unwrap_or_else(|| Err(no_response())) {
+        if let Err(problem) = store.read().await {
             return Err(self.cannot_use_witness(self.member_id, &with_remedy(&problem)));
         }
         if let Err(status) = self.create_record(&*store, &witness, peer).await {
@@ -242,12 +241,14 @@ impl Member {
         )))
     }
 
-    /// Returns the members whose directories do not have the wanted format in time.
+    /// Returns the members whose directories do not have the wanted format in time. With a witness, it also waits
+    /// for their first probes.
     async fn wait_for_formats(&self, has_witness: bool) -> Vec<u64> {
         let started = self.now();
         loop {
             let mut views = self.witness_views().await;
-            views.retain(|view| !view.responded || view.rejects_older_releases != has_witness);
+            let is_probing = |view: &WitnessView| has_witness && view.record_age_ms == 0;
+            views.retain(|it| !it.responded || it.rejects_older_releases != has_witness || is_probing(it));
             if views.iter().all(|view| !view.responded) || self.elapsed(started) > FORMAT_TIMEOUT {
                 return views.iter().map(|view| view.member_id).collect();
             }
@@ -280,7 +281,9 @@ impl Member {
         let is_alone = self.status.witness().is_alone;
         let Some(witness) = self.members.witness().filter(|_| !is_alone) else { return Ok(()) };
         let known = self.witness.report().health.problem.clone();
+        let probe = self.witness.report().access.probe.clone();
         let record = async {
+            probe.transpose()?;
             let store = self.open_witness(&witness.url)?;
             let document = witness::inspect(&*store, self.witness_identity(&witness)).await?;
             match known {
