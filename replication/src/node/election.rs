@@ -67,8 +67,20 @@ impl Node {
     pub(super) fn tick_election(&mut self) {
         if self.raft.is_leader_silent() {
             self.lose_leader();
+            self.forget_leader_as_learner();
         }
         self.advance_early_election();
+    }
+
+    /// A voter forgets its leader when it campaigns, which a learner never does. The delay lets the learner's requests
+    /// in flight outlast an early election.
+    fn forget_leader_as_learner(&mut self) {
+        fault!(ReplicaFault::KeepsSilentLeader, return);
+        let is_due = self.loss.as_ref().is_some_and(|loss| self.ticks > loss.since + FALLBACK_TICKS as u64);
+        if is_due && self.membership.learners.contains(&self.id) {
+            self.raft.step_down(None);
+            self.after_input();
+        }
     }
 
     pub(super) fn on_voter_unreachable(&mut self, member: u64) {

@@ -300,6 +300,7 @@ pub const FLAGS: &[Flag] = &[
         "false",
         "Convert etcd's data directory in place, and go on as that member.",
     ),
+    own("replica", Bool, "false", "As a learner, serve all client requests, and never request promotion."),
     own("learner-auto-promote", Bool, "false", "As a learner, request promotion once caught up."),
     own(
         "auto-join",

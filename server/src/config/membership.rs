@@ -21,7 +21,8 @@ pub(super) fn from_flags(
     Ok(ClusterOptions {
         strict_reconfig_check: flags.bool("strict-reconfig-check"),
         max_learners: usize::try_from(flags.int("max-learners")).unwrap_or(0),
-        auto_promote: flags.bool("learner-auto-promote") || flags.bool("auto-join"),
+        auto_promote: flags.bool("learner-auto-promote")
+            || (flags.bool("auto-join") && !flags.bool("replica")),
         version: reported_version(flags.text("reported-version"))?,
         election,
         downgrade_check: flags.duration("downgrade-check-time"),
@@ -32,6 +33,23 @@ pub(super) fn from_flags(
         },
         lease_checkpoint_gate: is_on(gates, "LeaseCheckpoint"),
     })
+}
+
+pub(super) fn is_replica(flags: &Flags) -> Result<bool, ConfigError> {
+    let given =
+        |names: &[&'static str]| names.iter().copied().find(|name| flags.nonempty_text(name).is_some());
+    let conflicts = [
+        (Some("learner-auto-promote").filter(|name| flags.bool(name)), "a replica never promotes itself"),
+        (given(&["founding-record", "statefulset"]), "a replica neither founds nor shrinks a cluster"),
+        (
+            given(&["witness-cacert", "witness-cert", "witness-user"]),
+            "a cluster with a witness has only two voters",
+        ),
+    ];
+    match conflicts.into_iter().find(|(flag, _)| flag.is_some() && flags.bool("replica")) {
+        Some((Some(flag), reason)) => reject(format!("--replica cannot be combined with --{flag}: {reason}")),
+        _ => Ok(flags.bool("replica")),
+    }
 }
 
 pub(crate) fn reported_version(text: &str) -> Result<String, ConfigError> {
@@ -50,6 +68,20 @@ pub(crate) fn reported_version(text: &str) -> Result<String, ConfigError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::{Config, Parsed};
+
+    #[test]
+    fn a_replica_changes_no_membership_by_itself() {
+        let config = |flag: &str| match Flags::parse(["--replica", flag].map(str::to_owned), []) {
+            Ok(Parsed::Run(flags)) => Config::from_flags(&flags),
+            _ => panic!("{flag}"),
+        };
+        assert!(!config("--auto-join").unwrap().membership.auto_promote);
+        for flag in ["--learner-auto-promote", "--founding-record", "--statefulset", "--witness-user"] {
+            let error = config(&format!("{flag}=true")).unwrap_err().to_string();
+            assert!(error.starts_with(&format!("--replica cannot be combined with {flag}: ")), "{error}");
+        }
+    }
 
     #[test]
     fn a_version_is_one_of_three_releases() {

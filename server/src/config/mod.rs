@@ -102,6 +102,8 @@ pub struct Config {
     pub cluster: Cluster,
     /// Settings for membership changes and corruption checks.
     pub membership: ClusterOptions,
+    /// `--replica`.
+    pub(crate) is_replica: bool,
     /// TLS for client listeners.
     pub client_tls: Tls,
     /// TLS for peer listeners.
@@ -167,6 +169,7 @@ impl Config {
             users_file: flags.nonempty_text("users-file").map(PathBuf::from),
             clients,
             membership: membership::from_flags(flags, &gates, cluster.election)?,
+            is_replica: membership::is_replica(flags)?,
             cluster,
             client_tls,
             peer_tls,

@@ -36,6 +36,8 @@ pub(crate) enum Unavailable {
     Removed,
     #[error("a write of this member's log hangs")]
     DiskStalled,
+    #[error("this replica's data differs from the leader's; remove it and add it again without data")]
+    Diverged,
     #[error(transparent)]
     Lagging(Lag),
 }
@@ -45,6 +47,7 @@ impl Unavailable {
     pub(crate) fn status(self) -> Status {
         match self {
             Unavailable::Removed => grpc::STOPPED,
+            Unavailable::Diverged => Status::new(Code::DataLoss, format!("etcdserver: {self}")),
             why => Status::new(Code::Unavailable, format!("etcdserver: {why}; use another member")),
         }
     }
@@ -53,7 +56,7 @@ impl Unavailable {
     /// `require-leader` accepts a delay.
     fn watch_grace(self, requires_leader: bool, election: Duration) -> Duration {
         match self {
-            Unavailable::Removed => Duration::ZERO,
+            Unavailable::Removed | Unavailable::Diverged => Duration::ZERO,
             Unavailable::Lagging(Lag::Slow) if !requires_leader => 10 * election,
             _ => election,
         }
@@ -130,6 +133,8 @@ impl Member {
         let availability = &self.availability;
         if availability.is_removed() {
             Some(Unavailable::Removed)
+        } else if self.is_diverged() {
+            Some(Unavailable::Diverged)
         } else if availability.is_stalled.load(Ordering::Relaxed) {
             Some(Unavailable::DiskStalled)
         } else {
@@ -157,7 +162,7 @@ impl Member {
         }
     }
 
-    /// Detects a hung log disk, and wakes the streams after each change.
+    /// Detects a hung log disk, samples the lag of learners, and wakes the streams after each change.
     pub(crate) async fn monitor_availability(&self) {
         let availability = &self.availability;
         let election = self.members.options().election;
@@ -175,6 +180,7 @@ impl Member {
             availability.is_stalled.store(is_stalled(&self.members.get(), &self.log_disk), Ordering::Relaxed);
             // Only the probes need the result.
             let _ = self.check_write_progress();
+            self.measure_learners();
             let unavailable = self.unavailable();
             let mut has_changed = unavailable.is_some() != unavailable_since.is_some();
             if has_changed {

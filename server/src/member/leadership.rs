@@ -78,9 +78,11 @@ impl Member {
     /// Ends the streams with `require-leader` when there has been no leader for a while.
     pub(crate) async fn monitor_leader(&self) {
         let mut leadership = self.notifier.leadership();
-        let limit = LEADER_LOSS_ELECTIONS * self.members.options().election;
         loop {
             _ = leadership.wait_for(|leadership| leadership.leader == 0).await;
+            // A replica takes no part in elections, and has already waited for one.
+            let elections = if self.is_replica() { 1 } else { LEADER_LOSS_ELECTIONS };
+            let limit = elections * self.members.options().election;
             if timeout(limit, leadership.wait_for(|leadership| leadership.leader != 0)).await.is_err() {
                 self.availability.report_leader_loss();
             }

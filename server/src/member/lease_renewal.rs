@@ -58,6 +58,9 @@ impl Member {
 
     /// Renews a lease on the leader. Returns its TTL, or 0 if it does not exist.
     pub(crate) async fn renew(&self, id: i64) -> Result<i64, Status> {
+        if let Some(ttl) = self.renew_in_batch(id).await {
+            return Ok(ttl);
+        }
         let read = |response: Response| match response.status {
             200 => {
                 let renewed = LeaseKeepAliveResponse::decode(response.body).ok()?;

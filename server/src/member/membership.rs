@@ -135,6 +135,7 @@ impl Member {
             None => Err(grpc::MEMBER_NOT_FOUND),
             Some(false) => Err(grpc::MEMBER_NOT_LEARNER),
             Some(true) if !is_caught_up(matched, goal) => Err(grpc::LEARNER_NOT_READY),
+            Some(true) if self.is_peer_diverged(id).await => Err(grpc::LEARNER_NOT_READY),
             Some(true) => self.propose_promotion(id).await,
         };
         match &outcome {

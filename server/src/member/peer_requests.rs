@@ -9,7 +9,9 @@ use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
 
+use api::graven::MemberRecord;
 use front::grpc::{self, Status};
+use mutants::fault;
 use peers::{Request, Response};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
@@ -84,9 +86,32 @@ impl Member {
         request: &Request,
         limit: Duration,
     ) -> Vec<(u64, Option<Response>)> {
+        self.request_peers(request, limit, |_| true).await
+    }
+
+    /// The same without the learners.
+    pub(crate) async fn request_voters(
+        &self,
+        request: &Request,
+        limit: Duration,
+    ) -> Vec<(u64, Option<Response>)> {
+        fault!(ReplicaFault::ComparesLearners, return self.request_all_peers(request, limit).await);
+        self.request_peers(request, limit, |peer| !peer.is_learner).await
+    }
+
+    async fn request_peers(
+        &self,
+        request: &Request,
+        limit: Duration,
+        is_wanted: fn(&MemberRecord) -> bool,
+    ) -> Vec<(u64, Option<Response>)> {
         let (membership, mut responses) = (self.members.get(), Vec::new());
         let send = |id| (id, self.request_peer(id, request.clone(), limit));
-        let mut pending: Vec<_> = membership.others(self.member_id).map(|peer| send(peer.id)).collect();
+        let mut pending: Vec<_> = membership
+            .others(self.member_id)
+            .filter(|peer| is_wanted(peer))
+            .map(|peer| send(peer.id))
+            .collect();
         poll_fn(|context| {
             pending.retain_mut(|(id, response)| {
                 response.as_mut().poll(context).map(|response| responses.push((*id, response))).is_pending()

@@ -1,8 +1,10 @@
-//! A member that exceeds its quota activates the NOSPACE alarm, which makes all members reject requests that add data.
+//! A voter that exceeds its quota activates the NOSPACE alarm, which makes all members reject requests that add data.
+//! A learner rejects only those of its own clients.
 
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 use front::grpc::{self, CallId, Outcome, Timeout};
+use mutants::fault;
 use prost::Message;
 use replication::SpaceEffect;
 use state::kv::{Operation, Proposal};
@@ -24,10 +26,12 @@ impl Member {
         self.propose_no_space(InternalTicket(InternalProposal::NoSpace));
     }
 
-    /// Returns whether the alarm was proposed; false if it is already active.
+    /// Returns whether the alarm was proposed.
     fn propose_no_space(&self, ticket: Ticket) -> bool {
         let alarm = AlarmMember { member_id: self.member_id, alarm: AlarmType::Nospace as i32 };
-        if self.alarms.get().has(&alarm) {
+        let is_voter = self.is_voter();
+        fault!(ReplicaFault::RaisesNoSpace, let is_voter = true);
+        if !is_voter || self.alarms.get().has(&alarm) {
             return false;
         }
         tracing::warn!(

@@ -2,7 +2,7 @@
 //!
 //! From 90 % of its quota on, a member proposes a compaction that brings it back to 80 %. A write that still finds the
 //! quota full waits for that. Only if all history is not enough does the member raise the alarm, and then it keeps the
-//! history. Followers do the same, because quotas are local and the leader may be etcd.
+//! history. Followers do the same, because quotas are local and the leader may be etcd. Learners do not.
 //!
 //! Some bytes can be freed only after the waiting write: the values that it replaces, and the tombstones of the newest
 //! revision, which a compaction at that revision keeps. If the write fits without those, it may exceed the quota, and the
@@ -63,7 +63,9 @@ impl Member {
 
     /// Whether a write that exceeds the quota should wait for [`Member::make_room`].
     pub(crate) fn compacts_before_quota(&self) -> bool {
-        self.quota_compaction.is_enabled.load(Ordering::Relaxed) && !self.alarms.get().any(AlarmType::Nospace)
+        self.quota_compaction.is_enabled.load(Ordering::Relaxed)
+            && self.is_voter()
+            && !self.alarms.get().any(AlarmType::Nospace)
     }
 
     /// Compacts until the request fits or may exceed the quota. Otherwise raises NOSPACE and returns that error.
@@ -111,8 +113,11 @@ impl Member {
         let mut next_at = start;
         loop {
             // Above the threshold, a compaction may be in progress or may have failed.
-            let idle_interval =
-                if self.sizes.data_bytes() < next_at { IDLE_INTERVAL } else { CHECK_INTERVAL };
+            let idle_interval = if self.sizes.data_bytes() < next_at || !self.is_voter() {
+                IDLE_INTERVAL
+            } else {
+                CHECK_INTERVAL
+            };
             self.next_poll(CHECK_INTERVAL, idle_interval).await;
             let used = self.sizes.data_bytes();
             // After an error, the next write or check tries again.

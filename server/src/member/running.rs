@@ -14,11 +14,13 @@ use state::kv::{Failure, RequestIds};
 use super::availability::Availability;
 use super::environment::Environment;
 use super::health_history::HealthHistory;
+use super::learner_lag::CommitTimes;
 use super::limited_reads::WaitingCalls;
 use super::loop_batches::LoopBatches;
 use super::peer_requests::ForwardLimiter;
 use super::quota_compaction::QuotaCompaction;
 use super::read_threads::ReadThreads;
+use super::replica::Replica;
 use super::task_queue::TaskQueue;
 use super::waiting_writes::WaitingWrites;
 use super::write_bounds::WriteBounds;
@@ -57,6 +59,8 @@ pub(crate) struct Member {
     pub(crate) snapshots: SnapshotSlots,
     pub(super) forwarding: ForwardLimiter,
     pub(crate) availability: Availability,
+    pub(super) replica: Replica,
+    pub(super) commit_times: CommitTimes,
     pub(crate) health: HealthHistory,
     /// When a disk stall last caused a leader transfer.
     pub(super) last_stall_transfer: Mutex<Option<Instant>>,
@@ -131,6 +135,8 @@ impl Member {
             // No member forwards to a follower, so a follower has these descriptors to spare.
             forwarding: ForwardLimiter::new(descriptors::for_peers() / 2),
             availability: Availability::default(),
+            replica: Replica::default(),
+            commit_times: CommitTimes::default(),
             health: HealthHistory::default(),
             last_stall_transfer: Mutex::default(),
             handles,

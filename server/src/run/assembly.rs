@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use api::membershippb::Attributes;
 use front::loops::{Listener, PreparedLoops};
 use replication::{Apply as _, Driver, LogOpener};
@@ -18,6 +18,7 @@ use super::hosting::Hosting;
 use super::peer_links::PeerLinks;
 use super::periodic_thread::PeriodicThread;
 use super::repair::PeersFileWriter;
+use super::replica_file::ReplicaFile;
 use super::storage::{Opened, add_paths, prepare_replay};
 use super::warm_up::WarmUpThread;
 use super::witness_host::ServerWitnessHost;
@@ -29,7 +30,7 @@ use crate::config::Config;
 use crate::limits::GRPC_OVERHEAD_BYTES;
 use crate::maintenance::{OnStall, Stall, Watchdog, WatchedDisk, Writes};
 use crate::member::{self, RaftHandles, RequestLimits, ServerEnvironment};
-use crate::metrics::{Metrics, render_witness};
+use crate::metrics::{Metrics, render_replicas, render_witness};
 use crate::services::PeerHttpHandler;
 use crate::tasks::BackgroundTasks;
 use crate::transport::RaftTransport;
@@ -126,6 +127,7 @@ pub(super) fn assemble(
     if let Some(name) = crate::transport::stored_form_name(&config.storage.compression) {
         links.peers.set_stored_form(name);
     }
+    let replica_path = ReplicaFile::path(&data_dir)?;
     let start_raft = |mut machine: Applier, handles: &Handles| {
         if config.cluster.allow_outdated_etcd {
             handles.members.allow_outdated_etcd();
@@ -151,6 +153,13 @@ pub(super) fn assemble(
         links.follow(&handles.members);
         links.check()?;
         reject_duplicate()?;
+        // A promoted replica may keep its flag.
+        let is_pair =
+            handles.members.witness().is_some() && handles.members.get().member(identity.member_id).is_some();
+        ensure!(
+            !config.is_replica || !is_pair || replica_path.exists(),
+            "--replica cannot be combined with a witness: this member is one of its two voters"
+        );
         // The driver writes to the log.
         data_dir.raise_format_for(&config.storage.compression)?;
         if let Some(filter) = compression {
@@ -204,7 +213,12 @@ pub(super) fn assemble(
     hosting.register(|resources| resources.member = Some(Arc::clone(&member)));
     let watchdog = start_watchdog(config, &member, log_watch, database_writes)?;
     let force_requests = ForceRequests::new(config, &data_dir, links.peers.client().clone(), hosting)?;
-    periodic_thread.attach(&member, super::statistics::start(config, &member, &data_dir)?, force_requests);
+    let replica_file = config.is_replica.then(|| ReplicaFile::load(replica_path, &member));
+    if config.is_replica {
+        crate::tasks::start_replica(&member);
+    }
+    let statistics = super::statistics::start(config, &member, &data_dir)?;
+    periodic_thread.attach(&member, statistics, force_requests, replica_file);
     let attributes =
         Attributes { name: config.name.clone(), client_urls: config.clients.advertise_urls.clone() };
     if config.compact_before_quota {
@@ -212,7 +226,7 @@ pub(super) fn assemble(
     }
     let tasks = BackgroundTasks::spawn(Arc::clone(&member), attributes, config.auto_compaction)?;
     member.connect_metrics(&config.gates);
-    connect_witness_metrics(&member);
+    connect_role_metrics(&member);
     member.start_health_history(config);
     Ok((
         Assembled {
@@ -231,11 +245,13 @@ pub(super) fn assemble(
     ))
 }
 
-fn connect_witness_metrics(member: &Arc<Member>) {
+fn connect_role_metrics(member: &Arc<Member>) {
     // The member owns the metrics.
     let weak = Arc::downgrade(member);
     member.metrics.on_render(move |text| {
-        if let Some(view) = weak.upgrade().and_then(|member| member.witness_view()) {
+        let Some(member) = weak.upgrade() else { return };
+        render_replicas(&member.replica_status(), text);
+        if let Some(view) = member.witness_view() {
             render_witness(&view, text);
         }
     });

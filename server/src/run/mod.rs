@@ -20,6 +20,7 @@ mod quota;
 mod readiness;
 mod removal;
 mod repair;
+mod replica_file;
 mod required_threads;
 #[cfg(test)]
 pub(crate) mod simulated;
@@ -39,7 +40,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 use front::loops::{Loops, Options, PreparedLoops};
 use spans::Exporter;
-use tracing::info;
+use tracing::{info, warn};
 
 use crate::auth::Authorizer;
 use crate::config::Config;
@@ -59,13 +60,16 @@ pub use diagnostic_record::{begin_record, record_invalid_flags};
 pub use embedded::{EmbeddedError, EmbeddedServer};
 use hosting::Hosting;
 use listener_tls::ListenerTls;
-#[cfg(test)]
-pub(crate) use readiness::not_ready_reason;
 pub use removal::{Removal, Removed};
 pub use repair::allow_repair;
 use sockets::{Audience, Sockets};
 pub use start_log::{is_failed_start_fatal, log_settings};
 use users::UsersFile;
+#[cfg(test)]
+pub(crate) use {
+    readiness::{can_serve_alone, not_ready_reason},
+    replica_file::ReplicaFile,
+};
 
 /// A running member.
 pub struct Server {
@@ -157,7 +161,12 @@ impl Server {
             server.loops.listen(sockets.share(Audience::Clients, &listener_tls)?);
             Ok(())
         })?;
-        if let Some(users) = users {
+        if config.is_replica && server.assembled.member.is_voter() {
+            warn!("--replica has no effect, because this member is a voter");
+        }
+        if users.is_some() && server.assembled.member.is_replica() {
+            warn!("a replica ignores --users-file, and has the users of its cluster");
+        } else if let Some(users) = users {
             users.apply(&server.assembled.member, hosting);
             server.assembled.links.check()?;
         }

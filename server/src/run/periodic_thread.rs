@@ -3,6 +3,7 @@
 //! - It stops a member whose directory was moved or deleted.
 //! - It advances the usage statistics.
 //! - It logs the states of a witness, and takes the requests to force.
+//! - It stores the age of a replica's data.
 //! - It detects the pauses of an idle member.
 //! - It warns of threads that could not start.
 //! - It returns freed memory to the system.
@@ -21,6 +22,7 @@ use state::data_dir::DataDir;
 use usage::StatisticsUpdater;
 
 use super::force_requests::ForceRequests;
+use super::replica_file::ReplicaFile;
 use super::required_threads::FailedStarts;
 use crate::Member;
 use crate::apply::FailStop;
@@ -49,6 +51,7 @@ struct Attached {
     member: Arc<Member>,
     witness_log: WitnessLog,
     force: ForceRequests,
+    replica_file: Option<ReplicaFile>,
     failed_starts: FailedStarts,
     trimmer: Trimmer,
 }
@@ -77,7 +80,13 @@ impl PeriodicThread {
     }
 
     /// From now on the thread advances the statistics, and wakes less often while `member` is idle.
-    pub(super) fn attach(&self, member: &Arc<Member>, updater: StatisticsUpdater, force: ForceRequests) {
+    pub(super) fn attach(
+        &self,
+        member: &Arc<Member>,
+        updater: StatisticsUpdater,
+        force: ForceRequests,
+        replica_file: Option<ReplicaFile>,
+    ) {
         self.thread.iter().for_each(|thread| member.activity.register(thread.thread().clone()));
         // The thread may have ended already, and has then reported why.
         let _ = self.attach.send(Attached {
@@ -85,6 +94,7 @@ impl PeriodicThread {
             member: Arc::clone(member),
             witness_log: WitnessLog::default(),
             force,
+            replica_file,
             failed_starts: FailedStarts::default(),
             trimmer: Trimmer::default(),
         });
@@ -98,6 +108,7 @@ impl Attached {
         self.failed_starts.warn();
         self.trimmer.step(self.member.activity.is_idle());
         self.witness_log.observe(self.member.witness_view().as_ref(), Instant::now());
+        self.replica_file.iter_mut().for_each(|file| file.save_if_due(&self.member));
         self.force.poll(&self.member, Instant::now());
         if !self.member.activity.is_idle() {
             return thread::park_timeout(INTERVAL);

@@ -1,7 +1,7 @@
 //! Waits until a started member can serve clients. Without a quorum it waits forever, as etcd does. Meanwhile peers,
 //! metrics and probes are served, clients wait in the listen backlog, and a signal exits immediately. Only a learner that
 //! receives a snapshot, which may take hours, accepts clients earlier, and tells them its status. So does a member that
-//! its witness does not elect.
+//! its witness does not elect. A replica that has run before waits only briefly.
 
 use std::path::Path;
 use std::sync::{Arc, mpsc};
@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use engine::KeyRange;
+use mutants::fault;
 use replication::{Identity, ReadGate};
 use tracing::warn;
 
@@ -46,6 +47,7 @@ pub(super) fn wait(
     accept_clients: impl FnOnce() -> Result<()>,
 ) -> Result<()> {
     let mut accept_clients = Some(accept_clients);
+    let is_restarted_replica = can_serve_alone(member);
     let check_is_due = config.cluster.initial_corrupt_check && !check_hashes_before_raft(config, member)?;
     let (started, timeout) = (Instant::now(), config.cluster.request_timeout());
     let (mut warned, mut has_compared_urls) = (started, false);
@@ -58,6 +60,10 @@ pub(super) fn wait(
             false => Some("no answer from a majority of the initial cluster"),
         };
         let Some(not_ready_reason) = not_ready_reason else { break };
+        if is_restarted_replica && started.elapsed() >= EARLY_CLIENTS_DELAY && can_serve_alone(member) {
+            warn!(error = not_ready_reason, "this replica serves its own data until it has caught up");
+            break;
+        }
         ensure!(
             !is_single_member(member) || started.elapsed() < SINGLE_MEMBER_TIMEOUT,
             "{not_ready_reason} after {SINGLE_MEMBER_TIMEOUT:?}"
@@ -93,6 +99,13 @@ pub(super) fn wait(
     }
     start_log::published(config, Identity { cluster_id: member.cluster_id, member_id: member.member_id });
     Ok(())
+}
+
+/// A member publishes its name only once it has caught up, so this state is one that it could serve before.
+pub(crate) fn can_serve_alone(member: &Member) -> bool {
+    fault!(ReplicaFault::WaitsForLeader, return member.status.leader() != 0);
+    let is_published = member.members.get().member(member.member_id).is_some_and(|own| !own.name.is_empty());
+    member.is_replica() && is_published && !member.status.is_recovering()
 }
 
 fn receives_long_snapshot(member: &Member) -> bool {

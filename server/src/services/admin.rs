@@ -68,6 +68,7 @@ pub(super) fn dispatch(path: &str, admission: Admission<'_>) -> Outcome {
         ("Witness", "Remove") => {
             admission.admit_unary(no_validation, |_| Access::Admin, witness_admin::remove)
         }
+        ("Replica", "Status") => admission.admit_unary(no_validation, |_| Access::Identity, about::replica),
         ("About", "Version") => admission.admit_unary(|_| Ok(()), |_| Access::Identity, about::version),
         (service, method) => Status::unknown_method(service, method).into(),
     }

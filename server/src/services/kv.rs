@@ -27,7 +27,7 @@ pub(super) fn range(
     let limits = read_limits::of_read(member, call, admitted);
     let Admitted { request, caller, .. } = admitted;
     tracing_spans::begin(call.metadata, "range", || tracing_spans::range(request));
-    if member.status.is_learner() && !request.serializable {
+    if member.is_plain_learner() && !request.serializable {
         return grpc::NOT_SUPPORTED_FOR_LEARNER.into();
     }
     let kind = (Request::Range, consistency(request.serializable));

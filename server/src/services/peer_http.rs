@@ -19,8 +19,8 @@ use super::witness_admin::{check_carry_on_for_peer, check_store_for_peer};
 use crate::Member;
 use crate::auth::Credentials;
 use crate::member::{
-    EXPIRING, PROMOTION_ERRORS, RenewResult, WAITS_HEADER, WITNESS_CARRY_ON_PATH, WITNESS_FAILOVER_PATH,
-    WITNESS_STORE_PATH, WITNESS_VIEW_PATH,
+    EXPIRING, PROMOTION_ERRORS, RENEWALS_PATH, REPLICA_STATUS_PATH, RenewResult, WAITS_HEADER,
+    WITNESS_CARRY_ON_PATH, WITNESS_FAILOVER_PATH, WITNESS_STORE_PATH, WITNESS_VIEW_PATH,
 };
 use crate::tasks::{CHECKSUM_PATH, LIMIT_REPORT_PATH, RevisionBody, local_checksum, local_hash};
 
@@ -66,6 +66,10 @@ async fn route(member: &Arc<Member>, request: &HttpRequest) -> Page {
             Ok(response)
         }
         ("GET", "/members") => Ok(HttpResponse::json(members_to_json(&member.members.get().members))),
+        // etcd and older releases would stop all writes if this hash differed.
+        ("GET", "/members/hashkv") if member.is_replica() => {
+            Err(plain_error(503, "a replica checks its own hash"))
+        }
         ("GET", "/members/hashkv") => hash(member, request).await,
         ("GET", CHECKSUM_PATH) => {
             let RevisionBody { revision } =
@@ -92,6 +96,10 @@ async fn route(member: &Arc<Member>, request: &HttpRequest) -> Page {
             check_carry_on_for_peer(member, &request.body).await.ok_or_else(bad_request)
         }
         ("POST", "/leases") => renew(member, request).await,
+        ("POST", RENEWALS_PATH) => {
+            member.renew_batch(&request.body).await.map(HttpResponse::json).ok_or_else(bad_request)
+        }
+        ("GET", REPLICA_STATUS_PATH) => Ok(protobuf(&member.replica_status())),
         ("POST", LIMIT_REPORT_PATH) => {
             member.limiter.add_report(&request.body, member.now()).map_err(|_| bad_request())?;
             Ok(HttpResponse::text(200, ""))

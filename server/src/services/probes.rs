@@ -173,7 +173,7 @@ fn run_checks(
             Check::DataCorruption => Ok(()),
             Check::SerializableRead => check_read(member, id),
             Check::LinearizableRead => read_index.clone().and_then(|()| check_read(member, id)),
-            Check::NonLearner if member.status.is_learner() => Err("not supported for learner".into()),
+            Check::NonLearner if member.is_plain_learner() => Err("not supported for learner".into()),
             Check::Witness if member.status.witness().awaits_return => {
                 Err("the witness would not let this member take over yet".into())
             }

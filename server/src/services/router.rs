@@ -3,6 +3,7 @@
 //! A new RPC also needs its messages in `server/base/api/proto/` and its name in `server/net/front/src/call/method.rs`.
 //! The RPCs that only Graven has are in `admin.rs`.
 
+use std::num::NonZeroU64;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -50,15 +51,9 @@ impl Router {
     fn admit(&self, call: &Call<'_>) -> Result<(), Status> {
         let member = &self.member;
         member.activity.record();
-        let for_learners = matches!(
-            call.method,
-            Method::Range
-                | Method::Status
-                | Method::Snapshot
-                | Method::HealthCheck
-                | Method::HealthList
-                | Method::HealthWatch
-        );
+        let is_health = matches!(call.method, Method::HealthCheck | Method::HealthList | Method::HealthWatch);
+        let for_learners =
+            is_health || matches!(call.method, Method::Range | Method::Status | Method::Snapshot);
         if member.availability.is_unready_learner() && call.method != Method::Status {
             return Err(if for_learners {
                 crate::member::LEARNER_NOT_READY
@@ -69,8 +64,13 @@ impl Router {
         if member.availability.waits_for_peer() && !is_diagnosis(call) {
             return Err(crate::member::NOT_PROPOSED);
         }
-        if member.status.is_learner() && !for_learners {
+        let is_maintenance = matches!(call.method, Method::Defragment | Method::Hash | Method::HashKv);
+        if member.is_plain_learner() && !(for_learners || (is_maintenance && call.metadata.accepts_learner()))
+        {
             return Err(grpc::NOT_SUPPORTED_FOR_LEARNER);
+        }
+        if member.is_diverged() && !(is_diagnosis(call) || is_maintenance || is_health) {
+            return Err(crate::member::Unavailable::Diverged.status());
         }
         call.metadata.client_api_version()?;
         if call.metadata.require_leader() && !member.status.expects_leader() {
@@ -206,11 +206,11 @@ pub(super) fn dispatch(admission: Admission<'_>) -> Outcome {
     }
 }
 
-/// The calls with which an operator finds out why a member is not ready. None reads keys.
+/// The calls with which an operator finds out why a member is not ready. None reads values.
 fn is_diagnosis(call: &Call<'_>) -> bool {
-    let services = ["/gravenpb.Witness/", "/gravenpb.Doctor/", "/gravenpb.Recorder/", "/gravenpb.About/"];
+    // All of Graven's own methods arrive as `Status`.
     matches!(call.method, Method::Status | Method::MemberList)
-        || call.metadata.extension().is_some_and(|path| services.iter().any(|name| path.starts_with(name)))
+        && !call.metadata.extension().is_some_and(|path| path.starts_with("/gravenpb.Keys/"))
 }
 
 impl Services for Router {
@@ -232,6 +232,10 @@ impl Services for Router {
 
     fn observe(&self, connection: NewConnection<'_>) -> Option<Rc<dyn ConnectionObserver>> {
         self.member.metrics.statistics.observe(&connection)
+    }
+
+    fn staleness_ms(&self) -> Option<NonZeroU64> {
+        self.member.is_replica().then(|| NonZeroU64::new(self.member.staleness_ms().unwrap_or(u64::MAX)))?
     }
 
     fn unary(&self, call: Call<'_>, request: Bytes) -> Outcome {
@@ -280,10 +284,15 @@ impl Services for Router {
     }
 
     fn rpc(&self, head: &HttpRequest) -> Option<GatewayRpc> {
-        match head.listener {
-            METRICS_TAG => None,
-            _ => self.console_rpc(head).or_else(|| http::rpc(&self.http_options, head)),
+        let mut rpc = match head.listener {
+            METRICS_TAG => return None,
+            _ => self.console_rpc(head).or_else(|| http::rpc(&self.http_options, head))?,
+        };
+        if self.member.is_replica() {
+            let age = self.member.staleness_ms().map_or_else(|| "unknown".to_owned(), |ms| ms.to_string());
+            rpc.headers.push(("Grpc-Metadata-Graven-Staleness-Ms", age));
         }
+        Some(rpc)
     }
 
     fn drain_posts(&self, id: LoopId) {

@@ -42,6 +42,9 @@ pub(super) struct Read {
 impl World {
     /// Issues requests, with occasional bursts and idle periods.
     pub(super) fn run_clients(&mut self) {
+        if self.settings.has_replicas {
+            self.run_replica_clients();
+        }
         let (running, is_idle) = (self.running(), self.rng.random_ratio(1, 25));
         if !running.is_empty() {
             let member = running[self.rng.random_range(0..running.len())];

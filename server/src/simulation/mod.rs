@@ -18,6 +18,7 @@
 //! ```
 //!
 //! `simulation::pairs` does the same with two members and a witness, whose store is `witness_store`.
+//! `simulation::replicas` does it with clients on replicas.
 //!
 //! `GRAVEN_SIM_FIRST` is the first seed. `GRAVEN_SIM_SHRINK=0` turns shrinking off. `GRAVEN_SIM_MUTANT` limits
 //! `planted_faults::historical` to one mutant.
@@ -42,6 +43,7 @@ mod phases;
 mod plan;
 mod planted_faults;
 mod process;
+mod replica_clients;
 mod request;
 mod rpc_checks;
 mod scenario;
@@ -236,6 +238,13 @@ fn clusters_keep_their_promises_while_followers_are_served_from_disk() {
         let world = run(case).unwrap_or_else(|why| panic!("{} fails {why}", command(case)));
         assert!(world.settings.catches_up_from_disk);
     }
+}
+
+#[test]
+fn replicas_keep_their_promises() {
+    let first = plan::FIRST_REPLICA_SEED + number("GRAVEN_SIM_FIRST", 0);
+    let totals = run_seeds(first, number("GRAVEN_SIM_SEEDS", sized(1, 5)));
+    assert!(totals["replicas: calls"] > 10 && totals["replicas: ages checked"] > 10);
 }
 
 #[test]

@@ -23,6 +23,8 @@ pub(super) const FIRST_DISK_CATCH_UP_SEED: u64 = 201;
 pub(super) const FIRST_LIVE_CORRUPTION_SEED: u64 = 1_000_000;
 /// From this seed on, the cluster has two members and a witness instead.
 pub(super) const FIRST_WITNESS_SEED: u64 = 2_000_000;
+/// From this seed on, it has replicas instead.
+pub(super) const FIRST_REPLICA_SEED: u64 = 3_000_000;
 /// For [`Settings::spare_cores`].
 pub(super) const ODD_IDS: u64 = 0xaaaa_aaaa_aaaa_aaaa;
 
@@ -147,6 +149,9 @@ pub(super) struct Settings {
     pub(super) learners: u64,
     /// The members can have a witness, and a seeded run adds one. `voters` does not count it.
     pub(super) has_witness: bool,
+    /// The members that join run with `--replica`.
+    pub(super) has_replicas: bool,
+    pub(super) quota_of_joiners: Option<i64>,
     /// The heartbeat interval, a tenth of the election timeout. The checks of leases assume [`TICK`].
     pub(super) tick: Millis,
     pub(super) segment_bytes: u64,
@@ -201,11 +206,14 @@ impl Settings {
 pub(super) fn plan(case: Case) -> (Settings, Vec<Fault>) {
     let mut rng = ChaCha8Rng::seed_from_u64(case.seed);
     let mut one_of = |choices: &[u64]| choices[rng.random_range(0..choices.len())];
-    let has_witness = case.seed >= FIRST_WITNESS_SEED;
+    let has_replicas = case.seed >= FIRST_REPLICA_SEED;
+    let has_witness = case.seed >= FIRST_WITNESS_SEED && !has_replicas;
     let mut settings = Settings {
         voters: [3, 1, 3, 5, 3][(case.seed % 5) as usize],
         learners: one_of(&[0, 0, 1, 2]),
         has_witness,
+        has_replicas,
+        quota_of_joiners: None,
         tick: TICK,
         segment_bytes: one_of(&[32 << 10, 64 << 10]),
         checkpoint_entries: one_of(&[5, 30, 200]),
@@ -247,7 +255,12 @@ pub(super) fn plan(case: Case) -> (Settings, Vec<Fault>) {
         kinds.retain(|kind| !matches!(kind, Kind::RollBack | Kind::MemberChange));
         kinds.extend(WITNESS_KINDS);
     }
-    let flips_live_bits = case.seed >= FIRST_LIVE_CORRUPTION_SEED && !has_witness;
+    if has_replicas {
+        settings.learners = 2;
+        settings.catches_up_from_disk = !case.seed.is_multiple_of(4);
+        kinds.push(Kind::PowerCut);
+    }
+    let flips_live_bits = case.seed >= FIRST_LIVE_CORRUPTION_SEED && !has_witness && !has_replicas;
     let mut faults = Vec::new();
     for number in 0..60 {
         let kind = kinds[rng.random_range(0..kinds.len())];

@@ -173,10 +173,18 @@ impl Process {
             Ok((stepper, raft))
         };
         let options = member_options(host, settings);
-        let member::AssembledMember { member, raft: stepper, loops, .. } =
-            member::assemble(store, options, dependencies(host, &port)?, Box::new(environment), start_raft)?;
+        let member::AssembledMember { member, raft: stepper, loops, .. } = member::assemble(
+            store,
+            options,
+            dependencies(host, settings, &port)?,
+            Box::new(environment),
+            start_raft,
+        )?;
         let watcher = Watcher::new(Arc::clone(&member.hub), host.clock());
         let shared = Shared { port, loops, watcher, handles: Handles::clone(&member) };
+        if settings.has_replicas && host.id > settings.voters {
+            crate::tasks::start_replica(&member);
+        }
         let tasks = Tasks::start(&member, settings);
         Ok(Process {
             stepper,
@@ -253,12 +261,13 @@ fn member_options(host: &Host, settings: &Settings) -> member::Options {
     }
 }
 
-fn dependencies(host: &Host, port: &Port) -> Result<Dependencies> {
+fn dependencies(host: &Host, settings: &Settings, port: &Port) -> Result<Dependencies> {
+    let quota = settings.quota_of_joiners.filter(|_| host.id > settings.voters);
     let sizes = Arc::<StoreSizes>::default();
     Ok(Dependencies {
         identity: Identity { cluster_id: CLUSTER, member_id: host.id },
         authorizer: Arc::new(Authorizer::new(&crate::config::Auth::default(), 1, host.clock())?),
-        quota: Quota::new(1 << 30, Arc::clone(&sizes)),
+        quota: Quota::new(quota.unwrap_or(1 << 30), Arc::clone(&sizes)),
         sizes,
         metrics: Arc::clone(&host.metrics),
         clock: host.clock(),

@@ -201,6 +201,7 @@ impl World {
     }
 
     pub(super) fn deliver_request(&mut self, from: u64, call: PeerCall<Request>) {
+        self.count("requests to peers");
         let to = self.listener_at(call.to);
         let process = self.hosts.get(&to).and_then(|host| host.process.as_ref());
         let Some(process) = process.filter(|_| !self.is_cut(from, to)) else { return };
@@ -214,7 +215,9 @@ impl World {
     }
 
     pub(super) fn deliver_response(&mut self, from: u64, mut call: PeerCall<Response>) {
-        if self.oracle.diverged == Some(from) {
+        // A replica reports no hash, so the hashes that it receives differ instead.
+        let is_learner = self.oracle.membership.learners.contains(&call.to);
+        if self.oracle.diverged == Some(from) || (is_learner && self.oracle.diverged == Some(call.to)) {
             falsify_hash(&mut call.contents, self.oracle.diverged_revision);
         }
         if !self.is_cut(from, call.to) && call.reply.send(call.contents).is_ok() {

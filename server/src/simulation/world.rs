@@ -98,6 +98,8 @@ pub(super) struct World {
     /// Polls the operator's attempt to add or remove the witness.
     pub(super) is_witness_changing: Option<Box<dyn FnMut() -> bool>>,
     pub(super) oracle: Oracle,
+    /// With replicas, samples of the highest acknowledged revision.
+    pub(super) acknowledged_at: BTreeMap<Millis, i64>,
     /// The durability of every response is checked, not only of a sample.
     pub(super) audits_all: bool,
     pub(super) counts: Counts,
@@ -141,6 +143,7 @@ impl World {
             goals: VecDeque::new(),
             is_witness_changing: None,
             oracle: Oracle::new(&settings),
+            acknowledged_at: BTreeMap::new(),
             audits_all: false,
             counts: Counts::new(),
             trace: 0,

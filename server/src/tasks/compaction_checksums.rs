@@ -42,7 +42,7 @@ pub(crate) fn local_checksum(member: &Member, revision: i64) -> String {
 pub(super) async fn checksums_of_peers(member: &Member, revision: i64, own: u64) -> Vec<(u64, PeerChecksum)> {
     let body = serde_json::to_vec(&RevisionBody { revision }).expect("a number has a JSON form");
     let request = Request::get(CHECKSUM_PATH).body(body);
-    let responses = member.request_all_peers(&request, member.limits.request_timeout).await;
+    let responses = member.request_voters(&request, member.limits.request_timeout).await;
     let parse = |response: Response| match serde_json::from_slice(&response.body) {
         Ok(ChecksumBody { hash: Some(hash), .. }) => PeerChecksum::Difference(hash.wrapping_sub(own)),
         Ok(_) => PeerChecksum::Missing,

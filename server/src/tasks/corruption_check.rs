@@ -1,5 +1,7 @@
 //! etcd's three corruption checks: members compare hashes of their histories at startup, periodically, and after
 //! compactions. `state::cluster` decides which member is corrupt.
+//!
+//! Only the hashes of voters are requested, so no learner causes an alarm. A replica compares its own hash with them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +19,12 @@ use super::compaction_checksums::{ComparedPeers, checksums_of_peers};
 use super::next_leader_tick;
 use crate::Member;
 use crate::logging::events;
+
+/// After a check a replica pauses this many times as long, because the voters read their stores for it.
+const REPLICA_PAUSE_FACTOR: u32 = 20;
+const MIN_REPLICA_PAUSE: Duration = Duration::from_secs(1);
+/// A snapshot, or a compaction of the difference, can make a diverged replica equal again.
+const DIVERGED_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Why a member that has started must not serve clients.
 #[derive(Debug, thiserror::Error)]
@@ -106,7 +114,7 @@ fn hash_history(member: &Member, revision: i64) -> Result<HashKvBody, Status> {
 async fn hashes_of_peers(member: &Member, revision: i64, limit: Duration) -> Vec<Option<MemberHash>> {
     let body = serde_json::to_vec(&RevisionBody { revision }).expect("a number has a JSON form");
     let request = Request::get("/members/hashkv").header("Content-Type", "application/json").body(body);
-    let responses = member.request_all_peers(&request, limit).await;
+    let responses = member.request_voters(&request, limit).await;
     let hashes = responses.into_iter().map(|(id, response)| {
         let body = response.map_or("no response".into(), |response| response.body);
         let body = serde_json::from_slice::<HashKvBody>(&body).inspect_err(|_| {
@@ -201,6 +209,45 @@ async fn check_hashes(member: &Arc<Member>) -> Result<(), Status> {
     Ok(())
 }
 
+/// A replica checks itself after its start, after compactions, and by `--corrupt-check-time`. Returns on a voter.
+pub(super) async fn monitor_replica_hash(member: Arc<Member>) {
+    let (mut hashed_at, mut checked_revision, mut compared) = (None, 0, ComparedPeers::default());
+    let mut pause = MIN_REPLICA_PAUSE;
+    while !member.is_voter() {
+        // The voters hash this compaction during the pause.
+        let compaction = member.hashes.checksums_after(checked_revision).first().copied();
+        member.sleep(pause).await;
+        let started = member.now();
+        let interval =
+            if member.is_diverged() { DIVERGED_INTERVAL } else { member.members.options().corrupt_check };
+        let follows = member.is_replica() && member.status.leader() != 0 && member.status.lag().is_none();
+        if follows && hashed_at.is_none_or(|at| !interval.is_zero() && member.elapsed(at) >= interval) {
+            let hashes = newest_hashes(&member, member.limits.request_timeout).await;
+            if hashes.is_ok_and(|(own, voters)| compare_as_replica(&member, &own, &voters)) {
+                hashed_at = Some(started);
+            }
+        } else if let Some((changes, checksum)) = compaction.filter(|_| follows && !member.is_diverged()) {
+            check_compaction(&member, &mut compared, changes, checksum).await;
+            checked_revision = changes.revision;
+        }
+        pause = MIN_REPLICA_PAUSE.max(REPLICA_PAUSE_FACTOR * member.elapsed(started));
+    }
+}
+
+/// A replica has diverged if no voter has its hash. Returns false if none is comparable.
+fn compare_as_replica(member: &Member, own: &MemberHash, voters: &[Option<MemberHash>]) -> bool {
+    let comparable =
+        || voters.iter().flatten().filter(|voter| voter.compact_revision == own.compact_revision);
+    if comparable().next().is_none() {
+        return false;
+    }
+    member.set_diverged(comparable().all(|voter| voter.hash != own.hash));
+    if member.is_diverged() {
+        tracing::error!(?own, ?voters, "{}", crate::member::Unavailable::Diverged);
+    }
+    true
+}
+
 /// The feature gate `CompactHashCheck`. If all members agree on a compaction, earlier ones need no check.
 pub(super) async fn monitor_compaction_hashes(member: &Arc<Member>) {
     let (mut verified_revision, mut compared) = (0, ComparedPeers::default());
@@ -248,6 +295,10 @@ async fn check_compaction(
     let comparable = peers.iter().flatten().filter(|peer| peer.compact_revision == own.compact_revision);
     for peer in comparable.clone().filter(|peer| peer.hash == own.hash) {
         compared.record(peer.member, revision, &checksums);
+    }
+    if member.is_replica() {
+        compare_as_replica(member, &own, &peers);
+        return Comparison::Incomplete;
     }
     let comparison = compare_compaction(&own, &peers);
     match comparison {

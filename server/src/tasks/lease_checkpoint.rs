@@ -71,10 +71,11 @@ fn watch_added_members(member: &Member) -> watch::Receiver<BTreeSet<u64>> {
     receiver
 }
 
-/// On a follower, clears the checkpoints that an etcd leader has inherited, because it never clears them itself. A
+/// On a voting follower, clears the checkpoints that an etcd leader has inherited, because it never clears them itself. A
 /// Graven leader leaves them if it crashes before it notices an etcd member.
 async fn clear_checkpoints_under_etcd(member: &Member, peer_kinds: &PeerKinds) {
     if member.members.options().lease_checkpoint_gate
+        || !member.is_voter()
         || peer_kinds.is_graven(member.status.leader()) != Some(false)
     {
         return;
@@ -97,7 +98,7 @@ pub(crate) fn clear_checkpoints_before_stop(member: &Arc<Member>) {
     let leader = Arc::clone(member);
     member.tasks.wait_for(async move {
         let versions =
-            leader.request_all_peers(&Request::get("/version"), leader.members.options().election).await;
+            leader.request_voters(&Request::get("/version"), leader.members.options().election).await;
         clear_checkpoints_beside_etcd(&leader, term, versions).await;
     });
 }
@@ -178,6 +179,8 @@ fn checkpoints_wanted(
     for peer in member.members.get().others(member.member_id) {
         match peer_kinds.is_graven(peer.id) {
             Some(true) => {}
+            // It cannot lead before it responds.
+            None if peer.is_learner && !added.contains(&peer.id) => {}
             None if !added.contains(&peer.id) => wanted = None,
             Some(false) | None => return Some(CheckpointMode::Cleared),
         }

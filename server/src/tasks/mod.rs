@@ -38,7 +38,7 @@ use auto_compaction::AutoCompactor;
 pub(crate) use compaction_checksums::{CHECKSUM_PATH, local_checksum};
 pub use corruption_check::StartupCheckError;
 pub(crate) use corruption_check::{RevisionBody, check_initial_hashes, local_hash};
-use corruption_check::{monitor_compaction_hashes, monitor_hashes};
+use corruption_check::{monitor_compaction_hashes, monitor_hashes, monitor_replica_hash};
 use lease_checkpoint::checkpoint_leases;
 pub(crate) use lease_checkpoint::{clear_checkpoints_before_stop, clear_checkpoints_before_transfer};
 use lease_expiry::LeaseExpiry;
@@ -174,6 +174,14 @@ async fn run_periodic_tasks(member: &Arc<Member>, attributes: Attributes) {
         member.monitor_availability(),
         descriptor_usage::monitor(),
     );
+}
+
+/// `--replica`. Its tasks end with a promotion.
+pub(crate) fn start_replica(member: &Arc<Member>) {
+    member.enable_replica();
+    let owned = Arc::clone(member);
+    member.tasks.spawn(async move { owned.measure_staleness().await });
+    member.tasks.spawn(monitor_replica_hash(Arc::clone(member)));
 }
 
 /// The tasks that wait for the log or for peers. Never returns.

@@ -110,11 +110,15 @@ pub(crate) async fn set_downgrade(member: &Member, target: Option<Version>) -> R
     member.with_timeout(member.propose_and_wait(Operation::DowngradeInfoSet, &request, None)).await
 }
 
-/// The versions of all members; `None` for one that does not respond.
+/// The versions of all members; `None` for one that does not respond. A learner that has run before is left out then,
+/// so that it delays no upgrade or downgrade of the voters.
 async fn reported_versions(member: &Member, peer_kinds: &PeerKinds) -> Vec<Option<Version>> {
     let options = member.members.options();
-    let responses =
+    let mut responses =
         member.request_all_peers(&Request::get("/version"), Duration::from_secs(1) + options.election).await;
+    let membership = member.members.get();
+    let is_optional = |id| membership.member(id).is_some_and(|peer| peer.is_learner && !peer.name.is_empty());
+    responses.retain(|(id, response)| response.is_some() || !is_optional(*id));
     // A new cluster polls often, and its members are still starting.
     let warns = member.status.is_leader() && member.members.get().version() > Some(Version::PROVISIONAL);
     let of_peers = responses.into_iter().map(|(id, response)| {

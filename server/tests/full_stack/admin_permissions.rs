@@ -21,6 +21,7 @@ const REQUIREMENTS: &[(&str, Requirement, &str)] = &[
     ("/gravenpb.Doctor/Diagnose", Requirement::Identity, "{}"),
     ("/gravenpb.Doctor/Examine", Requirement::Identity, "{}"),
     ("/gravenpb.Recorder/Read", Requirement::Identity, "{}"),
+    ("/gravenpb.Replica/Status", Requirement::Identity, "{}"),
     ("/gravenpb.About/Version", Requirement::Identity, "{}"),
     ("/gravenpb.Usage/Space", Requirement::Identity, "{}"),
     ("/gravenpb.Limits/Set", Requirement::Root, r#"{"target":{"name":"bA=="},"bounds":[{"max":1}]}"#),

@@ -22,6 +22,7 @@ mod loops;
 mod operator;
 mod registry;
 mod replay;
+mod replica;
 mod takeover;
 mod transaction;
 mod wal;
@@ -52,6 +53,8 @@ pub use operator::OperatorFault;
 pub use registry::AnyFault;
 pub use registry::Fault;
 pub use replay::ReplayFault;
+#[doc(hidden)]
+pub use replica::ReplicaFault;
 #[doc(hidden)]
 pub use takeover::TakeoverFault;
 pub use transaction::TransactionFault;

@@ -92,6 +92,7 @@ registry! {
         Erasure(ErasureFault),
         Hint(HintFault),
         Loop(LoopFault),
+        Replica(ReplicaFault),
         Takeover(TakeoverFault),
         Watch(WatchFault),
         Witness(WitnessFault);

@@ -30,6 +30,11 @@ pub(super) fn join(config: &Config, listed: InitialCluster, client: &peers::Clie
         "failed to get cluster response",
     );
     let first = find_self(&remotes, &listed, &config.name)?;
+    let is_learner = first.members.iter().any(|own| own.id == first.identity.member_id && own.is_learner);
+    ensure!(
+        is_learner || !config.is_replica,
+        "--replica needs a learner, but this member was added without --learner"
+    );
     ensure!(is_compatible(config, client, &urls), "incompatible with current running cluster");
     // The cluster may have members that `--initial-cluster` does not list.
     let unlisted = first.peer_urls_of_others().into_iter().filter(|url| !urls.contains(url));

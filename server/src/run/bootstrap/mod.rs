@@ -37,6 +37,10 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Queries the sources that the flags name. Writes nothing.
 pub(super) fn begin(config: &Config, client: &peers::Client, hosting: &Hosting) -> Result<InitialPeers> {
+    ensure!(
+        !config.is_replica || config.cluster.bootstrap.joins,
+        "--replica needs an existing cluster: use `member add --learner` and --initial-cluster-state existing"
+    );
     let (name, peer_urls) = (&config.name, &config.cluster.peer_urls);
     let listed = match &config.cluster.bootstrap.source {
         MemberSource::Listed(listed) => listed.clone()?,

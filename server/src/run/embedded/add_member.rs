@@ -60,6 +60,9 @@ fn start_and_promote(
         }
         existing.check()?;
     }
+    if new.member()?.is_replica() {
+        return Ok(new);
+    }
     // A ready member has caught up. With `--learner-auto-promote` it may have promoted itself.
     change(&new, |member| async move {
         member.propose_promotion(id).await.or_else(|status| match status == grpc::MEMBER_NOT_LEARNER {

@@ -16,6 +16,7 @@ mod overload;
 mod peer_http;
 mod proposals;
 mod readiness;
+mod replicas;
 mod restored_disks;
 mod snapshots;
 mod versions;

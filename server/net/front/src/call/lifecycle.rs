@@ -9,6 +9,7 @@
 //! writes the responses, and owns flow control and timers.
 
 use std::cell::Cell;
+use std::num::NonZeroU64;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -42,6 +43,8 @@ pub(crate) struct ActiveCall {
     /// False for an extension.
     has_metrics: bool,
     started_at: Instant,
+    /// Taken before the call reads anything, so that it also holds for a long read.
+    pub(crate) staleness_ms: Option<NonZeroU64>,
     span: Option<Span>,
     observer: Option<Rc<dyn ConnectionObserver>>,
     on_response: Cell<Option<OnResponse>>,
@@ -60,7 +63,16 @@ impl ActiveCall {
             event_loop.services.observe(NewConnection { call: id, address: origin.address, common_name })
         });
         let (span, observer) = (metadata.span.clone(), observer.clone());
-        ActiveCall { method, has_metrics, started_at: now, span, observer, on_response: Cell::new(None) }
+        let staleness_ms = event_loop.services.staleness_ms();
+        ActiveCall {
+            method,
+            has_metrics,
+            started_at: now,
+            staleness_ms,
+            span,
+            observer,
+            on_response: Cell::new(None),
+        }
     }
 
     /// Whether the observer waits for the size of the response, which it would not learn after a move.
@@ -72,11 +84,19 @@ impl ActiveCall {
     }
 
     pub(crate) fn depart(self) -> impl FnOnce(&Mailbox) -> ActiveCall + Send {
-        let ActiveCall { method, has_metrics, started_at, span, on_response, .. } = self;
+        let ActiveCall { method, has_metrics, started_at, staleness_ms, span, on_response, .. } = self;
         on_response.take().into_iter().for_each(|on_response| on_response(0));
         move |mailbox: &Mailbox| {
             let observer = mailbox.observer.get().cloned().flatten();
-            ActiveCall { method, has_metrics, started_at, span, observer, on_response: Cell::new(None) }
+            ActiveCall {
+                method,
+                has_metrics,
+                started_at,
+                staleness_ms,
+                span,
+                observer,
+                on_response: Cell::new(None),
+            }
         }
     }
 

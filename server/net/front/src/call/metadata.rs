@@ -18,6 +18,7 @@ pub struct Metadata {
     pub(crate) client_api_version: Option<HeaderValue>,
     pub(crate) require_leader: bool,
     pub(crate) from_gateway: bool,
+    pub(crate) accepts_learner: bool,
     pub(crate) trusts_certificate: bool,
     pub(crate) deadline: Option<Instant>,
     pub(crate) span: Option<Span>,
@@ -39,6 +40,12 @@ impl Metadata {
     #[inline]
     pub fn require_leader(&self) -> bool {
         self.require_leader
+    }
+
+    /// `graven-learner: true`: a learner defragments and hashes for this client, which etcd's does not.
+    #[doc(hidden)]
+    pub fn accepts_learner(&self) -> bool {
+        self.accepts_learner
     }
 
     /// The client's version for the metrics, or `unknown` if it sent none. Fails if it is not UTF-8.

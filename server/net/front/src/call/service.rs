@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::net::IpAddr;
+use std::num::NonZeroU64;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -38,6 +39,12 @@ pub trait Services: Send + Sync + 'static {
     /// Called once for each connection, before its first call.
     fn observe(&self, connection: NewConnection<'_>) -> Option<Rc<dyn ConnectionObserver>> {
         let _ = connection;
+        None
+    }
+
+    /// The value of the response header `graven-staleness-ms` for a call that starts now. The maximum means `unknown`.
+    #[doc(hidden)]
+    fn staleness_ms(&self) -> Option<NonZeroU64> {
         None
     }
 

@@ -90,6 +90,7 @@ impl Head {
             require_leader: parsed.require_leader,
             from_gateway: parsed.from_gateway,
             extension: parsed.extension,
+            accepts_learner: parsed.accepts_learner,
             ..Metadata::default()
         };
         let trace = event_loop.options.tracer.as_ref().filter(|_| parsed.extension.is_none()).map(|_| {
@@ -120,6 +121,7 @@ impl Head {
                 == (parsed.require_leader, parsed.from_gateway)
             && (!self.runs_as_stream || self.shares_frames == limits_small_frames(parsed.user_agent))
             && metadata.extension == parsed.extension
+            && metadata.accepts_learner == parsed.accepts_learner
             && same(&metadata.token, parsed.token)
             && same(&metadata.authorization, parsed.authorization)
             && same(&metadata.client_api_version, parsed.client_api_version)

@@ -22,6 +22,7 @@ pub(crate) struct ParsedHead<'a> {
     pub(super) client_api_version: Option<&'a [u8]>,
     pub(super) require_leader: bool,
     pub(super) from_gateway: bool,
+    pub(super) accepts_learner: bool,
 }
 
 /// A call that is rejected before dispatch, with a trailers-only response and this HTTP status.
@@ -51,7 +52,7 @@ pub(crate) fn parse<'a>(
 ) -> Result<ParsedHead<'a>, Rejection> {
     let [mut http_method, mut path, mut other_type, mut encoding, mut user_agent] = [&b""[..]; 5];
     let (mut token, mut authorization, mut client_api_version) = (None, None, None);
-    let (mut require_leader, mut from_gateway) = (false, false);
+    let (mut require_leader, mut from_gateway, mut accepts_learner) = (false, false, false);
     let (mut grpc, mut timeout, mut malformed) = (None, None, None);
     let (mut authorities, mut hosts) = (0, 0);
     for (name, value) in fields {
@@ -74,6 +75,7 @@ pub(crate) fn parse<'a>(
             b"client-api-version" => client_api_version = client_api_version.or(Some(value)),
             b"hasleader" => require_leader |= value == b"true",
             b"grpcgateway-accept" => from_gateway = true,
+            b"graven-learner" => accepts_learner |= value == b"true",
             b"host" => hosts += 1,
             [.., b'-', b'b', b'i', b'n'] => {
                 if let Some(at) = bad_base64(value) {
@@ -134,6 +136,7 @@ pub(crate) fn parse<'a>(
         client_api_version,
         require_leader,
         from_gateway,
+        accepts_learner,
     })
 }
 

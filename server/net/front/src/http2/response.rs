@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::fmt::Write;
+use std::num::NonZeroU64;
 use std::time::SystemTime;
 
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, DATE};
@@ -14,14 +15,20 @@ type Field<'a> = (&'a [u8], &'a [u8]);
 
 /// Sends the headers that precede the first message.
 #[inline]
-pub(super) fn begin(protocol: &mut Protocol, stream: StreamKey, subtype: &[u8]) {
-    if subtype.is_empty() {
+pub(super) fn begin(
+    protocol: &mut Protocol,
+    stream: StreamKey,
+    subtype: &[u8],
+    staleness_ms: Option<NonZeroU64>,
+) {
+    if subtype.is_empty() && staleness_ms.is_none() {
         return protocol.send_headers(stream, Headers::Grpc);
     }
-    protocol.send_headers(
-        stream,
-        Headers::Fields(&[(b":status", b"200"), (b"content-type", &content_type(subtype))]),
-    );
+    let age = staleness_ms.filter(|ms| *ms != NonZeroU64::MAX).map(|ms| ms.to_string());
+    let (age, content_type) = (age.as_deref().unwrap_or("unknown"), content_type(subtype));
+    let fields: [Field<'_>; 3] =
+        [(b":status", b"200"), (b"content-type", &content_type), (b"graven-staleness-ms", age.as_bytes())];
+    protocol.send_headers(stream, Headers::Fields(&fields[..2 + usize::from(staleness_ms.is_some())]));
 }
 
 /// Sends the trailers.

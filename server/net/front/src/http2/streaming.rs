@@ -207,7 +207,7 @@ impl Connection {
         call.state.outbox_bytes = 0;
         for frame in call.state.outbox.drain(..) {
             if !std::mem::replace(&mut call.has_sent_headers, true) {
-                response::begin(&mut self.protocol, stream, &call.head.subtype);
+                response::begin(&mut self.protocol, stream, &call.head.subtype, call.active.staleness_ms);
             }
             call.active.count_response(&self.event_loop, &frame);
             if call.head.shares_frames {

@@ -66,6 +66,7 @@ impl Connection {
             None => self.turn.read_clock(),
         }
         if let Outcome::Ready(Ok(frame)) = &outcome
+            && active.staleness_ms.is_none()
             && send_at_once(&mut self.protocol, key.stream, &request.head, frame)
         {
             return self.record_success(&active, frame);
@@ -85,7 +86,9 @@ impl Connection {
     #[inline]
     pub(super) fn complete_at_once(&mut self, id: CallId, frame: &Frame) -> bool {
         let Some((stream, pending)) = self.slots.pending(id) else { return false };
-        if !send_at_once(&mut self.protocol, stream, &pending.head, frame) {
+        if pending.active.staleness_ms.is_some()
+            || !send_at_once(&mut self.protocol, stream, &pending.head, frame)
+        {
             return false;
         }
         self.record_success(&pending.active, frame);
@@ -113,7 +116,7 @@ impl Connection {
             Ok(mut frame) => {
                 active.count_response(&self.event_loop, &frame);
                 let pieces = frame.take_pieces();
-                response::begin(&mut self.protocol, key.stream, &head.subtype);
+                response::begin(&mut self.protocol, key.stream, &head.subtype, active.staleness_ms);
                 self.send_message(key.stream, frame);
                 if let Some(pieces) = pieces {
                     return self.start_pieces(key, active, *pieces);

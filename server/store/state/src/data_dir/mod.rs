@@ -11,6 +11,7 @@
 //!   member/learner-limits the `--max-learners` with which etcd's entries were applied
 //!   member/reported-version, member/snap, member/replaced/   after a takeover of etcd's directory (see `convert`)
 //!   member/revision-times when revisions were applied; safe to delete
+//!   member/replica       the age of a replica's data, and whether its hash has differed
 //!   member/record        figures and events of the last 48 hours; safe to delete
 //!   member/unsynced      writes of the library that are not yet in the log (see `storage::unsynced`)
 //!   member/witness       the last record of the witness that this member has seen

@@ -1,0 +1,127 @@
+//! `--replica`: a learner that serves clients. The flag has no effect on a voter, so a promotion needs no restart.
+//!
+//! | rule | where |
+//! |---|---|
+//! | It serves every call as a follower does, and never promotes itself | `services/router.rs`, `renewal_batches.rs` |
+//! | It forgets a silent leader | `replication/src/node/election.rs` |
+//! | It restarts without a leader, and says how old its data is | `run/readiness.rs`, `run/replica_file.rs` |
+//! | Its quota and its hash concern only its own clients | `quota_alarm.rs`, `tasks/corruption_check.rs` |
+//!
+//! The age of the data comes from periodic ReadIndex requests: once one completes, the replica has every write that was
+//! acknowledged before its start. That needs no synchronized clocks, and holds beside a deposed leader or a slow link.
+
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::time::Duration;
+
+use admin_api::gravenpb::ReplicaStatusResponse;
+use mutants::fault;
+use peers::Request;
+use prost::Message as _;
+
+use super::renewal_batches::RenewalQueue;
+use crate::Member;
+
+/// The peer endpoint that returns a [`ReplicaStatusResponse`].
+pub(crate) const REPLICA_STATUS_PATH: &str = "/graven/replica";
+
+const MAX_CONFIRM_INTERVAL: Duration = Duration::from_millis(500);
+const NEVER: i64 = i64::MIN;
+
+pub(super) struct Replica {
+    /// Set if the member has the flag.
+    pub(super) renewals: OnceLock<RenewalQueue>,
+    /// The replica has every write up to this time, in milliseconds after `Member::created`.
+    complete_at_ms: AtomicI64,
+    is_diverged: AtomicBool,
+}
+
+impl Default for Replica {
+    fn default() -> Replica {
+        Replica { renewals: OnceLock::new(), complete_at_ms: NEVER.into(), is_diverged: false.into() }
+    }
+}
+
+impl Member {
+    /// False also for a member that has not applied its own addition yet.
+    pub(crate) fn is_voter(&self) -> bool {
+        self.members.get().voters().any(|voter| voter.id == self.member_id)
+    }
+
+    #[inline]
+    pub(crate) fn is_replica(&self) -> bool {
+        self.status.is_learner() && self.replica.renewals.get().is_some()
+    }
+
+    /// Whether this member serves only what a learner of etcd serves.
+    #[inline]
+    pub(crate) fn is_plain_learner(&self) -> bool {
+        fault!(ReplicaFault::RejectsClients, return self.status.is_learner());
+        self.status.is_learner() && self.replica.renewals.get().is_none()
+    }
+
+    /// Whether this is a replica whose hash differs from those of the voters.
+    #[inline]
+    pub(crate) fn is_diverged(&self) -> bool {
+        self.status.is_learner() && self.replica.is_diverged.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_diverged(&self, is_diverged: bool) {
+        if self.replica.is_diverged.swap(is_diverged, Ordering::Relaxed) != is_diverged {
+            self.activity.record();
+        }
+    }
+
+    /// False also if the peer does not say.
+    pub(super) async fn is_peer_diverged(&self, id: u64) -> bool {
+        let request = Request::get(REPLICA_STATUS_PATH);
+        let response = self.request_peer(id, request, self.members.options().election).await;
+        let body = response.filter(|response| response.status == 200).map(|response| response.body);
+        body.and_then(|body| ReplicaStatusResponse::decode(body).ok()).is_some_and(|peer| peer.is_diverged)
+    }
+
+    fn uptime_ms(&self) -> i64 {
+        self.elapsed(self.created).as_millis() as i64
+    }
+
+    /// A view taken after this call has every write that was acknowledged at least this long ago. Never 0.
+    pub(crate) fn staleness_ms(&self) -> Option<u64> {
+        let complete_at = self.replica.complete_at_ms.load(Ordering::Acquire);
+        (complete_at != NEVER).then(|| self.uptime_ms().abs_diff(complete_at) + 1)
+    }
+
+    /// For a bound that an earlier run has stored.
+    pub(crate) fn restore_staleness(&self, staleness_ms: u64) {
+        let complete_at = self.uptime_ms().saturating_sub_unsigned(staleness_ms);
+        self.replica.complete_at_ms.fetch_max(complete_at, Ordering::Release);
+    }
+
+    /// Returns when this member is a voter.
+    pub(crate) async fn measure_staleness(&self) {
+        let mut leadership = self.notifier.leadership();
+        let interval = MAX_CONFIRM_INTERVAL.min(self.members.options().election / 2);
+        while !self.is_voter() {
+            _ = leadership.wait_for(|leadership| leadership.leader != 0).await;
+            let (started, pause) = (self.uptime_ms(), self.environment.sleep(interval));
+            fault!(ReplicaFault::TrustsHeartbeats, self.restore_staleness(0));
+            if self.catch_up().await.is_ok() {
+                self.replica.complete_at_ms.fetch_max(started, Ordering::Release);
+            }
+            pause.await;
+        }
+    }
+
+    pub(crate) fn replica_status(&self) -> ReplicaStatusResponse {
+        let is_replica = self.is_replica();
+        let staleness = self.staleness_ms().filter(|_| is_replica);
+        ReplicaStatusResponse {
+            member_id: self.member_id,
+            is_replica,
+            is_staleness_known: staleness.is_some(),
+            staleness_ms: staleness.unwrap_or(0),
+            is_diverged: self.is_diverged(),
+            learners: self.measure_learners(),
+            is_over_quota: is_replica && !self.quota.has_capacity(1),
+        }
+    }
+}
