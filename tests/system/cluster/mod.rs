@@ -21,6 +21,7 @@ mod peer_names;
 mod reconfiguration;
 mod record;
 mod repair;
+mod replica_flags;
 mod restore;
 pub(crate) mod retry;
 mod snapshots;
