@@ -22,6 +22,7 @@ mod reconfiguration;
 mod record;
 mod repair;
 mod replica_flags;
+mod replicas;
 mod restore;
 pub(crate) mod retry;
 mod snapshots;
