@@ -130,7 +130,7 @@ impl Config {
             clients: clients.current(options), cluster: cluster.current(options), storage: storage.current(options),
             users_file: options.users_file.map(PathBuf::from), warnings: notices, notes: remarks,
             compact_before_quota: options.compact_before_quota, witness: Default::default(),
-            cores: options.cores.unwrap_or_else(CoreCount::detected),
+            cores: options.cores.unwrap_or_else(CoreCount::detected), is_replica: options.is_replica,
             name, auth, membership, client_tls, peer_tls, backup, auto_compaction, logging, slow, traces,
             extensive_metrics, reuse_port, gates,
         }
@@ -149,6 +149,7 @@ pub struct StartOptions {
     pub skip_request_counts: bool,
     skip_compression: bool,
     compact_before_quota: bool,
+    is_replica: bool,
     has_forced_loops: bool,
     cores: Option<CoreCount>,
     // The struct is `Copy`, so these live as long as the process.
@@ -169,6 +170,7 @@ impl StartOptions {
             skip_request_counts: !flags.bool("count-requests"),
             skip_compression: !flags.bool("compression"),
             compact_before_quota: flags.bool("auto-compaction-before-quota"),
+            is_replica: flags.bool("replica"),
             cores: flags.cores(),
             has_forced_loops: flags.uint("loops") > 0,
             uncompressed_prefixes: flags.nonempty_text("uncompressed-prefixes").map(|list| &*list.to_owned().leak()),
