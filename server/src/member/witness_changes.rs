@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_api::gravenpb::{AddWitnessResponse, RemoveWitnessResponse};
+use admin_api::gravenpb::{AddWitnessResponse, RemoveWitnessResponse, WitnessView};
 use engine::Applied;
 use front::grpc::{Code, Status};
 use peers::Request;
@@ -18,6 +18,8 @@ use super::task_queue::RETRY_INTERVAL;
 use super::witness_status::WITNESS_VIEW_PATH;
 use crate::Member;
 
+/// How long a leader that stops waits for the write of its return.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The peer endpoint of [`Member::check_witness_store`]. Its body is the context of the witness's addition.
 pub(crate) const WITNESS_STORE_PATH: &str = "/graven/witness/check-store";
 /// The peer endpoint of [`Member::check_carries_on`]. Its body is the ID of the leaving member, in decimal.
@@ -71,8 +73,7 @@ impl Member {
         self.check_peer_release(peer).await?;
         let store = self.open_witness(&witness.url).map_err(invalid)?;
         // A store that does not respond gets no second timeout, which would delay the reason.
-        let first_read = self.within(STORE_TIMEOUT, store.read()).await;
-        if let Err(problem) = first_read.unwrap_or_else(|| Err(no_response())) {
+        if let Err(problem) = store.read().await {
             return Err(self.cannot_use_witness(self.member_id, &with_remedy(&problem)));
         }
         if let Err(status) = self.create_record(&*store, &witness, peer).await {
@@ -112,6 +113,24 @@ impl Member {
             None => "does not respond; both members must run",
         };
         Err(refusal(format_args!("{} {reason}", self.describe_member(peer))))
+    }
+
+    /// Lets the first of two members that stop start alone: a follower acknowledges its log, and a leader returns.
+    pub(crate) fn settle_witness_before_stop(self: &Arc<Self>) {
+        let (member, last) = (Arc::clone(self), self.status.last_index());
+        if self.members.witness().is_none() {
+            return;
+        }
+        self.tasks.wait_for(async move {
+            let (status, started, election) =
+                (&member.status, member.now(), member.members.options().election);
+            let follows = || status.leader() != 0 && !status.is_leader();
+            while (status.witness().can_return && member.elapsed(started) < RETURN_TIMEOUT)
+                || (follows() && status.commit() < last && member.elapsed(started) < election)
+            {
+                member.sleep(RETRY_INTERVAL).await;
+            }
+        });
     }
 
     /// Creates the record, and checks it from both members.
@@ -222,12 +241,14 @@ impl Member {
         )))
     }
 
-    /// Returns the members whose directories do not have the wanted format in time.
+    /// Returns the members whose directories do not have the wanted format in time. With a witness, it also waits
+    /// for their first probes.
     async fn wait_for_formats(&self, has_witness: bool) -> Vec<u64> {
         let started = self.now();
         loop {
             let mut views = self.witness_views().await;
-            views.retain(|view| !view.responded || view.rejects_older_releases != has_witness);
+            let is_probing = |view: &WitnessView| has_witness && view.record_age_ms == 0;
+            views.retain(|it| !it.responded || it.rejects_older_releases != has_witness || is_probing(it));
             if views.iter().all(|view| !view.responded) || self.elapsed(started) > FORMAT_TIMEOUT {
                 return views.iter().map(|view| view.member_id).collect();
             }
@@ -260,7 +281,9 @@ impl Member {
         let is_alone = self.status.witness().is_alone;
         let Some(witness) = self.members.witness().filter(|_| !is_alone) else { return Ok(()) };
         let known = self.witness.report().health.problem.clone();
+        let probe = self.witness.report().access.probe.clone();
         let record = async {
+            probe.transpose()?;
             let store = self.open_witness(&witness.url)?;
             let document = witness::inspect(&*store, self.witness_identity(&witness)).await?;
             match known {

@@ -8,6 +8,8 @@ mod diagnostic_record;
 mod duplicate;
 mod embedded;
 mod force;
+mod force_check;
+mod force_requests;
 mod hosting;
 mod listener_tls;
 mod memory_limit;
@@ -18,6 +20,7 @@ mod quota;
 mod readiness;
 mod removal;
 mod repair;
+mod replica_file;
 mod required_threads;
 #[cfg(test)]
 pub(crate) mod simulated;
@@ -37,7 +40,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 use front::loops::{Loops, Options, PreparedLoops};
 use spans::Exporter;
-use tracing::info;
+use tracing::{info, warn};
 
 use crate::auth::Authorizer;
 use crate::config::Config;
@@ -57,13 +60,16 @@ pub use diagnostic_record::{begin_record, record_invalid_flags};
 pub use embedded::{EmbeddedError, EmbeddedServer};
 use hosting::Hosting;
 use listener_tls::ListenerTls;
-#[cfg(test)]
-pub(crate) use readiness::not_ready_reason;
 pub use removal::{Removal, Removed};
 pub use repair::allow_repair;
 use sockets::{Audience, Sockets};
 pub use start_log::{is_failed_start_fatal, log_settings};
 use users::UsersFile;
+#[cfg(test)]
+pub(crate) use {
+    readiness::{can_serve_alone, not_ready_reason},
+    replica_file::ReplicaFile,
+};
 
 /// A running member.
 pub struct Server {
@@ -142,7 +148,7 @@ impl Server {
         backup_setup.attach(config, &opened.data_dir, &mut opened.store)?;
         // Self-signed certificates are stored in the data directory, which is locked now.
         listener_tls.make(config)?;
-        listener_tls.export_expiries(&metrics);
+        listener_tls.export_expiries(config, &metrics);
         let (assembled, loops) =
             assembly::assemble(config, opened, client, Arc::new(authorizer), metrics, hosting)?;
         listener_tls.report_failures(&assembled.member);
@@ -155,7 +161,12 @@ impl Server {
             server.loops.listen(sockets.share(Audience::Clients, &listener_tls)?);
             Ok(())
         })?;
-        if let Some(users) = users {
+        if config.is_replica && server.assembled.member.is_voter() {
+            warn!("--replica has no effect, because this member is a voter");
+        }
+        if users.is_some() && server.assembled.member.is_replica() {
+            warn!("a replica ignores --users-file, and has the users of its cluster");
+        } else if let Some(users) = users {
             users.apply(&server.assembled.member, hosting);
             server.assembled.links.check()?;
         }
@@ -247,6 +258,7 @@ impl Server {
         // A defragmentation may take minutes, so do not wait for it.
         self.assembled.member.defragments.close();
         self.loops.stop(self.grace);
+        self.assembled.member.settle_witness_before_stop();
         drop(self.backup);
         self.assembled.member.record_frame(false);
         let stopped = self.assembled.stop();

@@ -21,7 +21,7 @@ use super::concurrent_jobs::StartedJob;
 use super::database;
 use super::host::Host;
 use super::observed::Observed;
-use super::plan::{ELECTION, Millis, Settings};
+use super::plan::{ELECTION, Millis, Settings, TICK};
 use super::stages::{ApplyPhase, Writes};
 use super::tasks::{PeerCall, SimulatedEnvironment, Tasks};
 use super::watcher::Watcher;
@@ -173,10 +173,18 @@ impl Process {
             Ok((stepper, raft))
         };
         let options = member_options(host, settings);
-        let member::AssembledMember { member, raft: stepper, loops, .. } =
-            member::assemble(store, options, dependencies(host, &port)?, Box::new(environment), start_raft)?;
+        let member::AssembledMember { member, raft: stepper, loops, .. } = member::assemble(
+            store,
+            options,
+            dependencies(host, settings, &port)?,
+            Box::new(environment),
+            start_raft,
+        )?;
         let watcher = Watcher::new(Arc::clone(&member.hub), host.clock());
         let shared = Shared { port, loops, watcher, handles: Handles::clone(&member) };
+        if settings.has_replicas && host.id > settings.voters {
+            crate::tasks::start_replica(&member);
+        }
         let tasks = Tasks::start(&member, settings);
         Ok(Process {
             stepper,
@@ -214,6 +222,7 @@ fn config(host: &Host, settings: &Settings, seed: u64) -> Config {
     let mut config = Config::new(identity, host.bootstrap.clone(), "/".into(), seed, Arc::new(|_| {}));
     config.force_new_cluster = host.is_forced.then(|| cluster::promotion_context(host.id));
     config.wal = wal::Options { clock: log_clock, ..log_options(settings) };
+    config.tick = Duration::from_millis(settings.tick);
     config.limits.pending = MAX_PENDING;
     (config.limits.proposal_bytes, config.limits.batch_bytes) = (MAX_PROPOSAL_BYTES, 8 << 10);
     config.limits.catch_up_entries = settings.catch_up_entries;
@@ -222,7 +231,7 @@ fn config(host: &Host, settings: &Settings, seed: u64) -> Config {
 }
 
 fn member_options(host: &Host, settings: &Settings) -> member::Options {
-    let election = Duration::from_millis(ELECTION);
+    let election = Duration::from_millis(ELECTION / TICK * settings.tick);
     let hash_check = Duration::from_millis(settings.hash_check_interval);
     let checkpoints = CheckpointPolicy {
         dirty_bytes: settings.memory_bytes.map_or(CheckpointPolicy::default().dirty_bytes, |bytes| bytes / 4),
@@ -252,12 +261,13 @@ fn member_options(host: &Host, settings: &Settings) -> member::Options {
     }
 }
 
-fn dependencies(host: &Host, port: &Port) -> Result<Dependencies> {
+fn dependencies(host: &Host, settings: &Settings, port: &Port) -> Result<Dependencies> {
+    let quota = settings.quota_of_joiners.filter(|_| host.id > settings.voters);
     let sizes = Arc::<StoreSizes>::default();
     Ok(Dependencies {
         identity: Identity { cluster_id: CLUSTER, member_id: host.id },
         authorizer: Arc::new(Authorizer::new(&crate::config::Auth::default(), 1, host.clock())?),
-        quota: Quota::new(1 << 30, Arc::clone(&sizes)),
+        quota: Quota::new(quota.unwrap_or(1 << 30), Arc::clone(&sizes)),
         sizes,
         metrics: Arc::clone(&host.metrics),
         clock: host.clock(),

@@ -9,10 +9,12 @@ use std::time::Duration;
 
 use replication::witness::{Operation, Outcome, Request, Response};
 use state::cluster::Witness;
-use witness::{Client, Health, Seen};
+use witness::{Client, Health, Problem, Seen};
 
+use super::witness_probe::probe_store;
 use crate::Member;
 use crate::member::WitnessHost;
+use crate::witness_handle::StoreAccess;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -25,7 +27,11 @@ pub(super) async fn serve_witness(member: &Member) {
     let task = Task { member, host };
     loop {
         match member.members.witness() {
-            Some(witness) => task.serve(&witness).await,
+            Some(witness) => tokio::select! {
+                biased;
+                () = task.serve(&witness) => member.witness.report().access = StoreAccess::default(),
+                () = probe_store(member, &*task.host, &witness) => {}
+            },
             None if task.has_format() => task.finish_removal().await,
             None => member.witness.woken().await,
         }
@@ -59,7 +65,10 @@ impl Task<'_> {
             }
         };
         let seen = self.host.load_seen();
-        let mut client = Client::new(store, member.witness_identity(witness), member.member_id, seen);
+        // A member that recovers has lost its term.
+        let term = if member.status.is_recovering() { u64::MAX } else { member.status.term() };
+        let mut client = Client::new(store, member.witness_identity(witness), member.member_id, seen)
+            .in_process(self.host.new_instance(), term);
         let is_of_later_witness = seen.last.is_some_and(|last| last.identity.witness > witness.id);
         let mut stored = Stored { seen: client.seen(), is_of_later_witness, has_two_copies: None };
         handle.report().health = client.health();
@@ -67,13 +76,34 @@ impl Task<'_> {
             if !self.has_format() && !self.set_format(true).await {
                 member.sleep(RETRY_INTERVAL).await;
             } else if let Some(request) = handle.take_request() {
+                let respond = |outcome| handle.respond(Response { id: request.id, outcome });
+                respond(Outcome::Remembered(client.remembered()));
                 let outcome = self.execute(&mut client, &mut stored, request).await;
-                handle.respond(Response { id: request.id, outcome });
+                respond(Outcome::Remembered(client.remembered()));
+                respond(outcome);
+                if self.has_peer_found_copy().await {
+                    client.distrust();
+                    respond(Outcome::Remembered(client.remembered()));
+                }
             } else {
                 handle.woken().await;
             }
         }
         handle.report().health = Health::default();
+    }
+
+    /// Rule distrust-with-peer: only the member in whose name a clone has written can tell that it was a clone.
+    async fn has_peer_found_copy(&self) -> bool {
+        mutants::fault!(WitnessFault::DistrustWithPeer, return false);
+        let (handle, status) = (&self.member.witness, self.member.status.witness());
+        (status.refuses_both || status.awaits_return)
+            && tokio::select! {
+                biased;
+                views = self.member.witness_views() => {
+                    views.iter().any(|view| view.problem_text == Problem::Copied.to_string())
+                }
+                () = handle.wait_until(|| !status.refuses_both && handle.has_urgent_request()) => false,
+            }
     }
 
     async fn execute(&self, client: &mut Client, stored: &mut Stored, request: Request) -> Outcome {
@@ -84,12 +114,14 @@ impl Task<'_> {
             member.members.witness().is_none_or(|witness| witness.id != request.witness)
                 || (is_read && handle.has_urgent_request())
         };
+        let is_write = !is_read && !matches!(request.operation, Operation::PreVote { .. });
+        handle.report().access.reading_since = (!is_write).then(|| member.now());
         let outcome = tokio::select! {
             biased;
             response = client.execute(request, member.environment.unix_time()) => response.outcome,
             () = handle.wait_until(is_superseded) => return Outcome::Failed,
         };
-        let is_write = !is_read && !matches!(request.operation, Operation::PreVote { .. });
+        self.record_access(request.operation, outcome);
         let is_granted = matches!(outcome, Outcome::Granted(_));
         handle.report().writes += u64::from(is_write && is_granted);
 
@@ -99,7 +131,7 @@ impl Task<'_> {
                 Some(record.alone != member.member_id && !member.status.witness().is_alone)
             }
             Outcome::Revoked => Some(false),
-            Outcome::Failed => stored.has_two_copies,
+            Outcome::Failed | Outcome::Remembered(_) => stored.has_two_copies,
         };
         if let Some(wanted) = has_two_copies.filter(|_| has_two_copies != stored.has_two_copies) {
             let is_written = self.write(move |host| host.set_two_copies(wanted)).await;
@@ -119,6 +151,19 @@ impl Task<'_> {
         // A self-repair would discard the only copy.
         let is_going_alone = is_granted && matches!(request.operation, Operation::GoAlone { .. });
         if is_going_alone && stored.has_two_copies != Some(false) { Outcome::Failed } else { outcome }
+    }
+
+    fn record_access(&self, operation: Operation, outcome: Outcome) {
+        let is_served = matches!(outcome, Outcome::Granted(_) | Outcome::Refused(_));
+        let access = &mut self.member.witness.report().access;
+        match access.reading_since.take() {
+            Some(started) => access.read_time = self.member.elapsed(started),
+            None => access.has_failed_write = !is_served,
+        }
+        // The other operations belong to a failover or a return, which a probe would delay.
+        if is_served && operation == Operation::Read {
+            self.member.witness.served.notify_one();
+        }
     }
 
     /// Lowers the format once a checkpoint has the removal. An older release then replays no entry from the time of

@@ -92,6 +92,8 @@ registry! {
         Erasure(ErasureFault),
         Hint(HintFault),
         Loop(LoopFault),
+        Replica(ReplicaFault),
+        Takeover(TakeoverFault),
         Watch(WatchFault),
         Witness(WitnessFault);
 }

@@ -24,6 +24,12 @@ pub enum Problem {
     /// The store rejects this member's credentials.
     #[error("the witness's store denies access: {0}")]
     Denied(String),
+    /// A request takes longer than this.
+    #[error("the witness's store is too slow for a failover: no response within {0:?}")]
+    TooSlow(std::time::Duration),
+    /// A new connection would be rejected.
+    #[error("the certificate in --witness-cert has expired")]
+    Expired,
     /// There is no record.
     #[error("the witness's record is missing")]
     Missing,
@@ -42,6 +48,9 @@ pub enum Problem {
     /// The record is, or once was, older than one that this member has seen.
     #[error("the witness's record was older than one that this member has seen, so it is not trusted")]
     Older,
+    /// A clone writes the record too, or this cluster comes from restored disks. Members compare this text.
+    #[error("the witness's record was written by another copy of this cluster")]
+    Copied,
     /// The witness was removed, or a member was forced to run without it or has found it older.
     #[error(
         "the witness's record is retired: the other member was forced, has removed the witness, or has found the \
@@ -70,6 +79,8 @@ impl Problem {
             Problem::HubFull(_) => {
                 "the hub is full: free space there, and disarm its NOSPACE alarm if it has one"
             }
+            Problem::TooSlow(_) => "check the store and the link to it, or choose a nearer store",
+            Problem::Expired => "renew the certificate; the member reads the new file by itself",
             Problem::NoBucket(_) => "create the bucket, or correct its name in the URL",
             Problem::UnreachableWithoutTls(_) => {
                 "check that the store runs, that this member reaches it, and whether it needs https:// in the URL"
@@ -93,6 +104,10 @@ impl Problem {
                 "if the other member was forced, move this member's data aside and keep it: it may be the only copy \
                  of some writes. Then add this member to that cluster again. If no member was forced, while both \
                  run, `gravenctl witness remove`, then `gravenctl witness add URL`"
+            }
+            Problem::Copied => {
+                "if machines were restored, writes may be missing: keep their later disks. Stop any clone; then, while \
+                 both members run, `gravenctl witness remove`, and `gravenctl witness add URL`"
             }
             Problem::InUse { .. } => {
                 "choose another URL; or, if that cluster no longer uses the record, as after a restore or an \

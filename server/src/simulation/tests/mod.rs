@@ -16,11 +16,13 @@ mod overload;
 mod peer_http;
 mod proposals;
 mod readiness;
+mod replicas;
 mod restored_disks;
 mod snapshots;
 mod versions;
 mod witness_changes;
 mod witness_failures;
+mod witness_promise;
 mod witness_rules;
 
 /// Lets a scenario use `?` on the result of an RPC.
