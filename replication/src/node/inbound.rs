@@ -29,9 +29,6 @@ impl Node {
         let Message { kind, from, term, index, .. } = message;
         self.leader_unreachable &= from != self.leadership.leader;
         self.record_peer_message(&message);
-        if self.has_witness() && !self.admit_beside_witness(&message) {
-            return Ok(());
-        }
         // A recovering peer repeats its request for an election.
         if kind == MessageKind::TimeoutNow && self.is_alone_without_witness() {
             return Ok(());
@@ -39,7 +36,9 @@ impl Node {
         if let Hints::Notice { durable_index } = *hints {
             return self.on_notice(from, term, durable_index);
         }
-        if !self.admit_to_election(&message, hints) {
+        if (self.has_witness() && !self.admit_beside_witness(&message))
+            || !self.admit_to_election(&message, hints)
+        {
             return Ok(());
         }
         // This commit index assumes the acknowledged entries. After lost writes, an older leader's may be there.

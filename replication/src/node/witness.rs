@@ -188,7 +188,11 @@ impl Node {
             {
                 self.witness.mode = Mode::Unsettled;
             }
-            Operation::Read if wants_return && self.is_responding(self.witness.peer) => self.begin_return(),
+            Operation::Read if wants_return && self.is_responding(self.witness.peer) => {
+                self.witness.monitor.on_return(self.ticks);
+                // Rule return-stops-acks-first.
+                self.stop_acking_for_witness();
+            }
             Operation::Read if !self.is_leader() && self.leadership.leader != 0 => self.poll_for_return(),
             // Rule alone-after-write.
             Operation::GoAlone { .. } if is_granted && self.witness.mode != Mode::Alone => self.go_alone(),
@@ -277,25 +281,18 @@ impl Node {
         let is_steady = self.witness.monitor.tick(self.ticks, matched, self.raft.durable_index());
         fault!(WitnessFault::ReturnWaitsForPeer, let is_steady = self.is_responding(self.witness.peer));
         let is_alone = self.witness.mode == Mode::Alone;
-        fault!(
-            WitnessFault::ReturnAfterRead,
-            if is_steady && is_alone {
-                self.begin_return()
-            }
-        );
         if is_steady && self.witness.may_be_named && self.witness.requests.has_failed() {
             // Rule new-term-unlocks-peer: W votes for any log with a later term than the mark.
             fault!(WitnessFault::NewTermUnlocksPeer, return);
             let wait = if is_alone { UNLOCK_ELECTIONS_WHILE_ALONE } else { UNLOCK_ELECTIONS };
             if self.witness.monitor.steady_elections(self.ticks) >= wait {
-                tracing::warn!(
-                    "transferring leadership: the witness cannot record the other member's return"
-                );
+                tracing::warn!("transferring leadership: the witness cannot record the return");
                 self.witness.monitor.reset_progress(self.ticks);
                 self.transfer_leader(self.witness.peer);
             }
         } else if is_steady && is_alone && self.witness.requests.pending().is_none() {
             // Rule return-after-read: once it has sent its return, it cannot go on alone without the store.
+            fault!(WitnessFault::ReturnAfterRead, self.stop_acking_for_witness());
             self.witness.wants_return = true;
             self.witness.requests.read_at(self.ticks);
         }
@@ -417,12 +414,6 @@ impl Node {
     fn can_return(&self) -> bool {
         fault!(WitnessFault::ReturnBeforeStop, return false);
         self.witness.may_be_named && !self.witness.requests.has_failed() && self.peer_has_all()
-    }
-
-    /// Rule return-stops-acks-first.
-    fn begin_return(&mut self) {
-        self.witness.monitor.on_return(self.ticks);
-        self.stop_acking_for_witness();
     }
 
     /// Rule ready-after-return, for a follower that has read the record.

@@ -118,17 +118,15 @@ impl Member {
 
     /// Lets the first of two members that stop start alone: a follower acknowledges its log, and a leader returns.
     pub(crate) fn settle_witness_before_stop(self: &Arc<Self>) {
-        let (member, last) = (Arc::clone(self), self.status.last_index());
         if self.members.witness().is_none() {
             return;
         }
+        let (member, last, started) = (Arc::clone(self), self.status.last_index(), self.now());
         self.tasks.wait_for(async move {
-            let (status, started, election) =
-                (&member.status, member.now(), member.members.options().election);
-            let follows = || status.leader() != 0 && !status.is_leader();
-            while (status.witness().can_return && member.elapsed(started) < RETURN_TIMEOUT)
-                || (follows() && status.commit() < last && member.elapsed(started) < election)
-            {
+            let status = &member.status;
+            let limit = if status.is_leader() { RETURN_TIMEOUT } else { member.members.options().election };
+            let is_behind = || status.leader() != 0 && !status.is_leader() && status.commit() < last;
+            while (status.witness().can_return || is_behind()) && member.elapsed(started) < limit {
                 member.sleep(RETRY_INTERVAL).await;
             }
         });

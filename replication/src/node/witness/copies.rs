@@ -61,16 +61,13 @@ impl Node {
         fault!(WitnessFault::ElectionNeedsAcceptedLog, return true);
         let (is_accepted, evidence) = (self.is_accepted(), &mut self.witness.evidence);
         if matches!(message.kind, PreVote | Vote | TimeoutNow) {
-            let (record, last) = (
-                evidence.record.unwrap_or_default(),
-                Position { index: message.index, term: message.log_term },
-            );
+            let record = evidence.record.unwrap_or_default();
+            let last = Position { index: message.index, term: message.log_term };
             let accepts_peer = message.kind == TimeoutNow || record.accepts(message.from, last);
             evidence.peer_accepted_until =
                 if accepts_peer { now + VOTE_REQUEST_ELECTIONS * election } else { 0 };
-            if !std::mem::replace(&mut evidence.refuses_both, !is_accepted && !accepts_peer)
-                && evidence.refuses_both
-            {
+            let was_logged = std::mem::replace(&mut evidence.refuses_both, !is_accepted && !accepts_peer);
+            if evidence.refuses_both && !was_logged {
                 tracing::error!(
                     "the witness's record shows that both members lack writes, as after a restore or a clone of a \
                      disk; bring back the latest disk, or stop one member and force the one with the later revision"

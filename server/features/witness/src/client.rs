@@ -74,7 +74,7 @@ impl Client {
         Client { writer, initial_term, ..self }
     }
 
-    /// Records that a copy of the cluster uses the record. It is not retired, because that copy may be the original.
+    /// Rule distrust-with-peer. The record is not retired, because the copy that uses it may be the original.
     pub fn distrust(&mut self) {
         self.seen.is_copied = true;
     }

@@ -3,7 +3,7 @@
 //! | restored | loses nothing if |
 //! |---|---|
 //! | a disk | the other member is alone at that time, and has synced the entries that it has sent |
-//! | the disk of a member that is alone | the copy ends before the mark, and a member knows the record when it votes |
+//! | the disk of a member that is alone | the copy ends before the mark, and its peer knows the record and does not lead |
 //! | the record | the first member to read it has seen a later version, and retires it before the other reads it |
 //!
 //! No compare-and-swap is in flight across the restore of a record. With `has_any_restore` these conditions are left
@@ -110,8 +110,9 @@ impl Replication {
                     let other = &state.members[other];
                     self.is_alone(other) && other.disk == other.log
                 });
-                let is_before_mark =
-                    self.is_alone(&state.members[id]) && member.disk.rank() < state.stores[0].record.mark;
+                let is_before_mark = self.is_alone(&state.members[id])
+                    && self.members_that(|other| state.led_by(other).is_some()) == 1 << id
+                    && member.disk.rank() < state.stores[0].record.mark;
                 require(alone & !(1 << id) != 0 || is_before_mark || self.has_any_restore)?;
                 state.restart(id, member);
                 state.backups.disk = DiskBackup::Restored { is_before_mark };
