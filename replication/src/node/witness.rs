@@ -142,7 +142,13 @@ impl Node {
     /// The next request to the witness, if one is due. Call it after the outputs of each step.
     pub(crate) fn next_witness_request(&mut self, inputs: WitnessInputs) -> Option<Request> {
         self.witness.monitor.is_disk_full = inputs.is_peer_disk_full;
-        let operation = if self.is_leader() { self.next_write(inputs) } else { self.next_vote() };
+        let operation = if self.lacks_mark() {
+            self.witness.requests.may_return(self.ticks).then_some(Operation::Distrust)
+        } else if self.is_leader() {
+            self.next_write(inputs)
+        } else {
+            self.next_vote()
+        };
         let (now, witness) = (self.ticks, &mut self.witness);
         let operation = operation.or(witness.requests.is_read_due(now).then_some(Operation::Read))?;
         Some(witness.requests.start(now, witness.id, operation))
@@ -281,6 +287,12 @@ impl Node {
         let is_steady = self.witness.monitor.tick(self.ticks, matched, self.raft.durable_index());
         fault!(WitnessFault::ReturnWaitsForPeer, let is_steady = self.is_responding(self.witness.peer));
         let is_alone = self.witness.mode == Mode::Alone;
+        fault!(
+            TakeoverFault::NoNewTerm,
+            return if is_steady {
+                self.stop_acking_for_witness()
+            }
+        );
         if is_steady && self.witness.may_be_named && self.witness.requests.has_failed() {
             // Rule new-term-unlocks-peer: W votes for any log with a later term than the mark.
             fault!(WitnessFault::NewTermUnlocksPeer, return);
@@ -290,7 +302,7 @@ impl Node {
                 self.witness.monitor.reset_progress(self.ticks);
                 self.transfer_leader(self.witness.peer);
             }
-        } else if is_steady && is_alone && self.witness.requests.pending().is_none() {
+        } else if is_steady && is_alone && !self.witness.wants_return {
             // Rule return-after-read: once it has sent its return, it cannot go on alone without the store.
             fault!(WitnessFault::ReturnAfterRead, self.stop_acking_for_witness());
             self.witness.wants_return = true;
@@ -381,11 +393,9 @@ impl Node {
             let Witness { record, alone_from, acked, .. } = self.witness;
             let is_due = record.mark.index.max(matched?) < alone_from && alone_from <= acked;
             fault!(WitnessFault::MarkCoversFirstWrite, let is_due = false);
+            fault!(WitnessFault::MarkInOwnTerm, let is_due = false);
             return (is_due && self.witness.requests.may_return(now))
                 .then(|| Operation::GoAlone { term, mark: self.position_at(acked) });
-        }
-        if self.lacks_mark() {
-            return self.witness.requests.may_return(now).then_some(Operation::Distrust);
         }
         let needed = self.witness.acked.max(self.first_of_term);
         let peer_has_all = self.peer_has_all();

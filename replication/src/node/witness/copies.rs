@@ -77,12 +77,13 @@ impl Node {
         is_accepted || message.reject || now < evidence.peer_accepted_until
     }
 
-    /// Rule leader-needs-mark: whether the record is about another log than this leader's.
+    /// Rule leader-needs-mark: whether this log is from a later leader that lacks the entry at the mark.
     pub(super) fn lacks_mark(&self) -> bool {
         fault!(WitnessFault::LeaderNeedsMark, return false);
         fault!(WitnessFault::VoteNeedsMark, return false);
         let mark = self.witness.evidence.record.unwrap_or_default().mark;
-        mark.term < self.term() && (mark.index >= self.first_of_term || self.contradicts_committed(mark))
+        let later = if self.is_leader() { self.first_of_term } else { self.last_index() };
+        mark.term < self.raft.last_term() && (mark.index >= later || self.contradicts_committed(mark))
     }
 
     /// Rule keep-own-mark: whether a log with an entry at this position lacks what this member has committed alone. The

@@ -142,8 +142,8 @@ impl Client {
             fault!(WitnessFault::OneWriterPerTerm, let is_of_clone = false);
             self.seen.is_copied |= is_of_clone;
             self.check_seen()?;
-            // Rule leader-needs-mark: raft sees a mark before it is replaced, and then repeats its request.
-            if is_of_other && found.alone != 0 && ![known.mark, record.mark].contains(&found.mark) {
+            // Rule leader-needs-mark: raft checks a new mark before any write, and then repeats its request.
+            if is_of_other && found.alone != 0 && found.mark != known.mark {
                 return Ok(Outcome::Refused(found));
             }
             let next = Document { record, writer: self.writer, ..document.next(now) };

@@ -299,7 +299,7 @@ fn neither_a_late_write_of_an_earlier_process_nor_an_upgrade_counts_as_a_change(
     let (store, earlier, _) = pair();
     let mut a = client(&store, A, Seen::default()).in_process(2, 2);
     assert!(grants(&mut a, Operation::Read) && grants(&mut earlier.in_process(1, 1), GO_ALONE));
-    assert!(grants(&mut a, VOTE));
+    assert!(grants(&mut a, PRE_VOTE) && grants(&mut a, VOTE));
     let seen = Seen { last: Some(Document { writer: 0, ..store.document() }), ..Seen::default() };
     assert!(grants(&mut client(&store, B, seen).in_process(3, 2), Operation::Read));
 }
@@ -334,6 +334,20 @@ fn only_a_retired_record_is_replaced_and_only_the_own_one_is_retired_or_discarde
     assert!(matches!(ready(create(&*store, OWN, WitnessRecord::default(), NOW)), Err(Problem::Malformed(_))));
     ready(discard(&*store, OWN, NOW)).unwrap();
     assert_eq!(store.take_requests(), "rr");
+}
+
+#[test]
+fn a_probe_writes_only_the_own_record_and_leaves_its_bytes() {
+    let store = Memory::with(Some(first_record()));
+    let run = |identity| ready(probe(&*store, identity, std::time::Instant::now)).map(drop);
+    assert_eq!((run(OWN), store.take_requests().as_str()), (Ok(()), "rw"));
+    assert_eq!(run(Identity { instance: 8, ..OWN }), Err(Problem::Replaced));
+    assert_eq!(store.take_requests(), "r");
+    for fault in [Fault::RejectsWrites, Fault::LosesResponses] {
+        store.state().fault = Some(fault);
+        assert!(run(OWN).is_err(), "{fault:?}");
+    }
+    assert_eq!(store.value(), Some(first_record()));
 }
 
 #[test]
