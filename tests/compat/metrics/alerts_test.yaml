@@ -39,6 +39,33 @@ tests:
           - {labels: '{alertname="GravenWitnessUnreachable", instance="cut off"}', value: 1}
           - {labels: '{alertname="GravenWitnessChanged", instance="deleted"}', value: 1}
 
+  - name: replicas
+    interval: 1m
+    input_series:
+      - {series: 'up{job="far", instance="cut off"}', values: 1x30}
+      - {series: 'graven_build_info{job="far", instance="cut off"}', values: 1x30}
+      - {series: 'etcd_server_is_learner{job="far", instance="cut off"}', values: 1x30}
+      - {series: 'etcd_server_has_leader{job="far", instance="cut off"}', values: 0x30}
+      - {series: 'graven_replica_staleness_seconds{job="far", instance="cut off"}', values: 0+60x30}
+      - {series: 'up{job="lost", instance="voter"}', values: 1x17 0x3}
+      - {series: 'up{job="lost", instance="learner"}', values: 1x30}
+      - {series: 'graven_build_info{job="lost", instance="learner"}', values: 1x30}
+      - {series: 'etcd_server_is_learner{job="lost", instance="learner"}', values: 1x30}
+      - {series: 'etcd_server_has_leader{job="lost", instance="learner"}', values: 1x30}
+      - {series: 'graven_replica_staleness_seconds{job="near", instance="restarts"}', values: 0.5x19 Inf}
+      - {series: 'graven_replica_diverged{job="near", instance="restarts"}', values: 0x30}
+      - {series: 'graven_replica_diverged{job="near", instance="wrong"}', values: 0x19 1}
+      - {series: 'graven_learner_lag_seconds{job="near", instance="leader"}', values: 0+60x30}
+      - {series: 'graven_learner_lag_seconds{job="joining", instance="leader"}', values: 0x17 60+60x3}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="GravenReplicaStale", job="far", instance="cut off"}', value: 1}
+          - {labels: '{alertname="GravenNoQuorum", job="lost"}', value: 1}
+          - {labels: '{alertname="GravenReplicaDiverged", job="near", instance="wrong"}', value: 1}
+          - {labels: '{alertname="GravenLearnerBehind", job="near", instance="leader"}', value: 1}
+
   - name: space
     interval: 1m
     input_series:

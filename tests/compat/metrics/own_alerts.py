@@ -92,14 +92,15 @@ def check_series(address):
             # The peer never connects, and its alert must hold without this series.
             if selector == "etcd_network_active_peers":
                 continue
-            # This member has no witness. tests/system/ctl/witness.rs checks these series.
-            if selector.startswith("graven_witness_"):
+            # This member has no witness and is no replica. tests/system/ctl checks these series.
+            if selector.startswith(("graven_witness_", "graven_replica_")):
                 continue
             wait_until(selector, lambda selector=selector: query(address, f"count_over_time({selector}[5m])"))
     print(f"{len(expressions)} expressions evaluated")
 
     def holding():
-        return {name for name, expression in alerts().items() if query(address, expression)}
+        # How far the peer is behind depends on how long this test takes.
+        return {name for name, expression in alerts().items() if query(address, expression)} - {"GravenLearnerBehind"}
 
     expected = {"GravenBackupAtRisk", "GravenCertificateExpires", "GravenClockDrift", "GravenPeerUnreachable"}
     try:

@@ -9,7 +9,7 @@ from graven_harness.paths import REPOSITORY
 
 # Every block of these pages must be pasted by a scenario.
 PAGES = ["INSTALL", "KUBERNETES", "MACHINES", "WITNESS", "MIGRATE", "SECURITY", "MONITOR", "BACKUP", "UPGRADE",
-         "TROUBLESHOOT"]
+         "REPLICAS", "TROUBLESHOOT"]
 # Except these, which need kubectl and a pod's volumes. tests/compat/kubernetes/static-pod pastes them.
 NEEDS_KUBELET = "KUBERNETES: Back up"
 

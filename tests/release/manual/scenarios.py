@@ -310,6 +310,68 @@ def witness(site: Site) -> None:
     expect([m1, m2], "survivor", "m1")
 
 
+def replicas(site: Site) -> None:
+    workstation, three = graven_cluster(site)
+    m1, m4 = three[0], site.machine(4)
+    move, lost = "REPLICAS: Move to the replica's site", "REPLICAS: The voters' site is lost"
+
+    def add_replica(machine: Machine) -> None:
+        machine.close_shell()
+        machine.paste("REPLICAS: Add a replica", 2)
+        add(machine)
+        machine.close_shell()
+        assert "REPLICA LAG" in machine.paste("REPLICAS: See the lag")
+        machine.close_shell()
+
+    def point_to(voter: Machine) -> None:
+        for machine in (m1, m4):
+            machine.run(f"echo ETCDCTL_ENDPOINTS=https://{voter.ip}:2379 >>/etc/graven/admin.sh")
+
+    def move_to(replica: Machine, old: list[Machine]) -> None:
+        before = revision(replica)
+        replica.paste(move, 1, 2)
+        point_to(replica)
+        replica.run(f"OLD='{'|'.join(machine.name for machine in old)}'")
+        replica.paste(move, 3, repeat_on="unhealthy cluster")
+        for machine in old:
+            machine.run("systemctl disable --now graven")
+        assert set(voters(replica)) == {replica.name} and revision(replica) == before
+
+    m1.paste("SECURITY: Add users")
+    lease = ctl(m1, "lease grant 3600").split()[1]
+    for member in three:
+        member.paste("REPLICAS: Add a replica", 1)
+        member.paste("MACHINES: Restart a member")
+    m4.paste("INSTALL: Install the package")
+    workstation.run("sed -i 's/m3=10.0.0.3/& m4=10.0.0.4/' ~/graven-pki/pki.sh")
+    workstation.paste("MACHINES: Create the certificates", 2)
+    configure(m4)
+    add_replica(m4)
+    with rejected("has a leader"):
+        m4.paste(lost)
+    move_to(m4, three)
+
+    add_replica(m1)
+    kept = revision(m1)
+    m4.run("ip link set eth0 down")
+    ctl(m4, "put greeting lost")
+    m4.run("systemctl kill graven; ip link set eth0 up")
+    eventually("the replica has no leader", lambda: "\netcd_server_has_leader 0" in metrics(m1))
+    assert m1.paste("REPLICAS: See the lag").endswith("greeting\nhello\n")
+    m1.close_shell()
+    assert f"up to revision {kept}" in m1.paste(lost)
+    point_to(m1)
+    expect([m1], "greeting", "hello")
+    assert revision(m1) > 1_000_000_000
+
+    ctl(m1, "put greeting again")
+    add_replica(m4)
+    move_to(m4, [m1])
+    m4.paste("MACHINES: Restart a member")
+    expect([m4], "greeting", "again")
+    assert lease in ctl(m4, "lease list") and m4.path("/var/lib/graven/m4/member.old/db").exists()
+
+
 def check_migrated(three: list[Machine], graven: bool) -> None:
     """Checks which program serves, and that keys and users are there."""
     assert [is_graven(member) for member in three] == [graven] * 3
@@ -459,5 +521,5 @@ SCENARIOS = {
     scenario.__name__: scenario
     for scenario in (single_member, members, security, full_quota, lost_quorum, snapshot, continuous_backup, witness,
                      migrate_in_place, migrate_by_replacing, migrate_by_snapshot, migrate_by_import, kubeadm,
-                     kubeadm_disasters)
+                     kubeadm_disasters, replicas)
 }

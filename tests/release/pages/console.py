@@ -16,7 +16,7 @@ from urllib.parse import quote
 from console_tab import Tab, local_console, prefix_range, put
 from graven_harness.arguments import GRAVENCTL, cluster
 from graven_harness.browser import TIMEOUT_SECONDS, Browser
-from graven_harness.member import TIMEOUTS, b64
+from graven_harness.member import TIMEOUTS, Member, b64
 from graven_harness.processes import run, wait_until
 from kubernetes_data import field, protobuf_object
 from look import CHECK_SCRIPT, VIEWPORTS
@@ -435,6 +435,18 @@ def test_a_visitor_sees_what_its_user_may_read(tab, members):
     member.headers = {}
     assert [error for error in tab.errors() if "Failed to load resource" not in error] == []
     tab.browser.events.clear()
+
+
+def test_the_lag_of_a_replica_is_shown(tab, members):
+    with cluster(1, "--console", *FLAGS, stem="near") as [voter]:
+        replica = Member(voter.program, voter.data_dir.with_name("far"), name="far", group=voter.group)
+        voter.request("cluster/member/add", peerURLs=[replica.peer_url], isLearner=True)
+        replica.start("--replica", "--initial-cluster-state=existing", *FLAGS, cluster=[voter, replica])
+        replica.wait_until_ready()
+        tab.visit(voter, "")
+        tab.wait_for_text("#members", "replica", "up to", "s old")
+        tab.wait_for_text("#findings", "--max-learners")
+        tab.visit(members[0], "")
 
 
 def test_the_states_of_a_witness_are_shown(tab, members):

@@ -5,6 +5,7 @@ mod graven_version;
 mod kubernetes;
 mod limit;
 mod long_running;
+mod replica;
 mod tls;
 mod usage;
 mod witness;

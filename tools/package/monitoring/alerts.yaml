@@ -6,14 +6,15 @@ groups:
   - name: graven-availability
     rules:
       - alert: GravenNoQuorum
-        expr: count by (cluster, namespace, job) (up) and on (cluster, namespace, job) max_over_time(graven_build_info[1d]) unless on (cluster, namespace, job) etcd_server_has_leader == 1
+        # Learners and replicas say nothing about the quorum.
+        expr: count by (cluster, namespace, job) (up unless on (cluster, namespace, job, instance) last_over_time(etcd_server_is_learner[1d]) == 1) and on (cluster, namespace, job) max_over_time(graven_build_info[1d]) unless on (cluster, namespace, job) (etcd_server_has_leader == 1 unless etcd_server_is_learner == 1)
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: No member that Prometheus reaches has a leader.
+          summary: No voter that Prometheus reaches has a leader.
           description: 'Writes and linearizable reads of {{ $labels.job }} fail.'
       - alert: GravenNoLeader
-        expr: etcd_server_has_leader == 0 and on (cluster, namespace, job) graven_build_info
+        expr: etcd_server_has_leader == 0 unless graven_replica_staleness_seconds and on (cluster, namespace, job) graven_build_info
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -105,6 +106,29 @@ groups:
         annotations:
           summary: The witness has been changed, so a failure of either member would stop writes.
           description: '{{ $labels.instance }} does not trust the record. Remove the witness and add it again.'
+
+  - name: graven-replicas
+    rules:
+      - alert: GravenReplicaStale
+        expr: graven_replica_staleness_seconds > 30
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: A replica is cut off or behind, so it serves old data.
+          description: 'The data of {{ $labels.instance }} is up to {{ $value | humanizeDuration }} old.'
+      - alert: GravenLearnerBehind
+        expr: graven_learner_lag_seconds > 30
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The leader's writes do not reach a learner or replica.
+          description: 'Member {{ $labels.member }} is {{ $value | humanizeDuration }} behind {{ $labels.instance }}.'
+      - alert: GravenReplicaDiverged
+        expr: graven_replica_diverged == 1
+        labels: {severity: critical}
+        annotations:
+          summary: A replica's data differs from the leader's, so it rejects its clients.
+          description: 'Remove {{ $labels.instance }}, and add it again without data.'
 
   - name: graven-disk
     rules:

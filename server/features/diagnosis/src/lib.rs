@@ -22,6 +22,7 @@ mod observations;
 mod overload;
 mod rejections;
 mod remedies;
+mod replica;
 mod rules;
 mod scrape;
 mod troubles;
@@ -40,6 +41,8 @@ pub use loads::{FIELD_MANAGER, has_large_reads, summarize_loads};
 pub use migration::{EtcdSettings, FIRST_MATCHING_ETCD};
 #[doc(hidden)]
 pub use observations::{ClientUrlCheck, DataReading, FailureCounts, Observations};
+#[doc(hidden)]
+pub use replica::ReplicaState;
 pub use scrape::Scrape;
 #[doc(hidden)]
 pub use troubles::Trouble;

@@ -6,6 +6,7 @@ use admin_api::gravenpb::{MemberDetails, MemberFacts, MemberReport, Setting};
 pub use api::FIRST_MATCHING_ETCD;
 
 use crate::cluster::{Cluster, Findings, Problem};
+use crate::replica::may_be_replica;
 
 const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
 const MAX_REQUEST_BYTES: u64 = 63 << 20;
@@ -84,8 +85,13 @@ pub(crate) fn apply(cluster: &Cluster, settings: &[EtcdSettings], findings: &mut
     let learners = members(|member| member.is_learner);
     if !learners.is_empty() {
         let cause = "a new member joins as a learner, and by default the cluster accepts only one";
-        findings
-            .add(&learners, Problem::new(Warning, "migration-learner", cause, "Promote or remove it first."));
+        let has_replica = learners.iter().any(|member| may_be_replica(member));
+        let remedy = if has_replica {
+            "Raise --max-learners, or remove it first."
+        } else {
+            "Promote or remove it first."
+        };
+        findings.add(&learners, Problem::new(Warning, "migration-learner", cause, remedy));
     }
     if let Some(problem) = new_members(cluster, settings) {
         findings.add(&[], problem);

@@ -4,7 +4,7 @@ use admin_api::gravenpb::witness_view::Problem;
 use admin_api::gravenpb::{AlarmFacts, BackupFacts, CertificateFacts, MemberFacts, PeerFacts, WitnessView};
 use text::Series;
 
-use crate::{BackupRisk, Counters, FailureCounts, Overload, WitnessState};
+use crate::{BackupRisk, Counters, FailureCounts, Overload, ReplicaState, WitnessState};
 
 /// A follower's metrics say that it has a leader, but not which.
 const UNKNOWN_LEADER: u64 = u64::MAX;
@@ -167,6 +167,12 @@ impl Scrape {
         }
         if let Some(view) = self.witness_view() {
             WitnessState::add_to(&WitnessState::of(&view), &mut facts);
+        }
+        if let Some(seconds) = self.value("graven_replica_staleness_seconds") {
+            let lag_ms = seconds.is_finite().then_some((seconds * 1000.0) as u64);
+            let is_diverged = self.count("graven_replica_diverged") > 0;
+            let is_over_quota = (1..facts.quota_used_bytes).contains(&facts.quota_bytes);
+            ReplicaState { lag_ms, is_diverged, is_over_quota }.add_to(&mut facts);
         }
         facts
     }

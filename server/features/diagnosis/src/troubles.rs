@@ -9,6 +9,7 @@ use admin_api::gravenpb::finding::Severity;
 use crate::cluster::{Cluster, Findings, Problem};
 use crate::diagnostic_record::{self, Counted, GAP_MS, MILD, Rank, Symptom};
 use crate::remedies::remedy;
+use crate::replica::may_be_replica;
 use crate::words::{display_name, moment, names, time_of_day};
 
 const MAX_NOTES: usize = 10;
@@ -31,12 +32,14 @@ const SLOW: [&str; 5] = ["disk-slow", "disk-stalled", "member-paused", "slow-net
 const REJECTIONS: [&str; 4] = ["requests-rejected", "handshakes-failed", "wrong-passwords", "limit-rejects"];
 
 /// Codes of findings, and the codes that they take in: their effects, or the change behind them. None leads back.
-const EFFECTS: [(&str, &str); 16] = [
+const EFFECTS: [(&str, &str); 18] = [
     ("no-quorum no-leader member-down network-partition wrong-peer-url peers-rejected", UNAVAILABLE),
     ("disk-stalled disk-slow member-paused member-crashed", UNAVAILABLE),
     ("member-down network-partition member-paused member-crashed", "slow-network"),
     ("no-quorum witness-refused", "member-down"),
     ("witness-refused", UNAVAILABLE),
+    ("replica-stale replica-diverged", UNAVAILABLE),
+    ("replica-over-quota", "requests-rejected"),
     ("one-copy witness-unreachable witness-changed", "member-complains"),
     ("member-not-started", "member-complains cluster-changed even-voters"),
     ("requests-rejected", "cluster-changed limit-rejects"),
@@ -73,7 +76,7 @@ impl From<Finding> for Trouble {
 }
 
 impl Trouble {
-    fn explains(&self, other: &Trouble, now_ms: i64) -> bool {
+    fn explains(&self, other: &Trouble, replicas: &[u64], now_ms: i64) -> bool {
         let has = |codes: &str, trouble: &Trouble| {
             codes.split_whitespace().any(|code| code == trouble.finding.code)
         };
@@ -85,7 +88,13 @@ impl Trouble {
             trouble.until_ms.is_none_or(|until| now_ms - until <= PRESENT_MS)
                 || trouble.finding.severity() > Severity::Note
         };
-        let is_effect = EFFECTS.iter().any(|(causes, effects)| has(causes, self) && has(effects, other));
+        // The voters do not wait for a replica. They only log its absence.
+        let is_of_replicas = |ids: &[u64]| !ids.is_empty() && ids.iter().all(|id| replicas.contains(id));
+        let can_affect = !is_of_replicas(&own.members)
+            || is_of_replicas(&others.members)
+            || others.code == "member-complains";
+        let is_effect =
+            can_affect && EFFECTS.iter().any(|(causes, effects)| has(causes, self) && has(effects, other));
         is_present(self) && is_present(other) && (is_same || (is_effect && own.severity >= others.severity))
     }
 }
@@ -95,12 +104,14 @@ pub(crate) fn collect(cluster: &Cluster, findings: Findings, ignored: &[String])
     let is_kept = |code: &str| !ignored.iter().any(|ignored| ignored == code);
     let mut all: Vec<Trouble> =
         findings.sorted().into_iter().filter(|one| is_kept(&one.code)).map(Trouble::from).collect();
-    let mut symptoms = diagnostic_record::symptoms(&cluster.observations);
+    let replicas: Vec<u64> =
+        cluster.members().iter().filter(|member| may_be_replica(member)).map(|member| member.id).collect();
+    let mut symptoms = diagnostic_record::symptoms(&cluster.observations, &replicas);
     symptoms.retain(|symptom| is_kept(symptom.code));
     all.extend(take_complaints_about_absent(cluster, &mut symptoms));
     all.extend(groups(symptoms).iter().map(|group| describe(cluster, group)));
     let now_ms = diagnostic_record::now_ms(&cluster.observations.records);
-    let mut troubles = fold(all, now_ms);
+    let mut troubles = fold(all, &replicas, now_ms);
     troubles.sort_by_key(|trouble| Reverse(trouble.finding.severity));
     let is_past_note = |one: &Trouble| one.is_from_record && one.finding.severity() == Severity::Note;
     let mut notes = 0;
@@ -237,10 +248,10 @@ fn with_names(cluster: &Cluster, text: &str) -> String {
 }
 
 /// Moves each trouble that another one explains into that one. Of two equal ones, the earlier stays.
-fn fold(mut all: Vec<Trouble>, now_ms: i64) -> Vec<Trouble> {
+fn fold(mut all: Vec<Trouble>, replicas: &[u64], now_ms: i64) -> Vec<Trouble> {
     for index in (0..all.len()).rev() {
         let is_cause = |at: &usize| {
-            all[*at].explains(&all[index], now_ms)
+            all[*at].explains(&all[index], replicas, now_ms)
                 && (*at < index || all[*at].finding.code != all[index].finding.code)
         };
         let Some(at) = (0..all.len()).find(is_cause) else { continue };

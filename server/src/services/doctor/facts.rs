@@ -10,7 +10,7 @@ use admin_api::gravenpb::{
     TrafficRequest, WatcherFacts,
 };
 use backup::{Health, Risk};
-use diagnosis::{BackupRisk, WitnessState, summarize_loads};
+use diagnosis::{BackupRisk, ReplicaState, WitnessState, summarize_loads};
 use prometheus::IntGauge;
 use replication::Lag;
 use rustix::io::Errno;
@@ -74,6 +74,9 @@ pub(super) async fn own_facts(member: &Member) -> MemberFacts {
     }
     if let Some(view) = member.witness_view() {
         WitnessState::add_to(&WitnessState::of(&view), &mut facts);
+    }
+    if let Some(replica) = ReplicaState::from_status(&member.replica_status()) {
+        replica.add_to(&mut facts);
     }
     facts
 }

@@ -10,7 +10,7 @@ export function health() {
   return query("diagnose", {}, REFRESH_MS);
 }
 
-/** A member states what it knows of its witness as alarms. @param {MemberReport} member @param {string} name */
+/** The states of a witness or a replica are among the alarms. @param {MemberReport} member @param {string} name */
 export function hasAlarm({ facts }, name) {
   return (facts?.alarms ?? []).some((alarm) => alarm.name === name);
 }

@@ -24,6 +24,7 @@ const HEADINGS = [
   "#Uptime",
 ];
 const QUOTA_WARNING_SHARE = 0.8;
+const REPLICA_LAG_PREFIX = "REPLICA_LAG_MS=";
 
 /** @param {Pick<MemberReport, "id" | "name">} member */
 export function memberName(member) {
@@ -41,6 +42,8 @@ function role(member) {
   if (error) return html("span", { title: visible(error) }, badge("no response", "critical"));
   if (hasAlarm(member, "WITNESS_ALONE")) return badge("leader, one copy", "warning");
   if (hasAlarm(member, "WITNESS_REFUSED")) return badge("refuses to lead", "critical");
+  if (hasAlarm(member, "REPLICA_DIVERGED")) return badge("replica, diverged", "critical");
+  if (hasAlarm(member, "REPLICA")) return badge("replica");
   return is_leader ? badge("leader", "accent") : badge(is_learner ? "learner" : "follower");
 }
 
@@ -64,6 +67,13 @@ function backup({ backup }) {
   return backup.is_restorable ? `${span(numberOf(backup.age_ms) / 1000)} old` : badge("none yet", "warning");
 }
 
+/** @param {MemberFacts} facts */
+function replicaLag({ alarms = [] }) {
+  const name = alarms.find((alarm) => alarm.name?.startsWith(REPLICA_LAG_PREFIX))?.name;
+  const seconds = Math.ceil(Number(name?.slice(REPLICA_LAG_PREFIX.length)) / 1000);
+  return html("small.note", {}, name ? `up to ${span(seconds)} old` : "age unknown");
+}
+
 /** @param {MemberReport} member @returns {Child[]} */
 function figures({ facts, lag_entries }) {
   if (!facts) return HEADINGS.slice(2).map(() => "\u2013");
@@ -71,7 +81,7 @@ function figures({ facts, lag_entries }) {
   return [
     visible(facts.graven_version ?? "etcd"),
     integer(numberOf(facts.revision)),
-    count(numberOf(lag_entries)),
+    [count(numberOf(lag_entries)), hasAlarm({ facts }, "REPLICA") && replicaLag(facts)],
     ...[sync_p50_us, sync_p99_us].map((time) => (syncs ? duration(numberOf(time)) : "\u2013")),
     quota(facts),
     backup(facts),

@@ -97,15 +97,22 @@ const TAILS: [Figure; 2] = [
     harm("read_latency", "the slowest reads took up to {}", (25e4, NEVER, 15), Clients, "slow-requests"),
 ];
 
-pub(super) fn symptoms(timeline: &Timeline<'_>) -> Vec<Symptom> {
+/// A replica may be far away. Its round trips are no symptom, and its latencies are one only if they rise.
+pub(super) fn symptoms(timeline: &Timeline<'_>, replicas: &[u64]) -> Vec<Symptom> {
+    let is_replica = replicas.contains(&timeline.record.id);
+    let names_replica = |label: &str| u64::from_str_radix(label, 16).is_ok_and(|id| replicas.contains(&id));
     let mut found = Vec::new();
     for figure in &FIGURES {
         for series in timeline.series(figure.series) {
+            if figure.code == "slow-network" && (is_replica || names_replica(&series.label)) {
+                continue;
+            }
             if !OWN_METHODS.iter().any(|method| series.label.split(' ').next() == Some(method)) {
                 let is_maintenance = MAINTENANCE_METHODS.contains(&&*series.label);
                 let (points, figure) =
                     (timeline.points(series), if is_maintenance { &MAINTENANCE } else { figure });
-                Reading { timeline, figure, series }.rises(&points, figure.harm, &mut found);
+                let harm = if is_replica && figure.code == "slow-requests" { NEVER } else { figure.harm };
+                Reading { timeline, figure, series }.rises(&points, harm, &mut found);
             }
         }
     }

@@ -106,12 +106,13 @@ pub(crate) fn timelines(records: &[RecordedMember]) -> Vec<Timeline<'_>> {
 }
 
 /// The symptoms of the last `since`, each once for all members that had it at the same time.
-pub(crate) fn symptoms(observations: &Observations) -> Vec<Symptom> {
+pub(crate) fn symptoms(observations: &Observations, replicas: &[u64]) -> Vec<Symptom> {
     let (recent, long) = (timelines(&observations.records), timelines(&observations.long_records));
     let starts: Vec<_> = recent.iter().chain(&long).flat_map(events::starts).collect();
     let find = |timeline: &Timeline<'_>, since: Duration| {
         let from_ms = timeline.now_ms - since.min(observations.since).as_millis() as i64;
-        let found = [events::symptoms, figures::symptoms, levels::symptoms].map(|source| source(timeline));
+        let found =
+            [events::symptoms(timeline), figures::symptoms(timeline, replicas), levels::symptoms(timeline)];
         // A change that began earlier is the new normal.
         let is_recent =
             move |one: &Symptom| from_ms <= if one.rank == Rank::Change { one.since_ms } else { one.last_ms };

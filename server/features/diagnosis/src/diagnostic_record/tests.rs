@@ -11,7 +11,7 @@ use admin_api::gravenpb::{
 };
 
 use crate::rules::tests::healthy;
-use crate::{Cluster, DEFAULT_SINCE, Observations, Trouble};
+use crate::{Cluster, DEFAULT_SINCE, Observations, ReplicaState, Trouble};
 
 /// Steps of 5 s since midnight. The members start in step 20, and the last step ends at 00:16:40.
 const STEPS: usize = 200;
@@ -277,6 +277,21 @@ fn a_rule_adds_the_cause_to_the_symptoms() {
         finding.cause.contains("writes took 200 ms") && finding.remedy.contains("graven-disk"),
         "{finding:?}"
     );
+}
+
+#[test]
+fn the_distance_of_a_replica_is_no_trouble() {
+    let far = |record: &mut Record| {
+        let own = ["peer_round_trip/1", "write_latency"];
+        for series in if record.0.id == 3 { &own[..] } else { &["peer_round_trip/3"][..] } {
+            record.set(series, START..STEPS, |_| 300_000);
+        }
+    };
+    let mut members = healthy();
+    assert!(summary(&diagnose(members.clone(), DEFAULT_SINCE, far)).contains("Warning slow-network"));
+    members[2].is_learner = true;
+    ReplicaState { lag_ms: Some(800), ..ReplicaState::default() }.add_to(members[2].facts.as_mut().unwrap());
+    assert_eq!(summary(&diagnose(members, DEFAULT_SINCE, far)), "Note even-voters");
 }
 
 #[test]

@@ -9,6 +9,7 @@ use admin_api::gravenpb::{MemberDetails, MemberFacts, MemberReport, PeerFacts};
 use crate::WitnessState;
 use crate::cluster::{Cluster, Endpoint, Findings, Problem, recent};
 use crate::diagnostic_record::MANY_LEADER_CHANGES;
+use crate::replica::is_replica;
 use crate::words::{display_name, millis, names};
 
 /// A member that has just started may not be connected yet.
@@ -124,7 +125,12 @@ fn quorum(cluster: &Cluster, findings: &mut Findings) {
     }
     let (count, all) = (running.len(), running.len() + down.len());
     let quorum = all / 2 + 1;
-    let problem = if count < quorum {
+    let problem = if count == 0 && cluster.examined().any(|(_, facts)| is_replica(facts)) {
+        let cause = "no voter responds: either they are down, or this site is cut off from them";
+        let remedy = "Check the voters from their own site. Only if they are lost for good, keep them off and run \
+                      `gravenutl force --data-dir DIR` on a replica's machine.";
+        Problem::new(Critical, "no-quorum", cause, remedy)
+    } else if count < quorum {
         let cause = format!(
             "there is no quorum: {count} of {all} voters respond, and {quorum} are needed. Writes and linearizable \
              reads fail"
@@ -187,8 +193,14 @@ fn without_facts(cluster: &Cluster, member: &MemberReport) -> Option<Problem> {
         return Some(Problem::new(Note, "not-examined", cause, remedy));
     }
     let (running, down) = voters(cluster);
-    let is_at_limit = running.len() == (running.len() + down.len()) / 2 + 1 && !member.is_learner;
-    let risk = if is_at_limit { ". One more failure loses the quorum" } else { "" };
+    let is_at_limit = running.len() == (running.len() + down.len()) / 2 + 1;
+    let risk = if member.is_learner {
+        ". It is a learner, so the quorum is not affected"
+    } else if is_at_limit {
+        ". One more failure loses the quorum"
+    } else {
+        ""
+    };
     Some(if member.name.is_empty() && !member.peer_urls.is_empty() {
         let cause =
             format!("the member was added at {}, but has never started{risk}", member.peer_urls.join(","));
@@ -209,9 +221,13 @@ fn without_facts(cluster: &Cluster, member: &MemberReport) -> Option<Problem> {
     })
 }
 
-/// Running members that cannot dial each other.
+/// Running members that cannot dial each other. A replica that is cut off has its own finding.
 fn partition(cluster: &Cluster, misaddressed: &[u64], findings: &mut Findings) {
-    let settled = || cluster.examined().filter(|(_, facts)| facts.uptime_ms >= MIN_UPTIME_MS);
+    let settled = || {
+        cluster.examined().filter(|(_, facts)| {
+            facts.uptime_ms >= MIN_UPTIME_MS && (facts.leader != 0 || !is_replica(facts))
+        })
+    };
     let mut cuts = Vec::new();
     for (from, facts) in settled() {
         let is_cut = |to: &&MemberReport| peer(facts, to.id).is_some_and(|peer| !peer.is_connected);
@@ -267,7 +283,11 @@ fn paused(facts: &MemberFacts, details: &MemberDetails) -> Option<Problem> {
 
 fn learners(cluster: &Cluster, findings: &mut Findings) {
     for (member, facts) in cluster.examined() {
-        if member.is_learner && facts.uptime_ms >= LEARNER_UPTIME_MS && !facts.is_lagging {
+        if member.is_learner
+            && facts.uptime_ms >= LEARNER_UPTIME_MS
+            && !facts.is_lagging
+            && !is_replica(facts)
+        {
             let cause = "the member is still a learner, so it does not count for the quorum";
             let remedy = format!("Unless that is intended, run `gravenctl member promote {:x}`.", member.id);
             findings.add(&[member], Problem::new(Note, "learner-not-promoted", cause, remedy));

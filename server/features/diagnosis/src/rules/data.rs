@@ -25,9 +25,14 @@ pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
     let by_hash = hashes.iter().map(|((_, last), groups)| (format!("hash at revision {last}"), groups));
     if let Some((what, groups)) = by_hash.chain(by_revision).find(|(_, groups)| groups.differ()) {
         let cause = format!("the members have different data: the {what} is {}", groups.describe());
-        let remedy = "Save a snapshot of each member, and decide which data is right: usually that of the majority. \
-                      Make such a member the leader, then remove each of the others and add it again without data.";
-        return findings.add(&groups.minority(), Problem::new(Critical, "data-differs", cause, remedy));
+        let minority = groups.minority();
+        let remedy = if minority.len() < groups.member_count() && minority.iter().all(|one| one.is_learner) {
+            "The voters agree. Remove each learner or replica that differs, and add it again without data."
+        } else {
+            "Save a snapshot of each member, and decide which data is right: usually that of the majority. \
+             Make such a member the leader, then remove each of the others and add it again without data."
+        };
+        return findings.add(&minority, Problem::new(Critical, "data-differs", cause, remedy));
     }
     let compared =
         hashes.iter().max_by_key(|(_, groups)| groups.member_count()).map(|(revisions, _)| *revisions);
@@ -39,7 +44,7 @@ pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
         };
         let cause = format!("the data was not compared ({reason})");
         let remedy = "The comparison needs the root role and an endpoint of each member. For a large store, raise \
-                      --command-timeout.";
+                      --command-timeout. A learner must be Graven, and have caught up.";
         Some(Problem::new(Note, "data-not-compared", cause, remedy))
     });
 }

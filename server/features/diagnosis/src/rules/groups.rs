@@ -22,9 +22,11 @@ impl<'a> Groups<'a> {
         self.0.values().map(Vec::len).sum()
     }
 
-    /// The members that disagree with the majority, or all if there is none.
+    /// The members that disagree with the majority of the voters, or all if there is none.
     pub(super) fn minority(&self) -> Vec<&'a MemberReport> {
-        self.0.values().filter(|group| group.len() * 2 <= self.member_count()).flatten().copied().collect()
+        let voters = |group: &[&MemberReport]| group.iter().filter(|member| !member.is_learner).count();
+        let all: usize = self.0.values().map(|group| voters(group)).sum();
+        self.0.values().filter(|group| voters(group) * 2 <= all).flatten().copied().collect()
     }
 
     /// For example `100 on m1, m2; 10 on m3`.

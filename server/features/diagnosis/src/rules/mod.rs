@@ -9,6 +9,9 @@ mod limit_advice;
 mod load;
 #[cfg(test)]
 mod observation_tests;
+#[cfg(test)]
+mod replica_tests;
+mod replicas;
 mod settings;
 mod setup;
 mod space;
@@ -27,6 +30,7 @@ pub(crate) fn apply(cluster: &Cluster, findings: &mut Findings) {
     availability::apply(cluster, findings);
     witness::apply(cluster, findings);
     data::apply(cluster, findings);
+    replicas::apply(cluster, findings);
     load::apply(cluster, findings);
     space::apply(cluster, findings);
     setup::apply(cluster, findings);

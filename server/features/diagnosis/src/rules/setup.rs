@@ -7,6 +7,7 @@ use admin_api::gravenpb::{MemberFacts, MemberReport, RecordedMember, StartCheck}
 use text::byte_size;
 
 use crate::cluster::{Cluster, Findings, Problem};
+use crate::replica::{is_replica, may_be_replica};
 use crate::words::{millis, names};
 use crate::{BackupRisk, DEFAULT_SINCE, NO_RECORDER};
 
@@ -171,12 +172,13 @@ fn backup_at_risk(facts: &MemberFacts) -> Option<Problem> {
 }
 
 fn differences(cluster: &Cluster, findings: &mut Findings) {
-    let distinct = |of: fn(&MemberFacts) -> String| {
-        let values: BTreeSet<String> = cluster.examined().map(|(_, facts)| of(facts)).collect();
+    let distinct = |of: fn(&MemberFacts) -> Option<String>| {
+        let values: BTreeSet<String> = cluster.examined().filter_map(|(_, facts)| of(facts)).collect();
         (values.len() > 1).then(|| Vec::from_iter(values).join(", "))
     };
     let quota = |facts: &MemberFacts| {
-        if facts.quota_bytes == 0 { "none".to_owned() } else { byte_size(facts.quota_bytes) }
+        let quota = if facts.quota_bytes == 0 { "none".to_owned() } else { byte_size(facts.quota_bytes) };
+        (!is_replica(facts)).then_some(quota)
     };
     if let Some(quotas) = distinct(quota) {
         let cause =
@@ -185,18 +187,22 @@ fn differences(cluster: &Cluster, findings: &mut Findings) {
             .add(&[], Problem::new(Note, "quotas-differ", cause, "Give all the same --quota-backend-bytes."));
     }
     let version = |facts: &MemberFacts| match facts.graven_version.as_str() {
-        "" => format!("etcd {}", facts.etcd_version),
-        version => format!("Graven {version}"),
+        "" => Some(format!("etcd {}", facts.etcd_version)),
+        version => Some(format!("Graven {version}")),
     };
     if let Some(versions) = distinct(version) {
         let cause = format!("the members run different versions ({versions})");
         findings.add(&[], Problem::new(Note, "versions-differ", cause, "Complete the upgrade or migration."));
     }
-    let (learners, voters): (Vec<_>, Vec<_>) = cluster.members().iter().partition(|member| member.is_learner);
+    let (learners, voters): (Vec<_>, Vec<_>) = cluster
+        .members()
+        .iter()
+        .filter(|member| !may_be_replica(member))
+        .partition(|member| member.is_learner);
     if !voters.is_empty() && voters.len().is_multiple_of(2) && !cluster.has_witness() {
         let cause = format!("{} voters survive no more failures than {}", voters.len(), voters.len() - 1);
         let remedy = match learners.as_slice() {
-            [] if voters.len() == 2
+            [] if cluster.members().len() == 2
                 && cluster.examined().all(|(_, facts)| !facts.graven_version.is_empty()) =>
             {
                 "Add a third member, or a witness with `gravenctl witness add URL`.".to_owned()

@@ -5,6 +5,7 @@ use admin_api::gravenpb::{MemberFacts, MemberReport};
 use text::byte_size;
 
 use crate::cluster::{Cluster, Findings, Problem};
+use crate::replica::is_replica;
 
 const NEAR_QUOTA_PERCENT: u64 = 80;
 /// History matters from a tenth of the quota or from this size on, if there are this many revisions for each key.
@@ -26,7 +27,11 @@ pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
                       `gravenctl alarm disarm`.";
         findings.add(&members, Problem::new(Critical, "data-corrupt", cause, remedy));
     }
-    let fullest = cluster.examined().map(|(_, facts)| facts).max_by_key(|facts| quota_percent(facts));
+    // A replica's quota does not limit the cluster.
+    let fullest = cluster
+        .examined()
+        .map(|(_, facts)| facts)
+        .max_by_key(|facts| (!is_replica(facts), quota_percent(facts)));
     let Some(fullest) = fullest else { return };
     let history =
         cluster.examined().map(|(_, facts)| facts).all(is_history_unbounded).then(|| history(fullest));

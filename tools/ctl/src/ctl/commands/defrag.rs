@@ -6,6 +6,7 @@ use super::super::print::{write_err, write_out};
 use super::super::session::Session;
 use super::super::tree::{Action, Arguments, Command, Group, Invocation};
 use super::endpoint::{call_endpoint, endpoints};
+use super::learners::{allow_learner, note_staleness};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use std::time::Instant;
@@ -24,12 +25,15 @@ pub(super) static DEFRAG: Command = Command {
 /// Continues with the remaining endpoints after a failure.
 fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let session = Session::open(&mut invocation)?;
+    let mode = session.style.mode;
     let mut result = Ok(());
     for endpoint in endpoints(&session, &invocation)? {
         let started = Instant::now();
         let outcome = call_endpoint(&session, &endpoint, async |client, channel, deadline| {
-            let request = client.request(pb::DefragmentRequest {}, deadline);
-            MaintenanceClient::new(channel).defragment(request).await
+            let request = allow_learner(client.request(pb::DefragmentRequest {}, deadline), mode);
+            let response = MaintenanceClient::new(channel).defragment(request).await;
+            // A replica erases only what it knows to be compacted.
+            response.inspect(|response| note_staleness(response, mode))
         })?;
         let took = format_duration(i64::try_from(started.elapsed().as_nanos()).unwrap_or(i64::MAX));
         match outcome {

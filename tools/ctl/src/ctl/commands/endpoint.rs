@@ -6,13 +6,17 @@ use super::super::flags::{Flag, Kind};
 use super::super::print::{EndpointStatus, Format, Health, Output, write_err};
 use super::super::session::Session;
 use super::super::tree::{Action, Arguments, Command, Group, Invocation, Mode};
+use super::learners::{allow_learner, is_stale};
 use super::{member, witness};
-use admin_api::gravenpb::VersionRequest;
+use crate::cli::output::note;
 use admin_api::gravenpb::about_client::AboutClient;
+use admin_api::gravenpb::replica_client::ReplicaClient;
+use admin_api::gravenpb::{ReplicaStatusRequest, VersionRequest};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use bytes::Bytes;
+use diagnosis::ReplicaState;
 use std::io::IsTerminal;
 use std::time::Instant;
 use text::format_duration;
@@ -121,7 +125,13 @@ fn status(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         match status_of(&session, &endpoint)? {
             Ok(response) => {
                 let graven_version = if asks_version { graven_version(&session, &endpoint)? } else { None };
-                all.push(EndpointStatus { endpoint, response, graven_version });
+                let may_be_replica = session.style.mode == Mode::Native && response.is_learner;
+                let replica = if may_be_replica { replica_state(&session, &endpoint)? } else { None };
+                if let Some(replica) = replica.filter(is_stale) {
+                    note(&format!("{endpoint}: {}", replica.age_of_data()));
+                }
+                let replica = replica.filter(|_| !is_for_script);
+                all.push(EndpointStatus { endpoint, response, graven_version, replica });
             }
             Err(failure) => {
                 write_err(&format!("Failed to get the status of endpoint {endpoint} ({failure})\n"));
@@ -145,6 +155,14 @@ fn graven_version(session: &Session, endpoint: &str) -> Result<Option<String>, E
     Ok(outcome.ok().map(|response| response.version))
 }
 
+/// `None` for a plain learner, and if the call fails.
+fn replica_state(session: &Session, endpoint: &str) -> Result<Option<ReplicaState>, Exit> {
+    let outcome = call_endpoint(session, endpoint, async |client: &Client, channel, deadline| {
+        ReplicaClient::new(channel).status(client.request(ReplicaStatusRequest {}, deadline)).await
+    })?;
+    Ok(outcome.ok().and_then(|status| ReplicaState::from_status(&status)))
+}
+
 pub(super) fn status_of(
     session: &Session,
     endpoint: &str,
@@ -161,9 +179,8 @@ fn hash_kv(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let mut result = Ok(());
     for endpoint in endpoints(&session, &invocation)? {
         let outcome = call_endpoint(&session, &endpoint, async |client: &Client, channel, deadline| {
-            MaintenanceClient::new(channel)
-                .hash_kv(client.request(pb::HashKvRequest { revision }, deadline))
-                .await
+            let request = client.request(pb::HashKvRequest { revision }, deadline);
+            MaintenanceClient::new(channel).hash_kv(allow_learner(request, session.style.mode)).await
         })?;
         match outcome {
             Ok(response) => all.push((endpoint, response)),

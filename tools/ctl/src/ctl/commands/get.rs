@@ -8,6 +8,7 @@ use super::super::range::{Extent, bounds};
 use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation, Mode};
 use super::get_decoded;
+use super::learners::note_staleness;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -68,7 +69,13 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let response = if flags.bool("stream") {
         stream(&session, request, deadline).map_err(Exit::error)?
     } else {
-        session.kv(Retry::Yes, deadline, &request, async |mut kv, request| kv.range(request).await)?
+        session.kv(Retry::Yes, deadline, &request, async |mut kv, sent| {
+            let response = kv.range(sent).await?;
+            if request.serializable {
+                note_staleness(&response, mode);
+            }
+            Ok(response)
+        })?
     };
     if flags.bool("count-only") && session.style.format != Format::Fields {
         return Err(Exit::bad_args("--count-only is only for `--write-out=fields`"));
@@ -97,7 +104,11 @@ fn stream(
     let client = &session.client;
     session.call(Retry::No, deadline, async |channel| {
         let mut kv = KvClient::new(channel).max_decoding_message_size(client.limits().1);
-        let mut chunks = kv.range_stream(client.request(request.clone(), deadline)).await?.into_inner();
+        let response = kv.range_stream(client.request(request.clone(), deadline)).await?;
+        if request.serializable {
+            note_staleness(&response, session.style.mode);
+        }
+        let mut chunks = response.into_inner();
         let mut whole = pb::RangeResponse::default();
         while let Some(chunk) = chunks.message().await? {
             let Some(mut part) = chunk.range_response else {

@@ -20,6 +20,7 @@ mod get_decoded;
 mod help;
 mod history;
 mod input;
+mod learners;
 mod lease;
 mod limit;
 mod lock;

@@ -166,7 +166,7 @@ impl Fields {
     }
 
     fn status(&mut self, status: &EndpointStatus) {
-        let EndpointStatus { endpoint, response, graven_version } = status;
+        let EndpointStatus { endpoint, response, graven_version, replica } = status;
         let downgrade = response.downgrade_info.clone().unwrap_or_default();
         self.header(response.header);
         self.text("Version", response.version.as_bytes());
@@ -189,6 +189,9 @@ impl Fields {
         self.field("DowngradeEnabled", downgrade.enabled);
         if let Some(version) = graven_version {
             self.text("GravenVersion", version.as_bytes());
+        }
+        if let Some(replica) = replica {
+            self.field("ReplicaLagMs", serde_json::Value::from(replica.lag_ms));
         }
         self.out.push('\n');
     }

@@ -315,6 +315,9 @@ pub(super) fn render(style: Style, output: &Output) -> Vec<u8> {
             if let Some(version) = &status.graven_version {
                 o.text("GravenVersion", version);
             }
+            if let Some(replica) = status.replica {
+                o.plain("ReplicaLagMs", serde_json::Value::from(replica.lag_ms));
+            }
         }),
         Output::HashKv(all) => json.list(all, |o, (endpoint, response)| {
             o.text("Endpoint", endpoint);

@@ -93,6 +93,8 @@ pub(crate) struct EndpointStatus {
     pub(crate) response: pb::StatusResponse,
     /// `None` if the member is not Graven, does not tell its version, or was not asked.
     pub(crate) graven_version: Option<String>,
+    /// `None` if the member is no replica, or was not asked.
+    pub(crate) replica: Option<diagnosis::ReplicaState>,
 }
 
 /// Everything a command may print.
@@ -196,16 +198,20 @@ mod cells {
         vec![endpoint.to_owned(), response.hash.to_string(), response.hash_revision.to_string()]
     }
 
-    /// The head and the rows. If any member is Graven, a last column has Graven's version.
+    /// The head and the rows. Graven's version and a replica's lag get a column only if some member has one.
     pub(super) fn statuses(all: &[EndpointStatus]) -> (Vec<&'static str>, Vec<Vec<String>>) {
         let has_graven = all.iter().any(|one| one.graven_version.is_some());
+        let has_replica = all.iter().any(|one| one.replica.is_some());
         let row = |one: &EndpointStatus| {
             let mut row = status(&one.endpoint, &one.response);
             let version = one.graven_version.as_ref().map(|version| format!("Graven {version}"));
             row.extend(has_graven.then(|| version.unwrap_or_default()));
+            let lag = one.replica.map(diagnosis::ReplicaState::lag_text);
+            row.extend(has_replica.then(|| lag.unwrap_or_default()));
             row
         };
-        (STATUS.into_iter().chain(has_graven.then_some("server")).collect(), all.iter().map(row).collect())
+        let head = STATUS.into_iter().chain(has_graven.then_some("server"));
+        (head.chain(has_replica.then_some("replica lag")).collect(), all.iter().map(row).collect())
     }
 
     fn status(endpoint: &str, response: &pb::StatusResponse) -> Vec<String> {

@@ -40,7 +40,12 @@ const HEAD: &str = r#""cluster_id":324952591200643719,"member_id":33198146427616
 const FIELDS_HEAD: &str = "\"ClusterID\" : 324952591200643719\n\"MemberID\" : 3319814642761637952\n";
 
 fn status_of(endpoint: &str, response: pb::StatusResponse) -> Output {
-    Output::Status(vec![EndpointStatus { endpoint: endpoint.into(), response, graven_version: None }])
+    Output::Status(vec![EndpointStatus {
+        endpoint: endpoint.into(),
+        response,
+        graven_version: None,
+        replica: None,
+    }])
 }
 
 #[test]

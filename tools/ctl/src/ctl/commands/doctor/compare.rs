@@ -11,10 +11,15 @@ use tonic::{Response, Status};
 
 use super::super::super::client::Client;
 use super::super::super::dial::Connection;
+use super::super::super::tree::Mode;
+use super::super::learners::allow_learner;
 use super::probe::Probe;
 
 /// A write or a compaction during an attempt can make the hashes incomparable.
 const ATTEMPTS: usize = 3;
+/// How often a learner is asked whether it has reached the voters' revision, and the pause in between.
+const CATCH_UP_POLLS: usize = 10;
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(200);
 
 /// One connection, so that all requests reach the same member behind a load balancer.
 pub(super) struct MemberConnection {
@@ -54,8 +59,18 @@ impl MemberConnection {
     }
 
     /// `revision` 0 is the newest.
-    async fn read(&self, revision: i64, before: StatusResponse) -> Result<DataReading, String> {
-        let request = self.client.request(HashKvRequest { revision }, None);
+    async fn read(&self, revision: i64, mut before: StatusResponse) -> Result<DataReading, String> {
+        for _ in 0..CATCH_UP_POLLS {
+            if revision_of(&before) >= revision || before.leader == 0 {
+                break;
+            }
+            tokio::time::sleep(CATCH_UP_PAUSE).await;
+            before = self.status().await?;
+        }
+        if revision_of(&before) < revision {
+            return Err("it is behind the voters".to_owned());
+        }
+        let request = allow_learner(self.client.request(HashKvRequest { revision }, None), Mode::Native);
         let hash =
             self.call(MaintenanceClient::new(self.connection.channel.clone()).hash_kv(request)).await?;
         let after = self.status().await?;
@@ -76,12 +91,22 @@ fn revision_of(status: &StatusResponse) -> i64 {
     status.header.unwrap_or_default().revision
 }
 
-/// Hashes each member's data up to the newest revision that all have. Returns the results by member id.
+/// The newest revision that all have, except learners that are behind every voter: those must not narrow the comparison.
+fn common_revision(statuses: &[Result<StatusResponse, String>]) -> i64 {
+    let voters = statuses.iter().flatten().filter(|status| !status.is_learner);
+    let index = voters.map(|status| status.raft_applied_index).min().unwrap_or(0);
+    let current = statuses.iter().flatten().filter(|status| status.raft_applied_index >= index);
+    current.map(revision_of).min().unwrap_or(0)
+}
+
+/// Hashes each member's data up to their common revision. Returns the results by member id.
 pub(super) async fn read_data(members: &[&MemberConnection]) -> BTreeMap<u64, Result<DataReading, String>> {
     let mut readings = Vec::new();
     for attempt in 0..ATTEMPTS {
         let statuses = join_all(members.iter().map(|member| member.status())).await;
-        let common = statuses.iter().flatten().map(revision_of).min().unwrap_or(0);
+        let common = common_revision(&statuses);
+        let is_voter: Vec<_> =
+            statuses.iter().map(|status| status.as_ref().is_ok_and(|status| !status.is_learner)).collect();
         // A store that is compacted at its newest revision can be hashed only without naming that revision.
         let revision = if attempt == 1 { 0 } else { common };
         let read = members
@@ -89,8 +114,10 @@ pub(super) async fn read_data(members: &[&MemberConnection]) -> BTreeMap<u64, Re
             .zip(statuses)
             .map(|(member, status)| async move { member.read(revision, status?).await });
         readings = join_all(read).await;
-        let first = readings.iter().flatten().next().map(|reading| reading.revisions);
-        let needs_retry = readings.iter().any(|reading| match reading {
+        let of_voters =
+            || readings.iter().zip(&is_voter).filter_map(|(reading, is_voter)| is_voter.then_some(reading));
+        let first = of_voters().flatten().next().map(|reading| reading.revisions);
+        let needs_retry = of_voters().any(|reading| match reading {
             Ok(reading) => Some(reading.revisions) != first,
             Err(error) => error.ends_with("has been compacted"),
         });
@@ -99,4 +126,20 @@ pub(super) async fn read_data(members: &[&MemberConnection]) -> BTreeMap<u64, Re
         }
     }
     members.iter().map(|member| member.header.member_id).zip(readings).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_learner_lowers_the_compared_revision_only_if_it_has_caught_up() {
+        let status = |is_learner, raft_applied_index, revision| {
+            let header = Some(ResponseHeader { revision, ..ResponseHeader::default() });
+            Ok(StatusResponse { header, is_learner, raft_applied_index, ..StatusResponse::default() })
+        };
+        let common =
+            |index| common_revision(&[status(false, 21, 10), status(false, 20, 9), status(true, index, 3)]);
+        assert_eq!([19, 20].map(common), [9, 3]);
+    }
 }

@@ -66,15 +66,13 @@ impl<'a> ClientPorts<'a> {
         members.filter_map(|member| Some((member.id, self.connection_to(member)?.probe()?))).collect()
     }
 
-    /// Learners do not serve `HashKV`.
     pub(super) async fn read_data(&self) -> BTreeMap<u64, Result<DataReading, String>> {
-        let voters: Vec<_> = self.members.iter().filter(|member| !member.is_learner).collect();
-        if voters.len() < 2 {
+        if self.members.len() < 2 {
             return BTreeMap::new();
         }
-        let connections = voters.iter().filter_map(|member| self.connection_to(member));
+        let connections = self.members.iter().filter_map(|member| self.connection_to(member));
         let mut data = read_data(&connections.collect::<Vec<_>>()).await;
-        for member in voters {
+        for member in &self.members {
             let error =
                 member.client_urls.iter().find_map(|url| self.by_address.get(url.as_str())?.as_ref().err());
             data.entry(member.id)

@@ -2,7 +2,7 @@
 
 use admin_api::gravenpb::finding::Severity;
 use admin_api::gravenpb::{MemberFacts, MemberReport};
-use diagnosis::{Trouble, display_name, duration};
+use diagnosis::{ReplicaState, Trouble, display_name, duration};
 use serde_json::{Value, json};
 use text::byte_size;
 
@@ -64,6 +64,7 @@ fn role(member: &MemberReport) -> &'static str {
     match &member.facts {
         _ if member.is_leader => "leader",
         None => "unknown",
+        Some(facts) if ReplicaState::of(facts).is_some() => "replica",
         Some(_) if member.is_learner => "learner",
         Some(facts) if facts.leader == 0 => "no leader",
         Some(_) => "follower",
@@ -86,7 +87,10 @@ fn row(member: &MemberReport) -> Vec<String> {
                 "" => format!("etcd {}", facts.etcd_version),
                 version => format!("Graven {version}"),
             }),
-            Some(member.lag_entries.to_string()),
+            Some(match ReplicaState::of(facts) {
+                Some(replica) => format!("{} ({})", member.lag_entries, replica.lag_text()),
+                None => member.lag_entries.to_string(),
+            }),
             syncs.map(|recent| duration(recent.sync_p50_us)),
             syncs.map(|recent| duration(recent.sync_p99_us)),
             Some(byte_size(facts.quota_used_bytes) + &quota),
@@ -145,6 +149,7 @@ fn facts_json(facts: &MemberFacts, lag_entries: u64) -> Value {
         "term": facts.term,
         "applied_index": facts.applied_index,
         "lag_entries": lag_entries,
+        "replica_lag_ms": ReplicaState::of(facts).and_then(|replica| replica.lag_ms),
         "revision": facts.revision,
         "compact_revision": facts.compact_revision.max(0),
         "keys": facts.keys,
