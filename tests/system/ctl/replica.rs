@@ -13,10 +13,7 @@ use super::witness::ctl;
 async fn voter_and_replica(plan: Plan) -> Result<Cluster> {
     let mut cluster = plan.prepare()?;
     cluster.start().await?;
-    cluster.add(server_binary(), Role::Learner).await?;
-    cluster[1].set_flag("--replica=true");
-    cluster[1].start()?;
-    cluster[1].ready().await?;
+    cluster.join(server_binary(), Role::Replica).await?;
     cluster.put("key", "kept").await?;
     cluster.converged().await?;
     Ok(cluster)
