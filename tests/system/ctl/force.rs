@@ -64,7 +64,7 @@ async fn force_after_a_voter_of(program: &Path) -> Result<()> {
 #[tokio::test]
 #[ignore = "needs etcd in GRAVEN_ETCD"]
 async fn beside_etcd_a_learner_is_forced_only_once_its_voter_is_lost() -> Result<()> {
-    force_after_a_voter_of(&crate::cluster::bootstrap::etcd()?).await
+    force_after_a_voter_of(&crate::cluster::snapshots::etcd()?).await
 }
 
 #[tokio::test]
@@ -180,6 +180,17 @@ mod long {
 
 mod timed {
     use super::*;
+
+    #[tokio::test]
+    #[ignore = "timed: run by .ci/run timed"]
+    async fn a_leader_that_cannot_be_asked_counts_while_it_sends_heartbeats() -> Result<()> {
+        let mut cluster = Plan::of(1).real_timers().proxied().prepare()?;
+        add_learner(&mut cluster).await?;
+        cluster.network().refuse(1, 0);
+        let error = utl(&cluster[1], &["force"]).await.unwrap_err().to_string();
+        assert!(error.contains("the member has a leader"), "{error}");
+        Ok(())
+    }
 
     #[tokio::test]
     #[ignore = "timed: run by .ci/run timed"]
