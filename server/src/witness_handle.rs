@@ -20,6 +20,8 @@ pub(crate) struct WitnessHandle {
     changed: Notify,
     /// Tells the probe that the store has served a periodic read.
     pub(crate) served: Notify,
+    /// Ends a running probe, whose write would delay that of a failover.
+    pub(crate) failover: Notify,
     raft: OnceLock<PeerInbox<Received>>,
     /// The index that a checkpoint must reach; 0 once one has.
     wanted_checkpoint: AtomicU64,

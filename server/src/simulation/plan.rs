@@ -152,8 +152,9 @@ pub(super) struct Settings {
     /// The members that join run with `--replica`.
     pub(super) has_replicas: bool,
     pub(super) quota_of_joiners: Option<i64>,
-    /// The heartbeat interval, a tenth of the election timeout. The checks of leases assume [`TICK`].
+    /// The heartbeat interval and the election timeout. The checks of leases assume [`TICK`] and [`ELECTION`].
     pub(super) tick: Millis,
+    pub(super) election: Millis,
     pub(super) segment_bytes: u64,
     pub(super) checkpoint_entries: u64,
     pub(super) catch_up_entries: u64,
@@ -215,6 +216,7 @@ pub(super) fn plan(case: Case) -> (Settings, Vec<Fault>) {
         has_replicas,
         quota_of_joiners: None,
         tick: TICK,
+        election: ELECTION,
         segment_bytes: one_of(&[32 << 10, 64 << 10]),
         checkpoint_entries: one_of(&[5, 30, 200]),
         catch_up_entries: one_of(&[0, 10, 50]),

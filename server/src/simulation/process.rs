@@ -21,7 +21,7 @@ use super::concurrent_jobs::StartedJob;
 use super::database;
 use super::host::Host;
 use super::observed::Observed;
-use super::plan::{ELECTION, Millis, Settings, TICK};
+use super::plan::{Millis, Settings};
 use super::stages::{ApplyPhase, Writes};
 use super::tasks::{PeerCall, SimulatedEnvironment, Tasks};
 use super::watcher::Watcher;
@@ -223,6 +223,7 @@ fn config(host: &Host, settings: &Settings, seed: u64) -> Config {
     config.force_new_cluster = host.is_forced.then(|| cluster::promotion_context(host.id));
     config.wal = wal::Options { clock: log_clock, ..log_options(settings) };
     config.tick = Duration::from_millis(settings.tick);
+    config.election_ticks = (settings.election / settings.tick) as usize;
     config.limits.pending = MAX_PENDING;
     (config.limits.proposal_bytes, config.limits.batch_bytes) = (MAX_PROPOSAL_BYTES, 8 << 10);
     config.limits.catch_up_entries = settings.catch_up_entries;
@@ -231,7 +232,7 @@ fn config(host: &Host, settings: &Settings, seed: u64) -> Config {
 }
 
 fn member_options(host: &Host, settings: &Settings) -> member::Options {
-    let election = Duration::from_millis(ELECTION / TICK * settings.tick);
+    let election = Duration::from_millis(settings.election);
     let hash_check = Duration::from_millis(settings.hash_check_interval);
     let checkpoints = CheckpointPolicy {
         dirty_bytes: settings.memory_bytes.map_or(CheckpointPolicy::default().dirty_bytes, |bytes| bytes / 4),

@@ -28,8 +28,13 @@ pub(super) async fn probe_store(member: &Member, host: &dyn WitnessHost, witness
         let credentials = host.credentials_version(&witness.url, member.environment.unix_time());
         let has_failed_write = mem::take(&mut handle.report().access.has_failed_write);
         if member.now() >= due || has_failed_write || credentials != probed {
+            due = member.now();
             let result = match &credentials {
-                Ok(_) => probe(member, witness).await,
+                Ok(_) => tokio::select! {
+                    biased;
+                    () = handle.failover.notified() => continue,
+                    result = probe(member, witness) => result,
+                },
                 Err(problem) => Err(problem.clone()),
             };
             failures = if result.is_ok() { 0 } else { failures + 1 };

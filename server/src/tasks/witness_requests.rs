@@ -116,6 +116,9 @@ impl Task<'_> {
         };
         let is_write = !is_read && !matches!(request.operation, Operation::PreVote { .. });
         handle.report().access.reading_since = (!is_write).then(|| member.now());
+        if matches!(request.operation, Operation::Vote { .. } | Operation::GoAlone { .. }) {
+            handle.failover.notify_waiters();
+        }
         let outcome = tokio::select! {
             biased;
             response = client.execute(request, member.environment.unix_time()) => response.outcome,

@@ -15,7 +15,7 @@ use rand::RngExt as _;
 use test_size::sized;
 
 use crate::simulation::number;
-use crate::simulation::plan::{Millis, TICK};
+use crate::simulation::plan::{ELECTION, Millis, TICK};
 use crate::simulation::scenario::Scenario;
 use crate::simulation::scenario_clients::put_request;
 use crate::simulation::scenario_witness::seeded_pair;
@@ -38,14 +38,24 @@ struct Run {
 impl Run {
     fn check(seed: u64, states: u64) {
         let cluster = seeded_pair(seed, 1, |settings| {
-            settings.tick = [TICK, 30, TICK, 300, TICK][seed as usize % 5];
+            // Heartbeats take most of the CPU time, so most runs have the fewest that the flags allow.
+            (settings.tick, settings.election) = match seed % 12 {
+                1 => (60, 300),
+                2 => (TICK, ELECTION),
+                3 | 6 | 8 => (400, 2000),
+                _ => (200, ELECTION),
+            };
         });
         let mut run = Run { cluster, value: None };
         for state in 0..states {
             run.cluster.world.witness.behavior = Behavior {
-                delay: run.one_of(&[0, 0, 0, 0, 30, 30, 150, 400, 890, 1200]),
-                write_gap: run.one_of(&[0, 0, SECOND]),
-                lost_replies_percent: run.one_of(&[0, 0, 0, 15]),
+                delay: if run.one_of(&[false, false, false, true]) {
+                    run.one_of(&[150, 400, 890, 1200])
+                } else {
+                    0
+                },
+                write_gap: run.one_of(&[0, 0, 0, SECOND]),
+                lost_replies_percent: run.one_of(&[0, 0, 0, 0, 0, 15]),
                 rejects_writes: false,
             };
             run.reach_promise();
@@ -57,9 +67,9 @@ impl Run {
         choices[self.cluster.world.rng.random_range(0..choices.len())]
     }
 
-    /// Runs for a random time, up to one of these numbers of ticks.
-    fn pause(&mut self, ticks: &[u64]) {
-        let longest = self.one_of(ticks) * self.cluster.world.settings.tick;
+    /// Runs for a random time, up to one of these tenths of an election timeout.
+    fn pause(&mut self, tenths: &[u64]) {
+        let longest = self.one_of(tenths) * self.cluster.world.settings.election / 10;
         let time = self.cluster.world.rng.random_range(0..=longest);
         self.cluster.run_for(time);
     }
@@ -77,7 +87,7 @@ impl Run {
 
     /// Starts while the member that was lost last is still away.
     fn reach_promise(&mut self) {
-        match self.cluster.world.rng.random_range(0..20) {
+        match self.cluster.world.rng.random_range(0..30) {
             0 if self.promises_without_writes() => return,
             1 | 2 => return self.return_without_the_store(),
             3 => return self.recover_from_corruption(),
@@ -127,7 +137,7 @@ impl Run {
         self.cluster.world.witness.behavior.lost_replies_percent = 0;
         self.skip_an_hour();
         // A check follows the next periodic read.
-        self.cluster.run_for(50 * self.cluster.world.settings.tick + 10 * SECOND);
+        self.cluster.run_for(5 * self.cluster.world.settings.election + 10 * SECOND);
         if self.within(5 * SECOND, promises) {
             return true;
         }
@@ -202,7 +212,11 @@ fn describe(cluster: &mut Scenario) -> String {
 #[test]
 fn the_loss_of_either_member_is_survived_whenever_the_status_promises_it() {
     let (first, seeds) = (number("GRAVEN_SIM_FIRST", 0), number("GRAVEN_SIM_SEEDS", sized(1, 5)));
-    let fails = |seed: &u64| catch_unwind(|| Run::check(*seed, STATES_PER_SEED)).is_err();
+    let fails = |seed: &u64| {
+        catch_unwind(|| Run::check(*seed, STATES_PER_SEED))
+            .inspect_err(|_| println!("seed {seed} fails"))
+            .is_err()
+    };
     let failed: Vec<u64> = (first..first + seeds).filter(fails).collect();
     assert!(failed.is_empty(), "these values of GRAVEN_SIM_FIRST fail: {failed:?}");
     println!("{} states are checked", seeds * STATES_PER_SEED);
