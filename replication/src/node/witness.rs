@@ -142,7 +142,13 @@ impl Node {
     /// The next request to the witness, if one is due. Call it after the outputs of each step.
     pub(crate) fn next_witness_request(&mut self, inputs: WitnessInputs) -> Option<Request> {
         self.witness.monitor.is_disk_full = inputs.is_peer_disk_full;
-        let operation = if self.is_leader() { self.next_write(inputs) } else { self.next_vote() };
+        let operation = if self.lacks_mark() {
+            self.witness.requests.may_return(self.ticks).then_some(Operation::Distrust)
+        } else if self.is_leader() {
+            self.next_write(inputs)
+        } else {
+            self.next_vote()
+        };
         let (now, witness) = (self.ticks, &mut self.witness);
         let operation = operation.or(witness.requests.is_read_due(now).then_some(Operation::Read))?;
         Some(witness.requests.start(now, witness.id, operation))
@@ -188,7 +194,11 @@ impl Node {
             {
                 self.witness.mode = Mode::Unsettled;
             }
-            Operation::Read if wants_return && self.is_responding(self.witness.peer) => self.begin_return(),
+            Operation::Read if wants_return && self.is_responding(self.witness.peer) => {
+                self.witness.monitor.on_return(self.ticks);
+                // Rule return-stops-acks-first.
+                self.stop_acking_for_witness();
+            }
             Operation::Read if !self.is_leader() && self.leadership.leader != 0 => self.poll_for_return(),
             // Rule alone-after-write.
             Operation::GoAlone { .. } if is_granted && self.witness.mode != Mode::Alone => self.go_alone(),
@@ -278,12 +288,6 @@ impl Node {
         fault!(WitnessFault::ReturnWaitsForPeer, let is_steady = self.is_responding(self.witness.peer));
         let is_alone = self.witness.mode == Mode::Alone;
         fault!(
-            WitnessFault::ReturnAfterRead,
-            if is_steady && is_alone {
-                self.begin_return()
-            }
-        );
-        fault!(
             TakeoverFault::NoNewTerm,
             return if is_steady {
                 self.stop_acking_for_witness()
@@ -294,14 +298,13 @@ impl Node {
             fault!(WitnessFault::NewTermUnlocksPeer, return);
             let wait = if is_alone { UNLOCK_ELECTIONS_WHILE_ALONE } else { UNLOCK_ELECTIONS };
             if self.witness.monitor.steady_elections(self.ticks) >= wait {
-                tracing::warn!(
-                    "transferring leadership: the witness cannot record the other member's return"
-                );
+                tracing::warn!("transferring leadership: the witness cannot record the return");
                 self.witness.monitor.reset_progress(self.ticks);
                 self.transfer_leader(self.witness.peer);
             }
-        } else if is_steady && is_alone && self.witness.requests.pending().is_none() {
+        } else if is_steady && is_alone && !self.witness.wants_return {
             // Rule return-after-read: once it has sent its return, it cannot go on alone without the store.
+            fault!(WitnessFault::ReturnAfterRead, self.stop_acking_for_witness());
             self.witness.wants_return = true;
             self.witness.requests.read_at(self.ticks);
         }
@@ -390,11 +393,9 @@ impl Node {
             let Witness { record, alone_from, acked, .. } = self.witness;
             let is_due = record.mark.index.max(matched?) < alone_from && alone_from <= acked;
             fault!(WitnessFault::MarkCoversFirstWrite, let is_due = false);
+            fault!(WitnessFault::MarkInOwnTerm, let is_due = false);
             return (is_due && self.witness.requests.may_return(now))
                 .then(|| Operation::GoAlone { term, mark: self.position_at(acked) });
-        }
-        if self.lacks_mark() {
-            return self.witness.requests.may_return(now).then_some(Operation::Distrust);
         }
         let needed = self.witness.acked.max(self.first_of_term);
         let peer_has_all = self.peer_has_all();
@@ -423,12 +424,6 @@ impl Node {
     fn can_return(&self) -> bool {
         fault!(WitnessFault::ReturnBeforeStop, return false);
         self.witness.may_be_named && !self.witness.requests.has_failed() && self.peer_has_all()
-    }
-
-    /// Rule return-stops-acks-first.
-    fn begin_return(&mut self) {
-        self.witness.monitor.on_return(self.ticks);
-        self.stop_acking_for_witness();
     }
 
     /// Rule ready-after-return, for a follower that has read the record.

@@ -61,16 +61,13 @@ impl Node {
         fault!(WitnessFault::ElectionNeedsAcceptedLog, return true);
         let (is_accepted, evidence) = (self.is_accepted(), &mut self.witness.evidence);
         if matches!(message.kind, PreVote | Vote | TimeoutNow) {
-            let (record, last) = (
-                evidence.record.unwrap_or_default(),
-                Position { index: message.index, term: message.log_term },
-            );
+            let record = evidence.record.unwrap_or_default();
+            let last = Position { index: message.index, term: message.log_term };
             let accepts_peer = message.kind == TimeoutNow || record.accepts(message.from, last);
             evidence.peer_accepted_until =
                 if accepts_peer { now + VOTE_REQUEST_ELECTIONS * election } else { 0 };
-            if !std::mem::replace(&mut evidence.refuses_both, !is_accepted && !accepts_peer)
-                && evidence.refuses_both
-            {
+            let was_logged = std::mem::replace(&mut evidence.refuses_both, !is_accepted && !accepts_peer);
+            if evidence.refuses_both && !was_logged {
                 tracing::error!(
                     "the witness's record shows that both members lack writes, as after a restore or a clone of a \
                      disk; bring back the latest disk, or stop one member and force the one with the later revision"
@@ -80,12 +77,13 @@ impl Node {
         is_accepted || message.reject || now < evidence.peer_accepted_until
     }
 
-    /// Rule leader-needs-mark: whether the record is about another log than this leader's.
+    /// Rule leader-needs-mark: whether this log is from a later leader that lacks the entry at the mark.
     pub(super) fn lacks_mark(&self) -> bool {
         fault!(WitnessFault::LeaderNeedsMark, return false);
         fault!(WitnessFault::VoteNeedsMark, return false);
         let mark = self.witness.evidence.record.unwrap_or_default().mark;
-        mark.term < self.term() && (mark.index >= self.first_of_term || self.contradicts_committed(mark))
+        let later = if self.is_leader() { self.first_of_term } else { self.last_index() };
+        mark.term < self.raft.last_term() && (mark.index >= later || self.contradicts_committed(mark))
     }
 
     /// Rule keep-own-mark: whether a log with an entry at this position lacks what this member has committed alone. The

@@ -299,7 +299,7 @@ fn neither_a_late_write_of_an_earlier_process_nor_an_upgrade_counts_as_a_change(
     let (store, earlier, _) = pair();
     let mut a = client(&store, A, Seen::default()).in_process(2, 2);
     assert!(grants(&mut a, Operation::Read) && grants(&mut earlier.in_process(1, 1), GO_ALONE));
-    assert!(grants(&mut a, VOTE));
+    assert!(grants(&mut a, PRE_VOTE) && grants(&mut a, VOTE));
     let seen = Seen { last: Some(Document { writer: 0, ..store.document() }), ..Seen::default() };
     assert!(grants(&mut client(&store, B, seen).in_process(3, 2), Operation::Read));
 }
