@@ -76,6 +76,8 @@ pub(super) struct Witness {
     refusing_reads: Option<u64>,
     /// The last index acknowledged for W in this term.
     acked: u64,
+    /// The index of the mark with which it has last requested to go alone in this term.
+    requested_mark: u64,
     /// The first index committed alone, until the peer has all of them; otherwise 0. It is 1 if an earlier process
     /// has committed it.
     alone_from: u64,
@@ -99,6 +101,7 @@ impl Witness {
             wants_return: false,
             refusing_reads: None,
             acked: 0,
+            requested_mark: 0,
             alone_from: 0,
             times_alone: 0,
             removal: 0,
@@ -238,6 +241,7 @@ impl Node {
             (witness.mode, witness.acked, witness.alone_from, witness.removal) = (Mode::Together, 0, 0, 0);
             witness.requests.on_new_witness();
             (witness.evidence, witness.may_be_named) = (Evidence::default(), false);
+            witness.requested_mark = 0;
             if self.leadership.leader != 0 {
                 (witness.evidence.record, witness.evidence.may_elect) = (Some(witness.record), true);
                 witness.refusing_reads = Some(0);
@@ -257,7 +261,7 @@ impl Node {
         // Rule alone-ends-with-term.
         let mode = Mode::Together;
         fault!(WitnessFault::AloneEndsWithTerm, let mode = witness.mode);
-        (witness.mode, witness.acked, witness.vote) = (mode, 0, None);
+        (witness.mode, witness.acked, witness.requested_mark, witness.vote) = (mode, 0, 0, None);
         witness.requests.on_leadership_change(self.leadership);
         if self.leadership.is_leader {
             if witness.record.alone == self.id {
@@ -397,7 +401,7 @@ impl Node {
             return (is_due && self.witness.requests.may_return(now))
                 .then(|| Operation::GoAlone { term, mark: self.position_at(acked) });
         }
-        let needed = self.witness.acked.max(self.first_of_term);
+        let needed = self.return_index();
         let peer_has_all = self.peer_has_all();
         if peer_has_all && std::mem::take(&mut self.witness.alone_from) != 0 {
             tracing::info!("the other member has all entries; writes have two copies again");
@@ -416,8 +420,13 @@ impl Node {
         mark.filter(|_| is_due).map(|mark| Operation::Return { term, mark })
     }
 
+    /// A return never lowers the mark: a member may remember the higher one, and expects it of every later leader.
+    fn return_index(&self) -> u64 {
+        self.witness.acked.max(self.witness.requested_mark).max(self.first_of_term)
+    }
+
     fn peer_has_all(&self) -> bool {
-        let needed = self.witness.acked.max(self.first_of_term);
+        let needed = self.return_index();
         self.peer_matched().is_some_and(|matched| matched.min(self.durable_index()) >= needed)
     }
 
@@ -454,6 +463,7 @@ impl Node {
         }
         self.witness.monitor.on_alone(self.ticks, cause);
         (self.witness.mode, self.witness.may_be_named) = (Mode::Unsettled, true);
+        self.witness.requested_mark = self.durable_index();
         fault!(WitnessFault::AloneAfterWrite, self.go_alone());
         Operation::GoAlone { term: self.term(), mark: self.position_at(self.durable_index()) }
     }

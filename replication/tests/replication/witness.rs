@@ -475,6 +475,23 @@ fn a_leader_that_stops_or_is_removed_does_not_lock_out_its_peer() {
 }
 
 #[test]
+fn a_return_does_not_lower_the_mark_of_a_write_with_an_unknown_outcome() {
+    for (is_peer_behind, returns) in [(false, 1), (true, 0)] {
+        let mut pair = Pair::new();
+        (pair.is_link_cut, pair.is_read_only) = (is_peer_behind, true);
+        pair.propose(LEADER, 0);
+        pair.settle();
+        pair.kill(FOLLOWER);
+        pair.settle();
+        pair.member(LEADER).stepper.proposer.report_stopping();
+        pair.settle();
+        pair.is_read_only = false;
+        pair.ticks(ELECTION_TICKS / 2);
+        assert_eq!((pair.writes, pair.record.alone), (returns, 0));
+    }
+}
+
+#[test]
 fn nothing_counts_for_the_witness_before_it_is_durable() {
     assert_rule(WitnessFault::VoteAfterDurableTerm, || {
         let mut pair = Pair::new();

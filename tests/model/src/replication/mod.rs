@@ -42,7 +42,7 @@ pub(crate) const NO_STALE_READ: &str = "a read sees every entry that was applied
 pub(crate) const TWO_COPIES: &str =
     "every voter has every applied entry, unless the record says that one is alone";
 pub(crate) const NO_LOCKOUT: &str = "the witness would vote for one of the voters";
-pub(crate) const MARK_KEPT: &str = "a later leader has the entry at the record's mark";
+pub(crate) const MARK_KEPT: &str = "a later leader has the entry at the record's mark, which never falls";
 pub(crate) const NO_HIDDEN_LOSS: &str = "forcing a member for which the witness would vote loses nothing";
 
 const MAX_MEMBERS: usize = 4;
@@ -154,6 +154,7 @@ pub(crate) struct State {
     applied: Log,
     applied_in: u8,
     has_diverged: bool,
+    has_lowered_mark: bool,
 }
 
 impl State {

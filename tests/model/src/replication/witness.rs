@@ -19,6 +19,8 @@ pub(super) struct Client {
     mode: Mode,
     /// The last index that this leader has acknowledged for the witness.
     pub(super) acknowledged: u8,
+    /// The index of the last mark with which it has requested to go alone.
+    requested_mark: u8,
     /// Only without rule latest-request-only: the response that has granted a `GoAlone` can still arrive.
     has_late_response: bool,
 }
@@ -125,6 +127,7 @@ impl Replication {
                 let changes = member.log.indexes_of(Kind::MembershipChange).count();
                 require(mark.0 == member.term || !self.follows(Rule::MarkInOwnTerm))?;
                 require(has(self.voters_after(changes), id) || !self.follows(Rule::NoAloneWhenRemoved))?;
+                state.members[id].client.requested_mark = mark.1;
                 // A leader that is alone stays so while it moves the mark.
                 let waits = member.client.mode != Mode::Alone && self.follows(Rule::AloneAfterWrite);
                 state.members[id].client.mode = if waits { self.changing_mode(id) } else { Mode::Alone };
@@ -144,7 +147,7 @@ impl Replication {
     fn return_mark(&self, state: &State, id: usize) -> Option<Position> {
         let (leader, term) = (&state.members[id], &state.terms[state.led_by(id)?]);
         let first_of_term = (1..=leader.log.len()).find(|index| leader.log.term(*index) == leader.term)?;
-        let index = leader.client.acknowledged.max(first_of_term);
+        let index = leader.client.acknowledged.max(leader.client.requested_mark).max(first_of_term);
         let peer = (0..self.members).find(|peer| *peer != id && has(self.voters_of(leader), *peer))?;
         require(leader.client.mode != Mode::Alone || !self.follows(Rule::ReturnStopsAcksFirst))?;
         require(term.acknowledged[peer] >= index || !self.follows(Rule::ReturnWaitsForPeer))?;
@@ -165,6 +168,7 @@ impl Replication {
             Decision::Refuse => return None,
             Decision::Grant => {}
             Decision::Write(record) => {
+                state.has_lowered_mark |= record.mark < old.mark;
                 state.backups.on_write(witness, old);
                 state.stores[witness].record = record;
                 state.stores[witness].delayed[id] = None;
@@ -250,10 +254,11 @@ impl Replication {
         })
     }
 
-    /// So a leader without the mark proves that a disk was copied or restored.
+    /// So a leader without a mark, even an earlier one, proves that a disk was copied or restored.
     pub(super) fn later_leaders_have_mark(&self, state: &State) -> bool {
         self.intact_witness(state).is_none_or(|(Record { mark: (term, index), .. }, _)| {
-            state.terms().all(|later| later.number <= term || later.log.term(index) == term)
+            !state.has_lowered_mark
+                && state.terms().all(|later| later.number <= term || later.log.term(index) == term)
         })
     }
 
