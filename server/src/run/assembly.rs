@@ -213,7 +213,8 @@ pub(super) fn assemble(
     hosting.register(|resources| resources.member = Some(Arc::clone(&member)));
     let watchdog = start_watchdog(config, &member, log_watch, database_writes)?;
     let force_requests = ForceRequests::new(config, &data_dir, links.peers.client().clone(), hosting)?;
-    let replica_file = config.is_replica.then(|| ReplicaFile::load(replica_path, &member));
+    // A diverged replica stays so without its flag.
+    let replica_file = ReplicaFile::load(replica_path, &member);
     if config.is_replica {
         crate::tasks::start_replica(&member);
     }

@@ -51,7 +51,7 @@ struct Attached {
     member: Arc<Member>,
     witness_log: WitnessLog,
     force: ForceRequests,
-    replica_file: Option<ReplicaFile>,
+    replica_file: ReplicaFile,
     failed_starts: FailedStarts,
     trimmer: Trimmer,
 }
@@ -85,7 +85,7 @@ impl PeriodicThread {
         member: &Arc<Member>,
         updater: StatisticsUpdater,
         force: ForceRequests,
-        replica_file: Option<ReplicaFile>,
+        replica_file: ReplicaFile,
     ) {
         self.thread.iter().for_each(|thread| member.activity.register(thread.thread().clone()));
         // The thread may have ended already, and has then reported why.
@@ -108,7 +108,7 @@ impl Attached {
         self.failed_starts.warn();
         self.trimmer.step(self.member.activity.is_idle());
         self.witness_log.observe(self.member.witness_view().as_ref(), Instant::now());
-        self.replica_file.iter_mut().for_each(|file| file.save_if_due(&self.member));
+        self.replica_file.save_if_due(&self.member);
         self.force.poll(&self.member, Instant::now());
         if !self.member.activity.is_idle() {
             return thread::park_timeout(INTERVAL);

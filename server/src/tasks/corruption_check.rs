@@ -23,6 +23,7 @@ use crate::logging::events;
 /// After a check a replica pauses this many times as long, because the voters read their stores for it.
 const REPLICA_PAUSE_FACTOR: u32 = 20;
 const MIN_REPLICA_PAUSE: Duration = Duration::from_secs(1);
+const MAX_REPLICA_PAUSE: Duration = Duration::from_secs(60);
 /// A snapshot, or a compaction of the difference, can make a diverged replica equal again.
 const DIVERGED_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -217,6 +218,7 @@ pub(super) async fn monitor_replica_hash(member: Arc<Member>) {
         // The voters hash this compaction during the pause.
         let compaction = member.hashes.checksums_after(checked_revision).first().copied();
         member.sleep(pause).await;
+        let mut backoff = MIN_REPLICA_PAUSE;
         let started = member.now();
         let interval =
             if member.is_diverged() { DIVERGED_INTERVAL } else { member.members.options().corrupt_check };
@@ -225,12 +227,14 @@ pub(super) async fn monitor_replica_hash(member: Arc<Member>) {
             let hashes = newest_hashes(&member, member.limits.request_timeout).await;
             if hashes.is_ok_and(|(own, voters)| compare_as_replica(&member, &own, &voters)) {
                 hashed_at = Some(started);
+            } else {
+                backoff = 2 * pause;
             }
         } else if let Some((changes, checksum)) = compaction.filter(|_| follows && !member.is_diverged()) {
             check_compaction(&member, &mut compared, changes, checksum).await;
             checked_revision = changes.revision;
         }
-        pause = MIN_REPLICA_PAUSE.max(REPLICA_PAUSE_FACTOR * member.elapsed(started));
+        pause = backoff.max(REPLICA_PAUSE_FACTOR * member.elapsed(started)).min(MAX_REPLICA_PAUSE);
     }
 }
 

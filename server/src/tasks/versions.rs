@@ -20,13 +20,17 @@ const INTERVAL: Duration = Duration::from_secs(4);
 /// The polling interval until the cluster version is decided.
 const UNDECIDED_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Whether each peer was Graven or etcd in its last response.
+/// Whether each peer was Graven or etcd in its last response, and its version then.
 #[derive(Default)]
-pub(super) struct PeerKinds(RefCell<BTreeMap<u64, bool>>);
+pub(super) struct PeerKinds(RefCell<BTreeMap<u64, (bool, Version)>>);
 
 impl PeerKinds {
     pub(super) fn is_graven(&self, id: u64) -> Option<bool> {
-        self.0.borrow().get(&id).copied()
+        self.0.borrow().get(&id).map(|(is_graven, _)| *is_graven)
+    }
+
+    fn version(&self, id: u64) -> Option<Version> {
+        self.0.borrow().get(&id).map(|(_, version)| *version)
     }
 }
 
@@ -110,15 +114,16 @@ pub(crate) async fn set_downgrade(member: &Member, target: Option<Version>) -> R
     member.with_timeout(member.propose_and_wait(Operation::DowngradeInfoSet, &request, None)).await
 }
 
-/// The versions of all members; `None` for one that does not respond. A learner that has run before is left out then,
-/// so that it delays no upgrade or downgrade of the voters.
+/// The versions of all members; `None` for one that does not respond. A silent learner that has run before counts with
+/// its last version. If that is unknown it is left out, so that a lost learner blocks no upgrade of the voters.
 async fn reported_versions(member: &Member, peer_kinds: &PeerKinds) -> Vec<Option<Version>> {
     let options = member.members.options();
     let mut responses =
         member.request_all_peers(&Request::get("/version"), Duration::from_secs(1) + options.election).await;
     let membership = member.members.get();
     let is_optional = |id| membership.member(id).is_some_and(|peer| peer.is_learner && !peer.name.is_empty());
-    responses.retain(|(id, response)| response.is_some() || !is_optional(*id));
+    let silent = responses.extract_if(.., |(id, response)| response.is_none() && is_optional(*id));
+    let remembered: Vec<_> = silent.filter_map(|(id, _)| peer_kinds.version(id)).map(Some).collect();
     // A new cluster polls often, and its members are still starting.
     let warns = member.status.is_leader() && member.members.get().version() > Some(Version::PROVISIONAL);
     let of_peers = responses.into_iter().map(|(id, response)| {
@@ -135,9 +140,9 @@ async fn reported_versions(member: &Member, peer_kinds: &PeerKinds) -> Vec<Optio
         if warns && Some(version) > Version::parse(&options.version) {
             events::cluster::higher_version_found(&options.version, id, reported);
         }
-        peer_kinds.0.borrow_mut().insert(id, response.header(GRAVEN_HEADER).is_some());
+        peer_kinds.0.borrow_mut().insert(id, (response.header(GRAVEN_HEADER).is_some(), version));
         member.members.set_release(id, crate::version::etcd_release_of(&response));
         Some(version)
     });
-    of_peers.chain([Version::parse(&options.version)]).collect()
+    of_peers.chain(remembered).chain([Version::parse(&options.version)]).collect()
 }

@@ -308,3 +308,17 @@ fn a_lost_replica_delays_neither_an_upgrade_nor_lease_checkpoints() -> Result {
     cluster.run_until("a checkpoint", |cluster| cluster.count("task: lease checkpoint") > 0);
     Ok(())
 }
+
+#[test]
+fn an_older_replica_that_has_responded_keeps_the_cluster_version_while_it_is_silent() {
+    let (mut cluster, leader, replica) = with_replica(1, |settings| settings.outdated_member = 1);
+    let version = member(&mut cluster, leader).members.get().version();
+    cluster.kill(replica);
+    cluster.world.host(replica).version = cluster.world.host(leader).version;
+    cluster.start(replica);
+    cluster.restart(&[leader]);
+    cluster.run_until_idle();
+    cluster.freeze(replica);
+    cluster.run_for(15 * ELECTION);
+    assert_eq!(member(&mut cluster, leader).members.get().version(), version);
+}
