@@ -23,8 +23,8 @@ fn known_seed(mutant: Mutant) -> u64 {
     match mutant {
         ReadContextReused | ForcedKeepsLearners | UpdatePromotes => 0,
         AuthRevisionDrifts | AnsweredBeforeDurable | TimeToLiveReset => 1,
-        ProgressOvertakes | RevokedLeaseRenewed => 1,
-        FormerLeaderKeepsLeases | CheckpointAheadOfLog => 3,
+        RevokedLeaseRenewed => 1,
+        FormerLeaderKeepsLeases | CheckpointAheadOfLog | OtherMembersMessages => 3,
         _ => 2,
     }
 }
