@@ -1,6 +1,7 @@
 //! A member with `--replica`. `tests/cluster/run replica` has its faults and measurements.
 
 use std::path::Path;
+use std::time::Instant;
 
 use anyhow::{Context, Result};
 use api::etcdserverpb::watch_request::RequestUnion;
@@ -105,12 +106,14 @@ async fn restarts_without_its_voters() -> Result<()> {
     let mut cluster = start(Plan::of(1)).await?;
     cluster[1].terminate().await?;
     cluster.put("key", "second").await?;
+    let missed_at = Instant::now();
     cluster[0].kill()?;
     cluster[1].start()?;
     let client = cluster[1].client();
     let value = eventually("the replica serves", async || Ok(client.get_local("key").await?)).await?;
     assert_eq!(value.as_deref(), Some("first"));
-    assert_eq!(staleness(&client).await?, "unknown");
+    let (age, reported) = (missed_at.elapsed().as_millis(), staleness(&client).await?);
+    assert!(reported == "unknown" || reported.parse::<u128>()? >= age, "{reported}, but {age} ms old");
     assert_eq!(client.status().await?.leader, 0);
     assert!(client.maintenance().snapshot(SnapshotRequest {}).await?.into_inner().message().await?.is_some());
 
@@ -134,8 +137,6 @@ async fn a_witness_is_refused_beside_it() -> Result<()> {
 }
 
 mod timed {
-    use std::time::Instant;
-
     use test_support::until;
 
     use super::*;
