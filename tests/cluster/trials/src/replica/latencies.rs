@@ -37,10 +37,11 @@ pub(super) async fn at_replica(sites: &Sites<'_>) -> anyhow::Result<bool> {
     let lags = arrivals.map(|(near, far)| far.saturating_duration_since(near)).collect();
     let LoadReport { per_second, p99_ms, failures } = load;
     println!("Lag: {per_second:.0} writes a second at the leader, p99 {p99_ms:.1} ms, {failures} failed");
-    let [_, lag] = summarize("events", lags, &format!("p99 {MAX_LAG:?}"));
+    let [median_lag, lag] = summarize("events", lags, &format!("p99 {MAX_LAG:?}"));
     let [local, _] = summarize("serializable reads", local, "no round trip");
     let [read, _] = summarize("linearizable reads", reads, "one round trip");
     let [put, _] = summarize("puts", puts, "one round trip");
+    ensure!(median_lag >= ROUND_TRIP / 4, "the lag is below the link's delay: the leader's watcher is late");
     let round_trips = [local, read, put].map(|p50| p50.div_duration_f64(ROUND_TRIP).round() as u32);
     let has_kept_rate = per_second >= 0.9 * f64::from(sites.options.rate);
     Ok(has_kept_rate && failures == 0 && lag <= MAX_LAG && round_trips == [0, 1, 1])
