@@ -102,6 +102,11 @@ impl ForceRequests {
             );
         }
         ensure!(
+            !member.is_diverged(),
+            "the replica's data differs from the voters'. Force another replica, or restore a backup. If this is the \
+             only copy, start it once with --force-new-cluster"
+        );
+        ensure!(
             !self.is_embedded,
             "the member runs inside another program. Start it once with the setting force-new-cluster"
         );

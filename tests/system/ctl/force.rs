@@ -106,6 +106,29 @@ async fn a_crash_at_any_step_raises_the_revision_once() -> Result<()> {
     expect_old_peer_to_stop(&mut cluster[0]).await
 }
 
+#[tokio::test]
+async fn a_diverged_replica_is_forced_only_by_the_flag() -> Result<()> {
+    let mut cluster = Plan::of(1).start().await?;
+    cluster.join(server_binary(), Role::Replica).await?;
+    cluster.put("key", "kept").await?;
+    let (kept, id) = (cluster.converged().await?, cluster[1].id().await?);
+    cluster[1].terminate().await?;
+    cluster[0].kill()?;
+    let replica = &mut cluster[1];
+    let state = format!(r#"{{"member_id":{id},"is_diverged":true,"complete":[null,null]}}"#);
+    fs::write(replica.data_dir().join("member/replica"), state)?;
+    replica.start()?;
+    eventually("the replica responds", async || Ok(replica.client().status().await?)).await?;
+    for dry_run in ["--dry-run=true", "--dry-run=false"] {
+        let error = utl(replica, &["force", dry_run]).await.unwrap_err().to_string();
+        assert!(error.contains("data differs"), "{error}");
+    }
+    replica.kill()?;
+    replica.set_flag("--force-new-cluster=true");
+    replica.start()?;
+    expect_forced(replica, kept + BILLION).await
+}
+
 mod long {
     use super::*;
 
