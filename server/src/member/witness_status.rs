@@ -83,6 +83,14 @@ impl Member {
         (of_peer > 0).then(|| of_peer.max(own.as_millis() as u64))
     }
 
+    /// Whether the leader has yet to record that this follower is back, and can do so. A follower that was frozen or cut
+    /// off knows only the record from before that.
+    pub(crate) async fn awaits_return(&self) -> bool {
+        let views = self.witness_views().await;
+        views.iter().all(|view| view.problem() == ProblemKind::None)
+            && views[1..].iter().any(|peer| peer.alone_from_index != 0)
+    }
+
     fn earliest_time_of(&self, revision: i64) -> i64 {
         let request = RevisionTimesRequest { revisions: vec![revision], ..RevisionTimesRequest::default() };
         let (_, response) = self.metrics.statistics.revision_times(&request, &self.reader);

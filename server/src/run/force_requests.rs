@@ -33,7 +33,7 @@ struct Timeouts {
 
 /// The start asks the peers again, and waits longer.
 const BEFORE_RESTART: Timeouts =
-    Timeouts { peers: Duration::from_millis(500), backup: Duration::from_secs(1) };
+    Timeouts { peers: Duration::from_millis(500), backup: Duration::from_secs(2) };
 const DRY_RUN: Timeouts = Timeouts { peers: PEER_TIMEOUT, backup: Duration::from_secs(10) };
 
 pub(super) struct ForceRequests {

@@ -10,6 +10,7 @@ use state::data_dir::DataDir;
 
 use crate::Member;
 
+pub(super) const NAME: &str = "replica";
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Default, Serialize, Deserialize)]
@@ -30,7 +31,7 @@ pub(crate) struct ReplicaFile {
 
 impl ReplicaFile {
     pub(super) fn path(data_dir: &DataDir) -> Result<PathBuf> {
-        Ok(data_dir.locked(&data_dir.member().path().join("replica"))?)
+        Ok(data_dir.locked(&data_dir.member().path().join(NAME))?)
     }
 
     /// Without a valid file, the age is unknown until the replica reaches a leader.

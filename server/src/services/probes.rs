@@ -1,9 +1,11 @@
 //! The endpoints `/health`, `/livez`, `/readyz` and `/version`, with etcd's responses.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use api::etcdserverpb::AlarmType;
-use front::grpc::{CallId, CallTimer, Frame, Status};
+use bytes::BytesMut;
+use front::grpc::{CallId, CallTimer, Frame, Status, TIMEOUT, Timeout};
 use front::http::{HttpOutcome, HttpRequest, HttpResponse};
 use state::alarm::AlarmName;
 
@@ -130,17 +132,41 @@ fn http_checks(member: &Arc<Member>, request: &HttpRequest) -> HttpOutcome {
     }
     let verbose = request.query.split('&').any(|pair| pair.split('=').next() == Some("verbose"));
     let kind = if checks_livez(&request.path) { "livez" } else { "readyz" };
-    if !kept.contains(&Check::LinearizableRead) {
-        return run_checks(member, request.id, kind, &kept, Ok(()), verbose).into();
-    }
+    let (id, reads) = (request.id, kept.contains(&Check::LinearizableRead));
+    let asks_leader =
+        kept.contains(&Check::Witness) && ![0, member.member_id].contains(&member.status.leader());
+    let respond = move |member: &Member, read_index, awaits_return| {
+        run_checks(member, id, kind, &kept, Awaited { read_index, awaits_return }, verbose)
+    };
     // In etcd a hung disk blocks the ReadIndex request, so this is the check that fails.
-    if let Err(reason) = check_available(member) {
-        return run_checks(member, request.id, kind, &kept, Err(reason), verbose).into();
+    let available = if reads { check_available(member) } else { Ok(()) };
+    if available.is_err() || !(reads || asks_leader) {
+        return respond(member, available, false).into();
     }
-    let id = request.id;
-    after_read_index(member, id, move |member, read_index| {
-        run_checks(member, id, kind, &kept, read_index.map_err(reason_of), verbose)
-    })
+    if !asks_leader {
+        return after_read_index(member, id, move |member, read| {
+            respond(member, read.map_err(reason_of), false)
+        });
+    }
+    let (owned, awaits_return) = (Arc::clone(member), Arc::new(AtomicBool::new(false)));
+    let (in_task, found) = (Arc::clone(member), Arc::clone(&awaits_return));
+    member.tasks.spawn_for_call(id, async move {
+        let read = if reads { in_task.catch_up().await } else { Ok(()) };
+        found.store(read.is_ok() && in_task.awaits_return().await, Ordering::Release);
+        in_task.completions.complete(id, read.map(|()| Frame::build(&mut BytesMut::new()).finish()));
+    });
+    HttpOutcome::Pending(
+        Timeout { limit: member.limits.request_timeout, late: TIMEOUT },
+        Box::new(move |read| {
+            respond(&owned, read.map(drop).map_err(reason_of), awaits_return.load(Ordering::Acquire))
+        }),
+    )
+}
+
+/// The results that need the leader.
+struct Awaited {
+    read_index: Result<(), String>,
+    awaits_return: bool,
 }
 
 fn check_available(member: &Member) -> Result<(), String> {
@@ -160,7 +186,7 @@ fn run_checks(
     id: CallId,
     kind: &str,
     checks: &[Check],
-    read_index: Result<(), String>,
+    Awaited { read_index, awaits_return }: Awaited,
     verbose: bool,
 ) -> HttpResponse {
     let mut lines = String::new();
@@ -174,7 +200,7 @@ fn run_checks(
             Check::SerializableRead => check_read(member, id),
             Check::LinearizableRead => read_index.clone().and_then(|()| check_read(member, id)),
             Check::NonLearner if member.is_plain_learner() => Err("not supported for learner".into()),
-            Check::Witness if member.status.witness().awaits_return => {
+            Check::Witness if awaits_return || member.status.witness().awaits_return => {
                 Err("the witness would not let this member take over yet".into())
             }
             Check::NonLearner | Check::Witness => Ok(()),

@@ -40,6 +40,7 @@ use tracing::{error, warn};
 
 use super::bootstrap::{InitialPeers, Origin};
 use super::hosting::Hosting;
+use super::replica_file;
 use crate::config::Config;
 use crate::logging;
 use crate::metrics::Metrics;
@@ -101,6 +102,11 @@ fn decide(dir: &Path, reason: &str, now: u64) -> Result<bool> {
     let Some(known) = peers::read(dir)? else { return Ok(false) };
     let is_forced = dir.parent().is_some_and(|data_dir| files::force::marker(data_dir).exists());
     ensure!(!is_forced, "it is being forced, so no peer has its data");
+    let is_learner = known.members.iter().any(|own| own.id == known.identity.member_id && own.is_learner);
+    ensure!(
+        !(is_learner && dir.join(replica_file::NAME).exists()),
+        "it is a replica, and a repair causes an election. Replace it, or delete member/replica to allow the repair"
+    );
     let is_dispensable = || has_quorum_without(&known, dir.join(TWO_COPIES_MARKER).exists());
     ensure!(is_dispensable(), "the other members have no quorum without it");
     reserve::release(dir);
@@ -264,6 +270,15 @@ mod tests {
             let dir = among(letters);
             assert_eq!(decide(dir.path(), "a page", 1).unwrap_or(false), repairs, "{letters}");
             assert_eq!(dir.path().join(REPAIR_MARKER).exists(), repairs, "{letters}");
+        }
+    }
+
+    #[test]
+    fn a_replica_repairs_itself_only_after_its_promotion() {
+        for (letters, repairs) in [("LVV", false), ("VVV", true)] {
+            let dir = among(letters);
+            fs::write(dir.path().join(replica_file::NAME), "{}").unwrap();
+            assert_eq!(decide(dir.path(), "a page", 1).is_ok(), repairs, "{letters}");
         }
     }
 

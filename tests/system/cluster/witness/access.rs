@@ -100,3 +100,22 @@ mod long {
         Ok(())
     }
 }
+
+#[tokio::test]
+async fn a_follower_that_was_frozen_is_ready_only_when_it_can_take_over() -> Result<()> {
+    let (hub, mut pair) = (Plan::of(1).start().await?, Plan::of(2).real_timers().start().await?);
+    pair[0].ctl(&["witness", "add", &format!("{}{KEY}", hub[0].client_url())]).await?;
+    expect_ok(&pair).await?;
+    let leader = pair.leader().await?;
+    pair[1 - leader].pause()?;
+    pair[leader].client().put("key", "alone").await?;
+    pair[1 - leader].resume()?;
+    test_support::until("it is ready", async || {
+        Ok(http::get(pair[1 - leader].endpoint(), "/readyz")?.status == 200)
+    })
+    .await?;
+    pair[leader].kill()?;
+    eventually("it takes over", async || Ok(pair[1 - leader].client().put("key", "later").await?))
+        .await
+        .map(drop)
+}
