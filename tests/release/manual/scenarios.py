@@ -355,7 +355,7 @@ def replicas(site: Site) -> None:
     kept = revision(m1)
     m4.run("ip link set eth0 down")
     ctl(m4, "put greeting lost")
-    m4.run("systemctl kill graven; ip link set eth0 up")
+    m4.run("systemctl kill graven")
     eventually("the replica has no leader", lambda: "\netcd_server_has_leader 0" in metrics(m1))
     assert m1.paste("REPLICAS: See the lag").endswith("greeting\nhello\n")
     m1.close_shell()
@@ -365,6 +365,7 @@ def replicas(site: Site) -> None:
     assert revision(m1) > 1_000_000_000
 
     ctl(m1, "put greeting again")
+    m4.run("ip link set eth0 up")
     add_replica(m4)
     move_to(m4, [m1])
     m4.paste("MACHINES: Restart a member")
