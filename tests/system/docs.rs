@@ -88,6 +88,10 @@ pub(crate) fn witness_metrics() -> BTreeSet<String> {
     rows(&page(METRICS), "### With a witness")
 }
 
+pub(crate) fn replica_metrics() -> BTreeSet<String> {
+    rows(&page(METRICS), "### With replicas")
+}
+
 pub(crate) fn families(metrics: &str) -> BTreeSet<String> {
     let types = metrics.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
     types.map(str::to_owned).collect()
@@ -132,6 +136,8 @@ fn the_manual_has_the_metrics_of_a_member() {
     assert_eq!(listed, own, "left: {METRICS}, right: a member");
     // `ctl::witness` compares these with a member that has a witness.
     all.extend(witness_metrics());
+    // `ctl::replica` does the same for these.
+    all.extend(replica_metrics());
     for name in SERVER_PAGES {
         let mut named = code(&page(name));
         named.retain(|span| ["etcd_", "graven_", "grpc_"].iter().any(|start| span.starts_with(start)));

@@ -9,6 +9,7 @@ use serde_json::Value;
 use test_support::{http, server_binary};
 
 use super::witness::ctl;
+use crate::docs::{families, replica_metrics};
 
 async fn voter_and_replica(plan: Plan) -> Result<Cluster> {
     let mut cluster = plan.prepare()?;
@@ -51,10 +52,10 @@ async fn the_lag_of_a_replica_is_shown() -> Result<()> {
         assert!(ctl(&cluster[0], &["endpoint", "status", "--cluster", format]).await?.0.contains(name));
     }
     assert_eq!(ctl(&cluster[1], &["get", "key"]).await?.1, "");
-    let metrics = http::get(cluster[1].endpoint(), "/metrics")?.body;
-    for name in ["graven_replica_staleness_seconds", "graven_replica_diverged"] {
-        assert!(metrics.contains(name), "the alerts need {name}");
-    }
+    let mut served = families(&http::get(cluster[0].endpoint(), "/metrics")?.body);
+    served.extend(families(&http::get(cluster[1].endpoint(), "/metrics")?.body));
+    served.retain(|name| name.starts_with("graven_replica_") || name.starts_with("graven_learner_lag_"));
+    assert_eq!(served, replica_metrics(), "left: the members, right: the manual");
 
     cluster[0].kill()?;
     let is_noted = |stderr: &str| stderr.contains("the replica's data is up to");

@@ -212,7 +212,7 @@ fn status_text(response: &pb::WitnessStatusResponse, failover_ms: Option<u64>) -
     }
     let copies = match witness_copies(&response.members) {
         0 => "0 (there is no leader, so writes fail)",
-        1 => "1 (a member is alone, so its writes have one copy)",
+        1 => "1 (a member is alone or not yet back, so writes may have one copy)",
         _ => "2",
     };
     let failover = match failover_ms {
