@@ -3035,7 +3035,9 @@ pub mod witness_client {
                     )
                 })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/gravenpb.Witness/Failover");
+            let path = http::uri::PathAndQuery::from_static(
+                "/gravenpb.Witness/Failover",
+            );
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("gravenpb.Witness", "Failover"));
             self.inner.unary(req, path, codec).await
