@@ -11,6 +11,9 @@ use state::data_dir::DataDir;
 use crate::Member;
 use crate::config::{self, Config};
 
+/// Half of what forcing adds to the revision.
+const MAX_LOST_REVISIONS: i64 = 500_000_000;
+
 /// A replaced leader steps down within this many election timeouts, with a margin.
 const STALE_LEADER_ELECTIONS: u32 = 5;
 /// The file in the data directory that names the backup history this member appends to.
@@ -94,9 +97,16 @@ impl BackupLookup {
     }
 
     /// Waits for the result. Returns sentences that say whether the backup has writes after `revision`.
-    pub(super) fn compare_with(self, revision: i64) -> String {
+    pub(super) fn compare_with(self, revision: i64) -> anyhow::Result<String> {
         let result = self.result.recv_timeout(self.deadline.saturating_duration_since(Instant::now()));
-        match result.ok().context("its store has not responded in time").and_then(|range| range) {
+        Ok(match result.ok().context("its store has not responded in time").and_then(|range| range) {
+            Ok(HistoryRange { history, to, .. }) if to.revision - revision > MAX_LOST_REVISIONS => {
+                anyhow::bail!(
+                    "the backup reaches revision {}, so another copy has been forced or restored, and this one could use its \
+                 revisions again. Use `gravenutl restore --history {history}`",
+                    to.revision
+                )
+            }
             Ok(HistoryRange { history, to, .. }) if to.revision > revision => format!(
                 "The backup has later writes, up to revision {} at {}. To get them, use `gravenutl restore --history {history}`.",
                 to.revision, to.time
@@ -105,6 +115,6 @@ impl BackupLookup {
             Err(why) => format!(
                 "No backup was checked ({why:#}). `gravenutl restore --list` shows how far one reaches."
             ),
-        }
+        })
     }
 }

@@ -1,6 +1,5 @@
 //! Asks the peers before a member is forced. Any of them that reaches a forced member exits as removed.
 
-use std::collections::BTreeSet;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
@@ -22,10 +21,10 @@ pub(super) enum ClusterRuns {
     )]
     Leader(String),
     #[error(
-        "a quorum of the voters responds. They may have later writes, and may elect a leader. Repair them, or stop them \
-         first"
+        "the voter at {0} responds, and may have later writes. Repair its cluster, or use --force-new-cluster there. To \
+         give up its writes, stop it first"
     )]
-    Quorum,
+    Voter(String),
 }
 
 /// A peer that has not responded after `timeout` counts as lost.
@@ -52,19 +51,16 @@ pub(super) fn check_peers(
         }
     }
     drop(sender);
-    let mut running = BTreeSet::from([identity.member_id]);
+    let mut running = None;
     while let Ok((id, url, path)) = responses.recv_timeout(timeout.saturating_sub(started.elapsed())) {
         if path == LEADER_PATH {
             return Err(ClusterRuns::Leader(url));
         }
-        running.insert(id);
+        if membership.voters().any(|voter| voter.id == id) {
+            running = Some(url);
+        }
     }
-    let voters = membership.voters().filter(|voter| running.contains(&voter.id)).count();
-    if running.len() > 1 && 2 * voters > membership.voters().count() {
-        Err(ClusterRuns::Quorum)
-    } else {
-        Ok(())
-    }
+    running.map_or(Ok(()), |url| Err(ClusterRuns::Voter(url)))
 }
 
 /// The members after the changes in the log. Of those that are not known to be committed, only additions count.
@@ -123,12 +119,12 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_or_a_quorum_of_the_same_cluster_prevents_forcing() {
+    fn a_leader_or_a_voter_of_the_same_cluster_prevents_forcing() {
         let long = Duration::from_secs(120);
         let finds_leader = || matches!(check("-nL", long), Err(ClusterRuns::Leader(_)));
         assert!(finds_leader());
-        assert_eq!(check("nno", long), Err(ClusterRuns::Quorum));
-        assert_eq!(check("noo", long), Ok(()));
+        assert!(matches!(check("noo", long), Err(ClusterRuns::Voter(_))));
+        assert_eq!(check("ooo", long), Ok(()));
         assert_eq!(check("---", Duration::from_millis(10)), Ok(()));
         OperatorFault::ForcesBesideLeader.plant();
         assert!(!finds_leader(), "the planted fault is not found");

@@ -90,7 +90,8 @@ impl ForceRequests {
         if !is_learner(member) {
             ensure!(
                 member.members.witness().is_some(),
-                "the member is not a learner and has no witness. If its quorum is lost, use --force-new-cluster"
+                "the member is not a learner and has no witness, as after it has been forced. If a voter has lost its \
+                 quorum, use --force-new-cluster"
             );
             ensure!(
                 member.status.leader() == 0,
@@ -128,10 +129,8 @@ impl ForceRequests {
             std::thread::sleep(self.election / 20);
         }
         let view = member.witness_view_for_peer();
-        let (data, backup) = (diagnosis::data_of_member(&view), backup.compare_with(view.revision));
-        Ok(format!(
-            "It has {data}. Once it is forced, later writes of the other members are lost.\n{backup}\n"
-        ))
+        let (data, backup) = (diagnosis::data_of_member(&view), backup.compare_with(view.revision)?);
+        Ok(format!("It has {data}. By forcing, later writes of the other members are lost.\n{backup}\n"))
     }
 
     /// Returns only after a failure.

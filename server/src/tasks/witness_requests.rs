@@ -7,6 +7,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mutants::fault;
 use replication::witness::{Operation, Outcome, Request, Response};
 use state::cluster::Witness;
 use witness::{Client, Health, Problem, Seen};
@@ -94,7 +95,7 @@ impl Task<'_> {
 
     /// Rule distrust-with-peer: only the member in whose name a clone has written can tell that it was a clone.
     async fn has_peer_found_copy(&self) -> bool {
-        mutants::fault!(WitnessFault::DistrustWithPeer, return false);
+        fault!(WitnessFault::DistrustWithPeer, return false);
         let (handle, status) = (&self.member.witness, self.member.status.witness());
         (status.refuses_both || status.awaits_return)
             && tokio::select! {

@@ -27,6 +27,8 @@ const CATCHING_PANICS: &[(&str, &[&str])] = &[
             "server/library/tests/library/workload.rs",
             "server/net/front/tests/front/schedules.rs",
             "server/src/simulation/tests/failover.rs",
+            "server/src/simulation/tests/replicas.rs",
+            "server/src/simulation/tests/witness_promise.rs",
             "server/src/simulation/tests/witness_rules.rs",
             "wal/tests/log/crash/mod.rs",
             "wal/tests/log/handoff.rs",

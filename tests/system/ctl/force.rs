@@ -33,7 +33,7 @@ async fn force_after_a_voter_of(program: &Path) -> Result<()> {
     let mut cluster = Plan::mix(&[program]).real_timers().prepare()?;
     let kept = add_learner(&mut cluster).await?;
     let (learner, is_refusal) = (&mut cluster[1], |text: &str| {
-        text.contains("has a leader") || text.contains("quorum of the voters")
+        text.contains("has a leader") || text.contains("may have later writes")
     });
     let (format, marker) = (format_of(learner)?, learner.data_dir().join("member/force"));
     assert!(is_refusal(&utl(learner, &["force"]).await.unwrap_err().to_string()));
@@ -130,6 +130,10 @@ async fn a_diverged_replica_is_forced_only_by_the_flag() -> Result<()> {
 }
 
 mod long {
+    use std::process::Command;
+
+    use test_support::TestCommand;
+
     use super::*;
 
     #[tokio::test]
@@ -197,7 +201,26 @@ mod long {
         backed_up(lost).await?;
         cluster[0].kill()?;
         cluster[1].start()?;
-        expect(&cluster[1], format!("has later writes, up to revision {lost}")).await
+        expect(&cluster[1], format!("has later writes, up to revision {lost}")).await?;
+
+        // The machine is forced, and then rolled back.
+        cluster[1].terminate().await?;
+        let (dir, copy) = (cluster[1].data_dir(), cluster.dir().join("copy"));
+        assert!(Command::for_test("cp").arg("-a").args([&dir, &copy]).status()?.success());
+        cluster[1].start()?;
+        expect(&cluster[1], "has later writes".to_owned()).await?;
+        utl(&cluster[1], &["force"]).await?;
+        backed_up(cluster.put("key", "forced").await?).await?;
+        cluster[1].kill()?;
+        fs::remove_dir_all(&dir)?;
+        fs::rename(&copy, &dir)?;
+        cluster[1].start()?;
+        eventually("the copy is refused", async || {
+            let result = utl(&cluster[1], &["force", "--dry-run"]).await;
+            ensure!(result.is_err_and(|error| error.to_string().contains("revisions again")));
+            Ok(())
+        })
+        .await
     }
 }
 

@@ -100,8 +100,9 @@ impl WitnessState {
             }
             Self::Refused => {
                 "Start or reconnect the other member. If it is lost for good, restore a backup that has its later writes; \
-                 `gravenutl force --dry-run --data-dir DIR` checks the backup. Otherwise give them up: run \
-                 `gravenutl witness force --data-dir DIR` on this member's machine."
+                 `gravenutl witness force --dry-run --data-dir DIR` checks the backup. Otherwise give them up: run \
+                 `gravenutl witness force --data-dir DIR` on this member's machine. If both members refuse, bring back \
+                 the latest disk, or stop one and force the other."
             }
             Self::Unreachable => {
                 "Check the witness's store, the network and the --witness flags. `gravenctl witness status` has the \

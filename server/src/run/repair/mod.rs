@@ -105,7 +105,8 @@ fn decide(dir: &Path, reason: &str, now: u64) -> Result<bool> {
     let is_learner = known.members.iter().any(|own| own.id == known.identity.member_id && own.is_learner);
     ensure!(
         !(is_learner && dir.join(replica_file::NAME).exists()),
-        "it is a replica, and a repair causes an election. Replace it, or delete member/replica to allow the repair"
+        "it is a replica, and a repair causes an election. Replace it, or delete member/replica to allow the repair. \
+         If its voters are lost, restore a backup"
     );
     let is_dispensable = || has_quorum_without(&known, dir.join(TWO_COPIES_MARKER).exists());
     ensure!(is_dispensable(), "the other members have no quorum without it");

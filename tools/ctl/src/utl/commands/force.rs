@@ -33,7 +33,7 @@ The writes that only the peers have are lost. With --dry-run, the command only s
 and whether its backup has more.
 
 The member restarts as a cluster of one, without a witness. It raises the revision and compacts all history, so that
-watchers list again. It refuses while a peer has a leader, or a quorum of the voters responds.
+watchers list again. It refuses while a peer has a leader, or any voter responds.
 ",
     flags: &[
         Flag::new("data-dir", Kind::Text(""), "Required. The data directory of the running member."),
