@@ -432,6 +432,7 @@ impl Node {
 
     fn can_return(&self) -> bool {
         fault!(WitnessFault::ReturnBeforeStop, return false);
+        fault!(WitnessFault::NoAloneWhileStopping, return false);
         self.witness.may_be_named && !self.witness.requests.has_failed() && self.peer_has_all()
     }
 
