@@ -102,6 +102,8 @@ impl Pair {
             let to_witness = self.cluster.network.iter().find(|message| witness::is_witness(message.to));
             check!(to_witness.is_none(), "a message is sent to the witness: {to_witness:?}");
         }
+        // The witness is silent from here on, and a member that starts waits five election timeouts for it.
+        self.cluster.run_without_faults(500)?;
         self.cluster.run(0)
     }
 }
@@ -122,8 +124,8 @@ fn random_faults_find_broken_rules_of_the_witness() {
     use WitnessFault::*;
     // The quick size tries the known seed first. If that misses, the search prints its replacement.
     for (fault, known) in [
-        (WitnessAcksNothing, 0),
-        (AloneAfterWrite, 6),
+        (WitnessAcksNothing, 9),
+        (AloneAfterWrite, 25),
         (AloneYieldsToLaterTerm, 25),
         (AloneEndsWithTerm, 6),
         (VoteNeedsAlone, 0),
