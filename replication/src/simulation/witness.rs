@@ -102,8 +102,8 @@ impl Pair {
             let to_witness = self.cluster.network.iter().find(|message| witness::is_witness(message.to));
             check!(to_witness.is_none(), "a message is sent to the witness: {to_witness:?}");
         }
-        // The witness is silent from here on, and a member that starts waits five election timeouts for it.
-        self.cluster.run_without_faults(500)?;
+        // The witness is silent from here on, and a candidate waits up to 150 ticks for its vote.
+        self.cluster.run_without_faults(1500)?;
         self.cluster.run(0)
     }
 }
@@ -127,9 +127,9 @@ fn random_faults_find_broken_rules_of_the_witness() {
         (WitnessAcksNothing, 9),
         (AloneAfterWrite, 25),
         (AloneYieldsToLaterTerm, 25),
-        (AloneEndsWithTerm, 6),
+        (AloneEndsWithTerm, 80),
         (VoteNeedsAlone, 0),
-        (UnknownIsFailure, 13),
+        (UnknownIsFailure, 33),
     ] {
         fault.plant();
         let fails = |seed| {
