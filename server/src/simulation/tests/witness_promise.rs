@@ -107,7 +107,8 @@ impl Run {
     }
 
     fn wait_for_promise(&mut self) {
-        assert!(self.within(MAX_WAIT, promises), "the status stays bad: {}", describe(&mut self.cluster));
+        // Lost replies can also fail several probes in a row, which are up to a minute apart.
+        assert!(self.within(5 * MAX_WAIT, promises), "the status stays bad: {}", describe(&mut self.cluster));
     }
 
     fn begin_fault(&mut self) {
