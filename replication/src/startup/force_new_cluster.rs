@@ -22,11 +22,11 @@ use crate::witness::{FORCED_REMOVAL, is_witness, witness_id};
 pub(super) const UNUSED_WITNESS: u64 = witness_id(0);
 
 /// Appends committed changes that make `id` the only member. Returns what to persist, or `None` if it already is.
-/// Without a witness, `placeholder` gets the [`FORCED_REMOVAL`].
+/// Without a witness, `unused_witness` gets the [`FORCED_REMOVAL`].
 pub(crate) fn remove_other_members(
     id: u64,
     promotion: &Bytes,
-    placeholder: Option<u64>,
+    unused_witness: Option<u64>,
     log: &mut InitialState,
 ) -> Result<Option<Persist>, Error> {
     // The state machine may reject any unapplied change, so remove every member that could be present.
@@ -61,7 +61,7 @@ pub(crate) fn remove_other_members(
         return Ok(None);
     }
     if !others.iter().copied().any(is_witness) {
-        others.extend(placeholder);
+        others.extend(unused_witness);
     }
     let change = |kind, member_id, context| MembershipChange { id: 0, kind, member_id, context };
     let votes = log.membership.voters.contains(&id);
@@ -95,8 +95,8 @@ mod tests {
     fn forcing_again_before_a_checkpoint_removes_the_witness_once() {
         let membership = Membership { voters: vec![1, 2, 0xffff_ffff_ffff_0001], learners: Vec::new() };
         let mut log = InitialState { membership, ..InitialState::default() };
-        for placeholder in [Some(UNUSED_WITNESS), None] {
-            remove_other_members(1, &Bytes::new(), placeholder, &mut log).unwrap();
+        for unused_witness in [Some(UNUSED_WITNESS), None] {
+            remove_other_members(1, &Bytes::new(), unused_witness, &mut log).unwrap();
         }
         let changes = log.entries.iter().filter_map(|entry| decode_change_in(entry).unwrap());
         assert_eq!(changes.filter(|change| change.context == FORCED_REMOVAL).count(), 1);

@@ -332,11 +332,11 @@ impl Log {
         markers.end_installing()?;
         let mut storage = Storage::new(wal, config.append_bytes());
         if let Some(promotion) = &config.force_new_cluster {
-            let placeholder = is_forced_learner.then_some(force_new_cluster::UNUSED_WITNESS);
+            let unused_witness = is_forced_learner.then_some(force_new_cluster::UNUSED_WITNESS);
             if let Some(changes) = force_new_cluster::remove_other_members(
                 identity.member_id,
                 promotion,
-                placeholder,
+                unused_witness,
                 &mut restored,
             )? {
                 storage.write_atomically(changes)?;

@@ -14,7 +14,7 @@ const FIRST_READ_ELECTIONS: u64 = 5;
 /// A member without a leader repeats its request for votes within this many election timeouts.
 const VOTE_REQUEST_ELECTIONS: u64 = 3;
 
-/// What a member knows of the record, whoever leads. Times are in ticks.
+/// The witness's record as this member has seen it, kept across changes of leader. Times are in ticks.
 #[derive(Default)]
 pub(super) struct Evidence {
     /// The newest one, which an earlier process may have read.

@@ -119,13 +119,13 @@ impl WitnessState {
 /// The copies of a new write. 0 if no member has a leader.
 #[doc(hidden)]
 pub fn witness_copies(members: &[WitnessView]) -> u8 {
-    let names_somebody = |view: &WitnessView| view.record.is_some_and(|record| record.alone != 0);
+    let records_alone = |view: &WitnessView| view.record.is_some_and(|record| record.alone != 0);
     // A follower's record may be some seconds old, so it counts only if the leader has not responded.
     let is_alone = match members.iter().find(|view| view.responded && view.leader == view.member_id) {
         // Until the leader has written its return, its peer could not take over.
-        Some(leader) => leader.is_alone || (leader.problem() == Problem::None && names_somebody(leader)),
+        Some(leader) => leader.is_alone || (leader.problem() == Problem::None && records_alone(leader)),
         None if members.iter().all(|view| view.leader == 0) => return 0,
-        None => members.iter().any(names_somebody),
+        None => members.iter().any(records_alone),
     };
     // A member that follows nobody, or another leader, may have gone alone or may lack entries.
     let responses = || members.iter().filter(|view| view.responded);
