@@ -64,7 +64,7 @@ pub enum Error {
         /// The problem.
         why: String,
     },
-    /// The member has a new log, but the leader has seen acknowledgments from its old one.
+    /// The leader has seen acknowledgments that the log lacks, and the log is new or belongs to a replica.
     Wiped {
         /// This member.
         member: u64,

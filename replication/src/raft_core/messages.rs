@@ -215,7 +215,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         if self.node.is_recovering() {
             return Ok(());
         }
-        if self.node.is_blank() {
+        if self.node.is_blank() || (self.is_replica && self.status.is_learner()) {
             // The next leader would not know about the old acknowledgments.
             self.markers.set(MarkerFile::Wiped)?;
             return Err(Error::Wiped { member: self.id });

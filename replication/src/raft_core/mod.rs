@@ -70,6 +70,7 @@ use crate::witness::WitnessStatus;
 
 pub(crate) struct RaftCore<S: ReplicatedState> {
     id: u64,
+    is_replica: bool,
     pub(crate) policy: WritePolicy,
     limits: Limits,
     clock: Clock,
@@ -139,7 +140,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         transport: Box<dyn Transport<S::View>>,
     ) -> Result<RaftCore<S>, Error> {
         let limits = config.limits.clone();
-        let identity = log.identity;
+        let (identity, is_replica) = (log.identity, log.is_replica);
         config.check()?;
         let node_config = NodeConfig {
             id: identity.member_id,
@@ -165,6 +166,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         let concurrent = ConcurrentJobs::new(state.concurrent_work().filter(|_| state.is_detached()));
         let mut core = RaftCore {
             id: identity.member_id,
+            is_replica,
             space: SpaceBudget::new(config.wal.segment_bytes, config.election_ticks as u64),
             quorum_space: QuorumSpace::default(),
             lag: LagTracker::default(),

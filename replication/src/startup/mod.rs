@@ -39,6 +39,8 @@ pub struct Log {
     replayed: u64,
     #[cfg(feature = "raft")]
     is_forced_learner: bool,
+    #[cfg(feature = "raft")]
+    pub(crate) is_replica: bool,
 }
 
 /// A log of which only the headers have been read, unless it was just created or verified.
@@ -91,6 +93,8 @@ impl LogOpener {
             replayed: 0,
             #[cfg(feature = "raft")]
             is_forced_learner: false,
+            #[cfg(feature = "raft")]
+            is_replica: false,
         };
         log.bootstrap(&config.bootstrap)?;
         Ok(LogOpener { config, io, identity, applied, open: Some(log), unopened_bytes: 0 })
@@ -199,6 +203,13 @@ impl Log {
         self.is_forced_learner = true;
     }
 
+    /// Makes a learner that has lost acknowledged entries stop, because its recovery would cause an election.
+    #[cfg(feature = "raft")]
+    #[doc(hidden)]
+    pub fn mark_replica(&mut self) {
+        self.is_replica = true;
+    }
+
     fn from_recovered(
         config: &Config,
         io: &Arc<dyn wal::Io>,
@@ -231,6 +242,8 @@ impl Log {
             replayed: 0,
             #[cfg(feature = "raft")]
             is_forced_learner: false,
+            #[cfg(feature = "raft")]
+            is_replica: false,
         };
         // The process crashed right after it created the log.
         if log.last_index() == log.before.index && hard_state.is_none() && applied == log.before {

@@ -176,6 +176,9 @@ pub(super) fn assemble(
             Arc::clone(&handles.metrics),
             Arc::clone(&handles.fail_stop),
         );
+        if config.is_replica {
+            log.mark_replica();
+        }
         if forced == Some(force::Forced::Learner) {
             log.mark_forced_learner();
         }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use cluster_tests::{Member, Plan};
+use cluster_tests::{Member, Plan, Role};
 use test_support::{MetricsPage, server_binary, until};
 
 /// Replaces `to`.
@@ -59,4 +59,28 @@ async fn a_copy_of_another_members_directory_is_refused_and_a_member_that_has_mo
     copy_directory(&cluster[1].data_dir(), &cluster[copy].data_dir())?;
     cluster[copy].start()?;
     cluster[copy].logs("the cluster lists other peer URLs").await
+}
+
+#[tokio::test]
+async fn a_replica_on_an_older_copy_stops_without_an_election() -> Result<()> {
+    let mut cluster = Plan::of(1).start().await?;
+    let replica = cluster.join(server_binary(), Role::Replica).await?;
+    cluster[replica].client().put("key", "first").await?;
+    cluster[replica].terminate().await?;
+    let (data_dir, copy) = (cluster[replica].data_dir(), cluster.dir().join("copy"));
+    copy_directory(&data_dir, &copy)?;
+    cluster.start().await?;
+    for value in ["second", "third"] {
+        cluster[replica].client().put("key", value).await?;
+    }
+    cluster[replica].terminate().await?;
+    let term = cluster[0].client().status().await?.raft_term;
+
+    copy_directory(&copy, &data_dir)?;
+    for _ in 0..2 {
+        expect_refusal(&mut cluster[replica], "has lost its data").await?;
+    }
+    cluster[0].client().put("key", "fourth").await?;
+    assert_eq!(cluster[0].client().status().await?.raft_term, term);
+    Ok(())
 }
