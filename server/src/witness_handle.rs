@@ -53,6 +53,8 @@ pub(crate) struct StoreAccess {
     pub(crate) reading_since: Option<Instant>,
     /// Raft's last write has failed, and no probe has begun since.
     pub(crate) has_failed_write: bool,
+    /// A read has failed, and no probe has begun since.
+    pub(crate) has_failed_read: bool,
 }
 
 impl StoreAccess {

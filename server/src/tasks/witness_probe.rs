@@ -14,6 +14,8 @@ use crate::member::WitnessHost;
 use crate::witness_handle::MAX_LATENCY;
 
 const INTERVAL: Duration = Duration::from_secs(20 * 60);
+/// A store may be read-only after an outage. On a bad link, outages cause a probe at most this often.
+const OUTAGE_INTERVAL: Duration = Duration::from_secs(10 * 60);
 /// After failures, the wait doubles from two seconds up to this.
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
 /// A probe's write would delay an election, so it waits this long for a leader.
@@ -23,12 +25,17 @@ const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Never returns.
 pub(super) async fn probe_store(member: &Member, host: &dyn WitnessHost, witness: &Witness) {
     let (handle, mut due, mut failures, mut probed) = (&member.witness, member.now(), 0, Ok(0));
+    let mut due_after_outage = due;
     loop {
         handle.served.notified().await;
         let credentials = host.credentials_version(&witness.url, member.environment.unix_time());
         let has_failed_write = mem::take(&mut handle.report().access.has_failed_write);
+        if handle.report().access.has_failed_read && member.now() >= due_after_outage {
+            (due, due_after_outage) = (member.now(), member.now() + OUTAGE_INTERVAL);
+        }
         if member.now() >= due || has_failed_write || credentials != probed {
             due = member.now();
+            handle.report().access.has_failed_read = false;
             let result = match &credentials {
                 Ok(_) => tokio::select! {
                     biased;

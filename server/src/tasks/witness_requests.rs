@@ -161,7 +161,10 @@ impl Task<'_> {
         let is_served = matches!(outcome, Outcome::Granted(_) | Outcome::Refused(_));
         let access = &mut self.member.witness.report().access;
         match access.reading_since.take() {
-            Some(started) => access.read_time = self.member.elapsed(started),
+            Some(started) => {
+                access.read_time = self.member.elapsed(started);
+                access.has_failed_read |= !is_served;
+            }
             None => access.has_failed_write = !is_served,
         }
         // The other operations belong to a failover or a return, which a probe would delay.

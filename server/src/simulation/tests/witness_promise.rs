@@ -224,6 +224,20 @@ fn the_loss_of_either_member_is_survived_whenever_the_status_promises_it() {
 }
 
 #[test]
+fn a_store_that_is_read_only_after_an_outage_is_noticed_at_once() {
+    let mut run = Run { cluster: seeded_pair(0, 1, |_| {}), value: None };
+    run.wait_for_promise();
+    run.cluster.world.witness.is_down = true;
+    run.cluster.run_for(20 * SECOND);
+    run.cluster.world.witness.behavior.rejects_writes = true;
+    run.cluster.world.witness.is_down = false;
+    run.cluster.run_for(20 * SECOND);
+    assert!(!promises(&mut run.cluster), "{}", describe(&mut run.cluster));
+    run.cluster.world.witness.behavior.rejects_writes = false;
+    run.wait_for_promise();
+}
+
+#[test]
 fn broken_promises_are_found() {
     use TakeoverFault::*;
     // The quick size tries the known seed first. If that misses, the search prints its replacement.
