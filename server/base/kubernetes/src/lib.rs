@@ -16,6 +16,7 @@ mod finder;
 mod keys;
 mod object;
 mod protobuf;
+mod references;
 mod schema;
 mod wire;
 mod yaml;
@@ -27,11 +28,13 @@ pub use edit::{with_owners_of, without_deletion, without_owners, without_status}
 #[doc(hidden)]
 pub use error::DecodeError;
 #[doc(hidden)]
-pub use finder::{Change, DeletedKey, Deletion, DeletionId, Detail, Finder, Previous};
+pub use finder::{Change, DeletedKey, Deletion, DeletionId, Detail, Finder, Found, Previous, Removal};
 #[doc(hidden)]
 pub use keys::{DEFAULT_ROOT, Keys, ObjectKey, SEVERAL_NAMESPACES, risk_of_limit};
 #[doc(hidden)]
 pub use object::{Object, decode};
+#[doc(hidden)]
+pub use references::{Reference, references, scaled_down_set};
 #[doc(hidden)]
 pub use yaml::ManagedFields;
 

@@ -106,8 +106,8 @@ fn summarize(mut found: Vec<Deletion>, request: &DeletionsRequest, whole_from: i
 struct CopiedChange {
     key: Vec<u8>,
     value: Option<Vec<u8>>,
-    /// The value, the lease and the revision.
-    previous: Option<(Vec<u8>, i64, i64)>,
+    /// The value, the lease, the revision and the version.
+    previous: Option<(Vec<u8>, i64, i64, i64)>,
 }
 
 impl CopiedChange {
@@ -135,7 +135,7 @@ impl CopiedChange {
         let mut previous = None;
         if let Some(item) = contents.get(change.key, revision - 1)? {
             let old = item.read_key_value(buffer)?;
-            previous = Some((old.value.to_vec(), old.head.lease, old.head.modified));
+            previous = Some((old.value.to_vec(), old.head.lease, old.head.modified, old.head.version));
         }
         Ok(Some(CopiedChange { key: change.key.to_vec(), value, previous }))
     }
@@ -145,10 +145,11 @@ impl CopiedChange {
         Change {
             key: &self.key,
             value: self.value.as_deref(),
-            previous: previous.map(|(value, lease, modified)| Previous {
+            previous: previous.map(|(value, lease, modified, version)| Previous {
                 value,
                 lease: *lease,
                 mod_revision: *modified,
+                version: *version,
             }),
         }
     }

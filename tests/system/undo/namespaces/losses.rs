@@ -46,7 +46,11 @@ fn objects_without_their_definition_or_node_are_lost_with_their_dependents() {
         "pods/b: its node n1 was deleted",
         "4 created",
     ];
-    cluster.expect(&format!("{UNDO} --yes"), INCOMPLETE, &parts);
+    cluster.expect(
+        &format!("{UNDO} --yes --exclude /registry/{}", definition("widgets")),
+        INCOMPLETE,
+        &parts,
+    );
 }
 
 mod long {

@@ -2,6 +2,7 @@
 
 mod deletions;
 mod losses;
+mod needs;
 mod rejections;
 
 use serde_json::json;
@@ -149,14 +150,14 @@ fn a_fully_encrypted_namespace_needs_its_revision_and_is_ordered_by_resource() {
     paths.iter().for_each(|path| cluster.store(path, "k8s:enc:kms:v2:one:x"));
     paths.iter().for_each(|path| cluster.remove(path));
     cluster.expect(UNDO, 1, &["encrypted", "--to-revision"]);
-    cluster.ctl(&format!("{UNDO} --to-revision 7 --yes"));
+    cluster.expect(&format!("{UNDO} --to-revision 7 --yes"), INCOMPLETE, &["unchecked pods: encrypted"]);
     assert_eq!(cluster.written_after(13), paths);
 }
 
 /// A run that has written the Deployment, and blocks on its output before it reaches the Namespace.
 fn halfway() -> (Fixture, Keys, Running) {
     let cluster = Fixture::start(&[]).with_shop();
-    cluster.fill(&format!("/registry/configmaps/shop/{}", "a".repeat(4000)), 0..20, "value");
+    cluster.fill(&format!("/registry/configmaps/shop/{}", "a".repeat(4000)), 0..20, "k8s:enc:kms:v2:one:");
     let before = cluster.delete_shop();
     let mut running = cluster.begin(UNDO);
     while running.next().unwrap()["object"] != "pods/web-1-a" {}

@@ -6,6 +6,7 @@ use serde_json::Value;
 use super::Previous;
 use crate::keys::ObjectKey;
 use crate::object::{Object, decode};
+use crate::references::scaled_down_set;
 
 pub(super) const NAMESPACES: &str = "namespaces";
 pub(super) const DEFINITIONS: &str = "customresourcedefinitions.apiextensions.k8s.io";
@@ -58,7 +59,8 @@ impl<'a> Deleted<'a> {
         let ObjectKey { namespace, name, .. } = self.key;
         let own = self.text("/metadata/uid").map_or_else(|| format!("{namespace}/{name}"), str::to_owned);
         let service = (self.resource == "services").then(|| format!("service {namespace}/{name}"));
-        [own].into_iter().chain(service).collect()
+        let node = (self.resource == "nodes").then(|| format!("node {name}"));
+        [own].into_iter().chain(service).chain(node).collect()
     }
 
     /// The possible identities of the objects with which Kubernetes deletes it.
@@ -78,6 +80,8 @@ impl<'a> Deleted<'a> {
                 text("/spec/parentRef/name")
             )),
             "persistentvolumes" => self.text("/spec/claimRef/uid").map(str::to_owned),
+            // A controller replaces the other pods of a deleted node.
+            "pods" if !self.has_controller() => Some(format!("node {}", text("/spec/nodeName"))),
             _ => None,
         });
         parents
@@ -100,8 +104,12 @@ impl<'a> Deleted<'a> {
             return !matches!(self.text("/metadata/labels/status"), Some("deployed" | "uninstalling"));
         }
         match &self.resource[..] {
-            // A person writes the slices of a Service without a selector.
+            // A person writes the endpoints of a Service without a selector.
             "endpointslices" if self.is_readable() => !self.owners().is_empty(),
+            "endpoints" if self.is_readable() => {
+                self.text("/metadata/labels/endpoints.kubernetes.io~1managed-by").is_some()
+                    || self.fields["subsets"].is_null()
+            }
             resource if ROUTINE.contains(&resource) => true,
             resource if !self.is_readable() => USUALLY_OWNED.contains(&resource),
             NAMESPACES => false,
@@ -109,9 +117,13 @@ impl<'a> Deleted<'a> {
             "apiservices.apiregistration.k8s.io" => {
                 !self.fields["metadata"]["labels"]["kube-aggregator.kubernetes.io/automanaged"].is_null()
             }
-            // Another owner would create an empty one.
-            "persistentvolumeclaims" => self.owners().iter().any(|owner| owner["kind"] == "Pod"),
-            _ if !self.owners().is_empty() => true,
+            // Only an ephemeral volume has no data to keep.
+            "persistentvolumeclaims" => self.owners().iter().any(|owner| {
+                owner["kind"] == "Pod"
+                    && owner["name"].as_str().and_then(|pod| scaled_down_set(self.key.name, pod)).is_none()
+            }),
+            _ if self.has_controller() => true,
+            resource if USUALLY_OWNED.contains(&resource) && !self.owners().is_empty() => true,
             "jobs" => {
                 !self.fields["spec"]["ttlSecondsAfterFinished"].is_null()
                     && self.fields["status"]["conditions"].is_array()
@@ -123,6 +135,10 @@ impl<'a> Deleted<'a> {
             }
             _ => false,
         }
+    }
+
+    fn has_controller(&self) -> bool {
+        self.owners().iter().any(|owner| owner["controller"] == true)
     }
 
     fn owners(&self) -> &[Value] {

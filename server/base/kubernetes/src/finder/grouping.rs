@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::deleted::{DEFINITIONS, Deleted, NAMESPACES};
 use super::{DeletedKey, Deletion, DeletionId, Detail, Finder, Group, Previous, Tracked};
+use crate::keys::ObjectKey;
 
 /// The longest pauses within one deletion: between roots in one namespace, between those in different namespaces or
 /// between plain keys, and before the next step of `helm uninstall` or the deletion of an emptied namespace.
@@ -93,7 +94,10 @@ impl Finder {
                     && group.namespaces.contains(namespace))
                     || (gap_ms <= MANIFEST_GAP_MS && created.is_some_and(is_of_manifest)))
         };
-        self.candidates().filter(|(_, group)| fits(group)).map(|(at, _)| at).collect()
+        self.candidates()
+            .filter(|(_, group)| group.deletion.prefix.is_none() && fits(group))
+            .map(|(at, _)| at)
+            .collect()
     }
 
     /// The keys that one revision has removed.
@@ -113,13 +117,24 @@ impl Finder {
         let deletion = &mut self.touch(at).deletion;
         deletion.prefix = Some(common_prefix(deletion.prefix.as_deref().unwrap_or(common), common).to_vec());
         deletion.last_root_revision = deletion.last_revision;
-        for (key, _) in removed {
+        for (key, previous) in removed {
+            let object = ObjectKey::parse(&self.root, key).filter(|_| previous.lease == 0);
+            let object = object.map(|key| Deleted::new(key, *previous));
+            let object = object.filter(|object| object.is_readable() || previous.value.starts_with(b"k8s"));
+            let identities = object.as_ref().map(Deleted::identities).unwrap_or_default();
+            if object.is_some() {
+                let place = (at, self.revision);
+                self.parents.extend(identities.iter().map(|identity| (identity.clone(), place)));
+                self.begin_removal(key, *previous, Some(place));
+                self.groups[at].deletion.has_objects = true;
+            }
             let group = &mut self.groups[at];
             group.deletion.keys += 1;
-            if group.deletion.keys < SAMPLE_KEYS || group.deletion.keys.is_power_of_two() {
+            if object.is_some() || group.deletion.keys < SAMPLE_KEYS || group.deletion.keys.is_power_of_two()
+            {
                 group.missing_roots += 1;
                 self.tracked += 1;
-                self.keys.insert(key.to_vec(), Tracked { group: at, is_root: true, identities: Vec::new() });
+                self.keys.insert(key.to_vec(), Tracked { group: at, is_root: true, identities });
             }
             if self.detail == Detail::Full {
                 group.deletion.objects.push(DeletedKey { key: key.to_vec(), ..DeletedKey::default() });

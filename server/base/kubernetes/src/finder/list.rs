@@ -8,7 +8,7 @@ use super::deleted::DEFINITIONS;
 const NAMED_ROOTS: usize = 3;
 
 /// Such as `48212-3fa9`. It depends only on the deletion's first write, so all members and the backup give the same.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct DeletionId {
     /// The revision of the first write.
     pub revision: i64,
@@ -36,6 +36,8 @@ pub struct Deletion {
     pub is_partial: bool,
     /// The common prefix, if the keys were not deleted through Kubernetes.
     pub prefix: Option<Vec<u8>>,
+    /// Some keys of the `prefix` are objects. What Kubernetes has deleted with them belongs to the deletion too.
+    pub has_objects: bool,
     /// The namespace that was deleted, with the revision at which that began.
     pub namespace: Option<(String, i64)>,
     /// The Helm releases of its objects, as `namespace/name`.
@@ -56,7 +58,9 @@ pub struct DeletedKey {
     pub(super) root: Option<String>,
     pub(super) is_release_record: bool,
     /// Of the last value before its deletion.
-    pub(super) mod_revision: i64,
+    pub mod_revision: i64,
+    /// Of the same value.
+    pub version: i64,
     /// When the deletion of its root began.
     pub(super) root_revision: i64,
     /// The first revision of its deletion, before that became part of an earlier one.

@@ -2,8 +2,8 @@
 //!
 //! The store does not know who deleted a key, or why. So each deleted object is one of these, and the first that fits:
 //!
-//! - A *dependent* joins the deletion of its owner, its namespace or its CustomResourceDefinition.
-//! - A *routine* deletion, such as that of a pod in a rollout, is left out.
+//! - A *dependent* joins the deletion of its owner, its namespace, its CustomResourceDefinition or its node.
+//! - A *routine* deletion, such as that of a pod in a rollout, is only counted.
 //! - A *root* was deleted by a person. It joins a recent deletion of the same Helm release, namespace or manifest, or
 //!   begins a new one. A Namespace also takes in the deletions that have emptied it.
 //!
@@ -13,6 +13,7 @@
 mod deleted;
 mod grouping;
 mod list;
+mod removals;
 #[cfg(test)]
 mod tests;
 
@@ -22,18 +23,22 @@ use crate::deletion::deletion_timestamp;
 use crate::keys::ObjectKey;
 use deleted::{DEFINITIONS, Deleted, NAMESPACES};
 pub use list::{DeletedKey, Deletion, DeletionId};
+pub use removals::{Found, Removal};
 
 /// The assumed time between two revisions, where the times are unknown.
 const REVISION_MS: i64 = 100;
 const MAX_TRACKED: usize = 200_000;
 
 /// What a [`Finder`] keeps.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub enum Detail {
     /// Enough for a list.
+    #[default]
     Summary,
     /// Enough for an undo.
     Full,
+    /// A list, and a [`Removal`] for each object.
+    Removals,
 }
 
 /// A write or the removal of one key.
@@ -56,9 +61,12 @@ pub struct Previous<'a> {
     pub lease: i64,
     /// When it was written.
     pub mod_revision: i64,
+    /// 1 if it was never updated.
+    pub version: i64,
 }
 
 /// Takes the changes of a history in order. It reads no clock and no store.
+#[derive(Default)]
 pub struct Finder {
     root: Vec<u8>,
     detail: Detail,
@@ -67,9 +75,13 @@ pub struct Finder {
     keys: HashMap<Vec<u8>, Tracked>,
     /// The group of each deleted object and the first revision of its root, by the names that its dependents know.
     parents: HashMap<String, (usize, i64)>,
-    /// With [`Detail::Full`]: the values and mod revisions that objects had when their namespace's deletion began, if
-    /// controllers have updated them since.
-    overwritten: HashMap<Vec<u8>, (Vec<u8>, i64)>,
+    /// With [`Detail::Full`]: the values, mod revisions and versions that objects had when their namespace's deletion
+    /// began, if controllers have updated them since.
+    overwritten: HashMap<Vec<u8>, (Vec<u8>, i64, i64)>,
+    found: Found,
+    /// The index of each key's removal, until the key is written again.
+    removed: HashMap<Vec<u8>, usize>,
+    counted_after: i64,
     tracked: usize,
     revision: i64,
     time_ms: Option<i64>,
@@ -110,18 +122,7 @@ impl Change<'_> {
 impl Finder {
     /// `root` is the API server's `--etcd-prefix`, with a slash at its end.
     pub fn new(root: &[u8], detail: Detail) -> Finder {
-        Finder {
-            root: root.to_vec(),
-            detail,
-            groups: Vec::new(),
-            keys: HashMap::new(),
-            parents: HashMap::new(),
-            overwritten: HashMap::new(),
-            tracked: 0,
-            revision: 0,
-            time_ms: None,
-            elapsed_ms: 0,
-        }
+        Finder { root: root.to_vec(), detail, counted_after: i64::MAX, ..Finder::default() }
     }
 
     /// Takes the changes of one revision. Many may come in several calls of at least two each.
@@ -139,18 +140,30 @@ impl Finder {
                 (Some(value), ..) if !is_terminating(value) => {
                     self.keep_overwritten(change, object);
                     self.add_write(change.key);
+                    self.mark_written_again(change.key);
                 }
                 (_, Some(previous), Some(key)) if previous.lease == 0 => {
-                    self.add_object(change, previous, key)
+                    let place = self.add_object(change, previous, key);
+                    self.begin_removal(change.key, previous, place);
+                    if place.is_none() && change.value.is_none() {
+                        self.count_routine(change.key);
+                    }
                 }
                 (None, Some(previous), None) => plain.push((change.key, previous)),
+                (None, ..) => self.count_routine(change.key),
                 _ => {}
             }
         }
         // A lease that ends removes only keys that have it.
         if plain.iter().any(|(_, previous)| previous.lease == 0) {
             self.add_plain(&plain);
+        } else {
+            plain.iter().for_each(|(key, _)| self.count_routine(key));
         }
+        changes
+            .iter()
+            .filter(|change| change.value.is_none())
+            .for_each(|change| self.end_removal(change.key));
     }
 
     /// Whether a caller with little memory should stop.
@@ -158,13 +171,17 @@ impl Finder {
         self.tracked >= MAX_TRACKED
     }
 
-    /// The time since the last change of the first deletion. `None` if there is no deletion.
-    pub fn first_idle_ms(&self) -> Option<i64> {
-        self.groups.first().map(|group| self.elapsed_ms - group.changed_ms)
-    }
-
     /// Oldest first.
     pub fn finish(self) -> Vec<Deletion> {
+        self.into_found().deletions
+    }
+
+    /// The deletions, and the keys that belong to none.
+    pub fn into_found(mut self) -> Found {
+        let mut found = std::mem::take(&mut self.found);
+        for removal in &mut found.removals {
+            removal.deletion = removal.group.map(|at| self.groups[self.resolve(at)].deletion.id);
+        }
         let groups = self.groups.into_iter().filter(|group| group.merged_into.is_none());
         let mut deletions: Vec<Deletion> = groups.map(|group| group.deletion).collect();
         for Deletion { id, objects, .. } in &mut deletions {
@@ -175,7 +192,7 @@ impl Finder {
                 object.value.take_if(|_| !is_later || object.mod_revision < id.revision);
             }
         }
-        deletions
+        Found { deletions, ..found }
     }
 
     fn keep_overwritten(&mut self, change: &Change<'_>, key: Option<ObjectKey<'_>>) {
@@ -183,7 +200,7 @@ impl Finder {
             && key.is_some_and(|key| self.parents.contains_key(&format!("{NAMESPACES} {}", key.namespace)))
         {
             // An unknown value was written before the history.
-            let previous = change.previous.map(|previous| (previous.value.to_vec(), previous.mod_revision));
+            let previous = change.previous.map(|old| (old.value.to_vec(), old.mod_revision, old.version));
             self.overwritten.entry(change.key.to_vec()).or_insert(previous.unwrap_or_default());
         }
     }
@@ -201,11 +218,18 @@ impl Finder {
         group.deletion.is_recreated |= is_namespace || group.missing_roots == 0;
     }
 
-    fn add_object(&mut self, change: &Change<'_>, previous: Previous<'_>, key: ObjectKey<'_>) {
+    /// Returns its group and the first revision of its root, unless it is routine.
+    fn add_object(
+        &mut self,
+        change: &Change<'_>,
+        previous: Previous<'_>,
+        key: ObjectKey<'_>,
+    ) -> Option<(usize, i64)> {
         let has_begun = is_terminating(previous.value);
         if has_begun && let Some(tracked) = self.keys.get(change.key) {
-            self.touch(self.resolve(tracked.group));
-            return;
+            let at = self.resolve(tracked.group);
+            self.touch(at);
+            return Some((at, 0));
         }
         self.add_write(change.key);
         let object = Deleted::new(key, previous);
@@ -214,9 +238,7 @@ impl Finder {
             None if object.is_routine() => {
                 // The records of a release are deleted last, and an encrypted pod does not show its owner.
                 let may_join = key.helm_release().is_some() || !object.is_readable();
-                let Some(at) = may_join.then(|| self.groups_to_join(&object).pop_last()).flatten() else {
-                    return;
-                };
+                let at = may_join.then(|| self.groups_to_join(&object).pop_last()).flatten()?;
                 // Its root is unknown, and its last value may be an encrypted one that is terminating.
                 (at, 0, false)
             }
@@ -230,8 +252,9 @@ impl Finder {
         self.keys.insert(change.key.to_vec(), Tracked { group: at, is_root, identities });
         self.tracked += 1;
         let (keeps_value, elapsed_ms) = (self.detail == Detail::Full && !has_begun, self.elapsed_ms);
-        let last = || (if keeps_value { previous.value.to_vec() } else { Vec::new() }, previous.mod_revision);
-        let (value, mod_revision) = self.overwritten.remove(change.key).unwrap_or_else(last);
+        let last = if keeps_value { previous.value.to_vec() } else { Vec::new() };
+        let (value, mod_revision, version) =
+            self.overwritten.remove(change.key).unwrap_or((last, previous.mod_revision, previous.version));
         let group = self.touch(at);
         group.has_release_record |= key.helm_release().is_some();
         // A manifest goes on after its Namespace or definition.
@@ -248,9 +271,12 @@ impl Finder {
             root: is_root.then(|| label.trim_start_matches('/').to_owned()),
             is_release_record: key.helm_release().is_some(),
             mod_revision,
-            root_revision,
+            version,
+            // An update of an encrypted object during the deletion has probably added a deletionTimestamp.
+            root_revision: if object.is_readable() || version == 1 { root_revision } else { 0 },
             part: namespace_began.unwrap_or(deletion.id.revision),
         });
+        Some((at, root_revision))
     }
 
     fn touch(&mut self, at: usize) -> &mut Group {

@@ -27,6 +27,7 @@ impl History {
                 value,
                 lease: key.contains("/events/").into(),
                 mod_revision: *mod_revision,
+                version: 1,
             }),
         });
         self.finder.add(self.revision, Some(self.time_ms), &changes.collect::<Vec<_>>());
@@ -216,4 +217,29 @@ fn an_id_is_stable_and_strictly_parsed() {
     for text in ["", "48212", "48212-3fa", "-1-3fa9", "0-3fa9", "1e3-3fa9", "48212-3fag"] {
         assert!(text.parse::<DeletionId>().is_err(), "{text}");
     }
+}
+
+#[test]
+fn every_deleted_key_belongs_to_a_deletion_or_is_counted() {
+    let finder = Finder::new(b"/r/", Detail::Removals).counting_after(0);
+    let mut history = History { finder, ..History::new() };
+    let of_pod = json!({ "ownerReferences": [{ "kind": "Pod", "name": "db-0", "controller": true }] });
+    let claims = ["persistentvolumeclaims/a/data-db-0", "persistentvolumeclaims/a/db-0-scratch"];
+    history.create(&claims, &of_pod);
+    history.create(&["minions/n", "events/a/x", "events/a/y", "events/a/z"], &json!({}));
+    history.create(&["pods/a/db-0", "configmaps/c/owned"], &owned_by("statefulsets/a/db"));
+    let pod = json!({ "apiVersion": "v1", "kind": "Pod", "spec": { "nodeName": "n" }, "status": { "phase": "Failed" } });
+    history.write(&["pods/b/bare"], Some(pod.to_string().into()));
+    history.terminate(claims[0]);
+    history.remove(&["pods/a/db-0", claims[0], claims[1], "minions/n", "events/a/x", "configmaps/c/owned"]);
+    history.write(&["events/a/y", "events/a/z"], None);
+    history.time_ms += 50_000;
+    history.remove(&["pods/b/bare"]);
+    let Found { deletions, removals, routine } = history.finder.into_found();
+    let listed = Vec::from_iter(deletions.iter().map(|one| format!("{}: {}", one.title(), one.keys)));
+    assert_eq!(listed, ["a/persistentvolumeclaims/data-db-0: 1", "nodes/n: 2", "c/configmaps/owned: 1"]);
+    assert_eq!(json!(routine), json!({ "events": 3, "persistentvolumeclaims": 1, "pods": 1 }));
+    let has_id = Vec::from_iter(removals.iter().map(|one| one.deletion.is_some()));
+    assert_eq!(has_id, [true, false, false, true, true, true]);
+    assert!(!is_terminating(&removals[0].kv.value));
 }

@@ -2,7 +2,7 @@
 
 use admin_api::gravenpb::RevisionTimesRequest;
 use chrono::{DateTime, SecondsFormat};
-use kubernetes::Deletion;
+use kubernetes::{Deletion, Detail, Found};
 use serde_json::json;
 
 use super::objects::{self, REGISTRY_PREFIX};
@@ -12,7 +12,7 @@ use super::{HISTORY, NO_BACKUP};
 use crate::cli::backup_flags;
 use crate::cli::exit::{Code, Exit};
 use crate::cli::flags::{Flag, Kind};
-use crate::cli::output::{printable, write_out};
+use crate::cli::output::{note, printable, write_out};
 use crate::cli::progress::Progress;
 use crate::cli::tree::{Action, Command, Group, Invocation};
 use crate::ctl::commands::backup_log;
@@ -26,7 +26,7 @@ pub(in super::super) static DELETED: Command = Command {
     usage: "deleted [prefix] [options]",
     short: "Lists recent deletions, each with an ID for undo",
     long: "Lists deletions as a person made them, oldest first: a namespace of Kubernetes, a CustomResourceDefinition with
-its objects, a Helm release, objects with what the garbage collector took, or keys below a prefix. It leaves out routine
+its objects, a Helm release, objects with what the garbage collector took, or keys below a prefix. It only counts routine
 deletions, such as events, keys with a lease and the pods of a rollout. Compacted history comes from the members' backup.
 
 The exit code is 7 if a part of the period of --since is compacted, and not in the backup.
@@ -67,7 +67,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let (has_since, lists_all) = (flags.is_changed("since"), flags.bool("all"));
     let (keys, root) = (Prefix::new(&session, &prefix, Extent::Prefix), objects::root(flags));
     let until = keys.header()?.revision;
-    let advise = || objects::advise_on_volumes(&keys, &root, format == Format::Json, |_, _| true);
+    let advise = || objects::advise_on_volumes(&keys, &root, format == Format::Json, |_| true);
     if root.as_bytes().starts_with(&prefix) {
         advise()?;
     } else if prefix.starts_with(root.as_bytes()) {
@@ -87,7 +87,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
             "this member knows no times, so deletions that are only a few revisions apart count as one",
         );
     }
-    let (mut deletions, is_complete) = search.list(after, until)?;
+    let (Found { mut deletions, routine, .. }, is_complete) = search.list(after, until, Detail::Summary)?;
     deletions.retain(|deletion| deletion.last_revision > after);
     progress.erase();
     let text = match format {
@@ -98,6 +98,14 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         _ => as_text(deletions, if lists_all { usize::MAX } else { LISTED }, &prefix),
     };
     write_out(text.as_bytes());
+    let counts = Vec::from_iter(routine.iter().map(|(kind, count)| format!("{count} {}", printable(kind))));
+    let (total, kinds) = (routine.values().sum::<u64>(), counts.join(", "));
+    let line = format!("Left out {total} routine deletions: {kinds}. `changes` lists them.");
+    match format {
+        _ if counts.is_empty() => {}
+        Format::Json => note(&line),
+        _ => write_out(format!("{line}\n").as_bytes()),
+    }
     // etcd has no times, so the default period is all that it still has.
     if is_complete || (is_etcd && !has_since) { Ok(()) } else { Err(Exit::silent(Code::Incomplete)) }
 }

@@ -70,9 +70,10 @@ A key that another client changes after the plan's revision (--as-of) is a confl
 Use the command that the plan prints, also to continue after an interruption. It is rejected by any other cluster.
 
 --deletion takes back one deletion that `deleted` lists, and --namespace the last deletion of a Kubernetes namespace.
-Both restore Kubernetes' objects in an order that is safe while the controllers run.
+Both restore Kubernetes' objects, and the deleted objects that those refer to, in an order that is safe while the
+controllers run. They list what else was deleted around that time.
 
-The exit code is 7 if keys are lost, left out by --yes, or deleted again within --check-for.
+The exit code is 7 if keys are lost, unchecked, skipped by --yes, or deleted again within --check-for.
 ",
     examples: "  {ctl} undo --deletion 48212-3fa9
   {ctl} undo /config/ --to-revision 48211
@@ -147,8 +148,16 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         }
         _ => (Source::open(search.invocation, &prefix, target, search.progress)?, None),
     };
-    if let (Some(objects), Some(deletion)) = (&mut scope.objects, &deletion) {
-        objects.early_pods = objects::find_early_pods(&mut search, &source, deletion);
+    let plain = deletion.as_ref().filter(|deletion| !objects::can_restore(deletion, &root));
+    if let Some(objects) = &mut scope.objects {
+        let mut searched = &scope.key[..];
+        // Objects may need others outside of the prefix.
+        if plain.is_none() && !root.as_bytes().starts_with(searched) {
+            (search.keys, searched) = (&registry, root.as_bytes());
+        }
+        objects.nearby = objects::Nearby::read(&mut search, &source)?;
+        objects.other_undo = rerun.others(&search.invocation.flags, searched);
+        objects.as_of = as_of;
     }
     let flags = &invocation.flags;
     if source.revision > as_of && !flags.bool("allow-other-cluster") {
@@ -172,7 +181,8 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let command =
         rerun.command(flags, &source, deletion.as_ref().map(|deletion| deletion.id), as_of, identity);
     let mut only: Option<HashSet<_>> = None;
-    if let Some(deletion) = &deletion
+    let is_unchecked = plain.is_some_and(|deletion| deletion.has_objects);
+    if let (Some(deletion), Some(objects)) = (plain, &scope.objects)
         && let Some(common) = &deletion.prefix
     {
         prefix = Prefix::new(&session, common, if deletion.keys == 1 { Extent::One } else { Extent::Prefix });
@@ -181,6 +191,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
                 "these keys were not deleted through Kubernetes. They come back in the order of their names, and their owners, addresses and volumes are not checked",
             );
         }
+        objects.note_other_deletions(deletion, &mut report);
         only = Some(deletion.objects.iter().map(|object| fingerprint(&object.key)).collect());
         if report.is_applying {
             apply::check_permission(&prefix)?;
@@ -194,7 +205,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         }
         objects.deletion = deletion;
         let key = Prefix::new(&session, objects.key().as_bytes(), Extent::One);
-        return objects.undo(&key, &source, &scope.exclusions, as_of, &command, &mut report);
+        return objects.undo(&key, &source, &scope.exclusions, &command, &mut report);
     }
     let rules = Rules {
         as_of,
@@ -209,7 +220,8 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         only: only.as_ref(),
         check_for,
     };
-    undo_keys(&prefix, &source, rules, &command, &mut report)
+    undo_keys(&prefix, &source, rules, &command, &mut report)?;
+    if is_unchecked { Err(Exit::silent(Code::Incomplete)) } else { Ok(()) }
 }
 
 /// Shows the plan for a prefix or a key, and with `--yes` applies it.

@@ -33,7 +33,7 @@ pub(super) struct Rerun {
     /// `None` if the command has no argument.
     prefix: Option<Vec<u8>>,
     /// Each after a space.
-    flags: String,
+    flags: Vec<String>,
 }
 
 impl Rerun {
@@ -64,6 +64,15 @@ impl Rerun {
         }
     }
 
+    /// The command that plans the undo of another deletion below `prefix`, without the ID at its end.
+    pub(super) fn others(&self, flags: &Flags, prefix: &[u8]) -> String {
+        let backup: String = BACKUP_FLAGS.into_iter().filter_map(|name| text_flag(flags, name)).collect();
+        let is_kept = |flag: &&String| !flag.starts_with(" --exclude=") && !flag.starts_with(" --snapshot=");
+        let kept: String = self.flags.iter().filter(is_kept).cloned().collect();
+        let prefix = if prefix.is_empty() { String::new() } else { format!(" {}", quote(prefix)) };
+        format!("{} undo{prefix}{kept}{backup} --deletion", self.program)
+    }
+
     /// `flags` may have got the members' backup since.
     pub(super) fn command(
         &self,
@@ -73,9 +82,7 @@ impl Rerun {
         as_of: i64,
         identity: Identity,
     ) -> String {
-        let given = |name: &'static str| {
-            flags.is_changed(name).then(|| format!(" --{name}={}", quote(flags.text(name).as_bytes())))
-        };
+        let given = |name| text_flag(flags, name);
         let (target, namespace) = match deletion {
             Some(id) => (format!("--deletion {id}"), String::new()),
             None => (format!("--to-revision {}", source.revision), given("namespace").unwrap_or_default()),
@@ -90,7 +97,7 @@ impl Rerun {
         }
         let flags = format!(
             "{target} --as-of {as_of}{namespace}{}{backup} --expect-cluster {identity} --yes",
-            self.flags
+            self.flags.concat()
         );
         let program = self.program;
         match &self.prefix {
@@ -101,6 +108,10 @@ impl Rerun {
             Some(prefix) => format!("{program} undo {} {flags}", quote(prefix)),
         }
     }
+}
+
+fn text_flag(flags: &Flags, name: &'static str) -> Option<String> {
+    flags.is_changed(name).then(|| format!(" --{name}={}", quote(flags.text(name).as_bytes())))
 }
 
 /// One word for bash or zsh, without control characters.

@@ -9,7 +9,7 @@ use api::mvccpb::event::EventType;
 use api::mvccpb::{Event, KeyValue};
 use backup::{ChangeLog, Target, Time};
 use bytes::Bytes;
-use kubernetes::{Change, Deletion, DeletionId, Detail, Finder, Previous};
+use kubernetes::{Change, Deletion, DeletionId, Detail, Finder, Found, Previous};
 
 use super::identity::is_compacted;
 use super::pages::Pages;
@@ -30,8 +30,6 @@ use crate::ctl::range::Extent;
 pub(super) const BACKUP_FLAGS: [&str; 3] = ["backup-url", "backup-key-file", "backup-ca-file"];
 /// A list begins this much earlier, to see the beginning of a deletion that was under way.
 const MARGIN_REVISIONS: i64 = 20_000;
-/// The search for one deletion ends once nothing has been added to it for this long.
-const SETTLED_MS: i64 = 3_600_000;
 const BACKUP_CHUNK_REVISIONS: i64 = 100_000;
 
 pub(super) struct Search<'a, 'i> {
@@ -47,15 +45,13 @@ struct Reader<'a> {
     keys: &'a Prefix<'a>,
     root: &'a str,
     finder: Finder,
-    /// Only the first deletion is wanted.
-    stops_early: bool,
     /// The revisions that neither the cluster nor the backup has.
     gaps: Vec<RangeInclusive<i64>>,
 }
 
 impl<'a> Search<'a, '_> {
     /// The deletions between two revisions, and whether no revision was missing.
-    pub(super) fn list(&mut self, after: i64, until: i64) -> Result<(Vec<Deletion>, bool), Exit> {
+    pub(super) fn list(&mut self, after: i64, until: i64, detail: Detail) -> Result<(Found, bool), Exit> {
         let (start, is_given) =
             ((after - MARGIN_REVISIONS).max(1), self.invocation.flags.is_changed("backup-url"));
         let mut base = None;
@@ -67,7 +63,7 @@ impl<'a> Search<'a, '_> {
             }
         }
         let start = base.as_ref().map_or(start, |base| base.revision);
-        let mut reader = self.read(base.as_ref(), start, until, Detail::Summary)?;
+        let mut reader = self.read(base.as_ref(), start, until, detail, after)?;
         reader.gaps.insert(0, 2..=start);
         reader.gaps.retain(|gap| !gap.is_empty() && *gap.end() > after);
         for gap in &reader.gaps {
@@ -81,7 +77,7 @@ impl<'a> Search<'a, '_> {
                 "revisions {first} to {last} are compacted, so their deletions are unknown; {why}"
             ));
         }
-        Ok((reader.finder.finish(), reader.gaps.is_empty()))
+        Ok((reader.finder.into_found(), reader.gaps.is_empty()))
     }
 
     /// One deletion, and the state just before it.
@@ -108,7 +104,7 @@ impl<'a> Search<'a, '_> {
             return Err(rejected(format_args!("the state before deletion {id} is compacted: {advice}")));
         };
         let base = Some(&source).filter(|source| source.view.is_some());
-        let Reader { finder, gaps, .. } = self.read(base, before, until, Detail::Full)?;
+        let Reader { finder, gaps, .. } = self.read(base, before, until, Detail::Full, until)?;
         let deletion = finder.finish().into_iter().find(|deletion| deletion.id == id);
         let end = deletion.as_ref().map_or(id.revision, |deletion| deletion.last_revision + 1);
         if let Some((first, last)) = gaps.into_iter().next().map(RangeInclusive::into_inner) {
@@ -192,18 +188,13 @@ impl<'a> Search<'a, '_> {
         mut after: i64,
         until: i64,
         detail: Detail,
+        counted_after: i64,
     ) -> Result<Reader<'a>, Exit> {
-        let finder = Finder::new(self.root.as_bytes(), detail);
-        let mut reader = Reader {
-            keys: self.keys,
-            root: self.root,
-            finder,
-            stops_early: detail == Detail::Full,
-            gaps: Vec::new(),
-        };
+        let finder = Finder::new(self.root.as_bytes(), detail).counting_after(counted_after);
+        let mut reader = Reader { keys: self.keys, root: self.root, finder, gaps: Vec::new() };
         let mut written = HashMap::new();
         // The cluster may be compacted again meanwhile.
-        while after < until && !reader.is_done() {
+        while after < until {
             let compacted = compact_revision(self.keys, after)?.min(until);
             let end = if compacted > after { compacted } else { until };
             self.progress.line(|| format!("reading the deletions after revision {after}"));
@@ -223,10 +214,6 @@ impl<'a> Search<'a, '_> {
 }
 
 impl Reader<'_> {
-    fn is_done(&self) -> bool {
-        self.stops_early && self.finder.first_idle_ms().is_some_and(|idle_ms| idle_ms > SETTLED_MS)
-    }
-
     fn read_cluster(&mut self, after: i64, until: i64) -> Result<(), Exit> {
         let keys = self.keys;
         let replayed = keys.replay(after, until, Events::WithPrevious, |events| {
@@ -276,7 +263,7 @@ impl Reader<'_> {
             }
             Ok(Event { prev_kv, ..event.clone() })
         };
-        while after < until && !self.is_done() {
+        while after < until {
             let (end, mut result) = (until.min(after + BACKUP_CHUNK_REVISIONS), Ok(()));
             let gaps = log.read(after, end, &mut |events, period| {
                 let events = events.iter().filter(|event| keys.covers(event)).map(&mut with_previous);
@@ -296,8 +283,9 @@ impl Reader<'_> {
     fn add(&mut self, events: &[Event], time_ms: Option<i64>) {
         let changes = events.iter().filter_map(|event| {
             let kv = event.kv.as_ref()?;
-            let previous = event.prev_kv.as_ref().map(|KeyValue { value, lease, mod_revision, .. }| {
-                Previous { value, lease: *lease, mod_revision: *mod_revision }
+            let previous = event.prev_kv.as_ref().map(|old| {
+                let KeyValue { lease, mod_revision, version, .. } = *old;
+                Previous { value: &old.value, lease, mod_revision, version }
             });
             Some(Change {
                 key: &kv.key,
@@ -319,7 +307,7 @@ pub(super) fn check_backup_flags(flags: &Flags) -> Result<(), Exit> {
 }
 
 /// The cluster's compact revision, if it is above `revision`.
-pub(super) fn compact_revision(keys: &Prefix<'_>, revision: i64) -> Result<i64, Exit> {
+fn compact_revision(keys: &Prefix<'_>, revision: i64) -> Result<i64, Exit> {
     if !is_compacted(keys, revision) {
         return Ok(0);
     }

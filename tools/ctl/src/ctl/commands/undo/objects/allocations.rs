@@ -103,11 +103,7 @@ pub(super) fn release_devices(all: &mut [Item]) {
             "resourceclaims" if item.object.metadata.is_none() => {
                 item.leave_out(Action::Lost, "it is encrypted, so its devices cannot be released");
             }
-            "resourceclaims" => {
-                if let Some(value) = kubernetes::without_status(&item.object.kv.value) {
-                    item.object.kv.value = value.into();
-                }
-            }
+            "resourceclaims" => item.object.edit(kubernetes::without_status),
             _ => {}
         }
     }

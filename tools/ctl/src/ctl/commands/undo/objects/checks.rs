@@ -1,10 +1,13 @@
 //! Compares the objects with what they need from the rest of the cluster, which may have changed since.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use kubernetes::Deletion;
 
 use super::object::{encryption_key, items, text};
 use super::plan::{Action, Item};
 use super::registry::Registry;
+use super::volumes::CLAIMS;
 use super::{Objects, order, rejected};
 use crate::cli::exit::Exit;
 
@@ -25,7 +28,7 @@ pub(super) fn definitions(
         let path = format!("{DEFINITIONS}/{}", same[0].object.resource);
         let Some(definition) = current.get(&path)?.filter(|definition| !definition.is_terminating()) else {
             if earlier.get(&path)?.is_some() {
-                let reason = "its CustomResourceDefinition was deleted: undo that first";
+                let reason = "its CustomResourceDefinition was deleted";
                 same.iter_mut().for_each(|item| item.leave_out(Action::Lost, reason));
             }
             continue;
@@ -46,35 +49,68 @@ pub(super) fn definitions(
     Ok(())
 }
 
-/// Leaves out the pods of deleted nodes, which Kubernetes would delete.
-pub(super) fn nodes(all: &mut [Item], earlier: &Registry<'_>, current: &Registry<'_>) -> Result<(), Exit> {
-    let deleted = &earlier.keys("minions")? - &current.keys("minions")?;
-    let names: BTreeSet<&[u8]> =
-        deleted.iter().filter_map(|key| key.rsplit(|byte| *byte == b'/').next()).collect();
-    for pod in all.iter_mut().filter(|item| item.object.resource == "pods" && !names.is_empty()) {
-        let fields = pod.object.fields();
-        let node = text(&fields["spec"]["nodeName"]);
-        if names.contains(node.as_bytes()) {
-            pod.leave_out(Action::Lost, format!("its node {node} was deleted"));
+/// Leaves out the objects whose Namespace or Node is deleted, and is not in the plan. Kubernetes would delete them.
+pub(super) fn containers(
+    all: &mut [Item],
+    objects: &Objects,
+    earlier: &Registry<'_>,
+    current: &Registry<'_>,
+) -> Result<(), Exit> {
+    let planned = all.iter().filter(|item| item.is_restored() && item.object.namespace.is_empty());
+    let mut is_gone: HashMap<Vec<u8>, bool> =
+        planned.map(|item| (item.object.kv.key.to_vec(), false)).collect();
+    for item in all {
+        let pod = if item.object.resource == "pods" { item.object.fields() } else { serde_json::Value::Null };
+        let (namespace, node) = (item.object.namespace.clone(), text(&pod["spec"]["nodeName"]));
+        for (kind, path, name) in [("namespace", "namespaces", &namespace[..]), ("node", "minions", node)] {
+            let key = format!("{}{path}/{name}", objects.root).into_bytes();
+            let gone = match is_gone.get(&key) {
+                Some(gone) => *gone,
+                None => {
+                    current.get_key(&key)?.is_none_or(|now| now.is_terminating())
+                        && (objects.nearby.removal(&key).is_some() || earlier.get_key(&key)?.is_some())
+                }
+            };
+            if gone && item.is_restored() {
+                item.leave_out(Action::Lost, format!("its {kind} {name} was deleted"));
+                item.waits_for = objects.nearby.removal(&key).and_then(|removal| removal.deletion);
+            }
+            is_gone.insert(key, gone);
         }
     }
     Ok(())
 }
 
-/// Leaves out the objects of a deleted namespace that this undo does not restore.
-pub(super) fn namespaces(
-    all: &mut [Item],
-    earlier: &Registry<'_>,
-    current: &Registry<'_>,
-) -> Result<(), Exit> {
-    let others = all.iter().filter(|item| !item.is_in_deleted_namespace && !item.object.namespace.is_empty());
-    let names: BTreeSet<String> = others.map(|item| item.object.namespace.clone()).collect();
-    for name in names {
-        let path = format!("namespaces/{name}");
-        if current.get(&path)?.is_none_or(|now| now.is_terminating()) && earlier.get(&path)?.is_some() {
-            for item in all.iter_mut().filter(|item| item.object.namespace == name) {
-                item.leave_out(Action::Lost, "its namespace was deleted: undo that first");
-            }
+/// Fails if another undo must come first. An undo waits only for one of a higher rank, so there is no cycle.
+pub(super) fn order_of_undos(all: &[Item], objects: &Objects) -> Result<(), Exit> {
+    let rank = |one: &Deletion| {
+        let mut keys = one.objects.iter().filter_map(|object| objects.parse_key(&object.key));
+        (one.namespace.is_some(), keys.any(|key| key.path == "minions"), one.id.revision)
+    };
+    let find = |id| objects.nearby.found.deletions.iter().find(|one| one.id == id && !one.is_partial);
+    let Some(own) = objects.id().and_then(find) else { return Ok(()) };
+    let waiting: HashMap<_, _> = all.iter().filter_map(|item| Some((item.waits_for?, item))).collect();
+    let mut first: BTreeMap<_, _> =
+        waiting.into_iter().filter_map(|(id, item)| Some((rank(find(id)?), (id, item)))).collect();
+    first.retain(|other, _| *other > rank(own));
+    let Some((_, Item { object, reason, .. })) = first.values().next_back() else { return Ok(()) };
+    let mut exit = rejected(format_args!("{} cannot come back yet: {reason}", object.label()));
+    exit.text += "Leave such objects out with --exclude, or make and apply these plans in this order:\n";
+    for id in first.values().rev().map(|(id, _)| *id).chain([own.id]) {
+        exit.text += &format!("  {} {id}\n", objects.other_undo);
+    }
+    Err(exit)
+}
+
+/// Fails if an object would use another claim than before, or have its controller create an empty one.
+pub(super) fn claims(all: &[Item]) -> Result<(), Exit> {
+    for claim in all.iter().filter(|item| item.action == Action::Lost && item.object.resource == CLAIMS) {
+        let mut users = all.iter().filter(|item| item.is_written() && !item.is_storage());
+        if let Some(user) = users.find(|item| item.needs.iter().any(|(key, _)| *key == claim.object.kv.key)) {
+            let (user, label, reason) = (user.object.label(), claim.object.label(), &claim.reason);
+            return Err(rejected(format_args!(
+                "{user} would run without the data of {label}: {reason}. To accept that, add --exclude {label}"
+            )));
         }
     }
     Ok(())

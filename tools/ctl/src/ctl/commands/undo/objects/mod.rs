@@ -4,6 +4,12 @@
 //! `allocations` and `volumes` compare them with the rest of the cluster, and `order` puts them into stages. `restore`
 //! writes, and `report` prints.
 //!
+//! # What exit code 0 means
+//!
+//! - Each object that was deleted around the deletion is restored or listed: `nearby`.
+//! - What a restored object refers to exists, or comes back before it: `needs`.
+//! - The undo could read all that these two rules depend on: `unchecked`.
+//!
 //! # Why controllers neither duplicate nor delete objects
 //!
 //! The garbage collector deletes an object whose owner is missing, and a controller creates the dependents that it
@@ -28,8 +34,9 @@
 
 mod allocations;
 mod checks;
-mod early_pods;
 mod namespace;
+mod nearby;
+mod needs;
 mod node_ports;
 mod object;
 mod order;
@@ -37,12 +44,12 @@ mod plan;
 mod registry;
 mod report;
 mod restore;
+mod unchecked;
 mod volumes;
 
 use std::time::Duration;
 
-use api::mvccpb::KeyValue;
-use kubernetes::Deletion;
+use kubernetes::{Deletion, DeletionId, ObjectKey};
 
 use super::rejected;
 use super::report::Report;
@@ -50,14 +57,14 @@ use super::scope::{Exclusion, duration};
 use super::source::Source;
 use crate::cli::exit::Exit;
 use crate::cli::flags::{Flag, Flags, Kind};
-use crate::cli::output::printable;
+use crate::cli::output::{printable, write_err};
 use crate::ctl::commands::history::Prefix;
 use namespace::Phase;
 use plan::Plan;
 use registry::Registry;
 
-pub(super) use early_pods::find_early_pods;
 pub(super) use namespace::find_deletion;
+pub(super) use nearby::Nearby;
 pub(super) use volumes::advise_on_volumes;
 
 pub(super) const REGISTRY_PREFIX: Flag =
@@ -69,12 +76,15 @@ pub(super) const FLAGS: [&str; 5] =
 const MAX_NAME_BYTES: usize = 63;
 
 /// The objects to restore, and how.
+#[derive(Default)]
 pub(super) struct Objects {
     /// All objects of this namespace, and the Namespace.
     pub(super) namespace: Option<String>,
     pub(super) deletion: Option<Deletion>,
-    /// See [`find_early_pods`].
-    pub(super) early_pods: Vec<KeyValue>,
+    pub(super) nearby: Nearby,
+    /// A command that takes the ID of a deletion.
+    pub(super) other_undo: String,
+    pub(super) as_of: i64,
     pub(super) root: String,
     pause: Duration,
     check_for: Duration,
@@ -85,6 +95,14 @@ pub(super) struct Objects {
 /// The API server's `--etcd-prefix`, with a slash at both ends.
 pub(super) fn root(flags: &Flags) -> String {
     format!("/{}/", flags.text("registry-prefix").trim_matches('/')).replace("//", "/")
+}
+
+/// Whether a deletion gets a plan for objects. Keys that were deleted directly in the store do if they are only objects,
+/// and none is a Namespace.
+pub(super) fn can_restore(deletion: &Deletion, root: &str) -> bool {
+    let mut keys = deletion.objects.iter().map(|object| ObjectKey::parse(root.as_bytes(), &object.key));
+    deletion.prefix.is_none()
+        || (deletion.has_objects && keys.all(|key| key.is_some_and(|key| key.path != "namespaces")))
 }
 
 impl Objects {
@@ -101,13 +119,12 @@ impl Objects {
         }
         Ok(Objects {
             namespace,
-            deletion: None,
-            early_pods: Vec::new(),
             root: root(flags),
             pause: duration(flags, "pause")?,
             check_for: duration(flags, "check-for")?,
             are_controllers_stopped: flags.bool("controllers-stopped"),
             trusts_encryption_keys: flags.bool("trust-encryption-keys"),
+            ..Objects::default()
         })
     }
 
@@ -122,14 +139,15 @@ impl Objects {
         key: &Prefix<'_>,
         source: &Source,
         exclusions: &[Exclusion],
-        as_of: i64,
         command: &str,
         report: &mut Report,
     ) -> Result<(), Exit> {
+        let as_of = self.as_of;
         report.progress.erase();
-        advise_on_volumes(key, &self.root, report.is_json, |namespace, claim| {
+        advise_on_volumes(key, &self.root, report.is_json, |namespace| {
             let mut deleted = self.deletion.iter().flat_map(|deletion| &deletion.objects);
-            self.namespace.as_deref() == Some(namespace) || deleted.any(|object| object.key == claim)
+            self.namespace.as_deref() == Some(namespace)
+                || deleted.any(|one| self.parse_key(&one.key).is_some_and(|key| key.namespace == namespace))
         })?;
         report.progress.line(|| "reading the objects".to_owned());
         let earlier = Registry::earlier(key.session, &self.root, source);
@@ -147,6 +165,22 @@ impl Objects {
         let revision = restore::restore(self, key, &mut plan, report)
             .map_err(|exit| Exit { text: format!("{}To continue:\n  {command}\n", exit.text), ..exit })?;
         report::applied(report, self, &plan, as_of, revision)
+    }
+
+    /// For a deletion of plain keys.
+    pub(super) fn note_other_deletions(&self, own: &Deletion, report: &mut Report) {
+        let others = self.nearby.deletions().filter(|one| one.id != own.id && !one.is_recreated);
+        report.progress.erase();
+        write_err(&report::other_deletions(self, others.collect(), own.id.revision));
+    }
+
+    fn id(&self) -> Option<DeletionId> {
+        let of_namespace = || self.nearby.removal(self.key().as_bytes())?.deletion;
+        self.deletion.as_ref().map(|deletion| deletion.id).or_else(of_namespace)
+    }
+
+    fn parse_key<'k>(&self, key: &'k [u8]) -> Option<ObjectKey<'k>> {
+        ObjectKey::parse(self.root.as_bytes(), key)
     }
 
     /// Of the namespace. Empty without one.

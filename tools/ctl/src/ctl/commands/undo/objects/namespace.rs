@@ -6,7 +6,7 @@
 use api::mvccpb::event::EventType;
 use api::mvccpb::{Event, KeyValue};
 use backup::Target;
-use kubernetes::{Deletion, ObjectKey};
+use kubernetes::{Deletion, Detail};
 use prost::Message as _;
 
 use super::super::identity::is_compacted;
@@ -17,7 +17,6 @@ use super::registry::Registry;
 use super::{Objects, rejected};
 use crate::cli::backup_flags;
 use crate::cli::exit::Exit;
-use crate::cli::output::printable;
 use crate::cli::progress::Progress;
 use crate::cli::tree::Invocation;
 use crate::ctl::commands::backup_log;
@@ -30,8 +29,9 @@ const EMPTIED_MS: i64 = 120_000;
 const EMPTIED_REVISIONS: i64 = 2_000;
 
 /// The state of the Namespace object, or else of a deletion's roots, when a run begins.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Phase {
+    #[default]
     Deleted,
     /// With its mod revision.
     Terminating(i64),
@@ -77,22 +77,11 @@ pub(in super::super) fn find_deletion(
         return Ok((source, None));
     }
     let began = source.revision + 1;
-    let (deletions, _) = search.list(search.earlier_by(began, EMPTIED_MS, EMPTIED_REVISIONS)?, began)?;
-    let mut emptied = None;
-    for deletion in deletions.iter().filter(|deletion| !deletion.is_recreated && !deletion.is_partial) {
-        let mut keys = deletion
-            .objects
-            .iter()
-            .filter_map(|object| ObjectKey::parse(objects.root.as_bytes(), &object.key));
-        if deletion.namespace.as_ref().is_some_and(|(_, revision)| *revision == began) {
-            emptied = Some(deletion.id).filter(|id| id.revision < began);
-        } else if keys.any(|key| key.namespace == objects.name()) {
-            let (id, title) = (deletion.id, printable(deletion.title()));
-            search.note(&format!(
-                "{title} was deleted before the namespace, and needs `undo --deletion {id}` afterwards"
-            ));
-        }
-    }
+    let after = search.earlier_by(began, EMPTIED_MS, EMPTIED_REVISIONS)?;
+    let (found, _) = search.list(after, began, Detail::Summary)?;
+    let mut whole = found.deletions.iter().filter(|one| !one.is_recreated && !one.is_partial);
+    let own = whole.find(|one| one.namespace.as_ref().is_some_and(|(_, revision)| *revision == began));
+    let emptied = own.map(|own| own.id).filter(|id| id.revision < began);
     let Some(id) = emptied else { return Ok((source, None)) };
     drop(source);
     search.note(&format!(

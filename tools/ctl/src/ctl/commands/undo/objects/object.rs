@@ -3,8 +3,9 @@
 use api::mvccpb::KeyValue;
 use serde_json::Value;
 
-const ENCRYPTED: &[u8] = b"k8s:enc:";
+pub(super) const ENCRYPTED: &[u8] = b"k8s:enc:";
 
+#[derive(Default)]
 pub(super) struct Object {
     /// As kubectl names it: `pods`, `widgets.example.com`.
     pub(super) resource: String,
@@ -37,6 +38,14 @@ impl Object {
     /// All fields; null if they cannot be read. They are not kept, because they are many times as large as the value.
     pub(super) fn fields(&self) -> Value {
         decode(&self.kv.value)
+    }
+
+    /// A value that cannot be edited stays as it is.
+    pub(super) fn edit(&mut self, edit: fn(&[u8]) -> Option<Vec<u8>>) {
+        if let Some(value) = edit(&self.kv.value) {
+            self.metadata = Metadata::of(&value);
+            self.kv.value = value.into();
+        }
     }
 
     /// Such as `pods/web-0`.

@@ -13,6 +13,8 @@ use crate::cli::exit::Exit;
 /// Outside a deleted namespace: the stages that follow all owners, and the end of all stages.
 const AFTER_OWNERS: u64 = 1 << 19;
 const OUTSIDE_END: u64 = 1 << 20;
+/// The longest chain of references that is put in order. The limit ends a cycle.
+const MAX_CHAIN: usize = 8;
 /// Longer than any chain of owners.
 const STEP: u64 = 1 << 24;
 // The owners of an encrypted object are unknown, so it follows the resources that usually own its resource.
@@ -65,16 +67,33 @@ pub(super) fn assign_stages(
             }
         }
     }
-    put_dependents_first(items, &owners, &owners_first);
-    Ok(())
-}
-
-/// Reverses the order outside a deleted namespace, and moves those objects before the ones in it.
-fn put_dependents_first(items: &mut [Item], owners: &[Owners], owners_first: &[usize]) {
     for item in items.iter_mut().filter(|item| item.stage < NAMESPACE) {
         item.stage =
             if item.is_in_deleted_namespace { item.stage + OUTSIDE_END } else { stage_outside(&item.object) };
     }
+    for _ in 0..MAX_CHAIN {
+        put_needed_first(items);
+        put_dependents_first(items, &owners, &owners_first);
+    }
+    Ok(())
+}
+
+/// Only outside a deleted namespace. In one, no controller can create an object before all are back.
+fn put_needed_first(items: &mut [Item]) {
+    let is_ordered = |item: &Item| item.is_written() && item.stage < AFTER_OWNERS;
+    let ordered = items.iter().filter(|item| is_ordered(item));
+    let stages: HashMap<_, _> = ordered.map(|item| (item.object.kv.key.clone(), item.stage)).collect();
+    for item in items.iter_mut().filter(|item| is_ordered(item)) {
+        // These name the claim, the tokens or the webhook that depend on them.
+        if !matches!(&item.object.path[..], "persistentvolumes" | "serviceaccounts" | DEFINITIONS) {
+            let needed = item.needs.iter().filter_map(|(key, _)| stages.get(key));
+            item.stage = needed.fold(item.stage, |stage, needed| stage.max(needed + 1));
+        }
+    }
+}
+
+/// Reverses the order outside a deleted namespace.
+fn put_dependents_first(items: &mut [Item], owners: &[Owners], owners_first: &[usize]) {
     for &at in owners_first.iter().rev() {
         for &owner in &owners[at].planned {
             if items[at].stage >= AFTER_OWNERS || !items[at].is_restored() || !items[owner].is_restored() {

@@ -1,29 +1,35 @@
 //! Collects the objects that went with a namespace or a deletion, and decides what happens to each.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use api::mvccpb::KeyValue;
 use bytes::Bytes;
-use kubernetes::{Deletion, ObjectKey};
+use kubernetes::{DeletedKey, Deletion, DeletionId, ObjectKey};
 
 use super::super::plan::is_alive;
 use super::super::scope::Exclusion;
 use super::namespace::Phase;
-use super::object::{Object, text};
+use super::object::{Object, Owner, text};
 use super::registry::{Registry, Resource};
 use super::volumes::{self, CLAIMS, Needed, VOLUMES};
-use super::{Objects, allocations, checks, early_pods, order, rejected};
+use super::{Objects, allocations, checks, nearby, needs, order, rejected, unchecked};
 use crate::cli::exit::Exit;
 use crate::cli::output::{note, printable};
 
+const NAME_TAKEN: &str =
+    "another object has its name now. If that one is not needed, delete it and repeat the undo";
+
 /// What happens to an object.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Action {
+    #[default]
     Create,
     /// What the deletion has left under its key is removed first.
     Replace,
     /// The deletion has not reached it, or an earlier run has written it.
     Present,
+    /// It was deleted at about the same time, and no restored object needs it.
+    LeftOut,
     Excluded,
     /// It would be gone by now without the deletion too.
     Obsolete,
@@ -33,11 +39,12 @@ pub(super) enum Action {
     Lost,
 }
 
+#[derive(Default)]
 pub(super) struct Item {
     /// As it was in the earlier state.
     pub(super) object: Object,
     pub(super) action: Action,
-    /// Why it is left out.
+    /// Why it is left out or added.
     pub(super) reason: String,
     /// Lower stages are written first.
     pub(super) stage: u64,
@@ -45,8 +52,17 @@ pub(super) struct Item {
     pub(super) is_in_deleted_namespace: bool,
     /// It is written before its owners, and gets its owner references after them.
     pub(super) is_written_without_owners: bool,
+    /// It is not part of the deletion, but a restored object needs it.
+    pub(super) is_added: bool,
+    /// The keys that it may refer to, and whether each must exist.
+    pub(super) needs: Vec<(Bytes, bool)>,
+    /// The other keys that come back if it does: its owners, and what was deleted with it.
+    pub(super) brings: Vec<Bytes>,
+    /// The deletion of its Namespace or Node.
+    pub(super) waits_for: Option<DeletionId>,
 }
 
+#[derive(Default)]
 pub(super) struct Plan {
     pub(super) phase: Phase,
     /// Sorted by stage, once the plan is made.
@@ -55,20 +71,16 @@ pub(super) struct Plan {
     pub(super) node_ports: BTreeSet<u64>,
     /// The volumes that are not lost so far.
     pub(super) volumes: Vec<Needed>,
+    /// Those with keys that are left out.
+    pub(super) other_deletions: Vec<Deletion>,
+    pub(super) unchecked: BTreeSet<String>,
     /// Where the namespaced objects are, such as `pods/shop`.
     paths: BTreeSet<String>,
 }
 
 impl Item {
     pub(super) fn new(object: Object) -> Item {
-        Item {
-            object,
-            action: Action::Create,
-            reason: String::new(),
-            stage: 0,
-            is_in_deleted_namespace: false,
-            is_written_without_owners: false,
-        }
+        Item { object, ..Item::default() }
     }
 
     /// Whether the object is to exist after the undo.
@@ -107,19 +119,18 @@ impl Plan {
         current: &Registry<'_>,
         exclusions: &[Exclusion],
     ) -> Result<Plan, Exit> {
-        let mut plan = Plan {
-            phase,
-            items: Vec::new(),
-            node_ports: BTreeSet::new(),
-            volumes: Vec::new(),
-            paths: BTreeSet::new(),
-        };
+        let mut plan = Plan { phase, ..Plan::default() };
         if objects.namespace.is_some() {
             plan.add_namespace(objects, earlier, current)?;
         }
         if let Some(deletion) = &objects.deletion {
             plan.add_deleted(objects, deletion, earlier)?;
         }
+        needs::add(&mut plan, objects, earlier, current)?;
+        if objects.namespace.is_none() {
+            plan.add_orphans(earlier, current)?;
+        }
+        volumes::keep_scaled_claims(&mut plan.items);
         plan.items[usize::from(objects.namespace.is_some())..]
             .sort_by(|a, b| a.object.kv.key.cmp(&b.object.kv.key));
         for Item { object, is_in_deleted_namespace, .. } in &mut plan.items {
@@ -130,30 +141,31 @@ impl Plan {
         }
         plan.exclude(exclusions)?;
         plan.skip_obsolete(current)?;
-        checks::namespaces(&mut plan.items, earlier, current)?;
         let found = plan.read(current)?;
         plan.compare_outside(objects, &found)?;
         checks::definitions(&mut plan.items, earlier, current)?;
-        checks::nodes(&mut plan.items, earlier, current)?;
         allocations::release_devices(&mut plan.items);
         allocations::check(&mut plan.items, earlier.revision, current)?;
+        checks::containers(&mut plan.items, objects, earlier, current)?;
         order::assign_stages(&mut plan.items, objects.namespace.is_some(), current)?;
+        needs::prune(&mut plan.items);
+        checks::order_of_undos(&plan.items, objects)?;
         checks::ownership(objects, &plan.items)?;
+        checks::claims(&plan.items)?;
         for same in plan.items.chunk_by(|one, next| one.object.path == next.object.path) {
             if !objects.trusts_encryption_keys && same.iter().any(Item::is_written) {
                 checks::encryption_keys(same, earlier.revision, current)?;
             }
         }
-        volumes::collect(&mut plan, earlier, current)?;
+        volumes::collect(&mut plan, &objects.nearby, earlier, current)?;
         volumes::check(&mut plan, current)?;
         let services =
             plan.items.iter().filter(|item| item.is_restored() && item.object.resource == "services");
         plan.node_ports = services.flat_map(|item| allocations::node_ports(&item.object.fields())).collect();
-        plan.compare_rest(objects, &found);
-        if objects.deletion.is_some() {
-            early_pods::list(&mut plan.items, &objects.early_pods, earlier);
-        }
+        nearby::list(&mut plan, objects, current)?;
         plan.items.sort_by(|a, b| (a.stage, &a.object.kv.key).cmp(&(b.stage, &b.object.kv.key)));
+        plan.compare_rest(objects, &found);
+        plan.unchecked = unchecked::find(&plan.items, objects, current)?;
         Ok(plan)
     }
 
@@ -166,7 +178,7 @@ impl Plan {
                 true
             })?;
         }
-        for item in self.items.iter().filter(|item| item.object.namespace.is_empty()) {
+        for item in self.items.iter().filter(|item| item.object.namespace.is_empty() && item.is_restored()) {
             found.extend(current.get_key(&item.object.kv.key)?.map(|now| (now.kv.key.clone(), now.kv)));
         }
         Ok(found)
@@ -210,12 +222,16 @@ impl Plan {
             let key = Bytes::copy_from_slice(&deleted.key);
             let object = match deleted.value.clone() {
                 Some(value) => {
-                    earlier.object(KeyValue { key: key.clone(), value: value.into(), ..KeyValue::default() })
+                    let (DeletedKey { version, mod_revision, .. }, key) = (deleted, key.clone());
+                    let (value, version, mod_revision) = (value.into(), *version, *mod_revision);
+                    earlier.object(KeyValue { key, value, version, mod_revision, ..KeyValue::default() })
                 }
                 None if known.contains_key(&key) => None,
                 None => earlier.get_key(&key)?,
             };
             match (object, known.get(&key).copied()) {
+                // A controller has replaced the claim with an empty one.
+                (Some(new), Some(at)) if new.path == CLAIMS && new.uid() != self.items[at].object.uid() => {}
                 (Some(object), Some(at)) => self.items[at].object = object,
                 (Some(object), None) => {
                     known.insert(key.clone(), self.items.len());
@@ -275,6 +291,33 @@ impl Plan {
         Ok(())
     }
 
+    /// Adds the objects that have outlived an owner in the plan, so that they get their owner references back.
+    fn add_orphans(&mut self, earlier: &Registry<'_>, current: &Registry<'_>) -> Result<(), Exit> {
+        let owners = self.items.iter().map(|item| &item.object);
+        let uids: HashSet<&str> = owners.clone().filter_map(Object::uid).collect();
+        let namespaces: BTreeSet<&str> = owners.map(|owner| &owner.namespace[..]).collect();
+        let mut dependents = Vec::new();
+        for Resource { path, is_namespaced } in earlier.resources()? {
+            for namespace in namespaces.iter().filter(|name| name.is_empty() != is_namespaced) {
+                earlier.for_each(format!("{path}/{namespace}").trim_end_matches('/'), |one| {
+                    let is_owned = one.owners().iter().any(|owner| uids.contains(&owner.uid[..]));
+                    dependents
+                        .extend((is_owned && !uids.contains(one.uid().unwrap_or_default())).then_some(one));
+                })?;
+            }
+        }
+        for then in dependents {
+            let now = current.get_key(&then.kv.key)?.filter(|now| then.is_present_as(&now.kv.value));
+            // One that has a new owner keeps it.
+            let is_old = |one: &Owner| then.owners().iter().any(|old| old.uid == one.uid);
+            let owners = now.as_ref().map(Object::owners);
+            if owners.is_some_and(|left| left.len() < then.owners().len() && left.iter().all(is_old)) {
+                self.items.push(Item { reason: "it gets its owner back".to_owned(), ..Item::new(then) });
+            }
+        }
+        Ok(())
+    }
+
     fn exclude(&mut self, exclusions: &[Exclusion]) -> Result<(), Exit> {
         for exclusion in exclusions {
             let mut has_matched = false;
@@ -321,7 +364,7 @@ impl Plan {
             } else if item.is_in_deleted_namespace || item.object.resource == "namespaces" {
                 // See `compare_rest`.
             } else if !item.object.has_uid_of(&now.value) {
-                item.leave_out(Action::Lost, "another object has its name now");
+                item.leave_out(Action::Lost, NAME_TAKEN);
             } else if item.is_storage() || objects.are_controllers_stopped {
                 item.action = Action::Replace;
             } else {
@@ -336,14 +379,23 @@ impl Plan {
     }
 
     fn compare_rest(&mut self, objects: &Objects, found: &HashMap<Bytes, KeyValue>) {
-        for item in self.items.iter_mut().filter(|item| item.action == Action::Create) {
+        let present = self.items.iter().filter(|item| item.action == Action::Present);
+        let mut written: HashSet<String> =
+            present.filter_map(|item| item.object.uid().map(str::to_owned)).collect();
+        // Owners come first in this order.
+        for item in self.items.iter_mut().rev().filter(|item| item.action == Action::Create) {
             // An earlier run has written it before the Namespace, or before its owners.
             let was_written = match objects.namespace {
                 Some(_) => item.stage < order::NAMESPACE,
-                None => item.is_written_without_owners,
+                None => {
+                    item.is_written_without_owners
+                        && !item.is_storage()
+                        && item.object.owners().iter().any(|owner| written.contains(&owner.uid))
+                }
             };
             match found.get(&item.object.kv.key) {
                 None if self.phase == Phase::Restored && was_written && objects.namespace.is_none() => {
+                    written.extend(item.object.uid().map(str::to_owned));
                     item.leave_out(Action::Lost, "it is missing, although its owner is back");
                 }
                 _ if self.phase == Phase::Restored && was_written => {
@@ -352,7 +404,7 @@ impl Plan {
                 Some(_) if item.may_replace() || item.stage == order::NAMESPACE => {
                     item.action = Action::Replace
                 }
-                Some(_) => item.leave_out(Action::Lost, "another object has its name now"),
+                Some(_) => item.leave_out(Action::Lost, NAME_TAKEN),
                 None => {}
             }
         }
@@ -366,8 +418,7 @@ fn before_uninstall(record: &mut Object, earlier: &Registry<'_>) {
         None => record.kv.version > 2,
     };
     if is_marked {
-        let revision = if record.kv.mod_revision > 0 { record.kv.mod_revision - 1 } else { earlier.revision };
-        match earlier.at(revision).get_key(&record.kv.key) {
+        match earlier.at(record.kv.mod_revision - 1).get_key(&record.kv.key) {
             Ok(Some(before)) => *record = before,
             _ => note(&format!(
                 "{} still says \"uninstalling\": run `helm rollback` afterwards",

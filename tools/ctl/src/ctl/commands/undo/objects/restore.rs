@@ -15,7 +15,7 @@ use super::namespace::Phase;
 use super::object::Metadata;
 use super::plan::{Action, Item, Plan};
 use super::registry::Registry;
-use super::{Objects, node_ports, order, rejected, report, volumes};
+use super::{Objects, node_ports, order, rejected, report, unchecked, volumes};
 use crate::cli::exit::Exit;
 use crate::cli::output::{note, printable};
 use crate::ctl::commands::history::Prefix;
@@ -72,6 +72,7 @@ pub(super) fn restore(
     for at in volumes::check(plan, &current)? {
         report::changed(writer.report, &plan.items[at]);
     }
+    plan.unchecked.extend(unchecked::find(&plan.items, objects, &current)?);
     Ok(current.revision)
 }
 

@@ -6,6 +6,7 @@
 use std::collections::HashSet;
 
 use super::super::rerun::quote;
+use super::nearby::Nearby;
 use super::object::{Object, text};
 use super::plan::{Action, Item, Plan};
 use super::registry::Registry;
@@ -24,13 +25,13 @@ pub(super) struct Needed {
     claim_uid: String,
 }
 
-/// Prints the commands that save the volumes which Kubernetes is about to destroy. `is_meant` gets the namespace and
-/// the key of each one's claim.
+/// Prints the commands that save the volumes which Kubernetes is about to destroy. `is_meant` gets the namespace of
+/// each one's claim.
 pub(in super::super) fn advise_on_volumes(
     keys: &Prefix<'_>,
     root: &str,
     is_json: bool,
-    is_meant: impl Fn(&str, &[u8]) -> bool,
+    is_meant: impl Fn(&str) -> bool,
 ) -> Result<(), Exit> {
     let (current, mut candidates) = (Registry::current(keys, root)?, Vec::new());
     current.for_each(VOLUMES, |volume| {
@@ -40,7 +41,7 @@ pub(in super::super) fn advise_on_volumes(
         let key = format!("{root}{CLAIMS}/{namespace}/{}", text(&claim["name"]));
         if matches!(text(&spec["persistentVolumeReclaimPolicy"]), "Delete" | "Recycle")
             && !text(&claim["uid"]).is_empty()
-            && is_meant(namespace, key.as_bytes())
+            && is_meant(namespace)
         {
             let is_released = matches!(text(&fields["status"]["phase"]), "Released" | "Failed");
             candidates.push((volume.name, is_released, [key, format!("{root}namespaces/{namespace}")]));
@@ -73,14 +74,37 @@ pub(in super::super) fn advise_on_volumes(
     Ok(())
 }
 
+/// Takes the claims of a scaled-down StatefulSet from their pods. Otherwise they would be deleted again.
+pub(super) fn keep_scaled_claims(all: &mut [Item]) {
+    for Item { object, reason, .. } in all.iter_mut().filter(|item| item.object.resource == CLAIMS) {
+        let pod = object.owners().iter().find(|owner| owner.kind == "Pod");
+        if let Some((set, ordinal)) = pod.and_then(|pod| kubernetes::scaled_down_set(&object.name, &pod.name))
+        {
+            *reason = format!(
+                "to use it, scale StatefulSet {set} up again after the undo, to include pod {set}-{ordinal}"
+            );
+            object.edit(kubernetes::without_owners);
+        }
+    }
+}
+
 /// Leaves out the deleted volumes whose storage may be gone, and collects those that the claims need.
-pub(super) fn collect(plan: &mut Plan, earlier: &Registry<'_>, current: &Registry<'_>) -> Result<(), Exit> {
+pub(super) fn collect(
+    plan: &mut Plan,
+    nearby: &Nearby,
+    earlier: &Registry<'_>,
+    current: &Registry<'_>,
+) -> Result<(), Exit> {
     for item in plan.items.iter_mut().filter(|item| item.is_written() && item.object.resource == VOLUMES) {
         let is_safe = match current.get_key(&item.object.kv.key)? {
             Some(now) if now.fields()["status"]["phase"] == "Bound" => true,
             now => {
-                now.as_ref().unwrap_or(&item.object).fields()["spec"]["persistentVolumeReclaimPolicy"]
-                    == "Retain"
+                // The policy may have changed since the earlier state.
+                let last = now.or_else(|| current.object(nearby.removal(&item.object.kv.key)?.kv.clone()));
+                let is_retained =
+                    |one: &Object| one.fields()["spec"]["persistentVolumeReclaimPolicy"] == "Retain";
+                last.is_some_and(|last| is_retained(&last))
+                    && (item.action == Action::Replace || is_retained(&item.object))
             }
         };
         if !is_safe {

@@ -1,0 +1,182 @@
+//! What exit code 0 means: needed objects come back first, other deleted ones are listed, and all could be read.
+
+use super::*;
+
+const SET: &str = "statefulsets/shop/db";
+const CLAIM: &str = "persistentvolumeclaims/shop/data-db-0";
+
+impl Fixture {
+    /// An object that is a deletion of its own however fast the test runs, because it has its own Helm release.
+    fn separate(&self, path: &str, spec: Value) {
+        let annotations =
+            json!({ "meta.helm.sh/release-name": path, "meta.helm.sh/release-namespace": "shop" });
+        let metadata = json!({ "name": path.rsplit('/').next(), "annotations": annotations });
+        self.object(path, json!({ "metadata": metadata, "spec": spec }));
+    }
+
+    fn with_database(self) -> Fixture {
+        self.separate("persistentvolumes/full", json!({ "persistentVolumeReclaimPolicy": "Retain" }));
+        self.separate(CLAIM, json!({ "volumeName": "full" }));
+        self.separate("secrets/shop/login", json!({}));
+        let templates = json!([{ "metadata": { "name": "data" } }]);
+        self.separate(SET, json!({ "volumeClaimTemplates": templates, "secretRef": { "name": "login" } }));
+        self
+    }
+
+    fn remove_all(&self, paths: &[&str]) {
+        paths.iter().for_each(|path| self.remove(path));
+    }
+
+    #[track_caller]
+    fn apply(&self, title: &str, code: i32, parts: &[&str]) -> String {
+        self.expect(&format!("{} --yes", self.undo_of(title)), code, parts)
+    }
+}
+
+#[test]
+fn needed_objects_come_back_first_and_the_others_are_listed() {
+    let cluster = Fixture::start(&[]).with_database();
+    let (before, other) = (cluster.keys(0), "persistentvolumeclaims/shop/data-db-other-0");
+    cluster.separate(other, json!({}));
+    cluster.owned("pods/other/a", "ReplicaSet", "replicasets/other/a");
+    cluster.remove_all(&["secrets/shop/login", SET, CLAIM, "persistentvolumes/full", other, "pods/other/a"]);
+    let (undo, deleted) = (cluster.undo_of("statefulsets/db"), cluster.revision());
+    cluster.expect("deleted", 0, &["Left out 1 routine deletions: 1 pods"]);
+    let parts =
+        ["refers to persistentvolumeclaims/data-db-0, which is missing", "left_out  persistentvolumes/full"];
+    cluster.expect(&format!("{undo} --exclude persistentvolumeclaims"), INCOMPLETE, &parts);
+    let parts = [
+        "data-db-0: statefulsets/db needs it",
+        "left_out  other/pods/a",
+        "Also deleted: shop/persistentvolumeclaims/data-db-other-0",
+        "2 left out",
+    ];
+    assert_eq!((paste(&cluster.expect(&undo, 0, &parts)).1, cluster.keys(0)), (0, before));
+    assert_eq!(cluster.written_after(deleted), ["persistentvolumes/full", CLAIM, "secrets/shop/login", SET]);
+    cluster.apply("claims/data-db-0", 0, &["nothing to write"]);
+}
+
+#[test]
+fn a_statefulset_never_comes_back_on_another_claim() {
+    let cluster = Fixture::start(&[]).with_database();
+    let before = cluster.keys(0);
+    cluster.remove(SET);
+    let plan = cluster.ctl(&cluster.undo_of("statefulsets/db"));
+    cluster.remove(CLAIM);
+    assert_eq!(paste(&plan).1, 1);
+    cluster.object(CLAIM, json!({ "metadata": { "uid": "empty" } }));
+    cluster.apply("statefulsets/db", 1, &["would run without the data", "Nothing was changed"]);
+    cluster.remove(CLAIM);
+    cluster.apply("statefulsets/db", 0, &[]);
+    assert_eq!(cluster.keys(0), before);
+}
+
+#[test]
+fn objects_that_need_each_other_come_back_with_their_definition_and_dependents() {
+    let cluster = Fixture::start(&[]);
+    let paths = [
+        "x.io/widgets/shop/a",
+        "x.io/widgets/shop/b",
+        "secrets/shop/of-b",
+        "apiextensions.k8s.io/customresourcedefinitions/widgets.x.io",
+    ];
+    cluster.separate(paths[0], json!({ "peerWidgetName": "b" }));
+    cluster.separate(paths[1], json!({ "peer": { "kind": "Widget", "name": "a" } }));
+    cluster.owned(paths[2], "Widget", paths[1]);
+    cluster.separate(paths[3], json!({}));
+    let before = cluster.keys(0);
+    cluster.remove_all(&paths);
+    cluster.apply("widgets.x.io/a", 0, &["secrets/of-b: it was deleted with widgets.x.io/b"]);
+    assert_eq!(cluster.keys(0), before);
+}
+
+#[test]
+fn a_rejection_has_the_order_that_works_and_a_node_brings_its_pods() {
+    let cluster = Fixture::start(&[]);
+    cluster.separate("minions/n", json!({}));
+    cluster.separate("pods/shop/early", json!({ "nodeName": "n" }));
+    cluster.separate("pods/shop/late", json!({ "nodeName": "n" }));
+    cluster.object(NAMESPACE, json!({}));
+    let before = cluster.keys(0);
+    cluster.remove_all(&["pods/shop/early", "minions/n"]);
+    cluster.object("pods/shop/late", json!({ "spec": { "nodeName": "n" }, "status": { "phase": "Failed" } }));
+    cluster.remove("pods/shop/late");
+    let follow = |title: &str, reason: &str| {
+        for command in
+            cluster.apply(title, 1, &[reason]).lines().filter(|line| line.starts_with("  gravenctl"))
+        {
+            let output = pasted(&format!("{} --yes", command.trim())).output().unwrap();
+            assert!(output.status.success(), "{output:?}");
+        }
+        assert_eq!(cluster.keys(0), before);
+    };
+    follow("pods/early", "its node n was deleted");
+    cluster.remove_all(&["minions/n", "pods/shop/early", "pods/shop/late"]);
+    cluster.delete_shop();
+    follow("nodes/n", "its namespace shop was deleted");
+}
+
+#[test]
+fn a_scaled_down_claim_loses_its_owner_and_an_orphan_gets_it_back() {
+    let cluster = Fixture::start(&[]).with_shop();
+    let before = cluster.keys(0);
+    cluster.terminate("deployments/shop/web");
+    cluster.object("replicasets/shop/web-1", json!({}));
+    cluster.remove("deployments/shop/web");
+    cluster.apply("deployments/web", 0, &["replicasets/web-1: it gets its owner back"]);
+    assert_eq!(cluster.keys(0), before);
+    cluster.owned(CLAIM, "Pod", "pods/shop/db-0");
+    cluster.remove(CLAIM);
+    cluster.apply("data-db-0", 0, &["scale StatefulSet db up again"]);
+    assert_eq!(cluster.read(CLAIM)["metadata"], json!({ "uid": CLAIM }));
+}
+
+#[test]
+fn objects_that_were_deleted_in_the_store_come_back_with_their_dependents() {
+    let cluster = Fixture::start(&[]).with_shop();
+    cluster.object("deployments/shop/api", json!({}));
+    let before = cluster.keys(0);
+    cluster.ctl("del /registry/deployments/ --prefix");
+    cluster.remove_all(&["replicasets/shop/web-1", "pods/shop/web-1-a"]);
+    cluster.apply("4  keys below", 0, &["4 created"]);
+    cluster.ctl("del /registry/ --prefix");
+    cluster.apply("5  keys below", INCOMPLETE, &["not checked"]);
+    assert_eq!(cluster.keys(0), before);
+}
+
+#[test]
+fn an_encrypted_secret_that_may_be_terminating_is_unchecked_and_the_advice_works() {
+    let (cluster, secret) = (Fixture::start(&[]), "secrets/shop/login");
+    cluster.store(secret, "k8s:enc:kms:v2:one:active");
+    let before = cluster.keys(0);
+    cluster.store(secret, "k8s:enc:kms:v2:one:terminating");
+    cluster.remove(secret);
+    let text = cluster.apply("secrets/login", INCOMPLETE, &["unchecked secrets/login"]);
+    assert!(!text.contains("is back"), "{text}");
+    let command = text.split('`').nth(1).unwrap();
+    cluster.ctl(&format!("{command} --yes"));
+    assert_eq!(cluster.keys(0), before);
+}
+
+#[test]
+fn compacted_history_is_unchecked() {
+    let cluster = Fixture::start(&[]).with_database();
+    cluster.remove("secrets/shop/login");
+    cluster.store("later", "");
+    cluster.remove(SET);
+    let undo = cluster.undo_of("statefulsets/db");
+    cluster.ctl(&format!("compaction {}", cluster.revision() - 1));
+    let parts = ["unchecked the history", "unchecked statefulsets/db refers to secrets/login"];
+    cluster.expect(&format!("{undo} --yes"), INCOMPLETE, &parts);
+}
+
+#[test]
+fn an_emptied_namespace_gets_its_old_claim_and_not_the_replacement() {
+    let cluster = Fixture::start(&[]).with_shop().with_database();
+    let before = cluster.keys(0);
+    cluster.remove_all(&["secrets/shop/login", CLAIM]);
+    cluster.object(CLAIM, json!({ "metadata": { "uid": "empty" } }));
+    cluster.delete_shop();
+    cluster.ctl(&format!("{UNDO} --yes"));
+    assert_eq!(cluster.keys(0), before);
+}

@@ -1,0 +1,67 @@
+//! Says what the undo cannot vouch for. Each sentence makes the exit code 7.
+
+use std::collections::{BTreeSet, HashSet};
+
+use api::mvccpb::KeyValue;
+
+use super::super::rerun::quote;
+use super::Objects;
+use super::object::{ENCRYPTED, Object};
+use super::plan::{Action, Item};
+use super::registry::Registry;
+use crate::cli::exit::Exit;
+
+/// The sentences have text from users.
+pub(super) fn find(
+    all: &[Item],
+    objects: &Objects,
+    current: &Registry<'_>,
+) -> Result<BTreeSet<String>, Exit> {
+    let mut found = BTreeSet::new();
+    if objects.nearby.has_gap {
+        found.insert("the history around the deletion is incomplete, so more may be deleted".to_owned());
+    }
+    let listed = all.iter().filter(|item| item.is_restored() || item.action == Action::Lost);
+    let mut seen: HashSet<_> = listed.map(|item| &item.object.kv.key).collect();
+    let omitted: HashSet<_> = all.iter().map(|item| &item.object.kv.key).collect();
+    for item in all.iter().filter(|item| item.is_restored() && item.object.kv.lease == 0) {
+        found.extend(unreadable(item, objects));
+        for (key, is_required) in &item.needs {
+            if (*is_required || omitted.contains(key))
+                && seen.insert(key)
+                && current.get_key(key)?.is_none_or(|now| now.is_terminating())
+                && let Some(key) = objects.parse_key(key)
+                // Kubernetes creates these in each namespace.
+                && !matches!((key.path, key.name), ("serviceaccounts", "default") | ("configmaps", "kube-root-ca.crt"))
+            {
+                let (user, resource) = (item.object.label(), key.resource());
+                found.insert(format!("{user} refers to {resource}/{}, which is missing", key.name));
+            }
+        }
+    }
+    Ok(found)
+}
+
+fn unreadable(item: &Item, objects: &Objects) -> Option<String> {
+    let Object { resource, metadata, kv: KeyValue { key, value, version, mod_revision, .. }, .. } =
+        &item.object;
+    // The fields of an unknown kind in protobuf have only numbers.
+    if metadata.is_some() && item.object.fields()["#2"].is_null() {
+        return None;
+    }
+    // These two refer to nothing but their owners. If one is missing, the undo sees that they are deleted again.
+    if !(value.starts_with(ENCRYPTED) && matches!(&resource[..], "configmaps" | "secrets")) {
+        return Some(format!("{resource}: encrypted or not decodable, so what they refer to is unknown"));
+    }
+    // Only an update adds a deletionTimestamp.
+    let is_active = *version == 1
+        || (item.is_in_deleted_namespace && *mod_revision <= objects.nearby.after)
+        || objects.parse_key(key)?.helm_release().is_some();
+    let (label, key, before) = (item.object.label(), quote(key), mod_revision - 1);
+    (!is_active).then(|| {
+        format!(
+            "{label}: it is encrypted, and its last update may have begun its deletion. If kubectl shows a \
+             deletionTimestamp afterwards, take that update back with `undo {key} --exact --to-revision {before}`"
+        )
+    })
+}
