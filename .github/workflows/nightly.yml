@@ -44,6 +44,7 @@ jobs:
           - tests/compat/kubernetes/run
           - tests/compat/kubernetes/run --undo
           - tests/compat/kubernetes/run --deletions
+          - tests/compat/kubernetes/run --graphs
           - tests/compat/kubernetes/run --healthy
           - tests/compat/kubernetes/run --replica
           - tests/release/run

@@ -9,6 +9,7 @@ import os
 import re
 import ssl
 import subprocess
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -91,7 +92,7 @@ class ControlPlane(ApiServer):
     """`encrypted` names the resources that the API server encrypts."""
 
     def __init__(self, programs: ProcessGroup, directory: Path, kubernetes: Path, graven: Path, encrypted: list[str], *,
-                 cbor: bool = False) -> None:
+                 cbor: bool = False, controller_flags: Sequence[str] = ()) -> None:
         super().__init__(programs, directory, kubernetes, graven)
         self.run_kubeadm()
         pki, url = directory / "pki", free_url("https")
@@ -99,8 +100,10 @@ class ControlPlane(ApiServer):
         self.backup = f"--backup-url={directory}/backup"
         self.ctl_flags = (f"--endpoints={url} --cacert={pki}/etcd/ca.crt --cert={pki}/etcd/healthcheck-client.crt "
                           f"--key={pki}/etcd/healthcheck-client.key --command-timeout=60s --dial-timeout=60s")
-        Member(graven / "graven", directory / "member", url=url, group=programs).start(
-            self.backup, "--backup-max-lag=1s", *self.member_flags())
+        tls = ssl.create_default_context(cafile=pki / "etcd/ca.crt")
+        tls.load_cert_chain(pki / "etcd/healthcheck-client.crt", pki / "etcd/healthcheck-client.key")
+        self.member = Member(graven / "graven", directory / "member", url=url, group=programs, tls=tls)
+        self.member.start(self.backup, "--backup-max-lag=1s", *self.member_flags())
         keys = [{"name": "key1", "secret": base64.b64encode(os.urandom(32)).decode()}]
         (directory / "encryption.json").write_text(json.dumps({
             "apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration",
@@ -113,7 +116,7 @@ class ControlPlane(ApiServer):
             f"--root-ca-file={pki}/ca.crt", f"--service-account-private-key-file={pki}/sa.key",
             "--use-service-account-credentials", f"--flex-volume-plugin-dir={directory}/plugins",
             # A busy machine must not cost it the leadership.
-            "--leader-elect-lease-duration=60s", "--leader-elect-renew-deadline=50s"])
+            "--leader-elect-lease-duration=60s", "--leader-elect-renew-deadline=50s", *controller_flags])
         programs.start("the scheduler", [f"{kubernetes}/kube-scheduler", f"--kubeconfig={directory}/scheduler.conf",
                                          "--secure-port=0", "--leader-elect=false"])
 
@@ -124,12 +127,16 @@ class ControlPlane(ApiServer):
             "spec": {"group": "example.com", "scope": "Namespaced", "names": {"plural": "widgets", "kind": "Widget"},
                      "versions": [{"name": "v1", "served": True, "storage": True, "schema": schema}]}})
 
-    def shell(self, line: str, code: int = 0) -> str:
-        """Runs a command as an operator pastes it, and checks its exit code."""
+    def run(self, line: str) -> subprocess.CompletedProcess[str]:
+        """Runs a command as an operator pastes it."""
         env = {"PATH": f"{self.graven}:{self.kubernetes}:{os.environ['PATH']}", "HOME": str(self.directory),
                "KUBECONFIG": f"{self.directory}/super-admin.conf", **TEST_ENV}
-        done = subprocess.run(["bash", "-c", line], env=env, check=False,
+        return subprocess.run(["bash", "-c", line], env=env, check=False,
                               stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+
+    def shell(self, line: str, code: int = 0) -> str:
+        """Runs a command, and checks its exit code."""
+        done = self.run(line)
         assert done.returncode == code, f"{line}: exit {done.returncode}\n{done.stdout}"
         return done.stdout
 

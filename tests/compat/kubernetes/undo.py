@@ -61,7 +61,7 @@ class Namespace:
         self.plane, self.name = plane, name
         self.object = plane.call("POST", NAMESPACES, metadata(name, owner))
         self.before: dict[str, Object] = {}
-        self.revision_before = self.revision_deleted = 0
+        self.revision_deleted = 0
         wait_until("the default ServiceAccount", lambda: self.items("ServiceAccount"), interval=1)
 
     def path(self, kind: str, name: str = "") -> str:
@@ -110,7 +110,6 @@ class Namespace:
             return previous == self.before
 
         wait_until("the controllers are idle", is_stable, interval=4, timeout=LONG_TIMEOUT)
-        self.revision_before = self.plane.revision()
         self.plane.call("DELETE", f"{NAMESPACES}/{self.name}")
 
     def delete(self) -> None:
@@ -202,17 +201,17 @@ def check_losses(plane: ControlPlane, team: Namespace) -> None:
     shop.create("StatefulSet", "db", spec={**workload("db", 2), "podManagementPolicy": "Parallel"})
     shop.create("Job", "job", spec={"template": {"spec": {**workload("job", 1)["template"]["spec"], "restartPolicy": "Never"}}})
     shop.fill(3)
+    plane.call("PATCH", f"{VOLUMES}/losses", {"spec": {"persistentVolumeReclaimPolicy": "Delete"}})
     shop.delete()
     plane.call("DELETE", f"{VOLUMES}/losses")
     team.create("Service", "new", spec={"type": "NodePort", "ports": shop.before["Service/web-0"]["spec"]["ports"],
                                         "clusterIP": shop.before["Service/web-1"]["spec"]["clusterIP"]})
     plane.call("DELETE", f"{ROLES}/tenant")
-    assert "its owner ClusterRole tenant was deleted" in plane.ctl("undo --namespace losses --yes", 1)
-    plane.ctl(f"undo /registry/clusterroles/tenant --exact --to-revision {shop.revision_before} --yes")
     text = shop.undo(code=INCOMPLETE)
     print(text, flush=True)
     for part in ("services/web-0: its node port", "services/web-1: its address", "claim data was reclaimed", " 9 lost"):
         assert part in text, part
+    assert plane.call("GET", f"{ROLES}/tenant")["metadata"]["uid"] == shop.object["metadata"]["ownerReferences"][0]["uid"]
     now = shop.objects()
     assert now.keys() <= shop.before.keys() and all(now[name] == one for name, one in shop.before.items() if name.startswith("Pod/"))
     # The controllers still work with the restored objects.
