@@ -47,6 +47,8 @@ pub(crate) struct HealthHistory {
     pub(crate) recording: OnceLock<Recording>,
     /// The sum of all pauses.
     pub(super) paused_us: AtomicU64,
+    /// The sum of the shorter delays, such as those of a CPU quota.
+    pub(super) cpu_wait_us: AtomicU64,
     /// Held by the thread that asks the file system, so that a hung one blocks no second thread.
     disk_query: Arc<Semaphore>,
 }
@@ -60,6 +62,7 @@ impl Default for HealthHistory {
             tls: OnceLock::new(),
             recording: OnceLock::new(),
             paused_us: AtomicU64::new(0),
+            cpu_wait_us: AtomicU64::new(0),
             disk_query,
         }
     }
@@ -198,6 +201,8 @@ impl Member {
             self.health.readings().pauses.push_back((self.now(), delay));
             self.health.paused_us.fetch_add(delay.as_micros() as u64, Ordering::Relaxed);
             self.activity.record();
+        } else if delay >= STEP / 5 {
+            self.health.cpu_wait_us.fetch_add(delay.as_micros() as u64, Ordering::Relaxed);
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use admin_api::gravenpb::{Setting, StartCheck};
@@ -29,10 +29,18 @@ pub(crate) struct Recording {
     seen: Mutex<Seen>,
 }
 
+impl Recording {
+    fn seen(&self) -> MutexGuard<'_, Seen> {
+        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 #[derive(Default)]
 struct Seen {
-    /// The leader and the term.
+    /// The last leader and its term.
     leadership: (u64, u64),
+    has_leader: bool,
+    unreachable_peers: Vec<u64>,
     /// Before that, the member only learns the state of the cluster.
     is_serving: bool,
     /// The text and the detail of each source of changes.
@@ -62,7 +70,7 @@ impl Member {
     /// The member serves clients. Changes of the cluster are recorded from now on.
     pub(crate) fn record_serving(&self) {
         if let Some(recording) = self.health.recording.get() {
-            recording.seen.lock().unwrap_or_else(PoisonError::into_inner).is_serving = true;
+            recording.seen().is_serving = true;
             self.record_changes(recording);
             recording.record.mark_serving();
         }
@@ -72,13 +80,16 @@ impl Member {
     pub(super) fn advance_record(&self, is_idle: bool) {
         let Some(recording) = self.health.recording.get() else { return };
         self.record_election(recording);
-        if recording.record.is_frame_due(is_idle) {
+        // An idle member has no other reason to record that a peer is back.
+        let have_peers_changed = || self.unreachable_peers() != recording.seen().unreachable_peers;
+        if recording.record.is_frame_due(is_idle) || (is_idle && have_peers_changed()) {
             self.record_frame(is_idle);
         }
     }
 
     pub(crate) fn record_frame(&self, is_idle: bool) {
         if let Some(recording) = self.health.recording.get() {
+            recording.seen().unreachable_peers = self.unreachable_peers();
             let reading = self.read_figures(recording);
             recording.record.add_frame(reading, &self.metrics.statistics, is_idle);
         }
@@ -102,6 +113,7 @@ impl Member {
             (Figure::LimitRejections, self.limiter.rejections()),
             (Figure::DeviceReadBytes, view.device_reads().1),
             (Figure::Paused, self.health.paused_us.load(Ordering::Relaxed)),
+            (Figure::CpuWait, self.health.cpu_wait_us.load(Ordering::Relaxed)),
             (Figure::Keys, view.count(&engine::KeyRange::all(), 0).unwrap_or(0)),
             (Figure::DataBytes, self.sizes.data_bytes()),
             (Figure::FileBytes, self.sizes.file_bytes()),
@@ -117,6 +129,9 @@ impl Member {
         ] {
             figures.add(figure, "", value);
         }
+        for id in self.unreachable_peers() {
+            figures.add(Figure::PeerUnreachable, &format!("{id:x}"), 1);
+        }
         for (_, tls) in self.health.tls.get().into_iter().flatten() {
             figures.add(Figure::FailedHandshakes, "", tls.failed_handshakes().total);
         }
@@ -131,23 +146,32 @@ impl Member {
         figures
     }
 
+    /// Without those that have never started.
+    fn unreachable_peers(&self) -> Vec<u64> {
+        let membership = self.members.get();
+        let started = membership.others(self.member_id).filter(|peer| !peer.name.is_empty());
+        started.map(|peer| peer.id).filter(|id| !self.is_connected_to(*id)).collect()
+    }
+
     fn record_election(&self, recording: &Recording) {
-        let mut seen = recording.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = recording.seen();
         let (leader, term) = (self.status.leader(), self.status.term());
-        let before = std::mem::replace(&mut seen.leadership, (leader, term));
-        if leader == 0 && before.0 != 0 {
+        let had_leader = std::mem::replace(&mut seen.has_leader, leader != 0);
+        if leader == 0 && had_leader {
             recording.record.add_event("election", "", "there is no leader", String::new);
-        } else if leader != 0 && before != (leader, term) {
+        } else if leader != 0 && (!had_leader || seen.leadership != (leader, term)) {
+            let is_same = std::mem::replace(&mut seen.leadership, (leader, term)) == (leader, term);
+            let kind = if is_same { "leader-found" } else { "election" };
             let (membership, id) = (self.members.get(), format!("{leader:x}"));
             let named =
                 membership.members.iter().find(|member| member.id == leader && !member.name.is_empty());
             let text = format!("{} is the leader in term {term}", named.map_or(&id, |member| &member.name));
-            recording.record.add_event("election", &id, &text, String::new);
+            recording.record.add_event(kind, &id, &text, String::new);
         }
     }
 
     fn record_changes(&self, recording: &Recording) {
-        let mut seen = recording.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = recording.seen();
         if !seen.is_serving {
             return;
         }

@@ -15,6 +15,7 @@ pub(super) fn dispatch(path: &str, admission: Admission<'_>) -> Outcome {
             admission.admit_unary(no_validation, |_| Access::Identity, doctor::diagnose)
         }
         ("Doctor", "Examine") => admission.admit_unary(no_validation, |_| Access::Identity, doctor::examine),
+        ("Doctor", "Explain") => admission.admit_unary(no_validation, |_| Access::Identity, doctor::explain),
         ("Keys", "Search") => {
             admission.admit_unary(console::check_search, |_| Access::Identity, key_queries::search)
         }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use mutants::fault;
 use replication::witness::{Operation, Outcome, Request, Response};
 use state::cluster::Witness;
-use witness::{Client, Health, Problem, Seen};
+use witness::{Client, Health, Seen};
 
 use super::witness_probe::probe_store;
 use crate::Member;
@@ -100,9 +100,7 @@ impl Task<'_> {
         (status.refuses_both || status.awaits_return)
             && tokio::select! {
                 biased;
-                views = self.member.witness_views() => {
-                    views.iter().any(|view| view.problem_text == Problem::Copied.to_string())
-                }
+                is_copied = self.member.is_witness_copied() => is_copied,
                 () = handle.wait_until(|| !status.refuses_both && handle.has_urgent_request()) => false,
             }
     }

@@ -20,6 +20,7 @@ const REQUIREMENTS: &[(&str, Requirement, &str)] = &[
     ("/gravenpb.Keys/Changes", Requirement::Identity, "{}"),
     ("/gravenpb.Doctor/Diagnose", Requirement::Identity, "{}"),
     ("/gravenpb.Doctor/Examine", Requirement::Identity, "{}"),
+    ("/gravenpb.Doctor/Explain", Requirement::Identity, "{}"),
     ("/gravenpb.Recorder/Read", Requirement::Identity, "{}"),
     ("/gravenpb.Replica/Status", Requirement::Identity, "{}"),
     ("/gravenpb.About/Version", Requirement::Identity, "{}"),

@@ -8,7 +8,7 @@ use cluster_tests::Plan;
 use test_support::{Port, TestCommand, http};
 use tls::testing::TestCa;
 
-use super::{expect_first, expect_none, fill, repeat};
+use super::{doctor, expect_first, expect_none, fill, repeat};
 
 #[tokio::test]
 async fn crash_loop() -> Result<()> {
@@ -22,12 +22,30 @@ async fn crash_loop() -> Result<()> {
         ((follower + 1) % 3, format!("m{follower}: the process was killed or lost its power 3 times"));
     let report = expect_first(&cluster, &[asked], &[], "member-crashed", &[&text, "UTC"]).await?;
     assert!(report["findings"][0]["severity"] == "warning" && report["findings"][0]["since_ms"].is_i64());
-    // The console shows this response.
-    let endpoint = cluster[asked].endpoint();
-    let call = move || http::call(endpoint, "POST", "/v3/graven/doctor/diagnose", &[], "{}");
-    let body = tokio::task::spawn_blocking(call).await??.body;
-    assert!(body.contains(&text), "{body}");
+    for path in ["/v3/graven/doctor/diagnose", "/v3/graven/doctor/explain"] {
+        let endpoint = cluster[asked].endpoint();
+        let call = move || http::call(endpoint, "POST", path, &[], "{}");
+        let body = tokio::task::spawn_blocking(call).await??.body;
+        assert!(body.contains(&text) && body.contains("since_ms") == path.ends_with("explain"), "{body}");
+    }
     expect_none(&cluster, &[asked], &[]).await.map(drop)
+}
+
+#[tokio::test]
+async fn a_truncated_record_shows_no_crash_and_evidence_needs_its_flag() -> Result<()> {
+    let mut cluster = Plan::of(1).start().await?;
+    cluster[0].kill()?;
+    let file = fs::File::options().write(true).open(cluster[0].data_dir().join("member/record"))?;
+    // As if the next slot were cut.
+    file.set_len(file.metadata()?.len() + 100)?;
+    cluster.start().await?;
+    expect_first(&cluster, &[0], &[], "member-restarted", &["unknown reason"]).await?;
+    let short = doctor(&cluster, &[0], &[]).await?.stdout;
+    let finding = short.split("\n\n").find(|part| part.starts_with("NOTE member-restarted"));
+    assert_eq!(finding.map(|lines| lines.lines().count()), Some(3), "{short}");
+    let long = doctor(&cluster, &[0], &["--evidence"]).await?.stdout;
+    assert!(long.contains("partly corrupt") && !short.contains("partly corrupt"), "{short}{long}");
+    Ok(())
 }
 
 mod timed {

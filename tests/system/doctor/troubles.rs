@@ -254,7 +254,8 @@ mod long {
         for asked in [0, 2] {
             expect_first(&cluster, &[asked], &[], "network-partition", &["m2 cannot reach m0, m1"]).await?;
         }
-        Ok(())
+        // The records show it too.
+        expect_first(&cluster, &[0], &[], "network-partition", &["Since "]).await.map(drop)
     }
 
     #[tokio::test]

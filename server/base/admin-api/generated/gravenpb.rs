@@ -133,6 +133,39 @@ pub struct ExamineResponse {
     #[prost(message, repeated, tag = "2")]
     pub details: ::prost::alloc::vec::Vec<MemberDetails>,
 }
+/// As DiagnoseResponse.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ExplainResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<::api::etcdserverpb::ResponseHeader>,
+    #[prost(message, repeated, tag = "2")]
+    pub members: ::prost::alloc::vec::Vec<MemberReport>,
+    #[prost(message, repeated, tag = "3")]
+    pub findings: ::prost::alloc::vec::Vec<BriefFinding>,
+}
+/// As Finding, but `cause` and `remedy` are one line each, and `cause` has no time.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BriefFinding {
+    #[prost(enumeration = "finding::Severity", tag = "1")]
+    pub severity: i32,
+    #[prost(string, tag = "2")]
+    pub code: ::prost::alloc::string::String,
+    #[prost(uint64, repeated, tag = "3")]
+    pub members: ::prost::alloc::vec::Vec<u64>,
+    #[prost(string, tag = "4")]
+    pub cause: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub remedy: ::prost::alloc::string::String,
+    /// Further facts and advice.
+    #[prost(string, repeated, tag = "6")]
+    pub evidence: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// By the median of the members' clocks. 0 if no record shows it.
+    #[prost(int64, tag = "7")]
+    pub since_ms: i64,
+    /// 0 unless the trouble is known to have ended.
+    #[prost(int64, tag = "8")]
+    pub until_ms: i64,
+}
 /// On the peer port, a member appends this to its MemberFacts, so the two must have no field number in common.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MemberDetails {
@@ -618,6 +651,28 @@ pub mod doctor_client {
             let path = http::uri::PathAndQuery::from_static("/gravenpb.Doctor/Examine");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("gravenpb.Doctor", "Examine"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// The same, with each finding in two short lines and its evidence.
+        pub async fn explain(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DiagnoseRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ExplainResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/gravenpb.Doctor/Explain");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("gravenpb.Doctor", "Explain"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -2404,15 +2459,17 @@ pub struct RecordedEvent {
     /// "stop"          It ended on request, or after its removal from the cluster.
     /// "crash"         It ended without a stop or an error, as by a kill. The time is that of its last record, so at most
     ///                  about 5 s early. If it was idle, it ended at some time until `last_ms`, which is the next start.
+    /// "end"           As "crash", but it may have been a stop: it was starting, or its record is corrupt. `text` says which.
     /// "failed-start"  It ended with the error in `detail` before it served clients.
     /// "fatal"         It ended with the error in `detail` later.
     /// "setting"       At a start, the flag `source` differs from the previous start. `detail` is "OLD -> NEW".
     /// "election"      `text` names the new leader and term, or says that there is no leader. `source` is its ID in hex.
+    /// "leader-found"  As "election", but the member has found the same leader again in the same term.
     /// "change"        Of the cluster, by `source`: "members", "alarms", "auth", "limits" or "version".
     /// "clock"         The clock jumped.
     /// "warning", "error"  A log line. `source` is its file and line, `text` its message, and `detail` its fields.
-    /// Newer members end that source with a code in brackets: routine, slow-request, starting or other. Their detail of
-    /// "alarms" is "active=" and the names, separated by commas.
+    /// Newer members end that source with a code in brackets: routine, slow-request, starting, corrupt-record or other.
+    /// Their detail of "alarms" is "active=" and the names, separated by commas.
     #[prost(string, tag = "2")]
     pub kind: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]

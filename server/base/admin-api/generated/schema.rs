@@ -3,6 +3,7 @@ pub static CALLS: &[Call] = &[
 Call { path: "/gravenpb.About/Version", request: &GRAVENPB__VERSIONREQUEST, response: &GRAVENPB__VERSIONRESPONSE },
 Call { path: "/gravenpb.Doctor/Diagnose", request: &GRAVENPB__DIAGNOSEREQUEST, response: &GRAVENPB__DIAGNOSERESPONSE },
 Call { path: "/gravenpb.Doctor/Examine", request: &GRAVENPB__DIAGNOSEREQUEST, response: &GRAVENPB__EXAMINERESPONSE },
+Call { path: "/gravenpb.Doctor/Explain", request: &GRAVENPB__DIAGNOSEREQUEST, response: &GRAVENPB__EXPLAINRESPONSE },
 Call { path: "/gravenpb.Keys/Search", request: &GRAVENPB__SEARCHREQUEST, response: &GRAVENPB__SEARCHRESPONSE },
 Call { path: "/gravenpb.Keys/History", request: &GRAVENPB__HISTORYREQUEST, response: &GRAVENPB__HISTORYRESPONSE },
 Call { path: "/gravenpb.Keys/Changes", request: &GRAVENPB__CHANGESREQUEST, response: &GRAVENPB__CHANGESRESPONSE },
@@ -492,6 +493,21 @@ Field { number: 6, name: "limit", json_name: "limit", kind: Kind::Uint32, repeat
 Field { number: 7, name: "budget_ms", json_name: "budgetMs", kind: Kind::Uint32, repeated: false, oneof: None },
 ] };
 static GRAVENPB__SEARCHREQUEST__SCOPE: Enum = Enum(&[("KEYS_AND_VALUES", 0), ("KEYS", 1)]);
+static GRAVENPB__EXPLAINRESPONSE: Message = Message { name: "gravenpb.ExplainResponse", fields: &[
+Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB__RESPONSEHEADER), repeated: false, oneof: None },
+Field { number: 2, name: "members", json_name: "members", kind: Kind::Message(&GRAVENPB__MEMBERREPORT), repeated: true, oneof: None },
+Field { number: 3, name: "findings", json_name: "findings", kind: Kind::Message(&GRAVENPB__BRIEFFINDING), repeated: true, oneof: None },
+] };
+static GRAVENPB__BRIEFFINDING: Message = Message { name: "gravenpb.BriefFinding", fields: &[
+Field { number: 1, name: "severity", json_name: "severity", kind: Kind::Enum(&GRAVENPB__FINDING__SEVERITY), repeated: false, oneof: None },
+Field { number: 2, name: "code", json_name: "code", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 3, name: "members", json_name: "members", kind: Kind::Uint64, repeated: true, oneof: None },
+Field { number: 4, name: "cause", json_name: "cause", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 5, name: "remedy", json_name: "remedy", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 6, name: "evidence", json_name: "evidence", kind: Kind::String, repeated: true, oneof: None },
+Field { number: 7, name: "since_ms", json_name: "sinceMs", kind: Kind::Int64, repeated: false, oneof: None },
+Field { number: 8, name: "until_ms", json_name: "untilMs", kind: Kind::Int64, repeated: false, oneof: None },
+] };
 static GRAVENPB__EXAMINERESPONSE: Message = Message { name: "gravenpb.ExamineResponse", fields: &[
 Field { number: 1, name: "diagnosis", json_name: "diagnosis", kind: Kind::Message(&GRAVENPB__DIAGNOSERESPONSE), repeated: false, oneof: None },
 Field { number: 2, name: "details", json_name: "details", kind: Kind::Message(&GRAVENPB__MEMBERDETAILS), repeated: true, oneof: None },

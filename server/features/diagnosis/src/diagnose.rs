@@ -12,10 +12,11 @@ use crate::troubles::{self, Trouble};
 pub const SNAPSHOT_TRANSFER: &str = "snapshot-transfer";
 
 /// Appends one note for each receiver that the findings of members name. Ignores their other findings.
-pub fn add_transfers(findings: &mut Vec<Finding>, stated: impl IntoIterator<Item = Finding>) {
+pub fn add_transfers(troubles: &mut Vec<Trouble>, stated: impl IntoIterator<Item = Finding>) {
     for transfer in stated.into_iter().filter(|finding| finding.code == SNAPSHOT_TRANSFER) {
-        if !findings.iter().any(|known| known.code == transfer.code && known.members == transfer.members) {
-            findings.push(Finding { severity: Severity::Note.into(), ..transfer });
+        let is_same = |known: &Finding| known.code == transfer.code && known.members == transfer.members;
+        if !troubles.iter().any(|known| is_same(&known.finding)) {
+            troubles.push(Finding { severity: Severity::Note.into(), ..transfer }.into());
         }
     }
 }

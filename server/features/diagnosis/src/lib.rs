@@ -5,12 +5,14 @@
 //! does not report is 0, and causes no finding.
 //!
 //! `diagnostic_record` finds symptoms in what the members have recorded, whatever their cause. `rules` know causes and
-//! remedies, and see the present, also of etcd. `troubles` makes one finding of what belongs together.
+//! remedies, and see the present, also of etcd. `troubles` makes one finding of what belongs together, and `brief`
+//! shortens it to two lines.
 //!
 //! Load alone is never a warning. A warning reports harm, such as a quota that will soon be full, and names the load
 //! that causes it.
 
 mod backup_risk;
+mod brief;
 mod cluster;
 mod counters;
 mod diagnose;

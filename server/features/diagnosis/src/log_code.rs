@@ -16,8 +16,12 @@ pub enum LogCode {
     Other,
 }
 
-const NAMES: [(&str, LogCode); 3] =
-    [("routine", LogCode::Routine), ("slow-request", LogCode::SlowRequest), ("starting", LogCode::Starting)];
+const NAMES: [(&str, LogCode); 4] = [
+    ("routine", LogCode::Routine),
+    ("slow-request", LogCode::SlowRequest),
+    ("starting", LogCode::Starting),
+    ("corrupt-record", LogCode::Other),
+];
 
 impl LogCode {
     /// The source of a line at `caller`, whose event has this name.

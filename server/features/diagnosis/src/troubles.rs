@@ -27,12 +27,17 @@ const UNAVAILABLE: &str = "member-lagging leader-changes leader-contact-lost slo
 const REJECTED: &str = "requests-rejected member-lagging member-complains cluster-changed usage-changed";
 const GROWTH: &str = "quota-near no-compaction load-changed usage-changed";
 
-/// Slowness explains no rejection.
-const SLOW: [&str; 5] = ["disk-slow", "disk-stalled", "member-paused", "slow-network", "slow-requests"];
+/// Slowness and outages explain no rejection.
+const SLOW: &str =
+    "disk-slow disk-stalled member-paused slow-network slow-requests network-partition peer-unreachable";
+/// Changes whose effects last.
+const CHANGES: &str = "setting-changed cluster-changed quota-exceeded keys-deleted disk-full resource-leak";
 const REJECTIONS: [&str; 4] = ["requests-rejected", "handshakes-failed", "wrong-passwords", "limit-rejects"];
 
 /// Codes of findings, and the codes that they take in: their effects, or the change behind them. None leads back.
-const EFFECTS: [(&str, &str); 18] = [
+const EFFECTS: [(&str, &str); 20] = [
+    ("no-quorum witness-refused member-down network-partition wrong-peer-url", "peer-unreachable"),
+    ("clock-drift", "clock-jumped"),
     ("no-quorum no-leader member-down network-partition wrong-peer-url peers-rejected", UNAVAILABLE),
     ("disk-stalled disk-slow member-paused member-crashed", UNAVAILABLE),
     ("member-down network-partition member-paused member-crashed", "slow-network"),
@@ -53,6 +58,23 @@ const EFFECTS: [(&str, &str); 18] = [
     ("backup-stale", "backup-failing member-complains"),
 ];
 
+/// Codes of rules, and the codes or series of other symptoms that begin with them. Other effects may begin much later.
+const BEGINS_WITH: [(&str, &str); 8] = [
+    ("member-down wrong-peer-url one-copy", "peer_unreachable"),
+    ("no-quorum no-leader witness-refused replica-stale", "no_leader"),
+    ("clients-rejected peers-rejected", "handshakes-failed"),
+    ("runaway-writer fast-growth", "data_bytes received_bytes"),
+    ("hammering-reader", "sent_bytes"),
+    ("too-many-connections", "connections"),
+    ("backup-stale", "backup-failing"),
+    ("clock-drift", "clock-jumped"),
+];
+
+/// Whether `code` is one of the words of `codes`.
+pub(crate) fn is_among(code: &str, codes: &str) -> bool {
+    codes.split_whitespace().any(|one| one == code)
+}
+
 /// A finding with its period.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default)]
@@ -65,25 +87,36 @@ pub struct Trouble {
     pub until_ms: Option<i64>,
     /// The codes and texts of what happened at the same time.
     pub related: Vec<(String, String)>,
+    /// A sentence with a space before it, or empty.
+    pub period: String,
+    /// The cause without the period and what is related. Each further finding of the same kind adds one.
+    pub(crate) causes: Vec<String>,
+    pub(crate) evidence: Vec<String>,
     /// Otherwise it is a finding of the rules.
     is_from_record: bool,
 }
 
 impl From<Finding> for Trouble {
     fn from(finding: Finding) -> Trouble {
-        Trouble { finding, ..Trouble::default() }
+        Trouble { causes: vec![finding.cause.clone()], finding, ..Trouble::default() }
     }
 }
 
 impl Trouble {
     fn explains(&self, other: &Trouble, replicas: &[u64], now_ms: i64) -> bool {
-        let has = |codes: &str, trouble: &Trouble| {
-            codes.split_whitespace().any(|code| code == trouble.finding.code)
-        };
         let (own, others) = (&self.finding, &other.finding);
+        let is_shared = own.members.is_empty() || own.members.iter().any(|id| others.members.contains(id));
         let is_same = own.code == others.code
             && !self.is_from_record
-            && (other.is_from_record || (own.remedy == others.remedy && !own.members.is_empty()));
+            && if other.is_from_record {
+                is_shared
+            } else {
+                own.remedy == others.remedy && !own.members.is_empty()
+            };
+        // Harm that began at another time has another cause.
+        let is_apart = other.is_from_record
+            && (own.severity(), others.severity()) == (Severity::Warning, Severity::Warning)
+            && self.since_ms.zip(other.since_ms).is_some_and(|(own, other)| (own - other).abs() > PRESENT_MS);
         let is_present = |trouble: &Trouble| {
             trouble.until_ms.is_none_or(|until| now_ms - until <= PRESENT_MS)
                 || trouble.finding.severity() > Severity::Note
@@ -93,8 +126,9 @@ impl Trouble {
         let can_affect = !is_of_replicas(&own.members)
             || is_of_replicas(&others.members)
             || others.code == "member-complains";
-        let is_effect =
-            can_affect && EFFECTS.iter().any(|(causes, effects)| has(causes, self) && has(effects, other));
+        let has_effect =
+            |(causes, effects): &(&str, &str)| is_among(&own.code, causes) && is_among(&others.code, effects);
+        let is_effect = can_affect && !is_apart && EFFECTS.iter().any(has_effect);
         is_present(self) && is_present(other) && (is_same || (is_effect && own.severity >= others.severity))
     }
 }
@@ -108,9 +142,9 @@ pub(crate) fn collect(cluster: &Cluster, findings: Findings, ignored: &[String])
         cluster.members().iter().filter(|member| may_be_replica(member)).map(|member| member.id).collect();
     let mut symptoms = diagnostic_record::symptoms(&cluster.observations, &replicas);
     symptoms.retain(|symptom| is_kept(symptom.code));
-    all.extend(take_complaints_about_absent(cluster, &mut symptoms));
-    all.extend(groups(symptoms).iter().map(|group| describe(cluster, group)));
     let now_ms = diagnostic_record::now_ms(&cluster.observations.records);
+    all.iter_mut().for_each(|trouble| trouble.since_ms = beginning(&trouble.finding, &symptoms, now_ms));
+    all.extend(groups(symptoms).iter().map(|group| describe(cluster, group)));
     let mut troubles = fold(all, &replicas, now_ms);
     troubles.sort_by_key(|trouble| Reverse(trouble.finding.severity));
     let is_past_note = |one: &Trouble| one.is_from_record && one.finding.severity() == Severity::Note;
@@ -119,7 +153,9 @@ pub(crate) fn collect(cluster: &Cluster, findings: Findings, ignored: &[String])
         notes += usize::from(is_past_note(trouble));
         notes <= MAX_NOTES || !is_past_note(trouble)
     });
-    troubles.iter_mut().for_each(|trouble| complete_cause(trouble, now_ms));
+    let long = diagnostic_record::timelines(&cluster.observations.long_records);
+    let first_ms = cluster.timelines().iter().chain(&long).map(|timeline| timeline.start_of(1)).min();
+    troubles.iter_mut().for_each(|trouble| complete_cause(trouble, first_ms, now_ms));
     if let Some(last) = troubles.last_mut().filter(|_| notes > MAX_NOTES) {
         last.finding.remedy +=
             &format!(" {} lesser notes are left out; a shorter --since shows the newest.", notes - MAX_NOTES);
@@ -127,17 +163,18 @@ pub(crate) fn collect(cluster: &Cluster, findings: Findings, ignored: &[String])
     troubles
 }
 
-/// A member that is down has no record to show. The log lines that name it tell since when.
-fn take_complaints_about_absent(cluster: &Cluster, symptoms: &mut Vec<Symptom>) -> Option<Trouble> {
-    let now_ms = diagnostic_record::now_ms(&cluster.observations.records);
-    let absent = cluster.members().iter().filter(|member| member.facts.is_none() && !member.error.is_empty());
-    let ids: Vec<_> = absent.map(|member| format!("id=\"{:x}\"", member.id)).collect();
-    let is_about_absent =
-        |one: &mut Symptom| now_ms - one.last_ms <= PRESENT_MS && ids.iter().any(|id| one.text.contains(id));
-    let mut group: Vec<_> = symptoms.extract_if(.., is_about_absent).collect();
-    group.sort_by_key(|one| one.since_ms);
-    group.first_mut()?.is_ongoing = true;
-    Some(describe(cluster, &group))
+/// Since when the records show what a rule has found in the present.
+fn beginning(finding: &Finding, symptoms: &[Symptom], now_ms: i64) -> Option<i64> {
+    let kinds = BEGINS_WITH.iter().find(|(codes, _)| is_among(&finding.code, codes)).map_or("", |row| row.1);
+    let shows_it = |one: &&Symptom| {
+        let is_of_peer = one.peer.is_some() && finding.code != "one-copy";
+        let members = if is_of_peer { one.peer.as_slice() } else { &one.members[..] };
+        (finding.code == one.code || is_among(one.code, kinds) || is_among(one.series, kinds))
+            && (finding.members.is_empty() || members.iter().any(|id| finding.members.contains(id)))
+            && (one.remedy.is_empty() || one.remedy == finding.remedy)
+            && (one.is_ongoing || one.rank == Rank::Event || (!is_of_peer && now_ms - one.last_ms <= GAP_MS))
+    };
+    symptoms.iter().filter(shows_it).map(|one| one.since_ms).max()
 }
 
 /// The first symptom of a group is its likely cause. Severe groups come first, then by rank and weight, then the newest.
@@ -164,9 +201,10 @@ fn groups(mut symptoms: Vec<Symptom>) -> Vec<Vec<Symptom>> {
     }
     // A disk or a network that is slow enough explains the warning about clients.
     for group in groups.iter_mut().filter(|group| group[0].rank == Rank::Clients) {
-        if let Some(at) = group.iter().position(|one| one.rank == Rank::Resource && one.weight >= MILD) {
+        let is_cause =
+            |one: &Symptom| one.rank == Rank::Resource && one.weight >= MILD && belongs_to(&group[0], one);
+        if let Some(at) = group.iter().position(is_cause) {
             group[at].severity = group[0].severity;
-            group[at].is_ongoing |= group[0].is_ongoing;
             group[..=at].rotate_right(1);
         }
     }
@@ -185,13 +223,22 @@ fn groups(mut symptoms: Vec<Symptom>) -> Vec<Vec<Symptom>> {
 
 /// Whether the symptom began with `first`, or may be its effect and began during it.
 fn belongs_to(symptom: &Symptom, first: &Symptom) -> bool {
-    let is_effect =
-        symptom.rank != Rank::Event && (first.rank == Rank::Event || symptom.rank != Rank::Change);
+    let is_effect = match symptom.rank {
+        Rank::Event => false,
+        Rank::Resource | Rank::Change => {
+            first.rank == Rank::Event || symptom.code == "leader-changes" || symptom.weight < MILD
+        }
+        _ => true,
+    };
+    // An effect ends with its cause.
+    let is_harm = matches!(symptom.rank, Rank::Resource | Rank::Clients) && symptom.weight >= MILD;
+    let outlasts = symptom.last_ms > first.last_ms + GAP_MS && !is_among(first.code, CHANGES);
     let end_ms = first.last_ms + if first.rank == Rank::Event { GAP_MS } else { 0 };
     let is_during =
         is_effect && first.rank <= Rank::Clients && (first.since_ms..=end_ms).contains(&symptom.since_ms);
     (is_during || (symptom.since_ms - first.since_ms).abs() <= GAP_MS)
-        && !(SLOW.contains(&first.code) && REJECTIONS.contains(&symptom.code))
+        && !(is_harm && (outlasts || first.code == "backup-failing"))
+        && !(is_among(first.code, SLOW) && REJECTIONS.contains(&symptom.code))
         && !(first.weight < MILD && symptom.rank == Rank::Complaint)
 }
 
@@ -203,11 +250,11 @@ fn describe(cluster: &Cluster, group: &[Symptom]) -> Trouble {
     };
     // Backticks mark commands, so the text of a client or of a log line must have none.
     let plain = |text: &str| with_names(cluster, text).replace('`', "'");
-    let have_leases_expired = group.iter().any(|one| one.subject.starts_with("leases_expired"));
+    let have_leases_expired = group.iter().any(|one| one.series == "leases_expired");
     let remedy = match first.remedy {
         _ if first.code == "keys-deleted" && have_leases_expired => {
-            "A client may have stopped renewing its leases. For keys without a lease, `gravenctl deleted` lists the \
-             deletions and how to undo them."
+            "Check whether a client has stopped renewing its leases. For keys without a lease, `gravenctl deleted` \
+             lists the deletions and how to undo them."
         }
         "" => remedy(first.code),
         own => own,
@@ -222,20 +269,19 @@ fn describe(cluster: &Cluster, group: &[Symptom]) -> Trouble {
     // A load can begin before the harm that it does.
     let changes = group.iter().filter(|one| one.rank == Rank::Change && counted == Counted::All);
     let load_since_ms = changes.map(|one| one.since_ms).fold(first.since_ms, i64::min);
-    let loads =
-        timelines.iter().filter_map(|timeline| timeline.new_load(load_since_ms, first.last_ms, counted));
-    let load = loads.max_by(|one, other| one.0.total_cmp(&other.0));
+    let load = diagnostic_record::new_load(&timelines, (load_since_ms, first.last_ms), counted);
     // One request can delete all keys, but leases expire without any.
     let may_be_one_request = counted == Counted::Writes && !have_leases_expired;
     let load = load.filter(|(rate, _)| *rate >= MIN_NEW_LOAD || may_be_one_request);
     let others = group[1..].iter().map(|one| (one.code, format!("{}: {}", names(&members(one)), one.text)));
     let related = load.map(|(_, text)| ("new-load", text)).into_iter().chain(others);
     Trouble {
-        finding: finding.sorted().remove(0),
         since_ms: Some(first.since_ms),
         until_ms: Some(first.last_ms).filter(|_| !first.is_ongoing),
         related: related.map(|(code, text)| (code.to_owned(), plain(&text))).collect(),
+        evidence: group.iter().filter_map(|one| one.evidence.as_deref()).map(plain).collect(),
         is_from_record: true,
+        ..finding.sorted().remove(0).into()
     }
 }
 
@@ -257,19 +303,17 @@ fn fold(mut all: Vec<Trouble>, replicas: &[u64], now_ms: i64) -> Vec<Trouble> {
         let Some(at) = (0..all.len()).find(is_cause) else { continue };
         let effect = all.remove(index);
         let cause = &mut all[if at < index { at } else { at - 1 }];
-        let Trouble {
-            finding: Finding { severity, code, members, cause: text, .. },
-            since_ms,
-            related,
-            is_from_record,
-            ..
-        } = effect;
+        let Trouble { finding, related, causes, evidence, is_from_record, .. } = effect;
+        let Finding { severity, code, members, cause: text, .. } = finding;
         cause.finding.severity = cause.finding.severity.max(severity);
-        cause.since_ms = cause.since_ms.into_iter().chain(since_ms).min();
+        cause.evidence.extend(evidence);
         cause.related.splice(..0, related);
         if code != cause.finding.code {
             cause.related.insert(0, (code, text.trim_end_matches('.').to_owned()));
-        } else if !is_from_record {
+        } else if is_from_record {
+            cause.evidence.insert(0, text);
+        } else {
+            cause.causes.extend(causes);
             cause.finding.cause += &format!(" {text}");
             cause.finding.members.extend(members);
             cause.finding.members.sort_unstable();
@@ -279,39 +323,28 @@ fn fold(mut all: Vec<Trouble>, replicas: &[u64], now_ms: i64) -> Vec<Trouble> {
     all
 }
 
-fn complete_cause(Trouble { finding, since_ms, until_ms, related, .. }: &mut Trouble, now_ms: i64) {
-    finding.cause += &match (*since_ms, *until_ms) {
-        (Some(since), None) => format!(" Since {}.", moment(since, now_ms)),
+/// The records that were read show no beginning before `first_ms`.
+fn complete_cause(trouble: &mut Trouble, first_ms: Option<i64>, now_ms: i64) {
+    let Trouble { finding, since_ms, until_ms, related, period, evidence, .. } = trouble;
+    let earlier = if since_ms.is_some() && *since_ms <= first_ms { " or earlier" } else { "" };
+    evidence.extend((!earlier.is_empty()).then(|| "It may have begun before the examined period".to_owned()));
+    *period = match (*since_ms, *until_ms) {
+        (Some(since), None) => format!(" Since {}{earlier}.", moment(since, now_ms)),
         (Some(since), Some(until)) if until - since <= 7500 => format!(" At {}.", moment(since, now_ms)),
         (Some(since), Some(until)) => {
-            format!(" From {} until {}.", time_of_day(since), moment(until, now_ms))
+            format!(" From {}{earlier} until {}.", time_of_day(since), moment(until, now_ms))
         }
         (None, _) => String::new(),
     };
+    finding.cause.push_str(period);
     let (lines, others): (Vec<_>, Vec<_>) = related.iter().partition(|(code, _)| code == "member-complains");
-    let lines = lines.iter().take(MAX_RELATED_LOG_LINES).map(|(_, text)| without_fields(text));
+    let lines = lines.iter().take(MAX_RELATED_LOG_LINES);
     let mut texts: Vec<_> =
-        others.iter().map(|(_, text)| text.clone()).chain(lines).take(MAX_RELATED).collect();
+        others.iter().chain(lines).map(|(_, text)| text.clone()).take(MAX_RELATED).collect();
     if related.len() > texts.len() {
         texts.push(format!("and {} more", related.len() - texts.len()));
     }
     if !texts.is_empty() {
         finding.cause += &format!(" At the same time: {}.", texts.join("; "));
     }
-}
-
-/// Replaces the fields of a log line, as in `(id="7" error="EOF")`, by the error among them.
-fn without_fields(text: &str) -> String {
-    let is_field = |rest: &str| {
-        rest.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || c == '-').starts_with('=')
-    };
-    let Some((at, _)) = text.match_indices(" (").find(|(at, _)| is_field(&text[at + 2..])) else {
-        return text.to_owned();
-    };
-    let (line, fields) = text.split_at(at);
-    let Some((_, error)) = fields.split_once("error=\"") else { return line.to_owned() };
-    let error = error.replace("\\\"", "'");
-    // The closing quote is missing if the fields were shortened.
-    let end = error.find('"').or_else(|| error.rfind(')')).unwrap_or(error.len());
-    format!("{line} ({})", &error[..end])
 }

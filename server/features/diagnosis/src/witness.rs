@@ -96,7 +96,7 @@ impl WitnessState {
     pub(crate) fn general_remedy(self) -> &'static str {
         match self {
             Self::Alone => {
-                "Start, reconnect or replace the other member. Until it has caught up, keep this one running."
+                "Start, reconnect or replace the other member, and keep this one running until it has caught up."
             }
             Self::Refused => {
                 "Start or reconnect the other member. If it is lost for good, restore a backup that has its later writes; \

@@ -14,10 +14,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin_api::gravenpb::{
-    DiagnoseRequest, DiagnoseResponse, ExamineResponse, Finding, MemberDetails, MemberFacts, MemberReport,
+    DiagnoseRequest, DiagnoseResponse, ExamineResponse, ExplainResponse, Finding, MemberDetails, MemberFacts,
+    MemberReport,
 };
 use api::graven::MemberRecord;
-use diagnosis::{Cluster, DEFAULT_SINCE, Observations};
+use diagnosis::{Cluster, DEFAULT_SINCE, Observations, Trouble};
 use front::grpc::{Call, Outcome};
 use front::http::HttpRequest;
 use peers::Request;
@@ -45,8 +46,16 @@ pub(super) fn diagnose(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<
 pub(super) fn examine(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<DiagnoseRequest>) -> Outcome {
     let token = token_of(&call);
     member.respond_from_task(call.id, async move |member| {
-        let (diagnosis, details) = collect(&member, token, admitted).await;
+        let (diagnosis, details, _) = collect(&member, token, admitted).await;
         Ok(ExamineResponse { diagnosis: Some(diagnosis), details })
+    })
+}
+
+pub(super) fn explain(member: &Arc<Member>, call: Call<'_>, admitted: Admitted<DiagnoseRequest>) -> Outcome {
+    let token = token_of(&call);
+    member.respond_from_task(call.id, async move |member| {
+        let (DiagnoseResponse { header, members, .. }, _, troubles) = collect(&member, token, admitted).await;
+        Ok(ExplainResponse { header, members, findings: troubles.iter().map(Trouble::brief).collect() })
     })
 }
 
@@ -58,7 +67,7 @@ async fn collect(
     member: &Arc<Member>,
     token: Option<String>,
     admitted: Admitted<DiagnoseRequest>,
-) -> (DiagnoseResponse, Vec<MemberDetails>) {
+) -> (DiagnoseResponse, Vec<MemberDetails>, Vec<Trouble>) {
     let is_root = || member.authorizer.recheck(&admitted.caller, Access::Admin, &member.reader).is_ok();
     let was_root = is_root();
     let (token, request) = (token.as_deref().filter(|_| was_root), diagnosis::record_request(DEFAULT_SINCE));
@@ -78,9 +87,10 @@ async fn collect(
     let observations =
         Observations { details: details.clone(), records, since: DEFAULT_SINCE, ..Observations::default() };
     let cluster = Cluster::new(members, Vec::new()).with_observations(observations);
-    let (members, mut findings) = (cluster.members().to_vec(), cluster.diagnose());
-    diagnosis::add_transfers(&mut findings, transfer_notes(transfers, &members));
-    (DiagnoseResponse { header: Some(member.header_now()), members, findings }, details)
+    let (members, mut troubles) = (cluster.members().to_vec(), cluster.troubles(None, &[]));
+    diagnosis::add_transfers(&mut troubles, transfer_notes(transfers, &members));
+    let findings = troubles.iter().map(|trouble| trouble.finding.clone()).collect();
+    (DiagnoseResponse { header: Some(member.header_now()), members, findings }, details, troubles)
 }
 
 /// This member's encoded facts and details, for its peer port. Names are for peers with a certificate, and for root's token.

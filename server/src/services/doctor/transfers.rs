@@ -21,7 +21,7 @@ pub(super) fn own_transfers(transfers: &Transfers, now: Instant) -> TransferFind
         code: SNAPSHOT_TRANSFER.to_owned(),
         members: vec![to],
         cause: format!("the member receives a snapshot from {from:x}: {report}"),
-        remedy: "Wait. A restart of either member, or a change of leader, starts the transfer over."
+        remedy: "Wait: a restart of either member, or a change of leader, starts the transfer over."
             .to_owned(),
     };
     TransferFindings { findings: transfers.reports(now).into_iter().map(finding).collect() }
@@ -57,7 +57,7 @@ mod tests {
         let mut findings = Vec::new();
         diagnosis::add_transfers(&mut findings, transfer_notes(stated, &members));
         let [note] = &findings[..] else { panic!("not one note") };
-        assert_eq!(note.cause, "m2: 4 MB.");
+        assert_eq!(note.finding.cause, "m2: 4 MB.");
     }
 
     #[test]

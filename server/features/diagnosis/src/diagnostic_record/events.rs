@@ -3,6 +3,7 @@
 use admin_api::gravenpb::RecordedEvent;
 use admin_api::gravenpb::finding::Severity::Warning;
 
+use super::figures::NO_LEADER;
 use super::{MILD, Rank, Symptom, Timeline};
 use crate::LogCode;
 use crate::words::{millis, time_of_day};
@@ -16,6 +17,14 @@ const MANY_STOPS: u64 = 3;
 /// A member merges repeats that are closer than this.
 const REPEAT_MS: i64 = 60_000;
 const MAX_DETAIL_CHARS: usize = 240;
+/// The first three are failures.
+const ENDS: [(&str, &str); 5] = [
+    ("crash", "was killed or lost its power"),
+    ("fatal", "stopped with an error"),
+    ("failed-start", "failed to start"),
+    ("stop", "was stopped"),
+    ("end", "ended for an unknown reason"),
+];
 
 pub(super) fn starts(timeline: &Timeline<'_>) -> Vec<i64> {
     let starts = timeline.record.events.iter().filter(|event| event.kind == "start");
@@ -29,6 +38,9 @@ pub(super) fn starts(timeline: &Timeline<'_>) -> Vec<i64> {
 pub(super) fn is_part_of_a_start(symptom: &Symptom, starts: &[i64]) -> bool {
     let is_expected = match symptom.code {
         "election" | "leader-lost" | "cluster-changed" => true,
+        "network-partition" | "peer-unreachable" => {
+            !symptom.is_ongoing && symptom.last_ms - symptom.since_ms <= START_MS
+        }
         "member-complains" => symptom.is_logged_by_starts,
         _ => symptom.weight < MILD,
     };
@@ -36,58 +48,79 @@ pub(super) fn is_part_of_a_start(symptom: &Symptom, starts: &[i64]) -> bool {
     is_expected && is_near(symptom.since_ms) && is_near(symptom.last_ms)
 }
 
-pub(super) fn symptoms(timeline: &Timeline<'_>) -> Vec<Symptom> {
-    let is_end = |event: &&RecordedEvent| ["stop", "crash", "failed-start", "fatal"].contains(&&*event.kind);
+/// A member does not know when it ended while it was idle, but its peers have missed it since then.
+pub(super) fn date_ends(all: &mut [Symptom]) {
+    let outages = all.iter().filter(|one| one.code == "peer-unreachable");
+    let outages: Vec<_> = outages.map(|one| (one.peer, one.since_ms..=one.last_ms + START_MS)).collect();
+    for end in all.iter_mut().filter(|one| ["member-crashed", "member-restarted"].contains(&one.code)) {
+        let own = outages.iter().filter(|(peer, _)| peer.as_ref() == end.members.first());
+        let starts = own.filter(|(_, times)| times.contains(&end.since_ms)).map(|(_, times)| *times.start());
+        end.since_ms =
+            starts.max().filter(|since| end.since_ms - since > START_MS / 2).unwrap_or(end.since_ms);
+    }
+}
+
+pub(super) fn symptoms(timeline: &Timeline<'_>, all: &[Timeline<'_>]) -> Vec<Symptom> {
+    let is_end = |event: &&RecordedEvent| ENDS.iter().any(|(kind, _)| *kind == event.kind);
     let ends: Vec<_> = timeline.record.events.iter().filter(is_end).collect();
     let loops = ends.chunk_by(|one, next| times(timeline, next).0 - times(timeline, one).1 <= LOOP_MS);
-    let others = timeline.record.events.iter().filter_map(|event| other(timeline, event));
+    let events = timeline.record.events.iter().filter(|event| !is_earlier_election(timeline, event, all));
+    let others = events.filter_map(|event| other(timeline, event));
     loops.map(|ends| restarts(timeline, ends)).chain(others).collect()
+}
+
+/// Whether the member has only learned of a leader and a term that some member knew before.
+fn is_earlier_election(timeline: &Timeline<'_>, event: &RecordedEvent, all: &[Timeline<'_>]) -> bool {
+    let knew = |other: &Timeline<'_>| {
+        let mut same = other.record.events.iter().filter(|one| one.text == event.text);
+        same.any(|one| other.time(one.time_ms) + START_MS / 4 < timeline.time(event.time_ms))
+    };
+    event.kind == "election" && !event.source.is_empty() && all.iter().any(knew)
 }
 
 fn times(timeline: &Timeline<'_>, event: &RecordedEvent) -> (i64, i64) {
     let last_ms = timeline.time(event.last_ms.max(event.time_ms));
     // Of an idle member's crash, only the next start is known.
-    (if event.kind == "crash" { last_ms } else { timeline.time(event.time_ms) }, last_ms)
+    (if ["crash", "end"].contains(&&*event.kind) { last_ms } else { timeline.time(event.time_ms) }, last_ms)
 }
 
 /// `ends` is not empty.
 fn restarts(timeline: &Timeline<'_>, ends: &[&RecordedEvent]) -> Symptom {
+    // An older member reports any end during its start as a crash with a text.
+    let is_of = |event: &RecordedEvent, kind: &str| match event.kind.as_str() {
+        "crash" if !event.text.is_empty() => kind == "end",
+        own => own == kind,
+    };
     let count = |kind: &str| {
-        let of_kind = ends.iter().filter(|event| event.kind == kind);
+        let of_kind = ends.iter().filter(|event| is_of(event, kind));
         of_kind.fold(0_u64, |sum, event| sum.saturating_add(event.count.max(1)))
     };
-    let kinds = [
-        ("crash", "was killed or lost its power"),
-        ("fatal", "stopped with an error"),
-        ("failed-start", "failed to start"),
-        ("stop", "was stopped"),
-    ];
-    let parts = kinds
+    let parts = ENDS
         .iter()
         .filter(|(kind, _)| count(kind) > 0)
         .map(|(kind, verb)| format!("{verb}{}", how_often(count(kind))));
     let mut text = format!("the process {}", parts.collect::<Vec<_>>().join(", "));
-    if let Some(event) = ends.iter().rfind(|event| !event.detail.is_empty()) {
-        text += &format!(" ({})", shorten(&event.detail));
-    }
-    if ends.iter().any(|event| event.kind == "crash" && !event.text.is_empty()) {
-        text += " (at least once during its start, perhaps only by a request to stop)";
+    // Members share a symptom only if they ended alike.
+    let subject = text.clone();
+    let reasons = ends.iter().map(|event| &event.text).chain(ends.iter().map(|event| &event.detail));
+    if let Some(reason) = reasons.rev().find(|reason| !reason.is_empty()) {
+        text += &format!(" ({})", shorten(reason));
     }
     let since_ms = times(timeline, ends[0]).0;
     let end_ms = ends.iter().map(|event| times(timeline, event).1).max().unwrap_or(since_ms);
     let last_ms = starts(timeline).into_iter().filter(|start| *start >= end_ms).min().unwrap_or(end_ms);
-    text += ", and started again";
-    if last_ms > end_ms {
-        text += &format!(" within {}", millis(last_ms.abs_diff(end_ms).max(1000)));
+    let down_ms = last_ms.abs_diff(timeline.time(ends[ends.len() - 1].time_ms)).max(1000);
+    if ends.len() == 1 {
+        text += &format!(", and started again within {}", millis(down_ms));
     }
-    let failures = kinds[..3].iter().map(|(kind, _)| count(kind)).fold(0, u64::saturating_add);
-    let is_loop = failures > 1 || failures.saturating_add(count("stop")) >= MANY_STOPS;
+    let [failures, others] = [&ENDS[..3], &ENDS[3..]]
+        .map(|ends| ends.iter().map(|(kind, _)| count(kind)).fold(0, u64::saturating_add));
+    let is_loop = failures > 1 || failures.saturating_add(others) >= MANY_STOPS;
     let code = if failures > 0 { "member-crashed" } else { "member-restarted" };
     let mut symptom = timeline.symptom(Rank::Event, code, text, (since_ms, last_ms));
-    symptom.subject = code.to_owned();
-    symptom.size = failures.saturating_add(count("stop")) as f64;
-    // A failure leads its finding, also if the next start changed a setting.
-    symptom.weight = if failures > 0 { 2.0 } else { 1.0 };
+    (symptom.subject, symptom.size) = (subject, down_ms as f64);
+    // A failure leads its finding, also if the next start changed a setting. A stop does not.
+    symptom.weight = if failures > 0 { 2.0 } else { 0.9 };
     if is_loop && timeline.now_ms - last_ms <= LOOP_MS {
         symptom.severity = Warning;
     }
@@ -105,10 +138,12 @@ fn other(timeline: &Timeline<'_>, event: &RecordedEvent) -> Option<Symptom> {
         Some(names) => (names.split(',').any(|name| name == "NOSPACE"), names.is_empty()),
         None => (text.contains("NOSPACE"), text.ends_with("none")),
     };
-    let detail = if detail.is_empty() || source == "alarms" {
+    let is_log_line = ["warning", "error"].contains(&kind.as_str());
+    let shown = if is_log_line { error_among(&detail) } else { detail.clone() };
+    let shown = if shown.is_empty() || source == "alarms" {
         String::new()
     } else {
-        format!(" ({})", shorten(&detail))
+        format!(" ({})", shorten(&shown))
     };
     let times = times(timeline, event);
     let (rank, code, words) = match kind.as_str() {
@@ -135,11 +170,13 @@ fn other(timeline: &Timeline<'_>, event: &RecordedEvent) -> Option<Symptom> {
             (Rank::Event, "cluster-changed", format!("the cluster's {source} changed: {}", shorten(text)))
         }
         "clock" => (Rank::Event, "clock-jumped", shorten(text)),
-        "election" => (
-            Rank::Complaint,
-            "election",
-            format!("the leadership changed at {}: {}", time_of_day(times.1), shorten(text)),
-        ),
+        "election" if source.is_empty() => (Rank::Complaint, "leader-lost", NO_LEADER.to_owned()),
+        "election" => {
+            let text = format!("after an election at {}, {}", time_of_day(times.0), shorten(text));
+            let symptom = timeline.symptom(Rank::Complaint, "election", text, times);
+            // Of several elections, the last one is shown.
+            return Some(Symptom { subject: kind.clone(), size: times.0 as f64, ..symptom });
+        }
         "warning" | "error" if log_code == LogCode::Routine => return None,
         "warning" | "error" => {
             let line = match text.as_str() {
@@ -160,21 +197,30 @@ fn other(timeline: &Timeline<'_>, event: &RecordedEvent) -> Option<Symptom> {
         length_ms => format!(" in {}", millis(length_ms)),
     };
     let mut symptom =
-        timeline.symptom(rank, code, format!("{words}{}{period}{detail}", how_often(*count)), times);
+        timeline.symptom(rank, code, format!("{words}{}{period}{shown}", how_often(*count)), times);
     if kind == "change" && source == "limits" {
         symptom.remedy =
             "`gravenctl limit list` shows the limits in force. One that was set with --for expires.";
     }
-    symptom.subject = if code == "election" { code.to_owned() } else { words };
+    symptom.evidence = (is_log_line && !detail.is_empty()).then(|| format!("{}: {detail}", shorten(text)));
+    symptom.subject = if kind == "setting" { words + &shown } else { words };
     symptom.is_logged_by_starts = log_code == LogCode::Starting;
-    // Of several elections, the last one is shown.
-    symptom.size = if code == "election" { times.1 as f64 } else { *count as f64 };
+    symptom.size = *count as f64;
     let is_recent = timeline.now_ms - times.1 <= REPEAT_MS;
-    symptom.is_ongoing = rank >= Rank::Complaint && is_recent && *count > 1;
+    // A line that has missed two of its repeats has ended.
+    let interval_ms = times.1.abs_diff(times.0).checked_div(count.saturating_sub(1));
+    symptom.is_ongoing =
+        is_log_line && interval_ms.is_some_and(|ms| timeline.now_ms.abs_diff(times.1) <= 2 * ms);
     if kind == "error" && is_recent {
         symptom.severity = Warning;
     }
     Some(symptom)
+}
+
+/// The value of `error` among the fields of a log line, as in `id="7" error="EOF"`.
+fn error_among(fields: &str) -> String {
+    let rest = fields.split_once("error=\"").map_or("", |(_, rest)| rest).replace("\\\"", "'");
+    rest.split('"').next().unwrap_or_default().to_owned()
 }
 
 fn how_often(count: u64) -> String {

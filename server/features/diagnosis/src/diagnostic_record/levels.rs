@@ -75,6 +75,7 @@ pub(super) fn symptoms(timeline: &Timeline<'_>) -> Vec<Symptom> {
                     severity: if has_lasted && (is_leak || is_loss) { Warning } else { Note },
                     subject: format!("{name} {verb}"),
                     size: (to - from).abs(),
+                    series: name,
                     is_ongoing: sign > 0.0 && last + 2 >= points.len(),
                     ..timeline.symptom(rank, code, text, times)
                 });

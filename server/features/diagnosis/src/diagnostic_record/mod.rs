@@ -18,7 +18,7 @@ use admin_api::gravenpb::{RecordRequest, RecordedMember};
 use crate::Observations;
 pub(crate) use figures::MANY_LEADER_CHANGES;
 pub use timeline::client_name;
-pub(crate) use timeline::{Counted, Timeline};
+pub(crate) use timeline::{Counted, Timeline, new_load};
 
 /// How far findings look back, unless the caller chooses.
 pub const DEFAULT_SINCE: Duration = Duration::from_secs(30 * 60);
@@ -75,6 +75,12 @@ pub(crate) struct Symptom {
     pub(crate) weight: f64,
     pub(crate) text: String,
     pub(crate) remedy: &'static str,
+    /// Empty for an event.
+    pub(crate) series: &'static str,
+    /// The member that `members` could not reach.
+    pub(crate) peer: Option<u64>,
+    /// Too detailed for `text`.
+    pub(crate) evidence: Option<String>,
     /// Of a log line: it is expected near a start.
     pub(crate) is_logged_by_starts: bool,
     pub(crate) members: Vec<u64>,
@@ -109,10 +115,13 @@ pub(crate) fn timelines(records: &[RecordedMember]) -> Vec<Timeline<'_>> {
 pub(crate) fn symptoms(observations: &Observations, replicas: &[u64]) -> Vec<Symptom> {
     let (recent, long) = (timelines(&observations.records), timelines(&observations.long_records));
     let starts: Vec<_> = recent.iter().chain(&long).flat_map(events::starts).collect();
-    let find = |timeline: &Timeline<'_>, since: Duration| {
+    let find = |timeline: &Timeline<'_>, all: &[Timeline<'_>], since: Duration| {
         let from_ms = timeline.now_ms - since.min(observations.since).as_millis() as i64;
-        let found =
-            [events::symptoms(timeline), figures::symptoms(timeline, replicas), levels::symptoms(timeline)];
+        let found = [
+            events::symptoms(timeline, all),
+            figures::symptoms(timeline, all, replicas),
+            levels::symptoms(timeline),
+        ];
         // A change that began earlier is the new normal.
         let is_recent =
             move |one: &Symptom| from_ms <= if one.rank == Rank::Change { one.since_ms } else { one.last_ms };
@@ -120,10 +129,12 @@ pub(crate) fn symptoms(observations: &Observations, replicas: &[u64]) -> Vec<Sym
     };
     let mut all = Vec::new();
     for timeline in recent.iter().filter(|_| !observations.since.is_zero()) {
-        all.extend(find(timeline, DEFAULT_SINCE));
+        all.extend(find(timeline, &recent, DEFAULT_SINCE));
     }
     for timeline in &long {
-        for mut early in find(timeline, MAX_SINCE).filter(|one| is_early(one.since_ms, timeline.now_ms)) {
+        for mut early in
+            find(timeline, &long, MAX_SINCE).filter(|one| is_early(one.since_ms, timeline.now_ms))
+        {
             // Only short steps show whether the harm goes on.
             if figures::WARNINGS.contains(&early.code) {
                 (early.severity, early.is_ongoing) = (Severity::Note, false);
@@ -131,6 +142,7 @@ pub(crate) fn symptoms(observations: &Observations, replicas: &[u64]) -> Vec<Sym
             all.push(early);
         }
     }
+    events::date_ends(&mut all);
     all.retain_mut(|symptom| {
         let is_expected = events::is_part_of_a_start(symptom, &starts);
         if is_expected {
@@ -142,13 +154,18 @@ pub(crate) fn symptoms(observations: &Observations, replicas: &[u64]) -> Vec<Sym
     all.dedup_by(|later, first| {
         let is_same = later.subject == first.subject && later.since_ms <= first.last_ms + GAP_MS;
         // A figure must not be attributed to a member or a time that had far less of it.
-        let has_figure = is_same && matches!(first.rank, Rank::Resource | Rank::Clients);
+        let has_figure =
+            is_same && first.peer.is_none() && matches!(first.rank, Rank::Resource | Rank::Clients);
         if has_figure && later.size > 2.0 * first.size && later.severity >= first.severity {
             std::mem::swap(first, later);
         } else if is_same
             && !(has_figure && first.size > 2.0 * later.size && first.severity >= later.severity)
         {
-            first.weight = first.weight.max(later.weight);
+            // The peer that most members miss is the likely cause.
+            first.weight = first.weight.max(later.weight) + if first.peer.is_some() { 0.1 } else { 0.0 };
+            if later.text != first.text && later.members != first.members {
+                first.evidence.get_or_insert_with(|| "The figures are the highest of these members".into());
+            }
             if later.size > first.size && later.severity >= first.severity {
                 first.size = later.size;
                 first.text = std::mem::take(&mut later.text);

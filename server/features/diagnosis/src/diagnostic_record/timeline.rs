@@ -13,6 +13,8 @@ use crate::words::{client, under};
 /// More than a member sends.
 const MAX_STEPS: usize = 1000;
 const MAX_AGE_MS: i64 = 30 * 24 * 3600 * 1000;
+/// Includes the time until an idle peer records the connection.
+const CONNECT_MS: i64 = 15_000;
 /// As in the order of `gravenctl top`.
 const BYTES_PER_REQUEST: f64 = 4096.0;
 /// A load is compared with this many steps before it.
@@ -43,6 +45,17 @@ impl<'a> Timeline<'a> {
 
     pub(crate) fn start_of(&self, step: usize) -> i64 {
         self.time(self.record.start_ms.saturating_add(step.min(MAX_STEPS) as i64 * self.step_ms()))
+    }
+
+    fn step_at(&self, time_ms: i64) -> usize {
+        ((time_ms - self.start_of(0)).max(0) / self.step_ms()) as usize
+    }
+
+    /// Whether the member ran around that time, and long enough to be connected.
+    pub(super) fn ran_at(&self, time_ms: i64) -> bool {
+        let steps = self.step_at(time_ms - CONNECT_MS)..=self.step_at(time_ms + self.step_ms());
+        let Some((_, complete)) = self.record.recorded_ms.split_last() else { return false };
+        steps.filter_map(|step| complete.get(step)).all(|ms| ms.saturating_add(1000) >= self.record.step_ms)
     }
 
     /// One for each label.
@@ -84,6 +97,9 @@ impl<'a> Timeline<'a> {
             weight: 1.0,
             text,
             remedy: "",
+            series: "",
+            peer: None,
+            evidence: None,
             members: vec![self.record.id],
             since_ms: times.0,
             last_ms: times.1,
@@ -91,21 +107,19 @@ impl<'a> Timeline<'a> {
         }
     }
 
-    /// The client and prefix whose load has grown most in this period, if it has at least doubled: by how many requests
-    /// a second, and in words.
-    pub(crate) fn new_load(&self, since_ms: i64, last_ms: i64, counted: Counted) -> Option<(f64, String)> {
-        let step_at = |time: i64| ((time - self.start_of(0)).max(0) / self.step_ms()) as usize;
-        let (first, last) = (step_at(since_ms), step_at(since_ms.max(last_ms - 1)));
+    /// Adds the requests a second of each load: before this period, and its reads and writes within it.
+    fn add_rates(&self, (since_ms, last_ms): (i64, i64), counted: Counted, rates: &mut Rates<'a>) {
+        let (first, last) = (self.step_at(since_ms), self.step_at(since_ms.max(last_ms - 1)));
+        let seconds = self.step_ms() as f64 / 1000.0;
         let earlier = first.saturating_sub(EARLIER_STEPS)..first;
         let recorded =
             earlier.clone().filter(|step| self.record.recorded_ms.get(*step) > Some(&0)).count().max(1);
-        let mut rates = BTreeMap::<_, [f64; 3]>::new();
         for load in self.loads(earlier.start..=last) {
             let sums = load.sums.unwrap_or_default();
-            let weight = |count: u64, bytes: u64| count as f64 + bytes as f64 / BYTES_PER_REQUEST;
+            let weight = |count: u64, bytes: u64| (count as f64 + bytes as f64 / BYTES_PER_REQUEST) / seconds;
             let reads = if counted == Counted::Writes { 0.0 } else { weight(sums.reads, sums.read_bytes) };
             let writes = weight(sums.writes, sums.write_bytes);
-            let key = (&load.prefix, load.client.as_ref().map(client_name));
+            let key = (&load.prefix[..], load.client.as_ref().map(client_name));
             let [before, read, written] = rates.entry(key).or_default();
             if (load.step as usize) < first {
                 *before += (reads + writes) / recorded as f64;
@@ -114,14 +128,27 @@ impl<'a> Timeline<'a> {
                 *written += writes / (last - first + 1) as f64;
             }
         }
-        let new = rates.into_iter().filter(|(_, [before, read, written])| read + written > 2.0 * before);
-        let growth = |[before, read, written]: [f64; 3]| read + written - before;
-        let ((prefix, name), rates) = new.max_by(|one, other| growth(one.1).total_cmp(&growth(other.1)))?;
-        let (name, verb) = (name.unwrap_or_default(), if rates[1] > rates[2] { "reads" } else { "writes" });
-        let text = format!("the largest new load was {verb} by {}{}", client(&name), under(prefix));
-        (!name.is_empty() || !prefix.is_empty())
-            .then(|| (growth(rates) * 1000.0 / self.step_ms() as f64, text))
     }
+}
+
+/// By prefix and client.
+type Rates<'a> = BTreeMap<(&'a [u8], Option<String>), [f64; 3]>;
+
+/// The client and prefix whose load has grown most in this period, if it has at least doubled: by how many requests a
+/// second, and in words. A load that only moves to another member is not new.
+pub(crate) fn new_load(
+    timelines: &[Timeline<'_>],
+    period: (i64, i64),
+    counted: Counted,
+) -> Option<(f64, String)> {
+    let mut rates = Rates::new();
+    timelines.iter().for_each(|timeline| timeline.add_rates(period, counted, &mut rates));
+    let new = rates.into_iter().filter(|(_, [before, read, written])| read + written > 2.0 * before);
+    let growth = |[before, read, written]: [f64; 3]| read + written - before;
+    let ((prefix, name), rates) = new.max_by(|one, other| growth(one.1).total_cmp(&growth(other.1)))?;
+    let (name, verb) = (name.unwrap_or_default(), if rates[1] > rates[2] { "reads" } else { "writes" });
+    let text = format!("new {verb} by {}{}", client(&name), under(prefix));
+    (!name.is_empty() || !prefix.is_empty()).then(|| (growth(rates), text))
 }
 
 /// Which requests make up a load.

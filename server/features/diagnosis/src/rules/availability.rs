@@ -132,18 +132,18 @@ fn quorum(cluster: &Cluster, findings: &mut Findings) {
         Problem::new(Critical, "no-quorum", cause, remedy)
     } else if count < quorum {
         let cause = format!(
-            "there is no quorum: {count} of {all} voters respond, and {quorum} are needed. Writes and linearizable \
-             reads fail"
+            "no quorum is reachable: {count} of {all} voters respond, and {quorum} are needed. Writes and \
+             linearizable reads fail on those"
         );
         let remedy = format!(
-            "Start or reconnect {}. Only if their data is lost, stop all members and continue from one with \
-             --force-new-cluster, or restore a backup.",
+            "Start or reconnect {}. They may still serve behind a partition. Only if their data is lost, stop all \
+             members and continue from one with --force-new-cluster, or restore a backup.",
             names(&down)
         );
         Problem::new(Critical, "no-quorum", cause, remedy)
     } else {
         let cause = format!("there is no leader, although {count} of {all} voters respond");
-        let remedy = "An election takes a few seconds. If this lasts, check the disks and the network between members.";
+        let remedy = "If this outlasts an election, check the disks and the network between members.";
         Problem::new(Critical, "no-leader", cause, remedy)
     };
     findings.add(&[], problem);
@@ -210,7 +210,7 @@ fn without_facts(cluster: &Cluster, member: &MemberReport) -> Option<Problem> {
         Problem::new(Warning, "member-not-started", cause, remedy)
     } else {
         let cause = format!("the member is stopped, frozen or cut off ({error}){risk}");
-        let mut remedy = "Start it, or read the last line of its log.".to_owned();
+        let mut remedy = "Check that it runs and can be reached, and read the end of its log.".to_owned();
         // A removal needs a quorum.
         let is_alone = cluster.examined().any(|(_, facts)| WitnessState::Alone.is_in(facts));
         if running.len() > down.len() || is_alone {
@@ -238,9 +238,8 @@ fn partition(cluster: &Cluster, misaddressed: &[u64], findings: &mut Findings) {
         }
     }
     if !cuts.is_empty() {
-        let cause = format!("the network between members is cut: {}", cuts.join("; "));
-        let remedy = "Check firewalls, routes and peer certificates. The members' logs give the error of each attempt.";
-        findings.add(&[], Problem::new(Warning, "network-partition", cause, remedy));
+        let cause = format!("running members are not connected: {}", cuts.join("; "));
+        findings.add(&[], Problem::of_symptom(Warning, "network-partition", cause));
     }
 }
 
@@ -260,9 +259,11 @@ fn leader_changes(cluster: &Cluster, findings: &mut Findings) {
 fn leader_losses(details: &MemberDetails) -> Option<Problem> {
     let losses = details.leader_losses;
     (losses >= MANY_LEADER_CHANGES).then(|| {
-        let cause = format!("the member lost contact with the leader {losses} times within five minutes, without an election");
-        let remedy = "Its --election-timeout should be ten times the leader's --heartbeat-interval. If it is, look for \
-                      packet loss between the two.";
+        let cause = format!(
+            "the member lost contact with the leader {losses} times within five minutes, without an election"
+        );
+        let remedy = "Look for packet loss, and check that its --election-timeout is ten times the leader's \
+             --heartbeat-interval.";
         Problem::new(Warning, "leader-contact-lost", cause, remedy)
     })
 }

@@ -50,12 +50,11 @@ pub(super) fn rejected_connections(details: &MemberDetails, port: Port) -> Optio
         cause += &format!(" ({})", most.last_error);
     }
     let remedy = if most.last_error.starts_with("remote error") {
-        format!(
-            "The {kind} rejects this member's certificate. Check its names and dates, and the {kind}'s CA."
-        )
+        format!("Check the names and dates of this member's certificate, and the {kind}'s CA.")
     } else if most.last_error.contains("expired") {
         format!(
-            "Renew that {kind}'s certificate. Under kubeadm, `kubeadm certs check-expiration` lists them."
+            "Check that {kind}'s certificate, which is expired or not yet valid. Under kubeadm, `kubeadm certs \
+             check-expiration` lists them."
         )
     } else {
         format!("Check that the {kind} uses https, and a certificate from a CA of {file}.")
@@ -71,7 +70,7 @@ fn rejected_requests(facts: &MemberFacts, failed: &FailedRequests) -> Option<Pro
     }
     let remedy = match code.as_str() {
         "ResourceExhausted" if facts.graven_version.is_empty() => {
-            "A client exceeds --max-request-bytes, the quota or another limit. Its log has the error."
+            "Read the client's error: it may name the request's size, the quota or overload."
         }
         "OutOfRange" | "NotFound" => return None,
         code => remedy_for_rejection(method, code)?,
@@ -112,7 +111,7 @@ fn client_url(cluster: &Cluster, member: &MemberReport, check: &ClientUrlCheck) 
     } else {
         (Note, "client-url-unreachable")
     };
-    let remedy = "Clients that take their endpoints from the member list use this URL. Compare --advertise-client-urls \
-                  with --listen-client-urls, the certificate's names, DNS and the firewall.";
+    let remedy = "Compare --advertise-client-urls with --listen-client-urls, the certificate, DNS and the firewall. \
+             Clients that take their endpoints from the member list use this URL.";
     Some(Problem::new(severity, code, format!("the advertised client URL {url} {problem}"), remedy))
 }

@@ -27,7 +27,7 @@ pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
         let cause = format!("the members have different data: the {what} is {}", groups.describe());
         let minority = groups.minority();
         let remedy = if minority.len() < groups.member_count() && minority.iter().all(|one| one.is_learner) {
-            "The voters agree. Remove each learner or replica that differs, and add it again without data."
+            "Remove each learner or replica that differs, and add it again without data. The voters agree."
         } else {
             "Save a snapshot of each member, and decide which data is right: usually that of the majority. \
              Make such a member the leader, then remove each of the others and add it again without data."

@@ -20,9 +20,10 @@ const NEARLY_FULL_BYTES: u64 = 1 << 30;
 const RECENT_REPAIR_MS: i64 = 24 * 3600 * 1000;
 
 pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
-    for rule in [corrupt, full, stalled, slow] {
-        findings.for_each(cluster, rule);
-    }
+    findings.for_each(cluster, corrupt);
+    findings.for_each(cluster, full);
+    findings.for_each(cluster, |facts| stalled(cluster, facts));
+    findings.for_each(cluster, slow);
     findings.for_each(cluster, |facts| overloaded(cluster, facts));
 }
 
@@ -38,7 +39,7 @@ fn corrupt(facts: &MemberFacts) -> Option<Problem> {
     } else {
         return None;
     };
-    let remedy = "Check the kernel's log for errors of the disk, and replace the disk.";
+    let remedy = "Check the kernel's log, and replace the disk if it has errors.";
     Some(Problem::new(Warning, "disk-corrupt", cause, remedy))
 }
 
@@ -60,11 +61,13 @@ fn full(facts: &MemberFacts) -> Option<Problem> {
     })
 }
 
-fn stalled(facts: &MemberFacts) -> Option<Problem> {
+fn stalled(cluster: &Cluster, facts: &MemberFacts) -> Option<Problem> {
+    // A write also takes long while the process is frozen.
+    let paused_ms = cluster.details(facts.member_id).map_or(0, |details| details.paused_ms);
     let recent = recent(facts);
     let (severity, cause) = if facts.stall_ms >= STALL_MS {
         (Critical, format!("the disk does not respond: a write has hung for {}", millis(facts.stall_ms)))
-    } else if recent.stalled_syncs > 0 {
+    } else if recent.stalled_syncs > 0 && paused_ms < 1000 {
         let (count, window) = (recent.stalled_syncs, millis(recent.window_ms));
         (
             Warning,

@@ -96,7 +96,7 @@ fn growth(cluster: &Cluster, loads: &[LoadFacts], findings: &mut Findings) {
                 (client(&load.client), under(&load.prefix), byte_size(load.write_bytes));
             let cause = format!("{who} writes {bytes}/s in {} requests/s{place}: {effect}", load.writes);
             let remedy = format!(
-                "Stop or fix that client. {} A compaction frees what it has overwritten, but also discards the \
+                "Unless intended, stop that load. {} A compaction frees what it has overwritten, but also discards the \
                  history that `gravenctl undo` needs.",
                 limit_advice::for_writer(cluster, facts, load)
             );
@@ -119,10 +119,8 @@ fn hammering(cluster: &Cluster, load: &LoadFacts) -> Option<Problem> {
         let (who, place) = (client(&load.client), under(&load.prefix));
         let (bytes, average) = (byte_size(load.read_bytes), byte_size(average));
         let cause = format!("{who} reads {bytes}/s{place}, in responses of about {average}");
-        let remedy = format!(
-            "A client that lists a range again and again should list it once and then watch it. {}",
-            limit_advice::for_reader(cluster, load)
-        );
+        let remedy =
+            format!("Make the client list once and then watch. {}", limit_advice::for_reader(cluster, load));
         Problem::new(Warning, "hammering-reader", cause, remedy)
     })
 }
@@ -134,7 +132,7 @@ fn stuck_watcher(facts: &MemberFacts) -> Option<Problem> {
         Some(slowest) if slowest.lag_revisions < STUCK_WATCHER_REVISIONS => return None,
         Some(slowest) => {
             let (who, lag) = (client(&slowest.client), slowest.lag_revisions);
-            format!("{who} does not read its watch events fast enough, and is {lag} revisions behind")
+            format!("a watcher of {who} is {lag} revisions behind")
         }
         None => format!("watchers have been behind the store for {}", millis(behind_ms)),
     };
@@ -144,7 +142,7 @@ fn stuck_watcher(facts: &MemberFacts) -> Option<Problem> {
 fn open_files(facts: &MemberFacts) -> Option<Problem> {
     let (open, max) = (facts.open_files, facts.max_open_files);
     (max > 0 && open.saturating_mul(100) / max >= MAX_OPEN_FILES_PERCENT).then(|| {
-        let cause = format!("{open} of {max} file descriptors are in use, so new connections will soon be rejected");
+        let cause = format!("{open} of {max} file descriptors are in use. At the limit, new connections fail");
         let remedy = "Look for a client that leaks connections with `gravenctl top`, or raise the limit (LimitNOFILE).";
         Problem::new(Warning, "too-many-connections", cause, remedy)
     })

@@ -156,7 +156,7 @@ fn stale_backup(cluster: &Cluster, findings: &mut Findings) {
         cause += ". Only the leader writes it, and the leader has no --backup-url";
         "Give all members the same --backup-url."
     } else {
-        "The leader's log gives the error. Check the address, the credentials and the space of --backup-url."
+        "Read the leader's log, and check the address, the credentials and the space of --backup-url."
     };
     findings.add(&[], Problem::new(Warning, "backup-stale", cause, remedy));
 }

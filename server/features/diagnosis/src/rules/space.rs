@@ -16,14 +16,15 @@ const MAX_COMPACTION_AGE_MS: u64 = 3600 * 1000;
 /// etcd's file is fragmented if half of it and at least this much is free.
 const FRAGMENTED_BYTES: u64 = 100_000_000;
 
-const FREE_SPACE: &str = "`gravenctl du` shows what fills it. Delete keys, run `gravenctl compact REVISION`, which \
-                          discards the history that `undo` needs, and `gravenctl defrag --cluster`, or raise \
-                          --quota-backend-bytes";
+const FREE_SPACE: &str = "Delete unneeded keys (`gravenctl du`) and compact, or raise --quota-backend-bytes";
+
+const COMPACTION: &str = "`gravenctl compact REVISION` discards the history that `undo` needs. Follow it with \
+                          `gravenctl defrag --cluster`.";
 
 pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
     if let Some(members) = with_alarm(cluster, "CORRUPT") {
-        let cause = "the CORRUPT alarm is active: the members' data differs, and requests are rejected";
-        let remedy = "Compare `gravenctl endpoint hashkv --cluster`, replace the member whose hash differs, then run \
+        let cause = "the CORRUPT alarm is active, so requests are rejected";
+        let remedy = "Compare `gravenctl endpoint hashkv --cluster`, replace any member whose hash differs, then run \
                       `gravenctl alarm disarm`.";
         findings.add(&members, Problem::new(Critical, "data-corrupt", cause, remedy));
     }
@@ -57,11 +58,14 @@ fn quota(facts: &MemberFacts, has_alarm: bool) -> Option<Problem> {
     let usage = format!("the database uses {percent} % of its quota of {quota}");
     if has_alarm {
         let cause = format!("the NOSPACE alarm is active, so writes are rejected: {usage}");
-        let remedy = format!("{FREE_SPACE}. Then run `gravenctl alarm disarm`.");
+        let remedy = match percent {
+            ..50 => "Run `gravenctl alarm disarm`: there is room now.".to_owned(),
+            _ => format!("{FREE_SPACE}; then run `gravenctl alarm disarm`. {COMPACTION}"),
+        };
         return Some(Problem::new(Critical, "quota-exceeded", cause, remedy));
     }
     (percent >= NEAR_QUOTA_PERCENT)
-        .then(|| Problem::new(Warning, "quota-near", usage, format!("{FREE_SPACE}.")))
+        .then(|| Problem::new(Warning, "quota-near", usage, format!("{FREE_SPACE}. {COMPACTION}")))
 }
 
 fn kept_revisions(facts: &MemberFacts) -> u64 {

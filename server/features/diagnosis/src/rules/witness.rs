@@ -42,8 +42,7 @@ pub(super) fn without_leader(cluster: &Cluster, down: &[&MemberReport], findings
         findings.add(&[], Problem::new(Critical, "no-quorum", cause, remedy));
     } else {
         let cause = "there is no leader, although a member and the witness respond";
-        let remedy =
-            "An election takes a few seconds. If this lasts, check that member's disk, and read its log.";
+        let remedy = "If this outlasts an election, check that member's disk, and read its log.";
         findings.add(&[], Problem::new(Critical, "no-leader", cause, remedy));
     }
 }

@@ -79,6 +79,8 @@ figures! {
     UnsentBytes "unsent_bytes" Peak "bytes";
     DiskStall "disk_stall" Peak "us";
     NoLeader "no_leader" Peak "";
+    PeerUnreachable "peer_unreachable" Peak "";
+    CpuWait "cpu_wait" Count "us";
 }
 
 impl Figure {

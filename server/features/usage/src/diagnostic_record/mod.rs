@@ -64,7 +64,7 @@ impl Time {
     }
 }
 
-/// The record of one run of a member. Only [`Self::read`] and [`Self::end`] may wait for the disk.
+/// The record of one run. Only [`Self::mark_serving`], [`Self::read`] and [`Self::end`] may wait for the disk.
 pub struct DiagnosticRecord {
     clock: Box<dyn Fn() -> Time + Send + Sync>,
     /// Frames end at multiples of 5 s of the wall clock as it was at the start.
@@ -154,10 +154,11 @@ impl DiagnosticRecord {
         self.slots.index().log_dir = dir;
     }
 
-    /// The member serves clients from now on.
+    /// The member serves clients from now on. Waits briefly for the file, so that a kill after this counts as a crash.
     pub fn mark_serving(&self) {
         self.change_run(|run| run.has_served = true);
         self.save();
+        drop(self.slots.wait_until_saved(DISK_TIMEOUT / 10));
     }
 
     /// Ends the run, with its error if it has failed, and waits at most a second for the disk. Only the first call counts.

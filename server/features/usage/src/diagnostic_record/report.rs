@@ -207,6 +207,7 @@ impl Report<'_> {
             }
         }
         events.sort_by_key(|event| event.time_ms);
+        mark_unknown_ends(&mut events);
         events
     }
 
@@ -246,13 +247,26 @@ impl Report<'_> {
             None if run.has_ended => events.push(event(end_ms, "stop", "")),
             None if number == THIS_RUN => {}
             None => {
-                let text = if run.has_served { "" } else { "before it served clients" };
+                // During a start, a request to stop also ends the process at once.
+                let (kind, text) = if run.has_served { ("crash", "") } else { ("end", "during its start") };
                 let next = self.runs.range(number + 1..).next().filter(|_| was_idle);
                 let last_ms = next.map_or(end_ms, |(_, next)| next.offset_ms);
-                events.push(RecordedEvent { last_ms, ..event(end_ms, "crash", text) });
+                events.push(RecordedEvent { last_ms, ..event(end_ms, kind, text) });
             }
         }
         events
+    }
+}
+
+/// A start that finds the file corrupt cannot tell how the previous run ended, or which run that was.
+fn mark_unknown_ends(events: &mut [RecordedEvent]) {
+    let mut is_corrupt = false;
+    for event in events.iter_mut().rev() {
+        is_corrupt |= event.source.ends_with(" [corrupt-record]");
+        let is_end = ["stop", "crash", "end", "fatal", "failed-start"].contains(&&*event.kind);
+        if is_end && std::mem::take(&mut is_corrupt) && event.kind == "crash" {
+            (event.kind, event.text) = ("end".to_owned(), "its record is corrupt".to_owned());
+        }
     }
 }
 

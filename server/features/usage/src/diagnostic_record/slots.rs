@@ -212,10 +212,15 @@ impl Slots {
         );
     }
 
+    /// Waits at most `timeout` for the job.
+    pub(super) fn wait_until_saved(&self, timeout: Duration) -> MutexGuard<'_, Index> {
+        let waited = self.changed.wait_timeout_while(self.index(), timeout, |index| index.is_saving);
+        waited.unwrap_or_else(PoisonError::into_inner).0
+    }
+
     /// Waits at most `timeout` for the job, and then releases the file.
     pub(super) fn close(&self, timeout: Duration) {
-        let waited = self.changed.wait_timeout_while(self.index(), timeout, |index| index.is_saving);
-        let mut index = waited.unwrap_or_else(PoisonError::into_inner).0;
+        let mut index = self.wait_until_saved(timeout);
         let file = index.file.take();
         if !index.is_saving {
             drop(index);
@@ -230,6 +235,7 @@ impl Slots {
             let is_cut = !file.metadata()?.len().is_multiple_of(SLOT_BYTES as u64);
             if is_cut || headers.iter().any(Option::is_none) {
                 tracing::warn!(
+                    name: "corrupt-record",
                     "the record is partly corrupt, so earlier events may be missing or have wrong times"
                 );
             }

@@ -163,6 +163,19 @@ fn a_run_tells_how_it_ended_and_which_settings_changed() {
 }
 
 #[test]
+fn an_end_during_a_start_or_before_corruption_is_no_crash() {
+    let machine = Machine::new();
+    let starting = machine.start(&[]);
+    starting.change_run(|run| run.has_served = false);
+    save(&starting);
+    drop([machine.start(&[]), machine.start(&[])]);
+    let record = machine.start(&[]);
+    record.add_event("warning", "slots.rs:1 [corrupt-record]", "", String::new);
+    let expected = ["start", "end", "start", "crash", "start", "end", "start", "warning"];
+    assert_eq!(kinds(&read(&record, 5, 0)), expected);
+}
+
+#[test]
 fn two_days_fit_and_a_flood_replaces_only_itself() {
     let machine = Machine::new();
     let record = machine.start(&[]);

@@ -34,13 +34,14 @@ The exit code is 0 if the cluster is healthy, 1 after a warning, 2 after a criti
 not be examined.
 ",
     examples: "  {ctl} doctor
-  {ctl} doctor --since 12h
+  {ctl} doctor --since 12h --evidence
   {ctl} doctor -w json | jq -r '.findings[].code'
   {ctl} doctor --before-migration --endpoints etcd-1:2379",
     group: Some(Group::ClusterMaintenance),
     flags: &[
         Flag::new("before-migration", Kind::Bool(false), "also name what prevents replacing etcd members by Graven"),
         Flag::new("compare-data", Kind::Bool(true), "compare the members' hashes, for which each reads all its data"),
+        Flag::new("evidence", Kind::Bool(false), "also print the evidence of each finding, and further advice"),
         Flag::new("ignore", Kind::List(&[]), "codes of findings to leave out of the output and the exit code"),
         Flag::new("sample", Kind::Duration(5_000_000_000), "time between the two readings of an etcd member's metrics"),
         Flag::new("since", Kind::Duration(DEFAULT_SINCE.as_nanos() as i64), "how far to look back, at most 48h"),
@@ -80,11 +81,12 @@ fn examine(invocation: &mut Invocation<'_>) -> Result<Vec<Trouble>, Exit> {
         .ok_or_else(|| Exit::bad_args("--since must be from 0 to 48h"))?;
     let is_before_migration = invocation.flags.bool("before-migration");
     let compares_data = invocation.flags.bool("compare-data");
+    let with_evidence = invocation.flags.bool("evidence");
     let ignored = invocation.flags.list("ignore").to_vec();
     let session = Session::unauthenticated(invocation)?;
-    let render = match session.style.format {
-        Format::Simple | Format::Table => print::text,
-        Format::Json => print::json,
+    let is_json = match session.style.format {
+        Format::Simple | Format::Table => false,
+        Format::Json => true,
         format => return Err(format.unsupported()),
     };
     let timeout =
@@ -113,11 +115,16 @@ fn examine(invocation: &mut Invocation<'_>) -> Result<Vec<Trouble>, Exit> {
         drop(ports);
         let cluster = cluster.with_observations(observations);
         let mut troubles = cluster.troubles(is_before_migration.then_some(&settings[..]), &ignored);
-        let mut transfers = Vec::new();
-        diagnosis::add_transfers(&mut transfers, survey.findings_of_members());
-        troubles.extend(transfers.into_iter().filter(|one| !ignored.contains(&one.code)).map(Trouble::from));
+        diagnosis::add_transfers(&mut troubles, survey.findings_of_members());
+        troubles.retain(|trouble| !ignored.contains(&trouble.finding.code));
         Ok::<_, Exit>((cluster, troubles))
     }))?;
-    write_out(render(cluster.members(), &troubles).as_bytes());
+    let members = cluster.members();
+    let out = if is_json {
+        print::json(members, &troubles)
+    } else {
+        print::text(members, &troubles, with_evidence)
+    };
+    write_out(out.as_bytes());
     Ok(troubles)
 }

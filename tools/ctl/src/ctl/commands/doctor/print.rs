@@ -22,10 +22,7 @@ const HEAD: [&str; 10] = [
     "backup age",
 ];
 
-/// Findings are wrapped at this column.
-const WIDTH: usize = 110;
-
-pub(super) fn text(members: &[MemberReport], troubles: &[Trouble]) -> String {
+pub(super) fn text(members: &[MemberReport], troubles: &[Trouble], with_evidence: bool) -> String {
     let rows: Vec<_> = members.iter().map(row).collect();
     let mut out = if rows.is_empty() { String::new() } else { table::draw(&HEAD, &rows) };
     match troubles.first().map(|trouble| trouble.finding.severity()) {
@@ -33,31 +30,19 @@ pub(super) fn text(members: &[MemberReport], troubles: &[Trouble]) -> String {
         Some(Severity::Note) => out += "\nNo warnings, but these notes:\n",
         Some(_) => {}
     }
-    for Trouble { finding, .. } in troubles {
-        out += &format!("\n{} {}\n", finding.severity().as_str_name(), finding.code);
-        out += &wrap("  cause:  ", &printable(&finding.cause));
-        out += &wrap("  remedy: ", &printable(&finding.remedy));
+    for trouble in troubles {
+        let brief = trouble.brief();
+        out += &format!("\n{} {}\n", brief.severity().as_str_name(), brief.code);
+        out += &format!("  cause:  {}.{}\n", printable(&brief.cause), trouble.period);
+        out += &format!("  remedy: {}\n", printable(&brief.remedy));
+        for line in brief.evidence.iter().filter(|_| with_evidence) {
+            out += &format!("    - {}\n", printable(line));
+        }
+    }
+    if !with_evidence && troubles.iter().any(|trouble| !trouble.brief().evidence.is_empty()) {
+        out += "\nAdd --evidence for the details and further advice.\n";
     }
     out
-}
-
-/// Keeps a command in backticks on one line, so that it can be copied.
-fn wrap(label: &str, text: &str) -> String {
-    let (mut out, mut column, mut is_in_command) = (label.to_owned(), label.len(), false);
-    let words = text.split_inclusive(|letter| {
-        is_in_command ^= letter == '`';
-        letter == ' ' && !is_in_command
-    });
-    for word in words {
-        let width = word.chars().count();
-        if column + width > WIDTH && column > label.len() {
-            out = format!("{}\n{}", out.trim_end(), " ".repeat(label.len()));
-            column = label.len();
-        }
-        out += word;
-        column += width;
-    }
-    out + "\n"
 }
 
 fn role(member: &MemberReport) -> &'static str {
@@ -119,7 +104,8 @@ pub(super) fn json(members: &[MemberReport], troubles: &[Trouble]) -> String {
             "facts": member.facts.as_ref().map(|facts| facts_json(facts, member.lag_entries)),
         })
     });
-    let findings = troubles.iter().map(|Trouble { finding, since_ms, until_ms, related, .. }| {
+    let findings = troubles.iter().map(|trouble| {
+        let (Trouble { finding, since_ms, until_ms, related, .. }, brief) = (trouble, trouble.brief());
         let related = related.iter().map(|(code, text)| json!({ "code": code, "text": text }));
         json!({
             "severity": finding.severity().as_str_name().to_lowercase(),
@@ -127,6 +113,9 @@ pub(super) fn json(members: &[MemberReport], troubles: &[Trouble]) -> String {
             "members": finding.members.iter().copied().map(id).collect::<Vec<_>>(),
             "cause": finding.cause,
             "remedy": finding.remedy,
+            "short_cause": brief.cause,
+            "short_remedy": brief.remedy,
+            "evidence": brief.evidence,
             "since_ms": since_ms,
             "until_ms": until_ms,
             "related": related.collect::<Vec<_>>(),

@@ -1,5 +1,7 @@
 //! Troubles in the records of three members that have run for a quarter of an hour.
 
+mod claims;
+
 use std::ops::Range;
 use std::time::Duration;
 
@@ -31,6 +33,9 @@ impl Record {
             let (kind, unit) = match name {
                 _ if name.ends_with("latency") || name == "peer_round_trip" => (Kind::Latency, "us"),
                 "keys" | "leases" | "watchers" | "connections" => (Kind::Level, ""),
+                "peer_unreachable" | "no_leader" => (Kind::Peak, ""),
+                "disk_stall" => (Kind::Peak, "us"),
+                "paused" | "cpu_wait" => (Kind::Count, "us"),
                 "data_bytes" | "disk_free_bytes" => (Kind::Level, "bytes"),
                 _ => (Kind::Count, if name.ends_with("bytes") { "bytes" } else { "" }),
             };
@@ -303,10 +308,14 @@ fn the_peers_tell_since_when_a_member_is_down() {
     }
     let troubles = diagnose(members, DEFAULT_SINCE, |record| {
         record.event(188, "clock", "the clock jumped");
-        record.event(190, "warning", "failed to reach peer-id=\"3\"");
+        record.event(198, "warning", "failed to reach a peer");
+        match record.0.id {
+            3 => record.0.error = "timeout".into(),
+            _ => record.set("peer_unreachable/3", 150..STEPS, |_| 1),
+        }
     });
     assert_eq!(summary(&troubles), "Warning member-down, Note clock-jumped");
-    assert_eq!(troubles[0].since_ms, Some(950_000));
+    assert_eq!(troubles[0].since_ms, Some(750_000));
 }
 
 #[test]
@@ -338,10 +347,8 @@ fn rejections_and_the_change_before_them_are_one_finding() {
     let observations =
         Observations { details, records: vec![record.0], since: DEFAULT_SINCE, ..Default::default() };
     let troubles = Cluster::new(healthy(), Vec::new()).with_observations(observations).troubles(None, &[]);
-    assert_eq!(
-        (summary(&troubles).as_str(), troubles[0].since_ms),
-        ("Warning requests-rejected", Some(975_000))
-    );
+    assert_eq!(summary(&troubles), "Warning requests-rejected");
+    assert!(troubles[0].brief().cause.contains("; also users, roles or authentication changed"));
 }
 
 #[test]
@@ -375,13 +382,13 @@ fn a_crash_quotes_few_log_lines_and_only_their_errors() {
             event.detail = "local-member-id=\"2\" peer-id=\"7\" error=\"EOF\" is-active=false".into();
         }
     });
-    let Trouble { finding, related, .. } = &troubles[0];
+    let Trouble { finding, evidence, .. } = &troubles[0];
     assert_eq!(summary(&troubles), "Warning member-crashed");
     assert!(
         finding.cause.contains(")\" 2 times in 3.0 s (EOF); ") && finding.cause.ends_with("; and 6 more."),
         "{finding:?}"
     );
-    assert!(!finding.cause.contains('=') && related.iter().any(|(_, text)| text.contains(" (peer-id=")));
+    assert!(!finding.cause.contains('=') && evidence.iter().any(|text| text.contains(": peer-id=")));
 }
 
 #[test]

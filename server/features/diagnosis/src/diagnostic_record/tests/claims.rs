@@ -1,0 +1,127 @@
+//! A finding claims only what the records show, and its first line has the cause.
+
+use admin_api::gravenpb::Finding;
+
+use super::*;
+
+/// The code, the short cause and the beginning in steps of each finding.
+fn lines(plant: impl Fn(&mut Record, u64)) -> Vec<String> {
+    let troubles = diagnose(healthy(), DEFAULT_SINCE, |record| {
+        let id = record.0.id;
+        plant(record, id);
+    });
+    troubles
+        .iter()
+        .map(Trouble::brief)
+        .map(|one| format!("{} {} @{}", one.code, one.cause, one.since_ms / 5000))
+        .collect()
+}
+
+fn miss_the_third(record: &mut Record) {
+    record.set("peer_unreachable/3", PAST, |_| 1);
+}
+
+#[test]
+fn a_partition_is_named_after_it_has_healed() {
+    let found = lines(|record, id| match id {
+        3 => {
+            for series in ["peer_unreachable/1", "peer_unreachable/2", "no_leader", "errors/Put Unavailable"]
+            {
+                record.set(series, PAST, |_| 1);
+            }
+        }
+        _ => miss_the_third(record),
+    });
+    assert_eq!(found, ["network-partition m1, m2: the link to the member 3 was down @68"]);
+}
+
+#[test]
+fn a_leader_that_is_found_again_was_not_elected() {
+    let found = |text: &str| lines(|record, _| record.event(100, "election", text)).concat();
+    assert_eq!(found("m1 leads"), "");
+    assert!(found("m2 leads").starts_with("election "));
+    assert_eq!(found(""), "leader-lost m1, m2, m3: the member had no leader @100");
+}
+
+#[test]
+fn a_frozen_member_is_neither_a_partition_nor_a_stalled_disk() {
+    let found = lines(|record, id| match id {
+        3 => ["paused", "disk_stall"].into_iter().for_each(|name| record.set(name, 80..81, |_| 60_000_000)),
+        _ => miss_the_third(record),
+    });
+    assert_eq!(found, ["member-paused m3: the process was frozen or got no CPU time for 60 s @68"]);
+}
+
+#[test]
+fn the_peers_tell_when_an_idle_member_crashed() {
+    let found = lines(|record, id| match id {
+        3 => {
+            record.0.recorded_ms[40..80].fill(0);
+            record.event(40, "crash", "");
+            record.0.events.last_mut().unwrap().last_ms = 400_000;
+            record.event(80, "start", "");
+        }
+        _ => miss_the_third(record),
+    });
+    assert!(
+        matches!(&found[..], [one] if one.starts_with("member-crashed m3") && one.ends_with("@68")),
+        "{found:?}"
+    );
+}
+
+#[test]
+fn an_end_during_a_start_is_no_crash() {
+    for kind in ["end", "crash"] {
+        let found = lines(|record, _| record.event(100, kind, "during its start")).concat();
+        assert!(found.starts_with("member-restarted") && !found.contains("killed"), "{found}");
+    }
+}
+
+#[test]
+fn a_restart_hides_no_trouble_that_outlasts_it() {
+    let found = lines(|record, _| {
+        ["stop", "start"].into_iter().for_each(|kind| record.event(100, kind, ""));
+        record.set("cpu_wait", 101..130, |_| 1_000_000);
+    });
+    assert!(found[1].contains("waited for CPU time for at least 200 ms/s"), "{found:?}");
+}
+
+#[test]
+fn a_new_load_is_named_unless_it_has_only_moved() {
+    for has_moved in [false, true] {
+        let found = lines(|record, id| {
+            record.set("write_latency", PAST, |_| 400_000);
+            match id {
+                1 if has_moved => record.writes(START..PAST.start, "ci", "/ci/", 500, 0),
+                2 => record.writes(PAST, "ci", "/ci/", 500, 0),
+                _ => {}
+            }
+        });
+        assert_eq!(found[0].contains("; also new writes by the client ci"), !has_moved, "{found:?}");
+    }
+}
+
+#[test]
+fn the_start_of_the_record_is_not_that_of_a_trouble() {
+    let troubles = diagnose(healthy(), DEFAULT_SINCE, |record| {
+        record.0.recorded_ms.fill(5000);
+        record.set("write_latency", 0..STEPS, |_| 400_000);
+    });
+    assert!(troubles[0].period.ends_with(" or earlier."), "{troubles:#?}");
+}
+
+#[test]
+fn what_the_two_lines_omit_is_evidence() {
+    let brief = |cause: &str| {
+        let remedy = "Do this. Or that. Run `gravenctl limit set /a`.".to_owned();
+        Trouble::from(Finding { cause: cause.to_owned(), remedy, ..Finding::default() }).brief()
+    };
+    let first = "m2: \"a. (b\" is down (dial 127.0.0.1:2380: Connection refused (os error 111)).";
+    let found = brief(&format!("{first} It matters."));
+    assert_eq!(found.cause, "m2: \"a. (b\" is down (Connection refused)");
+    assert_eq!(found.remedy, "Do this. Run `gravenctl limit set /a`.");
+    assert_eq!(found.evidence, [first, "It matters.", "Or that."]);
+    let long = "(\u{e9}\"".repeat(500);
+    assert!(brief(&long).cause.chars().count() < 150 && brief(&long).evidence[0] == long);
+    assert_eq!(brief("").cause, "");
+}
