@@ -2459,7 +2459,7 @@ pub struct RecordedEvent {
     /// "stop"          It ended on request, or after its removal from the cluster.
     /// "crash"         It ended without a stop or an error, as by a kill. The time is that of its last record, so at most
     ///                  about 5 s early. If it was idle, it ended at some time until `last_ms`, which is the next start.
-    /// "end"           As "crash", but it may have been a stop: it was starting, or its record is corrupt. `text` says which.
+    /// "end"           As "crash", but perhaps a stop. `text` says why: it was starting, or its record is corrupt.
     /// "failed-start"  It ended with the error in `detail` before it served clients.
     /// "fatal"         It ended with the error in `detail` later.
     /// "setting"       At a start, the flag `source` differs from the previous start. `detail` is "OLD -> NEW".

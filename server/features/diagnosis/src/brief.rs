@@ -1,4 +1,4 @@
-//! Shortens a trouble to two lines. A rule puts what matters most into the first sentence of its cause and of its remedy,
+//! Shortens a trouble to two lines. A rule puts the main point into the first sentence of its cause and of its remedy,
 //! and details into parentheses. All that the two lines leave out is evidence.
 
 use admin_api::gravenpb::BriefFinding;
