@@ -104,9 +104,25 @@ def test_the_record_of_every_member_is_shown_over_each_period(tab, members):
     tab.wait(f"{colors.format('#members')} == {colors.format('#record')}")
     for period in ("1 h", "6 h", "24 h", "48 h"):
         tab.click("#record .choice a", period)
-        tab.wait(f"text('#events').includes('last {period}') && {lines}.length == 3")
-        assert 3 <= len(tab.texts("#writes .times span")) <= 5, period
+        tab.wait(f"text('#events').includes('last {period}') && !$('#record[aria-busy]') && {lines}.length == 3")
+        assert 2 <= len(tab.texts("#writes .times span")) <= 5, period
     assert tab.route() == "#/cluster?period=48h"
+
+
+def test_a_shared_link_shows_the_same_range_and_has_no_token(tab, members):
+    """An idle member records nothing, so this writes until round trips are recorded."""
+    def has_round_trips():
+        put(members[0], {"/recorded": ""})
+        return tab.has('#round-trips .line[d^="M"]')
+
+    wait_until("the chart has a round trip", has_round_trips)
+    with local_console(f"--endpoints={members[0].endpoint}") as console:
+        tab.visit(console, "")
+        route = tab.wait("text('#share code')")
+        assert route.startswith("#/cluster?from=") and "&to=" in route, route
+        tab.visit(members[1], route)
+    tab.wait("""$('#zoom') && $('#round-trips .line[d^="M"]')""")
+    tab.wait_for_text("#share code", tab.url + route.partition("&")[0])
 
 
 def test_downtime_is_a_gap_and_idle_time_is_not(tab, _):
@@ -485,6 +501,8 @@ def test_it_works_without_a_quorum(tab, members):
     tab.wait("$('#status .critical') && /quorum/.test(text('#findings .critical'))")
     tab.wait("text('#findings').includes('<s>graven-') && !$('s')")
     tab.wait_for_text("#missing", "<s>graven-1", "<s>graven-2")
+    tab.click("#findings .cause[href]", "since")
+    tab.wait("text('#zoom').startsWith('since') && !$('#record[aria-busy]') && $('#writes')")
     tab.go(key_route(POD))
     tab.wait_for_text("#lines", "two")
 

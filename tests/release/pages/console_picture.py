@@ -99,7 +99,7 @@ def main():
             tab.wait_for_text("#deletions", "gravenctl undo")
             tab.wait_until_loaded()
             # The start of the load can count as a change.
-            findings = [text for text in tab.texts("#findings li") if not text.startswith("load-changed")]
+            findings = [text for text in tab.texts(".finding") if not text.startswith("load-changed")]
             assert not findings, f"the machine is too busy for the picture: {findings}"
             picture = tab.screenshot()
         for connection in watches:

@@ -31,6 +31,7 @@ new Promise(done => {
 })
 """
 KEY_CODES = {"Enter": 13, "Tab": 9, "Escape": 27}
+SHIFT = 8
 
 
 @dataclass
@@ -114,12 +115,24 @@ class Tab:
         found = f"{elements}.find(element => element.textContent.includes({json.dumps(label)}))"
         self.wait(f"{found} && ({found}.click(), true)")
 
-    def press(self, *keys):
+    def press(self, *keys, modifiers=0):
         for key in keys:
             text = "\r" if key == "Enter" else key if len(key) == 1 else ""
-            event = {"key": key, "windowsVirtualKeyCode": KEY_CODES.get(key, 0)}
+            event = {"key": key, "windowsVirtualKeyCode": KEY_CODES.get(key, 0), "modifiers": modifiers}
             self.browser.call("Input.dispatchKeyEvent", type="keyDown", text=text, **event)
             self.browser.call("Input.dispatchKeyEvent", type="keyUp", **event)
+
+    def mouse(self, action, selector, share, buttons=0):
+        """`action` is Moved, Pressed or Released, at this share of the element's width."""
+        box = self.wait(f"$({json.dumps(selector)})?.getBoundingClientRect().toJSON()")
+        place = {"x": box["x"] + share * box["width"], "y": box["y"] + box["height"] / 2}
+        button = "left" if buttons or action == "Released" else "none"
+        self.browser.call("Input.dispatchMouseEvent", type=f"mouse{action}", button=button, buttons=buttons, **place)
+
+    def drag(self, selector, start, end):
+        self.mouse("Pressed", selector, start, buttons=1)
+        self.mouse("Moved", selector, end, buttons=1)
+        self.mouse("Released", selector, end)
 
     def type(self, text):
         self.browser.call("Input.insertText", text=text)

@@ -19,6 +19,7 @@ const CALLS: &[(&str, &str)] = &[
     ("range", "/v3/kv/range"),
     ("decode", "/v3/graven/kubernetes/decode"),
     ("diagnose", "/v3/graven/doctor/diagnose"),
+    ("explain", "/v3/graven/doctor/explain"),
     ("search", "/v3/graven/keys/search"),
     ("history", "/v3/graven/keys/history"),
     ("changes", "/v3/graven/keys/changes"),

@@ -2,16 +2,14 @@
 
 /** @typedef {Node | string | number | false | null | undefined | Children} Child */
 /** @typedef {Child[]} Children */
+/** @typedef {Partial<Pick<GlobalEventHandlers, (typeof HANDLERS)[number]>>} Handlers */
 /**
- * @typedef {object} Special
- * @property {Record<string, string>} [style] Set through the CSSOM, which the content security policy allows.
- * @property {(event: MouseEvent) => void} [onclick]
- * @property {(event: KeyboardEvent) => void} [onkeydown]
- * @property {(event: SubmitEvent) => void} [onsubmit]
+ * `style` is set through the CSSOM, which the content security policy allows.
+ * @typedef {Handlers & {style?: Record<string, string>} & Record<string, unknown>} Attributes
  */
-/** @typedef {Special & Record<string, unknown>} Attributes */
 
-const HANDLERS = /** @type {const} */ (["onclick", "onkeydown", "onsubmit"]);
+const POINTER_HANDLERS = /** @type {const} */ (["onpointerdown", "onpointermove", "onpointerup", "onpointerleave"]);
+const HANDLERS = /** @type {const} */ (["onclick", "onkeydown", "onsubmit", "onblur", ...POINTER_HANDLERS]);
 
 /**
  * An HTML element. `name` may end in classes, as in `div.card.wide`.
@@ -32,13 +30,13 @@ export function svg(name, attributes = {}, ...children) {
  * @template {HTMLElement | SVGElement} E
  * @param {E} element @param {string[]} classes @param {Attributes} attributes @param {Children} children
  */
-function fill(element, classes, { style = {}, onclick, onkeydown, onsubmit, ...plain }, children) {
+function fill(element, classes, { style = {}, ...plain }, children) {
   for (const [name, value] of Object.entries(plain)) {
-    if (value !== undefined && value !== false) element.setAttribute(name, value === true ? "" : String(value));
+    if (name.startsWith("on")) Object.assign(element, { [name]: value });
+    else if (value !== undefined && value !== false) element.setAttribute(name, value === true ? "" : String(value));
   }
   if (classes.length > 0) element.classList.add(...classes);
   for (const [name, value] of Object.entries(style)) element.style.setProperty(name, value);
-  Object.assign(element, { onclick, onkeydown, onsubmit });
   for (const node of nodes(children)) element.append(node);
   return element;
 }
@@ -77,7 +75,7 @@ function patch(old, wanted) {
       // Once the user has typed, a field no longer follows its attribute.
       if (name === "value" && old instanceof HTMLInputElement) old.value = value ?? "";
     }
-    Object.assign(old, Object.fromEntries(HANDLERS.map((name) => [name, wanted[name]])));
+    for (const name of HANDLERS) if (old[name] !== wanted[name]) Object.assign(old, { [name]: wanted[name] });
     update(old, [...wanted.childNodes]);
   } else {
     old.replaceWith(wanted);

@@ -47,7 +47,10 @@ export function clock(unixMilliseconds) {
   return time.toDateString() === new Date().toDateString() ? time.toLocaleTimeString("sv") : time.toLocaleString("sv");
 }
 
-/** The zone of {@link clock}, such as `UTC+02:00`. Findings name their own, which is UTC. */
+/** @param {number} from @param {number} to */
+export const clockRange = (from, to) => [...new Set([clock(from), clock(to)])].join(" \u2013 ");
+
+/** The zone of {@link clock}, such as `UTC+02:00`. The evidence of findings names its own, which is UTC. */
 export function timeZone() {
   const minutes = -new Date().getTimezoneOffset();
   const offset = new Date(60_000 * Math.abs(minutes)).toISOString().slice(11, 16);

@@ -1,13 +1,17 @@
 // The diagnosis of the cluster.
 
-import { query } from "./resources.js";
+import { call } from "./api.js";
+import { resource } from "./resources.js";
 
 /** @import { MemberReport, Responses } from "./messages.js" */
 
 const REFRESH_MS = 5000;
 
 export function health() {
-  return query("diagnose", {}, REFRESH_MS);
+  // `gravenctl console` may be connected to a member of an earlier release.
+  const load = () =>
+    call("explain", {}).catch((error) => (error.isUnimplemented ? call("diagnose", {}) : Promise.reject(error)));
+  return resource(["health"], load, REFRESH_MS);
 }
 
 /** The states of a witness or a replica are among the alarms. @param {MemberReport} member @param {string} name */

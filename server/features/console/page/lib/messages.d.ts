@@ -32,7 +32,15 @@ export type MemberReport = Message<{
   facts: MemberFacts;
   error: string;
 }>;
-export type Finding = Message<{ severity: "WARNING" | "CRITICAL"; code: string; cause: string; remedy: string }>;
+export type Finding = Message<{
+  severity: "WARNING" | "CRITICAL";
+  code: string;
+  cause: string;
+  remedy: string;
+  evidence: string[];
+  since_ms: Int;
+  until_ms: Int;
+}>;
 
 export type SpaceSums = Message<{ keys: Int; live_bytes: Int; history_bytes: Int }>;
 export type SpaceChild = Message<{ name: Base64; is_key: boolean; sums: SpaceSums }>;
@@ -106,6 +114,7 @@ export interface Responses {
   range: Response<{ kvs: Message<{ value: Base64 }>[] }>;
   decode: Message<Record<"api_version" | "kind" | "namespace" | "name" | "yaml" | "full_yaml" | "error", string>>;
   diagnose: Response<{ members: MemberReport[]; findings: Finding[] }>;
+  explain: Responses["diagnose"];
   search: Response<{
     matches: SearchMatch[];
     next: Base64;

@@ -1,35 +1,51 @@
 // What the members have recorded. The member that serves the page collects it, with the visitor's permissions.
 
-import { numberOf } from "./api.js";
-import { query } from "./resources.js";
-import { currentRoute } from "./route.js";
+import { call, numberOf } from "./api.js";
+import { MAX_SECONDS, currentPeriod } from "./period.js";
+import { resource } from "./resources.js";
 
 /** @import { RecordedMember } from "./messages.js" */
-/** A value of `undefined` interrupts the line. @typedef {{time: number, value: number | undefined}} Point */
 /** @typedef {{from: number, to: number}} Interval */
+/** It is drawn at `to`. Without a value it interrupts the line. @typedef {Interval & {value?: number}} Point */
+/** @typedef {Interval & {members: RecordedMember[], periodId: string}} Records */
 
-export const PERIODS = [
-  { name: "5m", label: "5 min", seconds: 300, stepSeconds: 5, tickSeconds: 60 },
-  { name: "1h", label: "1 h", seconds: 3600, stepSeconds: 15, tickSeconds: 900 },
-  { name: "6h", label: "6 h", seconds: 21_600, stepSeconds: 120, tickSeconds: 7200 },
-  { name: "24h", label: "24 h", seconds: 86_400, stepSeconds: 360, tickSeconds: 21_600 },
-  { name: "48h", label: "48 h", seconds: 172_800, stepSeconds: 720, tickSeconds: 43_200 },
-];
+const MAX_STEPS = 240;
+const MIN_STEP_SECONDS = 5;
 const MAX_REFRESH_MS = 30_000;
 /** A shorter part of a step gives no useful rate. */
 const MIN_RECORDED_MS = 1000;
 /** A step that is recorded for less than this share of its time includes downtime. */
 const WHOLE_STEP_SHARE = 0.98;
 
-export function currentPeriod() {
-  return PERIODS.find(({ name }) => name === currentRoute().parameters.period) ?? PERIODS[0];
-}
+/** The members' clock minus the browser's. */
+let clockOffsetMs = 0;
 
-/** @param {string[]} series */
+export const membersTime = () => Date.now() + clockOffsetMs;
+
+/** While another period is loading, the data is that of the previous one. @param {string[]} series */
 export function record(series) {
-  const { seconds, stepSeconds } = currentPeriod();
-  const request = { seconds, step_seconds: stepSeconds, series, with_events: true, all_members: true };
-  return query("record", request, Math.min(1000 * stepSeconds, MAX_REFRESH_MS));
+  const period = currentPeriod();
+  const { zoom } = period;
+  const periodId = JSON.stringify(zoom ?? period.name);
+  const extent = () => {
+    const wanted = zoom ? (Math.min(zoom.to ?? Infinity, membersTime()) - zoom.from) / 1000 : period.seconds;
+    const seconds = Math.min(Math.max(Math.ceil(wanted), 1), MAX_SECONDS);
+    return { seconds, step_seconds: Math.max(MIN_STEP_SECONDS, Math.ceil(seconds / MAX_STEPS)) };
+  };
+  /** @param {AbortSignal} signal @returns {Promise<Records>} */
+  const load = async (signal) => {
+    // The member includes the step that contains `end_ms`.
+    const request = { ...extent(), end_ms: zoom?.to && zoom.to - 1, series, with_events: true, all_members: true };
+    const { members = [] } = await call("record", request, signal);
+    members.sort((one, other) => (one.name ?? "").localeCompare(other.name ?? ""));
+    const now = Math.max(0, ...members.map(({ now_ms }) => numberOf(now_ms))) || Date.now();
+    clockOffsetMs = now - Date.now();
+    const to = Math.max(0, ...members.map((member) => stepsOf(member).at(-1)?.to ?? 0)) || now;
+    const from = zoom ? Math.max(zoom.from, to - 1000 * MAX_SECONDS) : to - 1000 * period.seconds;
+    return { members, from, to, periodId };
+  };
+  const found = resource(["record", periodId], load, Math.min(1000 * extent().step_seconds, MAX_REFRESH_MS), "record");
+  return { ...found, isLoading: found.data?.periodId !== periodId && !found.error };
 }
 
 /** @param {RecordedMember} member @returns {(Interval & {recorded: number})[]} */
@@ -42,31 +58,32 @@ function stepsOf({ start_ms, step_ms, now_ms, recorded_ms = [] }) {
 
 /**
  * One point for each step. The member omits a series that is always 0.
- * @param {RecordedMember} member @param {string} name @param {"rate" | "p99" | "level"} reading @returns {Point[]}
+ * @param {RecordedMember} member @param {string} name @param {"rate" | "p99" | "mean" | "level"} reading
+ * @param {string} [label] Without it, the sum of all labels. @returns {Point[]}
  */
-export function pointsOf(member, name, reading) {
-  const series = (member.series ?? []).filter((one) => one.name === name);
+export function pointsOf(member, name, reading, label) {
+  const series = (member.series ?? []).filter((one) => one.name === name && (!label || one.label === label));
   const steps = stepsOf(member);
   const last = steps.at(-1);
   if (last && last.to - last.from < MIN_RECORDED_MS) steps.pop();
-  return steps.map(({ to, recorded }, at) => {
+  return steps.map(({ from, to, recorded }, at) => {
     const sum = (/** @type {"values" | "counts" | "p99_us"} */ field) =>
       series.reduce((total, one) => total + numberOf(one[field]?.[at]), 0);
-    if (recorded === 0 || (reading === "p99" && sum("counts") === 0)) return { time: to, value: undefined };
-    if (reading === "p99") return { time: to, value: sum("p99_us") };
-    if (reading === "level") return { time: to, value: sum("values") };
+    if (recorded === 0 || (["p99", "mean"].includes(reading) && sum("counts") === 0)) return { from, to };
+    if (reading === "p99") return { from, to, value: sum("p99_us") };
+    if (reading !== "rate") return { from, to, value: sum("values") };
     const total = series.some(({ counts }) => counts) ? sum("counts") : sum("values");
-    return { time: to, value: (1000 * total) / Math.max(recorded, MIN_RECORDED_MS) };
+    return { from, to, value: (1000 * total) / Math.max(recorded, MIN_RECORDED_MS) };
   });
 }
 
-/** The steps after its first record in which the member did not always run. @param {RecordedMember} member */
-export function downtimeOf(member) {
-  const steps = stepsOf(member);
-  const first = steps.findIndex(({ recorded }) => recorded > 0);
+/** The steps in which a member did not always run, after the first record of `all`. @param {RecordedMember} member */
+export function downtimeOf(member, all = [member]) {
+  const first = Math.min(...all.flatMap(stepsOf).flatMap(({ to, recorded }) => (recorded > 0 ? to : [])));
+  const steps = stepsOf(member).filter(({ from, to }) => from >= first && to < numberOf(member.now_ms));
   /** @type {Interval[]} */
   const intervals = [];
-  for (const { from, to, recorded } of steps.slice(first + 1, -1)) {
+  for (const { from, to, recorded } of steps) {
     if (recorded >= WHOLE_STEP_SHARE * (to - from)) continue;
     const previous = intervals.at(-1);
     if (previous?.to === from) previous.to = to;

@@ -5,7 +5,7 @@ import { CallError, call } from "./api.js";
 
 /** @import { Responses } from "./messages.js" */
 /** @template T @typedef {{data?: T, error?: CallError}} Resource */
-/** @typedef {Resource<unknown> & {abort: AbortController, isUsed: boolean}} Entry */
+/** @typedef {Resource<unknown> & {abort: AbortController, isUsed: boolean, group?: string}} Entry */
 
 /** @type {Map<string, Entry>} */
 const entries = new Map();
@@ -56,13 +56,15 @@ function drop(isObsolete) {
  * @param {unknown[]} identity Everything that `load` depends on.
  * @param {(signal: AbortSignal, previous: T | undefined) => Promise<T>} load
  * @param {number} [everyMs] The pause between two loads. Without it, the data is loaded once.
+ * @param {string} [group] Until its first load has ended, it has the data of the previous resource of this group.
  * @returns {Resource<T>}
  */
-export function resource(identity, load, everyMs) {
+export function resource(identity, load, everyMs, group) {
   const name = JSON.stringify(identity);
   let entry = entries.get(name);
   if (!entry) {
-    entry = { abort: new AbortController(), isUsed: true };
+    const data = [...entries.values()].find((other) => group && other.group === group)?.data;
+    entry = { abort: new AbortController(), isUsed: true, group, data };
     entries.set(name, entry);
     keepFresh(/** @type {Resource<T>} */ (entry), entry.abort.signal, load, everyMs);
   }

@@ -59,10 +59,13 @@ export function meter(share, tone = "accent") {
   return html("span.meter", {}, html(`span.${tone}`, { style: { width: `${100 * Math.min(1, share)}%` } }));
 }
 
-/** Links that set one parameter. @param {string} name @param {string} current @param {[string, string][]} options */
-export function choice(name, current, options) {
+/**
+ * Links that set one parameter, and `others` with it.
+ * @param {string} name @param {string} current @param {[string, string][]} options
+ */
+export function choice(name, current, options, others = {}) {
   const option = (/** @type {[string, string]} */ [value, label]) =>
-    html("a", { href: linkWith({ [name]: value }), "aria-current": value === current && "true" }, label);
+    html("a", { href: linkWith({ ...others, [name]: value }), "aria-current": value === current && "true" }, label);
   return html("nav.choice", { "aria-label": name }, options.map(option));
 }
 

@@ -1,14 +1,20 @@
 // One figure over time, with a line for each member. The labels are HTML, so that they keep their size at any width.
 
 import { html, svg } from "../lib/dom.js";
+import { clockRange } from "../lib/format.js";
+import { cursor, cursorHandlers } from "./chart-cursor.js";
 
 /** @import { Interval, Point } from "../lib/record.js" */
-/** @typedef {{color: number, points: Point[], downtime: Interval[]}} Line */
+/** @typedef {{name: string, color: number, points: Point[]}} Line */
 /** @typedef {{time: number, kind: "start" | "election", text: string}} Mark */
-/** @typedef {Interval & {tickMs: number, marks: Mark[]}} TimeAxis */
+/** @typedef {Interval & {color: number}} Downtime */
+/** The cursor stops at `times`. @typedef {Interval & {times: number[], marks: Mark[], down: Downtime[]}} TimeAxis */
 /** @typedef {{id: string, title: string, note: string, format: (value: number) => string, least: number}} Labels */
 
 const DAY_MS = 86_400_000;
+const TICK_SECONDS = [5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10_800, 21_600, 43_200];
+const MAX_TOOLTIP_ROWS = 9;
+const KEYS_HELP = "Arrow keys show values. With Shift they select a range, and Enter zooms to it.";
 
 /** The next number whose half is round too. @param {number} value */
 function roundUp(value) {
@@ -17,35 +23,51 @@ function roundUp(value) {
 }
 
 /** Round local times. Midnight is labeled with its day. @param {TimeAxis} axis */
-function timeTicks({ from, to, tickMs }) {
+function timeTicks({ from, to }) {
+  // Labels with seconds are wider, so fewer fit.
+  const tickMs = 1000 * (TICK_SECONDS.find((tick) => (to - from) / 1000 <= tick * (tick < 60 ? 4 : 5)) ?? 86_400);
   const offset = -60_000 * new Date(to).getTimezoneOffset();
+  // A label at the very end would leave the card.
+  const end = to + offset - (to - from) / 25;
   const ticks = [];
-  for (let local = Math.ceil((from + offset) / tickMs) * tickMs; local <= to + offset; local += tickMs) {
+  for (let local = Math.ceil((from + offset) / tickMs) * tickMs; local <= end; local += tickMs) {
     const time = new Date(local - offset);
     const label =
       local % DAY_MS === 0
         ? time.toLocaleDateString("en-US", { month: "short", day: "numeric" })
-        : time.toLocaleTimeString("sv", { hour: "2-digit", minute: "2-digit" });
+        : time.toLocaleTimeString("sv", { timeStyle: tickMs < 60_000 ? "medium" : "short" });
     ticks.push({ time: time.getTime(), label });
   }
   return ticks;
 }
 
-/** @param {Labels} labels @param {number | undefined} newest @param {Line[]} lines @param {TimeAxis} axis */
-export function lineChart({ id, title, note, format, least }, newest, lines, axis) {
+/** Highest first. @param {(Line & {value?: number})[]} lines @param {Labels["format"]} format */
+function valueRows(lines, format) {
+  const highest = lines.toSorted((one, other) => (other.value ?? -1) - (one.value ?? -1)).slice(0, MAX_TOOLTIP_ROWS);
+  return highest.map(({ name, color, value }) => [
+    html(`span.legend.color-${color}`, {}, name),
+    html("b", {}, value === undefined ? "\u2013" : format(value)),
+  ]);
+}
+
+/**
+ * @param {Labels} labels @param {Line[]} lines @param {TimeAxis} axis
+ * @param {(one: number, other: number) => number} combine Makes the figure in the heading from those of the lines.
+ */
+export function lineChart({ id, title, note, format, least }, lines, axis, combine) {
   const peak = Math.max(0, ...lines.flatMap(({ points }) => points.map(({ value }) => value ?? 0)));
   const top = roundUp(Math.max(peak, least));
   const x = (/** @type {number} */ time) =>
     Math.max(0, Math.min(100, (100 * (time - axis.from)) / (axis.to - axis.from)));
   const path = (/** @type {Point[]} */ points) =>
-    points.map(({ time, value }, at) => {
+    points.map(({ to: time, value }, at) => {
       if (value === undefined) return "";
       const place = `${x(time).toFixed(2)},${(100 - (100 * value) / top).toFixed(2)}`;
       // A line of no length shows a single point.
       return points[at - 1]?.value === undefined ? `M${place}L${place}` : `L${place}`;
     });
-  const shade = (/** @type {Interval} */ { from, to }) =>
-    svg("rect.downtime", { x: x(from), width: x(to) - x(from), y: 0, height: 100 });
+  const shade = (/** @type {Downtime} */ { from, to, color }) =>
+    svg(`rect.downtime.color-${color}`, { x: x(from), width: x(to) - x(from), y: 0, height: 100 });
   const mark = (/** @type {Mark} */ { time, kind, text }) =>
     html(`i.mark.${kind}`, { title: text, style: { left: `${x(time)}%` } });
   const picture = svg(
@@ -54,13 +76,30 @@ export function lineChart({ id, title, note, format, least }, newest, lines, axi
     svg("title", {}, title),
     svg("desc", {}, `Peak ${format(peak)}`),
     svg("path.grid", { d: "M0,0H100M0,50H100M0,100H100" }),
-    lines.map(({ color, points, downtime }) =>
-      svg(`g.color-${color}`, {}, downtime.map(shade), svg("path.line", { d: path(points).join("") })),
-    ),
+    axis.down.map(shade),
+    lines.map(({ color, points }) => svg(`path.line.color-${color}`, { d: path(points).join("") })),
   );
   const values = [top, top / 2, 0].map((value) => html("span", {}, value ? format(value).replace(/\.0+\b/, "") : "0"));
   const times = timeTicks(axis).map(({ time, label }) => html("span", { style: { left: `${x(time)}%` } }, label));
-  const figure = html("p.figure", {}, newest === undefined ? "\u2013" : format(newest));
+  const time = cursor?.time ?? axis.to;
+  const current = lines.map((line) => ({ ...line, value: line.points.findLast(({ from }) => from < time)?.value }));
+  const known = current.flatMap(({ value }) => value ?? []);
+  // The newest step may be too short to have a sample.
+  if (!cursor && known.length === 0) known.push(...lines.flatMap(({ points }) => points.at(-2)?.value ?? []));
+  const figure = html("p.figure", {}, known.length > 0 ? format(known.reduce(combine)) : "\u2013");
+  const [first, last] = [time, cursor?.anchor || time].sort((one, other) => one - other);
+  const selection = html("i.cursor", { hidden: !cursor, style: { left: `${x(first)}%`, right: `${100 - x(last)}%` } });
+  const tooltip = html(
+    "div.tooltip",
+    { role: "status", style: { "--at": `${x(time)}%` } },
+    cursor?.chart === id && [html("time", {}, clockRange(first, last)), valueRows(current, format)],
+  );
+  const plot = {
+    tabindex: 0,
+    role: "application",
+    "aria-label": `${title}. ${KEYS_HELP}`,
+    ...cursorHandlers(id, axis),
+  };
   return html(
     "section.card.chart",
     { id },
@@ -69,7 +108,7 @@ export function lineChart({ id, title, note, format, least }, newest, lines, axi
       "div.axes",
       {},
       html("div.values", {}, values),
-      html("div.plot", {}, picture, axis.marks.map(mark)),
+      html("div.plot", plot, picture, selection, tooltip, axis.marks.map(mark)),
       html("div.times", {}, times),
     ),
   );

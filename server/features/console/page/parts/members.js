@@ -1,4 +1,4 @@
-// The table of members, and the findings of `gravenctl doctor`.
+// The table of members.
 
 import { numberOf } from "../lib/api.js";
 import { visible } from "../lib/bytes.js";
@@ -8,7 +8,7 @@ import { hasAlarm, ownMember } from "../lib/health.js";
 import { badge, meter, table } from "./card.js";
 
 /** @import { Child } from "../lib/dom.js" */
-/** @import { Finding, MemberFacts, MemberReport, Responses } from "../lib/messages.js" */
+/** @import { MemberFacts, MemberReport, Responses } from "../lib/messages.js" */
 
 const HEADINGS = [
   "Member",
@@ -107,33 +107,5 @@ export function memberTable(diagnosis) {
       role(member),
       ...figures(member),
     ]),
-  );
-}
-
-/** @param {Finding} finding */
-export function toneOf({ severity }) {
-  return severity === "CRITICAL" ? "critical" : severity === "WARNING" ? "warning" : "plain";
-}
-
-/** A finding has commands between backticks. One in a quoted name is only a character. @param {string} [text] */
-function withCode(text = "") {
-  return visible(text)
-    .split(/("(?:[^"\\]|\\.)*"|`[^`]+`)/)
-    .map((part, at) => (at % 2 === 1 && part.startsWith("`") ? html("code", {}, part.slice(1, -1)) : part));
-}
-
-/** @param {Finding[]} findings */
-export function findingList(findings) {
-  return html(
-    "ul",
-    { id: "findings", hidden: findings.length === 0 },
-    findings.map((finding) =>
-      html(
-        `li.card.finding.${toneOf(finding)}`,
-        {},
-        badge(finding.code, toneOf(finding)),
-        html("div", {}, html("p", {}, withCode(finding.cause)), html("p.note", {}, withCode(finding.remedy))),
-      ),
-    ),
   );
 }

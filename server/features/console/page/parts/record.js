@@ -3,30 +3,36 @@
 import { numberOf } from "../lib/api.js";
 import { visible } from "../lib/bytes.js";
 import { html } from "../lib/dom.js";
-import { clock, count, duration, rate, size, timeZone } from "../lib/format.js";
-import { PERIODS, currentPeriod, downtimeOf, pointsOf, record } from "../lib/record.js";
+import { clock, clockRange, count, duration, id, rate, size, timeZone } from "../lib/format.js";
+import { NO_ZOOM, PERIODS, currentPeriod, zoomLink } from "../lib/period.js";
+import { downtimeOf, pointsOf, record } from "../lib/record.js";
+import { linkWith } from "../lib/route.js";
 import { badge, card, choice, empty, loaded } from "./card.js";
 import { lineChart } from "./line-chart.js";
 import { colorOf, memberName } from "./members.js";
+import { commandLine } from "./undo.js";
 
 /** @import { RecordedEvent, RecordedMember } from "../lib/messages.js" */
-/** @import { Mark } from "./line-chart.js" */
+/** @import { Records } from "../lib/record.js" */
+/** @import { Line, Mark } from "./line-chart.js" */
 
 const EVENT_ROWS = 100;
 /** `least` is the smallest top of an axis. */
 const READINGS = {
   rate: { format: (/** @type {number} */ value) => `${rate(value)}/s`, least: 1, note: "sum" },
   p99: { format: duration, least: 1000, note: "p99" },
+  mean: { format: duration, least: 1000, note: "between members" },
   level: { format: size, least: 1000, note: "largest" },
 };
 /** @type {{id: string, title: string, series: string, reading: keyof typeof READINGS}[]} */
 const CHARTS = [
   { id: "writes", title: "Writes", series: "write_latency", reading: "rate" },
   { id: "write-latency", title: "Write latency", series: "write_latency", reading: "p99" },
+  { id: "syncs", title: "Log sync", series: "sync_latency", reading: "p99" },
   { id: "reads", title: "Reads", series: "read_latency", reading: "rate" },
   { id: "read-latency", title: "Read latency", series: "read_latency", reading: "p99" },
+  { id: "round-trips", title: "Round trips", series: "peer_round_trip", reading: "mean" },
   { id: "errors", title: "Errors", series: "errors", reading: "rate" },
-  { id: "syncs", title: "Log sync", series: "sync_latency", reading: "p99" },
   { id: "size", title: "Database", series: "data_bytes", reading: "level" },
   { id: "memory", title: "Memory", series: "memory_bytes", reading: "level" },
 ];
@@ -76,33 +82,63 @@ function marksOf(members) {
   return [...marks.values()];
 }
 
-/** @param {RecordedMember[]} members */
-function charts(members) {
-  const { seconds, tickSeconds } = currentPeriod();
-  const to = Math.max(0, ...members.map(({ now_ms }) => numberOf(now_ms))) || Date.now();
-  const axis = { from: to - 1000 * seconds, to, tickMs: 1000 * tickSeconds, marks: marksOf(members) };
-  const downtimes = members.map(downtimeOf);
-  const chart = (/** @type {(typeof CHARTS)[number]} */ { id, title, series, reading }) => {
-    const lines = members.map((member, at) => ({
+/**
+ * One line for each member, or for each of its peers.
+ * @param {Records} records @param {(typeof CHARTS)[number]} chart @returns {Line[]}
+ */
+function linesOf({ members, from }, { series, reading }) {
+  return members.flatMap((member) => {
+    const peers = series === "peer_round_trip" ? members.filter((peer) => peer !== member) : [undefined];
+    return peers.map((peer) => ({
+      name: memberName(member) + (peer ? ` \u2192 ${memberName(peer)}` : ""),
       color: colorOf(members, member),
-      points: pointsOf(member, series, reading),
-      downtime: downtimes[at],
+      points: pointsOf(member, series, reading, peer && id(peer.id)).filter(({ to }) => to >= from),
     }));
-    const values = lines.flatMap(({ points }) => points.at(-1)?.value ?? []);
-    const newest = reading === "rate" ? values.reduce((sum, value) => sum + value, 0) : Math.max(...values);
-    return lineChart({ id, title, ...READINGS[reading] }, values.length > 0 ? newest : undefined, lines, axis);
-  };
+  });
+}
+
+/** @param {Records} records */
+function charts(records) {
+  const { members, from, to } = records;
+  const steps = linesOf(records, CHARTS[0]).flatMap(({ points }) => points);
+  const times = [...new Map(steps.map((step) => [step.from, step.to])).values()].sort((one, other) => one - other);
+  const down = members.flatMap((one) =>
+    downtimeOf(one, members).map((time) => ({ ...time, color: colorOf(members, one) })),
+  );
+  const axis = { from, to, times, down, marks: marksOf(members).filter(({ time }) => time >= from) };
+  const draw = (/** @type {(typeof CHARTS)[number]} */ chart) =>
+    lineChart({ ...chart, ...READINGS[chart.reading] }, linesOf(records, chart), axis, (one, other) =>
+      chart.reading === "rate" ? one + other : Math.max(one, other),
+    );
   const missing = members.filter(({ error }) => error);
   return [
     html(
-      "ul",
+      "ul.notice",
       { id: "missing", hidden: missing.length === 0 },
       missing.map((member) =>
         html("li", {}, `No record of member ${memberName(member)}: ${visible(member.error ?? "")}.`),
       ),
     ),
-    html("div.columns.four", {}, CHARTS.map(chart)),
+    steps.some(({ value }) => value !== undefined)
+      ? html("div.columns.three", {}, CHARTS.map(draw))
+      : empty("Nothing is recorded for this time. Members keep their last 48 hours."),
   ];
+}
+
+/** The address of `gravenctl console` has a token, which must not be shared. @param {Records} records */
+function share(records) {
+  const hasToken = /^\/[\da-f]{32}\//.test(location.pathname);
+  const note = hasToken ? "Append this to the address of any console of this cluster" : "A link to these charts";
+  const link = commandLine((hasToken ? "" : location.origin + location.pathname) + zoomLink(records));
+  return [
+    html("button", { popovertarget: "share" }, "Share"),
+    html("div", { id: "share", popover: true }, html("p.note", {}, note), link),
+  ];
+}
+
+function periodText() {
+  const { zoom, label } = currentPeriod();
+  return !zoom ? `in the last ${label}` : zoom.to ? clockRange(zoom.from, zoom.to) : `since ${clock(zoom.from)}`;
 }
 
 export function recordCharts() {
@@ -113,18 +149,29 @@ export function recordCharts() {
   const marks = Object.entries(LEGENDS).map(([kind, label]) => html(`span.legend.${kind}`, {}, label));
   const zone = html("small.note", { id: "zone" }, `times in ${timeZone()}`);
   const periods = PERIODS.map(({ name, label }) => /** @type {[string, string]} */ ([name, label]));
+  const { name, label, zoom, error } = currentPeriod();
+  const reset = html(
+    "a.button",
+    { id: "zoom", href: linkWith(NO_ZOOM), title: "Reset the zoom" },
+    periodText(),
+    " \u00d7",
+  );
+  const hint = zoom ? reset : html("small.note", {}, "Drag in a chart to zoom");
+  const tools = [hint, choice("period", zoom ? "" : name, periods, NO_ZOOM), found.data && share(found.data)];
   return html(
     "div.stack",
-    { id: "record" },
-    html("header", {}, html("div.legends", {}, names, marks, zone), choice("period", currentPeriod().name, periods)),
-    loaded(found, ({ members = [] }) => charts(members)),
+    { id: "record", "aria-busy": found.isLoading && "true" },
+    html("header", {}, html("div.legends", {}, names, marks, zone), html("div.tools", {}, tools)),
+    html("p.notice", { hidden: !error }, error && `The range in this link ${error}. Showing the last ${label}.`),
+    loaded(found, charts),
   );
 }
 
 export function eventList() {
   const found = record(SERIES);
-  const events = eventsOf(found.data?.members ?? []);
-  const omitted = (found.data?.members ?? []).reduce((sum, member) => sum + numberOf(member.omitted_events), 0);
+  const { members = [], from = 0 } = found.data ?? {};
+  const events = eventsOf(members).filter(({ event, time }) => Math.max(time, numberOf(event.last_ms)) >= from);
+  const omitted = members.reduce((sum, member) => sum + numberOf(member.omitted_events), 0);
   const shown = events.slice(0, EVENT_ROWS);
   const all = events.length + omitted;
   const part = all > shown.length ? `${shown.length} of ${count(all)} ` : "";
@@ -139,7 +186,7 @@ export function eventList() {
     ),
   );
   return card(
-    { id: "events", title: "Events", note: `${part}in the last ${currentPeriod().label}` },
+    { id: "events", title: "Events", note: `${part}${periodText()}` },
     loaded(found, () => (rows.length > 0 ? html("ul.scroll", {}, rows) : empty("No events."))),
   );
 }

@@ -8,7 +8,8 @@ import { health, ownMember } from "../lib/health.js";
 import { currentRoute, link } from "../lib/route.js";
 import { isLoginOpen } from "../views/login.js";
 import { badge } from "./card.js";
-import { memberName, toneOf } from "./members.js";
+import { toneOf } from "./findings.js";
+import { memberName } from "./members.js";
 
 const THEME = "graven-theme";
 

@@ -6,8 +6,9 @@ import { id, plural } from "../lib/format.js";
 import { hasAlarm, health, ownMember } from "../lib/health.js";
 import { card, loaded } from "../parts/card.js";
 import { deletionList } from "../parts/deletions.js";
+import { findingList } from "../parts/findings.js";
 import { heatMap } from "../parts/heat-map.js";
-import { findingList, memberTable } from "../parts/members.js";
+import { memberTable } from "../parts/members.js";
 import { eventList, recordCharts } from "../parts/record.js";
 import { spaceMap } from "../parts/space-map.js";
 
