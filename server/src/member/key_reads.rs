@@ -275,6 +275,9 @@ impl Member {
             return self.respond(&read, self.conclude(&*read, pass, &mut buffer), None, started);
         }
         drop(buffer);
+        if let Err(status) = self.admit_large_read(&read.limits) {
+            return self.respond(&read, Err(status), None, started);
+        }
         let budget = &self.budget;
         let decompresses = self.reader.view().contents().has_compressed_values();
         let bytes =

@@ -49,6 +49,14 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+fn require_turn(turn: Turn) -> Result<(), Status> {
+    match turn {
+        Turn::Now => Ok(()),
+        Turn::Wait(_) => Err(MUST_WAIT),
+        Turn::Rejected(status) => Err(status),
+    }
+}
+
 impl LimitedCall {
     pub(super) fn read(&self) -> MutexGuard<'_, LimitedRead> {
         lock(&self.read)
@@ -102,11 +110,12 @@ impl Member {
     ) -> Result<(), Status> {
         let Some(call) = limits else { return Ok(()) };
         let turn = call.read().admit_response(bytes, revision, self.now());
-        match turn.map_err(|error| self.status_of(error.into()))? {
-            Turn::Now => Ok(()),
-            Turn::Wait(_) => Err(MUST_WAIT),
-            Turn::Rejected(status) => Err(status),
-        }
+        require_turn(turn.map_err(|error| self.status_of(error.into()))?)
+    }
+
+    /// Call it before a read does more work than a small one. Pass an error through [`Member::postpone`].
+    pub(super) fn admit_large_read(&self, limits: &ReadLimits) -> Result<(), Status> {
+        limits.as_ref().map_or(Ok(()), |call| require_turn(call.read().admit_large(self.now())))
     }
 
     /// Returns a timeout if the call now waits, and `response` is not its result. Call it on the call's event loop.

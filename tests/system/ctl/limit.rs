@@ -119,6 +119,38 @@ async fn responses_of_every_size_and_streams_count_as_read_bytes() {
     }
 }
 
+#[tokio::test]
+async fn small_reads_pass_while_large_ones_are_rejected_as_the_dry_run_says() {
+    let server = &Server::start(&[]).unwrap();
+    let mut kv = Clients::connect(&server.endpoint()).await.unwrap().kv;
+    let put = |key: &'static str, bytes| PutRequest {
+        key: key.into(),
+        value: vec![0; bytes].into(),
+        ..Default::default()
+    };
+    for (key, bytes) in [("/a/b/1", 10), ("/a/b/2", 10), ("/a/x", 1 << 20), ("/a/y", 1 << 20)] {
+        kv.put(put(key, bytes)).await.unwrap();
+    }
+    let (small, large) = (["/a/b/1", "/a/b/ --prefix"], ["/a/ --prefix", "/a/x"]);
+    large.iter().chain(&small).for_each(|keys| _ = ctl(server, &format!("get {keys}")));
+    let text = ctl(server, "limit set /a/ --read-bytes 4kB --dry-run");
+    assert!(text.contains("reads rejected") && !text.contains("/a/b/"), "{text}");
+    assert!(text.contains("Reads of up to 1.0 kB would not wait."), "{text}");
+    let text = ctl(server, "limit set /a/ --read-bytes 40kB --dry-run");
+    assert!(text.contains("reads delayed or rejected") && text.contains("A large read would wait"), "{text}");
+
+    ctl(server, "limit set /a/ --read-bytes 4kB");
+    ctl(server, "get /a/ --prefix");
+    let parts = ["/a/ --prefix --limit 1", "/a/ --prefix --keys-only", "/a/b/ --prefix --rev 3"];
+    small.iter().chain(&parts).for_each(|keys| _ = ctl(server, &format!("get {keys}")));
+    let get = Request::RequestRange(RangeRequest { key: "/a/b/1".into(), ..Default::default() });
+    for requests in [vec![get.clone()], vec![Request::RequestPut(put("/a/b/2", 10)), get]] {
+        let success = requests.into_iter().map(|request| RequestOp { request: Some(request) }).collect();
+        kv.txn(TxnRequest { success, ..Default::default() }).await.unwrap();
+    }
+    assert!(large.iter().all(|keys| is_limited(server, &format!("get {keys}"))));
+}
+
 #[test]
 fn a_rejected_write_that_exceeds_the_quota_raises_no_alarm() {
     let server = &Server::start(&["--quota-backend-bytes=100000"]).unwrap();

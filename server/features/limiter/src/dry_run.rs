@@ -1,17 +1,19 @@
 //! Estimates whom a limit would have rejected or delayed, from the sums of past requests.
 
+use std::array::from_fn;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::time::Duration;
 
 use admin_api::gravenpb::limit_bound::Measure;
 use admin_api::gravenpb::{LimitBound, LimitUsage, LoadFacts};
 use bytes::Bytes;
 use engine::{Error, View};
 
-use crate::limit::{Limit, MEASURES, RATES};
+use crate::limit::Limit;
 use crate::measure::scan;
-use crate::read::PROBE_KEYS;
+use crate::read::{MAX_WAIT, PROBE_KEYS, max_small_read_bytes};
 use crate::space::size_bounds;
 use crate::target::Target;
 
@@ -23,8 +25,13 @@ const MIN_KEY_REQUESTS: u64 = 5;
 const LATE_SHARE: f64 = 0.25;
 /// The requests of a limited client are summed up to this many slashes, as in `/registry/pods/NAMESPACE/`.
 const CLIENT_DEPTH: usize = 4;
+/// The indexes of a child's rates.
+const WRITES: usize = 0;
+const WRITE_BYTES: usize = 1;
+const SMALL_READS: usize = 2;
+const LARGE_READS: usize = 3;
 
-/// The reads or the writes of one client in one place.
+/// The small reads, the large reads or the writes of one client in one place.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Affected {
@@ -32,8 +39,12 @@ pub struct Affected {
     pub prefix: Bytes,
     /// As in [`LoadFacts`].
     pub client: String,
-    /// Reads are delayed, and writes are rejected.
+    /// False for writes.
     pub is_read: bool,
+    /// See [`max_small_read_bytes`].
+    pub is_small_read: bool,
+    /// A read waits this long for each one ahead of it, if its deadline allows that. `None`: the requests are rejected.
+    pub turn: Option<Duration>,
     /// All requests.
     pub requests: u64,
     /// Those that the limit would have rejected or delayed.
@@ -46,51 +57,58 @@ pub struct Affected {
 /// A rate cannot tell its clients apart, so all requests of a step have the same chance to be rejected.
 pub fn dry_run(limit: &Limit, steps: &[Vec<LoadFacts>], step_seconds: u64) -> Vec<Affected> {
     let target = &limit.target;
-    let mut rates = BTreeMap::<&[u8], [Rate; RATES]>::new();
-    let mut sums = BTreeMap::<(&[u8], &str, bool), (u64, f64)>::new();
+    let mut rates = BTreeMap::<&[u8], [Rate; 4]>::new();
+    let mut sums = BTreeMap::<(&[u8], &str, usize), Sum>::new();
+    let small_bytes = max_small_read_bytes(limit.max(Measure::ReadBytes).unwrap_or(0));
+    let allowance = |measure| limit.max(measure).map(|max| max as f64 * step_seconds as f64);
     for (step, loads) in steps.iter().enumerate() {
         let mut children = BTreeMap::<&[u8], Vec<&LoadFacts>>::new();
         for load in loads.iter().filter(|load| target.covers(user_of(load), &load.prefix)) {
             children.entry(target.child(&load.prefix)).or_default().push(load);
         }
         for (child, loads) in children {
-            let mut excess = [0.0; RATES];
-            for (rate, measure) in rates.entry(child).or_default().iter_mut().zip(MEASURES) {
-                let Some(max) = limit.max(measure) else { continue };
-                let (requests, amount) = loads
-                    .iter()
-                    .map(|load| demand(load, measure))
-                    .fold((0.0, 0.0), |sum, one| (sum.0 + one.0 as f64, sum.1 + one.1 as f64));
-                excess[measure as usize] =
-                    rate.excess(max as f64 * step_seconds as f64, step, requests, amount);
-            }
-            let [writes, write_bytes, read_bytes] = excess;
+            let rates = rates.entry(child).or_default();
+            let demands = [WRITES, WRITE_BYTES, SMALL_READS, LARGE_READS].map(|rate| {
+                let each = loads.iter().map(|load| demand(load, rate, small_bytes));
+                each.fold((0.0, 0.0), |sum, one| (sum.0 + one.0 as f64, sum.1 + one.1 as f64))
+            });
+            // Small and large reads each get what the others leave, and at least half.
+            let rest = |taken: f64| allowance(Measure::ReadBytes).map(|all| (all - taken).max(all / 2.0));
+            let small = rest(demands[LARGE_READS].1 + rates[LARGE_READS].debt.max(0.0));
+            let large = rest(demands[SMALL_READS].1);
+            let allowances = [allowance(Measure::Writes), allowance(Measure::WriteBytes), small, large];
+            let excess: [f64; 4] =
+                from_fn(|at| allowances[at].map_or(0.0, |max| rates[at].excess(max, step, demands[at])));
             for load in loads {
-                let rejected = if is_too_large(limit, load) { 1.0 } else { f64::max(writes, write_bytes) };
-                let reads = demand(load, Measure::ReadBytes).0;
-                for (is_read, requests, share) in [(false, load.writes, rejected), (true, reads, read_bytes)]
-                {
+                let rejected =
+                    if is_too_large(limit, load) { 1.0 } else { excess[WRITES].max(excess[WRITE_BYTES]) };
+                for rate in [WRITES, SMALL_READS, LARGE_READS] {
+                    let requests = demand(load, rate, small_bytes).0;
+                    let affected = requests as f64 * if rate == WRITES { rejected } else { excess[rate] };
                     let sum =
-                        sums.entry((place(target, &load.prefix), load.client.as_str(), is_read)).or_default();
-                    *sum = (sum.0.saturating_add(requests), sum.1 + requests as f64 * share);
+                        sums.entry((place(target, &load.prefix), load.client.as_str(), rate)).or_default();
+                    add(sum, (requests, affected, affected * rates[rate].turn_steps * step_seconds as f64));
                 }
             }
         }
     }
-    if sums.values().filter(|(_, affected)| *affected > 0.0).count() > MAX_SEPARATE_ROWS {
+    if sums.values().filter(|(_, affected, _)| *affected > 0.0).count() > MAX_SEPARATE_ROWS {
         let rest: &[u8] = if target.client().is_some() { &[] } else { &target.name };
-        for ((prefix, client, is_read), (requests, affected)) in std::mem::take(&mut sums) {
-            let is_rare_key = requests < MIN_KEY_REQUESTS && !prefix.ends_with(b"/");
-            let sum = sums.entry((if is_rare_key { rest } else { prefix }, client, is_read)).or_default();
-            *sum = (sum.0.saturating_add(requests), sum.1 + affected);
+        for ((prefix, client, rate), sum) in std::mem::take(&mut sums) {
+            let is_rare_key = sum.0 < MIN_KEY_REQUESTS && !prefix.ends_with(b"/");
+            add(sums.entry((if is_rare_key { rest } else { prefix }, client, rate)).or_default(), sum);
         }
     }
-    let affected = sums.into_iter().filter(|(_, (_, affected))| *affected > 0.0);
+    let affected = sums.into_iter().filter(|(_, (_, affected, _))| *affected > 0.0);
     let mut affected: Vec<_> = affected
-        .map(|((prefix, client, is_read), (requests, affected))| Affected {
+        .map(|((prefix, client, rate), (requests, affected, turn_seconds))| Affected {
             prefix: Bytes::copy_from_slice(prefix),
             client: client.to_owned(),
-            is_read,
+            is_read: rate != WRITES,
+            is_small_read: rate == SMALL_READS,
+            turn: Duration::try_from_secs_f64(turn_seconds / affected)
+                .ok()
+                .filter(|turn| rate != WRITES && turn_seconds > 0.0 && *turn <= MAX_WAIT),
             requests,
             affected: (affected.round() as u64).max(1),
         })
@@ -122,17 +140,26 @@ pub fn largest_sizes(
     Ok(Some(largest))
 }
 
+/// All requests, the affected ones, and the seconds of their turns.
+type Sum = (u64, f64, f64);
+
+fn add(sum: &mut Sum, more: Sum) {
+    *sum = (sum.0.saturating_add(more.0), sum.1 + more.1, sum.2 + more.2);
+}
+
 /// A `Bucket` in whole steps.
 #[derive(Default)]
 struct Rate {
     /// What the last admitted request took beyond the allowance. Negative if some was left.
     debt: f64,
     next_step: usize,
+    /// The steps that pay for the last admitted request. 0 if there was none.
+    turn_steps: f64,
 }
 
 impl Rate {
     /// The share of a step's requests that find nothing left.
-    fn excess(&mut self, allowance: f64, step: usize, requests: f64, amount: f64) -> f64 {
+    fn excess(&mut self, allowance: f64, step: usize, (requests, amount): (f64, f64)) -> f64 {
         if step > self.next_step {
             self.debt = (self.debt - allowance * (step - self.next_step) as f64).max(0.0);
         }
@@ -141,16 +168,18 @@ impl Rate {
         let admitted = if left > 0.0 { (left / each).ceil().min(requests) } else { 0.0 };
         self.debt = (admitted * each - left).max(-allowance * LATE_SHARE);
         self.next_step = step + 1;
+        self.turn_steps = if admitted > 0.0 { each / allowance } else { self.turn_steps };
         (requests - admitted) / requests.max(1.0)
     }
 }
 
 /// The requests that count under a rate, and their amount.
-fn demand(load: &LoadFacts, measure: Measure) -> (u64, u64) {
-    match measure {
-        Measure::Writes => (load.writes, load.writes),
-        Measure::WriteBytes => (load.writes, load.write_bytes),
-        _ if PROBE_KEYS.contains(&&load.prefix[..]) => (0, 0),
+fn demand(load: &LoadFacts, rate: usize, small_bytes: u64) -> (u64, u64) {
+    let is_small = load.read_bytes / load.reads.max(1) <= small_bytes;
+    match rate {
+        WRITES => (load.writes, load.writes),
+        WRITE_BYTES => (load.writes, load.write_bytes),
+        _ if is_small != (rate == SMALL_READS) || PROBE_KEYS.contains(&&load.prefix[..]) => (0, 0),
         _ => (load.reads, load.read_bytes),
     }
 }

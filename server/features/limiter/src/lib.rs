@@ -37,7 +37,7 @@ pub use {
     dry_run::{Affected, dry_run, largest_sizes},
     limit::{Limit, measure_name},
     limiter::{ClientLimit, Limiter},
-    read::{LimitedRead, Read, Turn},
+    read::{LimitedRead, Read, Turn, max_small_read_bytes},
     role::{StoredLimit, limit_roles},
     rule::is_rate_rejection,
     space::RESERVATION_TIME,

@@ -103,7 +103,8 @@ impl Limit {
         self.first_expiry().is_some()
     }
 
-    pub(crate) fn max(&self, measure: Measure) -> Option<u64> {
+    /// The bound on a measure.
+    pub fn max(&self, measure: Measure) -> Option<u64> {
         self.max[measure as usize]
     }
 

@@ -49,6 +49,9 @@ pub(crate) struct NextPage {
     /// The end of the client's time, in which the list does not wait.
     #[prost(uint64, tag = "5")]
     pub(crate) reserve_ms: u64,
+    /// All pages so far were small reads, so the list has not had a turn among the large ones.
+    #[prost(bool, tag = "6")]
+    pub(crate) is_small: bool,
 }
 
 impl Page {
@@ -190,8 +193,8 @@ impl Lists {
 }
 
 impl NextPage {
-    pub(crate) fn with_reserve(self, reserve_ms: u64) -> NextPage {
-        NextPage { reserve_ms, ..self }
+    pub(crate) fn of_list(self, reserve_ms: u64, is_small: bool) -> NextPage {
+        NextPage { reserve_ms, is_small, ..self }
     }
 
     /// For a record from a peer.

@@ -65,6 +65,10 @@ impl Bucket {
         self.takes += 1;
     }
 
+    pub(crate) fn has_more_debt_than(&self, other: &Bucket, max: f64) -> bool {
+        self.taken > other.taken.max(max)
+    }
+
     pub(crate) fn is_far_from(&self, max: f64) -> bool {
         self.taken.max(self.this_second) < max / 2.0
     }

@@ -2,7 +2,7 @@
 //!
 //! The length of a response is known only when it is built. So a read runs while its rates have anything left, and its
 //! response is a debt that later reads wait for. If other reads have used up a rate meanwhile, the response is discarded
-//! and the read waits, now with a known length. So it runs at most twice.
+//! and the read waits, now with a known length. Every read may first try to be a small one.
 //!
 //! A read is rejected if it cannot have its turn in time. The next page of a list (`lists.rs`) is not: it waits as long as
 //! it can, and then adds to the debt. No other list begins until that is paid, so the average holds.
@@ -26,7 +26,7 @@ use crate::queue::{Kind, Waiter};
 use crate::read_rates::{Delay, Keys, ReadRate};
 
 /// The longest wait of a request without a deadline.
-const MAX_WAIT: Duration = Duration::from_secs(60);
+pub(crate) const MAX_WAIT: Duration = Duration::from_secs(60);
 /// A read is rejected at most this long before its deadline, so that its client learns the reason.
 const MAX_REJECTION_LEAD: Duration = Duration::from_millis(100);
 /// A waiting read looks this often for a larger debt, or a compaction.
@@ -42,6 +42,11 @@ const TASK_BYTES: usize = 2 << 10;
 pub(crate) const PROBE_KEYS: [&[u8]; 2] = [b"health", b"/registry/health"];
 /// A response without a value is shorter.
 const MAX_PROBE_BYTES: usize = 256;
+
+/// The longest response of a small read under this rate. A member finds out cheaply that a response is longer.
+pub fn max_small_read_bytes(rate: u64) -> u64 {
+    (rate / 4).min(32_000)
+}
 
 /// A request that returns keys.
 pub struct Read<'r> {
@@ -78,6 +83,14 @@ enum Stage {
     Overdrawing,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Size {
+    Unknown,
+    Small,
+    /// Also a stream, and each page after a large one.
+    Large,
+}
+
 /// A read under at least one limit. Dropping it gives its turn to the next.
 pub struct LimitedRead {
     limiter: Arc<Limiter>,
@@ -89,6 +102,7 @@ pub struct LimitedRead {
     /// The record that this page continues.
     continues: Option<NextPage>,
     is_stream: bool,
+    size: Size,
     stage: Stage,
     waiter: Waiter,
     arrived_at: Instant,
@@ -123,6 +137,7 @@ impl Limiter {
             page,
             continues: None,
             is_stream: false,
+            size: Size::Unknown,
             stage: Stage::Arrived,
             waiter: Waiter { kind, number: 0, bytes: 0 },
             arrived_at: read.now,
@@ -134,7 +149,7 @@ impl Limiter {
 }
 
 impl LimitedRead {
-    /// Whether the read may run. If it must wait, it has a place in a queue.
+    /// Whether the read may run, at first only for a small response. If it must wait, it has a place in a queue.
     pub fn poll(&mut self, now: Instant, waker: &Waker) -> Turn {
         if matches!(self.stage, Stage::Running | Stage::Overdrawing)
             || (self.is_probe() && self.waiter.bytes == 0)
@@ -153,10 +168,19 @@ impl LimitedRead {
             self.leave_queues();
             return self.enter(Stage::Running);
         }
+        if self.size == Size::Unknown {
+            return Turn::Now;
+        }
         match self.poll_rates(now, waker) {
             Some((at, delay)) => self.wait_or_give_up(at, &delay, now),
             None => self.enter(Stage::Running),
         }
+    }
+
+    /// Whether a read that has turned out to be large may go on.
+    pub fn admit_large(&mut self, now: Instant) -> Turn {
+        self.set_size(Size::Large);
+        self.poll(now, Waker::noop())
     }
 
     /// Counts a response of `bytes`, unless the read must wait and run again. `revision` is that of its header.
@@ -164,6 +188,8 @@ impl LimitedRead {
         if self.is_probe() && bytes <= MAX_PROBE_BYTES {
             return Ok(Turn::Now);
         }
+        let is_small = self.rates.iter().all(|rate| bytes as u64 <= max_small_read_bytes(rate.max));
+        self.set_size(if is_small { Size::Small } else { Size::Large });
         let has_turn = self.stage == Stage::Running
             && (self.waiter.bytes > 0 || self.rates.iter().all(|rate| rate.debt(now).is_none()));
         if !has_turn && self.stage != Stage::Overdrawing {
@@ -182,8 +208,8 @@ impl LimitedRead {
             self.find_restart(&page, now);
         }
         let reserve_ms = u64::try_from(self.reserve.as_millis()).unwrap_or(u64::MAX);
-        let (used, next) = (self.continues.take(), next.map(|next| next.with_reserve(reserve_ms)));
-        self.advance_list(used, next, now);
+        let (used, is_small) = (self.continues.take(), self.size == Size::Small);
+        self.advance_list(used, next.map(|next| next.of_list(reserve_ms, is_small)), now);
         Ok(Turn::Now)
     }
 
@@ -195,6 +221,7 @@ impl LimitedRead {
     /// For a range that is sent in chunks, each of which has a turn like a page.
     pub fn into_stream(mut self) -> LimitedRead {
         self.is_stream = true;
+        self.size = Size::Large;
         self.waiter.kind = Kind::FirstPage;
         self
     }
@@ -231,6 +258,19 @@ impl LimitedRead {
         timeout.saturating_sub(lead).saturating_sub(now.saturating_duration_since(self.arrived_at))
     }
 
+    /// A large read stays large. A turn among the small reads is not valid for it, and neither is that of its list.
+    fn set_size(&mut self, size: Size) {
+        if self.size != size && self.size != Size::Large {
+            self.leave_queues();
+            self.enter(Stage::Arrived);
+            self.size = size;
+            self.rates.iter_mut().for_each(|rate| rate.is_small = size == Size::Small);
+        }
+        if self.size == Size::Large && self.continues.as_ref().is_some_and(|record| record.is_small) {
+            self.waiter.kind = Kind::FirstPage;
+        }
+    }
+
     fn is_probe(&self) -> bool {
         self.ranges.iter().all(|keys| keys.is_one_key && PROBE_KEYS.contains(&&keys.prefix[..]))
     }
@@ -247,6 +287,7 @@ impl LimitedRead {
             let keys =
                 self.ranges.iter().map(|keys| Keys { prefix: &keys.prefix[..], is_one_key: keys.is_one_key });
             self.rates = ReadRate::find(&table, keys, client);
+            self.rates.iter_mut().for_each(|rate| rate.is_small = self.size == Size::Small);
         }
     }
 
@@ -260,8 +301,10 @@ impl LimitedRead {
         self.continues = lock(&self.limiter.lists).take_for(page, origins, now);
         if let Some(record) = &self.continues {
             self.reserve = self.reserve.max(Duration::from_millis(record.reserve_ms));
+            let size = if record.is_small { self.size } else { Size::Large };
             self.leave_queues();
             self.waiter.kind = Kind::NextPage;
+            self.set_size(size);
         }
     }
 

@@ -1,4 +1,7 @@
 //! The rates under which a read counts, and its place in their queues.
+//!
+//! Small reads have their own bucket and queue. They also count in the main bucket, for which large reads wait, so both
+//! together keep to the rate. While large reads wait or have a debt, small ones pay twice: each kind gets half.
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -16,6 +19,7 @@ use crate::table::Table;
 
 /// A response of unknown length is expected to take this fraction of a second's rate.
 const UNKNOWN_DIVISOR: u64 = 8;
+const SMALL: usize = ReadBytes as usize + 1;
 
 /// What all keys of a range have in common.
 #[derive(Clone, Copy)]
@@ -35,6 +39,8 @@ pub(crate) struct ReadRate {
     pub(crate) rule: Arc<Rule>,
     pub(crate) child: Bytes,
     pub(crate) max: u64,
+    /// It changes only outside of the queues.
+    pub(crate) is_small: bool,
     state: State,
 }
 
@@ -78,6 +84,7 @@ impl ReadRate {
                 rule: Arc::clone(rule),
                 child: Bytes::copy_from_slice(child),
                 max,
+                is_small: false,
                 state: State::Outside,
             })
         };
@@ -154,8 +161,8 @@ impl ReadRate {
     pub(crate) fn leave(&mut self) {
         match std::mem::replace(&mut self.state, State::Outside) {
             State::Outside | State::Passed(0) => {}
-            State::Waiting(waiter) => self.rule.with(&self.child, |counters| counters.queue.remove(waiter)),
-            State::Passed(bytes) => self.rule.with(&self.child, |Counters { queue, .. }| {
+            State::Waiting(waiter) => self.with_queue(|queue| queue.remove(waiter)),
+            State::Passed(bytes) => self.with_queue(|queue| {
                 queue.running_bytes -= bytes;
                 queue.wake_first();
             }),
@@ -167,19 +174,34 @@ impl ReadRate {
         if self.rule.spend_credit(&[(ReadBytes, bytes as u64)]) {
             return self.leave();
         }
+        let (max, seconds) = (self.max as f64, self.rule.seconds(now));
         self.rule.with(&self.child, |counters| {
-            counters.buckets[ReadBytes as usize].advance(self.max as f64, self.rule.seconds(now));
-            self.rule.take(&self.child, counters, ReadBytes, bytes as u64);
+            counters.buckets[ReadBytes as usize..].iter_mut().for_each(|bucket| bucket.advance(max, seconds));
+            let is_shared = counters.queues.first().is_some_and(|large| large.len() > 0)
+                || counters.buckets[ReadBytes as usize].has_more_debt_than(&counters.buckets[SMALL], max);
+            let amount = self.rule.take(&self.child, counters, ReadBytes, bytes as u64);
+            if self.is_small {
+                let amount = if is_shared { 2 * amount } else { amount };
+                counters.buckets[SMALL].take(max, amount as f64);
+                counters.unreported[SMALL] += amount;
+            }
         });
         self.leave();
     }
 
+    fn with_queue(&self, work: impl FnOnce(&mut Queue)) {
+        self.rule.with(&self.child, |counters| work(&mut counters.queues[usize::from(self.is_small)]));
+    }
+
     fn with<T>(&self, now: Instant, work: impl FnOnce(&mut Bucket, &mut Queue, f64) -> T) -> T {
         let seconds = self.rule.seconds(now);
-        self.rule.with(&self.child, |Counters { buckets, queue, .. }| {
-            let bucket = &mut buckets[ReadBytes as usize];
+        self.rule.with(&self.child, |Counters { buckets, queues, .. }| {
+            if queues.is_empty() {
+                *queues = Box::new([Queue::default(), Queue::default()]);
+            }
+            let bucket = &mut buckets[if self.is_small { SMALL } else { ReadBytes as usize }];
             bucket.advance(self.max as f64, seconds);
-            work(bucket, queue, seconds)
+            work(bucket, &mut queues[usize::from(self.is_small)], seconds)
         })
     }
 }

@@ -10,11 +10,10 @@ use std::time::Instant;
 use bytes::Bytes;
 use prost::{DecodeError, Message};
 
-use crate::limit::MEASURES;
 use crate::limiter::Limiter;
 use crate::lists::{NextPage, Origin};
 use crate::lock::lock;
-use crate::rule::{Rejections, Rule};
+use crate::rule::{BUCKETS, Rejections, Rule};
 use crate::target::MAX_CHILD_BYTES;
 
 /// A report ends after this size. With one more entry it is below the 64 KiB that a peer accepts.
@@ -27,7 +26,7 @@ struct Entry {
     role: String,
     #[prost(bytes = "bytes", tag = "2")]
     child: Bytes,
-    /// By measure.
+    /// By bucket. Earlier releases skip the last one.
     #[prost(uint64, repeated, tag = "3")]
     taken: Vec<u64>,
     /// By measure, for all children.
@@ -80,8 +79,7 @@ impl Limiter {
                 rejections.by_peers.fetch_add(*count, Ordering::Relaxed);
             }
             rule.with(&entry.child, |counters| {
-                for ((bucket, measure), taken) in counters.buckets.iter_mut().zip(MEASURES).zip(&entry.taken)
-                {
+                for ((bucket, measure), taken) in counters.buckets.iter_mut().zip(BUCKETS).zip(&entry.taken) {
                     if let Some(max) = rule.limit.max(measure) {
                         bucket.advance(max as f64, rule.seconds(now));
                         bucket.take(max as f64, *taken as f64);

@@ -26,16 +26,19 @@ const SHARDS: usize = 16;
 const FREQUENT_REQUESTS: u64 = 2000;
 /// Peers learn of a child's requests once they add up to this fraction of a rate.
 const REPORT_DIVISOR: u64 = 100;
+/// The measure of each bucket: the rates, and then the one for small reads.
+pub(crate) const BUCKETS: [Measure; RATES + 1] = [MEASURES[0], MEASURES[1], MEASURES[2], Measure::ReadBytes];
 
 #[derive(Default)]
 pub(crate) struct Counters {
-    pub(crate) buckets: [Bucket; RATES],
+    pub(crate) buckets: [Bucket; BUCKETS.len()],
     /// What this member has taken since its last report.
-    pub(crate) unreported: [u64; RATES],
+    pub(crate) unreported: [u64; BUCKETS.len()],
     /// Whether the child is in [`Rule::to_report`].
     pub(crate) is_queued: bool,
     pub(crate) space: Space,
-    pub(crate) queue: Queue,
+    /// Of large and of small reads. Empty before the first read.
+    pub(crate) queues: Box<[Queue]>,
 }
 
 type Shard = Mutex<HashMap<Box<[u8]>, Box<Counters>>>;
@@ -125,7 +128,8 @@ impl Rule {
         let is_far = |(bucket, measure): (&Bucket, _)| {
             self.limit.max(measure).is_none_or(|max| bucket.is_far_from(max as f64))
         };
-        let is_far = counters.queue.is_idle() && counters.buckets.iter().zip(MEASURES).all(is_far);
+        let is_far =
+            counters.queues.iter().all(Queue::is_idle) && counters.buckets.iter().zip(BUCKETS).all(is_far);
         if credits.is_limit_far.load(Ordering::Relaxed) != is_far {
             credits.is_limit_far.store(is_far, Ordering::Relaxed);
         }
@@ -166,9 +170,9 @@ impl Rule {
         })
     }
 
-    /// Counts a request of this member, after [`Rule::exhausted`].
-    pub(crate) fn take(&self, child: &[u8], counters: &mut Counters, measure: Measure, amount: u64) {
-        let Some(max) = self.limit.max(measure) else { return };
+    /// Counts a request of this member, after [`Rule::exhausted`]. Returns the amount, with any new credit.
+    pub(crate) fn take(&self, child: &[u8], counters: &mut Counters, measure: Measure, amount: u64) -> u64 {
+        let Some(max) = self.limit.max(measure) else { return 0 };
         let mut amount = amount;
         if counters.buckets[measure as usize].takes >= FREQUENT_REQUESTS && self.children.is_empty() {
             self.credits.get_or_init(Box::default);
@@ -181,6 +185,7 @@ impl Rule {
             lock(&self.to_report).push(Bytes::copy_from_slice(child));
             self.has_reports.store(true, Ordering::Release);
         }
+        amount
     }
 
     pub(crate) fn take_write(&self, child: &[u8], counters: &mut Counters, bytes: u64) {
@@ -217,7 +222,7 @@ impl Rule {
     pub(crate) fn retire(&self) {
         self.is_replaced.store(true, Ordering::Relaxed);
         self.retain(|_, counters| {
-            counters.queue.wake_all();
+            counters.queues.iter().for_each(Queue::wake_all);
             true
         });
     }
@@ -228,15 +233,15 @@ impl Rule {
         self.retain(|_, counters| {
             counters.space.expire(now);
             counters.is_queued
-                || !counters.queue.is_idle()
+                || !counters.queues.iter().all(Queue::is_idle)
                 || !counters.space.is_empty()
                 || !self.buckets_at(counters, now).iter().all(Bucket::is_idle)
         });
     }
 
-    fn buckets_at(&self, counters: &Counters, now: f64) -> [Bucket; RATES] {
+    fn buckets_at(&self, counters: &Counters, now: f64) -> [Bucket; BUCKETS.len()] {
         let mut buckets = counters.buckets;
-        for (bucket, measure) in buckets.iter_mut().zip(MEASURES) {
+        for (bucket, measure) in buckets.iter_mut().zip(BUCKETS) {
             bucket.advance(self.limit.max(measure).unwrap_or(0) as f64, now);
         }
         buckets
@@ -259,7 +264,7 @@ impl Rule {
             let buckets = self.buckets_at(counters, now);
             for (largest, (measure, _)) in usage.iter_mut().zip(self.limit.bounds()) {
                 let size = || counters.space.used.get(measure).max(0).cast_unsigned();
-                let used = buckets.get(measure as usize).map_or_else(size, Bucket::rate);
+                let used = buckets[..RATES].get(measure as usize).map_or_else(size, Bucket::rate);
                 if used > largest.used || (used == largest.used && child < &largest.child[..]) {
                     largest.used = used;
                     largest.child = Bytes::copy_from_slice(child);

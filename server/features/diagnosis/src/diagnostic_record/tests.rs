@@ -486,6 +486,25 @@ fn advice(prefix: &'static str, change: impl Fn(&mut Record)) -> String {
 }
 
 #[test]
+fn a_read_limit_is_advised_unless_it_delays_small_reads_or_other_clients() {
+    for (client, reads, bytes_each, is_advised) in
+        [("ci", 10, 100, true), ("app", 10, 100, true), ("app", 1, 50_000, false), ("ci", 5000, 1000, false)]
+    {
+        let mut members = healthy();
+        let load = &mut members[0].facts.as_mut().unwrap().loads[0];
+        (load.prefix, load.client, load.reads, load.read_bytes) = ("/ci/".into(), "ci".into(), 5, 10_000_000);
+        let troubles = diagnose(members, DEFAULT_SINCE, |record| {
+            record.writes(160..161, client, "/ci/other/", 0, 0);
+            let sums = record.0.loads.last_mut().unwrap().sums.as_mut().unwrap();
+            (sums.reads, sums.read_bytes) = (reads, reads * bytes_each);
+        });
+        let remedy =
+            &troubles.iter().find(|one| one.finding.code == "hammering-reader").unwrap().finding.remedy;
+        assert_eq!(remedy.contains("limit set /ci/ --read-bytes 1000kB"), is_advised, "{client}: {remedy}");
+    }
+}
+
+#[test]
 fn the_advised_limit_expires_fits_the_harm_and_spares_others() {
     let create = |record: &mut Record| {
         record.set("keys", NOW, |n| 3150 + 150 * n);

@@ -7,7 +7,7 @@ use admin_api::gravenpb::limit_bound::Measure;
 use admin_api::gravenpb::limit_target::Scope;
 use admin_api::gravenpb::{LimitBound, LimitTarget, LoadFacts, MemberFacts};
 use kubernetes::{DEFAULT_ROOT, Keys, SEVERAL_NAMESPACES, risk_of_limit};
-use limiter::{Affected, Limit, dry_run};
+use limiter::{Affected, Limit, dry_run, max_small_read_bytes};
 
 use crate::FIELD_MANAGER;
 use crate::cluster::Cluster;
@@ -83,17 +83,14 @@ pub(super) fn for_reader(cluster: &Cluster, load: &LoadFacts) -> String {
         return NO_RECORD.to_owned();
     }
     let (prefix, max) = (argument(load), rounded(load.read_bytes / 10));
-    let is_safe = risk_of_limit(DEFAULT_ROOT, Keys::Prefix(prefix)).is_none()
-        && Traffic::new(&cluster.timelines(), load).spares_others(
-            Scope::Prefix,
-            Measure::ReadBytes,
-            max,
-            &[prefix],
-        );
-    match is_safe {
-        true => command("Until then, slow it down", prefix, &format!("--read-bytes {}kB", max / 1000)),
-        false => no_limit(load),
+    let traffic = Traffic::new(&cluster.timelines(), load);
+    let is_risky = risk_of_limit(DEFAULT_ROOT, Keys::Prefix(prefix)).is_some();
+    if is_risky || !traffic.spares_others(Scope::Prefix, Measure::ReadBytes, max, &[prefix]) {
+        return no_limit(load);
     }
+    let command = command("Slow down large reads", prefix, &format!("--read-bytes {}kB", max / 1000));
+    let size = text::byte_size(max_small_read_bytes(max));
+    format!("{command} Reads above {size} there then wait, or are rejected if their deadline is too short.")
 }
 
 fn is_limited(timeline: &Timeline<'_>) -> bool {
@@ -205,7 +202,8 @@ impl<'a> Traffic<'a> {
         let steps: Vec<Vec<_>> =
             self.steps.iter().map(|loads| loads.iter().cloned().chain(continued.clone()).collect()).collect();
         let is_intended = |hit: &Affected| {
-            hit.client == client_of(harmful) && places.iter().any(|place| hit.prefix.starts_with(place))
+            let is_there = places.iter().any(|place| hit.prefix.starts_with(place));
+            is_there && hit.client == client_of(harmful) && !hit.is_small_read
         };
         dry_run(&limit, &steps, self.step_seconds).iter().all(is_intended)
     }

@@ -3,6 +3,7 @@
 mod dry_runs;
 mod expiry;
 mod reads;
+mod small_reads;
 
 use std::ops::ControlFlow;
 use std::os::unix::fs::FileExt;
@@ -385,7 +386,7 @@ fn a_read_counts_under_the_limits_that_cover_all_of_it() {
     for (key, end) in
         [(&b"/a/k"[..], &b""[..]), (b"/a/k\0", b"/a0"), (b"/a/b", b"/a/x"), (b"b\xff", b"c"), (b"k", b"")]
     {
-        assert!(!cluster.reads(key, end, 0), "{key:?}");
+        assert!(!cluster.reads(key, end, 500), "{key:?}");
     }
     for (key, end) in [("/", "0"), ("/a/", "/b"), ("/a/", "\0"), ("/b", ""), ("k", "l"), ("k2", "")] {
         assert!(cluster.reads(key.as_bytes(), end.as_bytes(), 500), "{key} {end}");

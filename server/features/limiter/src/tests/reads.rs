@@ -143,6 +143,10 @@ impl Lister {
         assert!(self.deadline.is_none_or(|deadline| now < deadline), "no response within the deadline");
         let (read, view) = (self.read.as_mut().unwrap(), cluster.store.reader().view());
         let turn = match read.poll(now, Waker::noop()) {
+            Turn::Now if self.limit >= 20 => read.admit_large(now),
+            turn => turn,
+        };
+        let turn = match turn {
             Turn::Now if view.check(self.revision).is_err() => Turn::Rejected(grpc::Status::OK),
             Turn::Now => read.admit_response(self.limit * KEY_BYTES, view.revision(), now).unwrap(),
             turn => turn,
@@ -219,15 +223,30 @@ fn a_read_is_rejected_at_once_if_its_turn_is_after_its_deadline() {
     assert_eq!(cluster.get(3000, None).1, Turn::Now);
     let (first, turn) = cluster.get(70_000, seconds(3.0));
     assert!(matches!(turn, Turn::Wait(_)));
-    let Turn::Rejected(status) = cluster.get(1, seconds(3.0)).1 else { panic!("it waits") };
+    let Turn::Rejected(status) = cluster.get(500, seconds(3.0)).1 else { panic!("it waits") };
     assert_eq!(
         status.message,
         "graven: limit exceeded: this read's turn is after its deadline, so retry in 73 s or allow more time; \
          prefix \"/a/\" is limited to 1.0 kB read a second"
     );
-    assert!(matches!(cluster.get(1, None).1, Turn::Rejected(status) if status.message.contains("over 60 s")));
+    assert!(
+        matches!(cluster.get(500, None).1, Turn::Rejected(status) if status.message.contains("over 60 s"))
+    );
     drop(first);
-    assert!(matches!(cluster.get(1, seconds(3.0)).1, Turn::Wait(_)), "a canceled read gives its turn back");
+    assert!(matches!(cluster.get(500, seconds(3.0)).1, Turn::Wait(_)), "a canceled read gives its turn back");
+}
+
+#[test]
+fn a_small_first_page_passes_but_gives_no_turn_to_a_large_one() {
+    let mut cluster = Cluster::with_keys(1, &[LIMIT]);
+    cluster.get(100_000, None);
+    let revision = cluster.store.revision();
+    let mut first = cluster.read(0, &page("/a/", 1), seconds(3600.0)).unwrap();
+    assert_eq!(first.admit_response(KEY_BYTES, revision, cluster.now).unwrap(), Turn::Now);
+    let mut rest = cluster.read(0, &page(&key(1), KEYS), seconds(5.0)).unwrap();
+    assert_eq!(rest.poll(cluster.now, Waker::noop()), Turn::Now);
+    cluster.now += Duration::from_secs(1);
+    assert!(matches!(rest.admit_large(cluster.now), Turn::Rejected(_)));
 }
 
 #[derive(Default)]
@@ -267,9 +286,10 @@ fn waiting_reads_have_a_bound() {
         cluster.read(0, &range, None).unwrap().count(2000, cluster.now);
         let reads = std::iter::repeat_with(|| cluster.read(0, &range, None).unwrap());
         let before = waiting.len();
-        waiting.extend(reads.map_while(|mut read| {
-            matches!(read.poll(cluster.now, Waker::noop()), Turn::Wait(_)).then_some(read)
-        }));
+        waiting
+            .extend(reads.map_while(|mut read| {
+                matches!(read.admit_large(cluster.now), Turn::Wait(_)).then_some(read)
+            }));
         waiting.len() - before
     };
     assert_eq!([0, 1, 2, 3, 4].map(&mut fill), [4096, 4096, 4096, 2638, 0]);

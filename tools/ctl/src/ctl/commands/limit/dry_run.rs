@@ -23,6 +23,7 @@ struct Report {
     requests: u64,
     affected: Vec<Affected>,
     has_rate: bool,
+    small_bytes: u64,
     /// The recent writes that the target covers.
     writes: Vec<pb::LoadFacts>,
     sizes: Vec<pb::LimitUsage>,
@@ -59,6 +60,7 @@ pub(super) fn run(session: &Session, request: pb::SetLimitRequest, is_json: bool
         seconds: first.step_seconds.saturating_mul(steps.len().saturating_sub(1).max(1) as u64),
         requests: requests.fold(0, u64::saturating_add),
         affected: limiter::dry_run(&limit, &steps, first.step_seconds),
+        small_bytes: limit.max(Measure::ReadBytes).map_or(0, limiter::max_small_read_bytes),
         has_rate: request
             .bounds
             .iter()
@@ -108,7 +110,11 @@ impl Report {
             let total = self.affected.iter().map(|one| one.affected).fold(0, u64::saturating_add);
             lines.push(format!("Of {recent}, about {} would have been affected:", count(total)));
             let cells = |one: &Affected| {
-                let effect = if one.is_read { "reads delayed" } else { "writes rejected" };
+                let effect = match one.turn {
+                    Some(_) => "reads delayed or rejected",
+                    None if one.is_read => "reads rejected",
+                    None => "writes rejected",
+                };
                 let (client, prefix) = (printable(&one.client), printable(&one.prefix));
                 vec![count(one.affected), count(one.requests), effect.to_owned(), client, prefix]
             };
@@ -117,6 +123,15 @@ impl Report {
             if self.affected.len() > MAX_ROWS {
                 lines.push(format!("and {} more; -w json has them all", self.affected.len() - MAX_ROWS));
             }
+        }
+        for (is_small, size) in [(false, "large"), (true, "small")] {
+            let reads = self.affected.iter().filter(|one| one.is_small_read == is_small);
+            lines.extend(reads.filter_map(|one| one.turn).max().map(|turn| {
+                format!("A {size} read would wait {turn:.1?} for each one ahead of it, or be rejected if its deadline is sooner.")
+            }));
+        }
+        if self.small_bytes > 0 && !self.affected.iter().any(|one| one.is_small_read) {
+            lines.push(format!("Reads of up to {} would not wait.", text::byte_size(self.small_bytes)));
         }
         for sizes in self.sizes.chunk_by(|one, other| one.bound == other.bound) {
             let full = sizes.iter().filter(|size| is_full(size)).count();
@@ -151,9 +166,10 @@ impl Report {
 
     fn json(&self) -> serde_json::Value {
         let affected = self.affected.iter().map(|one| {
-            let effect = if one.is_read { "delayed" } else { "rejected" };
+            let effect = if one.turn.is_some() { "delayed" } else { "rejected" };
             let (client, prefix) = (printable(&one.client), printable(&one.prefix));
-            json!({"effect": effect, "client": client, "prefix": prefix, "requests": one.requests, "affected": one.affected})
+            json!({"effect": effect, "client": client, "prefix": prefix, "requests": one.requests, "affected": one.affected,
+                "is_read": one.is_read, "turn_seconds": one.turn.map(|turn| turn.as_secs_f64())})
         });
         let sizes = self.sizes.iter().map(|size| {
             let bound = size.bound.unwrap_or_default();
