@@ -15,6 +15,7 @@
 //! of keys, leases, users and members in the crate `state`.
 
 pub mod apply;
+mod audit;
 pub mod auth;
 mod gateway;
 pub mod kv;

@@ -214,6 +214,11 @@ impl Authorizer {
         Ok(caller)
     }
 
+    /// `None` if authentication is disabled, or the token is invalid.
+    pub(crate) fn caller(&self, credentials: Credentials<'_>) -> Option<Caller> {
+        self.is_enabled().then(|| self.identify(&self.policy.load(), credentials).ok())?
+    }
+
     /// Logs a final rejection by `admit`, with a rate limit.
     pub(crate) fn log_denial(
         &self,

@@ -185,7 +185,7 @@ impl Flags {
         self.given.insert(flag.name, source);
         let before = self.values.remove(flag.name);
         // A prefix that a later flag replaced would have its secrets compressed.
-        let accumulates = flag.kind == Kind::Gates || flag.name == "uncompressed-prefixes";
+        let accumulates = flag.kind == Kind::Gates || flag.name.ends_with("-prefixes");
         let value = match before {
             Some(before) if accumulates => format!("{before},{value}"),
             _ => value,

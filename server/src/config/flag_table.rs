@@ -320,6 +320,9 @@ pub const FLAGS: &[Flag] = &[
         "",
         "StatefulSet whose replicas say how many members of --auto-join are wanted.",
     ),
+    own("audit-log-path", Text, "", "File that gets one JSON line for each call."),
+    own("audit-log-calls", Text, "all", "Calls in the audit log: all or writes."),
+    own("audit-log-prefixes", Text, "", "Comma-separated prefixes of the keys whose calls are audited."),
     own("users-file", Text, "", "JSON file of users to create at start; it enables authentication."),
     own(
         "peer-cert-bind-member",

@@ -69,7 +69,7 @@ impl Logging {
             return reject("multi logoutput for \"default\" is not supported yet");
         }
         let rotation = match flags.bool("enable-log-rotation") {
-            true => Some(rotation(&names, flags.text("log-rotation-config-json"))?),
+            true => Some(rotation(&names, flags)?),
             false => None,
         };
         if names.len() > 1 && names.contains(&"systemd/journal") {
@@ -85,6 +85,37 @@ impl Logging {
             other => return reject(format!("unknown log format: {other}, supported values json, console")),
         };
         Ok(Logging { level, format, outputs: outputs(&names)?, rotation })
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct AuditSettings {
+    pub(crate) path: PathBuf,
+    pub(crate) logs_reads: bool,
+    /// Without the flag, the empty prefix.
+    pub(crate) prefixes: Vec<String>,
+    pub(crate) rotation: Option<Rotation>,
+}
+
+impl AuditSettings {
+    pub(crate) fn from_flags(flags: &Flags) -> Result<Option<AuditSettings>, ConfigError> {
+        let [path, calls, list] =
+            ["path", "calls", "prefixes"].map(|f| flags.text(&format!("audit-log-{f}")));
+        let Logging { outputs, rotation, .. } = Logging::from_flags(flags)?;
+        let prefixes: Vec<_> = list.split(',').map(str::to_owned).collect();
+        if !matches!(calls, "all" | "writes") {
+            reject(format!("--audit-log-calls must be all or writes (set to {calls:?})"))
+        } else if path.is_empty() && calls == "all" && list.is_empty() {
+            Ok(None)
+        } else if path.is_empty() {
+            reject("--audit-log-calls and --audit-log-prefixes need --audit-log-path")
+        } else if !list.is_empty() && prefixes.iter().any(String::is_empty) {
+            reject(format!("--audit-log-prefixes has an empty prefix (set to {list:?})"))
+        } else if outputs.contains(&LogOutput::File(path.into())) {
+            reject("--audit-log-path must not be one of --log-outputs")
+        } else {
+            Ok(Some(AuditSettings { path: path.into(), logs_reads: calls == "all", prefixes, rotation }))
+        }
     }
 }
 
@@ -144,9 +175,10 @@ fn scheme(path: &str) -> Option<&str> {
     (begins && letters.all(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte))).then_some(scheme)
 }
 
-fn rotation(names: &[&str], json: &str) -> Result<Rotation, ConfigError> {
+fn rotation(names: &[&str], flags: &Flags) -> Result<Rotation, ConfigError> {
+    let json = flags.text("log-rotation-config-json");
     let files = names.iter().filter(|name| !["default", "stderr", "stdout"].contains(name)).count();
-    if files > 1 || files == 0 && names.len() == 1 {
+    if files > 1 || files == 0 && names.len() == 1 && flags.text("audit-log-path").is_empty() {
         return reject("--log-outputs requires a single file path when --log-rotate-config-json is defined");
     }
     let malformed =

@@ -52,6 +52,7 @@ pub use compaction::AutoCompaction;
 pub(crate) use embedded::EmbeddedFlags;
 pub use gates::FeatureGate;
 pub use http::{AllowList, HttpOptions};
+pub(crate) use logging::AuditSettings;
 pub use logging::{LogFormat, LogOutput, Logging, Rotation};
 pub use membership::ClusterOptions;
 pub(crate) use membership::reported_version;
@@ -121,6 +122,7 @@ pub struct Config {
     pub compact_before_quota: bool,
     /// Logging settings.
     pub logging: Logging,
+    pub(crate) audit: Option<AuditSettings>,
     /// Thresholds for slow-request warnings.
     pub slow: SlowThresholds,
     /// The trace exporter, if tracing is on.
@@ -179,6 +181,7 @@ impl Config {
             auto_compaction,
             compact_before_quota: flags.bool("auto-compaction-before-quota"),
             logging,
+            audit: AuditSettings::from_flags(flags)?,
             slow: SlowThresholds::from_flags(flags),
             traces,
             extensive_metrics: flags.text("metrics") == "extensive",

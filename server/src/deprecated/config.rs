@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use threads::CoreCount;
 
-use crate::config::AutoJoinFlags;
+use crate::config::{AuditSettings, AutoJoinFlags};
 use crate::*;
 
 /// Defines a struct with fields of the same names as `$current`'s, and the conversions in both directions.
@@ -131,6 +131,7 @@ impl Config {
             users_file: options.users_file.map(PathBuf::from), warnings: notices, notes: remarks,
             compact_before_quota: options.compact_before_quota, witness: Default::default(),
             cores: options.cores.unwrap_or_else(CoreCount::detected), is_replica: options.is_replica,
+            audit: options.audit.cloned(),
             name, auth, membership, client_tls, peer_tls, backup, auto_compaction, logging, slow, traces,
             extensive_metrics, reuse_port, gates,
         }
@@ -156,6 +157,7 @@ pub struct StartOptions {
     auto_join: Option<&'static AutoJoinFlags>,
     users_file: Option<&'static str>,
     uncompressed_prefixes: Option<&'static str>,
+    audit: Option<&'static AuditSettings>,
 }
 
 impl StartOptions {
@@ -172,6 +174,7 @@ impl StartOptions {
             compact_before_quota: flags.bool("auto-compaction-before-quota"),
             is_replica: flags.bool("replica"),
             cores: flags.cores(),
+            audit: AuditSettings::from_flags(flags).ok().flatten().map(|given| &*Box::leak(Box::new(given))),
             has_forced_loops: flags.uint("loops") > 0,
             uncompressed_prefixes: flags.nonempty_text("uncompressed-prefixes").map(|list| &*list.to_owned().leak()),
             auto_join: auto_join.map(|given| &*Box::leak(Box::new(given))),
@@ -215,7 +218,7 @@ mod tests {
             "--founding-record f", "--statefulset s", "--users-file u", "--response-memory-bytes 33554432",
             "--count-requests=false", "--cors http://a:1 --snapshot-count 7 --election-timeout 900",
             "--compression=false", "--uncompressed-prefixes /a/,/b/", "--auto-compaction-before-quota", "--cores 7",
-            "--loops 3",
+            "--loops 3", "--audit-log-path a",
         ];
         for line in lines {
             let flags = flags(line);

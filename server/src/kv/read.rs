@@ -206,6 +206,7 @@ impl<'r, 'v> LongResponse<'r, 'v> {
     pub(crate) fn outline(&self) -> Outline {
         let mut fields = self.layout.txn_fields.clone().unwrap_or_default();
         if self.layout.txn_fields.is_none() {
+            state::kv::range::append_header(&self.layout.header, &mut fields);
             self.ranges.iter().filter_map(|range| range.summary).for_each(|end| end.append(&mut fields));
         }
         Outline { fields: fields.freeze(), keys: self.ranges.iter().map(|range| range.keys).collect() }

@@ -1,4 +1,4 @@
-//! etcd's warnings about slow and failed requests: who sent the request, what it was, and how large its response is.
+//! etcd's lines about requests: who sent the request, what it was, and how large its response is.
 //!
 //! Counts and sizes are taken from the encoded messages when a line is logged, so other requests pay nothing for them.
 
@@ -8,12 +8,13 @@ use std::time::{Duration, Instant, SystemTime};
 
 use admin_api::gravenpb::SlowRequest;
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
+use api::varint::take_strict;
 use bytes::Bytes;
 use front::LogRateLimiter;
-use front::grpc::{CallId, Frame, Status};
+use front::grpc::{CallId, CallRecord, Frame, Method, NewCall, Status};
 use front::loops::Completions;
 use prost::Message;
-use prost::encoding::{WireType, decode_key, decode_varint, encoded_len_varint};
+use prost::encoding::encoded_len_varint;
 use state::kv::txn::{RESPONSE_RANGE, RESPONSES, SUCCEEDED};
 use state::kv::{Describe, Op, Operation, Txn, describe};
 use tracing::warn;
@@ -32,6 +33,28 @@ const FRAME_PREFIX_BYTES: usize = 5;
 
 /// etcd's value of a count or size that it does not report.
 const UNKNOWN: i64 = -1;
+
+/// Logs etcd's fields, and then any others.
+macro_rules! request_stats {
+    ($level:ident, $name:literal, $stats:ident, $path:ident, $client:ident, $spent:ident, $($more:tt)*) => {
+        tracing::$level!(
+            name: $name,
+            {
+                "start time" = events::time(SystemTime::now() - $spent),
+                "time spent" = ?$spent,
+                remote = $client.map_or("No remote client info.".to_owned(), |address| address.to_string()),
+                "response type" = $path,
+                "request count" = $stats.sizes.request_count,
+                "request size" = $stats.sizes.request_size,
+                "response count" = $stats.sizes.response_count,
+                "response size" = $stats.sizes.response_size,
+                "request content" = $stats.content,
+                $($more)*
+            },
+            "request stats"
+        )
+    };
+}
 
 /// A request that can appear in `request stats`.
 pub(crate) trait Measure: Describe {
@@ -137,7 +160,7 @@ pub(crate) struct RequestStats {
 /// What the log needs to know about a response that is sent in pieces.
 pub(crate) struct Outline {
     /// The outermost message without its keys and responses.
-    pub(super) fields: Bytes,
+    pub(crate) fields: Bytes,
     /// The number of keys in each range.
     pub(super) keys: Vec<usize>,
 }
@@ -157,13 +180,11 @@ pub(crate) struct Phases {
 
 impl RequestStats {
     pub(crate) fn of(request: &impl Measure, response: Option<&Frame>) -> RequestStats {
-        let sizes = request.measure(&message_of(response));
-        RequestStats { content: request.describe(), sizes, key: request.account_key() }
-    }
-
-    pub(crate) fn of_pieces(request: &impl Measure, response: &Frame, outline: &Outline) -> RequestStats {
-        let sizes =
-            Sizes { response_size: message_bytes(response) as i64, ..request.measure(&outline.fields) };
+        let mut sizes = request.measure(&message_of(response));
+        if let Some(frame) = response.filter(|frame| frame.is_in_pieces()) {
+            frame.read_outline(|fields| sizes = request.measure(fields));
+            sizes.response_size = message_bytes(frame) as i64;
+        }
         RequestStats { content: request.describe(), sizes, key: request.account_key() }
     }
 
@@ -227,28 +248,57 @@ impl RequestStats {
         slow_requests: u64,
     ) {
         let Phases { queue, sync, apply, send } = phases;
-        let (spent, now) = (queue + sync + apply + send, SystemTime::now());
-        warn!(
-            name: "slow-request",
-            {
-                "start time" = events::time(now.checked_sub(spent).unwrap_or(now)),
-                "time spent" = ?spent,
-                remote = client.map_or("No remote client info.".to_owned(), |address| address.to_string()),
-                "response type" = path,
-                "request count" = self.sizes.request_count,
-                "request size" = self.sizes.request_size,
-                "response count" = self.sizes.response_count,
-                "response size" = self.sizes.response_size,
-                "request content" = self.content,
-                expected_duration = ?expected,
-                ?queue,
-                ?sync,
-                ?apply,
-                ?send,
-                slow_requests,
-            },
-            "request stats"
-        );
+        let spent = queue + sync + apply + send;
+        request_stats! {
+            warn, "slow-request", self, path, client, spent,
+            expected_duration = ?expected, ?queue, ?sync, ?apply, ?send, slow_requests,
+        };
+    }
+}
+
+/// Logs a unary call at the debug level, and passes it on to the audit log.
+pub(crate) struct DebugRecord {
+    audit: Option<Box<dyn CallRecord>>,
+    call: (Method, Option<&'static str>, Option<SocketAddr>, Instant),
+    request: Bytes,
+    response: Option<Frame>,
+}
+
+impl DebugRecord {
+    pub(crate) fn around(audit: Option<Box<dyn CallRecord>>, call: &NewCall<'_>) -> Box<dyn CallRecord> {
+        let call = (call.method, call.metadata.extension(), call.address, call.now);
+        Box::new(DebugRecord { audit, call, request: Bytes::new(), response: None })
+    }
+}
+
+impl CallRecord for DebugRecord {
+    fn request(&mut self, message: &Bytes) {
+        self.audit.iter_mut().for_each(|audit| audit.request(message));
+        self.request = message.clone();
+    }
+
+    fn response(&mut self, frame: &Frame) {
+        self.audit.iter_mut().for_each(|audit| audit.response(frame));
+        self.response = Some(frame.clone());
+    }
+
+    fn end(self: Box<Self>, status: &Status) {
+        let DebugRecord { audit, call: (method, extension, client, started), request, response } = *self;
+        audit.into_iter().for_each(|audit| audit.end(status));
+        let (response, spent) = (response.as_ref(), started.elapsed());
+        let stats = match method {
+            Method::Range => RangeRequest::decode(request).ok().map(|r| RequestStats::of(&r, response)),
+            Method::Put => PutRequest::decode(request).ok().map(|r| RequestStats::of(&r, response)),
+            Method::DeleteRange => {
+                DeleteRangeRequest::decode(request).ok().map(|r| RequestStats::of(&r, response))
+            }
+            Method::Txn => Txn::decode_request(request).ok().map(|r| RequestStats::of(&r, response)),
+            _ => None,
+        };
+        let path =
+            extension.map_or_else(|| format!("/{}/{}", method.service(), method.name()), str::to_owned);
+        let stats = stats.unwrap_or_else(RequestStats::unknown);
+        request_stats!(debug, "request", stats, path, client, spent,);
     }
 }
 
@@ -368,18 +418,18 @@ fn message_of(response: Option<&Frame>) -> Bytes {
 /// allocate for each of its keys.
 fn fields(mut message: &[u8]) -> impl Iterator<Item = (u32, u64, &[u8])> {
     std::iter::from_fn(move || {
-        let (tag, wire_type) = decode_key(&mut message).ok()?;
-        let number = decode_varint(&mut message).ok()?;
-        let length = if wire_type == WireType::LengthDelimited { usize::try_from(number).ok()? } else { 0 };
+        let (tag, wire_type) = take_strict(&mut message).map(|key| ((key >> 3) as u32, key & 7))?;
+        let number = take_strict(&mut message)?;
+        let length = if wire_type == 2 { usize::try_from(number).ok()? } else { 0 };
         Some((tag, number, message.split_off(..length)?))
     })
 }
 
-fn number(message: &[u8], tag: u32) -> u64 {
+pub(crate) fn number(message: &[u8], tag: u32) -> u64 {
     fields(message).find(|field| field.0 == tag).map_or(0, |field| field.1)
 }
 
-fn nested(message: &[u8], tag: u32) -> impl Iterator<Item = &[u8]> {
+pub(crate) fn nested(message: &[u8], tag: u32) -> impl Iterator<Item = &[u8]> {
     fields(message).filter(move |field| field.0 == tag).map(|field| field.2)
 }
 

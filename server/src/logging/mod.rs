@@ -3,9 +3,9 @@
 pub(crate) mod events;
 mod journal;
 mod line;
-mod rotated;
+pub(crate) mod rotated;
 mod sinks;
-mod timestamp;
+pub(crate) mod timestamp;
 
 use std::cell::Cell;
 use std::sync::{Arc, Mutex, OnceLock};

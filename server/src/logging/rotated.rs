@@ -6,7 +6,7 @@
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -22,24 +22,27 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 /// The length of [`timestamp::for_file_name`].
 const STAMP_BYTES: usize = "2025-01-31T10-11-12.123".len();
 
-pub(super) struct RotatedFile {
+pub(crate) struct RotatedFile {
     path: PathBuf,
     rotation: Rotation,
-    file: File,
-    bytes: u64,
+    pub(crate) file: File,
+    lacks_newline: bool,
     cleanups: JobQueue,
 }
 
 impl RotatedFile {
     /// Appends to an existing file.
-    pub(super) fn open(path: &Path, rotation: Rotation) -> io::Result<RotatedFile> {
+    pub(crate) fn open(path: &Path, rotation: Rotation) -> io::Result<RotatedFile> {
         if let Some(dir) = path.parent() {
             fs::create_dir_all(dir)?;
         }
         let file = OpenOptions::new().create(true).append(true).mode(0o600).open(path)?;
-        let bytes = file.metadata()?.len();
+        let (bytes, mut last) = (file.metadata()?.len(), [0]);
+        let is_read =
+            bytes > 0 && File::open(path).and_then(|f| f.read_exact_at(&mut last, bytes - 1)).is_ok();
+        let lacks_newline = is_read && last != *b"\n";
         let cleanups = JobQueue::new(threads::jobs(), 1);
-        let opened = RotatedFile { path: path.to_owned(), rotation, file, bytes, cleanups };
+        let opened = RotatedFile { path: path.to_owned(), rotation, file, lacks_newline, cleanups };
         opened.request_cleanup();
         Ok(opened)
     }
@@ -51,19 +54,24 @@ impl RotatedFile {
         self.cleanups.run(move || _ = clean_up(&path, rotation, SystemTime::now()));
     }
 
-    pub(super) fn write(&mut self, line: &[u8]) -> io::Result<()> {
-        if self.bytes > 0 && self.bytes + line.len() as u64 > self.rotation.largest_bytes {
+    /// Writes one or more lines. After an error the file has none of them, if it can be truncated.
+    pub(crate) fn write(&mut self, line: &[u8]) -> io::Result<()> {
+        self.file.write_all(if self.lacks_newline { "\n" } else { "" }.as_bytes())?;
+        self.lacks_newline = false;
+        let bytes = self.file.metadata()?.len();
+        if bytes > 0 && bytes + line.len() as u64 > self.rotation.largest_bytes {
             // If rotation fails, the line goes into the oversized file.
             let _ = self.rotate();
         }
-        self.file.write_all(line)?;
-        self.bytes += line.len() as u64;
-        Ok(())
+        let before = self.file.metadata()?.len();
+        self.file.write_all(line).inspect_err(|_| self.lacks_newline = self.file.set_len(before).is_err())
     }
 
     fn rotate(&mut self) -> io::Result<()> {
         let mode = self.file.metadata()?.permissions().mode();
         let (before, after) = name_prefix_and_suffix(&self.path);
+        // Two rotations within a millisecond would use the same name.
+        std::thread::sleep(Duration::from_millis(1));
         let stamp = timestamp::for_file_name(SystemTime::now());
         match fs::rename(&self.path, self.path.with_file_name(format!("{before}{stamp}{after}"))) {
             // If the file was removed, just start a new one.
@@ -72,7 +80,6 @@ impl RotatedFile {
         }
         self.file = OpenOptions::new().create(true).append(true).mode(mode).open(&self.path)?;
         self.file.set_permissions(Permissions::from_mode(mode))?;
-        self.bytes = 0;
         self.request_cleanup();
         Ok(())
     }

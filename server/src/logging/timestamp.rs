@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use chrono::{DateTime, Utc};
 
 /// With microseconds: `2025-01-31T10:11:12.123456Z`.
-pub(super) fn for_line(time: SystemTime) -> String {
+pub(crate) fn for_line(time: SystemTime) -> String {
     format(time, "%Y-%m-%dT%H:%M:%S%.6fZ")
 }
 

@@ -330,6 +330,7 @@ impl Member {
             let length = response.measure().await?;
             self.admit_response(&read.limits, length, view.revision())?;
             let (sender, frame) = PieceSender::new(budget, memory, length);
+            let frame = frame.with_outline(response.outline().fields);
             self.respond(read, Ok(frame), Some(response.outline()), started);
             let write =
                 async |sender: &mut _| response.send(sender).await.map_err(|failure| self.status_of(failure));

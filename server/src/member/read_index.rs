@@ -110,10 +110,7 @@ impl Member {
         if queue + apply > self.metrics.slow_request() {
             let phases = Phases { queue, sync: Duration::ZERO, apply, send: Duration::ZERO };
             let client = self.completions.client_address(id, received_at);
-            let stats = match response.ok().zip(outline) {
-                Some((frame, outline)) => RequestStats::of_pieces(request, frame, outline),
-                None => RequestStats::of(request, response.ok()),
-            };
+            let stats = RequestStats::of(request, response.ok());
             stats.warn(kind, (Some(id), client), phases, &self.metrics, 1);
         }
     }

@@ -42,6 +42,7 @@ use front::loops::{Loops, Options, PreparedLoops};
 use spans::Exporter;
 use tracing::{info, warn};
 
+use crate::audit::{self, AuditWriter};
 use crate::auth::Authorizer;
 use crate::config::Config;
 use crate::limits::response_memory_limit;
@@ -75,6 +76,7 @@ pub(crate) use {
 pub struct Server {
     // In shutdown order.
     loops: Loops,
+    audit: Option<AuditWriter>,
     backup: Option<backup::Backup>,
     assembled: Assembled,
     exporter: Option<Exporter>,
@@ -123,6 +125,7 @@ impl Server {
     ) -> Result<Server> {
         let (_reserve, mut pools) = required_threads::start(config, hosting)?;
         hosting.register(|resources| resources.pools.append(&mut pools));
+        let audit = config.audit.as_ref().map(audit::open).transpose()?;
         let mut listener_tls = ListenerTls::open(config)?;
         let mut backup_setup = BackupSetup::prepare(config)?;
         let users = UsersFile::read(config)?;
@@ -153,7 +156,9 @@ impl Server {
             assembly::assemble(config, opened, client, Arc::new(authorizer), metrics, hosting)?;
         listener_tls.report_failures(&assembled.member);
         record.attach(config, &assembled.member, &assembled.data_dir);
-        let mut server = Server::run_loops(config, assembled, loops, sockets.of_clients(), record)?;
+        let dropped = assembled.member.metrics.private.audit_dropped_lines_total.clone();
+        let audit = audit.map(|file| AuditWriter::start(file, dropped)).transpose()?;
+        let mut server = Server::run_loops(config, assembled, loops, audit, sockets.of_clients(), record)?;
         server.assembled.serve_peers(sockets.take(Audience::Peers, &listener_tls), join);
         server.loops.listen(sockets.take(Audience::Metrics, &listener_tls));
         start_log::now_serving(config, server.assembled.member.member_id);
@@ -188,10 +193,12 @@ impl Server {
         config: &Config,
         assembled: Assembled,
         loops: PreparedLoops,
+        audit: Option<AuditWriter>,
         client_addresses: Vec<SocketAddr>,
         record: &Arc<RecordedRun>,
     ) -> Result<Server> {
-        let router = Router::for_member(Arc::clone(&assembled.member), config.clients.http.clone());
+        let mut router = Router::for_member(Arc::clone(&assembled.member), config.clients.http.clone());
+        router.call_log = audit::call_log(audit.as_ref(), Arc::clone(&assembled.member.authorizer));
         let services =
             Arc::new(if config.clients.console { router.with_console(&config.clients) } else { router });
         let (tracer, exporter) = match &config.traces {
@@ -214,6 +221,7 @@ impl Server {
         let loops = loops.start(options, Vec::new(), services, assembled.member.metrics.front())?;
         Ok(Server {
             loops,
+            audit,
             backup: None,
             assembled,
             exporter,
@@ -258,6 +266,7 @@ impl Server {
         // A defragmentation may take minutes, so do not wait for it.
         self.assembled.member.defragments.close();
         self.loops.stop(self.grace);
+        drop(self.audit);
         self.assembled.member.settle_witness_before_stop();
         drop(self.backup);
         self.assembled.member.record_frame(false);

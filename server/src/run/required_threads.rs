@@ -30,8 +30,8 @@ pub(super) fn start(config: &Config, hosting: &Hosting) -> Result<(Reserve, Vec<
         (Kind::Writer, 1),
         (Kind::Log, 1),
         (Kind::Background, 1),
-        // For an overdue compaction.
-        (Kind::Job, 1),
+        // For an overdue compaction, and for the audit log.
+        (Kind::Job, 1 + usize::from(config.audit.is_some())),
         (Kind::Leases, 1),
         (Kind::Cluster, 1 + usize::from(config.traces.is_some())),
         (Kind::Watchdog, 1 + usize::from(config.storage.disk_stall_warning.is_some())),

@@ -24,6 +24,7 @@ impl Router {
         let mut rpc = gateway::rpc(&HttpRequest { path: path.to_owned(), ..head.clone() }).ok()?;
         // `gateway_path` has made sure that no page of another site sent the request.
         rpc.metadata.trust_certificate();
+        rpc.metadata.from_console = true;
         Some(GatewayRpc { headers: security_headers(), ..rpc })
     }
 

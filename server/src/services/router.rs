@@ -39,12 +39,13 @@ pub struct Router {
     pub(super) member: Arc<Member>,
     pub(super) http_options: Arc<HttpOptions>,
     pub(super) console: Option<Arc<console::Site>>,
+    pub(crate) call_log: Option<grpc::CallLog>,
 }
 
 impl Router {
     pub(crate) fn for_member(member: Arc<Member>, http_options: HttpOptions) -> Router {
         probes::begin(&member.metrics);
-        Router { member, http_options: Arc::new(http_options), console: None }
+        Router { member, http_options: Arc::new(http_options), console: None, call_log: None }
     }
 
     /// The checks of etcd's gRPC interceptors.
@@ -232,6 +233,10 @@ impl Services for Router {
 
     fn observe(&self, connection: NewConnection<'_>) -> Option<Rc<dyn ConnectionObserver>> {
         self.member.metrics.statistics.observe(&connection)
+    }
+
+    fn call_log(&self) -> Option<grpc::CallLog> {
+        self.call_log.clone()
     }
 
     fn staleness_ms(&self) -> Option<NonZeroU64> {

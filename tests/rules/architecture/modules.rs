@@ -11,7 +11,7 @@ const SERVER_LAYERS: &[&[&str]] = &[
     &["services", "systemd", "transport"],
     &["gateway", "tasks"],
     &["member"],
-    &["apply"],
+    &["apply", "audit"],
     &["maintenance"],
     &["auth"],
     &["kv", "watch"],

@@ -99,7 +99,7 @@ async fn a_member_names_the_threads_that_it_needs_and_exactly_those_suffice() ->
     let collector = test_support::Port::reserve()?;
     let features = format!(
         "--cores=2 --backup-url=backup --enable-distributed-tracing --distributed-tracing-address={} \
-         --enable-log-rotation --log-outputs=stderr,log",
+         --enable-log-rotation --log-outputs=stderr,log --audit-log-path=audit",
         collector.address()
     );
     for (flags, needed) in [

@@ -1,4 +1,4 @@
-//! The audit log: which user was rejected, and who changed whose permissions.
+//! The member's log: which user was rejected, and who changed whose permissions.
 
 use std::net::SocketAddr;
 

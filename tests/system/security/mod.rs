@@ -1,10 +1,11 @@
 //! A member resists broken, slow and greedy clients, and does not leak secrets.
 //!
 //! A test's name begins with the number of its topic: 06 paths, 10 and 12 TLS on every listener, 14 silent clients, 15
-//! HTTP/2 floods, 16 limits, 22 secrets, 23 logging of rejections, 24 file modes, 25 and 26 HTTP endpoints, 28
+//! HTTP/2 floods, 16 limits, 22 secrets, 23 logging of calls, 24 file modes, 25 and 26 HTTP endpoints, 28
 //! snapshots, 31 a member without privileges. Each test starts its own members on loopback.
 
 mod audit;
+mod audit_log;
 mod certificate_files;
 mod client;
 mod files;

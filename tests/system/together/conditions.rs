@@ -170,3 +170,15 @@ fn send_beside<T>(run: &mut Run, call: &JoinHandle<T>) -> Result<bool> {
     run.random_requests(REQUESTS_AMID - 1)?;
     Ok(has_overlapped)
 }
+
+/// A read appears in the audit log, and all lines before it are JSON.
+pub(crate) fn is_audited(run: &mut Run) -> Result<bool> {
+    const KEY: &str = "audited-key";
+    run.send(&Request::Range(RangeRequest { key: KEY.into(), ..RangeRequest::default() }))?;
+    let path = run.member().dir().join("audit");
+    wait_until("the read is logged", || fs::read_to_string(&path).is_ok_and(|text| text.contains(KEY)));
+    for line in fs::read_to_string(&path)?.lines().take_while(|line| !line.contains(KEY)) {
+        serde_json::from_str::<serde_json::Value>(line).with_context(|| line.to_owned())?;
+    }
+    Ok(run.metric("graven_audit_dropped_lines_total")? == 0)
+}

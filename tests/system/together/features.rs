@@ -67,6 +67,10 @@ pub(crate) const FEATURES: &[Feature] = &[
     },
     feature("alone with a witness", &[(Once, witness::go_alone)]),
     feature("threads fail to start", &[(Create, machine::fail_threads), (Once, machine::exhaust_threads)]),
+    Feature {
+        plan: |plan| plan.file_variable("ETCD_AUDIT_LOG_PATH", "audit"),
+        ..feature("audit log", &[(Once, conditions::is_audited)])
+    },
 ];
 
 /// Each feature is in four of seven consecutive seeds, so any two features share a seed.

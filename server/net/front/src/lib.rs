@@ -40,7 +40,7 @@ pub mod grpc {
         Timeout,
     };
     #[doc(hidden)]
-    pub use crate::call::{MovedObserver, MovedStream};
+    pub use crate::call::{CallLog, CallRecord, MovedObserver, MovedStream, NewCall};
     pub use crate::deprecated::grpc::*;
 }
 

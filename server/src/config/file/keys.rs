@@ -74,7 +74,8 @@ const ONLY_FLAGS: [&str; 7] = [
 ];
 
 /// Settings that are lists in a file and comma-separated in a flag.
-const LISTS: [&str; 7] = [
+const LISTS: [&str; 8] = [
+    "audit-log-prefixes",
     "uncompressed-prefixes",
     "log-outputs",
     "cipher-suites",

@@ -80,6 +80,23 @@ impl Frame {
         Frame { pieces: Some(Box::new(Pieces::new(length, source))), ..Frame::with_prefix(head.freeze()) }
     }
 
+    /// Gives a frame in pieces the fields of its message other than keys and nested responses.
+    #[doc(hidden)]
+    pub fn with_outline(mut self, outline: Bytes) -> Frame {
+        self.pieces.as_mut().expect("the frame is in pieces").outline = outline;
+        self
+    }
+
+    /// Passes the message without its tail or pieces to `read`.
+    #[doc(hidden)]
+    pub fn read_outline(&self, read: impl FnOnce(&[u8])) {
+        match (&self.pieces, &self.body) {
+            (Some(pieces), _) => read(&pieces.outline[..]),
+            (None, Body::Encoded { head, .. }) => read(head.get(PREFIX_BYTES..).unwrap_or_default()),
+            (None, Body::Header(header, _)) => read(&header.encode()[..]),
+        }
+    }
+
     /// Whether the frame was made by `in_pieces`. Then `message` is empty.
     #[inline]
     pub fn is_in_pieces(&self) -> bool {

@@ -148,10 +148,12 @@ impl<'a> GatewayCall<'a> {
         }
     }
 
-    /// Records the end of the call, if it had started.
+    /// Records the end of the call.
     fn end(&mut self, status: &Status) {
         if let Some(active) = self.active.take() {
             active.end(&self.context.event_loop, status, Instant::now());
+        } else if !self.finished {
+            self.context.event_loop.log_rejected(&self.context.origin, self.method, &self.metadata, status);
         }
     }
 
@@ -289,9 +291,9 @@ impl<'a> GatewayCall<'a> {
             });
         }
         let status = self.state.finish.take()?;
-        self.finished = true;
         self.leave_stage();
         self.end(&status);
+        self.finished = true;
         let response = match self.unary_response.take() {
             Some(frame) if status.code == Code::Ok => return Some(self.unary_part(frame)),
             _ if self.head_sent && status.code == Code::Ok => return Some(ResponsePart::End),

@@ -48,6 +48,7 @@ pub(crate) struct ActiveCall {
     span: Option<Span>,
     observer: Option<Rc<dyn ConnectionObserver>>,
     on_response: Cell<Option<OnResponse>>,
+    record: Cell<Option<Box<dyn super::CallRecord>>>,
 }
 
 impl ActiveCall {
@@ -72,6 +73,7 @@ impl ActiveCall {
             span,
             observer,
             on_response: Cell::new(None),
+            record: Cell::new(event_loop.record(origin, method, metadata, now)),
         }
     }
 
@@ -84,7 +86,8 @@ impl ActiveCall {
     }
 
     pub(crate) fn depart(self) -> impl FnOnce(&Mailbox) -> ActiveCall + Send {
-        let ActiveCall { method, has_metrics, started_at, staleness_ms, span, on_response, .. } = self;
+        let ActiveCall { method, has_metrics, started_at, staleness_ms, span, on_response, record, .. } =
+            self;
         on_response.take().into_iter().for_each(|on_response| on_response(0));
         move |mailbox: &Mailbox| {
             let observer = mailbox.observer.get().cloned().flatten();
@@ -96,12 +99,17 @@ impl ActiveCall {
                 span,
                 observer,
                 on_response: Cell::new(None),
+                record,
             }
         }
     }
 
     #[inline]
-    pub(crate) fn count_request(&self, event_loop: &EventLoop, message: &[u8]) {
+    pub(crate) fn count_request(&self, event_loop: &EventLoop, message: &Bytes) {
+        if let Some(mut record) = self.record.take() {
+            record.request(message);
+            self.record.set(Some(record));
+        }
         if self.has_metrics {
             event_loop.grpc_counters().received(self.method, message.len());
         }
@@ -112,6 +120,10 @@ impl ActiveCall {
 
     #[inline]
     pub(crate) fn count_response(&self, event_loop: &EventLoop, frame: &Frame) {
+        if let Some(mut record) = self.record.take() {
+            record.response(frame);
+            self.record.set(Some(record));
+        }
         let bytes = frame.len() - PREFIX_BYTES;
         if self.has_metrics {
             event_loop.grpc_counters().sent(self.method, bytes);
@@ -126,6 +138,9 @@ impl ActiveCall {
 
     #[inline]
     pub(crate) fn end(&self, event_loop: &EventLoop, status: &Status, now: Instant) {
+        if let Some(record) = self.record.take() {
+            record.end(status);
+        }
         if self.has_metrics {
             event_loop.grpc_counters().handled(self.method, status.code, self.started_at);
         }

@@ -18,6 +18,8 @@ pub struct Metadata {
     pub(crate) client_api_version: Option<HeaderValue>,
     pub(crate) require_leader: bool,
     pub(crate) from_gateway: bool,
+    #[doc(hidden)]
+    pub from_console: bool,
     pub(crate) accepts_learner: bool,
     pub(crate) trusts_certificate: bool,
     pub(crate) deadline: Option<Instant>,

@@ -16,6 +16,7 @@
 mod batch;
 mod budget;
 mod buffers;
+mod call_log;
 mod client_addresses;
 mod counters;
 mod date;
@@ -49,6 +50,7 @@ mod work;
 
 pub use budget::{Claim, MemoryBudget, OVERDRAFT_FACTOR, Reservation};
 pub(crate) use buffers::Buffers;
+pub use call_log::{CallLog, CallRecord, NewCall};
 pub(crate) use counters::ClientCounter;
 pub use counters::Counters;
 pub(crate) use date::http_date;

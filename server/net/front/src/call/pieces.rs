@@ -22,11 +22,12 @@ pub trait PieceSource: Send + Sync {
 pub(crate) struct Pieces {
     source: Arc<dyn PieceSource>,
     remaining: usize,
+    pub(super) outline: Bytes,
 }
 
 impl Pieces {
     pub(super) fn new(length: usize, source: Arc<dyn PieceSource>) -> Pieces {
-        Pieces { source, remaining: length }
+        Pieces { source, remaining: length, outline: Bytes::new() }
     }
 
     pub(crate) fn remaining(&self) -> usize {

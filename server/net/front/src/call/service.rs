@@ -42,6 +42,12 @@ pub trait Services: Send + Sync + 'static {
         None
     }
 
+    /// Called once for each loop.
+    #[doc(hidden)]
+    fn call_log(&self) -> Option<super::CallLog> {
+        None
+    }
+
     /// The value of the response header `graven-staleness-ms` for a call that starts now. The maximum means `unknown`.
     #[doc(hidden)]
     fn staleness_ms(&self) -> Option<NonZeroU64> {

@@ -9,7 +9,7 @@ use super::deframe::Deframer;
 use super::heads::{Request, TimedHead};
 use super::slots::{Reading, Slot, State};
 use super::{plain_http, response};
-use crate::call::{CLIENT_CANCELED, CallId, DEADLINE_EXPIRED, Frame, Status, StreamEvent};
+use crate::call::{CLIENT_CANCELED, CallId, DEADLINE_EXPIRED, Frame, Metadata, Method, Status, StreamEvent};
 
 /// A call whose state is out of its slot.
 #[derive(Clone, Copy)]
@@ -69,6 +69,12 @@ impl Connection {
                 self.open_plain_http(key, fields, end_stream);
             }
             Err(rejection) => {
+                let path = fields.get(b":path").unwrap_or_default();
+                let extension = self.event_loop.services.find_extension(path);
+                if let Some(method) = Method::find(path).or(extension.map(|_| Method::EXTENSION)) {
+                    let metadata = Metadata { extension, ..Metadata::default() };
+                    self.event_loop.log_rejected(&self.origin, method, &metadata, &rejection.status);
+                }
                 response::reject(&mut self.protocol, stream, b"", rejection.http, &rejection.status)
             }
         }
@@ -269,7 +275,7 @@ impl Connection {
 
     fn end_call(&mut self, key: CallKey, state: State, status: &Status) {
         match state {
-            State::Reading(reading) => self.reject(key.stream, &reading.request.head, status),
+            State::Reading(reading) => self.reject_early(key.stream, &reading.request.head, status),
             State::Pending(pending) => {
                 self.event_loop.services.abandoned(pending.active.method, key.id);
                 self.respond(key, pending.active, &pending.head, Err(status.clone()));

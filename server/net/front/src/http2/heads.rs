@@ -23,7 +23,7 @@ pub(super) struct Head {
     pub(super) method: Method,
     pub(super) runs_as_stream: bool,
     /// Has no span, and the deadline of the latest call.
-    metadata: RefCell<Metadata>,
+    pub(super) metadata: RefCell<Metadata>,
     /// The encoding of request messages. Responses are not compressed.
     pub(super) encoding: Encoding,
     /// The text after `application/grpc+`, which the response repeats.

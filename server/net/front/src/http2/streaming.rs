@@ -82,7 +82,7 @@ impl Connection {
         let (event_loop, origin) = (&*self.event_loop, &self.origin);
         let (method, now) = (request.head.method, self.turn.now);
         if event_loop.is_stopping_for(method) {
-            return self.reject(key.stream, &request.head, &STOPPED);
+            return self.reject_early(key.stream, &request.head, &STOPPED);
         }
         let (active, opened) = {
             let mut traced = None;

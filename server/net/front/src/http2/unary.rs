@@ -33,7 +33,7 @@ impl Connection {
             Ok(None) => NO_MESSAGE,
             Err(status) => status,
         };
-        self.reject(key.stream, &reading.request.head, &status);
+        self.reject_early(key.stream, &reading.request.head, &status);
         self.turn.read_clock();
     }
 
@@ -137,6 +137,12 @@ impl Connection {
         let (head, tail) = frame.take_parts();
         self.protocol.send_message(stream, [head, tail]);
         self.count_unsent();
+    }
+
+    /// Ends a call that has not reached its service.
+    pub(super) fn reject_early(&mut self, stream: StreamKey, head: &Head, status: &Status) {
+        self.event_loop.log_rejected(&self.origin, head.method, &head.metadata.borrow(), status);
+        self.reject(stream, head, status);
     }
 
     /// Ends a call that has sent nothing.

@@ -1,0 +1,54 @@
+//! Lets the services log every call, also one that is rejected before it reaches them.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use grpc::Status;
+
+use super::{EventLoop, Frame, LoopId, Metadata, Method};
+use crate::net::Origin;
+
+#[doc(hidden)]
+pub struct NewCall<'a> {
+    pub method: Method,
+    pub metadata: &'a Metadata,
+    pub address: Option<SocketAddr>,
+    pub common_name: Option<&'a str>,
+    pub loop_id: LoopId,
+    pub now: Instant,
+}
+
+/// Returns the record of a call, unless it is not logged.
+#[doc(hidden)]
+pub type CallLog = Arc<dyn Fn(&NewCall<'_>) -> Option<Box<dyn CallRecord>> + Send + Sync>;
+
+/// Sees the messages of one call, each before its receiver does.
+#[doc(hidden)]
+pub trait CallRecord: Send {
+    fn request(&mut self, message: &Bytes);
+    fn response(&mut self, frame: &Frame);
+    fn end(self: Box<Self>, status: &Status);
+}
+
+impl EventLoop {
+    #[inline]
+    pub(super) fn record(
+        &self,
+        origin: &Origin,
+        method: Method,
+        metadata: &Metadata,
+        now: Instant,
+    ) -> Option<Box<dyn CallRecord>> {
+        let (log, common_name) = (self.call_log.as_ref()?, origin.common_name.as_deref());
+        log(&NewCall { method, metadata, address: origin.address, common_name, loop_id: self.id, now })
+    }
+
+    /// Logs a call that ends without having become an `ActiveCall`.
+    pub(crate) fn log_rejected(&self, origin: &Origin, method: Method, metadata: &Metadata, why: &Status) {
+        if let Some(record) = self.record(origin, method, metadata, Instant::now()) {
+            record.end(why);
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! Logs calls: to the audit log, and as `request stats` at the debug level. A call's event loop formats its line at the
+//! first response, or at the end if there is none. Each watcher of a stream has its own line.
+
+mod json;
+mod request;
+mod writer;
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
+
+use bytes::Bytes;
+use front::grpc::{CallLog, CallRecord, Code, Frame, Kind, Metadata, Method, NewCall, Status};
+use front::loops::LoopId;
+
+pub(crate) use self::writer::{AuditWriter, open};
+use self::{json::Json, request::RequestFields, writer::Queue};
+use crate::auth::{Authorizer, Credentials};
+use crate::kv::request_log::{DebugRecord, nested, number};
+use crate::logging::timestamp;
+
+/// A rejected request loses larger fields, so that a client without permissions cannot write huge lines.
+const MAX_REJECTED_BYTES: usize = 64 << 10;
+const MAX_SPARE_RECORDS: usize = 512;
+const MAX_SPARE_BYTES: usize = 2048;
+
+thread_local! {
+    /// A loop serves only one member, so its records can keep their handles.
+    static SPARE: RefCell<VecDeque<Box<Record>>> = const { RefCell::new(VecDeque::new()) };
+}
+
+/// `None` if no call is logged.
+pub(crate) fn call_log(writer: Option<&AuditWriter>, authorizer: Arc<Authorizer>) -> Option<CallLog> {
+    let queue = writer.map(|writer| Arc::clone(&writer.queue));
+    let is_debug = tracing::enabled!(tracing::Level::DEBUG);
+    let is_on = is_debug || queue.is_some();
+    let log: CallLog = Arc::new(move |call: &NewCall<'_>| {
+        let audit = queue.as_ref().and_then(|queue| Record::start(call, queue, &authorizer));
+        if is_debug && call.method.kind() == Kind::Unary {
+            Some(DebugRecord::around(audit, call))
+        } else {
+            audit
+        }
+    });
+    is_on.then_some(log)
+}
+
+struct Record {
+    queue: Arc<Queue>,
+    authorizer: Arc<Authorizer>,
+    method: Method,
+    state: CallState,
+    buffers: Buffers,
+}
+
+#[derive(Default)]
+struct CallState {
+    extension: Option<&'static str>,
+    /// A member that lags learns of a token only while the call waits.
+    unknown_token: Option<Box<(Metadata, LoopId)>>,
+    has_request: bool,
+    revision: u64,
+}
+
+#[derive(Default)]
+struct Buffers {
+    caller: Json,
+    /// The fields of the requests that wait for a response.
+    requests: Json,
+    /// For each of those, its length and whether it is logged.
+    waiting: VecDeque<(usize, bool)>,
+    /// Begins with the date and time of `second`.
+    line: Json,
+    second: Option<u64>,
+}
+
+impl Record {
+    fn start(call: &NewCall<'_>, queue: &Arc<Queue>, auth: &Arc<Authorizer>) -> Option<Box<dyn CallRecord>> {
+        let NewCall { method, metadata, address, common_name, loop_id, now } = *call;
+        let state = || CallState { extension: metadata.extension(), ..CallState::default() };
+        if !queue.settings.logs_reads && request::only_reads(method, metadata.extension()) {
+            return None;
+        }
+        let mut record = SPARE.with_borrow_mut(VecDeque::pop_back).unwrap_or_else(|| {
+            let (queue, authorizer) = (Arc::clone(queue), Arc::clone(auth));
+            Box::new(Record { queue, authorizer, method, state: state(), buffers: Buffers::default() })
+        });
+        (record.method, record.state) = (method, state());
+        let out = &mut record.buffers.caller;
+        out.0.clear();
+        // The call itself may revoke its token.
+        match auth.caller(Credentials::new(metadata, common_name, loop_id, now)) {
+            Some(caller) => _ = out.text("user", caller.name()),
+            None => {
+                record.state.unknown_token = metadata.token().map(|_| Box::new((metadata.clone(), loop_id)))
+            }
+        }
+        address.into_iter().for_each(|address| _ = out.remote(address));
+        let via = if metadata.from_gateway() { "gateway" } else { "grpc" };
+        out.text("cert", common_name.unwrap_or(""));
+        out.raw(",\"via\":\"").raw(if metadata.from_console { "console" } else { via });
+        match metadata.extension() {
+            Some(path) => out.raw("\",\"method\":\"").raw(path).raw("\""),
+            None => out.raw("\",\"method\":\"/").raw(method.service()).raw("/").raw(method.name()).raw("\""),
+        };
+        Some(record)
+    }
+
+    fn read_response(&mut self, response: &[u8]) {
+        let field = |message, tag| nested(message, tag).next().unwrap_or_default();
+        let body = if self.method == Method::RangeStream { field(response, 1) } else { response };
+        // Some of Graven's own responses have no header.
+        if self.state.extension.is_none_or(|path| path.contains(".Keys/") || path.contains(".Limits/")) {
+            self.state.revision = number(field(body, 1), 3);
+        }
+        match self.method {
+            // Only its last response has the revision.
+            Method::RangeStream => {}
+            // Fields 3, 4 and 6 are `created`, `canceled` and `cancel_reason`.
+            Method::Watch if number(response, 3) == 0 => {}
+            Method::Watch if number(response, 4) != 0 => {
+                let reason = String::from_utf8_lossy(field(response, 6));
+                let (code, error) = reason.split_once(" desc = ").unwrap_or(("", &*reason));
+                let code = Code::ALL.into_iter().find(|known| code.ends_with(known.name()));
+                self.write_line(code.unwrap_or(Code::InvalidArgument), error, b"");
+            }
+            _ => self.write_line(Code::Ok, "", response),
+        }
+    }
+
+    /// Logs the oldest waiting request.
+    fn write_line(&mut self, code: Code, error: &str, response: &[u8]) {
+        let Buffers { caller, requests, waiting, line, second } = &mut self.buffers;
+        let Some((length, is_logged)) = waiting.pop_front() else { return };
+        let request = requests.0.drain(..length);
+        if !is_logged {
+            return;
+        }
+        if let Some((metadata, at)) = self.state.unknown_token.as_deref()
+            && let Some(known) = self.authorizer.caller(Credentials::new(metadata, None, *at, Instant::now()))
+        {
+            caller.text("user", known.name());
+            self.state.unknown_token = None;
+        }
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        if second.replace(now.as_secs()) != Some(now.as_secs()) {
+            line.0.clear();
+            line.raw("{\"ts\":\"").raw(timestamp::for_line(UNIX_EPOCH + now));
+        }
+        line.0.truncate(r#"{"ts":"2025-01-31T10:11:12."#.len());
+        line.digits(now.subsec_micros().into(), 6).raw("Z\"").raw(&caller.0);
+        let is_rejected =
+            matches!(code, Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated);
+        match is_rejected && length > MAX_REJECTED_BYTES {
+            true => line.raw(",\"truncated\":true"),
+            false => line.raw(request.as_slice()),
+        };
+        line.raw(",\"result\":\"").raw(code.name()).raw("\"").text("error", error);
+        let line = match self.method {
+            Method::Txn if number(response, 2) != 0 => line.raw(",\"succeeded\":true"),
+            Method::Txn if code == Code::Ok => line.raw(",\"succeeded\":false"),
+            Method::DeleteRange => line.number("deleted", number(response, 2)),
+            Method::LeaseGrant => line.id("lease", number(response, 2)),
+            Method::MemberAdd => line.id("member", nested(response, 2).next().map_or(0, |m| number(m, 1))),
+            _ => line,
+        };
+        self.queue.push(&line.number("revision", std::mem::take(&mut self.state.revision)).raw("}\n").0);
+    }
+}
+
+impl CallRecord for Record {
+    fn request(&mut self, message: &Bytes) {
+        if std::mem::replace(&mut self.state.has_request, true) && self.method != Method::Watch {
+            return;
+        }
+        let Buffers { requests, waiting, .. } = &mut self.buffers;
+        let start = requests.0.len();
+        let fields = RequestFields { out: &mut *requests, settings: &self.queue.settings, matches: None };
+        if let Some(is_logged) = fields.append(self.method, self.state.extension, message) {
+            waiting.push_back((requests.0.len() - start, is_logged));
+        }
+    }
+
+    fn response(&mut self, frame: &Frame) {
+        if !self.buffers.waiting.is_empty() {
+            frame.read_outline(|response| self.read_response(response));
+        }
+    }
+
+    fn end(mut self: Box<Self>, status: &Status) {
+        let is_later_rejection = self.method.kind() == Kind::BidiStream
+            && !matches!(status.code, Code::Ok | Code::Canceled | Code::DeadlineExceeded | Code::Unavailable);
+        if self.buffers.waiting.is_empty() && (!self.state.has_request || is_later_rejection) {
+            self.buffers.waiting.push_back((0, true));
+        }
+        // A text that is made at run time may quote the request.
+        let error = if let std::borrow::Cow::Borrowed(fixed) = status.message { fixed } else { "" };
+        while !self.buffers.waiting.is_empty() {
+            self.write_line(status.code, error, b"");
+        }
+        if self.buffers.requests.0.capacity() <= MAX_SPARE_BYTES
+            && SPARE.with_borrow(VecDeque::len) < MAX_SPARE_RECORDS
+        {
+            SPARE.with_borrow_mut(|spare| spare.push_back(self));
+        }
+    }
+}
+
+/// A loop that stops may drop a call without ending it.
+impl Drop for Record {
+    fn drop(&mut self) {
+        (0..self.buffers.waiting.len()).for_each(|_| self.write_line(Code::Unavailable, "", b""));
+    }
+}

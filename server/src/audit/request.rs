@@ -1,0 +1,180 @@
+//! The fields that the audit log takes from each request. It uses the services' decoders, so that no unusual encoding
+//! shows it another key than the one that is served.
+
+use admin_api::gravenpb::{RemoveLimitRequest, SearchRequest, SetExpiringLimitRequest};
+use api::DecodeFlat;
+use api::etcdserverpb::{watch_request::RequestUnion, *};
+use bytes::Bytes;
+use front::grpc::Method::{self, *};
+use prost::Message;
+use state::kv::Op;
+
+use super::json::Json;
+use crate::config::AuditSettings;
+
+/// Whether `--audit-log-calls writes` omits all calls of the method.
+pub(super) fn only_reads(method: Method, extension: Option<&str>) -> bool {
+    match method {
+        Range | RangeStream | Watch | Leader | Observe | Snapshot | Hash | HashKv | MemberList => true,
+        LeaseKeepAlive | LeaseTimeToLive | LeaseLeases | HealthCheck | HealthList | HealthWatch => true,
+        AuthStatus | UserGet | UserList | RoleGet | RoleList => true,
+        Status => !["/Set", "/Add", "/Remove"].iter().any(|verb| extension.unwrap_or("").contains(verb)),
+        _ => false,
+    }
+}
+
+pub(super) struct RequestFields<'a> {
+    pub(super) out: &'a mut Json,
+    pub(super) settings: &'a AuditSettings,
+    /// Whether a key is within the chosen prefixes. `None` before the first key.
+    pub(super) matches: Option<bool>,
+}
+
+impl RequestFields<'_> {
+    /// Returns whether the flags select the request, or `None` if it is a watch request that creates no watcher.
+    pub(super) fn append(mut self, method: Method, path: Option<&str>, message: &Bytes) -> Option<bool> {
+        if method == Watch
+            && let Some(WatchRequest { request_union }) = decode(message)
+        {
+            let RequestUnion::CreateRequest(create) = request_union? else { return None };
+            self.key("watch", &create.key, &create.range_end)
+                .number("at", create.start_revision.max(0) as u64);
+        }
+        let is_read = match path {
+            Some(path) => self.of_graven(path, message).map(|_| false),
+            None => self.of_etcd(method, message),
+        };
+        self.out.raw(if self.matches.is_some() { "}]" } else { "" });
+        Some(self.matches != Some(false) && (self.settings.logs_reads || is_read != Some(true)))
+    }
+
+    /// Returns true if a method that can write only reads here. `None` if there is nothing to decode.
+    fn of_etcd(&mut self, method: Method, message: &Bytes) -> Option<bool> {
+        // A message decodes as a number or as bytes to its field 1.
+        let (first, out) = (|| decode::<Bytes>(message), &mut *self.out);
+        match method {
+            Put => self.put(&PutRequest::decode_flat(message).ok()?),
+            Range | RangeStream => self.range(&RangeRequest::decode_flat(message).ok()?),
+            DeleteRange => {
+                decode(message).map(|r: DeleteRangeRequest| self.key("delete", &r.key, &r.range_end))?
+            }
+            Txn => return Some(self.txn(&state::kv::Txn::decode_request(message.clone()).ok()?)),
+            Lock | Campaign => self.prefix("put", &[&first()?[..], b"/"].concat()),
+            Leader | Observe => self.prefix("range", &[&first()?[..], b"/"].concat()),
+            Unlock => self.key("delete", &first()?, b""),
+            Proclaim | Resign => {
+                let leader = decode::<api::v3electionpb::ResignRequest>(message)?.leader?;
+                self.key(if method == Resign { "delete" } else { "put" }, &leader.key, b"")
+            }
+            Compact => out.number("at", decode::<i64>(message)?.max(0) as u64),
+            LeaseRevoke | LeaseKeepAlive | LeaseTimeToLive => out.id("lease", decode(message)?),
+            MemberRemove | MemberPromote | MoveLeader => out.id("member", decode(message)?),
+            MemberAdd => urls(out, &decode::<MemberAddRequest>(message)?.peer_urls),
+            MemberUpdate => {
+                decode(message).map(|r: MemberUpdateRequest| urls(out.id("member", r.id), &r.peer_urls))?
+            }
+            Authenticate | UserAdd | UserGet | UserDelete | UserChangePassword => out.text("name", first()?),
+            UserGrantRole | UserRevokeRole => decode(message)
+                .map(|r: AuthUserGrantRoleRequest| out.text("name", r.user).text("role", r.role))?,
+            RoleAdd | RoleGet | RoleDelete => out.text("role", first()?),
+            RoleGrantPermission => {
+                let perm = decode::<AuthRoleGrantPermissionRequest>(message)?.perm?;
+                out.text("role", first()?).text("permission", perm.perm_type().as_str_name());
+                out.text("key", perm.key).text("range_end", perm.range_end)
+            }
+            RoleRevokePermission => {
+                let revoke: AuthRoleRevokePermissionRequest = decode(message)?;
+                out.text("role", revoke.role).text("key", revoke.key).text("range_end", revoke.range_end)
+            }
+            Downgrade => out.text("action", decode::<DowngradeRequest>(message)?.action().as_str_name()),
+            Alarm => {
+                let alarm: AlarmRequest = decode(message)?;
+                out.text("action", alarm.action().as_str_name()).text("name", alarm.alarm().as_str_name());
+                return Some(alarm.action == 0);
+            }
+            _ => return None,
+        };
+        Some(false)
+    }
+
+    fn of_graven(&mut self, path: &str, message: &Bytes) -> Option<&mut Json> {
+        Some(match path.trim_start_matches("/gravenpb.") {
+            // The text to search for may be a value.
+            "Keys/Search" => self.prefix("range", &decode::<SearchRequest>(message)?.prefix),
+            "Keys/History" => self.key("range", &decode::<Bytes>(message)?, b""),
+            "Keys/Changes" => self.prefix("range", &decode::<Bytes>(message)?),
+            "Usage/Space" | "Usage/Traffic" => self.out.text("prefix", decode::<Bytes>(message)?),
+            "Limits/Set" | "Limits/Remove" => {
+                self.out.text("name", decode::<RemoveLimitRequest>(message)?.target?.name)
+            }
+            "Limits/SetExpiring" => {
+                self.out.text("name", decode::<SetExpiringLimitRequest>(message)?.limit?.target?.name)
+            }
+            "Witness/Add" => urls(self.out, &[decode(message)?]),
+            _ => return None,
+        })
+    }
+
+    /// Returns whether it only reads.
+    fn txn(&mut self, txn: &state::kv::Txn) -> bool {
+        // For each part, the branch of the outermost transaction that contains it.
+        let mut outer = vec![None; txn.parts().len()];
+        for (index, part) in txn.parts().iter().enumerate() {
+            let (within, nested) = (outer[index], if index > 0 { ",\"nested\":true" } else { "" });
+            for Compare { key, range_end, .. } in &part.compare {
+                self.key("compare", key, range_end).text("branch", within.unwrap_or("")).raw(nested);
+            }
+            let success = part.success.iter().map(|op| (within.unwrap_or("success"), op));
+            for (branch, op) in success.chain(part.failure.iter().map(|op| (within.unwrap_or("failure"), op)))
+            {
+                let out = match op {
+                    Op::Put(put) => self.put(put),
+                    Op::Range(range) => self.range(range),
+                    Op::DeleteRange(delete) => self.key("delete", &delete.key, &delete.range_end),
+                    Op::Txn(inner) => {
+                        outer[*inner] = Some(branch);
+                        continue;
+                    }
+                    Op::Unknown => continue,
+                };
+                out.text("branch", branch).raw(nested);
+            }
+        }
+        !txn.operations().any(|op| matches!(op, Op::Put(_) | Op::DeleteRange(_)))
+    }
+
+    fn put(&mut self, put: &PutRequest) -> &mut Json {
+        self.key("put", &put.key, b"").id("lease", put.lease.cast_unsigned())
+    }
+
+    fn range(&mut self, range: &RangeRequest) -> &mut Json {
+        self.key("range", &range.key, &range.range_end).number("at", range.revision.max(0) as u64)
+    }
+
+    fn key(&mut self, op: &str, key: &[u8], end: &[u8]) -> &mut Json {
+        let overlaps =
+            |chosen: &[u8]| key.starts_with(chosen) || (key < chosen && (end == [0] || end > chosen));
+        self.begin_key(op, overlaps).text("key", key).text("range_end", end)
+    }
+
+    fn prefix(&mut self, op: &str, prefix: &[u8]) -> &mut Json {
+        self.begin_key(op, |chosen| prefix.starts_with(chosen) || chosen.starts_with(prefix))
+            .text("prefix", prefix)
+    }
+
+    fn begin_key(&mut self, op: &str, overlaps: impl Fn(&[u8]) -> bool) -> &mut Json {
+        self.out.raw(if self.matches.is_some() { "},{\"op\":\"" } else { ",\"keys\":[{\"op\":\"" });
+        *self.matches.get_or_insert(false) |= self.settings.prefixes.iter().any(|p| overlaps(p.as_bytes()));
+        self.out.raw(op).raw("\"")
+    }
+}
+
+fn decode<M: Message + Default>(message: &Bytes) -> Option<M> {
+    M::decode(message.clone()).ok()
+}
+
+/// Omits the parts that may hold credentials.
+fn urls<'o>(out: &'o mut Json, urls: &[String]) -> &'o mut Json {
+    let public = urls.iter().filter_map(|url| url.rsplit('@').next()?.split('?').next());
+    out.text("urls", public.collect::<Vec<_>>().join(","))
+}

@@ -1,0 +1,381 @@
+//! `--audit-log-path`, and the requests in the debug log.
+
+use std::io::Read as _;
+use std::net::SocketAddr;
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::path::Path;
+use std::{fs, thread};
+
+use api::etcdserverpb::{request_op::Request as Op, watch_request::RequestUnion, *};
+use api::schema::{self, Kind};
+use bytes::Bytes;
+use prost::encoding::bytes::encode;
+use rustix::fs::{CWD, Mode, OFlags};
+use rustix::process::{Pid, Resource, Rlimit, prlimit};
+use serde_json::{Value, json};
+use test_support::{MetricsPage, Signal, http, memory_dir, wait_until};
+use tls::testing::{TestCa, client_config};
+
+use super::client::{Client, PUT, RANGE, framed, tls_connect};
+use crate::member::{Member, graven, wrapped};
+
+const SECRET: &str = "planted-secret";
+const TXN: &str = "/etcdserverpb.KV/Txn";
+const WATCH: &str = "/etcdserverpb.Watch/Watch";
+
+fn spawn(dir: &Path, flags: &str) -> Member {
+    // A limit on the size of files then fails a write, instead of ending the process.
+    let mut command = wrapped(&["sh", "-c", "trap '' XFSZ; exec \"$@\"", "sh"], &graven(Path::new("data")));
+    command
+        .current_dir(dir)
+        .args(["--audit-log-path=audit", "--bcrypt-cost=4"])
+        .args(flags.split_whitespace());
+    Member::start(command)
+}
+
+async fn start(dir: &Path, flags: &str) -> (Member, SocketAddr, Client) {
+    let mut member = spawn(dir, flags);
+    let address = member.address();
+    (member, address, Client::connect(address).await)
+}
+
+fn stop(member: &Member) {
+    member.signal(Signal::TERM).unwrap();
+    member.exit_code();
+}
+
+fn parse(text: &str) -> Vec<Value> {
+    assert!(!text.contains(SECRET), "{text}");
+    text.lines().map(|line| serde_json::from_str(line).expect(line)).collect()
+}
+
+/// Stops the member, and returns the lines between its start and its stop.
+fn lines(member: &Member, dir: &Path) -> Vec<Value> {
+    stop(member);
+    let mut lines = parse(&fs::read_to_string(dir.join("audit")).unwrap());
+    assert_eq!(lines.remove(0)["event"], "start");
+    assert_eq!(lines.pop().unwrap()["event"], "stop");
+    lines
+}
+
+/// Compares only the expected fields.
+fn assert_lines(lines: &[Value], expected: &[Value]) {
+    assert_eq!(lines.len(), expected.len(), "{lines:#?}");
+    for (line, fields) in lines.iter().zip(expected) {
+        assert!(
+            fields.as_object().unwrap().iter().all(|(name, value)| line[name] == *value),
+            "{line}\n{fields}"
+        );
+    }
+}
+
+fn post(address: SocketAddr, path: &str, token: &str, body: Value) -> Value {
+    let headers = Vec::from_iter((!token.is_empty()).then_some(("Authorization", token)));
+    let response = http::call(address, "POST", &format!("/v3/{path}"), &headers, body.to_string());
+    serde_json::from_str(&response.unwrap().body).unwrap()
+}
+
+fn dropped(address: SocketAddr) -> u64 {
+    MetricsPage::get(address).unwrap().value("graven_audit_dropped_lines_total").unwrap() as u64
+}
+
+fn with_prefix(message: &[u8]) -> Bytes {
+    [&[0][..], &(message.len() as u32).to_be_bytes(), message].concat().into()
+}
+
+fn range(key: &str, end: &str) -> RangeRequest {
+    RangeRequest { key: key.to_owned().into(), range_end: end.to_owned().into(), ..Default::default() }
+}
+
+fn put(key: &'static [u8]) -> Op {
+    Op::RequestPut(PutRequest { key: key.into(), value: SECRET.into(), ..Default::default() })
+}
+
+fn txn(success: Op, failure: Op) -> TxnRequest {
+    let [success, failure] = [success, failure].map(|op| vec![RequestOp { request: Some(op) }]);
+    TxnRequest { compare: Vec::new(), success, failure }
+}
+
+fn watch(key: &'static str) -> Bytes {
+    let create = WatchCreateRequest { key: key.into(), ..Default::default() };
+    framed(&WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) })
+}
+
+/// Has "marker" in its keys and names, and the secret in every other text.
+fn filled(message: &schema::Message) -> Vec<u8> {
+    let mut out = Vec::new();
+    for field in message.fields {
+        let value: Vec<u8> = match (&field.kind, field.name) {
+            (_, "request_txn" | "request_delete_range" | "cancel_request" | "progress_request") => continue,
+            (Kind::Message(inner), _) => filled(inner),
+            (Kind::Bytes | Kind::String, "key" | "name" | "user" | "role" | "prefix") => "marker".into(),
+            (_, "range_end") => "z".into(),
+            (_, "url" | "peerURLs") => format!("none://user:{SECRET}@marker?token={SECRET}").into(),
+            (Kind::Bytes | Kind::String, _) => SECRET.into(),
+            _ => continue,
+        };
+        encode(field.number, &value, &mut out);
+    }
+    out
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn s23_each_call_of_each_method_has_one_line_without_secrets() {
+    let dir = memory_dir();
+    let (member, _, client) = start(dir.path(), "--log-level=debug").await;
+    let own = admin_api::calls().iter().map(|call| call.path);
+    let paths: Vec<_> = api::METHODS.iter().map(|rpc| rpc.path).chain(own).collect();
+    let request = |path: &str| {
+        let call = schema::CALLS.iter().chain(admin_api::calls()).find(|call| call.path == path);
+        call.map_or(Vec::new(), |call| filled(call.request))
+    };
+    for path in &paths {
+        // A lock waits for older keys, and an observer needs one.
+        let delete = DeleteRangeRequest { key: "m".into(), range_end: "n".into(), prev_kv: false };
+        let op = if path.ends_with("/Observe") { put(b"marker/1") } else { Op::RequestDeleteRange(delete) };
+        if path.starts_with("/v3") {
+            client.send(TXN, &[], framed(&txn(op, put(b"preparation")))).await.unwrap();
+        }
+        let _ = client.send(path, &[("token", SECRET)], with_prefix(&request(path))).await;
+        client.send(path, &[], with_prefix(b"\xff")).await.unwrap_err();
+        client.send(path, &[], Bytes::from_static(b"\0\x7f\0\0\0")).await.unwrap_err();
+        client.send(path, &[("token-bin", SECRET)], with_prefix(b"")).await.unwrap_err();
+    }
+    let mut lines = lines(&member, dir.path());
+    lines.retain(|line| !line.to_string().contains("preparation"));
+    assert_eq!(lines.len(), 4 * paths.len());
+    for path in paths {
+        let own: Vec<_> = lines.iter().filter(|line| line["method"] == path).cloned().collect();
+        let rejected = ["Internal", "ResourceExhausted", "Internal"].map(|code| json!({ "result": code }));
+        assert_lines(&own[1..], &rejected);
+        let has_name = String::from_utf8_lossy(&request(path)).contains("marker");
+        let is_named = own[0].to_string().contains("marker");
+        assert!(
+            is_named == has_name || path.contains("/DryRun") || path.ends_with("/Deletions"),
+            "{}",
+            own[0]
+        );
+    }
+    let log = member.log();
+    let stats: Vec<_> = log.lines().filter(|line| line.contains("request stats")).collect();
+    assert!(!stats.concat().contains(SECRET));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn s23_the_debug_level_logs_requests() {
+    let dir = memory_dir();
+    let (mut member, _, client) =
+        start(dir.path(), "--audit-log-path= --log-level=debug --warning-unary-request-duration=1h").await;
+    client.put("a", "bc").await.unwrap();
+    let expected = json!({
+        "level": "debug", "response type": PUT, "request count": 1, "request size": 7,
+        "request content": "key:\"a\" value_size:2",
+    });
+    assert_lines(&parse(&member.line("request stats")), &[expected]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn s23_lines_name_users_on_every_route() {
+    let dir = memory_dir();
+    let (member, address, client) = start(dir.path(), "--console").await;
+    let user = |name: &str| json!({"name": name, "password": SECRET});
+    post(address, "auth/user/add", "", user("root"));
+    post(address, "auth/user/add", "", user("app"));
+    post(address, "auth/user/grant", "", json!({"user": "root", "role": "root"}));
+    post(address, "auth/enable", "", json!({}));
+    let [root, app, _] = ["root", "app", "a\n\u{1b}"].map(|name| {
+        post(address, "auth/authenticate", "", user(name))["token"].as_str().unwrap_or("").to_owned()
+    });
+    let nested = txn(Op::RequestTxn(txn(put(b"a\n"), put(b"\xff"))), Op::RequestRange(range("b", "c")));
+    for token in [&root, &app] {
+        let _ = client.send(TXN, &[("token", token.as_str())], framed(&nested)).await;
+        client.send(WATCH, &[("token", token.as_str())], watch("w")).await.unwrap();
+    }
+    client.put(&"k".repeat(70_000), "").await.unwrap_err();
+    let headers = [("Authorization", root.as_str())];
+    http::call(address, "POST", "/console/api/range", &headers, r#"{"key":"YQ=="}"#).unwrap();
+    post(address, "kv/put", &app, json!({"lease": SECRET}));
+    post(address, "auth/user/changepw", &root, user("root"));
+    post(address, "kv/range", &root, json!({"key": "YQ=="}));
+
+    let keys = json!([
+        {"op": "range", "key": "b", "range_end": "c", "branch": "failure"},
+        {"op": "put", "key": "a\n", "branch": "success", "nested": true},
+        {"op": "put", "key_base64": "/w==", "branch": "success", "nested": true},
+    ]);
+    let expected = [
+        json!({"name": "root", "role": "root", "user": null, "via": "gateway"}),
+        json!({"method": "/etcdserverpb.Auth/AuthEnable"}),
+        json!({"name": "root", "result": "OK"}),
+        json!({"name": "app", "result": "OK"}),
+        json!({"name": "a\n\u{1b}", "result": "InvalidArgument"}),
+        json!({"user": "root", "via": "grpc", "keys": keys, "succeeded": true, "revision": 2}),
+        json!({"user": "root", "keys": [{"op": "watch", "key": "w"}], "result": "OK", "revision": 2}),
+        json!({"user": "app", "keys": keys, "error": "etcdserver: permission denied", "revision": null}),
+        json!({"user": "app", "method": WATCH, "result": "PermissionDenied"}),
+        json!({"user": null, "keys": null, "truncated": true}),
+        json!({"user": "root", "via": "console", "keys": [{"op": "range", "key": "a"}]}),
+        json!({"user": "app", "method": PUT, "result": "InvalidArgument"}),
+        json!({"user": "root", "name": "root", "result": "OK"}),
+        json!({"user": null, "result": "Unauthenticated"}),
+    ];
+    let lines = lines(&member, dir.path());
+    assert_lines(&lines[2..], &expected);
+    for line in lines {
+        assert!(!line.to_string().contains(&root) && !line.to_string().contains(&app));
+        assert!(line["remote"].as_str().unwrap().starts_with("127.0.0.1:"));
+        assert_eq!(line["ts"].as_str().unwrap().len(), "2025-01-31T10:11:12.123456Z".len());
+    }
+    assert_eq!(fs::metadata(dir.path().join("audit")).unwrap().permissions().mode() & 0o777, 0o600);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn s23_certificates_large_reads_and_abandoned_writes_are_logged() {
+    let (dir, ca) = (memory_dir(), TestCa::new());
+    ca.identity("server").write(dir.path(), "server");
+    fs::write(dir.path().join("ca.crt"), ca.pem()).unwrap();
+    let flags = "--listen-client-urls=https://127.0.0.1:0 --client-cert-auth --cert-file=server.crt \
+                 --key-file=server.key --trusted-ca-file=ca.crt";
+    let mut member = spawn(dir.path(), flags);
+    let config = client_config(&[&ca], Some(&ca.identity("app")), rustls::DEFAULT_VERSIONS);
+    let client = Client::over(tls_connect(member.address(), config.into()).await.unwrap()).await.unwrap();
+    for key in ["l/1", "b", "c", "d", "e"] {
+        client.put(key, &"v".repeat(1 << 20)).await.unwrap();
+    }
+    client.send(RANGE, &[], framed(&range("a", "z"))).await.unwrap();
+    client.send("/etcdserverpb.KV/RangeStream", &[], framed(&range("a", ""))).await.unwrap();
+    // The lock writes its key, and waits behind `l/1` until its client leaves.
+    let (_responses, mut lock) = client.open("/v3lockpb.Lock/Lock", &[]).await.unwrap();
+    lock.send_data(with_prefix(b"\x0a\x01l"), true).unwrap();
+    let create = WatchCreateRequest {
+        key: "l/".into(),
+        range_end: "l0".into(),
+        start_revision: 7,
+        ..Default::default()
+    };
+    let (mut events, mut requests) = client.open(WATCH, &[]).await.unwrap();
+    requests
+        .send_data(framed(&WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }), false)
+        .unwrap();
+    events.next().await.unwrap();
+    events.next().await.unwrap();
+    lock.send_reset(h2::Reason::CANCEL);
+    let read = json!({"cert": "app", "revision": 6});
+    let left = json!({"result": "Canceled", "keys": [{"op": "put", "prefix": "l/"}]});
+    assert_lines(
+        &lines(&member, dir.path())[4..],
+        &[read.clone(), read.clone(), read, json!({"method": WATCH}), left],
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn s23_flags_choose_calls_and_prefixes() {
+    for (calls, expected) in [("all", "/p/1 /q/ /a /b /p/2 /p/3 x /p/4 - -"), ("writes", "/p/1 /q/ x -")] {
+        let dir = memory_dir();
+        let flags =
+            format!("--audit-log-calls={calls} --audit-log-prefixes=/p/,/r/ --audit-log-prefixes=/q/");
+        let (member, address, client) = start(dir.path(), &flags).await;
+        for key in ["/p/1", "/p", "/q/", "/q0"] {
+            client.put(key, "").await.unwrap();
+        }
+        for (key, end) in [("/a", "/z"), ("/b", "\0"), ("/c", "/p/"), ("/p/2", ""), ("/r0", "\0")] {
+            client.send(RANGE, &[], framed(&range(key, end))).await.unwrap();
+        }
+        let read = || Op::RequestRange(range("/p/3", ""));
+        let nested = Op::RequestTxn(txn(put(b"/r/1"), put(b"y")));
+        for request in [txn(read(), read()), txn(put(b"x"), nested), txn(put(b"y"), put(b"z"))] {
+            client.send(TXN, &[], framed(&request)).await.unwrap();
+        }
+        client.send(WATCH, &[], [watch("other"), watch("/p/4")].concat().into()).await.unwrap();
+        post(address, "auth/role/add", "", json!({"name": "r"}));
+        post(address, "auth/role/list", "", json!({}));
+        let lines = lines(&member, dir.path());
+        let keys: Vec<_> = lines.iter().map(|line| line["keys"][0]["key"].as_str().unwrap_or("-")).collect();
+        assert_eq!(keys.join(" "), expected);
+    }
+}
+
+#[test]
+fn s23_bad_flags_stop_the_start() {
+    for flag in [
+        "path=missing/audit",
+        "path=.",
+        "path=pipe",
+        "path=a --log-outputs=stderr,a",
+        "calls=some",
+        "prefixes=a,",
+        "calls=writes --audit-log-path=",
+    ] {
+        let dir = memory_dir();
+        rustix::fs::mkfifoat(CWD, dir.path().join("pipe"), Mode::RWXU).unwrap();
+        let flag = format!("--audit-log-{flag}");
+        let member = spawn(dir.path(), &flag);
+        assert_eq!(member.exit_code(), 1);
+        assert!(member.log().contains(&format!("{} ", flag.split('=').next().unwrap())), "{}", member.log());
+        assert!(!dir.path().join("data/member").exists());
+    }
+}
+
+async fn read_long_keys(client: &Client, count: u64) {
+    for _ in 0..count {
+        client.send(RANGE, &[], framed(&range(&"k".repeat(300_000), ""))).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn s23_rotation_loses_no_line() {
+    let dir = memory_dir();
+    let (member, _, client) =
+        start(dir.path(), r#"--enable-log-rotation --log-rotation-config-json={"maxsize":1}"#).await;
+    read_long_keys(&client, 7).await;
+    stop(&member);
+    let files = fs::read_dir(dir.path()).unwrap().flat_map(|entry| fs::read_to_string(entry.unwrap().path()));
+    let counts: Vec<_> = files.map(|text| parse(&text).len()).collect();
+    assert_eq!((counts.len(), counts.iter().sum::<usize>()), (3, 7 + 2));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn s23_a_short_write_leaves_whole_lines_and_a_marked_gap() {
+    /// Larger than the member's other files. The audit log begins as an incomplete line of this length.
+    const START: u64 = 1 << 32;
+    let dir = memory_dir();
+    let mut file = fs::File::create_new(dir.path().join("audit")).unwrap();
+    file.set_len(START).unwrap();
+    let (member, address, client) = start(dir.path(), "").await;
+    wait_until("the start is logged", || file.metadata().unwrap().len() > START + 1);
+    let limit = Rlimit { current: Some(START + 10_000), maximum: None };
+    prlimit(Pid::from_raw(member.pid().cast_signed()), Resource::Fsize, limit).unwrap();
+    read_long_keys(&client, 1).await;
+    wait_until("the line is dropped", || dropped(address) == 1);
+    client.put("k", "").await.unwrap();
+    stop(&member);
+    std::io::Seek::seek_relative(&mut file, START.cast_signed()).unwrap();
+    let lines = parse(std::io::read_to_string(file).unwrap().strip_prefix('\n').unwrap());
+    assert_lines(&lines[1..3], &[json!({"event": "gap", "dropped": 1}), json!({"method": PUT})]);
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    #[ignore = "long: run by .ci/run full"]
+    async fn s23_a_blocked_file_stalls_no_call() {
+        const CALLS: u64 = 70;
+        let dir = memory_dir();
+        let path = dir.path().join("audit");
+        rustix::fs::mkfifoat(CWD, &path, Mode::RWXU).unwrap();
+        let _unread =
+            fs::File::options().read(true).custom_flags(OFlags::NONBLOCK.bits().cast_signed()).open(&path);
+        let (member, address, client) = start(dir.path(), "").await;
+        read_long_keys(&client, CALLS).await;
+        let (counted, mut pipe, mut text) = (dropped(address), fs::File::open(&path).unwrap(), String::new());
+        thread::scope(|scope| {
+            scope.spawn(|| pipe.read_to_string(&mut text).unwrap());
+            stop(&member);
+        });
+        let lines = parse(&text);
+        assert!(counted > 0);
+        assert_eq!(lines.iter().filter_map(|line| line["dropped"].as_u64()).sum::<u64>(), counted);
+        assert_eq!(lines.iter().filter(|line| line["method"] == RANGE).count() as u64, CALLS - counted);
+    }
+}
