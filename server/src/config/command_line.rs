@@ -15,7 +15,7 @@ use threads::CoreCount;
 use super::flag_table::{Effect, FLAGS, Flag, IGNORED, Kind};
 use super::former_flags::{FormerFlag, FormerSetting};
 use super::notes::ConfigNote;
-use super::{file, gates, urls, values};
+use super::{RootPassword, file, gates, urls, values};
 
 /// Why the command line is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -66,6 +66,7 @@ pub struct Flags {
     pub(super) file: Option<PathBuf>,
     /// `GOMAXPROCS`, if it is valid. It also holds beside a configuration file.
     pub(super) go_max_procs: Option<CoreCount>,
+    pub(super) root_password: Option<RootPassword>,
     /// Warnings to log once logging has started.
     pub(crate) warnings: Vec<String>,
     /// Other messages to log then.
@@ -95,14 +96,9 @@ impl Flags {
             return Ok(Parsed::Run(flags));
         }
         let environment: Vec<_> = environment.into_iter().collect();
-        match flags.config_file(&environment) {
-            Some(path) => {
-                let beside = flags.ignored_settings(&environment);
-                flags = file::read(&path)?;
-                flags.notes.extend(beside);
-                flags.read_image_default(&environment)?;
-            }
-            None => flags.read_environment(&environment)?,
+        match super::environment::find(&environment, "GRAVEN_IMAGE") {
+            Some("bitnami") => flags.read_as_bitnami(&environment)?,
+            _ => flags.read_settings(&environment)?,
         }
         flags.read_go_max_procs(&environment);
         flags.resolve_former();
@@ -170,6 +166,11 @@ impl Flags {
             }
         }
         Ok(Line::Run)
+    }
+
+    pub(super) fn set_named(&mut self, name: &str, value: &str) {
+        let flag = FLAGS.iter().find(|flag| flag.name == name).expect("the flag is in the table");
+        self.set(flag, value.to_owned(), Source::Line);
     }
 
     pub(super) fn set(&mut self, flag: &Flag, value: String, source: Source) {

@@ -1,7 +1,6 @@
 //! The flags of a member that runs inside another program, and its defaults.
 
-use super::command_line::{Flags, Parsed, Source};
-use super::flag_table::FLAGS;
+use super::command_line::{Flags, Parsed};
 use super::{Config, ConfigError, reject};
 use crate::limits::min_segment_bytes;
 
@@ -45,8 +44,7 @@ impl EmbeddedFlags {
     /// Sets a flag that was not given.
     pub(crate) fn set_default(&mut self, name: &str, value: &str) {
         if !self.has(name) {
-            let flag = FLAGS.iter().find(|flag| flag.name == name).expect("the flag is in the table");
-            self.0.set(flag, value.to_owned(), Source::Line);
+            self.0.set_named(name, value);
         }
     }
 

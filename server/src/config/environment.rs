@@ -10,49 +10,62 @@ use super::command_line::{FlagError, Flags, Source, checked, env_name, redacted}
 use super::flag_table::{FLAGS, Flag, IGNORED};
 use super::former_flags::FORMER;
 use super::notes::ConfigNote;
+use super::root_password::{FILE_FLAG, RootPassword, VARIABLE};
 
 const PREFIX: &str = "ETCD_";
 
-/// etcd variables that are not flags.
-const NO_FLAGS: [&str; 2] = ["ETCD_UNSUPPORTED_ARCH", "ETCD_VERIFY"];
+/// Variables that are not flags.
+const NO_FLAGS: [&str; 3] = ["ETCD_UNSUPPORTED_ARCH", "ETCD_VERIFY", VARIABLE];
 
 /// This variable does not set `--version`.
 const SPECIAL: &str = "ETCD_VERSION";
 
-/// The image sets this flag's variable, which its users cannot unset. So the variable is only a default: the command line
-/// and a configuration file override it, and it holds beside such a file.
-const IMAGE_DEFAULT: &str = "adopt-etcd-data";
+/// The variables of these flags are only defaults: the command line and a configuration file override them, and they
+/// hold beside such a file. Users cannot unset the first in the image, and ignoring the second would admit everybody.
+const DEFAULTS: [&str; 2] = ["adopt-etcd-data", FILE_FLAG];
 
 impl Flags {
+    /// Reads the configuration file if one is named, and otherwise the environment.
+    pub(super) fn read_settings(&mut self, environment: &[(String, String)]) -> Result<(), FlagError> {
+        let mut variables = environment.to_vec();
+        if let Some(path) = self.config_file(environment) {
+            if self.is_given(FILE_FLAG) {
+                return Err(FlagError::Refused(format!("move --{FILE_FLAG} into {}", path.display())));
+            }
+            let beside = self.ignored_settings(environment);
+            *self = super::file::read(&path)?;
+            self.notes.extend(beside);
+            variables.retain(|(name, _)| !is_known(name) || DEFAULTS.map(env_name).contains(name));
+        }
+        variables.retain(|(name, _)| !DEFAULTS.iter().any(|it| self.is_given(it) && env_name(it) == *name));
+        self.root_password = find(environment, VARIABLE).map(|text| RootPassword::Variable(text.to_owned()));
+        if find(environment, "ALLOW_NONE_AUTHENTICATION").is_some() {
+            let text = "ALLOW_NONE_AUTHENTICATION and /bitnami/etcd are used only by the image's bitnami tag";
+            self.warnings.push(text.to_owned());
+        }
+        self.read_environment(&variables)
+    }
+
     pub(super) fn config_file(&self, environment: &[(String, String)]) -> Option<PathBuf> {
         let variable = || find(environment, &env_name("config-file"));
         Some(self.text("config-file")).filter(|path| !path.is_empty()).or_else(variable).map(PathBuf::from)
     }
 
     /// The flags and variables that are ignored because there is a configuration file.
-    pub(super) fn ignored_settings(&self, environment: &[(String, String)]) -> Option<ConfigNote> {
+    fn ignored_settings(&self, environment: &[(String, String)]) -> Option<ConfigNote> {
         let current = FLAGS.iter().map(|flag| flag.name).filter(|name| *name != "config-file");
         let aliases = FORMER.iter().filter(|former| former.is_alias()).map(|former| former.name);
         let is_given =
             |name: &&str| self.is_given(name) || self.former.iter().any(|given| given.flag.name == *name);
         let (given, unset): (Vec<_>, Vec<_>) = current.chain(aliases).partition(is_given);
         let flags = given.into_iter().map(|name| format!("--{name}"));
-        let variables = unset.into_iter().filter(|name| *name != IMAGE_DEFAULT).map(env_name);
+        let variables = unset.into_iter().filter(|name| !DEFAULTS.contains(name)).map(env_name);
         let variables = variables.filter(|variable| find(environment, variable).is_some());
         let names: Vec<_> = flags.chain(variables).collect();
         (!names.is_empty()).then(|| ConfigNote::BesideFile(names.join(", ")))
     }
 
-    /// Reads the only `ETCD_` variable that holds beside a configuration file.
-    pub(super) fn read_image_default(&mut self, environment: &[(String, String)]) -> Result<(), FlagError> {
-        let variable = environment.iter().filter(|(name, _)| *name == env_name(IMAGE_DEFAULT));
-        self.read_environment(&variable.cloned().collect::<Vec<_>>())
-    }
-
-    pub(super) fn read_environment(&mut self, environment: &[(String, String)]) -> Result<(), FlagError> {
-        let mut environment = environment.to_vec();
-        environment.retain(|(name, _)| !(self.is_given(IMAGE_DEFAULT) && *name == env_name(IMAGE_DEFAULT)));
-        let environment = &environment[..];
+    fn read_environment(&mut self, environment: &[(String, String)]) -> Result<(), FlagError> {
         let shadows = |(name, _): &&(String, String)| {
             FLAGS.iter().any(|flag| self.is_given(flag.name) && env_name(flag.name) == *name)
         };
@@ -97,14 +110,10 @@ impl Flags {
     }
 
     fn note_unknown(&mut self, environment: &[(String, String)]) {
-        let is_known = |name: &str| {
-            let aliases = FORMER.iter().filter(|former| former.is_alias()).map(|former| former.name);
-            let mut names = FLAGS.iter().map(|flag| flag.name).chain(IGNORED.iter().copied()).chain(aliases);
-            NO_FLAGS.contains(&name) || names.any(|flag| env_name(flag) == name)
-        };
+        let is_setting = |name: &str| name.starts_with(PREFIX) || name == "BITNAMI_DEBUG";
         let unknown = environment
             .iter()
-            .filter(|(name, value)| name.starts_with(PREFIX) && (value.is_empty() || !is_known(name)));
+            .filter(|(name, value)| is_setting(name) && (value.is_empty() || !is_known(name)));
         self.notes.extend(unknown.map(|(name, value)| {
             let value = if names_a_secret(name) { "..." } else { value };
             ConfigNote::UnknownVariable(format!("{name}={value}"))
@@ -112,13 +121,21 @@ impl Flags {
     }
 }
 
-/// Container images define their own password variables, above all `ETCD_ROOT_PASSWORD`.
+fn is_known(variable: &str) -> bool {
+    let aliases = FORMER.iter().filter(|former| former.is_alias()).map(|former| former.name);
+    let mut names = FLAGS.iter().map(|flag| flag.name).chain(IGNORED.iter().copied()).chain(aliases);
+    NO_FLAGS.contains(&variable) || names.any(|flag| env_name(flag) == variable)
+}
+
+/// Container images define their own variables with passwords.
 fn names_a_secret(variable: &str) -> bool {
-    ["PASSWORD", "PASSWD", "SECRET"].iter().any(|word| variable.to_ascii_uppercase().contains(word))
+    ["PASSWORD", "PASSWD", "SECRET", "AUTH_FLAGS"]
+        .iter()
+        .any(|word| variable.to_ascii_uppercase().contains(word))
 }
 
 /// The value of a variable, unless it is empty.
-fn find<'e>(environment: &'e [(String, String)], name: &str) -> Option<&'e str> {
+pub(super) fn find<'e>(environment: &'e [(String, String)], name: &str) -> Option<&'e str> {
     let found = environment.iter().find(|(known, _)| known == name);
     found.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
 }
@@ -143,7 +160,7 @@ mod tests {
             ("ETCD_DATA_DIR", ""),
             ("ETCD_WHAT", "1"),
             ("ETCD_FORCE", "1"),
-            ("ETCD_ROOT_PASSWORD", "secret"),
+            ("ETCD_APP_PASSWORD", "secret"),
         ];
         let flags = parse("", &environment).unwrap();
         assert_eq!(flags.text("name"), "e");
@@ -156,7 +173,7 @@ mod tests {
             used("ETCD_FORCE", "1"),
             unknown("ETCD_DATA_DIR="),
             unknown("ETCD_WHAT=1"),
-            unknown("ETCD_ROOT_PASSWORD=..."),
+            unknown("ETCD_APP_PASSWORD=..."),
         ];
         assert_eq!(flags.notes, expected);
     }
@@ -189,6 +206,26 @@ mod tests {
             let flags = parse(&line, &[("ETCD_ADOPT_ETCD_DATA", "true")]).unwrap();
             assert_eq!(flags.bool("adopt-etcd-data"), expected, "{line}");
         }
+    }
+
+    #[test]
+    fn the_root_password_is_never_ignored_or_shown() {
+        let (variable, file) = ((VARIABLE, "planted"), ("ETCD_ROOT_PASSWORD_FILE", "f"));
+        for line in ["", "--config-file /dev/null"] {
+            let flags = parse(line, &[variable]).unwrap();
+            assert_eq!(RootPassword::from_flags(&flags), Some(RootPassword::Variable("planted".into())));
+            assert!(!format!("{flags:?}").contains("planted"));
+            let flags = parse(line, &[variable, file]).unwrap();
+            assert_eq!(RootPassword::from_flags(&flags), Some(RootPassword::File("f".into())));
+        }
+        let error = parse("--config-file /dev/null --root-password-file f", &[]).unwrap_err();
+        assert_eq!(error.to_string(), "move --root-password-file into /dev/null");
+    }
+
+    #[test]
+    fn settings_for_bitnamis_image_get_a_hint_at_the_variant() {
+        let flags = parse("", &[("ALLOW_NONE_AUTHENTICATION", "yes")]).unwrap();
+        assert!(flags.warnings[0].contains("bitnami tag") && !flags.is_given("listen-client-urls"));
     }
 
     #[test]

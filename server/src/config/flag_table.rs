@@ -321,6 +321,7 @@ pub const FLAGS: &[Flag] = &[
         "StatefulSet whose replicas say how many members of --auto-join are wanted.",
     ),
     own("users-file", Text, "", "JSON file of users to create at start; it enables authentication."),
+    own("root-password-file", Text, "", "File with a password for root; it enables authentication."),
     own(
         "peer-cert-bind-member",
         Bool,

@@ -11,6 +11,7 @@
 mod auth;
 mod auto_join;
 mod backup;
+mod bitnami;
 mod bootstrap;
 mod clients;
 mod cluster;
@@ -28,6 +29,7 @@ mod http;
 mod logging;
 mod membership;
 mod notes;
+mod root_password;
 mod slow;
 mod storage;
 mod tls;
@@ -56,6 +58,7 @@ pub use logging::{LogFormat, LogOutput, Logging, Rotation};
 pub use membership::ClusterOptions;
 pub(crate) use membership::reported_version;
 pub use notes::ConfigNote;
+pub(crate) use root_password::RootPassword;
 pub use slow::SlowThresholds;
 pub use storage::Storage;
 pub use tls::{SelfSigned, Tls};
@@ -96,6 +99,7 @@ pub struct Config {
     pub auth: Auth,
     /// The file of users that the member creates when it starts.
     pub users_file: Option<PathBuf>,
+    pub(crate) root_password: Option<RootPassword>,
     /// Settings for serving clients.
     pub clients: Clients,
     /// Settings for peers and raft timing.
@@ -167,6 +171,7 @@ impl Config {
             cores,
             auth,
             users_file: flags.nonempty_text("users-file").map(PathBuf::from),
+            root_password: RootPassword::from_flags(flags),
             clients,
             membership: membership::from_flags(flags, &gates, cluster.election)?,
             is_replica: membership::is_replica(flags)?,

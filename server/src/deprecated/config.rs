@@ -128,6 +128,7 @@ impl Config {
         } = self.clone();
         MemberConfig {
             clients: clients.current(options), cluster: cluster.current(options), storage: storage.current(options),
+            root_password: options.root_password.cloned(),
             users_file: options.users_file.map(PathBuf::from), warnings: notices, notes: remarks,
             compact_before_quota: options.compact_before_quota, witness: Default::default(),
             cores: options.cores.unwrap_or_else(CoreCount::detected), is_replica: options.is_replica,
@@ -155,6 +156,7 @@ pub struct StartOptions {
     // The struct is `Copy`, so these live as long as the process.
     auto_join: Option<&'static AutoJoinFlags>,
     users_file: Option<&'static str>,
+    root_password: Option<&'static crate::config::RootPassword>,
     uncompressed_prefixes: Option<&'static str>,
 }
 
@@ -175,6 +177,7 @@ impl StartOptions {
             has_forced_loops: flags.uint("loops") > 0,
             uncompressed_prefixes: flags.nonempty_text("uncompressed-prefixes").map(|list| &*list.to_owned().leak()),
             auto_join: auto_join.map(|given| &*Box::leak(Box::new(given))),
+            root_password: crate::config::RootPassword::from_flags(flags).map(|given| &*Box::leak(Box::new(given))),
             users_file: flags.nonempty_text("users-file").map(|path| &*path.to_owned().leak()),
         }
     }
@@ -215,7 +218,7 @@ mod tests {
             "--founding-record f", "--statefulset s", "--users-file u", "--response-memory-bytes 33554432",
             "--count-requests=false", "--cors http://a:1 --snapshot-count 7 --election-timeout 900",
             "--compression=false", "--uncompressed-prefixes /a/,/b/", "--auto-compaction-before-quota", "--cores 7",
-            "--loops 3",
+            "--loops 3", "--root-password-file p",
         ];
         for line in lines {
             let flags = flags(line);

@@ -64,7 +64,7 @@ pub use removal::{Removal, Removed};
 pub use repair::allow_repair;
 use sockets::{Audience, Sockets};
 pub use start_log::{is_failed_start_fatal, log_settings};
-use users::UsersFile;
+use users::DeclaredUsers;
 #[cfg(test)]
 pub(crate) use {
     readiness::{can_serve_alone, not_ready_reason},
@@ -125,7 +125,7 @@ impl Server {
         hosting.register(|resources| resources.pools.append(&mut pools));
         let mut listener_tls = ListenerTls::open(config)?;
         let mut backup_setup = BackupSetup::prepare(config)?;
-        let users = UsersFile::read(config)?;
+        let users = DeclaredUsers::read(config)?;
         let authorizer =
             Authorizer::with_cores(&config.auth, config.clients.loops, config.cores, Arc::new(Instant::now))?;
         let client = peer_links::client(config)?;
@@ -164,9 +164,7 @@ impl Server {
         if config.is_replica && server.assembled.member.is_voter() {
             warn!("--replica has no effect, because this member is a voter");
         }
-        if users.is_some() && server.assembled.member.is_replica() {
-            warn!("a replica ignores --users-file, and has the users of its cluster");
-        } else if let Some(users) = users {
+        if let Some(users) = users {
             users.apply(&server.assembled.member, hosting);
             server.assembled.links.check()?;
         }

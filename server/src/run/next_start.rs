@@ -12,7 +12,7 @@ use rustix::fs::Access;
 
 use super::continuous_backup::BackupSetup;
 use super::listener_tls;
-use super::users::UsersFile;
+use super::users::DeclaredUsers;
 use crate::auth::Authorizer;
 use crate::config::{AuthTokens, Config, Flags, Parsed};
 use crate::logging::{self, error_chain};
@@ -34,11 +34,12 @@ pub(super) fn check(running: &Config, config_file: Option<&Path>) -> Vec<StartCh
         let has_keys = matches!(config.auth.tokens, AuthTokens::Jwt(_));
         let read_keys =
             || -> Result<()> { Ok(Authorizer::new(&config.auth, 1, Arc::new(Instant::now)).map(drop)?) };
+        let users = if config.users_file.is_some() { "users-file" } else { "root-password" };
         let results = [
             ("client-tls", listener_tls::check_clients(config)),
             ("peer-tls", listener_tls::check_peers(config)),
             ("auth-token", has_keys.then(read_keys)),
-            ("users-file", config.users_file.is_some().then(|| UsersFile::read(config).map(drop))),
+            (users, DeclaredUsers::read(config).transpose().map(|read| read.map(drop))),
             ("directories", Some(check_directories(config))),
             ("backup", config.backup.as_ref().map(|backup| check_backup(config, &backup.options.location))),
         ];

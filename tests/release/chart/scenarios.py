@@ -12,7 +12,7 @@ import traceback
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from control_plane import ControlPlane, issue
+from control_plane import ADDRESS, ControlPlane, issue
 from graven_harness.member import metric_values
 from graven_harness.processes import ProcessGroup
 from kubelet import Kubelet, Pod
@@ -231,6 +231,26 @@ def changes(release: Release) -> None:
     release.step("the StatefulSet has a new volume size, and no pod has restarted")
 
 
+def suspend(release: Release) -> None:
+    release.upgrade(suspended=True)
+    release.wait("the pods are gone", lambda: not release.pods())
+
+
+def restore(release: Release, ordinal: int, directory: str, *command: str, scheme: str = "http") -> None:
+    suspend(release)
+    release.upgrade(suspended=False, persistence={"directory": directory})
+    release.expect_waiting(0, USED)
+    release.expect_waiting(ordinal, "no member of a cluster responds")
+    pod = release.pod(ordinal)
+    url = f"{scheme}://{pod.host}:2380"
+    pod.exec("gravenutl", *command, "--data-dir", f"/var/lib/graven/{directory}", "--name", pod.name,
+             "--initial-cluster", f"{pod.name}={url}", "--initial-advertise-peer-urls", url,
+             "--initial-cluster-token", directory, "--bump-revision", "1000000000", "--mark-compacted")
+    release.delete_pods(ordinal)
+    release.members(3)
+    assert all(release.ctl(ordinal, "get", "key").split() == ["key", "value"] for ordinal in range(3))
+
+
 def disasters(release: Release) -> None:
     """The procedures of the manual: from a survivor, and from the backup."""
     # A host path stands in for the shared volume.
@@ -247,32 +267,14 @@ def disasters(release: Release) -> None:
     three = release.members(3)
     release.ctl(2, "put", "key", "value")
 
-    def suspend() -> None:
-        release.upgrade(suspended=True)
-        release.wait("the pods are gone", lambda: not release.pods())
-
-    suspend()
+    suspend(release)
     release.upgrade(suspended=False)
     assert release.members(3) == three
     release.step("a suspension has kept the members")
 
-    def restore(ordinal: int, directory: str, *command: str) -> None:
-        suspend()
-        release.upgrade(suspended=False, persistence={"directory": directory})
-        release.expect_waiting(0, USED)
-        release.expect_waiting(ordinal, "no member of a cluster responds")
-        pod = release.pod(ordinal)
-        url = f"http://{pod.host}:2380"
-        pod.exec("gravenutl", *command, "--data-dir", f"/var/lib/graven/{directory}", "--name", pod.name,
-                 "--initial-cluster", f"{pod.name}={url}", "--initial-advertise-peer-urls", url,
-                 "--initial-cluster-token", directory, "--bump-revision", "1000000000", "--mark-compacted")
-        release.delete_pods(ordinal)
-        release.members(3)
-        assert all(release.ctl(ordinal, "get", "key").split() == ["key", "value"] for ordinal in range(3))
-
     release.delete_pods(0, 1, with_volumes=True)
     release.expect_waiting(0, "no leader")
-    restore(2, "rescued", "snapshot", "restore", "/var/lib/graven/data/member/db", "--skip-hash-check")
+    restore(release, 2, "rescued", "snapshot", "restore", "/var/lib/graven/data/member/db", "--skip-hash-check")
     release.step("a majority has lost its volumes; the cluster continues from the survivor")
 
     def is_backed_up() -> bool:
@@ -282,13 +284,32 @@ def disasters(release: Release) -> None:
     release.wait("the new cluster has a backup", is_backed_up)
     release.delete_pods(0, 1, 2, with_volumes=True)
     history = max(path.name for path in (backups / "graven").iterdir())
-    restore(0, "restored", "restore", "--backup-url", "/backups/graven", "--backup-key-file", "/etc/graven/backup/key",
-            "--history", history)
+    restore(release, 0, "restored", "restore", "--backup-url", "/backups/graven",
+            "--backup-key-file", "/etc/graven/backup/key", "--history", history)
     release.step("all volumes are lost; the cluster is restored from its backup")
 
 
+def bitnami(release: Release) -> None:
+    """The manual's way from Bitnami's chart. A member with a root password and without TLS stands in for that release."""
+    programs, url, user = release.kubelet.programs, f"http://{ADDRESS}:12379", f"--user=root:{PASSWORD}"
+    with ProcessGroup() as group:
+        old = group.start("the old release", [
+            "env", f"ETCD_ROOT_PASSWORD={PASSWORD}", str(programs / "graven"), "--bcrypt-cost=4",
+            f"--data-dir={release.kubelet.directory}/bitnami", f"--listen-client-urls={url}",
+            f"--advertise-client-urls={url}", "--listen-peer-urls=http://127.0.0.1:0"])
+        group.wait_for_log(old, "serving client traffic")
+        release.upgrade(members=3, extraEnv=[{"name": "ETCDCTL_ENDPOINTS", "value": url}])
+        release.wait_for_pods(3)
+        release.ctl(0, user, "put", "key", "value")
+        release.ctl(0, user, "snapshot", "save", "/var/lib/graven/bitnami.db")
+    del release.values["extraEnv"]
+    restore(release, 0, "migrated", "snapshot", "restore", "/var/lib/graven/bitnami.db", scheme="https")
+    assert "Authentication Status: true" in release.ctl(1, user, "auth", "status")
+    release.step("the keys and the root password of another cluster are taken over")
+
+
 SCENARIOS = {scenario.__name__: scenario
-             for scenario in (lifecycle, scaling, disasters, accidents, founding, gitops, changes)}
+             for scenario in (lifecycle, scaling, disasters, accidents, founding, gitops, changes, bitnami)}
 
 
 def end_of_log(pod: Pod) -> str:

@@ -12,6 +12,8 @@ PAGES = ["INSTALL", "KUBERNETES", "MACHINES", "WITNESS", "MIGRATE", "SECURITY", 
          "REPLICAS", "TROUBLESHOOT"]
 # Except these, which need kubectl and a pod's volumes. tests/compat/kubernetes/static-pod pastes them.
 NEEDS_KUBELET = "KUBERNETES: Back up"
+# And these, which need helm. The scenario `bitnami` of tests/release/chart takes their steps.
+NEEDS_HELM = "MIGRATE: From Bitnami's chart"
 
 
 @dataclass(frozen=True)
@@ -44,4 +46,4 @@ def blocks(section: str) -> list[Block]:
 
 def all_names() -> set[str]:
     names = {block.name for page in PAGES for section in sections(page).values() for block in section}
-    return names - {block.name for block in blocks(NEEDS_KUBELET)}
+    return names - {block.name for block in blocks(NEEDS_KUBELET) + blocks(NEEDS_HELM)}

@@ -55,8 +55,8 @@ class Image:
         output_of("umoci", "raw", "runtime-config", *flags, "--rootfs", self.root, self.spec)
         self.is_read_only = False
 
-    def command(self, *words, **process):
-        """Runs `words` as a pod with the host's network would, with `volume` of the work directory mounted."""
+    def command(self, *words, mounts=None, **process):
+        """Runs `words` as a pod with the host's network would. It mounts the work directory's `volume`, or `mounts`."""
         variables = [f"{name}={value}" for name, value in TEST_ENV.items()]
         if not self.uses_runc:
             variables += [one.replace("PATH=", f"PATH={self.root}") for one in self.config["Env"]]
@@ -68,7 +68,8 @@ class Image:
         spec["root"] = {"path": str(self.root), "readonly": self.is_read_only}
         spec["linux"]["namespaces"] = [one for one in spec["linux"]["namespaces"] if one["type"] != "network"]
         volume = str(self.work / "volume")
-        spec["mounts"].append({"source": volume, "destination": volume, "type": "bind", "options": ["rbind"]})
+        spec["mounts"] += [{"source": str(source), "destination": path, "type": "bind", "options": ["rbind"]}
+                           for path, source in (mounts or {volume: volume}).items()]
         bundle = self.work / f"graven-{os.getpid()}-{next(self.numbers)}"
         bundle.mkdir()
         (bundle / "config.json").write_text(json.dumps(spec))
@@ -118,7 +119,8 @@ def check_build(programs, work):
     with tarfile.open(archive) as tar:
         names = [one["annotations"]["io.containerd.image.name"] for one in json.load(tar.extractfile("index.json"))["manifests"]]
     assert re.fullmatch(r"localhost/graven/etcd:3\.\d+\.\d+-graven\.[\d.]+", names[0])
-    assert names[1:] == [names[0].replace("-graven.", "-graven.root."), names[0] + "-root"]
+    assert names[1:] == [names[0].replace("-graven.", "-graven.root."), names[0] + "-root",
+                         names[0].replace("-graven.", "-graven.bitnami.")]
     check_order(names[1].split(":")[1])
     output_of("skopeo", "inspect", "--config", f"docker-archive:{archive}:{names[1]}")
     return archive, *(name.split(":")[1] for name in names[:2])

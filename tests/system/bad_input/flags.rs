@@ -130,6 +130,16 @@ const GRAVEN_CASES: &[Case] = &[
         1,
         "--users-file /dev/null: EOF while parsing",
     ),
+    env(
+        &[("ETCD_ROOT_PASSWORD_FILE", "/dev/null")],
+        &[
+            "--listen-client-urls=http://127.0.0.1:0",
+            "--advertise-client-urls=http://127.0.0.1:0",
+            "--listen-peer-urls=http://127.0.0.1:0",
+        ],
+        1,
+        "--root-password-file (ETCD_ROOT_PASSWORD_FILE): /dev/null is empty",
+    ),
 ];
 
 /// For a malformed URL or environment variable, etcd exits with 2 or 1 depending on where its code parses the value.

@@ -1,9 +1,9 @@
-//! `--users-file`. The unit tests of `server/src/run/users/file.rs` cover its format.
+//! `--users-file` and the root password. The unit tests of `server/src/run/users/file.rs` cover their formats.
 
 use std::fs;
 
 use anyhow::Result;
-use api::etcdserverpb::{AuthStatusRequest, AuthUserAddRequest, AuthUserListRequest};
+use api::etcdserverpb::{AuthDisableRequest, AuthStatusRequest, AuthUserAddRequest, AuthUserListRequest};
 use cluster_tests::{Client, Cluster, Member, Plan, eventually};
 
 use super::retry::{expect_error, final_outcome};
@@ -71,4 +71,51 @@ async fn members_that_start_together_apply_the_changes_of_the_file_and_nothing_e
     expect_access(&login(&cluster[1], "app", "second").await?, "new/key", "old/key").await?;
     assert!(cluster[1].client().login("app", "first").await.is_err());
     Ok(())
+}
+
+fn set_root_password(cluster: &mut Cluster, password: &str) -> Result<()> {
+    let path = cluster.dir().join("root-password");
+    cluster.iter_mut().for_each(|one| one.set_flag(&format!("--root-password-file={}", path.display())));
+    Ok(fs::write(&path, password)?)
+}
+
+#[tokio::test]
+async fn a_root_password_closes_a_new_cluster_and_later_changes_nothing() -> Result<()> {
+    let mut cluster = Plan::of(3).flags(&["--bcrypt-cost=4"]).prepare()?;
+    set_root_password(&mut cluster, "root's password\n")?;
+    let before = auth_revision(&restart(&mut cluster).await?).await?;
+    set_root_password(&mut cluster, "another")?;
+    assert_eq!(auth_revision(&restart(&mut cluster).await?).await?, before);
+    Ok(())
+}
+
+/// A crash in the first start leaves the effect of some of these commands.
+#[tokio::test]
+async fn a_root_password_completes_an_interrupted_start() -> Result<()> {
+    let steps: [&[&str]; 3] =
+        [&["user", "add", "root:first"], &["role", "add", "root"], &["user", "grant-role", "root", "root"]];
+    for done in 0..=steps.len() {
+        let mut cluster = Plan::of(1).flags(&["--bcrypt-cost=4"]).prepare()?;
+        cluster[0].start()?;
+        cluster[0].ready().await?;
+        for step in &steps[..done] {
+            cluster[0].ctl(step).await?;
+        }
+        set_root_password(&mut cluster, "root's password")?;
+        restart(&mut cluster).await?.put("key", "value").await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_root_password_leaves_the_users_of_a_file_alone() -> Result<()> {
+    let mut cluster = Plan::of(1).flags(&["--bcrypt-cost=4"]).prepare()?;
+    declare(&mut cluster, "first", "app/", &[])?;
+    set_root_password(&mut cluster, "ignored")?;
+    restart(&mut cluster).await?.auth().auth_disable(AuthDisableRequest {}).await?;
+    cluster[0].logs("is ignored, because --users-file is set too").await?;
+    cluster[0].unset_flag("--users-file");
+    set_root_password(&mut cluster, "root's password")?;
+    restart(&mut cluster).await?;
+    expect_access(&login(&cluster[0], "app", "first").await?, "app/key", "key").await
 }

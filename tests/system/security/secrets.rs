@@ -47,8 +47,8 @@ async fn s22_secrets_reach_neither_log_nor_disk() {
         .arg(dir.path().join("server.crt"))
         .arg("--key-file")
         .arg(dir.path().join("server.key"))
-        // Container images and tools for etcd set this variable.
-        .env("ETCD_ROOT_PASSWORD", PASSWORD);
+        // Container images and tools for etcd set such variables.
+        .env("ETCD_APP_PASSWORD", PASSWORD);
     let mut member = Member::start(command);
     let address = address_in(&member.line("serving client traffic securely"));
     let trusting = client_config(&[&ca], None, rustls::DEFAULT_VERSIONS);
@@ -84,6 +84,24 @@ async fn s22_secrets_reach_neither_log_nor_disk() {
     assert_eq!(leaks(&dir.path().join("data"), &secrets), [] as [String; 0]);
     // The search does find a text that is stored.
     assert!(!leaks(&dir.path().join("data"), &[VALUE]).is_empty());
+}
+
+#[test]
+fn s22_the_root_password_reaches_neither_log_nor_disk() {
+    const PASSWORD: &str = "planted-password";
+    let dir = memory_dir();
+    let mut command = graven(&dir.path().join("data"));
+    command
+        .args(["--log-level", "debug", "--wal-segment-bytes", "4194304", "--bcrypt-cost", "4"])
+        .args(["--warning-apply-duration", "1ns", "--compression=false"])
+        .env("ETCD_ROOT_PASSWORD", PASSWORD);
+    let mut member = Member::start(command);
+    member.line("serving client traffic");
+    member.signal(Signal::TERM).unwrap();
+    member.exit_code();
+    assert!(!member.log().contains(PASSWORD), "{}", member.log());
+    assert_eq!(leaks(&dir.path().join("data"), &[PASSWORD]), [] as [String; 0]);
+    assert!(member.log().contains("enabled authentication"), "{}", member.log());
 }
 
 /// The error for an invalid setting shows its value without the password.

@@ -105,6 +105,7 @@ podSecurityContext:
 
 # Flags of the form --name=value. They replace the chart's defaults for compaction, which keep 8 hours of history.
 extraArgs: []
+# ETCDCTL_ENDPOINTS points gravenctl in the pods at another cluster, without this one's certificates.
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []

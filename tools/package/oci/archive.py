@@ -1,11 +1,12 @@
 """The image's configuration and manifests, in an OCI archive that `docker load` reads too."""
 
+import functools
 import gzip
 import hashlib
 import json
 from datetime import UTC, datetime
 
-from . import machines, rootfs
+from . import bitnami, machines, rootfs
 
 MEDIA_TYPE = "application/vnd.oci.image."
 
@@ -56,24 +57,29 @@ def build(name: str, tag: str, version: str, layers: dict[str, bytes], time: int
     created = datetime.fromtimestamp(time, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     about = {"title": "Graven", "version": version, "licenses": "Apache-2.0"}
     labels = {f"org.opencontainers.image.{key}": value for key, value in about.items()}
-    compressed = {arch: add_blob("layer.v1.tar+gzip", gzip.compress(tar, 6, mtime=0)) for arch, tar in layers.items()}
+    # Each tag has its own settings, and perhaps further layers.
+    variants = {own_tag: ({"User": user}, []) for own_tag, user in users(tag).items()}
+    variants.setdefault(tag.replace("-graven.", "-graven.bitnami."), (bitnami.CONFIG, [bitnami.layer(time)]))
+    add_layer = functools.cache(lambda tar: add_blob("layer.v1.tar+gzip", gzip.compress(tar, 6, mtime=0)))
     # Docker's own format has one architecture.
     docker_arch = machines.NATIVE_ARCH if machines.NATIVE_ARCH in layers else min(layers)
     tags, for_docker = [], []
-    for own_tag, user in users(tag).items():
+    for own_tag, (settings, further) in variants.items():
         images, full_name = [], f"{name}:{own_tag}"
         for arch, tar in sorted(layers.items()):
+            tars = [tar, *further]
+            blobs = list(map(add_layer, tars))
             platform = {"os": "linux", "architecture": arch}
             config = add_blob("config.v1+json", as_json(platform | {
                 "created": created,
-                "config": CONFIG | {"User": user, "Labels": labels},
-                "rootfs": {"type": "layers", "diff_ids": [digest(tar)]},
-                "history": [{"created": created, "created_by": "tools/package/image"}],
+                "config": CONFIG | settings | {"Labels": labels},
+                "rootfs": {"type": "layers", "diff_ids": list(map(digest, tars))},
+                "history": [{"created": created, "created_by": "tools/package/image"}] * len(tars),
             }))
-            manifest = add_blob("manifest.v1+json", document("manifest", config=config, layers=[compressed[arch]]))
+            manifest = add_blob("manifest.v1+json", document("manifest", config=config, layers=blobs))
             images.append(manifest | {"platform": platform})
             if arch == docker_arch:
-                for_docker.append({"Config": path_of(config), "RepoTags": [full_name], "Layers": [path_of(compressed[arch])]})
+                for_docker.append({"Config": path_of(config), "RepoTags": [full_name], "Layers": list(map(path_of, blobs))})
         target = images[0] if len(images) == 1 else add_blob("index.v1+json", document("index", manifests=images))
         names = {"org.opencontainers.image.ref.name": own_tag, "io.containerd.image.name": full_name}
         tags.append(target | {"annotations": names})

@@ -57,7 +57,7 @@ def stripped(program: Path, arch: str) -> bytes:
 
 
 def layer(programs: Path, arch: str, roots: bytes, sbom: bytes, license_text: bytes, time: int) -> bytes:
-    """The only layer, as an uncompressed tar file."""
+    """The layer of all tags, as an uncompressed tar file."""
     files = {path: text.encode() for path, text in SETTINGS.items()} | {
         "etc/ssl/certs/ca-certificates.crt": roots,
         "usr/share/doc/graven/LICENSE": license_text,

@@ -98,6 +98,17 @@ pub(super) enum Key {
     Unknown,
 }
 
+/// Looks up a key without a section. `client-` or `peer-` selects a TLS section, and the former may be left out.
+pub(in crate::config) fn flag_of_flat_key(key: &str) -> Option<Flag> {
+    let (client, peer) = ("client-transport-security", "peer-transport-security");
+    let places = [(client, "client-"), (peer, "peer-"), (client, ""), ("", "")];
+    places.into_iter().find_map(|(section, prefix)| match look_up(section, key.strip_prefix(prefix)?) {
+        Key::Flag { flag, .. } => Some(*flag),
+        Key::Former(former) => Some(former.as_flag()),
+        _ => None,
+    })
+}
+
 /// Looks up `name` in a section, which is empty at the top level. Case is ignored, as in etcd.
 pub(super) fn look_up(section: &str, name: &str) -> Key {
     let path = match section {

@@ -24,7 +24,7 @@ use super::command_line::{FlagError, Flags, Source, checked};
 use super::notes::ConfigNote;
 use crate::os_error::reason;
 
-pub(super) use keys::key_of;
+pub(super) use keys::{flag_of_flat_key, key_of};
 
 /// Real files are a few kilobytes.
 const MAX_BYTES: u64 = 1 << 20;
@@ -44,7 +44,7 @@ pub(super) fn read(path: &Path) -> Result<Flags, FlagError> {
     Ok(reader.flags)
 }
 
-fn text(path: &Path) -> Result<String, FlagError> {
+pub(super) fn text(path: &Path) -> Result<String, FlagError> {
     let failed = |what: &str, error: &std::io::Error| {
         FlagError::Refused(format!("{what} {}: {}", path.display(), reason(error)))
     };

@@ -1,7 +1,8 @@
-//! The format of `--users-file`.
+//! The format of `--users-file`, and of passwords.
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -11,8 +12,10 @@ use text::Encoding;
 
 use super::ROOT;
 use crate::auth::check_password;
+use crate::config::RootPassword;
 
 const MAX_NAME_BYTES: usize = 256;
+const MAX_FILE_BYTES: usize = 64 << 20;
 
 /// A user as the file declares it.
 pub(super) struct DeclaredUser {
@@ -66,6 +69,20 @@ pub(super) fn read(path: &Path) -> Result<Vec<DeclaredUser>> {
     users.iter().map(|user| user.parse(directory).with_context(|| format!("user {:?}", user.name))).collect()
 }
 
+/// A later start does not correct this password, so one that is probably a mistake is rejected.
+pub(super) fn read_root(source: &RootPassword) -> Result<DeclaredUser> {
+    let text = match source {
+        RootPassword::Variable(text) => text.trim_end_matches(['\r', '\n']).to_owned(),
+        RootPassword::File(path) => read_password(path)?,
+    };
+    let is_unprintable = |it: char| it.is_control() || it == char::REPLACEMENT_CHARACTER;
+    ensure!(!text.trim().is_empty(), "the password is empty");
+    ensure!(!text.contains(is_unprintable), "the password must be one line of printable UTF-8");
+    ensure!(text.trim() == text, "the password begins or ends with a space");
+    check_password(&text).map_err(|status| anyhow::Error::msg(status.message))?;
+    Ok(DeclaredUser { name: ROOT.to_owned(), password: Some(text), permissions: Vec::new() })
+}
+
 impl RawUser {
     fn parse(&self, directory: &Path) -> Result<DeclaredUser> {
         ensure!(self.name != ROOT || self.permissions.is_empty(), "root has all permissions: list none");
@@ -100,7 +117,9 @@ impl RawPermission {
 }
 
 fn read_text(path: &Path) -> Result<String> {
-    let bytes = fs::read(path)?;
+    let mut bytes = Vec::new();
+    fs::File::open(path)?.take(MAX_FILE_BYTES as u64).read_to_end(&mut bytes)?;
+    ensure!(bytes.len() < MAX_FILE_BYTES, "it is too large");
     let text = Encoding::detect(&bytes).decode(&bytes).and_then(|text| String::from_utf8(text).ok());
     text.context("it is neither UTF-8 nor UTF-16")
 }
@@ -164,6 +183,27 @@ mod tests {
             let error = rejection(&[ROOT_USER, user]);
             assert!(error.contains(expected), "{user}: {error}");
         }
+    }
+
+    #[test]
+    fn a_root_password_is_one_line_without_spaces_around_it() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (text, expected) in [
+            ("two words\r\n", "Some(\"two words\")"),
+            ("\n", "is empty"),
+            (" \n", "is empty"),
+            ("planted \r\n", "ends with a space"),
+            ("# root\nplanted\n", "one line"),
+            ("planted\u{fffd}", "UTF-8"),
+            ("planted".repeat(11).as_str(), "exceeds 72 bytes"),
+        ] {
+            fs::write(&file, text).unwrap();
+            for source in [RootPassword::Variable(text.into()), RootPassword::File(file.path().into())] {
+                let outcome = format!("{:?}", read_root(&source).map(|root| root.password));
+                assert!(outcome.contains(expected) && !outcome.contains("planted"), "{text:?}: {outcome}");
+            }
+        }
+        assert_eq!(read_text(Path::new("/dev/zero")).unwrap_err().to_string(), "it is too large");
     }
 
     #[test]

@@ -3,10 +3,10 @@
 //! The member proposes the same requests as an operator would, and only those that change something. So several members
 //! may do this at once, and the next start completes what a crash has interrupted. Each user other than root gets the
 //! role `users-file:NAME`. That role holds the permissions, and marks the user for deletion once the file omits it.
+//! A root password declares only root, and changes nothing once authentication is enabled.
 
 mod file;
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,31 +27,46 @@ use crate::config::Config;
 use file::DeclaredUser;
 
 const ROOT: &str = "root";
+const USERS_FILE: &str = "--users-file";
 const ROLE_PREFIX: &str = "users-file:";
 
 /// After this many failures the member serves with the users that it has, if authentication is enabled.
 const MAX_ATTEMPTS: u32 = 10;
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-pub(super) struct UsersFile(Vec<DeclaredUser>);
+pub(super) struct DeclaredUsers {
+    users: Vec<DeclaredUser>,
+    setting: &'static str,
+}
 
-impl UsersFile {
-    /// `None` without `--users-file`.
-    pub(super) fn read(config: &Config) -> Result<Option<UsersFile>> {
-        let read = |path: &Path| file::read(path).with_context(|| format!("--users-file {}", path.display()));
-        Ok(config.users_file.as_deref().map(read).transpose()?.map(UsersFile))
+impl DeclaredUsers {
+    /// `None` without `--users-file` or a root password.
+    pub(super) fn read(config: &Config) -> Result<Option<DeclaredUsers>> {
+        let root = config.root_password.as_ref();
+        if let Some(path) = &config.users_file {
+            root.inspect(|root| warn!("{} is ignored, because {USERS_FILE} is set too", root.setting()));
+            let users = file::read(path).with_context(|| format!("{USERS_FILE} {}", path.display()))?;
+            return Ok(Some(DeclaredUsers { users, setting: USERS_FILE }));
+        }
+        let Some(root) = root else { return Ok(None) };
+        let users = vec![file::read_root(root).context(root.setting())?];
+        Ok(Some(DeclaredUsers { users, setting: root.setting() }))
     }
 
     /// Blocks at least until authentication is enabled, or the member must stop.
     pub(super) fn apply(self, member: &Arc<Member>, hosting: &Hosting) {
+        if member.is_replica() {
+            warn!("a replica ignores {}, and has the users of its cluster", self.setting);
+            return;
+        }
         let mut failures = 0;
-        while let Err(status) = Editor(member).apply(&self.0) {
+        while let Err(status) = Editor(member).apply(&self) {
             failures += 1;
             if member.availability.is_removed() || hosting.check().is_err() {
                 return;
             }
             if failures % MAX_ATTEMPTS == 0 {
-                error!(error = %status.message, "cannot apply --users-file");
+                error!(error = %status.message, "cannot apply {}", self.setting);
                 if member.authorizer.policy().enabled {
                     return;
                 }
@@ -64,16 +79,20 @@ impl UsersFile {
 struct Editor<'m>(&'m Arc<Member>);
 
 impl Editor<'_> {
-    fn apply(&self, declared: &[DeclaredUser]) -> Result<(), Status> {
+    fn apply(&self, DeclaredUsers { users, setting }: &DeclaredUsers) -> Result<(), Status> {
         let member = Arc::clone(self.0);
         self.wait_for(async move { member.catch_up().await })?;
-        for user in declared {
+        if *setting != USERS_FILE && self.policy().enabled {
+            tracing::info!("authentication is already enabled, so {setting} does not change root's password");
+            return Ok(());
+        }
+        for user in users {
             self.set_account(user)?;
             self.set_role(user)?;
         }
         for role in self.policy().role_names() {
             let Some(name) = role.strip_prefix(ROLE_PREFIX) else { continue };
-            if declared.iter().all(|user| user.name != name) {
+            if *setting == USERS_FILE && users.iter().all(|user| user.name != name) {
                 if self.policy().user(name).is_some_and(|user| user.has_role(&role)) {
                     self.propose(Operation::AuthUserDelete, AuthUserDeleteRequest { name: name.to_owned() })?;
                 }

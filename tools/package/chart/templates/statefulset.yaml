@@ -80,6 +80,9 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            {{- $extraNames := list }}
+            {{- range .Values.extraEnv }}{{ $extraNames = append $extraNames .name }}{{ end }}
+            {{- if not (has "ETCDCTL_ENDPOINTS" $extraNames) }}
             # For gravenctl under kubectl exec.
             - name: ETCDCTL_ENDPOINTS
               value: {{ include "graven.scheme" . }}://$(POD_NAME).{{ include "graven.domain" . }}:2379
@@ -92,6 +95,7 @@ spec:
               value: /etc/graven/admin/tls.crt
             - name: ETCDCTL_KEY
               value: /etc/graven/admin/tls.key
+            {{- end }}
             {{- end }}
             {{- with .Values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
           {{- with .Values.backup.credentialsSecret }}
