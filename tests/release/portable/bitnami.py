@@ -116,11 +116,11 @@ def password(project):
 
 
 def takeover(project):
-    """Three members with users, of a release as old as Bitnami's."""
+    """Three members with users, of an outdated release."""
     def member_ids():
         return {one["ID"] for one in json.loads(project.ctl("etcd1", AS_ROOT, "member", "list", "-w=json"))["members"]}
 
-    project.up(three(SCRIPT_DEFAULTS), "/etcds/etcd-3.6.5")
+    project.up(three(SCRIPT_DEFAULTS), "/etcds/etcd-3.5.1")
     for words in ["put key etcd", f"user add root:{PASSWORD}", "user grant-role root root", "auth enable"]:
         project.ctl("etcd1", *words.split())
     for left_by_scripts in ["member_id", "new_member_envs"]:
