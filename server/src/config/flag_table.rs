@@ -324,6 +324,7 @@ pub const FLAGS: &[Flag] = &[
     own("audit-log-calls", Text, "all", "Calls in the audit log: all or writes."),
     own("audit-log-prefixes", Text, "", "Comma-separated prefixes of the keys whose calls are audited."),
     own("users-file", Text, "", "JSON file of users to create at start; it enables authentication."),
+    own("root-password-file", Text, "", "File with a password for root; it enables authentication."),
     own(
         "peer-cert-bind-member",
         Bool,
