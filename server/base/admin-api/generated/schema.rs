@@ -508,44 +508,6 @@ Field { number: 6, name: "evidence", json_name: "evidence", kind: Kind::String, 
 Field { number: 7, name: "since_ms", json_name: "sinceMs", kind: Kind::Int64, repeated: false, oneof: None },
 Field { number: 8, name: "until_ms", json_name: "untilMs", kind: Kind::Int64, repeated: false, oneof: None },
 ] };
-static GRAVENPB__EXAMINERESPONSE: Message = Message { name: "gravenpb.ExamineResponse", fields: &[
-Field { number: 1, name: "diagnosis", json_name: "diagnosis", kind: Kind::Message(&GRAVENPB__DIAGNOSERESPONSE), repeated: false, oneof: None },
-Field { number: 2, name: "details", json_name: "details", kind: Kind::Message(&GRAVENPB__MEMBERDETAILS), repeated: true, oneof: None },
-] };
-static GRAVENPB__MEMBERDETAILS: Message = Message { name: "gravenpb.MemberDetails", fields: &[
-Field { number: 101, name: "member_id", json_name: "memberId", kind: Kind::Uint64, repeated: false, oneof: None },
-Field { number: 102, name: "settings", json_name: "settings", kind: Kind::Message(&GRAVENPB__SETTING), repeated: true, oneof: None },
-Field { number: 103, name: "forces_new_cluster", json_name: "forcesNewCluster", kind: Kind::Bool, repeated: false, oneof: None },
-Field { number: 104, name: "temporary_file_system", json_name: "temporaryFileSystem", kind: Kind::String, repeated: false, oneof: None },
-Field { number: 105, name: "client_ports", json_name: "clientPorts", kind: Kind::String, repeated: true, oneof: None },
-Field { number: 106, name: "paused_ms", json_name: "pausedMs", kind: Kind::Uint64, repeated: false, oneof: None },
-Field { number: 107, name: "leader_losses", json_name: "leaderLosses", kind: Kind::Uint64, repeated: false, oneof: None },
-Field { number: 108, name: "rejected_connections", json_name: "rejectedConnections", kind: Kind::Message(&GRAVENPB__REJECTEDCONNECTIONS), repeated: true, oneof: None },
-Field { number: 109, name: "failed_requests", json_name: "failedRequests", kind: Kind::Message(&GRAVENPB__FAILEDREQUESTS), repeated: true, oneof: None },
-] };
-static GRAVENPB__FAILEDREQUESTS: Message = Message { name: "gravenpb.FailedRequests", fields: &[
-Field { number: 1, name: "method", json_name: "method", kind: Kind::String, repeated: false, oneof: None },
-Field { number: 2, name: "code", json_name: "code", kind: Kind::String, repeated: false, oneof: None },
-Field { number: 3, name: "count", json_name: "count", kind: Kind::Uint64, repeated: false, oneof: None },
-] };
-static GRAVENPB__REJECTEDCONNECTIONS: Message = Message { name: "gravenpb.RejectedConnections", fields: &[
-Field { number: 1, name: "is_peer_port", json_name: "isPeerPort", kind: Kind::Bool, repeated: false, oneof: None },
-Field { number: 2, name: "address", json_name: "address", kind: Kind::String, repeated: false, oneof: None },
-Field { number: 3, name: "count", json_name: "count", kind: Kind::Uint64, repeated: false, oneof: None },
-Field { number: 4, name: "last_error", json_name: "lastError", kind: Kind::String, repeated: false, oneof: None },
-] };
-static GRAVENPB__DIAGNOSERESPONSE: Message = Message { name: "gravenpb.DiagnoseResponse", fields: &[
-Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB__RESPONSEHEADER), repeated: false, oneof: None },
-Field { number: 2, name: "members", json_name: "members", kind: Kind::Message(&GRAVENPB__MEMBERREPORT), repeated: true, oneof: None },
-Field { number: 3, name: "findings", json_name: "findings", kind: Kind::Message(&GRAVENPB__FINDING), repeated: true, oneof: None },
-] };
-static GRAVENPB__FINDING: Message = Message { name: "gravenpb.Finding", fields: &[
-Field { number: 1, name: "severity", json_name: "severity", kind: Kind::Enum(&GRAVENPB__FINDING__SEVERITY), repeated: false, oneof: None },
-Field { number: 2, name: "code", json_name: "code", kind: Kind::String, repeated: false, oneof: None },
-Field { number: 3, name: "members", json_name: "members", kind: Kind::Uint64, repeated: true, oneof: None },
-Field { number: 4, name: "cause", json_name: "cause", kind: Kind::String, repeated: false, oneof: None },
-Field { number: 5, name: "remedy", json_name: "remedy", kind: Kind::String, repeated: false, oneof: None },
-] };
 static GRAVENPB__FINDING__SEVERITY: Enum = Enum(&[("NOTE", 0), ("WARNING", 1), ("CRITICAL", 2)]);
 static GRAVENPB__MEMBERREPORT: Message = Message { name: "gravenpb.MemberReport", fields: &[
 Field { number: 1, name: "id", json_name: "id", kind: Kind::Uint64, repeated: false, oneof: None },
@@ -641,6 +603,44 @@ Field { number: 4, name: "clock_drift_ms", json_name: "clockDriftMs", kind: Kind
 Field { number: 5, name: "url_error", json_name: "urlError", kind: Kind::String, repeated: false, oneof: None },
 ] };
 static GRAVENPB__DIAGNOSEREQUEST: Message = Message { name: "gravenpb.DiagnoseRequest", fields: &[
+] };
+static GRAVENPB__EXAMINERESPONSE: Message = Message { name: "gravenpb.ExamineResponse", fields: &[
+Field { number: 1, name: "diagnosis", json_name: "diagnosis", kind: Kind::Message(&GRAVENPB__DIAGNOSERESPONSE), repeated: false, oneof: None },
+Field { number: 2, name: "details", json_name: "details", kind: Kind::Message(&GRAVENPB__MEMBERDETAILS), repeated: true, oneof: None },
+] };
+static GRAVENPB__MEMBERDETAILS: Message = Message { name: "gravenpb.MemberDetails", fields: &[
+Field { number: 101, name: "member_id", json_name: "memberId", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 102, name: "settings", json_name: "settings", kind: Kind::Message(&GRAVENPB__SETTING), repeated: true, oneof: None },
+Field { number: 103, name: "forces_new_cluster", json_name: "forcesNewCluster", kind: Kind::Bool, repeated: false, oneof: None },
+Field { number: 104, name: "temporary_file_system", json_name: "temporaryFileSystem", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 105, name: "client_ports", json_name: "clientPorts", kind: Kind::String, repeated: true, oneof: None },
+Field { number: 106, name: "paused_ms", json_name: "pausedMs", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 107, name: "leader_losses", json_name: "leaderLosses", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 108, name: "rejected_connections", json_name: "rejectedConnections", kind: Kind::Message(&GRAVENPB__REJECTEDCONNECTIONS), repeated: true, oneof: None },
+Field { number: 109, name: "failed_requests", json_name: "failedRequests", kind: Kind::Message(&GRAVENPB__FAILEDREQUESTS), repeated: true, oneof: None },
+] };
+static GRAVENPB__FAILEDREQUESTS: Message = Message { name: "gravenpb.FailedRequests", fields: &[
+Field { number: 1, name: "method", json_name: "method", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 2, name: "code", json_name: "code", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 3, name: "count", json_name: "count", kind: Kind::Uint64, repeated: false, oneof: None },
+] };
+static GRAVENPB__REJECTEDCONNECTIONS: Message = Message { name: "gravenpb.RejectedConnections", fields: &[
+Field { number: 1, name: "is_peer_port", json_name: "isPeerPort", kind: Kind::Bool, repeated: false, oneof: None },
+Field { number: 2, name: "address", json_name: "address", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 3, name: "count", json_name: "count", kind: Kind::Uint64, repeated: false, oneof: None },
+Field { number: 4, name: "last_error", json_name: "lastError", kind: Kind::String, repeated: false, oneof: None },
+] };
+static GRAVENPB__DIAGNOSERESPONSE: Message = Message { name: "gravenpb.DiagnoseResponse", fields: &[
+Field { number: 1, name: "header", json_name: "header", kind: Kind::Message(&ETCDSERVERPB__RESPONSEHEADER), repeated: false, oneof: None },
+Field { number: 2, name: "members", json_name: "members", kind: Kind::Message(&GRAVENPB__MEMBERREPORT), repeated: true, oneof: None },
+Field { number: 3, name: "findings", json_name: "findings", kind: Kind::Message(&GRAVENPB__FINDING), repeated: true, oneof: None },
+] };
+static GRAVENPB__FINDING: Message = Message { name: "gravenpb.Finding", fields: &[
+Field { number: 1, name: "severity", json_name: "severity", kind: Kind::Enum(&GRAVENPB__FINDING__SEVERITY), repeated: false, oneof: None },
+Field { number: 2, name: "code", json_name: "code", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 3, name: "members", json_name: "members", kind: Kind::Uint64, repeated: true, oneof: None },
+Field { number: 4, name: "cause", json_name: "cause", kind: Kind::String, repeated: false, oneof: None },
+Field { number: 5, name: "remedy", json_name: "remedy", kind: Kind::String, repeated: false, oneof: None },
 ] };
 static GRAVENPB__VERSIONRESPONSE: Message = Message { name: "gravenpb.VersionResponse", fields: &[
 Field { number: 1, name: "version", json_name: "version", kind: Kind::String, repeated: false, oneof: None },
