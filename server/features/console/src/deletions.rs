@@ -62,7 +62,7 @@ async fn find(
             (true, false) => first + window / MARGIN_DIVISOR,
             (true, true) => first,
         };
-        let found = summarize(scan.finder.finish(), request, whole_from);
+        let found = summarize(scan.finder.finish().deletions, request, whole_from);
         let found = DeletionsResponse { first_revision: first, is_incomplete: !is_complete, ..found };
         if !is_complete || first == oldest {
             return Ok(found);

@@ -20,7 +20,7 @@ pub(super) fn print(bytes: &[u8]) {
     let mut finder = Finder::new(b"/", Detail::Full);
     let previous = Some(Previous { value: bytes, lease: 0, version: 1, mod_revision: 2 });
     finder.add(3, None, &[Change { key: b"/pods/shop/web", value: None, previous }]);
-    assert!(finder.finish().iter().all(|deletion| !deletion.title().is_empty()));
+    assert!(finder.finish().deletions.iter().all(|deletion| !deletion.title().is_empty()));
     let text = match kubernetes::decode(bytes) {
         Ok(object) => object.to_yaml(ManagedFields::Folded) + &object.to_yaml(ManagedFields::Shown),
         Err(error) => error.to_string(),

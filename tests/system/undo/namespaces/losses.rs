@@ -40,7 +40,7 @@ fn objects_without_their_definition_or_node_are_lost_with_their_dependents() {
     cluster.remove(&definition("widgets"));
     cluster.remove("minions/n1");
     let parts = [
-        "widgets.example.com/a: its CustomResourceDefinition was deleted",
+        "widgets.example.com/a: its CustomResourceDefinition widgets.example.com was deleted",
         "gadgets.example.com/a: its CustomResourceDefinition no longer has version v1",
         "secrets/a: its owner widgets.example.com/a is left out",
         "pods/b: its node n1 was deleted",

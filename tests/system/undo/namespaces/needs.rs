@@ -180,3 +180,11 @@ fn an_emptied_namespace_gets_its_old_claim_and_not_the_replacement() {
     cluster.ctl(&format!("{UNDO} --yes"));
     assert_eq!(cluster.keys(0), before);
 }
+
+#[test]
+fn a_needed_secret_that_was_replaced_is_lost() {
+    let (cluster, secret) = (Fixture::start(&[]).with_database(), "secrets/shop/login");
+    cluster.remove_all(&[SET, secret]);
+    cluster.store(secret, "k8s:enc:kms:v2:one:another password");
+    cluster.apply("statefulsets/db", INCOMPLETE, &["lost      secrets/login: another object has its name"]);
+}

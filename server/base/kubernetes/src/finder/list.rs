@@ -3,6 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use api::mvccpb::KeyValue;
+
 use super::deleted::DEFINITIONS;
 
 const NAMED_ROOTS: usize = 3;
@@ -52,15 +54,11 @@ pub struct Deletion {
 pub struct DeletedKey {
     /// The whole key.
     pub key: Vec<u8>,
-    /// With [`super::Detail::Full`]: the value to restore, if it was written after the deletion began.
-    pub value: Option<Vec<u8>>,
+    /// With [`super::Detail::Full`]: the state to restore, if it was written after the deletion began.
+    pub kv: Option<KeyValue>,
     /// Such as `shop/pods/web-0`, if the person has deleted it.
     pub(super) root: Option<String>,
     pub(super) is_release_record: bool,
-    /// Of the last value before its deletion.
-    pub mod_revision: i64,
-    /// Of the same value.
-    pub version: i64,
     /// When the deletion of its root began.
     pub(super) root_revision: i64,
     /// The first revision of its deletion, before that became part of an earlier one.

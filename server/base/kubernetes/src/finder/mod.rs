@@ -19,6 +19,8 @@ mod tests;
 
 use std::collections::{BTreeSet, HashMap};
 
+use api::mvccpb::KeyValue;
+
 use crate::deletion::deletion_timestamp;
 use crate::keys::ObjectKey;
 use deleted::{DEFINITIONS, Deleted, NAMESPACES};
@@ -75,13 +77,13 @@ pub struct Finder {
     keys: HashMap<Vec<u8>, Tracked>,
     /// The group of each deleted object and the first revision of its root, by the names that its dependents know.
     parents: HashMap<String, (usize, i64)>,
-    /// With [`Detail::Full`]: the values, mod revisions and versions that objects had when their namespace's deletion
-    /// began, if controllers have updated them since.
-    overwritten: HashMap<Vec<u8>, (Vec<u8>, i64, i64)>,
+    /// With [`Detail::Full`]: the updated objects as they were when their namespace's deletion began.
+    overwritten: HashMap<Vec<u8>, KeyValue>,
     found: Found,
     /// The index of each key's removal, until the key is written again.
     removed: HashMap<Vec<u8>, usize>,
-    counted_after: i64,
+    /// Only the routine deletions after this revision are counted; by default none.
+    pub counted_after: i64,
     tracked: usize,
     revision: i64,
     time_ms: Option<i64>,
@@ -116,6 +118,13 @@ impl Change<'_> {
     /// `deletionTimestamp`.
     pub fn is_relevant(value: Option<&[u8]>, version: i64) -> bool {
         version == 1 || value.is_none_or(is_terminating)
+    }
+}
+
+impl Previous<'_> {
+    fn to_kv(self, key: &[u8]) -> KeyValue {
+        let (key, value) = (key.to_vec().into(), self.value.to_vec().into());
+        KeyValue { key, value, version: self.version, mod_revision: self.mod_revision, ..KeyValue::default() }
     }
 }
 
@@ -160,10 +169,9 @@ impl Finder {
         } else {
             plain.iter().for_each(|(key, _)| self.count_routine(key));
         }
-        changes
-            .iter()
-            .filter(|change| change.value.is_none())
-            .for_each(|change| self.end_removal(change.key));
+        for change in changes.iter().filter(|change| change.value.is_none()) {
+            self.end_removal(change.key);
+        }
     }
 
     /// Whether a caller with little memory should stop.
@@ -171,13 +179,8 @@ impl Finder {
         self.tracked >= MAX_TRACKED
     }
 
-    /// Oldest first.
-    pub fn finish(self) -> Vec<Deletion> {
-        self.into_found().deletions
-    }
-
     /// The deletions, and the keys that belong to none.
-    pub fn into_found(mut self) -> Found {
+    pub fn finish(mut self) -> Found {
         let mut found = std::mem::take(&mut self.found);
         for removal in &mut found.removals {
             removal.deletion = removal.group.map(|at| self.groups[self.resolve(at)].deletion.id);
@@ -187,9 +190,10 @@ impl Finder {
         for Deletion { id, objects, .. } in &mut deletions {
             // Other writes since the deletion of its root began are effects of that deletion.
             for object in objects {
+                let written = object.kv.as_ref().map_or(0, |kv| kv.mod_revision);
                 let is_later = object.part > id.revision
-                    || (object.mod_revision < object.root_revision && !object.is_release_record);
-                object.value.take_if(|_| !is_later || object.mod_revision < id.revision);
+                    || (written < object.root_revision && !object.is_release_record);
+                object.kv.take_if(|_| !is_later || written < id.revision);
             }
         }
         Found { deletions, ..found }
@@ -200,7 +204,7 @@ impl Finder {
             && key.is_some_and(|key| self.parents.contains_key(&format!("{NAMESPACES} {}", key.namespace)))
         {
             // An unknown value was written before the history.
-            let previous = change.previous.map(|old| (old.value.to_vec(), old.mod_revision, old.version));
+            let previous = change.previous.map(|old| old.to_kv(change.key));
             self.overwritten.entry(change.key.to_vec()).or_insert(previous.unwrap_or_default());
         }
     }
@@ -252,9 +256,8 @@ impl Finder {
         self.keys.insert(change.key.to_vec(), Tracked { group: at, is_root, identities });
         self.tracked += 1;
         let (keeps_value, elapsed_ms) = (self.detail == Detail::Full && !has_begun, self.elapsed_ms);
-        let last = if keeps_value { previous.value.to_vec() } else { Vec::new() };
-        let (value, mod_revision, version) =
-            self.overwritten.remove(change.key).unwrap_or((last, previous.mod_revision, previous.version));
+        let overwritten = self.overwritten.remove(change.key);
+        let kv = keeps_value.then(|| overwritten.unwrap_or_else(|| previous.to_kv(change.key)));
         let group = self.touch(at);
         group.has_release_record |= key.helm_release().is_some();
         // A manifest goes on after its Namespace or definition.
@@ -267,13 +270,11 @@ impl Finder {
         deletion.keys += 1;
         deletion.objects.push(DeletedKey {
             key: change.key.to_vec(),
-            value: keeps_value.then_some(value),
+            kv,
             root: is_root.then(|| label.trim_start_matches('/').to_owned()),
             is_release_record: key.helm_release().is_some(),
-            mod_revision,
-            version,
             // An update of an encrypted object during the deletion has probably added a deletionTimestamp.
-            root_revision: if object.is_readable() || version == 1 { root_revision } else { 0 },
+            root_revision: if object.is_readable() || previous.version == 1 { root_revision } else { 0 },
             part: namespace_began.unwrap_or(deletion.id.revision),
         });
         Some((at, root_revision))

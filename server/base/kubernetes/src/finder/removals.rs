@@ -15,7 +15,7 @@ pub struct Found {
     pub deletions: Vec<Deletion>,
     /// With [`Detail::Removals`]: each deleted object that has no lease, oldest first.
     pub removals: Vec<Removal>,
-    /// The number of deleted keys that belong to no deletion, by resource. See [`Finder::counting_after`].
+    /// The number of deleted keys that belong to no deletion, by resource. See [`Finder::counted_after`].
     pub routine: BTreeMap<String, u64>,
 }
 
@@ -39,11 +39,6 @@ pub struct Removal {
 }
 
 impl Finder {
-    /// Counts the routine deletions after this revision.
-    pub fn counting_after(self, revision: i64) -> Finder {
-        Finder { counted_after: revision, ..self }
-    }
-
     pub(super) fn count_routine(&mut self, key: &[u8]) {
         if self.revision > self.counted_after {
             let kind = ObjectKey::parse(&self.root, key).map_or("other keys".into(), |key| key.resource());
@@ -55,10 +50,8 @@ impl Finder {
     pub(super) fn begin_removal(&mut self, key: &[u8], previous: Previous<'_>, place: Option<(usize, i64)>) {
         if self.detail == Detail::Removals && !self.removed.contains_key(key) {
             self.removed.insert(key.to_vec(), self.found.removals.len());
-            let Previous { value, version, mod_revision, .. } = previous;
-            let (key, value) = (key.to_vec().into(), value.to_vec().into());
             self.found.removals.push(Removal {
-                kv: KeyValue { key, value, version, mod_revision, ..KeyValue::default() },
+                kv: previous.to_kv(key),
                 revision: self.revision,
                 last_revision: i64::MAX,
                 root_revision: place.map_or(0, |(_, root_revision)| root_revision),

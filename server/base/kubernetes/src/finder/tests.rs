@@ -58,7 +58,7 @@ impl History {
             let state: String = state.iter().filter(|(is, _)| *is).map(|(_, text)| *text).collect();
             format!("{}: {}{state}", one.title(), one.keys)
         };
-        self.finder.finish().iter().map(line).collect()
+        self.finder.finish().deletions.iter().map(line).collect()
     }
 }
 
@@ -133,9 +133,9 @@ fn a_namespace_takes_in_what_has_just_emptied_it_and_keeps_later_writes() {
     history.terminate("namespaces/a");
     history.put("secrets/a/three", json!({ "name": "an effect of the deletion" }));
     history.remove(&paths[3..]);
-    let [old, emptied] = &history.finder.finish()[..] else { panic!("not two deletions") };
+    let [old, emptied] = &history.finder.finish().deletions[..] else { panic!("not two deletions") };
     assert_eq!((old.keys, emptied.keys, emptied.id.revision, emptied.kind()), (1, 4, 8, "namespace"));
-    let changed = emptied.objects.iter().filter_map(|object| crate::decode(object.value.as_ref()?).ok());
+    let changed = emptied.objects.iter().filter_map(|object| crate::decode(&object.kv.as_ref()?.value).ok());
     assert_eq!(Vec::from_iter(changed.map(|object| object.name().to_owned())), ["changed"]);
 }
 
@@ -151,8 +151,8 @@ fn a_dependent_keeps_its_writes_from_before_the_deletion_of_its_root() {
     metadata["name"] = "an effect of the deletion".into();
     history.put("secrets/a/changed-later", metadata);
     history.remove(&["secrets/a/new", "secrets/a/changed-later"]);
-    let [deletion] = &history.finder.finish()[..] else { panic!("not one deletion") };
-    let changed = deletion.objects.iter().filter_map(|object| crate::decode(object.value.as_ref()?).ok());
+    let [deletion] = &history.finder.finish().deletions[..] else { panic!("not one deletion") };
+    let changed = deletion.objects.iter().filter_map(|object| crate::decode(&object.kv.as_ref()?.value).ok());
     assert_eq!(Vec::from_iter(changed.map(|object| object.name().to_owned())), ["new"]);
 }
 
@@ -221,7 +221,7 @@ fn an_id_is_stable_and_strictly_parsed() {
 
 #[test]
 fn every_deleted_key_belongs_to_a_deletion_or_is_counted() {
-    let finder = Finder::new(b"/r/", Detail::Removals).counting_after(0);
+    let finder = Finder { counted_after: 0, ..Finder::new(b"/r/", Detail::Removals) };
     let mut history = History { finder, ..History::new() };
     let of_pod = json!({ "ownerReferences": [{ "kind": "Pod", "name": "db-0", "controller": true }] });
     let claims = ["persistentvolumeclaims/a/data-db-0", "persistentvolumeclaims/a/db-0-scratch"];
@@ -235,7 +235,7 @@ fn every_deleted_key_belongs_to_a_deletion_or_is_counted() {
     history.write(&["events/a/y", "events/a/z"], None);
     history.time_ms += 50_000;
     history.remove(&["pods/b/bare"]);
-    let Found { deletions, removals, routine } = history.finder.into_found();
+    let Found { deletions, removals, routine } = history.finder.finish();
     let listed = Vec::from_iter(deletions.iter().map(|one| format!("{}: {}", one.title(), one.keys)));
     assert_eq!(listed, ["a/persistentvolumeclaims/data-db-0: 1", "nodes/n: 2", "c/configmaps/owned: 1"]);
     assert_eq!(json!(routine), json!({ "events": 3, "persistentvolumeclaims": 1, "pods": 1 }));

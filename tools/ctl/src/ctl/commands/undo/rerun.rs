@@ -66,11 +66,10 @@ impl Rerun {
 
     /// The command that plans the undo of another deletion below `prefix`, without the ID at its end.
     pub(super) fn others(&self, flags: &Flags, prefix: &[u8]) -> String {
-        let backup: String = BACKUP_FLAGS.into_iter().filter_map(|name| text_flag(flags, name)).collect();
         let is_kept = |flag: &&String| !flag.starts_with(" --exclude=") && !flag.starts_with(" --snapshot=");
         let kept: String = self.flags.iter().filter(is_kept).cloned().collect();
         let prefix = if prefix.is_empty() { String::new() } else { format!(" {}", quote(prefix)) };
-        format!("{} undo{prefix}{kept}{backup} --deletion", self.program)
+        format!("{} undo{prefix}{kept}{} --deletion", self.program, text_flags(flags, &BACKUP_FLAGS))
     }
 
     /// `flags` may have got the members' backup since.
@@ -82,15 +81,14 @@ impl Rerun {
         as_of: i64,
         identity: Identity,
     ) -> String {
-        let given = |name| text_flag(flags, name);
         let (target, namespace) = match deletion {
             Some(id) => (format!("--deletion {id}"), String::new()),
-            None => (format!("--to-revision {}", source.revision), given("namespace").unwrap_or_default()),
+            None => (format!("--to-revision {}", source.revision), text_flags(flags, &["namespace"])),
         };
         let mut backup = String::new();
         // With `--deletion` the backup is read only if the history is compacted by then.
         if deletion.is_some() || matches!(source.origin, Origin::Backup { .. }) {
-            backup.extend(BACKUP_FLAGS.into_iter().filter_map(given));
+            backup = text_flags(flags, &BACKUP_FLAGS);
         }
         if let Origin::Backup { history } = &source.origin {
             backup += &format!(" --history={history}");
@@ -110,8 +108,9 @@ impl Rerun {
     }
 }
 
-fn text_flag(flags: &Flags, name: &'static str) -> Option<String> {
-    flags.is_changed(name).then(|| format!(" --{name}={}", quote(flags.text(name).as_bytes())))
+fn text_flags(flags: &Flags, names: &[&'static str]) -> String {
+    let given = names.iter().copied().filter(|&name| flags.is_changed(name));
+    given.map(|name| format!(" --{name}={}", quote(flags.text(name).as_bytes()))).collect()
 }
 
 /// One word for bash or zsh, without control characters.

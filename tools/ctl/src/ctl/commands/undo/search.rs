@@ -30,6 +30,7 @@ use crate::ctl::range::Extent;
 pub(super) const BACKUP_FLAGS: [&str; 3] = ["backup-url", "backup-key-file", "backup-ca-file"];
 /// A list begins this much earlier, to see the beginning of a deletion that was under way.
 const MARGIN_REVISIONS: i64 = 20_000;
+const UNTIMED_REVISIONS: i64 = 2_000;
 const BACKUP_CHUNK_REVISIONS: i64 = 100_000;
 
 pub(super) struct Search<'a, 'i> {
@@ -77,7 +78,7 @@ impl<'a> Search<'a, '_> {
                 "revisions {first} to {last} are compacted, so their deletions are unknown; {why}"
             ));
         }
-        Ok((reader.finder.into_found(), reader.gaps.is_empty()))
+        Ok((reader.finder.finish(), reader.gaps.is_empty()))
     }
 
     /// One deletion, and the state just before it.
@@ -105,16 +106,13 @@ impl<'a> Search<'a, '_> {
         };
         let base = Some(&source).filter(|source| source.view.is_some());
         let Reader { finder, gaps, .. } = self.read(base, before, until, Detail::Full, until)?;
-        let deletion = finder.finish().into_iter().find(|deletion| deletion.id == id);
+        let deletion = finder.finish().deletions.into_iter().find(|deletion| deletion.id == id);
         let end = deletion.as_ref().map_or(id.revision, |deletion| deletion.last_revision + 1);
-        if let Some((first, last)) = gaps.into_iter().next().map(RangeInclusive::into_inner) {
-            let text = format!("revisions {first} to {last} are compacted and not in the backup");
-            if first <= end {
-                return Err(rejected(format_args!(
-                    "{text}; if they are new, try again after its next upload"
-                )));
-            }
-            self.note(&format!("{text}, so the undo may miss objects that were deleted then"));
+        // The plan reports a later gap as unchecked.
+        if let Some(gap) = gaps.first().filter(|gap| *gap.start() <= end) {
+            let text =
+                format!("revisions {} to {} are compacted and not in the backup", gap.start(), gap.end());
+            return Err(rejected(format_args!("{text}; if they are new, try again after its next upload")));
         }
         match deletion.ok_or_else(unknown)? {
             deletion if deletion.is_partial => Err(rejected(format_args!(
@@ -124,15 +122,15 @@ impl<'a> Search<'a, '_> {
         }
     }
 
-    /// A revision from at least this long before `revision`. Without times, from as many revisions before.
-    pub(super) fn earlier_by(&self, revision: i64, ms: i64, revisions: i64) -> Result<i64, Exit> {
+    /// A revision from at least this long before `revision`. Without times, [`UNTIMED_REVISIONS`] before.
+    pub(super) fn earlier_by(&self, revision: i64, ms: i64) -> Result<i64, Exit> {
         let times =
             self.keys.times(RevisionTimesRequest { revisions: vec![revision], ..Default::default() })?;
         let time_ms = times.and_then(|times| times.times.first().map(|time| time.earliest_ms));
         let bounds =
             time_ms.filter(|time_ms| *time_ms > ms).map(|time_ms| Time((time_ms - ms).saturating_mul(1000)));
         let bounds = bounds.and_then(|time| self.keys.revisions_at(time).ok());
-        Ok(bounds.map_or(revision - revisions, |bounds| bounds.at_least).max(0))
+        Ok(bounds.map_or(revision - UNTIMED_REVISIONS, |bounds| bounds.at_least).max(0))
     }
 
     /// Whether there is a backup to read. Without `--backup-url` it asks the members, which tell only the root role.
@@ -190,7 +188,8 @@ impl<'a> Search<'a, '_> {
         detail: Detail,
         counted_after: i64,
     ) -> Result<Reader<'a>, Exit> {
-        let finder = Finder::new(self.root.as_bytes(), detail).counting_after(counted_after);
+        let mut finder = Finder::new(self.root.as_bytes(), detail);
+        finder.counted_after = counted_after;
         let mut reader = Reader { keys: self.keys, root: self.root, finder, gaps: Vec::new() };
         let mut written = HashMap::new();
         // The cluster may be compacted again meanwhile.

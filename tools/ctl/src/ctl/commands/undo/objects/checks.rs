@@ -8,74 +8,56 @@ use super::object::{encryption_key, items, text};
 use super::plan::{Action, Item};
 use super::registry::Registry;
 use super::volumes::CLAIMS;
-use super::{Objects, order, rejected};
+use super::{Objects, States, order, rejected};
 use crate::cli::exit::Exit;
 
 pub(super) const DEFINITIONS: &str = "apiextensions.k8s.io/customresourcedefinitions";
 
 /// Leaves out the custom resources that the API server could not read. One of them would make all lists of its
 /// resource fail.
-pub(super) fn definitions(
-    all: &mut [Item],
-    earlier: &Registry<'_>,
-    current: &Registry<'_>,
-) -> Result<(), Exit> {
-    let planned = all.iter().filter(|item| item.is_written() && item.object.path == DEFINITIONS);
-    let planned: BTreeSet<String> = planned.map(|item| item.object.name.clone()).collect();
+pub(super) fn versions(all: &mut [Item], current: &Registry<'_>) -> Result<(), Exit> {
     let by_resource = all.chunk_by_mut(|one, next| one.object.resource == next.object.resource);
-    let by_resource = by_resource.filter(|same| !planned.contains(&same[0].object.resource));
     for same in by_resource.filter(|same| same[0].object.resource.contains('.')) {
         let path = format!("{DEFINITIONS}/{}", same[0].object.resource);
-        let Some(definition) = current.get(&path)?.filter(|definition| !definition.is_terminating()) else {
-            if earlier.get(&path)?.is_some() {
-                let reason = "its CustomResourceDefinition was deleted";
-                same.iter_mut().for_each(|item| item.leave_out(Action::Lost, reason));
-            }
-            continue;
-        };
+        let Some(definition) = current.get(&path)? else { continue };
         let definition = definition.fields();
         let versions = items(&definition["spec"]["versions"]);
         for item in same.iter_mut().filter(|_| !versions.is_empty()) {
             if let Some((_, version)) = text(&item.object.fields()["apiVersion"]).split_once('/')
                 && !versions.iter().any(|known| known["name"] == version)
             {
-                item.leave_out(
-                    Action::Lost,
-                    format!("its CustomResourceDefinition no longer has version {version}"),
-                );
+                let reason = format!("its CustomResourceDefinition no longer has version {version}");
+                item.leave_out(Action::Lost, reason);
             }
         }
     }
     Ok(())
 }
 
-/// Leaves out the objects whose Namespace or Node is deleted, and is not in the plan. Kubernetes would delete them.
-pub(super) fn containers(
-    all: &mut [Item],
-    objects: &Objects,
-    earlier: &Registry<'_>,
-    current: &Registry<'_>,
-) -> Result<(), Exit> {
+/// Leaves out the objects whose Namespace, Node or definition is deleted, and does not come back with them.
+pub(super) fn containers(all: &mut [Item], states: States<'_>) -> Result<(), Exit> {
+    let States { objects, earlier, current } = states;
     let planned = all.iter().filter(|item| item.is_restored() && item.object.namespace.is_empty());
     let mut is_gone: HashMap<Vec<u8>, bool> =
         planned.map(|item| (item.object.kv.key.to_vec(), false)).collect();
     for item in all {
         let pod = if item.object.resource == "pods" { item.object.fields() } else { serde_json::Value::Null };
-        let (namespace, node) = (item.object.namespace.clone(), text(&pod["spec"]["nodeName"]));
-        for (kind, path, name) in [("namespace", "namespaces", &namespace[..]), ("node", "minions", node)] {
+        for (kind, path, name) in [
+            ("namespace", "namespaces", item.object.namespace.clone()),
+            ("node", "minions", text(&pod["spec"]["nodeName"]).to_owned()),
+            ("CustomResourceDefinition", DEFINITIONS, item.object.resource.clone()),
+        ] {
             let key = format!("{}{path}/{name}", objects.root).into_bytes();
-            let gone = match is_gone.get(&key) {
-                Some(gone) => *gone,
-                None => {
-                    current.get_key(&key)?.is_none_or(|now| now.is_terminating())
-                        && (objects.nearby.removal(&key).is_some() || earlier.get_key(&key)?.is_some())
-                }
-            };
-            if gone && item.is_restored() {
-                item.leave_out(Action::Lost, format!("its {kind} {name} was deleted"));
-                item.waits_for = objects.nearby.removal(&key).and_then(|removal| removal.deletion);
+            let removal = || objects.nearby.removal(&key);
+            if !is_gone.contains_key(&key) {
+                let is_absent = current.get_key(&key)?.is_none_or(|now| now.is_terminating());
+                let was_deleted = is_absent && (removal().is_some() || earlier.get_key(&key)?.is_some());
+                is_gone.insert(key.clone(), was_deleted);
             }
-            is_gone.insert(key, gone);
+            if is_gone[&key] && item.is_restored() {
+                item.leave_out(Action::Lost, format!("its {kind} {name} was deleted"));
+                item.waits_for = removal().and_then(|removal| removal.deletion);
+            }
         }
     }
     Ok(())

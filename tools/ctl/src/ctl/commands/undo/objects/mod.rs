@@ -92,6 +92,14 @@ pub(super) struct Objects {
     trusts_encryption_keys: bool,
 }
 
+/// The two states that a plan for these objects compares.
+#[derive(Clone, Copy)]
+struct States<'a> {
+    objects: &'a Objects,
+    earlier: &'a Registry<'a>,
+    current: &'a Registry<'a>,
+}
+
 /// The API server's `--etcd-prefix`, with a slash at both ends.
 pub(super) fn root(flags: &Flags) -> String {
     format!("/{}/", flags.text("registry-prefix").trim_matches('/')).replace("//", "/")
@@ -142,7 +150,6 @@ impl Objects {
         command: &str,
         report: &mut Report,
     ) -> Result<(), Exit> {
-        let as_of = self.as_of;
         report.progress.erase();
         advise_on_volumes(key, &self.root, report.is_json, |namespace| {
             let mut deleted = self.deletion.iter().flat_map(|deletion| &deletion.objects);
@@ -152,19 +159,20 @@ impl Objects {
         report.progress.line(|| "reading the objects".to_owned());
         let earlier = Registry::earlier(key.session, &self.root, source);
         let current = Registry::current(key, &self.root)?;
+        let states = States { objects: self, earlier: &earlier, current: &current };
         let phase = match &self.deletion {
-            _ if self.namespace.is_some() => namespace::phase(self, key, &earlier, &current, as_of)?,
+            _ if self.namespace.is_some() => namespace::phase(states, key)?,
             Some(deletion) if deletion.is_recreated => Phase::Restored,
             _ => Phase::Deleted,
         };
-        let mut plan = Plan::make(self, phase, &earlier, &current, exclusions)?;
-        let planned = report::planned(report, self, &plan, source, as_of, command);
+        let mut plan = Plan::make(states, phase, exclusions)?;
+        let planned = report::planned(report, self, &plan, source, command);
         if !report.is_applying {
             return planned;
         }
         let revision = restore::restore(self, key, &mut plan, report)
             .map_err(|exit| Exit { text: format!("{}To continue:\n  {command}\n", exit.text), ..exit })?;
-        report::applied(report, self, &plan, as_of, revision)
+        report::applied(report, self, &plan, revision)
     }
 
     /// For a deletion of plain keys.

@@ -14,7 +14,7 @@ use super::super::search::Search;
 use super::super::source::Source;
 use super::object::{Metadata, Object};
 use super::registry::Registry;
-use super::{Objects, rejected};
+use super::{Objects, States, rejected};
 use crate::cli::backup_flags;
 use crate::cli::exit::Exit;
 use crate::cli::progress::Progress;
@@ -24,9 +24,8 @@ use crate::ctl::commands::history::{Events, Prefix, Replayed, revision_of};
 
 /// The backup is searched backward, in ranges of revisions that double from this length.
 const FIRST_SEARCH_REVISIONS: i64 = 10_000;
-/// How far before a namespace's deletion to look for the deletions that have emptied it: by time, or else by revisions.
+/// How far before a namespace's deletion to look for the deletions that have emptied it.
 const EMPTIED_MS: i64 = 120_000;
-const EMPTIED_REVISIONS: i64 = 2_000;
 
 /// The state of the Namespace object, or else of a deletion's roots, when a run begins.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -77,7 +76,7 @@ pub(in super::super) fn find_deletion(
         return Ok((source, None));
     }
     let began = source.revision + 1;
-    let after = search.earlier_by(began, EMPTIED_MS, EMPTIED_REVISIONS)?;
+    let after = search.earlier_by(began, EMPTIED_MS)?;
     let (found, _) = search.list(after, began, Detail::Summary)?;
     let mut whole = found.deletions.iter().filter(|one| !one.is_recreated && !one.is_partial);
     let own = whole.find(|one| one.namespace.as_ref().is_some_and(|(_, revision)| *revision == began));
@@ -213,14 +212,9 @@ fn replay(key: &Prefix<'_>, mut after: i64, until: i64, mut each: impl FnMut(&Ev
 }
 
 /// Fails unless the Namespace was active in the earlier state, and can be written now.
-pub(super) fn phase(
-    objects: &Objects,
-    key: &Prefix<'_>,
-    earlier: &Registry<'_>,
-    current: &Registry<'_>,
-    as_of: i64,
-) -> Result<Phase, Exit> {
-    let (name, revision) = (objects.name(), earlier.revision);
+pub(super) fn phase(states: States<'_>, key: &Prefix<'_>) -> Result<Phase, Exit> {
+    let States { objects, earlier, current } = states;
+    let (name, revision, as_of) = (objects.name(), earlier.revision, objects.as_of);
     let reject = |why: &str| Err(rejected(format_args!("namespace {name} {why}")));
     let Some(then) = earlier.get_key(&key.key)? else {
         return reject(&format!("did not exist at revision {revision}"));

@@ -1,6 +1,6 @@
 //! Lists every object that was deleted from a minute before the deletion until now, and that the undo does not restore.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 
 use kubernetes::{Deletion, DeletionId, Detail, Found, Removal};
 
@@ -14,9 +14,8 @@ use crate::cli::exit::Exit;
 
 /// The paths of the resources that own pods.
 const OWNERS: [&str; 5] = ["controllers", "daemonsets", "jobs", "replicasets", "statefulsets"];
-/// How far before a deletion to look: by time, or else by revisions.
+/// How far before a deletion to look.
 const EARLIER_MS: i64 = 60_000;
-const EARLIER_REVISIONS: i64 = 2_000;
 
 /// What else was deleted.
 #[derive(Default)]
@@ -35,7 +34,7 @@ impl Nearby {
             return Ok(Nearby { after: source.revision, ..Nearby::default() });
         }
         let until = search.keys.header()?.revision;
-        let after = search.earlier_by(until.min(source.revision + 1), EARLIER_MS, EARLIER_REVISIONS)?;
+        let after = search.earlier_by(until.min(source.revision + 1), EARLIER_MS)?;
         let (found, is_complete) = search.list(after, until, Detail::Removals).unwrap_or_else(|exit| {
             search.note(&format!("cannot read the other deletions. {}", exit.text.trim_end()));
             (Found::default(), false)
@@ -45,7 +44,7 @@ impl Nearby {
     }
 
     /// The deletions in the period that have an ID.
-    pub(in super::super) fn deletions(&self) -> impl Iterator<Item = &Deletion> {
+    pub(super) fn deletions(&self) -> impl Iterator<Item = &Deletion> {
         self.found.deletions.iter().filter(|one| one.last_revision > self.after && !one.is_partial)
     }
 
@@ -58,20 +57,14 @@ impl Nearby {
 /// Adds the objects that the plan lacks, and the deletions that they belong to.
 pub(super) fn list(plan: &mut Plan, objects: &Objects, current: &Registry<'_>) -> Result<(), Exit> {
     let (nearby, own) = (&objects.nearby, objects.id());
-    let planned: HashMap<_, usize> =
-        plan.items.iter().map(|item| item.object.kv.key.clone()).zip(0..).collect();
-    let mut known: HashSet<_> = planned.keys().cloned().collect();
-    let mut others: HashSet<DeletionId> = HashSet::new();
+    let (mut known, mut others) = (plan.indexes(), HashSet::<DeletionId>::new());
     for removal in nearby.found.removals.iter().rev().filter(|one| one.last_revision > nearby.after) {
-        // The plan may have a newer object under this key.
-        let newer = planned
-            .get(&removal.kv.key)
-            .filter(|&&at| !plan.items[at].object.is_present_as(&removal.kv.value));
-        others.extend(newer.and(removal.deletion));
-        let object = known.insert(removal.kv.key.clone()).then(|| current.object(removal.kv.clone()));
-        let Some(Some(object)) = object else {
+        let Some(object) = current.object(removal.kv.clone()) else { continue };
+        if let Some(&at) = known.get(&object.kv.key) {
+            // The plan may have a newer object under this key.
+            others.extend(removal.deletion.filter(|_| plan.items[at].object.uid() != object.uid()));
             continue;
-        };
+        }
         if removal.is_written_again
             && current.get_key(&removal.kv.key)?.is_some_and(|now| object.is_present_as(&now.kv.value))
         {
@@ -83,6 +76,7 @@ pub(super) fn list(plan: &mut Plan, objects: &Objects, current: &Registry<'_>) -
             Some(id) => format!("it belongs to deletion {id}"),
         };
         others.extend(removal.deletion);
+        known.insert(object.kv.key.clone(), plan.items.len());
         plan.items.push(Item { action: Action::LeftOut, reason, ..Item::new(object) });
     }
     let is_missing =

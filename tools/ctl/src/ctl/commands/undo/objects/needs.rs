@@ -13,7 +13,7 @@ use super::object::Object;
 use super::plan::{Item, Plan};
 use super::registry::Registry;
 use super::volumes::{CLAIMS, VOLUMES};
-use super::{Objects, rejected};
+use super::{States, rejected};
 use crate::cli::exit::Exit;
 
 /// No pod starts without these. Other names, such as that of a storage class, often have no object.
@@ -23,9 +23,7 @@ const DERIVED: [&str; 5] = ["controllerrevisions", "endpoints", "endpointslices"
 const CONTAINERS: [&str; 2] = ["minions", "namespaces"];
 
 struct Resolver<'a> {
-    objects: &'a Objects,
-    earlier: &'a Registry<'a>,
-    current: &'a Registry<'a>,
+    states: States<'a>,
     /// By their plural names: the resources' paths, and whether they are namespaced.
     resources: HashMap<String, BTreeMap<String, bool>>,
     /// By the objects' names, oldest first.
@@ -34,15 +32,9 @@ struct Resolver<'a> {
     claims: HashSet<Bytes>,
 }
 
-pub(super) fn add(
-    plan: &mut Plan,
-    objects: &Objects,
-    earlier: &Registry<'_>,
-    current: &Registry<'_>,
-) -> Result<(), Exit> {
-    let resolver = Resolver::new(objects, earlier, current)?;
-    let mut known: HashMap<Bytes, usize> =
-        plan.items.iter().map(|item| item.object.kv.key.clone()).zip(0..).collect();
+pub(super) fn add(plan: &mut Plan, states: States<'_>) -> Result<(), Exit> {
+    let resolver = Resolver::new(states)?;
+    let mut known = plan.indexes();
     let (mut queue, mut seen) = (Vec::from_iter(0..plan.items.len()), HashSet::new());
     while let Some(at) = queue.pop() {
         let user = &plan.items[at].object;
@@ -90,9 +82,10 @@ pub(super) fn prune(all: &mut Vec<Item>) {
 }
 
 impl<'a> Resolver<'a> {
-    fn new(objects: &'a Objects, earlier: &'a Registry<'a>, current: &'a Registry<'a>) -> Result<Self, Exit> {
+    fn new(states: States<'a>) -> Result<Self, Exit> {
+        let States { objects, earlier, .. } = states;
         let (resources, removals, claims) = (HashMap::new(), HashMap::new(), earlier.keys(CLAIMS)?);
-        let mut resolver = Resolver { objects, earlier, current, resources, removals, claims };
+        let mut resolver = Resolver { states, resources, removals, claims };
         let mut paths = BTreeMap::from(REQUIRED.map(|path| (path.to_owned(), path != VOLUMES)));
         paths.extend(earlier.resources()?.into_iter().map(|one| (one.path, one.is_namespaced)));
         for removal in &objects.nearby.found.removals {
@@ -112,7 +105,7 @@ impl<'a> Resolver<'a> {
 
     /// See [`Item::needs`].
     fn named_by(&self, user: &Object) -> Vec<(Bytes, bool)> {
-        let (root, fields, mut keys) = (&self.objects.root, user.fields(), Vec::new());
+        let (root, fields, mut keys) = (&self.states.objects.root, user.fields(), Vec::new());
         let numbered_claims = |name: &str, is_rest: fn(&u8) -> bool| {
             let prefix = format!("{root}{CLAIMS}/{}/{name}", user.namespace);
             let matches = |key: &&Bytes| {
@@ -156,7 +149,8 @@ impl<'a> Resolver<'a> {
         let mut keys = Vec::new();
         for owner in user.owners() {
             let removals = self.removals.get(owner.name.as_str()).into_iter().flatten();
-            let named = removals.filter_map(|one| one.deletion.and(self.current.object(one.kv.clone())));
+            let named =
+                removals.filter_map(|one| one.deletion.and(self.states.current.object(one.kv.clone())));
             let is_meant = |one: &Object| {
                 owner.refers_to(one)
                     && (one.namespace.is_empty() || one.namespace == user.namespace)
@@ -169,22 +163,23 @@ impl<'a> Resolver<'a> {
 
     /// The object that this key must get back, and those that were deleted with it.
     fn find(&self, key: &[u8]) -> Result<Option<(Object, Vec<Object>)>, Exit> {
-        let (objects, then) = (self.objects, self.earlier.get_key(key)?);
+        let States { objects, earlier, current } = self.states;
         let named = objects.parse_key(key).and_then(|key| self.removals.get(key.name));
         let mut removals = named.into_iter().flatten().copied().filter(|removal| removal.kv.key == key);
         // The key may have had several objects. That of the earlier state counts.
         let removal =
-            removals.clone().find(|one| one.last_revision > self.earlier.revision).or(removals.next_back());
-        let now = self.current.get_key(key)?.filter(|now| !now.is_terminating());
-        // Another object of the same name will do, except for a claim.
-        let both = then.as_ref().zip(now.as_ref());
-        let is_replaced = both.is_some_and(|(then, now)| now.path == CLAIMS && then.uid() != now.uid());
-        let before = removal.and_then(|one| self.before(one).or_else(|| self.current.object(one.kv.clone())));
+            removals.clone().find(|one| one.last_revision > earlier.revision).or(removals.next_back());
+        let (then, now) = (earlier.get_key(key)?, current.get_key(key)?.filter(|now| !now.is_terminating()));
+        let created = then.as_ref().map(|then| then.kv.create_revision);
+        let before = removal.and_then(|one| self.before(one).or_else(|| current.object(one.kv.clone())));
         let Some(mut needed) = before.or(then) else { return Ok(None) };
-        // An interrupted run may have written it, but not the others.
-        let is_from_this_plan =
-            |now: &Object| now.kv.create_revision > objects.as_of && needed.is_present_as(&now.kv.value);
-        if now.is_some_and(|now| !is_replaced && !is_from_this_plan(&now)) {
+        let is_planned = now.is_none_or(|now| match needed.is_present_as(&now.kv.value) {
+            // An interrupted run may have written it, but not the others.
+            true => now.kv.create_revision > objects.as_of,
+            // The plan reports that another object has replaced it. A new definition does no harm.
+            false => now.path != DEFINITIONS && created.is_some_and(|then| then != now.kv.create_revision),
+        });
+        if !is_planned {
             return Ok(None);
         }
         let root = removal.map(|one| one.root_revision).filter(|root| *root > 0);
@@ -204,11 +199,11 @@ impl<'a> Resolver<'a> {
 
     /// The object before the deletion of its root. Later writes are effects of that deletion.
     fn before(&self, removal: &Removal) -> Option<Object> {
-        let last = || self.current.object(removal.kv.clone());
+        let last = || self.states.current.object(removal.kv.clone());
         if removal.root_revision == 0 || removal.kv.mod_revision < removal.root_revision {
             return last();
         }
         let read = |registry: &Registry<'_>| registry.at(removal.root_revision - 1).get_key(&removal.kv.key);
-        read(self.current).or_else(|_| read(self.earlier)).unwrap_or_else(|_| last())
+        read(self.states.current).or_else(|_| read(self.states.earlier)).unwrap_or_else(|_| last())
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use api::mvccpb::KeyValue;
 use bytes::Bytes;
-use kubernetes::{DeletedKey, Deletion, DeletionId, ObjectKey};
+use kubernetes::{Deletion, DeletionId};
 
 use super::super::plan::is_alive;
 use super::super::scope::Exclusion;
@@ -12,7 +12,7 @@ use super::namespace::Phase;
 use super::object::{Object, Owner, text};
 use super::registry::{Registry, Resource};
 use super::volumes::{self, CLAIMS, Needed, VOLUMES};
-use super::{Objects, allocations, checks, nearby, needs, order, rejected, unchecked};
+use super::{Objects, States, allocations, checks, nearby, needs, order, rejected, unchecked};
 use crate::cli::exit::Exit;
 use crate::cli::output::{note, printable};
 
@@ -58,7 +58,7 @@ pub(super) struct Item {
     pub(super) needs: Vec<(Bytes, bool)>,
     /// The other keys that come back if it does: its owners, and what was deleted with it.
     pub(super) brings: Vec<Bytes>,
-    /// The deletion of its Namespace or Node.
+    /// The deletion of its Namespace, Node or definition.
     pub(super) waits_for: Option<DeletionId>,
 }
 
@@ -112,21 +112,16 @@ impl Item {
 }
 
 impl Plan {
-    pub(super) fn make(
-        objects: &Objects,
-        phase: Phase,
-        earlier: &Registry<'_>,
-        current: &Registry<'_>,
-        exclusions: &[Exclusion],
-    ) -> Result<Plan, Exit> {
+    pub(super) fn make(states: States<'_>, phase: Phase, exclusions: &[Exclusion]) -> Result<Plan, Exit> {
+        let States { objects, earlier, current } = states;
         let mut plan = Plan { phase, ..Plan::default() };
         if objects.namespace.is_some() {
-            plan.add_namespace(objects, earlier, current)?;
+            plan.add_namespace(states)?;
         }
         if let Some(deletion) = &objects.deletion {
-            plan.add_deleted(objects, deletion, earlier)?;
+            plan.add_deleted(deletion, states)?;
         }
-        needs::add(&mut plan, objects, earlier, current)?;
+        needs::add(&mut plan, states)?;
         if objects.namespace.is_none() {
             plan.add_orphans(earlier, current)?;
         }
@@ -143,10 +138,10 @@ impl Plan {
         plan.skip_obsolete(current)?;
         let found = plan.read(current)?;
         plan.compare_outside(objects, &found)?;
-        checks::definitions(&mut plan.items, earlier, current)?;
+        checks::versions(&mut plan.items, current)?;
         allocations::release_devices(&mut plan.items);
         allocations::check(&mut plan.items, earlier.revision, current)?;
-        checks::containers(&mut plan.items, objects, earlier, current)?;
+        checks::containers(&mut plan.items, states)?;
         order::assign_stages(&mut plan.items, objects.namespace.is_some(), current)?;
         needs::prune(&mut plan.items);
         checks::order_of_undos(&plan.items, objects)?;
@@ -157,7 +152,7 @@ impl Plan {
                 checks::encryption_keys(same, earlier.revision, current)?;
             }
         }
-        volumes::collect(&mut plan, &objects.nearby, earlier, current)?;
+        volumes::collect(&mut plan, states)?;
         volumes::check(&mut plan, current)?;
         let services =
             plan.items.iter().filter(|item| item.is_restored() && item.object.resource == "services");
@@ -167,6 +162,14 @@ impl Plan {
         plan.compare_rest(objects, &found);
         plan.unchecked = unchecked::find(&plan.items, objects, current)?;
         Ok(plan)
+    }
+
+    pub(super) fn indexes(&self) -> HashMap<Bytes, usize> {
+        self.items.iter().map(|item| item.object.kv.key.clone()).zip(0..).collect()
+    }
+
+    pub(super) fn unreadable(&self) -> u64 {
+        self.items.iter().filter(|item| item.is_written() && item.object.metadata.is_none()).count() as u64
     }
 
     /// What the cluster has under the keys of the plan, and beside them in the namespace.
@@ -185,16 +188,12 @@ impl Plan {
     }
 
     /// The Namespace becomes the first item.
-    fn add_namespace(
-        &mut self,
-        objects: &Objects,
-        earlier: &Registry<'_>,
-        current: &Registry<'_>,
-    ) -> Result<(), Exit> {
+    fn add_namespace(&mut self, states: States<'_>) -> Result<(), Exit> {
+        let States { objects, earlier, .. } = states;
         self.items.extend(earlier.get_key(objects.key().as_bytes())?.map(Item::new));
         let (namespaced, cluster_scoped): (Vec<_>, Vec<_>) =
             earlier.resources()?.into_iter().partition(|resource| resource.is_namespaced);
-        self.add_owned(&cluster_scoped, earlier, current)?;
+        self.add_owned(&cluster_scoped, states)?;
         earlier.for_each("ipaddresses", |address| {
             if text(&address.fields()["spec"]["parentRef"]["namespace"]) == objects.name() {
                 self.items.push(Item { is_in_deleted_namespace: true, ..Item::new(address) });
@@ -208,24 +207,15 @@ impl Plan {
     }
 
     /// Adds the objects that were there when the deletion began, or were written before it reached them.
-    fn add_deleted(
-        &mut self,
-        objects: &Objects,
-        deletion: &Deletion,
-        earlier: &Registry<'_>,
-    ) -> Result<(), Exit> {
-        let mut known: HashMap<Bytes, usize> =
-            self.items.iter().map(|item| item.object.kv.key.clone()).zip(0..).collect();
+    fn add_deleted(&mut self, deletion: &Deletion, states: States<'_>) -> Result<(), Exit> {
+        let States { objects, earlier, .. } = states;
+        let mut known = self.indexes();
         // The newest record of each release that Helm has uninstalled.
         let mut records = BTreeMap::new();
         for deleted in &deletion.objects {
             let key = Bytes::copy_from_slice(&deleted.key);
-            let object = match deleted.value.clone() {
-                Some(value) => {
-                    let (DeletedKey { version, mod_revision, .. }, key) = (deleted, key.clone());
-                    let (value, version, mod_revision) = (value.into(), *version, *mod_revision);
-                    earlier.object(KeyValue { key, value, version, mod_revision, ..KeyValue::default() })
-                }
+            let object = match deleted.kv.clone() {
+                Some(kv) => earlier.object(kv),
                 None if known.contains_key(&key) => None,
                 None => earlier.get_key(&key)?,
             };
@@ -239,7 +229,7 @@ impl Plan {
                 }
                 (None, _) => {}
             }
-            if let Some(parts) = ObjectKey::parse(objects.root.as_bytes(), &key)
+            if let Some(parts) = objects.parse_key(&key)
                 && let (Some((name, version)), Some(&at)) = (parts.helm_release(), known.get(&key))
             {
                 let newest = records.entry(format!("{}/{name}", parts.namespace)).or_insert((version, at));
@@ -259,12 +249,8 @@ impl Plan {
     }
 
     /// Adds the cluster-scoped objects that the garbage collector has deleted because the Namespace owned them.
-    fn add_owned(
-        &mut self,
-        resources: &[Resource],
-        earlier: &Registry<'_>,
-        current: &Registry<'_>,
-    ) -> Result<(), Exit> {
+    fn add_owned(&mut self, resources: &[Resource], states: States<'_>) -> Result<(), Exit> {
+        let States { earlier, current, .. } = states;
         let mut deleted = Vec::new();
         for Resource { path, .. } in resources.iter().filter(|resource| resource.path != "ipaddresses") {
             for key in earlier.keys(path)?.difference(&current.keys(path)?) {
@@ -277,12 +263,8 @@ impl Plan {
         while let Some(Item { object: parent, .. }) = self.items.get(next) {
             let is_owned = |object: &mut Object| object.owners().iter().any(|owner| owner.refers_to(parent));
             for mut item in deleted.extract_if(.., is_owned).map(Item::new).collect::<Vec<_>>() {
-                match item.object.resource.as_str() {
-                    "namespaces" => {
-                        item.leave_out(Action::Lost, "it needs an undo of its own, after this one")
-                    }
-                    "persistentvolumes" => item.leave_out(Action::Lost, volumes::MAY_BE_RECLAIMED),
-                    _ => {}
+                if item.object.resource == "namespaces" {
+                    item.leave_out(Action::Lost, "it needs an undo of its own, after this one");
                 }
                 self.items.push(item);
             }

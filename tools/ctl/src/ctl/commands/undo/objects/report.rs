@@ -28,20 +28,17 @@ pub(super) fn planned(
     objects: &Objects,
     plan: &Plan,
     source: &Source,
-    as_of: i64,
     command: &str,
 ) -> Result<(), Exit> {
-    let (mut resources, mut unreadable) = (BTreeMap::new(), 0);
+    let (mut resources, unreadable, as_of) = (BTreeMap::new(), plan.unreadable(), objects.as_of);
     let (mut left_out, own): (Vec<&Item>, Vec<&Item>) =
         plan.items.iter().partition(|item| item.action == Action::LeftOut);
     for item in &own {
-        let is_written = item.is_written();
-        if is_written {
+        if item.is_written() {
             *resources.entry(&item.object.resource).or_insert(0_u64) += 1;
-            unreadable += u64::from(item.object.metadata.is_none());
         }
         // With `--yes` a write is listed only when it is done.
-        if !is_written || !report.is_applying {
+        if !item.is_written() || !report.is_applying {
             changed(report, item);
         }
     }
@@ -131,20 +128,17 @@ pub(super) fn applied(
     report: &mut Report,
     objects: &Objects,
     plan: &Plan,
-    as_of: i64,
     revision: i64,
 ) -> Result<(), Exit> {
     let counts @ [create, replace, .., lost] = count(plan);
     let out = if report.is_json {
-        let result = json!({ "revision": revision, "as_of": as_of, "keys": named(counts), "unchecked": plan.unchecked });
+        let result = json!({ "revision": revision, "as_of": objects.as_of, "keys": named(counts), "unchecked": plan.unchecked });
         format!("{}\n", json!({ "result": result }))
     } else {
-        let unreadable = plan.items.iter().filter(|item| item.is_written() && item.object.metadata.is_none());
-        let unreadable = unreadable.count() as u64;
         let written = lines(&[
             (create, "created"),
             (replace, "replaced"),
-            (unreadable, "of these: encrypted or not decodable, so only their keys were checked"),
+            (plan.unreadable(), "of these: encrypted or not decodable, so only their keys were checked"),
         ]);
         let state = match (plan.unchecked.is_empty(), lost, counts[Action::LeftOut as usize]) {
             (false, ..) => "is written, but may be incomplete: see what is listed as unchecked or lost",

@@ -60,8 +60,8 @@ fn unreadable(item: &Item, objects: &Objects) -> Option<String> {
     let (label, key, before) = (item.object.label(), quote(key), mod_revision - 1);
     (!is_active).then(|| {
         format!(
-            "{label}: it is encrypted, and its last update may have begun its deletion. If kubectl shows a \
-             deletionTimestamp afterwards, take that update back with `undo {key} --exact --to-revision {before}`"
+            "{label}: it is encrypted, and its last update may have begun its deletion. If it comes back terminating \
+             or is deleted again, take that update back with `undo {key} --exact --to-revision {before}`"
         )
     })
 }

@@ -6,7 +6,7 @@
 use std::collections::HashSet;
 
 use super::super::rerun::quote;
-use super::nearby::Nearby;
+use super::States;
 use super::object::{Object, text};
 use super::plan::{Action, Item, Plan};
 use super::registry::Registry;
@@ -16,7 +16,7 @@ use crate::ctl::commands::history::Prefix;
 
 pub(super) const VOLUMES: &str = "persistentvolumes";
 pub(super) const CLAIMS: &str = "persistentvolumeclaims";
-pub(super) const MAY_BE_RECLAIMED: &str = "its storage may be reclaimed";
+const MAY_BE_RECLAIMED: &str = "its storage may be reclaimed";
 
 /// A volume as it was in the earlier state, which a restored claim needs.
 pub(super) struct Needed {
@@ -89,23 +89,16 @@ pub(super) fn keep_scaled_claims(all: &mut [Item]) {
 }
 
 /// Leaves out the deleted volumes whose storage may be gone, and collects those that the claims need.
-pub(super) fn collect(
-    plan: &mut Plan,
-    nearby: &Nearby,
-    earlier: &Registry<'_>,
-    current: &Registry<'_>,
-) -> Result<(), Exit> {
+pub(super) fn collect(plan: &mut Plan, states: States<'_>) -> Result<(), Exit> {
+    let States { objects, earlier, current } = states;
     for item in plan.items.iter_mut().filter(|item| item.is_written() && item.object.resource == VOLUMES) {
-        let is_safe = match current.get_key(&item.object.kv.key)? {
-            Some(now) if now.fields()["status"]["phase"] == "Bound" => true,
-            now => {
-                // The policy may have changed since the earlier state.
-                let last = now.or_else(|| current.object(nearby.removal(&item.object.kv.key)?.kv.clone()));
-                let is_retained =
-                    |one: &Object| one.fields()["spec"]["persistentVolumeReclaimPolicy"] == "Retain";
-                last.is_some_and(|last| is_retained(&last))
-                    && (item.action == Action::Replace || is_retained(&item.object))
-            }
+        let (then, now) = (&item.object, current.get_key(&item.object.kv.key)?);
+        let is_retained = |one: &Object| one.fields()["spec"]["persistentVolumeReclaimPolicy"] == "Retain";
+        // The policy may have changed since the earlier state.
+        let last = objects.nearby.removal(&then.kv.key).and_then(|last| current.object(last.kv.clone()));
+        let is_safe = match now {
+            Some(now) => now.fields()["status"]["phase"] == "Bound" || is_retained(&now),
+            None => is_retained(then) && last.as_ref().is_some_and(is_retained),
         };
         if !is_safe {
             item.leave_out(Action::Lost, MAY_BE_RECLAIMED);
