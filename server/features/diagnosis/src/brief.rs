@@ -11,10 +11,7 @@ const MAX_DETAIL_CHARS: usize = 40;
 
 /// Findings that are only half of a trouble, and what completes them if it happened at the same time, best first.
 const COMPLETED_BY: [(&str, &str); 5] = [
-    (
-        "slow-requests requests-failed",
-        "member-crashed member-restarted setting-changed new-load load-changed leader-lost",
-    ),
+    ("slow-requests requests-failed", "member-crashed member-restarted setting-changed new-load leader-lost"),
     ("requests-rejected", "limit-rejects setting-changed cluster-changed"),
     (
         "setting-changed cluster-changed",
@@ -31,7 +28,7 @@ impl Trouble {
     /// The cause has neither the period nor a final dot.
     pub fn brief(&self) -> BriefFinding {
         let finding = &self.finding;
-        let facts: Vec<_> = self.causes.iter().flat_map(|cause| sentences(cause)).collect();
+        let facts: Vec<_> = self.causes.iter().flat_map(|cause| split_after(cause, ". ")).collect();
         let mut cause = shortened(facts.first().copied().unwrap_or_default());
         let codes =
             COMPLETED_BY.iter().filter(|row| is_among(&finding.code, row.0)).flat_map(|row| row.1.split(' '));
@@ -42,7 +39,7 @@ impl Trouble {
             let names = cause.split_inclusive(": ").next().unwrap_or_default();
             cause = format!("{cause}; also {}", shortened(text.strip_prefix(names).unwrap_or(text)));
         }
-        let mut advice = sentences(&finding.remedy);
+        let mut advice = split_after(&finding.remedy, ". ");
         let mut remedy: Vec<_> = advice.drain(..advice.len().min(1)).collect();
         remedy.extend(advice.extract_if(.., |sentence| sentence.contains("`gravenctl limit set ")));
         let facts = facts.into_iter().filter(|fact| !cause.starts_with(fact.trim_end_matches('.')));
@@ -79,10 +76,6 @@ fn split_after<'a>(text: &'a str, end: &str) -> Vec<&'a str> {
     parts
 }
 
-fn sentences(text: &str) -> Vec<&str> {
-    split_after(text, ". ")
-}
-
 fn shortened(sentence: &str) -> String {
     let shorten = |word: &str| match word.strip_prefix('(').and_then(|rest| rest.rsplit_once(')')) {
         Some((errors, rest)) if errors.len() > MAX_DETAIL_CHARS => {
@@ -91,9 +84,8 @@ fn shortened(sentence: &str) -> String {
         }
         _ => word.to_owned(),
     };
-    let line =
-        Vec::from_iter(split_after(sentence.trim_end_matches('.'), " ").into_iter().map(shorten)).join(" ");
-    line.char_indices()
-        .nth(MAX_CAUSE_CHARS)
-        .map_or_else(|| line.clone(), |(end, _)| format!("{}...", &line[..end]))
+    let words = split_after(sentence.trim_end_matches('.'), " ").into_iter().map(shorten);
+    let line = Vec::from_iter(words).join(" ");
+    let cut = line.char_indices().nth(MAX_CAUSE_CHARS).map(|(end, _)| format!("{}...", &line[..end]));
+    cut.unwrap_or(line)
 }

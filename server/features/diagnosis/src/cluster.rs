@@ -177,7 +177,7 @@ impl Findings {
         }
         for (members, mut problem, differs) in problems {
             if differs {
-                problem.cause += &format!(" (the figures are those of {})", display_name(members[0]));
+                problem.cause += &format!(". The figures are those of {}", display_name(members[0]));
             }
             self.add(&members, problem);
         }

@@ -7,22 +7,17 @@ pub(crate) const OWN_METHODS: [&str; 7] =
 pub(crate) fn remedy_for_rejection(method: &str, code: &str) -> Option<&'static str> {
     Some(match code {
         "PermissionDenied" => "Compare the client's keys with `gravenctl role get ROLE`.",
-        "Unauthenticated" => {
-            "Check that clients log in again, and that all members have the same keys in --auth-token."
-        }
+        "Unauthenticated" => "Check that clients log in again, and that --auth-token has the same keys.",
         "InvalidArgument" if method == "Authenticate" => "Check the client's user name and password.",
         "InvalidArgument" => {
             "Read the client's error: it may exceed --max-request-bytes or --max-txn-ops, or lack credentials."
         }
         "ResourceExhausted" => {
-            "Read the client's error: it may name the request's size, the quota, the disk, overload or a limit. \
-             `gravenctl limit list` shows what each limit has rejected."
+            "Read the client's error: it may name the request's size, the quota, the disk, overload or a limit."
         }
         "OutOfRange" if method == "LeaseGrant" => "Find the client that asks for too long a TTL.",
         "OutOfRange" => "Find the client that asks for a compacted or future revision.",
-        "NotFound" if !method.starts_with("Member") => {
-            "Find the client that uses an expired or revoked lease."
-        }
+        "NotFound" if !method.starts_with("Member") => "Find the client whose lease has ended.",
         _ => return None,
     })
 }

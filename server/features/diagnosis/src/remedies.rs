@@ -2,16 +2,12 @@
 
 pub(crate) fn remedy(code: &str) -> &'static str {
     match code {
-        "member-crashed" => {
-            "Read its log before that time, and look for the OOM killer or a failed liveness probe."
-        }
+        "member-crashed" => "Read its log, and look for the OOM killer or a failed liveness probe.",
         "member-restarted" => "Unless that was intended, ask its service manager why it ended.",
         "member-paused" => "Check its CPU limit, swapping, and pauses of its container or virtual machine.",
         "member-lagging" => "Unless it has just started, check its disk, CPU and network.",
         "member-complains" => "The member's log has the full lines.",
-        "keys-deleted" => {
-            "Unless that was intended, `gravenctl deleted` lists the deletions and how to undo them."
-        }
+        "keys-deleted" => "`gravenctl deleted` lists the deletions and how to undo them.",
         "resource-leak" => "Unless that is intended, find the client with `gravenctl top`.",
         "disk-full" => "Remove other files from the disk, or enlarge it. The member needs no restart.",
         "leader-changes" | "election" | "leader-lost" => {
@@ -31,25 +27,13 @@ pub(crate) fn remedy(code: &str) -> &'static str {
         "clock-jumped" => "Check NTP on that machine, and whether it was suspended.",
         "handshakes-failed" => "The member's log has the address and the reason.",
         "slow-network" => "Check the network between these members, and their CPU limits.",
-        "backup-failing" => {
-            "Check --backup-key-file, and the address, the credentials and the space of --backup-url."
-        }
-        "next-start-fails" => {
-            "Correct that before the member restarts. It still uses what it opened earlier."
-        }
+        "backup-failing" => "Check --backup-url, its credentials and space, and --backup-key-file.",
+        "next-start-fails" => "Correct that before the member restarts.",
         "limit-rejects" => "`gravenctl limit list` shows what each limit has rejected.",
         "stuck-watcher" => "Check that client and its network. A compaction may cancel its watch.",
-        "wrong-passwords" => {
-            "Find the user in the member's log: its password is outdated, or is being guessed."
-        }
-        "quota-exceeded" => {
-            "`gravenctl du` shows what fills the quota. Stop the writer, or raise --quota-backend-bytes."
-        }
-        "slow-requests" | "requests-failed" => {
-            "Look at the load with `gravenctl top`, then at the disks, the CPU and the network."
-        }
-        _ => {
-            "Unless that was intended, ask what was deployed or changed then. `gravenctl top` shows the clients."
-        }
+        "wrong-passwords" => "Find the user in the log: its password is outdated, or being guessed.",
+        "quota-exceeded" => "Find what filled the quota with `gravenctl du`.",
+        "slow-requests" | "requests-failed" => "Check the load with `gravenctl top`, then disks and network.",
+        _ => "Unless that was intended, ask what changed then; `gravenctl top` shows the clients.",
     }
 }

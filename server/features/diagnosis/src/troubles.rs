@@ -14,7 +14,6 @@ use crate::words::{display_name, moment, names, time_of_day};
 
 const MAX_NOTES: usize = 10;
 const MAX_RELATED: usize = 6;
-const MAX_RELATED_LOG_LINES: usize = 3;
 const REPEATED: &str = ", and less at other times";
 /// The rules count what has happened for about this long.
 const PRESENT_MS: i64 = 60_000;
@@ -27,7 +26,7 @@ const UNAVAILABLE: &str = "member-lagging leader-changes leader-contact-lost slo
 const REJECTED: &str = "requests-rejected member-lagging member-complains cluster-changed usage-changed";
 const GROWTH: &str = "quota-near no-compaction load-changed usage-changed";
 
-/// Slowness and outages explain no rejection.
+/// Slowness and outages explain no rejection, and no unusual kind of load.
 const SLOW: &str =
     "disk-slow disk-stalled member-paused slow-network slow-requests network-partition peer-unreachable";
 /// Changes whose effects last.
@@ -60,7 +59,7 @@ const EFFECTS: [(&str, &str); 20] = [
 
 /// Codes of rules, and the codes or series of other symptoms that begin with them. Other effects may begin much later.
 const BEGINS_WITH: [(&str, &str); 8] = [
-    ("member-down wrong-peer-url one-copy", "peer_unreachable"),
+    ("member-down wrong-peer-url one-copy", "peer-unreachable network-partition"),
     ("no-quorum no-leader witness-refused replica-stale", "no_leader"),
     ("clients-rejected peers-rejected", "handshakes-failed"),
     ("runaway-writer fast-growth", "data_bytes received_bytes"),
@@ -106,13 +105,9 @@ impl Trouble {
     fn explains(&self, other: &Trouble, replicas: &[u64], now_ms: i64) -> bool {
         let (own, others) = (&self.finding, &other.finding);
         let is_shared = own.members.is_empty() || own.members.iter().any(|id| others.members.contains(id));
-        let is_same = own.code == others.code
-            && !self.is_from_record
-            && if other.is_from_record {
-                is_shared
-            } else {
-                own.remedy == others.remedy && !own.members.is_empty()
-            };
+        let is_alike = own.remedy == others.remedy && !own.members.is_empty();
+        let is_repeat = if other.is_from_record { is_shared } else { is_alike };
+        let is_same = own.code == others.code && !self.is_from_record && is_repeat;
         // Harm that began at another time has another cause.
         let is_apart = other.is_from_record
             && (own.severity(), others.severity()) == (Severity::Warning, Severity::Warning)
@@ -230,6 +225,8 @@ fn belongs_to(symptom: &Symptom, first: &Symptom) -> bool {
         }
         _ => true,
     };
+    let is_unusual_load = symptom.rank == Rank::Change && symptom.weight > 1.0;
+    let is_of_clients = is_unusual_load || REJECTIONS.contains(&symptom.code);
     // An effect ends with its cause.
     let is_harm = matches!(symptom.rank, Rank::Resource | Rank::Clients) && symptom.weight >= MILD;
     let outlasts = symptom.last_ms > first.last_ms + GAP_MS && !is_among(first.code, CHANGES);
@@ -238,7 +235,7 @@ fn belongs_to(symptom: &Symptom, first: &Symptom) -> bool {
         is_effect && first.rank <= Rank::Clients && (first.since_ms..=end_ms).contains(&symptom.since_ms);
     (is_during || (symptom.since_ms - first.since_ms).abs() <= GAP_MS)
         && !(is_harm && (outlasts || first.code == "backup-failing"))
-        && !(is_among(first.code, SLOW) && REJECTIONS.contains(&symptom.code))
+        && !(is_among(first.code, SLOW) && is_of_clients)
         && !(first.weight < MILD && symptom.rank == Rank::Complaint)
 }
 
@@ -337,10 +334,8 @@ fn complete_cause(trouble: &mut Trouble, first_ms: Option<i64>, now_ms: i64) {
         (None, _) => String::new(),
     };
     finding.cause.push_str(period);
-    let (lines, others): (Vec<_>, Vec<_>) = related.iter().partition(|(code, _)| code == "member-complains");
-    let lines = lines.iter().take(MAX_RELATED_LOG_LINES);
-    let mut texts: Vec<_> =
-        others.iter().chain(lines).map(|(_, text)| text.clone()).take(MAX_RELATED).collect();
+    related.sort_by_key(|(code, _)| code == "member-complains");
+    let mut texts: Vec<_> = related.iter().map(|(_, text)| text.clone()).take(MAX_RELATED).collect();
     if related.len() > texts.len() {
         texts.push(format!("and {} more", related.len() - texts.len()));
     }

@@ -3,7 +3,6 @@
 use admin_api::gravenpb::RecordedEvent;
 use admin_api::gravenpb::finding::Severity::Warning;
 
-use super::figures::NO_LEADER;
 use super::{MILD, Rank, Symptom, Timeline};
 use crate::LogCode;
 use crate::words::{millis, time_of_day};
@@ -13,10 +12,9 @@ const START_MS: i64 = 20_000;
 /// Ends of the process that are at most this far apart are one symptom, which goes on for as long after the last.
 const LOOP_MS: i64 = 5 * 60 * 1000;
 /// An upgrade that is rolled back restarts a member twice.
-const MANY_STOPS: u64 = 3;
+const MANY_STOPS: usize = 3;
 /// A member merges repeats that are closer than this.
 const REPEAT_MS: i64 = 60_000;
-const MAX_DETAIL_CHARS: usize = 240;
 /// The first three are failures.
 const ENDS: [(&str, &str); 5] = [
     ("crash", "was killed or lost its power"),
@@ -28,19 +26,14 @@ const ENDS: [(&str, &str); 5] = [
 
 pub(super) fn starts(timeline: &Timeline<'_>) -> Vec<i64> {
     let starts = timeline.record.events.iter().filter(|event| event.kind == "start");
-    starts
-        .flat_map(|event| [event.time_ms, event.last_ms.max(event.time_ms)])
-        .map(|time| timeline.time(time))
-        .collect()
+    starts.map(|event| timeline.time(event.time_ms)).collect()
 }
 
 /// Whether any start would have caused it.
 pub(super) fn is_part_of_a_start(symptom: &Symptom, starts: &[i64]) -> bool {
     let is_expected = match symptom.code {
         "election" | "leader-lost" | "cluster-changed" => true,
-        "network-partition" | "peer-unreachable" => {
-            !symptom.is_ongoing && symptom.last_ms - symptom.since_ms <= START_MS
-        }
+        _ if symptom.peer.is_some() => !symptom.is_ongoing && symptom.last_ms - symptom.since_ms <= START_MS,
         "member-complains" => symptom.is_logged_by_starts,
         _ => symptom.weight < MILD,
     };
@@ -91,20 +84,15 @@ fn restarts(timeline: &Timeline<'_>, ends: &[&RecordedEvent]) -> Symptom {
         "crash" if !event.text.is_empty() => kind == "end",
         own => own == kind,
     };
-    let count = |kind: &str| {
-        let of_kind = ends.iter().filter(|event| is_of(event, kind));
-        of_kind.fold(0_u64, |sum, event| sum.saturating_add(event.count.max(1)))
-    };
-    let parts = ENDS
-        .iter()
-        .filter(|(kind, _)| count(kind) > 0)
-        .map(|(kind, verb)| format!("{verb}{}", how_often(count(kind))));
+    let count = |kind: &str| ends.iter().filter(|event| is_of(event, kind)).count() as u64;
+    let kinds = ENDS.iter().filter(|(kind, _)| count(kind) > 0);
+    let parts = kinds.map(|(kind, verb)| format!("{verb}{}", how_often(count(kind))));
     let mut text = format!("the process {}", parts.collect::<Vec<_>>().join(", "));
     // Members share a symptom only if they ended alike.
     let subject = text.clone();
     let reasons = ends.iter().map(|event| &event.text).chain(ends.iter().map(|event| &event.detail));
     if let Some(reason) = reasons.rev().find(|reason| !reason.is_empty()) {
-        text += &format!(" ({})", shorten(reason));
+        text += &format!(" ({reason})");
     }
     let since_ms = times(timeline, ends[0]).0;
     let end_ms = ends.iter().map(|event| times(timeline, event).1).max().unwrap_or(since_ms);
@@ -113,9 +101,8 @@ fn restarts(timeline: &Timeline<'_>, ends: &[&RecordedEvent]) -> Symptom {
     if ends.len() == 1 {
         text += &format!(", and started again within {}", millis(down_ms));
     }
-    let [failures, others] = [&ENDS[..3], &ENDS[3..]]
-        .map(|ends| ends.iter().map(|(kind, _)| count(kind)).fold(0, u64::saturating_add));
-    let is_loop = failures > 1 || failures.saturating_add(others) >= MANY_STOPS;
+    let failures: u64 = ENDS[..3].iter().map(|(kind, _)| count(kind)).sum();
+    let is_loop = failures > 1 || ends.len() >= MANY_STOPS;
     let code = if failures > 0 { "member-crashed" } else { "member-restarted" };
     let mut symptom = timeline.symptom(Rank::Event, code, text, (since_ms, last_ms));
     (symptom.subject, symptom.size) = (subject, down_ms as f64);
@@ -128,10 +115,7 @@ fn restarts(timeline: &Timeline<'_>, ends: &[&RecordedEvent]) -> Symptom {
 }
 
 fn other(timeline: &Timeline<'_>, event: &RecordedEvent) -> Option<Symptom> {
-    let RecordedEvent { kind, source, text, count, .. } = event;
-    // The finding already names the member that these fields describe.
-    let detail =
-        Vec::from_iter(event.detail.split(' ').filter(|word| !word.starts_with("local-member-"))).join(" ");
+    let RecordedEvent { kind, source, text, detail, count, .. } = event;
     let (log_code, caller) = LogCode::of(event);
     // An older member names the active alarms only in the text.
     let (has_no_space, has_no_alarm) = match event.detail.strip_prefix("active=") {
@@ -139,40 +123,27 @@ fn other(timeline: &Timeline<'_>, event: &RecordedEvent) -> Option<Symptom> {
         None => (text.contains("NOSPACE"), text.ends_with("none")),
     };
     let is_log_line = ["warning", "error"].contains(&kind.as_str());
-    let shown = if is_log_line { error_among(&detail) } else { detail.clone() };
-    let shown = if shown.is_empty() || source == "alarms" {
-        String::new()
-    } else {
-        format!(" ({})", shorten(&shown))
-    };
+    let shown = if is_log_line { error_among(detail) } else { detail.clone() };
+    let shown = if shown.is_empty() || source == "alarms" { String::new() } else { format!(" ({shown})") };
     let times = times(timeline, event);
     let (rank, code, words) = match kind.as_str() {
         "setting" => {
             (Rank::Event, "setting-changed", format!("a start changed --{}", source.trim_start_matches('-')))
         }
-        "change" if source == "alarms" && has_no_space => (
-            Rank::Event,
-            "quota-exceeded",
-            "the NOSPACE alarm was raised, so writes were rejected".to_owned(),
-        ),
+        "change" if source == "alarms" && has_no_space => {
+            (Rank::Event, "quota-exceeded", "the NOSPACE alarm was raised, which stops writes".to_owned())
+        }
         "change" if source == "alarms" && has_no_alarm => {
             (Rank::Context, "cluster-changed", "the alarms were disarmed".to_owned())
         }
-        "change" if source == "auth" && !text.is_empty() => (
-            Rank::Event,
-            "cluster-changed",
-            format!("users, roles or authentication changed; {}", shorten(text)),
-        ),
-        "change" if text.is_empty() => {
-            (Rank::Event, "cluster-changed", format!("the cluster's {source} changed"))
+        "change" if source == "auth" => {
+            (Rank::Event, "cluster-changed", format!("users, roles or authentication changed; {text}"))
         }
-        "change" => {
-            (Rank::Event, "cluster-changed", format!("the cluster's {source} changed: {}", shorten(text)))
-        }
-        "clock" => (Rank::Event, "clock-jumped", shorten(text)),
-        "election" if source.is_empty() => (Rank::Complaint, "leader-lost", NO_LEADER.to_owned()),
+        "change" => (Rank::Event, "cluster-changed", format!("the cluster's {source} changed: {text}")),
+        "clock" => (Rank::Event, "clock-jumped", text.clone()),
+        "election" if source.is_empty() => (Rank::Complaint, "leader-lost", "the leader was lost".to_owned()),
         "election" => {
-            let text = format!("after an election at {}, {}", time_of_day(times.0), shorten(text));
+            let text = format!("after an election at {}, {text}", time_of_day(times.0));
             let symptom = timeline.symptom(Rank::Complaint, "election", text, times);
             // Of several elections, the last one is shown.
             return Some(Symptom { subject: kind.clone(), size: times.0 as f64, ..symptom });
@@ -181,13 +152,10 @@ fn other(timeline: &Timeline<'_>, event: &RecordedEvent) -> Option<Symptom> {
         "warning" | "error" => {
             let line = match text.as_str() {
                 "" => format!("a line at {caller}, which only root may read"),
-                text => format!("\"{}\"", shorten(text)),
+                text => format!("\"{text}\""),
             };
-            (
-                if log_code == LogCode::SlowRequest { Rank::Context } else { Rank::Complaint },
-                "member-complains",
-                format!("the log has {line}"),
-            )
+            let rank = if log_code == LogCode::SlowRequest { Rank::Context } else { Rank::Complaint };
+            (rank, "member-complains", format!("the log has {line}"))
         }
         _ => return None,
     };
@@ -202,7 +170,7 @@ fn other(timeline: &Timeline<'_>, event: &RecordedEvent) -> Option<Symptom> {
         symptom.remedy =
             "`gravenctl limit list` shows the limits in force. One that was set with --for expires.";
     }
-    symptom.evidence = (is_log_line && !detail.is_empty()).then(|| format!("{}: {detail}", shorten(text)));
+    symptom.evidence = (is_log_line && !detail.is_empty()).then(|| format!("{text}: {detail}"));
     symptom.subject = if kind == "setting" { words + &shown } else { words };
     symptom.is_logged_by_starts = log_code == LogCode::Starting;
     symptom.size = *count as f64;
@@ -225,11 +193,4 @@ fn error_among(fields: &str) -> String {
 
 fn how_often(count: u64) -> String {
     if count > 1 { format!(" {count} times") } else { String::new() }
-}
-
-fn shorten(text: &str) -> String {
-    match text.char_indices().nth(MAX_DETAIL_CHARS) {
-        Some((end, _)) => format!("{}...", &text[..end]),
-        None => text.to_owned(),
-    }
 }

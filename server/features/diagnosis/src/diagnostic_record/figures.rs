@@ -22,7 +22,6 @@ const ONGOING_MS: i64 = 20_000;
 const MIN_REQUESTS: f64 = 4.0;
 /// A rolling restart of three members causes up to three.
 pub(crate) const MANY_LEADER_CHANGES: u64 = 4;
-pub(super) const NO_LEADER: &str = "the member had no leader";
 const NEVER: f64 = f64::INFINITY;
 const ANY: f64 = f64::MIN_POSITIVE;
 /// For other codes the rules decide on a warning, because they see the present more exactly.
@@ -63,13 +62,11 @@ const MAINTENANCE: Figure = rate("requests", "{label} requests arrived at {}", 0
 
 /// Times are microseconds, and counts are per second.
 #[rustfmt::skip]
-const FIGURES: [Figure; 29] = [
+const FIGURES: [Figure; 27] = [
     harm("disk_stall", "a write to the disk hung for {}", (1e6, 1e6, 0), Resource, "disk-stalled"),
     harm("sync_latency", "durable writes to the disk took {}", (5e3, 15e3, 15), Resource, "disk-slow"),
     harm("paused", "the process was frozen or got no CPU time for {}", (1e5, 1e5, 0), Resource, "member-paused"),
     harm("cpu_wait", "the process waited for CPU time for at least {}", (1e5, 1e5, 15), Resource, "member-paused"),
-    harm("peer_unreachable", "the link to the member {label} was down", (1.0, 1.0, 0), Resource, "network-partition"),
-    harm("peer_unreachable", "the member {label} was unreachable", (1.0, 1.0, 0), Resource, "peer-unreachable"),
     harm("peer_round_trip", "a round trip to the member {label} took {}", (2e4, 2e5, 10), Resource, "slow-network"),
     harm("backup_failures", "the backup failed {} times", (ANY, ANY, 0), Resource, "backup-failing"),
     harm("leader_changes", "the leader changed or was lost {} times", (ANY, ANY, 0), Resource, "leader-changes"),
@@ -81,7 +78,7 @@ const FIGURES: [Figure; 29] = [
     harm("slow_watchers", "{} watchers were behind the store", (1.0, 1.0, 15), Clients, "stuck-watcher"),
     harm("unsent_bytes", "{} of responses waited for clients to read them", (2e7, NEVER, 10), Clients, "slow-clients"),
     harm("apply_lag", "the member was {} entries behind", (1e3, NEVER, 10), Clients, "member-lagging"),
-    harm("no_leader", NO_LEADER, (1.0, 1.0, 0), Complaint, "leader-lost"),
+    harm("no_leader", "the member had no leader", (1.0, 1.0, 0), Complaint, "leader-lost"),
     harm("compacted_revisions", "compactions discarded {} revisions", (ANY, ANY, 0), Context, "compaction"),
     ERRORS,
     REQUESTS,
@@ -106,30 +103,29 @@ pub(super) fn symptoms(timeline: &Timeline<'_>, all: &[Timeline<'_>], replicas: 
     let is_replica = replicas.contains(&timeline.record.id);
     let names_replica = |label: &str| u64::from_str_radix(label, 16).is_ok_and(|id| replicas.contains(&id));
     let pauses = timeline.series("paused").next().map_or(&[][..], |series| &series.values[..]);
+    let paused_us = |step: usize| pauses.get(step).map_or(0.0, |us| *us as f64);
     let mut found = Vec::new();
     for figure in &FIGURES {
         for series in timeline.series(figure.series) {
             if figure.code == "slow-network" && (is_replica || names_replica(&series.label)) {
                 continue;
             }
-            if figure.series == "peer_unreachable" {
-                let rank = if is_replica || names_replica(&series.label) { Context } else { figure.rank };
-                found.extend(Reading { timeline, figure, series }.outages(all, rank));
-            } else if !OWN_METHODS.iter().any(|method| series.label.split(' ').next() == Some(method)) {
+            if !OWN_METHODS.iter().any(|method| series.label.split(' ').next() == Some(method)) {
                 let is_maintenance = MAINTENANCE_METHODS.contains(&&*series.label);
                 let (mut points, figure) =
                     (timeline.points(series), if is_maintenance { &MAINTENANCE } else { figure });
                 // A process that does not run measures its own pause instead of the disk.
                 if ["disk-slow", "disk-stalled"].contains(&figure.code) {
-                    let is_explained = |point: &Point| {
-                        pauses.get(point.step).is_some_and(|us| *us as f64 >= point.value.max(1e6) / 2.0)
-                    };
-                    points.retain(|point| !is_explained(point));
+                    points.retain(|point| paused_us(point.step) < point.value.max(1e6) / 2.0);
                 }
                 let harm = if is_replica && figure.code == "slow-requests" { NEVER } else { figure.harm };
                 Reading { timeline, figure, series }.rises(&points, harm, &mut found);
             }
         }
+    }
+    for series in timeline.series("peer_unreachable") {
+        let rank = if is_replica || names_replica(&series.label) { Context } else { Resource };
+        found.extend(outages(timeline, series, all, rank));
     }
     found.retain(|one| one.code != "leader-changes" || one.size >= MANY_LEADER_CHANGES as f64);
     for figure in &TAILS {
@@ -142,6 +138,25 @@ pub(super) fn symptoms(timeline: &Timeline<'_>, all: &[Timeline<'_>], replicas: 
         found.extend(Reading { timeline, figure: &REQUESTS, series }.stops(&timeline.points(series)));
     }
     found
+}
+
+/// The periods without a connection to a peer. Only the peer's own record can show that it was a partition.
+fn outages(own: &Timeline<'_>, series: &RecordedSeries, all: &[Timeline<'_>], rank: Rank) -> Vec<Symptom> {
+    let (peer, points) = (u64::from_str_radix(&series.label, 16).ok(), own.points(series));
+    let of_peer = all.iter().find(|other| Some(other.record.id) == peer);
+    let did_run = |point: &&Point| of_peer.is_some_and(|peer| peer.ran_at(own.start_of(point.step)));
+    let outage = |within: &[Point]| {
+        let (code, text) = match within.iter().filter(did_run).count() * 2 > within.len() {
+            true => ("network-partition", format!("the link to the member {} failed", series.label)),
+            false => ("peer-unreachable", format!("the member {} was unreachable", series.label)),
+        };
+        let last = within[within.len() - 1].step;
+        let times = (own.start_of(within[0].step), own.start_of(last + 1));
+        let symptom = own.symptom(if within.len() > 1 { rank } else { Context }, code, text, times);
+        // A pause that is long enough to end a connection has more weight.
+        Symptom { weight: 8.0, peer, is_ongoing: last == points[points.len() - 1].step, ..symptom }
+    };
+    points.split(|point| point.value <= 0.0).filter(|within| !within.is_empty()).map(outage).collect()
 }
 
 /// Unusual points that follow each other closely.
@@ -255,30 +270,6 @@ impl Reading<'_> {
         symptom
     }
 
-    /// The periods without a connection to a peer. Only the peer's own record can show that it was a partition.
-    fn outages(&self, all: &[Timeline<'_>], rank: Rank) -> Vec<Symptom> {
-        let (peer, points) =
-            (u64::from_str_radix(&self.series.label, 16).ok(), self.timeline.points(self.series));
-        let of_peer = all.iter().find(|other| Some(other.record.id) == peer);
-        let did_run =
-            |point: &Point| of_peer.is_some_and(|peer| peer.ran_at(self.timeline.start_of(point.step)));
-        let outages = self.periods(&points, |value, _| value > 0.0).into_iter().filter_map(|period| {
-            let within = &points[period.indexes.clone()];
-            let is_partition = within.iter().filter(|point| did_run(point)).count() * 2 > within.len();
-            let text = self.figure.text.replace("{label}", &self.series.label);
-            (is_partition == (self.figure.code == "network-partition")).then(|| Symptom {
-                rank: if period.unusual.len() > 1 { rank } else { Context },
-                subject: text.clone(),
-                // Less than that of a pause that is long enough to end a connection.
-                weight: 8.0,
-                peer,
-                is_ongoing: period.indexes.end() + 1 == points.len(),
-                ..self.symptom(within, text, 1.0)
-            })
-        });
-        outages.collect()
-    }
-
     /// Steady requests that have ceased.
     fn stops(&self, points: &[Point]) -> Vec<Symptom> {
         let periods = self.periods(points, |value, usual| usual >= 1.0 && value * 10.0 <= usual);
@@ -309,11 +300,7 @@ impl Reading<'_> {
         // Of the round trips, the slowest is shown.
         let label = if figure.rank == Resource { "" } else { &series.label };
         Symptom {
-            subject: if figure.code == "leader-lost" {
-                text.clone()
-            } else {
-                format!("{} {label} {order}", figure.series)
-            },
+            subject: format!("{} {label} {order}", figure.series),
             series: figure.series,
             size,
             is_ongoing: timeline.now_ms - times.1 <= ONGOING_MS,

@@ -45,7 +45,7 @@ pub fn record_request(since: Duration) -> RecordRequest {
 }
 
 /// Likely causes come before their effects.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Rank {
     /// A crash, a restart, or a change of the configuration.
     Event,
@@ -58,11 +58,12 @@ pub(crate) enum Rank {
     /// A log line or an election.
     Complaint,
     /// Normal by itself, so it is only mentioned beside another symptom.
+    #[default]
     Context,
 }
 
 /// Something that members have observed for a time. Times are on the clock of [`Timeline::now_ms`].
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Symptom {
     pub(crate) rank: Rank,
     pub(crate) severity: Severity,
@@ -117,15 +118,11 @@ pub(crate) fn symptoms(observations: &Observations, replicas: &[u64]) -> Vec<Sym
     let starts: Vec<_> = recent.iter().chain(&long).flat_map(events::starts).collect();
     let find = |timeline: &Timeline<'_>, all: &[Timeline<'_>], since: Duration| {
         let from_ms = timeline.now_ms - since.min(observations.since).as_millis() as i64;
-        let found = [
-            events::symptoms(timeline, all),
-            figures::symptoms(timeline, all, replicas),
-            levels::symptoms(timeline),
-        ];
+        let found = [events::symptoms(timeline, all), figures::symptoms(timeline, all, replicas)];
         // A change that began earlier is the new normal.
         let is_recent =
             move |one: &Symptom| from_ms <= if one.rank == Rank::Change { one.since_ms } else { one.last_ms };
-        found.into_iter().flatten().filter(is_recent)
+        found.into_iter().flatten().chain(levels::symptoms(timeline)).filter(is_recent)
     };
     let mut all = Vec::new();
     for timeline in recent.iter().filter(|_| !observations.since.is_zero()) {
@@ -152,10 +149,10 @@ pub(crate) fn symptoms(observations: &Observations, replicas: &[u64]) -> Vec<Sym
     });
     all.sort_by(|one, other| (&one.subject, one.since_ms).cmp(&(&other.subject, other.since_ms)));
     all.dedup_by(|later, first| {
-        let is_same = later.subject == first.subject && later.since_ms <= first.last_ms + GAP_MS;
+        let gap_ms = if first.code == "peer-unreachable" { 0 } else { GAP_MS };
+        let is_same = later.subject == first.subject && later.since_ms <= first.last_ms + gap_ms;
         // A figure must not be attributed to a member or a time that had far less of it.
-        let has_figure =
-            is_same && first.peer.is_none() && matches!(first.rank, Rank::Resource | Rank::Clients);
+        let has_figure = is_same && matches!(first.rank, Rank::Resource | Rank::Clients);
         if has_figure && later.size > 2.0 * first.size && later.severity >= first.severity {
             std::mem::swap(first, later);
         } else if is_same
@@ -163,9 +160,6 @@ pub(crate) fn symptoms(observations: &Observations, replicas: &[u64]) -> Vec<Sym
         {
             // The peer that most members miss is the likely cause.
             first.weight = first.weight.max(later.weight) + if first.peer.is_some() { 0.1 } else { 0.0 };
-            if later.text != first.text && later.members != first.members {
-                first.evidence.get_or_insert_with(|| "The figures are the highest of these members".into());
-            }
             if later.size > first.size && later.severity >= first.severity {
                 first.size = later.size;
                 first.text = std::mem::take(&mut later.text);

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use admin_api::gravenpb::finding::Severity;
 use admin_api::gravenpb::recorded_series::Kind;
 use admin_api::gravenpb::{ClientName, RecordedLoad, RecordedMember, RecordedSeries};
 
@@ -87,24 +86,8 @@ impl<'a> Timeline<'a> {
 
     /// A note that has ended.
     pub(super) fn symptom(&self, rank: Rank, code: &'static str, text: String, times: (i64, i64)) -> Symptom {
-        Symptom {
-            rank,
-            is_logged_by_starts: false,
-            severity: Severity::Note,
-            code,
-            subject: text.clone(),
-            size: 0.0,
-            weight: 1.0,
-            text,
-            remedy: "",
-            series: "",
-            peer: None,
-            evidence: None,
-            members: vec![self.record.id],
-            since_ms: times.0,
-            last_ms: times.1,
-            is_ongoing: false,
-        }
+        let (subject, members, (since_ms, last_ms)) = (text.clone(), vec![self.record.id], times);
+        Symptom { rank, code, subject, weight: 1.0, text, members, since_ms, last_ms, ..Symptom::default() }
     }
 
     /// Adds the requests a second of each load: before this period, and its reads and writes within it.

@@ -68,13 +68,7 @@ fn rejected_requests(facts: &MemberFacts, failed: &FailedRequests) -> Option<Pro
     if *count < MANY_FAILED_REQUESTS || OWN_METHODS.contains(&method.as_str()) {
         return None;
     }
-    let remedy = match code.as_str() {
-        "ResourceExhausted" if facts.graven_version.is_empty() => {
-            "Read the client's error: it may name the request's size, the quota or overload."
-        }
-        "OutOfRange" | "NotFound" => return None,
-        code => remedy_for_rejection(method, code)?,
-    };
+    let remedy = remedy_for_rejection(method, code).filter(|_| code != "OutOfRange" && code != "NotFound")?;
     let window = millis(recent(facts).window_ms);
     let cause = format!("{count} {method} requests were rejected with {code} in the last {window}");
     Some(Problem::new(Warning, "requests-rejected", cause, remedy))

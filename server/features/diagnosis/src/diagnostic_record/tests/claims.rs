@@ -32,7 +32,7 @@ fn a_partition_is_named_after_it_has_healed() {
         }
         _ => miss_the_third(record),
     });
-    assert_eq!(found, ["network-partition m1, m2: the link to the member 3 was down @68"]);
+    assert_eq!(found, ["network-partition m1, m2: the link to the member 3 failed @68"]);
 }
 
 #[test]
@@ -40,7 +40,7 @@ fn a_leader_that_is_found_again_was_not_elected() {
     let found = |text: &str| lines(|record, _| record.event(100, "election", text)).concat();
     assert_eq!(found("m1 leads"), "");
     assert!(found("m2 leads").starts_with("election "));
-    assert_eq!(found(""), "leader-lost m1, m2, m3: the member had no leader @100");
+    assert_eq!(found(""), "leader-lost m1, m2, m3: the leader was lost @100");
 }
 
 #[test]
@@ -84,6 +84,15 @@ fn a_restart_hides_no_trouble_that_outlasts_it() {
         record.set("cpu_wait", 101..130, |_| 1_000_000);
     });
     assert!(found[1].contains("waited for CPU time for at least 200 ms/s"), "{found:?}");
+}
+
+#[test]
+fn a_slow_disk_hides_no_maintenance() {
+    let found = lines(|record, _| {
+        record.set("sync_latency", PAST, |_| 90_000);
+        record.set("requests/Defragment", PAST, |_| 2);
+    });
+    assert!(found[1].contains("Defragment"), "{found:?}");
 }
 
 #[test]

@@ -311,10 +311,11 @@ fn the_peers_tell_since_when_a_member_is_down() {
         record.event(198, "warning", "failed to reach a peer");
         match record.0.id {
             3 => record.0.error = "timeout".into(),
-            _ => record.set("peer_unreachable/3", 150..STEPS, |_| 1),
+            // It was back for a moment after an earlier outage.
+            _ => record.set("peer_unreachable/3", 140..STEPS, |n| u64::from(!(8..10).contains(&n))),
         }
     });
-    assert_eq!(summary(&troubles), "Warning member-down, Note clock-jumped");
+    assert_eq!(summary(&troubles), "Warning member-down, Note clock-jumped, Note peer-unreachable");
     assert_eq!(troubles[0].since_ms, Some(750_000));
 }
 
@@ -385,7 +386,7 @@ fn a_crash_quotes_few_log_lines_and_only_their_errors() {
     let Trouble { finding, evidence, .. } = &troubles[0];
     assert_eq!(summary(&troubles), "Warning member-crashed");
     assert!(
-        finding.cause.contains(")\" 2 times in 3.0 s (EOF); ") && finding.cause.ends_with("; and 6 more."),
+        finding.cause.contains(")\" 2 times in 3.0 s (EOF); ") && finding.cause.ends_with("; and 3 more."),
         "{finding:?}"
     );
     assert!(!finding.cause.contains('=') && evidence.iter().any(|text| text.contains(": peer-id=")));
