@@ -39,13 +39,8 @@ export function empty(text) {
 export function table(headings, rows) {
   const kind = (/** @type {number} */ column) => (headings[column].startsWith("#") ? ".number" : "");
   const head = headings.map((heading, column) => html(`th${kind(column)}`, {}, heading.replace(/^#/, "")));
-  const body = rows.map((cells) =>
-    html(
-      "tr",
-      {},
-      cells.map((cell, column) => html(`td${kind(column)}`, {}, cell)),
-    ),
-  );
+  const cell = (/** @type {Child} */ content, /** @type {number} */ column) => html(`td${kind(column)}`, {}, content);
+  const body = rows.map((cells) => html("tr", {}, cells.map(cell)));
   return html("div.scroll", {}, html("table", {}, html("thead", {}, html("tr", {}, head)), html("tbody", {}, body)));
 }
 
@@ -90,10 +85,6 @@ export function breadcrumbs(view, path) {
 
 /** @param {[string, Child][]} pairs */
 export function facts(pairs) {
-  const shown = pairs.filter(([, value]) => value);
-  return html(
-    "dl.facts",
-    {},
-    shown.map(([term, value]) => html("div", {}, html("dt", {}, term), html("dd", {}, value))),
-  );
+  const rows = pairs.map(([term, value]) => !!value && html("div", {}, html("dt", {}, term), html("dd", {}, value)));
+  return html("dl.facts", {}, rows);
 }

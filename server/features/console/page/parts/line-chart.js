@@ -50,11 +50,8 @@ function valueRows(lines, format) {
   ]);
 }
 
-/**
- * @param {Labels} labels @param {Line[]} lines @param {TimeAxis} axis
- * @param {(one: number, other: number) => number} combine Makes the figure in the heading from those of the lines.
- */
-export function lineChart({ id, title, note, format, least }, lines, axis, combine) {
+/** @param {Labels} labels @param {Line[]} lines @param {TimeAxis} axis */
+export function lineChart({ id, title, note, format, least }, lines, axis) {
   const peak = Math.max(0, ...lines.flatMap(({ points }) => points.map(({ value }) => value ?? 0)));
   const top = roundUp(Math.max(peak, least));
   const x = (/** @type {number} */ time) =>
@@ -86,20 +83,16 @@ export function lineChart({ id, title, note, format, least }, lines, axis, combi
   const known = current.flatMap(({ value }) => value ?? []);
   // The newest step may be too short to have a sample.
   if (!cursor && known.length === 0) known.push(...lines.flatMap(({ points }) => points.at(-2)?.value ?? []));
-  const figure = html("p.figure", {}, known.length > 0 ? format(known.reduce(combine)) : "\u2013");
+  const total = note === "sum" ? known.reduce((sum, value) => sum + value, 0) : Math.max(...known);
+  const figure = html("p.figure", {}, known.length > 0 ? format(total) : "\u2013");
   const [first, last] = [time, cursor?.anchor || time].sort((one, other) => one - other);
   const selection = html("i.cursor", { hidden: !cursor, style: { left: `${x(first)}%`, right: `${100 - x(last)}%` } });
   const tooltip = html(
     "div.tooltip",
     { role: "status", style: { "--at": `${x(time)}%` } },
-    cursor?.chart === id && [html("time", {}, clockRange(first, last)), valueRows(current, format)],
+    cursor?.chart === id && [html("time", {}, clockRange(first, last)), first === last && valueRows(current, format)],
   );
-  const plot = {
-    tabindex: 0,
-    role: "application",
-    "aria-label": `${title}. ${KEYS_HELP}`,
-    ...cursorHandlers(id, axis),
-  };
+  const plot = { tabindex: 0, role: "application", "aria-label": `${title}. ${KEYS_HELP}` };
   return html(
     "section.card.chart",
     { id },
@@ -108,7 +101,7 @@ export function lineChart({ id, title, note, format, least }, lines, axis, combi
       "div.axes",
       {},
       html("div.values", {}, values),
-      html("div.plot", plot, picture, selection, tooltip, axis.marks.map(mark)),
+      html("div.plot", { ...plot, ...cursorHandlers(id, axis) }, picture, selection, tooltip, axis.marks.map(mark)),
       html("div.times", {}, times),
     ),
   );

@@ -59,11 +59,11 @@ function eventsOf(members) {
 /** @param {RecordedEvent} event */
 function describe({ kind, source, text, detail, time_ms, last_ms, count: times }) {
   // An idle member records nothing, so the time of its crash is not known.
-  if (kind === "crash" && numberOf(last_ms) > numberOf(time_ms))
-    return `at some time until ${clock(numberOf(last_ms))}`;
+  const isUncertain = (kind === "crash" || kind === "end") && numberOf(last_ms) > numberOf(time_ms);
+  const until = isUncertain && `at some time until ${clock(numberOf(last_ms))}`;
   const repeats = numberOf(times) > 1 && `${count(numberOf(times))} times`;
   const subject = kind === "setting" || kind === "change" ? source : undefined;
-  return visible([subject, text, detail, repeats].filter(Boolean).join(" \u00b7 "));
+  return visible([subject, text, detail, until, repeats].filter(Boolean).join(" \u00b7 "));
 }
 
 /** @param {RecordedMember[]} members @returns {Mark[]} */
@@ -106,21 +106,14 @@ function charts(records) {
     downtimeOf(one, members).map((time) => ({ ...time, color: colorOf(members, one) })),
   );
   const axis = { from, to, times, down, marks: marksOf(members).filter(({ time }) => time >= from) };
-  const draw = (/** @type {(typeof CHARTS)[number]} */ chart) =>
-    lineChart({ ...chart, ...READINGS[chart.reading] }, linesOf(records, chart), axis, (one, other) =>
-      chart.reading === "rate" ? one + other : Math.max(one, other),
-    );
-  const missing = members.filter(({ error }) => error);
+  const drawn = CHARTS.map((one) => lineChart({ ...one, ...READINGS[one.reading] }, linesOf(records, one), axis));
+  const missing = members.flatMap((member) =>
+    member.error ? html("li", {}, `No record of member ${memberName(member)}: ${visible(member.error)}.`) : [],
+  );
   return [
-    html(
-      "ul.notice",
-      { id: "missing", hidden: missing.length === 0 },
-      missing.map((member) =>
-        html("li", {}, `No record of member ${memberName(member)}: ${visible(member.error ?? "")}.`),
-      ),
-    ),
+    html("ul.notice.warning", { id: "missing", hidden: missing.length === 0 }, missing),
     steps.some(({ value }) => value !== undefined)
-      ? html("div.columns.three", {}, CHARTS.map(draw))
+      ? html("div.columns.three", {}, drawn)
       : empty("Nothing is recorded for this time. Members keep their last 48 hours."),
   ];
 }
@@ -150,19 +143,14 @@ export function recordCharts() {
   const zone = html("small.note", { id: "zone" }, `times in ${timeZone()}`);
   const periods = PERIODS.map(({ name, label }) => /** @type {[string, string]} */ ([name, label]));
   const { name, label, zoom, error } = currentPeriod();
-  const reset = html(
-    "a.button",
-    { id: "zoom", href: linkWith(NO_ZOOM), title: "Reset the zoom" },
-    periodText(),
-    " \u00d7",
-  );
+  const reset = html("a.button", { id: "zoom", href: linkWith(NO_ZOOM), title: "Reset" }, `${periodText()} \u00d7`);
   const hint = zoom ? reset : html("small.note", {}, "Drag in a chart to zoom");
   const tools = [hint, choice("period", zoom ? "" : name, periods, NO_ZOOM), found.data && share(found.data)];
   return html(
     "div.stack",
     { id: "record", "aria-busy": found.isLoading && "true" },
     html("header", {}, html("div.legends", {}, names, marks, zone), html("div.tools", {}, tools)),
-    html("p.notice", { hidden: !error }, error && `The range in this link ${error}. Showing the last ${label}.`),
+    html("p.error", { hidden: !error }, error && `The range in this link ${error}. Showing the last ${label}.`),
     loaded(found, charts),
   );
 }
