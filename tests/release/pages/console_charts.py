@@ -99,6 +99,11 @@ def test_bad_links_are_explained(tab):
         assert tab.wait("incident.request.seconds") <= 172_800
 
 
+def test_an_unread_record_is_not_called_empty(tab):
+    tab.browser.evaluate(f"incident.error = 'i/o timeout'; {RELOAD}")
+    tab.wait("text('#missing').includes('i/o timeout') && !text('#record').includes('Nothing is recorded')")
+
+
 def test_a_member_of_an_earlier_release_is_diagnosed(tab):
     tab.browser.evaluate(f"incident.findings = undefined; {RELOAD}")
     tab.wait_for_text("#members", "1 of 1 member responding")

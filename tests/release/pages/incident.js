@@ -9,8 +9,8 @@
     const length = Math.floor((end - start_ms) / step_ms) + 1;
     const each = (value) => Array.from({ length }, (_, step) => value(start_ms + step * step_ms));
     const member = (id, name, label, slow) => ({
-      ...{ id, name, now_ms: now, start_ms, step_ms },
-      recorded_ms: each((time) => (time < at("09:00") ? 0 : step_ms)),
+      ...{ id, name, error: incident.error, now_ms: now, start_ms, step_ms },
+      recorded_ms: each((time) => (incident.error || time < at("09:00") ? 0 : step_ms)),
       series: [
         { name: "errors", values: each((time) => (time >= since && time < until ? step_ms / 100 : 0)) },
         {

@@ -114,7 +114,7 @@ function charts(records) {
     html("ul.notice.warning", { id: "missing", hidden: missing.length === 0 }, missing),
     steps.some(({ value }) => value !== undefined)
       ? html("div.columns.three", {}, drawn)
-      : empty("Nothing is recorded for this time. Members keep their last 48 hours."),
+      : missing.length === 0 && empty("Nothing is recorded for this time. Members keep their last 48 hours."),
   ];
 }
 
