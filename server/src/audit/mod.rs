@@ -22,6 +22,7 @@ use crate::logging::timestamp;
 
 /// A rejected request loses larger fields, so that a client without permissions cannot write huge lines.
 const MAX_REJECTED_BYTES: usize = 64 << 10;
+const REJECTIONS: [Code; 3] = [Code::InvalidArgument, Code::PermissionDenied, Code::Unauthenticated];
 const MAX_SPARE_RECORDS: usize = 512;
 const MAX_SPARE_BYTES: usize = 2048;
 
@@ -37,11 +38,8 @@ pub(crate) fn call_log(writer: Option<&AuditWriter>, authorizer: Arc<Authorizer>
     let is_on = is_debug || queue.is_some();
     let log: CallLog = Arc::new(move |call: &NewCall<'_>| {
         let audit = queue.as_ref().and_then(|queue| Record::start(call, queue, &authorizer));
-        if is_debug && call.method.kind() == Kind::Unary {
-            Some(DebugRecord::around(audit, call))
-        } else {
-            audit
-        }
+        let logs_stats = is_debug && call.method.kind() == Kind::Unary;
+        if logs_stats { Some(DebugRecord::around(audit, call)) } else { audit }
     });
     is_on.then_some(log)
 }
@@ -50,21 +48,16 @@ struct Record {
     queue: Arc<Queue>,
     authorizer: Arc<Authorizer>,
     method: Method,
-    state: CallState,
-    buffers: Buffers,
+    state: State,
 }
 
 #[derive(Default)]
-struct CallState {
-    extension: Option<&'static str>,
+struct State {
+    path: &'static str,
     /// A member that lags learns of a token only while the call waits.
     unknown_token: Option<Box<(Metadata, LoopId)>>,
     has_request: bool,
     revision: u64,
-}
-
-#[derive(Default)]
-struct Buffers {
     caller: Json,
     /// The fields of the requests that wait for a response.
     requests: Json,
@@ -77,33 +70,26 @@ struct Buffers {
 
 impl Record {
     fn start(call: &NewCall<'_>, queue: &Arc<Queue>, auth: &Arc<Authorizer>) -> Option<Box<dyn CallRecord>> {
-        let NewCall { method, metadata, address, common_name, loop_id, now } = *call;
-        let state = || CallState { extension: metadata.extension(), ..CallState::default() };
-        if !queue.settings.logs_reads && request::only_reads(method, metadata.extension()) {
+        let NewCall { method, path, metadata, address, common_name, loop_id } = *call;
+        if !queue.settings.logs_reads && request::only_reads(method, path) {
             return None;
         }
         let mut record = SPARE.with_borrow_mut(VecDeque::pop_back).unwrap_or_else(|| {
             let (queue, authorizer) = (Arc::clone(queue), Arc::clone(auth));
-            Box::new(Record { queue, authorizer, method, state: state(), buffers: Buffers::default() })
+            Box::new(Record { queue, authorizer, method, state: State::default() })
         });
-        (record.method, record.state) = (method, state());
-        let out = &mut record.buffers.caller;
-        out.0.clear();
         // The call itself may revoke its token.
-        match auth.caller(Credentials::new(metadata, common_name, loop_id, now)) {
-            Some(caller) => _ = out.text("user", caller.name()),
-            None => {
-                record.state.unknown_token = metadata.token().map(|_| Box::new((metadata.clone(), loop_id)))
-            }
-        }
+        let caller = auth.caller(Credentials::new(metadata, common_name, loop_id, Instant::now()));
+        let is_unknown = caller.is_none() && metadata.token().is_some();
+        record.state.unknown_token = is_unknown.then(|| Box::new((metadata.clone(), loop_id)));
+        record.method = method;
+        record.state.path = path;
+        let out = &mut record.state.caller;
+        out.0.clear();
+        out.text("user", caller.unwrap_or_default().name()).text("cert", common_name.unwrap_or(""));
         address.into_iter().for_each(|address| _ = out.remote(address));
         let via = if metadata.from_gateway() { "gateway" } else { "grpc" };
-        out.text("cert", common_name.unwrap_or(""));
-        out.raw(",\"via\":\"").raw(if metadata.from_console { "console" } else { via });
-        match metadata.extension() {
-            Some(path) => out.raw("\",\"method\":\"").raw(path).raw("\""),
-            None => out.raw("\",\"method\":\"/").raw(method.service()).raw("/").raw(method.name()).raw("\""),
-        };
+        out.text("via", if metadata.from_console { "console" } else { via }).text("method", path);
         Some(record)
     }
 
@@ -111,7 +97,7 @@ impl Record {
         let field = |message, tag| nested(message, tag).next().unwrap_or_default();
         let body = if self.method == Method::RangeStream { field(response, 1) } else { response };
         // Some of Graven's own responses have no header.
-        if self.state.extension.is_none_or(|path| path.contains(".Keys/") || path.contains(".Limits/")) {
+        if !self.state.path.starts_with("/gravenpb.") || self.state.path.starts_with("/gravenpb.Keys/") {
             self.state.revision = number(field(body, 1), 3);
         }
         match self.method {
@@ -131,31 +117,27 @@ impl Record {
 
     /// Logs the oldest waiting request.
     fn write_line(&mut self, code: Code, error: &str, response: &[u8]) {
-        let Buffers { caller, requests, waiting, line, second } = &mut self.buffers;
+        let State { caller, requests, waiting, line, second, unknown_token, revision, .. } = &mut self.state;
         let Some((length, is_logged)) = waiting.pop_front() else { return };
         let request = requests.0.drain(..length);
+        let revision = std::mem::take(revision);
         if !is_logged {
             return;
         }
-        if let Some((metadata, at)) = self.state.unknown_token.as_deref()
-            && let Some(known) = self.authorizer.caller(Credentials::new(metadata, None, *at, Instant::now()))
+        if let Some((metadata, at)) = unknown_token.as_deref()
+            && let Some(user) = self.authorizer.caller(Credentials::new(metadata, None, *at, Instant::now()))
         {
-            caller.text("user", known.name());
-            self.state.unknown_token = None;
+            caller.text("user", user.name());
+            *unknown_token = None;
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         if second.replace(now.as_secs()) != Some(now.as_secs()) {
-            line.0.clear();
-            line.raw("{\"ts\":\"").raw(timestamp::for_line(UNIX_EPOCH + now));
+            line.0 = format!("{{\"ts\":\"{}", timestamp::for_line(UNIX_EPOCH + now)).into();
         }
         line.0.truncate(r#"{"ts":"2025-01-31T10:11:12."#.len());
         line.digits(now.subsec_micros().into(), 6).raw("Z\"").raw(&caller.0);
-        let is_rejected =
-            matches!(code, Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated);
-        match is_rejected && length > MAX_REJECTED_BYTES {
-            true => line.raw(",\"truncated\":true"),
-            false => line.raw(request.as_slice()),
-        };
+        let is_truncated = length > MAX_REJECTED_BYTES && REJECTIONS.contains(&code);
+        line.raw(if is_truncated { &b",\"truncated\":true"[..] } else { request.as_slice() });
         line.raw(",\"result\":\"").raw(code.name()).raw("\"").text("error", error);
         let line = match self.method {
             Method::Txn if number(response, 2) != 0 => line.raw(",\"succeeded\":true"),
@@ -165,7 +147,7 @@ impl Record {
             Method::MemberAdd => line.id("member", nested(response, 2).next().map_or(0, |m| number(m, 1))),
             _ => line,
         };
-        self.queue.push(&line.number("revision", std::mem::take(&mut self.state.revision)).raw("}\n").0);
+        self.queue.push(&line.number("revision", revision).raw("}\n").0);
     }
 }
 
@@ -174,32 +156,32 @@ impl CallRecord for Record {
         if std::mem::replace(&mut self.state.has_request, true) && self.method != Method::Watch {
             return;
         }
-        let Buffers { requests, waiting, .. } = &mut self.buffers;
+        let State { requests, waiting, .. } = &mut self.state;
         let start = requests.0.len();
         let fields = RequestFields { out: &mut *requests, settings: &self.queue.settings, matches: None };
-        if let Some(is_logged) = fields.append(self.method, self.state.extension, message) {
+        if let Some(is_logged) = fields.append(self.method, self.state.path, message) {
             waiting.push_back((requests.0.len() - start, is_logged));
         }
     }
 
     fn response(&mut self, frame: &Frame) {
-        if !self.buffers.waiting.is_empty() {
+        if !self.state.waiting.is_empty() {
             frame.read_outline(|response| self.read_response(response));
         }
     }
 
     fn end(mut self: Box<Self>, status: &Status) {
-        let is_later_rejection = self.method.kind() == Kind::BidiStream
+        let is_rejected = self.method.kind() == Kind::BidiStream
             && !matches!(status.code, Code::Ok | Code::Canceled | Code::DeadlineExceeded | Code::Unavailable);
-        if self.buffers.waiting.is_empty() && (!self.state.has_request || is_later_rejection) {
-            self.buffers.waiting.push_back((0, true));
+        if (!std::mem::take(&mut self.state.has_request) || is_rejected) && self.state.waiting.is_empty() {
+            self.state.waiting.push_back((0, true));
         }
         // A text that is made at run time may quote the request.
         let error = if let std::borrow::Cow::Borrowed(fixed) = status.message { fixed } else { "" };
-        while !self.buffers.waiting.is_empty() {
+        while !self.state.waiting.is_empty() {
             self.write_line(status.code, error, b"");
         }
-        if self.buffers.requests.0.capacity() <= MAX_SPARE_BYTES
+        if self.state.requests.0.capacity() <= MAX_SPARE_BYTES
             && SPARE.with_borrow(VecDeque::len) < MAX_SPARE_RECORDS
         {
             SPARE.with_borrow_mut(|spare| spare.push_back(self));
@@ -210,6 +192,6 @@ impl CallRecord for Record {
 /// A loop that stops may drop a call without ending it.
 impl Drop for Record {
     fn drop(&mut self) {
-        (0..self.buffers.waiting.len()).for_each(|_| self.write_line(Code::Unavailable, "", b""));
+        (0..self.state.waiting.len()).for_each(|_| self.write_line(Code::Unavailable, "", b""));
     }
 }

@@ -1,9 +1,10 @@
 //! The fields that the audit log takes from each request. It uses the services' decoders, so that no unusual encoding
 //! shows it another key than the one that is served.
 
-use admin_api::gravenpb::{RemoveLimitRequest, SearchRequest, SetExpiringLimitRequest};
+use admin_api::gravenpb::{RemoveLimitRequest, SearchRequest, SetExpiringLimitRequest, SetLimitRequest};
 use api::DecodeFlat;
 use api::etcdserverpb::{watch_request::RequestUnion, *};
+use api::v3electionpb::{ProclaimRequest, ResignRequest};
 use bytes::Bytes;
 use front::grpc::Method::{self, *};
 use prost::Message;
@@ -13,12 +14,12 @@ use super::json::Json;
 use crate::config::AuditSettings;
 
 /// Whether `--audit-log-calls writes` omits all calls of the method.
-pub(super) fn only_reads(method: Method, extension: Option<&str>) -> bool {
+pub(super) fn only_reads(method: Method, path: &str) -> bool {
     match method {
         Range | RangeStream | Watch | Leader | Observe | Snapshot | Hash | HashKv | MemberList => true,
         LeaseKeepAlive | LeaseTimeToLive | LeaseLeases | HealthCheck | HealthList | HealthWatch => true,
         AuthStatus | UserGet | UserList | RoleGet | RoleList => true,
-        Status => !["/Set", "/Add", "/Remove"].iter().any(|verb| extension.unwrap_or("").contains(verb)),
+        Status => !["/Set", "/Add", "/Remove"].iter().any(|verb| path.contains(verb)),
         _ => false,
     }
 }
@@ -32,40 +33,32 @@ pub(super) struct RequestFields<'a> {
 
 impl RequestFields<'_> {
     /// Returns whether the flags select the request, or `None` if it is a watch request that creates no watcher.
-    pub(super) fn append(mut self, method: Method, path: Option<&str>, message: &Bytes) -> Option<bool> {
+    pub(super) fn append(mut self, method: Method, path: &str, message: &Bytes) -> Option<bool> {
         if method == Watch
             && let Some(WatchRequest { request_union }) = decode(message)
         {
-            let RequestUnion::CreateRequest(create) = request_union? else { return None };
-            self.key("watch", &create.key, &create.range_end)
-                .number("at", create.start_revision.max(0) as u64);
+            let RequestUnion::CreateRequest(watch) = request_union? else { return None };
+            self.key("watch", &watch.key, &watch.range_end).number("at", watch.start_revision.max(0) as u64);
         }
-        let is_read = match path {
-            Some(path) => self.of_graven(path, message).map(|_| false),
-            None => self.of_etcd(method, message),
-        };
+        let is_read = self.of_method(method, path, message);
         self.out.raw(if self.matches.is_some() { "}]" } else { "" });
         Some(self.matches != Some(false) && (self.settings.logs_reads || is_read != Some(true)))
     }
 
     /// Returns true if a method that can write only reads here. `None` if there is nothing to decode.
-    fn of_etcd(&mut self, method: Method, message: &Bytes) -> Option<bool> {
+    fn of_method(&mut self, method: Method, path: &str, message: &Bytes) -> Option<bool> {
         // A message decodes as a number or as bytes to its field 1.
         let (first, out) = (|| decode::<Bytes>(message), &mut *self.out);
         match method {
             Put => self.put(&PutRequest::decode_flat(message).ok()?),
             Range | RangeStream => self.range(&RangeRequest::decode_flat(message).ok()?),
-            DeleteRange => {
-                decode(message).map(|r: DeleteRangeRequest| self.key("delete", &r.key, &r.range_end))?
-            }
+            DeleteRange => self.key("delete", &first()?, &decode::<DeleteRangeRequest>(message)?.range_end),
             Txn => return Some(self.txn(&state::kv::Txn::decode_request(message.clone()).ok()?)),
             Lock | Campaign => self.prefix("put", &[&first()?[..], b"/"].concat()),
             Leader | Observe => self.prefix("range", &[&first()?[..], b"/"].concat()),
             Unlock => self.key("delete", &first()?, b""),
-            Proclaim | Resign => {
-                let leader = decode::<api::v3electionpb::ResignRequest>(message)?.leader?;
-                self.key(if method == Resign { "delete" } else { "put" }, &leader.key, b"")
-            }
+            Proclaim => self.key("put", &decode::<ProclaimRequest>(message)?.leader?.key, b""),
+            Resign => self.key("delete", &decode::<ResignRequest>(message)?.leader?.key, b""),
             Compact => out.number("at", decode::<i64>(message)?.max(0) as u64),
             LeaseRevoke | LeaseKeepAlive | LeaseTimeToLive => out.id("lease", decode(message)?),
             MemberRemove | MemberPromote | MoveLeader => out.id("member", decode(message)?),
@@ -92,25 +85,25 @@ impl RequestFields<'_> {
                 out.text("action", alarm.action().as_str_name()).text("name", alarm.alarm().as_str_name());
                 return Some(alarm.action == 0);
             }
-            _ => return None,
+            _ => self.of_graven(path, message)?,
         };
         Some(false)
     }
 
     fn of_graven(&mut self, path: &str, message: &Bytes) -> Option<&mut Json> {
+        let out = &mut *self.out;
         Some(match path.trim_start_matches("/gravenpb.") {
             // The text to search for may be a value.
             "Keys/Search" => self.prefix("range", &decode::<SearchRequest>(message)?.prefix),
             "Keys/History" => self.key("range", &decode::<Bytes>(message)?, b""),
             "Keys/Changes" => self.prefix("range", &decode::<Bytes>(message)?),
-            "Usage/Space" | "Usage/Traffic" => self.out.text("prefix", decode::<Bytes>(message)?),
-            "Limits/Set" | "Limits/Remove" => {
-                self.out.text("name", decode::<RemoveLimitRequest>(message)?.target?.name)
-            }
+            "Usage/Space" | "Usage/Traffic" => out.text("prefix", decode::<Bytes>(message)?),
+            "Limits/Set" => out.text("name", decode::<SetLimitRequest>(message)?.target?.name),
+            "Limits/Remove" => out.text("name", decode::<RemoveLimitRequest>(message)?.target?.name),
             "Limits/SetExpiring" => {
-                self.out.text("name", decode::<SetExpiringLimitRequest>(message)?.limit?.target?.name)
+                out.text("name", decode::<SetExpiringLimitRequest>(message)?.limit?.target?.name)
             }
-            "Witness/Add" => urls(self.out, &[decode(message)?]),
+            "Witness/Add" => urls(out, &[decode(message)?]),
             _ => return None,
         })
     }
@@ -124,9 +117,8 @@ impl RequestFields<'_> {
             for Compare { key, range_end, .. } in &part.compare {
                 self.key("compare", key, range_end).text("branch", within.unwrap_or("")).raw(nested);
             }
-            let success = part.success.iter().map(|op| (within.unwrap_or("success"), op));
-            for (branch, op) in success.chain(part.failure.iter().map(|op| (within.unwrap_or("failure"), op)))
-            {
+            for (at, op) in part.operations().enumerate() {
+                let branch = within.unwrap_or(if at < part.success.len() { "success" } else { "failure" });
                 let out = match op {
                     Op::Put(put) => self.put(put),
                     Op::Range(range) => self.range(range),

@@ -20,11 +20,7 @@ pub(super) struct Json {
 
 impl Json {
     pub(super) fn of(method: Method) -> Option<Json> {
-        let is_match = |call: &&Call| {
-            let rest = call.path.strip_prefix('/').and_then(|rest| rest.strip_prefix(method.service()));
-            rest.and_then(|rest| rest.strip_prefix('/')) == Some(method.name())
-        };
-        let call = CALLS.iter().find(is_match)?;
+        let call = CALLS.iter().find(|call| call.path == method.path())?;
         Some(Json::new(call, method.kind()))
     }
 

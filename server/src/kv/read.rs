@@ -2,8 +2,9 @@
 //! two passes at any size.
 
 use api::etcdserverpb::{RangeRequest, ResponseHeader};
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use engine::Contents;
+use prost::encoding::uint64;
 use state::kv::allowance::{Allowance, check_message_size};
 use state::kv::range::append_within;
 use state::kv::txn::{HEADER, Path, RESPONSE_RANGE, RESPONSES, SUCCEEDED, Step, check_revision};
@@ -12,7 +13,7 @@ use state::wire;
 
 use super::long_range::{LongRange, Output};
 use super::piece_sender::PieceSender;
-use super::request_log::{Measure, Outline};
+use super::request_log::{KEY_COUNT, Measure};
 use crate::metrics::Operations;
 
 pub(crate) trait KeyRead: Measure + Send + Sync + 'static {
@@ -203,13 +204,14 @@ impl<'r, 'v> LongResponse<'r, 'v> {
     }
 
     /// What the log reports about the measured response.
-    pub(crate) fn outline(&self) -> Outline {
+    pub(crate) fn outline(&self) -> Bytes {
         let mut fields = self.layout.txn_fields.clone().unwrap_or_default();
         if self.layout.txn_fields.is_none() {
-            state::kv::range::append_header(&self.layout.header, &mut fields);
+            wire::message(&mut fields, HEADER, &self.layout.header);
             self.ranges.iter().filter_map(|range| range.summary).for_each(|end| end.append(&mut fields));
         }
-        Outline { fields: fields.freeze(), keys: self.ranges.iter().map(|range| range.keys).collect() }
+        self.ranges.iter().for_each(|range| uint64::encode(KEY_COUNT, &(range.keys as u64), &mut fields));
+        fields.freeze()
     }
 
     pub(crate) async fn send(self, sender: &mut PieceSender) -> Result<(), Failure> {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use admin_api::gravenpb::SlowRequest;
 use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
-use api::varint::take_strict;
+use api::fields;
 use bytes::Bytes;
 use front::LogRateLimiter;
 use front::grpc::{CallId, CallRecord, Frame, Method, NewCall, Status};
@@ -27,6 +27,8 @@ use crate::metrics::{Metrics, Request};
 const KVS: u32 = 2;
 const COUNT: u32 = 4;
 const DELETED: u32 = 2;
+/// Only in the outline of a response in pieces: the number of keys, once for each range.
+pub(super) const KEY_COUNT: u32 = 15;
 
 /// gRPC's flag and length before a message.
 const FRAME_PREFIX_BYTES: usize = 5;
@@ -157,14 +159,6 @@ pub(crate) struct RequestStats {
     key: RequestKey,
 }
 
-/// What the log needs to know about a response that is sent in pieces.
-pub(crate) struct Outline {
-    /// The outermost message without its keys and responses.
-    pub(crate) fields: Bytes,
-    /// The number of keys in each range.
-    pub(super) keys: Vec<usize>,
-}
-
 /// Where a slow request spent its time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Phases {
@@ -180,31 +174,33 @@ pub(crate) struct Phases {
 
 impl RequestStats {
     pub(crate) fn of(request: &impl Measure, response: Option<&Frame>) -> RequestStats {
-        let mut sizes = request.measure(&message_of(response));
+        let measure = |message: &[u8]| request.measure(message);
+        let mut sizes = response.map_or_else(|| measure(&[]), |frame| frame.read_outline(measure));
         if let Some(frame) = response.filter(|frame| frame.is_in_pieces()) {
-            frame.read_outline(|fields| sizes = request.measure(fields));
             sizes.response_size = message_bytes(frame) as i64;
         }
         RequestStats { content: request.describe(), sizes, key: request.account_key() }
     }
 
     pub(crate) fn of_proposal(operation: Operation, body: Bytes, response: Option<&Frame>) -> RequestStats {
-        let (request, response) = (body.clone(), message_of(response));
-        let sizes = match operation {
-            Operation::Put => PutRequest::decode(request).ok().map(|put| put.measure(&response)),
-            Operation::DeleteRange => {
-                DeleteRangeRequest::decode(request).ok().map(|delete| delete.measure(&response))
-            }
-            Operation::Txn => Txn::decode_committed(request).ok().map(|txn| txn.measure(&response)),
-            _ => None,
+        let (method, key) = match operation {
+            Operation::Put => (Method::Put, RequestKey::of_put(&body)),
+            Operation::DeleteRange => (Method::DeleteRange, RequestKey::of_delete(&body)),
+            Operation::Txn => (Method::Txn, RequestKey::of_txn(&body)),
+            _ => return RequestStats { content: describe(operation, body), ..RequestStats::unknown() },
         };
-        let key = match operation {
-            Operation::Put => RequestKey::of_put(&body),
-            Operation::DeleteRange => RequestKey::of_delete(&body),
-            Operation::Txn => RequestKey::of_txn(&body),
-            _ => RequestKey::default(),
-        };
-        RequestStats { content: describe(operation, body), sizes: sizes.unwrap_or(Sizes::UNKNOWN), key }
+        let sizes = RequestStats::decode(method, body.clone(), response).map_or(Sizes::UNKNOWN, |s| s.sizes);
+        RequestStats { content: describe(operation, body), sizes, key }
+    }
+
+    fn decode(method: Method, request: Bytes, response: Option<&Frame>) -> Option<RequestStats> {
+        Some(match method {
+            Method::Range => RequestStats::of(&RangeRequest::decode(request).ok()?, response),
+            Method::Put => RequestStats::of(&PutRequest::decode(request).ok()?, response),
+            Method::DeleteRange => RequestStats::of(&DeleteRangeRequest::decode(request).ok()?, response),
+            Method::Txn => RequestStats::of(&Txn::decode_committed(request).ok()?, response),
+            _ => return None,
+        })
     }
 
     /// For a maintenance call, or a request that was dropped before it turned out to be slow.
@@ -259,14 +255,14 @@ impl RequestStats {
 /// Logs a unary call at the debug level, and passes it on to the audit log.
 pub(crate) struct DebugRecord {
     audit: Option<Box<dyn CallRecord>>,
-    call: (Method, Option<&'static str>, Option<SocketAddr>, Instant),
+    call: (Method, &'static str, Option<SocketAddr>, Instant),
     request: Bytes,
     response: Option<Frame>,
 }
 
 impl DebugRecord {
     pub(crate) fn around(audit: Option<Box<dyn CallRecord>>, call: &NewCall<'_>) -> Box<dyn CallRecord> {
-        let call = (call.method, call.metadata.extension(), call.address, call.now);
+        let call = (call.method, call.path, call.address, Instant::now());
         Box::new(DebugRecord { audit, call, request: Bytes::new(), response: None })
     }
 }
@@ -283,38 +279,26 @@ impl CallRecord for DebugRecord {
     }
 
     fn end(self: Box<Self>, status: &Status) {
-        let DebugRecord { audit, call: (method, extension, client, started), request, response } = *self;
+        let DebugRecord { audit, call: (method, path, client, started), request, response } = *self;
         audit.into_iter().for_each(|audit| audit.end(status));
-        let (response, spent) = (response.as_ref(), started.elapsed());
-        let stats = match method {
-            Method::Range => RangeRequest::decode(request).ok().map(|r| RequestStats::of(&r, response)),
-            Method::Put => PutRequest::decode(request).ok().map(|r| RequestStats::of(&r, response)),
-            Method::DeleteRange => {
-                DeleteRangeRequest::decode(request).ok().map(|r| RequestStats::of(&r, response))
-            }
-            Method::Txn => Txn::decode_request(request).ok().map(|r| RequestStats::of(&r, response)),
-            _ => None,
-        };
-        let path =
-            extension.map_or_else(|| format!("/{}/{}", method.service(), method.name()), str::to_owned);
-        let stats = stats.unwrap_or_else(RequestStats::unknown);
+        let stats = RequestStats::decode(method, request, response.as_ref());
+        let (stats, spent) = (stats.unwrap_or_else(RequestStats::unknown), started.elapsed());
         request_stats!(debug, "request", stats, path, client, spent,);
     }
 }
 
-/// A call of the Maintenance RPC `name` has ended. Logs it if it took longer than `expected`.
+/// A call of the Maintenance service has ended. Logs it if it was slow.
 pub(crate) fn warn_if_slow_maintenance(
-    name: &str,
+    method: Method,
     (id, received_at): (CallId, Instant),
     completions: &Completions,
-    expected: Duration,
+    metrics: &Metrics,
 ) {
-    let apply = received_at.elapsed();
+    let (apply, expected) = (received_at.elapsed(), metrics.slow_request());
     if apply > expected {
-        let path = format!("/etcdserverpb.Maintenance/{name}");
         let phases = Phases { queue: Duration::ZERO, sync: Duration::ZERO, apply, send: Duration::ZERO };
         let client = completions.client_address(id, received_at);
-        RequestStats::unknown().warn_of_rpc(&path, client, phases, expected, 1);
+        RequestStats::unknown().warn_of_rpc(method.path(), client, phases, expected, 1);
     }
 }
 
@@ -323,20 +307,16 @@ pub(crate) fn warn_slow_read(
     kind: Request,
     request: &impl Describe,
     response: Result<&Frame, &Status>,
-    outline: Option<&Outline>,
     (took, apply): (Duration, Duration),
     expected: Duration,
 ) {
     let summary = response.ok().map(|frame| {
-        let message = frame.message();
-        let count = |range: &[u8]| nested(range, KVS).count();
-        let keys = match outline {
-            Some(outline) => outline.keys.clone(),
-            None if kind == Request::Range => vec![count(&message)],
-            None => {
-                nested(&message, RESPONSES).flat_map(|op| nested(op, RESPONSE_RANGE)).map(count).collect()
-            }
-        };
+        let count = |range: &[u8]| nested(range, KVS).count() as u64;
+        let keys: Vec<_> = frame.read_outline(|message| match kind {
+            _ if frame.is_in_pieces() => fields(message).filter(|f| f.0 == KEY_COUNT).map(|f| f.1).collect(),
+            Request::Range => vec![count(message)],
+            _ => nested(message, RESPONSES).flat_map(|op| nested(op, RESPONSE_RANGE)).map(count).collect(),
+        });
         let counts: Vec<_> = keys.iter().map(|keys| format!("range_response_count:{keys}")).collect();
         let (counts, size) = (counts.join(" "), message_bytes(frame));
         match kind {
@@ -410,27 +390,12 @@ fn message_bytes(response: &Frame) -> usize {
     response.len() - FRAME_PREFIX_BYTES
 }
 
-fn message_of(response: Option<&Frame>) -> Bytes {
-    response.map(Frame::message).unwrap_or_default()
-}
-
-/// The fields of a response: the tag, and a number or the bytes of a nested message. Decoding the response instead would
-/// allocate for each of its keys.
-fn fields(mut message: &[u8]) -> impl Iterator<Item = (u32, u64, &[u8])> {
-    std::iter::from_fn(move || {
-        let (tag, wire_type) = take_strict(&mut message).map(|key| ((key >> 3) as u32, key & 7))?;
-        let number = take_strict(&mut message)?;
-        let length = if wire_type == 2 { usize::try_from(number).ok()? } else { 0 };
-        Some((tag, number, message.split_off(..length)?))
-    })
-}
-
 pub(crate) fn number(message: &[u8], tag: u32) -> u64 {
     fields(message).find(|field| field.0 == tag).map_or(0, |field| field.1)
 }
 
 pub(crate) fn nested(message: &[u8], tag: u32) -> impl Iterator<Item = &[u8]> {
-    fields(message).filter(move |field| field.0 == tag).map(|field| field.2)
+    fields(message).filter(move |field| field.0 == tag).filter_map(|field| field.2)
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use std::time::Instant;
 use api::etcdserverpb::DefragmentResponse;
 use bytes::BytesMut;
 use engine::DefragmentFinished;
-use front::grpc::{CallId, Code, Frame, STOPPED, Status};
+use front::grpc::{CallId, Code, Frame, Method, STOPPED, Status};
 use front::loops::Completions;
 
 use state::maintenance::{ErasureFailure, Event, Events, Maintainer};
@@ -116,12 +116,7 @@ impl DefragmentCalls {
         }
         for &call in &calls {
             tracing::info!("finished defragment");
-            warn_if_slow_maintenance(
-                "Defragment",
-                call,
-                &self.queued.completions,
-                self.metrics.slow_request(),
-            );
+            warn_if_slow_maintenance(Method::Defragment, call, &self.queued.completions, &self.metrics);
         }
         let rejection = failure.filter(|_| !calls.is_empty()).map(|failure| {
             tracing::warn!(error = %failure, "failed to erase deleted data");

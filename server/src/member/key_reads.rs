@@ -22,7 +22,6 @@ use super::read_index::ReadCaller;
 use super::read_threads::Start;
 use crate::Member;
 use crate::auth::Caller;
-use crate::kv::request_log::Outline;
 use crate::kv::{KeyRead, LongResponse, PieceMemory, PieceSender, SENDER_BYTES};
 use crate::limits::UNREAD_RESPONSE_TIMEOUT;
 use crate::metrics::{Operations, ReadTimes, Request};
@@ -165,7 +164,7 @@ impl Member {
         self.resume_on_loop(id, move |member| match response {
             Ok(response) if member.postpone(&read.limits, &response).is_some() => {}
             Ok(response) => {
-                member.record_read(read.call, &read.request, &response, None, times);
+                member.record_read(read.call, &read.request, &response, times);
                 member.completions.complete(id, response);
             }
             Err(reason) => member.restart(read, reason),
@@ -265,18 +264,18 @@ impl Member {
         timer: &CallTimer,
     ) {
         let times = ReadTimes { received_at: call.received_at, started, ended: timer.end() };
-        self.record_read(call, request, response, None, times);
+        self.record_read(call, request, response, times);
     }
 
     async fn long_read<Q: KeyRead>(self: &Arc<Self>, read: Arc<Read<Q>>) {
         let started = self.now();
         let (allowance, mut buffer) = (Allowance::without_reservation(ONE_PASS_KEYS), BytesMut::new());
         if let Ok(pass) = self.read_short(&read.request, Thread::Worker, allowance, &mut buffer) {
-            return self.respond(&read, self.conclude(&*read, pass, &mut buffer), None, started);
+            return self.respond(&read, self.conclude(&*read, pass, &mut buffer), started);
         }
         drop(buffer);
         if let Err(status) = self.admit_large_read(&read.limits) {
-            return self.respond(&read, Err(status), None, started);
+            return self.respond(&read, Err(status), started);
         }
         let budget = &self.budget;
         let decompresses = self.reader.view().contents().has_compressed_values();
@@ -295,10 +294,10 @@ impl Member {
             Err(status) => Some(Err(status)),
         };
         if let Some(response) = response {
-            return self.respond(&read, response, None, started);
+            return self.respond(&read, response, started);
         }
         if let Err(failure) = self.read_in_two_passes(&read, started).await {
-            self.respond(&read, Err(self.status_of(failure)), None, started);
+            self.respond(&read, Err(self.status_of(failure)), started);
         }
     }
 
@@ -333,8 +332,7 @@ impl Member {
             let length = response.measure().await?;
             self.admit_response(&read.limits, length, view.revision())?;
             let (sender, frame) = PieceSender::new(budget, memory, length);
-            let frame = frame.with_outline(response.outline().fields);
-            self.respond(read, Ok(frame), Some(response.outline()), started);
+            self.respond(read, Ok(frame.with_outline(response.outline())), started);
             let write =
                 async |sender: &mut _| response.send(sender).await.map_err(|failure| self.status_of(failure));
             sender.run(UNREAD_RESPONSE_TIMEOUT, || view.is_expired(), write).await;
@@ -347,7 +345,6 @@ impl Member {
         self: &Arc<Self>,
         read: &Arc<Read<Q>>,
         response: Result<Frame, Status>,
-        outline: Option<Outline>,
         started: Instant,
     ) {
         let read = Arc::clone(read);
@@ -356,7 +353,7 @@ impl Member {
             if member.postpone(&read.limits, &response).is_some() {
                 return;
             }
-            member.record_read(read.call, &read.request, &response, outline.as_ref(), times);
+            member.record_read(read.call, &read.request, &response, times);
             member.completions.complete(read.call.id, response);
         });
     }

@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 use super::availability::NOT_PROPOSED;
 use super::continuation::ParkedRead;
 use crate::Member;
-use crate::kv::request_log::{self, Measure, Outline, Phases, RequestStats};
+use crate::kv::request_log::{self, Measure, Phases, RequestStats};
 use crate::logging::events;
 use crate::metrics::{ReadTimes, Request};
 
@@ -64,7 +64,7 @@ impl Member {
         let started = timer.begin();
         let response = read();
         let times = ReadTimes { received_at: caller.received_at, started, ended: timer.end() };
-        self.record_read(caller, request, &response, None, times);
+        self.record_read(caller, request, &response, times);
         response
     }
 
@@ -75,14 +75,13 @@ impl Member {
         caller: ReadCaller,
         request: &impl Measure,
         response: &Result<Frame, Status>,
-        outline: Option<&Outline>,
         times: ReadTimes,
     ) {
         let Some(kind) = caller.kind else { return };
         let (whole, read) = (times.ended - times.received_at, times.ended - times.started);
         let slow_apply = self.metrics.read(caller.id.loop_id(), kind, response.is_ok(), (whole, read));
         if slow_apply.is_some() || whole > self.metrics.slow_request() {
-            self.warn_of_read(caller.id, kind, request, (response.as_ref(), outline), times, slow_apply);
+            self.warn_of_read(caller.id, kind, request, response.as_ref(), times, slow_apply);
         }
     }
 
@@ -92,20 +91,13 @@ impl Member {
         id: CallId,
         kind: Request,
         request: &impl Measure,
-        (response, outline): (Result<&Frame, &Status>, Option<&Outline>),
+        response: Result<&Frame, &Status>,
         ReadTimes { received_at, started, ended }: ReadTimes,
         slow_apply: Option<Duration>,
     ) {
         let (queue, apply) = (started.duration_since(received_at), ended.duration_since(started));
         if let Some(took) = slow_apply {
-            request_log::warn_slow_read(
-                kind,
-                request,
-                response,
-                outline,
-                (took, apply),
-                self.metrics.slow_apply(),
-            );
+            request_log::warn_slow_read(kind, request, response, (took, apply), self.metrics.slow_apply());
         }
         if queue + apply > self.metrics.slow_request() {
             let phases = Phases { queue, sync: Duration::ZERO, apply, send: Duration::ZERO };

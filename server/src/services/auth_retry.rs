@@ -16,6 +16,7 @@ use super::admission::{Admission, Attempt};
 use super::router::dispatch;
 use crate::Member;
 use crate::limits::MAINTENANCE_TIMEOUT;
+use crate::member::ReadLimits;
 
 /// The limit of what a stream may send while the member catches up.
 const MAX_BUFFERED_BYTES: usize = 4 << 20;
@@ -49,7 +50,7 @@ pub(super) fn retry_after<F: Future<Output = Result<(), Status>> + Send + 'stati
     let owned = Arc::clone(member);
     member.tasks.spawn_for_call(id, async move {
         match wait.await {
-            Ok(()) => owned.resume_on_loop(id, retry),
+            Ok(()) => owned.resume_on_loop(id, move |member| retry(member, None)),
             Err(status) => owned.completions.complete(id, Err(status)),
         }
     });
@@ -71,26 +72,28 @@ pub(super) fn retry_after_fetch(
         fetch(&owned.reader);
         owned.resume_on_loop(id, move |member| {
             if member.fetch.resume(id) {
-                retry(member);
+                retry(member, None);
             }
         });
     });
     pending(member, call.method)
 }
 
-fn retry_of(call: &Call<'_>, request: Bytes, attempt: Attempt) -> impl FnOnce(&Arc<Member>) + Send + use<> {
+/// Returns a function that admits the call again, on its event loop.
+pub(super) fn retry_of(
+    call: &Call<'_>,
+    request: Bytes,
+    attempt: Attempt,
+) -> impl Fn(&Arc<Member>, ReadLimits) + Send + Sync + use<> {
     let Call { method, id, address, now: received_at, .. } = *call;
     let (metadata, common_name) = (call.metadata.clone(), call.common_name.map(str::to_owned));
-    move |member: &Arc<Member>| {
-        let metadata = &metadata;
-        let common_name = common_name.as_deref();
+    move |member: &Arc<Member>, resumed: ReadLimits| {
+        let (metadata, common_name, request) = (&metadata, common_name.as_deref(), request.clone());
         // The wait for the device is part of the request's time.
         let now = if matches!(attempt, Attempt::AfterFetch(_)) { received_at } else { member.now() };
         let (laps, buffer) = (&CallTimer::default(), &mut BytesMut::new());
         let call = Call { method, id, metadata, common_name, address, now, alone: false, laps, buffer };
-        if let Outcome::Ready(response) =
-            dispatch(Admission { member, call, request, attempt, resumed: None })
-        {
+        if let Outcome::Ready(response) = dispatch(Admission { member, call, request, attempt, resumed }) {
             member.completions.complete(id, response);
         }
     }

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
-use front::grpc::{Call, CallTimer, Outcome};
+use bytes::Bytes;
+use front::grpc::Call;
 use limiter::Read;
 
-use super::admission::{Admission, Admitted, Attempt};
-use super::router::dispatch;
+use super::admission::{Admitted, Attempt};
+use super::auth_retry::retry_of;
 use crate::Member;
 use crate::kv::KeyRead;
 use crate::member::{LimitedCall, ReadLimits};
@@ -42,18 +42,8 @@ pub(super) fn of_read(member: &Member, call: &Call<'_>, admitted: &Admitted<impl
         deadline: call.metadata.deadline(),
     };
     let read = member.limiter.limit_read(ranges, read)?;
-    let Call { method, id, address, .. } = *call;
-    let (metadata, common_name) = (call.metadata.clone(), call.common_name.map(str::to_owned));
     // The original would keep its connection's whole buffer.
-    let request = Bytes::copy_from_slice(&admitted.bytes);
-    let retry = move |member: &Arc<Member>, limits: Arc<LimitedCall>| {
-        let (metadata, common_name, now) = (&metadata, common_name.as_deref(), member.now());
-        let (laps, buffer) = (&CallTimer::default(), &mut BytesMut::new());
-        let call = Call { method, id, metadata, common_name, address, now, alone: false, laps, buffer };
-        let (request, attempt, resumed) = (request.clone(), Attempt::Last, Some(limits));
-        if let Outcome::Ready(response) = dispatch(Admission { member, call, request, attempt, resumed }) {
-            member.completions.complete(id, response);
-        }
-    };
-    Some(member.limited_call(id, read, Box::new(retry)))
+    let retry = retry_of(call, Bytes::copy_from_slice(&admitted.bytes), Attempt::Last);
+    let retry = move |member: &Arc<Member>, limits: Arc<LimitedCall>| retry(member, Some(limits));
+    Some(member.limited_call(call.id, read, Box::new(retry)))
 }

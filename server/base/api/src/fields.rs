@@ -54,3 +54,14 @@ impl<'m> Fields<'m> {
         (key == u64::from(field << 3 | wire_type as u32)).then_some(rest)
     }
 }
+
+/// The fields up to the first that is neither a varint nor length-delimited: the tag, the value or length, and the bytes.
+pub fn fields(mut message: &[u8]) -> impl Iterator<Item = (u32, u64, Option<&[u8]>)> {
+    std::iter::from_fn(move || {
+        let key =
+            u32::try_from(varint::take_strict(&mut message)?).ok().filter(|k| matches!(k & 7, 0 | 2))?;
+        let number = varint::take_strict(&mut message)?;
+        let bytes = if key & 7 == 2 { Some(message.split_off(..number as usize)?) } else { None };
+        Some((key >> 3, number, bytes))
+    })
+}

@@ -18,7 +18,7 @@ pub mod schema;
 pub mod varint;
 
 #[doc(hidden)]
-pub use fields::Fields;
+pub use fields::{Fields, fields};
 #[doc(hidden)]
 pub use flat::DecodeFlat;
 #[doc(hidden)]

@@ -2,7 +2,7 @@
 
 use engine::KeyRange;
 use front::grpc::Method;
-use prost::encoding::{WireType, decode_key, decode_varint};
+use prost::encoding::WireType;
 
 use crate::limits::MAX_SAMPLED_KEY_BYTES;
 use crate::prefix::common_len;
@@ -111,19 +111,8 @@ fn of_txn(message: &[u8], depth: u8) -> (RequestKey, bool) {
 }
 
 /// The length-delimited fields of a message, up to the first malformed one.
-fn fields(mut message: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
-    let next = move || {
-        let (tag, wire_type) = decode_key(&mut message).ok()?;
-        let number = decode_varint(&mut message).ok()?;
-        match wire_type {
-            WireType::Varint => Some(None),
-            WireType::LengthDelimited => {
-                Some(Some((tag, message.split_off(..usize::try_from(number).ok()?)?)))
-            }
-            _ => None,
-        }
-    };
-    std::iter::from_fn(next).take(MAX_FIELDS).flatten()
+fn fields(message: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
+    api::fields(message).take(MAX_FIELDS).filter_map(|(tag, _, bytes)| Some((tag, bytes?)))
 }
 
 fn field(message: &[u8], tag: u32) -> &[u8] {

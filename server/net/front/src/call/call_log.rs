@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Instant;
 
 use bytes::Bytes;
 use grpc::Status;
@@ -13,16 +12,18 @@ use crate::net::Origin;
 #[doc(hidden)]
 pub struct NewCall<'a> {
     pub method: Method,
+    pub path: &'static str,
     pub metadata: &'a Metadata,
     pub address: Option<SocketAddr>,
     pub common_name: Option<&'a str>,
     pub loop_id: LoopId,
-    pub now: Instant,
 }
 
-/// Returns the record of a call, unless it is not logged.
+/// `None` for a call that is not logged.
+pub(super) type Record = Option<Box<dyn CallRecord>>;
+
 #[doc(hidden)]
-pub type CallLog = Arc<dyn Fn(&NewCall<'_>) -> Option<Box<dyn CallRecord>> + Send + Sync>;
+pub type CallLog = Arc<dyn Fn(&NewCall<'_>) -> Record + Send + Sync>;
 
 /// Sees the messages of one call, each before its receiver does.
 #[doc(hidden)]
@@ -34,20 +35,15 @@ pub trait CallRecord: Send {
 
 impl EventLoop {
     #[inline]
-    pub(super) fn record(
-        &self,
-        origin: &Origin,
-        method: Method,
-        metadata: &Metadata,
-        now: Instant,
-    ) -> Option<Box<dyn CallRecord>> {
+    pub(super) fn record(&self, origin: &Origin, method: Method, metadata: &Metadata) -> Record {
         let (log, common_name) = (self.call_log.as_ref()?, origin.common_name.as_deref());
-        log(&NewCall { method, metadata, address: origin.address, common_name, loop_id: self.id, now })
+        let path = metadata.extension.unwrap_or(method.path());
+        log(&NewCall { method, metadata, address: origin.address, common_name, loop_id: self.id, path })
     }
 
     /// Logs a call that ends without having become an `ActiveCall`.
     pub(crate) fn log_rejected(&self, origin: &Origin, method: Method, metadata: &Metadata, why: &Status) {
-        if let Some(record) = self.record(origin, method, metadata, Instant::now()) {
+        if let Some(record) = self.record(origin, method, metadata) {
             record.end(why);
         }
     }

@@ -89,7 +89,7 @@ impl Frame {
 
     /// Passes the message without its tail or pieces to `read`.
     #[doc(hidden)]
-    pub fn read_outline(&self, read: impl FnOnce(&[u8])) {
+    pub fn read_outline<R>(&self, read: impl FnOnce(&[u8]) -> R) -> R {
         match (&self.pieces, &self.body) {
             (Some(pieces), _) => read(&pieces.outline[..]),
             (None, Body::Encoded { head, .. }) => read(head.get(PREFIX_BYTES..).unwrap_or_default()),

@@ -48,7 +48,7 @@ pub(crate) struct ActiveCall {
     span: Option<Span>,
     observer: Option<Rc<dyn ConnectionObserver>>,
     on_response: Cell<Option<OnResponse>>,
-    record: Cell<Option<Box<dyn super::CallRecord>>>,
+    record: Cell<super::call_log::Record>,
 }
 
 impl ActiveCall {
@@ -73,7 +73,7 @@ impl ActiveCall {
             span,
             observer,
             on_response: Cell::new(None),
-            record: Cell::new(event_loop.record(origin, method, metadata, now)),
+            record: Cell::new(event_loop.record(origin, method, metadata)),
         }
     }
 

@@ -66,6 +66,11 @@ macro_rules! methods {
                 match self { $($(Method::$variant => $name,)+)+ }
             }
 
+            #[doc(hidden)]
+            pub fn path(self) -> &'static str {
+                match self { $($(Method::$variant => concat!("/", $service, "/", $name),)+)+ }
+            }
+
             /// The streaming type.
             #[inline]
             pub fn kind(self) -> Kind {
