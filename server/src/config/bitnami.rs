@@ -4,8 +4,8 @@ use std::path::Path;
 
 use super::command_line::{FlagError, Flags, env_name};
 use super::environment::find;
+use super::file;
 use super::flag_table::{FLAGS, Kind};
-use super::{RootPassword, file};
 
 const DATA_DIR: &str = "/bitnami/etcd/data";
 const CONFIG_FILE: &str = "/opt/bitnami/etcd/conf/etcd.yaml";
@@ -43,7 +43,7 @@ impl Flags {
             let advice = "run `gravenutl snapshot restore` before the first start";
             return Err(FlagError::Refused(format!("{FROM_SNAPSHOT} is not supported: {advice}")));
         }
-        if !allows_none && RootPassword::from_flags(self).is_none() && self.text("users-file").is_empty() {
+        if !allows_none && self.root_password.is_none() && self.text("users-file").is_empty() {
             let advice = "set ETCD_ROOT_PASSWORD or ETCD_ROOT_PASSWORD_FILE";
             return Err(FlagError::Refused(format!("{advice}, or {ALLOW_NONE}=yes to serve everybody")));
         }
@@ -138,7 +138,7 @@ mod tests {
         for variable in ["ETCD_ROOT_PASSWORD=p", "ETCD_ROOT_PASSWORD_FILE=f", "ETCD_USERS_FILE=f"] {
             parse("", variable).unwrap();
         }
-        assert!(RootPassword::from_flags(&parse_open("", "ETCD_ROOT_PASSWORD=p").unwrap()).is_some());
+        assert!(parse_open("", "ETCD_ROOT_PASSWORD=p").unwrap().root_password.is_some());
     }
 
     #[test]

@@ -66,7 +66,7 @@ pub struct Flags {
     pub(super) file: Option<PathBuf>,
     /// `GOMAXPROCS`, if it is valid. It also holds beside a configuration file.
     pub(super) go_max_procs: Option<CoreCount>,
-    pub(super) root_password: Option<RootPassword>,
+    pub(crate) root_password: Option<RootPassword>,
     /// Warnings to log once logging has started.
     pub(crate) warnings: Vec<String>,
     /// Other messages to log then.

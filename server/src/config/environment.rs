@@ -12,8 +12,6 @@ use super::former_flags::FORMER;
 use super::notes::ConfigNote;
 use super::root_password::{FILE_FLAG, RootPassword, VARIABLE};
 
-const PREFIX: &str = "ETCD_";
-
 /// Variables that are not flags.
 const NO_FLAGS: [&str; 3] = ["ETCD_UNSUPPORTED_ARCH", "ETCD_VERIFY", VARIABLE];
 
@@ -38,12 +36,15 @@ impl Flags {
             variables.retain(|(name, _)| !is_known(name) || DEFAULTS.map(env_name).contains(name));
         }
         variables.retain(|(name, _)| !DEFAULTS.iter().any(|it| self.is_given(it) && env_name(it) == *name));
-        self.root_password = find(environment, VARIABLE).map(|text| RootPassword::Variable(text.to_owned()));
         if find(environment, "ALLOW_NONE_AUTHENTICATION").is_some() {
             let text = "ALLOW_NONE_AUTHENTICATION and /bitnami/etcd are used only by the image's bitnami tag";
             self.warnings.push(text.to_owned());
         }
-        self.read_environment(&variables)
+        self.read_environment(&variables)?;
+        let variable = find(environment, VARIABLE).map(|text| RootPassword::Variable(text.to_owned()));
+        let file = self.nonempty_text(FILE_FLAG).map(|path| RootPassword::File(path.into()));
+        self.root_password = file.or(variable);
+        Ok(())
     }
 
     pub(super) fn config_file(&self, environment: &[(String, String)]) -> Option<PathBuf> {
@@ -105,20 +106,16 @@ impl Flags {
                 self.notes.push(ConfigNote::UsedVariable { name, value: value.to_owned() });
             }
         }
-        self.note_unknown(environment);
+        self.notes.extend(environment.iter().filter_map(|(name, value)| note_if_unknown(name, value)));
         result
     }
+}
 
-    fn note_unknown(&mut self, environment: &[(String, String)]) {
-        let is_setting = |name: &str| name.starts_with(PREFIX) || name == "BITNAMI_DEBUG";
-        let unknown = environment
-            .iter()
-            .filter(|(name, value)| is_setting(name) && (value.is_empty() || !is_known(name)));
-        self.notes.extend(unknown.map(|(name, value)| {
-            let value = if names_a_secret(name) { "..." } else { value };
-            ConfigNote::UnknownVariable(format!("{name}={value}"))
-        }));
-    }
+fn note_if_unknown(name: &str, value: &str) -> Option<ConfigNote> {
+    let is_setting = name.starts_with("ETCD_") || name == "BITNAMI_DEBUG";
+    let is_unknown = is_setting && (value.is_empty() || !is_known(name));
+    let value = if names_a_secret(name) { "..." } else { value };
+    is_unknown.then(|| ConfigNote::UnknownVariable(format!("{name}={value}")))
 }
 
 fn is_known(variable: &str) -> bool {
@@ -213,10 +210,10 @@ mod tests {
         let (variable, file) = ((VARIABLE, "planted"), ("ETCD_ROOT_PASSWORD_FILE", "f"));
         for line in ["", "--config-file /dev/null"] {
             let flags = parse(line, &[variable]).unwrap();
-            assert_eq!(RootPassword::from_flags(&flags), Some(RootPassword::Variable("planted".into())));
+            assert_eq!(flags.root_password, Some(RootPassword::Variable("planted".into())));
             assert!(!format!("{flags:?}").contains("planted"));
             let flags = parse(line, &[variable, file]).unwrap();
-            assert_eq!(RootPassword::from_flags(&flags), Some(RootPassword::File("f".into())));
+            assert_eq!(flags.root_password, Some(RootPassword::File("f".into())));
         }
         let error = parse("--config-file /dev/null --root-password-file f", &[]).unwrap_err();
         assert_eq!(error.to_string(), "move --root-password-file into /dev/null");

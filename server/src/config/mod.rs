@@ -173,7 +173,7 @@ impl Config {
             cores,
             auth,
             users_file: flags.nonempty_text("users-file").map(PathBuf::from),
-            root_password: RootPassword::from_flags(flags),
+            root_password: flags.root_password.clone(),
             clients,
             membership: membership::from_flags(flags, &gates, cluster.election)?,
             is_replica: membership::is_replica(flags)?,

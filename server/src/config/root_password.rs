@@ -4,8 +4,6 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use super::command_line::Flags;
-
 pub(super) const FILE_FLAG: &str = "root-password-file";
 pub(super) const VARIABLE: &str = "ETCD_ROOT_PASSWORD";
 
@@ -16,12 +14,6 @@ pub(crate) enum RootPassword {
 }
 
 impl RootPassword {
-    /// The file overrides the variable, as in Bitnami's image.
-    pub(crate) fn from_flags(flags: &Flags) -> Option<RootPassword> {
-        let file = flags.nonempty_text(FILE_FLAG).map(|path| RootPassword::File(path.into()));
-        file.or_else(|| flags.root_password.clone())
-    }
-
     pub(crate) fn setting(&self) -> &'static str {
         match self {
             RootPassword::Variable(_) => VARIABLE,

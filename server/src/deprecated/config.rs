@@ -180,7 +180,7 @@ impl StartOptions {
             has_forced_loops: flags.uint("loops") > 0,
             uncompressed_prefixes: flags.nonempty_text("uncompressed-prefixes").map(|list| &*list.to_owned().leak()),
             auto_join: auto_join.map(|given| &*Box::leak(Box::new(given))),
-            root_password: crate::config::RootPassword::from_flags(flags).map(|given| &*Box::leak(Box::new(given))),
+            root_password: flags.root_password.clone().map(|given| &*Box::leak(Box::new(given))),
             users_file: flags.nonempty_text("users-file").map(|path| &*path.to_owned().leak()),
         }
     }

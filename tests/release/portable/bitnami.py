@@ -56,10 +56,12 @@ class Project:
         command = self.image.command(*words or self.image.config["Cmd"], mounts=mounts, env=env, capabilities={})
         return ["nsenter", f"--net=/run/netns/{name}", *command]
 
-    def up(self, services, *words):
-        """Stops the running containers first."""
+    def stop(self):
         for process in self.group.processes:
             process.stop()
+
+    def up(self, services, *words):
+        self.stop()
         started = [self.group.start(name, self.command(name, variables, *words)) for name, variables in services.items()]
         for process in started:
             self.group.wait_for_log(process, "serving client traffic")
@@ -112,11 +114,12 @@ def password(project):
     member = project.up({"etcd1": {"ETCD_ROOT_PASSWORD": PASSWORD}})
     project.expect_closed("etcd1")
     project.ctl("etcd1", AS_ROOT, "put", "key", "value")
+    run(*project.command("etcd1", {"ETCDCTL_USER": f"root:{PASSWORD}"}, "etcdctl", *PATIENT, "endpoint", "health"))
     assert not member.has_logged(PASSWORD)
 
 
 def takeover(project):
-    """Three members with users, of an outdated release."""
+    """Three members with users, of an outdated release, and their way back."""
     def member_ids():
         return {one["ID"] for one in json.loads(project.ctl("etcd1", AS_ROOT, "member", "list", "-w=json"))["members"]}
 
@@ -131,6 +134,13 @@ def takeover(project):
     for name in MEMBERS:
         project.expect_closed(name)
         assert project.ctl(name, AS_ROOT, "get", "key").split() == ["key", "etcd"]
+
+    project.ctl("etcd1", AS_ROOT, "put", "key", "graven")
+    project.stop()
+    for name in MEMBERS:
+        run(*project.command(name, {}, "gravenutl", "export", "--in-place", "--data-dir", "/bitnami/etcd/data"))
+    project.up(three(SCRIPT_DEFAULTS), "/etcds/etcd-3.5.1")
+    assert project.ctl("etcd2", AS_ROOT, "get", "key").split() == ["key", "graven"]
 
 
 def configuration_file(project):

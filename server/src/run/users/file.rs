@@ -72,11 +72,12 @@ pub(super) fn read(path: &Path) -> Result<Vec<DeclaredUser>> {
 /// A later start does not correct this password, so one that is probably a mistake is rejected.
 pub(super) fn read_root(source: &RootPassword) -> Result<DeclaredUser> {
     let text = match source {
-        RootPassword::Variable(text) => text.trim_end_matches(['\r', '\n']).to_owned(),
+        RootPassword::Variable(text) => text.trim_end_matches('\r').to_owned(),
         RootPassword::File(path) => read_password(path)?,
     };
+    let text = text.lines().filter(|line| !line.trim().is_empty()).collect::<Vec<_>>().join("\n");
     let is_unprintable = |it: char| it.is_control() || it == char::REPLACEMENT_CHARACTER;
-    ensure!(!text.trim().is_empty(), "the password is empty");
+    ensure!(!text.is_empty(), "the password is empty");
     ensure!(!text.contains(is_unprintable), "the password must be one line of printable UTF-8");
     ensure!(text.trim() == text, "the password begins or ends with a space");
     check_password(&text).map_err(|status| anyhow::Error::msg(status.message))?;
@@ -189,7 +190,7 @@ mod tests {
     fn a_root_password_is_one_line_without_spaces_around_it() {
         let file = tempfile::NamedTempFile::new().unwrap();
         for (text, expected) in [
-            ("two words\r\n", "Some(\"two words\")"),
+            ("two words\r\n \r", "Some(\"two words\")"),
             ("\n", "is empty"),
             (" \n", "is empty"),
             ("planted \r\n", "ends with a space"),
