@@ -1,6 +1,7 @@
 //! Logs calls: to the audit log, and as `request stats` at the debug level. A call's event loop formats its line at the
 //! first response, or at the end if there is none. Each watcher of a stream has its own line.
 
+mod debug;
 mod json;
 mod request;
 mod writer;
@@ -15,9 +16,9 @@ use front::grpc::{CallLog, CallRecord, Code, Frame, Kind, Metadata, Method, NewC
 use front::loops::LoopId;
 
 pub(crate) use self::writer::{AuditWriter, open};
-use self::{json::Json, request::RequestFields, writer::Queue};
+use self::{debug::DebugRecord, json::Json, request::RequestFields, writer::Queue};
 use crate::auth::{Authorizer, Credentials};
-use crate::kv::request_log::{DebugRecord, nested, number};
+use crate::kv::request_log::{nested, number};
 use crate::logging::timestamp;
 
 /// A rejected request loses larger fields, so that a client without permissions cannot write huge lines.

@@ -11,7 +11,7 @@ use api::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 use api::fields;
 use bytes::Bytes;
 use front::LogRateLimiter;
-use front::grpc::{CallId, CallRecord, Frame, Method, NewCall, Status};
+use front::grpc::{CallId, Frame, Status};
 use front::loops::Completions;
 use prost::Message;
 use prost::encoding::encoded_len_varint;
@@ -183,24 +183,32 @@ impl RequestStats {
     }
 
     pub(crate) fn of_proposal(operation: Operation, body: Bytes, response: Option<&Frame>) -> RequestStats {
-        let (method, key) = match operation {
-            Operation::Put => (Method::Put, RequestKey::of_put(&body)),
-            Operation::DeleteRange => (Method::DeleteRange, RequestKey::of_delete(&body)),
-            Operation::Txn => (Method::Txn, RequestKey::of_txn(&body)),
-            _ => return RequestStats { content: describe(operation, body), ..RequestStats::unknown() },
+        let request = body.clone();
+        let stats = match operation {
+            Operation::Put => RequestStats::decode::<PutRequest>(request, response),
+            Operation::DeleteRange => RequestStats::decode::<DeleteRangeRequest>(request, response),
+            Operation::Txn => Txn::decode_committed(request).ok().map(|txn| RequestStats::of(&txn, response)),
+            _ => None,
         };
-        let sizes = RequestStats::decode(method, body.clone(), response).map_or(Sizes::UNKNOWN, |s| s.sizes);
-        RequestStats { content: describe(operation, body), sizes, key }
+        let stats = stats.unwrap_or_else(RequestStats::unknown);
+        let key = match operation {
+            Operation::Put => RequestKey::of_put(&body),
+            Operation::DeleteRange => RequestKey::of_delete(&body),
+            Operation::Txn => RequestKey::of_txn(&body),
+            _ => stats.key,
+        };
+        RequestStats { content: describe(operation, body), sizes: stats.sizes, key }
     }
 
-    fn decode(method: Method, request: Bytes, response: Option<&Frame>) -> Option<RequestStats> {
-        Some(match method {
-            Method::Range => RequestStats::of(&RangeRequest::decode(request).ok()?, response),
-            Method::Put => RequestStats::of(&PutRequest::decode(request).ok()?, response),
-            Method::DeleteRange => RequestStats::of(&DeleteRangeRequest::decode(request).ok()?, response),
-            Method::Txn => RequestStats::of(&Txn::decode_committed(request).ok()?, response),
-            _ => return None,
-        })
+    pub(crate) fn decode<R: Measure + Message + Default>(
+        request: Bytes,
+        response: Option<&Frame>,
+    ) -> Option<RequestStats> {
+        Some(RequestStats::of(&R::decode(request).ok()?, response))
+    }
+
+    pub(crate) fn debug(&self, path: &str, client: Option<SocketAddr>, spent: Duration) {
+        request_stats!(debug, "request", self, path, client, spent,);
     }
 
     /// For a maintenance call, or a request that was dropped before it turned out to be slow.
@@ -252,44 +260,9 @@ impl RequestStats {
     }
 }
 
-/// Logs a unary call at the debug level, and passes it on to the audit log.
-pub(crate) struct DebugRecord {
-    audit: Option<Box<dyn CallRecord>>,
-    call: (Method, &'static str, Option<SocketAddr>, Instant),
-    request: Bytes,
-    response: Option<Frame>,
-}
-
-impl DebugRecord {
-    pub(crate) fn around(audit: Option<Box<dyn CallRecord>>, call: &NewCall<'_>) -> Box<dyn CallRecord> {
-        let call = (call.method, call.path, call.address, Instant::now());
-        Box::new(DebugRecord { audit, call, request: Bytes::new(), response: None })
-    }
-}
-
-impl CallRecord for DebugRecord {
-    fn request(&mut self, message: &Bytes) {
-        self.audit.iter_mut().for_each(|audit| audit.request(message));
-        self.request = message.clone();
-    }
-
-    fn response(&mut self, frame: &Frame) {
-        self.audit.iter_mut().for_each(|audit| audit.response(frame));
-        self.response = Some(frame.clone());
-    }
-
-    fn end(self: Box<Self>, status: &Status) {
-        let DebugRecord { audit, call: (method, path, client, started), request, response } = *self;
-        audit.into_iter().for_each(|audit| audit.end(status));
-        let stats = RequestStats::decode(method, request, response.as_ref());
-        let (stats, spent) = (stats.unwrap_or_else(RequestStats::unknown), started.elapsed());
-        request_stats!(debug, "request", stats, path, client, spent,);
-    }
-}
-
 /// A call of the Maintenance service has ended. Logs it if it was slow.
 pub(crate) fn warn_if_slow_maintenance(
-    method: Method,
+    path: &str,
     (id, received_at): (CallId, Instant),
     completions: &Completions,
     metrics: &Metrics,
@@ -298,7 +271,7 @@ pub(crate) fn warn_if_slow_maintenance(
     if apply > expected {
         let phases = Phases { queue: Duration::ZERO, sync: Duration::ZERO, apply, send: Duration::ZERO };
         let client = completions.client_address(id, received_at);
-        RequestStats::unknown().warn_of_rpc(method.path(), client, phases, expected, 1);
+        RequestStats::unknown().warn_of_rpc(path, client, phases, expected, 1);
     }
 }
 

@@ -116,7 +116,12 @@ impl DefragmentCalls {
         }
         for &call in &calls {
             tracing::info!("finished defragment");
-            warn_if_slow_maintenance(Method::Defragment, call, &self.queued.completions, &self.metrics);
+            warn_if_slow_maintenance(
+                Method::Defragment.path(),
+                call,
+                &self.queued.completions,
+                &self.metrics,
+            );
         }
         let rejection = failure.filter(|_| !calls.is_empty()).map(|failure| {
             tracing::warn!(error = %failure, "failed to erase deleted data");

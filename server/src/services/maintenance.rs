@@ -163,7 +163,7 @@ fn in_background(
     let (Call { id, method, now, .. }, header) = (call, member.header(0));
     jobs.run(move || {
         let response = work(&member, header).map_err(|failure| member.status_of(failure));
-        warn_if_slow_maintenance(method, (id, now), &member.completions, &member.metrics);
+        warn_if_slow_maintenance(method.path(), (id, now), &member.completions, &member.metrics);
         member.completions.complete(id, response);
     });
     Outcome::Pending(Timeout { limit: HASH_TIMEOUT, late: grpc::TIMEOUT })
