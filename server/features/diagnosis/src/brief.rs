@@ -11,7 +11,10 @@ const MAX_DETAIL_CHARS: usize = 40;
 
 /// Findings that are only half of a trouble, and what completes them if it happened at the same time, best first.
 const COMPLETED_BY: [(&str, &str); 5] = [
-    ("slow-requests requests-failed", "member-crashed member-restarted setting-changed new-load leader-lost"),
+    (
+        "slow-requests requests-failed",
+        "member-crashed member-restarted setting-changed new-load load-changed leader-lost",
+    ),
     ("requests-rejected", "limit-rejects setting-changed cluster-changed"),
     (
         "setting-changed cluster-changed",

@@ -26,7 +26,7 @@ const UNAVAILABLE: &str = "member-lagging leader-changes leader-contact-lost slo
 const REJECTED: &str = "requests-rejected member-lagging member-complains cluster-changed usage-changed";
 const GROWTH: &str = "quota-near no-compaction load-changed usage-changed";
 
-/// Slowness and outages explain no rejection, and no unusual kind of load.
+/// Slowness and outages explain no rejection, and no change but a passing one of the ordinary load.
 const SLOW: &str =
     "disk-slow disk-stalled member-paused slow-network slow-requests network-partition peer-unreachable";
 /// Changes whose effects last.
@@ -225,11 +225,11 @@ fn belongs_to(symptom: &Symptom, first: &Symptom) -> bool {
         }
         _ => true,
     };
-    let is_unusual_load = symptom.rank == Rank::Change && symptom.weight > 1.0;
-    let is_of_clients = is_unusual_load || REJECTIONS.contains(&symptom.code);
     // An effect ends with its cause.
     let is_harm = matches!(symptom.rank, Rank::Resource | Rank::Clients) && symptom.weight >= MILD;
     let outlasts = symptom.last_ms > first.last_ms + GAP_MS && !is_among(first.code, CHANGES);
+    let is_unusual = symptom.weight > 1.0 || symptom.code != "load-changed" || outlasts;
+    let is_of_clients = (symptom.rank == Rank::Change && is_unusual) || REJECTIONS.contains(&symptom.code);
     let end_ms = first.last_ms + if first.rank == Rank::Event { GAP_MS } else { 0 };
     let is_during =
         is_effect && first.rank <= Rank::Clients && (first.since_ms..=end_ms).contains(&symptom.since_ms);

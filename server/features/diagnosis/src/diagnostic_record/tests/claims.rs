@@ -87,12 +87,14 @@ fn a_restart_hides_no_trouble_that_outlasts_it() {
 }
 
 #[test]
-fn a_slow_disk_hides_no_maintenance() {
-    let found = lines(|record, _| {
-        record.set("sync_latency", PAST, |_| 90_000);
-        record.set("requests/Defragment", PAST, |_| 2);
-    });
-    assert!(found[1].contains("Defragment"), "{found:?}");
+fn a_slow_disk_hides_no_change_of_the_clients() {
+    for (series, steps) in [("requests/Defragment", PAST), ("watchers", PAST), ("requests/Txn", 68..120)] {
+        let found = lines(|record, _| {
+            record.set("sync_latency", PAST, |_| 90_000);
+            record.set(series, steps.clone(), |_| 1000);
+        });
+        assert_eq!(found.len(), 2, "{series}: {found:?}");
+    }
 }
 
 #[test]
