@@ -105,7 +105,7 @@ async fn a_member_names_the_threads_that_it_needs_and_exactly_those_suffice() ->
     for (flags, needed) in [
         ("--cores=192", REQUIRED_THREADS),
         ("--disk-stall-warning=0s", REQUIRED_THREADS - 1),
-        (&features, REQUIRED_THREADS + 3),
+        (&features, REQUIRED_THREADS + 4),
     ] {
         let dir = memory_dir();
         let start = |threads| {
