@@ -157,10 +157,10 @@ impl CallRecord for Record {
         if std::mem::replace(&mut self.state.has_request, true) && self.method != Method::Watch {
             return;
         }
-        let State { requests, waiting, .. } = &mut self.state;
+        let State { requests, waiting, path, .. } = &mut self.state;
         let start = requests.0.len();
         let fields = RequestFields { out: &mut *requests, settings: &self.queue.settings, matches: None };
-        if let Some(is_logged) = fields.append(self.method, self.state.path, message) {
+        if let Some(is_logged) = fields.append(self.method, path, message) {
             waiting.push_back((requests.0.len() - start, is_logged));
         }
     }

@@ -91,19 +91,18 @@ impl RequestFields<'_> {
     }
 
     fn of_graven(&mut self, path: &str, message: &Bytes) -> Option<&mut Json> {
-        let out = &mut *self.out;
         Some(match path.trim_start_matches("/gravenpb.") {
             // The text to search for may be a value.
             "Keys/Search" => self.prefix("range", &decode::<SearchRequest>(message)?.prefix),
             "Keys/History" => self.key("range", &decode::<Bytes>(message)?, b""),
             "Keys/Changes" => self.prefix("range", &decode::<Bytes>(message)?),
-            "Usage/Space" | "Usage/Traffic" => out.text("prefix", decode::<Bytes>(message)?),
-            "Limits/Set" => out.text("name", decode::<SetLimitRequest>(message)?.target?.name),
-            "Limits/Remove" => out.text("name", decode::<RemoveLimitRequest>(message)?.target?.name),
+            "Usage/Space" | "Usage/Traffic" => self.out.text("prefix", decode::<Bytes>(message)?),
+            "Limits/Set" => self.out.text("name", decode::<SetLimitRequest>(message)?.target?.name),
+            "Limits/Remove" => self.out.text("name", decode::<RemoveLimitRequest>(message)?.target?.name),
             "Limits/SetExpiring" => {
-                out.text("name", decode::<SetExpiringLimitRequest>(message)?.limit?.target?.name)
+                self.out.text("name", decode::<SetExpiringLimitRequest>(message)?.limit?.target?.name)
             }
-            "Witness/Add" => urls(out, &[decode(message)?]),
+            "Witness/Add" => urls(self.out, &[decode(message)?]),
             _ => return None,
         })
     }
