@@ -57,6 +57,8 @@ struct State {
     path: &'static str,
     /// A member that lags learns of a token only while the call waits.
     unknown_token: Option<Box<(Metadata, LoopId)>>,
+    /// Authentication is on and the call has no user, so every error is a rejection.
+    lacks_user: bool,
     has_request: bool,
     revision: u64,
     caller: Json,
@@ -83,11 +85,13 @@ impl Record {
         let caller = auth.caller(Credentials::new(metadata, common_name, loop_id, Instant::now()));
         let is_unknown = caller.is_none() && metadata.token().is_some();
         record.state.unknown_token = is_unknown.then(|| Box::new((metadata.clone(), loop_id)));
+        let caller = caller.unwrap_or_default();
+        record.state.lacks_user = caller.name().is_empty() && auth.is_enabled();
         record.method = method;
         record.state.path = path;
         let out = &mut record.state.caller;
         out.0.clear();
-        out.text("user", caller.unwrap_or_default().name()).text("cert", common_name.unwrap_or(""));
+        out.text("user", caller.name()).text("cert", common_name.unwrap_or(""));
         address.into_iter().for_each(|address| _ = out.remote(address));
         let via = if metadata.from_gateway() { "gateway" } else { "grpc" };
         out.text("via", if metadata.from_console { "console" } else { via }).text("method", path);
@@ -118,7 +122,8 @@ impl Record {
 
     /// Logs the oldest waiting request.
     fn write_line(&mut self, code: Code, error: &str, response: &[u8]) {
-        let State { caller, requests, waiting, line, second, unknown_token, revision, .. } = &mut self.state;
+        let State { caller, requests, waiting, line, second, unknown_token, lacks_user, revision, .. } =
+            &mut self.state;
         let Some((length, is_logged)) = waiting.pop_front() else { return };
         let request = requests.0.drain(..length);
         let revision = std::mem::take(revision);
@@ -130,6 +135,7 @@ impl Record {
         {
             caller.text("user", user.name());
             *unknown_token = None;
+            *lacks_user = false;
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         if second.replace(now.as_secs()) != Some(now.as_secs()) {
@@ -137,7 +143,8 @@ impl Record {
         }
         line.0.truncate(r#"{"ts":"2025-01-31T10:11:12."#.len());
         line.digits(now.subsec_micros().into(), 6).raw("Z\"").raw(&caller.0);
-        let is_truncated = length > MAX_REJECTED_BYTES && REJECTIONS.contains(&code);
+        let is_rejected = code != Code::Ok && (*lacks_user || REJECTIONS.contains(&code));
+        let is_truncated = length > MAX_REJECTED_BYTES && is_rejected;
         line.raw(if is_truncated { &b",\"truncated\":true"[..] } else { request.as_slice() });
         line.raw(",\"result\":\"").raw(code.name()).raw("\"").text("error", error);
         let line = match self.method {
@@ -149,6 +156,14 @@ impl Record {
             _ => line,
         };
         self.queue.push(&line.number("revision", revision).raw("}\n").0);
+    }
+
+    /// An open stream or a spare record would keep the memory of its largest request.
+    fn free_large_buffers(&mut self) {
+        let State { requests, waiting, line, second, .. } = &mut self.state;
+        if requests.0.capacity() > MAX_SPARE_BYTES && waiting.is_empty() {
+            (*requests, *waiting, *line, *second) = (Json::default(), VecDeque::new(), Json::default(), None);
+        }
     }
 }
 
@@ -168,6 +183,7 @@ impl CallRecord for Record {
     fn response(&mut self, frame: &Frame) {
         if !self.state.waiting.is_empty() {
             frame.read_outline(|response| self.read_response(response));
+            self.free_large_buffers();
         }
     }
 
@@ -182,9 +198,8 @@ impl CallRecord for Record {
         while !self.state.waiting.is_empty() {
             self.write_line(status.code, error, b"");
         }
-        if self.state.requests.0.capacity() <= MAX_SPARE_BYTES
-            && SPARE.with_borrow(VecDeque::len) < MAX_SPARE_RECORDS
-        {
+        self.free_large_buffers();
+        if SPARE.with_borrow(VecDeque::len) < MAX_SPARE_RECORDS {
             SPARE.with_borrow_mut(|spare| spare.push_back(self));
         }
     }
@@ -194,5 +209,34 @@ impl CallRecord for Record {
 impl Drop for Record {
     fn drop(&mut self) {
         (0..self.state.waiting.len()).for_each(|_| self.write_line(Code::Unavailable, "", b""));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse, watch_request::RequestUnion};
+    use prost::Message as _;
+
+    use super::*;
+    use crate::config::{AuditSettings, Auth};
+
+    #[test]
+    fn an_open_stream_keeps_no_large_buffer() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let (path, prefixes) = (file.path().to_owned(), vec![String::new()]);
+        let opened = open(&AuditSettings { path, logs_reads: true, prefixes, rotation: None }).unwrap();
+        let writer = AuditWriter::start(opened, prometheus::IntCounter::new("a", "b").unwrap()).unwrap();
+        let authorizer = Arc::new(Authorizer::new(&Auth::default(), 1, Arc::new(Instant::now)).unwrap());
+        let queue = Arc::clone(&writer.queue);
+        let mut record = Record { queue, authorizer, method: Method::Watch, state: State::default() };
+        for length in [10 * MAX_SPARE_BYTES, 1] {
+            let create = WatchCreateRequest { key: "k".repeat(length).into(), ..Default::default() };
+            let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+            record.request(&Bytes::from(request.encode_to_vec()));
+            let created = WatchResponse { created: true, ..Default::default() };
+            record.response(&Frame::encode(&created, &mut bytes::BytesMut::new()));
+            assert!(record.state.requests.0.capacity() + record.state.line.0.capacity() <= MAX_SPARE_BYTES);
+        }
+        serde_json::from_slice::<serde_json::Value>(&record.state.line.0).unwrap();
     }
 }

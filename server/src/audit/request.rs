@@ -166,6 +166,10 @@ fn decode<M: Message + Default>(message: &Bytes) -> Option<M> {
 
 /// Omits the parts that may hold credentials.
 fn urls<'o>(out: &'o mut Json, urls: &[String]) -> &'o mut Json {
-    let public = urls.iter().filter_map(|url| url.rsplit('@').next()?.split('?').next());
+    let public = urls.iter().filter_map(|url| {
+        let start = url.rfind('@').map_or(0, |at| at + 1);
+        // With an `@` after a `?`, either side may be secret, and the range is invalid.
+        url.get(start..url.find(['?', '#']).unwrap_or(url.len()))
+    });
     out.text("urls", public.collect::<Vec<_>>().join(","))
 }

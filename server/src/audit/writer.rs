@@ -121,7 +121,7 @@ impl AuditWriter {
         queue.push(&event("\"start\""));
         let shared = Arc::clone(&queue);
         threads::spawn(threads::Kind::Job, move || {
-            shared.drain(|lines| file.write(lines));
+            shared.drain(|lines| file.reopen_if_moved().and_then(|()| file.write(lines)));
             // A pipe cannot be synced.
             let _ = file.file.sync_data();
             shared.state().is_written = true;

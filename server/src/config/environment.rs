@@ -106,15 +106,18 @@ impl Flags {
                 self.notes.push(ConfigNote::UsedVariable { name, value: value.to_owned() });
             }
         }
-        self.notes.extend(environment.iter().filter_map(|(name, value)| note_if_unknown(name, value)));
+        // Beside a file etcd logs no variable, so its users may keep secrets in them.
+        let is_hidden = self.file.is_some();
+        self.notes
+            .extend(environment.iter().filter_map(|(name, value)| note_if_unknown(name, value, is_hidden)));
         result
     }
 }
 
-fn note_if_unknown(name: &str, value: &str) -> Option<ConfigNote> {
+fn note_if_unknown(name: &str, value: &str, is_hidden: bool) -> Option<ConfigNote> {
     let is_setting = name.starts_with("ETCD_") || name == "BITNAMI_DEBUG";
     let is_unknown = is_setting && (value.is_empty() || !is_known(name));
-    let value = if names_a_secret(name) { "..." } else { value };
+    let value = if is_hidden || names_a_secret(name) { "..." } else { value };
     is_unknown.then(|| ConfigNote::UnknownVariable(format!("{name}={value}")))
 }
 
@@ -126,9 +129,7 @@ fn is_known(variable: &str) -> bool {
 
 /// Container images define their own variables with passwords.
 fn names_a_secret(variable: &str) -> bool {
-    ["PASSWORD", "PASSWD", "SECRET", "AUTH_FLAGS"]
-        .iter()
-        .any(|word| variable.to_ascii_uppercase().contains(word))
+    ["PASS", "SECRET", "AUTH_FLAGS"].iter().any(|word| variable.to_ascii_uppercase().contains(word))
 }
 
 /// The value of a variable, unless it is empty.
@@ -217,6 +218,14 @@ mod tests {
         }
         let error = parse("--config-file /dev/null --root-password-file f", &[]).unwrap_err();
         assert_eq!(error.to_string(), "move --root-password-file into /dev/null");
+    }
+
+    #[test]
+    fn an_unknown_variable_that_may_be_secret_is_only_named() {
+        for (line, name) in [("", "ETCD_ROOT_PASS"), ("--config-file /dev/null", "ETCD_CREDENTIALS")] {
+            let notes = parse(line, &[(name, "planted")]).unwrap().notes;
+            assert!(notes.contains(&ConfigNote::UnknownVariable(format!("{name}=..."))), "{notes:?}");
+        }
     }
 
     #[test]

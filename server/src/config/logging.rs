@@ -102,7 +102,7 @@ impl AuditSettings {
         let [path, calls, list] =
             ["path", "calls", "prefixes"].map(|f| flags.text(&format!("audit-log-{f}")));
         let Logging { outputs, rotation, .. } = Logging::from_flags(flags)?;
-        let prefixes: Vec<_> = list.split(',').map(str::to_owned).collect();
+        let prefixes: Vec<_> = list.split(',').map(str::trim).map(str::to_owned).collect();
         if !matches!(calls, "all" | "writes") {
             reject(format!("--audit-log-calls must be all or writes (set to {calls:?})"))
         } else if path.is_empty() && calls == "all" && list.is_empty() {
@@ -111,6 +111,8 @@ impl AuditSettings {
             reject("--audit-log-calls and --audit-log-prefixes need --audit-log-path")
         } else if !list.is_empty() && prefixes.iter().any(String::is_empty) {
             reject(format!("--audit-log-prefixes has an empty prefix (set to {list:?})"))
+        } else if matches!(path, "-" | "stdout" | "stderr") {
+            reject(format!("--audit-log-path must be a path, such as /dev/stdout (set to {path:?})"))
         } else if outputs.contains(&LogOutput::File(path.into())) {
             reject("--audit-log-path must not be one of --log-outputs")
         } else {

@@ -6,7 +6,7 @@
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -52,6 +52,20 @@ impl RotatedFile {
         let (path, rotation) = (self.path.clone(), self.rotation);
         self.cleanups.clear();
         self.cleanups.run(move || _ = clean_up(&path, rotation, SystemTime::now()));
+    }
+
+    /// Follows a rename or a removal by another program. Fails only if further lines would go into a removed file.
+    pub(crate) fn reopen_if_moved(&mut self) -> io::Result<()> {
+        let open = self.file.metadata()?;
+        let is_same = |named: fs::Metadata| (named.dev(), named.ino()) == (open.dev(), open.ino());
+        if open.is_file() && !fs::metadata(&self.path).is_ok_and(is_same) {
+            match OpenOptions::new().create(true).append(true).mode(open.mode()).open(&self.path) {
+                Ok(file) => (self.file, self.lacks_newline) = (file, false),
+                Err(error) if open.nlink() == 0 => return Err(error),
+                Err(_) => {}
+            }
+        }
+        Ok(())
     }
 
     /// Writes one or more lines. After an error the file has none of them, if it can be truncated.

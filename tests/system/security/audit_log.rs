@@ -192,6 +192,9 @@ async fn s23_lines_name_users_on_every_route() {
         client.send(WATCH, &[("token", token.as_str())], watch("w")).await.unwrap();
     }
     client.put(&"k".repeat(70_000), "").await.unwrap_err();
+    post(address, "lock/lock", "", json!({"name": "a2tr".repeat(23_000)}));
+    let urls = [format!("none://a?token=b@{SECRET}"), format!("none://u:{SECRET}?@a"), format!("c#{SECRET}")];
+    post(address, "cluster/member/add", &root, json!({ "peerURLs": urls }));
     let headers = [("Authorization", root.as_str())];
     http::call(address, "POST", "/console/api/range", &headers, r#"{"key":"YQ=="}"#).unwrap();
     post(address, "kv/put", &app, json!({"lease": SECRET}));
@@ -214,6 +217,8 @@ async fn s23_lines_name_users_on_every_route() {
         json!({"user": "app", "keys": keys, "error": "etcdserver: permission denied", "revision": null}),
         json!({"user": "app", "method": WATCH, "result": "PermissionDenied"}),
         json!({"user": null, "keys": null, "truncated": true}),
+        json!({"result": "Unknown", "keys": null, "truncated": true}),
+        json!({"urls": "c"}),
         json!({"user": "root", "via": "console", "keys": [{"op": "range", "key": "a"}]}),
         json!({"user": "app", "method": PUT, "result": "InvalidArgument"}),
         json!({"user": "root", "name": "root", "result": "OK"}),
@@ -300,6 +305,8 @@ fn s23_bad_flags_stop_the_start() {
     for flag in [
         "path=missing/audit",
         "path=.",
+        "path=-",
+        "path=stdout",
         "path=pipe",
         "path=a --log-outputs=stderr,a",
         "calls=some",
@@ -314,6 +321,36 @@ fn s23_bad_flags_stop_the_start() {
         assert!(member.log().contains(&format!("{} ", flag.split('=').next().unwrap())), "{}", member.log());
         assert!(!dir.path().join("data/member").exists());
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn s23_spaces_around_prefixes_are_ignored() {
+    let dir = memory_dir();
+    let mut command = graven(Path::new("data"));
+    command.current_dir(dir.path()).args(["--audit-log-path=audit", "--audit-log-prefixes=/a/, /b/"]);
+    let mut member = Member::start(command);
+    let client = Client::connect(member.address()).await;
+    client.put("/b/1", "").await.unwrap();
+    assert_lines(&lines(&member, dir.path()), &[json!({"method": PUT})]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn s23_a_renamed_or_removed_file_is_created_again() {
+    let dir = memory_dir();
+    let logs = dir.path().join("logs");
+    fs::create_dir(&logs).unwrap();
+    let (member, address, client) = start(dir.path(), "--audit-log-path=logs/audit").await;
+    let text = || fs::read_to_string(logs.join("audit")).unwrap_or_default();
+    wait_until("the start is logged", || text().contains("start"));
+    fs::rename(logs.join("audit"), logs.join("audit.1")).unwrap();
+    client.put("renamed", "").await.unwrap();
+    wait_until("a new file has the call", || text().contains("renamed"));
+    fs::remove_dir_all(&logs).unwrap();
+    client.put("removed", "").await.unwrap();
+    wait_until("the line is dropped", || dropped(address) == 1);
+    fs::create_dir(&logs).unwrap();
+    stop(&member);
+    assert_lines(&parse(&text()), &[json!({"event": "gap", "dropped": 1}), json!({"event": "stop"})]);
 }
 
 async fn read_long_keys(client: &Client, count: u64) {
