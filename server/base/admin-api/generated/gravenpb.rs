@@ -2502,8 +2502,8 @@ pub struct RecordedLoad {
 /// Something that a start reads, and that the member has just read again.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StartCheck {
-    /// "client-tls", "peer-tls", "auth-token", "users-file", "directories", "config-file" or "backup". Only those that are
-    /// in use. An entry "timeout" stands for those that have not ended in time.
+    /// "client-tls", "peer-tls", "auth-token", "users-file", "directories", "config-file", "backup", "root-password"
+    /// or "audit-log", if in use. An entry "timeout" stands for those that have not ended in time.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
     #[prost(bool, tag = "2")]
