@@ -155,6 +155,7 @@ fn an_encrypted_secret_that_may_be_terminating_is_unchecked_and_the_advice_works
     assert!(!text.contains("is back"), "{text}");
     let command = text.split('`').nth(1).unwrap();
     cluster.ctl(&format!("{command} --yes"));
+    cluster.expect(text.split('`').nth(3).unwrap(), 0, &["updated"]);
     assert_eq!(cluster.keys(0), before);
 }
 

@@ -61,7 +61,8 @@ fn unreadable(item: &Item, objects: &Objects) -> Option<String> {
     (!is_active).then(|| {
         format!(
             "{label}: it is encrypted, and its last update may have begun its deletion. If it comes back terminating \
-             or is deleted again, take that update back with `undo {key} --exact --to-revision {before}`"
+             or is deleted again, take that update back with `undo {key} --exact --to-revision {before}`. If it \
+             is still terminating then, go further back: `changes {key} --exact --since 0` lists its updates"
         )
     })
 }
