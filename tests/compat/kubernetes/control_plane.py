@@ -92,7 +92,7 @@ class ControlPlane(ApiServer):
     """`encrypted` names the resources that the API server encrypts."""
 
     def __init__(self, programs: ProcessGroup, directory: Path, kubernetes: Path, graven: Path, encrypted: list[str], *,
-                 cbor: bool = False, controller_flags: Sequence[str] = ()) -> None:
+                 cbor: bool = False, api_flags: Sequence[str] = (), controller_flags: Sequence[str] = ()) -> None:
         super().__init__(programs, directory, kubernetes, graven)
         self.run_kubeadm()
         pki, url = directory / "pki", free_url("https")
@@ -109,7 +109,7 @@ class ControlPlane(ApiServer):
             "apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration",
             "resources": [{"resources": encrypted, "providers": [{"aesgcm": {"keys": keys}}]}]}))
         self.start("the API server", url, f"--encryption-provider-config={directory}/encryption.json",
-                   "--delete-collection-workers=16", f"--feature-gates=CBORServingAndStorage={str(cbor).lower()}")
+                   "--delete-collection-workers=16", f"--feature-gates=CBORServingAndStorage={str(cbor).lower()}", *api_flags)
         self.wait_until_ready()
         self.controllers = programs.start("the controller manager", [
             f"{kubernetes}/kube-controller-manager", f"--kubeconfig={directory}/controller-manager.conf", "--secure-port=0",

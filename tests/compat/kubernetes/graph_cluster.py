@@ -15,6 +15,8 @@ from graven_harness.member import b64
 from graven_harness.processes import wait_until
 from undo import LONG_TIMEOUT, Object
 
+# After a compaction each undo would read the backup, which takes much more CPU time.
+API_FLAGS = ["--etcd-compaction-interval=0"]
 # Without a kubelet, the node lifecycle controller would change every pod after a minute.
 CONTROLLER_FLAGS = ["--controllers=*,-node-lifecycle-controller", "--kube-api-qps=200", "--kube-api-burst=400",
                     "--pvclaimbinder-sync-period=3s"]

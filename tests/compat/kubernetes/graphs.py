@@ -21,7 +21,7 @@ from pathlib import Path
 
 from control_plane import ControlPlane
 from graph_checker import Event, Observation, State, check_planted_faults, is_terminating, uid
-from graph_cluster import CONTROLLER_FLAGS, GraphCluster
+from graph_cluster import API_FLAGS, CONTROLLER_FLAGS, GraphCluster
 from graph_generator import Graph, seed_of
 from graven_harness.processes import ProcessGroup
 from undo import INCOMPLETE, Object
@@ -60,7 +60,7 @@ class Undo:
 
     def __str__(self) -> str:
         lines = [f"{line['action']} {key} {line.get('reason') or ''}" for key, line in self.actions.items()
-                 if seed_of(key) in self.seeds]
+                 if seed_of(key) in self.seeds or line["action"] == "lost"]
         head = f"undo of {self.deletion['id']} ({self.deletion['title']}): exit {self.code}"
         return "\n    ".join([head, *lines, *self.messages])
 
@@ -74,6 +74,10 @@ class Trial:
         self.original = self.cluster.stable_objects()
         self.revision = plane.revision()
         count = self.cluster.delete()
+        self.cluster.stable_objects()
+        # The operator saves every second volume that is about to be destroyed.
+        for command in re.findall(r"kubectl patch .*", plane.ctl(f"deleted --since {self.revision}"))[::2]:
+            plane.shell(command)
         self.state = self.cluster.stable_objects()
         lines = plane.ctl(f"deleted --since {self.revision} -w json 2>/dev/null").splitlines()
         self.listed = {one["id"]: one for one in map(json.loads, lines) if self.first_event(one)}
@@ -92,7 +96,8 @@ class Trial:
     def undo(self, command: str, *, is_advised: bool = False) -> Undo:
         deletion = self.listed.get(re.findall(r"--deletion[ =](\S+)", command)[0])
         assert deletion, f"`deleted` has not listed the ID of: {command}"
-        return Undo(deletion, command, {seed_of(self.first_event(deletion).key)}, is_advised)
+        named = map(int, re.findall(r"\bg(\d+)\b", deletion["title"]))
+        return Undo(deletion, command, {seed_of(self.first_event(deletion).key), *named}, is_advised)
 
     def next_undos(self) -> list[Undo]:
         """The first pending one of each graph."""
@@ -105,10 +110,10 @@ class Trial:
 
     def run_round(self) -> None:
         earlier, before = list(self.cluster.events), self.state
-        # One deletion may span several graphs, which its plan shows.
+        # One deletion may span several graphs, and its title names only the first objects.
         with ThreadPoolExecutor(PARALLEL_PLANS) as pool:
             list(pool.map(lambda undo: undo.run(self.plane),
-                          [undo for undo in self.next_undos() if undo.code is None and undo.deletion["keys"] > 1]))
+                          [undo for undo in self.next_undos() if undo.code is None and undo.deletion["title"].endswith(" more")]))
         undos = self.next_undos()
         with ThreadPoolExecutor(PARALLEL_UNDOS) as pool:
             list(pool.map(lambda undo: undo.run(self.plane, "--yes"), undos))
@@ -124,7 +129,8 @@ class Trial:
                                undo.keys("left_out", "recreated", "obsolete"))
             for fault in self.judge(undo, seen):
                 self.faults[min(undo.seeds)].append(f"{undo.deletion['id']} has exit code {undo.code}, but {fault}")
-        print(f"{len(self.done)} undos have run, {len(self.pending)} are pending", flush=True)
+        print(f"{len(self.done)} undos have run, {len(self.pending)} are pending; seeds with faults: {sorted(self.faults)}",
+              flush=True)
 
     def judge(self, undo: Undo, seen: Observation) -> list[str]:
         """Also queues the commands that a refusal has printed."""
@@ -142,9 +148,10 @@ class Trial:
         if undo.is_advised:
             faults.append("a refusal has printed it as part of the order that works")
         elif order:
-            self.pending[:0] = [self.undo(command, is_advised=True) for command in order]
-            for advised in self.pending[:len(order)]:
+            for command in reversed(order):
+                advised = self.undo(command, is_advised=True)
                 advised.seeds |= undo.seeds
+                self.pending = [advised, *(other for other in self.pending if other.deletion is not advised.deletion)]
         elif not any(is_terminating(one) or (key in seen.original and uid(one) != uid(seen.original[key]))
                      for key, one in seen.before.items()):
             faults.append("it prints no order, and nothing is terminating or was created anew")
@@ -207,7 +214,7 @@ def main() -> None:
     check_planted_faults()
     with tempfile.TemporaryDirectory() as directory, ProcessGroup() as programs:
         plane = ControlPlane(programs, Path(directory), flags.kubernetes, flags.graven.resolve(), flags.encrypt.split(","),
-                             controller_flags=CONTROLLER_FLAGS)
+                             api_flags=API_FLAGS, controller_flags=CONTROLLER_FLAGS)
         if not check(plane, flags):
             sys.exit("generated deletions: FAILED")
     print("generated deletions: passed")
