@@ -13,7 +13,8 @@ const MAX_DETAIL_CHARS: usize = 40;
 const COMPLETED_BY: [(&str, &str); 5] = [
     (
         "slow-requests requests-failed",
-        "member-crashed member-restarted setting-changed new-load load-changed leader-lost",
+        "member-crashed member-restarted setting-changed network-partition disk-stalled new-load member-paused \
+         load-changed leader-lost",
     ),
     ("requests-rejected", "limit-rejects setting-changed cluster-changed"),
     (
