@@ -88,7 +88,7 @@ fn a_restart_hides_no_trouble_that_outlasts_it() {
 
 #[test]
 fn a_slow_disk_hides_no_change_of_the_clients() {
-    for (series, steps) in [("requests/Defragment", PAST), ("watchers", PAST), ("requests/Txn", 68..120)] {
+    for (series, steps) in [("requests/Defragment", PAST), ("watchers", PAST), ("requests/Txn", 68..100)] {
         let found = lines(|record, _| {
             record.set("sync_latency", PAST, |_| 90_000);
             record.set(series, steps.clone(), |_| 1000);

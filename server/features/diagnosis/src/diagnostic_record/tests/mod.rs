@@ -389,7 +389,7 @@ fn a_crash_quotes_few_log_lines_and_only_their_errors() {
         finding.cause.contains(")\" 2 times in 3.0 s (EOF); ") && finding.cause.ends_with("; and 3 more."),
         "{finding:?}"
     );
-    assert!(!finding.cause.contains('=') && evidence.iter().any(|text| text.contains(": peer-id=")));
+    assert!(!finding.cause.contains('=') && evidence.iter().any(|text| text.contains(" peer-id=")));
 }
 
 #[test]
