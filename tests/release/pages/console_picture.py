@@ -1,4 +1,6 @@
-"""Makes docs/console.png: the console of three members under a made-up load of Kubernetes. It takes six minutes.
+"""Makes docs/console.png: the console of three members under a made-up load of Kubernetes, after one was killed.
+
+It takes six minutes. A busy machine adds findings of its own.
 
 usage: tests/release/pages/console_picture.py GRAVEN
 
@@ -12,8 +14,10 @@ import json
 import math
 import os
 import random
+import signal
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 
 from console_tab import Tab, prefix_range, put
 from graven_harness.arguments import cluster
@@ -25,8 +29,9 @@ from kubernetes_data import NAMESPACES, objects, value
 PICTURE = REPOSITORY / "docs" / "console.png"
 MAX_PICTURE_BYTES = 300_000
 FLAGS = ["--console", "--auto-compaction-retention=1h", "--quota-backend-bytes=268435456"]
-# The charts show five minutes, including the start of the members.
 SECONDS = 270
+KILL_AFTER_SECONDS = 180
+DOWN_SECONDS = 25
 # The load repeats itself after this time.
 LOAD_SECONDS = 135
 
@@ -64,10 +69,11 @@ def load_prefix(member, keys, prefix, start):
         time.sleep(max(0, due - time.monotonic()))
         writes, reads = LOADS[prefix]((due - start) % LOAD_SECONDS)
         key = rng.choice(below)
-        if rng.random() < writes / (writes + reads):
-            member.request("kv/put", key=b64(key), value=b64(value(rng, key, *keys[key])))
-        else:
-            member.request("kv/range", key=b64(key))
+        with suppress(OSError, http.client.HTTPException):
+            if rng.random() < writes / (writes + reads):
+                member.request("kv/put", key=b64(key), value=b64(value(rng, key, *keys[key])))
+            else:
+                member.request("kv/range", key=b64(key))
         # On a slow disk the load falls short, and still ends on time.
         due = max(due + 1 / (writes + reads), time.monotonic() - 1)
 
@@ -76,7 +82,12 @@ def load(members, keys):
     start = time.monotonic()
     with ThreadPoolExecutor(len(LOADS)) as pool:
         serving = itertools.cycle([members[0], *members])
-        list(pool.map(lambda member, prefix: load_prefix(member, keys, prefix, start), serving, LOADS))
+        loads = pool.map(lambda member, prefix: load_prefix(member, keys, prefix, start), serving, LOADS)
+        time.sleep(KILL_AFTER_SECONDS)
+        members[2].stop(signal.SIGKILL)
+        time.sleep(DOWN_SECONDS)
+        members[2].process.start()
+        list(loads)
 
 
 def watch(member, prefixes):
@@ -92,15 +103,13 @@ def main():
         put(members[1], {key: value(rng, key, *shape) for key, shape in keys.items()})
         quiet = [f"/registry/{kind}/{name}/" for kind in ("deployments", "services", "jobs") for name in NAMESPACES]
         watches = [watch(member, quiet) for member in members]
+        load(members, keys)
         with Tab(browser, members[0]) as tab:
             browser.emulate(1360, os.environ.get("GRAVEN_SCHEME", "dark"), height=960)
-            load(members, keys)
-            members[0].request("kv/deleterange", **prefix_range(f"/registry/configmaps/{NAMESPACES[0]}/"))
-            tab.wait_for_text("#deletions", "gravenctl undo")
-            tab.wait_until_loaded()
-            # The start of the load can count as a change.
-            findings = [text for text in tab.texts(".finding") if not text.startswith("load-changed")]
-            assert not findings, f"the machine is too busy for the picture: {findings}"
+            tab.click(".finding", "member-crashed")
+            tab.wait("$('#zoom') && !$('[aria-busy]')")
+            tab.mouse("Moved", "#writes .plot", 0.5)
+            tab.wait("text('#writes .tooltip')")
             picture = tab.screenshot()
         for connection in watches:
             connection.close()

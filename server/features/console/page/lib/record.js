@@ -28,7 +28,9 @@ export function record(series) {
   const { zoom } = period;
   const periodId = JSON.stringify(zoom ?? period.name);
   const extent = () => {
-    const wanted = zoom ? (Math.min(zoom.to ?? Infinity, membersTime()) - zoom.from) / 1000 : period.seconds;
+    const end = Math.min(zoom?.to ?? Infinity, membersTime());
+    // One step more makes up for the time that the request takes.
+    const wanted = zoom ? (end - zoom.from) / 1000 + MIN_STEP_SECONDS : period.seconds;
     const seconds = Math.min(Math.max(Math.ceil(wanted), 1), MAX_SECONDS);
     return { seconds, step_seconds: Math.max(MIN_STEP_SECONDS, Math.ceil(seconds / MAX_STEPS)) };
   };
