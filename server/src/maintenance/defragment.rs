@@ -9,7 +9,7 @@ use std::time::Instant;
 use api::etcdserverpb::DefragmentResponse;
 use bytes::BytesMut;
 use engine::DefragmentFinished;
-use front::grpc::{CallId, Code, Frame, STOPPED, Status};
+use front::grpc::{CallId, Code, Frame, Method, STOPPED, Status};
 use front::loops::Completions;
 
 use state::maintenance::{ErasureFailure, Event, Events, Maintainer};
@@ -117,10 +117,10 @@ impl DefragmentCalls {
         for &call in &calls {
             tracing::info!("finished defragment");
             warn_if_slow_maintenance(
-                "Defragment",
+                Method::Defragment.path(),
                 call,
                 &self.queued.completions,
-                self.metrics.slow_request(),
+                &self.metrics,
             );
         }
         let rejection = failure.filter(|_| !calls.is_empty()).map(|failure| {
