@@ -188,3 +188,44 @@ fn a_needed_secret_that_was_replaced_is_lost() {
     cluster.store(secret, "k8s:enc:kms:v2:one:another password");
     cluster.apply("statefulsets/db", INCOMPLETE, &["lost      secrets/login: another object has its name"]);
 }
+
+#[test]
+fn a_claim_that_was_deleted_before_its_statefulset_is_not_mistaken_for_its_replacement() {
+    let cluster = Fixture::start(&[]).with_database();
+    let before = cluster.keys(0);
+    cluster.remove_all(&[CLAIM, SET]);
+    cluster.object(CLAIM, json!({ "metadata": { "uid": "empty" } }));
+    cluster.apply("statefulsets/db", 1, &["would run without the data"]);
+    cluster.remove(CLAIM);
+    cluster.apply("statefulsets/db", 0, &[]);
+    assert_eq!(cluster.keys(0), before);
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn an_optional_reference_does_not_bring_back_what_was_revoked_earlier() {
+        let cluster = Fixture::start(&[]);
+        let revoked = ["serviceaccounts/shop/former", "secrets/shop/token", "secrets/shop/leaked"];
+        let spec = json!({
+            "subjects": [{ "kind": "ServiceAccount", "name": "former" }],
+            "secrets": [{ "name": "token" }],
+            "imagePullSecrets": [{ "name": "pull" }],
+        });
+        cluster.separate("x.io/widgets/shop/a", spec);
+        cluster.separate("replicasets/shop/old", json!({ "replicas": 0, "secretName": "leaked" }));
+        cluster.separate("secrets/shop/pull", json!({}));
+        let before = cluster.keys(0);
+        revoked.iter().for_each(|path| cluster.separate(path, json!({})));
+        cluster.remove_all(&revoked);
+        cluster.remove("secrets/shop/pull");
+        // The age of the deletions is the input.
+        std::thread::sleep(std::time::Duration::from_secs(70));
+        cluster.remove_all(&["x.io/widgets/shop/a", "replicasets/shop/old"]);
+        cluster.apply("widgets.x.io/a", 0, &["left_out  shop/serviceaccounts/former"]);
+        cluster.apply("replicasets/old", 0, &["left_out  shop/secrets/leaked"]);
+        assert_eq!(cluster.keys(0), before);
+    }
+}

@@ -58,7 +58,9 @@ impl Nearby {
 pub(super) fn list(plan: &mut Plan, objects: &Objects, current: &Registry<'_>) -> Result<(), Exit> {
     let (nearby, own) = (&objects.nearby, objects.id());
     let (mut known, mut others) = (plan.indexes(), HashSet::<DeletionId>::new());
-    for removal in nearby.found.removals.iter().rev().filter(|one| one.last_revision > nearby.after) {
+    let stale = &plan.stale;
+    let is_listed = |one: &&Removal| one.last_revision > nearby.after || stale.contains(&one.kv.key);
+    for removal in nearby.found.removals.iter().rev().filter(is_listed) {
         let Some(object) = current.object(removal.kv.clone()) else { continue };
         if let Some(&at) = known.get(&object.kv.key) {
             // The plan may have a newer object under this key.

@@ -26,8 +26,8 @@ struct Resolver<'a> {
     states: States<'a>,
     /// By their plural names: the resources' paths, and whether they are namespaced.
     resources: HashMap<String, BTreeMap<String, bool>>,
-    /// By the objects' names, oldest first.
-    removals: HashMap<&'a str, Vec<&'a Removal>>,
+    /// By the objects' namespaces and names, oldest first.
+    removals: HashMap<(&'a str, &'a str), Vec<&'a Removal>>,
     /// The keys of all claims in the earlier state and in `removals`.
     claims: HashSet<Bytes>,
 }
@@ -41,7 +41,8 @@ pub(super) fn add(plan: &mut Plan, states: States<'_>) -> Result<(), Exit> {
         if user.is_terminating() || DERIVED.contains(&user.resource.as_str()) {
             continue;
         }
-        let (label, needs, owners) = (user.label(), resolver.named_by(user), resolver.owners_of(user));
+        let needs = resolver.named_by(user, &mut plan.stale);
+        let (label, owners) = (user.label(), resolver.owners_of(user));
         let names = needs.iter().map(|(key, _)| key);
         let absent_owners = Vec::from_iter(owners.iter().filter(|key| !known.contains_key(*key)));
         for key in names.chain(absent_owners).filter(|key| seen.insert(Bytes::clone(key))) {
@@ -91,7 +92,7 @@ impl<'a> Resolver<'a> {
         for removal in &objects.nearby.found.removals {
             let Some(key) = objects.parse_key(&removal.kv.key) else { continue };
             paths.insert(key.path.to_owned(), !key.namespace.is_empty());
-            resolver.removals.entry(key.name).or_default().push(removal);
+            resolver.removals.entry((key.namespace, key.name)).or_default().push(removal);
             resolver.claims.extend((key.path == CLAIMS).then(|| removal.kv.key.clone()));
         }
         paths.retain(|path, _| path != "pods" && !CONTAINERS.contains(&path.as_str()));
@@ -103,8 +104,15 @@ impl<'a> Resolver<'a> {
         Ok(resolver)
     }
 
-    /// See [`Item::needs`].
-    fn named_by(&self, user: &Object) -> Vec<(Bytes, bool)> {
+    /// Oldest first.
+    fn removals_of(&self, key: &[u8]) -> Vec<&'a Removal> {
+        let Some(parts) = self.states.objects.parse_key(key) else { return Vec::new() };
+        let named = self.removals.get(&(parts.namespace, parts.name));
+        named.into_iter().flatten().copied().filter(|removal| removal.kv.key == key).collect()
+    }
+
+    /// See [`Item::needs`] and [`Plan::stale`].
+    fn named_by(&self, user: &Object, stale: &mut HashSet<Bytes>) -> Vec<(Bytes, bool)> {
         let (root, fields, mut keys) = (&self.states.objects.root, user.fields(), Vec::new());
         let numbered_claims = |name: &str, is_rest: fn(&u8) -> bool| {
             let prefix = format!("{root}{CLAIMS}/{}/{name}", user.namespace);
@@ -121,12 +129,17 @@ impl<'a> Resolver<'a> {
             keys.extend(numbered_claims("", |_| true));
         }
         let is_unbound = user.path == VOLUMES && fields["status"]["phase"] != "Bound";
+        let is_old_version = user.path == "replicasets" && fields["spec"]["replicas"] == 0;
+        let is_long_gone =
+            |one: &Removal| !one.is_written_again && one.last_revision <= self.states.objects.nearby.after;
         for reference in kubernetes::references(&fields) {
             if reference.is_numbered {
                 keys.extend(numbered_claims(&reference.name, u8::is_ascii_digit));
                 continue;
             }
             let (plural, name) = (&reference.plural, &reference.name);
+            // Without its pull secret a pod is accepted, but may not start.
+            let is_dispensable = is_old_version || (reference.is_optional && plural != "imagepullsecrets");
             let longest = (0..plural.len()).find_map(|at| self.resources.get(plural.get(at..)?));
             for (path, is_namespaced) in longest.into_iter().flatten() {
                 let key = match (is_namespaced, reference.namespace.as_deref().unwrap_or(&user.namespace)) {
@@ -135,6 +148,10 @@ impl<'a> Resolver<'a> {
                     (true, namespace) => format!("{root}{path}/{namespace}/{name}"),
                     (false, _) => format!("{root}{path}/{name}"),
                 };
+                if is_dispensable && self.removals_of(key.as_bytes()).pop().is_some_and(is_long_gone) {
+                    stale.insert(Bytes::from(key));
+                    continue;
+                }
                 // A custom resource may name what its controller is to create, and an old ReplicaSet starts no pod.
                 let is_used = !user.resource.contains('.') && fields["spec"]["replicas"] != 0;
                 let is_required = is_used && !reference.is_optional && REQUIRED.contains(&path.as_str());
@@ -148,14 +165,11 @@ impl<'a> Resolver<'a> {
     fn owners_of(&self, user: &Object) -> Vec<Bytes> {
         let mut keys = Vec::new();
         for owner in user.owners() {
-            let removals = self.removals.get(owner.name.as_str()).into_iter().flatten();
+            let names = [(user.namespace.as_str(), owner.name.as_str()), ("", owner.name.as_str())];
+            let removals = names.iter().filter_map(|name| self.removals.get(name)).flatten();
             let named =
                 removals.filter_map(|one| one.deletion.and(self.states.current.object(one.kv.clone())));
-            let is_meant = |one: &Object| {
-                owner.refers_to(one)
-                    && (one.namespace.is_empty() || one.namespace == user.namespace)
-                    && !CONTAINERS.contains(&one.path.as_str())
-            };
+            let is_meant = |one: &Object| owner.refers_to(one) && !CONTAINERS.contains(&one.path.as_str());
             keys.extend(named.filter(is_meant).map(|one| one.kv.key));
         }
         keys
@@ -164,12 +178,15 @@ impl<'a> Resolver<'a> {
     /// The object that this key must get back, and those that were deleted with it.
     fn find(&self, key: &[u8]) -> Result<Option<(Object, Vec<Object>)>, Exit> {
         let States { objects, earlier, current } = self.states;
-        let named = objects.parse_key(key).and_then(|key| self.removals.get(key.name));
-        let mut removals = named.into_iter().flatten().copied().filter(|removal| removal.kv.key == key);
-        // The key may have had several objects. That of the earlier state counts.
-        let removal =
-            removals.clone().find(|one| one.last_revision > earlier.revision).or(removals.next_back());
         let (then, now) = (earlier.get_key(key)?, current.get_key(key)?.filter(|now| !now.is_terminating()));
+        // The key may have had several objects. That of the earlier state counts, or else the one just before it.
+        let removals = self.removals_of(key);
+        let (older, newer) =
+            removals.split_at(removals.partition_point(|one| one.last_revision <= earlier.revision));
+        let previous = older.last().filter(|one| {
+            then.is_none() && (one.last_revision > objects.nearby.after || self.claims.contains(key))
+        });
+        let removal = previous.or(newer.first()).or(older.last()).copied();
         let created = then.as_ref().map(|then| then.kv.create_revision);
         let before = removal.and_then(|one| self.before(one).or_else(|| current.object(one.kv.clone())));
         let Some(mut needed) = before.or(then) else { return Ok(None) };
@@ -177,7 +194,10 @@ impl<'a> Resolver<'a> {
             // An interrupted run may have written it, but not the others.
             true => now.kv.create_revision > objects.as_of,
             // The plan reports that another object has replaced it. A new definition does no harm.
-            false => now.path != DEFINITIONS && created.is_some_and(|then| then != now.kv.create_revision),
+            false => {
+                now.path != DEFINITIONS
+                    && created.map_or(previous.is_some(), |then| then != now.kv.create_revision)
+            }
         });
         if !is_planned {
             return Ok(None);

@@ -73,6 +73,8 @@ pub(super) struct Plan {
     pub(super) volumes: Vec<Needed>,
     /// Those with keys that are left out.
     pub(super) other_deletions: Vec<Deletion>,
+    /// Deleted well before, and named only by objects that work without them: probably revoked, so only listed.
+    pub(super) stale: HashSet<Bytes>,
     pub(super) unchecked: BTreeSet<String>,
     /// Where the namespaced objects are, such as `pods/shop`.
     paths: BTreeSet<String>,
