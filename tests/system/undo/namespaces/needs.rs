@@ -202,6 +202,19 @@ fn a_claim_that_was_deleted_before_its_statefulset_is_not_mistaken_for_its_repla
     assert_eq!(cluster.keys(0), before);
 }
 
+#[test]
+fn the_advice_for_a_replaced_default_service_account_works() {
+    let cluster = Fixture::start(&[]);
+    let paths = ["configmaps/shop/kube-root-ca.crt", "serviceaccounts/shop/default"];
+    paths.iter().for_each(|path| cluster.separate(path, json!({})));
+    cluster.remove_all(&paths);
+    paths.iter().for_each(|path| cluster.object(path, json!({ "metadata": { "uid": "new" } })));
+    cluster.apply("kube-root-ca.crt", 0, &["recreated configmaps/kube-root-ca.crt"]);
+    let text = cluster.apply("serviceaccounts/default", INCOMPLETE, &["Overwrite it"]);
+    cluster.ctl(&format!("{} --yes", text.split('`').nth(1).unwrap()));
+    assert_eq!(cluster.read(paths[1])["metadata"]["uid"], paths[1]);
+}
+
 mod long {
     use super::*;
 

@@ -80,7 +80,7 @@ impl<'a> Pages<'a> {
                 Err(failure) if failure.has_message(COMPACTED) => {
                     return Err(Exit::error(format_args!(
                         "revision {revision} is compacted: take the state from --backup-url or --snapshot, or run the \
-                         command again if it has one of them"
+                         command again if it has one of them or --deletion"
                     )));
                 }
                 Err(failure) => return Err(Exit::error(failure)),

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use kubernetes::{Deletion, DeletionId};
 
 use super::super::plan::is_alive;
+use super::super::rerun::quote;
 use super::super::scope::Exclusion;
 use super::namespace::Phase;
 use super::object::{Object, Owner, text};
@@ -139,7 +140,7 @@ impl Plan {
         plan.exclude(exclusions)?;
         plan.skip_obsolete(current)?;
         let found = plan.read(current)?;
-        plan.compare_outside(objects, &found)?;
+        plan.compare_outside(states, &found)?;
         checks::versions(&mut plan.items, current)?;
         allocations::release_devices(&mut plan.items);
         allocations::check(&mut plan.items, earlier.revision, current)?;
@@ -340,7 +341,8 @@ impl Plan {
     }
 
     /// Finds the objects that are present. Outside a deleted namespace, another object under the key is not replaced.
-    fn compare_outside(&mut self, objects: &Objects, found: &HashMap<Bytes, KeyValue>) -> Result<(), Exit> {
+    fn compare_outside(&mut self, states: States<'_>, found: &HashMap<Bytes, KeyValue>) -> Result<(), Exit> {
+        let States { objects, earlier, .. } = states;
         for item in self.items.iter_mut().filter(|item| item.is_restored()) {
             let Some(now) = found.get(&item.object.kv.key) else { continue };
             if item.object.is_present_as(&now.value) {
@@ -348,7 +350,22 @@ impl Plan {
             } else if item.is_in_deleted_namespace || item.object.resource == "namespaces" {
                 // See `compare_rest`.
             } else if !item.object.has_uid_of(&now.value) {
-                item.leave_out(Action::Lost, NAME_TAKEN);
+                // Kubernetes creates these two again at once, so deleting them does not help.
+                let (action, reason) = match item.object.label().as_str() {
+                    "configmaps/kube-root-ca.crt" => {
+                        (Action::Recreated, "Kubernetes maintains it".to_owned())
+                    }
+                    "serviceaccounts/default" if earlier.get_key(&now.key)?.is_some() => {
+                        let undo =
+                            format!("undo {} --exact --to-revision {}", quote(&now.key), earlier.revision);
+                        (
+                            Action::Lost,
+                            format!("Kubernetes has created a new one. Overwrite it with `{undo}`"),
+                        )
+                    }
+                    _ => (Action::Lost, NAME_TAKEN.to_owned()),
+                };
+                item.leave_out(action, reason);
             } else if item.is_storage() || objects.are_controllers_stopped {
                 item.action = Action::Replace;
             } else {
