@@ -18,8 +18,10 @@ async fn crash_loop() -> Result<()> {
         cluster[follower].kill()?;
         cluster.start().await?;
     }
-    let (asked, text) =
-        ((follower + 1) % 3, format!("m{follower}: the process was killed or lost its power 3 times"));
+    let (asked, text) = (
+        (follower + 1) % 3,
+        format!("m{follower}: the process was killed or lost its power or disk 3 times"),
+    );
     let report = expect_first(&cluster, &[asked], &[], "member-crashed", &[&text, "UTC"]).await?;
     assert!(report["findings"][0]["severity"] == "warning" && report["findings"][0]["since_ms"].is_i64());
     for path in ["/v3/graven/doctor/diagnose", "/v3/graven/doctor/explain"] {

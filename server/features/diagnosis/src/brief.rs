@@ -9,18 +9,18 @@ const MAX_CAUSE_CHARS: usize = 140;
 /// Of a longer chain of errors in parentheses, only the last one is shown.
 const MAX_DETAIL_CHARS: usize = 40;
 
+/// These are named in the cause of any finding that has taken them in. Most important first.
+const NOTABLE: &str =
+    "member-crashed audit-failing limit-rejects quota-exceeded setting-changed cluster-changed clock-jumped";
+
 /// Findings that are only half of a trouble, and what completes them if it happened at the same time, best first.
 const COMPLETED_BY: [(&str, &str); 5] = [
     (
         "slow-requests requests-failed",
-        "member-crashed member-restarted setting-changed network-partition disk-stalled new-load member-paused \
-         load-changed leader-lost",
+        "member-restarted network-partition disk-stalled new-load member-paused load-changed leader-lost",
     ),
-    ("requests-rejected", "limit-rejects setting-changed cluster-changed"),
-    (
-        "setting-changed cluster-changed",
-        "limit-rejects requests-rejected handshakes-failed network-partition",
-    ),
+    ("requests-rejected", "new-load load-changed"),
+    ("setting-changed cluster-changed", "requests-rejected handshakes-failed network-partition"),
     (
         "load-changed usage-changed keys-deleted resource-leak slow-clients disk-slow member-paused",
         "new-load",
@@ -36,6 +36,7 @@ impl Trouble {
         let mut cause = shortened(facts.first().copied().unwrap_or_default());
         let codes =
             COMPLETED_BY.iter().filter(|row| is_among(&finding.code, row.0)).flat_map(|row| row.1.split(' '));
+        let codes = NOTABLE.split(' ').filter(|code| *code != finding.code).chain(codes);
         let mut related = codes.filter_map(|code| self.related.iter().find(|one| one.0 == code));
         if self.causes.len() > 1 {
             cause += &format!(", and {} more of this kind", self.causes.len() - 1);

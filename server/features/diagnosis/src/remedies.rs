@@ -2,7 +2,7 @@
 
 pub(crate) fn remedy(code: &str) -> &'static str {
     match code {
-        "member-crashed" => "Read its log, and look for the OOM killer or a failed liveness probe.",
+        "member-crashed" => "Read its log, and look for disk errors, the OOM killer or a liveness probe.",
         "member-restarted" => "Unless that was intended, ask its service manager why it ended.",
         "member-paused" => "Check its CPU limit, swapping, and pauses of its container or virtual machine.",
         "member-lagging" => "Unless it has just started, check its disk, CPU and network.",
@@ -28,6 +28,7 @@ pub(crate) fn remedy(code: &str) -> &'static str {
         "handshakes-failed" => "The member's log has the address and the reason.",
         "slow-network" => "Check the network between these members, and their CPU limits.",
         "backup-failing" => "Check --backup-url, its credentials and space, and --backup-key-file.",
+        "audit-failing" => "Check the space and the speed of --audit-log-path, or the reader of its pipe.",
         "next-start-fails" => "Correct that before the member restarts.",
         "limit-rejects" => "`gravenctl limit list` shows what each limit has rejected.",
         "stuck-watcher" => "Check that client and its network. A compaction may cancel its watch.",

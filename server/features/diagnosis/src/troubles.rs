@@ -234,7 +234,7 @@ fn belongs_to(symptom: &Symptom, first: &Symptom) -> bool {
     let is_during =
         is_effect && first.rank <= Rank::Clients && (first.since_ms..=end_ms).contains(&symptom.since_ms);
     (is_during || (symptom.since_ms - first.since_ms).abs() <= GAP_MS)
-        && !(is_harm && (outlasts || first.code == "backup-failing"))
+        && !(is_harm && (outlasts || is_among(first.code, "backup-failing audit-failing")))
         && !(is_among(first.code, SLOW) && is_of_clients)
         && !(first.weight < MILD && symptom.rank == Rank::Complaint)
 }
@@ -247,15 +247,7 @@ fn describe(cluster: &Cluster, group: &[Symptom]) -> Trouble {
     };
     // Backticks mark commands, so the text of a client or of a log line must have none.
     let plain = |text: &str| with_names(cluster, text).replace('`', "'");
-    let have_leases_expired = group.iter().any(|one| one.series == "leases_expired");
-    let remedy = match first.remedy {
-        _ if first.code == "keys-deleted" && have_leases_expired => {
-            "Check whether a client has stopped renewing its leases. For keys without a lease, `gravenctl deleted` \
-             lists the deletions and how to undo them."
-        }
-        "" => remedy(first.code),
-        own => own,
-    };
+    let remedy = if first.remedy.is_empty() { remedy(first.code) } else { first.remedy };
     let mut finding = Findings::default();
     finding.add(&members(first), Problem::new(first.severity, first.code, plain(&first.text), remedy));
     let counted = if first.code == "keys-deleted" { Counted::Writes } else { Counted::All };
@@ -268,6 +260,7 @@ fn describe(cluster: &Cluster, group: &[Symptom]) -> Trouble {
     let load_since_ms = changes.map(|one| one.since_ms).fold(first.since_ms, i64::min);
     let load = diagnostic_record::new_load(&timelines, (load_since_ms, first.last_ms), counted);
     // One request can delete all keys, but leases expire without any.
+    let have_leases_expired = group.iter().any(|one| one.series == "leases_expired");
     let may_be_one_request = counted == Counted::Writes && !have_leases_expired;
     let load = load.filter(|(rate, _)| *rate >= MIN_NEW_LOAD || may_be_one_request);
     let others = group[1..].iter().map(|one| (one.code, format!("{}: {}", names(&members(one)), one.text)));

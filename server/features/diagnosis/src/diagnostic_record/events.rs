@@ -17,7 +17,7 @@ const MANY_STOPS: usize = 3;
 const REPEAT_MS: i64 = 60_000;
 /// The first three are failures.
 const ENDS: [(&str, &str); 5] = [
-    ("crash", "was killed or lost its power"),
+    ("crash", "was killed or lost its power or disk"),
     ("fatal", "stopped with an error"),
     ("failed-start", "failed to start"),
     ("stop", "was stopped"),
@@ -32,9 +32,9 @@ pub(super) fn starts(timeline: &Timeline<'_>) -> Vec<i64> {
 /// Whether any start would have caused it.
 pub(super) fn is_part_of_a_start(symptom: &Symptom, starts: &[i64]) -> bool {
     let is_expected = match symptom.code {
-        "election" | "leader-lost" | "cluster-changed" => true,
+        "election" | "leader-lost" => true,
         _ if symptom.peer.is_some() => !symptom.is_ongoing && symptom.last_ms - symptom.since_ms <= START_MS,
-        "member-complains" => symptom.is_logged_by_starts,
+        "member-complains" | "cluster-changed" => symptom.is_usual_at_starts,
         _ => symptom.weight < MILD,
     };
     let is_near = |time: i64| starts.iter().any(|start| (time - start).abs() <= START_MS);
@@ -69,6 +69,14 @@ fn is_earlier_election(timeline: &Timeline<'_>, event: &RecordedEvent, all: &[Ti
         same.any(|one| other.time(one.time_ms) + START_MS / 4 < timeline.time(event.time_ms))
     };
     event.kind == "election" && !event.source.is_empty() && all.iter().any(knew)
+}
+
+/// Whether the record has a start and no end before the event.
+fn is_first_run(timeline: &Timeline<'_>, event: &RecordedEvent) -> bool {
+    let has = |kind: &str| {
+        timeline.record.events.iter().any(|one| one.kind == kind && one.time_ms <= event.time_ms)
+    };
+    has("start") && !ENDS.iter().any(|(kind, _)| has(kind))
 }
 
 fn times(timeline: &Timeline<'_>, event: &RecordedEvent) -> (i64, i64) {
@@ -124,7 +132,7 @@ fn other(timeline: &Timeline<'_>, event: &RecordedEvent) -> Option<Symptom> {
     };
     let is_log_line = ["warning", "error"].contains(&kind.as_str());
     let shown = if is_log_line { error_among(detail) } else { detail.clone() };
-    let shown = if shown.is_empty() || source == "alarms" { String::new() } else { format!(" ({shown})") };
+    let shown = if shown.is_empty() || kind == "change" { String::new() } else { format!(" ({shown})") };
     let times = times(timeline, event);
     let (rank, code, words) = match kind.as_str() {
         "setting" => {
@@ -170,9 +178,15 @@ fn other(timeline: &Timeline<'_>, event: &RecordedEvent) -> Option<Symptom> {
         symptom.remedy =
             "`gravenctl limit list` shows the limits in force. One that was set with --for expires.";
     }
-    symptom.evidence = (is_log_line && !detail.is_empty()).then(|| format!("{text}: {detail}"));
+    let is_detail_omitted = is_log_line || (kind == "change" && source != "alarms");
+    symptom.evidence = (is_detail_omitted && !detail.is_empty()).then(|| format!("{text}: {detail}"));
     symptom.subject = if kind == "setting" { words + &shown } else { words };
-    symptom.is_logged_by_starts = log_code == LogCode::Starting;
+    symptom.is_usual_at_starts = match (kind.as_str(), source.as_str()) {
+        // A new cluster gets its users and limits, but a restart does not change them.
+        ("change", "auth" | "limits") => is_first_run(timeline, event),
+        ("change", _) => true,
+        _ => log_code == LogCode::Starting,
+    };
     symptom.size = *count as f64;
     let is_recent = timeline.now_ms - times.1 <= REPEAT_MS;
     // A line that has missed two of its repeats has ended.

@@ -25,7 +25,7 @@ pub(crate) const MANY_LEADER_CHANGES: u64 = 4;
 const NEVER: f64 = f64::INFINITY;
 const ANY: f64 = f64::MIN_POSITIVE;
 /// For other codes the rules decide on a warning, because they see the present more exactly.
-pub(super) const WARNINGS: [&str; 3] = ["slow-requests", "requests-failed", "slow-network"];
+pub(super) const WARNINGS: [&str; 4] = ["slow-requests", "requests-failed", "slow-network", "audit-failing"];
 
 struct Figure {
     series: &'static str,
@@ -59,16 +59,19 @@ const REQUESTS: Figure = rate("requests", "{label} requests arrived at {}", 20.0
 /// Each of these does much work, so a few in a row are unusual.
 const MAINTENANCE_METHODS: [&str; 5] = ["Compact", "Defragment", "Hash", "MoveLeader", "Snapshot"];
 const MAINTENANCE: Figure = rate("requests", "{label} requests arrived at {}", 0.1, 20);
+/// Each login computes a slow hash.
+const LOGINS: Figure = rate("requests", "{label} requests arrived at {}", 5.0, 10);
 
 /// Times are microseconds, and counts are per second.
 #[rustfmt::skip]
-const FIGURES: [Figure; 27] = [
+const FIGURES: [Figure; 28] = [
     harm("disk_stall", "a write to the disk hung for {}", (1e6, 1e6, 0), Resource, "disk-stalled"),
     harm("sync_latency", "durable writes to the disk took {}", (5e3, 15e3, 15), Resource, "disk-slow"),
     harm("paused", "the process was frozen or got no CPU time for {}", (1e5, 1e5, 0), Resource, "member-paused"),
     harm("cpu_wait", "the process waited for CPU time for at least {}", (1e5, 1e5, 15), Resource, "member-paused"),
     harm("peer_round_trip", "a round trip to the member {label} took {}", (2e4, 2e5, 10), Resource, "slow-network"),
     harm("backup_failures", "the backup failed {} times", (ANY, ANY, 0), Resource, "backup-failing"),
+    harm("audit_dropped", "{} lines of the audit log were dropped", (ANY, ANY, 0), Resource, "audit-failing"),
     harm("leader_changes", "the leader changed or was lost {} times", (ANY, ANY, 0), Resource, "leader-changes"),
     harm("write_latency", "writes took {}", (1e4, 1e5, 10), Clients, "slow-requests"),
     harm("read_latency", "reads took {}", (1e4, 1e5, 10), Clients, "slow-requests"),
@@ -111,9 +114,12 @@ pub(super) fn symptoms(timeline: &Timeline<'_>, all: &[Timeline<'_>], replicas: 
                 continue;
             }
             if !OWN_METHODS.iter().any(|method| series.label.split(' ').next() == Some(method)) {
-                let is_maintenance = MAINTENANCE_METHODS.contains(&&*series.label);
-                let (mut points, figure) =
-                    (timeline.points(series), if is_maintenance { &MAINTENANCE } else { figure });
+                let figure = match series.label.as_str() {
+                    "Authenticate" => &LOGINS,
+                    method if MAINTENANCE_METHODS.contains(&method) => &MAINTENANCE,
+                    _ => figure,
+                };
+                let mut points = timeline.points(series);
                 // A process that does not run measures its own pause instead of the disk.
                 if ["disk-slow", "disk-stalled"].contains(&figure.code) {
                     points.retain(|point| paused_us(point.step) < point.value.max(1e6) / 2.0);

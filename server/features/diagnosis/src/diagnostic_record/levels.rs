@@ -17,6 +17,8 @@ const LOSS_MS: i64 = 10_000;
 const BRIEF_MS: i64 = 5 * 60 * 1000;
 const FULL_DISK_BYTES: f64 = 1e6;
 const NEVER: f64 = f64::INFINITY;
+const EXPIRY_REMEDY: &str =
+    "Check whether a client has stopped renewing its leases; `gravenctl deleted` lists other deletions.";
 
 /// The series, its name in a finding, the smallest rise and the smallest fall that count, and the harmful level.
 const LEVELS: [(&str, &str, f64, f64, f64); 7] = [
@@ -30,7 +32,7 @@ const LEVELS: [(&str, &str, f64, f64, f64); 7] = [
 ];
 
 pub(super) fn symptoms(timeline: &Timeline<'_>) -> Vec<Symptom> {
-    let mut found = Vec::new();
+    let (mut found, expiries) = (Vec::new(), timeline.points_of("leases_expired"));
     for (name, noun, min_rise, min_fall, harm) in LEVELS {
         let mut points = timeline.points_of(name);
         // The free space is 0 while it is unknown.
@@ -68,13 +70,22 @@ pub(super) fn symptoms(timeline: &Timeline<'_>) -> Vec<Symptom> {
                     _ if is_leak => (Rank::Resource, "resource-leak"),
                     _ => (Rank::Change, "usage-changed"),
                 };
-                let text = format!("{noun} {verb} from {} to {} (now: {})", show(from), show(to), show(now));
+                // A single lease can hold any number of keys.
+                let steps = points[first].step..=points[last].step;
+                let has_expiry = code == "keys-deleted"
+                    && expiries.iter().any(|one| one.value > 0.0 && steps.contains(&one.step));
+                let (expiry, remedy) =
+                    if has_expiry { (" while leases expired", EXPIRY_REMEDY) } else { ("", "") };
+                let text =
+                    format!("{noun} {verb} from {} to {}{expiry} (now: {})", show(from), show(to), show(now));
                 let times =
                     (timeline.start_of(points[first + 1].step), timeline.start_of(points[last].step + 1));
                 found.push(Symptom {
                     severity: if has_lasted && (is_leak || is_loss) { Warning } else { Note },
                     subject: format!("{name} {verb}"),
-                    size: (to - from).abs(),
+                    // Only the leader counts expiries, so its text must be the one that is shown.
+                    size: (to - from).abs() * if has_expiry { 2.0 } else { 1.0 },
+                    remedy,
                     series: name,
                     is_ongoing: sign > 0.0 && last + 2 >= points.len(),
                     ..timeline.symptom(rank, code, text, times)

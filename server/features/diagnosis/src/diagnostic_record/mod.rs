@@ -82,8 +82,8 @@ pub(crate) struct Symptom {
     pub(crate) peer: Option<u64>,
     /// Too detailed for `text`.
     pub(crate) evidence: Option<String>,
-    /// Of a log line: it is expected near a start.
-    pub(crate) is_logged_by_starts: bool,
+    /// Of a log line or a change of the cluster.
+    pub(crate) is_usual_at_starts: bool,
     pub(crate) members: Vec<u64>,
     pub(crate) since_ms: i64,
     pub(crate) last_ms: i64,
@@ -161,7 +161,7 @@ pub(crate) fn symptoms(observations: &Observations, replicas: &[u64]) -> Vec<Sym
             // The peer that most members miss is the likely cause.
             first.weight = first.weight.max(later.weight) + if first.peer.is_some() { 0.1 } else { 0.0 };
             if later.size > first.size && later.severity >= first.severity {
-                first.size = later.size;
+                (first.size, first.remedy) = (later.size, later.remedy);
                 first.text = std::mem::take(&mut later.text);
                 std::mem::swap(&mut first.members, &mut later.members);
             }

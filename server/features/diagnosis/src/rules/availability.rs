@@ -81,9 +81,9 @@ fn endpoints(cluster: &Cluster, findings: &mut Findings) {
                 if cluster.examined().next().is_none() { Critical } else { Warning },
                 "endpoint-unreachable",
                 format!("the endpoint {address} does not respond ({error})"),
-                "Check the address, the TLS flags, and that the member runs. A member that starts without a quorum \
-                 serves no clients until it has one. One that closes connections at once may be at its limit of open \
-                 files, because a client leaks connections.",
+                "Check the address, the TLS flags, and that the member runs; if not, read the end of its log. A member \
+                 that starts without a quorum serves no clients until it has one. One that closes connections at once \
+                 may be at its limit of open files, because a client leaks connections.",
             ),
             Endpoint::Foreign { address, cluster_id } => Problem::new(
                 Critical,

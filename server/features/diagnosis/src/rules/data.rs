@@ -55,8 +55,8 @@ pub(super) fn at_risk(details: &MemberDetails) -> Option<Problem> {
         "overlay" => "an overlay, and is lost with the container",
         _ => return None,
     };
-    let remedy =
-        "Put --data-dir and --wal-dir on a persistent volume. Save a snapshot before you stop the member.";
+    let remedy = "Save a snapshot before you stop the member, then put --data-dir and --wal-dir on a \
+                  persistent volume.";
     Some(Problem::new(
         Warning,
         "data-at-risk",

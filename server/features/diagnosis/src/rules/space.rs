@@ -16,7 +16,8 @@ const MAX_COMPACTION_AGE_MS: u64 = 3600 * 1000;
 /// etcd's file is fragmented if half of it and at least this much is free.
 const FRAGMENTED_BYTES: u64 = 100_000_000;
 
-const FREE_SPACE: &str = "Delete unneeded keys (`gravenctl du`) and compact, or raise --quota-backend-bytes";
+const FREE_SPACE: &str = "Raise --quota-backend-bytes, or delete keys (`gravenctl du`), compact (which \
+                          ends `undo`) and defragment";
 
 const COMPACTION: &str = "`gravenctl compact REVISION` discards the history that `undo` needs. Follow it with \
                           `gravenctl defrag --cluster`.";

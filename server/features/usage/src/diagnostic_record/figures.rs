@@ -81,6 +81,7 @@ figures! {
     NoLeader "no_leader" Peak "";
     PeerUnreachable "peer_unreachable" Peak "";
     CpuWait "cpu_wait" Count "us";
+    AuditDropped "audit_dropped" Count "";
 }
 
 impl Figure {

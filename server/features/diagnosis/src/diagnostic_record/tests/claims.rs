@@ -136,3 +136,74 @@ fn what_the_two_lines_omit_is_evidence() {
     assert!(brief(&long).cause.chars().count() < 150 && brief(&long).evidence[0] == long);
     assert_eq!(brief("").cause, "");
 }
+
+#[test]
+fn another_trouble_hides_no_crash_and_no_change() {
+    for (kind, text, expected) in
+        [("crash", "", "the process was killed"), ("change", "members", "the cluster's members")]
+    {
+        let found = lines(|record, _| {
+            record.set("keys", 100..STEPS, |_| 4);
+            record.event(102, kind, text);
+        });
+        assert!(found[0].contains(&format!("; also {expected}")), "{found:?}");
+    }
+}
+
+#[test]
+fn one_lease_that_only_the_leader_saw_expire_is_named_with_its_keys() {
+    for (step, is_named) in [(100, true), (96, false)] {
+        let troubles = diagnose(healthy(), DEFAULT_SINCE, |record| {
+            let expired = u64::from(record.0.id == 2);
+            record.set("keys", 100..STEPS, |_| 4);
+            record.set("leases_expired", step..step + 1, |_| expired);
+        });
+        let brief = troubles[0].brief();
+        assert_eq!(brief.cause.contains("while leases expired"), is_named, "{brief:?}");
+        assert_eq!(brief.remedy.contains("stopped renewing"), is_named, "{brief:?}");
+    }
+}
+
+#[test]
+fn rejections_name_the_load_that_began_with_them() {
+    let found = lines(|record, _| {
+        record.set("errors/Put NotFound", PAST, |_| 100);
+        record.writes(PAST, "ci", "/ci/", 100, 0);
+    });
+    assert!(found[0].contains("NotFound; also new writes by the client ci"), "{found:?}");
+}
+
+#[test]
+fn a_list_of_limits_is_not_cut_to_its_last() {
+    let limits = "a3d7d2bad844: keys 5, ab9381badc62: writes 70000";
+    let troubles = diagnose(healthy(), DEFAULT_SINCE, |record| {
+        record.event(100, "change", "limits");
+        record.0.events.last_mut().unwrap().detail = limits.into();
+    });
+    let brief = troubles[0].brief();
+    assert!(!brief.cause.contains("70000") && brief.evidence.concat().contains(limits), "{brief:?}");
+}
+
+#[test]
+fn a_short_remedy_keeps_its_precaution() {
+    let mut members = healthy();
+    let facts = members[0].facts.as_mut().unwrap();
+    facts.quota_used_bytes = facts.quota_bytes;
+    let details =
+        vec![MemberDetails { member_id: 1, temporary_file_system: "tmpfs".into(), ..Default::default() }];
+    let observations = Observations { details, ..Default::default() };
+    let troubles = Cluster::new(members, Vec::new()).with_observations(observations).troubles(None, &[]);
+    let remedies: String = troubles.iter().map(|one| one.brief().remedy).collect();
+    assert!(remedies.contains("Save a snapshot") && remedies.contains("ends `undo`"), "{remedies}");
+}
+
+#[test]
+fn only_the_first_start_explains_a_change_of_users() {
+    for (step, is_reported) in [(START + 2, false), (102, true)] {
+        let found = lines(|record, _| {
+            ["stop", "start"].into_iter().for_each(|kind| record.event(100, kind, ""));
+            record.event(step, "change", "auth");
+        });
+        assert_eq!(found.concat().contains("authentication changed"), is_reported, "{found:?}");
+    }
+}

@@ -174,6 +174,12 @@ fn each_trouble_is_one_finding_now_and_ten_minutes_later() {
         ("Note load-changed", "Note load-changed", "Defragment requests arrived at 0.4/s", |r, steps| {
             r.set("requests/Defragment", steps, |_| 2)
         }),
+        ("Note load-changed", "Note load-changed", "Authenticate requests arrived at 8/s", |r, steps| {
+            r.set("requests/Authenticate", steps, |_| 40)
+        }),
+        ("Warning audit-failing", "Note audit-failing", "120 lines of the audit log", |r, steps| {
+            r.set("audit_dropped", steps, |_| 10)
+        }),
         ("Note leader-changes", "Note leader-changes", "changed or was lost 12 times", |r, steps| {
             r.set("leader_changes", steps.clone(), |_| 1);
             r.set("write_latency", steps, |_| 30_000)
