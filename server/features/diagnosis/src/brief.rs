@@ -17,7 +17,7 @@ const NOTABLE: &str =
 const COMPLETED_BY: [(&str, &str); 5] = [
     (
         "slow-requests requests-failed",
-        "member-restarted network-partition disk-stalled new-load member-paused load-changed leader-lost",
+        "member-restarted network-partition disk-stalled slow-network new-load member-paused load-changed leader-lost",
     ),
     ("requests-rejected", "new-load load-changed"),
     ("setting-changed cluster-changed", "requests-rejected handshakes-failed network-partition"),

@@ -132,6 +132,17 @@ fn a_scaled_down_claim_loses_its_owner_and_an_orphan_gets_it_back() {
 }
 
 #[test]
+fn an_orphan_that_was_deleted_later_comes_back_with_its_owner() {
+    let (cluster, orphan) = (Fixture::start(&[]).with_shop(), "replicasets/shop/web-1");
+    let before = cluster.keys(0);
+    cluster.terminate("deployments/shop/web");
+    cluster.separate(orphan, json!({}));
+    cluster.remove_all(&["deployments/shop/web", orphan]);
+    cluster.apply("deployments/web", 0, &["replicasets/web-1: its owner may create it anew"]);
+    assert_eq!(cluster.keys(0), before);
+}
+
+#[test]
 fn objects_that_were_deleted_in_the_store_come_back_with_their_dependents() {
     let cluster = Fixture::start(&[]).with_shop();
     cluster.object("deployments/shop/api", json!({}));

@@ -125,8 +125,8 @@ impl Plan {
             plan.add_deleted(deletion, states)?;
         }
         needs::add(&mut plan, states)?;
-        if objects.namespace.is_none() {
-            plan.add_orphans(earlier, current)?;
+        while objects.namespace.is_none() && plan.add_orphans(states)? {
+            needs::add(&mut plan, states)?;
         }
         volumes::keep_scaled_claims(&mut plan.items);
         plan.items[usize::from(objects.namespace.is_some())..]
@@ -277,7 +277,9 @@ impl Plan {
     }
 
     /// Adds the objects that have outlived an owner in the plan, so that they get their owner references back.
-    fn add_orphans(&mut self, earlier: &Registry<'_>, current: &Registry<'_>) -> Result<(), Exit> {
+    /// Returns whether one of them was deleted later, and so may need further objects.
+    fn add_orphans(&mut self, states: States<'_>) -> Result<bool, Exit> {
+        let States { objects, earlier, current } = states;
         let owners = self.items.iter().map(|item| &item.object);
         let uids: HashSet<&str> = owners.clone().filter_map(Object::uid).collect();
         let namespaces: BTreeSet<&str> = owners.map(|owner| &owner.namespace[..]).collect();
@@ -291,8 +293,17 @@ impl Plan {
                 })?;
             }
         }
-        for then in dependents {
-            let now = current.get_key(&then.kv.key)?.filter(|now| then.is_present_as(&now.kv.value));
+        let (known, mut has_deleted) = (self.indexes(), false);
+        for then in dependents.into_iter().filter(|then| !known.contains_key(&then.kv.key)) {
+            let now = current.get_key(&then.kv.key)?;
+            let removal = || objects.nearby.removal(&then.kv.key).filter(|one| one.revision <= objects.as_of);
+            if now.is_none() && then.path != "pods" && removal().is_some_and(|one| one.deletion.is_some()) {
+                self.items
+                    .push(Item { reason: "its owner may create it anew".to_owned(), ..Item::new(then) });
+                has_deleted = true;
+                continue;
+            }
+            let now = now.filter(|now| then.is_present_as(&now.kv.value));
             // One that has a new owner keeps it.
             let is_old = |one: &Owner| then.owners().iter().any(|old| old.uid == one.uid);
             let owners = now.as_ref().map(Object::owners);
@@ -300,7 +311,7 @@ impl Plan {
                 self.items.push(Item { reason: "it gets its owner back".to_owned(), ..Item::new(then) });
             }
         }
-        Ok(())
+        Ok(has_deleted)
     }
 
     fn exclude(&mut self, exclusions: &[Exclusion]) -> Result<(), Exit> {
