@@ -127,10 +127,11 @@ class Trial:
             events = [event for event in self.cluster.events[len(earlier):] if seed_of(event.key) in undo.seeds]
             seen = Observation(*own, events, self.first_event(undo.deletion).time, undo.keys("create", "replace"),
                                undo.keys("left_out", "recreated", "obsolete"))
-            for fault in self.judge(undo, seen):
+            if faults := self.judge(undo, seen):
+                print(undo, *faults, sep="\n  FAULT: ", flush=True)
+            for fault in faults:
                 self.faults[min(undo.seeds)].append(f"{undo.deletion['id']} has exit code {undo.code}, but {fault}")
-        print(f"{len(self.done)} undos have run, {len(self.pending)} are pending; seeds with faults: {sorted(self.faults)}",
-              flush=True)
+        print(f"{len(self.done)} undos have run, {len(self.pending)} are pending", flush=True)
 
     def judge(self, undo: Undo, seen: Observation) -> list[str]:
         """Also queues the commands that a refusal has printed."""
