@@ -143,6 +143,17 @@ fn an_orphan_that_was_deleted_later_comes_back_with_its_owner() {
 }
 
 #[test]
+fn the_rest_of_an_overlapping_deletion_is_left_out() {
+    let (cluster, paths) = (Fixture::start(&[]).with_shop(), ["secrets/shop/a", "secrets/other/a"]);
+    let annotations = json!({ "meta.helm.sh/release-name": "app", "meta.helm.sh/release-namespace": "shop" });
+    cluster.object("namespaces/other", json!({}));
+    paths.iter().for_each(|path| cluster.object(path, json!({ "metadata": { "annotations": annotations } })));
+    cluster.terminate("namespaces/other");
+    cluster.remove_all(&[paths[0], paths[1], "namespaces/other"]);
+    cluster.apply("shop/secrets/a", 0, &["1 created", "left_out  other/secrets/a"]);
+}
+
+#[test]
 fn objects_that_were_deleted_in_the_store_come_back_with_their_dependents() {
     let cluster = Fixture::start(&[]).with_shop();
     cluster.object("deployments/shop/api", json!({}));

@@ -105,7 +105,13 @@ impl<'a> Search<'a, '_> {
             return Err(rejected(format_args!("the state before deletion {id} is compacted: {advice}")));
         };
         let base = Some(&source).filter(|source| source.view.is_some());
-        let Reader { finder, gaps, .. } = self.read(base, before, until, Detail::Full, until)?;
+        // Without its beginning, the rest of an overlapping deletion would seem to be part of this one.
+        let from = if base.is_some() { until } else { (before - MARGIN_REVISIONS).max(1) };
+        let listed = self.read(None, from, until, Detail::Summary, until)?.finder.finish().deletions;
+        let is_listed = listed.iter().any(|one| one.id == id);
+        let overlapping = listed.iter().filter(|one| is_listed && one.last_revision > before);
+        let after = overlapping.map(|one| one.id.revision - 1).fold(before, i64::min);
+        let Reader { finder, gaps, .. } = self.read(base, after, until, Detail::Full, until)?;
         let deletion = finder.finish().deletions.into_iter().find(|deletion| deletion.id == id);
         let end = deletion.as_ref().map_or(id.revision, |deletion| deletion.last_revision + 1);
         // The plan reports a later gap as unchecked.
