@@ -72,7 +72,8 @@ fn visit(field: &str, value: &Value, parent: &Value, found: &mut Vec<Reference>)
             namespace: namespace.filter(|namespace| !namespace.is_empty()).map(str::to_owned),
             name: name.to_owned(),
             is_numbered: false,
-            is_optional: holder["optional"] == true || matches!(field, "imagePullSecrets" | "secrets" | "subjects"),
+            is_optional: holder["optional"] == true
+                || matches!(field, "imagePullSecrets" | "secrets" | "subjects"),
         });
     }
 }
