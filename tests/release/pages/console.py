@@ -264,7 +264,7 @@ def test_changes_appear_live_with_their_undo_command(tab, members):
 
 def test_a_deleted_object_has_a_command_that_restores_it_without_its_deletion_timestamp(tab, members):
     key = "/registry/persistentvolumeclaims/gone/data"
-    metadata = {"name": "data", "namespace": "gone", "finalizers": ["kubernetes.io/pvc-protection"]}
+    metadata = {"name": "data", "namespace": "gone", "uid": "1", "finalizers": ["kubernetes.io/pvc-protection"]}
     claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata}
     created = put(members[0], {key: json.dumps(claim)})
     tab.go("#/keys?prefix=/registry/persistentvolumeclaims/")
@@ -283,7 +283,7 @@ def test_a_deleted_object_has_a_command_that_restores_it_without_its_deletion_ti
     tab.go("#/cluster")
     tab.wait_for_text("#deletions li:first-child", "gone/persistentvolumeclaims/data", "1 key", command)
 
-    namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "gone"}}
+    namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "gone", "uid": "2"}}
     put(members[0], {"/registry/namespaces/gone": json.dumps(namespace)})
     run(GRAVENCTL, f"--endpoints={members[0].endpoint}", *TIMEOUTS, *command.split()[1:], "--yes")
     tab.go(key_route(key))
