@@ -6,12 +6,13 @@
 use std::collections::HashMap;
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::task::{Poll, Waker};
 use std::time::Instant;
 
 use front::grpc::{CallId, Code, Frame, Outcome, Status, Timeout};
 use limiter::{LimitedRead, Turn};
+use threads::lock;
 use tokio::sync::oneshot;
 
 use crate::Member;
@@ -43,10 +44,6 @@ struct Wait {
     /// Dropping it cancels the wait.
     _task: oneshot::Receiver<()>,
     ended_at: Option<Instant>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn require_turn(turn: Turn) -> Result<(), Status> {

@@ -10,12 +10,12 @@ use std::cell::Cell;
 use std::collections::HashMap;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 
 use bytes::BytesMut;
 use front::grpc::{CallId, Code, Frame, LARGE_RESPONSE_BYTES, Outcome, Status};
 use prost::Message;
-use threads::{Kind, Pool};
+use threads::{Kind, Pool, lock};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::LocalSet;
 
@@ -109,10 +109,6 @@ impl ReadThreads {
             .for_each(|worker| _ = worker.send(None));
         self.pool.join();
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl LoopReads {

@@ -3,7 +3,7 @@
 use std::any::Any;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::time::Duration;
 
 use api::etcdserverpb::ResponseHeader;
@@ -11,6 +11,7 @@ use engine::{KeyRange, Reader};
 use front::grpc::{CallId, MemoryBudget, StreamWaker};
 use front::loops::{LoopId, LoopInbox};
 use state::watch_index::{FoldedMultiply, Index};
+use threads::lock;
 
 use super::events::{EventBatch, LoopBatch};
 use super::router::{Post, Router};
@@ -278,8 +279,4 @@ impl Hub {
         self.router.remove(id, range);
         self.counters.watchers.fetch_sub(1, Ordering::Relaxed);
     }
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -5,8 +5,9 @@
 
 use front::loops::LoopId;
 use mutants::fault;
+use threads::lock;
 
-use super::hub::{Hub, lock};
+use super::hub::Hub;
 
 impl Hub {
     /// Call it on the thread of `from`.

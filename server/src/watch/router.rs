@@ -12,11 +12,11 @@ use std::sync::{Arc, Mutex};
 use engine::KeyRange;
 use front::loops::{LoopId, LoopInbox, PostQueue};
 use mutants::fault;
+use threads::lock;
 
 use super::atomic::{AtomicI64, AtomicU64, Ordering, fence};
 use super::events::EventBatch;
 use super::filter::{Filter, MAX_LOOPS};
-use super::hub::lock;
 
 /// A message from the apply stage to an event loop. All kinds share one queue, so they arrive in order.
 pub(super) enum Post {

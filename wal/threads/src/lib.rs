@@ -18,7 +18,7 @@ mod start;
 mod sync;
 mod wakes;
 
-use std::sync::LazyLock;
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 pub use call::Call;
@@ -34,6 +34,11 @@ pub use wakes::{WakeBatch, WakeRelay};
 
 /// A thread that is not required ends after this long without work.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Ignores poisoning: the panic that caused it is already reported.
+pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 /// The process's pool for short calls that block: pages that are not cached, small files. A job must not wait for another
 /// job of this pool, or for the network.

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt as _};
+use threads::lock;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::backoff::{RetryPolicy, Transient, causes};
@@ -373,10 +374,6 @@ impl From<ObjectMeta> for StoredObject {
         let modified = Time(object.last_modified.timestamp_micros());
         StoredObject { name: object.location.into(), bytes: object.size, modified }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn if_found<T>(result: object_store::Result<T>) -> object_store::Result<Option<T>> {

@@ -16,7 +16,6 @@ mod error;
 mod gateway;
 mod grpc;
 mod io_thread;
-mod sync;
 mod upstream;
 
 pub use command::{Command, Parsed, Proxy, parse};

@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex};
 
 use admin_api::gravenpb::{self as pb, clients_request::Order};
 use front::grpc::CallId;
+use threads::lock;
 
 use crate::limits::{MAX_DISCONNECTED_CLIENTS, or_default};
-use crate::lock::lock;
 
 const DEFAULT_CLIENTS: usize = 20;
 /// The recent counts cover one to two periods.

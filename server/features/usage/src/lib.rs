@@ -16,7 +16,6 @@ mod clients;
 mod deprecated;
 mod diagnostic_record;
 mod limits;
-mod lock;
 mod observer;
 mod prefix;
 mod request_key;

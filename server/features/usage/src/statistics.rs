@@ -11,10 +11,10 @@ use admin_api::gravenpb as pb;
 use bytes::Bytes;
 use engine::Reader;
 use front::grpc::CallId;
+use threads::lock;
 
 use crate::clients::{Clients, ConnectionId, Watchers};
 use crate::limits::{MAX_SLOW_REQUESTS, or_default};
-use crate::lock::lock;
 use crate::request_key::RequestKey;
 use crate::scope::Scope;
 use crate::times::{Mark, RevisionTimes, Sampler, wall_ms};

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use engine::Reader;
+use threads::lock;
 
-use crate::lock::lock;
 use crate::statistics::{LastIdle, Statistics};
 use crate::times::{ReadIndex, RevisionTimes, Sampler, TimesFile};
 

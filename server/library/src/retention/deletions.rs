@@ -2,11 +2,12 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use engine::ChangeKind;
 use state::local::DeletionPolicy;
+use threads::lock;
 
 use super::{RECORD_OVERHEAD_BYTES, STEPS, StepCounter};
 use crate::Revision;
@@ -152,8 +153,4 @@ fn deleted_bytes(view: &engine::View, revision: Revision, enough: u64) -> Result
         }
     }
     Ok(bytes)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

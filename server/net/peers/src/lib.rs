@@ -52,7 +52,7 @@ mod timeouts;
 mod transport;
 mod url;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use threads::lock;
 
 pub use client::{Client, Request, Response};
 pub use codec::{DecodeError, Decoder, Encoder, SnapshotHeader, StreamKind};
@@ -67,7 +67,3 @@ pub use server::pages::{PageServer, serve_pages};
 #[doc(hidden)]
 pub use snapshot::{SnapshotForm, SnapshotSink};
 pub use transport::Peers;
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

@@ -6,11 +6,11 @@ use std::sync::{Arc, Mutex};
 use discovery::Address;
 use pflag::Flags;
 use rustls::ClientConfig;
+use threads::lock;
 use tracing::warn;
 
 use super::path;
 use crate::Error;
-use crate::sync::lock;
 
 pub(crate) struct ClientTls {
     files: tls::Settings,

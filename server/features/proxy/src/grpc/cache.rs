@@ -14,9 +14,9 @@ use std::time::{Duration, Instant};
 use api::etcdserverpb::{RangeRequest, ResponseHeader};
 use bytes::Bytes;
 use prost::Message;
+use threads::lock;
 
 use super::writes::{KeyRange, Writes};
-use crate::sync::lock;
 use crate::upstream::Credentials;
 
 const MAX_ENTRIES: usize = 2048;

@@ -10,6 +10,7 @@ use discovery::{Stream, Target};
 use h2::client::SendRequest;
 use h2::{Ping, PingPong, Reason};
 use rustls::ClientConfig;
+use threads::lock;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -17,7 +18,6 @@ use tracing::{info, warn};
 
 use super::Upstream;
 use crate::config::{ClientTls, DIAL_TIMEOUT, Endpoint};
-use crate::sync::lock;
 
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);

@@ -14,12 +14,12 @@ use std::time::{Duration, Instant};
 
 use front::grpc::{Code, Metadata, Status};
 use http::HeaderValue;
+use threads::lock;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::timeout_at;
 
 use crate::config::{ClientTls, DIAL_TIMEOUT, Endpoint};
-use crate::sync::lock;
 use connection::{Connection, Member, PingBackoff};
 
 pub(crate) use call::Call;

@@ -30,13 +30,13 @@ use std::time::Duration;
 use admin_api::gravenpb::{RecordRequest, RecordedEvent, RecordedMember};
 use prost::Message;
 use rustix::time::{ClockId, clock_gettime};
+use threads::lock;
 
 pub use figures::{Figure, Figures};
 use format::{Frame, Header, Kind, MAX_DETAIL_BYTES, MAX_SOURCE_BYTES, MAX_TEXT_BYTES, Run, SLOT_BYTES};
 pub use report::restrict_record;
 use slots::{Entry, FreeSpace, Slots, THIS_RUN};
 
-use crate::lock::lock;
 use crate::statistics::Statistics;
 use crate::times::wall_ms;
 use crate::traffic::Sample;

@@ -11,8 +11,9 @@ use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use threads::lock;
+
 use super::format::{Header, Kind, SLOT_BYTES, decode_slot, encode_slot};
-use crate::lock::lock;
 
 /// The slots of each [`Kind`]. Steps last four hours, and minutes two days.
 pub(super) const QUOTAS: [usize; 4] = [400, 1800, 2900, 2900];

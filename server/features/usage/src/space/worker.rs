@@ -8,10 +8,9 @@ use admin_api::gravenpb as pb;
 use engine::{Error, Reader};
 use front::grpc::{self, Status};
 use front::{Counters, Pacer};
-use threads::JobQueue;
+use threads::{JobQueue, lock};
 
 use super::index::SpaceIndex;
-use crate::lock::lock;
 use crate::scope::Scope;
 
 const MAX_QUEUED_REQUESTS: usize = 64;

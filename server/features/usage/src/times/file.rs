@@ -8,10 +8,10 @@ use std::io::{self, Read, Write};
 use std::path::PathBuf;
 use std::sync::Mutex;
 
+use threads::lock;
 use tracing::warn;
 
 use super::{MAX_MARKS, Mark, RevisionTimes};
-use crate::lock::lock;
 
 const RECORD_BYTES: usize = 20;
 const MAX_FILE_BYTES: usize = (1 + MAX_MARKS) * RECORD_BYTES;

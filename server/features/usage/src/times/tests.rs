@@ -1,7 +1,8 @@
 use std::sync::Mutex;
 
+use threads::lock;
+
 use super::*;
-use crate::lock::lock;
 
 const IDS: [u64; 2] = [1, 2];
 

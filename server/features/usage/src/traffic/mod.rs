@@ -14,12 +14,12 @@ use std::cell::Cell;
 use std::sync::{Arc, Mutex};
 
 use admin_api::gravenpb as pb;
+use threads::lock;
 
 pub(crate) use sampler::Sampler;
 use slots::Slots;
 
 use crate::limits::{MAX_TRAFFIC_SECONDS, or_default};
-use crate::lock::lock;
 use crate::request_key::RequestKey;
 use crate::scope::Scope;
 

@@ -2,9 +2,9 @@
 
 use admin_api::gravenpb as pb;
 use bytes::Bytes;
+use threads::lock;
 
 use super::{SHORT_STEP_MS, Traffic};
-use crate::lock::lock;
 
 impl Traffic {
     /// Oldest first. Deletions are left out, because no limit rejects them.

@@ -15,7 +15,7 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, HashMap};
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Poll, Waker};
 use std::time::Instant;
 
@@ -25,6 +25,7 @@ use super::options::Options;
 use super::service::CallId;
 use grpc::LARGE_RESPONSE_BYTES;
 use grpc::{Code, Status};
+use threads::lock;
 
 /// With overdrafts, the memory in use may be this many times the limit.
 pub const OVERDRAFT_FACTOR: usize = 4;
@@ -280,10 +281,6 @@ impl MemoryBudget {
         drop(queue);
         waker.into_iter().for_each(Waker::wake);
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A place in the queue for memory. It blocks all later claims until it is granted or dropped.
