@@ -23,7 +23,7 @@ use crate::limiter::{ClientLimit, Limiter};
 use crate::lists::{NextPage, Origin, Page};
 use crate::lock::lock;
 use crate::queue::{Kind, Waiter};
-use crate::read_rates::{Delay, Keys, ReadRate};
+use crate::read_rates::{Class, Delay, Keys, ReadRate};
 
 /// The longest wait of a request without a deadline.
 pub(crate) const MAX_WAIT: Duration = Duration::from_secs(60);
@@ -83,14 +83,6 @@ enum Stage {
     Overdrawing,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Size {
-    Unknown,
-    Small,
-    /// Also a stream, and each page after a large one.
-    Large,
-}
-
 /// A read under at least one limit. Dropping it gives its turn to the next.
 pub struct LimitedRead {
     limiter: Arc<Limiter>,
@@ -102,7 +94,8 @@ pub struct LimitedRead {
     /// The record that this page continues.
     continues: Option<NextPage>,
     is_stream: bool,
-    size: Size,
+    /// `None` while the size of the response is unknown.
+    class: Option<Class>,
     stage: Stage,
     waiter: Waiter,
     arrived_at: Instant,
@@ -137,7 +130,7 @@ impl Limiter {
             page,
             continues: None,
             is_stream: false,
-            size: Size::Unknown,
+            class: None,
             stage: Stage::Arrived,
             waiter: Waiter { kind, number: 0, bytes: 0 },
             arrived_at: read.now,
@@ -168,7 +161,7 @@ impl LimitedRead {
             self.leave_queues();
             return self.enter(Stage::Running);
         }
-        if self.size == Size::Unknown {
+        if self.class.is_none() {
             return Turn::Now;
         }
         match self.poll_rates(now, waker) {
@@ -179,7 +172,7 @@ impl LimitedRead {
 
     /// Whether a read that has turned out to be large may go on.
     pub fn admit_large(&mut self, now: Instant) -> Turn {
-        self.set_size(Size::Large);
+        self.set_class(Class::Large);
         self.poll(now, Waker::noop())
     }
 
@@ -189,7 +182,12 @@ impl LimitedRead {
             return Ok(Turn::Now);
         }
         let is_small = self.rates.iter().all(|rate| bytes as u64 <= max_small_read_bytes(rate.max));
-        self.set_size(if is_small { Size::Small } else { Size::Large });
+        let next = match &self.page {
+            Some(page) => page.next(&self.reader.view().for_random_reads(), revision, bytes)?,
+            None => None,
+        };
+        let small = if next.is_some() || self.continues.is_some() { Class::SmallPage } else { Class::Small };
+        self.set_class(if is_small { small } else { Class::Large });
         let has_turn = self.stage == Stage::Running
             && (self.waiter.bytes > 0 || self.rates.iter().all(|rate| rate.debt(now).is_none()));
         if !has_turn && self.stage != Stage::Overdrawing {
@@ -203,12 +201,11 @@ impl LimitedRead {
         }
         self.count(bytes, now);
         let Some(page) = self.page.take() else { return Ok(Turn::Now) };
-        let next = page.next(&self.reader.view().for_random_reads(), revision, bytes)?;
         if next.is_some() {
             self.find_restart(&page, now);
         }
         let reserve_ms = u64::try_from(self.reserve.as_millis()).unwrap_or(u64::MAX);
-        let (used, is_small) = (self.continues.take(), self.size == Size::Small);
+        let (used, is_small) = (self.continues.take(), self.class != Some(Class::Large));
         self.advance_list(used, next.map(|next| next.of_list(reserve_ms, is_small)), now);
         Ok(Turn::Now)
     }
@@ -221,7 +218,7 @@ impl LimitedRead {
     /// For a range that is sent in chunks, each of which has a turn like a page.
     pub fn into_stream(mut self) -> LimitedRead {
         self.is_stream = true;
-        self.size = Size::Large;
+        self.class = Some(Class::Large);
         self.waiter.kind = Kind::FirstPage;
         self
     }
@@ -259,14 +256,14 @@ impl LimitedRead {
     }
 
     /// A large read stays large. A turn among the small reads is not valid for it, and neither is that of its list.
-    fn set_size(&mut self, size: Size) {
-        if self.size != size && self.size != Size::Large {
+    fn set_class(&mut self, class: Class) {
+        if self.class != Some(class) && self.class != Some(Class::Large) {
             self.leave_queues();
             self.enter(Stage::Arrived);
-            self.size = size;
-            self.rates.iter_mut().for_each(|rate| rate.is_small = size == Size::Small);
+            self.class = Some(class);
+            self.rates.iter_mut().for_each(|rate| rate.class = class);
         }
-        if self.size == Size::Large && self.continues.as_ref().is_some_and(|record| record.is_small) {
+        if self.class == Some(Class::Large) && self.continues.as_ref().is_some_and(|record| record.is_small) {
             self.waiter.kind = Kind::FirstPage;
         }
     }
@@ -287,7 +284,7 @@ impl LimitedRead {
             let keys =
                 self.ranges.iter().map(|keys| Keys { prefix: &keys.prefix[..], is_one_key: keys.is_one_key });
             self.rates = ReadRate::find(&table, keys, client);
-            self.rates.iter_mut().for_each(|rate| rate.is_small = self.size == Size::Small);
+            self.rates.iter_mut().for_each(|rate| rate.class = self.class.unwrap_or(Class::Large));
         }
     }
 
@@ -301,10 +298,12 @@ impl LimitedRead {
         self.continues = lock(&self.limiter.lists).take_for(page, origins, now);
         if let Some(record) = &self.continues {
             self.reserve = self.reserve.max(Duration::from_millis(record.reserve_ms));
-            let size = if record.is_small { self.size } else { Size::Large };
+            let class = if record.is_small { self.class } else { Some(Class::Large) };
             self.leave_queues();
             self.waiter.kind = Kind::NextPage;
-            self.set_size(size);
+            if let Some(class) = class {
+                self.set_class(class);
+            }
         }
     }
 

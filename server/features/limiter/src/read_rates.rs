@@ -1,7 +1,7 @@
 //! The rates under which a read counts, and its place in their queues.
 //!
-//! Small reads have their own bucket and queue. They also count in the main bucket, for which large reads wait, so both
-//! together keep to the rate. While large reads wait or have a debt, small ones pay twice: each kind gets half.
+//! Each [`Class`] of reads waits for its own bucket, in its own queue. A read also counts in the buckets of the earlier
+//! classes, so all together keep to the rate. While a class waits or has a debt, the later ones pay twice: it gets half.
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -19,7 +19,16 @@ use crate::table::Table;
 
 /// A response of unknown length is expected to take this fraction of a second's rate.
 const UNKNOWN_DIVISOR: u64 = 8;
-const SMALL: usize = ReadBytes as usize + 1;
+
+/// A read does not wait behind those of an earlier class.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Class {
+    /// Also a stream, and each page after a large one.
+    Large,
+    /// A small read that is one of several pages of a list.
+    SmallPage,
+    Small,
+}
 
 /// What all keys of a range have in common.
 #[derive(Clone, Copy)]
@@ -40,7 +49,7 @@ pub(crate) struct ReadRate {
     pub(crate) child: Bytes,
     pub(crate) max: u64,
     /// It changes only outside of the queues.
-    pub(crate) is_small: bool,
+    pub(crate) class: Class,
     state: State,
 }
 
@@ -84,7 +93,7 @@ impl ReadRate {
                 rule: Arc::clone(rule),
                 child: Bytes::copy_from_slice(child),
                 max,
-                is_small: false,
+                class: Class::Large,
                 state: State::Outside,
             })
         };
@@ -176,32 +185,35 @@ impl ReadRate {
         }
         let (max, seconds) = (self.max as f64, self.rule.seconds(now));
         self.rule.with(&self.child, |counters| {
-            counters.buckets[ReadBytes as usize..].iter_mut().for_each(|bucket| bucket.advance(max, seconds));
-            let is_shared = counters.queues.first().is_some_and(|large| large.len() > 0)
-                || counters.buckets[ReadBytes as usize].has_more_debt_than(&counters.buckets[SMALL], max);
-            let amount = self.rule.take(&self.child, counters, ReadBytes, bytes as u64);
-            if self.is_small {
-                let amount = if is_shared { 2 * amount } else { amount };
-                counters.buckets[SMALL].take(max, amount as f64);
-                counters.unreported[SMALL] += amount;
+            let buckets = &mut counters.buckets[ReadBytes as usize..];
+            buckets.iter_mut().for_each(|bucket| bucket.advance(max, seconds));
+            let is_busy = [Class::Large as usize, Class::SmallPage as usize].map(|class| {
+                counters.queues.get(class).is_some_and(|queue| queue.len() > 0)
+                    || buckets[class].has_more_debt_than(&buckets[class + 1], max)
+            });
+            let mut amount = self.rule.take(&self.child, counters, ReadBytes, bytes as u64);
+            for (at, is_earlier_busy) in (ReadBytes as usize + 1..).zip(&is_busy[..self.class as usize]) {
+                amount *= if *is_earlier_busy { 2 } else { 1 };
+                counters.buckets[at].take(max, amount as f64);
+                counters.unreported[at] += amount;
             }
         });
         self.leave();
     }
 
     fn with_queue(&self, work: impl FnOnce(&mut Queue)) {
-        self.rule.with(&self.child, |counters| work(&mut counters.queues[usize::from(self.is_small)]));
+        self.rule.with(&self.child, |counters| work(&mut counters.queues[self.class as usize]));
     }
 
     fn with<T>(&self, now: Instant, work: impl FnOnce(&mut Bucket, &mut Queue, f64) -> T) -> T {
         let seconds = self.rule.seconds(now);
         self.rule.with(&self.child, |Counters { buckets, queues, .. }| {
             if queues.is_empty() {
-                *queues = Box::new([Queue::default(), Queue::default()]);
+                *queues = Box::new([Queue::default(), Queue::default(), Queue::default()]);
             }
-            let bucket = &mut buckets[if self.is_small { SMALL } else { ReadBytes as usize }];
+            let bucket = &mut buckets[ReadBytes as usize + self.class as usize];
             bucket.advance(self.max as f64, seconds);
-            work(bucket, &mut queues[usize::from(self.is_small)], seconds)
+            work(bucket, &mut queues[self.class as usize], seconds)
         })
     }
 }

@@ -26,7 +26,7 @@ struct Entry {
     role: String,
     #[prost(bytes = "bytes", tag = "2")]
     child: Bytes,
-    /// By bucket. Earlier releases skip the last one.
+    /// By bucket. Earlier releases skip the last two.
     #[prost(uint64, repeated, tag = "3")]
     taken: Vec<u64>,
     /// By measure, for all children.

@@ -26,8 +26,9 @@ const SHARDS: usize = 16;
 const FREQUENT_REQUESTS: u64 = 2000;
 /// Peers learn of a child's requests once they add up to this fraction of a rate.
 const REPORT_DIVISOR: u64 = 100;
-/// The measure of each bucket: the rates, and then the one for small reads.
-pub(crate) const BUCKETS: [Measure; RATES + 1] = [MEASURES[0], MEASURES[1], MEASURES[2], Measure::ReadBytes];
+/// The measure of each bucket: the rates, and then those of the further classes of reads.
+pub(crate) const BUCKETS: [Measure; RATES + 2] =
+    [MEASURES[0], MEASURES[1], MEASURES[2], Measure::ReadBytes, Measure::ReadBytes];
 
 #[derive(Default)]
 pub(crate) struct Counters {
@@ -37,7 +38,7 @@ pub(crate) struct Counters {
     /// Whether the child is in [`Rule::to_report`].
     pub(crate) is_queued: bool,
     pub(crate) space: Space,
-    /// Of large and of small reads. Empty before the first read.
+    /// One for each class of reads. Empty before the first read.
     pub(crate) queues: Box<[Queue]>,
 }
 

@@ -249,6 +249,33 @@ fn a_small_first_page_passes_but_gives_no_turn_to_a_large_one() {
     assert!(matches!(rest.admit_large(cluster.now), Turn::Rejected(_)));
 }
 
+#[test]
+fn small_reads_do_not_wait_behind_lists_in_small_pages() {
+    for (members, clients, style, timeout, large_lists) in [
+        (1, 1, Style::Ascending, None, 0),
+        (1, 1, Style::OneDeadline, seconds(2.0), 0),
+        (1, 10, Style::SamePage, seconds(0.5), 0),
+        (1, 10, Style::Descending, seconds(1.0), 1),
+        (3, 5, Style::Ascending, None, 0),
+    ] {
+        let case = format!("{members} members, {clients} x {style:?}");
+        let mut cluster = Cluster::with_keys(members, &[LIMIT]);
+        let mut listers = Vec::from_iter((0..clients).map(|_| Lister::new(style, 2, timeout)));
+        listers.extend((0..large_lists).map(|_| Lister::new(Style::Ascending, 10, None)));
+        // Kubernetes also sets a limit for a list that has only one page.
+        let short_list = RangeRequest { range_end: key(1).into(), ..page("/a/", 2) };
+        for range in [get(), short_list].iter().cycle().take(60) {
+            cluster.run(&mut listers, Duration::from_millis(500));
+            let mut read = cluster.read(0, range, None).unwrap();
+            let turn = read.admit_response(50, cluster.store.revision(), cluster.now).unwrap();
+            assert_eq!(turn, Turn::Now, "{case}");
+        }
+        let bytes = 60 * 50 + listers.iter().map(|lister| lister.bytes).sum::<usize>();
+        assert!((25_000..=32_000 + KEYS * KEY_BYTES).contains(&bytes), "{case}: {bytes} bytes");
+        assert!(style == Style::SamePage || listers.iter().all(|lister| lister.broken == 0), "{case}");
+    }
+}
+
 #[derive(Default)]
 struct Wakes(AtomicUsize);
 
