@@ -98,6 +98,22 @@ fn a_dry_run_names_who_would_be_rejected_and_changes_nothing() {
     assert_eq!([ctl(server, "role list"), ctl(server, "auth status")], before);
 }
 
+#[test]
+fn a_dry_run_names_a_single_request_that_exceeds_a_rate() {
+    let server = &Server::start(&[]).unwrap();
+    ctl(server, &format!("put /b/big {}", "x".repeat(90_000)));
+    ctl(server, "get /b/big");
+    for kind in ["read", "write"] {
+        let line = |rate: &str| format!("limit set /b/ --{kind}-bytes {rate} --dry-run");
+        let text = ctl(server, &line("1kB"));
+        let start = format!(r#"A {kind} of 90 kB at "/b/big" by 127.0.0.1 exceeds the rate."#);
+        assert!(text.starts_with(&start) && text.contains("fail for up to 90 s."), "{text}");
+        assert_eq!(report(server, &line("1kB"))["oversized"][0], text.lines().next().unwrap());
+        assert!(ctl(server, &line("91kB")).starts_with("None of the 2 requests"));
+        assert_eq!(report(server, &line("0"))["oversized"], json!([]));
+    }
+}
+
 #[tokio::test]
 async fn responses_of_every_size_and_streams_count_as_read_bytes() {
     let server = &Server::start(&[]).unwrap();

@@ -22,6 +22,7 @@ struct Report {
     /// The requests that the target covers.
     requests: u64,
     affected: Vec<Affected>,
+    oversized: Vec<String>,
     has_rate: bool,
     small_bytes: u64,
     /// The recent writes that the target covers.
@@ -60,6 +61,7 @@ pub(super) fn run(session: &Session, request: pb::SetLimitRequest, is_json: bool
         seconds: first.step_seconds.saturating_mul(steps.len().saturating_sub(1).max(1) as u64),
         requests: requests.fold(0, u64::saturating_add),
         affected: limiter::dry_run(&limit, &steps, first.step_seconds),
+        oversized: request.bounds.iter().filter_map(|bound| oversized_line(bound, &steps)).collect(),
         small_bytes: limit.max(Measure::ReadBytes).map_or(0, limiter::max_small_read_bytes),
         has_rate: request
             .bounds
@@ -105,7 +107,8 @@ impl Report {
         );
         let mut lines = Vec::new();
         if self.affected.is_empty() {
-            lines.extend(self.has_rate.then(|| format!("None of {recent} would have exceeded a rate.")));
+            let is_within = self.has_rate && self.oversized.is_empty();
+            lines.extend(is_within.then(|| format!("None of {recent} would have exceeded a rate.")));
         } else {
             let total = self.affected.iter().map(|one| one.affected).fold(0, u64::saturating_add);
             lines.push(format!("Of {recent}, about {} would have been affected:", count(total)));
@@ -124,6 +127,7 @@ impl Report {
                 lines.push(format!("and {} more; -w json has them all", self.affected.len() - MAX_ROWS));
             }
         }
+        lines.extend_from_slice(&self.oversized);
         for (is_small, size) in [(false, "large"), (true, "small")] {
             let reads = self.affected.iter().filter(|one| one.is_small_read == is_small);
             lines.extend(reads.filter_map(|one| one.turn).max().map(|turn| {
@@ -181,11 +185,30 @@ impl Report {
             "seconds": self.seconds,
             "requests": self.requests,
             "affected": Vec::from_iter(affected),
+            "oversized": self.oversized,
             "sizes": Vec::from_iter(sizes),
             "risk": self.risk,
             "missing_members": Vec::from_iter(missing),
         })
     }
+}
+
+/// The largest request, if it exceeds a rate by itself. It can pass, so it may not be among the affected ones.
+fn oversized_line(bound: &pb::LimitBound, steps: &[Vec<pb::LoadFacts>]) -> Option<String> {
+    let (kind, effect, bytes_of): (_, _, fn(&pb::LoadFacts) -> u64) = match bound.measure() {
+        Measure::ReadBytes => {
+            ("read", "large reads wait or fail", |load| load.read_bytes / load.reads.max(1))
+        }
+        Measure::WriteBytes => ("write", "writes fail", |load| load.write_bytes / load.writes.max(1)),
+        _ => return None,
+    };
+    let load = steps.iter().flatten().max_by_key(|load| bytes_of(load))?;
+    let seconds = bytes_of(load).saturating_sub(1).checked_div(bound.max).filter(|seconds| *seconds > 0)?;
+    let (size, keys, client) =
+        (text::byte_size(bytes_of(load)), text::quote(&load.prefix), printable(&load.client));
+    Some(format!(
+        "A {kind} of {size} at {keys} by {client} exceeds the rate. After it, {effect} for up to {seconds} s."
+    ))
 }
 
 fn is_full(size: &pb::LimitUsage) -> bool {
