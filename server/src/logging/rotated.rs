@@ -26,7 +26,10 @@ pub(crate) struct RotatedFile {
     path: PathBuf,
     rotation: Rotation,
     pub(crate) file: File,
+    bytes: u64,
     lacks_newline: bool,
+    /// The time in the name of the last rotated file.
+    rotated_at: SystemTime,
     cleanups: JobQueue,
 }
 
@@ -42,7 +45,8 @@ impl RotatedFile {
             bytes > 0 && File::open(path).and_then(|f| f.read_exact_at(&mut last, bytes - 1)).is_ok();
         let lacks_newline = is_read && last != *b"\n";
         let cleanups = JobQueue::new(threads::jobs(), 1);
-        let opened = RotatedFile { path: path.to_owned(), rotation, file, lacks_newline, cleanups };
+        let (path, rotated_at) = (path.to_owned(), SystemTime::UNIX_EPOCH);
+        let opened = RotatedFile { path, rotation, file, bytes, lacks_newline, rotated_at, cleanups };
         opened.request_cleanup();
         Ok(opened)
     }
@@ -54,7 +58,7 @@ impl RotatedFile {
         self.cleanups.run(move || _ = clean_up(&path, rotation, SystemTime::now()));
     }
 
-    /// Follows a rename or a removal by another program. Fails only if further lines would go into a removed file.
+    /// Follows a rename, removal or truncation by another program. Fails if lines would go into a removed file.
     pub(crate) fn reopen_if_moved(&mut self) -> io::Result<()> {
         let open = self.file.metadata()?;
         let is_same = |named: fs::Metadata| (named.dev(), named.ino()) == (open.dev(), open.ino());
@@ -65,34 +69,48 @@ impl RotatedFile {
                 Err(_) => {}
             }
         }
+        self.bytes = self.file.metadata()?.len();
         Ok(())
     }
 
     /// Writes one or more lines. After an error the file has none of them, if it can be truncated.
-    pub(crate) fn write(&mut self, line: &[u8]) -> io::Result<()> {
-        self.file.write_all(if self.lacks_newline { "\n" } else { "" }.as_bytes())?;
-        self.lacks_newline = false;
-        let bytes = self.file.metadata()?.len();
-        if bytes > 0 && bytes + line.len() as u64 > self.rotation.largest_bytes {
-            // If rotation fails, the line goes into the oversized file.
+    pub(crate) fn write(&mut self, lines: &[u8]) -> io::Result<()> {
+        if self.lacks_newline {
+            self.append(b"\n")?;
+            self.lacks_newline = false;
+        }
+        if self.bytes > 0 && self.bytes + lines.len() as u64 > self.rotation.largest_bytes {
+            // If rotation fails, the lines go into the oversized file.
             let _ = self.rotate();
         }
-        let before = self.file.metadata()?.len();
-        self.file.write_all(line).inspect_err(|_| self.lacks_newline = self.file.set_len(before).is_err())
+        self.append(lines)
+    }
+
+    fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let written = self.file.write(bytes).unwrap_or(0);
+        if written < bytes.len() {
+            // Another program may have changed the length, so the count is not safe for a truncation.
+            let start = self.file.metadata()?.len().saturating_sub(written as u64);
+            let rest = self.file.write_all(&bytes[written..]);
+            rest.inspect_err(|_| self.lacks_newline |= self.file.set_len(start).is_err())?;
+        }
+        self.bytes += bytes.len() as u64;
+        Ok(())
     }
 
     fn rotate(&mut self) -> io::Result<()> {
         let mode = self.file.metadata()?.permissions().mode();
         let (before, after) = name_prefix_and_suffix(&self.path);
-        // Two rotations within a millisecond would use the same name.
-        std::thread::sleep(Duration::from_millis(1));
-        let stamp = timestamp::for_file_name(SystemTime::now());
+        // Each name is later than the last, also within one millisecond or after the clock was set back.
+        self.rotated_at = SystemTime::now().max(self.rotated_at + Duration::from_millis(1));
+        let stamp = timestamp::for_file_name(self.rotated_at);
         match fs::rename(&self.path, self.path.with_file_name(format!("{before}{stamp}{after}"))) {
             // If the file was removed, just start a new one.
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
         self.file = OpenOptions::new().create(true).append(true).mode(mode).open(&self.path)?;
+        self.bytes = 0;
         self.file.set_permissions(Permissions::from_mode(mode))?;
         self.request_cleanup();
         Ok(())
@@ -206,6 +224,33 @@ mod tests {
         assert_eq!(fs::read(&rotated[0].1).unwrap(), b"line number 1\nline 2\n");
         assert_eq!(fs::read(&path).unwrap(), b"a line that is longer than a whole file may be\n");
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o640);
+    }
+
+    #[test]
+    fn rotated_files_keep_their_order_while_the_clock_is_behind() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("etcd.log");
+        let mut file = RotatedFile::open(&path, Rotation { largest_bytes: 2, ..NO_LIMIT }).unwrap();
+        let last = SystemTime::now() + DAY;
+        file.rotated_at = last;
+        (0..4).for_each(|number| file.write(format!("{number}\n").as_bytes()).unwrap());
+        let rotated = rotated_files(&path).unwrap();
+        let text: String = rotated.iter().map(|(_, path)| fs::read_to_string(path).unwrap()).collect();
+        assert_eq!(text, "2\n1\n0\n");
+        assert_eq!(rotated[0].0, timestamp::for_file_name(last + Duration::from_millis(3)));
+    }
+
+    #[test]
+    fn the_size_follows_a_truncation_and_a_removal() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("audit");
+        let mut file = RotatedFile::open(&path, Rotation { largest_bytes: 2, ..NO_LIMIT }).unwrap();
+        file.write(b"1\n").unwrap();
+        fs::write(&path, "").unwrap();
+        file.reopen_if_moved().and_then(|()| file.write(b"2\n")).unwrap();
+        fs::remove_file(&path).unwrap();
+        file.reopen_if_moved().and_then(|()| file.write(b"3\n")).unwrap();
+        assert_eq!(names(dir.path()), ["audit"]);
     }
 
     #[test]
