@@ -26,6 +26,12 @@ const MAX_REJECTED_BYTES: usize = 64 << 10;
 const REJECTIONS: [Code; 3] = [Code::InvalidArgument, Code::PermissionDenied, Code::Unauthenticated];
 const MAX_SPARE_RECORDS: usize = 512;
 const MAX_SPARE_BYTES: usize = 2048;
+/// Field numbers in responses.
+const HEADER: u32 = 1;
+const HEADER_REVISION: u32 = 3;
+const WATCH_CREATED: u32 = 3;
+const WATCH_CANCELED: u32 = 4;
+const WATCH_CANCEL_REASON: u32 = 6;
 
 thread_local! {
     /// A loop serves only one member, so its records can keep their handles.
@@ -92,7 +98,9 @@ impl Record {
         let out = &mut record.state.caller;
         out.0.clear();
         out.text("user", caller.name()).text("cert", common_name.unwrap_or(""));
-        address.into_iter().for_each(|address| _ = out.remote(address));
+        if let Some(address) = address {
+            out.remote(address);
+        }
         let via = if metadata.from_gateway() { "gateway" } else { "grpc" };
         out.text("via", if metadata.from_console { "console" } else { via }).text("method", path);
         Some(record)
@@ -103,15 +111,14 @@ impl Record {
         let body = if self.method == Method::RangeStream { field(response, 1) } else { response };
         // Some of Graven's own responses have no header.
         if !self.state.path.starts_with("/gravenpb.") || self.state.path.starts_with("/gravenpb.Keys/") {
-            self.state.revision = number(field(body, 1), 3);
+            self.state.revision = number(field(body, HEADER), HEADER_REVISION);
         }
         match self.method {
             // Only its last response has the revision.
             Method::RangeStream => {}
-            // Fields 3, 4 and 6 are `created`, `canceled` and `cancel_reason`.
-            Method::Watch if number(response, 3) == 0 => {}
-            Method::Watch if number(response, 4) != 0 => {
-                let reason = String::from_utf8_lossy(field(response, 6));
+            Method::Watch if number(response, WATCH_CREATED) == 0 => {}
+            Method::Watch if number(response, WATCH_CANCELED) != 0 => {
+                let reason = String::from_utf8_lossy(field(response, WATCH_CANCEL_REASON));
                 let (code, error) = reason.split_once(" desc = ").unwrap_or(("", &*reason));
                 let code = Code::ALL.into_iter().find(|known| code.ends_with(known.name()));
                 self.write_line(code.unwrap_or(Code::InvalidArgument), error, b"");
@@ -120,22 +127,24 @@ impl Record {
         }
     }
 
+    fn identify_unknown_token(&mut self) {
+        let Some((metadata, at)) = self.state.unknown_token.as_deref() else { return };
+        if let Some(user) = self.authorizer.caller(Credentials::new(metadata, None, *at, Instant::now())) {
+            self.state.caller.text("user", user.name());
+            self.state.unknown_token = None;
+            self.state.lacks_user = false;
+        }
+    }
+
     /// Logs the oldest waiting request.
     fn write_line(&mut self, code: Code, error: &str, response: &[u8]) {
-        let State { caller, requests, waiting, line, second, unknown_token, lacks_user, revision, .. } =
-            &mut self.state;
+        self.identify_unknown_token();
+        let State { caller, requests, waiting, line, second, lacks_user, revision, .. } = &mut self.state;
         let Some((length, is_logged)) = waiting.pop_front() else { return };
         let request = requests.0.drain(..length);
         let revision = std::mem::take(revision);
         if !is_logged {
             return;
-        }
-        if let Some((metadata, at)) = unknown_token.as_deref()
-            && let Some(user) = self.authorizer.caller(Credentials::new(metadata, None, *at, Instant::now()))
-        {
-            caller.text("user", user.name());
-            *unknown_token = None;
-            *lacks_user = false;
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         if second.replace(now.as_secs()) != Some(now.as_secs()) {
@@ -147,6 +156,7 @@ impl Record {
         let is_truncated = length > MAX_REJECTED_BYTES && is_rejected;
         line.raw(if is_truncated { &b",\"truncated\":true"[..] } else { request.as_slice() });
         line.raw(",\"result\":\"").raw(code.name()).raw("\"").text("error", error);
+        // Each of these results is the field after the header.
         let line = match self.method {
             Method::Txn if number(response, 2) != 0 => line.raw(",\"succeeded\":true"),
             Method::Txn if code == Code::Ok => line.raw(",\"succeeded\":false"),
@@ -190,7 +200,9 @@ impl CallRecord for Record {
     fn end(mut self: Box<Self>, status: &Status) {
         let is_rejected = self.method.kind() == Kind::BidiStream
             && !matches!(status.code, Code::Ok | Code::Canceled | Code::DeadlineExceeded | Code::Unavailable);
-        if (!std::mem::take(&mut self.state.has_request) || is_rejected) && self.state.waiting.is_empty() {
+        let had_request = std::mem::take(&mut self.state.has_request);
+        // Without a waiting request, the result gets a line without keys.
+        if (!had_request || is_rejected) && self.state.waiting.is_empty() {
             self.state.waiting.push_back((0, true));
         }
         // A text that is made at run time may quote the request.

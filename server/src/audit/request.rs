@@ -48,15 +48,17 @@ impl RequestFields<'_> {
     /// Returns true if a method that can write only reads here. `None` if there is nothing to decode.
     fn of_method(&mut self, method: Method, path: &str, message: &Bytes) -> Option<bool> {
         // A message decodes as a number or as bytes to its field 1.
-        let (first, out) = (|| decode::<Bytes>(message), &mut *self.out);
+        let (first_field, out) = (|| decode::<Bytes>(message), &mut *self.out);
         match method {
             Put => self.put(&PutRequest::decode_flat(message).ok()?),
             Range | RangeStream => self.range(&RangeRequest::decode_flat(message).ok()?),
-            DeleteRange => self.key("delete", &first()?, &decode::<DeleteRangeRequest>(message)?.range_end),
+            DeleteRange => {
+                self.key("delete", &first_field()?, &decode::<DeleteRangeRequest>(message)?.range_end)
+            }
             Txn => return Some(self.txn(&state::kv::Txn::decode_request(message.clone()).ok()?)),
-            Lock | Campaign => self.prefix("put", &[&first()?[..], b"/"].concat()),
-            Leader | Observe => self.prefix("range", &[&first()?[..], b"/"].concat()),
-            Unlock => self.key("delete", &first()?, b""),
+            Lock | Campaign => self.prefix("put", &[&first_field()?[..], b"/"].concat()),
+            Leader | Observe => self.prefix("range", &[&first_field()?[..], b"/"].concat()),
+            Unlock => self.key("delete", &first_field()?, b""),
             Proclaim => self.key("put", &decode::<ProclaimRequest>(message)?.leader?.key, b""),
             Resign => self.key("delete", &decode::<ResignRequest>(message)?.leader?.key, b""),
             Compact => out.number("at", decode::<i64>(message)?.max(0) as u64),
@@ -66,13 +68,15 @@ impl RequestFields<'_> {
             MemberUpdate => {
                 decode(message).map(|r: MemberUpdateRequest| urls(out.id("member", r.id), &r.peer_urls))?
             }
-            Authenticate | UserAdd | UserGet | UserDelete | UserChangePassword => out.text("name", first()?),
+            Authenticate | UserAdd | UserGet | UserDelete | UserChangePassword => {
+                out.text("name", first_field()?)
+            }
             UserGrantRole | UserRevokeRole => decode(message)
                 .map(|r: AuthUserGrantRoleRequest| out.text("name", r.user).text("role", r.role))?,
-            RoleAdd | RoleGet | RoleDelete => out.text("role", first()?),
+            RoleAdd | RoleGet | RoleDelete => out.text("role", first_field()?),
             RoleGrantPermission => {
                 let perm = decode::<AuthRoleGrantPermissionRequest>(message)?.perm?;
-                out.text("role", first()?).text("permission", perm.perm_type().as_str_name());
+                out.text("role", first_field()?).text("permission", perm.perm_type().as_str_name());
                 out.text("key", perm.key).text("range_end", perm.range_end)
             }
             RoleRevokePermission => {

@@ -1,12 +1,13 @@
 //! The audit log's queue, and the thread that writes it. No event loop waits for the file.
 
 use std::os::unix::fs::OpenOptionsExt;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, SystemTime};
 use std::{fs, io, mem};
 
 use anyhow::Context as _;
 use prometheus::IntCounter;
+use threads::lock;
 
 use crate::config::{AuditSettings, Rotation};
 use crate::logging::{rotated::RotatedFile, timestamp};
@@ -45,12 +46,8 @@ struct State {
 }
 
 impl Queue {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn push(&self, line: &[u8]) {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         let before = state.lines.len();
         if before >= MAX_QUEUED_BYTES {
             state.dropped += 1;
@@ -66,23 +63,12 @@ impl Queue {
     /// Writes until the queue is closed.
     fn drain(&self, mut write: impl FnMut(&[u8]) -> io::Result<()>) {
         let (mut lines, mut gap, mut is_closed) = (Vec::new(), 0, false);
-        // Writes the mark of a gap with the lines that follow it. Returns the gap that is then unmarked.
-        let mut write = |gap: u64, lines: &[u8]| {
-            let marked =
-                (gap > 0).then(|| [&event(&format!("\"gap\",\"dropped\":{gap}"))[..], lines].concat());
-            let Err(error) = write(marked.as_deref().unwrap_or(lines)) else { return 0 };
-            if gap == 0 {
-                tracing::warn!(%error, "cannot write to --audit-log-path; dropping lines");
-            }
-            let count = lines.split_inclusive(|byte| *byte == b'\n').count() as u64;
-            self.dropped.inc_by(count);
-            gap + count
-        };
         while !is_closed {
-            drop(self.changed.wait_while(self.state(), |s| s.lines.is_empty() && !s.is_closed && gap == 0));
+            let is_idle = |state: &mut State| state.lines.is_empty() && !state.is_closed && gap == 0;
+            drop(self.changed.wait_while(lock(&self.state), is_idle));
             let can_wait = |state: &mut State| state.lines.len() < BATCH_BYTES && !state.is_closed;
-            drop(self.changed.wait_timeout_while(self.state(), MAX_DELAY, can_wait));
-            let mut state = self.state();
+            drop(self.changed.wait_timeout_while(lock(&self.state), MAX_DELAY, can_wait));
+            let mut state = lock(&self.state);
             mem::swap(&mut lines, &mut state.lines);
             let dropped = mem::take(&mut state.dropped);
             is_closed = state.is_closed;
@@ -90,16 +76,28 @@ impl Queue {
             let mut rest = &lines[..];
             while !rest.is_empty() {
                 let end = (BATCH_BYTES..rest.len()).find(|end| rest[end - 1] == b'\n').unwrap_or(rest.len());
-                gap = write(gap, &rest[..end]);
+                gap = self.write_batch(&mut write, gap, &rest[..end]);
                 rest = &rest[end..];
             }
             if dropped > 0 || (gap > 0 && lines.is_empty()) {
-                gap = write(gap + dropped, b"");
+                gap = self.write_batch(&mut write, gap + dropped, b"");
             }
             lines.clear();
             lines.shrink_to(2 * BATCH_BYTES);
         }
-        write(gap, &event("\"stop\""));
+        self.write_batch(&mut write, gap, &event("\"stop\""));
+    }
+
+    /// Writes the mark of `gap` dropped lines, and then `lines`. Returns the gap that is still unmarked.
+    fn write_batch(&self, mut write: impl FnMut(&[u8]) -> io::Result<()>, gap: u64, lines: &[u8]) -> u64 {
+        let marked = (gap > 0).then(|| [&event(&format!("\"gap\",\"dropped\":{gap}"))[..], lines].concat());
+        let Err(error) = write(marked.as_deref().unwrap_or(lines)) else { return 0 };
+        if gap == 0 {
+            tracing::warn!(%error, "cannot write to --audit-log-path; dropping lines");
+        }
+        let count = lines.split_inclusive(|byte| *byte == b'\n').count() as u64;
+        self.dropped.inc_by(count);
+        gap + count
     }
 }
 
@@ -124,7 +122,7 @@ impl AuditWriter {
             shared.drain(|lines| file.reopen_if_moved().and_then(|()| file.write(lines)));
             // A pipe cannot be synced.
             let _ = file.file.sync_data();
-            shared.state().is_written = true;
+            lock(&shared.state).is_written = true;
             shared.changed.notify_all();
         })?;
         Ok(AuditWriter { queue })
@@ -133,9 +131,9 @@ impl AuditWriter {
 
 impl Drop for AuditWriter {
     fn drop(&mut self) {
-        self.queue.state().is_closed = true;
+        lock(&self.queue.state).is_closed = true;
         self.queue.changed.notify_all();
-        drop(self.queue.changed.wait_timeout_while(self.queue.state(), STOP_TIMEOUT, |s| !s.is_written));
+        drop(self.queue.changed.wait_timeout_while(lock(&self.queue.state), STOP_TIMEOUT, |s| !s.is_written));
     }
 }
 
@@ -151,7 +149,7 @@ mod tests {
         let queue = Queue { settings, state: Mutex::default(), changed: Condvar::new(), dropped };
         let padding = " ".repeat(BATCH_BYTES);
         (0..40).for_each(|number| queue.push(format!("{number}:{padding}\n").as_bytes()));
-        queue.state().is_closed = true;
+        lock(&queue.state).is_closed = true;
         let (mut file, mut writes) = (String::new(), 0..);
         queue.drain(|lines| {
             if failing_writes.contains(&writes.next().unwrap()) {
