@@ -1,11 +1,12 @@
 //! When the log's recent writes started, for the phases of traces and slow-request warnings.
 
 use std::collections::VecDeque;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use state::lease::Clock;
+use threads::lock;
 
 /// Entries of older writes get the time of the oldest one kept.
 const MAX_KEPT: usize = 64;
@@ -22,12 +23,8 @@ impl LogWrites {
         LogWrites { clock, starts: Mutex::default(), durable: AtomicU64::new(0) }
     }
 
-    fn starts(&self) -> MutexGuard<'_, VecDeque<(u64, Instant)>> {
-        self.starts.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn started(&self, last_index: u64) {
-        let (now, mut starts) = ((self.clock)(), self.starts());
+        let (now, mut starts) = ((self.clock)(), lock(&self.starts));
         while starts.pop_back_if(|(replaced, _)| *replaced >= last_index).is_some() {}
         if starts.len() == MAX_KEPT {
             starts.pop_front();
@@ -45,7 +42,7 @@ impl LogWrites {
 
     /// The last index and the start of the write that has this entry. Forgets earlier writes.
     pub(super) fn write_of(&self, index: u64) -> Option<(u64, Instant)> {
-        let mut starts = self.starts();
+        let mut starts = lock(&self.starts);
         while starts.pop_front_if(|(last_index, _)| *last_index < index).is_some() {}
         starts.front().copied()
     }

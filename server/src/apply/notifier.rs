@@ -1,10 +1,11 @@
 //! Notifies the member's own tasks of the results of their proposals, and of leadership changes.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use front::grpc::Status;
 use replication::Leadership;
+use threads::lock;
 use tokio::sync::{oneshot, watch};
 
 use crate::activity::Activity;
@@ -21,19 +22,15 @@ pub struct TaskNotifier {
 }
 
 impl TaskNotifier {
-    fn pending(&self) -> MutexGuard<'_, HashMap<u64, oneshot::Sender<ProposalResult>>> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn expect(&self, id: u64) -> oneshot::Receiver<ProposalResult> {
         let (sender, receiver) = oneshot::channel();
-        self.pending().insert(id, sender);
+        lock(&self.pending).insert(id, sender);
         receiver
     }
 
     /// Reports that the proposal was rejected, or that its effect is published.
     pub(crate) fn complete(&self, id: u64, result: ProposalResult) {
-        if let Some(sender) = self.pending().remove(&id) {
+        if let Some(sender) = lock(&self.pending).remove(&id) {
             // The task may have timed out.
             let _ = sender.send(result);
         }

@@ -15,11 +15,12 @@
 use std::collections::HashMap;
 use std::hash::Hash;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use front::grpc::CallId;
 pub(super) use state::auth::LoginAttempt;
+use threads::lock;
 
 /// A call that waits for a password to be verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -146,14 +147,10 @@ impl Default for LoginLimiter {
 }
 
 impl LoginLimiter {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Whether this password has failed before. False while a budget is exhausted, because an old or mistyped password
     /// could otherwise be guessed at full speed.
     pub(super) fn is_repeated_failure(&self, attempt: &LoginAttempt, now: Instant) -> bool {
-        let mut state = self.state();
+        let mut state = lock(&self.0);
         let last_tried = state.wrong_passwords.get_mut(&attempt.fingerprint);
         let last_tried = last_tried.filter(|last_tried| **last_tried + WRONG_PASSWORD_TTL > now);
         last_tried.map(|last_tried| *last_tried = now).is_some() && state.admits(attempt, now)
@@ -161,7 +158,7 @@ impl LoginLimiter {
 
     /// Starts an attempt. Unless it is rejected, `end` returns the waiter.
     pub(super) fn begin(&self, attempt: &LoginAttempt, waiting: LoginWaiter, now: Instant) -> LoginDecision {
-        let mut state = self.state();
+        let mut state = lock(&self.0);
         if let Some(others) = state.in_flight.get_mut(&attempt.fingerprint) {
             others.push(waiting);
             return LoginDecision::Joined;
@@ -178,7 +175,7 @@ impl LoginLimiter {
 
     /// Whether failures since `begin` have exhausted a budget.
     pub(super) fn is_exhausted(&self, attempt: &LoginAttempt, now: Instant) -> bool {
-        let state = self.state();
+        let state = lock(&self.0);
         state.users.is_exhausted(&attempt.user, now)
             || state.users_at_addresses.is_exhausted(&attempt.user_at_address(), now)
             || state.is_address_over(MAX_IN_FLIGHT_PER_ADDRESS, attempt, now)
@@ -186,7 +183,7 @@ impl LoginLimiter {
 
     /// Ends an attempt, with the time of its failure if it failed. Returns all its waiters.
     pub(super) fn end(&self, attempt: &LoginAttempt, wrong_at: Option<Instant>) -> Vec<LoginWaiter> {
-        let State { users, users_at_addresses, addresses, in_flight, wrong_passwords } = &mut *self.state();
+        let State { users, users_at_addresses, addresses, in_flight, wrong_passwords } = &mut *lock(&self.0);
         let user_at_address = attempt.user_at_address();
         let first_wrong_at = wrong_at.filter(|now| users_at_addresses.count(&user_at_address, *now).0 == 0);
         users.end(&attempt.user, wrong_at);
@@ -203,7 +200,7 @@ impl LoginLimiter {
 
     /// Removes expired records. Call it periodically.
     pub(super) fn sweep(&self, now: Instant) {
-        let State { users, users_at_addresses, addresses, wrong_passwords, .. } = &mut *self.state();
+        let State { users, users_at_addresses, addresses, wrong_passwords, .. } = &mut *lock(&self.0);
         users.forget(now);
         users_at_addresses.forget(now);
         addresses.forget(now);
@@ -260,7 +257,7 @@ mod tests {
             // Other users are not limited, and the records expire.
             assert!(is_compared(&limiter, &attempt("alice", 200, 0), started + 10 * SECOND));
             limiter.sweep(started + 20 * SECOND + WRONG_PASSWORD_TTL);
-            let State { users, users_at_addresses, addresses, wrong_passwords, .. } = &*limiter.state();
+            let State { users, users_at_addresses, addresses, wrong_passwords, .. } = &*lock(&limiter.0);
             let known = [users.known.len(), users_at_addresses.known.len(), addresses.known.len()];
             assert_eq!((known, wrong_passwords.len()), ([0; 3], 0));
         }
@@ -328,7 +325,7 @@ mod tests {
         assert_eq!(decisions[0], LoginDecision::First);
         assert!(decisions[1..].iter().all(|decision| *decision == LoginDecision::Joined));
         assert_eq!(limiter.end(&right, None).len(), 100);
-        assert_eq!(limiter.state().users.count(&"root".into(), now), (1, 0), "a right one costs nothing");
+        assert_eq!(lock(&limiter.0).users.count(&"root".into(), now), (1, 0), "a right one costs nothing");
     }
 
     /// Without recent failures a whole burst is admitted, but only ten failures are compared.

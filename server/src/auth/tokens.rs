@@ -9,12 +9,13 @@
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use front::loops::LoopId;
 use state::lease::Clock;
 use subtle::ConstantTimeEq;
+use threads::lock;
 
 /// With more tokens than this, the least recently used ones are evicted.
 const MAX_TOKENS: usize = 1 << 20;
@@ -105,10 +106,6 @@ impl Tokens {
         }
     }
 
-    fn all(&self) -> MutexGuard<'_, TokenTable> {
-        self.all.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn millis(&self, at: Instant) -> u64 {
         at.saturating_duration_since(self.began).as_millis() as u64
     }
@@ -117,7 +114,7 @@ impl Tokens {
         let now = self.millis((self.clock)());
         let expires_at = now + self.ttl.as_millis() as u64;
         let key = self.hasher.hash_one(text.as_bytes());
-        let mut all = self.all();
+        let mut all = lock(&self.all);
         all.evict(now, self.max);
         let login = all.login_of(user);
         let text = text.as_bytes().into();
@@ -129,13 +126,13 @@ impl Tokens {
     }
 
     pub(super) fn revoke_user(&self, user: &str) {
-        if let Some(login) = self.all().logins.remove(user) {
+        if let Some(login) = lock(&self.all).logins.remove(user) {
             login.ended.store(true, Ordering::Release);
         }
     }
 
     pub(super) fn revoke_all(&self) {
-        let mut all = self.all();
+        let mut all = lock(&self.all);
         all.logins.values().for_each(|login| login.ended.store(true, Ordering::Release));
         *all = TokenTable::default();
     }
@@ -150,7 +147,7 @@ impl Tokens {
     ) -> Option<Arc<TokenHandle>> {
         let now = self.millis(now);
         let Some(cache) = self.loops.get(at.index()) else { return self.issue(text, now, read) };
-        let LoopCache { last, handles } = &mut *cache.lock().unwrap_or_else(PoisonError::into_inner);
+        let LoopCache { last, handles } = &mut *lock(cache);
         let is_valid = |handle: &&Arc<TokenHandle>| handle.0.is(text) && self.renew(&handle.0, now);
         if let Some(handle) = last.as_ref().filter(is_valid) {
             return Some(Arc::clone(handle));
@@ -177,13 +174,13 @@ impl Tokens {
         read: impl FnOnce() -> Option<(Token, Duration)>,
     ) -> Option<Arc<TokenHandle>> {
         let key = self.hasher.hash_one(text);
-        let known = self.all().tokens.get(&key).filter(|token| token.is(text)).map(Arc::clone);
+        let known = lock(&self.all).tokens.get(&key).filter(|token| token.is(text)).map(Arc::clone);
         let token = match known {
             Some(token) => self.renew(&token, now).then_some(token)?,
             None => {
                 let (mut token, left) = read()?;
                 // Share the user's login, so that a password change closes the streams of this token.
-                token.login = self.all().login_of(Arc::clone(&token.login.user));
+                token.login = lock(&self.all).login_of(Arc::clone(&token.login.user));
                 token.expires_at.store(now + left.as_millis() as u64, Ordering::Relaxed);
                 Arc::new(token)
             }
@@ -206,7 +203,7 @@ impl Tokens {
 
     pub(super) fn sweep(&self) {
         let now = self.millis((self.clock)());
-        self.all().evict(now, self.max);
+        lock(&self.all).evict(now, self.max);
     }
 }
 
@@ -315,7 +312,7 @@ mod tests {
         fixture.handle(301);
         assert_eq!([fixture.user("one.1"), fixture.user_on(LoopId(1), "one.1")], [None, None]);
         fixture.tokens.sweep();
-        assert_eq!(fixture.tokens.all().tokens.len(), 0);
+        assert_eq!(lock(&fixture.tokens.all).tokens.len(), 0);
     }
 
     #[test]
@@ -360,7 +357,7 @@ mod tests {
         assert_eq!(fixture.user("same.1").as_deref(), Some("bob"));
         fixture.handle(301);
         fixture.tokens.sweep();
-        assert_eq!(fixture.tokens.all().tokens.len(), 0);
+        assert_eq!(lock(&fixture.tokens.all).tokens.len(), 0);
     }
 
     #[test]
@@ -371,8 +368,8 @@ mod tests {
             fixture.handle(1);
             fixture.tokens.assign(&format!("idle.{number}"), "bob".into());
             assert_eq!(fixture.user("used").as_deref(), Some("alice"), "{number}");
-            assert!(fixture.tokens.all().tokens.len() <= 10);
-            assert!(fixture.tokens.all().expiry_queue.len() <= 10);
+            assert!(lock(&fixture.tokens.all).tokens.len() <= 10);
+            assert!(lock(&fixture.tokens.all).expiry_queue.len() <= 10);
         }
         assert_eq!([fixture.user("idle.50"), fixture.user("idle.99")], [None, Some("bob".into())]);
     }

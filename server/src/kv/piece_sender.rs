@@ -1,12 +1,13 @@
 //! Passes a long response from a read thread to its connection in pieces, no faster than the client reads.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
 use front::grpc::{self, Code, Frame, MemoryBudget, PieceSource, Reservation, Status};
+use threads::lock;
 use tokio::sync::Notify;
 
 use crate::limits::VIEW_CHECK_INTERVAL;
@@ -163,13 +164,9 @@ impl Drop for PieceSender {
 }
 
 impl Channel {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Changes the state, and wakes the connection.
     fn notify(&self, change: impl FnOnce(&mut State)) {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         change(&mut state);
         let connection = state.connection.take();
         drop(state);
@@ -186,7 +183,7 @@ impl Channel {
 
     async fn wait_for_fewer_than(&self, pieces: usize) -> Result<(), Status> {
         loop {
-            match &*self.lock() {
+            match &*lock(&self.state) {
                 State { ended: Some(status), .. } => return Err(status.clone()),
                 state if state.pieces.len() < pieces => return Ok(()),
                 _ => {}
@@ -201,7 +198,7 @@ impl Channel {
         let mut taken = 0;
         loop {
             tokio::time::sleep(timeout / CHECKS).await;
-            let mut state = self.lock();
+            let mut state = lock(&self.state);
             if let Some(status) = &state.ended {
                 return status.clone();
             }
@@ -217,7 +214,7 @@ impl Channel {
 
 impl PieceSource for Receiver {
     fn poll_next(&self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
-        let mut state = self.0.lock();
+        let mut state = lock(&self.0.state);
         if let Some(status) = &state.ended {
             return Poll::Ready(Err(status.clone()));
         }
@@ -271,7 +268,7 @@ mod tests {
         let sending = sender.run(timeout, || false, async |sender| sender.write(&vec![7; LENGTH]).await);
         let is_within_timeout = |state: &State| state.idle_checks <= CHECKS && state.ended.is_none();
         let read_late = async {
-            while is_within_timeout(&channel.lock()) {
+            while is_within_timeout(&lock(&channel.state)) {
                 tokio::task::yield_now().await;
             }
             frame.collect().await

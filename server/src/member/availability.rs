@@ -4,13 +4,14 @@
 //! serializable reads, lease renewals and maintenance, and it passes its liveness probes: a restart would not help.
 
 use std::collections::HashMap;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use front::grpc::{self, Code, Status, StreamWaker};
 use replication::Lag;
 use state::cluster::Membership;
+use threads::lock;
 
 use super::LogDisk;
 use crate::Member;
@@ -80,20 +81,16 @@ pub(crate) struct Availability {
 }
 
 impl Availability {
-    fn listeners(&self) -> MutexGuard<'_, HashMap<u64, StreamWaker>> {
-        self.listeners.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn listen(&self, id: u64, waker: StreamWaker) {
-        self.listeners().insert(id, waker);
+        lock(&self.listeners).insert(id, waker);
     }
 
     pub(crate) fn forget(&self, id: u64) {
-        self.listeners().remove(&id);
+        lock(&self.listeners).remove(&id);
     }
 
     fn wake_listeners(&self) {
-        self.listeners().values().for_each(StreamWaker::wake);
+        lock(&self.listeners).values().for_each(StreamWaker::wake);
     }
 
     /// A stream with `require-leader` ends when this count changes.

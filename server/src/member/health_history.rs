@@ -3,12 +3,13 @@
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use admin_api::gravenpb::{MemberDetails, RecentFacts};
 use diagnosis::{Counters, FailureCounts};
 use front::tls::{Endpoint, Tls};
+use threads::lock;
 use tokio::sync::Semaphore;
 
 use super::IDLE_INTERVAL;
@@ -69,10 +70,6 @@ impl Default for HealthHistory {
 }
 
 impl HealthHistory {
-    fn readings(&self) -> MutexGuard<'_, Readings> {
-        self.readings.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn settings(&self) -> HealthSettings {
         self.settings.get().cloned().unwrap_or_default()
     }
@@ -176,8 +173,8 @@ impl Member {
             loop {
                 let counters = member.health_counters();
                 let (now, failures) = (member.now(), member.failure_counts());
-                member.health.readings().record(now, counters, member.status.term());
-                member.health.readings().failures.push_back((now, failures));
+                lock(&member.health.readings).record(now, counters, member.status.term());
+                lock(&member.health.readings).failures.push_back((now, failures));
                 let is_idle = member.activity.is_idle();
                 member.advance_record(is_idle);
                 if is_idle {
@@ -198,7 +195,7 @@ impl Member {
     /// A sleep has ended `delay` too late. A pause counts as activity, so that short steps measure the next ones.
     pub(crate) fn record_delay(&self, delay: Duration) {
         if delay >= STEP {
-            self.health.readings().pauses.push_back((self.now(), delay));
+            lock(&self.health.readings).pauses.push_back((self.now(), delay));
             self.health.paused_us.fetch_add(delay.as_micros() as u64, Ordering::Relaxed);
             self.activity.record();
         } else if delay >= STEP / 5 {
@@ -209,12 +206,12 @@ impl Member {
     /// `None` before the first reading.
     pub(crate) fn recent_facts(&self) -> Option<RecentFacts> {
         let counters = self.health_counters();
-        self.health.readings().expire(self.now()).recent(self.now(), &counters)
+        lock(&self.health.readings).expire(self.now()).recent(self.now(), &counters)
     }
 
     /// All but the rejected connections.
     pub(crate) fn health_details(&self) -> MemberDetails {
-        let (failures, mut readings) = (self.failure_counts(), self.health.readings());
+        let (failures, mut readings) = (self.failure_counts(), lock(&self.health.readings));
         readings.expire(self.now());
         MemberDetails {
             member_id: self.member_id,

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use admin_api::gravenpb::{Setting, StartCheck};
 use state::alarm::AlarmName;
 use state::auth::AuthPolicy;
+use threads::lock;
 use tokio::sync::{Mutex as AsyncMutex, Semaphore};
 use usage::{DiagnosticRecord, Figure, Figures};
 
@@ -27,12 +28,6 @@ pub(crate) struct Recording {
     pub(crate) reading: Arc<Semaphore>,
     pub(crate) last_checks: Arc<AsyncMutex<LastChecks>>,
     seen: Mutex<Seen>,
-}
-
-impl Recording {
-    fn seen(&self) -> MutexGuard<'_, Seen> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 #[derive(Default)]
@@ -70,7 +65,7 @@ impl Member {
     /// The member serves clients. Changes of the cluster are recorded from now on.
     pub(crate) fn record_serving(&self) {
         if let Some(recording) = self.health.recording.get() {
-            recording.seen().is_serving = true;
+            lock(&recording.seen).is_serving = true;
             self.record_changes(recording);
             recording.record.mark_serving();
         }
@@ -81,7 +76,7 @@ impl Member {
         let Some(recording) = self.health.recording.get() else { return };
         self.record_election(recording);
         // An idle member has no other reason to record that a peer is back.
-        let have_peers_changed = || self.unreachable_peers() != recording.seen().unreachable_peers;
+        let have_peers_changed = || self.unreachable_peers() != lock(&recording.seen).unreachable_peers;
         if recording.record.is_frame_due(is_idle) || (is_idle && have_peers_changed()) {
             self.record_frame(is_idle);
         }
@@ -89,7 +84,7 @@ impl Member {
 
     pub(crate) fn record_frame(&self, is_idle: bool) {
         if let Some(recording) = self.health.recording.get() {
-            recording.seen().unreachable_peers = self.unreachable_peers();
+            lock(&recording.seen).unreachable_peers = self.unreachable_peers();
             let reading = self.read_figures(recording);
             recording.record.add_frame(reading, &self.metrics.statistics, is_idle);
         }
@@ -154,7 +149,7 @@ impl Member {
     }
 
     fn record_election(&self, recording: &Recording) {
-        let mut seen = recording.seen();
+        let mut seen = lock(&recording.seen);
         let (leader, term) = (self.status.leader(), self.status.term());
         let had_leader = std::mem::replace(&mut seen.has_leader, leader != 0);
         if leader == 0 && had_leader {
@@ -171,7 +166,7 @@ impl Member {
     }
 
     fn record_changes(&self, recording: &Recording) {
-        let mut seen = recording.seen();
+        let mut seen = lock(&recording.seen);
         if !seen.is_serving {
             return;
         }

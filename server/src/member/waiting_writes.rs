@@ -4,14 +4,15 @@
 //! canceled. So one that is rejected or canceled here is never applied.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use diagnosis::Overload;
 use front::grpc::{self, CallId, Status};
 use replication::RejectReason;
 use state::apply::rejection;
+use threads::lock;
 use tokio::sync::Notify;
 
 use super::NOT_PROPOSED;
@@ -71,10 +72,6 @@ impl WaitingWrites {
         self.has_any[class as usize].load(Ordering::Acquire)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn remove(&self, queue: &mut Queue, place @ (number, class): Place) -> Waiter {
         let write = queue.classes[class].remove(&number).expect("each place has a write");
         queue.by_call.remove(&write.waiter.call());
@@ -103,7 +100,7 @@ impl Member {
         let deadline = deadline.filter(|_| waiter.call() != CallId::none());
         let (now, at) = (self.now(), class as usize);
         let wait = max_wait(now, deadline, self.limits.request_timeout);
-        let mut queue = self.waiting_writes.lock();
+        let mut queue = lock(&self.waiting_writes.queue);
         let cause = cause.unwrap_or(queue.causes[at]);
         let bytes = queue.bytes + proposal.len() + CALL_BYTES;
         if queue.bytes > 0 && bytes > class.max_waiting_bytes(self.proposer.max_pending_bytes()) {
@@ -127,7 +124,7 @@ impl Member {
 
     /// Returns whether the call's write was waiting.
     pub(super) fn cancel_waiting_write(&self, call: CallId) -> bool {
-        let mut queue = self.waiting_writes.lock();
+        let mut queue = lock(&self.waiting_writes.queue);
         let Some(&place) = queue.by_call.get(&call) else { return false };
         self.waiting_writes.remove(&mut queue, place);
         self.metrics.traced.take(call);
@@ -136,14 +133,14 @@ impl Member {
 
     /// Whether the call's timeout must start again. The task may end a wait a little late.
     pub(crate) fn is_waiting_for_room(&self, call: CallId) -> bool {
-        let queue = self.waiting_writes.lock();
+        let queue = lock(&self.waiting_writes.queue);
         let ends_at = queue.by_call.get(&call).map(|(number, class)| queue.classes[*class][number].ends_at);
         ends_at.is_some_and(|at| self.elapsed(at) < self.limits.request_timeout / 2)
     }
 
     /// When the oldest waiting write arrived.
     pub(crate) fn writes_wait_since(&self) -> Option<Instant> {
-        self.waiting_writes.lock().oldest([false; Class::COUNT]).map(|(_, write)| write.waiter.since)
+        lock(&self.waiting_writes.queue).oldest([false; Class::COUNT]).map(|(_, write)| write.waiter.since)
     }
 
     /// Never returns.
@@ -178,7 +175,7 @@ impl Member {
     fn reject_late_writes(&self) {
         let now = self.now();
         loop {
-            let mut queue = self.waiting_writes.lock();
+            let mut queue = lock(&self.waiting_writes.queue);
             let Some(&(_, place)) = queue.by_end.first().filter(|(end, _)| *end <= now) else { return };
             let (waiter, cause) = (self.waiting_writes.remove(&mut queue, place), queue.causes[place.1]);
             drop(queue);
@@ -189,7 +186,7 @@ impl Member {
 
     /// Returns the bytes that have left the queue.
     fn propose_waiting_writes(&self) -> usize {
-        let mut queue = self.waiting_writes.lock();
+        let mut queue = lock(&self.waiting_writes.queue);
         let (before, mut is_stopped) = (queue.bytes, [false; Class::COUNT]);
         while before - queue.bytes < SLICE_BYTES
             && let Some((place, write)) = queue.oldest(is_stopped)

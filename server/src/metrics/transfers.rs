@@ -1,9 +1,10 @@
 //! The snapshots that this member is sending or receiving, for its log and for `gravenctl doctor`.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Instant;
 
 use text::{Progress, ProgressReport};
+use threads::lock;
 
 #[derive(Default)]
 pub(crate) struct Transfers(Mutex<Vec<Running>>);
@@ -25,12 +26,8 @@ pub(crate) struct Transfer<'t> {
 }
 
 impl Transfers {
-    fn lock(&self) -> MutexGuard<'_, Vec<Running>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn begin(&self, members: (u64, u64), total_bytes: u64, now: Instant) -> Transfer<'_> {
-        let mut running = self.lock();
+        let mut running = lock(&self.0);
         let number = running.last().map_or(0, |last| last.number + 1);
         running.push(Running {
             members,
@@ -44,19 +41,19 @@ impl Transfers {
 
     /// When the transfer to `member` began, if one is running.
     pub(crate) fn receiving_since(&self, member: u64) -> Option<Instant> {
-        self.lock().iter().find(|one| one.members.1 == member).map(|one| one.began)
+        lock(&self.0).iter().find(|one| one.members.1 == member).map(|one| one.began)
     }
 
     /// Each with its sender and receiver.
     pub(crate) fn reports(&self, now: Instant) -> Vec<((u64, u64), ProgressReport)> {
-        self.lock().iter().map(|one| (one.members, one.progress.report(one.done_bytes, now))).collect()
+        lock(&self.0).iter().map(|one| (one.members, one.progress.report(one.done_bytes, now))).collect()
     }
 }
 
 impl Transfer<'_> {
     /// Returns a report if one is due in the log.
     pub(crate) fn advance(&self, done_bytes: u64, now: Instant) -> Option<ProgressReport> {
-        let mut running = self.transfers.lock();
+        let mut running = lock(&self.transfers.0);
         let own = running.iter_mut().find(|one| one.number == self.number)?;
         own.done_bytes = done_bytes;
         own.progress.poll(done_bytes, now)
@@ -65,6 +62,6 @@ impl Transfer<'_> {
 
 impl Drop for Transfer<'_> {
     fn drop(&mut self) {
-        self.transfers.lock().retain(|one| one.number != self.number);
+        lock(&self.transfers.0).retain(|one| one.number != self.number);
     }
 }

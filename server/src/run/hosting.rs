@@ -7,11 +7,12 @@ use std::error::Error;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use engine::OsFile;
 use state::data_dir::DataDir;
+use threads::lock;
 use tracing::{error, warn};
 
 use super::duplicate::DuplicateError;
@@ -101,7 +102,7 @@ impl Hosting {
 
     /// Registers a part of the member for [`EmbeddedState::release`].
     pub(super) fn register(&self, add: impl FnOnce(&mut Resources)) {
-        self.embedded().inspect(|state| add(&mut state.resources()));
+        self.embedded().inspect(|state| add(&mut lock(&state.resources)));
     }
 }
 
@@ -157,12 +158,8 @@ impl EmbeddedState {
         EmbeddedState { repair_dir, ..EmbeddedState::default() }
     }
 
-    fn resources(&self) -> MutexGuard<'_, Resources> {
-        self.resources.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn member(&self) -> Option<Arc<Member>> {
-        self.resources().member.clone()
+        lock(&self.resources).member.clone()
     }
 
     pub(super) fn request_stop(&self) {
@@ -202,7 +199,7 @@ impl EmbeddedState {
     /// Ends the remaining threads of a member that has stopped, and then unlocks its directory: the next member there
     /// may truncate the database, which these threads have mapped.
     pub(super) fn release(&self) {
-        let Resources { client, member, data_dir, pools } = std::mem::take(&mut *self.resources());
+        let Resources { client, member, data_dir, pools } = std::mem::take(&mut *lock(&self.resources));
         client.inspect(peers::Client::stop);
         let deadline = Instant::now() + READERS_TIMEOUT;
         if let Some(member) = member {
