@@ -2,6 +2,7 @@
 
 use super::*;
 
+const DATABASE: &str = "x.io/databases/shop/pg";
 const SET: &str = "statefulsets/shop/db";
 const CLAIM: &str = "persistentvolumeclaims/shop/data-db-0";
 
@@ -143,14 +144,74 @@ fn an_orphan_that_was_deleted_later_comes_back_with_its_owner() {
 }
 
 #[test]
-fn the_rest_of_an_overlapping_deletion_is_left_out() {
-    let (cluster, paths) = (Fixture::start(&[]).with_shop(), ["secrets/shop/a", "secrets/other/a"]);
+fn the_rest_of_an_overlapping_deletion_is_left_out_also_from_the_backup() {
+    let store = BackupStore::new();
+    let (cluster, paths) =
+        (Fixture::of(store.member(&[])).with_shop(), ["secrets/shop/a", "secrets/other/a"]);
     let annotations = json!({ "meta.helm.sh/release-name": "app", "meta.helm.sh/release-namespace": "shop" });
     cluster.object("namespaces/other", json!({}));
     paths.iter().for_each(|path| cluster.object(path, json!({ "metadata": { "annotations": annotations } })));
     cluster.terminate("namespaces/other");
     cluster.remove_all(&[paths[0], paths[1], "namespaces/other"]);
+    cluster.expect(&cluster.undo_of("shop/secrets/a"), 0, &["1 secrets", "left_out  other/secrets/a"]);
+    wait_for_metric(&cluster.server, "revision", cluster.revision());
+    cluster.ctl(&format!("compaction {}", cluster.revision()));
     cluster.apply("shop/secrets/a", 0, &["1 created", "left_out  other/secrets/a"]);
+}
+
+#[test]
+fn a_plan_reads_the_history_once() {
+    let cluster = Fixture::start(&[]).with_database();
+    cluster.remove(SET);
+    let undo = cluster.undo_of("statefulsets/db");
+    let series = ["grpc_server_started_total", "grpc_method=\"Watch\""];
+    let watches = || test_support::MetricsPage::get(cluster.server.endpoint()).unwrap().sum(&series) as u64;
+    let before = watches();
+    cluster.ctl(&undo);
+    assert_eq!(watches() - before, 1);
+}
+
+#[test]
+fn an_encrypted_secret_that_a_custom_resource_may_own_is_unchecked_until_it_is_back() {
+    let cluster = Fixture::start(&[]);
+    let secrets = ["secrets/shop/login", "secrets/other/unrelated"];
+    cluster.separate(DATABASE, json!({}));
+    secrets.iter().for_each(|path| cluster.store(path, "k8s:enc:kms:v2:one:x"));
+    cluster.remove_all(&[secrets[0], secrets[1], DATABASE]);
+    cluster.apply("x.io/pg", INCOMPLETE, &["secrets/login is left out, but databases.x.io/pg may own it"]);
+    cluster.apply("secrets/login", 0, &[]);
+    cluster.apply("x.io/pg", 0, &["left_out  other/secrets/unrelated"]);
+}
+
+#[test]
+fn what_a_custom_resource_owns_comes_back_even_if_it_was_deleted_first() {
+    let cluster = Fixture::start(&[]);
+    let (first, secret, job) = ("configmaps/shop/first", "secrets/shop/login", "jobs/shop/done");
+    let annotations = json!({ "meta.helm.sh/release-name": "app", "meta.helm.sh/release-namespace": "shop" });
+    for path in [first, DATABASE] {
+        cluster.object(path, json!({ "metadata": { "annotations": annotations } }));
+    }
+    let owners = json!([{ "name": "pg", "uid": DATABASE, "controller": true }]);
+    let create = |path| cluster.object(path, json!({ "metadata": { "ownerReferences": owners } }));
+    [CLAIM, secret].into_iter().for_each(create);
+    let before = cluster.keys(0);
+    create(job);
+    cluster.remove_all(&[job, CLAIM, first, secret, DATABASE]);
+    cluster.apply("x.io/pg", 0, &["data-db-0: databases.x.io/pg needs it", "left_out  shop/jobs/done"]);
+    assert_eq!(cluster.keys(0), before);
+}
+
+#[test]
+fn a_namespace_does_not_come_back_empty_with_its_owner() {
+    let (cluster, tenant) = (Fixture::start(&[]).with_shop(), "x.io/tenants/team");
+    cluster.separate(tenant, json!({}));
+    cluster.owned(NAMESPACE, "Tenant", tenant);
+    let before = cluster.keys(0);
+    cluster.remove(tenant);
+    cluster.delete_shop();
+    cluster.apply("x.io/team", INCOMPLETE, &["namespaces/shop is left out, but tenants.x.io/team owns it"]);
+    cluster.apply("namespace shop", 0, &[]);
+    assert_eq!(cluster.keys(0), before);
 }
 
 #[test]

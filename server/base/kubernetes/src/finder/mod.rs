@@ -37,10 +37,8 @@ pub enum Detail {
     /// Enough for a list.
     #[default]
     Summary,
-    /// Enough for an undo.
+    /// Enough for an undo, with a [`Removal`] for each object.
     Full,
-    /// A list, and a [`Removal`] for each object.
-    Removals,
 }
 
 /// A write or the removal of one key.

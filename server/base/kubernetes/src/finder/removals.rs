@@ -7,13 +7,15 @@ use api::mvccpb::KeyValue;
 use super::{Deletion, DeletionId, Detail, Finder, Previous};
 use crate::keys::ObjectKey;
 
+const SETTLED_MS: i64 = 3_600_000;
+
 /// All that a [`Finder`] has found.
 #[derive(Default)]
 #[non_exhaustive]
 pub struct Found {
     /// Oldest first.
     pub deletions: Vec<Deletion>,
-    /// With [`Detail::Removals`]: each deleted object that has no lease, oldest first.
+    /// With [`Detail::Full`]: each deleted object that has no lease, oldest first.
     pub removals: Vec<Removal>,
     /// The number of deleted keys that belong to no deletion, by resource. See [`Finder::counted_after`].
     pub routine: BTreeMap<String, u64>,
@@ -39,6 +41,15 @@ pub struct Removal {
 }
 
 impl Finder {
+    /// Whether the deletion that began at this revision has been complete for an hour. Needs [`Detail::Full`].
+    pub fn is_settled(&self, began: i64) -> bool {
+        let terminating = self.found.removals.iter().filter(|one| one.last_revision == i64::MAX);
+        self.groups.iter().position(|group| group.deletion.id.revision == began).is_some_and(|at| {
+            self.elapsed_ms - self.groups[at].changed_ms > SETTLED_MS
+                && terminating.filter_map(|one| one.group).all(|group| self.resolve(group) != at)
+        })
+    }
+
     pub(super) fn count_routine(&mut self, key: &[u8]) {
         if self.revision > self.counted_after {
             let kind = ObjectKey::parse(&self.root, key).map_or("other keys".into(), |key| key.resource());
@@ -48,7 +59,7 @@ impl Finder {
 
     /// Records that an object is being deleted. `place` is its group and the first revision of its root.
     pub(super) fn begin_removal(&mut self, key: &[u8], previous: Previous<'_>, place: Option<(usize, i64)>) {
-        if self.detail == Detail::Removals && !self.removed.contains_key(key) {
+        if self.detail == Detail::Full && !self.removed.contains_key(key) {
             self.removed.insert(key.to_vec(), self.found.removals.len());
             self.found.removals.push(Removal {
                 kv: previous.to_kv(key),

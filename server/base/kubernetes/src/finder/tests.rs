@@ -67,6 +67,23 @@ fn owned_by(path: &str) -> Value {
 }
 
 #[test]
+fn a_deletion_is_settled_an_hour_after_its_last_object_is_gone() {
+    let mut history = History::new();
+    let is_settled_after = |history: &mut History, minutes: i64| {
+        history.time_ms += minutes * 60_000;
+        history.put("configmaps/other/a", json!({}));
+        history.finder.is_settled(3)
+    };
+    history.put("deployments/shop/web", json!({}));
+    history.terminate("deployments/shop/web");
+    assert!(!is_settled_after(&mut history, 120));
+    history.remove(&["deployments/shop/web"]);
+    assert!(!is_settled_after(&mut history, 59));
+    assert!(is_settled_after(&mut history, 2));
+    assert!(!history.finder.is_settled(2));
+}
+
+#[test]
 fn interleaved_deletions_are_told_apart_and_routine_ones_are_left_out() {
     let (mut history, crd) = (History::new(), "apiextensions.k8s.io/customresourcedefinitions/widgets.x.io");
     let [claim, record] = ["persistentvolumeclaims/c/data", "secrets/d/sh.helm.release.v1.app.v2"];
@@ -221,7 +238,7 @@ fn an_id_is_stable_and_strictly_parsed() {
 
 #[test]
 fn every_deleted_key_belongs_to_a_deletion_or_is_counted() {
-    let finder = Finder { counted_after: 0, ..Finder::new(b"/r/", Detail::Removals) };
+    let finder = Finder { counted_after: 0, ..Finder::new(b"/r/", Detail::Full) };
     let mut history = History { finder, ..History::new() };
     let of_pod = json!({ "ownerReferences": [{ "kind": "Pod", "name": "db-0", "controller": true }] });
     let claims = ["persistentvolumeclaims/a/data-db-0", "persistentvolumeclaims/a/db-0-scratch"];

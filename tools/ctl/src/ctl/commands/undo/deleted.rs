@@ -2,7 +2,7 @@
 
 use admin_api::gravenpb::RevisionTimesRequest;
 use chrono::{DateTime, SecondsFormat};
-use kubernetes::{Deletion, Detail, Found};
+use kubernetes::{Deletion, Found};
 use serde_json::json;
 
 use super::objects::{self, REGISTRY_PREFIX};
@@ -87,7 +87,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
             "this member knows no times, so deletions that are only a few revisions apart count as one",
         );
     }
-    let (Found { mut deletions, routine, .. }, is_complete) = search.list(after, until, Detail::Summary)?;
+    let (Found { mut deletions, routine, .. }, is_complete) = search.list(after, until, None)?;
     deletions.retain(|deletion| deletion.last_revision > after);
     progress.erase();
     let text = match format {

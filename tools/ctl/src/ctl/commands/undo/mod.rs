@@ -141,21 +141,24 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let keys = if scope.deletion.is_some() { &prefix } else { &registry };
     let mut search =
         Search { invocation: &mut invocation, keys, root: &root, progress: &mut report.progress };
-    let (source, deletion) = match (scope.deletion, &scope.objects) {
-        (Some(id), _) => search.find(id).map(|(source, deletion)| (source, Some(deletion)))?,
+    let (source, id) = match (scope.deletion, &scope.objects) {
+        (Some(id), _) => (search.state_before(id)?, Some(id)),
         (_, Some(objects)) if target == Target::Newest => {
             objects::find_deletion(&mut search, objects, &prefix)?
         }
         _ => (Source::open(search.invocation, &prefix, target, search.progress)?, None),
     };
-    let plain = deletion.as_ref().filter(|deletion| !objects::can_restore(deletion, &root));
+    let is_plain = |deletion: &kubernetes::Deletion| !objects::can_restore(deletion, &root);
+    let mut deletion = None;
     if let Some(objects) = &mut scope.objects {
-        let mut searched = &scope.key[..];
-        // Objects may need others outside of the prefix.
-        if plain.is_none() && !root.as_bytes().starts_with(searched) {
-            (search.keys, searched) = (&registry, root.as_bytes());
-        }
         objects.nearby = objects::Nearby::read(&mut search, &source)?;
+        deletion = id.map(|id| search.find(id, &source, &objects.nearby)).transpose()?;
+        let mut searched = if scope.deletion.is_some() { &scope.key[..] } else { root.as_bytes() };
+        // Objects may need others outside of the prefix.
+        if !root.as_bytes().starts_with(searched) && !deletion.as_ref().is_some_and(is_plain) {
+            (search.keys, searched) = (&registry, root.as_bytes());
+            objects.nearby = objects::Nearby::read(&mut search, &source)?;
+        }
         objects.other_undo = rerun.others(&search.invocation.flags, searched);
         objects.as_of = as_of;
     }
@@ -178,9 +181,9 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         _ if identity::is_compacted(&prefix, as_of) => {}
         _ => identity.add_keys(&prefix, &[as_of], expected)?,
     }
-    let command =
-        rerun.command(flags, &source, deletion.as_ref().map(|deletion| deletion.id), as_of, identity);
+    let command = rerun.command(flags, &source, id, as_of, identity);
     let mut only: Option<HashSet<_>> = None;
+    let plain = deletion.as_ref().filter(|deletion| is_plain(deletion));
     let is_unchecked = plain.is_some_and(|deletion| deletion.has_objects);
     if let (Some(deletion), Some(objects)) = (plain, &scope.objects)
         && let Some(common) = &deletion.prefix

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use kubernetes::{Change, Deletion, DeletionId, Detail, Finder, Found, Previous};
 
 use super::identity::is_compacted;
+use super::objects::Nearby;
 use super::pages::Pages;
 use super::rejected;
 use super::source::Source;
@@ -31,7 +32,7 @@ pub(super) const BACKUP_FLAGS: [&str; 3] = ["backup-url", "backup-key-file", "ba
 /// A list begins this much earlier, to see the beginning of a deletion that was under way.
 const MARGIN_REVISIONS: i64 = 20_000;
 const UNTIMED_REVISIONS: i64 = 2_000;
-const BACKUP_CHUNK_REVISIONS: i64 = 100_000;
+const CHUNK_REVISIONS: i64 = 100_000;
 
 pub(super) struct Search<'a, 'i> {
     /// Gets the flags of the members' backup, once that is needed.
@@ -51,20 +52,20 @@ struct Reader<'a> {
 }
 
 impl<'a> Search<'a, '_> {
-    /// The deletions between two revisions, and whether no revision was missing.
-    pub(super) fn list(&mut self, after: i64, until: i64, detail: Detail) -> Result<(Found, bool), Exit> {
+    /// The deletions between two revisions, and whether no revision was missing. `own` is as in `read`.
+    pub(super) fn list(&mut self, after: i64, until: i64, own: Option<i64>) -> Result<(Found, bool), Exit> {
         let (start, is_given) =
             ((after - MARGIN_REVISIONS).max(1), self.invocation.flags.is_changed("backup-url"));
         let mut base = None;
         if is_compacted(self.keys, after.max(1)) && self.find_backup() {
-            match self.oldest_state(start) {
+            match self.oldest_state(start, after) {
                 Ok(source) => base = Some(source),
                 Err(exit) if is_given => return Err(exit),
                 Err(exit) => self.note(&format!("cannot read the members' backup. {}", exit.text.trim_end())),
             }
         }
         let start = base.as_ref().map_or(start, |base| base.revision);
-        let mut reader = self.read(base.as_ref(), start, until, detail, after)?;
+        let mut reader = self.read(base.as_ref(), start, until, own, after)?;
         reader.gaps.insert(0, 2..=start);
         reader.gaps.retain(|gap| !gap.is_empty() && *gap.end() > after);
         for gap in &reader.gaps {
@@ -81,37 +82,36 @@ impl<'a> Search<'a, '_> {
         Ok((reader.finder.finish(), reader.gaps.is_empty()))
     }
 
-    /// One deletion, and the state just before it.
-    pub(super) fn find(&mut self, id: DeletionId) -> Result<(Source, Deletion), Exit> {
-        let unknown = || {
-            rejected(format_args!(
-                "found no deletion {id} in this cluster: `deleted` with the same prefix lists the IDs"
-            ))
-        };
-        let (before, until) = (id.revision - 1, self.keys.header()?.revision);
-        if id.revision > until {
-            return Err(unknown());
-        }
-        let source = if !is_compacted(self.keys, before) {
-            Source::of_cluster(before)
+    pub(super) fn state_before(&mut self, id: DeletionId) -> Result<Source, Exit> {
+        if id.revision > self.keys.header()?.revision {
+            Err(unknown(id))
+        } else if !is_compacted(self.keys, id.revision - 1) {
+            Ok(Source::of_cluster(id.revision - 1))
         } else if self.find_backup() {
-            Source::open(self.invocation, self.keys, Target::Revision(before), self.progress)?
+            Source::open(self.invocation, self.keys, Target::Revision(id.revision - 1), self.progress)
         } else {
-            let advice = if self.invocation.flags.bool("no-backup") {
-                "leave out --no-backup"
-            } else {
-                "add --backup-url"
-            };
-            return Err(rejected(format_args!("the state before deletion {id} is compacted: {advice}")));
-        };
-        let base = Some(&source).filter(|source| source.view.is_some());
-        // Without its beginning, the rest of an overlapping deletion would seem to be part of this one.
-        let from = if base.is_some() { until } else { (before - MARGIN_REVISIONS).max(1) };
-        let listed = self.read(None, from, until, Detail::Summary, until)?.finder.finish().deletions;
-        let is_listed = listed.iter().any(|one| one.id == id);
-        let overlapping = listed.iter().filter(|one| is_listed && one.last_revision > before);
-        let after = overlapping.map(|one| one.id.revision - 1).fold(before, i64::min);
-        let Reader { finder, gaps, .. } = self.read(base, after, until, Detail::Full, until)?;
+            let is_forbidden = self.invocation.flags.bool("no-backup");
+            let advice = if is_forbidden { "leave out --no-backup" } else { "add --backup-url" };
+            Err(rejected(format_args!("the state before deletion {id} is compacted: {advice}")))
+        }
+    }
+
+    /// The deletion that follows `source`. `nearby` begins earlier, and so tells it from overlapping ones.
+    pub(super) fn find(
+        &mut self,
+        id: DeletionId,
+        source: &Source,
+        nearby: &Nearby,
+    ) -> Result<Deletion, Exit> {
+        let base = Some(source).filter(|source| source.view.is_some());
+        if let Some(own) = nearby.deletions().find(|one| one.id == id && (base.is_none() || !nearby.has_gap))
+        {
+            return Ok(own.clone());
+        }
+        // The ID is from a list of another period, or a gap in the backup hides the previous values.
+        let until = self.keys.header()?.revision;
+        let Reader { finder, gaps, .. } =
+            self.read(base, source.revision, until, Some(id.revision), until)?;
         let deletion = finder.finish().deletions.into_iter().find(|deletion| deletion.id == id);
         let end = deletion.as_ref().map_or(id.revision, |deletion| deletion.last_revision + 1);
         // The plan reports a later gap as unchecked.
@@ -120,11 +120,11 @@ impl<'a> Search<'a, '_> {
                 format!("revisions {} to {} are compacted and not in the backup", gap.start(), gap.end());
             return Err(rejected(format_args!("{text}; if they are new, try again after its next upload")));
         }
-        match deletion.ok_or_else(unknown)? {
+        match deletion.ok_or_else(|| unknown(id))? {
             deletion if deletion.is_partial => Err(rejected(format_args!(
                 "{id} is only the end of a deletion: `deleted` with an earlier --since lists its beginning"
             ))),
-            deletion => Ok((source, deletion)),
+            deletion => Ok(deletion),
         }
     }
 
@@ -172,36 +172,42 @@ impl<'a> Search<'a, '_> {
         note(text);
     }
 
-    /// The backup's state at `revision`, or the first one after it.
-    fn oldest_state(&mut self, revision: i64) -> Result<Source, Exit> {
+    /// The backup's state at `revision`, or the first one after it. If possible, no gap follows up to `needed`.
+    fn oldest_state(&mut self, revision: i64, needed: i64) -> Result<Source, Exit> {
         let (archive, own) = (backup_flags::open(self.invocation)?, self.keys.header()?.cluster_id);
         backup_log::of_cluster(&archive, self.keys)?;
-        let mut ranges =
+        let ranges =
             archive.ranges().into_iter().filter(|range| !range.is_gap && range.to.revision >= revision);
-        let range = ranges.find(|range| archive.cluster_id(&range.history) == Some(own));
+        let ranges = ranges.filter(|range| archive.cluster_id(&range.history) == Some(own));
+        let range = ranges.min_by_key(|range| range.to.revision < needed);
         let first =
             range.ok_or_else(|| Exit::error(format_args!("the backup ends before revision {revision}")))?;
         let target = Target::Revision(first.from.revision.max(revision));
         Source::open(self.invocation, self.keys, target, self.progress)
     }
 
-    /// `base` is the backup's state at revision `after`.
+    /// `base` is the backup's state at revision `after`. `own` is the first revision of a deletion to undo: all details
+    /// are kept then, and the reading ends once that deletion is settled.
     fn read(
         &mut self,
         base: Option<&Source>,
         mut after: i64,
         until: i64,
-        detail: Detail,
+        own: Option<i64>,
         counted_after: i64,
     ) -> Result<Reader<'a>, Exit> {
-        let mut finder = Finder::new(self.root.as_bytes(), detail);
+        let mut finder = Finder::new(self.root.as_bytes(), own.map_or(Detail::Summary, |_| Detail::Full));
         finder.counted_after = counted_after;
         let mut reader = Reader { keys: self.keys, root: self.root, finder, gaps: Vec::new() };
         let mut written = HashMap::new();
         // The cluster may be compacted again meanwhile.
-        while after < until {
+        while after < until && !own.is_some_and(|began| reader.finder.is_settled(began)) {
             let compacted = compact_revision(self.keys, after)?.min(until);
-            let end = if compacted > after { compacted } else { until };
+            let end = match base {
+                _ if compacted <= after => until.min(after + CHUNK_REVISIONS),
+                Some(_) => compacted.min(after + CHUNK_REVISIONS),
+                None => compacted,
+            };
             self.progress.line(|| format!("reading the deletions after revision {after}"));
             match base {
                 _ if compacted <= after => reader.read_cluster(after, end)?,
@@ -250,7 +256,7 @@ impl Reader<'_> {
         written: &mut HashMap<Bytes, KeyValue>,
         revisions: RangeInclusive<i64>,
     ) -> Result<(), Exit> {
-        let (keys, (mut after, until)) = (self.keys, revisions.into_inner());
+        let (keys, (after, until)) = (self.keys, revisions.into_inner());
         let root = self.root.as_bytes();
         let mut with_previous = |event: &Event| -> Result<Event, Exit> {
             let kv = event.kv.clone().unwrap_or_default();
@@ -268,20 +274,16 @@ impl Reader<'_> {
             }
             Ok(Event { prev_kv, ..event.clone() })
         };
-        while after < until {
-            let (end, mut result) = (until.min(after + BACKUP_CHUNK_REVISIONS), Ok(()));
-            let gaps = log.read(after, end, &mut |events, period| {
-                let events = events.iter().filter(|event| keys.covers(event)).map(&mut with_previous);
-                match events.collect::<Result<Vec<_>, _>>() {
-                    Ok(events) => self.add(&events, Some(period.start().0 / 1000)),
-                    Err(exit) => result = Err(exit),
-                }
-            });
-            result?;
-            self.gaps.extend(gaps.map_err(Exit::error)?);
-            after = end;
-        }
-        Ok(())
+        let mut result = Ok(());
+        let gaps = log.read(after, until, &mut |events, period| {
+            let events = events.iter().filter(|event| keys.covers(event)).map(&mut with_previous);
+            match events.collect::<Result<Vec<_>, _>>() {
+                Ok(events) => self.add(&events, Some(period.start().0 / 1000)),
+                Err(exit) => result = Err(exit),
+            }
+        });
+        self.gaps.extend(gaps.map_err(Exit::error)?);
+        result
     }
 
     /// The events of one revision.
@@ -309,6 +311,12 @@ pub(super) fn check_backup_flags(flags: &Flags) -> Result<(), Exit> {
         true => Err(Exit::bad_args("give only one of --no-backup and --backup-url")),
         false => Ok(()),
     }
+}
+
+fn unknown(id: DeletionId) -> Exit {
+    rejected(format_args!(
+        "found no deletion {id} in this cluster: `deleted` with the same prefix lists the IDs"
+    ))
 }
 
 /// The cluster's compact revision, if it is above `revision`.

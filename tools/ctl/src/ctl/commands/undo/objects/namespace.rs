@@ -6,7 +6,7 @@
 use api::mvccpb::event::EventType;
 use api::mvccpb::{Event, KeyValue};
 use backup::Target;
-use kubernetes::{Deletion, Detail};
+use kubernetes::DeletionId;
 use prost::Message as _;
 
 use super::super::identity::is_compacted;
@@ -62,7 +62,7 @@ pub(in super::super) fn find_deletion(
     search: &mut Search<'_, '_>,
     objects: &Objects,
     key: &Prefix<'_>,
-) -> Result<(Source, Option<Deletion>), Exit> {
+) -> Result<(Source, Option<DeletionId>), Exit> {
     let has_source = ["backup-url", "snapshot"].iter().any(|name| search.invocation.flags.is_changed(name));
     let is_active =
         Registry::current(key, &objects.root)?.get_key(&key.key)?.is_some_and(|now| !now.is_terminating());
@@ -77,7 +77,7 @@ pub(in super::super) fn find_deletion(
     }
     let began = source.revision + 1;
     let after = search.earlier_by(began, EMPTIED_MS)?;
-    let (found, _) = search.list(after, began, Detail::Summary)?;
+    let (found, _) = search.list(after, began, None)?;
     let mut whole = found.deletions.iter().filter(|one| !one.is_recreated && !one.is_partial);
     let own = whole.find(|one| one.namespace.as_ref().is_some_and(|(_, revision)| *revision == began));
     let emptied = own.map(|own| own.id).filter(|id| id.revision < began);
@@ -87,7 +87,7 @@ pub(in super::super) fn find_deletion(
         "objects were deleted shortly before the namespace, and come back too. To leave them out, add --to-revision {}",
         began - 1
     ));
-    search.find(id).map(|(source, deletion)| (source, Some(deletion)))
+    Ok((search.state_before(id)?, Some(id)))
 }
 
 /// Opens the state just before the last deletion began.

@@ -1,8 +1,8 @@
-//! Lists every object that was deleted from a minute before the deletion until now, and that the undo does not restore.
+//! Lists every object that was deleted from a minute before the deletion until an hour after it, and is not restored.
 
 use std::collections::HashSet;
 
-use kubernetes::{Deletion, DeletionId, Detail, Found, Removal};
+use kubernetes::{Deletion, DeletionId, Found, Removal};
 
 use super::super::search::Search;
 use super::super::source::{Origin, Source};
@@ -24,7 +24,7 @@ pub(in super::super) struct Nearby {
     pub(super) found: Found,
     /// The undo accounts for the deletions after this revision.
     pub(super) after: i64,
-    pub(super) has_gap: bool,
+    pub(in super::super) has_gap: bool,
 }
 
 impl Nearby {
@@ -35,7 +35,8 @@ impl Nearby {
         }
         let until = search.keys.header()?.revision;
         let after = search.earlier_by(until.min(source.revision + 1), EARLIER_MS)?;
-        let (found, is_complete) = search.list(after, until, Detail::Removals).unwrap_or_else(|exit| {
+        let listed = search.list(after, until, Some(source.revision + 1));
+        let (found, is_complete) = listed.unwrap_or_else(|exit| {
             search.note(&format!("cannot read the other deletions. {}", exit.text.trim_end()));
             (Found::default(), false)
         });
@@ -44,7 +45,7 @@ impl Nearby {
     }
 
     /// The deletions in the period that have an ID.
-    pub(super) fn deletions(&self) -> impl Iterator<Item = &Deletion> {
+    pub(in super::super) fn deletions(&self) -> impl Iterator<Item = &Deletion> {
         self.found.deletions.iter().filter(|one| one.last_revision > self.after && !one.is_partial)
     }
 

@@ -20,7 +20,7 @@ use crate::cli::exit::Exit;
 const REQUIRED: [&str; 5] = ["configmaps", CLAIMS, VOLUMES, "secrets", "serviceaccounts"];
 /// These only describe other objects.
 const DERIVED: [&str; 5] = ["controllerrevisions", "endpoints", "endpointslices", "events", "ipaddresses"];
-const CONTAINERS: [&str; 2] = ["minions", "namespaces"];
+pub(super) const CONTAINERS: [&str; 2] = ["minions", "namespaces"];
 
 struct Resolver<'a> {
     states: States<'a>,
@@ -30,6 +30,13 @@ struct Resolver<'a> {
     removals: HashMap<(&'a str, &'a str), Vec<&'a Removal>>,
     /// The keys of all claims in the earlier state and in `removals`.
     claims: HashSet<Bytes>,
+    /// By their owners' UIDs: the keys that were deleted shortly before the deletion.
+    dependents: HashMap<String, Vec<Bytes>>,
+}
+
+/// Whether nothing is lost if a controller creates another object in its place.
+pub(super) fn is_replaceable(object: &Object) -> bool {
+    DERIVED.iter().chain(&["jobs", "leases", "pods"]).any(|resource| object.resource == *resource)
 }
 
 pub(super) fn add(plan: &mut Plan, states: States<'_>) -> Result<(), Exit> {
@@ -86,7 +93,7 @@ impl<'a> Resolver<'a> {
     fn new(states: States<'a>) -> Result<Self, Exit> {
         let States { objects, earlier, .. } = states;
         let (resources, removals, claims) = (HashMap::new(), HashMap::new(), earlier.keys(CLAIMS)?);
-        let mut resolver = Resolver { states, resources, removals, claims };
+        let mut resolver = Resolver { states, resources, removals, claims, dependents: HashMap::new() };
         let mut paths = BTreeMap::from(REQUIRED.map(|path| (path.to_owned(), path != VOLUMES)));
         paths.extend(earlier.resources()?.into_iter().map(|one| (one.path, one.is_namespaced)));
         for removal in &objects.nearby.found.removals {
@@ -94,6 +101,15 @@ impl<'a> Resolver<'a> {
             paths.insert(key.path.to_owned(), !key.namespace.is_empty());
             resolver.removals.entry((key.namespace, key.name)).or_default().push(removal);
             resolver.claims.extend((key.path == CLAIMS).then(|| removal.kv.key.clone()));
+            if removal.last_revision > objects.nearby.after
+                && removal.revision <= earlier.revision
+                && !CONTAINERS.contains(&key.path)
+                && let Some(one) = earlier.object(removal.kv.clone()).filter(|one| !is_replaceable(one))
+            {
+                for owner in one.owners() {
+                    resolver.dependents.entry(owner.uid.clone()).or_default().push(one.kv.key.clone());
+                }
+            }
         }
         paths.retain(|path, _| path != "pods" && !CONTAINERS.contains(&path.as_str()));
         for (path, is_namespaced) in paths {
@@ -123,6 +139,9 @@ impl<'a> Resolver<'a> {
         };
         if user.resource.contains('.') {
             keys.push((Bytes::from(format!("{root}{DEFINITIONS}/{}", user.resource)), false));
+            // Its operator would create these anew.
+            let owned = user.uid().and_then(|uid| self.dependents.get(uid));
+            keys.extend(owned.into_iter().flatten().map(|key| (key.clone(), false)));
         }
         // Its templates are unknown, so any claim of its namespace may be its own.
         if user.resource == "statefulsets" && fields.is_null() {

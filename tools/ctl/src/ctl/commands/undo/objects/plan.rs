@@ -296,8 +296,12 @@ impl Plan {
         let (known, mut has_deleted) = (self.indexes(), false);
         for then in dependents.into_iter().filter(|then| !known.contains_key(&then.kv.key)) {
             let now = current.get_key(&then.kv.key)?;
-            let removal = || objects.nearby.removal(&then.kv.key).filter(|one| one.revision <= objects.as_of);
-            if now.is_none() && then.path != "pods" && removal().is_some_and(|one| one.deletion.is_some()) {
+            let was_deleted = || match objects.nearby.removal(&then.kv.key) {
+                Some(one) if one.revision > objects.as_of => false,
+                Some(one) if one.deletion.is_some() => then.path != "pods",
+                _ => !needs::is_replaceable(&then),
+            };
+            if now.is_none() && !needs::CONTAINERS.contains(&then.path.as_str()) && was_deleted() {
                 self.items
                     .push(Item { reason: "its owner may create it anew".to_owned(), ..Item::new(then) });
                 has_deleted = true;

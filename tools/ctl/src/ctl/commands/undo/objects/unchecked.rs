@@ -6,6 +6,8 @@ use api::mvccpb::KeyValue;
 
 use super::super::rerun::quote;
 use super::Objects;
+use super::checks::DEFINITIONS;
+use super::needs::is_replaceable;
 use super::object::{ENCRYPTED, Object};
 use super::plan::{Action, Item};
 use super::registry::Registry;
@@ -39,7 +41,25 @@ pub(super) fn find(
             }
         }
     }
+    found.extend(left_to_operators(all, objects));
     Ok(found)
+}
+
+/// The objects that stay deleted, although a restored custom resource owns them or may own them.
+fn left_to_operators(all: &[Item], objects: &Objects) -> Vec<String> {
+    let restored = all.iter().filter(|item| item.is_restored()).map(|item| &item.object);
+    let custom = Vec::from_iter(restored.filter(|one| one.resource.contains('.') && one.path != DEFINITIONS));
+    let sentence = |one: &Object| {
+        let is_unknown = one.metadata.is_none() && objects.parse_key(&one.kv.key)?.helm_release().is_none();
+        let owner = custom.iter().find(|owner| match is_unknown {
+            true => owner.namespace.is_empty() || owner.namespace == one.namespace,
+            false => one.owners().iter().any(|named| named.refers_to(owner)),
+        })?;
+        let (label, owner, owns) = (one.label(), owner.label(), if is_unknown { "may own" } else { "owns" });
+        Some(format!("{label} is left out, but {owner} {owns} it. Stop its operator until both are back"))
+    };
+    let left_out = all.iter().filter(|item| item.action == Action::LeftOut).map(|item| &item.object);
+    left_out.filter(|one| !is_replaceable(one)).filter_map(sentence).collect()
 }
 
 fn unreadable(item: &Item, objects: &Objects) -> Option<String> {
