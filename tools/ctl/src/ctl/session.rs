@@ -98,6 +98,19 @@ impl Session {
         self.run(self.client.call(retry, deadline, send))
     }
 
+    /// Sends a request that may be retried until the command's timeout.
+    pub(crate) fn retried<C, M: Clone, T>(
+        &self,
+        service: impl Fn(Channel) -> C,
+        method: impl AsyncFn(&mut C, Request<M>) -> Result<Response<T>, Status>,
+        request: &M,
+    ) -> Result<T, CallError> {
+        let deadline = self.deadline();
+        self.call(Retry::Yes, deadline, async |channel| {
+            method(&mut service(channel), self.client.request(request.clone(), deadline)).await
+        })
+    }
+
     /// Sends a request that must not be retried.
     pub(crate) fn once<M: Clone, T>(
         &self,

@@ -1,6 +1,6 @@
 //! The `alarm` commands.
 
-use super::super::client::{CallError, Retry};
+use super::super::client::CallError;
 use super::super::exit::Exit;
 use super::super::print::Output;
 use super::super::session::Session;
@@ -47,8 +47,5 @@ fn disarm(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 }
 
 fn call_alarm(session: &Session, request: pb::AlarmRequest) -> Result<pb::AlarmResponse, CallError> {
-    let (client, deadline) = (&session.client, session.deadline());
-    session.call(Retry::Yes, deadline, async |channel| {
-        MaintenanceClient::new(channel).alarm(client.request(request, deadline)).await
-    })
+    session.retried(MaintenanceClient::new, MaintenanceClient::alarm, &request)
 }

@@ -47,11 +47,8 @@ fn enable(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     invocation.reject_arguments("auth enable command does not accept any arguments")?;
     let session = Session::open(&mut invocation)?;
     let deadline = session.deadline();
-    let enable = || {
-        call_auth(&session, Retry::No, deadline, pb::AuthEnableRequest {}, async |mut auth, request| {
-            auth.auth_enable(request).await
-        })
-    };
+    let enable =
+        || call_auth(&session, Retry::No, deadline, pb::AuthEnableRequest {}, AuthClient::auth_enable);
     let role_exists = Exit::error("etcdserver: role name already exists");
     // The root user must exist already. The root role is created here.
     if let Err(failure) = enable() {
@@ -73,13 +70,7 @@ fn enable(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 fn disable(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     invocation.reject_arguments("auth disable command does not accept any arguments")?;
     let session = Session::open(&mut invocation)?;
-    call_auth(
-        &session,
-        Retry::No,
-        session.deadline(),
-        pb::AuthDisableRequest {},
-        async |mut auth, request| auth.auth_disable(request).await,
-    )?;
+    call_auth(&session, Retry::No, session.deadline(), pb::AuthDisableRequest {}, AuthClient::auth_disable)?;
     write_out(b"Authentication Disabled\n");
     Ok(())
 }
@@ -88,10 +79,7 @@ fn status(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     invocation.reject_arguments("auth status command does not accept any arguments")?;
     let session = Session::open(&mut invocation)?;
     let request = pb::AuthStatusRequest {};
-    let response =
-        call_auth(&session, Retry::Yes, session.deadline(), request, async |mut auth, request| {
-            auth.auth_status(request).await
-        })?;
+    let response = call_auth(&session, Retry::Yes, session.deadline(), request, AuthClient::auth_status)?;
     session.print(&Output::Access(Access::Status(response)))
 }
 
@@ -108,12 +96,12 @@ pub(super) fn call_auth<M: Clone, T>(
     retry: Retry,
     deadline: Deadline,
     request: M,
-    send: impl AsyncFn(AuthClient<Channel>, Request<M>) -> Result<Response<T>, Status>,
+    send: impl AsyncFn(&mut AuthClient<Channel>, Request<M>) -> Result<Response<T>, Status>,
 ) -> Result<T, Exit> {
     let client = &session.client;
     let response = session.call(retry, deadline, async |channel| {
-        let auth = AuthClient::new(channel).max_decoding_message_size(client.limits().1);
-        send(auth, client.request(request.clone(), deadline)).await
+        let mut auth = AuthClient::new(channel).max_decoding_message_size(client.limits().1);
+        send(&mut auth, client.request(request.clone(), deadline)).await
     });
     response.map_err(Exit::error)
 }

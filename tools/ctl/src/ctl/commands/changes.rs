@@ -1,6 +1,6 @@
 //! The `changes` command: what happened below a prefix since a revision or a time.
 
-use admin_api::gravenpb::{RevisionTimesRequest, TimeBounds};
+use admin_api::gravenpb::TimeBounds;
 use api::mvccpb::Event;
 use api::mvccpb::event::EventType;
 use backup::{ChangeLog, Time};
@@ -56,8 +56,6 @@ The exit code is 7 if some of the changes are compacted, and not in the backup.
 };
 
 const LISTED_KEYS: usize = 10;
-/// Below the limit of `RevisionTimes`.
-pub(super) const REVISIONS_PER_REQUEST: usize = 1000;
 
 pub(super) enum Since {
     Revision(i64),
@@ -125,14 +123,8 @@ impl Printer {
     }
 
     fn print_history(&mut self, prefix: &Prefix<'_>, events: &[Event]) -> Result<(), Exit> {
-        let revisions: Vec<&[Event]> = events.chunk_by(|a, b| revision_of(a) == revision_of(b)).collect();
-        for revisions in revisions.chunks(REVISIONS_PER_REQUEST) {
-            let numbers = revisions.iter().map(|events| revision_of(&events[0])).collect();
-            let times = prefix.times(RevisionTimesRequest { revisions: numbers, ..Default::default() })?;
-            let mut times = times.unwrap_or_default().times.into_iter();
-            let texts = revisions.iter().map(|events| self.format(events, times.next().unwrap_or_default()));
-            write_out(texts.collect::<String>().as_bytes());
-        }
+        let texts = prefix.by_revision(events)?.into_iter().map(|(events, time)| self.format(events, time));
+        write_out(texts.collect::<String>().as_bytes());
         Ok(())
     }
 

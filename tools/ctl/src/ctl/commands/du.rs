@@ -138,11 +138,8 @@ pub(super) fn explain(failure: &CallError) -> String {
 
 /// The bytes of the database file that are in use, which Status reports only before compression.
 fn stored_bytes(session: &Session) -> Option<u64> {
-    let deadline = session.deadline();
-    let send = async |channel| {
-        DoctorClient::new(channel).diagnose(session.client.request(pb::DiagnoseRequest {}, deadline)).await
-    };
-    let response = session.call(Retry::Yes, deadline, send).ok()?;
+    let response =
+        session.retried(DoctorClient::new, DoctorClient::diagnose, &pb::DiagnoseRequest {}).ok()?;
     let id = response.header?.member_id;
     Some(response.members.into_iter().find(|member| member.id == id)?.facts?.in_use_bytes)
 }

@@ -5,15 +5,16 @@
 use std::time::{Duration, Instant};
 
 use admin_api::gravenpb::usage_client::UsageClient;
-use admin_api::gravenpb::{RevisionBounds, RevisionTimesRequest, RevisionTimesResponse};
+use admin_api::gravenpb::{RevisionBounds, RevisionTimesRequest, RevisionTimesResponse, TimeBounds};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::watch_create_request::FilterType;
 use api::mvccpb::Event;
 use backup::Time;
 use bytes::Bytes;
+use tonic::transport::Channel;
 
-use super::super::client::{CallError, Retry, StatusText};
+use super::super::client::{CallError, StatusText};
 use super::super::exit::Exit;
 use super::super::range::{Extent, ZERO, bounds};
 use super::super::session::Session;
@@ -27,6 +28,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// Above the largest value that a member can store with sensible limits.
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
+/// Below the limit of `RevisionTimes`.
+const REVISIONS_PER_REQUEST: usize = 1000;
 const RATE_LIMIT_BACKOFF: Duration = Duration::from_millis(100);
 const RATE_LIMIT_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -83,13 +86,9 @@ impl<'s> Prefix<'s> {
 
     pub(super) fn range(&self, request: &pb::RangeRequest) -> Result<pb::RangeResponse, CallError> {
         let limit = if request.limit > 1 { MAX_RESPONSE_BYTES } else { usize::MAX };
-        retry_rate_limited(|| {
-            let (client, deadline) = (&self.session.client, self.session.deadline());
-            self.session.call(Retry::Yes, deadline, async |channel| {
-                let mut kv = KvClient::new(channel).max_decoding_message_size(limit.min(client.limits().1));
-                kv.range(client.request(request.clone(), deadline)).await
-            })
-        })
+        let limit = limit.min(self.session.client.limits().1);
+        let kv = |channel: Channel| KvClient::new(channel).max_decoding_message_size(limit);
+        retry_rate_limited(|| self.session.retried(kv, KvClient::range, request))
     }
 
     /// The current revision, by a linearizable read.
@@ -149,14 +148,26 @@ impl<'s> Prefix<'s> {
 
     /// `None` if the member is etcd.
     pub(super) fn times(&self, request: RevisionTimesRequest) -> Result<Option<RevisionTimesResponse>, Exit> {
-        let (client, deadline) = (&self.session.client, self.session.deadline());
-        let send = async |channel| {
-            UsageClient::new(channel).revision_times(client.request(request.clone(), deadline)).await
-        };
-        match self.session.call(Retry::Yes, deadline, send) {
+        match self.session.retried(UsageClient::new, UsageClient::revision_times, &request) {
             Err(CallError::Status(StatusText { code: tonic::Code::Unimplemented, .. })) => Ok(None),
             response => response.map(Some).map_err(Exit::error),
         }
+    }
+
+    /// The events of each revision, with its time. An unknown bound is 0.
+    pub(super) fn by_revision<'e>(
+        &self,
+        events: &'e [Event],
+    ) -> Result<Vec<(&'e [Event], TimeBounds)>, Exit> {
+        let revisions: Vec<&[Event]> = events.chunk_by(|a, b| revision_of(a) == revision_of(b)).collect();
+        let mut timed = Vec::new();
+        for revisions in revisions.chunks(REVISIONS_PER_REQUEST) {
+            let numbers = revisions.iter().map(|events| revision_of(&events[0])).collect();
+            let times = self.times(RevisionTimesRequest { revisions: numbers, ..Default::default() })?;
+            let mut times = times.unwrap_or_default().times.into_iter();
+            timed.extend(revisions.iter().map(|events| (*events, times.next().unwrap_or_default())));
+        }
+        Ok(timed)
     }
 
     /// The member's clock.

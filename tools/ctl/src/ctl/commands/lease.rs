@@ -70,11 +70,8 @@ fn grant(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     };
     let ttl = parse_int(ttl, 10).map_err(|why| Exit::bad_args(format!("bad TTL ({why})")))?;
     let session = Session::open(&mut invocation)?;
-    let (client, deadline) = (&session.client, session.deadline());
     let request = pb::LeaseGrantRequest { ttl, id: 0 };
-    let response = session.call(Retry::Yes, deadline, async |channel| {
-        LeaseClient::new(channel).lease_grant(client.request(request, deadline)).await
-    });
+    let response = session.retried(LeaseClient::new, LeaseClient::lease_grant, &request);
     let failed = |failure| Exit::error(format!("failed to grant lease ({failure})"));
     session.print(&Output::Grant(response.map_err(failed)?))
 }
@@ -82,10 +79,8 @@ fn grant(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 fn revoke(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let id = lease_id(&invocation.args, "lease revoke command needs 1 argument")?;
     let session = Session::open(&mut invocation)?;
-    let (client, deadline) = (&session.client, session.deadline());
-    let response = session.call(Retry::Yes, deadline, async |channel| {
-        LeaseClient::new(channel).lease_revoke(client.request(pb::LeaseRevokeRequest { id }, deadline)).await
-    });
+    let request = pb::LeaseRevokeRequest { id };
+    let response = session.retried(LeaseClient::new, LeaseClient::lease_revoke, &request);
     let failed = |failure| Exit::error(format!("failed to revoke lease ({failure})"));
     session.print(&Output::Revoke { id, response: response.map_err(failed)? })
 }

@@ -1,6 +1,6 @@
 //! The `member` commands.
 
-use super::super::client::{CallError, Retry};
+use super::super::client::CallError;
 use super::super::exit::Exit;
 use super::super::flags::{Flag, Kind};
 use super::super::print::{ClusterChange, Output};
@@ -73,11 +73,7 @@ fn list(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 }
 
 pub(super) fn fetch_list(session: &Session, linearizable: bool) -> Result<pb::MemberListResponse, CallError> {
-    let (client, deadline) = (&session.client, session.deadline());
-    let request = pb::MemberListRequest { linearizable };
-    session.call(Retry::Yes, deadline, async |channel| {
-        ClusterClient::new(channel).member_list(client.request(request, deadline)).await
-    })
+    session.retried(ClusterClient::new, ClusterClient::member_list, &pb::MemberListRequest { linearizable })
 }
 
 fn add(mut invocation: Invocation<'_>) -> Result<(), Exit> {

@@ -11,6 +11,7 @@ use super::auth::{auth_deadline, call_auth, name};
 use super::user::{print_changed, single_name};
 use api::authpb::{Permission, permission::Type};
 use api::etcdserverpb as pb;
+use api::etcdserverpb::auth_client::AuthClient;
 use bytes::Bytes;
 
 pub(super) static ROLE: Command = Command {
@@ -90,20 +91,14 @@ pub(super) fn add(
     name: &str,
 ) -> Result<Option<pb::ResponseHeader>, Exit> {
     let request = pb::AuthRoleAddRequest { name: name.to_owned() };
-    let response = call_auth(session, Retry::No, deadline, request, async |mut auth, request| {
-        auth.role_add(request).await
-    })?;
-    Ok(response.header)
+    Ok(call_auth(session, Retry::No, deadline, request, AuthClient::role_add)?.header)
 }
 
 fn delete(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let role = single_name(&invocation, "role delete command requires role name as its argument")?;
     let session = Session::open(&mut invocation)?;
     let request = pb::AuthRoleDeleteRequest { role: role.clone() };
-    let response =
-        call_auth(&session, Retry::No, auth_deadline(&session), request, async |mut auth, request| {
-            auth.role_delete(request).await
-        })?;
+    let response = call_auth(&session, Retry::No, auth_deadline(&session), request, AuthClient::role_delete)?;
     print_changed(&session, format!("Role {role} deleted"), response.header)
 }
 
@@ -115,10 +110,7 @@ fn get(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 
 pub(super) fn show(session: &Session, name: String) -> Result<(), Exit> {
     let request = pb::AuthRoleGetRequest { role: name.clone() };
-    let response =
-        call_auth(session, Retry::Yes, auth_deadline(session), request, async |mut auth, request| {
-            auth.role_get(request).await
-        })?;
+    let response = call_auth(session, Retry::Yes, auth_deadline(session), request, AuthClient::role_get)?;
     session.print(&Output::Access(Access::Role { name, response }))
 }
 
@@ -126,10 +118,7 @@ fn list(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     invocation.reject_arguments("role list command requires no arguments")?;
     let session = Session::open(&mut invocation)?;
     let request = pb::AuthRoleListRequest {};
-    let response =
-        call_auth(&session, Retry::Yes, auth_deadline(&session), request, async |mut auth, request| {
-            auth.role_list(request).await
-        })?;
+    let response = call_auth(&session, Retry::Yes, auth_deadline(&session), request, AuthClient::role_list)?;
     session.print(&Output::Access(Access::Roles(response)))
 }
 
@@ -152,9 +141,7 @@ fn grant_permission(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let permission = Permission { perm_type: perm_type.into(), key, range_end };
     let request = pb::AuthRoleGrantPermissionRequest { name: name.clone(), perm: Some(permission) };
     let response =
-        call_auth(&session, Retry::No, auth_deadline(&session), request, async |mut auth, request| {
-            auth.role_grant_permission(request).await
-        })?;
+        call_auth(&session, Retry::No, auth_deadline(&session), request, AuthClient::role_grant_permission)?;
     print_changed(&session, format!("Role {name} updated"), response.header)
 }
 
@@ -174,9 +161,7 @@ fn revoke_permission(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let request =
         pb::AuthRoleRevokePermissionRequest { role: role.clone(), key, range_end: range_end.clone() };
     let response =
-        call_auth(&session, Retry::No, auth_deadline(&session), request, async |mut auth, request| {
-            auth.role_revoke_permission(request).await
-        })?;
+        call_auth(&session, Retry::No, auth_deadline(&session), request, AuthClient::role_revoke_permission)?;
     let keys = match &range_end[..] {
         b"" => [b"key ", &typed[..]].concat(),
         b"\0" => [b"range [", &typed[..], b", <open ended>"].concat(),

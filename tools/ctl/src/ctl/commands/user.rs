@@ -11,6 +11,7 @@ use super::auth::{auth_deadline, call_auth, name};
 use super::role;
 use api::authpb::UserAddOptions;
 use api::etcdserverpb as pb;
+use api::etcdserverpb::auth_client::AuthClient;
 
 pub(super) static USER: Command = Command {
     usage: "user",
@@ -103,10 +104,7 @@ fn add(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         options: Some(UserAddOptions { no_password }),
         ..Default::default()
     };
-    let response =
-        call_auth(&session, Retry::No, auth_deadline(&session), request, async |mut auth, request| {
-            auth.user_add(request).await
-        })?;
+    let response = call_auth(&session, Retry::No, auth_deadline(&session), request, AuthClient::user_add)?;
     print_changed(&session, format!("User {user} created"), response.header)
 }
 
@@ -114,10 +112,7 @@ fn delete(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let name = single_name(&invocation, "user delete command requires user name as its argument")?;
     let session = Session::open(&mut invocation)?;
     let request = pb::AuthUserDeleteRequest { name: name.clone() };
-    let response =
-        call_auth(&session, Retry::No, auth_deadline(&session), request, async |mut auth, request| {
-            auth.user_delete(request).await
-        })?;
+    let response = call_auth(&session, Retry::No, auth_deadline(&session), request, AuthClient::user_delete)?;
     print_changed(&session, format!("User {name} deleted"), response.header)
 }
 
@@ -125,10 +120,7 @@ fn get(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let name = single_name(&invocation, "user get command requires user name as its argument")?;
     let session = Session::open(&mut invocation)?;
     let request = pb::AuthUserGetRequest { name: name.clone() };
-    let response =
-        call_auth(&session, Retry::Yes, auth_deadline(&session), request, async |mut auth, request| {
-            auth.user_get(request).await
-        })?;
+    let response = call_auth(&session, Retry::Yes, auth_deadline(&session), request, AuthClient::user_get)?;
     if !invocation.flags.bool("detail") {
         return session.print(&Output::Access(Access::User { name, response }));
     }
@@ -150,10 +142,7 @@ fn list(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     invocation.reject_arguments("user list command requires no arguments")?;
     let session = Session::open(&mut invocation)?;
     let request = pb::AuthUserListRequest {};
-    let response =
-        call_auth(&session, Retry::Yes, auth_deadline(&session), request, async |mut auth, request| {
-            auth.user_list(request).await
-        })?;
+    let response = call_auth(&session, Retry::Yes, auth_deadline(&session), request, AuthClient::user_list)?;
     session.print(&Output::Access(Access::Users(response)))
 }
 
@@ -163,9 +152,7 @@ fn passwd(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let session = Session::open(&mut invocation)?;
     let request = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
     let response =
-        call_auth(&session, Retry::No, auth_deadline(&session), request, async |mut auth, request| {
-            auth.user_change_password(request).await
-        })?;
+        call_auth(&session, Retry::No, auth_deadline(&session), request, AuthClient::user_change_password)?;
     print_changed(&session, "Password updated".to_owned(), response.header)
 }
 
@@ -184,10 +171,7 @@ pub(super) fn grant_role(
     role: &str,
 ) -> Result<Option<pb::ResponseHeader>, Exit> {
     let request = pb::AuthUserGrantRoleRequest { user: user.to_owned(), role: role.to_owned() };
-    let response = call_auth(session, Retry::No, deadline, request, async |mut auth, request| {
-        auth.user_grant_role(request).await
-    })?;
-    Ok(response.header)
+    Ok(call_auth(session, Retry::No, deadline, request, AuthClient::user_grant_role)?.header)
 }
 
 fn revoke(mut invocation: Invocation<'_>) -> Result<(), Exit> {
@@ -196,9 +180,7 @@ fn revoke(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let session = Session::open(&mut invocation)?;
     let request = pb::AuthUserRevokeRoleRequest { name: name.clone(), role: role.clone() };
     let response =
-        call_auth(&session, Retry::No, auth_deadline(&session), request, async |mut auth, request| {
-            auth.user_revoke_role(request).await
-        })?;
+        call_auth(&session, Retry::No, auth_deadline(&session), request, AuthClient::user_revoke_role)?;
     print_changed(&session, format!("Role {role} is revoked from user {name}"), response.header)
 }
 

@@ -122,19 +122,14 @@ fn can_fail_over(members: &[pb::WitnessView]) -> bool {
 
 /// `None` if a member runs a release without this call.
 fn request_failover_ms(session: &Session) -> Option<u64> {
-    let deadline = session.deadline();
-    let request = || session.client.request(pb::WitnessFailoverRequest {}, deadline);
-    let send = async |channel| WitnessClient::new(channel).failover(request()).await;
-    Some(session.call(Retry::Yes, deadline, send).ok()?.expected_ms).filter(|ms| *ms > 0)
+    let response =
+        session.retried(WitnessClient::new, WitnessClient::failover, &pb::WitnessFailoverRequest {});
+    Some(response.ok()?.expected_ms).filter(|ms| *ms > 0)
 }
 
 fn request_status(session: &Session) -> Result<pb::WitnessStatusResponse, Exit> {
-    let deadline = session.deadline();
-    let send = async |channel| {
-        let request = pb::WitnessStatusRequest { local: false };
-        WitnessClient::new(channel).status(session.client.request(request, deadline)).await
-    };
-    session.call(Retry::Yes, deadline, send).map_err(explain)
+    let request = pb::WitnessStatusRequest { local: false };
+    session.retried(WitnessClient::new, WitnessClient::status, &request).map_err(explain)
 }
 
 /// A login needs a leader, but `/metrics` does not. If there is a leader, the login's failure is the result.

@@ -14,7 +14,6 @@ use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 use tempfile::SpooledTempFile;
 
-use super::super::super::client::Retry;
 use super::super::super::exit::Exit;
 use super::super::super::session::Session;
 use super::super::history::{Events, Prefix, Replayed};
@@ -242,12 +241,9 @@ pub(super) fn is_alive(session: &Session, cache: &mut HashMap<i64, bool>, id: i6
     if let Some(is_alive) = cache.get(&id) {
         return Ok(*is_alive);
     }
-    let (client, deadline) = (&session.client, session.deadline());
-    let send = async |channel| {
-        let request = client.request(pb::LeaseTimeToLiveRequest { id, keys: false }, deadline);
-        LeaseClient::new(channel).lease_time_to_live(request).await
-    };
-    let is_alive = session.call(Retry::Yes, deadline, send).map_err(Exit::error)?.ttl >= 0;
+    let request = pb::LeaseTimeToLiveRequest { id, keys: false };
+    let response = session.retried(LeaseClient::new, LeaseClient::lease_time_to_live, &request);
+    let is_alive = response.map_err(Exit::error)?.ttl >= 0;
     if cache.len() == MAX_CACHED_LEASES {
         cache.clear();
     }

@@ -22,9 +22,7 @@ use crate::cli::flags::Flags;
 use crate::cli::output::{note, printable};
 use crate::cli::progress::Progress;
 use crate::cli::tree::Invocation;
-use crate::ctl::client::Retry;
 use crate::ctl::commands::backup_log;
-use crate::ctl::commands::changes::REVISIONS_PER_REQUEST;
 use crate::ctl::commands::history::{Events, Prefix, Replayed, revision_of};
 use crate::ctl::range::Extent;
 
@@ -145,12 +143,9 @@ impl<'a> Search<'a, '_> {
         if flags.is_changed("backup-url") || flags.bool("no-backup") {
             return flags.is_changed("backup-url");
         }
-        let (client, deadline) = (&session.client, session.deadline());
-        let send = async |channel| {
-            let request = RecordRequest { seconds: 1, ..RecordRequest::default() };
-            RecorderClient::new(channel).read(client.request(request, deadline)).await
-        };
-        let members = session.call(Retry::Yes, deadline, send).map(|found| found.members).unwrap_or_default();
+        let request = RecordRequest { seconds: 1, ..RecordRequest::default() };
+        let response = session.retried(RecorderClient::new, RecorderClient::read, &request);
+        let members = response.map(|found| found.members).unwrap_or_default();
         for setting in members.iter().flat_map(|member| &member.backup_flags) {
             if let Some(name) =
                 BACKUP_FLAGS.into_iter().find(|name| *name == setting.flag && !flags.is_changed(name))
@@ -228,15 +223,8 @@ impl Reader<'_> {
     fn read_cluster(&mut self, after: i64, until: i64) -> Result<(), Exit> {
         let keys = self.keys;
         let replayed = keys.replay(after, until, Events::WithPrevious, |events| {
-            let revisions: Vec<&[Event]> = events.chunk_by(|a, b| revision_of(a) == revision_of(b)).collect();
-            for revisions in revisions.chunks(REVISIONS_PER_REQUEST) {
-                let numbers = revisions.iter().map(|events| revision_of(&events[0])).collect();
-                let times = keys.times(RevisionTimesRequest { revisions: numbers, ..Default::default() })?;
-                let mut times = times.unwrap_or_default().times.into_iter();
-                for events in revisions {
-                    let time = times.next().filter(|time| time.earliest_ms != 0 && time.latest_ms != 0);
-                    self.add(events, time.map(|time| time.latest_ms));
-                }
+            for (events, time) in keys.by_revision(events)? {
+                self.add(events, (time.earliest_ms != 0 && time.latest_ms != 0).then_some(time.latest_ms));
             }
             Ok(())
         })?;
