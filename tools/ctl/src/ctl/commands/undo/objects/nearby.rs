@@ -29,13 +29,16 @@ pub(in super::super) struct Nearby {
 
 impl Nearby {
     pub(in super::super) fn read(search: &mut Search<'_, '_>, source: &Source) -> Result<Nearby, Exit> {
+        let flags = &search.invocation.flags;
         // The source's revisions are not those of this history.
-        if search.invocation.flags.bool("allow-other-cluster") {
+        if flags.bool("allow-other-cluster") {
             return Ok(Nearby { after: source.revision, ..Nearby::default() });
         }
         let until = search.keys.header()?.revision;
         let after = search.earlier_by(until.min(source.revision + 1), EARLIER_MS)?;
-        let listed = search.list(after, until, Some(source.revision + 1));
+        // Another deletion may follow a state that the user has chosen, and must not end the reading.
+        let is_chosen = ["to-revision", "to-time", "snapshot"].iter().any(|name| flags.is_changed(name));
+        let listed = search.list(after, until, Some(if is_chosen { i64::MAX } else { source.revision + 1 }));
         let (found, is_complete) = listed.unwrap_or_else(|exit| {
             search.note(&format!("cannot read the other deletions. {}", exit.text.trim_end()));
             (Found::default(), false)
