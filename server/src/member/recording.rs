@@ -56,6 +56,7 @@ impl Member {
         backup_flags: Vec<Setting>,
         check_start: CheckStart,
     ) {
+        self.metrics.statistics.record.get_or_init(|| Arc::clone(&record));
         self.health.recording.get_or_init(|| Recording {
             record,
             backup_flags,
@@ -179,13 +180,12 @@ impl Member {
         let old_policy = seen.policy.replace(Arc::clone(&policy));
         for (source, text, detail) in self.cluster_states(&policy) {
             // The first state after a start is no change.
-            let state = (text, detail);
-            let before = seen.states.insert(source, state.clone());
-            let is_of_limits = || {
-                source == "auth" && old_policy.as_ref().is_some_and(|old| differ_only_in_limits(old, &policy))
-            };
-            if before.is_some_and(|before| before != state) && !is_of_limits() {
-                recording.record.add_event("change", source, &state.0, || state.1.clone());
+            let before = seen.states.insert(source, (text.clone(), detail.clone()));
+            let Some(before) = before.filter(|old| old.0 != text || old.1 != detail) else { continue };
+            let names =
+                old_policy.as_ref().filter(|_| source == "auth").map(|old| changed_names(old, &policy));
+            if before.0 != text || names.as_deref() != Some("") {
+                recording.record.add_event("change", source, &text, || names.unwrap_or(detail));
             }
         }
     }
@@ -197,6 +197,8 @@ impl Member {
         let members = membership.members.iter();
         let members =
             members.map(|one| format!("{:x}{}", one.id, if one.is_learner { " (learner)" } else { "" }));
+        let urls =
+            membership.members.iter().map(|one| format!("{:x} at {}", one.id, one.peer_urls.join(",")));
         let active =
             Vec::from_iter(alarms.all().iter().map(|one| AlarmName(one.alarm).to_string())).join(",");
         let alarms =
@@ -204,14 +206,17 @@ impl Member {
         let authentication = if policy.enabled { "enabled" } else { "disabled" };
         let limits = self.limiter.list(self.now());
         let bounds = limits.iter().flat_map(|limit| {
+            // The record never has the last part of a key.
+            let is_prefix = limit.target.as_ref().is_some_and(|target| target.name.ends_with(b"/"));
+            let name = if is_prefix { &limit.description } else { &limit.id };
             limit.usage.iter().filter_map(|usage| usage.bound).map(move |bound| {
-                format!("{}: {} {}", limit.id, limiter::measure_name(bound.measure()), bound.max)
+                format!("{} {} for {name}", limiter::measure_name(bound.measure()), bound.max)
             })
         });
-        let revision = policy.enabled.then(|| format!("users and roles have revision {}", policy.revision));
+        let revision = policy.enabled.then(|| policy.revision.to_string());
         let version = membership.cluster_version.as_deref().unwrap_or("unknown");
         [
-            ("members", format!("the members are {}", list(members.collect())), String::new()),
+            ("members", format!("the members are {}", list(members.collect())), list(urls.collect())),
             ("alarms", format!("the alarms are: {}", list(alarms.collect())), format!("active={active}")),
             ("limits", format!("the number of limits is {}", limits.len()), list(bounds.collect())),
             ("auth", format!("authentication is {authentication}"), revision.unwrap_or_default()),
@@ -220,16 +225,17 @@ impl Member {
     }
 }
 
-/// A limit is stored as a role, so it also raises the revision of users and roles.
-fn differ_only_in_limits(old: &AuthPolicy, new: &AuthPolicy) -> bool {
-    let [old_limits, new_limits] =
-        [old, new].map(|policy| limiter::limit_roles(policy).collect::<BTreeSet<_>>());
-    let old_roles = old.roles.iter().filter(|(name, _)| !old_limits.contains(name));
-    let new_roles = new.roles.iter().filter(|(name, _)| !new_limits.contains(name));
-    old_limits != new_limits
-        && old.enabled == new.enabled
-        && old_roles.eq(new_roles)
-        && old.users.values().map(|user| &user.record).eq(new.users.values().map(|user| &user.record))
+/// The users and roles that differ, without the roles that store limits.
+fn changed_names(old: &AuthPolicy, new: &AuthPolicy) -> String {
+    let limits = BTreeSet::from_iter(limiter::limit_roles(old).chain(limiter::limit_roles(new)));
+    let mut roles = BTreeSet::from_iter(old.roles.keys().chain(new.roles.keys()));
+    roles.retain(|name| old.roles.get(*name) != new.roles.get(*name) && !limits.contains(*name));
+    let mut users = BTreeSet::from_iter(old.users.keys().chain(new.users.keys()));
+    users.retain(|name| {
+        old.users.get(*name).map(|user| &user.record) != new.users.get(*name).map(|user| &user.record)
+    });
+    let users = users.iter().map(|name| format!("user {name}"));
+    Vec::from_iter(users.chain(roles.iter().map(|name| format!("role {name}")))).join(", ")
 }
 
 #[cfg(test)]
@@ -247,8 +253,7 @@ mod tests {
         with_role.roles.insert("reader".into(), Arc::default());
         with_user.users.insert("alice".into(), Arc::new(User::new(Default::default())));
         let enabled = AuthPolicy { enabled: true, ..limited.clone() };
-        let found =
-            [&limited, &with_role, &with_user, &enabled, &old].map(|new| differ_only_in_limits(&old, new));
-        assert_eq!(found, [true, false, false, false, false]);
+        let found = [&limited, &with_role, &with_user, &enabled, &old].map(|new| changed_names(&old, new));
+        assert_eq!(found, ["", "role reader", "user alice", "", ""]);
     }
 }

@@ -49,9 +49,12 @@ async fn expired_client_certificate() -> Result<()> {
 async fn client_without_permission() -> Result<()> {
     let cluster = Plan::of(1).flags(&["--bcrypt-cost=4"]).start().await?;
     let alice = enable_authentication(&cluster).await?.login("alice", "alice").await?;
-    repeat(&alice, 20, async |client, _| client.put("key", "value").await);
-    let texts = ["Put requests were rejected with PermissionDenied"];
-    expect_first(&cluster, &[0], &["--user=root:root"], "requests-rejected", &texts).await.map(drop)
+    repeat(&alice, 20, async |client, _| client.put("/a/key", "value").await);
+    let texts = ["Put requests were rejected with PermissionDenied", "alice at 127.0.0.1 under \"/a/\""];
+    expect_first(&cluster, &[0], &["--user=root:root"], "requests-rejected", &texts).await?;
+    let report = expect_first(&cluster, &[0], &["--user=alice:alice"], "requests-rejected", &[]).await?;
+    assert!(!report["findings"].to_string().contains("alice"), "{report:#}");
+    Ok(())
 }
 
 mod long {

@@ -1,10 +1,11 @@
 //! Troubles that only the members' records show.
 
 use std::fs;
+use std::io::Write as _;
 
 use anyhow::{Result, ensure};
 use api::etcdserverpb::DeleteRangeRequest;
-use cluster_tests::Plan;
+use cluster_tests::{Plan, eventually};
 use test_support::{Port, TestCommand, http};
 use tls::testing::TestCa;
 
@@ -48,6 +49,64 @@ async fn a_truncated_record_shows_no_crash_and_evidence_needs_its_flag() -> Resu
     let long = doctor(&cluster, &[0], &["--evidence"]).await?.stdout;
     assert!(long.contains("partly corrupt") && !short.contains("partly corrupt"), "{short}{long}");
     Ok(())
+}
+
+#[tokio::test]
+async fn dropped_audit_lines() -> Result<()> {
+    let mut cluster = Plan::of(1).prepare()?;
+    let logs = cluster.dir().join("audit");
+    fs::create_dir(&logs)?;
+    cluster[0].set_flag(&format!("--audit-log-path={}/log", logs.display()));
+    cluster.start().await?;
+    fs::rename(&logs, cluster.dir().join("moved"))?;
+    repeat(&cluster[0].client(), 20, async |client, _| client.put("key", "").await);
+    let flags = ["--ignore=data-at-risk,member-paused,next-start-fails,member-complains"];
+    expect_first(&cluster, &[0], &flags, "audit-failing", &["were dropped"]).await.map(drop)
+}
+
+#[tokio::test]
+async fn the_record_has_failed_responses_with_their_senders_and_waiting_locks() -> Result<()> {
+    let cluster = Plan::of(1).start().await?;
+    let (client, endpoint) = (cluster[0].client(), cluster[0].endpoint());
+    let post = |path: &str, body: &str| {
+        http::call(endpoint.clone(), "POST", &format!("/v3/{path}"), &[], body.to_owned())
+    };
+    fill(&client, "/a/", 3, 1).await?;
+    post("kv/compaction", r#"{"revision":4}"#)?;
+    // The keys are "/a/secret" and "/b/secret".
+    post("kv/range", r#"{"key":"L2Evc2VjcmV0","revision":2}"#)?;
+    post("kv/txn", r#"{"compare":[{"key":"L2Evc2VjcmV0","version":1}]}"#)?;
+    post("kv/txn", r#"{"success":[{"request_put":{"key":"L2Ivc2VjcmV0"}}]}"#)?;
+    post("lease/keepalive", r#"{"ID":7}"#)?;
+    post("lock/lock", r#"{"name":"YQ=="}"#)?;
+    let mut open = Vec::new();
+    let watch = r#"{"create_request":{"key":"YQ==","start_revision":2}}"#;
+    for (path, body) in [("lock/lock", r#"{"name":"YQ=="}"#), ("watch", watch)] {
+        let mut socket = std::net::TcpStream::connect(&endpoint)?;
+        write!(
+            socket,
+            "POST /v3/{path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n{body}",
+            body.len()
+        )?;
+        open.push(socket);
+    }
+    eventually("the record has all", async || {
+        let record = post("graven/recorder/read", r#"{"with_events":true}"#)?.body;
+        for text in [
+            r#"127.0.0.1 under \"/a/\" (mvcc: required revision has been compacted)"#,
+            "Compact OK",
+            "Txn CompareFailed",
+            "LeaseKeepAlive LeaseNotFound",
+            "Watch Compacted",
+            "unsuccessful",
+            "lock_waiters",
+        ] {
+            ensure!(record.contains(text), "{text}: {record}");
+        }
+        ensure!(!record.contains("secret") && !record.contains("/b/"), "{record}");
+        Ok(())
+    })
+    .await
 }
 
 mod timed {

@@ -5,7 +5,7 @@ use admin_api::gravenpb::BriefFinding;
 
 use crate::troubles::{Trouble, is_among};
 
-const MAX_CAUSE_CHARS: usize = 140;
+const MAX_CAUSE_CHARS: usize = 200;
 /// Of a longer chain of errors in parentheses, only the last one is shown.
 const MAX_DETAIL_CHARS: usize = 40;
 
@@ -14,18 +14,23 @@ const NOTABLE: &str =
     "member-crashed audit-failing limit-rejects quota-exceeded setting-changed cluster-changed clock-jumped";
 
 /// Findings that are only half of a trouble, and what completes them if it happened at the same time, best first.
-const COMPLETED_BY: [(&str, &str); 5] = [
+const COMPLETED_BY: [(&str, &str); 7] = [
     (
         "slow-requests requests-failed",
         "member-restarted network-partition disk-stalled slow-network new-load member-paused load-changed leader-lost",
     ),
-    ("requests-rejected", "new-load load-changed"),
-    ("setting-changed cluster-changed", "requests-rejected handshakes-failed network-partition"),
+    ("requests-rejected requests-unsuccessful", "keys-deleted compaction load-changed new-load"),
+    ("setting-changed cluster-changed", "setting-changed cluster-changed"),
+    (
+        "setting-changed cluster-changed member-restarted",
+        "requests-rejected requests-unsuccessful handshakes-failed network-partition keys-deleted slow-requests",
+    ),
     (
         "load-changed usage-changed keys-deleted resource-leak slow-clients disk-slow member-paused",
         "new-load",
     ),
-    ("leader-changes", "load-changed"),
+    ("load-changed", "keys-deleted usage-changed"),
+    ("leader-changes usage-changed", "load-changed"),
 ];
 
 impl Trouble {
@@ -40,7 +45,8 @@ impl Trouble {
         let mut related = codes.filter_map(|code| self.related.iter().find(|one| one.0 == code));
         if self.causes.len() > 1 {
             cause += &format!(", and {} more of this kind", self.causes.len() - 1);
-        } else if let Some((_, text)) = related.next() {
+        }
+        if let Some((_, text)) = related.next() {
             let names = cause.split_inclusive(": ").next().unwrap_or_default();
             cause = format!("{cause}; also {}", shortened(text.strip_prefix(names).unwrap_or(text)));
         }

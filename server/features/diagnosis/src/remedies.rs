@@ -31,6 +31,10 @@ pub(crate) fn remedy(code: &str) -> &'static str {
         "audit-failing" => "Check the space and the speed of --audit-log-path, or the reader of its pipe.",
         "next-start-fails" => "Correct that before the member restarts.",
         "limit-rejects" => "`gravenctl limit list` shows what each limit has rejected.",
+        "lock-contended" => "Check the lock's holder, which has the oldest key under the lock's name.",
+        "requests-unsuccessful" => {
+            "Check that client for an outdated revision, lease or login, or a contended key."
+        }
         "stuck-watcher" => "Check that client and its network. A compaction may cancel its watch.",
         "wrong-passwords" => "Find the user in the log: its password is outdated, or being guessed.",
         "quota-exceeded" => "Find what filled the quota with `gravenctl du`.",

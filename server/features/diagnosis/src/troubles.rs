@@ -31,7 +31,8 @@ const SLOW: &str =
     "disk-slow disk-stalled member-paused slow-network slow-requests network-partition peer-unreachable";
 /// Changes whose effects last.
 const CHANGES: &str = "setting-changed cluster-changed quota-exceeded keys-deleted disk-full resource-leak";
-const REJECTIONS: [&str; 4] = ["requests-rejected", "handshakes-failed", "wrong-passwords", "limit-rejects"];
+const REJECTIONS: &str =
+    "requests-rejected requests-unsuccessful lock-contended handshakes-failed wrong-passwords limit-rejects";
 
 /// Codes of findings, and the codes that they take in: their effects, or the change behind them. None leads back.
 const EFFECTS: [(&str, &str); 20] = [
@@ -46,7 +47,7 @@ const EFFECTS: [(&str, &str); 20] = [
     ("replica-over-quota", "requests-rejected"),
     ("one-copy witness-unreachable witness-changed", "member-complains"),
     ("member-not-started", "member-complains cluster-changed even-voters"),
-    ("requests-rejected", "cluster-changed limit-rejects"),
+    ("requests-rejected", "cluster-changed setting-changed limit-rejects"),
     ("disk-stalled", "disk-slow"),
     ("disk-full quota-exceeded", REJECTED),
     ("runaway-writer fast-growth", GROWTH),
@@ -229,7 +230,7 @@ fn belongs_to(symptom: &Symptom, first: &Symptom) -> bool {
     let is_harm = matches!(symptom.rank, Rank::Resource | Rank::Clients) && symptom.weight >= MILD;
     let outlasts = symptom.last_ms > first.last_ms + GAP_MS && !is_among(first.code, CHANGES);
     let is_unusual = symptom.weight > 1.0 || symptom.code != "load-changed" || outlasts;
-    let is_of_clients = (symptom.rank == Rank::Change && is_unusual) || REJECTIONS.contains(&symptom.code);
+    let is_of_clients = (symptom.rank == Rank::Change && is_unusual) || is_among(symptom.code, REJECTIONS);
     let end_ms = first.last_ms + if first.rank == Rank::Event { GAP_MS } else { 0 };
     let is_during =
         is_effect && first.rank <= Rank::Clients && (first.since_ms..=end_ms).contains(&symptom.since_ms);

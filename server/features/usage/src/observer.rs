@@ -21,10 +21,13 @@ enum Class {
     Range,
     Write,
     LargeWrite,
+    Stream,
+    StreamFailure,
+    Other,
 }
 
 thread_local! {
-    static SAMPLERS: [Sampler; 4] = const { [const { Sampler::new() }; 4] };
+    static SAMPLERS: [Sampler; 7] = const { [const { Sampler::new() }; 7] };
     /// By the number of their connection.
     static OBSERVERS: RefCell<Vec<Weak<Observer>>> = const { RefCell::new(Vec::new()) };
 }
@@ -34,8 +37,8 @@ struct Observer {
     connection: Arc<Connection>,
     /// A copy of the connection's user that needs no lock.
     user: RefCell<String>,
-    /// Whether a limit or the quota has rejected the call that failed last.
-    was_rejected: Rc<Cell<bool>>,
+    /// The code and the error of the request that has just ended, if it has failed.
+    failure: Rc<Cell<Option<(&'static str, &'static str)>>>,
     has_moved: Cell<bool>,
 }
 
@@ -67,7 +70,7 @@ impl Observer {
             statistics,
             connection,
             user: user.into(),
-            was_rejected: Rc::default(),
+            failure: Rc::default(),
             has_moved: Cell::new(false),
         });
         OBSERVERS.with_borrow_mut(|all| {
@@ -79,18 +82,34 @@ impl Observer {
     }
 
     #[cold]
-    fn sample(&self, method: Method, message: &[u8], weight: u32) -> OnResponse {
+    fn sample(&self, method: Method, class: Class, message: &[u8], weight: u32) -> OnResponse {
         let ((key, is_write), request_bytes) = (RequestKey::parse(method, message), message.len());
         let (statistics, connection) = (Arc::clone(&self.statistics), Arc::clone(&self.connection));
-        let was_rejected = Rc::clone(&self.was_rejected);
+        let failure = Rc::clone(&self.failure);
         Box::new(move |response_bytes| {
-            // A failed call has no response, and gets here right after `end`. A rejected write has stored nothing.
-            if is_write && response_bytes == 0 && was_rejected.take() {
-                return;
+            let (failure, client) = (failure.take(), connection.name());
+            let is_traffic = !matches!(class, Class::Other);
+            let is_notable = failure.is_some() || !is_traffic || method == Method::DeleteRange;
+            if let Some(record) = statistics.record.get().filter(|_| is_notable) {
+                record.add_call(method, failure, &client, &key.bytes, weight);
             }
-            let sums = Sums::of_requests(weight, is_write, request_bytes + response_bytes);
-            statistics.traffic.record(Sample { key: Arc::new(key), client: connection.name(), sums });
+            // A write that a limit or the quota has rejected has stored nothing.
+            if is_traffic && !(is_write && matches!(failure, Some(("ResourceExhausted", _)))) {
+                let sums = Sums::of_requests(weight, is_write, request_bytes + response_bytes);
+                statistics.traffic.record(Sample { key: Arc::new(key), client, sums });
+            }
         })
+    }
+
+    /// A stream's responses may come late and in any number, so requests and failures are sampled separately.
+    fn sample_stream(&self, method: Method, message: &[u8], failure: Option<(&str, &str)>) {
+        let class = if failure.is_some() { Class::StreamFailure } else { Class::Stream };
+        if let Some(record) = self.statistics.record.get()
+            && let Some(weight) = SAMPLERS.with(|samplers| samplers[class as usize].sample(Instant::now()))
+        {
+            let (key, _) = RequestKey::parse(method, message);
+            record.add_call(method, failure, &self.connection.name(), &key.bytes, weight);
+        }
     }
 }
 
@@ -99,20 +118,23 @@ impl ConnectionObserver for Observer {
         let (requests, bytes, class) = match method {
             Method::Range | Method::RangeStream => {
                 let class = if has_range_end(message) { Class::Range } else { Class::Get };
-                (Counter::Reads, Counter::OtherReceivedBytes, Some(class))
+                (Counter::Reads, Counter::OtherReceivedBytes, class)
             }
             Method::Put | Method::DeleteRange | Method::Txn => {
                 let class =
                     if message.len() < LARGE_REQUEST_BYTES { Class::Write } else { Class::LargeWrite };
-                (Counter::Writes, Counter::WriteBytes, Some(class))
+                (Counter::Writes, Counter::WriteBytes, class)
             }
-            _ => (Counter::OtherRequests, Counter::OtherReceivedBytes, None),
+            _ => (Counter::OtherRequests, Counter::OtherReceivedBytes, Class::Other),
         };
         self.connection.add(requests, 1);
         self.connection.add(bytes, message.len() as u64);
-        let class = class?;
+        if matches!(class, Class::Other) && method.runs_as_stream() {
+            self.sample_stream(method, message, None);
+            return None;
+        }
         let weight = SAMPLERS.with(|samplers| samplers[class as usize].sample(call_started))?;
-        Some(self.sample(method, message, weight))
+        Some(self.sample(method, class, message, weight))
     }
 
     fn response(&self, method: Method, bytes: usize) {
@@ -122,6 +144,7 @@ impl ConnectionObserver for Observer {
             _ => Counter::OtherSentBytes,
         };
         self.connection.add(counter, bytes as u64);
+        self.failure.set(None);
     }
 
     fn end(&self, method: Method, code: Code, took: Duration) {
@@ -131,7 +154,14 @@ impl ConnectionObserver for Observer {
         }
         if !matches!(code, Code::Ok | Code::Canceled) {
             self.connection.add(Counter::Errors, 1);
-            self.was_rejected.set(code == Code::ResourceExhausted);
+        }
+        self.failure.set(None);
+    }
+
+    fn failed(&self, method: Method, code: &'static str, error: &'static str) {
+        match method.runs_as_stream() {
+            true => self.sample_stream(method, &[], Some((code, error))),
+            false => self.failure.set(Some((code, error))),
         }
     }
 

@@ -16,6 +16,7 @@ const KEY: u32 = 1;
 const RANGE_END: u32 = 2;
 const TXN_COMPARE: u32 = 1;
 const COMPARE_KEY: u32 = 3;
+const WATCH_CREATE: u32 = 1;
 const OP_RANGE: u32 = 1;
 const OP_PUT: u32 = 2;
 const OP_DELETE: u32 = 3;
@@ -63,13 +64,15 @@ impl RequestKey {
         of_txn(message, 0).0
     }
 
-    /// The key of an encoded request of the KV service, and whether it may write. Any bytes are accepted.
+    /// The key of an encoded request, and whether it may write. Any bytes are accepted.
     pub(crate) fn parse(method: Method, message: &[u8]) -> (RequestKey, bool) {
         match method {
             Method::Txn => of_txn(message, 0),
             Method::Put => of_op(OP_PUT, message),
             Method::DeleteRange => of_op(OP_DELETE, message),
-            _ => of_op(OP_RANGE, message),
+            Method::Range | Method::RangeStream | Method::Lock | Method::Campaign => of_op(OP_RANGE, message),
+            Method::Watch => of_op(OP_RANGE, field(message, WATCH_CREATE)),
+            _ => Default::default(),
         }
     }
 

@@ -4,7 +4,7 @@ use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Instant;
 
 use admin_api::gravenpb as pb;
@@ -34,6 +34,9 @@ pub struct Statistics {
     pub(crate) times: Mutex<RevisionTimes>,
     /// Set while a `StatisticsUpdater` exists.
     pub(crate) sampler: Mutex<Option<(Sampler, LastIdle)>>,
+    /// Receives the senders of calls.
+    #[doc(hidden)]
+    pub record: OnceLock<Arc<crate::DiagnosticRecord>>,
     /// Newest first.
     slow: Mutex<VecDeque<(RequestKey, pb::SlowRequest)>>,
 }
@@ -47,6 +50,7 @@ impl Default for Statistics {
             traffic: Traffic::default(),
             times: Mutex::default(),
             sampler: Mutex::default(),
+            record: OnceLock::new(),
             slow: Mutex::default(),
         }
     }

@@ -53,7 +53,7 @@ function eventsOf(members) {
     const color = colorOf(members, member);
     return (member.events ?? []).map((event) => ({ event, member, color, time: numberOf(event.time_ms) }));
   });
-  return all.sort((one, other) => other.time - one.time);
+  return all.filter(({ event }) => event.kind !== "call").sort((one, other) => other.time - one.time);
 }
 
 /** @param {RecordedEvent} event */

@@ -71,12 +71,13 @@ fn is_earlier_election(timeline: &Timeline<'_>, event: &RecordedEvent, all: &[Ti
     event.kind == "election" && !event.source.is_empty() && all.iter().any(knew)
 }
 
-/// Whether the record has a start and no end before the event.
+/// Whether the event closely follows a start, and the record has no end before it.
 fn is_first_run(timeline: &Timeline<'_>, event: &RecordedEvent) -> bool {
     let has = |kind: &str| {
         timeline.record.events.iter().any(|one| one.kind == kind && one.time_ms <= event.time_ms)
     };
-    has("start") && !ENDS.iter().any(|(kind, _)| has(kind))
+    let is_near = |start: &i64| timeline.time(event.time_ms) - start <= START_MS / 2;
+    starts(timeline).iter().any(is_near) && !ENDS.iter().any(|(kind, _)| has(kind))
 }
 
 fn times(timeline: &Timeline<'_>, event: &RecordedEvent) -> (i64, i64) {
@@ -131,8 +132,9 @@ fn other(timeline: &Timeline<'_>, event: &RecordedEvent) -> Option<Symptom> {
         None => (text.contains("NOSPACE"), text.ends_with("none")),
     };
     let is_log_line = ["warning", "error"].contains(&kind.as_str());
-    let shown = if is_log_line { error_among(detail) } else { detail.clone() };
-    let shown = if shown.is_empty() || kind == "change" { String::new() } else { format!(" ({shown})") };
+    let shown = if is_log_line { error_among(detail) } else { detail.replace(": ", " ") };
+    let is_shown = !shown.is_empty() && (kind != "change" || source == "auth" || source == "limits");
+    let shown = if is_shown { format!(" ({shown})") } else { String::new() };
     let times = times(timeline, event);
     let (rank, code, words) = match kind.as_str() {
         "setting" => {
@@ -154,7 +156,12 @@ fn other(timeline: &Timeline<'_>, event: &RecordedEvent) -> Option<Symptom> {
             let text = format!("after an election at {}, {text}", time_of_day(times.0));
             let symptom = timeline.symptom(Rank::Complaint, "election", text, times);
             // Of several elections, the last one is shown.
-            return Some(Symptom { subject: kind.clone(), size: times.0 as f64, ..symptom });
+            return Some(Symptom {
+                subject: kind.clone(),
+                calls: kind.clone(),
+                size: times.0 as f64,
+                ..symptom
+            });
         }
         "warning" | "error" if log_code == LogCode::Routine => return None,
         "warning" | "error" => {
@@ -178,13 +185,14 @@ fn other(timeline: &Timeline<'_>, event: &RecordedEvent) -> Option<Symptom> {
         symptom.remedy =
             "`gravenctl limit list` shows the limits in force. One that was set with --for expires.";
     }
-    let is_detail_omitted = is_log_line || (kind == "change" && source != "alarms");
+    let is_detail_omitted = is_log_line || (kind == "change" && source == "members");
     symptom.evidence = (is_detail_omitted && !detail.is_empty()).then(|| format!("{text}: {detail}"));
-    symptom.subject = if kind == "setting" { words + &shown } else { words };
+    symptom.subject = if is_log_line { words } else { words + &shown };
+    symptom.calls.clone_from(source);
     symptom.is_usual_at_starts = match (kind.as_str(), source.as_str()) {
         // A new cluster gets its users and limits, but a restart does not change them.
         ("change", "auth" | "limits") => is_first_run(timeline, event),
-        ("change", _) => true,
+        ("change", _) => source == "version",
         _ => log_code == LogCode::Starting,
     };
     symptom.size = *count as f64;

@@ -58,13 +58,13 @@ const ERRORS: Figure = harm("errors", "", (ANY, ANY, 0), Clients, "requests-fail
 const REQUESTS: Figure = rate("requests", "{label} requests arrived at {}", 20.0, 10);
 /// Each of these does much work, so a few in a row are unusual.
 const MAINTENANCE_METHODS: [&str; 5] = ["Compact", "Defragment", "Hash", "MoveLeader", "Snapshot"];
-const MAINTENANCE: Figure = rate("requests", "{label} requests arrived at {}", 0.1, 20);
-/// Each login computes a slow hash.
-const LOGINS: Figure = rate("requests", "{label} requests arrived at {}", 5.0, 10);
+const MAINTENANCE: Figure = rate("requests", "{label} requests arrived at {}", 0.1, 15);
+/// For all methods but the plain reads and writes, and those that `doctor` calls.
+const RARE: Figure = rate("requests", "{label} requests arrived at {}", 3.0, 10);
 
 /// Times are microseconds, and counts are per second.
 #[rustfmt::skip]
-const FIGURES: [Figure; 28] = [
+const FIGURES: [Figure; 30] = [
     harm("disk_stall", "a write to the disk hung for {}", (1e6, 1e6, 0), Resource, "disk-stalled"),
     harm("sync_latency", "durable writes to the disk took {}", (5e3, 15e3, 15), Resource, "disk-slow"),
     harm("paused", "the process was frozen or got no CPU time for {}", (1e5, 1e5, 0), Resource, "member-paused"),
@@ -83,6 +83,8 @@ const FIGURES: [Figure; 28] = [
     harm("apply_lag", "the member was {} entries behind", (1e3, NEVER, 10), Clients, "member-lagging"),
     harm("no_leader", "the member had no leader", (1.0, 1.0, 0), Complaint, "leader-lost"),
     harm("compacted_revisions", "compactions discarded {} revisions", (ANY, ANY, 0), Context, "compaction"),
+    harm("lock_waiters", "{} Lock calls waited for a held lock", (2.0, NEVER, 10), Clients, "lock-contended"),
+    harm("unsuccessful", "requests ended as {label} at {}", (1.0, NEVER, 10), Clients, "requests-unsuccessful"),
     ERRORS,
     REQUESTS,
     rate("deletes", "deletions were applied at {}", 20.0, 0),
@@ -90,7 +92,7 @@ const FIGURES: [Figure; 28] = [
     rate("sent_bytes", "clients received {}", 1e6, 10),
     rate("watch_events", "watchers received events at {}", 500.0, 10),
     rate("leases_granted", "leases were granted at {}", 5.0, 10),
-    rate("leases_expired", "leases expired at {}", 5.0, 0),
+    rate("leases_expired", "leases expired at {}", 1.0, 0),
     rate("cpu", "the process used the CPU for {}", 4e5, 15),
     rate("device_read_bytes", "the process read from its disk at {}", 1e7, 10),
 ];
@@ -113,10 +115,11 @@ pub(super) fn symptoms(timeline: &Timeline<'_>, all: &[Timeline<'_>], replicas: 
             if figure.code == "slow-network" && (is_replica || names_replica(&series.label)) {
                 continue;
             }
-            if !OWN_METHODS.iter().any(|method| series.label.split(' ').next() == Some(method)) {
+            if !series.label.split_once(' ').is_some_and(|(method, _)| OWN_METHODS.contains(&method)) {
                 let figure = match series.label.as_str() {
-                    "Authenticate" => &LOGINS,
+                    "Range" | "Put" | "Txn" | "Status" | "MemberList" | "HashKV" => figure,
                     method if MAINTENANCE_METHODS.contains(&method) => &MAINTENANCE,
+                    _ if figure.series == REQUESTS.series => &RARE,
                     _ => figure,
                 };
                 let mut points = timeline.points(series);
@@ -264,6 +267,11 @@ impl Reading<'_> {
                 symptom.rank = Context;
             }
         }
+        symptom.calls = match figure.series {
+            "errors" | "unsuccessful" => series.label.clone(),
+            "requests" => format!("{} OK", series.label),
+            name => name.to_owned(),
+        };
         let counts = points.iter().filter_map(|point| series.counts.get(point.step));
         if figure.code == "slow-requests" && counts.map(|count| *count as f64).sum::<f64>() < MIN_REQUESTS {
             symptom.rank = Context;
@@ -281,8 +289,8 @@ impl Reading<'_> {
         let periods = self.periods(points, |value, usual| usual >= 1.0 && value * 10.0 <= usual);
         // A short burst at the start is no steady load.
         let long = periods.into_iter().filter(|period| {
-            self.length_ms(period.unusual.len()) >= GAP_MS
-                && self.length_ms(*period.indexes.start()) >= 2 * GAP_MS
+            self.length_ms(period.unusual.len()) >= SUSTAINED_MS
+                && self.length_ms(*period.indexes.start()) >= SUSTAINED_MS
         });
         let symptom = |period: Period| {
             let (usual, method) = (period.usual?, &self.series.label);

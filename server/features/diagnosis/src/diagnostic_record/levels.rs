@@ -22,10 +22,10 @@ const EXPIRY_REMEDY: &str =
 
 /// The series, its name in a finding, the smallest rise and the smallest fall that count, and the harmful level.
 const LEVELS: [(&str, &str, f64, f64, f64); 7] = [
-    ("keys", "the number of keys", 500.0, 50.0, NEVER),
-    ("leases", "the number of leases", 200.0, 200.0, 10_000.0),
-    ("watchers", "the number of watchers", 200.0, 50.0, 20_000.0),
-    ("connections", "the number of connections", 100.0, 50.0, 5000.0),
+    ("keys", "the number of keys", 200.0, 20.0, NEVER),
+    ("leases", "the number of leases", 20.0, 20.0, 10_000.0),
+    ("watchers", "the number of watchers", 20.0, 20.0, 20_000.0),
+    ("connections", "the number of connections", 50.0, 50.0, 5000.0),
     ("data_bytes", "the data with its history", 2e7, NEVER, NEVER),
     ("memory_bytes", "the process's memory", 2e8, NEVER, NEVER),
     ("disk_free_bytes", "the free space on the disk", NEVER, 2e7, NEVER),
@@ -87,6 +87,7 @@ pub(super) fn symptoms(timeline: &Timeline<'_>) -> Vec<Symptom> {
                     size: (to - from).abs() * if has_expiry { 2.0 } else { 1.0 },
                     remedy,
                     series: name,
+                    calls: if sign > 0.0 { name } else { code }.to_owned(),
                     is_ongoing: sign > 0.0 && last + 2 >= points.len(),
                     ..timeline.symptom(rank, code, text, times)
                 });

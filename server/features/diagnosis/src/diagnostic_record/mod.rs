@@ -6,6 +6,7 @@
 mod events;
 mod figures;
 mod levels;
+mod senders;
 #[cfg(test)]
 mod tests;
 mod timeline;
@@ -17,6 +18,7 @@ use admin_api::gravenpb::{RecordRequest, RecordedMember};
 
 use crate::Observations;
 pub(crate) use figures::MANY_LEADER_CHANGES;
+pub(crate) use senders::sender;
 pub use timeline::client_name;
 pub(crate) use timeline::{Counted, Timeline, new_load};
 
@@ -24,8 +26,6 @@ pub(crate) use timeline::{Counted, Timeline, new_load};
 pub const DEFAULT_SINCE: Duration = Duration::from_secs(30 * 60);
 /// The length of a member's record.
 pub const MAX_SINCE: Duration = Duration::from_secs(48 * 3600);
-/// Ends the error of a member that has no recorder, which is normal for etcd and earlier releases.
-pub const NO_RECORDER: &str = "keeps no record";
 /// Symptoms that are at most this far apart belong together.
 pub(crate) const GAP_MS: i64 = 30_000;
 pub(crate) const MILD: f64 = 0.5;
@@ -78,6 +78,8 @@ pub(crate) struct Symptom {
     pub(crate) remedy: &'static str,
     /// Empty for an event.
     pub(crate) series: &'static str,
+    /// The subject for [`sender`].
+    pub(crate) calls: String,
     /// The member that `members` could not reach.
     pub(crate) peer: Option<u64>,
     /// Too detailed for `text`.
@@ -176,5 +178,11 @@ pub(crate) fn symptoms(observations: &Observations, replicas: &[u64]) -> Vec<Sym
         }
         is_same
     });
+    for one in &mut all {
+        let mut timelines =
+            if is_early(one.since_ms, now_ms(&observations.records)) { &long } else { &recent }.clone();
+        timelines.retain(|own| one.series != "errors" || one.members.contains(&own.record.id));
+        one.text += &sender(&timelines, &one.calls, (one.since_ms, one.last_ms));
+    }
     all
 }

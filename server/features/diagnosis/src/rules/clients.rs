@@ -5,6 +5,7 @@ use admin_api::gravenpb::{FailedRequests, MemberDetails, MemberFacts, MemberRepo
 
 use crate::ClientUrlCheck;
 use crate::cluster::{Cluster, Findings, Problem, recent};
+use crate::diagnostic_record::{GAP_MS, sender};
 use crate::rejections::{OWN_METHODS, remedy_for_rejection};
 use crate::words::{display_name, millis};
 
@@ -24,7 +25,7 @@ pub(super) fn apply(cluster: &Cluster, findings: &mut Findings) {
     findings.for_each(cluster, |facts| {
         let failed =
             cluster.details(facts.member_id).into_iter().flat_map(|details| &details.failed_requests);
-        failed.filter_map(|failed| rejected_requests(facts, failed)).collect::<Vec<_>>()
+        failed.filter_map(|failed| rejected_requests(cluster, facts, failed)).collect::<Vec<_>>()
     });
 }
 
@@ -49,28 +50,25 @@ pub(super) fn rejected_connections(details: &MemberDetails, port: Port) -> Optio
     if !most.last_error.is_empty() {
         cause += &format!(" ({})", most.last_error);
     }
-    let remedy = if most.last_error.starts_with("remote error") {
-        format!("Check the names and dates of this member's certificate, and the {kind}'s CA.")
-    } else if most.last_error.contains("expired") {
-        format!(
-            "Check that {kind}'s certificate, which is expired or not yet valid. Under kubeadm, `kubeadm certs \
-             check-expiration` lists them."
-        )
-    } else {
-        format!("Check that the {kind} uses https, and a certificate from a CA of {file}.")
-    };
+    let remedy = format!(
+        "Check that the {kind} uses https, and the dates, names and CA ({file}) of both sides' certificates. Under \
+         kubeadm, `kubeadm certs check-expiration` lists them."
+    );
     Some(Problem::new(Warning, code, cause, remedy))
 }
 
 /// Other codes are normal, such as that of a compacted revision, or are the effects of other findings.
-fn rejected_requests(facts: &MemberFacts, failed: &FailedRequests) -> Option<Problem> {
+fn rejected_requests(cluster: &Cluster, facts: &MemberFacts, failed: &FailedRequests) -> Option<Problem> {
     let FailedRequests { method, code, count } = failed;
     if *count < MANY_FAILED_REQUESTS || OWN_METHODS.contains(&method.as_str()) {
         return None;
     }
     let remedy = remedy_for_rejection(method, code).filter(|_| code != "OutOfRange" && code != "NotFound")?;
     let window = millis(recent(facts).window_ms);
-    let cause = format!("{count} {method} requests were rejected with {code} in the last {window}");
+    let own = cluster.timelines().into_iter().find(|own| own.record.id == facts.member_id);
+    let now_ms = own.map_or(0, |own| own.now_ms);
+    let from = sender(own.as_slice(), &format!("{method} {code}"), (now_ms - GAP_MS, now_ms));
+    let cause = format!("{count} {method} requests were rejected with {code} in the last {window}{from}");
     Some(Problem::new(Warning, "requests-rejected", cause, remedy))
 }
 

@@ -9,7 +9,7 @@ use text::byte_size;
 use crate::cluster::{Cluster, Findings, Problem};
 use crate::replica::{is_replica, may_be_replica};
 use crate::words::{millis, names};
-use crate::{BackupRisk, DEFAULT_SINCE, NO_RECORDER};
+use crate::{BackupRisk, DEFAULT_SINCE};
 
 const CERTIFICATE_WARNING_MS: i64 = 14 * 24 * 3600 * 1000;
 /// As in etcd.
@@ -49,7 +49,9 @@ fn certificates(facts: &MemberFacts) -> Vec<Problem> {
 /// The checks of what the next start needs, and a note if the record is missing or unsaved.
 fn record(cluster: &Cluster, facts: &MemberFacts) -> Vec<Problem> {
     let record = cluster.observations.records.iter().find(|record| record.id == facts.member_id);
-    let Some(record) = record.filter(|record| !record.error.ends_with(NO_RECORDER)) else {
+    let release = facts.graven_version.rsplit_once('.').map(|(release, _)| release);
+    let has_recorder = !matches!(release, None | Some("0.1" | "0.2"));
+    let Some(record) = record.filter(|record| has_recorder || record.error.is_empty()) else {
         let is_asked = !cluster.observations.since.is_zero() && cluster.observations.since != DEFAULT_SINCE;
         let (cause, remedy) =
             ("there is no record, so only the present was examined", "etcd and earlier releases keep none.");

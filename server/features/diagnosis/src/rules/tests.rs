@@ -24,7 +24,7 @@ pub(crate) fn healthy() -> Vec<MemberReport> {
         };
         let facts = MemberFacts {
             member_id: id,
-            graven_version: "0.2.0".into(),
+            graven_version: "0.3.0".into(),
             time_ms: NOW_MS,
             uptime_ms: 60_000,
             leader: 1,

@@ -82,6 +82,8 @@ figures! {
     PeerUnreachable "peer_unreachable" Peak "";
     CpuWait "cpu_wait" Count "us";
     AuditDropped "audit_dropped" Count "";
+    Unsuccessful "unsuccessful" Count "";
+    LockWaiters "lock_waiters" Peak "";
 }
 
 impl Figure {

@@ -17,11 +17,10 @@ const MAX_USER_BYTES: usize = 64;
 
 pub(super) fn of_samples(samples: &[Sample]) -> Vec<RecordedLoad> {
     let load = |sample: &Sample| {
-        let key = &sample.key.bytes;
         let user = shortened(&sample.client.user, MAX_USER_BYTES);
         RecordedLoad {
             step: 0,
-            prefix: Bytes::copy_from_slice(parent(&key[..key.len().min(MAX_PREFIX_BYTES)])),
+            prefix: Bytes::copy_from_slice(parent(&sample.key.bytes)),
             client: Some(pb::ClientName { address: sample.client.address.clone(), user }),
             sums: Some(sample.sums.to_message()),
         }
@@ -82,6 +81,7 @@ fn weight(sums: pb::TrafficSums) -> u64 {
 }
 
 /// The part of `key` up to and including its last separator.
-fn parent(key: &[u8]) -> &[u8] {
+pub(super) fn parent(key: &[u8]) -> &[u8] {
+    let key = &key[..key.len().min(MAX_PREFIX_BYTES)];
     &key[..key.iter().rposition(|byte| *byte == DEFAULT_SEPARATOR).map_or(0, |at| at + 1)]
 }

@@ -23,11 +23,11 @@ mod tests;
 
 use std::fs::File;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use admin_api::gravenpb::{RecordRequest, RecordedEvent, RecordedMember};
+use admin_api::gravenpb::{ClientName, RecordRequest, RecordedEvent, RecordedMember};
+use front::grpc::{Code, Method};
 use prost::Message;
 use rustix::time::{ClockId, clock_gettime};
 
@@ -73,7 +73,8 @@ pub struct DiagnosticRecord {
     progress: Mutex<Progress>,
     recent_events: Mutex<Vec<RecentEvent>>,
     slots: Arc<Slots>,
-    warnings: AtomicU64,
+    /// The warnings and the unsuccessful responses since the start.
+    totals: Mutex<Figures>,
 }
 
 #[derive(Default)]
@@ -126,7 +127,7 @@ impl DiagnosticRecord {
             progress: Mutex::new(Progress { run: Run::new(settings), ..Progress::default() }),
             recent_events: Mutex::default(),
             slots: Arc::new(Slots::new(free_space)),
-            warnings: AtomicU64::new(0),
+            totals: Mutex::default(),
         };
         record.change_run(|_| {});
         record
@@ -175,7 +176,7 @@ impl DiagnosticRecord {
     /// Adds an event, or counts a repeat. `RecordedEvent` in `recorder.proto` describes the arguments.
     pub fn add_event(&self, kind: &str, source: &str, text: &str, detail: impl FnOnce() -> String) {
         let is_log_line = LOG_KINDS.contains(&kind);
-        self.warnings.fetch_add(u64::from(is_log_line), Ordering::Relaxed);
+        lock(&self.totals).add(Figure::Warnings, "", is_log_line.into());
         let (source, text) = (shortened(source, MAX_SOURCE_BYTES), shortened(text, MAX_TEXT_BYTES));
         let mut recent = lock(&self.recent_events);
         let now_ms = (self.clock)().run_ms;
@@ -183,7 +184,11 @@ impl DiagnosticRecord {
             event.kind == kind && event.source == source && now_ms - event.last_ms < MINUTE_MS
         };
         let mut alike: Vec<_> = recent.iter_mut().filter(|known| is_alike(&known.event)).collect();
-        let same = alike.iter().position(|known| is_log_line && known.event.text == text);
+        let same = alike.iter().position(|known| (is_log_line || kind == "call") && known.event.text == text);
+        // The calls of one client must not count as those of another.
+        if kind == "call" && same.is_none() && alike.len() >= MAX_TEXTS_PER_SOURCE {
+            return;
+        }
         if let Some(at) = same.or((alike.len() >= MAX_TEXTS_PER_SOURCE).then(|| alike.len() - 1)) {
             let known = &mut alike[at];
             known.event.count += 1;
@@ -198,6 +203,37 @@ impl DiagnosticRecord {
             drop(recent);
             self.store_events();
         }
+    }
+
+    /// Adds the sender of a sample that stands for `weight` requests. `failure` is a code and an error.
+    pub(crate) fn add_call(
+        &self,
+        method: Method,
+        failure: Option<(&str, &str)>,
+        client: &ClientName,
+        key: &[u8],
+        weight: u32,
+    ) {
+        // Monitoring must not make an idle member write.
+        if matches!(method, Method::Status | Method::MemberList | Method::Alarm | Method::HealthCheck) {
+            return;
+        }
+        let (code, error) = failure.unwrap_or((Code::Ok.name(), ""));
+        let source = format!("{} {code}", method.name());
+        if Code::ALL.iter().all(|known| known.name() != code) {
+            lock(&self.totals).add(Figure::Unsuccessful, &source, weight.into());
+        }
+        let (ClientName { user, address }, prefix) = (client, loads::parent(key).escape_ascii().to_string());
+        let error = error.trim_start_matches("etcdserver: ");
+        let part = |before, text: &str, after| (!text.is_empty()).then(|| format!("{before}{text}{after}"));
+        let parts = [
+            part(" ", user, " at"),
+            part(" ", address, ""),
+            part(" under \"", &prefix, "\""),
+            part(" (", error, ")"),
+        ];
+        let text = format!("the client{}", String::from_iter(parts.into_iter().flatten()));
+        self.add_event("call", &source, &text, String::new);
     }
 
     /// Whether to call [`Self::add_frame`]: every 5 s while the member is active or has events, and when it becomes idle.
@@ -271,7 +307,7 @@ impl DiagnosticRecord {
 
     /// Adds the figures that only the record knows.
     fn complete(&self, mut reading: Figures) -> Figures {
-        reading.add(Figure::Warnings, "", self.warnings.load(Ordering::Relaxed));
+        reading.0.extend(lock(&self.totals).0.clone());
         let index = self.slots.index();
         reading.add(
             Figure::DiskFreeBytes,

@@ -86,6 +86,7 @@ pub fn restrict_record(member: &mut RecordedMember, scope: &Scope) {
     }
     member.loads.retain(|load| scope.covers(KeyRange::prefix(&load.prefix)));
     member.loads.iter_mut().for_each(|load| load.client = None);
+    member.events.retain(|event| event.kind != "call");
     // Every user may list the alarms.
     for event in member.events.iter_mut().filter(|event| event.source != "alarms") {
         event.detail.clear();

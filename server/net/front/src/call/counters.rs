@@ -100,6 +100,15 @@ impl Counters {
         failed
     }
 
+    /// The calls that have started and not ended.
+    #[doc(hidden)]
+    pub fn open_calls(&self, method: Method) -> u64 {
+        let all = || self.shards().map(|shard| &shard.methods[method as usize]);
+        let started: u64 = all().map(|cells| cells.started.load(Ordering::Relaxed)).sum();
+        let ended = all().flat_map(|cells| &cells.handled).map(|cell| cell.load(Ordering::Relaxed));
+        started.saturating_sub(ended.sum())
+    }
+
     /// The messages received for each method. Then the received bytes, sent bytes, connections and unsent bytes.
     #[doc(hidden)]
     pub fn totals(&self) -> (Vec<(&'static str, u64)>, [u64; 4]) {

@@ -25,7 +25,7 @@ use super::frame::Frame;
 use super::inbox::{LoopId, WakeTarget};
 use super::metadata::Metadata;
 use super::method::Method;
-use super::observer::{ConnectionObserver, NewConnection, OnResponse};
+use super::observer::{ConnectionObserver, NewConnection, OnResponse, failure_in};
 use super::service::{Call, CallId, Outcome, Stream, StreamOut, StreamState, StreamWaker, Timeout};
 use super::timer::CallTimer;
 use crate::net::{LocalAddress, Origin};
@@ -130,6 +130,9 @@ impl ActiveCall {
         }
         if let Some(observer) = &self.observer {
             observer.response(self.method, bytes);
+            failure_in(self.method, frame)
+                .into_iter()
+                .for_each(|code| observer.failed(self.method, code, ""));
             if let Some(on_response) = self.on_response.take() {
                 on_response(bytes);
             }
@@ -146,6 +149,11 @@ impl ActiveCall {
         }
         if let Some(observer) = &self.observer {
             observer.end(self.method, status.code, now.saturating_duration_since(self.started_at));
+            if !matches!(status.code, Code::Ok | Code::Canceled) {
+                // A text that is made at run time may quote the request.
+                let error = if let std::borrow::Cow::Borrowed(fixed) = status.message { fixed } else { "" };
+                observer.failed(self.method, status.code.name(), error);
+            }
             if let Some(on_response) = self.on_response.take() {
                 on_response(0);
             }

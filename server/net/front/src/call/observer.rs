@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use super::frame::Frame;
 use super::method::Method;
 use super::service::CallId;
 use grpc::Code;
@@ -34,6 +35,10 @@ pub trait ConnectionObserver {
     /// A call has ended.
     fn end(&self, method: Method, code: Code, took: Duration);
 
+    /// Follows `response` or `end` if the request has failed, and precedes its [`OnResponse`].
+    #[doc(hidden)]
+    fn failed(&self, _method: Method, _code: &'static str, _error: &'static str) {}
+
     /// The connection moves to another loop. With `None` that loop observes it as a new one.
     #[doc(hidden)]
     fn depart(&self) -> Option<MovedObserver> {
@@ -44,3 +49,16 @@ pub trait ConnectionObserver {
 /// Builds the observer again on the new loop's thread.
 #[doc(hidden)]
 pub type MovedObserver = Box<dyn FnOnce() -> Rc<dyn ConnectionObserver> + Send>;
+
+/// A code for a response that reports a failure although the status of its call is OK.
+#[inline]
+pub(super) fn failure_in(method: Method, frame: &Frame) -> Option<&'static str> {
+    let has = |tag| frame.read_outline(|message| api::fields(message).take(6).any(|field| field.0 == tag));
+    // The fields are `succeeded`, `TTL`, `canceled`, `compact_revision` and `cancel_reason`.
+    match method {
+        Method::Txn if !has(2) => Some("CompareFailed"),
+        Method::LeaseKeepAlive if !has(3) => Some("LeaseNotFound"),
+        Method::Watch if has(4) => has(5).then_some("Compacted").or(has(6).then_some("Rejected")),
+        _ => None,
+    }
+}

@@ -133,7 +133,7 @@ fn what_the_two_lines_omit_is_evidence() {
     assert_eq!(found.remedy, "Do this. Run `gravenctl limit set /a`.");
     assert_eq!(found.evidence, [first, "It matters.", "Or that."]);
     let long = "(\u{e9}\"".repeat(500);
-    assert!(brief(&long).cause.chars().count() < 150 && brief(&long).evidence[0] == long);
+    assert!(brief(&long).cause.chars().count() < 210 && brief(&long).evidence[0] == long);
     assert_eq!(brief("").cause, "");
 }
 
@@ -181,7 +181,7 @@ fn a_list_of_limits_is_not_cut_to_its_last() {
         record.0.events.last_mut().unwrap().detail = limits.into();
     });
     let brief = troubles[0].brief();
-    assert!(!brief.cause.contains("70000") && brief.evidence.concat().contains(limits), "{brief:?}");
+    assert!(brief.cause.contains("keys 5") && brief.cause.contains("70000"), "{brief:?}");
 }
 
 #[test]
@@ -206,4 +206,41 @@ fn only_the_first_start_explains_a_change_of_users() {
         });
         assert_eq!(found.concat().contains("authentication changed"), is_reported, "{found:?}");
     }
+}
+
+fn call(record: &mut Record, steps: Range<usize>, source: &str, sender: &str) {
+    record.event(steps.start, "call", sender);
+    let event = record.0.events.last_mut().unwrap();
+    (event.source, event.last_ms) = (source.into(), steps.end as i64 * 5000);
+}
+
+#[test]
+fn a_change_of_members_just_after_a_start_is_reported_with_its_sender() {
+    let found = lines(|record, _| {
+        record.event(START + 2, "change", "members");
+        call(record, START + 1..START + 1, "MemberRemove OK", "admin");
+        call(record, START + 2..START + 2, "MemberRemove PermissionDenied", "guest");
+    });
+    assert!(found[0].contains("with MemberRemove from admin"), "{found:?}");
+}
+
+#[test]
+fn a_sender_is_named_only_if_it_is_new_or_alone() {
+    for (steps, expected) in [(PAST, "some from new @"), (30..STEPS, "/s) @"), (30..40, ", from old @")] {
+        let found = lines(|record, _| {
+            record.set("requests/LeaseGrant", PAST, |_| 100);
+            call(record, START..STEPS, "LeaseGrant OK", "old");
+            call(record, steps.clone(), "LeaseGrant OK", "new");
+        });
+        assert!(found[0].contains(expected), "{found:?}");
+    }
+}
+
+#[test]
+fn slow_requests_name_a_slow_network_that_ended_before_them() {
+    let found = lines(|record, _| {
+        record.set("write_latency", 170..STEPS, |_| 400_000);
+        record.set("peer_round_trip/2", 170..180, |_| 300_000);
+    });
+    assert!(found[0].starts_with("slow-requests") && found[0].contains("a round trip to"), "{found:?}");
 }

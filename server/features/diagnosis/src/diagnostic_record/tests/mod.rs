@@ -33,7 +33,7 @@ impl Record {
             let (kind, unit) = match name {
                 _ if name.ends_with("latency") || name == "peer_round_trip" => (Kind::Latency, "us"),
                 "keys" | "leases" | "watchers" | "connections" => (Kind::Level, ""),
-                "peer_unreachable" | "no_leader" => (Kind::Peak, ""),
+                "peer_unreachable" | "no_leader" | "lock_waiters" => (Kind::Peak, ""),
                 "disk_stall" => (Kind::Peak, "us"),
                 "paused" | "cpu_wait" => (Kind::Count, "us"),
                 "data_bytes" | "disk_free_bytes" => (Kind::Level, "bytes"),
@@ -176,6 +176,12 @@ fn each_trouble_is_one_finding_now_and_ten_minutes_later() {
         }),
         ("Note load-changed", "Note load-changed", "Authenticate requests arrived at 8/s", |r, steps| {
             r.set("requests/Authenticate", steps, |_| 40)
+        }),
+        ("Note lock-contended", "Note lock-contended", "9 Lock calls waited", |r, steps| {
+            r.set("lock_waiters", steps, |_| 9)
+        }),
+        ("Note requests-unsuccessful", "Note requests-unsuccessful", "Watch Compacted at 2/s", |r, steps| {
+            r.set("unsuccessful/Watch Compacted", steps, |_| 10)
         }),
         ("Warning audit-failing", "Note audit-failing", "120 lines of the audit log", |r, steps| {
             r.set("audit_dropped", steps, |_| 10)
@@ -476,11 +482,13 @@ fn the_next_start_and_a_missing_record_are_reported() {
     let late = vec![StartCheck { name: "timeout".into(), ..StartCheck::default() }];
     let troubles = diagnose(healthy(), Duration::ZERO, |record| record.0.start_checks.clone_from(&late));
     assert_eq!(summary(&troubles), "Note not-examined");
-    for (error, expected) in [("timeout", "Note no-record"), ("it is etcd, and keeps no record", "")] {
+    for (version, expected) in [("0.3.0", "Note no-record"), ("0.2.1", ""), ("", "")] {
+        let mut members = healthy();
+        members.iter_mut().for_each(|one| one.facts.as_mut().unwrap().graven_version = version.into());
         let unread = |record: &mut Record| {
-            record.0 = RecordedMember { id: record.0.id, error: error.into(), ..RecordedMember::default() };
+            record.0 = RecordedMember { id: record.0.id, error: "any".into(), ..RecordedMember::default() };
         };
-        assert_eq!(summary(&diagnose(healthy(), DEFAULT_SINCE, unread)), expected);
+        assert_eq!(summary(&diagnose(members, DEFAULT_SINCE, unread)), expected);
     }
     let without_record = |record: &mut Record| record.0 = RecordedMember::default();
     assert_eq!(summary(&diagnose(healthy(), Duration::from_secs(3600), without_record)), "Note no-record");

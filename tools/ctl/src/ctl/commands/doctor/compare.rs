@@ -1,5 +1,6 @@
 //! Requests to each member's own client port: who responds there, and the hash of its data.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use api::etcdserverpb::{HashKvRequest, ResponseHeader, StatusRequest, StatusResponse};
 use diagnosis::DataReading;
 use futures_util::future::join_all;
-use tonic::{Response, Status};
+use tonic::{Code, Response, Status};
 
 use super::super::super::client::Client;
 use super::super::super::dial::Connection;
@@ -26,6 +27,8 @@ pub(super) struct MemberConnection {
     client: Client,
     connection: Connection,
     timeout: Duration,
+    /// Of the last call that the member rejected.
+    code: Cell<Option<Code>>,
     /// Of the first response.
     pub(super) header: ResponseHeader,
 }
@@ -33,7 +36,8 @@ pub(super) struct MemberConnection {
 impl MemberConnection {
     pub(super) async fn open(client: Client, timeout: Duration) -> Result<MemberConnection, String> {
         let connection = client.dial().await?;
-        let mut opened = MemberConnection { client, connection, timeout, header: ResponseHeader::default() };
+        let (code, header) = Default::default();
+        let mut opened = MemberConnection { client, connection, timeout, code, header };
         opened.header = opened.status().await?.header.unwrap_or_default();
         Ok(opened)
     }
@@ -47,6 +51,7 @@ impl MemberConnection {
         match tokio::time::timeout(self.timeout, call).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => {
+                self.code.set(Some(status.code()));
                 Err(self.connection.rejection().unwrap_or_else(|| status.message().to_owned()))
             }
             Err(_) => Err(format!("no response within {:?}", self.timeout)),
@@ -114,12 +119,11 @@ pub(super) async fn read_data(members: &[&MemberConnection]) -> BTreeMap<u64, Re
             .zip(statuses)
             .map(|(member, status)| async move { member.read(revision, status?).await });
         readings = join_all(read).await;
-        let of_voters =
-            || readings.iter().zip(&is_voter).filter_map(|(reading, is_voter)| is_voter.then_some(reading));
-        let first = of_voters().flatten().next().map(|reading| reading.revisions);
-        let needs_retry = of_voters().any(|reading| match reading {
-            Ok(reading) => Some(reading.revisions) != first,
-            Err(error) => error.ends_with("has been compacted"),
+        let mut of_voters = readings.iter().zip(members).zip(&is_voter).filter(|(_, is_voter)| **is_voter);
+        let mut first = None;
+        let needs_retry = of_voters.any(|((reading, member), _)| match reading {
+            Ok(reading) => reading.revisions != *first.get_or_insert(reading.revisions),
+            Err(_) => member.code.take() == Some(Code::OutOfRange),
         });
         if !needs_retry {
             break;
