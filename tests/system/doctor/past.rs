@@ -68,9 +68,7 @@ async fn dropped_audit_lines() -> Result<()> {
 async fn the_record_has_failed_responses_with_their_senders_and_waiting_locks() -> Result<()> {
     let cluster = Plan::of(1).start().await?;
     let (client, endpoint) = (cluster[0].client(), cluster[0].endpoint());
-    let post = |path: &str, body: &str| {
-        http::call(endpoint.clone(), "POST", &format!("/v3/{path}"), &[], body.to_owned())
-    };
+    let post = |path: &str, body: &str| http::call(&endpoint, "POST", &format!("/v3/{path}"), &[], body);
     fill(&client, "/a/", 3, 1).await?;
     post("kv/compaction", r#"{"revision":4}"#)?;
     // The keys are "/a/secret" and "/b/secret".

@@ -79,11 +79,7 @@ impl Resource {
 
 /// The range end of a prefix that ends with an ASCII character.
 pub(super) fn end_of(prefix: &str) -> Bytes {
-    let mut end = prefix.as_bytes().to_vec();
-    if let Some(last) = end.last_mut() {
-        *last += 1;
-    }
-    end.into()
+    crate::prefix::end_of(prefix.as_bytes()).into()
 }
 
 #[cfg(test)]

@@ -5,7 +5,9 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use front::grpc::{CallId, Code, ConnectionObserver, Kind, Method, MovedObserver, NewConnection, OnResponse};
+use front::grpc::{
+    CallId, Code, ConnectionObserver, Frame, Kind, Method, MovedObserver, NewConnection, OnResponse,
+};
 
 use crate::clients::{Connection, ConnectionId, Counter};
 use crate::request_key::{RequestKey, has_range_end};
@@ -147,6 +149,11 @@ impl ConnectionObserver for Observer {
         self.failure.set(None);
     }
 
+    fn response_frame(&self, method: Method, bytes: usize, frame: &Frame) {
+        self.response(method, bytes);
+        failure_in(method, frame).into_iter().for_each(|code| self.failed(method, code, ""));
+    }
+
     fn end(&self, method: Method, code: Code, took: Duration) {
         // Streams usually end by being canceled, and locks wait for other clients.
         if method.kind() == Kind::Unary && !matches!(method, Method::Lock | Method::Campaign) {
@@ -178,5 +185,17 @@ impl Drop for Observer {
         if !self.has_moved.get() {
             self.statistics.clients.close(&self.connection);
         }
+    }
+}
+
+/// A code for a response that reports a failure although the status of its call is OK.
+fn failure_in(method: Method, frame: &Frame) -> Option<&'static str> {
+    let has = |tag| frame.read_outline(|message| api::fields(message).take(6).any(|field| field.0 == tag));
+    // The fields are `succeeded`, `TTL`, `canceled`, `compact_revision` and `cancel_reason`.
+    match method {
+        Method::Txn if !has(2) => Some("CompareFailed"),
+        Method::LeaseKeepAlive if !has(3) => Some("LeaseNotFound"),
+        Method::Watch if has(4) => has(5).then_some("Compacted").or(has(6).then_some("Rejected")),
+        _ => None,
     }
 }

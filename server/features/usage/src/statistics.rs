@@ -41,6 +41,9 @@ pub struct Statistics {
     slow: Mutex<VecDeque<(RequestKey, pb::SlowRequest)>>,
 }
 
+// Released types that hold it are unwind safe. The record changes only under locks.
+impl std::panic::RefUnwindSafe for Statistics {}
+
 impl Default for Statistics {
     fn default() -> Statistics {
         Statistics {

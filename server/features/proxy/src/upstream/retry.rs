@@ -7,7 +7,6 @@ use api::etcdserverpb::ResponseHeader;
 use bytes::Bytes;
 use front::grpc::{self, Code, Method, Status};
 use prost::Message;
-use prost::encoding::decode_varint;
 
 use super::{Call, Credentials, Upstream};
 
@@ -102,8 +101,6 @@ impl Upstream {
 
 /// The revision of a response that starts with its header, as those of etcd's API do.
 fn revision(response: &[u8]) -> Option<i64> {
-    const HEADER_TAG: u8 = 1 << 3 | 2;
-    let mut rest = response.strip_prefix(&[HEADER_TAG])?;
-    let length = usize::try_from(decode_varint(&mut rest).ok()?).ok()?;
-    Some(ResponseHeader::decode(rest.get(..length)?).ok()?.revision)
+    let (1, _, header) = api::fields(response).next()? else { return None };
+    Some(ResponseHeader::decode(header?).ok()?.revision)
 }

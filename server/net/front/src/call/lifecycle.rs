@@ -25,7 +25,7 @@ use super::frame::Frame;
 use super::inbox::{LoopId, WakeTarget};
 use super::metadata::Metadata;
 use super::method::Method;
-use super::observer::{ConnectionObserver, NewConnection, OnResponse, failure_in};
+use super::observer::{ConnectionObserver, NewConnection, OnResponse};
 use super::service::{Call, CallId, Outcome, Stream, StreamOut, StreamState, StreamWaker, Timeout};
 use super::timer::CallTimer;
 use crate::net::{LocalAddress, Origin};
@@ -129,10 +129,7 @@ impl ActiveCall {
             event_loop.grpc_counters().sent(self.method, bytes);
         }
         if let Some(observer) = &self.observer {
-            observer.response(self.method, bytes);
-            failure_in(self.method, frame)
-                .into_iter()
-                .for_each(|code| observer.failed(self.method, code, ""));
+            observer.response_frame(self.method, bytes, frame);
             if let Some(on_response) = self.on_response.take() {
                 on_response(bytes);
             }

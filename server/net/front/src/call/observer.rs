@@ -35,7 +35,13 @@ pub trait ConnectionObserver {
     /// A call has ended.
     fn end(&self, method: Method, code: Code, took: Duration);
 
-    /// Follows `response` or `end` if the request has failed, and precedes its [`OnResponse`].
+    /// Like `response`, with the message.
+    #[doc(hidden)]
+    fn response_frame(&self, method: Method, bytes: usize, _frame: &Frame) {
+        self.response(method, bytes);
+    }
+
+    /// Follows `end` if the call has failed, and precedes its [`OnResponse`].
     #[doc(hidden)]
     fn failed(&self, _method: Method, _code: &'static str, _error: &'static str) {}
 
@@ -49,16 +55,3 @@ pub trait ConnectionObserver {
 /// Builds the observer again on the new loop's thread.
 #[doc(hidden)]
 pub type MovedObserver = Box<dyn FnOnce() -> Rc<dyn ConnectionObserver> + Send>;
-
-/// A code for a response that reports a failure although the status of its call is OK.
-#[inline]
-pub(super) fn failure_in(method: Method, frame: &Frame) -> Option<&'static str> {
-    let has = |tag| frame.read_outline(|message| api::fields(message).take(6).any(|field| field.0 == tag));
-    // The fields are `succeeded`, `TTL`, `canceled`, `compact_revision` and `cancel_reason`.
-    match method {
-        Method::Txn if !has(2) => Some("CompareFailed"),
-        Method::LeaseKeepAlive if !has(3) => Some("LeaseNotFound"),
-        Method::Watch if has(4) => has(5).then_some("Compacted").or(has(6).then_some("Rejected")),
-        _ => None,
-    }
-}

@@ -1,7 +1,6 @@
 //! Requests and responses, in the encoding of etcd's API.
 
 use bytes::Bytes;
-use prost::encoding::{WireType, decode_key, decode_varint};
 use replication::SpaceEffect;
 
 use crate::kv::Operation;
@@ -86,19 +85,11 @@ impl Response {
     /// `TxnResponse::succeeded`, without decoding the responses of the operations.
     pub fn succeeded(&self) -> bool {
         // The field is left out if it is false.
-        let next_key = self.split_header().and_then(|(_, mut rest)| decode_key(&mut rest).ok());
-        next_key == Some((SUCCEEDED_FIELD, WireType::Varint))
+        api::fields(&self.encoded).nth(1).is_some_and(|(tag, ..)| tag == SUCCEEDED_FIELD)
     }
 
     /// The whole message.
     pub fn into_bytes(self) -> Bytes {
         self.encoded
-    }
-
-    fn split_header(&self) -> Option<(&[u8], &[u8])> {
-        let mut rest = &self.encoded[..];
-        decode_key(&mut rest).ok()?;
-        let length = usize::try_from(decode_varint(&mut rest).ok()?).ok()?;
-        rest.split_at_checked(length)
     }
 }

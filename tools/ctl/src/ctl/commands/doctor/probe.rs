@@ -29,14 +29,16 @@ use super::http::{self, Page};
 const WRONG_PASSWORD: &str = "etcdserver: authentication failed, invalid user ID or password";
 
 /// The methods above, best first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Source {
+    #[default]
     Diagnose,
     Status,
     Metrics,
 }
 
 /// The cluster as one member sees it.
+#[derive(Default)]
 pub(super) struct View {
     pub(super) source: Source,
     pub(super) member_id: u64,
@@ -156,16 +158,7 @@ impl Probe {
             let response = diagnosis.unwrap_or_default();
             let header = response.header.unwrap_or_default();
             let (member_id, cluster_id, members) = (header.member_id, header.cluster_id, response.members);
-            View {
-                source: Source::Diagnose,
-                member_id,
-                cluster_id,
-                members,
-                details,
-                findings: response.findings,
-                clock_offset: None,
-                limit: None,
-            }
+            View { member_id, cluster_id, members, details, findings: response.findings, ..View::default() }
         }))
     }
 
@@ -203,16 +196,8 @@ impl Probe {
         let mut members: Vec<_> = scrape.members().into_iter().map(report).collect();
         members[0].facts = Some(facts);
         let clock_offset = date_ms.map(|date| date - received_ms..=date + 1000 - sent_ms);
-        Ok(View {
-            source: Source::Metrics,
-            member_id,
-            cluster_id: 0,
-            members,
-            details: vec![details],
-            findings: Vec::new(),
-            clock_offset,
-            limit: None,
-        })
+        let details = vec![details];
+        Ok(View { source: Source::Metrics, member_id, members, details, clock_offset, ..View::default() })
     }
 
     async fn view_with_status(&mut self, status: &StatusResponse, listed: Vec<Member>) -> View {
@@ -222,27 +207,16 @@ impl Probe {
         let is_same = |view: View| {
             if view.member_id == member_id { Ok(view) } else { Err("another member sent them".to_owned()) }
         };
-        let (mut members, mut details, clock_offset, limit) = match self
-            .view_of_metrics()
-            .await
-            .and_then(is_same)
-        {
-            Ok(view) => (view.members, view.details, view.clock_offset, None),
-            Err(error) => {
-                let own =
-                    MemberReport { id: member_id, is_learner: status.is_learner, ..MemberReport::default() };
-                (
-                    vec![own],
-                    Vec::new(),
-                    None,
-                    Some(Endpoint::WithoutMetrics { address: self.address().to_owned(), error }),
-                )
-            }
-        };
-        let mut facts = with_status(members[0].facts.take().unwrap_or_default(), status);
+        let mut view = self.view_of_metrics().await.and_then(is_same).unwrap_or_else(|error| {
+            let own =
+                MemberReport { id: member_id, is_learner: status.is_learner, ..MemberReport::default() };
+            let limit = Some(Endpoint::WithoutMetrics { address: self.address().to_owned(), error });
+            View { member_id, members: vec![own], limit, ..View::default() }
+        });
+        let mut facts = with_status(view.members[0].facts.take().unwrap_or_default(), status);
         // etcd also counts a leader that the member has lost and found again.
         let new_terms = facts.term.saturating_sub(std::mem::replace(&mut self.earlier_term, facts.term));
-        if let Some((recent, details)) = facts.recent.as_mut().zip(details.first_mut()) {
+        if let Some((recent, details)) = facts.recent.as_mut().zip(view.details.first_mut()) {
             details.leader_losses = recent.leader_changes.saturating_sub(new_terms);
             recent.leader_changes -= details.leader_losses;
         }
@@ -255,21 +229,12 @@ impl Probe {
                 is_learner,
                 ..MemberReport::default()
             };
-            members = listed.into_iter().map(report).collect();
+            view.members = listed.into_iter().map(report).collect();
         }
-        if let Some(own) = members.iter_mut().find(|member| member.id == member_id) {
+        if let Some(own) = view.members.iter_mut().find(|member| member.id == member_id) {
             own.facts = Some(facts);
         }
-        View {
-            source: Source::Status,
-            member_id,
-            cluster_id,
-            members,
-            details,
-            findings: Vec::new(),
-            clock_offset,
-            limit,
-        }
+        View { source: Source::Status, cluster_id, ..view }
     }
 
     /// Empty if the member keeps no record.
