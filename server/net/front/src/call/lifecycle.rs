@@ -129,7 +129,7 @@ impl ActiveCall {
             event_loop.grpc_counters().sent(self.method, bytes);
         }
         if let Some(observer) = &self.observer {
-            observer.response(self.method, bytes);
+            observer.response_frame(self.method, bytes, frame);
             if let Some(on_response) = self.on_response.take() {
                 on_response(bytes);
             }
@@ -146,6 +146,11 @@ impl ActiveCall {
         }
         if let Some(observer) = &self.observer {
             observer.end(self.method, status.code, now.saturating_duration_since(self.started_at));
+            if !matches!(status.code, Code::Ok | Code::Canceled) {
+                // A text that is made at run time may quote the request.
+                let error = if let std::borrow::Cow::Borrowed(fixed) = status.message { fixed } else { "" };
+                observer.failed(self.method, status.code.name(), error);
+            }
             if let Some(on_response) = self.on_response.take() {
                 on_response(0);
             }

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use super::frame::Frame;
 use super::method::Method;
 use super::service::CallId;
 use grpc::Code;
@@ -33,6 +34,16 @@ pub trait ConnectionObserver {
 
     /// A call has ended.
     fn end(&self, method: Method, code: Code, took: Duration);
+
+    /// Like `response`, with the message.
+    #[doc(hidden)]
+    fn response_frame(&self, method: Method, bytes: usize, _frame: &Frame) {
+        self.response(method, bytes);
+    }
+
+    /// Follows `end` if the call has failed, and precedes its [`OnResponse`].
+    #[doc(hidden)]
+    fn failed(&self, _method: Method, _code: &'static str, _error: &'static str) {}
 
     /// The connection moves to another loop. With `None` that loop observes it as a new one.
     #[doc(hidden)]
