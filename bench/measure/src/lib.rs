@@ -54,7 +54,7 @@ pub use median::median;
 pub use mount::Mount;
 pub use outputs::{check_outputs, check_outputs_beside, write_output};
 #[doc(hidden)]
-pub use pauses::{PauseMonitor, Pauses};
+pub use pauses::{PauseMonitor, Pauses, steal_meter};
 pub use progress::Progress;
 pub use root::{DirLocation, Root, read_trimmed};
 pub use saved::{Format, SavedReport, read_text};

@@ -99,12 +99,11 @@ impl PauseMonitor {
     pub fn pauses(&self) -> Pauses {
         let counters = Counters::read(&Root::real());
         let history = self.history_until_now();
-        let ticks = counters.all_ticks.saturating_sub(self.counters.all_ticks).max(1);
         Pauses {
             count: history.count,
             share: history.total.as_secs_f64() / self.started.elapsed().as_secs_f64().max(1e-9),
             longest_ms: history.longest.as_secs_f64() * 1e3,
-            steal_share: counters.steal_ticks.saturating_sub(self.counters.steal_ticks) as f64 / ticks as f64,
+            steal_share: counters.steal_share_since(&self.counters),
             throttled_ms: counters.throttled_us.saturating_sub(self.counters.throttled_us) as f64 / 1e3,
         }
     }
@@ -169,6 +168,13 @@ impl History {
     }
 }
 
+/// Returns a function that tells which share of the CPU time the host has given to others since now.
+#[doc(hidden)]
+pub fn steal_meter() -> impl Fn() -> f64 {
+    let before = Counters::read(&Root::real());
+    move || Counters::read(&Root::real()).steal_share_since(&before)
+}
+
 /// The kernel's counters since boot. Those that it does not provide are 0.
 #[derive(Debug, PartialEq)]
 struct Counters {
@@ -178,6 +184,11 @@ struct Counters {
 }
 
 impl Counters {
+    fn steal_share_since(&self, before: &Counters) -> f64 {
+        self.steal_ticks.saturating_sub(before.steal_ticks) as f64
+            / self.all_ticks.saturating_sub(before.all_ticks).max(1) as f64
+    }
+
     fn read(root: &Root) -> Counters {
         // The first line is: cpu user nice system idle iowait irq softirq steal.
         let stat = root.read("proc/stat").unwrap_or_default();

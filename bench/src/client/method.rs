@@ -16,6 +16,8 @@ pub(crate) enum Method {
     Snapshot,
     MoveLeader,
     MemberList,
+    MemberAdd,
+    MemberRemove,
     Authenticate,
 }
 
@@ -38,6 +40,8 @@ impl Method {
             Method::Snapshot => "/etcdserverpb.Maintenance/Snapshot",
             Method::MoveLeader => "/etcdserverpb.Maintenance/MoveLeader",
             Method::MemberList => "/etcdserverpb.Cluster/MemberList",
+            Method::MemberAdd => "/etcdserverpb.Cluster/MemberAdd",
+            Method::MemberRemove => "/etcdserverpb.Cluster/MemberRemove",
             Method::Authenticate => "/etcdserverpb.Auth/Authenticate",
         }
     }
@@ -64,6 +68,8 @@ mod tests {
             Method::Snapshot,
             Method::MoveLeader,
             Method::MemberList,
+            Method::MemberAdd,
+            Method::MemberRemove,
             Method::Authenticate,
         ];
         assert_eq!(all.len(), Method::COUNT);

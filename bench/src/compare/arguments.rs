@@ -9,6 +9,7 @@ use measure::check_outputs_beside;
 
 use super::command::{Command, check_dir, make_names_unique};
 use super::cores::Cores;
+use super::maintenance::Task;
 use super::placement::ClientsAt;
 use crate::error::{Error, Result};
 use crate::load::{
@@ -20,7 +21,7 @@ pub(super) const KEY_BYTES: usize = 16;
 /// The connections of an open loop to each member that gets requests.
 const OPEN_CONNECTIONS: usize = 2;
 /// The page size of Kubernetes' clients.
-const LIST_PAGE: u32 = 500;
+pub(super) const LIST_PAGE: u32 = 500;
 const MAX_WATCHED_KEYS: u64 = 10_000;
 /// Like three API servers.
 const WATCHERS_PER_KEY: u32 = 3;
@@ -148,7 +149,7 @@ pub(crate) struct Arguments {
     /// How long the disk is probed before and after each server's turn.
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "1s")]
     pub(super) probe: Duration,
-    /// How often a turn is repeated if the disk's speed changed during it.
+    /// How often a turn is repeated if the disk's speed changed during it, or it had more than 5 % of steal time.
     #[arg(long, value_name = "COUNT", default_value_t = 2)]
     pub(super) retries: u8,
 
@@ -188,6 +189,18 @@ pub(super) enum Workload {
     /// Puts to an empty store that is compacted regularly. It runs alone, by default for 100 s without a warm-up, with
     /// 256 clients on 5,000,000 keys.
     Sustained,
+    /// Like mixed at --rate: alone, then beside a compaction of one old version of each key.
+    BesideCompaction,
+    /// Like mixed at --rate: alone, then beside a defragmentation after such a compaction.
+    BesideDefrag,
+    /// Like mixed at --rate: alone, then beside the download of a snapshot.
+    BesideSnapshot,
+    /// Like mixed at --rate: alone, then beside one client of the load list.
+    BesideLists,
+    /// Like mixed at --rate: alone, then beside the replacement of a follower by an empty member.
+    BesideNewFollower,
+    /// Like mixed at --rate: alone, then beside a thread that only uses a CPU, as a disturbing client does.
+    BesideBusyThread,
 }
 
 impl Workload {
@@ -206,6 +219,24 @@ impl Workload {
             Workload::List => "list",
             Workload::Watch => "watch",
             Workload::Sustained => "sustained",
+            Workload::BesideCompaction => "beside-compaction",
+            Workload::BesideDefrag => "beside-defrag",
+            Workload::BesideSnapshot => "beside-snapshot",
+            Workload::BesideLists => "beside-lists",
+            Workload::BesideNewFollower => "beside-new-follower",
+            Workload::BesideBusyThread => "beside-busy-thread",
+        }
+    }
+
+    pub(super) fn task(self) -> Option<Task> {
+        match self {
+            Workload::BesideCompaction => Some(Task::Compaction),
+            Workload::BesideDefrag => Some(Task::Defrag),
+            Workload::BesideSnapshot => Some(Task::Snapshot),
+            Workload::BesideLists => Some(Task::Lists),
+            Workload::BesideNewFollower => Some(Task::NewFollower),
+            Workload::BesideBusyThread => Some(Task::BusyThread),
+            _ => None,
         }
     }
 
@@ -232,9 +263,15 @@ impl Workload {
             Workload::RangeSerializable => {
                 Kind::Range(ReadOptions { serializable: true, ..ReadOptions::default() })
             }
-            Workload::Mixed | Workload::MixedSlowFollower | Workload::MixedSlowLeader => {
-                Kind::Mixed { reads: 0.5, options: ReadOptions::default() }
-            }
+            Workload::Mixed
+            | Workload::MixedSlowFollower
+            | Workload::MixedSlowLeader
+            | Workload::BesideCompaction
+            | Workload::BesideDefrag
+            | Workload::BesideSnapshot
+            | Workload::BesideLists
+            | Workload::BesideNewFollower
+            | Workload::BesideBusyThread => Kind::Mixed { reads: 0.5, options: ReadOptions::default() },
         }
     }
 }
@@ -288,6 +325,9 @@ impl Arguments {
                     .to_owned(),
             ));
         }
+        if let Some(load) = self.loads.iter().find(|load| load.task().is_some() && self.rate.is_none()) {
+            return Err(Error::Usage(format!("--loads {} is an open loop: give --rate", load.name())));
+        }
         if self.loads.contains(&Workload::Watch) && self.value_size.min < STAMP_BYTES {
             let what = "to identify the put of an event";
             return Err(Error::Usage(format!(
@@ -311,7 +351,9 @@ impl Arguments {
     /// With `--cores`, repeats each command for each number of cores.
     fn on_cores(&self, commands: Vec<Command>) -> Result<Vec<Command>> {
         let Some(counts) = &self.cores else { return Ok(commands) };
-        if let Some(load) = self.loads.iter().find(|load| load.is_failover()) {
+        if let Some(load) =
+            self.loads.iter().find(|load| load.is_failover() || **load == Workload::BesideNewFollower)
+        {
             return Err(Error::Usage(format!("--cores cannot be used with --loads {}", load.name())));
         }
         let all = Cores::for_counts(counts)?;
@@ -344,6 +386,11 @@ impl Arguments {
                 "--loads {} needs a majority without the leader: give --members 3",
                 load.name()
             ));
+        }
+        if self.loads.contains(&Workload::BesideNewFollower)
+            && (members < 3 || self.clients_at != ClientsAt::Leader)
+        {
+            return Err("--loads beside-new-follower needs --members 3, and --clients-at leader".to_owned());
         }
         let clients_at = self.clients_at.members(0, members);
         if clients_at.is_empty() || clients_at.iter().any(|member| *member >= members) {

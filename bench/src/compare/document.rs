@@ -6,9 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use super::bytes::ReplayBytes;
 use super::failover::Failover;
+use super::maintenance::Beside;
 use super::parity::{Durability, ParitySample, Verdict};
 use crate::activity::Activity;
-use crate::load::{Ending, FailureCount, Limit};
+use crate::load::{Ending, FailureCount, Limit, Results};
 use crate::stages::Stages;
 
 pub(crate) const KIND: &str = "compare";
@@ -139,6 +140,9 @@ pub(super) struct Load {
     /// Its puts in the worst ten seconds, as a fraction of those in the first ten.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) worst_fraction: Option<f64>,
+    /// The same, as a fraction of those in the median ten seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) worst_of_median: Option<f64>,
     pub(super) failed: u64,
     pub(super) latency: Latencies,
 }
@@ -167,9 +171,12 @@ pub(super) struct RoundResult {
     /// The probe of each member's disk before the turn, if the members have disks of their own.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) member_probes: Vec<Probe>,
-    /// The disk baseline changed by more than 30 % between the two probes.
+    /// The disk baseline changed by more than 30 % between the two probes, or `steal_share` is set.
     pub(super) moved: bool,
-    /// The turn was repeated because the baseline changed, and is excluded from the results.
+    /// The share of the CPU time that the host took, if it is more than 5 %.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) steal_share: Option<f64>,
+    /// The turn was repeated because of `moved`, and is excluded from the results.
     pub(super) dropped: bool,
     pub(super) parity: Vec<ParitySample>,
     pub(super) samples: Vec<Sample>,
@@ -208,6 +215,11 @@ pub(super) struct Sample {
     pub(super) member: Option<Activity>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) worst_fraction: Option<f64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) worst_of_median: Option<f64>,
+    /// The maintenance that followed this undisturbed load.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) beside: Option<Beside>,
     pub(super) cpu_seconds: f64,
     pub(super) client_cpu_us: f64,
     pub(super) written_bytes: Option<u64>,
@@ -234,8 +246,12 @@ pub(super) struct KindSample {
 }
 
 impl KindSample {
+    pub(super) fn all_of(results: &Results) -> Vec<KindSample> {
+        results.kinds.iter().filter_map(|kind| KindSample::of(&kind.name, &kind.timeline)).collect()
+    }
+
     /// `None` if no request of this kind succeeded.
-    pub(super) fn of(name: &str, timeline: &Timeline) -> Option<KindSample> {
+    fn of(name: &str, timeline: &Timeline) -> Option<KindSample> {
         let total = timeline.total();
         (total.count() > 0).then(|| KindSample {
             name: name.to_owned(),
@@ -318,6 +334,7 @@ pub(super) fn load_of(samples: &[(&Sample, f64)], first: Option<&Load>) -> Load 
         member: typical.member,
         compactions: median_of_some(|sample| sample.compactions.map(f64::from)),
         worst_fraction: median_of_some(|sample| sample.worst_fraction),
+        worst_of_median: median_of_some(|sample| sample.worst_of_median),
         failed: samples.iter().flat_map(|sample| &sample.failures).map(|failure| failure.count).sum(),
         latency,
     }
@@ -382,6 +399,8 @@ mod tests {
             member: None,
             compactions: None,
             worst_fraction: None,
+            worst_of_median: None,
+            beside: None,
             cpu_seconds,
             client_cpu_us: 2.0,
             written_bytes: Some(5_000),

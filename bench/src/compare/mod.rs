@@ -3,14 +3,14 @@
 //! A round is one turn of each server. The order is reversed after each round, so that no server always follows the
 //! same one. A turn probes the disk, starts the server in a new directory, checks its durability ([`parity`]), puts all
 //! keys once, runs each load with each client count after a warm-up, stops the server, and probes the disk again. If
-//! the disk's speed changed by more than 30 %, the turn is dropped and repeated, up to `--retries` times. The
-//! results are medians over the rounds.
+//! the disk's speed changed by more than 30 %, or the host took more than 5 % of the CPU time, the turn is dropped and
+//! repeated, up to `--retries` times. The results are medians over the rounds.
 //!
 //! The user supplies each server as a shell command ([`crate::server`]). The client uses TLS if the command does
 //! ([`certificates`]). A comparison that ends early reports its finished turns.
 //!
 //! The members of a cluster share one disk or have one each ([`disks`]), which can be simulated ([`layer`]).
-//! A replay also counts its [`bytes`], and two loads measure a [`failover`].
+//! A replay also counts its [`bytes`], two loads measure a [`failover`], and others run beside [`maintenance`].
 
 mod arguments;
 mod bytes;
@@ -21,6 +21,7 @@ mod disks;
 mod document;
 mod failover;
 mod layer;
+mod maintenance;
 mod page;
 mod parity;
 mod placement;
@@ -237,23 +238,30 @@ fn measure_all(
                 let (mut turn, version) = rounds.turn(round + 1, &commands[number])?;
                 versions[number] = version;
                 turn.dropped = turn.moved && retries < rounds.arguments.retries;
-                let (dropped, probes) = (turn.dropped, (turn.before.per_second, turn.after.per_second));
+                let (dropped, reason) = (turn.dropped, instability(&turn));
                 turns.push(turn);
                 if !dropped {
                     break;
                 }
                 retries += 1;
                 rounds.progress.note(&format!(
-                    "round {}, {}: the disk's baseline changed from {} to {} durable writes/s; repeating the turn",
+                    "round {}, {}: {reason}; repeating the turn",
                     round + 1,
                     commands[number].name,
-                    units::rounded(probes.0),
-                    units::rounded(probes.1)
                 ));
             }
         }
     }
     Ok(())
+}
+
+/// Why a turn is not stable, if it is not.
+fn instability(turn: &RoundResult) -> String {
+    let [before, after] = [turn.before, turn.after].map(|probe| units::rounded(probe.per_second));
+    match turn.steal_share {
+        Some(share) => format!("the host took {} of the CPU time (steal)", units::percent(share)),
+        None => format!("the disk's baseline changed from {before} to {after} durable writes/s"),
+    }
 }
 
 /// The median sync time of each member's disk.
@@ -304,9 +312,16 @@ impl crate::document::Document for Document {
         print_line(self.machine.line());
         print_line(table::baseline(self));
         let loads = Some(table::loads(self)).filter(|table| !table.is_empty());
-        let others =
-            [table::kinds, sustained::table, table::limits, table::stages, bytes::table, failover::table]
-                .map(|table| table(self));
+        let others = [
+            table::kinds,
+            maintenance::table,
+            sustained::table,
+            table::limits,
+            table::stages,
+            bytes::table,
+            failover::table,
+        ]
+        .map(|table| table(self));
         for table in [loads].into_iter().chain(others).flatten() {
             print_line(table);
             print_line("");

@@ -7,7 +7,7 @@ use measure::report::{
 use measure::{Tone, units};
 
 use super::document::{Document, KindLatency, Load, Server};
-use super::{bytes, failover, sustained, table};
+use super::{bytes, failover, maintenance, sustained, table};
 
 /// A page with the ratios, the charts and the conditions of the measurement.
 pub(super) fn page(document: &Document) -> Page {
@@ -30,7 +30,7 @@ pub(super) fn page(document: &Document) -> Page {
         units::seconds(settings.duration_seconds),
         units::seconds(settings.warm_up_seconds)
     );
-    let mut sections = Vec::new();
+    let mut sections = Vec::from_iter(maintenance::section(document));
     sections.extend(
         sustained::table(document).map(|table| Section::new("compacted", "With compaction").with(table)),
     );

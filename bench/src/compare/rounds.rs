@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::path::Path;
 use std::process;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use measure::machine::Counters;
@@ -15,6 +16,7 @@ use super::command::{Command, Substitutions};
 use super::cores::Affinity;
 use super::disks::{Disks, quorum_probe};
 use super::document::{KindSample, Placement, RoundResult, Sample};
+use super::maintenance::{self, Beside, Task};
 use super::parity::ParitySample;
 use super::placement::all_except;
 use super::sequential_puts::SequentialPuts;
@@ -23,7 +25,7 @@ use crate::activity::ActivityMeter;
 use crate::calls::drive;
 use crate::client::{Client, Target};
 use crate::error::{Error, Result};
-use crate::load::{self, Distribution, End, KeyFormat, Kind, Pace, Plan, ReplayLoad};
+use crate::load::{self, Distribution, End, Ending, KeyFormat, Kind, Pace, Plan, ReplayLoad};
 use crate::process::{ContextSwitches, usage_of_all};
 use crate::server::{Cluster, MemberAddresses, Reaper, Relay, Server};
 
@@ -33,6 +35,8 @@ const PARITY_WINDOW: Duration = Duration::from_millis(250);
 const PARITY_SAMPLES: usize = 3;
 /// No load starts with less free space, because a full disk harms its other users.
 const RESERVE_BYTES: u64 = 1 << 30;
+/// A turn in which the host takes more of the CPU time is repeated.
+const MAX_STEAL_SHARE: f64 = 0.05;
 const FILL_CLIENTS: usize = 256;
 const FILL_CONNECTIONS: usize = 32;
 
@@ -70,6 +74,7 @@ impl Rounds<'_> {
         let affinity = cores.map(|cores| Affinity::set(&cores.client)).transpose()?;
         let leader = self.leader(&mut server)?;
         let parity = self.parity(&mut server, leader, if round == 1 { PARITY_SAMPLES } else { 1 })?;
+        let steal_share = measure::steal_meter();
         let (mut samples, mut failovers, mut bytes) = (Vec::new(), Vec::new(), None);
         let loads = if let Some(replay) = self.replay {
             self.progress.stage(&stage(Kind::REPLAY));
@@ -98,6 +103,7 @@ impl Rounds<'_> {
                 samples.push(self.load(&mut server, *workload, *clients)?);
             }
         }
+        let steal_share = Some(steal_share()).filter(|share| *share > MAX_STEAL_SHARE);
         server.check()?;
         let version = server.first().version.clone();
         drop(server);
@@ -106,7 +112,7 @@ impl Rounds<'_> {
         let before = quorum_probe(&probes);
         let after = quorum_probe(&self.disks.probe(self.arguments.probe, self.stop)?);
         let member_probes = if self.arguments.has_member_disks() { probes } else { Vec::new() };
-        let moved = before.differs_from(&after);
+        let moved = before.differs_from(&after) || steal_share.is_some();
         let server = command.name.clone();
         Ok((
             RoundResult {
@@ -116,6 +122,7 @@ impl Rounds<'_> {
                 after,
                 member_probes,
                 moved,
+                steal_share,
                 dropped: false,
                 parity,
                 samples,
@@ -128,7 +135,8 @@ impl Rounds<'_> {
 
     fn start(&self, command: &Command, reserved: &[MemberAddresses], certificates: &Path) -> Result<Cluster> {
         let tls = if command.uses_tls() { Some(certificates::make(certificates)?.config()?) } else { None };
-        let quota_bytes = self.arguments.is_sustained().then_some(sustained::QUOTA_BYTES);
+        let has_task = self.arguments.loads.iter().any(|load| load.task().is_some());
+        let quota_bytes = (self.arguments.is_sustained() || has_task).then_some(sustained::QUOTA_BYTES);
         let mut members = Vec::new();
         for (member, addresses) in reserved.iter().cloned().enumerate() {
             let (dir, target) = (
@@ -211,16 +219,66 @@ impl Rounds<'_> {
         let set_latency = |latency| slow.map_or(Ok(()), |slow| self.disks.set_sync_latency(slow, latency));
         set_latency(Some(self.arguments.slow_sync_latency))?;
         let plan = self.paced_plan(server, workload.kind(self.arguments.key_space), clients, &members);
+        if let Some(task) = workload.task() {
+            self.prepare(server, task, leader)?;
+        }
         if !self.arguments.warm_up.is_zero() {
             // The warm-up is a separate load, so that the server's resource usage can be read after it.
             self.measure(server, &Plan { end: End::After(self.arguments.warm_up), ..plan.clone() })?;
         }
         let mut sample = match workload {
             Workload::Sustained => self.sustained(server, &plan)?,
+            _ if let Some(task) = workload.task() => self.beside(server, workload.name(), task, &plan)?,
             _ => self.sample(server, workload.name(), &plan)?.0,
         };
         sample.placement = self.placement(server, &members, leader, slow)?;
         set_latency(None)?;
+        Ok(sample)
+    }
+
+    /// Gives a task its work.
+    fn prepare(&self, server: &mut Cluster, task: Task, leader: usize) -> Result<()> {
+        let follows_compaction = self
+            .arguments
+            .loads
+            .windows(2)
+            .any(|pair| pair == [Workload::BesideCompaction, Workload::BesideDefrag]);
+        match task {
+            Task::Compaction => self.fill(server, leader)?,
+            Task::Defrag if !follows_compaction => {
+                self.fill(server, leader)?;
+                maintenance::compact(&server.target(&[leader]), self.stop)?;
+            }
+            _ => {}
+        }
+        maintenance::wait_until_idle(server, self.stop)
+    }
+
+    fn beside(&self, server: &mut Cluster, name: &str, task: Task, plan: &Plan) -> Result<Sample> {
+        let (mut sample, alone) = self.sample(server, &name.replace("beside", "before"), plan)?;
+        let leader = server.leader(self.stop)?;
+        let one_client = self.plan(server.target(&[leader]), Kind::Put);
+        let plan = Plan {
+            warm_up: self.arguments.warm_up,
+            end: End::After(Task::TIMEOUT),
+            ..self.with_new_seed(plan)
+        };
+        let (mut took, mut client_cpu) = (Duration::ZERO, Ok(Duration::ZERO));
+        let measured = load::measure_during(&plan, self.stop, &mut || {
+            let began = Instant::now();
+            client_cpu = task.run(server, one_client.clone(), self.stop);
+            took = began.elapsed();
+        });
+        self.stop.check()?;
+        let during = match measured {
+            // A short task can end before a request is due.
+            Ok(found) if found.ending == Ending::Complete && found.results.requests == 0 => found.results,
+            measured => self.checked(server, &plan, measured)?.results,
+        };
+        let client_cpu = client_cpu
+            .map_err(|error| Error::Runtime(format!("{}, {name}: {error}", server.first().name)))?;
+        sample.beside = Some(Beside::new(name, &alone, &during, took, client_cpu));
+        sample.failures.extend(during.failures);
         Ok(sample)
     }
 
@@ -232,8 +290,9 @@ impl Rounds<'_> {
         let compactions =
             compactions.map_err(|error| Error::Runtime(format!("{}: {error}", server.first().name)))?;
         let puts = results.kinds.first().map(|kind| &kind.timeline);
-        let worst_fraction = puts.and_then(|puts| sustained::worst_fraction(puts, self.arguments.duration));
-        Ok(Sample { compactions: Some(compactions), worst_fraction, ..sample })
+        let (worst_fraction, worst_of_median) =
+            puts.and_then(|puts| sustained::worst_fractions(puts, self.arguments.duration)).unzip();
+        Ok(Sample { compactions: Some(compactions), worst_fraction, worst_of_median, ..sample })
     }
 
     fn replay(
@@ -307,11 +366,7 @@ impl Rounds<'_> {
             per_second: results.per_second,
             requests: results.requests,
             puts: puts.map_or(0, |kind| kind.timeline.total().count()),
-            kinds: results
-                .kinds
-                .iter()
-                .filter_map(|kind| KindSample::of(&kind.name, &kind.timeline))
-                .collect(),
+            kinds: KindSample::all_of(&results),
             latency: results.latency.clone(),
             failures: results.failures.clone(),
             stages: results.stages.clone(),
@@ -319,6 +374,8 @@ impl Rounds<'_> {
             member: results.member,
             compactions: None,
             worst_fraction: None,
+            worst_of_median: None,
+            beside: None,
             cpu_seconds: (after.cpu_seconds - before.cpu_seconds).max(0.0),
             context_switches: Some(switches.since(&switches_before)),
             client_cpu_us: results.client_cpu_us,
@@ -333,10 +390,25 @@ impl Rounds<'_> {
     }
 
     fn measure(&self, server: &mut Cluster, plan: &Plan) -> Result<load::Document> {
-        // No load repeats the values of an earlier one, because a server that compresses would gain from it.
+        self.checked(
+            server,
+            plan,
+            load::measure(&self.with_new_seed(plan), self.stop, &mut Progress::silent()),
+        )
+    }
+
+    /// No load repeats the values of an earlier one, because a server that compresses would gain from it.
+    fn with_new_seed(&self, plan: &Plan) -> Plan {
         let count = self.load_count.replace(self.load_count.get() + 1);
-        let plan = &Plan { seed: plan.seed.wrapping_add(count << 32), ..plan.clone() };
-        let measured = load::measure(plan, self.stop, &mut Progress::silent());
+        Plan { seed: plan.seed.wrapping_add(count << 32), ..plan.clone() }
+    }
+
+    fn checked(
+        &self,
+        server: &mut Cluster,
+        plan: &Plan,
+        measured: Result<load::Document>,
+    ) -> Result<load::Document> {
         self.stop.check()?;
         // If the server has exited, report that instead of the error it caused.
         let error_text = match &measured {
@@ -365,6 +437,7 @@ impl Rounds<'_> {
             clients: 1,
             pace: Pace::Closed,
             end: End::After(self.arguments.duration),
+            early_end: Arc::default(),
             part: load::Part::WHOLE,
             start_at: None,
             max_p99: None,

@@ -4,7 +4,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::Duration;
 
 use api::etcdserverpb::{CompactionRequest, CompactionResponse, StatusRequest, StatusResponse};
-use measure::{Table, Timeline, units};
+use measure::{Table, Timeline, median, units};
 
 use super::document::Document;
 use super::table::{each, name_of};
@@ -48,9 +48,9 @@ fn compact_until(ended: &Receiver<()>, target: &Target, interval: Duration) -> R
     Ok(count)
 }
 
-/// The puts of the worst ten consecutive seconds, as a fraction of those of the first ten. `None` unless the load has
-/// ten seconds beside the first.
-pub(super) fn worst_fraction(puts: &Timeline, duration: Duration) -> Option<f64> {
+/// The puts of the worst ten consecutive seconds, as a fraction of those of the first ten and of the median ten. `None`
+/// unless the load has ten seconds beside the first.
+pub(super) fn worst_fractions(puts: &Timeline, duration: Duration) -> Option<(f64, f64)> {
     let intervals = |time: Duration| (time.as_nanos() / puts.interval().as_nanos()) as usize;
     // A stall at the end leaves no intervals.
     let counts = puts.intervals().map(|interval| interval.count()).chain(std::iter::repeat(0));
@@ -58,25 +58,39 @@ pub(super) fn worst_fraction(puts: &Timeline, duration: Duration) -> Option<f64>
     let sums =
         Vec::from_iter(counts.windows(intervals(WINDOW).max(1)).map(|window| window.iter().sum::<u64>()));
     let first = sums.first().filter(|first| **first > 0 && duration >= 2 * WINDOW)?;
-    Some(*sums.iter().min()? as f64 / *first as f64)
+    let (worst, typical) =
+        (*sums.iter().min()? as f64, median(&Vec::from_iter(sums.iter().map(|sum| *sum as f64)))?);
+    Some((worst / *first as f64, worst / typical.max(1.0)))
 }
 
 /// The medians of each server. `None` without this load.
 pub(super) fn table(document: &Document) -> Option<Table> {
     let has_worst = each(document).any(|(_, load)| load.worst_fraction.is_some());
+    let has_median = each(document).any(|(_, load)| load.worst_of_median.is_some());
     let worst = has_worst.then_some("worst 10 s, of the first");
-    let right = ["puts/s", "CPU per put"].into_iter().chain(worst).chain(["compactions"]);
+    let right = ["puts/s", "CPU per put"]
+        .into_iter()
+        .chain(worst)
+        .chain(["compactions"])
+        .chain(has_median.then_some("worst 10 s, of the median"));
     let mut table = Table::labeled(2, ["load", "server"].into_iter().chain(right));
     for (server, load) in each(document) {
         let Some(compactions) = load.compactions else { continue };
-        let worst = load.worst_fraction.map_or_else(String::new, |fraction| format!("{fraction:.2}"));
+        let [worst, of_median] = [load.worst_fraction, load.worst_of_median]
+            .map(|fraction| fraction.map_or_else(String::new, |fraction| format!("{fraction:.2}")));
         let cells = [
             name_of(load),
             server.name.clone(),
             units::rounded(load.per_second),
             units::micros(load.cpu_per_million),
         ];
-        table.row(cells.into_iter().chain(has_worst.then_some(worst)).chain([units::number(compactions)]));
+        table.row(
+            cells
+                .into_iter()
+                .chain(has_worst.then_some(worst))
+                .chain([units::number(compactions)])
+                .chain(has_median.then_some(of_median)),
+        );
     }
     (!table.is_empty()).then_some(table)
 }
@@ -92,7 +106,8 @@ mod tests {
             let count = if (15..25).contains(&second) { 1 } else { 4 };
             (0..count).for_each(|_| puts.record_at(Duration::from_secs(second), Duration::from_millis(1)));
         }
-        let worst = |seconds| worst_fraction(&puts, Duration::from_secs(seconds));
+        assert_eq!(worst_fractions(&puts, Duration::from_secs(30)), Some((0.25, 0.4)));
+        let worst = |seconds| Some(worst_fractions(&puts, Duration::from_secs(seconds))?.0);
         assert_eq!([9, 12, 20, 30, 40].map(worst), [None, None, Some(0.625), Some(0.25), Some(0.0)]);
     }
 }

@@ -188,11 +188,15 @@ pub(super) fn baseline(document: &Document) -> String {
             units::micros(round_trip)
         ));
     }
-    let dropped = document.turns.iter().filter(|turn| turn.dropped).count();
+    let dropped = document.turns.iter().filter(|turn| turn.dropped && turn.steal_share.is_none()).count();
     if dropped > 0 {
         text.push_str(&format!(
             "; {dropped} turns were dropped and repeated because this baseline changed by more than 30 %"
         ));
+    }
+    let stolen = document.turns.iter().filter(|turn| turn.steal_share.is_some()).count();
+    if stolen > 0 {
+        text.push_str(&format!("; {stolen} turns were not stable because of more than 5 % of steal time"));
     }
     for server in document.disturbed() {
         text.push_str(&format!("; {} had no stable turn, so its results are unreliable", server.name));

@@ -67,8 +67,8 @@ pub(crate) use plan::{
 };
 pub(crate) use process::Process;
 pub(crate) use replay::{LIVE_BYTES, ReplayArguments, ReplayLoad, WRITTEN_BYTES};
-pub(crate) use run::{measure, run};
-pub(crate) use snapshot::SnapshotArguments;
+pub(crate) use run::{measure, measure_during, run};
+pub(crate) use snapshot::{SnapshotArguments, SnapshotLoad};
 pub(crate) use stm::StmArguments;
 pub(crate) use values::{ValueSizes, renew};
 pub(crate) use watching::{

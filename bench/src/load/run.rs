@@ -45,7 +45,8 @@ const METER_LEAD: Duration = Duration::from_secs(5);
 pub(crate) fn run(plan: &Plan) -> Result<()> {
     let stop = Stop::listen()?;
     let mut progress = Progress::new(1);
-    let mut measure = |stage: &str, plan: &Plan| measure_as(Some(stage), plan, &stop, &mut progress);
+    let mut measure =
+        |stage: &str, plan: &Plan| measure_as(Some(stage), plan, &stop, &mut progress, &mut |_| {});
     let document = match plan.max_p99 {
         Some(bound) => find_rate(plan, bound, measure)?,
         None => measure(plan.kind.name(), plan)?,
@@ -69,11 +70,28 @@ pub(crate) fn run(plan: &Plan) -> Result<()> {
 /// Runs the load and returns its results. The caller sets the stage of `progress`. Fails with [`Error::Usage`] if the
 /// load cannot start. An early end is not an error: the document records it.
 pub(crate) fn measure(plan: &Plan, stop: &Stop, progress: &mut Progress) -> Result<Document> {
-    measure_as(None, plan, stop, progress)
+    measure_as(None, plan, stop, progress, &mut |_| {})
+}
+
+/// Like [`measure`], but runs `task` after the warm-up, and measures only the requests that are due until it returns.
+pub(crate) fn measure_during(plan: &Plan, stop: &Stop, task: &mut dyn FnMut()) -> Result<Document> {
+    let plan = &Plan { early_end: Arc::default(), ..plan.clone() };
+    measure_as(None, plan, stop, &mut Progress::silent(), &mut |clock| {
+        if stop.sleep(clock.start.saturating_duration_since(Instant::now())).is_ok() {
+            task();
+        }
+        plan.early_end.get_or_init(Instant::now);
+    })
 }
 
 /// Starts `stage` only after the checks, so that a rejected load prints a single line.
-fn measure_as(stage: Option<&str>, plan: &Plan, stop: &Stop, progress: &mut Progress) -> Result<Document> {
+fn measure_as(
+    stage: Option<&str>,
+    plan: &Plan,
+    stop: &Stop,
+    progress: &mut Progress,
+    after_start: &mut dyn FnMut(Clock),
+) -> Result<Document> {
     let mut plan = plan.clone();
     let version = log_in(&mut plan.target, plan.credentials.as_ref())?;
     if plan.targets_leader {
@@ -97,7 +115,7 @@ fn measure_as(stage: Option<&str>, plan: &Plan, stop: &Stop, progress: &mut Prog
         progress.stage(stage);
     }
     let (mut meter, mut pause_monitor) = (None, None);
-    let all = load(&plan, stop, progress, |progress| {
+    let all = load(&plan, stop, progress, after_start, |progress| {
         if let Some(wait) = plan.start_at.map(time_until).transpose()? {
             progress.note(&format!("starts in {}", units::seconds(wait.as_secs_f64())));
             stop.sleep(wait.saturating_sub(METER_LEAD))?;
@@ -144,11 +162,12 @@ enum ThreadMessage {
     ThreadResult(Box<Result<ThreadResult>>),
 }
 
-/// Calls `before_start` when all threads are ready.
+/// Calls `before_start` when all threads are ready, and `after_start` when they run.
 fn load(
     plan: &Plan,
     stop: &Stop,
     progress: &mut Progress,
+    after_start: &mut dyn FnMut(Clock),
     before_start: impl FnOnce(&mut Progress) -> Result<()>,
 ) -> Result<LoadResult> {
     let (sender, receiver) = channel::<ThreadMessage>();
@@ -184,6 +203,7 @@ fn load(
         for clock_channel in clocks {
             clock_channel.send(clock).map_err(|_| thread_exited())?;
         }
+        after_start(clock);
         monitor(plan, &receiver, clock, started, process, &shown, progress)
     })
 }
@@ -289,7 +309,7 @@ fn thread(
         plan.thread_position(number),
     );
     let clients = share(plan.clients);
-    let part = ThreadShare { clients, end, arrivals };
+    let part = ThreadShare { clients, end, early_end: plan.early_end.clone(), arrivals };
     let source = || RequestSource::new(plan, number, counter);
     let client = &mut client;
     match &plan.kind {

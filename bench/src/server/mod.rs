@@ -101,6 +101,17 @@ impl Server {
         Ok(())
     }
 
+    /// Starts the same command on an empty directory, as a member that was added to its cluster.
+    pub(crate) fn rejoin_empty(&mut self) -> Result<()> {
+        self.stop();
+        let dir = self.dir();
+        std::fs::remove_dir_all(dir)
+            .and_then(|()| std::fs::create_dir(dir))
+            .map_err(|error| Error::Runtime(format!("cannot empty {}: {error}", dir.display())))?;
+        self.command.env("ETCD_INITIAL_CLUSTER_STATE", "existing");
+        self.restart()
+    }
+
     /// Sends SIGKILL, and does not wait.
     pub(crate) fn kill(&self) {
         let _ = kill_process_group(self.group, Signal::KILL);

@@ -28,7 +28,7 @@ pub(crate) fn fields(document: &Value) -> String {
     let mut found = Vec::new();
     walk(document, "", &mut found);
     // Only a run on a busy machine has these.
-    found.retain(|field| !field.starts_with(".pauses."));
+    found.retain(|field| !field.starts_with(".pauses.") && !field.contains(".steal_share"));
     // The recorded documents lack these optional fields.
     found.retain(|field| !field.starts_with(".results.limit.") && !field.starts_with(".results.generator."));
     found.sort();

@@ -13,6 +13,7 @@ mod kubernetes;
 mod lease;
 mod limits;
 mod load;
+mod maintenance;
 mod member_disks;
 mod other_keys;
 mod parts;

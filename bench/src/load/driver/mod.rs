@@ -4,6 +4,7 @@
 mod tests;
 
 use std::collections::VecDeque;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use measure::{Arrivals, Stop, cpu};
@@ -66,6 +67,7 @@ pub(super) struct ThreadShare {
     /// The limit on operations in flight.
     pub(super) clients: usize,
     pub(super) end: End,
+    pub(super) early_end: Arc<OnceLock<Instant>>,
     /// The due times, relative to the start of the warm-up. `None` in a closed loop.
     pub(super) arrivals: Option<Arrivals>,
 }
@@ -267,6 +269,7 @@ impl<'a, C: Transport, W: Scenario<C>> Driver<'a, C, W> {
     /// Whether an operation that is due at `at` is still part of the load.
     fn may_send(&self, at: Instant) -> bool {
         match self.part.end {
+            _ if self.part.early_end.get().is_some_and(|end| at >= *end) => false,
             End::Total(_) => at < self.clock.start || self.left > 0,
             End::After(duration) => at < self.clock.start + duration,
         }

@@ -48,6 +48,10 @@ impl SnapshotLoad {
         }
     }
 
+    pub(crate) fn one_stream() -> SnapshotLoad {
+        SnapshotLoad { streams: 1, puts: None, alone: Duration::ZERO, running: Arc::default() }
+    }
+
     pub(super) fn details(&self) -> Vec<String> {
         let mut text =
             vec![if self.streams == 1 { "1 stream".to_owned() } else { format!("{} streams", self.streams) }];

@@ -1,0 +1,150 @@
+//! The maintenance that runs beside the load. It uses only etcd's API.
+
+use std::time::{Duration, Instant};
+
+use api::etcdserverpb::{
+    CompactionRequest, DefragmentRequest, MemberAddRequest, MemberListRequest, MemberListResponse,
+    MemberRemoveRequest, ResponseHeader, StatusRequest, StatusResponse,
+};
+use measure::{Progress, Stop, cpu};
+use prost::Message;
+
+use super::super::arguments::LIST_PAGE;
+use super::super::failover::wait_until_caught_up;
+use crate::client::{Client, Events, Method, Outcome, Target, Until};
+use crate::error::{Error, Result};
+use crate::load::{self, End, Kind, Plan, SnapshotLoad};
+use crate::preset::slow_call;
+use crate::process::usage_of_all;
+use crate::server::Cluster;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The CPU seconds of idle members in that interval are below this.
+const IDLE_CPU_SECONDS: f64 = 0.015;
+const WAIT_LIMIT: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::compare) enum Task {
+    Compaction,
+    Defrag,
+    Snapshot,
+    Lists,
+    NewFollower,
+    BusyThread,
+}
+
+impl Task {
+    /// The longest time that a task may take.
+    pub(in crate::compare) const TIMEOUT: Duration = Duration::from_secs(3600);
+
+    /// Runs the task to its end, and returns the CPU time of its client. `plan` is for one client of the leader.
+    pub(in crate::compare) fn run(self, cluster: &mut Cluster, plan: Plan, stop: &Stop) -> Result<Duration> {
+        let (began, cpu_before) = (Instant::now(), cpu::of_thread());
+        match self {
+            Task::Compaction => compact(&plan.target, stop)?,
+            Task::Defrag => call(&plan.target, Method::Defragment, &DefragmentRequest {}, stop)?,
+            Task::Snapshot => {
+                return read(
+                    &Plan { kind: Kind::Snapshot(SnapshotLoad::one_stream()), end: End::Total(1), ..plan },
+                    stop,
+                );
+            }
+            Task::Lists => return read(&Plan { kind: Kind::List { page: LIST_PAGE }, ..plan }, stop),
+            Task::NewFollower => replace_follower(cluster, stop)?,
+            Task::BusyThread => {
+                while matches!(plan.end, End::After(duration) if began.elapsed() < duration) {
+                    stop.check()?;
+                }
+            }
+        }
+        Ok(cpu::of_thread().saturating_sub(cpu_before))
+    }
+}
+
+/// Removes all history, and returns when that is done.
+pub(in crate::compare) fn compact(target: &Target, stop: &Stop) -> Result<()> {
+    call(
+        target,
+        Method::Compact,
+        &CompactionRequest { revision: header(target)?.revision, physical: true },
+        stop,
+    )
+}
+
+/// Lets the members finish the background work of earlier loads. Some are never idle, so the wait is limited.
+pub(in crate::compare) fn wait_until_idle(cluster: &Cluster, stop: &Stop) -> Result<()> {
+    let (processes, began) = (cluster.processes(), Instant::now());
+    loop {
+        let before = usage_of_all(&processes).cpu_seconds;
+        stop.sleep(POLL_INTERVAL)?;
+        if usage_of_all(&processes).cpu_seconds - before < IDLE_CPU_SECONDS || began.elapsed() > WAIT_LIMIT {
+            return Ok(());
+        }
+    }
+}
+
+fn read(plan: &Plan, stop: &Stop) -> Result<Duration> {
+    let document = load::measure(plan, stop, &mut Progress::silent())?;
+    stop.check()?;
+    match document.error_text().or_else(|| document.failure_text()) {
+        Some(text) => Err(Error::Runtime(text)),
+        None => Ok(Duration::from_secs_f64(
+            document.results.client_cpu_us * document.results.requests as f64 / 1e6,
+        )),
+    }
+}
+
+fn replace_follower(cluster: &mut Cluster, stop: &Stop) -> Result<()> {
+    let leader = cluster.leader(stop)?;
+    let (target, follower) = (cluster.target(&[leader]), (leader + 1) % cluster.members.len());
+    let id = header(&cluster.target(&[follower]))?.member_id;
+    let list: MemberListResponse =
+        slow_call(&target, None, 0, Method::MemberList, &MemberListRequest::default(), "list the members")?;
+    let peer_ur_ls = list
+        .members
+        .into_iter()
+        .filter(|member| member.id == id)
+        .flat_map(|member| member.peer_ur_ls)
+        .collect();
+    change_members(&target, Method::MemberRemove, &MemberRemoveRequest { id }, stop)?;
+    cluster.members[follower].kill();
+    change_members(&target, Method::MemberAdd, &MemberAddRequest { peer_ur_ls, is_learner: false }, stop)?;
+    cluster.members[follower].rejoin_empty()?;
+    wait_until_caught_up(cluster, follower, stop)
+}
+
+/// A leader refuses until it has been connected to its peers for five seconds.
+fn change_members(target: &Target, method: Method, request: &impl Message, stop: &Stop) -> Result<()> {
+    let began = Instant::now();
+    loop {
+        match call(target, method, request, stop) {
+            Err(_) if began.elapsed() < WAIT_LIMIT => stop.sleep(POLL_INTERVAL)?,
+            result => return result,
+        }
+    }
+}
+
+fn header(target: &Target) -> Result<ResponseHeader> {
+    let status: StatusResponse =
+        slow_call(target, None, 0, Method::Status, &StatusRequest {}, "read the status")?;
+    Ok(status.header.unwrap_or_default())
+}
+
+/// Unlike [`slow_call`], it waits for [`Task::TIMEOUT`] and notices Ctrl-C.
+fn call(target: &Target, method: Method, request: &impl Message, stop: &Stop) -> Result<()> {
+    let failed = |why: String| Error::Runtime(format!("{} failed: {why}", method.path()));
+    let (mut client, mut events, began) = (Client::connect(target, 1)?, Events::new(), Instant::now());
+    client.call(0, method, &request.encode_to_vec(), 0);
+    while began.elapsed() < Task::TIMEOUT {
+        stop.check()?;
+        client
+            .poll(Until::Time(Instant::now() + POLL_INTERVAL), &mut events)
+            .map_err(|error| failed(error.to_string()))?;
+        match events.iter().next().map(|event| event.outcome) {
+            Some(Outcome::Failed(why)) => return Err(failed(why.to_string())),
+            Some(_) => return Ok(()),
+            None => {}
+        }
+    }
+    Err(failed(format!("no response within {:?}", Task::TIMEOUT)))
+}

@@ -1,0 +1,50 @@
+//! The loads of `compare` that run beside maintenance.
+
+use test_support::memory_dir;
+
+use crate::assert_error;
+use crate::cluster::graven_member;
+use crate::compare::compare;
+
+#[test]
+fn names_the_flag_that_a_load_needs() {
+    let (dir, graven) = (memory_dir(), graven_member());
+    for (flags, expected) in [
+        ("--loads beside-defrag", "give --rate"),
+        ("--loads beside-new-follower --rate 10", "--members 3"),
+        ("--loads beside-new-follower --rate 10 --members 3 --clients-at all", "--clients-at leader"),
+    ] {
+        let flags = Vec::from_iter(flags.split(' '));
+        assert_error(&compare(dir.path(), &graven, &graven, &flags).output().unwrap(), expected);
+    }
+}
+
+mod long {
+    use super::*;
+    use crate::{measured, text};
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
+    fn each_task_reaches_the_server_and_ends_its_load() {
+        let (dir, out, graven) = (memory_dir(), memory_dir(), graven_member());
+        let audited = format!("{graven} --audit-log-path {}/{{name}}", out.path().display());
+        let loads = "beside-compaction,beside-defrag,beside-snapshot,beside-lists,beside-busy-thread,beside-new-follower";
+        let flags = format!("--rounds 1 --retries 0 --members 3 --leader 1 --rate 200 --loads {loads},put");
+        let flags = Vec::from_iter(flags.split(' '));
+        let (document, output) = measured(compare(dir.path(), &audited, &graven, &flags), 0);
+        let calls = std::fs::read_to_string(out.path().join("m1")).unwrap();
+        for method in ["Compact", "Defragment", "Snapshot", "MemberRemove", "MemberAdd"] {
+            assert!(calls.contains(method), "{method}");
+        }
+        for (at, load) in loads.split(',').enumerate() {
+            assert_eq!(document["turns"][0]["samples"][at]["beside"]["name"], load);
+            assert!(text(&output.stdout).contains(&format!("| {load} ")), "{load}");
+        }
+        let lists = &document["turns"][0]["samples"][3]["beside"];
+        assert!(
+            lists["kinds"][0]["requests"].as_u64() > Some(0)
+                && lists["client_cpu_seconds"].as_f64() > Some(0.0),
+            "{lists}"
+        );
+    }
+}
