@@ -100,15 +100,15 @@ fn replace_follower(cluster: &mut Cluster, stop: &Stop) -> Result<()> {
     let id = header(&cluster.target(&[follower]))?.member_id;
     let list: MemberListResponse =
         slow_call(&target, None, 0, Method::MemberList, &MemberListRequest::default(), "list the members")?;
-    let peer_ur_ls = list
+    let peer_urls = list
         .members
         .into_iter()
         .filter(|member| member.id == id)
-        .flat_map(|member| member.peer_ur_ls)
+        .flat_map(|member| member.peer_urls)
         .collect();
     change_members(&target, Method::MemberRemove, &MemberRemoveRequest { id }, stop)?;
     cluster.members[follower].kill();
-    change_members(&target, Method::MemberAdd, &MemberAddRequest { peer_ur_ls, is_learner: false }, stop)?;
+    change_members(&target, Method::MemberAdd, &MemberAddRequest { peer_urls, is_learner: false }, stop)?;
     cluster.members[follower].rejoin_empty()?;
     wait_until_caught_up(cluster, follower, stop)
 }
