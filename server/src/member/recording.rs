@@ -194,6 +194,7 @@ impl Member {
             members.map(|one| format!("{:x}{}", one.id, if one.is_learner { " (learner)" } else { "" }));
         let urls =
             membership.members.iter().map(|one| format!("{:x} at {}", one.id, one.peer_urls.join(",")));
+        let urls = urls.map(|urls| text::redact_passwords(&urls));
         let active =
             Vec::from_iter(alarms.all().iter().map(|one| AlarmName(one.alarm).to_string())).join(",");
         let alarms =

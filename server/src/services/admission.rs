@@ -287,10 +287,9 @@ impl Admission<'_> {
             }
             Err(status) => {
                 let method = call.metadata.extension().unwrap_or(call.method.name());
-                member
-                    .authorizer
-                    .caller(credentials)
-                    .inspect(|caller| usage::note_user(call.id, caller.name()));
+                if let Some(caller) = member.authorizer.caller(credentials) {
+                    usage::note_user(call.id, caller.name());
+                }
                 member.authorizer.log_denial(credentials, method, call.address, &status);
                 ControlFlow::Break(alarm_error_or(member, call.method, bytes.clone(), status).into())
             }

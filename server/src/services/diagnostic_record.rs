@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin_api::gravenpb::{RecordRequest, RecordResponse, RecordedMember, StartCheck};
+use diagnosis::NO_RECORDER;
 use front::grpc::{Call, CallId, Metadata, Outcome};
 use front::http::HttpRequest;
 use peers::Request;
@@ -94,15 +95,14 @@ async fn record_of(member: &Member, id: u64, request: Request) -> Result<Recorde
     match (response.status, RecordedMember::decode(&response.body[..])) {
         (200, Ok(record)) if record.id == id => Ok(record),
         (200, _) => Err("another program responds at its peer URL".to_owned()),
-        // Earlier releases of `gravenctl` compare the last three words.
-        (404, _) => Err("it is etcd or an earlier release of Graven, and keeps no record".to_owned()),
+        (404, _) => Err(format!("it is etcd or an earlier release of Graven, and {NO_RECORDER}")),
         (status, _) => Err(format!("its peer URL responds with HTTP status {status}")),
     }
 }
 
 async fn own_record(member: &Arc<Member>, request: &RecordRequest) -> RecordedMember {
     let Some(recording) = member.health.recording.get() else {
-        return RecordedMember { id: member.member_id, ..missing("it keeps no record".to_owned()) };
+        return RecordedMember { id: member.member_id, ..missing(format!("it {NO_RECORDER}")) };
     };
     let read = async {
         let permit = Arc::clone(&recording.reading).acquire_owned().await.ok()?;

@@ -77,6 +77,11 @@ async fn the_record_has_failed_responses_with_their_senders_and_waiting_locks() 
     post("kv/txn", r#"{"success":[{"request_put":{"key":"L2Ivc2VjcmV0"}}]}"#)?;
     post("lease/keepalive", r#"{"ID":7}"#)?;
     post("lock/lock", r#"{"name":"YQ=="}"#)?;
+    let peer = std::net::TcpListener::bind("127.0.0.1:0")?;
+    post(
+        "cluster/member/add",
+        &format!(r#"{{"peerURLs":["http://user:secret@{}"],"isLearner":true}}"#, peer.local_addr()?),
+    )?;
     let mut open = Vec::new();
     let watch = r#"{"create_request":{"key":"YQ==","start_revision":2}}"#;
     for (path, body) in [("lock/lock", r#"{"name":"YQ=="}"#), ("watch", watch)] {
@@ -93,6 +98,7 @@ async fn the_record_has_failed_responses_with_their_senders_and_waiting_locks() 
         for text in [
             r#"127.0.0.1 under \"/a/\" (mvcc: required revision has been compacted)"#,
             "Compact OK",
+            "user:xxxxx@",
             "Txn CompareFailed",
             "LeaseKeepAlive LeaseNotFound",
             "Watch Compacted",

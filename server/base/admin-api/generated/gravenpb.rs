@@ -2467,7 +2467,7 @@ pub struct RecordedEvent {
     /// "leader-found"  As "election", but the member has found the same leader again in the same term.
     /// "change"        Of the cluster, by `source`: "members", "alarms", "auth", "limits" or "version".
     /// "clock"         The clock jumped.
-    /// "call"          Sampled requests, only for root. `source` is their method and result, and `text` their sender.
+    /// "call"          Sampled requests, only for root. `source` is their method and result, `detail` their sender.
     /// "warning", "error"  A log line. `source` is its file and line, `text` its message, and `detail` its fields.
     /// Newer members end that source with a code in brackets: routine, slow-request, starting, corrupt-record or other.
     /// Their detail of "alarms" is "active=" and the names, separated by commas.

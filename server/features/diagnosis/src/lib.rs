@@ -38,7 +38,7 @@ pub use counters::Counters;
 #[doc(hidden)]
 pub use diagnose::{SNAPSHOT_TRANSFER, add_transfers};
 #[doc(hidden)]
-pub use diagnostic_record::{DEFAULT_SINCE, MAX_SINCE, client_name, record_request};
+pub use diagnostic_record::{DEFAULT_SINCE, MAX_SINCE, NO_RECORDER, client_name, record_request};
 pub use loads::{FIELD_MANAGER, has_large_reads, summarize_loads};
 pub use migration::{EtcdSettings, FIRST_MATCHING_ETCD};
 #[doc(hidden)]

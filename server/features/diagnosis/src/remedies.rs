@@ -31,7 +31,7 @@ pub(crate) fn remedy(code: &str) -> &'static str {
         "audit-failing" => "Check the space and the speed of --audit-log-path, or the reader of its pipe.",
         "next-start-fails" => "Correct that before the member restarts.",
         "limit-rejects" => "`gravenctl limit list` shows what each limit has rejected.",
-        "lock-contended" => "Check the lock's holder, which has the oldest key under the lock's name.",
+        "lock-contended" => "Unless they are standbys, check the holder: the lock's oldest key.",
         "requests-unsuccessful" => {
             "Check that client for an outdated revision, lease or login, or a contended key."
         }

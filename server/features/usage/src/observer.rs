@@ -39,7 +39,7 @@ struct Observer {
     connection: Arc<Connection>,
     /// A copy of the connection's user that needs no lock.
     user: RefCell<String>,
-    /// The code and the error of the request that has just ended, if it has failed.
+    /// The code and the error of the sampled request that has just ended, if it has failed.
     failure: Rc<Cell<Option<(&'static str, &'static str)>>>,
     has_moved: Cell<bool>,
 }
@@ -146,12 +146,12 @@ impl ConnectionObserver for Observer {
             _ => Counter::OtherSentBytes,
         };
         self.connection.add(counter, bytes as u64);
-        self.failure.set(None);
     }
 
-    fn response_frame(&self, method: Method, bytes: usize, frame: &Frame) {
-        self.response(method, bytes);
-        failure_in(method, frame).into_iter().for_each(|code| self.failed(method, code, ""));
+    fn inspect(&self, method: Method, frame: &Frame) {
+        if let Some(code) = frame.read_outline(|message| failure_in(method, message)) {
+            self.failed(method, code, "");
+        }
     }
 
     fn end(&self, method: Method, code: Code, took: Duration) {
@@ -162,7 +162,6 @@ impl ConnectionObserver for Observer {
         if !matches!(code, Code::Ok | Code::Canceled) {
             self.connection.add(Counter::Errors, 1);
         }
-        self.failure.set(None);
     }
 
     fn failed(&self, method: Method, code: &'static str, error: &'static str) {
@@ -189,11 +188,11 @@ impl Drop for Observer {
 }
 
 /// A code for a response that reports a failure although the status of its call is OK.
-fn failure_in(method: Method, frame: &Frame) -> Option<&'static str> {
-    let has = |tag| frame.read_outline(|message| api::fields(message).take(6).any(|field| field.0 == tag));
+fn failure_in(method: Method, message: &[u8]) -> Option<&'static str> {
+    let has = |tag| api::fields(message).map(|field| field.0).find(|own| *own >= tag) == Some(tag);
     // The fields are `succeeded`, `TTL`, `canceled`, `compact_revision` and `cancel_reason`.
     match method {
-        Method::Txn if !has(2) => Some("CompareFailed"),
+        Method::Txn if !has(2) && !message.is_empty() => Some("CompareFailed"),
         Method::LeaseKeepAlive if !has(3) => Some("LeaseNotFound"),
         Method::Watch if has(4) => has(5).then_some("Compacted").or(has(6).then_some("Rejected")),
         _ => None,

@@ -76,7 +76,7 @@ fn is_first_run(timeline: &Timeline<'_>, event: &RecordedEvent) -> bool {
     let has = |kind: &str| {
         timeline.record.events.iter().any(|one| one.kind == kind && one.time_ms <= event.time_ms)
     };
-    let is_near = |start: &i64| timeline.time(event.time_ms) - start <= START_MS / 2;
+    let is_near = |start: &i64| (0..=START_MS / 2).contains(&(timeline.time(event.time_ms) - start));
     starts(timeline).iter().any(is_near) && !ENDS.iter().any(|(kind, _)| has(kind))
 }
 

@@ -83,7 +83,7 @@ const FIGURES: [Figure; 30] = [
     harm("apply_lag", "the member was {} entries behind", (1e3, NEVER, 10), Clients, "member-lagging"),
     harm("no_leader", "the member had no leader", (1.0, 1.0, 0), Complaint, "leader-lost"),
     harm("compacted_revisions", "compactions discarded {} revisions", (ANY, ANY, 0), Context, "compaction"),
-    harm("lock_waiters", "{} Lock calls waited for a held lock", (2.0, NEVER, 10), Clients, "lock-contended"),
+    harm("lock_waiters", "{} Lock calls waited", (3.0, NEVER, 10), Clients, "lock-contended"),
     harm("unsuccessful", "requests ended as {label} at {}", (1.0, NEVER, 10), Clients, "requests-unsuccessful"),
     ERRORS,
     REQUESTS,
@@ -127,6 +127,7 @@ pub(super) fn symptoms(timeline: &Timeline<'_>, all: &[Timeline<'_>], replicas: 
                 if ["disk-slow", "disk-stalled"].contains(&figure.code) {
                     points.retain(|point| paused_us(point.step) < point.value.max(1e6) / 2.0);
                 }
+                clear_ordinary(timeline, series, &mut points);
                 let harm = if is_replica && figure.code == "slow-requests" { NEVER } else { figure.harm };
                 Reading { timeline, figure, series }.rises(&points, harm, &mut found);
             }
@@ -147,6 +148,18 @@ pub(super) fn symptoms(timeline: &Timeline<'_>, all: &[Timeline<'_>], replicas: 
         found.extend(Reading { timeline, figure: &REQUESTS, series }.stops(&timeline.points(series)));
     }
     found
+}
+
+/// It is normal that up to a quarter of the comparisons fail, and that a lock's queue takes a few seconds.
+fn clear_ordinary(timeline: &Timeline<'_>, series: &RecordedSeries, points: &mut [Point]) {
+    let (method, factor) = match (series.name.as_str(), series.label.as_str()) {
+        ("unsuccessful", "Txn CompareFailed") => ("Txn", 0.25),
+        ("lock_waiters", _) => ("Unlock", 5.0),
+        _ => return,
+    };
+    let requests = timeline.series(REQUESTS.series).filter(|requests| requests.label == method);
+    let pairs = points.iter_mut().zip(requests.flat_map(|requests| timeline.points(requests)));
+    pairs.filter(|(own, rate)| own.value <= rate.value * factor).for_each(|(own, _)| own.value = 0.0);
 }
 
 /// The periods without a connection to a peer. Only the peer's own record can show that it was a partition.

@@ -22,23 +22,32 @@ const CAUSED_BY: [(&str, &str); 9] = [
     ("sent_bytes", "Snapshot"),
     ("compacted_revisions", "Compact"),
 ];
+/// These also result from calls that are not sampled.
+const WITH_OTHER_CAUSES: &str = "keys-deleted deletes watch_events sent_bytes";
 
 /// Words to append to a symptom, or none. `subject` is a method and its result, or is in [`CAUSED_BY`].
 pub(crate) fn sender(timelines: &[Timeline<'_>], subject: &str, (since_ms, last_ms): (i64, i64)) -> String {
     let methods = CAUSED_BY.iter().find(|row| is_among(subject, row.0)).map_or("", |row| row.1);
-    let mut calls = Vec::new();
+    let (mut calls, mut has_other_results) = (Vec::new(), false);
     for timeline in timelines {
         for event in timeline.record.events.iter().filter(|event| event.kind == "call") {
             let method = event.source.strip_suffix(" OK").filter(|method| is_among(method, methods));
             let (first, last) = (timeline.time(event.time_ms), timeline.time(event.last_ms));
-            if (method.is_some() || event.source == subject) && first <= last_ms && last >= since_ms - LEAD_MS
-            {
-                calls.push((first >= since_ms - LEAD_MS, event.count, first, method, &event.text));
+            if first > last_ms || last < since_ms - LEAD_MS {
+                continue;
+            }
+            if method.is_some() || event.source == subject {
+                calls.push((first >= since_ms - LEAD_MS, event.count, first, method, &event.detail));
+            } else {
+                has_other_results |=
+                    subject.strip_suffix("OK").is_some_and(|own| event.source.starts_with(own));
             }
         }
     }
     let Some(&(is_new, _, _, method, text)) = calls.iter().max() else { return String::new() };
-    let (is_alone, text) = (calls.iter().all(|call| call.4 == text), text.replace('`', "'"));
+    let has_other_causes = has_other_results || is_among(subject, WITH_OTHER_CAUSES);
+    let is_alone = !has_other_causes && calls.iter().all(|call| call.4 == text);
+    let text = text.replace('`', "'");
     match method {
         // Of several clients that were there before, any may be a bystander.
         _ if !is_new && !is_alone && (method.is_some() || subject.ends_with(" OK")) => String::new(),

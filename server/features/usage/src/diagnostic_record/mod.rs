@@ -46,6 +46,7 @@ const MINUTE_MS: i64 = 60_000;
 const MIN_CLOCK_JUMP_MS: i64 = 2000;
 /// The kinds of events that are log lines.
 const LOG_KINDS: [&str; 2] = ["warning", "error"];
+const CALL: &str = "call";
 /// Within a minute, further texts from one source count as repeats of its last one.
 const MAX_TEXTS_PER_SOURCE: usize = 8;
 /// How long a stop and a read wait for the thread that uses the file.
@@ -184,9 +185,11 @@ impl DiagnosticRecord {
             event.kind == kind && event.source == source && now_ms - event.last_ms < MINUTE_MS
         };
         let mut alike: Vec<_> = recent.iter_mut().filter(|known| is_alike(&known.event)).collect();
-        let same = alike.iter().position(|known| (is_log_line || kind == "call") && known.event.text == text);
+        let same = alike.iter().position(|RecentEvent { event, .. }| {
+            (is_log_line && event.text == text) || (kind == CALL && event.detail == text)
+        });
         // The calls of one client must not count as those of another.
-        if kind == "call" && same.is_none() && alike.len() >= MAX_TEXTS_PER_SOURCE {
+        if kind == CALL && same.is_none() && alike.len() >= MAX_TEXTS_PER_SOURCE {
             return;
         }
         if let Some(at) = same.or((alike.len() >= MAX_TEXTS_PER_SOURCE).then(|| alike.len() - 1)) {
@@ -195,7 +198,9 @@ impl DiagnosticRecord {
             (known.event.last_ms, known.is_changed) = (now_ms, true);
             return;
         }
-        let (kind, detail) = (kind.to_owned(), shortened(&detail(), MAX_DETAIL_BYTES));
+        // A member of an earlier release that passes the record on hides only `detail` from users other than root.
+        let (text, detail) = if kind == CALL { (String::new(), text) } else { (text, detail()) };
+        let (kind, detail) = (kind.to_owned(), shortened(&detail, MAX_DETAIL_BYTES));
         let event = RecordedEvent { time_ms: now_ms, last_ms: now_ms, count: 1, kind, source, text, detail };
         recent.push(RecentEvent { id: None, event, is_changed: true });
         // A start may log for hours before it adds a frame.
@@ -214,8 +219,8 @@ impl DiagnosticRecord {
         key: &[u8],
         weight: u32,
     ) {
-        // Monitoring must not make an idle member write.
-        if matches!(method, Method::Status | Method::MemberList | Method::Alarm | Method::HealthCheck) {
+        // `Status` also stands for Graven's own methods.
+        if method == Method::EXTENSION {
             return;
         }
         let (code, error) = failure.unwrap_or((Code::Ok.name(), ""));
@@ -233,7 +238,7 @@ impl DiagnosticRecord {
             part(" (", error, ")"),
         ];
         let text = format!("the client{}", String::from_iter(parts.into_iter().flatten()));
-        self.add_event("call", &source, &text, String::new);
+        self.add_event(CALL, &source, &text, String::new);
     }
 
     /// Whether to call [`Self::add_frame`]: every 5 s while the member is active or has events, and when it becomes idle.
@@ -241,7 +246,9 @@ impl DiagnosticRecord {
         let mut progress = lock(&self.progress);
         progress.was_idle &= is_idle;
         let Some((last, _)) = &progress.last else { return true };
-        let has_events = || lock(&self.recent_events).iter().any(|known| known.is_changed);
+        // A probe must not make an idle member write, so calls wait for the next frame.
+        let is_news = |known: &RecentEvent| known.is_changed && known.event.kind != CALL;
+        let has_events = || lock(&self.recent_events).iter().any(is_news);
         let is_next_step =
             self.interval((self.clock)().run_ms, STEP_MS) > self.interval(last.run_ms, STEP_MS);
         (is_idle && !progress.was_idle) || ((!is_idle || has_events()) && is_next_step)

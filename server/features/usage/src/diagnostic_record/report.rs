@@ -12,7 +12,7 @@ use prost::Message;
 use super::figures::{Figures, summarize_latencies};
 use super::format::{Frame, Header, Kind, Run};
 use super::slots::{Entry, THIS_RUN};
-use super::{LOG_KINDS, MINUTE_MS, STEP_MS, Time, loads};
+use super::{CALL, LOG_KINDS, MINUTE_MS, STEP_MS, Time, loads};
 use crate::limits::or_default;
 use crate::scope::Scope;
 
@@ -86,7 +86,7 @@ pub fn restrict_record(member: &mut RecordedMember, scope: &Scope) {
     }
     member.loads.retain(|load| scope.covers(KeyRange::prefix(&load.prefix)));
     member.loads.iter_mut().for_each(|load| load.client = None);
-    member.events.retain(|event| event.kind != "call");
+    member.events.retain(|event| event.kind != CALL);
     // Every user may list the alarms.
     for event in member.events.iter_mut().filter(|event| event.source != "alarms") {
         event.detail.clear();

@@ -342,3 +342,16 @@ fn a_frame_with_many_long_names_fits_and_keeps_its_totals() {
     restrict_record(&mut found, &Scope::new(Some(vec![KeyRange::prefix(b"/app/")])));
     assert_eq!((found.loads.len(), &found.loads[0].client), (1, &None));
 }
+
+#[test]
+fn a_call_makes_no_idle_member_write_and_only_its_detail_has_the_sender() {
+    let machine = Machine::new();
+    let record = machine.start(&[]);
+    record.store_frame(reading(0), &[], true);
+    let client = ClientName { address: "10.0.0.1".into(), user: "probe".into() };
+    (0..2).for_each(|_| record.add_call(Method::HealthList, None, &client, b"", 1));
+    machine.wait(2 * STEP_MS);
+    assert!(!record.is_frame_due(true));
+    let call = read(&record, 60, 5).events.pop().unwrap();
+    assert_eq!((call.count, &*call.text, &*call.detail), (2, "", "the client probe at 10.0.0.1"));
+}

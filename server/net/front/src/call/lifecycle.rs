@@ -36,6 +36,8 @@ pub(crate) const CLIENT_CANCELED: Status = Status::fixed(Code::Canceled, "contex
 /// The status of a call whose `grpc-timeout` has expired.
 pub(crate) const DEADLINE_EXPIRED: Status =
     Status::fixed(Code::DeadlineExceeded, "context deadline exceeded");
+/// A response that reports a failure within a stream has only a header, an id and a reason.
+const MAX_FAILURE_BYTES: usize = 160;
 
 /// The metrics and the trace span of a call, from its start to its end.
 pub(crate) struct ActiveCall {
@@ -129,9 +131,12 @@ impl ActiveCall {
             event_loop.grpc_counters().sent(self.method, bytes);
         }
         if let Some(observer) = &self.observer {
-            observer.response_frame(self.method, bytes, frame);
+            observer.response(self.method, bytes);
             if let Some(on_response) = self.on_response.take() {
+                observer.inspect(self.method, frame);
                 on_response(bytes);
+            } else if self.method.is_long_lived() && bytes <= MAX_FAILURE_BYTES {
+                observer.inspect(self.method, frame);
             }
         }
     }
@@ -146,7 +151,9 @@ impl ActiveCall {
         }
         if let Some(observer) = &self.observer {
             observer.end(self.method, status.code, now.saturating_duration_since(self.started_at));
-            if !matches!(status.code, Code::Ok | Code::Canceled) {
+            if !matches!(status.code, Code::Ok | Code::Canceled)
+                && (self.is_sampled() || self.method.runs_as_stream())
+            {
                 // A text that is made at run time may quote the request.
                 let error = if let std::borrow::Cow::Borrowed(fixed) = status.message { fixed } else { "" };
                 observer.failed(self.method, status.code.name(), error);

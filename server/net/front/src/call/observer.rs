@@ -35,13 +35,11 @@ pub trait ConnectionObserver {
     /// A call has ended.
     fn end(&self, method: Method, code: Code, took: Duration);
 
-    /// Like `response`, with the message.
+    /// Follows `response` for a sampled call and for a short response of a long-lived stream. Precedes [`OnResponse`].
     #[doc(hidden)]
-    fn response_frame(&self, method: Method, bytes: usize, _frame: &Frame) {
-        self.response(method, bytes);
-    }
+    fn inspect(&self, _method: Method, _frame: &Frame) {}
 
-    /// Follows `end` if the call has failed, and precedes its [`OnResponse`].
+    /// Follows `end` if a sampled call or a stream has failed. Precedes [`OnResponse`].
     #[doc(hidden)]
     fn failed(&self, _method: Method, _code: &'static str, _error: &'static str) {}
 

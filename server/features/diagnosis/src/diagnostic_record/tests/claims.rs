@@ -209,8 +209,9 @@ fn only_the_first_start_explains_a_change_of_users() {
 }
 
 fn call(record: &mut Record, steps: Range<usize>, source: &str, sender: &str) {
-    record.event(steps.start, "call", sender);
+    record.event(steps.start, "call", "");
     let event = record.0.events.last_mut().unwrap();
+    event.detail = sender.into();
     (event.source, event.last_ms) = (source.into(), steps.end as i64 * 5000);
 }
 
@@ -243,4 +244,43 @@ fn slow_requests_name_a_slow_network_that_ended_before_them() {
         record.set("peer_round_trip/2", 170..180, |_| 300_000);
     });
     assert!(found[0].starts_with("slow-requests") && found[0].contains("a round trip to"), "{found:?}");
+}
+
+#[test]
+fn ordinary_conflicts_and_lock_queues_are_no_finding() {
+    for (series, value, findings) in [
+        ("unsuccessful/Txn CompareFailed", 100, 0),
+        ("unsuccessful/Txn CompareFailed", 400, 1),
+        ("lock_waiters", 8, 0),
+        ("lock_waiters", 40, 1),
+    ] {
+        let found = lines(|record, _| {
+            record.set("requests/Txn", START..STEPS, |_| 500);
+            record.set("requests/Unlock", START..STEPS, |_| 10);
+            record.set(series, NOW, |_| value);
+        });
+        assert_eq!(found.len(), findings, "{series} {found:?}");
+    }
+}
+
+#[test]
+fn a_steady_client_is_not_named_for_what_others_may_have_done() {
+    for series in ["deletes", "requests/Authenticate"] {
+        let found = lines(|record, _| {
+            record.set(series, PAST, |_| 500);
+            call(record, START..STEPS, "DeleteRange OK", "steady");
+            call(record, START..STEPS, "Authenticate OK", "steady");
+            call(record, PAST, "Authenticate InvalidArgument", "other");
+        });
+        assert!(!found[0].contains("steady"), "{found:?}");
+    }
+}
+
+#[test]
+fn a_later_start_explains_no_change_of_users() {
+    let found = lines(|record, _| {
+        record.event(100, "change", "auth");
+        ["stop", "start"].into_iter().for_each(|kind| record.event(102, kind, ""));
+    });
+    assert!(found.concat().contains("authentication changed"), "{found:?}");
 }
