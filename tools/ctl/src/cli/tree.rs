@@ -28,8 +28,10 @@ impl Group {
 pub(crate) enum Action {
     /// Only prints the list of subcommands.
     Overview,
-    Run(fn(Invocation<'_>) -> Result<(), Exit>),
+    Run(Run),
 }
+
+type Run = fn(Invocation<'_>) -> Result<(), Exit>;
 
 /// Selects the behavior in cases where etcd's tools have a bug or a harmful default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,6 +111,11 @@ impl Command {
         corrections: &[],
         removed: &[],
     };
+
+    /// A command without flags or subcommands.
+    pub(crate) const fn new(usage: &'static str, short: &'static str, run: Run) -> Command {
+        Command { usage, short, action: Action::Run(run), ..Command::EMPTY }
+    }
 
     pub(crate) fn name(&self) -> &'static str {
         self.usage.split(' ').next().unwrap_or_default()

@@ -11,6 +11,7 @@ use super::log;
 use super::print::write_err;
 use super::renewal::Renewal;
 use super::settings::{Identity, Settings};
+use admin_api::gravenpb;
 use api::etcdserverpb as pb;
 use prost::Message;
 use std::cell::{Cell, RefCell};
@@ -57,6 +58,12 @@ impl From<Status> for CallError {
             too_large(message)
                 .unwrap_or_else(|| StatusText { code: status.code(), message: message.to_owned() })
         })
+    }
+}
+
+impl From<CallError> for Exit {
+    fn from(failure: CallError) -> Exit {
+        Exit::error(failure)
     }
 }
 
@@ -117,6 +124,34 @@ impl EndpointState {
         self.retry_at = Some(Instant::now() + self.backoff.next_delay());
     }
 }
+
+/// A generated client of one gRPC service.
+pub(crate) trait Service {
+    fn open(channel: Channel, max_receive_bytes: usize) -> Self;
+}
+
+macro_rules! services {
+    ($($client:ty),+) => {$(
+        impl Service for $client {
+            fn open(channel: Channel, max_receive_bytes: usize) -> Self {
+                Self::new(channel).max_decoding_message_size(max_receive_bytes)
+            }
+        }
+    )+};
+}
+
+services!(
+    pb::auth_client::AuthClient<Channel>,
+    pb::cluster_client::ClusterClient<Channel>,
+    pb::kv_client::KvClient<Channel>,
+    pb::lease_client::LeaseClient<Channel>,
+    pb::maintenance_client::MaintenanceClient<Channel>,
+    gravenpb::about_client::AboutClient<Channel>,
+    gravenpb::limits_client::LimitsClient<Channel>,
+    gravenpb::replica_client::ReplicaClient<Channel>,
+    gravenpb::usage_client::UsageClient<Channel>,
+    gravenpb::witness_client::WitnessClient<Channel>
+);
 
 /// Connects to the endpoints on demand.
 pub(crate) struct Client {
@@ -261,6 +296,20 @@ impl Client {
         Err(CallError::Status(StatusText { code: tonic::Code::ResourceExhausted, message }))
     }
 
+    /// Sends `request` with a method of a generated client, such as `KvClient::range`.
+    pub(crate) async fn unary<S: Service, M: Clone, T>(
+        &self,
+        retry: Retry,
+        deadline: Deadline,
+        method: impl AsyncFn(&mut S, Request<M>) -> Result<Response<T>, Status>,
+        request: &M,
+    ) -> Result<T, CallError> {
+        let send = async |channel| {
+            method(&mut S::open(channel, self.limits().1), self.request(request.clone(), deadline)).await
+        };
+        self.call(retry, deadline, send).await
+    }
+
     /// Calls `send` with a channel. Logs in again and retries if the token has become invalid.
     pub(crate) async fn call<T>(
         &self,
@@ -285,21 +334,6 @@ impl Client {
         deadline: Deadline,
         send: impl AsyncFn(Channel) -> Result<Response<T>, Status>,
     ) -> Result<T, CallError> {
-        self.call_with_retries(retry, deadline, send).await.inspect_err(|failure| {
-            if *failure == CallError::TimedOut {
-                let endpoints = self.settings.endpoints.join(",");
-                let fields = [("endpoints", endpoints.as_str()), ("error", &self.last_error.borrow())];
-                write_err(&log::line("warn", "etcd-client", "request timed out", &fields));
-            }
-        })
-    }
-
-    async fn call_with_retries<T>(
-        &self,
-        retry: Retry,
-        deadline: Deadline,
-        send: impl AsyncFn(Channel) -> Result<Response<T>, Status>,
-    ) -> Result<T, CallError> {
         let work = async {
             let mut other_endpoints = 1..self.endpoint_count();
             loop {
@@ -319,13 +353,15 @@ impl Client {
                 self.drop_connection(at);
             }
         };
-        match deadline {
-            None => work.await,
-            Some(deadline) => match tokio::time::timeout_at(deadline.into(), work).await {
-                Ok(Err(_)) if Instant::now() >= deadline => Err(CallError::TimedOut),
-                Ok(result) => result,
-                Err(_) => Err(CallError::TimedOut),
-            },
+        let Some(deadline) = deadline else { return work.await };
+        match tokio::time::timeout_at(deadline.into(), work).await {
+            Ok(result) if result.is_ok() || Instant::now() < deadline => result,
+            _ => {
+                let endpoints = self.settings.endpoints.join(",");
+                let fields = [("endpoints", endpoints.as_str()), ("error", &self.last_error.borrow())];
+                write_err(&log::line("warn", "etcd-client", "request timed out", &fields));
+                Err(CallError::TimedOut)
+            }
         }
     }
 

@@ -1,6 +1,6 @@
 //! The client, runtime and output style of one command.
 
-use super::client::{CallError, Client, Deadline, Retry};
+use super::client::{CallError, Client, Deadline, Retry, Service};
 use super::discovery;
 use super::environment;
 use super::exit::Exit;
@@ -9,8 +9,6 @@ use super::password;
 use super::print::{Format, Output, Style, write_err};
 use super::settings::Settings;
 use super::tree::{Invocation, Mode};
-use api::etcdserverpb::kv_client::KvClient;
-use prost::Message;
 use std::time::{Duration, Instant};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
@@ -98,46 +96,14 @@ impl Session {
         self.run(self.client.call(retry, deadline, send))
     }
 
-    /// Sends a request that may be retried until the command's timeout.
-    pub(crate) fn retried<C, M: Clone, T>(
-        &self,
-        service: impl Fn(Channel) -> C,
-        method: impl AsyncFn(&mut C, Request<M>) -> Result<Response<T>, Status>,
-        request: &M,
-    ) -> Result<T, CallError> {
-        let deadline = self.deadline();
-        self.call(Retry::Yes, deadline, async |channel| {
-            method(&mut service(channel), self.client.request(request.clone(), deadline)).await
-        })
-    }
-
-    /// Sends a request that must not be retried.
-    pub(crate) fn once<M: Clone, T>(
-        &self,
-        request: &M,
-        send: impl AsyncFn(Channel, Request<M>) -> Result<Response<T>, Status>,
-    ) -> Result<T, Exit> {
-        let deadline = self.deadline();
-        let send = async |channel| send(channel, self.client.request(request.clone(), deadline)).await;
-        self.call(Retry::No, deadline, send).map_err(Exit::error)
-    }
-
-    /// Sends a KV request, after checking its size.
-    pub(crate) fn kv<M: Message + Clone, T>(
+    /// Sends a request within the command's timeout.
+    pub(crate) fn unary<S: Service, M: Clone, T>(
         &self,
         retry: Retry,
-        deadline: Deadline,
+        method: impl AsyncFn(&mut S, Request<M>) -> Result<Response<T>, Status>,
         request: &M,
-        send: impl AsyncFn(KvClient<Channel>, Request<M>) -> Result<Response<T>, Status>,
-    ) -> Result<T, Exit> {
-        let client = &self.client;
-        let response = client.check_size(request).and_then(|()| {
-            self.call(retry, deadline, async |channel| {
-                let kv = KvClient::new(channel).max_decoding_message_size(client.limits().1);
-                send(kv, client.request(request.clone(), deadline)).await
-            })
-        });
-        response.map_err(Exit::error)
+    ) -> Result<T, CallError> {
+        self.run(self.client.unary(retry, self.deadline(), method, request))
     }
 
     pub(crate) fn print(&self, output: &Output) -> Result<(), Exit> {

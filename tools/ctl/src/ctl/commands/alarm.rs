@@ -1,10 +1,10 @@
 //! The `alarm` commands.
 
-use super::super::client::CallError;
+use super::super::client::{CallError, Retry};
 use super::super::exit::Exit;
 use super::super::print::Output;
 use super::super::session::Session;
-use super::super::tree::{Action, Command, Group, Invocation};
+use super::super::tree::{Command, Group, Invocation};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -15,21 +15,18 @@ pub(super) static ALARM: Command = Command {
     long: "Alarm related commands",
     group: Some(Group::ClusterMaintenance),
     subcommands: &[&DISARM, &LIST],
-    action: Action::Overview,
     ..Command::EMPTY
 };
 
-static DISARM: Command =
-    Command { usage: "disarm", short: "Disarms all alarms", action: Action::Run(disarm), ..Command::EMPTY };
+static DISARM: Command = Command::new("disarm", "Disarms all alarms", disarm);
 
-static LIST: Command =
-    Command { usage: "list", short: "Lists all alarms", action: Action::Run(list), ..Command::EMPTY };
+static LIST: Command = Command::new("list", "Lists all alarms", list);
 
 fn list(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     invocation.reject_arguments("alarm list command accepts no arguments")?;
     let session = Session::open(&mut invocation)?;
     let response = call_alarm(&session, pb::AlarmRequest::default());
-    session.print(&Output::Alarms(response.map_err(Exit::error)?))
+    session.print(&Output::Alarms(response?))
 }
 
 /// Disarms one alarm per request. The combined response has no header.
@@ -37,15 +34,13 @@ fn disarm(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     invocation.reject_arguments("alarm disarm command accepts no arguments")?;
     let session = Session::open(&mut invocation)?;
     let mut disarmed = pb::AlarmResponse::default();
-    for pb::AlarmMember { member_id, alarm } in
-        call_alarm(&session, pb::AlarmRequest::default()).map_err(Exit::error)?.alarms
-    {
+    for pb::AlarmMember { member_id, alarm } in call_alarm(&session, pb::AlarmRequest::default())?.alarms {
         let request = pb::AlarmRequest { action: AlarmAction::Deactivate as i32, member_id, alarm };
-        disarmed.alarms.extend(call_alarm(&session, request).map_err(Exit::error)?.alarms);
+        disarmed.alarms.extend(call_alarm(&session, request)?.alarms);
     }
     session.print(&Output::Alarms(disarmed))
 }
 
 fn call_alarm(session: &Session, request: pb::AlarmRequest) -> Result<pb::AlarmResponse, CallError> {
-    session.retried(MaintenanceClient::new, MaintenanceClient::alarm, &request)
+    session.unary(Retry::Yes, MaintenanceClient::alarm, &request)
 }

@@ -4,7 +4,7 @@ use super::super::client::{Deadline, Retry};
 use super::super::exit::Exit;
 use super::super::print::{Access, Output, write_out};
 use super::super::session::Session;
-use super::super::tree::{Action, Command, Group, Invocation, Mode};
+use super::super::tree::{Command, Group, Invocation, Mode};
 use super::{role, user};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::auth_client::AuthClient;
@@ -18,30 +18,14 @@ pub(super) static AUTH: Command = Command {
     long: "Enable or disable authentication",
     group: Some(Group::Authentication),
     subcommands: &[&ENABLE, &DISABLE, &STATUS],
-    action: Action::Overview,
     ..Command::EMPTY
 };
 
-static ENABLE: Command = Command {
-    usage: "enable",
-    short: "Enables authentication",
-    action: Action::Run(enable),
-    ..Command::EMPTY
-};
+static ENABLE: Command = Command::new("enable", "Enables authentication", enable);
 
-static DISABLE: Command = Command {
-    usage: "disable",
-    short: "Disables authentication",
-    action: Action::Run(disable),
-    ..Command::EMPTY
-};
+static DISABLE: Command = Command::new("disable", "Disables authentication", disable);
 
-static STATUS: Command = Command {
-    usage: "status",
-    short: "Returns authentication status",
-    action: Action::Run(status),
-    ..Command::EMPTY
-};
+static STATUS: Command = Command::new("status", "Returns authentication status", status);
 
 fn enable(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     invocation.reject_arguments("auth enable command does not accept any arguments")?;
@@ -98,12 +82,7 @@ pub(super) fn call_auth<M: Clone, T>(
     request: M,
     send: impl AsyncFn(&mut AuthClient<Channel>, Request<M>) -> Result<Response<T>, Status>,
 ) -> Result<T, Exit> {
-    let client = &session.client;
-    let response = session.call(retry, deadline, async |channel| {
-        let mut auth = AuthClient::new(channel).max_decoding_message_size(client.limits().1);
-        send(&mut auth, client.request(request.clone(), deadline)).await
-    });
-    response.map_err(Exit::error)
+    Ok(session.run(session.client.unary(retry, deadline, send, &request))?)
 }
 
 /// Converts a user or role name, which the API requires to be UTF-8.

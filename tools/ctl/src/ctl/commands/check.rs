@@ -15,7 +15,6 @@ pub(super) static CHECK: Command = Command {
     long: "commands for checking properties of the etcd cluster",
     group: Some(Group::Utility),
     subcommands: &[&PERF, &DATASCALE],
-    action: Action::Overview,
     ..Command::EMPTY
 };
 

@@ -1,5 +1,6 @@
 //! The `compaction` command.
 
+use super::super::client::Retry;
 use super::super::exit::Exit;
 use super::super::flags::{Flag, Kind};
 use super::super::print::write_out;
@@ -29,7 +30,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let revision = parse_int(revision, 10).map_err(Exit::error)?;
     let request = pb::CompactionRequest { revision, physical: invocation.flags.bool("physical") };
     let session = Session::open(&mut invocation)?;
-    session.once(&request, async |channel, request| KvClient::new(channel).compact(request).await)?;
+    session.unary(Retry::No, KvClient::compact, &request)?;
     write_out(format!("compacted revision {revision}\n").as_bytes());
     Ok(())
 }

@@ -11,6 +11,8 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use std::time::Instant;
 use text::format_duration;
+use tonic::Request;
+use tonic::transport::Channel;
 
 pub(super) static DEFRAG: Command = Command {
     usage: "defrag",
@@ -29,12 +31,12 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let mut result = Ok(());
     for endpoint in endpoints(&session, &invocation)? {
         let started = Instant::now();
-        let outcome = call_endpoint(&session, &endpoint, async |client, channel, deadline| {
-            let request = allow_learner(client.request(pb::DefragmentRequest {}, deadline), mode);
-            let response = MaintenanceClient::new(channel).defragment(request).await;
+        let defragment = async |service: &mut MaintenanceClient<Channel>, request: Request<_>| {
+            let response = service.defragment(allow_learner::<pb::DefragmentRequest>(request, mode)).await;
             // A replica erases only what it knows to be compacted.
             response.inspect(|response| note_staleness(response, mode))
-        })?;
+        };
+        let outcome = call_endpoint(&session, &endpoint, defragment, &pb::DefragmentRequest {})?;
         let took = format_duration(i64::try_from(started.elapsed().as_nanos()).unwrap_or(i64::MAX));
         match outcome {
             Ok(_) => {

@@ -8,6 +8,7 @@ use super::super::range::{Extent, bounds};
 use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation};
 use api::etcdserverpb as pb;
+use api::etcdserverpb::kv_client::KvClient;
 use std::time::Duration;
 use text::quote;
 
@@ -35,9 +36,8 @@ pub(super) static DEL: Command = Command {
 fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let request = request(&invocation.flags, &invocation.args)?;
     let session = Session::open(&mut invocation)?;
-    let deadline = session.deadline();
-    let response =
-        session.kv(Retry::No, deadline, &request, async |mut kv, request| kv.delete_range(request).await)?;
+    session.client.check_size(&request)?;
+    let response = session.unary(Retry::No, KvClient::delete_range, &request)?;
     session.print(&Output::Del(response))
 }
 

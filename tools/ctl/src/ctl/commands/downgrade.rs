@@ -1,5 +1,6 @@
 //! The `downgrade` commands.
 
+use super::super::client::Retry;
 use super::super::exit::Exit;
 use super::super::print::{ClusterChange, Output};
 use super::super::session::Session;
@@ -14,23 +15,19 @@ pub(super) static DOWNGRADE: Command = Command {
     long: "Downgrade related commands",
     group: Some(Group::ClusterMaintenance),
     subcommands: &[&VALIDATE, &ENABLE, &CANCEL],
-    action: Action::Overview,
     ..Command::EMPTY
 };
 
-static VALIDATE: Command = Command {
-    usage: "validate <TARGET_VERSION>",
-    short: "Validate downgrade capability before starting downgrade",
-    action: Action::Run(|invocation| downgrade(invocation, DowngradeAction::Validate)),
-    ..Command::EMPTY
-};
+static VALIDATE: Command = Command::new(
+    "validate <TARGET_VERSION>",
+    "Validate downgrade capability before starting downgrade",
+    |invocation| downgrade(invocation, DowngradeAction::Validate),
+);
 
-static ENABLE: Command = Command {
-    usage: "enable <TARGET_VERSION>",
-    short: "Start a downgrade action to cluster",
-    action: Action::Run(|invocation| downgrade(invocation, DowngradeAction::Enable)),
-    ..Command::EMPTY
-};
+static ENABLE: Command =
+    Command::new("enable <TARGET_VERSION>", "Start a downgrade action to cluster", |invocation| {
+        downgrade(invocation, DowngradeAction::Enable)
+    });
 
 static CANCEL: Command = Command {
     usage: "cancel",
@@ -50,8 +47,7 @@ fn downgrade(mut invocation: Invocation<'_>, action: DowngradeAction) -> Result<
     };
     let session = Session::open_for_change(&mut invocation)?;
     let request = pb::DowngradeRequest { action: action.into(), version };
-    let response = session
-        .once(&request, async |channel, request| MaintenanceClient::new(channel).downgrade(request).await)?;
+    let response = session.unary(Retry::No, MaintenanceClient::downgrade, &request)?;
     let message = format!(
         "Downgrade {} success, cluster version {}",
         invocation.path.command().name(),

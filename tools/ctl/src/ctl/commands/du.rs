@@ -53,11 +53,8 @@ fn du(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let session = Session::open(&mut invocation)?;
     let is_json = is_json(&session)?;
     let space = |request: &pb::SpaceRequest, deadline| {
-        let send = async |channel| {
-            let mut client = UsageClient::new(channel).max_decoding_message_size(session.client.limits().1);
-            client.space(session.client.request(request.clone(), deadline)).await
-        };
-        session.call(Retry::Yes, deadline, send).map_err(|failure| Exit::error(explain(&failure)))
+        let call = session.client.unary(Retry::Yes, deadline, UsageClient::space, request);
+        session.run(call).map_err(|failure| Exit::error(explain(&failure)))
     };
     let deadline = || session.deadline().filter(|_| invocation.flags.is_changed("command-timeout"));
     // This one is always quick, so an endpoint that does not respond fails in time.
@@ -138,8 +135,7 @@ pub(super) fn explain(failure: &CallError) -> String {
 
 /// The bytes of the database file that are in use, which Status reports only before compression.
 fn stored_bytes(session: &Session) -> Option<u64> {
-    let response =
-        session.retried(DoctorClient::new, DoctorClient::diagnose, &pb::DiagnoseRequest {}).ok()?;
+    let response = session.unary(Retry::Yes, DoctorClient::diagnose, &pb::DiagnoseRequest {}).ok()?;
     let id = response.header?.member_id;
     Some(response.members.into_iter().find(|member| member.id == id)?.facts?.in_use_bytes)
 }

@@ -1,14 +1,16 @@
 //! The `elect` command: campaigns in an election, or observes its leader.
 
+use super::super::client::Retry;
 use super::super::exit::Exit;
 use super::super::flags::{Flag, Kind};
 use super::super::print::Output;
 use super::super::range::prefix_end;
 use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation, Mode};
-use super::mutex::{DEFAULT_TTL, LockRequest, StopSignals, call_kv, hold};
+use super::mutex::{DEFAULT_TTL, LockRequest, StopSignals, hold};
 use super::watch_stream::{WatchStream, WatchUpdate};
 use api::etcdserverpb as pb;
+use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use api::mvccpb::event::EventType;
 use api::mvccpb::{Event, KeyValue};
@@ -86,7 +88,7 @@ async fn follow(session: &Session, prefix: &[u8]) -> Result<(), Exit> {
             sort_target: SortTarget::Create.into(),
             ..Default::default()
         };
-        let response = call_kv(session, oldest, async |mut kv, request| kv.range(request).await).await;
+        let response = session.client.unary(Retry::Yes, None, KvClient::range, &oldest).await;
         let response = response.map_err(|failure| observer_lost(session, &failure.to_string()))?;
         let header = response.header.unwrap_or_default();
         let (header, leader) = match response.kvs.into_iter().next() {

@@ -1,6 +1,6 @@
 //! The `endpoint` commands, which query each endpoint separately.
 
-use super::super::client::{CallError, Client, Deadline, Retry, StatusText};
+use super::super::client::{CallError, Client, Deadline, Retry, Service, StatusText};
 use super::super::exit::{Code, Exit};
 use super::super::flags::{Flag, Kind};
 use super::super::print::{EndpointStatus, Format, Health, Output, write_err};
@@ -20,6 +20,8 @@ use diagnosis::ReplicaState;
 use std::io::IsTerminal;
 use std::time::Instant;
 use text::format_duration;
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status};
 
 pub(super) static ENDPOINT: Command = Command {
     usage: "endpoint",
@@ -28,7 +30,6 @@ pub(super) static ENDPOINT: Command = Command {
     group: Some(Group::ClusterMaintenance),
     inherited: &[Flag::new("cluster", Kind::Bool(false), "use all endpoints from the cluster member list")],
     subcommands: &[&HEALTH, &STATUS, &HASH_KV],
-    action: Action::Overview,
     ..Command::EMPTY
 };
 
@@ -84,17 +85,12 @@ fn health(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 async fn check(client: Client, endpoint: String, deadline: Deadline) -> Health {
     let range = pb::RangeRequest { key: Bytes::from_static(b"health"), ..Default::default() };
     let started = Instant::now();
-    let get = async |channel| KvClient::new(channel).range(client.request(range.clone(), deadline)).await;
-    let outcome = client.call(Retry::Yes, deadline, get).await;
+    let outcome = client.unary(Retry::Yes, deadline, KvClient::range, &range).await;
     let took = format_duration(i64::try_from(started.elapsed().as_nanos()).unwrap_or(i64::MAX));
     let error = match outcome {
         Ok(_) | Err(CallError::Status(StatusText { code: tonic::Code::PermissionDenied, .. })) => {
-            let list = async |channel| {
-                MaintenanceClient::new(channel)
-                    .alarm(client.request(pb::AlarmRequest::default(), deadline))
-                    .await
-            };
-            let alarms = client.call(Retry::Yes, deadline, list).await;
+            let list = pb::AlarmRequest::default();
+            let alarms = client.unary(Retry::Yes, deadline, MaintenanceClient::alarm, &list).await;
             alarms.map_or("Unable to fetch the alarm list".to_owned(), |response| active_alarms(&response))
         }
         Err(failure) => failure.to_string(),
@@ -149,17 +145,13 @@ fn status(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 
 /// `None` if the call fails, as it does on etcd.
 fn graven_version(session: &Session, endpoint: &str) -> Result<Option<String>, Exit> {
-    let outcome = call_endpoint(session, endpoint, async |client: &Client, channel, deadline| {
-        AboutClient::new(channel).version(client.request(VersionRequest {}, deadline)).await
-    })?;
+    let outcome = call_endpoint(session, endpoint, AboutClient::version, &VersionRequest {})?;
     Ok(outcome.ok().map(|response| response.version))
 }
 
 /// `None` for a plain learner, and if the call fails.
 fn replica_state(session: &Session, endpoint: &str) -> Result<Option<ReplicaState>, Exit> {
-    let outcome = call_endpoint(session, endpoint, async |client: &Client, channel, deadline| {
-        ReplicaClient::new(channel).status(client.request(ReplicaStatusRequest {}, deadline)).await
-    })?;
+    let outcome = call_endpoint(session, endpoint, ReplicaClient::status, &ReplicaStatusRequest {})?;
     Ok(outcome.ok().and_then(|status| ReplicaState::from_status(&status)))
 }
 
@@ -167,9 +159,7 @@ pub(super) fn status_of(
     session: &Session,
     endpoint: &str,
 ) -> Result<Result<pb::StatusResponse, CallError>, Exit> {
-    call_endpoint(session, endpoint, async |client: &Client, channel, deadline| {
-        MaintenanceClient::new(channel).status(client.request(pb::StatusRequest {}, deadline)).await
-    })
+    call_endpoint(session, endpoint, MaintenanceClient::status, &pb::StatusRequest {})
 }
 
 fn hash_kv(mut invocation: Invocation<'_>) -> Result<(), Exit> {
@@ -178,11 +168,10 @@ fn hash_kv(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let mut all = Vec::new();
     let mut result = Ok(());
     for endpoint in endpoints(&session, &invocation)? {
-        let outcome = call_endpoint(&session, &endpoint, async |client: &Client, channel, deadline| {
-            let request = client.request(pb::HashKvRequest { revision }, deadline);
-            MaintenanceClient::new(channel).hash_kv(allow_learner(request, session.style.mode)).await
-        })?;
-        match outcome {
+        let hash = async |service: &mut MaintenanceClient<Channel>, request: Request<pb::HashKvRequest>| {
+            service.hash_kv(allow_learner(request, session.style.mode)).await
+        };
+        match call_endpoint(&session, &endpoint, hash, &pb::HashKvRequest { revision })? {
             Ok(response) => all.push((endpoint, response)),
             Err(failure) => {
                 write_err(&format!("Failed to get the hash of endpoint {endpoint} ({failure})\n"));
@@ -194,14 +183,14 @@ fn hash_kv(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     result
 }
 
-pub(super) fn call_endpoint<T>(
+pub(super) fn call_endpoint<S: Service, M: Clone, T>(
     session: &Session,
     endpoint: &str,
-    send: impl AsyncFn(&Client, tonic::transport::Channel, Deadline) -> Result<tonic::Response<T>, tonic::Status>,
+    method: impl AsyncFn(&mut S, Request<M>) -> Result<Response<T>, Status>,
+    request: &M,
 ) -> Result<Result<T, CallError>, Exit> {
     let client = session.client.to_endpoint(endpoint)?;
-    let deadline = session.deadline();
-    Ok(session.run(client.call(Retry::No, deadline, async |channel| send(&client, channel, deadline).await)))
+    Ok(session.run(client.unary(Retry::No, session.deadline(), method, request)))
 }
 
 /// The configured endpoints or, with `--cluster`, the client URLs of all members.

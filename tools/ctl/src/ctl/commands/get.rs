@@ -14,6 +14,8 @@ use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use std::io::IsTerminal;
 use text::quote;
+use tonic::Request;
+use tonic::transport::Channel;
 
 /// etcdctl's flags, and the given ones.
 macro_rules! flags {
@@ -69,13 +71,15 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let response = if flags.bool("stream") {
         stream(&session, request, deadline).map_err(Exit::error)?
     } else {
-        session.kv(Retry::Yes, deadline, &request, async |mut kv, sent| {
+        session.client.check_size(&request)?;
+        let range = async |kv: &mut KvClient<Channel>, sent: Request<pb::RangeRequest>| {
             let response = kv.range(sent).await?;
             if request.serializable {
                 note_staleness(&response, mode);
             }
             Ok(response)
-        })?
+        };
+        session.unary(Retry::Yes, range, &request)?
     };
     if flags.bool("count-only") && session.style.format != Format::Fields {
         return Err(Exit::bad_args("--count-only is only for `--write-out=fields`"));

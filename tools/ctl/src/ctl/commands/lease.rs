@@ -22,19 +22,12 @@ pub(super) static LEASE: Command = Command {
     long: "Lease related commands",
     group: Some(Group::KeyValue),
     subcommands: &[&GRANT, &REVOKE, &TIME_TO_LIVE, &LIST, &KEEP_ALIVE],
-    action: Action::Overview,
     ..Command::EMPTY
 };
 
-static GRANT: Command =
-    Command { usage: "grant <ttl>", short: "Creates leases", action: Action::Run(grant), ..Command::EMPTY };
+static GRANT: Command = Command::new("grant <ttl>", "Creates leases", grant);
 
-static REVOKE: Command = Command {
-    usage: "revoke <leaseID>",
-    short: "Revokes leases",
-    action: Action::Run(revoke),
-    ..Command::EMPTY
-};
+static REVOKE: Command = Command::new("revoke <leaseID>", "Revokes leases", revoke);
 
 static TIME_TO_LIVE: Command = Command {
     usage: "timetolive <leaseID> [options]",
@@ -71,7 +64,7 @@ fn grant(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let ttl = parse_int(ttl, 10).map_err(|why| Exit::bad_args(format!("bad TTL ({why})")))?;
     let session = Session::open(&mut invocation)?;
     let request = pb::LeaseGrantRequest { ttl, id: 0 };
-    let response = session.retried(LeaseClient::new, LeaseClient::lease_grant, &request);
+    let response = session.unary(Retry::Yes, LeaseClient::lease_grant, &request);
     let failed = |failure| Exit::error(format!("failed to grant lease ({failure})"));
     session.print(&Output::Grant(response.map_err(failed)?))
 }
@@ -80,7 +73,7 @@ fn revoke(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let id = lease_id(&invocation.args, "lease revoke command needs 1 argument")?;
     let session = Session::open(&mut invocation)?;
     let request = pb::LeaseRevokeRequest { id };
-    let response = session.retried(LeaseClient::new, LeaseClient::lease_revoke, &request);
+    let response = session.unary(Retry::Yes, LeaseClient::lease_revoke, &request);
     let failed = |failure| Exit::error(format!("failed to revoke lease ({failure})"));
     session.print(&Output::Revoke { id, response: response.map_err(failed)? })
 }
@@ -89,11 +82,9 @@ fn time_to_live(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let id = lease_id(&invocation.args, "lease timetolive command needs lease ID as argument")?;
     let keys = invocation.flags.bool("keys");
     let session = Session::open(&mut invocation)?;
-    let client = &session.client;
     let request = pb::LeaseTimeToLiveRequest { id, keys };
-    let response = session.call(Retry::Yes, None, async |channel| {
-        LeaseClient::new(channel).lease_time_to_live(client.request(request, None)).await
-    });
+    let response =
+        session.run(session.client.unary(Retry::Yes, None, LeaseClient::lease_time_to_live, &request));
     let response = response.map_err(no_connection)?;
     let is_gone = response.ttl < 0;
     session.print(&Output::TimeToLive { response, keys })?;
@@ -102,11 +93,8 @@ fn time_to_live(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 
 fn list(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let session = Session::open(&mut invocation)?;
-    let client = &session.client;
-    let response = session.call(Retry::Yes, None, async |channel| {
-        LeaseClient::new(channel).lease_leases(client.request(pb::LeaseLeasesRequest {}, None)).await
-    });
-    session.print(&Output::Leases(response.map_err(no_connection)?))
+    let list = session.client.unary(Retry::Yes, None, LeaseClient::lease_leases, &pb::LeaseLeasesRequest {});
+    session.print(&Output::Leases(session.run(list).map_err(no_connection)?))
 }
 
 fn keep_alive(mut invocation: Invocation<'_>) -> Result<(), Exit> {

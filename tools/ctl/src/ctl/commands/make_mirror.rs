@@ -15,7 +15,6 @@ use super::super::range::{Extent, bounds};
 use super::super::session::Session;
 use super::super::settings::{GLOBAL, Settings};
 use super::super::tree::{Action, Command, Group, Invocation, Mode};
-use super::mutex::call_kv;
 use super::watch_stream::WatchStream;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::kv_client::KvClient;
@@ -28,6 +27,8 @@ use prost::Message;
 use std::cell::Cell;
 use std::iter::Peekable;
 use std::time::Duration;
+use tonic::transport::Channel;
+use tonic::{Response, Status};
 
 pub(super) static MAKE_MIRROR: Command = Command {
     usage: "make-mirror [options] <destination>",
@@ -207,7 +208,7 @@ impl Mirror<'_> {
         // A user who may read the prefix may also read this key.
         let key = if self.prefix.is_empty() { &b"foo"[..] } else { &self.prefix[..] };
         let now = pb::RangeRequest { key: Bytes::copy_from_slice(key), ..Default::default() };
-        let now = call_kv(self.session, now, async |mut kv, request| kv.range(request).await).await?;
+        let now = self.session.client.unary(Retry::Yes, None, KvClient::range, &now).await?;
         let revision = now.header.unwrap_or_default().revision;
         let (mut key, range_end) = bounds(&self.prefix, Extent::Prefix);
         loop {
@@ -221,7 +222,7 @@ impl Mirror<'_> {
                 sort_target: SortTarget::Key.into(),
                 ..Default::default()
             };
-            let page = call_kv(self.session, page, async |mut kv, request| kv.range(request).await).await?;
+            let page = self.session.client.unary(Retry::Yes, None, KvClient::range, &page).await?;
             let last = page.kvs.last().map(|kv| kv.key.clone());
             self.put_each(page.kvs).await?;
             match last {
@@ -255,7 +256,7 @@ impl Mirror<'_> {
             let responses = try_concurrently(&self.destination, None, batch.clone(), put).await;
             for (put, response) in batch.into_iter().zip(responses) {
                 if response.is_none() {
-                    self.send(put, async |mut kv, request| kv.put(request).await).await?;
+                    self.send(put, KvClient::put).await?;
                 }
                 self.copied.set(self.copied.get() + 1);
             }
@@ -278,16 +279,16 @@ impl Mirror<'_> {
             let count = batch.len() as u64;
             match batch.pop() {
                 Some(Request::RequestPut(put)) if batch.is_empty() => {
-                    self.send(put, async |mut kv, request| kv.put(request).await).await?;
+                    self.send(put, KvClient::put).await?;
                 }
                 Some(Request::RequestDeleteRange(delete)) if batch.is_empty() => {
-                    self.send(delete, async |mut kv, request| kv.delete_range(request).await).await?;
+                    self.send(delete, KvClient::delete_range).await?;
                 }
                 last => {
                     let all = batch.into_iter().chain(last);
                     let success = all.map(|request| pb::RequestOp { request: Some(request) }).collect();
                     let txn = pb::TxnRequest { success, ..Default::default() };
-                    self.send(txn, async |mut kv, request| kv.txn(request).await).await?;
+                    self.send(txn, KvClient::txn).await?;
                 }
             }
             self.copied.set(self.copied.get() + count);
@@ -298,15 +299,10 @@ impl Mirror<'_> {
     async fn send<M: Message + Clone, T>(
         &self,
         message: M,
-        send: impl AsyncFn(
-            KvClient<tonic::transport::Channel>,
-            tonic::Request<M>,
-        ) -> Result<tonic::Response<T>, tonic::Status>,
+        method: impl AsyncFn(&mut KvClient<Channel>, tonic::Request<M>) -> Result<Response<T>, Status>,
     ) -> Result<T, CallError> {
-        let client = &self.destination;
-        client.check_size(&message)?;
-        let send = async |channel| send(KvClient::new(channel), client.request(message.clone(), None)).await;
-        client.call(Retry::Yes, None, send).await
+        self.destination.check_size(&message)?;
+        self.destination.unary(Retry::Yes, None, method, &message).await
     }
 }
 

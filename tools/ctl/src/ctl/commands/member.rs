@@ -1,6 +1,6 @@
 //! The `member` commands.
 
-use super::super::client::CallError;
+use super::super::client::{CallError, Retry};
 use super::super::exit::Exit;
 use super::super::flags::{Flag, Kind};
 use super::super::print::{ClusterChange, Output};
@@ -16,7 +16,6 @@ pub(super) static MEMBER: Command = Command {
     long: "Membership related commands",
     group: Some(Group::ClusterMaintenance),
     subcommands: &[&LIST, &ADD, &PROMOTE, &REMOVE, &UPDATE],
-    action: Action::Overview,
     ..Command::EMPTY
 };
 
@@ -43,12 +42,7 @@ static ADD: Command = Command {
     ..Command::EMPTY
 };
 
-static REMOVE: Command = Command {
-    usage: "remove <memberID>",
-    short: "Removes a member from the cluster",
-    action: Action::Run(remove),
-    ..Command::EMPTY
-};
+static REMOVE: Command = Command::new("remove <memberID>", "Removes a member from the cluster", remove);
 
 static UPDATE: Command = Command {
     usage: "update <memberID> [options]",
@@ -73,7 +67,7 @@ fn list(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 }
 
 pub(super) fn fetch_list(session: &Session, linearizable: bool) -> Result<pb::MemberListResponse, CallError> {
-    session.retried(ClusterClient::new, ClusterClient::member_list, &pb::MemberListRequest { linearizable })
+    session.unary(Retry::Yes, ClusterClient::member_list, &pb::MemberListRequest { linearizable })
 }
 
 fn add(mut invocation: Invocation<'_>) -> Result<(), Exit> {
@@ -83,8 +77,7 @@ fn add(mut invocation: Invocation<'_>) -> Result<(), Exit> {
         is_learner: invocation.flags.bool("learner"),
     };
     let session = Session::open_for_change(&mut invocation)?;
-    let response = session
-        .once(&request, async |channel, request| ClusterClient::new(channel).member_add(request).await)?;
+    let response = session.unary(Retry::No, ClusterClient::member_add, &request)?;
     let added = response.member.clone().unwrap_or_default();
     let listed = response.members.iter().flat_map(|member| {
         let name = if member.id == added.id { &name } else { &member.name };
@@ -105,8 +98,7 @@ fn add(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 fn remove(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let request = pb::MemberRemoveRequest { id: member_id(&invocation.args)? };
     let session = Session::open_for_change(&mut invocation)?;
-    let response = session
-        .once(&request, async |channel, request| ClusterClient::new(channel).member_remove(request).await)?;
+    let response = session.unary(Retry::No, ClusterClient::member_remove, &request)?;
     session.print(&changed(request.id, "removed from", response.header, response.members))
 }
 
@@ -114,16 +106,14 @@ fn update(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let request =
         pb::MemberUpdateRequest { id: member_id(&invocation.args)?, peer_urls: peer_urls(&invocation)? };
     let session = Session::open_for_change(&mut invocation)?;
-    let response = session
-        .once(&request, async |channel, request| ClusterClient::new(channel).member_update(request).await)?;
+    let response = session.unary(Retry::No, ClusterClient::member_update, &request)?;
     session.print(&changed(request.id, "updated in", response.header, response.members))
 }
 
 fn promote(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let request = pb::MemberPromoteRequest { id: member_id(&invocation.args)? };
     let session = Session::open_for_change(&mut invocation)?;
-    let response = session
-        .once(&request, async |channel, request| ClusterClient::new(channel).member_promote(request).await)?;
+    let response = session.unary(Retry::No, ClusterClient::member_promote, &request)?;
     session.print(&changed(request.id, "promoted in", response.header, response.members))
 }
 

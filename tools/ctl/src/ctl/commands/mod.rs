@@ -51,7 +51,7 @@ pub(crate) fn read_script(text: &[u8]) {
 
 use super::removed::REMOVED;
 use super::settings::GLOBAL;
-use super::tree::{Action, Command};
+use super::tree::Command;
 use crate::cli::completion::COMPLETION;
 
 /// Mistakes in etcdctl's help and their replacements, in the order of the commands.
@@ -143,7 +143,6 @@ static ETCDCTL: Command = Command { subcommands: commands![&get::GET], ..COMMON 
 const COMMON: Command = Command {
     short: "A simple command line client for etcd3.",
     inherited: &GLOBAL,
-    action: Action::Overview,
     corrections: CORRECTIONS,
     removed: REMOVED,
     ..Command::EMPTY

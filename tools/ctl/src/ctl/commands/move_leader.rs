@@ -1,6 +1,5 @@
 //! The `move-leader` command.
 
-use super::super::client::Client;
 use super::super::exit::Exit;
 use super::super::print::{ClusterChange, Output};
 use super::super::session::Session;
@@ -24,11 +23,9 @@ fn move_leader(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let target_id = text::parse_uint(target, 16).map_err(Exit::bad_args)?;
     let session = Session::open_for_change(&mut invocation)?;
     let (endpoint, leader) = leader(&session)?;
-    let response = call_endpoint(&session, endpoint, async |client: &Client, channel, deadline| {
-        let request = client.request(pb::MoveLeaderRequest { target_id }, deadline);
-        MaintenanceClient::new(channel).move_leader(request).await
-    })?;
-    let change = ClusterChange::LeaderMoved(response.map_err(Exit::error)?);
+    let request = pb::MoveLeaderRequest { target_id };
+    let response = call_endpoint(&session, endpoint, MaintenanceClient::move_leader, &request)?;
+    let change = ClusterChange::LeaderMoved(response?);
     session.print(&Output::Cluster {
         message: format!("Leadership transferred from {leader:x} to {target_id:x}"),
         change,

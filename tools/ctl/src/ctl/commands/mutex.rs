@@ -30,8 +30,6 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal as Signals, SignalKind, signal};
 use tokio::sync::oneshot;
-use tonic::transport::Channel;
-use tonic::{Request, Status};
 
 /// In seconds. Used if the user gives no positive TTL.
 pub(super) const DEFAULT_TTL: i64 = 60;
@@ -53,7 +51,8 @@ pub(super) struct LockRequest<'a> {
 pub(super) fn hold(session: &Session, lock: &LockRequest<'_>) -> Result<(), Exit> {
     session.run(async {
         let mut stop = StopSignals::listen()?;
-        let lease = grant(session, lock.ttl).await.map_err(Exit::error)?;
+        let request = pb::LeaseGrantRequest { ttl: lock.ttl, id: 0 };
+        let lease = session.client.unary(Retry::Yes, None, LeaseClient::lease_grant, &request).await?;
         let mut lease_lost = pin!(lease_lost(session, &lease));
         let key = Bytes::from([lock.name, format!("/{:x}", lease.id).as_bytes()].concat());
         let acquired = tokio::select! {
@@ -95,13 +94,6 @@ impl StopSignals {
             _ = self.terminate.recv() => Signal::TERM,
         }
     }
-}
-
-async fn grant(session: &Session, ttl: i64) -> Result<pb::LeaseGrantResponse, CallError> {
-    let client = &session.client;
-    let request = pb::LeaseGrantRequest { ttl, id: 0 };
-    let grant = async |channel| LeaseClient::new(channel).lease_grant(client.request(request, None)).await;
-    client.call(Retry::Yes, None, grant).await
 }
 
 /// Keeps the lease alive. Returns when the server reports it gone, or has not responded for a whole TTL.
@@ -146,7 +138,7 @@ async fn acquire(
         // The key exists if an earlier attempt succeeded but its response was lost.
         failure: vec![pb::RequestOp { request: Some(RequestRange(own.clone())) }],
     };
-    let response = call_kv(session, request, async |mut kv, request| kv.txn(request).await).await?;
+    let response = session.client.unary(Retry::Yes, None, KvClient::txn, &request).await?;
     let revision = response.header.unwrap_or_default().revision;
     let known = response.responses.first().and_then(|op| match &op.response {
         Some(Response::ResponseRange(range)) => range.kvs.first().map(|kv| kv.create_revision),
@@ -165,7 +157,7 @@ async fn acquire(
             max_create_revision: created - 1,
             ..Default::default()
         };
-        let older = call_kv(session, older, async |mut kv, request| kv.range(request).await).await?;
+        let older = session.client.unary(Retry::Yes, None, KvClient::range, &older).await?;
         let now = older.header.unwrap_or_default().revision;
         match older.kvs.into_iter().next() {
             Some(kv) => wait_for_deletion(session, kv.key, now).await?,
@@ -205,8 +197,7 @@ async fn show_and_wait(
     lease_lost: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<(), Exit> {
     let request = pb::RangeRequest { key: key.clone(), ..Default::default() };
-    let response = call_kv(session, request, async |mut kv, request| kv.range(request).await).await;
-    let response = response.map_err(Exit::error)?;
+    let response = session.client.unary(Retry::Yes, None, KvClient::range, &request).await?;
     if let (true, Some(gone)) = (response.kvs.is_empty(), lock.gone) {
         return Err(Exit::error(gone));
     }
@@ -284,30 +275,11 @@ async fn release(session: &Session, key: &Bytes, lease: i64) -> Result<(), CallE
     let is_native = session.style.mode == Mode::Native;
     let (client, deadline) = (&session.client, session.deadline().filter(|_| is_native));
     let request = pb::DeleteRangeRequest { key: key.clone(), ..Default::default() };
-    let delete =
-        async |channel| KvClient::new(channel).delete_range(client.request(request.clone(), deadline)).await;
-    client.call(Retry::Yes, deadline, delete).await?;
+    client.unary(Retry::Yes, deadline, KvClient::delete_range, &request).await?;
     if is_native {
-        let revoke = async |channel| {
-            let request = client.request(pb::LeaseRevokeRequest { id: lease }, deadline);
-            LeaseClient::new(channel).lease_revoke(request).await
-        };
+        let request = pb::LeaseRevokeRequest { id: lease };
         // The lease may have expired already.
-        let _ = client.call(Retry::Yes, deadline, revoke).await;
+        let _ = client.unary(Retry::Yes, deadline, LeaseClient::lease_revoke, &request).await;
     }
     Ok(())
-}
-
-/// Sends a KV request that is safe to retry, without a deadline.
-pub(super) async fn call_kv<M: Clone, T>(
-    session: &Session,
-    request: M,
-    send: impl AsyncFn(KvClient<Channel>, Request<M>) -> Result<tonic::Response<T>, Status>,
-) -> Result<T, CallError> {
-    let client = &session.client;
-    let send = async |channel| {
-        let kv = KvClient::new(channel).max_decoding_message_size(client.limits().1);
-        send(kv, client.request(request.clone(), None)).await
-    };
-    client.call(Retry::Yes, None, send).await
 }

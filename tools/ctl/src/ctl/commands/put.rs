@@ -8,6 +8,7 @@ use super::super::session::Session;
 use super::super::tree::{Action, Command, Group, Invocation, Mode};
 use super::input;
 use api::etcdserverpb as pb;
+use api::etcdserverpb::kv_client::KvClient;
 use text::parse_int;
 
 pub(super) static PUT: Command = Command {
@@ -51,9 +52,8 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     };
     let request = request(&invocation.flags, &invocation.args, mode, from_stdin)?;
     let session = Session::open(&mut invocation)?;
-    let deadline = session.deadline();
-    let response =
-        session.kv(Retry::No, deadline, &request, async |mut kv, request| kv.put(request).await)?;
+    session.client.check_size(&request)?;
+    let response = session.unary(Retry::No, KvClient::put, &request)?;
     session.print(&Output::Put(response))
 }
 

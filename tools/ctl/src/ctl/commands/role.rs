@@ -20,33 +20,16 @@ pub(super) static ROLE: Command = Command {
     long: "Role related commands",
     group: Some(Group::Authentication),
     subcommands: &[&ADD, &DELETE, &GET, &LIST, &GRANT_PERMISSION, &REVOKE_PERMISSION],
-    action: Action::Overview,
     ..Command::EMPTY
 };
 
-static ADD: Command = Command {
-    usage: "add <role name>",
-    short: "Adds a new role",
-    action: Action::Run(run_add),
-    ..Command::EMPTY
-};
+static ADD: Command = Command::new("add <role name>", "Adds a new role", run_add);
 
-static DELETE: Command = Command {
-    usage: "delete <role name>",
-    short: "Deletes a role",
-    action: Action::Run(delete),
-    ..Command::EMPTY
-};
+static DELETE: Command = Command::new("delete <role name>", "Deletes a role", delete);
 
-static GET: Command = Command {
-    usage: "get <role name>",
-    short: "Gets detailed information of a role",
-    action: Action::Run(get),
-    ..Command::EMPTY
-};
+static GET: Command = Command::new("get <role name>", "Gets detailed information of a role", get);
 
-static LIST: Command =
-    Command { usage: "list", short: "Lists all roles", action: Action::Run(list), ..Command::EMPTY };
+static LIST: Command = Command::new("list", "Lists all roles", list);
 
 static GRANT_PERMISSION: Command = Command {
     usage: "grant-permission [options] <role name> <permission type> <key> [endkey]",

@@ -25,7 +25,6 @@ pub(super) static SNAPSHOT: Command = Command {
     group: Some(Group::ClusterMaintenance),
     examples: EXAMPLES,
     subcommands: &[&SAVE],
-    action: Action::Overview,
     ..Command::EMPTY
 };
 

@@ -22,6 +22,7 @@ use super::script::{Part, Script, invalid};
 use super::{del, get, put};
 use api::etcdserverpb as pb;
 use api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::request_op::Request;
 use std::io::IsTerminal;
 use text::{parse_int, quote, unquote};
@@ -97,7 +98,7 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let reads = |op: &pb::RequestOp| matches!(op.request, Some(Request::RequestRange(_)));
     let only_reads = request.success.iter().chain(&request.failure).all(reads);
     let retry = if only_reads { Retry::Yes } else { Retry::No };
-    let response = session.kv(retry, None, &request, async |mut kv, request| kv.txn(request).await)?;
+    let response = session.kv(retry, None, &request, KvClient::txn)?;
     session.print(&Output::Txn(response))
 }
 

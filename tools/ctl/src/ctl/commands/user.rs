@@ -19,7 +19,6 @@ pub(super) static USER: Command = Command {
     long: "User related commands",
     group: Some(Group::Authentication),
     subcommands: &[&ADD, &DELETE, &GET, &LIST, &PASSWD, &GRANT_ROLE, &REVOKE_ROLE],
-    action: Action::Overview,
     ..Command::EMPTY
 };
 
@@ -39,12 +38,7 @@ static ADD: Command = Command {
     ..Command::EMPTY
 };
 
-static DELETE: Command = Command {
-    usage: "delete <user name>",
-    short: "Deletes a user",
-    action: Action::Run(delete),
-    ..Command::EMPTY
-};
+static DELETE: Command = Command::new("delete <user name>", "Deletes a user", delete);
 
 static GET: Command = Command {
     usage: "get <user name> [options]",
@@ -54,8 +48,7 @@ static GET: Command = Command {
     ..Command::EMPTY
 };
 
-static LIST: Command =
-    Command { usage: "list", short: "Lists all users", action: Action::Run(list), ..Command::EMPTY };
+static LIST: Command = Command::new("list", "Lists all users", list);
 
 static PASSWD: Command = Command {
     usage: "passwd <user name> [options]",
@@ -69,19 +62,11 @@ static PASSWD: Command = Command {
     ..Command::EMPTY
 };
 
-static GRANT_ROLE: Command = Command {
-    usage: "grant-role <user name> <role name>",
-    short: "Grants a role to a user",
-    action: Action::Run(grant),
-    ..Command::EMPTY
-};
+static GRANT_ROLE: Command =
+    Command::new("grant-role <user name> <role name>", "Grants a role to a user", grant);
 
-static REVOKE_ROLE: Command = Command {
-    usage: "revoke-role <user name> <role name>",
-    short: "Revokes a role from a user",
-    action: Action::Run(revoke),
-    ..Command::EMPTY
-};
+static REVOKE_ROLE: Command =
+    Command::new("revoke-role <user name> <role name>", "Revokes a role from a user", revoke);
 
 fn add(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let user = single_name(&invocation, "user add command requires user name as its argument")?;

@@ -21,7 +21,6 @@ pub(super) static WITNESS: Command = Command {
     short: "Lets either of two members continue when the other fails",
     group: Some(Group::ClusterMaintenance),
     subcommands: &[&ADD, &STATUS, &REMOVE],
-    action: Action::Overview,
     ..Command::EMPTY
 };
 
@@ -66,11 +65,9 @@ fn add(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let url = String::from_utf8(url.clone()).map_err(|_| Exit::bad_args("the URL is not UTF-8"))?;
     let session = Session::open(&mut invocation)?;
     let (is_json, deadline) = (du::is_json(&session)?, change_deadline(&session, &invocation));
-    let send = async |channel| {
-        let request = pb::AddWitnessRequest { url: url.clone() };
-        WitnessClient::new(channel).add(session.client.request(request, deadline)).await
-    };
-    let url = printable(session.call(Retry::No, deadline, send).map_err(explain_change)?.url);
+    let request = pb::AddWitnessRequest { url };
+    let call = session.client.unary(Retry::No, deadline, WitnessClient::add, &request);
+    let url = printable(session.run(call).map_err(explain_change)?.url);
     print(if is_json {
         json!({ "added": true, "url": url }).to_string()
     } else {
@@ -82,12 +79,8 @@ fn add(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 fn remove(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let session = Session::open(&mut invocation)?;
     let (is_json, deadline) = (du::is_json(&session)?, change_deadline(&session, &invocation));
-    let send = async |channel| {
-        WitnessClient::new(channel)
-            .remove(session.client.request(pb::RemoveWitnessRequest {}, deadline))
-            .await
-    };
-    let response = session.call(Retry::No, deadline, send).map_err(explain_change)?;
+    let call = session.client.unary(Retry::No, deadline, WitnessClient::remove, &pb::RemoveWitnessRequest {});
+    let response = session.run(call).map_err(explain_change)?;
     if response.url.is_empty() {
         return Err(Exit::error("the cluster has no witness"));
     }
@@ -122,14 +115,13 @@ fn can_fail_over(members: &[pb::WitnessView]) -> bool {
 
 /// `None` if a member runs a release without this call.
 fn request_failover_ms(session: &Session) -> Option<u64> {
-    let response =
-        session.retried(WitnessClient::new, WitnessClient::failover, &pb::WitnessFailoverRequest {});
+    let response = session.unary(Retry::Yes, WitnessClient::failover, &pb::WitnessFailoverRequest {});
     Some(response.ok()?.expected_ms).filter(|ms| *ms > 0)
 }
 
 fn request_status(session: &Session) -> Result<pb::WitnessStatusResponse, Exit> {
     let request = pb::WitnessStatusRequest { local: false };
-    session.retried(WitnessClient::new, WitnessClient::status, &request).map_err(explain)
+    session.unary(Retry::Yes, WitnessClient::status, &request).map_err(explain)
 }
 
 /// A login needs a leader, but `/metrics` does not. If there is a leader, the login's failure is the result.
@@ -159,11 +151,8 @@ fn status_without_login(session: &Session, failure: CallError) -> Result<pb::Wit
 /// For `endpoint status`. These are not in the response's `errors`, which other tools take for ill health. Prints
 /// nothing if the call fails, as it does on etcd.
 pub(super) fn note_problems(session: &Session, address: &str) -> Result<(), Exit> {
-    let outcome = endpoint::call_endpoint(session, address, async |client: &Client, channel, deadline| {
-        WitnessClient::new(channel)
-            .status(client.request(pb::WitnessStatusRequest { local: true }, deadline))
-            .await
-    })?;
+    let request = pb::WitnessStatusRequest { local: true };
+    let outcome = endpoint::call_endpoint(session, address, WitnessClient::status, &request)?;
     for (cause, remedy) in outcome.iter().flat_map(|response| &response.members).flat_map(problems) {
         note(&format!("{address}: {cause}. {remedy}"));
     }

@@ -20,7 +20,6 @@ pub(super) static WITNESS: Command = Command {
     usage: "witness <subcommand>",
     short: "Recovers a cluster of two members and a witness",
     subcommands: &[&FORCE],
-    action: Action::Overview,
     ..Command::EMPTY
 };
 

@@ -24,7 +24,7 @@ use super::snapshot::{ETCD_MAP_SIZE, SNAPSHOT};
 use crate::cli::exit::{Code, Exit};
 use crate::cli::flags::{Flag, Kind};
 use crate::cli::removed::Removed;
-use crate::cli::tree::{Action, Command, Invocation};
+use crate::cli::tree::{Command, Invocation};
 use crate::cli::{completion, help, usage_error};
 
 pub(super) static ROOT: Command = Command {
@@ -48,7 +48,6 @@ pub(super) static ROOT: Command = Command {
         &version::VERSION,
         &force::WITNESS,
     ],
-    action: Action::Overview,
     etcd_variant: Some(&ETCDUTL),
     corrections: &[
         ("(fields, json, protobuf, simple, table)", "(json, simple; of a snapshot also fields, table)"),
@@ -81,7 +80,6 @@ static ETCDUTL: Command = Command {
         &migrate::MIGRATE,
         &HELP,
     ],
-    action: Action::Overview,
     ..Command::EMPTY
 };
 

@@ -13,7 +13,7 @@ use std::os::unix::fs::FileExt as _;
 
 use sha2::{Digest as _, Sha256};
 
-use crate::cli::tree::{Action, Command};
+use crate::cli::tree::Command;
 
 pub(crate) use load::load_snapshot;
 pub(super) use restore::ETCD_MAP_SIZE;
@@ -22,7 +22,6 @@ pub(super) static SNAPSHOT: Command = Command {
     usage: "snapshot <subcommand>",
     short: "Manages etcd node snapshots",
     subcommands: &[&restore::RESTORE, &status::STATUS],
-    action: Action::Overview,
     ..Command::EMPTY
 };
 

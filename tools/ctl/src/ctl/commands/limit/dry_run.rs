@@ -82,11 +82,7 @@ async fn call(
     request: &pb::DryRunLimitRequest,
     deadline: Deadline,
 ) -> Result<pb::DryRunLimitResponse, CallError> {
-    let send = async |channel| {
-        let mut limits = LimitsClient::new(channel).max_decoding_message_size(client.limits().1);
-        limits.dry_run(client.request(request.clone(), deadline)).await
-    };
-    client.call(Retry::Yes, deadline, send).await
+    client.unary(Retry::Yes, deadline, LimitsClient::dry_run, request).await
 }
 
 /// The steps of all members end now, but a member that has just started has fewer.

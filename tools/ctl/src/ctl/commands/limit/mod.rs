@@ -28,7 +28,6 @@ pub(super) static LIMIT: Command = Command {
     short: "Limits the space and the rates of prefixes and clients",
     group: Some(Group::ClusterMaintenance),
     subcommands: &[&SET, &LIST, &REMOVE],
-    action: Action::Overview,
     ..Command::EMPTY
 };
 
@@ -210,11 +209,8 @@ fn remove(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 
 /// Returns whether it had a limit.
 fn remove_target(session: &Session, target: Option<pb::LimitTarget>) -> Result<bool, Exit> {
-    let (request, deadline) = (pb::RemoveLimitRequest { target }, session.deadline());
-    let send = async |channel| {
-        LimitsClient::new(channel).remove(session.client.request(request.clone(), deadline)).await
-    };
-    Ok(session.call(Retry::Yes, deadline, send).map_err(explain)?.removed)
+    let request = pb::RemoveLimitRequest { target };
+    Ok(session.unary(Retry::Yes, LimitsClient::remove, &request).map_err(explain)?.removed)
 }
 
 pub(super) async fn fetch(client: &Client, deadline: Deadline) -> Result<Vec<Row>, CallError> {
@@ -226,11 +222,7 @@ pub(super) async fn fetch(client: &Client, deadline: Deadline) -> Result<Vec<Row
 }
 
 async fn fetch_limits(client: &Client, deadline: Deadline) -> Result<Vec<pb::LimitStatus>, CallError> {
-    let send = async |channel| {
-        let mut limits = LimitsClient::new(channel).max_decoding_message_size(client.limits().1);
-        limits.list(client.request(pb::ListLimitsRequest {}, deadline)).await
-    };
-    Ok(client.call(Retry::Yes, deadline, send).await?.limits)
+    Ok(client.unary(Retry::Yes, deadline, LimitsClient::list, &pb::ListLimitsRequest {}).await?.limits)
 }
 
 /// An earlier release has only permanent limits.
@@ -250,8 +242,7 @@ async fn call_expiries(
     request: pb::LimitExpiriesRequest,
     deadline: Deadline,
 ) -> Result<pb::LimitExpiriesResponse, CallError> {
-    let send = async |channel| LimitsClient::new(channel).expiries(client.request(request, deadline)).await;
-    client.call(Retry::Yes, deadline, send).await
+    client.unary(Retry::Yes, deadline, LimitsClient::expiries, &request).await
 }
 
 fn expiry_seconds(flags: &Flags) -> Result<Option<u64>, Exit> {

@@ -166,19 +166,14 @@ impl Report {
 async fn ask(client: &Client, query: Query, deadline: Deadline) -> Result<Responses, CallError> {
     let Query { traffic, order, by_connection, limit } = query;
     let traffic = pb::TrafficRequest { limit, ..traffic };
-    let send =
-        async |channel| UsageClient::new(channel).traffic(client.request(traffic.clone(), deadline)).await;
-    let traffic = client.call(Retry::Yes, deadline, send).await?;
+    let traffic = client.unary(Retry::Yes, deadline, UsageClient::traffic, &traffic).await?;
     let request = pb::ClientsRequest { order: order.into(), limit, by_connection };
-    let send = async |channel| UsageClient::new(channel).clients(client.request(request, deadline)).await;
-    let clients = match client.call(Retry::Yes, deadline, send).await {
+    let clients = match client.unary(Retry::Yes, deadline, UsageClient::clients, &request).await {
         Err(CallError::Status(status)) if status.code == tonic::Code::PermissionDenied => None,
         response => Some(response?),
     };
     let request = pb::SlowRequestsRequest { limit };
-    let send =
-        async |channel| UsageClient::new(channel).slow_requests(client.request(request, deadline)).await;
-    let slow = client.call(Retry::Yes, deadline, send).await?;
+    let slow = client.unary(Retry::Yes, deadline, UsageClient::slow_requests, &request).await?;
     let limits = match clients {
         Some(_) => limit::fetch(client, deadline).await,
         None => Ok(Vec::new()),
