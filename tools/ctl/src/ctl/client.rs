@@ -147,6 +147,7 @@ services!(
     pb::lease_client::LeaseClient<Channel>,
     pb::maintenance_client::MaintenanceClient<Channel>,
     gravenpb::about_client::AboutClient<Channel>,
+    gravenpb::doctor_client::DoctorClient<Channel>,
     gravenpb::limits_client::LimitsClient<Channel>,
     gravenpb::replica_client::ReplicaClient<Channel>,
     gravenpb::usage_client::UsageClient<Channel>,

@@ -12,7 +12,7 @@ use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -37,19 +37,8 @@ pub(crate) struct Connection {
     preface: Preface,
 }
 
-/// The state of the server's HTTP/2 preface, shared with the stream that reads it.
-#[derive(Clone, Debug, Default)]
-struct Preface(Arc<Mutex<PrefaceState>>);
-
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-enum PrefaceState {
-    #[default]
-    Pending,
-    /// The server has sent its first bytes.
-    Received,
-    /// The server closed the connection without sending any.
-    Rejected(String),
-}
+/// The outcome of the first read: the server's HTTP/2 preface, or why it closed the connection without one.
+type Preface = Arc<OnceLock<Result<(), String>>>;
 
 impl Dialer {
     pub(crate) fn new(security: &Security) -> Result<Dialer, Exit> {
@@ -96,7 +85,7 @@ impl Dialer {
         let preface = Preface::default();
         let connected = match tls {
             None => {
-                preface.record(PrefaceState::Received);
+                preface.get_or_init(|| Ok(()));
                 match address.place {
                     Target::Socket(_) => endpoint.connect().await,
                     // tonic's own connector finds fewer host names than Go does.
@@ -128,25 +117,11 @@ impl Dialer {
 impl Connection {
     /// Why the server has not sent its preface, or `None` if it has.
     pub(crate) fn rejection(&self) -> Option<String> {
-        match &*self.preface.lock() {
-            PrefaceState::Received => None,
-            PrefaceState::Pending => Some("the server closed the connection".to_owned()),
-            PrefaceState::Rejected(why) => Some(format!("error reading server preface: {why}")),
+        match self.preface.get() {
+            Some(Ok(())) => None,
+            None => Some("the server closed the connection".to_owned()),
+            Some(Err(why)) => Some(format!("error reading server preface: {why}")),
         }
-    }
-}
-
-impl Preface {
-    /// Only the first outcome is kept.
-    fn record(&self, word: PrefaceState) {
-        let mut known = self.lock();
-        if *known == PrefaceState::Pending {
-            *known = word;
-        }
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, PrefaceState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -194,7 +169,7 @@ impl<S: Stream> PrefaceStream<S> {
         cx: &mut Context<'_>,
         written: Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
-        if matches!(written, Poll::Ready(Err(_))) && *self.preface.lock() == PrefaceState::Pending {
+        if matches!(written, Poll::Ready(Err(_))) && self.preface.get().is_none() {
             _ = ready!(Pin::new(self).poll_read(cx, &mut ReadBuf::new(&mut [0])));
         }
         written
@@ -208,16 +183,13 @@ impl<S: Stream> AsyncRead for PrefaceStream<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
-        let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
-        match &read {
-            Poll::Ready(Ok(())) if buffer.filled().len() > before => {
-                self.preface.record(PrefaceState::Received)
-            }
-            Poll::Ready(Ok(())) => self.preface.record(PrefaceState::Rejected("EOF".to_owned())),
-            Poll::Ready(Err(error)) => self.preface.record(PrefaceState::Rejected(words(error))),
-            Poll::Pending => {}
-        }
-        read
+        let read = ready!(Pin::new(&mut self.stream).poll_read(cx, buffer));
+        self.preface.get_or_init(|| match &read {
+            Ok(()) if buffer.filled().len() > before => Ok(()),
+            Ok(()) => Err("EOF".to_owned()),
+            Err(error) => Err(words(error)),
+        });
+        Poll::Ready(read)
     }
 }
 
@@ -316,7 +288,7 @@ mod tests {
         assert!(Pin::new(&mut flushing).poll_flush(&mut cx).is_pending());
         assert!(matches!(Pin::new(&mut flushing).poll_flush(&mut cx), Poll::Ready(Err(_))));
         for preface in [writing.preface, flushing.preface] {
-            assert_eq!(*preface.lock(), PrefaceState::Rejected("certificate required".to_owned()));
+            assert_eq!(preface.get(), Some(&Err("certificate required".to_owned())));
         }
     }
 

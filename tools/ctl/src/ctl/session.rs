@@ -20,7 +20,7 @@ pub(crate) struct Session {
     pub(crate) client: Client,
     pub(crate) style: Style,
     pub(crate) dial_timeout: Duration,
-    command_timeout: Duration,
+    pub(crate) command_timeout: Duration,
     runtime: tokio::runtime::Runtime,
 }
 
@@ -104,6 +104,19 @@ impl Session {
         request: &M,
     ) -> Result<T, CallError> {
         self.run(self.client.unary(retry, self.deadline(), method, request))
+    }
+
+    /// Like `unary` with retries, for a client with its own limit on responses.
+    pub(crate) fn retried<C, M: Clone, T>(
+        &self,
+        service: impl Fn(Channel) -> C,
+        method: impl AsyncFn(&mut C, Request<M>) -> Result<Response<T>, Status>,
+        request: &M,
+    ) -> Result<T, CallError> {
+        let deadline = self.deadline();
+        self.call(Retry::Yes, deadline, async |channel| {
+            method(&mut service(channel), self.client.request(request.clone(), deadline)).await
+        })
     }
 
     pub(crate) fn print(&self, output: &Output) -> Result<(), Exit> {

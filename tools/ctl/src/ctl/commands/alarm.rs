@@ -9,14 +9,8 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::alarm_request::AlarmAction;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 
-pub(super) static ALARM: Command = Command {
-    usage: "alarm",
-    short: "Alarm related commands. Use `{ctl} alarm --help` to see subcommands",
-    long: "Alarm related commands",
-    group: Some(Group::ClusterMaintenance),
-    subcommands: &[&DISARM, &LIST],
-    ..Command::EMPTY
-};
+pub(super) static ALARM: Command =
+    overview!("alarm", "Alarm related commands", Group::ClusterMaintenance, &[&DISARM, &LIST]);
 
 static DISARM: Command = Command::new("disarm", "Disarms all alarms", disarm);
 

@@ -12,14 +12,12 @@ use text::quote;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
-pub(super) static AUTH: Command = Command {
-    usage: "auth",
-    short: "Enable or disable authentication. Use `{ctl} auth --help` to see subcommands",
-    long: "Enable or disable authentication",
-    group: Some(Group::Authentication),
-    subcommands: &[&ENABLE, &DISABLE, &STATUS],
-    ..Command::EMPTY
-};
+pub(super) static AUTH: Command = overview!(
+    "auth",
+    "Enable or disable authentication",
+    Group::Authentication,
+    &[&ENABLE, &DISABLE, &STATUS]
+);
 
 static ENABLE: Command = Command::new("enable", "Enables authentication", enable);
 

@@ -45,7 +45,7 @@ static PERF: Command = Command {
         AUTO_DEFRAG,
     ],
     arguments: Arguments::Rejected,
-    action: Action::Run(perf),
+    action: Action::Run(|invocation| run(EtcdCheck::Perf, invocation)),
     ..Command::EMPTY
 };
 
@@ -68,17 +68,9 @@ static DATASCALE: Command = Command {
         AUTO_DEFRAG,
     ],
     arguments: Arguments::Rejected,
-    action: Action::Run(datascale),
+    action: Action::Run(|invocation| run(EtcdCheck::Datascale, invocation)),
     ..Command::EMPTY
 };
-
-fn perf(invocation: Invocation<'_>) -> Result<(), Exit> {
-    run(EtcdCheck::Perf, invocation)
-}
-
-fn datascale(invocation: Invocation<'_>) -> Result<(), Exit> {
-    run(EtcdCheck::Datascale, invocation)
-}
 
 fn run(check: EtcdCheck, mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let load = invocation.flags.text("load").to_owned();

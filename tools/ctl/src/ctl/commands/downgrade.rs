@@ -9,14 +9,12 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::downgrade_request::DowngradeAction;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 
-pub(super) static DOWNGRADE: Command = Command {
-    usage: "downgrade",
-    short: "Downgrade related commands. Use `{ctl} downgrade --help` to see subcommands",
-    long: "Downgrade related commands",
-    group: Some(Group::ClusterMaintenance),
-    subcommands: &[&VALIDATE, &ENABLE, &CANCEL],
-    ..Command::EMPTY
-};
+pub(super) static DOWNGRADE: Command = overview!(
+    "downgrade",
+    "Downgrade related commands",
+    Group::ClusterMaintenance,
+    &[&VALIDATE, &ENABLE, &CANCEL]
+);
 
 static VALIDATE: Command = Command::new(
     "validate <TARGET_VERSION>",

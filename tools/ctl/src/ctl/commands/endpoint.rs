@@ -17,6 +17,7 @@ use api::etcdserverpb::kv_client::KvClient;
 use api::etcdserverpb::maintenance_client::MaintenanceClient;
 use bytes::Bytes;
 use diagnosis::ReplicaState;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use std::io::IsTerminal;
 use std::time::Instant;
 use text::format_duration;
@@ -24,13 +25,13 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 pub(super) static ENDPOINT: Command = Command {
-    usage: "endpoint",
-    short: "Endpoint related commands. Use `{ctl} endpoint --help` to see subcommands",
-    long: "Endpoint related commands",
-    group: Some(Group::ClusterMaintenance),
     inherited: &[Flag::new("cluster", Kind::Bool(false), "use all endpoints from the cluster member list")],
-    subcommands: &[&HEALTH, &STATUS, &HASH_KV],
-    ..Command::EMPTY
+    ..overview!(
+        "endpoint",
+        "Endpoint related commands",
+        Group::ClusterMaintenance,
+        &[&HEALTH, &STATUS, &HASH_KV]
+    )
 };
 
 static HEALTH: Command = Command {
@@ -64,18 +65,12 @@ static HASH_KV: Command = Command {
 /// Checks all endpoints concurrently, so that a dead one delays no other. Results are in order of completion.
 fn health(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let session = Session::open(&mut invocation)?;
-    let mut checks = Vec::new();
+    let checks = FuturesUnordered::new();
     for endpoint in endpoints(&session, &invocation)? {
         let client = session.client.to_endpoint(&endpoint)?;
         checks.push(check(client, endpoint, session.deadline()));
     }
-    let all = session.run(tokio::task::LocalSet::new().run_until(async {
-        let mut running = tokio::task::JoinSet::new();
-        checks.into_iter().for_each(|check| {
-            running.spawn_local(check);
-        });
-        running.join_all().await
-    }));
+    let all: Vec<_> = session.run(checks.collect());
     let unhealthy = all.iter().any(|health| !health.error.is_empty());
     session.print(&Output::Health(all))?;
     if unhealthy { Err(Exit::error("unhealthy cluster")) } else { Ok(()) }

@@ -14,7 +14,6 @@ use backup::Time;
 use bytes::Bytes;
 use tonic::transport::Channel;
 
-use super::super::client::Retry;
 use super::super::client::{CallError, StatusText};
 use super::super::exit::Exit;
 use super::super::range::{Extent, ZERO, bounds};
@@ -149,7 +148,7 @@ impl<'s> Prefix<'s> {
 
     /// `None` if the member is etcd.
     pub(super) fn times(&self, request: RevisionTimesRequest) -> Result<Option<RevisionTimesResponse>, Exit> {
-        match self.session.unary(Retry::Yes, UsageClient::revision_times, &request) {
+        match self.session.retried(UsageClient::new, UsageClient::revision_times, &request) {
             Err(CallError::Status(StatusText { code: tonic::Code::Unimplemented, .. })) => Ok(None),
             response => response.map(Some).map_err(Exit::error),
         }

@@ -16,14 +16,12 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
-pub(super) static LEASE: Command = Command {
-    usage: "lease",
-    short: "Lease related commands. Use `{ctl} lease --help` to see subcommands",
-    long: "Lease related commands",
-    group: Some(Group::KeyValue),
-    subcommands: &[&GRANT, &REVOKE, &TIME_TO_LIVE, &LIST, &KEEP_ALIVE],
-    ..Command::EMPTY
-};
+pub(super) static LEASE: Command = overview!(
+    "lease",
+    "Lease related commands",
+    Group::KeyValue,
+    &[&GRANT, &REVOKE, &TIME_TO_LIVE, &LIST, &KEEP_ALIVE]
+);
 
 static GRANT: Command = Command::new("grant <ttl>", "Creates leases", grant);
 

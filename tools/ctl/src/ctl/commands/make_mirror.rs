@@ -18,7 +18,6 @@ use super::super::tree::{Action, Command, Group, Invocation, Mode};
 use super::watch_stream::WatchStream;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::kv_client::KvClient;
-use api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use api::etcdserverpb::request_op::Request;
 use api::mvccpb::event::EventType;
 use api::mvccpb::{Event, KeyValue};
@@ -217,9 +216,6 @@ impl Mirror<'_> {
                 range_end: range_end.clone(),
                 limit: PAGE_KEYS,
                 revision,
-                // Keys are in ascending order anyway. Requesting that order would make the server sort them.
-                sort_order: SortOrder::None.into(),
-                sort_target: SortTarget::Key.into(),
                 ..Default::default()
             };
             let page = self.session.client.unary(Retry::Yes, None, KvClient::range, &page).await?;

@@ -10,14 +10,12 @@ use super::get::is_serializable;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::cluster_client::ClusterClient;
 
-pub(super) static MEMBER: Command = Command {
-    usage: "member",
-    short: "Membership related commands. Use `{ctl} member --help` to see subcommands",
-    long: "Membership related commands",
-    group: Some(Group::ClusterMaintenance),
-    subcommands: &[&LIST, &ADD, &PROMOTE, &REMOVE, &UPDATE],
-    ..Command::EMPTY
-};
+pub(super) static MEMBER: Command = overview!(
+    "member",
+    "Membership related commands",
+    Group::ClusterMaintenance,
+    &[&LIST, &ADD, &PROMOTE, &REMOVE, &UPDATE]
+);
 
 static LIST: Command = Command {
     usage: "list",

@@ -1,5 +1,19 @@
 //! The commands of `gravenctl`, one file per command or command group.
 
+/// A command of etcdctl that only lists its subcommands.
+macro_rules! overview {
+    ($name:literal, $about:literal, $group:expr, $subcommands:expr) => {
+        Command {
+            usage: $name,
+            short: concat!($about, ". Use `{ctl} ", $name, " --help` to see subcommands"),
+            long: $about,
+            group: Some($group),
+            subcommands: $subcommands,
+            ..Command::EMPTY
+        }
+    };
+}
+
 mod alarm;
 mod auth;
 mod backup_log;

@@ -14,14 +14,12 @@ use api::etcdserverpb as pb;
 use api::etcdserverpb::auth_client::AuthClient;
 use bytes::Bytes;
 
-pub(super) static ROLE: Command = Command {
-    usage: "role",
-    short: "Role related commands. Use `{ctl} role --help` to see subcommands",
-    long: "Role related commands",
-    group: Some(Group::Authentication),
-    subcommands: &[&ADD, &DELETE, &GET, &LIST, &GRANT_PERMISSION, &REVOKE_PERMISSION],
-    ..Command::EMPTY
-};
+pub(super) static ROLE: Command = overview!(
+    "role",
+    "Role related commands",
+    Group::Authentication,
+    &[&ADD, &DELETE, &GET, &LIST, &GRANT_PERMISSION, &REVOKE_PERMISSION]
+);
 
 static ADD: Command = Command::new("add <role name>", "Adds a new role", run_add);
 
@@ -109,12 +107,9 @@ fn grant_permission(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     const USAGE_ERROR: &str =
         "role grant command requires role name, permission type, and key [endkey] as its argument";
     let mode = invocation.mode();
-    let [role, kind, keys @ ..] = invocation.args.as_slice() else {
+    let Some(([role, kind], keys @ [_, ..])) = invocation.args.split_at_checked(2) else {
         return Err(Exit::bad_args(USAGE_ERROR));
     };
-    if keys.is_empty() {
-        return Err(Exit::bad_args(USAGE_ERROR));
-    }
     let kind = String::from_utf8_lossy(kind);
     let perm_type = Type::from_str_name(&kind.to_uppercase())
         .ok_or_else(|| Exit::bad_args(format!("invalid permission type: {kind}")))?;
@@ -132,10 +127,7 @@ fn revoke_permission(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     const USAGE_ERROR: &str =
         "role revoke-permission command requires role name and key [endkey] as its argument";
     let mode = invocation.mode();
-    let [role, keys @ ..] = invocation.args.as_slice() else {
-        return Err(Exit::bad_args(USAGE_ERROR));
-    };
-    let [typed, ..] = keys else {
+    let Some((role, keys @ [typed, ..])) = invocation.args.split_first() else {
         return Err(Exit::bad_args(USAGE_ERROR));
     };
     let (key, range_end) = range(keys, &invocation.flags, mode, USAGE_ERROR)?;

@@ -98,7 +98,8 @@ fn run(mut invocation: Invocation<'_>) -> Result<(), Exit> {
     let reads = |op: &pb::RequestOp| matches!(op.request, Some(Request::RequestRange(_)));
     let only_reads = request.success.iter().chain(&request.failure).all(reads);
     let retry = if only_reads { Retry::Yes } else { Retry::No };
-    let response = session.kv(retry, None, &request, KvClient::txn)?;
+    session.client.check_size(&request)?;
+    let response = session.run(session.client.unary(retry, None, KvClient::txn, &request))?;
     session.print(&Output::Txn(response))
 }
 

@@ -13,14 +13,12 @@ use api::authpb::UserAddOptions;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::auth_client::AuthClient;
 
-pub(super) static USER: Command = Command {
-    usage: "user",
-    short: "User related commands. Use `{ctl} user --help` to see subcommands",
-    long: "User related commands",
-    group: Some(Group::Authentication),
-    subcommands: &[&ADD, &DELETE, &GET, &LIST, &PASSWD, &GRANT_ROLE, &REVOKE_ROLE],
-    ..Command::EMPTY
-};
+pub(super) static USER: Command = overview!(
+    "user",
+    "User related commands",
+    Group::Authentication,
+    &[&ADD, &DELETE, &GET, &LIST, &PASSWD, &GRANT_ROLE, &REVOKE_ROLE]
+);
 
 static ADD: Command = Command {
     usage: "add <user name or user:password> [options]",

@@ -1,6 +1,6 @@
 //! The `witness` commands: a record in another store, with which either of two members can continue alone.
 
-use super::super::client::{CallError, Client, Deadline, Retry};
+use super::super::client::{CallError, Deadline, Retry};
 use super::super::exit::{Code, Exit};
 use super::super::print::write_out;
 use super::super::session::Session;

@@ -16,17 +16,13 @@ pub(super) fn render(style: Style, output: &Output) -> Result<Vec<u8>, Exit> {
         Output::Del(response) => fields.del(response),
         Output::Txn(response) => fields.txn(response),
         Output::Watch(report) => fields.watch(report),
-        Output::Grant(response) => {
-            fields.header(response.header);
-            fields.lease("ID", response.id);
-            fields.field("TTL", response.ttl);
+        Output::Grant(pb::LeaseGrantResponse { header, id, ttl, .. })
+        | Output::KeepAlive(pb::LeaseKeepAliveResponse { header, id, ttl }) => {
+            fields.header(*header);
+            fields.lease("ID", *id);
+            fields.field("TTL", ttl);
         }
         Output::Revoke { response, .. } => fields.header(response.header),
-        Output::KeepAlive(response) => {
-            fields.header(response.header);
-            fields.lease("ID", response.id);
-            fields.field("TTL", response.ttl);
-        }
         Output::TimeToLive { response, .. } => {
             fields.header(response.header);
             fields.lease("ID", response.id);

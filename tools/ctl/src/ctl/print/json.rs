@@ -166,13 +166,9 @@ impl Object<'_> {
         self.name(name).kv(kv);
     }
 
-    fn kvs_unless_empty(&mut self, name: &str, kvs: &[KeyValue]) {
-        self.array_unless_empty(name, kvs, Json::kv);
-    }
-
     fn range(&mut self, response: &pb::RangeResponse) {
         self.header(&response.header);
-        self.kvs_unless_empty("kvs", &response.kvs);
+        self.array_unless_empty("kvs", &response.kvs, Json::kv);
         self.unless_zero("more", response.more);
         self.unless_zero("count", response.count);
     }
@@ -185,7 +181,7 @@ impl Object<'_> {
     fn del(&mut self, response: &pb::DeleteRangeResponse) {
         self.header(&response.header);
         self.unless_zero("deleted", response.deleted);
-        self.kvs_unless_empty("prev_kvs", &response.prev_kvs);
+        self.array_unless_empty("prev_kvs", &response.prev_kvs, Json::kv);
     }
 
     fn txn(&mut self, response: &pb::TxnResponse) {

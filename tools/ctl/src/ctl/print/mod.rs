@@ -39,13 +39,7 @@ impl Format {
     }
 
     pub(crate) fn unsupported(self) -> Exit {
-        let name = match self {
-            Format::Simple => "simple",
-            Format::Fields => "fields",
-            Format::Json => "json",
-            Format::Protobuf => "protobuf",
-            Format::Table => "table",
-        };
+        let name = format!("{self:?}").to_lowercase();
         Exit::new(Code::BadFeature, format!("{name} not supported as output format"))
     }
 }

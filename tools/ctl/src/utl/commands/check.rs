@@ -1,9 +1,8 @@
 //! The `check` command.
 
-use super::{FLAGS, examine_argument, exit_status};
-use crate::cli::exit::{Code, Exit};
-use crate::cli::output::write_out;
-use crate::cli::tree::{Action, Command, Invocation};
+use super::{FLAGS, examine_argument};
+use crate::cli::exit::Code;
+use crate::cli::tree::{Action, Command};
 use crate::utl::print;
 
 pub(super) static CHECK: Command = Command {
@@ -14,13 +13,7 @@ compares the database with the log, and reports each problem with its location a
 
 Exit code 0: sound. 1: damaged, or a member would not start on it. 2: could not tell.",
     flags: &FLAGS,
-    action: Action::Run(run),
+    action: Action::Run(|invocation| examine_argument(&invocation, print::check)),
     usage_error: Code::Undecided,
     ..Command::EMPTY
 };
-
-fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
-    let (report, format) = examine_argument(&invocation)?;
-    write_out(print::check(&report, format).as_bytes());
-    exit_status(&report)
-}

@@ -1,9 +1,8 @@
 //! The `inspect` command.
 
-use super::{FLAGS, examine_argument, exit_status};
-use crate::cli::exit::{Code, Exit};
-use crate::cli::output::write_out;
-use crate::cli::tree::{Action, Command, Invocation};
+use super::{FLAGS, examine_argument};
+use crate::cli::exit::Code;
+use crate::cli::tree::{Action, Command};
 use crate::utl::print;
 
 pub(super) static INSPECT: Command = Command {
@@ -14,13 +13,7 @@ Changes nothing.
 
 The exit codes are those of check.",
     flags: &FLAGS,
-    action: Action::Run(run),
+    action: Action::Run(|invocation| examine_argument(&invocation, print::inspect)),
     usage_error: Code::Undecided,
     ..Command::EMPTY
 };
-
-fn run(invocation: Invocation<'_>) -> Result<(), Exit> {
-    let (report, format) = examine_argument(&invocation)?;
-    write_out(print::inspect(&report, format).as_bytes());
-    exit_status(&report)
-}

@@ -23,6 +23,7 @@ use super::report::Report;
 use super::snapshot::{ETCD_MAP_SIZE, SNAPSHOT};
 use crate::cli::exit::{Code, Exit};
 use crate::cli::flags::{Flag, Kind};
+use crate::cli::output::write_out;
 use crate::cli::removed::Removed;
 use crate::cli::tree::{Command, Invocation};
 use crate::cli::{completion, help, usage_error};
@@ -117,8 +118,8 @@ fn required(invocation: &Invocation<'_>, names: &[&str]) -> Result<(), Exit> {
     Err(usage_error(invocation.path, &format!("required flag(s) {} not set", missing.join(", "))))
 }
 
-/// Examines the path that is the only argument.
-fn examine_argument(invocation: &Invocation<'_>) -> Result<(Report, Format), Exit> {
+/// Examines the path that is the only argument, and prints the report.
+fn examine_argument(invocation: &Invocation<'_>, render: fn(&Report, Format) -> String) -> Result<(), Exit> {
     let undecided = |text: String| Exit::new(Code::Undecided, text);
     let format = Format::parse(invocation.flags.text("write-out"))
         .ok_or_else(|| undecided("unsupported output format".to_owned()))?;
@@ -128,10 +129,8 @@ fn examine_argument(invocation: &Invocation<'_>) -> Result<(Report, Format), Exi
     };
     let wal_dir = Some(invocation.flags.text("wal-dir")).filter(|dir| !dir.is_empty()).map(PathBuf::from);
     let path = PathBuf::from(OsString::from_vec(path.clone()));
-    Ok((examine(&path, wal_dir.as_deref()).map_err(undecided)?, format))
-}
-
-fn exit_status(report: &Report) -> Result<(), Exit> {
+    let report = examine(&path, wal_dir.as_deref()).map_err(undecided)?;
+    write_out(render(&report, format).as_bytes());
     match report.verdict {
         Verdict::Sound => Ok(()),
         Verdict::Damaged => Err(Exit::silent(Code::Error)),

@@ -89,9 +89,8 @@ fn examine(invocation: &mut Invocation<'_>) -> Result<Vec<Trouble>, Exit> {
         Format::Json => true,
         format => return Err(format.unsupported()),
     };
-    let timeout =
-        Duration::from_nanos(u64::try_from(invocation.flags.duration("command-timeout")).unwrap_or(0));
-    let (cluster, troubles) = session.run(tokio::task::LocalSet::new().run_until(async {
+    let timeout = session.command_timeout;
+    let (cluster, troubles) = session.run(async {
         let survey = Survey::run(&session.client, timeout, Duration::from_nanos(sample)).await?;
         let cluster = survey.cluster();
         let settings = survey.etcd_settings().await;
@@ -118,7 +117,7 @@ fn examine(invocation: &mut Invocation<'_>) -> Result<Vec<Trouble>, Exit> {
         diagnosis::add_transfers(&mut troubles, survey.findings_of_members());
         troubles.retain(|trouble| !ignored.contains(&trouble.finding.code));
         Ok::<_, Exit>((cluster, troubles))
-    }))?;
+    })?;
     let members = cluster.members();
     let out = if is_json {
         print::json(members, &troubles)

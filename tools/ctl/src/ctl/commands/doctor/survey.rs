@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use admin_api::gravenpb::{Finding, MemberDetails, MemberFacts, MemberReport, RecordedMember};
 use diagnosis::{Cluster, Endpoint, EtcdSettings};
+use futures_util::future::{join_all, try_join_all};
 
 use super::super::super::client::Client;
 use super::super::super::exit::Exit;
@@ -18,35 +19,19 @@ pub(super) struct Survey {
     given: usize,
 }
 
-/// Runs `step` for all probes concurrently, so that a dead endpoint delays no other.
-async fn for_all(
-    probes: Vec<Probe>,
-    step: impl AsyncFn(&mut Probe) -> Result<(), Exit> + Copy + 'static,
-) -> Result<Vec<Probe>, Exit> {
-    let start = |mut probe| tokio::task::spawn_local(async move { step(&mut probe).await.map(|()| probe) });
-    let mut done = Vec::new();
-    for task in probes.into_iter().map(start).collect::<Vec<_>>() {
-        done.push(task.await.map_err(Exit::error)??);
-    }
-    Ok(done)
-}
-
-async fn ask(probe: &mut Probe) -> Result<(), Exit> {
-    probe.ask().await;
-    Ok(())
-}
-
 impl Survey {
-    /// Must run in a `LocalSet`. If a member reports only totals, all are asked again after `sample`.
+    /// Asks concurrently, so that a dead endpoint delays no other.
+    /// If a member reports only totals, all are asked again after `sample`.
     pub(super) async fn run(client: &Client, timeout: Duration, sample: Duration) -> Result<Survey, Exit> {
         let probe = |client: &Client, address: &String| Ok(Probe::new(client.to_endpoint(address)?, timeout));
-        let given =
+        let mut probes: Vec<Probe> =
             client.endpoints().iter().map(|address| probe(client, address)).collect::<Result<_, Exit>>()?;
-        let probes = for_all(given, async |probe| {
+        let first = probes.iter_mut().map(|probe| async move {
             probe.log_in().await?;
-            ask(probe).await
-        })
-        .await?;
+            probe.ask().await;
+            Ok::<_, Exit>(())
+        });
+        try_join_all(first).await?;
         let mut survey = Survey { given: probes.len(), probes };
 
         // As with `endpoint status --cluster`, the listed URLs get the token but not the password.
@@ -55,14 +40,13 @@ impl Survey {
         let urls =
             members.iter().filter(|member| member.facts.is_none()).flat_map(|member| &member.client_urls);
         let listed = urls.filter(|url| survey.probe_at(url).is_none()).map(|url| probe(logged_in, url));
-        let listed = listed.collect::<Result<_, Exit>>()?;
-        survey.probes.extend(for_all(listed, ask).await?);
+        let mut listed: Vec<Probe> = listed.collect::<Result<_, Exit>>()?;
+        join_all(listed.iter_mut().map(Probe::ask)).await;
+        survey.probes.extend(listed);
 
         if survey.views().any(|view| view.source != Source::Diagnose) && !sample.is_zero() {
             tokio::time::sleep(sample).await;
-            let ask_again =
-                async |probe: &mut Probe| if probe.view.is_ok() { ask(probe).await } else { Ok(()) };
-            survey.probes = for_all(survey.probes, ask_again).await?;
+            join_all(survey.probes.iter_mut().filter(|probe| probe.view.is_ok()).map(Probe::ask)).await;
         }
         Ok(survey)
     }

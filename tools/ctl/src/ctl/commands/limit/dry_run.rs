@@ -38,17 +38,15 @@ pub(super) fn run(session: &Session, request: pb::SetLimitRequest, is_json: bool
         .map_err(|status| Exit::bad_args(printable(status.message.trim_start_matches("graven: "))))?;
     let request = pb::DryRunLimitRequest { target: request.target, bounds: request.bounds, with_sizes: true };
     let first =
-        session.run(call(&session.client, &request, session.deadline())).map_err(
-            |failure| match &failure {
-                _ if is_unimplemented(&failure) => {
-                    Exit::error(format!("the server has no dry run of limits: {UNSUPPORTED}"))
-                }
-                _ => explain(failure),
-            },
-        )?;
+        session.unary(Retry::Yes, LimitsClient::dry_run, &request).map_err(|failure| match &failure {
+            _ if is_unimplemented(&failure) => {
+                Exit::error(format!("the server has no dry run of limits: {UNSUPPORTED}"))
+            }
+            _ => explain(failure),
+        })?;
     let request = pb::DryRunLimitRequest { with_sizes: false, ..request };
     let all = ask_all(session, None, async |client: &Client, deadline: Deadline| {
-        let response = call(client, &request, deadline).await?;
+        let response = client.unary(Retry::Yes, deadline, LimitsClient::dry_run, &request).await?;
         Ok((response.header.unwrap_or_default().member_id, response.steps))
     })?;
     let steps = merge(all.received.into_values().collect());
@@ -75,14 +73,6 @@ pub(super) fn run(session: &Session, request: pb::SetLimitRequest, is_json: bool
     let text = if is_json { report.json().to_string() } else { report.lines().join("\n") };
     write_out(format!("{text}\n").as_bytes());
     Ok(())
-}
-
-async fn call(
-    client: &Client,
-    request: &pb::DryRunLimitRequest,
-    deadline: Deadline,
-) -> Result<pb::DryRunLimitResponse, CallError> {
-    client.unary(Retry::Yes, deadline, LimitsClient::dry_run, request).await
 }
 
 /// The steps of all members end now, but a member that has just started has fewer.

@@ -152,8 +152,7 @@ fn note_earlier_releases(session: &Session) {
 
 /// An earlier release does not list, replace or remove the temporary bounds that other members enforce.
 fn note_hidden_bounds(session: &Session) {
-    let own =
-        session.run(call_expiries(&session.client, pb::LimitExpiriesRequest::default(), session.deadline()));
+    let own = session.unary(Retry::Yes, LimitsClient::expiries, &pb::LimitExpiriesRequest::default());
     if own.is_err_and(|failure| is_unimplemented(&failure))
         && count_expiries(session).is_ok_and(|all| all.received.values().any(|count| *count > 0))
     {
@@ -167,7 +166,8 @@ fn note_hidden_bounds(session: &Session) {
 /// The number of temporary bounds that each member enforces.
 fn count_expiries(session: &Session) -> Result<members::Responses<usize>, Exit> {
     let ask = async |client: &Client, deadline: Deadline| {
-        let response = call_expiries(client, pb::LimitExpiriesRequest::default(), deadline).await?;
+        let request = pb::LimitExpiriesRequest::default();
+        let response = client.unary(Retry::Yes, deadline, LimitsClient::expiries, &request).await?;
         Ok((response.header.unwrap_or_default().member_id, response.expiries.len()))
     };
     members::ask_all(session, Some(members::PROBE_TIMEOUT), ask)
@@ -231,18 +231,10 @@ async fn fetch_expiries(
     request: pb::LimitExpiriesRequest,
     deadline: Deadline,
 ) -> Result<Vec<pb::LimitExpiry>, CallError> {
-    match call_expiries(client, request, deadline).await {
+    match client.unary(Retry::Yes, deadline, LimitsClient::expiries, &request).await {
         Err(failure) if is_unimplemented(&failure) => Ok(Vec::new()),
         response => Ok(response?.expiries),
     }
-}
-
-async fn call_expiries(
-    client: &Client,
-    request: pb::LimitExpiriesRequest,
-    deadline: Deadline,
-) -> Result<pb::LimitExpiriesResponse, CallError> {
-    client.unary(Retry::Yes, deadline, LimitsClient::expiries, &request).await
 }
 
 fn expiry_seconds(flags: &Flags) -> Result<Option<u64>, Exit> {
