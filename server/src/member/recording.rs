@@ -192,9 +192,7 @@ impl Member {
         let members = membership.members.iter();
         let members =
             members.map(|one| format!("{:x}{}", one.id, if one.is_learner { " (learner)" } else { "" }));
-        let urls =
-            membership.members.iter().map(|one| format!("{:x} at {}", one.id, one.peer_urls.join(",")));
-        let urls = urls.map(|urls| text::redact_passwords(&urls));
+        let urls = membership.members.iter().map(|one| address_of(one.id, &one.peer_urls));
         let active =
             Vec::from_iter(alarms.all().iter().map(|one| AlarmName(one.alarm).to_string())).join(",");
         let alarms =
@@ -221,6 +219,11 @@ impl Member {
     }
 }
 
+/// A member list that comes from etcd may have passwords in its URLs.
+fn address_of(id: u64, peer_urls: &[String]) -> String {
+    format!("{id:x} at {}", text::redact_passwords(&peer_urls.join(",")))
+}
+
 /// The users and roles that differ, without the roles that store limits.
 fn changed_names(old: &AuthPolicy, new: &AuthPolicy) -> String {
     let limits = BTreeSet::from_iter(limiter::limit_roles(old).chain(limiter::limit_roles(new)));
@@ -239,6 +242,11 @@ mod tests {
     use state::auth::User;
 
     use super::*;
+
+    #[test]
+    fn an_address_has_no_password() {
+        assert_eq!(address_of(10, &["http://user:secret@a:1".into()]), "a at http://user:xxxxx@a:1");
+    }
 
     #[test]
     fn a_new_limit_hides_no_change_of_users_or_roles() {

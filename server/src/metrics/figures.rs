@@ -36,6 +36,11 @@ impl Metrics {
         {
             figures.add(Figure::PeerSentBytes, "", series.get_counter().get_value() as u64);
         }
+        let disconnects = self.network_disconnected_peers_total.collect();
+        for series in disconnects.iter().flat_map(|family| family.get_metric()) {
+            let peer = series.get_label().last().map_or("", |label| label.value());
+            figures.add(Figure::PeerDisconnects, peer, series.get_counter().get_value() as u64);
+        }
         self.add_round_trips(&mut figures);
         requests::add_latencies(&self.used_times(), &mut figures);
         process::add_figures(&mut figures);

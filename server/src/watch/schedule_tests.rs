@@ -15,7 +15,7 @@ use shuttle::sync::atomic;
 use shuttle::thread;
 
 use self::router::{Post, Router};
-use super::{events, filter, hub};
+use super::{events, filter};
 
 const LOOPS: u16 = 16;
 const KEYS: i64 = 4;

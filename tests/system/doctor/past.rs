@@ -59,6 +59,7 @@ async fn dropped_audit_lines() -> Result<()> {
     cluster[0].set_flag(&format!("--audit-log-path={}/log", logs.display()));
     cluster.start().await?;
     fs::rename(&logs, cluster.dir().join("moved"))?;
+    fs::remove_dir_all(cluster.dir().join("moved"))?;
     repeat(&cluster[0].client(), 20, async |client, _| client.put("key", "").await);
     let flags = ["--ignore=data-at-risk,member-paused,next-start-fails,member-complains"];
     expect_first(&cluster, &[0], &flags, "audit-failing", &["were dropped"]).await.map(drop)
@@ -77,11 +78,6 @@ async fn the_record_has_failed_responses_with_their_senders_and_waiting_locks() 
     post("kv/txn", r#"{"success":[{"request_put":{"key":"L2Ivc2VjcmV0"}}]}"#)?;
     post("lease/keepalive", r#"{"ID":7}"#)?;
     post("lock/lock", r#"{"name":"YQ=="}"#)?;
-    let peer = std::net::TcpListener::bind("127.0.0.1:0")?;
-    post(
-        "cluster/member/add",
-        &format!(r#"{{"peerURLs":["http://user:secret@{}"],"isLearner":true}}"#, peer.local_addr()?),
-    )?;
     let mut open = Vec::new();
     let watch = r#"{"create_request":{"key":"YQ==","start_revision":2}}"#;
     for (path, body) in [("lock/lock", r#"{"name":"YQ=="}"#), ("watch", watch)] {
@@ -98,7 +94,6 @@ async fn the_record_has_failed_responses_with_their_senders_and_waiting_locks() 
         for text in [
             r#"127.0.0.1 under \"/a/\" (mvcc: required revision has been compacted)"#,
             "Compact OK",
-            "user:xxxxx@",
             "Txn CompareFailed",
             "LeaseKeepAlive LeaseNotFound",
             "Watch Compacted",

@@ -14,7 +14,7 @@ const NOTABLE: &str =
     "member-crashed audit-failing limit-rejects quota-exceeded setting-changed cluster-changed clock-jumped";
 
 /// Findings that are only half of a trouble, and what completes them if it happened at the same time, best first.
-const COMPLETED_BY: [(&str, &str); 7] = [
+const COMPLETED_BY: [(&str, &str); 9] = [
     (
         "slow-requests requests-failed",
         "member-restarted network-partition disk-stalled slow-network new-load member-paused load-changed leader-lost",
@@ -29,6 +29,8 @@ const COMPLETED_BY: [(&str, &str); 7] = [
         "load-changed usage-changed keys-deleted resource-leak slow-clients disk-slow member-paused",
         "new-load",
     ),
+    ("member-paused", "member-paused slow-network"),
+    ("network-partition leader-contact-lost leader-changes slow-network", "connections-lost"),
     ("load-changed", "keys-deleted usage-changed"),
     ("leader-changes usage-changed", "load-changed"),
 ];
@@ -47,6 +49,11 @@ impl Trouble {
             cause += &format!(", and {} more of this kind", self.causes.len() - 1);
         }
         if let Some((_, text)) = related.next() {
+            // A sender is named once.
+            let is_named =
+                |end: &str| end.find("from the client").is_some_and(|at| cause.ends_with(&end[at..]));
+            let text =
+                text.rsplit_once(", ").filter(|parts| is_named(parts.1)).map_or(&text[..], |parts| parts.0);
             let names = cause.split_inclusive(": ").next().unwrap_or_default();
             cause = format!("{cause}; also {}", shortened(text.strip_prefix(names).unwrap_or(text)));
         }

@@ -23,6 +23,7 @@ pub(crate) fn remedy(code: &str) -> &'static str {
              recover, replace the member."
         }
         "network-partition" => "Check firewalls, routes and peer certificates between these members.",
+        "connections-lost" => "Unless a member restarted, check firewalls and proxies between them.",
         "peer-unreachable" => "Check that member's log for that time, and the network to it.",
         "clock-jumped" => "Check NTP on that machine, and whether it was suspended.",
         "handshakes-failed" => "The member's log has the address and the reason.",

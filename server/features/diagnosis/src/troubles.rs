@@ -22,13 +22,13 @@ const MIN_NEW_LOAD: f64 = 5.0;
 
 /// The effects of a member that is missing or slow.
 const UNAVAILABLE: &str = "member-lagging leader-changes leader-contact-lost slow-requests requests-failed \
-                           leader-lost election member-complains";
+                           leader-lost election member-complains connections-lost";
 const REJECTED: &str = "requests-rejected member-lagging member-complains cluster-changed usage-changed";
 const GROWTH: &str = "quota-near no-compaction load-changed usage-changed";
 
 /// Slowness and outages explain no rejection, and no change but a passing one of the ordinary load.
-const SLOW: &str =
-    "disk-slow disk-stalled member-paused slow-network slow-requests network-partition peer-unreachable";
+const SLOW: &str = "disk-slow disk-stalled member-paused slow-network slow-requests network-partition peer-unreachable \
+                    connections-lost";
 /// Changes whose effects last.
 const CHANGES: &str = "setting-changed cluster-changed quota-exceeded keys-deleted disk-full resource-leak";
 const REJECTIONS: &str =
@@ -52,7 +52,7 @@ const EFFECTS: [(&str, &str); 20] = [
     ("disk-full quota-exceeded", REJECTED),
     ("runaway-writer fast-growth", GROWTH),
     ("hammering-reader", "load-changed slow-requests"),
-    ("leader-changes leader-contact-lost", "election leader-lost"),
+    ("leader-changes leader-contact-lost", "election leader-lost connections-lost"),
     ("clients-rejected peers-rejected", "handshakes-failed member-complains"),
     ("settings-differ", "setting-changed"),
     ("backup-stale", "backup-failing member-complains"),
@@ -108,7 +108,9 @@ impl Trouble {
         let is_shared = own.members.is_empty() || own.members.iter().any(|id| others.members.contains(id));
         let is_alike = own.remedy == others.remedy && !own.members.is_empty();
         let is_repeat = if other.is_from_record { is_shared } else { is_alike };
-        let is_same = own.code == others.code && !self.is_from_record && is_repeat;
+        // The record has two figures for the lack of CPU time.
+        let is_one_pause = own.code == "member-paused" && own.members == others.members;
+        let is_same = own.code == others.code && (!self.is_from_record || is_one_pause) && is_repeat;
         // Harm that began at another time has another cause.
         let is_apart = other.is_from_record
             && (own.severity(), others.severity()) == (Severity::Warning, Severity::Warning)
@@ -195,10 +197,13 @@ fn groups(mut symptoms: Vec<Symptom>) -> Vec<Vec<Symptom>> {
             None => groups.push(vec![symptom]),
         }
     }
-    // A disk or a network that is slow enough explains the warning about clients.
-    for group in groups.iter_mut().filter(|group| group[0].rank == Rank::Clients) {
-        let is_cause =
-            |one: &Symptom| one.rank == Rank::Resource && one.weight >= MILD && belongs_to(&group[0], one);
+    // A disk or a network that is slow enough explains the warning about clients, and a pause the round trips.
+    for group in &mut groups {
+        let is_cause = |one: &Symptom| {
+            let is_paused = (group[0].code, one.code) == ("slow-network", "member-paused");
+            let can_cause = is_paused || (group[0].rank, one.rank) == (Rank::Clients, Rank::Resource);
+            can_cause && one.weight >= MILD && belongs_to(&group[0], one)
+        };
         if let Some(at) = group.iter().position(is_cause) {
             group[at].severity = group[0].severity;
             group[..=at].rotate_right(1);

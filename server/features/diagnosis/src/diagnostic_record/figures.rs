@@ -22,6 +22,7 @@ const ONGOING_MS: i64 = 20_000;
 const MIN_REQUESTS: f64 = 4.0;
 /// A rolling restart of three members causes up to three.
 pub(crate) const MANY_LEADER_CHANGES: u64 = 4;
+const LOST: &str = "connections-lost";
 const NEVER: f64 = f64::INFINITY;
 const ANY: f64 = f64::MIN_POSITIVE;
 /// For other codes the rules decide on a warning, because they see the present more exactly.
@@ -64,12 +65,13 @@ const RARE: Figure = rate("requests", "{label} requests arrived at {}", 3.0, 10)
 
 /// Times are microseconds, and counts are per second.
 #[rustfmt::skip]
-const FIGURES: [Figure; 30] = [
+const FIGURES: [Figure; 31] = [
     harm("disk_stall", "a write to the disk hung for {}", (1e6, 1e6, 0), Resource, "disk-stalled"),
     harm("sync_latency", "durable writes to the disk took {}", (5e3, 15e3, 15), Resource, "disk-slow"),
     harm("paused", "the process was frozen or got no CPU time for {}", (1e5, 1e5, 0), Resource, "member-paused"),
     harm("cpu_wait", "the process waited for CPU time for at least {}", (1e5, 1e5, 15), Resource, "member-paused"),
     harm("peer_round_trip", "a round trip to the member {label} took {}", (2e4, 2e5, 10), Resource, "slow-network"),
+    harm("peer_disconnects", "the connection to the member {label} was lost {} times", (ANY, ANY, 0), Resource, LOST),
     harm("backup_failures", "the backup failed {} times", (ANY, ANY, 0), Resource, "backup-failing"),
     harm("audit_dropped", "{} lines of the audit log were dropped", (ANY, ANY, 0), Resource, "audit-failing"),
     harm("leader_changes", "the leader changed or was lost {} times", (ANY, ANY, 0), Resource, "leader-changes"),
@@ -84,7 +86,7 @@ const FIGURES: [Figure; 30] = [
     harm("no_leader", "the member had no leader", (1.0, 1.0, 0), Complaint, "leader-lost"),
     harm("compacted_revisions", "compactions discarded {} revisions", (ANY, ANY, 0), Context, "compaction"),
     harm("lock_waiters", "{} Lock calls waited", (3.0, NEVER, 10), Clients, "lock-contended"),
-    harm("unsuccessful", "requests ended as {label} at {}", (1.0, NEVER, 10), Clients, "requests-unsuccessful"),
+    harm("unsuccessful", "{label} at {}", (1.0, NEVER, 10), Clients, "requests-unsuccessful"),
     ERRORS,
     REQUESTS,
     rate("deletes", "deletions were applied at {}", 20.0, 0),
@@ -112,7 +114,7 @@ pub(super) fn symptoms(timeline: &Timeline<'_>, all: &[Timeline<'_>], replicas: 
     let mut found = Vec::new();
     for figure in &FIGURES {
         for series in timeline.series(figure.series) {
-            if figure.code == "slow-network" && (is_replica || names_replica(&series.label)) {
+            if ["slow-network", LOST].contains(&figure.code) && (is_replica || names_replica(&series.label)) {
                 continue;
             }
             if !series.label.split_once(' ').is_some_and(|(method, _)| OWN_METHODS.contains(&method)) {
@@ -137,7 +139,9 @@ pub(super) fn symptoms(timeline: &Timeline<'_>, all: &[Timeline<'_>], replicas: 
         let rank = if is_replica || names_replica(&series.label) { Context } else { Resource };
         found.extend(outages(timeline, series, all, rank));
     }
-    found.retain(|one| one.code != "leader-changes" || one.size >= MANY_LEADER_CHANGES as f64);
+    found.retain(|one| {
+        !["leader-changes", LOST].contains(&one.code) || one.size >= MANY_LEADER_CHANGES as f64
+    });
     for figure in &TAILS {
         for mean in timeline.series(figure.series) {
             let series = &RecordedSeries { values: mean.p99_us.clone(), label: "p99".into(), ..mean.clone() };
@@ -245,7 +249,14 @@ impl Reading<'_> {
         };
         let per = if series.kind() == Kind::Count && !is_total { "/s" } else { "" };
         let show = |value| format!("{}{per}", amount(value, &series.unit));
-        let mut text = figure.text.replace("{}", &show(size)).replace("{label}", &series.label);
+        let label = match series.label.as_str() {
+            "Txn CompareFailed" => "transactions failed their comparison",
+            "Watch Compacted" => "watches were canceled for a compacted revision",
+            "Watch Rejected" => "watches were rejected",
+            "LeaseKeepAlive LeaseNotFound" => "keep-alives arrived for missing leases",
+            label => label,
+        };
+        let mut text = figure.text.replace("{}", &show(size)).replace("{label}", label);
         if let Some(usual) = usual.filter(|usual| figure.floor < figure.harm && *usual < size / 2.0) {
             text += &format!(" (before: {})", show(usual));
         }
@@ -265,6 +276,10 @@ impl Reading<'_> {
             (Change, "us") => MILD,
             _ => 1.0,
         };
+        if figure.code == LOST {
+            // It says more than each single outage.
+            (symptom.weight, symptom.peer) = (9.0, u64::from_str_radix(&series.label, 16).ok());
+        }
         if figure.series == "paused" {
             let first_ms = (points[0].value * self.length_ms(1) as f64 / 1e6) as i64;
             symptom.since_ms -= (first_ms - self.length_ms(1) / 2).clamp(0, MAX_SINCE.as_millis() as i64);
@@ -325,7 +340,7 @@ impl Reading<'_> {
         // A rise within a rise must stay apart from it.
         let order = if figure.rank == Change { size.log(FACTOR) as i32 } else { 0 };
         // Of the round trips, the slowest is shown.
-        let label = if figure.rank == Resource { "" } else { &series.label };
+        let label = if figure.rank == Resource && figure.code != LOST { "" } else { &series.label };
         Symptom {
             subject: format!("{} {label} {order}", figure.series),
             series: figure.series,

@@ -87,7 +87,7 @@ pub(super) fn symptoms(timeline: &Timeline<'_>) -> Vec<Symptom> {
                     size: (to - from).abs() * if has_expiry { 2.0 } else { 1.0 },
                     remedy,
                     series: name,
-                    calls: if sign > 0.0 { name } else { code }.to_owned(),
+                    calls: if sign > 0.0 || has_expiry { name } else { code }.to_owned(),
                     is_ongoing: sign > 0.0 && last + 2 >= points.len(),
                     ..timeline.symptom(rank, code, text, times)
                 });

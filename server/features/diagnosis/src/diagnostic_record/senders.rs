@@ -17,13 +17,13 @@ const CAUSED_BY: [(&str, &str); 9] = [
     ("election leader_changes", "MoveLeader"),
     ("keys-deleted deletes", "DeleteRange LeaseRevoke"),
     ("leases leases_granted", "LeaseGrant"),
-    ("watchers watch_events", "Watch"),
+    ("watchers", "Watch"),
     ("lock_waiters", "Lock"),
     ("sent_bytes", "Snapshot"),
     ("compacted_revisions", "Compact"),
 ];
 /// These also result from calls that are not sampled.
-const WITH_OTHER_CAUSES: &str = "keys-deleted deletes watch_events sent_bytes";
+const WITH_OTHER_CAUSES: &str = "keys-deleted deletes sent_bytes";
 
 /// Words to append to a symptom, or none. `subject` is a method and its result, or is in [`CAUSED_BY`].
 pub(crate) fn sender(timelines: &[Timeline<'_>], subject: &str, (since_ms, last_ms): (i64, i64)) -> String {

@@ -81,9 +81,9 @@ fn endpoints(cluster: &Cluster, findings: &mut Findings) {
                 if cluster.examined().next().is_none() { Critical } else { Warning },
                 "endpoint-unreachable",
                 format!("the endpoint {address} does not respond ({error})"),
-                "Check the address, the TLS flags, and that the member runs; if not, read the end of its log. A member \
-                 that starts without a quorum serves no clients until it has one. One that closes connections at once \
-                 may be at its limit of open files, because a client leaks connections.",
+                "Check the address, the TLS flags, that the member runs, and the end of its log; for a slow member, \
+                 raise --command-timeout. A member that starts without a quorum serves no clients until it has one. One \
+                 that closes connections at once may be at its limit of open files, because a client leaks connections.",
             ),
             Endpoint::Foreign { address, cluster_id } => Problem::new(
                 Critical,
@@ -209,7 +209,7 @@ fn without_facts(cluster: &Cluster, member: &MemberReport) -> Option<Problem> {
         );
         Problem::new(Warning, "member-not-started", cause, remedy)
     } else {
-        let cause = format!("the member is stopped, frozen or cut off ({error}){risk}");
+        let cause = format!("the member is stopped, frozen, overloaded or cut off ({error}){risk}");
         let mut remedy = "Check that it runs and can be reached, and read the end of its log.".to_owned();
         // A removal needs a quorum.
         let is_alone = cluster.examined().any(|(_, facts)| WitnessState::Alone.is_in(facts));

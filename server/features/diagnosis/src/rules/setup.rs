@@ -59,7 +59,7 @@ fn record(cluster: &Cluster, facts: &MemberFacts) -> Vec<Problem> {
     };
     let unread = |record: &RecordedMember, examined: &str| {
         let cause = format!("the record was not read, so only {examined} was examined ({})", record.error);
-        let remedy = "Try again with this member among the --endpoints. If that fails too, check its disk.";
+        let remedy = "Try again at this member's endpoint with a longer --command-timeout, then check its CPU and disk.";
         Problem::new(Note, "no-record", cause, remedy)
     };
     if !record.error.is_empty() {

@@ -84,6 +84,7 @@ figures! {
     AuditDropped "audit_dropped" Count "";
     Unsuccessful "unsuccessful" Count "";
     LockWaiters "lock_waiters" Peak "";
+    PeerDisconnects "peer_disconnects" Count "";
 }
 
 impl Figure {

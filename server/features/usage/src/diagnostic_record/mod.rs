@@ -47,6 +47,7 @@ const MIN_CLOCK_JUMP_MS: i64 = 2000;
 /// The kinds of events that are log lines.
 const LOG_KINDS: [&str; 2] = ["warning", "error"];
 const CALL: &str = "call";
+const FURTHER_CLIENTS: &str = "clients whose names were not recorded";
 /// Within a minute, further texts from one source count as repeats of its last one.
 const MAX_TEXTS_PER_SOURCE: usize = 8;
 /// How long a stop and a read wait for the thread that uses the file.
@@ -189,10 +190,12 @@ impl DiagnosticRecord {
             (is_log_line && event.text == text) || (kind == CALL && event.detail == text)
         });
         // The calls of one client must not count as those of another.
-        if kind == CALL && same.is_none() && alike.len() >= MAX_TEXTS_PER_SOURCE {
-            return;
+        let is_full = alike.len() >= MAX_TEXTS_PER_SOURCE && text != FURTHER_CLIENTS;
+        if kind == CALL && same.is_none() && is_full {
+            drop(recent);
+            return self.add_event(CALL, &source, FURTHER_CLIENTS, detail);
         }
-        if let Some(at) = same.or((alike.len() >= MAX_TEXTS_PER_SOURCE).then(|| alike.len() - 1)) {
+        if let Some(at) = same.or(is_full.then(|| alike.len() - 1)) {
             let known = &mut alike[at];
             known.event.count += 1;
             (known.event.last_ms, known.is_changed) = (now_ms, true);

@@ -355,3 +355,15 @@ fn a_call_makes_no_idle_member_write_and_only_its_detail_has_the_sender() {
     let call = read(&record, 60, 5).events.pop().unwrap();
     assert_eq!((call.count, &*call.text, &*call.detail), (2, "", "the client probe at 10.0.0.1"));
 }
+
+#[test]
+fn the_calls_of_too_many_clients_are_counted_without_a_name() {
+    let machine = Machine::new();
+    let record = machine.start(&[]);
+    for number in 0..MAX_TEXTS_PER_SOURCE + 3 {
+        let client = ClientName { address: format!("10.0.0.{number}"), user: String::new() };
+        record.add_call(Method::LeaseGrant, None, &client, b"", 1);
+    }
+    let last = read(&record, 60, 5).events.pop().unwrap();
+    assert_eq!((last.count, &*last.detail), (3, FURTHER_CLIENTS));
+}

@@ -284,3 +284,54 @@ fn a_later_start_explains_no_change_of_users() {
     });
     assert!(found.concat().contains("authentication changed"), "{found:?}");
 }
+
+#[test]
+fn a_pause_explains_slow_round_trips() {
+    let found = lines(|record, _| {
+        record.set("peer_round_trip/2", NOW, |_| 400_000);
+        record.set("cpu_wait", NOW, |_| 800_000);
+    });
+    assert!(found[0].starts_with("member-paused") && found[0].contains("a round trip"), "{found:?}");
+}
+
+#[test]
+fn waits_for_the_cpu_and_later_pauses_are_one_finding() {
+    let found = lines(|record, _| {
+        record.set("cpu_wait", 150..STEPS, |_| 800_000);
+        record.set("paused", NOW, |_| 800_000);
+    });
+    assert_eq!(found.len(), 1, "{found:?}");
+}
+
+#[test]
+fn repeated_losses_of_connections_are_counted() {
+    let lose = |steps: Range<usize>| {
+        lines(|record, id| {
+            for peer in if id == 3 { 1..3 } else { 3..4 } {
+                record.set(&format!("peer_disconnects/{peer}"), steps.clone(), |_| 1);
+            }
+        })
+    };
+    assert_eq!(lose(NOW), ["connections-lost m1, m2: the connection to the member 3 was lost 12 times @188"]);
+    assert!(lose(100..102).is_empty());
+}
+
+#[test]
+fn a_sender_is_named_once() {
+    let found = lines(|record, _| {
+        record.set("requests/Watch", NOW, |_| 50);
+        record.set("watchers", NOW, |n| 50 + n * 50);
+        call(record, NOW, "Watch OK", "the client app");
+    });
+    assert!(found[0].contains("watchers rose") && found[0].matches("client app").count() == 1, "{found:?}");
+}
+
+#[test]
+fn no_client_is_named_for_keys_that_expired() {
+    let found = lines(|record, _| {
+        record.set("keys", 100..STEPS, |_| 10);
+        record.set("leases_expired", 100..101, |_| 1);
+        call(record, 100..100, "DeleteRange OK", "bystander");
+    });
+    assert!(found[0].contains("expired") && !found[0].contains("bystander"), "{found:?}");
+}

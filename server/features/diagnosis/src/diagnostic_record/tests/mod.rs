@@ -180,7 +180,7 @@ fn each_trouble_is_one_finding_now_and_ten_minutes_later() {
         ("Note lock-contended", "Note lock-contended", "9 Lock calls waited", |r, steps| {
             r.set("lock_waiters", steps, |_| 9)
         }),
-        ("Note requests-unsuccessful", "Note requests-unsuccessful", "Watch Compacted at 2/s", |r, steps| {
+        ("Note requests-unsuccessful", "Note requests-unsuccessful", "revision at 2/s", |r, steps| {
             r.set("unsuccessful/Watch Compacted", steps, |_| 10)
         }),
         ("Warning audit-failing", "Note audit-failing", "120 lines of the audit log", |r, steps| {
