@@ -51,7 +51,7 @@ impl Member {
         backup_flags: Vec<Setting>,
         check_start: CheckStart,
     ) {
-        self.metrics.statistics.record.get_or_init(|| Arc::clone(&record));
+        Arc::clone(&record).record_calls(&self.metrics.statistics);
         self.health.recording.get_or_init(|| Recording {
             record,
             backup_flags,

@@ -3,7 +3,8 @@
 
 use admin_api::gravenpb::BriefFinding;
 
-use crate::troubles::{Trouble, is_among};
+use crate::troubles::Trouble;
+use crate::words::is_among;
 
 const MAX_CAUSE_CHARS: usize = 200;
 /// Of a longer chain of errors in parentheses, only the last one is shown.

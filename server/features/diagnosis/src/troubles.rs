@@ -10,7 +10,7 @@ use crate::cluster::{Cluster, Findings, Problem};
 use crate::diagnostic_record::{self, Counted, GAP_MS, MILD, Rank, Symptom};
 use crate::remedies::remedy;
 use crate::replica::may_be_replica;
-use crate::words::{display_name, moment, names, time_of_day};
+use crate::words::{display_name, is_among, moment, names, time_of_day};
 
 const MAX_NOTES: usize = 10;
 const MAX_RELATED: usize = 6;
@@ -69,11 +69,6 @@ const BEGINS_WITH: [(&str, &str); 8] = [
     ("backup-stale", "backup-failing"),
     ("clock-drift", "clock-jumped"),
 ];
-
-/// Whether `code` is one of the words of `codes`.
-pub(crate) fn is_among(code: &str, codes: &str) -> bool {
-    codes.split_whitespace().any(|one| one == code)
-}
 
 /// A finding with its period.
 #[doc(hidden)]

@@ -71,3 +71,8 @@ pub(crate) fn under(prefix: &[u8]) -> String {
         format!(" under {}", text::quote(prefix).replace('`', "\\x60"))
     }
 }
+
+/// Whether `code` is one of the words of `codes`.
+pub(crate) fn is_among(code: &str, codes: &str) -> bool {
+    codes.split_whitespace().any(|one| one == code)
+}

@@ -92,8 +92,8 @@ impl Observer {
             let (failure, client) = (failure.take(), connection.name());
             let is_traffic = !matches!(class, Class::Other);
             let is_notable = failure.is_some() || !is_traffic || method == Method::DeleteRange;
-            if let Some(record) = statistics.record.get().filter(|_| is_notable) {
-                record.add_call(method, failure, &client, &key.bytes, weight);
+            if let Some(on_call) = statistics.on_call.get().filter(|_| is_notable) {
+                on_call(method, failure, &client, &key.bytes, weight);
             }
             // A write that a limit or the quota has rejected has stored nothing.
             if is_traffic && !(is_write && matches!(failure, Some(("ResourceExhausted", _)))) {
@@ -106,11 +106,11 @@ impl Observer {
     /// A stream's responses may come late and in any number, so requests and failures are sampled separately.
     fn sample_stream(&self, method: Method, message: &[u8], failure: Option<(&str, &str)>) {
         let class = if failure.is_some() { Class::StreamFailure } else { Class::Stream };
-        if let Some(record) = self.statistics.record.get()
+        if let Some(on_call) = self.statistics.on_call.get()
             && let Some(weight) = SAMPLERS.with(|samplers| samplers[class as usize].sample(Instant::now()))
         {
             let (key, _) = RequestKey::parse(method, message);
-            record.add_call(method, failure, &self.connection.name(), &key.bytes, weight);
+            on_call(method, failure, &self.connection.name(), &key.bytes, weight);
         }
     }
 }

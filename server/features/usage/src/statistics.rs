@@ -4,13 +4,13 @@ use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::time::Instant;
 
 use admin_api::gravenpb as pb;
 use bytes::Bytes;
 use engine::Reader;
-use front::grpc::CallId;
+use front::grpc::{CallId, Method};
 use threads::lock;
 
 use crate::clients::{Clients, ConnectionId, Watchers};
@@ -34,12 +34,13 @@ pub struct Statistics {
     pub(crate) times: Mutex<RevisionTimes>,
     /// Set while a `StatisticsUpdater` exists.
     pub(crate) sampler: Mutex<Option<(Sampler, LastIdle)>>,
-    /// Receives the senders of calls.
-    #[doc(hidden)]
-    pub record: OnceLock<Arc<crate::DiagnosticRecord>>,
+    pub(crate) on_call: OnceLock<OnCall>,
     /// Newest first.
     slow: Mutex<VecDeque<(RequestKey, pb::SlowRequest)>>,
 }
+
+/// Receives a sampled call: its method, the code and error of its failure, its sender, its key and its weight.
+type OnCall = Box<dyn Fn(Method, Option<(&str, &str)>, &pb::ClientName, &[u8], u32) + Send + Sync>;
 
 // Released types that hold it are unwind safe. The record changes only under locks.
 impl std::panic::RefUnwindSafe for Statistics {}
@@ -53,7 +54,7 @@ impl Default for Statistics {
             traffic: Traffic::default(),
             times: Mutex::default(),
             sampler: Mutex::default(),
-            record: OnceLock::new(),
+            on_call: OnceLock::new(),
             slow: Mutex::default(),
         }
     }

@@ -1,7 +1,7 @@
 //! The client behind a symptom, from the calls that the members have sampled at that time.
 
 use super::Timeline;
-use crate::troubles::is_among;
+use crate::words::is_among;
 
 /// A member records a change up to one step after the call that made it.
 const LEAD_MS: i64 = 7000;

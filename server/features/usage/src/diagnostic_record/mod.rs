@@ -213,8 +213,15 @@ impl DiagnosticRecord {
         }
     }
 
+    /// Records the senders of the calls that `statistics` samples from now on.
+    pub fn record_calls(self: Arc<Self>, statistics: &Statistics) {
+        _ = statistics.on_call.set(Box::new(move |method, failure, client, key, weight| {
+            self.add_call(method, failure, client, key, weight);
+        }));
+    }
+
     /// Adds the sender of a sample that stands for `weight` requests. `failure` is a code and an error.
-    pub(crate) fn add_call(
+    fn add_call(
         &self,
         method: Method,
         failure: Option<(&str, &str)>,

@@ -162,10 +162,6 @@ impl Object<'_> {
         self.unless_zero("raft_term", header.raft_term);
     }
 
-    fn kv(&mut self, name: &str, kv: &KeyValue) {
-        self.name(name).kv(kv);
-    }
-
     fn range(&mut self, response: &pb::RangeResponse) {
         self.header(&response.header);
         self.array_unless_empty("kvs", &response.kvs, Json::kv);
@@ -175,7 +171,7 @@ impl Object<'_> {
 
     fn put(&mut self, response: &pb::PutResponse) {
         self.header(&response.header);
-        response.prev_kv.iter().for_each(|kv| self.kv("prev_kv", kv));
+        response.prev_kv.iter().for_each(|kv| self.name("prev_kv").kv(kv));
     }
 
     fn del(&mut self, response: &pb::DeleteRangeResponse) {
@@ -280,8 +276,8 @@ impl Json {
     fn event(&mut self, event: &Event) {
         self.object(|o| {
             o.unless_zero("type", event.r#type);
-            event.kv.iter().for_each(|kv| o.kv("kv", kv));
-            event.prev_kv.iter().for_each(|kv| o.kv("prev_kv", kv));
+            event.kv.iter().for_each(|kv| o.name("kv").kv(kv));
+            event.prev_kv.iter().for_each(|kv| o.name("prev_kv").kv(kv));
         });
     }
 
