@@ -59,6 +59,7 @@ async fn dropped_audit_lines() -> Result<()> {
     cluster[0].set_flag(&format!("--audit-log-path={}/log", logs.display()));
     cluster.start().await?;
     fs::rename(&logs, cluster.dir().join("moved"))?;
+    fs::remove_dir_all(cluster.dir().join("moved"))?;
     repeat(&cluster[0].client(), 20, async |client, _| client.put("key", "").await);
     let flags = ["--ignore=data-at-risk,member-paused,next-start-fails,member-complains"];
     expect_first(&cluster, &[0], &flags, "audit-failing", &["were dropped"]).await.map(drop)

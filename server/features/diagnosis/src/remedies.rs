@@ -23,6 +23,7 @@ pub(crate) fn remedy(code: &str) -> &'static str {
              recover, replace the member."
         }
         "network-partition" => "Check firewalls, routes and peer certificates between these members.",
+        "connections-lost" => "Unless a member restarted, check firewalls and proxies between them.",
         "peer-unreachable" => "Check that member's log for that time, and the network to it.",
         "clock-jumped" => "Check NTP on that machine, and whether it was suspended.",
         "handshakes-failed" => "The member's log has the address and the reason.",
@@ -31,7 +32,7 @@ pub(crate) fn remedy(code: &str) -> &'static str {
         "audit-failing" => "Check the space and the speed of --audit-log-path, or the reader of its pipe.",
         "next-start-fails" => "Correct that before the member restarts.",
         "limit-rejects" => "`gravenctl limit list` shows what each limit has rejected.",
-        "lock-contended" => "Check the lock's holder, which has the oldest key under the lock's name.",
+        "lock-contended" => "Unless they are standbys, check the holder: the lock's oldest key.",
         "requests-unsuccessful" => {
             "Check that client for an outdated revision, lease or login, or a contended key."
         }

@@ -1,6 +1,6 @@
 //! The client, runtime and output style of one command.
 
-use super::client::{CallError, Client, Deadline, Retry};
+use super::client::{CallError, Client, Deadline, Retry, Service};
 use super::discovery;
 use super::environment;
 use super::exit::Exit;
@@ -9,8 +9,6 @@ use super::password;
 use super::print::{Format, Output, Style, write_err};
 use super::settings::Settings;
 use super::tree::{Invocation, Mode};
-use api::etcdserverpb::kv_client::KvClient;
-use prost::Message;
 use std::time::{Duration, Instant};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
@@ -22,7 +20,7 @@ pub(crate) struct Session {
     pub(crate) client: Client,
     pub(crate) style: Style,
     pub(crate) dial_timeout: Duration,
-    command_timeout: Duration,
+    pub(crate) command_timeout: Duration,
     runtime: tokio::runtime::Runtime,
 }
 
@@ -98,7 +96,17 @@ impl Session {
         self.run(self.client.call(retry, deadline, send))
     }
 
-    /// Sends a request that may be retried until the command's timeout.
+    /// Sends a request within the command's timeout.
+    pub(crate) fn unary<S: Service, M: Clone, T>(
+        &self,
+        retry: Retry,
+        method: impl AsyncFn(&mut S, Request<M>) -> Result<Response<T>, Status>,
+        request: &M,
+    ) -> Result<T, CallError> {
+        self.run(self.client.unary(retry, self.deadline(), method, request))
+    }
+
+    /// Like `unary` with retries, for a client with its own limit on responses.
     pub(crate) fn retried<C, M: Clone, T>(
         &self,
         service: impl Fn(Channel) -> C,
@@ -109,35 +117,6 @@ impl Session {
         self.call(Retry::Yes, deadline, async |channel| {
             method(&mut service(channel), self.client.request(request.clone(), deadline)).await
         })
-    }
-
-    /// Sends a request that must not be retried.
-    pub(crate) fn once<M: Clone, T>(
-        &self,
-        request: &M,
-        send: impl AsyncFn(Channel, Request<M>) -> Result<Response<T>, Status>,
-    ) -> Result<T, Exit> {
-        let deadline = self.deadline();
-        let send = async |channel| send(channel, self.client.request(request.clone(), deadline)).await;
-        self.call(Retry::No, deadline, send).map_err(Exit::error)
-    }
-
-    /// Sends a KV request, after checking its size.
-    pub(crate) fn kv<M: Message + Clone, T>(
-        &self,
-        retry: Retry,
-        deadline: Deadline,
-        request: &M,
-        send: impl AsyncFn(KvClient<Channel>, Request<M>) -> Result<Response<T>, Status>,
-    ) -> Result<T, Exit> {
-        let client = &self.client;
-        let response = client.check_size(request).and_then(|()| {
-            self.call(retry, deadline, async |channel| {
-                let kv = KvClient::new(channel).max_decoding_message_size(client.limits().1);
-                send(kv, client.request(request.clone(), deadline)).await
-            })
-        });
-        response.map_err(Exit::error)
     }
 
     pub(crate) fn print(&self, output: &Output) -> Result<(), Exit> {

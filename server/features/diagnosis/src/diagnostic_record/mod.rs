@@ -26,6 +26,8 @@ pub(crate) use timeline::{Counted, Timeline, new_load};
 pub const DEFAULT_SINCE: Duration = Duration::from_secs(30 * 60);
 /// The length of a member's record.
 pub const MAX_SINCE: Duration = Duration::from_secs(48 * 3600);
+/// Ends the error of a member that has no recorder. Earlier releases of `gravenctl` compare it.
+pub const NO_RECORDER: &str = "keeps no record";
 /// Symptoms that are at most this far apart belong together.
 pub(crate) const GAP_MS: i64 = 30_000;
 pub(crate) const MILD: f64 = 0.5;
@@ -164,6 +166,7 @@ pub(crate) fn symptoms(observations: &Observations, replicas: &[u64]) -> Vec<Sym
             first.weight = first.weight.max(later.weight) + if first.peer.is_some() { 0.1 } else { 0.0 };
             if later.size > first.size && later.severity >= first.severity {
                 (first.size, first.remedy) = (later.size, later.remedy);
+                first.calls = std::mem::take(&mut later.calls);
                 first.text = std::mem::take(&mut later.text);
                 std::mem::swap(&mut first.members, &mut later.members);
             }

@@ -1,5 +1,19 @@
 //! The commands of `gravenctl`, one file per command or command group.
 
+/// A command of etcdctl that only lists its subcommands.
+macro_rules! overview {
+    ($name:literal, $about:literal, $group:expr, $subcommands:expr) => {
+        Command {
+            usage: $name,
+            short: concat!($about, ". Use `{ctl} ", $name, " --help` to see subcommands"),
+            long: $about,
+            group: Some($group),
+            subcommands: $subcommands,
+            ..Command::EMPTY
+        }
+    };
+}
+
 mod alarm;
 mod auth;
 mod backup_log;
@@ -51,7 +65,7 @@ pub(crate) fn read_script(text: &[u8]) {
 
 use super::removed::REMOVED;
 use super::settings::GLOBAL;
-use super::tree::{Action, Command};
+use super::tree::Command;
 use crate::cli::completion::COMPLETION;
 
 /// Mistakes in etcdctl's help and their replacements, in the order of the commands.
@@ -143,7 +157,6 @@ static ETCDCTL: Command = Command { subcommands: commands![&get::GET], ..COMMON 
 const COMMON: Command = Command {
     short: "A simple command line client for etcd3.",
     inherited: &GLOBAL,
-    action: Action::Overview,
     corrections: CORRECTIONS,
     removed: REMOVED,
     ..Command::EMPTY

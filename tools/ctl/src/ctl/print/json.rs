@@ -162,30 +162,22 @@ impl Object<'_> {
         self.unless_zero("raft_term", header.raft_term);
     }
 
-    fn kv(&mut self, name: &str, kv: &KeyValue) {
-        self.name(name).kv(kv);
-    }
-
-    fn kvs_unless_empty(&mut self, name: &str, kvs: &[KeyValue]) {
-        self.array_unless_empty(name, kvs, Json::kv);
-    }
-
     fn range(&mut self, response: &pb::RangeResponse) {
         self.header(&response.header);
-        self.kvs_unless_empty("kvs", &response.kvs);
+        self.array_unless_empty("kvs", &response.kvs, Json::kv);
         self.unless_zero("more", response.more);
         self.unless_zero("count", response.count);
     }
 
     fn put(&mut self, response: &pb::PutResponse) {
         self.header(&response.header);
-        response.prev_kv.iter().for_each(|kv| self.kv("prev_kv", kv));
+        response.prev_kv.iter().for_each(|kv| self.name("prev_kv").kv(kv));
     }
 
     fn del(&mut self, response: &pb::DeleteRangeResponse) {
         self.header(&response.header);
         self.unless_zero("deleted", response.deleted);
-        self.kvs_unless_empty("prev_kvs", &response.prev_kvs);
+        self.array_unless_empty("prev_kvs", &response.prev_kvs, Json::kv);
     }
 
     fn txn(&mut self, response: &pb::TxnResponse) {
@@ -284,8 +276,8 @@ impl Json {
     fn event(&mut self, event: &Event) {
         self.object(|o| {
             o.unless_zero("type", event.r#type);
-            event.kv.iter().for_each(|kv| o.kv("kv", kv));
-            event.prev_kv.iter().for_each(|kv| o.kv("prev_kv", kv));
+            event.kv.iter().for_each(|kv| o.name("kv").kv(kv));
+            event.prev_kv.iter().for_each(|kv| o.name("prev_kv").kv(kv));
         });
     }
 

@@ -28,7 +28,6 @@ pub(super) static LIMIT: Command = Command {
     short: "Limits the space and the rates of prefixes and clients",
     group: Some(Group::ClusterMaintenance),
     subcommands: &[&SET, &LIST, &REMOVE],
-    action: Action::Overview,
     ..Command::EMPTY
 };
 
@@ -153,8 +152,7 @@ fn note_earlier_releases(session: &Session) {
 
 /// An earlier release does not list, replace or remove the temporary bounds that other members enforce.
 fn note_hidden_bounds(session: &Session) {
-    let own =
-        session.run(call_expiries(&session.client, pb::LimitExpiriesRequest::default(), session.deadline()));
+    let own = session.unary(Retry::Yes, LimitsClient::expiries, &pb::LimitExpiriesRequest::default());
     if own.is_err_and(|failure| is_unimplemented(&failure))
         && count_expiries(session).is_ok_and(|all| all.received.values().any(|count| *count > 0))
     {
@@ -168,7 +166,8 @@ fn note_hidden_bounds(session: &Session) {
 /// The number of temporary bounds that each member enforces.
 fn count_expiries(session: &Session) -> Result<members::Responses<usize>, Exit> {
     let ask = async |client: &Client, deadline: Deadline| {
-        let response = call_expiries(client, pb::LimitExpiriesRequest::default(), deadline).await?;
+        let request = pb::LimitExpiriesRequest::default();
+        let response = client.unary(Retry::Yes, deadline, LimitsClient::expiries, &request).await?;
         Ok((response.header.unwrap_or_default().member_id, response.expiries.len()))
     };
     members::ask_all(session, Some(members::PROBE_TIMEOUT), ask)
@@ -210,11 +209,8 @@ fn remove(mut invocation: Invocation<'_>) -> Result<(), Exit> {
 
 /// Returns whether it had a limit.
 fn remove_target(session: &Session, target: Option<pb::LimitTarget>) -> Result<bool, Exit> {
-    let (request, deadline) = (pb::RemoveLimitRequest { target }, session.deadline());
-    let send = async |channel| {
-        LimitsClient::new(channel).remove(session.client.request(request.clone(), deadline)).await
-    };
-    Ok(session.call(Retry::Yes, deadline, send).map_err(explain)?.removed)
+    let request = pb::RemoveLimitRequest { target };
+    Ok(session.unary(Retry::Yes, LimitsClient::remove, &request).map_err(explain)?.removed)
 }
 
 pub(super) async fn fetch(client: &Client, deadline: Deadline) -> Result<Vec<Row>, CallError> {
@@ -226,11 +222,7 @@ pub(super) async fn fetch(client: &Client, deadline: Deadline) -> Result<Vec<Row
 }
 
 async fn fetch_limits(client: &Client, deadline: Deadline) -> Result<Vec<pb::LimitStatus>, CallError> {
-    let send = async |channel| {
-        let mut limits = LimitsClient::new(channel).max_decoding_message_size(client.limits().1);
-        limits.list(client.request(pb::ListLimitsRequest {}, deadline)).await
-    };
-    Ok(client.call(Retry::Yes, deadline, send).await?.limits)
+    Ok(client.unary(Retry::Yes, deadline, LimitsClient::list, &pb::ListLimitsRequest {}).await?.limits)
 }
 
 /// An earlier release has only permanent limits.
@@ -239,19 +231,10 @@ async fn fetch_expiries(
     request: pb::LimitExpiriesRequest,
     deadline: Deadline,
 ) -> Result<Vec<pb::LimitExpiry>, CallError> {
-    match call_expiries(client, request, deadline).await {
+    match client.unary(Retry::Yes, deadline, LimitsClient::expiries, &request).await {
         Err(failure) if is_unimplemented(&failure) => Ok(Vec::new()),
         response => Ok(response?.expiries),
     }
-}
-
-async fn call_expiries(
-    client: &Client,
-    request: pb::LimitExpiriesRequest,
-    deadline: Deadline,
-) -> Result<pb::LimitExpiriesResponse, CallError> {
-    let send = async |channel| LimitsClient::new(channel).expiries(client.request(request, deadline)).await;
-    client.call(Retry::Yes, deadline, send).await
 }
 
 fn expiry_seconds(flags: &Flags) -> Result<Option<u64>, Exit> {
