@@ -184,6 +184,16 @@ fn an_encrypted_secret_that_a_custom_resource_may_own_is_unchecked_until_it_is_b
 }
 
 #[test]
+fn an_api_service_is_not_a_custom_resource() {
+    let cluster = Fixture::start(&[]);
+    let paths = ["secrets/shop/login", "apiregistration.k8s.io/apiservices/v1.metrics"];
+    cluster.store(paths[0], "k8s:enc:kms:v2:one:x");
+    cluster.separate(paths[1], json!({}));
+    cluster.remove_all(&paths);
+    cluster.apply("v1.metrics", 0, &["left_out  shop/secrets/login"]);
+}
+
+#[test]
 fn what_a_custom_resource_owns_comes_back_even_if_it_was_deleted_first() {
     let cluster = Fixture::start(&[]);
     let (first, secret, job) = ("configmaps/shop/first", "secrets/shop/login", "jobs/shop/done");

@@ -78,8 +78,7 @@ pub struct Finder {
     /// With [`Detail::Full`]: the updated objects as they were when their namespace's deletion began.
     overwritten: HashMap<Vec<u8>, KeyValue>,
     found: Found,
-    /// The index of each key's removal, until the key is written again.
-    removed: HashMap<Vec<u8>, usize>,
+    skips_routine: bool,
     /// Only the routine deletions after this revision are counted; by default none.
     pub counted_after: i64,
     tracked: usize,

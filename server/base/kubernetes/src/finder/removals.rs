@@ -1,6 +1,6 @@
 //! Accounts for each deleted key, whether or not it belongs to a listed deletion.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use api::mvccpb::KeyValue;
 
@@ -19,6 +19,8 @@ pub struct Found {
     pub removals: Vec<Removal>,
     /// The number of deleted keys that belong to no deletion, by resource. See [`Finder::counted_after`].
     pub routine: BTreeMap<String, u64>,
+    /// The index of each key's last removal, unless the key was written since.
+    pub last_removals: HashMap<Vec<u8>, usize>,
 }
 
 /// The deletion of one object.
@@ -41,13 +43,14 @@ pub struct Removal {
 }
 
 impl Finder {
-    /// Whether the deletion that began at this revision has been complete for an hour. Needs [`Detail::Full`].
-    pub fn is_settled(&self, began: i64) -> bool {
+    /// Keeps no further routine removals if the deletion that began at this revision has been complete for an hour.
+    pub fn skip_routine_if_settled(&mut self, began: i64) {
         let terminating = self.found.removals.iter().filter(|one| one.last_revision == i64::MAX);
-        self.groups.iter().position(|group| group.deletion.id.revision == began).is_some_and(|at| {
+        let own = self.groups.iter().position(|group| group.deletion.id.revision == began);
+        self.skips_routine = own.is_some_and(|at| {
             self.elapsed_ms - self.groups[at].changed_ms > SETTLED_MS
                 && terminating.filter_map(|one| one.group).all(|group| self.resolve(group) != at)
-        })
+        });
     }
 
     pub(super) fn count_routine(&mut self, key: &[u8]) {
@@ -59,8 +62,9 @@ impl Finder {
 
     /// Records that an object is being deleted. `place` is its group and the first revision of its root.
     pub(super) fn begin_removal(&mut self, key: &[u8], previous: Previous<'_>, place: Option<(usize, i64)>) {
-        if self.detail == Detail::Full && !self.removed.contains_key(key) {
-            self.removed.insert(key.to_vec(), self.found.removals.len());
+        let is_kept = self.detail == Detail::Full && (place.is_some() || !self.skips_routine);
+        if is_kept && !self.found.last_removals.contains_key(key) {
+            self.found.last_removals.insert(key.to_vec(), self.found.removals.len());
             self.found.removals.push(Removal {
                 kv: previous.to_kv(key),
                 revision: self.revision,
@@ -73,7 +77,7 @@ impl Finder {
     }
 
     pub(super) fn end_removal(&mut self, key: &[u8]) {
-        if let Some(&at) = self.removed.get(key) {
+        if let Some(&at) = self.found.last_removals.get(key) {
             let removal = &mut self.found.removals[at];
             removal.last_revision = removal.last_revision.min(self.revision);
         }
@@ -81,7 +85,7 @@ impl Finder {
 
     pub(super) fn mark_written_again(&mut self, key: &[u8]) {
         self.end_removal(key);
-        if let Some(at) = self.removed.remove(key) {
+        if let Some(at) = self.found.last_removals.remove(key) {
             self.found.removals[at].is_written_again = true;
         }
     }

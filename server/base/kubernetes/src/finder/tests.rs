@@ -67,20 +67,25 @@ fn owned_by(path: &str) -> Value {
 }
 
 #[test]
-fn a_deletion_is_settled_an_hour_after_its_last_object_is_gone() {
+fn only_routine_removals_are_skipped_an_hour_after_a_deletion_has_ended() {
     let mut history = History::new();
-    let is_settled_after = |history: &mut History, minutes: i64| {
+    let remove_after = |history: &mut History, minutes: i64, path: &str| {
         history.time_ms += minutes * 60_000;
-        history.put("configmaps/other/a", json!({}));
-        history.finder.is_settled(3)
+        history.put(path, json!({}));
+        history.finder.skip_routine_if_settled(3);
+        history.remove(&[path]);
     };
     history.put("deployments/shop/web", json!({}));
     history.terminate("deployments/shop/web");
-    assert!(!is_settled_after(&mut history, 120));
+    remove_after(&mut history, 120, "leases/other/during");
     history.remove(&["deployments/shop/web"]);
-    assert!(!is_settled_after(&mut history, 59));
-    assert!(is_settled_after(&mut history, 2));
-    assert!(!history.finder.is_settled(2));
+    remove_after(&mut history, 59, "leases/other/soon");
+    remove_after(&mut history, 2, "leases/other/late");
+    remove_after(&mut history, 2, "secrets/other/login");
+    history.put("deployments/shop/web", json!({}));
+    let kept = BTreeSet::from_iter(history.finder.finish().last_removals.into_keys());
+    let expected = ["/r/leases/other/during", "/r/leases/other/soon", "/r/secrets/other/login"];
+    assert_eq!(kept, expected.map(Vec::from).into());
 }
 
 #[test]

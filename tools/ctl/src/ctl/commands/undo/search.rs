@@ -182,7 +182,7 @@ impl<'a> Search<'a, '_> {
     }
 
     /// `base` is the backup's state at revision `after`. `own` is the first revision of a deletion to undo: all details
-    /// are kept then, and the reading ends once that deletion is settled.
+    /// are kept then, but those of routine deletions only until it is settled.
     fn read(
         &mut self,
         base: Option<&Source>,
@@ -196,7 +196,8 @@ impl<'a> Search<'a, '_> {
         let mut reader = Reader { keys: self.keys, root: self.root, finder, gaps: Vec::new() };
         let mut written = HashMap::new();
         // The cluster may be compacted again meanwhile.
-        while after < until && !own.is_some_and(|began| reader.finder.is_settled(began)) {
+        while after < until {
+            reader.finder.skip_routine_if_settled(own.unwrap_or(i64::MAX));
             let compacted = compact_revision(self.keys, after)?.min(until);
             let end = match base {
                 _ if compacted <= after => until.min(after + CHUNK_REVISIONS),

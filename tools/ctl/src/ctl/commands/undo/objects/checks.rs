@@ -17,7 +17,7 @@ pub(super) const DEFINITIONS: &str = "apiextensions.k8s.io/customresourcedefinit
 /// resource fail.
 pub(super) fn versions(all: &mut [Item], current: &Registry<'_>) -> Result<(), Exit> {
     let by_resource = all.chunk_by_mut(|one, next| one.object.resource == next.object.resource);
-    for same in by_resource.filter(|same| same[0].object.resource.contains('.')) {
+    for same in by_resource.filter(|same| same[0].object.is_custom()) {
         let path = format!("{DEFINITIONS}/{}", same[0].object.resource);
         let Some(definition) = current.get(&path)? else { continue };
         let definition = definition.fields();

@@ -1,4 +1,4 @@
-//! Lists every object that was deleted from a minute before the deletion until an hour after it, and is not restored.
+//! Lists the objects that were deleted from a minute before the deletion until now, and that the undo does not restore.
 
 use std::collections::HashSet;
 
@@ -36,7 +36,7 @@ impl Nearby {
         }
         let until = search.keys.header()?.revision;
         let after = search.earlier_by(until.min(source.revision + 1), EARLIER_MS)?;
-        // Another deletion may follow a state that the user has chosen, and must not end the reading.
+        // Another deletion may follow a state that the user has chosen, and must not end the period.
         let is_chosen = ["to-revision", "to-time", "snapshot"].iter().any(|name| flags.is_changed(name));
         let listed = search.list(after, until, Some(if is_chosen { i64::MAX } else { source.revision + 1 }));
         let (found, is_complete) = listed.unwrap_or_else(|exit| {
@@ -54,7 +54,7 @@ impl Nearby {
 
     /// The last deletion of this key, unless it was written since.
     pub(super) fn removal(&self, key: &[u8]) -> Option<&Removal> {
-        self.found.removals.iter().rfind(|removal| removal.kv.key == key && !removal.is_written_again)
+        self.found.removals.get(*self.found.last_removals.get(key)?)
     }
 }
 

@@ -137,7 +137,7 @@ impl<'a> Resolver<'a> {
             };
             Vec::from_iter(self.claims.iter().filter(matches).map(|key| (key.clone(), false)))
         };
-        if user.resource.contains('.') {
+        if user.is_custom() {
             keys.push((Bytes::from(format!("{root}{DEFINITIONS}/{}", user.resource)), false));
             // Its operator would create these anew.
             let owned = user.uid().and_then(|uid| self.dependents.get(uid));
@@ -172,7 +172,7 @@ impl<'a> Resolver<'a> {
                     continue;
                 }
                 // A custom resource may name what its controller is to create, and an old ReplicaSet starts no pod.
-                let is_used = !user.resource.contains('.') && fields["spec"]["replicas"] != 0;
+                let is_used = !user.is_custom() && fields["spec"]["replicas"] != 0;
                 let is_required = is_used && !reference.is_optional && REQUIRED.contains(&path.as_str());
                 keys.push((key.into(), is_required));
             }

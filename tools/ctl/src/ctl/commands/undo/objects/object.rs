@@ -58,6 +58,12 @@ impl Object {
         format!("{}/{}", self.namespace, self.name).trim_start_matches('/').to_owned()
     }
 
+    /// Only two built-in groups appear in keys.
+    pub(super) fn is_custom(&self) -> bool {
+        let group = self.resource.split_once('.').map(|(_, group)| group);
+        !matches!(group, None | Some("apiextensions.k8s.io" | "apiregistration.k8s.io"))
+    }
+
     pub(super) fn uid(&self) -> Option<&str> {
         self.metadata.as_ref().map(|metadata| metadata.uid.as_str())
     }

@@ -1,12 +1,11 @@
 //! Says what the undo cannot vouch for. Each sentence makes the exit code 7.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use api::mvccpb::KeyValue;
 
 use super::super::rerun::quote;
 use super::Objects;
-use super::checks::DEFINITIONS;
 use super::needs::is_replaceable;
 use super::object::{ENCRYPTED, Object};
 use super::plan::{Action, Item};
@@ -47,14 +46,16 @@ pub(super) fn find(
 
 /// The objects that stay deleted, although a restored custom resource owns them or may own them.
 fn left_to_operators(all: &[Item], objects: &Objects) -> Vec<String> {
-    let restored = all.iter().filter(|item| item.is_restored()).map(|item| &item.object);
-    let custom = Vec::from_iter(restored.filter(|one| one.resource.contains('.') && one.path != DEFINITIONS));
+    let custom =
+        all.iter().filter(|item| item.is_restored() && item.object.is_custom()).map(|item| &item.object);
+    let by_uid: HashMap<_, _> = custom.clone().filter_map(|one| Some((one.uid()?, one))).collect();
+    let by_namespace: HashMap<_, _> = custom.rev().map(|one| (one.namespace.as_str(), one)).collect();
     let sentence = |one: &Object| {
         let is_unknown = one.metadata.is_none() && objects.parse_key(&one.kv.key)?.helm_release().is_none();
-        let owner = custom.iter().find(|owner| match is_unknown {
-            true => owner.namespace.is_empty() || owner.namespace == one.namespace,
-            false => one.owners().iter().any(|named| named.refers_to(owner)),
-        })?;
+        let owner = match is_unknown {
+            true => by_namespace.get(one.namespace.as_str()).or(by_namespace.get(""))?,
+            false => one.owners().iter().find_map(|owner| by_uid.get(owner.uid.as_str()))?,
+        };
         let (label, owner, owns) = (one.label(), owner.label(), if is_unknown { "may own" } else { "owns" });
         Some(format!("{label} is left out, but {owner} {owns} it. Stop its operator until both are back"))
     };
