@@ -77,8 +77,6 @@ pub(super) struct Plan {
     /// Deleted well before, and named only by objects that work without them: probably revoked, so only listed.
     pub(super) stale: HashSet<Bytes>,
     pub(super) unchecked: BTreeSet<String>,
-    /// Where the namespaced objects are, such as `pods/shop`.
-    paths: BTreeSet<String>,
 }
 
 impl Item {
@@ -133,9 +131,6 @@ impl Plan {
             .sort_by(|a, b| a.object.kv.key.cmp(&b.object.kv.key));
         for Item { object, is_in_deleted_namespace, .. } in &mut plan.items {
             *is_in_deleted_namespace |= objects.namespace.as_ref() == Some(&object.namespace);
-            plan.paths.extend(
-                (!object.namespace.is_empty()).then(|| format!("{}/{}", object.path, object.namespace)),
-            );
         }
         plan.exclude(exclusions)?;
         plan.skip_obsolete(current)?;
@@ -175,17 +170,19 @@ impl Plan {
         self.items.iter().filter(|item| item.is_written() && item.object.metadata.is_none()).count() as u64
     }
 
-    /// What the cluster has under the keys of the plan, and beside them in the namespace.
+    /// What the cluster has under the keys of the restored objects, and beside them in the namespace.
     pub(super) fn read(&self, current: &Registry<'_>) -> Result<HashMap<Bytes, KeyValue>, Exit> {
+        let restored = self.items.iter().filter(|item| item.is_restored()).map(|item| &item.object);
+        let (global, local): (Vec<_>, Vec<_>) = restored.partition(|one| one.namespace.is_empty());
         let mut found = HashMap::new();
-        for path in &self.paths {
-            current.scan(path, |kv| {
+        for (path, namespace) in BTreeSet::from_iter(local.iter().map(|one| (&one.path, &one.namespace))) {
+            current.scan(&format!("{path}/{namespace}"), |kv| {
                 found.insert(kv.key.clone(), kv);
                 true
             })?;
         }
-        for item in self.items.iter().filter(|item| item.object.namespace.is_empty() && item.is_restored()) {
-            found.extend(current.get_key(&item.object.kv.key)?.map(|now| (now.kv.key.clone(), now.kv)));
+        for object in global {
+            found.extend(current.get_key(&object.kv.key)?.map(|now| (now.kv.key.clone(), now.kv)));
         }
         Ok(found)
     }
@@ -366,21 +363,18 @@ impl Plan {
                 // See `compare_rest`.
             } else if !item.object.has_uid_of(&now.value) {
                 // Kubernetes creates these two again at once, so deleting them does not help.
-                let (action, reason) = match item.object.label().as_str() {
+                match item.object.label().as_str() {
                     "configmaps/kube-root-ca.crt" => {
-                        (Action::Recreated, "Kubernetes maintains it".to_owned())
+                        item.leave_out(Action::Recreated, "Kubernetes maintains it")
                     }
                     "serviceaccounts/default" if earlier.get_key(&now.key)?.is_some() => {
                         let undo =
                             format!("undo {} --exact --to-revision {}", quote(&now.key), earlier.revision);
-                        (
-                            Action::Lost,
-                            format!("Kubernetes has created a new one. Overwrite it with `{undo}`"),
-                        )
+                        let reason = format!("Kubernetes has created a new one. Overwrite it with `{undo}`");
+                        item.leave_out(Action::Lost, reason);
                     }
-                    _ => (Action::Lost, NAME_TAKEN.to_owned()),
-                };
-                item.leave_out(action, reason);
+                    _ => item.leave_out(Action::Lost, NAME_TAKEN),
+                }
             } else if item.is_storage() || objects.are_controllers_stopped {
                 item.action = Action::Replace;
             } else {

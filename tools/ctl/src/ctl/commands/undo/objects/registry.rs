@@ -110,13 +110,7 @@ impl<'a> Registry<'a> {
     pub(super) fn object(&self, kv: KeyValue) -> Option<Object> {
         let key = ObjectKey::parse(self.root.as_bytes(), &kv.key)?;
         let [path, namespace, name] = [key.path, key.namespace, key.name].map(str::to_owned);
-        Some(Object {
-            resource: key.resource(),
-            path,
-            namespace,
-            name,
-            metadata: Metadata::of(&kv.value),
-            kv,
-        })
+        let (resource, metadata) = (key.resource(), Metadata::of(&kv.value));
+        Some(Object { resource, path, namespace, name, metadata, kv })
     }
 }

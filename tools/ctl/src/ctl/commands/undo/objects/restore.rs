@@ -189,13 +189,8 @@ impl<'a> Writer<'a> {
                         printable(key)
                     )));
                 }
-                let response = self.send(&guarded(&Step {
-                    key: key.clone(),
-                    guard: now.mod_revision,
-                    value,
-                    lease: *lease,
-                }))?;
-                current = read_value(&response).cloned();
+                let step = Step { key: key.clone(), guard: now.mod_revision, value, lease: *lease };
+                current = read_value(&self.send(&guarded(&step))?).cloned();
             }
         }
         Ok(())
