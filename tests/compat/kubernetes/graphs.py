@@ -54,6 +54,7 @@ class Undo:
             else:
                 self.messages.append(text)
         self.seeds |= {seed for key in self.keys("create", "replace", "present") if (seed := seed_of(key)) is not None}
+        self.seeds |= set(map(int, re.findall(r"cannot come back yet: its \w+ g(\d+)", done.stdout)))
 
     def keys(self, *actions: str) -> set[str]:
         return {key for key, line in self.actions.items() if line["action"] in actions and seed_of(key) is not None}
@@ -110,10 +111,11 @@ class Trial:
 
     def run_round(self) -> None:
         earlier, before = list(self.cluster.events), self.state
-        # One deletion may span several graphs, and its title names only the first objects.
+        # One deletion may span several graphs, and its title names only a namespace or the first objects.
         with ThreadPoolExecutor(PARALLEL_PLANS) as pool:
             list(pool.map(lambda undo: undo.run(self.plane),
-                          [undo for undo in self.next_undos() if undo.code is None and undo.deletion["title"].endswith(" more")]))
+                          [undo for undo in self.next_undos()
+                           if undo.code is None and re.search("^namespace | more$", undo.deletion["title"])]))
         undos = self.next_undos()
         with ThreadPoolExecutor(PARALLEL_UNDOS) as pool:
             list(pool.map(lambda undo: undo.run(self.plane, "--yes"), undos))

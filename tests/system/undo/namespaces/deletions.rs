@@ -26,7 +26,7 @@ fn pods_that_were_deleted_before_their_owner_are_listed_also_from_the_backup() {
     let cluster = Fixture::of(store.member(&[])).with_shop();
     cluster.owned("pods/shop/unrelated", "ReplicaSet", "replicasets/shop/other");
     cluster.owned("pods/shop/between", "ReplicaSet", SHOP[1]);
-    let metadata = json!({ "deletionTimestamp": "2026-01-31T14:05:00Z", "ownerReferences": [{ "name": "web-1", "uid": SHOP[1] }] });
+    let metadata = json!({ "deletionTimestamp": "2026-01-31T14:05:00Z", "ownerReferences": [{ "name": "web-1", "uid": SHOP[1], "controller": true }] });
     cluster.object("pods/shop/stopping", json!({ "metadata": metadata }));
     for path in ["pods/shop/unrelated", SHOP[2], SHOP[0], "pods/shop/between", SHOP[1], "pods/shop/stopping"]
     {

@@ -31,8 +31,9 @@ impl Fixture {
     }
 
     fn owned(&self, path: &str, kind: &str, owner: &str) {
-        let owner =
+        let mut owner =
             json!({ "apiVersion": "v1", "kind": kind, "name": owner.rsplit('/').next(), "uid": owner });
+        owner["controller"] = (path.starts_with("pods/") || path.starts_with("replicasets/")).into();
         self.object(path, json!({ "metadata": { "ownerReferences": [owner] } }));
     }
 

@@ -123,7 +123,6 @@ impl<'a> Deleted<'a> {
                     && owner["name"].as_str().and_then(|pod| scaled_down_set(self.key.name, pod)).is_none()
             }),
             _ if self.has_controller() => true,
-            resource if USUALLY_OWNED.contains(&resource) && !self.owners().is_empty() => true,
             "jobs" => {
                 !self.fields["spec"]["ttlSecondsAfterFinished"].is_null()
                     && self.fields["status"]["conditions"].is_array()

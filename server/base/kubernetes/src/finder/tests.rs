@@ -63,7 +63,15 @@ impl History {
 }
 
 fn owned_by(path: &str) -> Value {
-    json!({ "ownerReferences": [{ "uid": path }] })
+    json!({ "ownerReferences": [{ "uid": path, "controller": true }] })
+}
+
+#[test]
+fn the_deletion_of_a_pod_whose_owner_is_no_controller_is_listed() {
+    let mut history = History::new();
+    history.put("pods/a/bare", json!({ "ownerReferences": [{ "uid": "configmaps/a/owner" }] }));
+    history.remove(&["pods/a/bare"]);
+    assert_eq!(history.list(), ["a/pods/bare: 1"]);
 }
 
 #[test]
@@ -249,7 +257,8 @@ fn every_deleted_key_belongs_to_a_deletion_or_is_counted() {
     let claims = ["persistentvolumeclaims/a/data-db-0", "persistentvolumeclaims/a/db-0-scratch"];
     history.create(&claims, &of_pod);
     history.create(&["minions/n", "events/a/x", "events/a/y", "events/a/z"], &json!({}));
-    history.create(&["pods/a/db-0", "configmaps/c/owned"], &owned_by("statefulsets/a/db"));
+    history.put("pods/a/db-0", owned_by("statefulsets/a/db"));
+    history.put("configmaps/c/owned", json!({ "ownerReferences": [{ "uid": "statefulsets/a/db" }] }));
     let pod = json!({ "apiVersion": "v1", "kind": "Pod", "spec": { "nodeName": "n" }, "status": { "phase": "Failed" } });
     history.write(&["pods/b/bare"], Some(pod.to_string().into()));
     history.terminate(claims[0]);
@@ -257,7 +266,7 @@ fn every_deleted_key_belongs_to_a_deletion_or_is_counted() {
     history.write(&["events/a/y", "events/a/z"], None);
     history.time_ms += 50_000;
     history.remove(&["pods/b/bare"]);
-    let Found { deletions, removals, routine } = history.finder.finish();
+    let Found { deletions, removals, routine, .. } = history.finder.finish();
     let listed = Vec::from_iter(deletions.iter().map(|one| format!("{}: {}", one.title(), one.keys)));
     assert_eq!(listed, ["a/persistentvolumeclaims/data-db-0: 1", "nodes/n: 2", "c/configmaps/owned: 1"]);
     assert_eq!(json!(routine), json!({ "events": 3, "persistentvolumeclaims": 1, "pods": 1 }));
