@@ -16,6 +16,7 @@ mod mvcc;
 #[cfg(any(test, feature = "testing"))]
 mod page_counts;
 mod schema;
+mod short_bytes;
 #[cfg(test)]
 mod tests;
 

@@ -2,12 +2,16 @@
 
 use crate::limits::PAGE_BYTES;
 use crate::mmap::PageBytes;
+use crate::short_bytes::{copy_short, strip_prefix};
 
 use super::page::{Child, HEADER_BYTES, Kind, Page, Ref, RunRef, SLOT_BYTES, checksum, hint};
 use super::space::previous_copies::Lines;
 
 /// A copy removes the gaps between cells if that frees this much.
 const MIN_PACKED_BYTES: usize = PAGE_BYTES / 16;
+
+/// A cell has at least four bytes.
+const MAX_CELLS: usize = PAGE_BYTES / (SLOT_BYTES + 4);
 
 /// An entry to be written into a page. The key is in two parts, as its source page stored it.
 #[derive(Clone, Copy)]
@@ -180,12 +184,14 @@ fn push_cell(bytes: &mut PageBytes, index: usize, tail: (&[u8], &[u8]), fixed: &
     let cell = page.heap_start() - len;
     assert!(slots_end + SLOT_BYTES <= cell, "the caller has checked the space");
     let slot = slots_end - (count - index) * SLOT_BYTES;
-    bytes.copy_within(slot..slots_end, slot + SLOT_BYTES);
+    if index < count {
+        bytes.copy_within(slot..slots_end, slot + SLOT_BYTES);
+    }
     let mut at = cell;
     put_u16(bytes, at, key_len);
     at += 2;
     for part in [fixed, tail.0, tail.1, value] {
-        bytes[at..at + part.len()].copy_from_slice(part);
+        copy_short(part, &mut bytes[at..at + part.len()]);
         at += part.len();
     }
     let key = cell + 2 + fixed.len();
@@ -199,7 +205,7 @@ fn push_cell(bytes: &mut PageBytes, index: usize, tail: (&[u8], &[u8]), fixed: &
 /// Inserts an entry at `index`. Returns false, without a change, if the page is full or the key lacks its prefix.
 pub(crate) fn insert(bytes: &mut PageBytes, index: usize, key: &[u8], fixed: &[u8], value: &[u8]) -> bool {
     let page = Page::new(bytes);
-    let Some(suffix) = key.strip_prefix(page.prefix()) else { return false };
+    let Some(suffix) = strip_prefix(key, page.prefix()) else { return false };
     let need = SLOT_BYTES + 2 + fixed.len() + suffix.len() + value.len();
     if page.used() + need > PAGE_BYTES {
         return false;
@@ -220,10 +226,16 @@ fn compact(bytes: &mut PageBytes) {
 /// Writes the cells of `page` without gaps into a page that has a copy of its header. Returns their offset.
 fn pack_cells(page: Page<'_>, into: &mut PageBytes) -> usize {
     let (slots, mut at) = (HEADER_BYTES + page.prefix_len(), PAGE_BYTES);
-    for index in 0..page.len() {
-        let cell = page.slice(page.cell_at(index), page.cell_len(index));
+    // The lengths come first, because a load that follows a store may have to wait for the address of that store.
+    let mut cells = [(0_u16, 0_u16); MAX_CELLS];
+    let cells = &mut cells[..page.len()];
+    for (index, cell) in cells.iter_mut().enumerate() {
+        *cell = (page.cell_at(index) as u16, page.cell_len(index) as u16);
+    }
+    for (index, &(from, len)) in cells.iter().enumerate() {
+        let cell = page.slice(from.into(), len.into());
         at -= cell.len();
-        into[at..at + cell.len()].copy_from_slice(cell);
+        copy_short(cell, &mut into[at..at + cell.len()]);
         put_u16(into, slots + index * SLOT_BYTES, at);
     }
     put_u16(into, 20, at);
@@ -337,4 +349,26 @@ pub(crate) fn seal(bytes: &mut PageBytes, page: u32, generation: u64) -> u32 {
     let sum = checksum(bytes, page);
     put_u32(bytes, 0, sum);
     sum
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::btree::page::validate;
+
+    #[test]
+    fn a_leaf_is_valid_only_if_its_keys_ascend() {
+        let keys: [&[u8]; 7] = [b"a", b"a\0", b"a\0\0\0", b"a\0\0\0\0", b"abcdx", b"abcdy", b"b"];
+        for (first, second) in keys.into_iter().flat_map(|first| keys.map(|second| (first, second))) {
+            let entries = [&b""[..], first, second].map(|suffix| Entry {
+                prefix: &[],
+                suffix,
+                fixed: &[0; 2],
+                value: &[],
+            });
+            let mut bytes = [0; PAGE_BYTES];
+            assert!(build(&mut bytes, Shape::at(0, 0), &entries, 0));
+            assert_eq!(validate(&bytes).err(), (first >= second).then_some("keys do not ascend"));
+        }
+    }
 }

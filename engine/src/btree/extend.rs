@@ -15,6 +15,7 @@
 //! one, or if a running checkpoint contains the leaf. Every copy, also the one in the file, has its header at offset 0.
 
 use crate::mmap::LINE_BYTES;
+use crate::short_bytes::{copy_short, strip_prefix};
 
 use super::Tree;
 use super::edit::{put_u16, put_u32};
@@ -49,7 +50,7 @@ impl Tree {
         value: &[u8],
     ) -> Option<usize> {
         let leaf = Page::with_header(self.shared.arena().shared_page(slot), self.pages.header(slot));
-        let suffix = key.strip_prefix(leaf.prefix())?;
+        let suffix = strip_prefix(key, leaf.prefix())?;
         let cell_bytes = CELL_HEAD_BYTES + suffix.len() + value.len();
         let next = next_header(leaf, cell_bytes)?;
         let (old, at) = (leaf.header_bytes(), leaf.heap_start() - cell_bytes);
@@ -59,8 +60,8 @@ impl Tree {
         put_u16(cell, 0, suffix.len());
         cell[2..CELL_HEAD_BYTES].copy_from_slice(&word);
         let (cell_key, cell_value) = cell[CELL_HEAD_BYTES..].split_at_mut(suffix.len());
-        cell_key.copy_from_slice(suffix);
-        cell_value.copy_from_slice(value);
+        copy_short(suffix, cell_key);
+        copy_short(value, cell_value);
 
         let (Ok(index) | Err(index)) = found;
         let entry = old.len() - (leaf.len() - index) * SLOT_BYTES;

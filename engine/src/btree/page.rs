@@ -7,6 +7,7 @@ use mutants::fault;
 
 use crate::limits::{MAX_KEY_BYTES, MAX_LEVEL, PAGE_BYTES};
 use crate::mmap::{LINE_BYTES, PageBytes, SharedPage};
+use crate::short_bytes::{is_equal, is_greater, strip_prefix};
 
 use super::Weight;
 
@@ -189,6 +190,11 @@ impl<'a> Page<'a> {
     #[inline(always)]
     pub(super) fn slice(self, at: usize, len: usize) -> &'a [u8] {
         self.bytes.get(at, len).unwrap_or_default()
+    }
+
+    #[inline(always)]
+    pub(super) fn prefetch_line(self, at: usize) {
+        self.bytes.prefetch(at..at + 1);
     }
 
     #[inline(always)]
@@ -394,12 +400,12 @@ impl<'a> Page<'a> {
         };
         if let Some(after) = guess
             && (1..=self.len()).contains(&after)
-            && self.suffix(after - 1) == suffix
+            && is_equal(self.suffix(after - 1), suffix)
         {
             return Ok(after - 1);
         }
         let after = self.upper_bound_near(suffix, 0, guess);
-        if after > 0 && self.suffix(after - 1) == suffix { Ok(after - 1) } else { Err(after) }
+        if after > 0 && is_equal(self.suffix(after - 1), suffix) { Ok(after - 1) } else { Err(after) }
     }
 
     /// In a branch: the index of the child that covers `key`.
@@ -500,12 +506,10 @@ impl<'a> Page<'a> {
     }
 
     /// `key` without the page's prefix, or its ordering against the prefix if it lacks it.
-    fn strip(self, key: &[u8]) -> Result<&[u8], Ordering> {
+    #[inline(always)]
+    pub(super) fn strip(self, key: &[u8]) -> Result<&[u8], Ordering> {
         let prefix = self.prefix();
-        match key.split_at_checked(prefix.len()) {
-            Some((head, suffix)) if head == prefix => Ok(suffix),
-            _ => Err(key.cmp(prefix)),
-        }
+        strip_prefix(key, prefix).ok_or_else(|| key.cmp(prefix))
     }
 
     #[inline(always)]
@@ -515,7 +519,7 @@ impl<'a> Page<'a> {
         {
             let (wanted, slots) = (hint(suffix), self.slots_start());
             let above = |index: usize| match self.hint_at(slots, index).cmp(&wanted) {
-                Ordering::Equal => self.suffix(index) > suffix,
+                Ordering::Equal => is_greater(self.suffix(index), suffix),
                 other => other == Ordering::Greater,
             };
             let is_bound = (guess == from || !above(guess - 1)) && (guess == self.len() || above(guess));
@@ -548,7 +552,7 @@ impl<'a> Page<'a> {
     /// The range of the entries from `from` on that have the hint of `suffix`. It has no branches, which the CPU could not
     /// predict.
     #[inline(always)]
-    fn same_hint(self, suffix: &[u8], from: usize) -> (usize, usize) {
+    pub(super) fn same_hint(self, suffix: &[u8], from: usize) -> (usize, usize) {
         let (wanted, slots) = (hint(suffix), self.slots_start());
         let (mut low, mut high, mut size) = (from, from, self.len().saturating_sub(from));
         while size > 0 {
@@ -564,7 +568,7 @@ impl<'a> Page<'a> {
     fn bisect(self, suffix: &[u8], mut low: usize, mut high: usize) -> usize {
         while low < high {
             let middle = low.midpoint(high);
-            if self.suffix(middle) > suffix {
+            if is_greater(self.suffix(middle), suffix) {
                 high = middle;
             } else {
                 low = middle + 1;
@@ -599,7 +603,7 @@ pub(crate) fn validate(bytes: &PageBytes) -> Result<(), &'static str> {
         return Err("slots overlap cells");
     }
     let mut cells = 0;
-    let mut previous: &[u8] = &[];
+    let mut previous: (u32, &[u8]) = (0, &[]);
     for index in 0..page.len() {
         let at = page.cell_at(index);
         let fixed = page.key_offset();
@@ -613,21 +617,27 @@ pub(crate) fn validate(bytes: &PageBytes) -> Result<(), &'static str> {
             return Err("cell reaches beyond the page");
         }
         cells += len;
-        let suffix = page.suffix(index);
+        let suffix = page.slice(at + fixed, key_len);
         if !leaf && index == 0 && key_len != 0 {
             return Err("first separator is not empty");
         }
-        if index > usize::from(!leaf) && suffix <= previous {
+        // The hints decide most comparisons.
+        let key = (hint(suffix), suffix);
+        if index > usize::from(!leaf) && key <= previous {
             return Err("keys do not ascend");
         }
-        let elsewhere = if leaf { page.run(index).map(|run| run.page) } else { Some(page.child(index).page) };
+        let elsewhere = match leaf {
+            true if word & VALUE_IN_RUN == 0 => None,
+            true => page.run(index).map(|run| run.page),
+            false => Some(page.child(index).page),
+        };
         if elsewhere.is_some_and(|page| page.is_none() || page.slot().is_some()) {
             return Err("invalid page reference");
         }
-        if page.hint_at(HEADER_BYTES + page.prefix_len(), index) != hint(suffix) {
+        if page.hint_at(HEADER_BYTES + page.prefix_len(), index) != key.0 {
             return Err("hint does not match the key");
         }
-        previous = suffix;
+        previous = key;
     }
     if cells + page.dead() != PAGE_BYTES - page.heap_start() {
         return Err("cell sizes do not match the cell area");

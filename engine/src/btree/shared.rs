@@ -1,6 +1,7 @@
 //! State shared by the writer, the readers and the checkpoint: the map, the arena and the set of verified pages.
 
 use std::ops::Range;
+use std::ptr::NonNull;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -534,6 +535,13 @@ impl Shared {
         if let Some(page) = self.unverified(expect.page) {
             page.prefetch(header..header + bytes);
         }
+    }
+
+    /// The address of the header of a leaf or branch, only for prefetching.
+    #[inline]
+    pub(super) fn header_address(&self, expect: ExpectedPage) -> Option<NonNull<u8>> {
+        let header = expect.page.slot().map_or(0, |_| expect.checksum as usize % PAGE_BYTES);
+        self.unverified(expect.page)?.address(header)
     }
 
     /// `None` if the reference is invalid.

@@ -38,7 +38,9 @@ pub use fork::ForkDetector;
 pub(crate) use map::mapped_bytes_of_process;
 pub use map::{Map, try_mincore};
 pub(crate) use open_run::OpenRun;
-pub(crate) use page::{LINE_BYTES, PageBuffer, PageBytes, SharedPage, prefetch, prefetch_line};
+pub(crate) use page::{
+    LINE_BYTES, PageBuffer, PageBytes, SharedPage, prefetch, prefetch_line, prefetch_together,
+};
 pub use stack::remaining_stack_bytes;
 
 /// Caps `requested` bytes of address space at `1 / share` of the process's limit (`ulimit -v`).

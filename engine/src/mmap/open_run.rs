@@ -5,6 +5,7 @@ use std::ops::Range;
 use super::arena_writer::FREE;
 use super::{ArenaWriter, LINE_BYTES};
 use crate::limits::PAGE_BYTES;
+use crate::short_bytes::copy_short;
 
 /// The most bytes to prefetch for the next append. The CPU's own prefetcher covers longer copies.
 const MAX_PREFETCH_BYTES: usize = 512;
@@ -53,8 +54,8 @@ impl ArenaWriter {
         assert!(len <= run.gap.len(), "the gap of the run at slot {} is too small", run.slot);
         run.gap.start += len;
         let mut rest = self.unwritten(run, at..at + len);
-        for part in parts.into_iter().filter(|part| !part.is_empty()) {
-            rest.split_off_mut(..part.len()).expect("the lengths were added").copy_from_slice(part);
+        for part in parts {
+            copy_short(part, rest.split_off_mut(..part.len()).expect("the lengths were added"));
         }
         // The next append is probably about as long, and would wait for these cache lines.
         let next = run.gap.start;

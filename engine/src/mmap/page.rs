@@ -40,6 +40,12 @@ impl<'a> SharedPage<'a> {
             .then(|| unsafe { std::slice::from_raw_parts(self.start.as_ptr().add(at), len) })
     }
 
+    /// An address for [`prefetch_together`].
+    #[inline]
+    pub(crate) fn address(self, at: usize) -> Option<NonNull<u8>> {
+        NonNull::new(self.start.as_ptr().wrapping_add(at))
+    }
+
     /// Prefetches bytes into the CPU cache, whether or not they are used.
     #[inline]
     pub(crate) fn prefetch(self, bytes: Range<usize>) {
@@ -101,6 +107,12 @@ pub(crate) fn prefetch(bytes: &[u8]) {
         prefetch_line(line);
         line = line.wrapping_add(LINE_BYTES);
     }
+}
+
+/// Prefetches lines in different pages. Each waits for its TLB miss, and these overlap only if no work separates them.
+#[inline(never)]
+pub(crate) fn prefetch_together<const N: usize>(addresses: [Option<NonNull<u8>>; N]) {
+    addresses.iter().flatten().for_each(|address| prefetch_line(address.as_ptr()));
 }
 
 /// Prefetches the cache line of any address. Does nothing on other architectures than x86-64 and arm64.

@@ -18,7 +18,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use mutants::fault;
 
-use super::read::{BucketView, ReadTxn, SEARCHED_BYTES};
+use super::child_search::{CELL_BYTES, ChildSearch};
+use super::read::{BucketView, ReadTxn};
 use crate::btree::cache::read_mode::{Misses, OnMiss, ReadContext, ReadMode};
 use crate::btree::extend::next_header;
 use crate::btree::page::{Page, Ref, SLOT_BYTES};
@@ -27,7 +28,7 @@ use crate::btree::space::previous_copies::Lines;
 use crate::btree::space::slot_pool::SlotPool;
 use crate::btree::tree::Tree;
 use crate::limits::PAGE_BYTES;
-use crate::mmap::LentSlot;
+use crate::mmap::{LentSlot, prefetch, prefetch_together};
 use crate::schema::Bucket;
 
 /// The levels that have a guess. The pages above them are searched.
@@ -36,8 +37,8 @@ const LEVELS: usize = 6;
 const INTERLEAVED_KEYS: usize = 16;
 /// The fewest leaves of that many keys for which hints are made.
 const MIN_LEAVES: usize = 3;
-/// The usual length of a cell.
-const CELL_BYTES: usize = 32;
+/// The leaves that are prefetched while one is copied and searched.
+const LEAVES_AHEAD: usize = 2;
 /// The writer prefetches for the hint that is this far ahead.
 const PREFETCH_DISTANCE: usize = 4;
 /// Before that, it prefetches the slot states for this many hints together.
@@ -87,6 +88,28 @@ struct Leaf {
     copy: Option<LentSlot>,
 }
 
+impl Leaf {
+    #[inline]
+    fn prefetch(&self, shared: &Shared) {
+        let ExpectedPage { page, checksum, .. } = self.source;
+        if let Some(copy) = &self.copy {
+            shared.cpu_prefetch(page, PAGE_BYTES);
+            shared.arena().prefetch(copy.slot(), Lines::ALL.offsets());
+        } else if let Some(slot) = page.slot_with(checksum) {
+            prefetch(shared.arena_page(slot, checksum).header_bytes());
+        }
+    }
+
+    /// If the leaf cannot be read, its slot returns to the pool.
+    fn fill_copy(&mut self, view: BucketView<'_>) {
+        let (shared, Some(slot)) = (view.shared, &mut self.copy) else { return };
+        let context = context(shared, view.context.misses);
+        if shared.copy_page(self.source, shared.arena().lent_page_mut(slot), context).is_err() {
+            shared.slot_pool.slots().extend(self.copy.take());
+        }
+    }
+}
+
 impl PathHint {
     const NONE: PathHint = PathHint {
         bounds: [0; LEVELS],
@@ -132,8 +155,8 @@ impl ReadTxn {
         if !hints.find_leaves(view, root, keys) {
             return TreeHints::default();
         }
-        hints.copy_leaves(view, copies);
-        hints.search_leaves(shared, keys);
+        hints.borrow_slots(shared, copies);
+        hints.visit_leaves(view, keys);
         hints
     }
 }
@@ -146,36 +169,37 @@ impl TreeHints {
         for (keys, paths) in keys.chunks(INTERLEAVED_KEYS).zip(self.paths.chunks_mut(INTERLEAVED_KEYS)) {
             let mut below = [None::<ExpectedPage>; INTERLEAVED_KEYS];
             for level in (1..=root.level()).rev() {
-                let mut found = [None::<(Page<'t>, usize)>; INTERLEAVED_KEYS];
-                for (at, (key, path)) in keys.iter().zip(&mut *paths).enumerate() {
-                    let branch = match below[at].take() {
+                let mut found = [None::<Page<'t>>; INTERLEAVED_KEYS];
+                for ((found, below), path) in found.iter_mut().zip(&mut below).zip(&mut *paths) {
+                    let branch = match below.take() {
                         None if level == root.level() => root,
                         None => continue,
                         Some(expect) => {
                             let Ok(branch) = view.shared.page(expect, view.trust, view.context) else {
                                 continue;
                             };
+                            prefetch(branch.header_bytes());
                             path.parent = expect.page;
                             branch
                         }
                     };
-                    let index = branch.child_for(key);
+                    *found = Some(branch);
+                }
+                let mut searches = [None; INTERLEAVED_KEYS];
+                for ((search, branch), key) in searches.iter_mut().zip(found).zip(keys) {
+                    *search = branch.map(|branch| ChildSearch::new(branch, key));
+                }
+                while searches.iter_mut().flatten().map(ChildSearch::step).max() == Some(true) {}
+                for ((search, below), path) in searches.iter().zip(&mut below).zip(&mut *paths) {
+                    let Some(search) = search else { continue };
+                    let (branch, index) = (search.branch, search.child());
+                    *below = Some(view.expected_child(branch, index));
                     path.set_bound(level, index + 1);
                     if level == 1 {
                         path.parent_lines = lines_around(branch, index + 1);
                     }
-                    found[at] = Some((branch, index));
                 }
-                // The first prefetch in a page waits for its TLB miss. Only a short loop lets these misses overlap.
-                for (found, below) in found.iter().zip(&mut below) {
-                    let Some((branch, index)) = *found else { continue };
-                    let child = view.expected_child(branch, index);
-                    view.shared.prefetch_header(child, 1);
-                    *below = Some(child);
-                }
-                for child in below.iter().flatten() {
-                    view.shared.prefetch_header(*child, SEARCHED_BYTES);
-                }
+                prefetch_together(below.map(|child| view.shared.header_address(child?)));
             }
             for (path, source) in paths.iter_mut().zip(below) {
                 let Some(source) = source else { continue };
@@ -194,9 +218,8 @@ impl TreeHints {
         true
     }
 
-    /// Copies the leaves that the writer would have to copy as a whole.
-    fn copy_leaves(&mut self, view: BucketView<'_>, copies: Copies) {
-        let (shared, arena) = (view.shared, view.shared.arena());
+    /// Gives a slot to each leaf that the writer would have to copy as a whole. [`TreeHints::visit_leaves`] fills them.
+    fn borrow_slots(&mut self, shared: &Shared, copies: Copies) {
         let needs_copy = |leaf: &&mut Leaf| match leaf.source.page.slot_with(leaf.source.checksum) {
             Some(slot) => {
                 copies == Copies::AllLeaves
@@ -208,22 +231,25 @@ impl TreeHints {
         if leaves.is_empty() {
             return;
         }
-        let mut slots = shared.slot_pool.take(leaves.len());
-        for leaf in leaves {
-            let Some(mut slot) = slots.pop() else { return };
-            let context = context(shared, view.context.misses);
-            match shared.copy_page(leaf.source, arena.lent_page_mut(&mut slot), context) {
-                Ok(()) => leaf.copy = Some(slot),
-                Err(_) => slots.push(slot),
-            }
-        }
-        if !slots.is_empty() {
-            shared.slot_pool.slots().append(&mut slots);
+        let slots = shared.slot_pool.take(leaves.len());
+        for (leaf, slot) in leaves.into_iter().zip(slots.into_iter().rev()) {
+            leaf.copy = Some(slot);
         }
     }
 
-    fn search_leaves(&mut self, shared: &Shared, keys: &[&[u8]]) {
+    /// Copies and searches each leaf while the next ones are prefetched.
+    fn visit_leaves(&mut self, view: BucketView<'_>, keys: &[&[u8]]) {
+        let (shared, mut visited) = (view.shared, 0);
+        self.leaves.iter().take(LEAVES_AHEAD).for_each(|leaf| leaf.prefetch(shared));
         for (key, path) in keys.iter().zip(&mut self.paths) {
+            // The leaves are in the order of their first keys.
+            if usize::from(path.leaf) == visited {
+                if let Some(later) = self.leaves.get(visited + LEAVES_AHEAD) {
+                    later.prefetch(shared);
+                }
+                self.leaves[visited].fill_copy(view);
+                visited += 1;
+            }
             let Some(Leaf { source, copy }) = self.leaves.get(usize::from(path.leaf)) else { continue };
             let leaf = match (copy, source.page.slot_with(source.checksum)) {
                 (Some(copy), _) => shared.arena_page(copy.slot(), 0),
@@ -237,6 +263,7 @@ impl TreeHints {
                 path.extended_lines = lines_of_extension(leaf);
             }
         }
+        assert_eq!(visited, self.leaves.len(), "each borrowed slot has its copy");
     }
 
     #[cfg(test)]
@@ -311,20 +338,19 @@ impl Tree {
     /// Prefetches the states of the slots of several hints, and one line of each slot, so that the TLB misses overlap.
     fn prefetch_group(&self, first: usize) {
         let arena = self.shared.arena();
-        for path in self.hints.paths.iter().skip(first).take(PREFETCH_GROUP) {
+        let address = |slot, lines: Lines| arena.shared_page(slot).address(lines.offsets().next()?);
+        let mut addresses = [None; 3 * PREFETCH_GROUP];
+        for (path, addresses) in self.hints.paths.iter().skip(first).zip(addresses.as_chunks_mut().0) {
             let Some(Leaf { source, copy }) = self.hints.leaves.get(usize::from(path.leaf)) else { continue };
-            let (source, copy) = (source.page.slot(), copy.as_ref().map(LentSlot::slot));
-            if let Some(source) = source {
-                self.pages.prefetch_slot_state(source);
-            }
-            if let Some(leaf) = copy.or(source) {
-                arena.prefetch(leaf, path.leaf_lines.offsets().take(1));
-            }
-            if let Some(parent) = path.parent.slot() {
-                self.pages.prefetch_slot_state(parent);
-                arena.prefetch(parent, path.parent_lines.offsets().take(1));
-            }
+            let (source, parent) = (source.page.slot(), path.parent.slot());
+            source.into_iter().chain(parent).for_each(|slot| self.pages.prefetch_slot_state(slot));
+            *addresses = [
+                copy.as_ref().map(LentSlot::slot).or(source).and_then(|leaf| address(leaf, path.leaf_lines)),
+                parent.and_then(|parent| address(parent, path.parent_lines)),
+                parent.and_then(|parent| address(self.pages.previous_copy(parent)?.0, path.parent_lines)),
+            ];
         }
+        prefetch_together(addresses);
     }
 
     fn prefetch_hint(&self, index: usize) {
@@ -343,6 +369,7 @@ impl Tree {
         };
         if let Some(Leaf { source, copy }) = self.hints.leaves.get(usize::from(path.leaf)) {
             if let Some(copy) = copy {
+                self.pages.prefetch_slot_state(copy.slot());
                 prefetch(copy.slot(), path.leaf_lines);
             } else if let Some(slot) = source.page.slot()
                 && prefetch_previous(slot, path.leaf_lines).is_none()

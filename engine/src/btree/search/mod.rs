@@ -1,5 +1,6 @@
 //! Reading a published state: lookups, counts and cursors.
 
+mod child_search;
 pub(super) mod copying_cursor;
 pub(super) mod cursor;
 pub(super) mod descent;

@@ -3,7 +3,7 @@
 //! A change copies a page from slot A to slot B, and then writes a few cache lines of B. Once no view sees A, it is
 //! kept. The next change of the page copies only those lines from B back to A, instead of 4 KiB to a new slot.
 //!
-//! The table is a cache with one entry for each index. An entry ends when its page is retired, so none outlasts the
+//! The table is a cache that evicts only when it is full. An entry ends when its page is retired, so none outlasts the
 //! swap of a checkpoint that writes its page.
 
 use std::ops::Range;
@@ -13,6 +13,7 @@ use crate::mmap::{PageBytes, prefetch_line};
 
 /// The most slots that are kept: 16 MiB.
 const ENTRIES: usize = 4096;
+const NO_ENTRY: u16 = u16::MAX;
 const LINE_BYTES: usize = PAGE_BYTES / u64::BITS as usize;
 
 /// A set of the cache lines of a page.
@@ -69,8 +70,13 @@ pub(super) struct Previous {
 
 #[derive(Debug, Default)]
 pub(super) struct PreviousCopies {
-    /// By the low bits of [`Previous::current`]. It grows on demand.
-    entries: Vec<Option<Previous>>,
+    /// By [`Previous::current`]: the index in `entries`, or [`NO_ENTRY`]. It grows on demand.
+    indexes: Vec<u16>,
+    entries: Vec<Previous>,
+    /// The indexes of removed entries.
+    unused: Vec<u16>,
+    /// The index of the entry that was evicted last.
+    evicted: usize,
     kept: usize,
 }
 
@@ -82,30 +88,39 @@ impl PreviousCopies {
 
     #[inline]
     pub(super) fn get(&self, current: u32) -> Option<&Previous> {
-        self.entries.get(current as usize % ENTRIES)?.as_ref().filter(|entry| entry.current == current)
+        self.entries.get(usize::from(*self.indexes.get(current as usize)?))
     }
 
     #[inline]
     pub(super) fn prefetch(&self, current: u32) {
-        prefetch_line(self.entries.as_ptr().wrapping_add(current as usize % ENTRIES).cast());
+        prefetch_line(self.indexes.as_ptr().wrapping_add(current as usize).cast());
     }
 
     #[inline]
     fn get_mut(&mut self, current: u32) -> Option<&mut Previous> {
-        self.entries.get_mut(current as usize % ENTRIES)?.as_mut().filter(|entry| entry.current == current)
+        self.entries.get_mut(usize::from(*self.indexes.get(current as usize)?))
     }
 
     /// Records that `current` is a new copy of `slot`. Returns the kept slot of the entry that this evicts.
     #[inline]
     pub(super) fn insert(&mut self, current: u32, slot: u32) -> Option<u32> {
-        let index = current as usize % ENTRIES;
-        if self.entries.len() <= index {
-            self.entries.resize(index + 1, None);
+        debug_assert!(self.get(current).is_none(), "the entry of slot {current} ended when it was retired");
+        let mut evicted = None;
+        if self.unused.is_empty() && self.entries.len() == ENTRIES {
+            self.evicted = (self.evicted + 1) % ENTRIES;
+            evicted = self.remove(self.entries[self.evicted].current);
         }
         let entry = Previous { current, slot, changed: Lines::NONE, is_kept: false };
-        let evicted = self.entries[index].replace(entry).filter(|evicted| evicted.is_kept)?;
-        self.kept -= 1;
-        Some(evicted.slot)
+        let index = self.unused.pop().unwrap_or(self.entries.len() as u16);
+        match self.entries.get_mut(usize::from(index)) {
+            Some(unused) => *unused = entry,
+            None => self.entries.push(entry),
+        }
+        if self.indexes.len() <= current as usize {
+            self.indexes.resize(current as usize + 1, NO_ENTRY);
+        }
+        self.indexes[current as usize] = index;
+        evicted.map(|evicted| evicted.slot)
     }
 
     #[inline]
@@ -127,9 +142,30 @@ impl PreviousCopies {
     /// Removes the entry of a page. Returns it if its slot was kept, which the caller then owns.
     #[inline]
     pub(super) fn remove(&mut self, current: u32) -> Option<Previous> {
-        let entry =
-            self.entries.get_mut(current as usize % ENTRIES)?.take_if(|entry| entry.current == current)?;
+        let entry = *self.get(current)?;
+        self.unused.push(std::mem::replace(&mut self.indexes[current as usize], NO_ENTRY));
         self.kept -= usize::from(entry.is_kept);
         entry.is_kept.then_some(entry)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_full_table_evicts() {
+        let (mut table, mut evicted) = (PreviousCopies::default(), Vec::new());
+        let pages = || (0..3 * ENTRIES as u32).map(|number| 64 * number);
+        for (before, current) in pages().enumerate() {
+            evicted.extend(table.insert(current, current + 1));
+            assert!(table.keep(current, current + 1));
+            assert_eq!(table.kept(), ENTRIES.min(before + 1));
+        }
+        let mut returned: Vec<_> = pages().filter_map(|current| Some(table.remove(current)?.slot)).collect();
+        returned.append(&mut evicted);
+        returned.sort_unstable();
+        assert!(returned.into_iter().eq(pages().map(|current| current + 1)), "each slot is returned once");
+        assert_eq!((table.insert(0, 1), table.kept(), table.entries.len()), (None, 0, ENTRIES));
     }
 }
