@@ -1,9 +1,9 @@
 //! Comparing and copying a few bytes, for which a call of `memcmp` or `memcpy` costs more than the work.
 
-/// The first and the last `N` bytes, which may overlap.
+/// Compares the first and the last `N` bytes, which may overlap.
 #[inline(always)]
-fn ends<const N: usize>(bytes: &[u8]) -> Option<([u8; N], [u8; N])> {
-    Some((*bytes.first_chunk()?, *bytes.last_chunk()?))
+fn has_equal_ends<const N: usize>(a: &[u8], b: &[u8]) -> bool {
+    a.first_chunk::<N>() == b.first_chunk::<N>() && a.last_chunk::<N>() == b.last_chunk::<N>()
 }
 
 #[inline(always)]
@@ -12,34 +12,11 @@ pub(crate) fn is_equal(a: &[u8], b: &[u8]) -> bool {
         && match a.len() {
             0 => true,
             len @ 1..4 => (a[0] == b[0]) & (a[len / 2] == b[len / 2]) & (a[len - 1] == b[len - 1]),
-            4..8 => ends::<4>(a) == ends(b),
-            8..=16 => ends::<8>(a) == ends(b),
-            17..=32 => ends::<16>(a) == ends(b),
+            4..8 => has_equal_ends::<4>(a, b),
+            8..=16 => has_equal_ends::<8>(a, b),
+            17..=32 => has_equal_ends::<16>(a, b),
             _ => a == b,
         }
-}
-
-/// Like `a > b`.
-#[inline(always)]
-pub(crate) fn is_greater(a: &[u8], b: &[u8]) -> bool {
-    let len = a.len().min(b.len());
-    let (left, right) = (&a[..len], &b[..len]);
-    let order = match len {
-        4..8 => {
-            let number = |(first, last)| {
-                u64::from(u32::from_be_bytes(first)) << 32 | u64::from(u32::from_be_bytes(last))
-            };
-            ends(left).map(number).cmp(&ends(right).map(number))
-        }
-        8..=16 => {
-            let number = |(first, last)| {
-                u128::from(u64::from_be_bytes(first)) << 64 | u128::from(u64::from_be_bytes(last))
-            };
-            ends(left).map(number).cmp(&ends(right).map(number))
-        }
-        _ => left.cmp(right),
-    };
-    order.then(a.len().cmp(&b.len())).is_gt()
 }
 
 #[inline(always)]
@@ -64,9 +41,9 @@ pub(crate) fn copy_short(from: &[u8], into: &mut [u8]) {
 
 #[inline(always)]
 fn copy_ends<const N: usize>(from: &[u8], into: &mut [u8]) {
-    let (first, last) = ends::<N>(from).expect("the caller has checked the length");
-    into[..N].copy_from_slice(&first);
-    into[from.len() - N..].copy_from_slice(&last);
+    let last = from.len() - N;
+    into[..N].copy_from_slice(&from[..N]);
+    into[last..last + N].copy_from_slice(&from[last..last + N]);
 }
 
 #[cfg(test)]
@@ -77,18 +54,8 @@ mod tests {
     fn results_equal_those_of_slices() {
         let mut all = Vec::new();
         for len in 0..36_u8 {
-            // One byte may be higher, and the last one may be lower.
-            for (changed, last) in (0..=len).flat_map(|changed| [(changed, len), (changed, 0)]) {
-                let byte = |at| {
-                    if at == changed {
-                        200
-                    } else if at + 1 == len {
-                        last
-                    } else {
-                        at + 1
-                    }
-                };
-                all.push((0..len).map(byte).collect::<Vec<u8>>());
+            for changed in 0..=len {
+                all.push(Vec::from_iter((0..len).map(|at| if at == changed { 200 } else { at })));
             }
         }
         for a in &all {
@@ -96,7 +63,7 @@ mod tests {
             copy_short(a, &mut copy);
             assert_eq!(copy, *a);
             for b in &all {
-                assert_eq!((is_equal(a, b), is_greater(a, b)), (a == b, a > b), "{a:?}, {b:?}");
+                assert_eq!(is_equal(a, b), a == b, "{a:?}, {b:?}");
                 assert_eq!(strip_prefix(a, b), a.strip_prefix(&b[..]));
             }
         }

@@ -7,7 +7,7 @@ use mutants::fault;
 
 use crate::limits::{MAX_KEY_BYTES, MAX_LEVEL, PAGE_BYTES};
 use crate::mmap::{LINE_BYTES, PageBytes, SharedPage};
-use crate::short_bytes::{is_equal, is_greater, strip_prefix};
+use crate::short_bytes::{is_equal, strip_prefix};
 
 use super::Weight;
 
@@ -519,7 +519,7 @@ impl<'a> Page<'a> {
         {
             let (wanted, slots) = (hint(suffix), self.slots_start());
             let above = |index: usize| match self.hint_at(slots, index).cmp(&wanted) {
-                Ordering::Equal => is_greater(self.suffix(index), suffix),
+                Ordering::Equal => self.suffix(index) > suffix,
                 other => other == Ordering::Greater,
             };
             let is_bound = (guess == from || !above(guess - 1)) && (guess == self.len() || above(guess));
@@ -568,7 +568,7 @@ impl<'a> Page<'a> {
     fn bisect(self, suffix: &[u8], mut low: usize, mut high: usize) -> usize {
         while low < high {
             let middle = low.midpoint(high);
-            if is_greater(self.suffix(middle), suffix) {
+            if self.suffix(middle) > suffix {
                 high = middle;
             } else {
                 low = middle + 1;

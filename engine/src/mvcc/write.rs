@@ -208,6 +208,7 @@ impl<'s> Write<'s> {
     }
 
     /// The tree key of a key. Assigns a label to a new long key.
+    #[inline(always)]
     pub(super) fn entry<'k>(&mut self, key: &'k [u8]) -> Result<Cow<'k, [u8]>, Error> {
         Ok(if is_long(key) { Cow::Owned(self.label(key)?) } else { Cow::Borrowed(key) })
     }

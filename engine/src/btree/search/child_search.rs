@@ -7,7 +7,6 @@ use std::cmp::Ordering;
 use std::hint::select_unpredictable;
 
 use crate::btree::page::Page;
-use crate::short_bytes::is_greater;
 
 /// The usual length of a cell.
 pub(super) const CELL_BYTES: usize = 32;
@@ -39,7 +38,7 @@ impl<'a, 'k> ChildSearch<'a, 'k> {
     pub(super) fn step(&mut self) -> bool {
         if self.low < self.high {
             let middle = self.low.midpoint(self.high);
-            let is_above = is_greater(self.branch.suffix(middle), self.suffix);
+            let is_above = self.branch.suffix(middle) > self.suffix;
             self.high = select_unpredictable(is_above, middle, self.high);
             self.low = select_unpredictable(is_above, self.low, middle + 1);
             self.prefetch();

@@ -189,7 +189,12 @@ impl TreeHints {
                 for ((search, branch), key) in searches.iter_mut().zip(found).zip(keys) {
                     *search = branch.map(|branch| ChildSearch::new(branch, key));
                 }
-                while searches.iter_mut().flatten().map(ChildSearch::step).max() == Some(true) {}
+                let mut is_searching = true;
+                while std::mem::take(&mut is_searching) {
+                    for search in searches.iter_mut().flatten() {
+                        is_searching |= search.step();
+                    }
+                }
                 for ((search, below), path) in searches.iter().zip(&mut below).zip(&mut *paths) {
                     let Some(search) = search else { continue };
                     let (branch, index) = (search.branch, search.child());

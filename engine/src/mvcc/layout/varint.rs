@@ -36,14 +36,11 @@ impl<const N: usize> Fields<N> {
 
     #[inline(always)]
     pub(crate) fn varint(&mut self, mut value: u64) {
-        let mut at = self.len;
         while value >= 0x80 {
-            self.bytes[at] = value as u8 | 0x80;
-            at += 1;
+            self.byte(value as u8 | 0x80);
             value >>= 7;
         }
-        self.bytes[at] = value as u8;
-        self.len = at + 1;
+        self.byte(value as u8);
     }
 
     #[inline(always)]
