@@ -6,6 +6,7 @@ use http2::server::{Connection as Protocol, Fields};
 #[derive(Default)]
 pub(crate) struct Buffers {
     pub(crate) input: BytesMut,
+    pub(crate) encrypted_input: Vec<u8>,
     output: Vec<u8>,
     pub(crate) fields: Fields,
 }

@@ -267,7 +267,7 @@ impl Connection {
 
     /// Must follow everything that adds response bytes.
     pub(super) fn count_unsent(&self) {
-        self.unsent.set(self.protocol.unsent());
+        self.unsent.set(self.protocol.unsent() + self.socket.unsent());
     }
 
     /// Whether the client must read its connection before more calls are started. Streams that it leaves unread do not

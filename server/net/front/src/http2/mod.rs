@@ -19,6 +19,7 @@ mod slots;
 mod socket;
 mod streaming;
 mod timeouts;
+mod tls_records;
 mod turn;
 mod unary;
 

@@ -9,6 +9,7 @@ use bytes::{Bytes, BytesMut};
 use http2::server::Connection as Protocol;
 use tokio::io::{AsyncReadExt, AsyncWrite};
 
+use super::tls_records::TlsRecords;
 use crate::call::Buffers;
 use crate::net::NetStream;
 
@@ -18,6 +19,8 @@ const READ_BUFFER_BYTES: usize = 64 << 10;
 const MIN_READ_BYTES: usize = 24 << 10;
 /// The output is refilled between writes, with up to 256 KiB.
 const MAX_WRITES_PER_TURN: usize = 4;
+/// Encryption takes time, so a turn starts no write after this many bytes.
+const TLS_BYTES_PER_TURN: u64 = 224 << 10;
 const MAX_SLICES: usize = 64;
 
 pub(super) struct Socket {
@@ -26,18 +29,28 @@ pub(super) struct Socket {
     unhandled: Bytes,
     /// The start of a frame.
     incomplete: Vec<u8>,
-    /// Total bytes that the socket has accepted.
+    /// Total bytes that the stream has accepted.
     written: u64,
+    /// The bytes that TLS has encrypted, and the socket has not accepted yet.
+    unsent: usize,
 }
 
 impl Socket {
     /// `first` holds the bytes already read from `stream`.
-    pub(super) fn new(stream: NetStream, first: BytesMut) -> Socket {
-        Socket { stream, unhandled: first.freeze(), incomplete: Vec::new(), written: 0 }
+    pub(super) fn new(mut stream: NetStream, first: BytesMut) -> Socket {
+        if let Some(records) = TlsRecords::of(&mut stream) {
+            records.allow_large_writes();
+        }
+        Socket { stream, unhandled: first.freeze(), incomplete: Vec::new(), written: 0, unsent: 0 }
     }
 
+    /// Total bytes that the socket has accepted. It can fall by the overhead of unsent TLS records.
     pub(super) fn written(&self) -> u64 {
-        self.written
+        self.written.saturating_sub(self.unsent as u64)
+    }
+
+    pub(super) fn unsent(&self) -> usize {
+        self.unsent
     }
 
     /// The next input, starting with what was put back. The end of the stream is an error. After a short read the runtime
@@ -56,7 +69,12 @@ impl Socket {
             *input = BytesMut::with_capacity(READ_BUFFER_BYTES);
         }
         input.extend_from_slice(&self.incomplete);
-        if ready!(pin!(self.stream.read_buf(input)).poll(cx))? == 0 {
+        let read = match TlsRecords::of(&mut self.stream) {
+            Some(_) if *L_READ == 0 => pin!(self.stream.read_buf(input)).poll(cx), // TRY
+            Some(records) => records.poll_read(&mut buffers.encrypted_input, input, cx),
+            None => pin!(self.stream.read_buf(input)).poll(cx),
+        };
+        if ready!(read)? == 0 {
             return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
         }
         self.incomplete = Vec::new();
@@ -79,6 +97,13 @@ impl Socket {
         protocol: &mut Protocol,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<bool>> {
+        let result = self.poll_write_output(protocol, cx);
+        self.unsent = TlsRecords::of(&mut self.stream).map_or(0, TlsRecords::unsent);
+        result
+    }
+
+    fn poll_write_output(&mut self, protocol: &mut Protocol, cx: &mut Context<'_>) -> Poll<io::Result<bool>> {
+        let (is_tls, before) = (matches!(self.stream, NetStream::Tls(_)), self.written);
         let mut stream = Pin::new(&mut self.stream);
         protocol.schedule();
         for _ in 0..MAX_WRITES_PER_TURN {
@@ -97,6 +122,9 @@ impl Socket {
             self.written += count as u64;
             protocol.advance(count);
             protocol.schedule();
+            if is_tls && self.written - before >= TLS_BYTES_PER_TURN {
+                break;
+            }
         }
         ready!(stream.poll_flush(cx))?;
         Poll::Ready(Ok(protocol.output().is_empty()))
@@ -110,3 +138,6 @@ impl Socket {
         tokio::io::copy(&mut self.stream, &mut tokio::io::sink()).await.map(drop)
     }
 }
+
+static L_READ: std::sync::LazyLock<usize> =
+    std::sync::LazyLock::new(|| std::env::var("L_READ").map_or(1, |v| v.parse().unwrap())); // TRY

@@ -192,7 +192,9 @@ impl Connection {
         let next_check = now + STALL_CHECK_INTERVAL;
         let backlog = self.timeouts.backlog.get_or_insert(Backlog { since: now, written, next_check });
         // Pongs and small responses do not count as progress.
-        if written - backlog.written >= REPORT_STEP as u64 || self.protocol.backlog() == 0 {
+        if written >= backlog.written + REPORT_STEP as u64
+            || self.protocol.backlog() + self.socket.unsent() == 0
+        {
             (backlog.since, backlog.written) = (now, written);
         }
         let (is_due, waited) = (backlog.next_check <= now, now.saturating_duration_since(backlog.since));
