@@ -7,6 +7,7 @@ use engine::Contents;
 use prost::encoding::uint64;
 use state::kv::allowance::{Allowance, check_message_size};
 use state::kv::range::append_within;
+use state::kv::sorted::{limit_of, range_of};
 use state::kv::txn::{HEADER, Path, RESPONSE_RANGE, RESPONSES, SUCCEEDED, Step, check_revision};
 use state::kv::{Failure, Op, Txn};
 use state::wire;
@@ -39,6 +40,11 @@ pub(crate) trait KeyRead: Measure + Send + Sync + 'static {
 
     fn is_single_key(&self) -> bool {
         false
+    }
+
+    /// A cheap estimate of the number of keys in the response, or 0 if there is none.
+    fn expected_keys(&self, _: Contents<'_>) -> usize {
+        0
     }
 }
 
@@ -88,6 +94,11 @@ impl KeyRead for RangeRequest {
 
     fn is_single_key(&self) -> bool {
         self.range_end.is_empty()
+    }
+
+    fn expected_keys(&self, view: Contents<'_>) -> usize {
+        // Only the count at the current revision is cheap. The read itself reports errors.
+        view.count(&range_of(self), 0).map_or(0, |keys| limit_of(self).min(keys as usize))
     }
 }
 

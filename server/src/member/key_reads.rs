@@ -6,7 +6,8 @@
 //!   on a read thread     two passes over one view: one for the length, one to send the message in pieces
 //! ```
 //!
-//! The size of a read is not known in advance, so each way stops at its allowance, and the next starts again.
+//! The size of a read is not known in advance, so each way stops at its allowance, and the next starts again. A way
+//! is skipped if the keys so far suggest that it would stop too.
 //! If a read on a loop needs a page from the device, it starts again on a fetch thread. See [`Restart`].
 
 use std::borrow::Borrow;
@@ -70,8 +71,13 @@ struct Pass {
 enum Restart {
     NotCached,
     /// It exceeds its allowance, or the budget has no room for the response.
-    TooLarge,
+    TooLarge {
+        /// Known if the response has exceeded the allowed bytes.
+        bytes_per_key: Option<usize>,
+    },
 }
+
+const NO_ROOM: Restart = Restart::TooLarge { bytes_per_key: None };
 
 /// Where a pass runs.
 #[derive(Clone, Copy)]
@@ -151,9 +157,11 @@ impl Member {
                 let member = Arc::clone(self);
                 self.fetch.run(Some(id), move || member.uncached_read(read));
             }
-            Restart::TooLarge => self.spawn_long_read(id, Start::InOrder, move |member| async move {
-                member.long_read(Arc::new(read)).await
-            }),
+            Restart::TooLarge { bytes_per_key } => {
+                self.spawn_long_read(id, Start::InOrder, move |member| async move {
+                    member.long_read(Arc::new(read), bytes_per_key).await
+                })
+            }
         }
     }
 
@@ -180,7 +188,7 @@ impl Member {
     ) -> Result<Result<Frame, Status>, Restart> {
         let mut pass = self.read_in_one_pass(&read.request, thread, Allowance::for_loop(), buffer)?;
         if pass.result.is_ok() && buffer.len() >= PARKED_RESPONSE_BYTES {
-            pass.reservation = self.budget.overdraw_in_steps(buffer.len()).ok_or(Restart::TooLarge)?;
+            pass.reservation = self.budget.overdraw_in_steps(buffer.len()).ok_or(NO_ROOM)?;
         }
         Ok(self.conclude(read, pass, buffer))
     }
@@ -195,7 +203,7 @@ impl Member {
         buffer: &mut BytesMut,
     ) -> Result<Pass, Restart> {
         match self.read_in_one_pass(request, thread, allowance, buffer) {
-            Err(Restart::TooLarge) if request.is_single_key() => {
+            Err(Restart::TooLarge { .. }) if request.is_single_key() => {
                 self.read_large_value(request, thread, buffer)
             }
             pass => pass,
@@ -221,7 +229,7 @@ impl Member {
             Thread::Worker => build(view.contents()),
         };
         if allowance.is_exceeded() {
-            Err(Restart::TooLarge)
+            Err(Restart::TooLarge { bytes_per_key: allowance.bytes_per_key() })
         } else {
             Ok(Pass { result, reservation: None, counted, revision: view.revision(), thread })
         }
@@ -249,7 +257,7 @@ impl Member {
         thread: Thread,
         buffer: &mut BytesMut,
     ) -> Result<Pass, Restart> {
-        let reservation = self.budget.overdraw(LOOP_VALUE_BYTES).ok_or(Restart::TooLarge)?;
+        let reservation = self.budget.overdraw(LOOP_VALUE_BYTES).ok_or(NO_ROOM)?;
         let pass =
             self.read_in_one_pass(request, thread, Allowance::new(LOOP_VALUE_BYTES, usize::MAX), buffer)?;
         Ok(Pass { reservation: Some(reservation), ..pass })
@@ -267,23 +275,36 @@ impl Member {
         self.record_read(call, request, response, times);
     }
 
-    async fn long_read<Q: KeyRead>(self: &Arc<Self>, read: Arc<Read<Q>>) {
+    async fn long_read<Q: KeyRead>(self: &Arc<Self>, read: Arc<Read<Q>>, mut bytes_per_key: Option<usize>) {
         let started = self.now();
-        let (allowance, mut buffer) = (Allowance::without_reservation(ONE_PASS_KEYS), BytesMut::new());
-        if let Ok(pass) = self.read_short(&read.request, Thread::Worker, allowance, &mut buffer) {
-            return self.respond(&read, self.conclude(&*read, pass, &mut buffer), started);
+        bytes_per_key = bytes_per_key.filter(|_| *L_SKIP > 0); // TRY
+        if bytes_per_key.is_none() || read.request.is_single_key() {
+            let (allowance, buffer) = (Allowance::without_reservation(ONE_PASS_KEYS), &mut BytesMut::new());
+            match self.read_short(&read.request, Thread::Worker, allowance, buffer) {
+                Ok(pass) => return self.respond(&read, self.conclude(&*read, pass, buffer), started),
+                Err(Restart::TooLarge { bytes_per_key: found }) => bytes_per_key = found,
+                Err(Restart::NotCached) => {}
+            }
         }
-        drop(buffer);
+        bytes_per_key = bytes_per_key.filter(|_| *L_SKIP > 0); // TRY
         if let Err(status) = self.admit_large_read(&read.limits) {
             return self.respond(&read, Err(status), started);
         }
         let budget = &self.budget;
         let decompresses = self.reader.view().contents().has_compressed_values();
+        let decompresses = decompresses || *L_SKIP == 2; // TRY
         let bytes =
             if decompresses { DECOMPRESSING_PASS_BYTES } else { ONE_PASS_BYTES }.min(budget.limit() / 8);
         let reservation = budget.reserve(bytes).await;
         let started = self.now();
+        let keys = || read.request.expected_keys(self.reader.view().for_random_reads().contents());
+        let expected_bytes = bytes_per_key.map_or(0, |bytes| bytes.saturating_mul(keys()));
         let response = match reservation {
+            // Such a read waits for memory too, so that it holds no view while memory is short.
+            Ok(reservation) if expected_bytes > bytes => {
+                drop(reservation);
+                None
+            }
             Ok(reservation) => {
                 let (allowance, buffer) = (Allowance::new(bytes, ONE_PASS_KEYS), &mut BytesMut::new());
                 let pass = self.read_in_one_pass(&read.request, Thread::Worker, allowance, buffer).ok();
@@ -358,3 +379,6 @@ impl Member {
         });
     }
 }
+
+static L_SKIP: std::sync::LazyLock<usize> =
+    std::sync::LazyLock::new(|| std::env::var("L_SKIP").map_or(1, |v| v.parse().unwrap())); // TRY

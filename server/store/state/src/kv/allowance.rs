@@ -30,7 +30,10 @@ const EXCEEDED: Status = Status::fixed(Code::Internal, "etcdserver: read exceeds
 #[derive(Debug)]
 pub struct Allowance {
     max_bytes: usize,
-    keys_left: usize,
+    max_keys: usize,
+    keys: usize,
+    /// The size that the response has reached or asked for.
+    bytes: usize,
     may_scan: bool,
     is_exceeded: bool,
 }
@@ -38,7 +41,7 @@ pub struct Allowance {
 impl Allowance {
     /// Allows a response of `max_bytes`, and visits to this many keys.
     pub fn new(max_bytes: usize, keys: usize) -> Allowance {
-        Allowance { max_bytes, keys_left: keys, may_scan: true, is_exceeded: false }
+        Allowance { max_bytes, max_keys: keys, keys: 0, bytes: 0, may_scan: true, is_exceeded: false }
     }
 
     /// For an event loop: a small response, and no scan.
@@ -56,17 +59,24 @@ impl Allowance {
         self.is_exceeded
     }
 
+    /// The average bytes for each visited key, if the read has failed because of the size of its response.
+    #[doc(hidden)]
+    pub fn bytes_per_key(&self) -> Option<usize> {
+        (self.bytes > self.max_bytes).then(|| self.bytes / self.keys.max(1))
+    }
+
     /// Call this for each key that the read visits.
     #[inline]
     pub fn visit_key(&mut self) -> Result<(), Status> {
-        self.require(self.keys_left > 0)?;
-        self.keys_left -= 1;
+        self.require(self.keys < self.max_keys)?;
+        self.keys += 1;
         Ok(())
     }
 
     /// Call this before the response grows to `bytes`.
     #[inline]
     pub fn grow_to(&mut self, bytes: usize) -> Result<(), Status> {
+        self.bytes = bytes;
         self.hold(bytes)?;
         check_message_size(bytes)
     }
