@@ -5,7 +5,7 @@
 
 use api::etcdserverpb::{RangeRequest, ResponseHeader};
 use bytes::BytesMut;
-use engine::Contents;
+use engine::{Contents, RecordReader, StoredRecord};
 use state::kv::allowance::check_message_size;
 use state::kv::range::{HEADER, KVS, RangeSummary, effective_revision};
 use state::kv::record::Projection;
@@ -56,6 +56,29 @@ impl<'s> Output<'s> {
             fields.clear();
         }
         fits
+    }
+
+    /// Writes and clears `fields`, then writes `record` as a key of the response, and returns its length. Only a
+    /// record that ends a piece passes through `buffer`.
+    async fn decompress(
+        &mut self,
+        fields: &mut BytesMut,
+        reader: &mut RecordReader<'_>,
+        record: StoredRecord<'_>,
+        buffer: &mut Vec<u8>,
+    ) -> Result<usize, Failure> {
+        let length = record.plain_len()?;
+        wire::begin_bytes(fields, KVS, length);
+        if let Some(place) = self.sender.as_mut().and_then(|sender| sender.try_append(fields, length)) {
+            reader.read_into(record, place)?;
+            self.bytes += fields.len() + length;
+            fields.clear();
+        } else {
+            buffer.resize(length, 0);
+            reader.read_into(record, buffer)?;
+            self.write(fields, buffer).await?;
+        }
+        Ok(length)
     }
 
     /// Writes and clears `fields`, then writes `record`.
@@ -223,25 +246,36 @@ impl<'r, 'v> LongRange<'r, 'v> {
     ) -> Result<RangeSummary, Failure> {
         let mut keys = self.keys_in_order();
         let (mut slice, mut count, mut buffer) = (Slice::default(), 0, Vec::new());
+        let decompresses = self.projection == Projection::Record && self.view.has_compressed_values();
+        let decompresses = decompresses && *L_DIRECT == 1; // TRY
+        let mut reader = RecordReader::new(self.view);
         self.keys = 0;
         while let Some(item) = keys.try_next()? {
             count += 1;
-            let mut record = &[][..];
+            let mut record_bytes = 0;
             if passes_filters(self.request, &item.head) {
                 if self.keys == limit_of(self.request) {
                     return Ok(RangeSummary { more: true, count: self.count()? });
                 }
                 self.keys += 1;
-                record = self.projection.read_record(&item, &mut buffer)?;
-                let rest = self.projection.begin(fields, KVS, item.key, &item.head, record);
-                if !out.try_write(fields, rest) {
-                    out.write(fields, rest).await?;
+                if decompresses
+                    && let record = item.stored_record()?
+                    && record.plain().is_none()
+                {
+                    record_bytes = out.decompress(fields, &mut reader, record, &mut buffer).await?;
+                } else {
+                    let record = self.projection.read_record(&item, &mut buffer)?;
+                    record_bytes = record.len();
+                    let rest = self.projection.begin(fields, KVS, item.key, &item.head, record);
+                    if !out.try_write(fields, rest) {
+                        out.write(fields, rest).await?;
+                    }
                 }
             }
             if let Some(summary) = self.summary_at_limit()? {
                 return Ok(summary);
             }
-            slice.visit(record.len()).await;
+            slice.visit(record_bytes).await;
         }
         Ok(RangeSummary { more: false, count })
     }
@@ -281,6 +315,9 @@ impl<'r, 'v> LongRange<'r, 'v> {
         collector.finish()
     }
 }
+
+static L_DIRECT: std::sync::LazyLock<usize> =
+    std::sync::LazyLock::new(|| std::env::var("L_DIRECT").map_or(1, |v| v.parse().unwrap())); // TRY
 
 #[cfg(test)]
 mod tests {

@@ -43,10 +43,46 @@ pub(crate) enum PieceMemory {
 pub(crate) struct PieceSender {
     channel: Arc<Channel>,
     memory: PieceMemory,
-    piece: Option<(Vec<u8>, Reservation)>,
+    piece: Option<(Piece, Reservation)>,
+    sent: VecDeque<Bytes>, // TRY
     /// The bytes of the message that are not written yet.
     remaining: usize,
 }
+
+// TRY
+struct Piece {
+    bytes: Vec<u8>,
+    filled: usize,
+}
+
+impl Piece {
+    fn len(&self) -> usize {
+        self.filled
+    }
+    fn grow(&mut self, length: usize) -> &mut [u8] {
+        let start = self.filled;
+        self.filled += length;
+        if self.bytes.len() < self.filled {
+            self.bytes.resize(self.filled, 0);
+        }
+        &mut self.bytes[start..self.filled]
+    }
+    #[inline]
+    fn extend_from_slice(&mut self, bytes: &[u8]) {
+        if self.bytes.len() == self.filled {
+            self.bytes.extend_from_slice(bytes);
+            self.filled += bytes.len();
+        } else {
+            self.grow(bytes.len()).copy_from_slice(bytes);
+        }
+    }
+}
+
+static L_REUSE: std::sync::LazyLock<usize> =
+    std::sync::LazyLock::new(|| std::env::var("L_REUSE").map_or(0, |v| v.parse().unwrap())); // TRY
+
+static L_PIECE: std::sync::LazyLock<usize> =
+    std::sync::LazyLock::new(|| std::env::var("L_PIECE").map_or(256, |v| v.parse().unwrap())); // TRY
 
 struct Channel {
     budget: Arc<MemoryBudget>,
@@ -78,7 +114,7 @@ impl PieceSender {
         let channel = Channel { budget: Arc::clone(budget), state: Mutex::default(), changed: Notify::new() };
         let channel = Arc::new(channel);
         let frame = Frame::in_pieces(length, Arc::new(Receiver(Arc::clone(&channel))));
-        (PieceSender { channel, memory, piece: None, remaining: length }, frame)
+        (PieceSender { channel, memory, piece: None, sent: VecDeque::new(), remaining: length }, frame)
     }
 
     /// Runs `write`, and waits until the connection has taken every piece. Ends the call if `write` fails, if the
@@ -115,13 +151,24 @@ impl PieceSender {
     pub(super) fn try_write(&mut self, first: &[u8], second: &[u8]) -> bool {
         let Some((piece, _)) = &mut self.piece else { return false };
         let length = first.len() + second.len();
-        if length >= self.remaining.min(PIECE_BYTES - piece.len()) {
+        if length >= self.remaining.min((*L_PIECE << 10) - piece.len()) {
             return false;
         }
         piece.extend_from_slice(first);
         piece.extend_from_slice(second);
         self.remaining -= length;
         true
+    }
+
+    /// Like `try_write`, but returns `length` bytes in place of the second part, which the caller fills.
+    pub(super) fn try_append(&mut self, first: &[u8], length: usize) -> Option<&mut [u8]> {
+        let (piece, _) = self.piece.as_mut()?;
+        if first.len() + length >= self.remaining.min((*L_PIECE << 10) - piece.len()) {
+            return None;
+        }
+        piece.extend_from_slice(first);
+        self.remaining -= first.len() + length;
+        Some(piece.grow(length))
     }
 
     pub(super) async fn write(&mut self, mut bytes: &[u8]) -> Result<(), Status> {
@@ -133,26 +180,33 @@ impl PieceSender {
                     self.piece.insert(piece)
                 }
             };
-            let (now, later) = bytes.split_at(bytes.len().min(PIECE_BYTES - piece.len()));
+            let (now, later) = bytes.split_at(bytes.len().min((*L_PIECE << 10) - piece.len()));
             piece.extend_from_slice(now);
             bytes = later;
             self.remaining = self.remaining.checked_sub(now.len()).ok_or(TOO_LONG)?;
-            let is_complete = piece.len() == PIECE_BYTES || self.remaining == 0;
+            let is_complete = piece.len() == (*L_PIECE << 10) || self.remaining == 0;
             if let Some((piece, reservation)) = self.piece.take_if(|_| is_complete) {
-                self.channel.notify(|state| state.pieces.push_back((piece.into(), reservation)));
+                let piece = Bytes::from(piece.bytes);
+                self.sent.extend((*L_REUSE == 1).then(|| piece.clone())); // TRY
+                self.channel.notify(|state| state.pieces.push_back((piece, reservation)));
             }
         }
         Ok(())
     }
 
-    async fn start_piece(&self) -> Result<(Vec<u8>, Reservation), Status> {
+    async fn start_piece(&mut self) -> Result<(Piece, Reservation), Status> {
         self.channel.wait_for_fewer_than(MAX_PIECES).await?;
-        let bytes = self.remaining.min(PIECE_BYTES);
+        let bytes = self.remaining.min(*L_PIECE << 10);
         let reservation = match self.memory {
             PieceMemory::Claimed => self.channel.budget.reserve(bytes).await?,
             PieceMemory::Reserved => self.channel.budget.charge(0),
         };
-        Ok((Vec::with_capacity(bytes), reservation))
+        let mut buffer = self
+            .sent
+            .pop_front_if(|piece| piece.is_unique())
+            .map_or_else(|| Vec::with_capacity(bytes), Vec::from);
+        buffer.truncate(bytes);
+        Ok((Piece { bytes: buffer, filled: 0 }, reservation))
     }
 }
 
