@@ -108,7 +108,47 @@ impl<'w> Writer<'w> {
 }
 
 /// Fills `text` from `start` on. `None` if the sequences are malformed, leave the dictionary, or yield another length.
-pub(super) fn decode(mut input: &[u8], dictionary: &[u8], text: &mut [u8], start: usize) -> Option<()> {
+pub(super) fn decode(input: &[u8], dictionary: &[u8], text: &mut [u8], start: usize) -> Option<()> {
+    // TRY
+    match *L_WIDE {
+        64 => decode_with::<64, 0>(input, dictionary, text, start),
+        128 => decode_with::<128, 0>(input, dictionary, text, start),
+        65 => decode_with::<64, 1024>(input, dictionary, text, start),
+        129 => decode_with::<128, 1024>(input, dictionary, text, start),
+        _ => decode_with::<32, 0>(input, dictionary, text, start),
+    }
+}
+
+static L_WIDE: std::sync::LazyLock<usize> =
+    std::sync::LazyLock::new(|| std::env::var("L_WIDE").map_or(32, |v| v.parse().unwrap())); // TRY
+
+#[inline(always)]
+fn copy_wide<const W: usize, const M: usize>(to: &mut [u8], from: &[u8], len: usize) -> Option<()> {
+    if len > W.max(M) {
+        to.get_mut(..len)?.copy_from_slice(from.get(..len)?);
+        return Some(());
+    }
+    let mut done = 0;
+    while let (Some(to), Some(from)) =
+        (to.get_mut(done..)?.first_chunk_mut::<W>(), from.get(done..)?.first_chunk::<W>())
+    {
+        *to = *from;
+        done += W;
+        if done >= len {
+            return Some(());
+        }
+    }
+    to.get_mut(done..len)?.copy_from_slice(from.get(done..len)?);
+    Some(())
+}
+
+#[inline(never)]
+fn decode_with<const W: usize, const M: usize>(
+    mut input: &[u8],
+    dictionary: &[u8],
+    text: &mut [u8],
+    start: usize,
+) -> Option<()> {
     let (mut at, mut alignment) = (start, 0_usize);
     while !input.is_empty() {
         let header = first_word(input) as usize;
@@ -131,7 +171,7 @@ pub(super) fn decode(mut input: &[u8], dictionary: &[u8], text: &mut [u8], start
             // A table, because a branch on the kind would often be mispredicted.
             let shifted = alignment.wrapping_add_signed((field as i8).into());
             alignment = [alignment, shifted, 0, (field & 0xff_ffff).wrapping_sub(at)][kind];
-            copy(text.get_mut(at..)?, dictionary.get(at.wrapping_add(alignment)..)?, len)?;
+            copy_wide::<W, M>(text.get_mut(at..)?, dictionary.get(at.wrapping_add(alignment)..)?, len)?;
         }
         at += len;
     }
