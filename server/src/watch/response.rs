@@ -140,6 +140,7 @@ fn encode_fragment(head: &WatchResponse, fragment: bool, events: &[Bytes], buffe
     match events {
         [one] => frame.finish_with(one.clone()),
         many => {
+            frame.buffer().reserve(many.iter().map(Bytes::len).sum());
             many.iter().for_each(|event| frame.buffer().put_slice(event));
             frame.finish()
         }
