@@ -240,3 +240,41 @@ impl<'r, 'v> LongResponse<'r, 'v> {
         out.write(&mut fields, &[]).await
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use engine::{OsFile, Store};
+
+    use super::*;
+
+    #[test]
+    fn a_pass_that_exceeds_its_bytes_predicts_the_size_of_the_response() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = OsFile::open(&dir.path().join("db")).unwrap();
+        let mut store = Store::open(Arc::new(file), engine::Options::default()).unwrap();
+        let mut write = store.begin();
+        for key in 0..300 {
+            write.put(format!("k{key}").as_bytes(), &[7; 5000], 0).unwrap();
+        }
+        write.finish().unwrap();
+        let (view, header) = (store.contents(), ResponseHeader::default());
+        let predict = |limit, keys_only| {
+            let request = RangeRequest {
+                key: "k".into(),
+                range_end: "l".into(),
+                limit,
+                keys_only,
+                ..Default::default()
+            };
+            let mut allowance = Allowance::for_loop();
+            assert!(append_within(view, &request, &header, &mut allowance, &mut BytesMut::new()).is_err());
+            allowance.bytes_per_key().map(|bytes| bytes * request.expected_keys(view))
+        };
+        for (limit, keys) in [(0, 300), (20, 20), (i64::MAX, 300)] {
+            assert!((keys * 4500..keys * 5000).contains(&predict(limit, false).unwrap()), "limit {limit}");
+        }
+        assert_eq!(predict(0, true), None, "a small response with many keys needs no reservation");
+    }
+}

@@ -141,3 +141,91 @@ impl Socket {
 
 static L_READ: std::sync::LazyLock<usize> =
     std::sync::LazyLock::new(|| std::env::var("L_READ").map_or(1, |v| v.parse().unwrap())); // TRY
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Instant;
+
+    use ::tls::testing::{TestCa, client_config};
+    use http2::server::Config;
+    use tokio::io::AsyncWriteExt;
+    use tokio::net::UnixStream;
+    use tokio_rustls::TlsConnector;
+    use tokio_rustls::client::TlsStream;
+
+    use super::*;
+    use crate::net::Protocols;
+    use crate::tls::{Endpoint, Settings, Tls, Version};
+
+    /// The server's socket has a small send buffer.
+    async fn connect() -> (Socket, TlsStream<UnixStream>) {
+        let (dir, ca) = (test_support::memory_dir(), TestCa::new());
+        ca.identity("server").write(dir.path(), "server");
+        let settings = Settings {
+            endpoint: Endpoint::Client,
+            certificate: dir.path().join("server.crt"),
+            key: dir.path().join("server.key"),
+            callers: None,
+            suites: Vec::new(),
+            versions: (Version::Tls12, Version::Tls13),
+        };
+        let (tls, (server, client)) = (Tls::open(settings).unwrap(), UnixStream::pair().unwrap());
+        socket2::SockRef::from(&server).set_send_buffer_size(16 << 10).unwrap();
+        let connector = TlsConnector::from(Arc::new(client_config(&[&ca], None, rustls::DEFAULT_VERSIONS)));
+        let client = connector.connect("localhost".try_into().unwrap(), client);
+        let (server, client) = tokio::join!(tls.accept(NetStream::Unix(server), Protocols::GRPC), client);
+        (Socket::new(server.unwrap().stream, BytesMut::new()), client.unwrap())
+    }
+
+    async fn read(socket: &mut Socket) -> io::Result<Bytes> {
+        poll_fn(|cx| socket.poll_read(&mut Buffers::default(), cx)).await
+    }
+
+    #[tokio::test]
+    async fn reads_several_records_at_once_and_all_that_precede_the_end() {
+        let sent = Vec::from_iter((0..20_000_u32).flat_map(u32::to_be_bytes));
+        for notifies in [true, false] {
+            let (mut socket, mut client) = connect().await;
+            for record in sent.chunks(7000) {
+                client.write_all(record).await.unwrap();
+            }
+            if notifies {
+                client.get_mut().1.send_close_notify();
+                client.flush().await.unwrap();
+                client.get_mut().0.write_all(&[7; 9000]).await.unwrap();
+            } else {
+                client.get_mut().0.shutdown().await.unwrap();
+            }
+            let mut parts = Vec::new();
+            while let Ok(part) = read(&mut socket).await {
+                parts.push(part);
+            }
+            assert_eq!(parts.len(), 3);
+            assert!(parts.concat() == sent);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_corrupt_record_is_an_error_for_both_sides() {
+        let (mut socket, mut client) = connect().await;
+        client.get_mut().0.write_all(&[&[23_u8, 3, 3, 0, 40][..], &[7; 40]].concat()).await.unwrap();
+        assert!(read(&mut socket).await.is_err());
+        socket.stream.shutdown().await.unwrap();
+        let error = client.read_u8().await.unwrap_err();
+        assert!(error.to_string().contains("BadRecordMac"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn a_large_write_is_encrypted_at_once_and_counts_until_it_is_sent() {
+        let (mut socket, mut client) = connect().await;
+        let (mut protocol, mut bytes) =
+            (Protocol::new(Config::default(), Instant::now()), vec![7; 256 << 10]);
+        assert_eq!(socket.stream.write_vectored(&[IoSlice::new(&bytes)]).await.unwrap(), bytes.len());
+        assert!(poll_fn(|cx| Poll::Ready(socket.poll_write(&mut protocol, cx))).await.is_pending());
+        assert!(socket.unsent() > bytes.len() / 2);
+        tokio::spawn(async move { client.read_to_end(&mut bytes).await });
+        assert!(poll_fn(|cx| socket.poll_write(&mut protocol, cx)).await.unwrap());
+        assert_eq!(socket.unsent(), 0);
+    }
+}
