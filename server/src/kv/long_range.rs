@@ -5,7 +5,7 @@
 
 use api::etcdserverpb::{RangeRequest, ResponseHeader};
 use bytes::BytesMut;
-use engine::{Contents, RecordReader, StoredRecord};
+use engine::{Contents, View};
 use state::kv::allowance::check_message_size;
 use state::kv::range::{HEADER, KVS, RangeSummary, effective_revision};
 use state::kv::record::Projection;
@@ -17,16 +17,17 @@ use state::kv::{Failure, has_revision_filters};
 use state::wire;
 use tokio::task::yield_now;
 
+use super::loop_range::{LoopRange, MAX_EXTRA_STEPS, MIN_RECORD_BYTES};
 use super::piece_sender::PieceSender;
 
 /// A slice ends after this many keys, or as many KiB of records.
 const SLICE_KEYS: usize = 1024;
 
 #[derive(Default)]
-struct Slice(usize);
+pub(super) struct Slice(usize);
 
 impl Slice {
-    async fn visit(&mut self, record_bytes: usize) {
+    pub(super) async fn visit(&mut self, record_bytes: usize) {
         self.0 += 1 + (record_bytes >> 10);
         if self.0 >= SLICE_KEYS {
             self.0 = 0;
@@ -58,29 +59,6 @@ impl<'s> Output<'s> {
         fits
     }
 
-    /// Writes and clears `fields`, then writes `record` as a key of the response, and returns its length. Only a
-    /// record that ends a piece passes through `buffer`.
-    async fn decompress(
-        &mut self,
-        fields: &mut BytesMut,
-        reader: &mut RecordReader<'_>,
-        record: StoredRecord<'_>,
-        buffer: &mut Vec<u8>,
-    ) -> Result<usize, Failure> {
-        let length = record.plain_len()?;
-        wire::begin_bytes(fields, KVS, length);
-        if let Some(place) = self.sender.as_mut().and_then(|sender| sender.try_append(fields, length)) {
-            reader.read_into(record, place)?;
-            self.bytes += fields.len() + length;
-            fields.clear();
-        } else {
-            buffer.resize(length, 0);
-            reader.read_into(record, buffer)?;
-            self.write(fields, buffer).await?;
-        }
-        Ok(length)
-    }
-
     /// Writes and clears `fields`, then writes `record`.
     pub(super) async fn write(&mut self, fields: &mut BytesMut, record: &[u8]) -> Result<(), Failure> {
         self.bytes += fields.len() + record.len();
@@ -107,6 +85,8 @@ pub(crate) struct LongRange<'r, 'v> {
     pub(super) summary: Option<RangeSummary>,
     /// The number of keys in the response.
     pub(super) keys: usize,
+    /// Those of the first pass, if it has measured whole records in key order.
+    extra_steps: Option<usize>,
 }
 
 /// The keys of a range in the requested order, without their records.
@@ -158,6 +138,7 @@ impl<'r, 'v> LongRange<'r, 'v> {
             sorted: None,
             summary: None,
             keys: 0,
+            extra_steps: None,
         })
     }
 
@@ -180,13 +161,39 @@ impl<'r, 'v> LongRange<'r, 'v> {
         } else if !is_in_key_order(self.request) {
             self.write_sorted(&mut fields, out).await?
         } else if out.sender.is_none() && self.projection == Projection::Record {
-            self.measure_records(out).await?
+            let mut keys = self.keys_in_order();
+            let summary = self.measure_records(&mut keys, out).await?;
+            self.extra_steps = Some(keys.extra_steps());
+            summary
         } else {
             self.write_in_key_order(&mut fields, out).await?
         };
         self.summary = Some(summary);
         summary.append(&mut fields);
         out.write(&mut fields, &[]).await
+    }
+
+    /// The second pass for an event loop, if the first has shown that each piece takes little time.
+    pub(super) fn for_loop(&self, view: &View, header: &ResponseHeader, bytes: usize) -> Option<LoopRange> {
+        if self.extra_steps? > MAX_EXTRA_STEPS
+            || *super::loop_range::L_PIECE == 0 // TRY
+            || bytes.checked_div(self.keys)? < MIN_RECORD_BYTES
+            || has_revision_filters(self.request)
+            || self.view.is_cold()
+        {
+            return None;
+        }
+        let mut encoded = BytesMut::new();
+        wire::message(&mut encoded, HEADER, header);
+        Some(LoopRange {
+            view: view.clone().for_random_reads(),
+            at: self.at,
+            header: encoded,
+            range: range_of(self.request),
+            keys: self.keys,
+            summary: self.summary?,
+            bytes,
+        })
     }
 
     /// Frees the rows. The next pass sorts again.
@@ -216,8 +223,11 @@ impl<'r, 'v> LongRange<'r, 'v> {
     }
 
     /// The first pass of `write_in_key_order` for whole records. It needs only their lengths.
-    async fn measure_records(&mut self, out: &mut Output<'_>) -> Result<RangeSummary, Failure> {
-        let mut keys = self.keys_in_order();
+    async fn measure_records(
+        &mut self,
+        keys: &mut engine::Range<'v>,
+        out: &mut Output<'_>,
+    ) -> Result<RangeSummary, Failure> {
         let (mut slice, mut count) = (Slice::default(), 0);
         self.keys = 0;
         while let Some((head, record_bytes)) = keys.try_next_len()? {
@@ -246,36 +256,25 @@ impl<'r, 'v> LongRange<'r, 'v> {
     ) -> Result<RangeSummary, Failure> {
         let mut keys = self.keys_in_order();
         let (mut slice, mut count, mut buffer) = (Slice::default(), 0, Vec::new());
-        let decompresses = self.projection == Projection::Record && self.view.has_compressed_values();
-        let decompresses = decompresses && *L_DIRECT == 1; // TRY
-        let mut reader = RecordReader::new(self.view);
         self.keys = 0;
         while let Some(item) = keys.try_next()? {
             count += 1;
-            let mut record_bytes = 0;
+            let mut record = &[][..];
             if passes_filters(self.request, &item.head) {
                 if self.keys == limit_of(self.request) {
                     return Ok(RangeSummary { more: true, count: self.count()? });
                 }
                 self.keys += 1;
-                if decompresses
-                    && let record = item.stored_record()?
-                    && record.plain().is_none()
-                {
-                    record_bytes = out.decompress(fields, &mut reader, record, &mut buffer).await?;
-                } else {
-                    let record = self.projection.read_record(&item, &mut buffer)?;
-                    record_bytes = record.len();
-                    let rest = self.projection.begin(fields, KVS, item.key, &item.head, record);
-                    if !out.try_write(fields, rest) {
-                        out.write(fields, rest).await?;
-                    }
+                record = self.projection.read_record(&item, &mut buffer)?;
+                let rest = self.projection.begin(fields, KVS, item.key, &item.head, record);
+                if !out.try_write(fields, rest) {
+                    out.write(fields, rest).await?;
                 }
             }
             if let Some(summary) = self.summary_at_limit()? {
                 return Ok(summary);
             }
-            slice.visit(record_bytes).await;
+            slice.visit(record.len()).await;
         }
         Ok(RangeSummary { more: false, count })
     }
@@ -315,9 +314,6 @@ impl<'r, 'v> LongRange<'r, 'v> {
         collector.finish()
     }
 }
-
-static L_DIRECT: std::sync::LazyLock<usize> =
-    std::sync::LazyLock::new(|| std::env::var("L_DIRECT").map_or(1, |v| v.parse().unwrap())); // TRY
 
 #[cfg(test)]
 mod tests {

@@ -4,6 +4,7 @@
 
 mod frame;
 mod long_range;
+mod loop_range;
 mod piece_sender;
 mod read;
 pub(crate) mod request_log;

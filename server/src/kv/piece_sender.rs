@@ -7,12 +7,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use front::grpc::{self, Code, Frame, MemoryBudget, PieceSource, Reservation, Status};
+use mutants::fault;
 use threads::lock;
 use tokio::sync::Notify;
 
+use super::loop_range::LoopRange;
 use crate::limits::VIEW_CHECK_INTERVAL;
 
-const PIECE_BYTES: usize = 256 << 10;
+pub(super) const PIECE_BYTES: usize = 256 << 10;
 /// The pieces that are being filled or wait for the connection.
 const MAX_PIECES: usize = 3;
 /// The memory that one sender uses.
@@ -44,57 +46,24 @@ pub(crate) enum PieceMemory {
 pub(crate) struct PieceSender {
     channel: Arc<Channel>,
     memory: PieceMemory,
-    piece: Option<(Piece, Reservation)>,
-    sent: VecDeque<Bytes>, // TRY
+    piece: Option<(Vec<u8>, Reservation)>,
     /// The bytes of the message that are not written yet.
     remaining: usize,
 }
 
-// TRY
-struct Piece {
-    bytes: Vec<u8>,
-    filled: usize,
-}
-
-impl Piece {
-    fn len(&self) -> usize {
-        self.filled
-    }
-    fn grow(&mut self, length: usize) -> &mut [u8] {
-        let start = self.filled;
-        self.filled += length;
-        if self.bytes.len() < self.filled {
-            self.bytes.resize(self.filled, 0);
-        }
-        &mut self.bytes[start..self.filled]
-    }
-    #[inline]
-    fn extend_from_slice(&mut self, bytes: &[u8]) {
-        if self.bytes.len() == self.filled {
-            self.bytes.extend_from_slice(bytes);
-            self.filled += bytes.len();
-        } else {
-            self.grow(bytes.len()).copy_from_slice(bytes);
-        }
-    }
-}
-
-static L_REUSE: std::sync::LazyLock<usize> =
-    std::sync::LazyLock::new(|| std::env::var("L_REUSE").map_or(0, |v| v.parse().unwrap())); // TRY
-
-static L_PIECE: std::sync::LazyLock<usize> =
-    std::sync::LazyLock::new(|| std::env::var("L_PIECE").map_or(256, |v| v.parse().unwrap())); // TRY
-
 struct Channel {
     budget: Arc<MemoryBudget>,
     state: Mutex<State>,
-    /// The connection has taken a piece, or the call has ended.
+    /// The connection has taken a piece or returned the range, or the call has ended.
     changed: Notify,
 }
 
 #[derive(Default)]
 struct State {
     pieces: VecDeque<(Bytes, Reservation)>,
+    /// The connection builds its pieces from this range, and then moves the rest of it to `returned`.
+    delegated: Option<LoopRange>,
+    returned: Option<LoopRange>,
     taken: u64,
     /// The consecutive checks at which a piece waited, and none had been taken.
     idle_checks: u32,
@@ -115,7 +84,7 @@ impl PieceSender {
         let channel = Channel { budget: Arc::clone(budget), state: Mutex::default(), changed: Notify::new() };
         let channel = Arc::new(channel);
         let frame = Frame::in_pieces(length, Arc::new(Receiver(Arc::clone(&channel))));
-        (PieceSender { channel, memory, piece: None, sent: VecDeque::new(), remaining: length }, frame)
+        (PieceSender { channel, memory, piece: None, remaining: length }, frame)
     }
 
     /// Runs `write`, and waits until the connection has taken every piece. Ends the call if `write` fails, if the
@@ -147,29 +116,27 @@ impl PieceSender {
         channel.end(result.err().unwrap_or(grpc::STOPPED));
     }
 
+    /// Lets the connection build the whole message from `range`. Returns the part that it has left to this sender.
+    pub(super) async fn delegate(&mut self, range: LoopRange) -> Result<LoopRange, Status> {
+        assert_eq!(self.remaining, range.bytes, "the range is the whole message");
+        self.channel.notify(|state| state.delegated = Some(range));
+        let rest = self.channel.wait_for(|state| state.returned.take()).await?;
+        self.remaining = rest.bytes;
+        Ok(rest)
+    }
+
     /// Writes both parts if that leaves the current piece incomplete. Returns whether it did.
     #[inline]
     pub(super) fn try_write(&mut self, first: &[u8], second: &[u8]) -> bool {
         let Some((piece, _)) = &mut self.piece else { return false };
         let length = first.len() + second.len();
-        if length >= self.remaining.min((*L_PIECE << 10) - piece.len()) {
+        if length >= self.remaining.min(PIECE_BYTES - piece.len()) {
             return false;
         }
         piece.extend_from_slice(first);
         piece.extend_from_slice(second);
         self.remaining -= length;
         true
-    }
-
-    /// Like `try_write`, but returns `length` bytes in place of the second part, which the caller fills.
-    pub(super) fn try_append(&mut self, first: &[u8], length: usize) -> Option<&mut [u8]> {
-        let (piece, _) = self.piece.as_mut()?;
-        if first.len() + length >= self.remaining.min((*L_PIECE << 10) - piece.len()) {
-            return None;
-        }
-        piece.extend_from_slice(first);
-        self.remaining -= first.len() + length;
-        Some(piece.grow(length))
     }
 
     pub(super) async fn write(&mut self, mut bytes: &[u8]) -> Result<(), Status> {
@@ -181,33 +148,26 @@ impl PieceSender {
                     self.piece.insert(piece)
                 }
             };
-            let (now, later) = bytes.split_at(bytes.len().min((*L_PIECE << 10) - piece.len()));
+            let (now, later) = bytes.split_at(bytes.len().min(PIECE_BYTES - piece.len()));
             piece.extend_from_slice(now);
             bytes = later;
             self.remaining = self.remaining.checked_sub(now.len()).ok_or(TOO_LONG)?;
-            let is_complete = piece.len() == (*L_PIECE << 10) || self.remaining == 0;
+            let is_complete = piece.len() == PIECE_BYTES || self.remaining == 0;
             if let Some((piece, reservation)) = self.piece.take_if(|_| is_complete) {
-                let piece = Bytes::from(piece.bytes);
-                self.sent.extend((*L_REUSE == 1).then(|| piece.clone())); // TRY
-                self.channel.notify(|state| state.pieces.push_back((piece, reservation)));
+                self.channel.notify(|state| state.pieces.push_back((piece.into(), reservation)));
             }
         }
         Ok(())
     }
 
-    async fn start_piece(&mut self) -> Result<(Piece, Reservation), Status> {
+    async fn start_piece(&self) -> Result<(Vec<u8>, Reservation), Status> {
         self.channel.wait_for_fewer_than(MAX_PIECES).await?;
-        let bytes = self.remaining.min(*L_PIECE << 10);
+        let bytes = self.remaining.min(PIECE_BYTES);
         let reservation = match self.memory {
             PieceMemory::Claimed => self.channel.budget.reserve(bytes).await?,
             PieceMemory::Reserved => self.channel.budget.charge(0),
         };
-        let mut buffer = self
-            .sent
-            .pop_front_if(|piece| piece.is_unique())
-            .map_or_else(|| Vec::with_capacity(bytes), Vec::from);
-        buffer.truncate(bytes);
-        Ok((Piece { bytes: buffer, filled: 0 }, reservation))
+        Ok((Vec::with_capacity(bytes), reservation))
     }
 }
 
@@ -228,22 +188,40 @@ impl Channel {
     }
 
     fn end(&self, status: Status) {
-        let mut unsent = VecDeque::new();
+        let mut unsent = None;
         self.notify(|state| {
             state.ended.get_or_insert(status);
-            unsent = std::mem::take(&mut state.pieces);
+            unsent = Some((std::mem::take(&mut state.pieces), state.delegated.take(), state.returned.take()));
         });
     }
 
     async fn wait_for_fewer_than(&self, pieces: usize) -> Result<(), Status> {
+        self.wait_for(|state| (state.pieces.len() < pieces).then_some(())).await
+    }
+
+    async fn wait_for<T>(&self, find: impl Fn(&mut State) -> Option<T>) -> Result<T, Status> {
         loop {
-            match &*lock(&self.state) {
+            let found = match &mut *lock(&self.state) {
                 State { ended: Some(status), .. } => return Err(status.clone()),
-                state if state.pieces.len() < pieces => return Ok(()),
-                _ => {}
+                state => find(state),
+            };
+            if let Some(found) = found {
+                return Ok(found);
             }
             self.changed.notified().await;
         }
+    }
+
+    /// Builds the next piece of a delegated range. Gives the range back when it ends, or if that would have to wait.
+    fn build_piece(&self, state: &mut State) -> Option<Bytes> {
+        let range = state.delegated.as_mut()?;
+        let piece = if self.budget.has_room(PIECE_BYTES) { range.next_piece() } else { None };
+        if piece.is_none() || range.bytes == 0 {
+            state.returned = state.delegated.take();
+            fault!(LoopFault::ReturnsRangeWithoutWake, return piece);
+            self.changed.notify_one();
+        }
+        piece
     }
 
     /// Resolves when the client has left, or has stopped reading while memory is short. The writer cannot check that itself, because it may be
@@ -256,7 +234,8 @@ impl Channel {
             if let Some(status) = &state.ended {
                 return status.clone();
             }
-            let is_idle = std::mem::replace(&mut taken, state.taken) == taken && !state.pieces.is_empty();
+            let has_piece = !state.pieces.is_empty() || state.delegated.is_some();
+            let is_idle = std::mem::replace(&mut taken, state.taken) == taken && has_piece;
             state.idle_checks = if is_idle { state.idle_checks.saturating_add(1) } else { 0 };
             if state.idle_checks >= CHECKS && self.budget.waiting() > 0 {
                 tracing::warn!("ending a read whose client does not read the response");
@@ -273,6 +252,10 @@ impl PieceSource for Receiver {
             return Poll::Ready(Err(status.clone()));
         }
         // From here on the connection counts the piece as unsent.
+        if let Some(piece) = self.0.build_piece(&mut state) {
+            state.taken += 1;
+            return Poll::Ready(Ok(piece));
+        }
         let Some((piece, _reservation)) = state.pieces.pop_front() else {
             state.connection = Some(cx.waker().clone());
             return Poll::Pending;

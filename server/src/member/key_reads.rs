@@ -292,7 +292,7 @@ impl Member {
         }
         let budget = &self.budget;
         let decompresses = self.reader.view().contents().has_compressed_values();
-        let decompresses = decompresses || *L_SKIP == 2; // TRY
+        let decompresses = decompresses || *L_SKIP == 2 && bytes_per_key >= Some(1024); // TRY
         let bytes =
             if decompresses { DECOMPRESSING_PASS_BYTES } else { ONE_PASS_BYTES }.min(budget.limit() / 8);
         let reservation = budget.reserve(bytes).await;
@@ -354,8 +354,9 @@ impl Member {
             self.admit_response(&read.limits, length, view.revision())?;
             let (sender, frame) = PieceSender::new(budget, memory, length);
             self.respond(read, Ok(frame.with_outline(response.outline())), started);
-            let write =
-                async |sender: &mut _| response.send(sender).await.map_err(|failure| self.status_of(failure));
+            let write = async |sender: &mut _| {
+                response.send(&view, sender).await.map_err(|failure| self.status_of(failure))
+            };
             sender.run(UNREAD_RESPONSE_TIMEOUT, || view.is_expired(), write).await;
             return Ok(());
         }

@@ -250,9 +250,9 @@ fn a_record_reader_alternates_between_dictionaries() {
     for key in (0..2 * KEYS).map(|at| format!("{}/{:03}", at % 2, at / 2)) {
         let item = contents.get(key.as_bytes(), 0).unwrap().unwrap();
         let record = item.stored_record().unwrap();
-        let mut out = vec![0xff_u8; record.plain_len().unwrap()];
-        reader.read_into(record, &mut out).unwrap();
-        assert!(out == item.record().unwrap(), "{key}");
+        let mut out = bytes::BytesMut::from("x");
+        reader.append(record, &mut out).unwrap();
+        assert!(&out[1..] == item.record().unwrap(), "{key}");
     }
 }
 

@@ -15,7 +15,7 @@
 
 use std::cell::RefCell;
 
-use bytes::BufMut;
+use bytes::{BufMut, BytesMut};
 use zstd_safe::{CCtx, DCtx};
 
 use super::encoder::Encoder;
@@ -265,13 +265,15 @@ impl<'v> RecordReader<'v> {
         RecordReader { contents, dictionary: None }
     }
 
-    /// Fills `out` with the encoded `mvccpb.KeyValue`. Panics unless it has [`StoredRecord::plain_len`] bytes.
-    pub fn read_into(&mut self, record: StoredRecord<'_>, out: &mut [u8]) -> Result<(), Error> {
-        match CompressedEvent::of(record)? {
-            Some(event) => self.decompress(record.revision, &event, out)?,
-            None => out.copy_from_slice(record.event),
-        }
-        Ok(())
+    /// Appends the encoded `mvccpb.KeyValue`. After an error, `out` must be discarded.
+    pub fn append(&mut self, record: StoredRecord<'_>, out: &mut BytesMut) -> Result<(), Error> {
+        let Some(event) = CompressedEvent::of(record)? else {
+            out.extend_from_slice(record.event);
+            return Ok(());
+        };
+        let start = out.len();
+        out.resize(start + event.plain_len(), 0);
+        self.decompress(record.revision, &event, &mut out[start..])
     }
 
     fn dictionary(&mut self, id: u64) -> Result<Option<&'v [u8]>, Error> {
