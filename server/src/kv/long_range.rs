@@ -179,7 +179,7 @@ impl<'r, 'v> LongRange<'r, 'v> {
             || *super::loop_range::L_PIECE == 0 // TRY
             || bytes.checked_div(self.keys)? < MIN_RECORD_BYTES
             || has_revision_filters(self.request)
-            || self.view.is_cold()
+            || self.view.exceeds_memory()
         {
             return None;
         }

@@ -193,6 +193,7 @@ impl Channel {
             state.ended.get_or_insert(status);
             unsent = Some((std::mem::take(&mut state.pieces), state.delegated.take(), state.returned.take()));
         });
+        drop(unsent);
     }
 
     async fn wait_for_fewer_than(&self, pieces: usize) -> Result<(), Status> {
