@@ -24,10 +24,10 @@ use super::piece_sender::PieceSender;
 const SLICE_KEYS: usize = 1024;
 
 #[derive(Default)]
-pub(super) struct Slice(usize);
+struct Slice(usize);
 
 impl Slice {
-    pub(super) async fn visit(&mut self, record_bytes: usize) {
+    async fn visit(&mut self, record_bytes: usize) {
         self.0 += 1 + (record_bytes >> 10);
         if self.0 >= SLICE_KEYS {
             self.0 = 0;
@@ -57,6 +57,21 @@ impl<'s> Output<'s> {
             fields.clear();
         }
         fits
+    }
+
+    /// Writes what an event loop has left of a range.
+    pub(super) async fn write_rest(&mut self, rest: LoopRange) -> Result<(), Failure> {
+        let mut items = rest.view.range(&rest.range, rest.at).with_record_limit(rest.keys);
+        let (mut fields, mut slice, mut buffer) = (rest.header, Slice::default(), Vec::new());
+        for _ in 0..rest.keys {
+            let Some(item) = items.try_next()? else { break };
+            let record = item.read_record(&mut buffer)?;
+            wire::begin_bytes(&mut fields, KVS, record.len());
+            self.write(&mut fields, record).await?;
+            slice.visit(record.len()).await;
+        }
+        rest.summary.append(&mut fields);
+        self.write(&mut fields, &[]).await
     }
 
     /// Writes and clears `fields`, then writes `record`.

@@ -13,7 +13,7 @@ use state::kv::Failure;
 use state::kv::range::{KVS, RangeSummary};
 use state::wire;
 
-use super::long_range::{Output, Slice};
+use super::long_range::Output;
 use super::piece_sender::PieceSender;
 
 /// As many as a short read may visit on a loop.
@@ -41,7 +41,7 @@ impl LoopRange {
     /// Call it on a read thread, with a sender that has written nothing.
     pub(super) async fn send(self, sender: &mut PieceSender) -> Result<(), Failure> {
         let rest = sender.delegate(self).await?;
-        if rest.bytes == 0 { Ok(()) } else { rest.write(&mut Output::new(Some(sender))).await }
+        if rest.bytes == 0 { Ok(()) } else { Output::new(Some(sender)).write_rest(rest).await }
     }
 
     /// Call it on the loop. `None`, and no change, if the read thread must continue. That thread also reports errors.
@@ -49,7 +49,7 @@ impl LoopRange {
         let mut piece = BytesMut::with_capacity(self.bytes.min(*L_PIECE << 10));
         piece.extend_from_slice(&self.header);
         let appended = self.view.contents().if_cached(|view| self.append_records(view, &mut piece));
-        let (keys, next_key) = appended.ok()?.ok().filter(|(keys, _)| *keys > 0)?;
+        let (keys, next_key) = appended.ok()?.ok().filter(|(keys, _)| (1..=self.keys).contains(keys))?;
         if keys == self.keys {
             self.summary.append(&mut piece);
         }
@@ -57,7 +57,8 @@ impl LoopRange {
         self.keys -= keys;
         self.range.start = next_key;
         self.header.clear();
-        Some(piece.freeze())
+        // The budget counts only the length.
+        Some(if piece.len() < piece.capacity() / 2 { Bytes::copy_from_slice(&piece) } else { piece.freeze() })
     }
 
     /// Returns the number of records, and the key at which the range continues.
@@ -83,20 +84,6 @@ impl LoopRange {
             }
         }
         Ok((0, Bytes::new()))
-    }
-
-    async fn write(self, out: &mut Output<'_>) -> Result<(), Failure> {
-        let mut items = self.view.range(&self.range, self.at).with_record_limit(self.keys);
-        let (mut fields, mut slice, mut buffer) = (self.header, Slice::default(), Vec::new());
-        for _ in 0..self.keys {
-            let Some(item) = items.try_next()? else { break };
-            let record = item.read_record(&mut buffer)?;
-            wire::begin_bytes(&mut fields, KVS, record.len());
-            out.write(&mut fields, record).await?;
-            slice.visit(record.len()).await;
-        }
-        self.summary.append(&mut fields);
-        out.write(&mut fields, &[]).await
     }
 }
 
