@@ -191,7 +191,6 @@ impl<'r, 'v> LongRange<'r, 'v> {
     /// The second pass for an event loop, if the first has shown that each piece takes little time.
     pub(super) fn for_loop(&self, view: &View, header: &ResponseHeader, bytes: usize) -> Option<LoopRange> {
         if self.extra_steps? > MAX_EXTRA_STEPS
-            || *super::loop_range::L_PIECE == 0 // TRY
             || bytes.checked_div(self.keys)? < MIN_RECORD_BYTES
             || has_revision_filters(self.request)
             || self.view.exceeds_memory()

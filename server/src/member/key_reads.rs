@@ -7,7 +7,9 @@
 //! ```
 //!
 //! The size of a read is not known in advance, so each way stops at its allowance, and the next starts again. A way
-//! is skipped if the keys so far suggest that it would stop too.
+//! is skipped if the keys so far suggest that it would stop too. The loop may build the pieces itself: see
+//! `kv/loop_range`.
+//!
 //! If a read on a loop needs a page from the device, it starts again on a fetch thread. See [`Restart`].
 
 use std::borrow::Borrow;
@@ -277,7 +279,6 @@ impl Member {
 
     async fn long_read<Q: KeyRead>(self: &Arc<Self>, read: Arc<Read<Q>>, mut bytes_per_key: Option<usize>) {
         let started = self.now();
-        bytes_per_key = bytes_per_key.filter(|_| *L_SKIP > 0); // TRY
         if bytes_per_key.is_none() || read.request.is_single_key() {
             let (allowance, buffer) = (Allowance::without_reservation(ONE_PASS_KEYS), &mut BytesMut::new());
             match self.read_short(&read.request, Thread::Worker, allowance, buffer) {
@@ -286,13 +287,11 @@ impl Member {
                 Err(Restart::NotCached) => {}
             }
         }
-        bytes_per_key = bytes_per_key.filter(|_| *L_SKIP > 0); // TRY
         if let Err(status) = self.admit_large_read(&read.limits) {
             return self.respond(&read, Err(status), started);
         }
         let budget = &self.budget;
         let decompresses = self.reader.view().contents().has_compressed_values();
-        let decompresses = decompresses || *L_SKIP == 2 && bytes_per_key >= Some(1024); // TRY
         let bytes =
             if decompresses { DECOMPRESSING_PASS_BYTES } else { ONE_PASS_BYTES }.min(budget.limit() / 8);
         let reservation = budget.reserve(bytes).await;
@@ -380,6 +379,3 @@ impl Member {
         });
     }
 }
-
-static L_SKIP: std::sync::LazyLock<usize> =
-    std::sync::LazyLock::new(|| std::env::var("L_SKIP").map_or(1, |v| v.parse().unwrap())); // TRY

@@ -27,6 +27,8 @@ const LONG_LITERALS: usize = 63;
 const LONG_COPY: usize = 255;
 /// The decoder copies this many bytes at once where they fit, and then overwrites the excess.
 const WIDE_BYTES: usize = 32;
+/// The same for copies from the dictionary, which are longer.
+const WIDE_DICTIONARY_BYTES: usize = 64;
 
 // The kinds of source, by the length of the field.
 const ALIGNED: usize = 0;
@@ -108,47 +110,7 @@ impl<'w> Writer<'w> {
 }
 
 /// Fills `text` from `start` on. `None` if the sequences are malformed, leave the dictionary, or yield another length.
-pub(super) fn decode(input: &[u8], dictionary: &[u8], text: &mut [u8], start: usize) -> Option<()> {
-    // TRY
-    match *L_WIDE {
-        64 => decode_with::<64, 0>(input, dictionary, text, start),
-        128 => decode_with::<128, 0>(input, dictionary, text, start),
-        65 => decode_with::<64, 1024>(input, dictionary, text, start),
-        129 => decode_with::<128, 1024>(input, dictionary, text, start),
-        _ => decode_with::<32, 0>(input, dictionary, text, start),
-    }
-}
-
-static L_WIDE: std::sync::LazyLock<usize> =
-    std::sync::LazyLock::new(|| std::env::var("L_WIDE").map_or(32, |v| v.parse().unwrap())); // TRY
-
-#[inline(always)]
-fn copy_wide<const W: usize, const M: usize>(to: &mut [u8], from: &[u8], len: usize) -> Option<()> {
-    if len > W.max(M) {
-        to.get_mut(..len)?.copy_from_slice(from.get(..len)?);
-        return Some(());
-    }
-    let mut done = 0;
-    while let (Some(to), Some(from)) =
-        (to.get_mut(done..)?.first_chunk_mut::<W>(), from.get(done..)?.first_chunk::<W>())
-    {
-        *to = *from;
-        done += W;
-        if done >= len {
-            return Some(());
-        }
-    }
-    to.get_mut(done..len)?.copy_from_slice(from.get(done..len)?);
-    Some(())
-}
-
-#[inline(never)]
-fn decode_with<const W: usize, const M: usize>(
-    mut input: &[u8],
-    dictionary: &[u8],
-    text: &mut [u8],
-    start: usize,
-) -> Option<()> {
+pub(super) fn decode(mut input: &[u8], dictionary: &[u8], text: &mut [u8], start: usize) -> Option<()> {
     let (mut at, mut alignment) = (start, 0_usize);
     while !input.is_empty() {
         let header = first_word(input) as usize;
@@ -162,7 +124,7 @@ fn decode_with<const W: usize, const M: usize>(
             let (long, rest) = input.split_first_chunk()?;
             (len, input) = (u16::from_le_bytes(*long).into(), rest);
         }
-        copy(text.get_mut(at..)?, input, literals)?;
+        copy::<WIDE_BYTES>(text.get_mut(at..)?, input, literals)?;
         input = input.get(literals..)?;
         at += literals;
         if kind == BACK {
@@ -171,7 +133,8 @@ fn decode_with<const W: usize, const M: usize>(
             // A table, because a branch on the kind would often be mispredicted.
             let shifted = alignment.wrapping_add_signed((field as i8).into());
             alignment = [alignment, shifted, 0, (field & 0xff_ffff).wrapping_sub(at)][kind];
-            copy_wide::<W, M>(text.get_mut(at..)?, dictionary.get(at.wrapping_add(alignment)..)?, len)?;
+            let source = dictionary.get(at.wrapping_add(alignment)..)?;
+            copy::<WIDE_DICTIONARY_BYTES>(text.get_mut(at..)?, source, len)?;
         }
         at += len;
     }
@@ -189,9 +152,9 @@ fn first_word(bytes: &[u8]) -> u64 {
 
 /// Copies `len` bytes. It may also overwrite the bytes after them.
 #[inline(always)]
-fn copy(to: &mut [u8], from: &[u8], len: usize) -> Option<()> {
-    match (to.first_chunk_mut::<WIDE_BYTES>(), from.first_chunk()) {
-        (Some(to), Some(from)) if len <= WIDE_BYTES => *to = *from,
+fn copy<const WIDTH: usize>(to: &mut [u8], from: &[u8], len: usize) -> Option<()> {
+    match (to.first_chunk_mut::<WIDTH>(), from.first_chunk()) {
+        (Some(to), Some(from)) if len <= WIDTH => *to = *from,
         _ => to.get_mut(..len)?.copy_from_slice(from.get(..len)?),
     }
     Some(())
@@ -205,7 +168,7 @@ fn copy_back(text: &mut [u8], mut at: usize, distance: usize, len: usize) -> Opt
     }
     if len <= distance {
         let (earlier, rest) = text.split_at_mut(at);
-        return copy(rest, &earlier[from..], len);
+        return copy::<WIDE_BYTES>(rest, &earlier[from..], len);
     }
     // The bytes from `from` on repeat, so each step can copy twice as many.
     while at < end {

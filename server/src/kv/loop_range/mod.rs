@@ -14,7 +14,7 @@ use state::kv::range::{KVS, RangeSummary};
 use state::wire;
 
 use super::long_range::Output;
-use super::piece_sender::PieceSender;
+use super::piece_sender::{PIECE_BYTES, PieceSender};
 
 /// As many as a short read may visit on a loop.
 const MAX_PIECE_KEYS: usize = 256;
@@ -46,7 +46,7 @@ impl LoopRange {
 
     /// Call it on the loop. `None`, and no change, if the read thread must continue. That thread also reports errors.
     pub(super) fn next_piece(&mut self) -> Option<Bytes> {
-        let mut piece = BytesMut::with_capacity(self.bytes.min(*L_PIECE << 10));
+        let mut piece = BytesMut::with_capacity(self.bytes.min(PIECE_BYTES));
         piece.extend_from_slice(&self.header);
         let appended = self.view.contents().if_cached(|view| self.append_records(view, &mut piece));
         let (keys, next_key) = appended.ok()?.ok().filter(|(keys, _)| (1..=self.keys).contains(keys))?;
@@ -73,7 +73,7 @@ impl LoopRange {
         while let Some(item) = items.try_next()? {
             let record = item.stored_record()?;
             let length = record.plain_len()?;
-            if piece.len() + wire::bytes_len(length) + MAX_SUMMARY_BYTES > *L_PIECE << 10 {
+            if piece.len() + wire::bytes_len(length) + MAX_SUMMARY_BYTES > PIECE_BYTES {
                 return Ok((keys, Bytes::copy_from_slice(item.key)));
             }
             wire::begin_bytes(piece, KVS, length);
@@ -86,6 +86,3 @@ impl LoopRange {
         Ok((0, Bytes::new()))
     }
 }
-
-pub(super) static L_PIECE: std::sync::LazyLock<usize> =
-    std::sync::LazyLock::new(|| std::env::var("L_PIECE").map_or(256, |v| v.parse().unwrap())); // TRY

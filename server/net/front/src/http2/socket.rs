@@ -70,7 +70,6 @@ impl Socket {
         }
         input.extend_from_slice(&self.incomplete);
         let read = match TlsRecords::of(&mut self.stream) {
-            Some(_) if *L_READ == 0 => pin!(self.stream.read_buf(input)).poll(cx), // TRY
             Some(records) => records.poll_read(&mut buffers.encrypted_input, input, cx),
             None => pin!(self.stream.read_buf(input)).poll(cx),
         };
@@ -138,9 +137,6 @@ impl Socket {
         tokio::io::copy(&mut self.stream, &mut tokio::io::sink()).await.map(drop)
     }
 }
-
-static L_READ: std::sync::LazyLock<usize> =
-    std::sync::LazyLock::new(|| std::env::var("L_READ").map_or(1, |v| v.parse().unwrap())); // TRY
 
 #[cfg(test)]
 mod tests {

@@ -34,7 +34,6 @@ impl<'s> TlsRecords<'s> {
 
     pub(super) fn allow_large_writes(self) {
         self.session.set_buffer_limit(Some(WRITE_BYTES));
-        self.session.set_buffer_limit(Some(*L_WRITE << 10)); // TRY
     }
 
     /// The encrypted bytes that wait for the socket.
@@ -82,6 +81,3 @@ impl<'s> TlsRecords<'s> {
         }
     }
 }
-
-static L_WRITE: std::sync::LazyLock<usize> =
-    std::sync::LazyLock::new(|| std::env::var("L_WRITE").map_or(320, |v| v.parse().unwrap())); // TRY
