@@ -3,10 +3,11 @@
 
 use api::etcdserverpb::{RangeRequest, ResponseHeader};
 use bytes::{Bytes, BytesMut};
-use engine::Contents;
+use engine::{Contents, View};
 use prost::encoding::uint64;
 use state::kv::allowance::{Allowance, check_message_size};
 use state::kv::range::append_within;
+use state::kv::sorted::{limit_of, range_of};
 use state::kv::txn::{HEADER, Path, RESPONSE_RANGE, RESPONSES, SUCCEEDED, Step, check_revision};
 use state::kv::{Failure, Op, Txn};
 use state::wire;
@@ -39,6 +40,11 @@ pub(crate) trait KeyRead: Measure + Send + Sync + 'static {
 
     fn is_single_key(&self) -> bool {
         false
+    }
+
+    /// A cheap estimate of the number of keys in the response, or 0 if there is none.
+    fn expected_keys(&self, _: Contents<'_>) -> usize {
+        0
     }
 }
 
@@ -88,6 +94,11 @@ impl KeyRead for RangeRequest {
 
     fn is_single_key(&self) -> bool {
         self.range_end.is_empty()
+    }
+
+    fn expected_keys(&self, view: Contents<'_>) -> usize {
+        // Only the count at the current revision is cheap. The read itself reports errors.
+        view.count(&range_of(self), 0).map_or(0, |keys| limit_of(self).min(keys as usize))
     }
 }
 
@@ -214,9 +225,16 @@ impl<'r, 'v> LongResponse<'r, 'v> {
         fields.freeze()
     }
 
-    pub(crate) async fn send(self, sender: &mut PieceSender) -> Result<(), Failure> {
-        let mut out = Output::new(Some(sender));
+    /// `view` is the one that was measured.
+    pub(crate) async fn send(self, view: &View, sender: &mut PieceSender) -> Result<(), Failure> {
         let is_nested = self.layout.txn_fields.is_some();
+        if !is_nested
+            && let ([range], [length]) = (&self.ranges[..], &self.lengths[..])
+            && let Some(range) = range.for_loop(view, &self.layout.header, *length)
+        {
+            return range.send(sender).await;
+        }
+        let mut out = Output::new(Some(sender));
         let mut fields = self.layout.txn_fields.unwrap_or_default();
         for (mut range, length) in self.ranges.into_iter().zip(self.lengths) {
             if is_nested {
@@ -227,5 +245,43 @@ impl<'r, 'v> LongResponse<'r, 'v> {
             range.write(&self.layout.header, &mut out).await?;
         }
         out.write(&mut fields, &[]).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use engine::{OsFile, Store};
+
+    use super::*;
+
+    #[test]
+    fn a_pass_that_exceeds_its_bytes_predicts_the_size_of_the_response() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = OsFile::open(&dir.path().join("db")).unwrap();
+        let mut store = Store::open(Arc::new(file), engine::Options::default()).unwrap();
+        let mut write = store.begin();
+        for key in 0..300 {
+            write.put(format!("k{key}").as_bytes(), &[7; 5000], 0).unwrap();
+        }
+        write.finish().unwrap();
+        let (view, header) = (store.contents(), ResponseHeader::default());
+        let predict = |limit, keys_only| {
+            let request = RangeRequest {
+                key: "k".into(),
+                range_end: "l".into(),
+                limit,
+                keys_only,
+                ..Default::default()
+            };
+            let mut allowance = Allowance::for_loop();
+            assert!(append_within(view, &request, &header, &mut allowance, &mut BytesMut::new()).is_err());
+            allowance.bytes_per_key().map(|bytes| bytes * request.expected_keys(view))
+        };
+        for (limit, keys) in [(0, 300), (20, 20), (i64::MAX, 300)] {
+            assert!((keys * 4500..keys * 5000).contains(&predict(limit, false).unwrap()), "limit {limit}");
+        }
+        assert_eq!(predict(0, true), None, "a small response with many keys needs no reservation");
     }
 }
