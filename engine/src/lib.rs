@@ -44,9 +44,8 @@ pub use mvcc::{
     CheckpointBacklog, CheckpointDone, CompactError, Compression, Contents, Defragment, End, EtcdRecord,
     ExportedRecords, ExtentWrite, ExtentWriteDone, FinishedWrite, HashKv, HashProgress, HashWalk, Head,
     HeldView, History, Inspection, Item, KeyRange, KeySizes, KeyValueRef, KeyValues, MAX_PUT_BYTES, MetaPage,
-    Observer, OpenInfo, Options, Range, ReadAhead, Reader, RecordReader, Revision, RevisionError, Sizes,
-    Slice, Store, StoreEvent, StoredChange, StoredRecord, SystemBucket, View, Write, applied, audit, check,
-    inspect,
+    Observer, OpenInfo, Options, Range, ReadAhead, Reader, Revision, RevisionError, Sizes, Slice, Store,
+    StoreEvent, StoredChange, StoredRecord, SystemBucket, View, Write, applied, audit, check, inspect,
 };
 #[doc(hidden)]
 pub use mvcc::{DeferredChanges, FoundKey, ImportError, StoredForm, StoredImport, WriteHints};

@@ -97,7 +97,7 @@ pub use compaction::{CompactError, Slice};
 pub(crate) use compression::OldDictionaries;
 #[cfg(feature = "testing")]
 pub use compression::testing;
-pub use compression::{Compression, RecordReader, StoredRecord};
+pub use compression::{Compression, StoredRecord};
 pub use deferred_changes::DeferredChanges;
 pub(crate) use export::etcd_records::to_etcd;
 pub use export::etcd_records::{EtcdRecord, ExportedRecords};

@@ -5,7 +5,7 @@
 
 use api::etcdserverpb::{RangeRequest, ResponseHeader};
 use bytes::BytesMut;
-use engine::{Contents, View};
+use engine::Contents;
 use state::kv::allowance::check_message_size;
 use state::kv::range::{HEADER, KVS, RangeSummary, effective_revision};
 use state::kv::record::Projection;
@@ -17,7 +17,6 @@ use state::kv::{Failure, has_revision_filters};
 use state::wire;
 use tokio::task::yield_now;
 
-use super::loop_range::{LoopRange, MAX_EXTRA_STEPS, MIN_RECORD_BYTES};
 use super::piece_sender::PieceSender;
 
 /// A slice ends after this many keys, or as many KiB of records.
@@ -59,21 +58,6 @@ impl<'s> Output<'s> {
         fits
     }
 
-    /// Writes what an event loop has left of a range.
-    pub(super) async fn write_rest(&mut self, rest: LoopRange) -> Result<(), Failure> {
-        let mut items = rest.view.range(&rest.range, rest.at).with_record_limit(rest.keys);
-        let (mut fields, mut slice, mut buffer) = (rest.header, Slice::default(), Vec::new());
-        for _ in 0..rest.keys {
-            let Some(item) = items.try_next()? else { break };
-            let record = item.read_record(&mut buffer)?;
-            wire::begin_bytes(&mut fields, KVS, record.len());
-            self.write(&mut fields, record).await?;
-            slice.visit(record.len()).await;
-        }
-        rest.summary.append(&mut fields);
-        self.write(&mut fields, &[]).await
-    }
-
     /// Writes and clears `fields`, then writes `record`.
     pub(super) async fn write(&mut self, fields: &mut BytesMut, record: &[u8]) -> Result<(), Failure> {
         self.bytes += fields.len() + record.len();
@@ -100,8 +84,6 @@ pub(crate) struct LongRange<'r, 'v> {
     pub(super) summary: Option<RangeSummary>,
     /// The number of keys in the response.
     pub(super) keys: usize,
-    /// Those of the first pass, if it has measured whole records in key order.
-    extra_steps: Option<usize>,
 }
 
 /// The keys of a range in the requested order, without their records.
@@ -153,7 +135,6 @@ impl<'r, 'v> LongRange<'r, 'v> {
             sorted: None,
             summary: None,
             keys: 0,
-            extra_steps: None,
         })
     }
 
@@ -176,38 +157,13 @@ impl<'r, 'v> LongRange<'r, 'v> {
         } else if !is_in_key_order(self.request) {
             self.write_sorted(&mut fields, out).await?
         } else if out.sender.is_none() && self.projection == Projection::Record {
-            let mut keys = self.keys_in_order();
-            let summary = self.measure_records(&mut keys, out).await?;
-            self.extra_steps = Some(keys.extra_steps());
-            summary
+            self.measure_records(out).await?
         } else {
             self.write_in_key_order(&mut fields, out).await?
         };
         self.summary = Some(summary);
         summary.append(&mut fields);
         out.write(&mut fields, &[]).await
-    }
-
-    /// The second pass for an event loop, if the first has shown that each piece takes little time.
-    pub(super) fn for_loop(&self, view: &View, header: &ResponseHeader, bytes: usize) -> Option<LoopRange> {
-        if self.extra_steps? > MAX_EXTRA_STEPS
-            || bytes.checked_div(self.keys)? < MIN_RECORD_BYTES
-            || has_revision_filters(self.request)
-            || self.view.exceeds_memory()
-        {
-            return None;
-        }
-        let mut encoded = BytesMut::new();
-        wire::message(&mut encoded, HEADER, header);
-        Some(LoopRange {
-            view: view.clone().for_random_reads(),
-            at: self.at,
-            header: encoded,
-            range: range_of(self.request),
-            keys: self.keys,
-            summary: self.summary?,
-            bytes,
-        })
     }
 
     /// Frees the rows. The next pass sorts again.
@@ -237,11 +193,8 @@ impl<'r, 'v> LongRange<'r, 'v> {
     }
 
     /// The first pass of `write_in_key_order` for whole records. It needs only their lengths.
-    async fn measure_records(
-        &mut self,
-        keys: &mut engine::Range<'v>,
-        out: &mut Output<'_>,
-    ) -> Result<RangeSummary, Failure> {
+    async fn measure_records(&mut self, out: &mut Output<'_>) -> Result<RangeSummary, Failure> {
+        let mut keys = self.keys_in_order();
         let (mut slice, mut count) = (Slice::default(), 0);
         self.keys = 0;
         while let Some((head, record_bytes)) = keys.try_next_len()? {

@@ -4,7 +4,6 @@
 
 mod frame;
 mod long_range;
-mod loop_range;
 mod piece_sender;
 mod read;
 pub(crate) mod request_log;

@@ -7,14 +7,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use front::grpc::{self, Code, Frame, MemoryBudget, PieceSource, Reservation, Status};
-use mutants::fault;
 use threads::lock;
 use tokio::sync::Notify;
 
-use super::loop_range::LoopRange;
 use crate::limits::VIEW_CHECK_INTERVAL;
 
-pub(super) const PIECE_BYTES: usize = 256 << 10;
+const PIECE_BYTES: usize = 256 << 10;
 /// The pieces that are being filled or wait for the connection.
 const MAX_PIECES: usize = 3;
 /// The memory that one sender uses.
@@ -54,16 +52,13 @@ pub(crate) struct PieceSender {
 struct Channel {
     budget: Arc<MemoryBudget>,
     state: Mutex<State>,
-    /// The connection has taken a piece or returned the range, or the call has ended.
+    /// The connection has taken a piece, or the call has ended.
     changed: Notify,
 }
 
 #[derive(Default)]
 struct State {
     pieces: VecDeque<(Bytes, Reservation)>,
-    /// The connection builds its pieces from this range, and then moves the rest of it to `returned`.
-    delegated: Option<LoopRange>,
-    returned: Option<LoopRange>,
     taken: u64,
     /// The consecutive checks at which a piece waited, and none had been taken.
     idle_checks: u32,
@@ -114,15 +109,6 @@ impl PieceSender {
             }
         };
         channel.end(result.err().unwrap_or(grpc::STOPPED));
-    }
-
-    /// Lets the connection build the whole message from `range`. Returns the part that it has left to this sender.
-    pub(super) async fn delegate(&mut self, range: LoopRange) -> Result<LoopRange, Status> {
-        assert_eq!(self.remaining, range.bytes, "the range is the whole message");
-        self.channel.notify(|state| state.delegated = Some(range));
-        let rest = self.channel.wait_for(|state| state.returned.take()).await?;
-        self.remaining = rest.bytes;
-        Ok(rest)
     }
 
     /// Writes both parts if that leaves the current piece incomplete. Returns whether it did.
@@ -188,41 +174,22 @@ impl Channel {
     }
 
     fn end(&self, status: Status) {
-        let mut unsent = None;
+        let mut unsent = VecDeque::new();
         self.notify(|state| {
             state.ended.get_or_insert(status);
-            unsent = Some((std::mem::take(&mut state.pieces), state.delegated.take(), state.returned.take()));
+            unsent = std::mem::take(&mut state.pieces);
         });
-        drop(unsent);
     }
 
     async fn wait_for_fewer_than(&self, pieces: usize) -> Result<(), Status> {
-        self.wait_for(|state| (state.pieces.len() < pieces).then_some(())).await
-    }
-
-    async fn wait_for<T>(&self, find: impl Fn(&mut State) -> Option<T>) -> Result<T, Status> {
         loop {
-            let found = match &mut *lock(&self.state) {
+            match &*lock(&self.state) {
                 State { ended: Some(status), .. } => return Err(status.clone()),
-                state => find(state),
-            };
-            if let Some(found) = found {
-                return Ok(found);
+                state if state.pieces.len() < pieces => return Ok(()),
+                _ => {}
             }
             self.changed.notified().await;
         }
-    }
-
-    /// Builds the next piece of a delegated range. Gives the range back when it ends, or if that would have to wait.
-    fn build_piece(&self, state: &mut State) -> Option<Bytes> {
-        let range = state.delegated.as_mut()?;
-        let piece = if self.budget.has_room(PIECE_BYTES) { range.next_piece() } else { None };
-        if piece.is_none() || range.bytes == 0 {
-            state.returned = state.delegated.take();
-            fault!(LoopFault::ReturnsRangeWithoutWake, return piece);
-            self.changed.notify_one();
-        }
-        piece
     }
 
     /// Resolves when the client has left, or has stopped reading while memory is short. The writer cannot check that itself, because it may be
@@ -235,8 +202,7 @@ impl Channel {
             if let Some(status) = &state.ended {
                 return status.clone();
             }
-            let has_piece = !state.pieces.is_empty() || state.delegated.is_some();
-            let is_idle = std::mem::replace(&mut taken, state.taken) == taken && has_piece;
+            let is_idle = std::mem::replace(&mut taken, state.taken) == taken && !state.pieces.is_empty();
             state.idle_checks = if is_idle { state.idle_checks.saturating_add(1) } else { 0 };
             if state.idle_checks >= CHECKS && self.budget.waiting() > 0 {
                 tracing::warn!("ending a read whose client does not read the response");
@@ -253,10 +219,6 @@ impl PieceSource for Receiver {
             return Poll::Ready(Err(status.clone()));
         }
         // From here on the connection counts the piece as unsent.
-        if let Some(piece) = self.0.build_piece(&mut state) {
-            state.taken += 1;
-            return Poll::Ready(Ok(piece));
-        }
         let Some((piece, _reservation)) = state.pieces.pop_front() else {
             state.connection = Some(cx.waker().clone());
             return Poll::Pending;

@@ -3,7 +3,7 @@
 
 use api::etcdserverpb::{RangeRequest, ResponseHeader};
 use bytes::{Bytes, BytesMut};
-use engine::{Contents, View};
+use engine::Contents;
 use prost::encoding::uint64;
 use state::kv::allowance::{Allowance, check_message_size};
 use state::kv::range::append_within;
@@ -225,16 +225,9 @@ impl<'r, 'v> LongResponse<'r, 'v> {
         fields.freeze()
     }
 
-    /// `view` is the one that was measured.
-    pub(crate) async fn send(self, view: &View, sender: &mut PieceSender) -> Result<(), Failure> {
-        let is_nested = self.layout.txn_fields.is_some();
-        if !is_nested
-            && let ([range], [length]) = (&self.ranges[..], &self.lengths[..])
-            && let Some(range) = range.for_loop(view, &self.layout.header, *length)
-        {
-            return range.send(sender).await;
-        }
+    pub(crate) async fn send(self, sender: &mut PieceSender) -> Result<(), Failure> {
         let mut out = Output::new(Some(sender));
+        let is_nested = self.layout.txn_fields.is_some();
         let mut fields = self.layout.txn_fields.unwrap_or_default();
         for (mut range, length) in self.ranges.into_iter().zip(self.lengths) {
             if is_nested {

@@ -7,8 +7,7 @@
 //! ```
 //!
 //! The size of a read is not known in advance, so each way stops at its allowance, and the next starts again. A way
-//! is skipped if the keys so far suggest that it would stop too. The loop may build the pieces itself: see
-//! `kv/loop_range`.
+//! is skipped if the keys so far suggest that it would stop too.
 //!
 //! If a read on a loop needs a page from the device, it starts again on a fetch thread. See [`Restart`].
 
@@ -353,9 +352,8 @@ impl Member {
             self.admit_response(&read.limits, length, view.revision())?;
             let (sender, frame) = PieceSender::new(budget, memory, length);
             self.respond(read, Ok(frame.with_outline(response.outline())), started);
-            let write = async |sender: &mut _| {
-                response.send(&view, sender).await.map_err(|failure| self.status_of(failure))
-            };
+            let write =
+                async |sender: &mut _| response.send(sender).await.map_err(|failure| self.status_of(failure));
             sender.run(UNREAD_RESPONSE_TIMEOUT, || view.is_expired(), write).await;
             return Ok(());
         }

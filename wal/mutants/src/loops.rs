@@ -8,6 +8,4 @@ pub enum LoopFault {
     ReliesOnRunningLoop,
     /// A connection's new loop is recorded after the connection was sent, when it may have moved again.
     RecordsMoveLate,
-    /// A loop returns a long range to its read thread, and does not wake that thread.
-    ReturnsRangeWithoutWake,
 }

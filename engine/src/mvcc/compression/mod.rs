@@ -36,7 +36,7 @@ pub(crate) use dictionaries::{Usage, check_entry};
 pub(crate) use job::{Job, JobDone};
 pub(crate) use retained::Retained;
 pub(crate) use schedule::{Compressor, MAX_BATCH_BYTES, OldDictionaries, Progress};
-pub use value::{RecordReader, StoredRecord};
+pub use value::StoredRecord;
 
 /// Shorter values stay plain: decompressing one would take longer than finding it, and save few bytes.
 const MIN_VALUE_BYTES: usize = 320;

@@ -237,25 +237,6 @@ fn a_dictionary_goes_with_its_last_record_but_an_old_view_keeps_it() {
     assert_eq!(old.get_key_value(b"pod/107", 0).unwrap().unwrap().value, similar(1, 107));
 }
 
-#[test]
-fn a_record_reader_alternates_between_dictionaries() {
-    let mut fixture = Fixture::new(settings());
-    for round in 0..2 {
-        fixture.put_all(&format!("{round}/"), |number| random(round * KEYS + number / 5, 30_000));
-        fixture.settle();
-    }
-    assert!(fixture.dictionaries().len() > 1);
-    let contents = fixture.store.contents();
-    let mut reader = RecordReader::new(contents);
-    for key in (0..2 * KEYS).map(|at| format!("{}/{:03}", at % 2, at / 2)) {
-        let item = contents.get(key.as_bytes(), 0).unwrap().unwrap();
-        let record = item.stored_record().unwrap();
-        let mut out = bytes::BytesMut::from("x");
-        reader.append(record, &mut out).unwrap();
-        assert!(&out[1..] == item.record().unwrap(), "{key}");
-    }
-}
-
 /// Each round replaces another tenth of the shared bytes, so none of the first sample remains.
 #[test]
 fn the_dictionary_follows_values_that_drift() {

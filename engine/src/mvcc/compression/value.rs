@@ -15,7 +15,7 @@
 
 use std::cell::RefCell;
 
-use bytes::{BufMut, BytesMut};
+use bytes::BufMut;
 use zstd_safe::{CCtx, DCtx};
 
 use super::encoder::Encoder;
@@ -90,15 +90,11 @@ impl<'v> CompressedEvent<'v> {
         self.before.len() + 1 + varint::length(self.value_len as u64) + self.value_len + self.after.len()
     }
 
-    /// Gives `buffer` the length of the plain event. Only the bytes that a reused buffer lacks are cleared.
-    pub(super) fn resize<'b>(&self, buffer: &'b mut Vec<u8>) -> &'b mut [u8] {
-        buffer.reserve_exact(self.plain_len().saturating_sub(buffer.len()));
-        buffer.resize(self.plain_len(), 0);
-        buffer
-    }
-
-    /// Fills `out` with the plain event, whose length it has. The error says what is wrong.
-    pub(super) fn decompress(&self, dictionary: &[u8], out: &mut [u8]) -> Result<(), &'static str> {
+    /// Replaces `out` with the plain event. The error says what is wrong.
+    pub(super) fn decompress(&self, dictionary: &[u8], out: &mut Vec<u8>) -> Result<(), &'static str> {
+        // Only the bytes that a reused buffer lacks are cleared.
+        out.reserve_exact(self.plain_len().saturating_sub(out.len()));
+        out.resize(self.plain_len(), 0);
         let mut rest = &mut out[..];
         rest.put_slice(self.before);
         rest.put_u8(VALUE);
@@ -247,57 +243,16 @@ impl<'v> Contents<'v> {
         event: &CompressedEvent<'_>,
         out: &mut Vec<u8>,
     ) -> Result<(), Error> {
-        RecordReader::new(*self).decompress(revision, event, event.resize(out)).inspect_err(|_| out.clear())
-    }
-}
-
-/// Decompresses records straight into the caller's output.
-#[doc(hidden)]
-pub struct RecordReader<'v> {
-    contents: Contents<'v>,
-    /// The last dictionary and its id. Consecutive records mostly have the same.
-    dictionary: Option<(u64, &'v [u8])>,
-}
-
-impl<'v> RecordReader<'v> {
-    /// For records from these contents.
-    pub fn new(contents: Contents<'v>) -> RecordReader<'v> {
-        RecordReader { contents, dictionary: None }
-    }
-
-    /// Appends the encoded `mvccpb.KeyValue`. After an error, `out` must be discarded.
-    pub fn append(&mut self, record: StoredRecord<'_>, out: &mut BytesMut) -> Result<(), Error> {
-        let Some(event) = CompressedEvent::of(record)? else {
-            out.extend_from_slice(record.event);
-            return Ok(());
-        };
-        let start = out.len();
-        out.resize(start + event.plain_len(), 0);
-        self.decompress(record.revision, &event, &mut out[start..])
-    }
-
-    fn dictionary(&mut self, id: u64) -> Result<Option<&'v [u8]>, Error> {
-        if self.dictionary.is_none_or(|(last, _)| last != id) {
-            self.dictionary = self.contents.trusting().dictionary(id)?.map(|bytes| (id, bytes));
-        }
-        Ok(self.dictionary.map(|(_, bytes)| bytes))
-    }
-
-    fn decompress(
-        &mut self,
-        revision: Revision,
-        event: &CompressedEvent<'_>,
-        out: &mut [u8],
-    ) -> Result<(), Error> {
-        let result = self.dictionary(event.dictionary).and_then(|dictionary| {
+        let result = self.trusting().dictionary(event.dictionary).and_then(|dictionary| {
             let dictionary = dictionary.ok_or("its dictionary is missing");
             dictionary
                 .and_then(|dictionary| event.decompress(dictionary, out))
                 .map_err(|what| invalid(revision, what))
         });
         result.or_else(|error| {
+            out.clear();
             // If a page has changed since it was verified, report that page.
-            let contents = self.contents.verifying();
+            let contents = self.verifying();
             contents.dictionary(event.dictionary)?;
             contents.extent_of(revision)?;
             Err(error)

@@ -32,7 +32,6 @@ pub struct Range<'v> {
     batch: usize,
     /// The keys in all batches so far.
     found: usize,
-    extra_steps: usize,
     /// The next batch is looked up when this many keys are left, so that the prefetching never pauses.
     refill_at: usize,
     key: Vec<u8>,
@@ -44,8 +43,6 @@ const FIRST_BATCH: usize = 4;
 /// Batches soon grow to this size. Beyond it they are a quarter of the keys so far, which limits the wasted lookups.
 const BATCH: usize = 32;
 const MAX_BATCH: usize = 128;
-/// Finding a key's older record counts as skipping this many keys.
-const HISTORY_STEPS: usize = 16;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Position {
@@ -73,7 +70,6 @@ impl<'v> Contents<'v> {
             ahead: Prefetch::new(if self.is_trusting() { Reading::Records } else { Reading::Heads }),
             batch: FIRST_BATCH,
             found: 0,
-            extra_steps: 0,
             refill_at: 0,
             key: Vec::new(),
             failed: None,
@@ -126,13 +122,6 @@ impl<'v> Range<'v> {
             self.direction = Direction::Back;
         }
         self
-    }
-
-    /// The work so far that the number of returned keys does not show: keys that do not exist at the revision, and
-    /// searches in the history. The unit is one skipped key.
-    #[doc(hidden)]
-    pub fn extra_steps(&self) -> usize {
-        self.extra_steps
     }
 
     /// The next key that exists at the revision.
@@ -219,22 +208,19 @@ impl<'v> Range<'v> {
             };
             let Some(index) = index else { break };
             if latest && leaf.weight(index) == Weight::Dead {
-                self.extra_steps += 1;
                 continue;
             }
             let bytes = self.lookups.value(leaf.value(index))?;
             let found = match KeyState::newest(bytes, self.at) {
                 Some(found) => found,
                 None => {
-                    self.extra_steps += HISTORY_STEPS;
                     leaf.key(index, &mut self.key);
                     let key = self.lookups.full_key(&self.key, bytes)?;
                     self.lookups.resolve(key, bytes, self.at)?
                 }
             };
-            match found {
-                Some(found) => self.ahead.push(*leaf, index, found),
-                None => self.extra_steps += 1,
+            if let Some(found) = found {
+                self.ahead.push(*leaf, index, found);
             }
         }
         if indexes.start == indexes.end {
