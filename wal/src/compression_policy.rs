@@ -7,6 +7,8 @@
 //! A stall or a preemption during the measurement would make plain transfers look good, at a several times lower rate.
 //! So outliers count little, and the first period without compression is short.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// The compressed transfers that are measured for a decision.
@@ -33,6 +35,23 @@ const MAX_CREDIT: f64 = 32.0;
 /// A plain transfer may be late by this part of a typical one, so that noise does not use up the credit. Unlike the
 /// typical transfer, its time includes stalls in full.
 const TOLERANCE: f64 = 0.35;
+
+/// Set while a member has no free core for compression. Only then do its writers follow their [`CompressionPolicy`].
+/// All clones share the value.
+#[derive(Clone, Debug, Default)]
+pub struct CpuShortage(Arc<AtomicBool>);
+
+impl CpuShortage {
+    /// Applies to the next transfers.
+    pub fn set(&self, lacks_cpu: bool) {
+        self.0.store(lacks_cpu, Ordering::Relaxed);
+    }
+
+    /// False at first.
+    pub fn is_set(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+}
 
 /// Tells a writer when to skip compression because its device is faster.
 #[derive(Debug)]
@@ -85,7 +104,7 @@ impl CompressionPolicy {
         }
     }
 
-    /// Whether the next transfer should be plain.
+    /// Whether the next transfer should be plain during a [`CpuShortage`].
     pub fn skips(&self) -> bool {
         matches!(self.state, State::Skipping(_))
     }
@@ -125,7 +144,7 @@ impl CompressionPolicy {
                 }
                 self.state = State::compressing();
             }
-            // It began before the last decision, or its data was short or incompressible.
+            // It began before the last decision, a core was free, or its data was short or incompressible.
             _ => {}
         }
     }

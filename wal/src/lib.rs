@@ -77,7 +77,8 @@
 //!
 //! After [`Wal::compress`], the data of entries is compressed across frames (`segment/payload.rs`). Checksums and
 //! stamps cover the stored bytes, and a frame is decompressed only after its checksum is verified. With
-//! [`WriteDepth::Adaptive`], compression is skipped while the device is faster (`compression_policy.rs`).
+//! [`WriteDepth::Adaptive`], a member without a free core skips compression while the device is faster
+//! (`compression_policy.rs`).
 //!
 //! # Several writes in flight
 //!
@@ -188,7 +189,7 @@ pub use batch::{Batch, Entry, HardState, Metadata, Position, Start};
 #[doc(hidden)]
 pub use compression::{CompressedBlock, CompressionFilter, Compressor, Decompressor};
 #[doc(hidden)]
-pub use compression_policy::CompressionPolicy;
+pub use compression_policy::{CompressionPolicy, CpuShortage};
 pub use deprecated::*;
 pub use depth::{MAX_WRITES_IN_FLIGHT, WriteDepth};
 pub use error::{Corruption, Error, Evidence};

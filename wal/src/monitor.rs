@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::thread::Thread;
 use std::time::{Duration, Instant};
 
+use crate::compression_policy::CpuShortage;
 use crate::depth::MAX_WRITES_IN_FLIGHT;
 
 /// A log's sync progress, shared by all clones. Pass one in [`crate::Options::watch`] and keep a clone. It costs an
@@ -29,6 +30,7 @@ struct Cells {
     /// The bytes of all frames before and after compression, without padding.
     uncompressed_bytes: AtomicU64,
     stored_bytes: AtomicU64,
+    cpu_shortage: CpuShortage,
     /// The thread that the next sync unparks.
     watchdog: Mutex<Option<Thread>>,
     is_watchdog_parked: AtomicBool,
@@ -93,6 +95,12 @@ impl SyncMonitor {
     #[doc(hidden)]
     pub fn frame_bytes(&self) -> (u64, u64) {
         (self.0.uncompressed_bytes.load(Ordering::Relaxed), self.0.stored_bytes.load(Ordering::Relaxed))
+    }
+
+    /// The log skips no compression unless this is set.
+    #[doc(hidden)]
+    pub fn cpu_shortage(&self) -> &CpuShortage {
+        &self.0.cpu_shortage
     }
 
     pub(crate) fn count_frame(&self, uncompressed_bytes: u64, stored_bytes: u64) {

@@ -13,6 +13,7 @@ use state::maintenance::{self, CheckpointPolicy, LONG_VIEW_THRESHOLD, ScrubParts
 use tracing::info;
 
 use super::auto_join::{Admission, AutoJoin};
+use super::cpu_monitor::CpuMonitor;
 use super::force_requests::ForceRequests;
 use super::hosting::Hosting;
 use super::peer_links::PeerLinks;
@@ -214,6 +215,7 @@ pub(super) fn assemble(
 
     links.removal.attach(&member);
     hosting.register(|resources| resources.member = Some(Arc::clone(&member)));
+    let cpu_monitor = CpuMonitor::new(log_watch.clone(), config.cores);
     let watchdog = start_watchdog(config, &member, log_watch, database_writes)?;
     let force_requests = ForceRequests::new(config, &data_dir, links.peers.client().clone(), hosting)?;
     // A diverged replica stays so without its flag.
@@ -222,7 +224,7 @@ pub(super) fn assemble(
         crate::tasks::start_replica(&member);
     }
     let statistics = super::statistics::start(config, &member, &data_dir)?;
-    periodic_thread.attach(&member, statistics, force_requests, replica_file);
+    periodic_thread.attach(&member, statistics, force_requests, replica_file, cpu_monitor);
     let attributes =
         Attributes { name: config.name.clone(), client_urls: config.clients.advertise_urls.clone() };
     if config.compact_before_quota {
@@ -271,6 +273,7 @@ fn connect_compression(
     let families = &metrics.private;
     peers.set_compression(
         filter,
+        log.cpu_shortage().clone(),
         families.peer_uncompressed_bytes_total.clone(),
         families.peer_compressed_bytes_total.clone(),
     );

@@ -4,6 +4,7 @@ mod assembly;
 mod auto_join;
 mod bootstrap;
 mod continuous_backup;
+mod cpu_monitor;
 mod diagnostic_record;
 mod duplicate;
 mod embedded;

@@ -6,6 +6,7 @@
 //! - It stores the age of a replica's data.
 //! - It detects the pauses of an idle member.
 //! - It warns of threads that could not start.
+//! - It measures whether a core is free for compression.
 //! - It returns freed memory to the system.
 //!
 //! A disk can block it, so the other one reports stalled writes (`maintenance/disk_watchdog.rs`).
@@ -21,6 +22,7 @@ use anyhow::{Context as _, Result};
 use state::data_dir::DataDir;
 use usage::StatisticsUpdater;
 
+use super::cpu_monitor::CpuMonitor;
 use super::force_requests::ForceRequests;
 use super::replica_file::ReplicaFile;
 use super::required_threads::FailedStarts;
@@ -52,6 +54,7 @@ struct Attached {
     witness_log: WitnessLog,
     force: ForceRequests,
     replica_file: ReplicaFile,
+    cpu_monitor: CpuMonitor,
     failed_starts: FailedStarts,
     trimmer: Trimmer,
 }
@@ -86,6 +89,7 @@ impl PeriodicThread {
         updater: StatisticsUpdater,
         force: ForceRequests,
         replica_file: ReplicaFile,
+        cpu_monitor: CpuMonitor,
     ) {
         self.thread.iter().for_each(|thread| member.activity.register(thread.thread().clone()));
         // The thread may have ended already, and has then reported why.
@@ -95,6 +99,7 @@ impl PeriodicThread {
             witness_log: WitnessLog::default(),
             force,
             replica_file,
+            cpu_monitor,
             failed_starts: FailedStarts::default(),
             trimmer: Trimmer::default(),
         });
@@ -105,6 +110,7 @@ impl Attached {
     fn step_and_sleep(&mut self, stopped: &AtomicBool) {
         self.updater.step();
         self.member.space.follow(&self.member.reader, self.member.metrics.front());
+        self.cpu_monitor.step();
         self.failed_starts.warn();
         self.trimmer.step(self.member.activity.is_idle());
         self.witness_log.observe(self.member.witness_view().as_ref(), Instant::now());

@@ -96,7 +96,7 @@ impl Wal {
     }
 
     /// Sets how many writes [`Wal::prepare`] allows in flight. The default is `WriteDepth::Fixed(1)`. With an adaptive
-    /// depth, the log also skips compression while the device is faster than that.
+    /// depth, the log of a member without a free core also skips compression while the device is faster than that.
     pub fn set_write_depth(&mut self, depth: WriteDepth) {
         self.depth = DepthPolicy::new(depth);
     }

@@ -174,7 +174,8 @@ impl Wal {
         let pads_for_overlap =
             concurrency == Concurrency::Shared && self.depth.wants_padding() && self.may_pad(bytes);
         fault!(WalFault::SharesBlocks, let pads_for_overlap = false);
-        let may_compress = bytes > MAX_SHORT_FRAME_BYTES && !self.compression.skips();
+        let skips_compression = self.compression.skips() && self.options.watch.cpu_shortage().is_set();
+        let may_compress = bytes > MAX_SHORT_FRAME_BYTES && !skips_compression;
         Ok((FramePlan { header, hard_state, pads_for_overlap, may_compress }, previous_segment))
     }
 

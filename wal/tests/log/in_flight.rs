@@ -383,14 +383,15 @@ fn adapts_to_a_slow_device_and_pads_only_on_demand() {
 }
 
 #[test]
-fn compression_is_skipped_while_the_device_is_faster() {
+fn compression_is_skipped_while_the_device_is_faster_and_no_core_is_free() {
     fn advance_micros(micros: u64) {
         NOW.set(NOW.get() + Duration::from_micros(micros));
     }
-    let compressed_frames = |depth, plain_write_micros| {
+    let compressed_frames = |depth, plain_write_micros, lacks_cpu| {
         let (disk, options) = (Disk::default(), Options { clock, ..options(1 << 20) });
         let mut wal = log(&disk, &options);
         wal.set_write_depth(depth);
+        options.watch.cpu_shortage().set(lacks_cpu);
         wal.compress(Arc::new(|_| {
             advance_micros(20);
             true
@@ -408,9 +409,10 @@ fn compression_is_skipped_while_the_device_is_faster() {
         assert!(open(&disk, &options).unwrap().1.entries == entries);
         frames
     };
-    assert_eq!(compressed_frames(WriteDepth::Adaptive, 20), 32);
-    assert_eq!(compressed_frames(WriteDepth::Adaptive, 100), 98);
-    assert_eq!(compressed_frames(WriteDepth::Fixed(1), 20), 100);
+    assert_eq!(compressed_frames(WriteDepth::Adaptive, 20, true), 32);
+    assert_eq!(compressed_frames(WriteDepth::Adaptive, 20, false), 100);
+    assert_eq!(compressed_frames(WriteDepth::Adaptive, 100, true), 98);
+    assert_eq!(compressed_frames(WriteDepth::Fixed(1), 20, true), 100);
 }
 
 #[test]

@@ -84,10 +84,12 @@ impl Peers {
     pub fn set_compression(
         &self,
         filter: Option<wal::CompressionFilter>,
+        cpu_shortage: wal::CpuShortage,
         uncompressed_bytes: prometheus::IntCounter,
         sent_bytes: prometheus::IntCounter,
     ) {
-        let compression = filter.map(|filter| StreamCompression { filter, uncompressed_bytes, sent_bytes });
+        let compression =
+            filter.map(|filter| StreamCompression { filter, cpu_shortage, uncompressed_bytes, sent_bytes });
         self.0.compression.get_or_init(|| compression);
     }
 

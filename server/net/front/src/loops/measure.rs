@@ -48,9 +48,9 @@ impl ThreadTimes {
     }
 }
 
-/// The last reading.
+/// Measures the machine's idle cores. It keeps the last reading.
 #[derive(Default)]
-pub(super) struct MachineMeter(Option<(Instant, Ticks)>);
+pub struct MachineMeter(Option<(Instant, Ticks)>);
 
 #[derive(Clone, Copy, Default)]
 struct Ticks {
@@ -59,6 +59,11 @@ struct Ticks {
 }
 
 impl MachineMeter {
+    /// The mean since the last call, or 0 if that was not recent. `None` if the system does not tell.
+    pub fn idle_cores(&mut self) -> Option<f64> {
+        self.read().idle_cores
+    }
+
     pub(super) fn read(&mut self) -> Machine {
         let stat = read_to_string("/proc/stat").unwrap_or_default();
         self.update(Instant::now(), &stat, threads::CoreCount::detected().get())

@@ -23,6 +23,8 @@ mod scaling;
 mod sniff;
 mod worker;
 
+#[doc(hidden)]
+pub use measure::MachineMeter;
 pub use post::{LoopInbox, PostQueue};
 
 pub use crate::call::{LoopId, Options};

@@ -10,6 +10,7 @@ use crate::codec::{BlockEncoder, Encoder, Output, StreamKind};
 #[derive(Clone)]
 pub(crate) struct StreamCompression {
     pub(crate) filter: wal::CompressionFilter,
+    pub(crate) cpu_shortage: wal::CpuShortage,
     pub(crate) uncompressed_bytes: IntCounter,
     pub(crate) sent_bytes: IntCounter,
 }
@@ -29,7 +30,7 @@ impl ChunkEncoder {
     }
 
     /// Appends to `chunk`. Returns whether it has compressed any part.
-    pub(super) fn encode(&mut self, messages: &[Message], skips_compression: bool) -> bool {
+    pub(super) fn encode(&mut self, messages: &[Message], is_link_faster: bool) -> bool {
         let ChunkEncoder { encoder, blocks, chunk } = self;
         let mut is_compressed = false;
         chunk.push_chunk(|out| {
@@ -44,6 +45,7 @@ impl ChunkEncoder {
                 return;
             };
             let compressed_blocks = blocks.compressed_blocks;
+            let skips_compression = is_link_faster && settings.cpu_shortage.is_set();
             let frame_bytes = if skips_compression || blocks.is_backing_off() {
                 blocks.plain_block(out, encode_plain)
             } else {

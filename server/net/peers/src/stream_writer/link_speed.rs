@@ -35,7 +35,7 @@ impl LinkSpeed {
         }
     }
 
-    pub(super) fn skips_compression(&self) -> bool {
+    pub(super) fn is_faster(&self) -> bool {
         self.is_peer_skipping || self.policy.skips()
     }
 
@@ -63,7 +63,7 @@ mod tests {
         for (compressed_millis, plain_millis, expected) in [(1, 1, 168..169), (1, 8, 1..4), (10, 10, 0..1)] {
             let (mut link, sent) = (LinkSpeed::new(), Instant::now());
             let is_skipped = |last_index: &u64| {
-                let (skips, last_index) = (link.skips_compression(), *last_index);
+                let (skips, last_index) = (link.is_faster(), *last_index);
                 let compression_time = (!skips).then_some(Duration::from_micros(200));
                 link.on_sent(SentChunk { last_index, bytes: 100_000, compression_time, sent });
                 link.on_acknowledged(last_index - 1, sent);

@@ -1,9 +1,9 @@
 //! Writes a stream that a peer has requested, as an endless chunked response.
 //!
 //! Under its lock, raft only queues messages (`queue.rs`). A flush then encodes them into one chunk (`chunks.rs`),
-//! which is compressed unless the link is faster than that (`link_speed.rs`). If nothing is unsent, the flushing thread
-//! writes that with one non-blocking system call, without waking another thread. The connection's task writes the rest
-//! (`socket.rs`).
+//! which is compressed unless no core is free and the link is faster (`link_speed.rs`). If nothing is unsent, the
+//! flushing thread writes that with one non-blocking system call, without waking another thread. The connection's task
+//! writes the rest (`socket.rs`).
 //!
 //! A caller may leave large messages to the stream's own thread, so that it can go on with its other streams and the
 //! log. That thread starts on demand, and ends when it is idle. If it cannot start, the caller does its work.
@@ -169,14 +169,14 @@ impl StreamWriter {
         mut state: MutexGuard<'a, State>,
         max_writes: usize,
     ) -> MutexGuard<'a, State> {
-        let (bytes, skips_compression) = (state.queue.queued_bytes(), state.link.skips_compression());
+        let (bytes, is_link_faster) = (state.queue.queued_bytes(), state.link.is_faster());
         let messages = state.queue.take();
         drop(state);
         let last_entry = messages.iter().rev().find_map(|message| message.entries.last());
         let is_measured = self.measures_link && bytes >= MIN_MEASURED_BYTES;
         let measured = last_entry.filter(|_| is_measured).map(|entry| (entry.index, Instant::now()));
         let mut encoder = lock(&self.encoder);
-        let is_compressed = encoder.encode(&messages, skips_compression);
+        let is_compressed = encoder.encode(&messages, is_link_faster);
         if let Some((last_index, started)) = measured {
             let sent = Instant::now();
             let compression_time = is_compressed.then(|| sent - started);

@@ -3,6 +3,7 @@
 use prometheus::IntCounter;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use wal::CpuShortage;
 
 use super::*;
 
@@ -10,7 +11,12 @@ use super::*;
 fn set_compression(member: &Member, is_on: bool) -> [IntCounter; 2] {
     let [before, after] = [(); 2].map(|()| IntCounter::new("a", "a").unwrap());
     let filter: wal::CompressionFilter = Arc::new(|data| !data.starts_with(b"secret"));
-    member.peers.set_compression(is_on.then_some(filter), before.clone(), after.clone());
+    member.peers.set_compression(
+        is_on.then_some(filter),
+        CpuShortage::default(),
+        before.clone(),
+        after.clone(),
+    );
     [before, after]
 }
 
@@ -49,7 +55,7 @@ fn random_data_is_mostly_sent_without_the_filter_and_compression_resumes_after_i
         calls.inc();
         true
     });
-    one.peers.set_compression(Some(filter), before.clone(), after.clone());
+    one.peers.set_compression(Some(filter), CpuShortage::default(), before.clone(), after.clone());
     set_compression(&two, true);
     one.connect_to(&two);
     wait_until("both streams are open", || one.peers.has_both_streams_to(2));
@@ -73,16 +79,22 @@ fn random_data_is_mostly_sent_without_the_filter_and_compression_resumes_after_i
 }
 
 #[test]
-fn forwarded_proposals_are_compressed_only_while_the_appends_are() {
+fn forwarded_proposals_are_plain_only_while_the_appends_are_and_no_core_is_free() {
     let (one, two) = (Member::start(1), Member::start(2));
     set_compression(&one, true);
-    let [_, forwarded] = set_compression(&two, true);
+    let [uncompressed, forwarded] = [(); 2].map(|()| IntCounter::new("a", "a").unwrap());
+    let shortage = CpuShortage::default();
+    let filter: wal::CompressionFilter = Arc::new(|_| true);
+    two.peers.set_compression(Some(filter), shortage.clone(), uncompressed, forwarded.clone());
     one.connect_to(&two);
     wait_until("all streams are open", || {
         one.peers.has_both_streams_to(2) && two.peers.has_both_streams_to(1)
     });
     let proposal = Message { entries: append(0, 1, 50_000).entries, ..message(MessageKind::Propose, 2, 1) };
-    for (index, start, is_compressed) in [(0, "secret", false), (1, "public", true)] {
+    for (index, start, lacks_cpu, is_compressed) in
+        [(0, "secret", true, false), (1, "secret", false, true), (2, "public", true, true)]
+    {
+        shortage.set(lacks_cpu);
         let mut sent = append(index, 1, 0);
         sent.entries[0].data = start.repeat(100_000).into();
         one.peers.send(vec![sent.clone()]);
@@ -90,7 +102,7 @@ fn forwarded_proposals_are_compressed_only_while_the_appends_are() {
         let before = forwarded.get();
         two.peers.send(vec![proposal.clone()]);
         assert!(one.next_message() == proposal);
-        assert_eq!(forwarded.get() - before < 1000, is_compressed, "{start}");
+        assert_eq!(forwarded.get() - before < 1000, is_compressed, "{index}");
     }
 }
 
@@ -107,7 +119,7 @@ fn a_stream_that_is_being_compressed_delays_no_caller_and_no_other_stream() {
         true
     });
     let [before, after] = [(); 2].map(|()| IntCounter::new("a", "a").unwrap());
-    one.peers.set_compression(Some(filter), before, after);
+    one.peers.set_compression(Some(filter), CpuShortage::default(), before, after);
     for other in [&two, &three] {
         set_compression(other, true);
         one.connect_to(other);
