@@ -114,6 +114,7 @@ mod storage;
 mod sync;
 #[cfg(feature = "raft")]
 mod transport;
+mod tries; // TRY
 #[doc(hidden)]
 pub mod witness;
 

@@ -190,6 +190,10 @@ impl<S: ReplicatedState> Pool<S> {
         let needs_flush = slot.core.as_mut().is_some_and(|core| mem::take(&mut core.outgoing.needs_flush));
         let wakeup = self.queue.leave(Some(slot.request(postpones_apply)));
         drop(slot);
+        if crate::tries::on(0) && needs_flush {
+            self.flusher.iter().for_each(|it| it.flush());
+            return wakeup.send();
+        } // TRY
         fault!(DriverFault::SkipsWakeup, return);
         wakeup.send();
         fault!(DriverFault::SkipsFlush, return);
@@ -306,6 +310,17 @@ impl<S: ReplicatedState> Runner for Pool<S> {
         let _guard = (!thread::panicking()).then(|| HaltOnPanic(self));
         let Some(mut slot) = self.try_lock() else { return };
         Pool::step(self, &mut slot, false);
+        // TRY
+        let leads = slot.core.as_ref().is_some_and(|core| core.try_leads());
+        if leads && crate::tries::on(7) {
+            if let Some(stage) = self.with_core(&mut slot, |core, _| core.take_apply(None)).flatten() {
+                slot = self.run(slot, Jobs::new(None, Some(stage)));
+            }
+        } else if !leads && crate::tries::on(8) {
+            while let Some(jobs) = self.next_jobs(&mut slot) {
+                slot = self.run(slot, jobs);
+            }
+        }
         self.leave(slot, false);
     }
 

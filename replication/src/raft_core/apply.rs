@@ -224,7 +224,8 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
         if may_maintain
             && !self.shutdown.is_stopping
-            && (mem::take(&mut self.apply.needs_maintenance) || publishes)
+            && (mem::take(&mut self.apply.needs_maintenance)
+                || (publishes && (!crate::tries::on(9) || self.apply.started.index % 8 == 0)))
         {
             batch.maintain = Some(self.durable_commit());
         }

@@ -127,6 +127,11 @@ impl DeferredMessages {
                 follower.awaited = 0;
             }
             let has_new_entries = !message.entries.is_empty();
+            let margin = if crate::tries::on(15) {
+                now.saturating_sub(follower.last_entries.unwrap_or(now)).max(CLOSE / 2)
+            } else {
+                CLOSE / 2
+            }; // TRY
             if has_new_entries {
                 self.append_follows = is_close(self.last_commit);
                 follower.count_append(now, self.last_commit);
@@ -145,9 +150,13 @@ impl DeferredMessages {
             } else {
                 let is_needless = self.acks.iter().skip(quorum - 1).any(|(voter, _)| *voter == message.to);
                 // New entries take the others along shortly before their deadline, which saves the timer a step.
-                let is_due = has_new_entries && now + CLOSE / 2 >= deadline;
-                let is_steady = follower.close_appends >= MIN_CLOSE_APPENDS;
-                is_needless && self.is_log_ahead && is_steady && !is_due && !message.is_large()
+                let is_due = has_new_entries && now + margin >= deadline;
+                let is_steady = follower.close_appends >= MIN_CLOSE_APPENDS || crate::tries::on(17);
+                is_needless
+                    && (self.is_log_ahead || crate::tries::on(11))
+                    && is_steady
+                    && !is_due
+                    && (!message.is_large() || (crate::tries::on(4) && message.entry_bytes() < 65536))
             };
             if may_wait && !is_awaited {
                 self.last_deferred = Some(now);
@@ -170,9 +179,13 @@ impl DeferredMessages {
     /// Ends a step, and passes on the messages whose deadline is not after `now`.
     pub(super) fn flush(&mut self, now: Duration, out: &mut Vec<Message>) {
         self.is_tick = false;
+        if crate::tries::on(13) {
+            let first = self.acks.first().map(|it| it.0);
+            out.sort_by_key(|it| Some(it.to) != first);
+        } // TRY
         for follower in self.followers.values_mut() {
             if let Some((_, append)) = follower.append.take_if(|(deadline, _)| *deadline <= now) {
-                self.append_follows = false;
+                self.append_follows &= crate::tries::on(14) && !append.entries.is_empty();
                 out.push(append);
             }
             out.extend(
@@ -216,7 +229,7 @@ impl Follower {
         };
         let is_continued =
             earlier.term == next.term && earlier.index + earlier.entries.len() as u64 == next.index;
-        if is_continued && !next.is_large() {
+        if is_continued && (!next.is_large() || (crate::tries::on(4) && next.entry_bytes() < 65536)) {
             earlier.entries.append(&mut next.entries);
             *next = Message { commit: next.commit, ..earlier };
         } else {

@@ -300,6 +300,7 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     fn on_tick(&mut self) -> Result<(), Error> {
         self.clock.tick += 1;
+        crate::tries::load(); // TRY
         self.node.tick();
         self.storage.tick();
         self.space.tick();
@@ -336,6 +337,9 @@ impl<S: ReplicatedState> RaftCore<S> {
         OwnHistory { node: &self.node, state: self.state.inspect(), markers: &self.markers }
     }
 
+    pub(crate) fn try_leads(&self) -> bool {
+        self.node.is_leader()
+    } // TRY
     pub(crate) fn is_only_member(&self) -> bool {
         self.node.is_only_member()
     }

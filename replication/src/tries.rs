@@ -1,0 +1,12 @@
+// TRY
+use std::sync::atomic::{AtomicU64, Ordering};
+static BITS: AtomicU64 = AtomicU64::new(0);
+pub(crate) fn on(bit: u32) -> bool {
+    (BITS.load(Ordering::Relaxed) >> bit) & 1 == 1
+}
+pub(crate) fn load() {
+    let text = std::env::var("HOPS_TRY").ok().and_then(|path| std::fs::read_to_string(path).ok());
+    if let Some(bits) = text.and_then(|text| text.trim().parse::<u64>().ok()) {
+        BITS.store(bits, Ordering::Relaxed);
+    }
+}
