@@ -4,17 +4,17 @@ use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Instant;
 
 use admin_api::gravenpb as pb;
 use bytes::Bytes;
 use engine::Reader;
 use front::grpc::CallId;
+use threads::lock;
 
 use crate::clients::{Clients, ConnectionId, Watchers};
 use crate::limits::{MAX_SLOW_REQUESTS, or_default};
-use crate::lock::lock;
 use crate::request_key::RequestKey;
 use crate::scope::Scope;
 use crate::times::{Mark, RevisionTimes, Sampler, wall_ms};
@@ -34,9 +34,15 @@ pub struct Statistics {
     pub(crate) times: Mutex<RevisionTimes>,
     /// Set while a `StatisticsUpdater` exists.
     pub(crate) sampler: Mutex<Option<(Sampler, LastIdle)>>,
+    /// Receives the senders of calls.
+    #[doc(hidden)]
+    pub record: OnceLock<Arc<crate::DiagnosticRecord>>,
     /// Newest first.
     slow: Mutex<VecDeque<(RequestKey, pb::SlowRequest)>>,
 }
+
+// Released types that hold it are unwind safe. The record changes only under locks.
+impl std::panic::RefUnwindSafe for Statistics {}
 
 impl Default for Statistics {
     fn default() -> Statistics {
@@ -47,6 +53,7 @@ impl Default for Statistics {
             traffic: Traffic::default(),
             times: Mutex::default(),
             sampler: Mutex::default(),
+            record: OnceLock::new(),
             slow: Mutex::default(),
         }
     }
