@@ -10,3 +10,6 @@ pub(crate) fn load() {
         BITS.store(bits, Ordering::Relaxed);
     }
 }
+pub(crate) fn millis(shift: u32) -> std::time::Duration {
+    std::time::Duration::from_millis(((BITS.load(Ordering::Relaxed) >> shift) & 255).max(2))
+}

@@ -62,7 +62,10 @@ impl<S: ReplicatedState> Jobs<S> {
             return Ok(Jobs::new(Some(write), None));
         };
         let latency = core.storage.write_latency();
-        if core.policy.shares_log_thread(latency) && core.is_only_member() && write.can_start() {
+        if core.policy.shares_log_thread(latency)
+            && (core.is_only_member() || crate::tries::on(20))
+            && write.can_start()
+        {
             return Ok(Jobs::new(Some(write), core.take_apply(None)?));
         }
         let is_short_write = latency.is_some_and(|latency| latency < SHORT_WRITE);

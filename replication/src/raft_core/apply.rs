@@ -159,6 +159,18 @@ impl<S: ReplicatedState> RaftCore<S> {
     pub(crate) fn has_apply_job(&self) -> bool {
         let maintains =
             self.apply.needs_maintenance && !self.shutdown.is_stopping && !self.is_ahead_of_commit();
+        // TRY
+        if crate::tries::on(23)
+            && !maintains
+            && !self.node.is_leader()
+            && self.try_uncommitted()
+            && self.apply.len() < 4
+            && self.proposals.pending.is_empty()
+            && !self.reads.awaits_apply()
+            && !self.has_notices()
+        {
+            return false;
+        }
         !self.state.is_borrowed() && (maintains || self.has_apply_work() || self.early_entries().is_some())
     }
 

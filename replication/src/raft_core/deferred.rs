@@ -56,6 +56,7 @@ struct Follower {
     /// When entries were last ready for it, and how many times in a row they came closely after others.
     last_entries: Option<Duration>,
     close_appends: u32,
+    deferred_since: Duration,
     /// Its callers wait for entries up to this index. 0 once it has been sent that commit index.
     awaited: u64,
 }
@@ -141,7 +142,18 @@ impl DeferredMessages {
             } else {
                 self.last_commit = Some(now);
             }
-            let deadline = follower.append.as_ref().map_or(now + MAX_DELAY, |(deadline, _)| *deadline);
+            // TRY
+            let (max_delay, max_lag) = (crate::tries::millis(32), crate::tries::millis(40));
+            let deadline = match &follower.append {
+                Some((_, earlier)) if earlier.commit < message.commit || earlier.commit >= message.index => {
+                    (now + max_delay).min(follower.deferred_since + max_lag)
+                }
+                Some((deadline, _)) => *deadline,
+                None => {
+                    follower.deferred_since = now;
+                    now + max_delay
+                }
+            };
             let index = message.index;
             follower.merge_into(&mut message, out);
             self.merged_appends += u64::from(has_new_entries && message.index < index);
@@ -196,7 +208,8 @@ impl DeferredMessages {
 
     /// The next deadline. While messages are being deferred there always is one, so that they need not wake the timer.
     pub(super) fn due(&self, now: Duration) -> Due {
-        let expected = self.last_deferred.map(|then| then + MAX_DELAY).filter(|time| *time > now);
+        let expected =
+            self.last_deferred.map(|then| then + crate::tries::millis(32)).filter(|time| *time > now);
         self.followers
             .values()
             .filter_map(Follower::deadline)
@@ -212,7 +225,7 @@ impl Follower {
     fn count_append(&mut self, now: Duration, last_commit: Option<Duration>) {
         let interval = self.last_entries.replace(now).map_or(Duration::MAX, |then| now.saturating_sub(then));
         let follows_commit = last_commit.is_some_and(|then| now < then + CLOSE / 2);
-        self.close_appends = if interval < CLOSE || (follows_commit && interval < MAX_DELAY) {
+        self.close_appends = if interval < CLOSE || (follows_commit && interval < crate::tries::millis(40)) {
             (self.close_appends + 1).min(MAX_CLOSE_APPENDS)
         } else if follows_commit {
             self.close_appends / 2
