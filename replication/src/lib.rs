@@ -114,7 +114,6 @@ mod storage;
 mod sync;
 #[cfg(feature = "raft")]
 mod transport;
-mod tries; // TRY
 #[doc(hidden)]
 pub mod witness;
 

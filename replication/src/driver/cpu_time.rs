@@ -35,8 +35,7 @@ impl Sample<'_> {
     pub(super) fn start(stage: &StageTime) -> Option<Sample<'_>> {
         let weight = match stage.mean_nanos.load(Ordering::Relaxed) {
             0 => 1,
-            mean => (SAMPLE_PERIOD_NANOS * (if crate::tries::on(10) { 10 } else { 1 }) / mean)
-                .clamp(1, MAX_WEIGHT),
+            mean => (SAMPLE_PERIOD_NANOS / mean).clamp(1, MAX_WEIGHT),
         };
         // Knuth's linear congruential generator, whose high bits are the good ones.
         RANDOM.set(RANDOM.get().wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1));

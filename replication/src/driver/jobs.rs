@@ -43,13 +43,6 @@ impl<S: ReplicatedState> Jobs<S> {
         if core.can_install() {
             core.install_snapshot()?;
         }
-        if crate::tries::on(3)
-            && core.try_leads()
-            && core.has_log_job()
-            && core.apply_demand().is_some_and(|it| it.is_awaited)
-        {
-            return Ok(Jobs::new(None, core.take_apply(None)?));
-        } // TRY
         let read = if log.has_free() && log.prefers_read() { core.take_read() } else { None };
         let write = if log.has_free() && read.is_none() { core.take_write()? } else { read };
         let Some(write) = write else {
@@ -62,14 +55,11 @@ impl<S: ReplicatedState> Jobs<S> {
             return Ok(Jobs::new(Some(write), None));
         };
         let latency = core.storage.write_latency();
-        if core.policy.shares_log_thread(latency)
-            && (core.is_only_member() || crate::tries::on(20))
-            && write.can_start()
-        {
+        if core.policy.shares_log_thread(latency) && core.is_only_member() && write.can_start() {
             return Ok(Jobs::new(Some(write), core.take_apply(None)?));
         }
         let is_short_write = latency.is_some_and(|latency| latency < SHORT_WRITE);
-        *is_postponed = !crate::tries::on(5) && is_short_write && !demand.is_awaited && !*is_postponed;
+        *is_postponed = is_short_write && !demand.is_awaited && !*is_postponed;
         Ok(Jobs { postpones_apply: *is_postponed, ..Jobs::new(Some(write), None) })
     }
 

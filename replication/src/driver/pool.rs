@@ -190,10 +190,6 @@ impl<S: ReplicatedState> Pool<S> {
         let needs_flush = slot.core.as_mut().is_some_and(|core| mem::take(&mut core.outgoing.needs_flush));
         let wakeup = self.queue.leave(Some(slot.request(postpones_apply)));
         drop(slot);
-        if crate::tries::on(0) && needs_flush {
-            self.flusher.iter().for_each(|it| it.flush());
-            return wakeup.send();
-        } // TRY
         fault!(DriverFault::SkipsWakeup, return);
         wakeup.send();
         fault!(DriverFault::SkipsFlush, return);
@@ -213,11 +209,7 @@ impl<S: ReplicatedState> Pool<S> {
         }
         if !jobs.is_empty() {
             jobs.write.iter().for_each(|write| slot.log_workers.begin_job(write.is_read()));
-            let sends = slot.core.as_ref().is_some_and(|core| core.outgoing.needs_flush); // TRY
             self.leave(slot, jobs.postpones_apply);
-            if sends && crate::tries::on(if jobs.write.is_none() { 25 } else { 26 }) {
-                thread::yield_now();
-            }
             jobs.run(self.status.cells(), self.policy);
             self.queue.enter();
             slot = self.lock();
@@ -266,7 +258,6 @@ impl<S: ReplicatedState> Pool<S> {
     /// Runs on a worker, which is active at first, until there is nothing to do.
     fn work(&self) {
         let _guard = HaltOnPanic(self);
-        let mut has_spun = false; // TRY
         loop {
             let mut slot = self.lock();
             self.step_unless_woken_for_job(&mut slot);
@@ -279,20 +270,6 @@ impl<S: ReplicatedState> Pool<S> {
             let Some(core) = slot.core.as_ref().filter(|_| !slot.is_halted) else { return };
             if core.shutdown.is_stopping {
                 self.timer.unpark();
-            }
-            // TRY
-            if !has_spun
-                && crate::tries::on(if core.try_leads() { 18 } else { 19 })
-                && (core.try_uncommitted() || crate::tries::on(24))
-            {
-                self.queue.enter();
-                self.leave(slot, false);
-                let until = Instant::now() + Duration::from_micros(400);
-                while !self.queue.try_is_due() && !has_spun {
-                    thread::yield_now();
-                    has_spun = Instant::now() > until;
-                }
-                continue;
             }
             if core.outgoing.needs_flush {
                 // Other threads step raft meanwhile, and none waits for this one.
@@ -329,17 +306,6 @@ impl<S: ReplicatedState> Runner for Pool<S> {
         let _guard = (!thread::panicking()).then(|| HaltOnPanic(self));
         let Some(mut slot) = self.try_lock() else { return };
         Pool::step(self, &mut slot, false);
-        // TRY
-        let leads = slot.core.as_ref().is_some_and(|core| core.try_leads());
-        if leads && crate::tries::on(7) {
-            if let Some(stage) = self.with_core(&mut slot, |core, _| core.take_apply(None)).flatten() {
-                slot = self.run(slot, Jobs::new(None, Some(stage)));
-            }
-        } else if !leads && crate::tries::on(8) {
-            while let Some(jobs) = self.next_jobs(&mut slot) {
-                slot = self.run(slot, jobs);
-            }
-        }
         self.leave(slot, false);
     }
 

@@ -166,11 +166,6 @@ impl<T> Handoff<T> {
         None
     }
 
-    // TRY
-    pub(crate) fn try_is_due(&self) -> bool {
-        self.shared().due() == Due::Now
-    }
-
     pub(crate) fn enter(&self) {
         self.shared().active += 1;
     }

@@ -295,9 +295,8 @@ impl<T> Queue<T> {
     /// Runs a `Wake::Deferred` proposal on this thread and returns true, or gets it a step.
     pub(crate) fn run_inline_or_wake(&self, allow_inline: bool) -> bool {
         let forwards = self.forwards.load(Ordering::Relaxed);
-        let wants = |inputs: &Inputs<T>| {
-            forwards || (allow_inline && !crate::tries::on(22) && inputs.single_small_proposal().is_some())
-        };
+        let wants =
+            |inputs: &Inputs<T>| forwards || (allow_inline && inputs.single_small_proposal().is_some());
         let Some(runner) = self.handoff.enter_if_due(wants) else { return false };
         if forwards {
             runner.step();

@@ -27,11 +27,8 @@ impl<R: Send + 'static> PeerInbox<R> {
     ///
     /// If no other thread is stepping raft, this one does, so it may call the [`Transport`](crate::Transport).
     pub fn deliver(&self, messages: Vec<Message>) -> usize {
-        let to_worker = messages.iter().any(|it| {
-            (crate::tries::on(1) && !it.entries.is_empty()) || (crate::tries::on(2) && it.is_ack())
-        }); // TRY
         let mut messages = messages.into_iter();
-        self.sink.fill(if to_worker { Wake::Worker } else { Wake::Caller }, &mut |inbox| {
+        self.sink.fill(Wake::Caller, &mut |inbox| {
             while inbox.bytes < MAX_INBOX_BYTES
                 && let Some(message) = messages.next()
             {

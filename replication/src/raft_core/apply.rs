@@ -159,18 +159,6 @@ impl<S: ReplicatedState> RaftCore<S> {
     pub(crate) fn has_apply_job(&self) -> bool {
         let maintains =
             self.apply.needs_maintenance && !self.shutdown.is_stopping && !self.is_ahead_of_commit();
-        // TRY
-        if crate::tries::on(23)
-            && !maintains
-            && !self.node.is_leader()
-            && self.try_uncommitted()
-            && self.apply.len() < 4
-            && self.proposals.pending.is_empty()
-            && !self.reads.awaits_apply()
-            && !self.has_notices()
-        {
-            return false;
-        }
         !self.state.is_borrowed() && (maintains || self.has_apply_work() || self.early_entries().is_some())
     }
 
@@ -236,8 +224,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         }
         if may_maintain
             && !self.shutdown.is_stopping
-            && (mem::take(&mut self.apply.needs_maintenance)
-                || (publishes && (!crate::tries::on(9) || self.apply.started.index % 8 == 0)))
+            && (mem::take(&mut self.apply.needs_maintenance) || publishes)
         {
             batch.maintain = Some(self.durable_commit());
         }

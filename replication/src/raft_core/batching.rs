@@ -28,9 +28,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         } else {
             // On few cores, the messages and writes of another batch cost more than their overlap saves.
             let uncommitted = self.node.last_index() - self.node.commit();
-            let unpublished = self.node.last_index().saturating_sub(self.apply.published.index); // TRY
-            let is_loaded = !crate::tries::on(6)
-                && (if crate::tries::on(12) { unpublished } else { uncommitted }) >= MIN_UNCOMMITTED_TO_HOLD
+            let is_loaded = uncommitted >= MIN_UNCOMMITTED_TO_HOLD
                 && self.policy.holds_until_commit(self.storage.write_latency())
                 && !self.outgoing.distances.has_distant();
             if is_loaded {

@@ -56,7 +56,6 @@ struct Follower {
     /// When entries were last ready for it, and how many times in a row they came closely after others.
     last_entries: Option<Duration>,
     close_appends: u32,
-    deferred_since: Duration,
     /// Its callers wait for entries up to this index. 0 once it has been sent that commit index.
     awaited: u64,
 }
@@ -128,11 +127,6 @@ impl DeferredMessages {
                 follower.awaited = 0;
             }
             let has_new_entries = !message.entries.is_empty();
-            let margin = if crate::tries::on(15) {
-                now.saturating_sub(follower.last_entries.unwrap_or(now)).max(CLOSE / 2)
-            } else {
-                CLOSE / 2
-            }; // TRY
             if has_new_entries {
                 self.append_follows = is_close(self.last_commit);
                 follower.count_append(now, self.last_commit);
@@ -142,18 +136,7 @@ impl DeferredMessages {
             } else {
                 self.last_commit = Some(now);
             }
-            // TRY
-            let (max_delay, max_lag) = (crate::tries::millis(32), crate::tries::millis(40));
-            let deadline = match &follower.append {
-                Some((_, earlier)) if earlier.commit < message.commit || earlier.commit >= message.index => {
-                    (now + max_delay).min(follower.deferred_since + max_lag)
-                }
-                Some((deadline, _)) => *deadline,
-                None => {
-                    follower.deferred_since = now;
-                    now + max_delay
-                }
-            };
+            let deadline = follower.append.as_ref().map_or(now + MAX_DELAY, |(deadline, _)| *deadline);
             let index = message.index;
             follower.merge_into(&mut message, out);
             self.merged_appends += u64::from(has_new_entries && message.index < index);
@@ -162,13 +145,9 @@ impl DeferredMessages {
             } else {
                 let is_needless = self.acks.iter().skip(quorum - 1).any(|(voter, _)| *voter == message.to);
                 // New entries take the others along shortly before their deadline, which saves the timer a step.
-                let is_due = has_new_entries && now + margin >= deadline;
-                let is_steady = follower.close_appends >= MIN_CLOSE_APPENDS || crate::tries::on(17);
-                is_needless
-                    && (self.is_log_ahead || crate::tries::on(11))
-                    && is_steady
-                    && !is_due
-                    && (!message.is_large() || (crate::tries::on(4) && message.entry_bytes() < 65536))
+                let is_due = has_new_entries && now + CLOSE / 2 >= deadline;
+                let is_steady = follower.close_appends >= MIN_CLOSE_APPENDS;
+                is_needless && self.is_log_ahead && is_steady && !is_due && !message.is_large()
             };
             if may_wait && !is_awaited {
                 self.last_deferred = Some(now);
@@ -191,13 +170,9 @@ impl DeferredMessages {
     /// Ends a step, and passes on the messages whose deadline is not after `now`.
     pub(super) fn flush(&mut self, now: Duration, out: &mut Vec<Message>) {
         self.is_tick = false;
-        if crate::tries::on(13) {
-            let first = self.acks.first().map(|it| it.0);
-            out.sort_by_key(|it| Some(it.to) != first);
-        } // TRY
         for follower in self.followers.values_mut() {
             if let Some((_, append)) = follower.append.take_if(|(deadline, _)| *deadline <= now) {
-                self.append_follows &= crate::tries::on(14) && !append.entries.is_empty();
+                self.append_follows = false;
                 out.push(append);
             }
             out.extend(
@@ -208,8 +183,7 @@ impl DeferredMessages {
 
     /// The next deadline. While messages are being deferred there always is one, so that they need not wake the timer.
     pub(super) fn due(&self, now: Duration) -> Due {
-        let expected =
-            self.last_deferred.map(|then| then + crate::tries::millis(32)).filter(|time| *time > now);
+        let expected = self.last_deferred.map(|then| then + MAX_DELAY).filter(|time| *time > now);
         self.followers
             .values()
             .filter_map(Follower::deadline)
@@ -225,7 +199,7 @@ impl Follower {
     fn count_append(&mut self, now: Duration, last_commit: Option<Duration>) {
         let interval = self.last_entries.replace(now).map_or(Duration::MAX, |then| now.saturating_sub(then));
         let follows_commit = last_commit.is_some_and(|then| now < then + CLOSE / 2);
-        self.close_appends = if interval < CLOSE || (follows_commit && interval < crate::tries::millis(40)) {
+        self.close_appends = if interval < CLOSE || (follows_commit && interval < MAX_DELAY) {
             (self.close_appends + 1).min(MAX_CLOSE_APPENDS)
         } else if follows_commit {
             self.close_appends / 2
@@ -242,7 +216,7 @@ impl Follower {
         };
         let is_continued =
             earlier.term == next.term && earlier.index + earlier.entries.len() as u64 == next.index;
-        if is_continued && (!next.is_large() || (crate::tries::on(4) && next.entry_bytes() < 65536)) {
+        if is_continued && !next.is_large() {
             earlier.entries.append(&mut next.entries);
             *next = Message { commit: next.commit, ..earlier };
         } else {

@@ -300,7 +300,6 @@ impl<S: ReplicatedState> RaftCore<S> {
 
     fn on_tick(&mut self) -> Result<(), Error> {
         self.clock.tick += 1;
-        crate::tries::load(); // TRY
         self.node.tick();
         self.storage.tick();
         self.space.tick();
@@ -337,12 +336,6 @@ impl<S: ReplicatedState> RaftCore<S> {
         OwnHistory { node: &self.node, state: self.state.inspect(), markers: &self.markers }
     }
 
-    pub(crate) fn try_uncommitted(&self) -> bool {
-        self.node.last_index() > self.node.commit()
-    }
-    pub(crate) fn try_leads(&self) -> bool {
-        self.node.is_leader()
-    } // TRY
     pub(crate) fn is_only_member(&self) -> bool {
         self.node.is_only_member()
     }
@@ -425,7 +418,7 @@ impl<S: ReplicatedState> RaftCore<S> {
         cells.proposals_pending.store(self.queue.pending() as u64, Ordering::Relaxed);
         cells.proposals_failed.store(self.proposals.failed + self.queue.rejected_count(), Ordering::Relaxed);
         set_number(&cells.proposals_resent, self.proposals.resent);
-        self.queue.set_forwards(!self.node.is_leader() || crate::tries::on(21));
+        self.queue.set_forwards(!self.node.is_leader());
         if self.node.has_witness() || self.witness_status.witness != 0 {
             let status = self.node.witness_status();
             if mem::replace(&mut self.witness_status, status) != status {

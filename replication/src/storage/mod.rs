@@ -124,7 +124,6 @@ impl Storage {
                 self.task.is_none()
                     && self.batches.has_queued()
                     && !self.is_saturated
-                    && !crate::tries::on(16)
                     && started
                         < wal.write_depth().min(wal::MAX_WRITES_IN_FLIGHT - usize::from(self.is_reading))
             }
@@ -257,9 +256,7 @@ impl Storage {
 
     /// Whether new entries would have to wait for a write in flight.
     pub(crate) fn is_busy(&self) -> bool {
-        let is_full = self.wal.as_ref().is_none_or(|wal| {
-            self.batches.started >= (if crate::tries::on(16) { 1 } else { wal.write_depth() })
-        });
+        let is_full = self.wal.as_ref().is_none_or(|wal| self.batches.started >= wal.write_depth());
         !self.is_blocked() && (is_full || self.batches.has_queued())
     }
 
