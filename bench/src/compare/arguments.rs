@@ -193,6 +193,10 @@ pub(super) enum Workload {
     BesideCompaction,
     /// Like mixed at --rate: alone, then beside a defragmentation after such a compaction.
     BesideDefrag,
+    /// Like mixed at --rate, before and beside Graven's next checkpoint.
+    BesideCheckpoint,
+    /// Like mixed at --rate, before and beside the next full copy of Graven's continuous backup.
+    BesideBackup,
     /// Like mixed at --rate: alone, then beside the download of a snapshot.
     BesideSnapshot,
     /// Like mixed at --rate: alone, then beside one client of the load list.
@@ -221,6 +225,8 @@ impl Workload {
             Workload::Sustained => "sustained",
             Workload::BesideCompaction => "beside-compaction",
             Workload::BesideDefrag => "beside-defrag",
+            Workload::BesideCheckpoint => "beside-checkpoint",
+            Workload::BesideBackup => "beside-backup",
             Workload::BesideSnapshot => "beside-snapshot",
             Workload::BesideLists => "beside-lists",
             Workload::BesideNewFollower => "beside-new-follower",
@@ -232,6 +238,8 @@ impl Workload {
         match self {
             Workload::BesideCompaction => Some(Task::Compaction),
             Workload::BesideDefrag => Some(Task::Defrag),
+            Workload::BesideCheckpoint => Some(Task::Checkpoint),
+            Workload::BesideBackup => Some(Task::Backup),
             Workload::BesideSnapshot => Some(Task::Snapshot),
             Workload::BesideLists => Some(Task::Lists),
             Workload::BesideNewFollower => Some(Task::NewFollower),
@@ -268,6 +276,8 @@ impl Workload {
             | Workload::MixedSlowLeader
             | Workload::BesideCompaction
             | Workload::BesideDefrag
+            | Workload::BesideCheckpoint
+            | Workload::BesideBackup
             | Workload::BesideSnapshot
             | Workload::BesideLists
             | Workload::BesideNewFollower

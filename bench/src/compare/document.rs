@@ -251,7 +251,7 @@ impl KindSample {
     }
 
     /// `None` if no request of this kind succeeded.
-    fn of(name: &str, timeline: &Timeline) -> Option<KindSample> {
+    pub(super) fn of(name: &str, timeline: &Timeline) -> Option<KindSample> {
         let total = timeline.total();
         (total.count() > 0).then(|| KindSample {
             name: name.to_owned(),

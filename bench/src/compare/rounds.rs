@@ -263,11 +263,9 @@ impl Rounds<'_> {
             end: End::After(Task::TIMEOUT),
             ..self.with_new_seed(plan)
         };
-        let (mut took, mut client_cpu) = (Duration::ZERO, Ok(Duration::ZERO));
-        let measured = load::measure_during(&plan, self.stop, &mut || {
-            let began = Instant::now();
-            client_cpu = task.run(server, one_client.clone(), self.stop);
-            took = began.elapsed();
+        let (trace, mut finished) = (Arc::<load::Trace>::default(), Ok(None));
+        let measured = load::measure_during(&plan, &trace, self.stop, &mut || {
+            finished = task.run(server, leader, one_client.clone(), self.stop);
         });
         self.stop.check()?;
         let during = match measured {
@@ -275,9 +273,15 @@ impl Rounds<'_> {
             Ok(found) if found.ending == Ending::Complete && found.results.requests == 0 => found.results,
             measured => self.checked(server, &plan, measured)?.results,
         };
-        let client_cpu = client_cpu
-            .map_err(|error| Error::Runtime(format!("{}, {name}: {error}", server.first().name)))?;
-        sample.beside = Some(Beside::new(name, &alone, &during, took, client_cpu));
+        let finished =
+            finished.map_err(|error| Error::Runtime(format!("{}, {name}: {error}", server.first().name)))?;
+        if finished.is_none() {
+            measure::note(format_args!(
+                "{}: {name} is left out, because this server has no such task",
+                server.first().name
+            ));
+        }
+        sample.beside = finished.map(|task| Beside::new(name, &alone, &trace, &task));
         sample.failures.extend(during.failures);
         Ok(sample)
     }
@@ -437,7 +441,7 @@ impl Rounds<'_> {
             clients: 1,
             pace: Pace::Closed,
             end: End::After(self.arguments.duration),
-            early_end: Arc::default(),
+            trace: None,
             part: load::Part::WHOLE,
             start_at: None,
             max_p99: None,

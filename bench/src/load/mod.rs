@@ -39,6 +39,7 @@ mod stats;
 mod stm;
 mod streams;
 mod table;
+mod trace;
 mod values;
 mod watching;
 mod workload;
@@ -70,6 +71,7 @@ pub(crate) use replay::{LIVE_BYTES, ReplayArguments, ReplayLoad, WRITTEN_BYTES};
 pub(crate) use run::{measure, measure_during, run};
 pub(crate) use snapshot::{SnapshotArguments, SnapshotLoad};
 pub(crate) use stm::StmArguments;
+pub(crate) use trace::Trace;
 pub(crate) use values::{ValueSizes, renew};
 pub(crate) use watching::{
     STAMP_BYTES, WatchArguments, WatchGetArguments, WatchLatencyArguments, WatchOptions,

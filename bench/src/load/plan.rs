@@ -3,8 +3,8 @@
 use std::fmt::Display;
 use std::hash::{BuildHasher, RandomState};
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant, SystemTime};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use measure::{check_outputs, note};
 
@@ -226,8 +226,7 @@ pub(crate) struct Plan {
     pub(crate) clients: usize,
     pub(crate) pace: Pace,
     pub(crate) end: End,
-    /// Once it is set, no request is due after it.
-    pub(crate) early_end: Arc<OnceLock<Instant>>,
+    pub(crate) trace: Option<Arc<super::Trace>>,
     /// `pace` and `end` are those of all parts together.
     pub(crate) part: Part,
     pub(crate) start_at: Option<SystemTime>,
@@ -350,7 +349,7 @@ impl Plan {
             seed: arguments.seed.unwrap_or_else(|| RandomState::new().hash_one(0) >> 32),
             fills,
             checks_other_keys,
-            early_end: Arc::default(),
+            trace: None,
             files,
         };
         if let Some(process) = plan.process {

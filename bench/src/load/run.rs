@@ -44,6 +44,21 @@ const METER_LEAD: Duration = Duration::from_secs(5);
 /// printed results are incomplete or invalid, or if a request has failed.
 pub(crate) fn run(plan: &Plan) -> Result<()> {
     let stop = Stop::listen()?;
+    // TRY
+    if let Ok(path) = std::env::var("M_DUMP") {
+        let trace = Arc::<super::Trace>::default();
+        measure_during(plan, &trace, &stop, &mut || {
+            println!("go");
+            _ = std::io::stdin().read_line(&mut String::new());
+        })?;
+        let text: String = trace
+            .requests()
+            .iter()
+            .map(|(k, t)| format!("{k} {:?} {}\n", t.start, (t.end - t.start).as_micros()))
+            .collect();
+        std::fs::write(path, text).unwrap();
+        return Ok(());
+    }
     let mut progress = Progress::new(1);
     let mut measure =
         |stage: &str, plan: &Plan| measure_as(Some(stage), plan, &stop, &mut progress, &mut |_| {});
@@ -74,13 +89,18 @@ pub(crate) fn measure(plan: &Plan, stop: &Stop, progress: &mut Progress) -> Resu
 }
 
 /// Like [`measure`], but runs `task` after the warm-up, and measures only the requests that are due until it returns.
-pub(crate) fn measure_during(plan: &Plan, stop: &Stop, task: &mut dyn FnMut()) -> Result<Document> {
-    let plan = &Plan { early_end: Arc::default(), ..plan.clone() };
+pub(crate) fn measure_during(
+    plan: &Plan,
+    trace: &Arc<super::Trace>,
+    stop: &Stop,
+    task: &mut dyn FnMut(),
+) -> Result<Document> {
+    let plan = &Plan { trace: Some(Arc::clone(trace)), ..plan.clone() };
     measure_as(None, plan, stop, &mut Progress::silent(), &mut |clock| {
         if stop.sleep(clock.start.saturating_duration_since(Instant::now())).is_ok() {
             task();
         }
-        plan.early_end.get_or_init(Instant::now);
+        trace.end.get_or_init(Instant::now);
     })
 }
 
@@ -309,7 +329,7 @@ fn thread(
         plan.thread_position(number),
     );
     let clients = share(plan.clients);
-    let part = ThreadShare { clients, end, early_end: plan.early_end.clone(), arrivals };
+    let part = ThreadShare { clients, end, trace: plan.trace.clone(), arrivals };
     let source = || RequestSource::new(plan, number, counter);
     let client = &mut client;
     match &plan.kind {

@@ -11,6 +11,7 @@ use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::rc::Rc;
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
@@ -110,6 +111,13 @@ impl Server {
             .map_err(|error| Error::Runtime(format!("cannot empty {}: {error}", dir.display())))?;
         self.command.env("ETCD_INITIAL_CLUSTER_STATE", "existing");
         self.restart()
+    }
+
+    /// The next lines of the server's output that contain `text`, each with the time of its arrival.
+    pub(crate) fn log_lines_with(&self, text: &'static str) -> Receiver<(Instant, String)> {
+        let ((sender, lines), mut log) = (channel(), self.log_tail.lock());
+        log.subscriber = (log.open > 0).then_some((text, sender));
+        lines
     }
 
     /// Sends SIGKILL, and does not wait.
@@ -260,6 +268,8 @@ struct LogLines {
     lines: VecDeque<String>,
     /// The number of pipes that are still open.
     open: usize,
+    /// See [`Server::log_lines_with`].
+    subscriber: Option<(&'static str, Sender<(Instant, String)>)>,
 }
 
 impl LogTail {
@@ -270,8 +280,11 @@ impl LogTail {
         log_tail.lock().open += 1;
         std::thread::spawn(move || {
             for line in from.split(b'\n').map_while(std::result::Result::ok) {
-                let line: String =
-                    String::from_utf8_lossy(&line).trim().chars().take(MAX_LINE_CHARS).collect();
+                let line = String::from_utf8_lossy(&line);
+                log_tail.lock().subscriber.take_if(|(text, lines)| {
+                    line.contains(*text) && lines.send((Instant::now(), line.to_string())).is_err()
+                });
+                let line: String = line.trim().chars().take(MAX_LINE_CHARS).collect();
                 let lines = &mut log_tail.lock().lines;
                 if !line.is_empty() {
                     lines.push_back(line);
@@ -280,7 +293,9 @@ impl LogTail {
                     lines.pop_front();
                 }
             }
-            log_tail.lock().open -= 1;
+            let mut log = log_tail.lock();
+            log.open -= 1;
+            log.subscriber = None;
             log_tail.shared.1.notify_all();
         });
     }

@@ -25,6 +25,27 @@ mod long {
 
     #[test]
     #[ignore = "long: run by .ci/run full"]
+    fn periodic_tasks_are_found_in_the_log() {
+        let (dir, graven) = (memory_dir(), format!("{} --snapshot-count 10", graven_member()));
+        let backups = memory_dir();
+        let with_backup = format!(
+            "{graven} --backup-url file://{} --backup-checkpoint-interval 3s --backup-max-lag 1s",
+            backups.path().display()
+        );
+        let flags = Vec::from_iter(
+            "--rounds 1 --retries 0 --rate 200 --loads beside-checkpoint,beside-backup".split(' '),
+        );
+        let (document, output) = measured(compare(dir.path(), &with_backup, &graven, &flags), 0);
+        for (turn, load, is_measured) in [(0, 0, true), (0, 1, true), (1, 0, true), (1, 1, false)] {
+            let beside = &document["turns"][turn]["samples"][load]["beside"];
+            assert_eq!(beside["seconds"].as_f64() > Some(0.0), is_measured, "{beside}");
+            assert_eq!(beside["kinds_before"][0]["requests"].as_u64() > Some(0), is_measured, "{beside}");
+        }
+        assert!(text(&output.stderr).contains("beside-backup is left out"));
+    }
+
+    #[test]
+    #[ignore = "long: run by .ci/run full"]
     fn each_task_reaches_the_server_and_ends_its_load() {
         let (dir, out, graven) = (memory_dir(), memory_dir(), graven_member());
         let audited = format!("{graven} --audit-log-path {}/{{name}}", out.path().display());

@@ -1,5 +1,6 @@
-//! The maintenance that runs beside the load. It uses only etcd's API.
+//! The maintenance that runs beside the load.
 
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use api::etcdserverpb::{
@@ -11,6 +12,7 @@ use prost::Message;
 
 use super::super::arguments::LIST_PAGE;
 use super::super::failover::wait_until_caught_up;
+use super::periodic;
 use crate::client::{Client, Events, Method, Outcome, Target, Until};
 use crate::error::{Error, Result};
 use crate::load::{self, End, Kind, Plan, SnapshotLoad};
@@ -18,7 +20,7 @@ use crate::preset::slow_call;
 use crate::process::usage_of_all;
 use crate::server::Cluster;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The CPU seconds of idle members in that interval are below this.
 const IDLE_CPU_SECONDS: f64 = 0.015;
 const WAIT_LIMIT: Duration = Duration::from_secs(30);
@@ -27,37 +29,53 @@ const WAIT_LIMIT: Duration = Duration::from_secs(30);
 pub(in crate::compare) enum Task {
     Compaction,
     Defrag,
+    Checkpoint,
+    Backup,
     Snapshot,
     Lists,
     NewFollower,
     BusyThread,
 }
 
+pub(in crate::compare) struct Finished {
+    pub(super) period: Range<Instant>,
+    /// For a periodic task, which may also have run in the load before: the time since its previous run.
+    pub(super) quiet: Option<Range<Instant>>,
+    pub(super) client_cpu: Duration,
+}
+
 impl Task {
     /// The longest time that a task may take.
     pub(in crate::compare) const TIMEOUT: Duration = Duration::from_secs(3600);
 
-    /// Runs the task to its end, and returns the CPU time of its client. `plan` is for one client of the leader.
-    pub(in crate::compare) fn run(self, cluster: &mut Cluster, plan: Plan, stop: &Stop) -> Result<Duration> {
-        let (began, cpu_before) = (Instant::now(), cpu::of_thread());
+    /// Runs the task to its end. `None` if the server has no such task. `plan` is for one client of the leader.
+    pub(in crate::compare) fn run(
+        self,
+        cluster: &mut Cluster,
+        leader: usize,
+        plan: Plan,
+        stop: &Stop,
+    ) -> Result<Option<Finished>> {
+        let (began, cpu_before, mut reader_cpu) = (Instant::now(), cpu::of_thread(), Duration::ZERO);
         match self {
             Task::Compaction => compact(&plan.target, stop)?,
             Task::Defrag => call(&plan.target, Method::Defragment, &DefragmentRequest {}, stop)?,
+            Task::Checkpoint => return periodic::checkpoint(&cluster.members[leader], stop),
+            Task::Backup => return periodic::backup(&cluster.members[leader], stop),
             Task::Snapshot => {
-                return read(
-                    &Plan { kind: Kind::Snapshot(SnapshotLoad::one_stream()), end: End::Total(1), ..plan },
-                    stop,
-                );
+                let kind = Kind::Snapshot(SnapshotLoad::one_stream());
+                reader_cpu = read(&Plan { kind, end: End::Total(1), ..plan }, stop)?;
             }
-            Task::Lists => return read(&Plan { kind: Kind::List { page: LIST_PAGE }, ..plan }, stop),
-            Task::NewFollower => replace_follower(cluster, stop)?,
+            Task::Lists => reader_cpu = read(&Plan { kind: Kind::List { page: LIST_PAGE }, ..plan }, stop)?,
+            Task::NewFollower => replace_follower(cluster, leader, stop)?,
             Task::BusyThread => {
                 while matches!(plan.end, End::After(duration) if began.elapsed() < duration) {
                     stop.check()?;
                 }
             }
         }
-        Ok(cpu::of_thread().saturating_sub(cpu_before))
+        let client_cpu = cpu::of_thread().saturating_sub(cpu_before) + reader_cpu;
+        Ok(Some(Finished { period: began..Instant::now(), quiet: None, client_cpu }))
     }
 }
 
@@ -94,8 +112,7 @@ fn read(plan: &Plan, stop: &Stop) -> Result<Duration> {
     }
 }
 
-fn replace_follower(cluster: &mut Cluster, stop: &Stop) -> Result<()> {
-    let leader = cluster.leader(stop)?;
+fn replace_follower(cluster: &mut Cluster, leader: usize, stop: &Stop) -> Result<()> {
     let (target, follower) = (cluster.target(&[leader]), (leader + 1) % cluster.members.len());
     let id = header(&cluster.target(&[follower]))?.member_id;
     let list: MemberListResponse =

@@ -4,7 +4,7 @@
 mod tests;
 
 use std::collections::VecDeque;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use measure::{Arrivals, Stop, cpu};
@@ -67,7 +67,7 @@ pub(super) struct ThreadShare {
     /// The limit on operations in flight.
     pub(super) clients: usize,
     pub(super) end: End,
-    pub(super) early_end: Arc<OnceLock<Instant>>,
+    pub(super) trace: Option<Arc<super::Trace>>,
     /// The due times, relative to the start of the warm-up. `None` in a closed loop.
     pub(super) arrivals: Option<Arrivals>,
 }
@@ -269,7 +269,9 @@ impl<'a, C: Transport, W: Scenario<C>> Driver<'a, C, W> {
     /// Whether an operation that is due at `at` is still part of the load.
     fn may_send(&self, at: Instant) -> bool {
         match self.part.end {
-            _ if self.part.early_end.get().is_some_and(|end| at >= *end) => false,
+            _ if self.part.trace.as_ref().and_then(|trace| trace.end.get()).is_some_and(|end| at >= *end) => {
+                false
+            }
             End::Total(_) => at < self.clock.start || self.left > 0,
             End::After(duration) => at < self.clock.start + duration,
         }
@@ -391,6 +393,10 @@ impl<'a, C: Transport, W: Scenario<C>> Driver<'a, C, W> {
             let start = self.clock.start;
             let times = (intended.saturating_duration_since(start), at.saturating_duration_since(start));
             self.stats.equal_successes(kind, times, count);
+            if let Some(trace) = &self.part.trace {
+                let name = self.scenario.kinds()[kind];
+                trace.requests().extend((0..count).map(|_| (name, intended..at)));
+            }
         }
     }
 
