@@ -612,6 +612,7 @@ impl Shared {
     fn verify(&self, number: u32, bytes: &[u8]) -> Result<(), Error> {
         #[cfg(any(test, feature = "testing"))]
         crate::page_counts::on_verification(number, bytes);
+        threads::pace(bytes.len());
         let (computed, stored) = (page::checksum(bytes, number), u32_at(bytes, 0));
         fault!(EngineFault::ChecksumUnchecked, return Ok(()));
         if computed == stored {

@@ -178,7 +178,11 @@ fn write(
     let written = writing.run(&mut |bytes| {
         let now = Instant::now();
         notify(WriterEvent::Waited(now - since));
-        pace.set_rate(rate.load(Ordering::Relaxed).saturating_mul(factor));
+        let rate = rate.load(Ordering::Relaxed);
+        threads::set_paced(rate <= CHECKPOINT_RATE);
+        threads::trace("writer", since); // TRY
+        let rate = if rate == CHECKPOINT_RATE { (threads::knob(10, 100) as u64) << 20 } else { rate }; // TRY
+        pace.set_rate(rate.saturating_mul(factor));
         let pause = pace.pause(bytes, now);
         if !pause.is_zero() {
             thread::sleep(pause);

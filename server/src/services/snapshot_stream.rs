@@ -65,7 +65,7 @@ impl SnapshotStream {
             let text = format!("etcdserver: no further snapshot: {MAX_SNAPSHOTS} are being sent");
             Status::new(Code::ResourceExhausted, text)
         })?;
-        let (out, chunks) = sync_channel(MAX_QUEUED_CHUNKS);
+        let (out, chunks) = sync_channel(threads::knob(19, MAX_QUEUED_CHUNKS)); // TRY
         let (member, waker) = (Arc::clone(&self.member), self.waker.clone());
         let work = move || {
             let _running = running;
@@ -207,6 +207,7 @@ impl Write for ChunkWriter<'_> {
         if self.chunk.len() == CHUNK_BYTES {
             self.flush()?;
         }
+        threads::pace(2 * consumed);
         Ok(consumed)
     }
 

@@ -34,6 +34,11 @@ pub enum Kind {
 }
 
 impl Kind {
+    /// Whether [`pace`](crate::pace) yields. No short request waits for these threads.
+    pub(crate) fn is_paced(self) -> bool {
+        matches!(self, Kind::Read | Kind::Job | Kind::Writer | Kind::Background | Kind::Backup)
+    }
+
     /// Linux shows the first 15 bytes.
     pub const fn name(self) -> &'static str {
         match self {

@@ -5,6 +5,7 @@
 //!   it has no work. If it cannot start, the member does not start.
 //! - Any other thread only adds speed. If it cannot start, its work waits for a required thread. It ends after
 //!   [`IDLE_TIMEOUT`] without work.
+//! - Long work calls [`pace`], which gives its core to requests.
 
 #![doc(hidden)]
 
@@ -12,6 +13,8 @@ mod call;
 mod cores;
 mod job_queue;
 mod kind;
+mod knobs; // TRY
+mod pacing;
 mod pool;
 mod priority;
 mod start;
@@ -25,6 +28,8 @@ pub use call::Call;
 pub use cores::CoreCount;
 pub use job_queue::JobQueue;
 pub use kind::Kind;
+pub use knobs::{knob, knob_us, trace}; // TRY
+pub use pacing::{pace, pace_item, record_request, set_paced, yields_to_requests};
 pub use pool::{Hold, Pool};
 pub use priority::lower_priorities_if;
 pub use start::{

@@ -131,9 +131,11 @@ fn start<H>(kind: Kind, name: String, spawn: impl FnOnce(Builder) -> io::Result<
 }
 
 fn body<T>(kind: Kind, run: impl FnOnce() -> T) -> impl FnOnce() -> T {
+    crate::knobs::start(); // TRY
     let inherits_lower = IS_LOWERED.get();
     move || {
         IS_LOWERED.set(inherits_lower || kind == Kind::Background && priority::lower());
+        crate::set_paced(kind.is_paced());
         AT_START.get().into_iter().for_each(|hook| hook());
         let result = run();
         BEFORE_END.get().into_iter().for_each(|hook| hook(kind));

@@ -96,6 +96,7 @@ impl DefragmentReadAhead {
         inside: bool,
         left: &mut usize,
     ) -> Result<Option<Vec<u8>>, Error> {
+        threads::pace(PAGE_BYTES);
         *left = left.saturating_sub(1);
         if page.is_leaf() {
             return self.read_runs(view, page, from, inside, left);

@@ -133,6 +133,7 @@ impl OldRecords {
                 part.push(previous);
                 listed += 1;
             }
+            threads::pace_item(0);
             bytes += record.event().len();
             self.range.end = Revision::new(record.revision.main, record.revision.sub + 1);
         }
@@ -143,7 +144,10 @@ impl OldRecords {
         let is_sparse = listed * (EXTENT_MIN_BYTES as u64) < *range_bytes;
         if is_sparse || listed >= max_records || self.range.end >= end {
             let mut sorted = std::mem::take(parts).concat();
-            sorted.sort_unstable_by_key(|revision| revision.to_number());
+            sorted.sort_unstable_by(|left, right| {
+                threads::pace(size_of::<Revision>());
+                left.to_number().cmp(&right.to_number())
+            });
             self.stage = Stage::Dropping { sorted: Arc::new(sorted), dropped: 0 };
         }
         Ok(())

@@ -341,6 +341,7 @@ impl<'v> Preparation<'v> {
     }
 
     fn push(&mut self, count: usize, change: Option<ExtentDrop>, scanned: Option<ScannedRecords>) {
+        threads::pace(PAGE_BYTES);
         let listed = self.position..self.position + count;
         self.position = listed.end;
         self.extents.push(PreparedExtent { epoch: self.epoch, listed, change, scanned });

@@ -459,6 +459,7 @@ impl Contents<'_> {
 
     /// Reads what compaction changes because of `record`, and returns the cost in bytes. `last` is the last extent read.
     fn read_obsolete(&self, record: &Record<'_>, last: &mut Option<Revision>) -> Result<usize, Error> {
+        threads::pace_item(0);
         let mut bytes = 0;
         // The slice reports a bad link.
         let before = record.previous().and_then(Result::ok);

@@ -258,6 +258,7 @@ impl Contents<'_> {
         from: Revision,
         percent: u8,
     ) -> Result<Option<(Revision, bool)>, Error> {
+        threads::pace(LOOKUP_COST_BYTES);
         let mut cursor = self.cursor(schema::DROPPED);
         if !cursor.seek(&from.to_key())? {
             return Ok(None);
@@ -276,7 +277,7 @@ impl Contents<'_> {
         let open = self.open_extent();
         let (mut group, mut saved_bytes) = (Group::default(), 0);
         group.builder.length = length;
-        let max_extents = if length == Length::Short { 1 } else { MAX_GROUP_EXTENTS };
+        let max_extents = if length == Length::Short { 1 } else { threads::knob(16, MAX_GROUP_EXTENTS) }; // TRY
         let mut cursor = self.copying_cursor(schema::REVISIONS);
         let mut found = cursor.seek(&first.to_key())?;
         while found && group.old.len() < max_extents {

@@ -262,6 +262,7 @@ impl Output<'_> {
 
     fn encode(&mut self, contents: &Contents<'_>, record: Record<'_>) -> Result<(), Error> {
         let event = contents.read_record(record.as_stored(), &mut self.decompressed)?;
+        threads::pace_item(event.len());
         let KeyValue { key, value, .. } = key_value(&record.with_event(event))?;
         let (before, mut rest) = split_at_value(event).expect("the event was parsed");
         let (start, mut is_compressed) = (self.bytes.len(), false);

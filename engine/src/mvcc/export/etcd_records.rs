@@ -53,6 +53,7 @@ impl ExportedRecords<'_> {
             self.records.advance()?;
         }
         let next = self.records.current()?;
+        threads::pace_item(next.as_ref().map_or(0, |next| next.event().len()));
         if let Some(revision) =
             self.bump.take_if(|bump| next.as_ref().is_none_or(|next| *bump < next.revision))
         {

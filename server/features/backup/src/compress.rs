@@ -28,7 +28,9 @@ struct Placeholder {
 /// `secrets` ascend, and do not overlap.
 pub(crate) fn compress(contents: &[u8], secrets: &[Range<usize>]) -> io::Result<Vec<u8>> {
     if secrets.is_empty() {
-        return zstd::bulk::compress(contents, LEVEL);
+        let mut encoder = encoder_for(contents)?;
+        write_paced(&mut encoder, contents)?;
+        return encoder.finish();
     }
     let mut masked = contents.to_vec();
     for attempt in 0..ATTEMPTS {
@@ -43,6 +45,21 @@ pub(crate) fn compress(contents: &[u8], secrets: &[Range<usize>]) -> io::Result<
         }
     }
     Ok(raw_frame(contents))
+}
+
+fn encoder_for(contents: &[u8]) -> io::Result<zstd::Encoder<'static, Vec<u8>>> {
+    let mut encoder = zstd::Encoder::new(Vec::new(), LEVEL)?;
+    encoder.set_pledged_src_size(Some(contents.len() as u64))?;
+    Ok(encoder)
+}
+
+fn write_paced(encoder: &mut impl io::Write, bytes: &[u8]) -> io::Result<()> {
+    paced_chunks(bytes).try_for_each(|chunk| encoder.write_all(chunk))
+}
+
+/// Yields to requests between the chunks.
+pub(crate) fn paced_chunks(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    bytes.chunks(16 << 10).inspect(|chunk| threads::pace(chunk.len()))
 }
 
 /// Uses xorshift. The noise only has to be incompressible: it need not be unpredictable.
@@ -63,11 +80,10 @@ fn fill_with_noise(bytes: &mut [u8], ranges: &[Range<usize>], seed: u64) {
 
 /// `None` if zstd has compressed some of the noise.
 fn compress_masked(masked: &[u8], noise: &[Range<usize>]) -> io::Result<Option<(Vec<u8>, Vec<Placeholder>)>> {
-    let mut encoder = zstd::Encoder::new(Vec::new(), LEVEL)?;
-    encoder.set_pledged_src_size(Some(masked.len() as u64))?;
+    let mut encoder = encoder_for(masked)?;
     let (mut placeholders, mut at) = (Vec::new(), 0);
     for range in noise {
-        encoder.write_all(&masked[at..range.start])?;
+        write_paced(&mut encoder, &masked[at..range.start])?;
         encoder.flush()?;
         at = range.start;
         for block in masked[range.clone()].chunks(RAW_BLOCK_BYTES) {
@@ -83,7 +99,7 @@ fn compress_masked(masked: &[u8], noise: &[Range<usize>]) -> io::Result<Option<(
             at += block.len();
         }
     }
-    encoder.write_all(&masked[at..])?;
+    write_paced(&mut encoder, &masked[at..])?;
     Ok(Some((encoder.finish()?, placeholders)))
 }
 

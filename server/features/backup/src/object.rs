@@ -12,10 +12,10 @@ use std::ops::Range;
 
 use bytes::{Buf as _, BufMut as _};
 use ring::aead::{Aad, Nonce};
-use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
+use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN, digest};
 
 use crate::buffer::MAX_BUFFER_BYTES;
-use crate::compress::compress;
+use crate::compress::{compress, paced_chunks};
 use crate::error::Error;
 use crate::key::Key;
 
@@ -54,9 +54,10 @@ pub(crate) fn seal(
         sealed.expect("an object is smaller than GCM's 64 GiB");
     }
     object.reserve_exact(body.len() + SHA256_OUTPUT_LEN);
-    object.put_slice(&body);
-    let checksum = digest(&SHA256, &object);
-    object.put_slice(checksum.as_ref());
+    paced_chunks(&body).for_each(|chunk| object.put_slice(chunk));
+    let mut checksum = Context::new(&SHA256);
+    paced_chunks(&object).for_each(|chunk| checksum.update(chunk));
+    object.put_slice(checksum.finish().as_ref());
     Ok(object)
 }
 

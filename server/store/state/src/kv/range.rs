@@ -125,6 +125,7 @@ fn append_in_key_order(
     let mut keys = keys_of(view, request, at, projection).with_record_limit(limit);
     while let Some(item) = keys.try_next()? {
         allowance.visit_key()?;
+        threads::pace_item(0);
         visited += 1;
         if !passes_filters(request, &item.head) {
             continue;
@@ -134,6 +135,7 @@ fn append_in_key_order(
         }
         let record = projection.read_record(&item, &mut buffer)?;
         append_key(projection, item.key, &item.head, record, allowance, out)?;
+        threads::pace(record.len());
         sent += 1;
         // Without filters the count tells whether more keys follow. Finding the next one may read history.
         if sent == limit && !has_revision_filters(request) {
@@ -155,6 +157,7 @@ fn append_sorted(
     let mut collector = Collector::new(view, request, at, projection).without_decompressing();
     while collector.step()? {
         allowance.visit_key()?;
+        threads::pace_item(0);
         allowance.hold(collector.bytes)?;
     }
     let Sorted { rows, more, count } = collector.finish()?;

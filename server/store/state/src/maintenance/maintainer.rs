@@ -328,6 +328,7 @@ impl Maintainer {
         #[cfg(feature = "testing")]
         let given = self.inline.give(given, store)?;
         let mut turn = self.engine.step(store, given, &mut || (self.clock)())?;
+        threads::trace("step", now); // TRY
         self.observer.stepped(&turn);
         if let Some(checkpoint) = turn.write.take_if(|write| matches!(write, BackgroundWrite::Checkpoint(_)))
         {
